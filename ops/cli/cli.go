@@ -344,7 +344,7 @@ func (in *invocation) report(ctx context.Context, err error) int {
 	if status.Code(err) == codes.NotFound {
 		return ExitNotFound
 	}
-	switch reason, _ := remote.Details(status.Convert(err)); reason {
+	switch remote.Reason(err) {
 	case "CONDITION_NOT_MET", "OUT_OF_BOUNDS", "LEASE_HELD":
 		return ExitCondition
 	}

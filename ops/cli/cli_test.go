@@ -141,8 +141,12 @@ func (s *server) respond(ctx context.Context, op *pb.PipelineOperation) *pb.Pipe
 	}
 	if err != nil {
 		told := status.Convert(err)
-		reason, outcome := remote.Details(told)
-		a.Status = &pb.OperationStatus{Code: int32(told.Code()), Reason: reason, Message: told.Message(), Outcome: outcome}
+		a.Status = &pb.OperationStatus{Code: int32(told.Code()), Message: told.Message()}
+		for _, d := range told.Details() {
+			if info, ok := d.(*errdetails.ErrorInfo); ok {
+				a.Status.Reason, a.Status.Outcome = info.GetReason(), info.GetMetadata()["outcome"]
+			}
+		}
 	}
 	return a
 }

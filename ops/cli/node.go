@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v3"
-	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -60,7 +59,7 @@ func (g *nodeCommands) addCommand() *cli.Command {
 				return g.showPlan(ctx, &pb.PlanNodeChangeRequest{Add: &g.add})
 			}
 			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AddStorageNode, &g.add)
-			if reason, _ := remote.Details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
+			if remote.Reason(err) == "QUORUM_NOT_REACHED" {
 				if strings.Contains(err.Error(), "compare the catalog") { // This error text means that too few existing storage nodes respond; the new node is not at fault.
 					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good (coordinator node remove -force -accept-data-loss ID): %w", err)
 				}

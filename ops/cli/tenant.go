@@ -83,27 +83,20 @@ func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
 }
 
 func (g *tenantCommands) list(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
-	all := &pb.ListTenantsResponse{}
-	for token := ""; ; {
-		page, err := conn.TenantPage(ctx, token, true)
-		if err != nil {
-			return err
-		}
-		all.Tenants = append(all.Tenants, page.GetTenants()...)
-		if token = page.GetNextPageToken(); token == "" {
-			break
-		}
+	tenants, err := conn.Tenants(ctx, true)
+	if err != nil {
+		return err
 	}
-	rows := tenantRows(all.Tenants)
+	rows := tenantRows(tenants)
 	rows[0] = append(rows[0], "SIZE")
-	for i, t := range all.Tenants {
+	for i, t := range tenants {
 		size := "-"
 		if t.StoredBytes != nil {
 			size = human.Size(*t.StoredBytes)
 		}
 		rows[i+1] = append(rows[i+1], size)
 	}
-	return g.out.message(all, g.out.table(rows))
+	return g.out.message(&pb.ListTenantsResponse{Tenants: tenants}, g.out.table(rows))
 }
 
 func (g *tenantCommands) setReplicationFactor(ctx context.Context, cmd *cli.Command) error {

@@ -24,18 +24,11 @@ func (b *backupJob) pinKeyspaces(ctx context.Context) error {
 		}
 		return err
 	}
-	for token := ""; ; {
-		page, err := b.conn.TenantPage(ctx, token, false)
-		if err != nil {
-			return err
-		}
-		for _, t := range page.GetTenants() {
-			pin(t.GetTenantId(), t.GetKeyspace())
-		}
-		if token = page.GetNextPageToken(); token == "" {
-			return nil
-		}
+	tenants, err := b.conn.Tenants(ctx, false)
+	for _, t := range tenants {
+		pin(t.GetTenantId(), t.GetKeyspace())
 	}
+	return err
 }
 
 // list adds the tenants and the storage nodes to the contents of a backup.

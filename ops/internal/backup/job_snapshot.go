@@ -7,7 +7,6 @@ import (
 
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -52,7 +51,7 @@ func (b *backupJob) begin(ctx context.Context) error {
 	}
 	begun, err := beginBackup(ctx, b.conn, req)
 	// Killed commands may have left as many snapshots as a node keeps. These give way later than the usual retries end.
-	for ends := time.Now().Add(b.conn.Timeout); hasReason(err, "OVERLOADED") && time.Now().Before(ends); {
+	for ends := time.Now().Add(b.conn.Timeout); remote.Reason(err) == "OVERLOADED" && time.Now().Before(ends); {
 		begun, err = beginBackup(ctx, b.conn, req)
 	}
 	if err != nil {
@@ -140,13 +139,7 @@ func (b *backupJob) repeat(write func() error) error {
 }
 
 func (b *backupJob) beginsAgain(err error) bool {
-	return hasReason(err, "SNAPSHOT_LOST") && b.restarts > 0
-}
-
-// hasReason reports whether err is an error of the API with the reason want.
-func hasReason(err error, want string) bool {
-	reason, _ := remote.Details(status.Convert(err))
-	return reason == want
+	return remote.Reason(err) == "SNAPSHOT_LOST" && b.restarts > 0
 }
 
 // suggest adds a hint about -accept-data-loss to an error, unless the backup already has that flag.

@@ -92,10 +92,11 @@ func ofTenant(err error) bool {
 	if errors.Is(err, errCreatedAgain) {
 		return true
 	}
-	s := status.Convert(err)
-	reason, _ := remote.Details(s)
-	return reason != "" && s.Code() != codes.Unauthenticated &&
-		s.Code() != codes.PermissionDenied && s.Code() != codes.InvalidArgument
+	switch status.Code(err) {
+	case codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument:
+		return false
+	}
+	return remote.Reason(err) != ""
 }
 
 // writeTenant writes a tenant's settings and versions. The result cause says why the export has ended early.

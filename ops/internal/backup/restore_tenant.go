@@ -100,7 +100,7 @@ func (r *restoreJob) tenant(
 		}
 		_, err = call(ctx, r.conn, r.conn.CreateTenant,
 			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
-		if hasReason(err, "INVALID_REPLICATION_FACTOR") {
+		if remote.Reason(err) == "INVALID_REPLICATION_FACTOR" {
 			return nil, Limits{}, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
 				id, t.ReplicationFactor, id, err)
 		}
@@ -194,12 +194,10 @@ func (r *restoreJob) importVersions(
 		TenantId: tenant, Versions: versions, AsNew: r.opts.AsNew,
 		Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
 	}
-	err = r.conn.Resume(ctx, remote.Transient, func() (bool, error) {
-		err := r.conn.Once(ctx, func(ctx context.Context) (err error) {
-			done, err = r.conn.ImportVersions(ctx, req)
-			return err
-		})
-		return hasReason(err, "RATE_LIMIT_EXCEEDED"), err // A coordinator of release 0.1.0 applies the tenant's byte rate, which must only slow the restore down.
+	err = r.conn.Resume(ctx, remote.Transient, func() (progressed bool, err error) {
+		done, err = remote.CallOnce(ctx, r.conn, r.conn.ImportVersions, req)
+		// A coordinator of release 0.1.0 applies the tenant's byte rate, which must only slow the restore down.
+		return remote.Reason(err) == "RATE_LIMIT_EXCEEDED", err
 	})
 	return done, err
 }

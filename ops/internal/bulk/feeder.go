@@ -93,12 +93,11 @@ func (f *feeder) finish() {
 
 // failsAll reports whether every other record would get the same error.
 func failsAll(err error) bool {
-	s := status.Convert(err)
-	switch reason, _ := remote.Details(s); reason {
+	switch remote.Reason(err) {
 	case "TENANT_NOT_FOUND", "UNAUTHENTICATED", "FORBIDDEN":
 		return true
 	case "":
-		return s.Code() == codes.Unavailable // No coordinator is reachable.
+		return status.Code(err) == codes.Unavailable // No coordinator is reachable.
 	}
 	return false
 }

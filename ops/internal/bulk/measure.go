@@ -33,9 +33,7 @@ func Measure(
 	req := &pb.ListKeysRequest{TenantId: tenant, Prefix: prefix, PageSize: 1000, IncludeMetadata: true}
 	err := conn.Resume(ctx, client.Temporary, func() (progressed bool, _ error) {
 		for ; !progressed || req.PageToken != ""; progressed = true {
-			bounded, cancel := context.WithTimeout(ctx, conn.Timeout)
-			page, err := conn.ListKeys(bounded, req)
-			cancel()
+			page, err := remote.CallOnce(ctx, conn, conn.ListKeys, req)
 			if err != nil {
 				return progressed, err
 			}

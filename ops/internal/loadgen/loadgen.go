@@ -132,9 +132,7 @@ func (g *generator) read(ctx context.Context, conn *remote.Conn, key int) error 
 		})
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
-	defer cancel()
-	_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{
+	_, err := remote.CallOnce(ctx, conn, conn.ReadKeyValue, &pb.ReadKeyValueRequest{
 		TenantId: g.TenantOf(key), Key: g.key(key), Consistency: g.Consistency,
 	})
 	return err

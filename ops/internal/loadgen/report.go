@@ -65,9 +65,7 @@ func newMeasured() measured {
 
 func (m *measured) add(err error, took time.Duration) {
 	if err != nil {
-		s := status.Convert(err)
-		reason, _ := remote.Details(s)
-		m.errors[cmp.Or(reason, remote.CodeName(s.Code()))]++
+		m.errors[cmp.Or(remote.Reason(err), remote.CodeName(status.Code(err)))]++
 		return
 	}
 	// RecordValue cannot fail, because the value is clamped to the histogram's range.

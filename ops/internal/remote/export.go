@@ -76,7 +76,7 @@ func (n MissingNodes) Warning() string {
 
 // SuggestDataLoss adds a hint about -accept-data-loss to an error that reports a missing quorum.
 func SuggestDataLoss(err error) error {
-	if reason, _ := Details(status.Convert(err)); reason != "QUORUM_NOT_REACHED" {
+	if Reason(err) != "QUORUM_NOT_REACHED" {
 		return err
 	}
 	return fmt.Errorf("%w; if these nodes are lost, -accept-data-loss reads what is left", err)

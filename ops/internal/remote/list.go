@@ -11,11 +11,20 @@ import (
 // tenantPageSize is the number of tenants requested at once.
 const tenantPageSize = 500
 
-// TenantPage returns one page of tenants. The token of the first page is empty.
-func (c *Conn) TenantPage(ctx context.Context, token string, sizes bool) (*pb.ListTenantsResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	return c.ListTenants(ctx, &pb.ListTenantsRequest{PageSize: tenantPageSize, PageToken: token, IncludeSizes: sizes})
+// Tenants returns all tenants, and on request their sizes.
+func (c *Conn) Tenants(ctx context.Context, sizes bool) (tenants []*pb.GetTenantResponse, err error) {
+	for token := ""; ; {
+		page, err := CallOnce(ctx, c, c.ListTenants, &pb.ListTenantsRequest{
+			PageSize: tenantPageSize, PageToken: token, IncludeSizes: sizes,
+		})
+		if err != nil {
+			return nil, err
+		}
+		tenants = append(tenants, page.GetTenants()...)
+		if token = page.GetNextPageToken(); token == "" {
+			return tenants, nil
+		}
+	}
 }
 
 // leasePageSize is the number of leases requested at once.
@@ -24,11 +33,9 @@ const leasePageSize = 1000
 // Leases returns the leases of a tenant that are held and whose names have the prefix.
 func (c *Conn) Leases(ctx context.Context, tenant, prefix string) (leases []*pb.HeldLease, err error) {
 	for token := ""; ; {
-		bounded, cancel := context.WithTimeout(ctx, c.Timeout)
-		page, err := c.ListLeases(bounded, &pb.ListLeasesRequest{
+		page, err := CallOnce(ctx, c, c.ListLeases, &pb.ListLeasesRequest{
 			TenantId: tenant, Prefix: prefix, PageSize: leasePageSize, PageToken: token,
 		})
-		cancel()
 		if err != nil {
 			return nil, err
 		}

@@ -39,9 +39,11 @@ func (e *Endpoint) Describe(err error) Problem {
 	s := rpcErr.GRPCStatus()
 	// Keep the text that wraps the status, but remove gRPC's prefix "rpc error: code =".
 	p := Problem{Message: human.OneLine(strings.Replace(err.Error(), rpcErr.Error(), client.Cause(s.Message()), 1))}
-	p.Reason, p.Outcome = Details(s)
-	p.Duplicate = errorInfo(s).GetMetadata()["is_duplicate"] == "true"
-	if version := currentVersion(s); version != "" {
+	info := detail[errdetails.ErrorInfo](s)
+	p.Reason = info.GetReason()
+	p.Outcome = info.GetMetadata()["outcome"]
+	p.Duplicate = info.GetMetadata()["is_duplicate"] == "true"
+	if version := detail[pb.CurrentValue](s).GetVersion(); version != "" {
 		p.Message += "; its version is " + version
 	}
 	if p.Reason != "" {
@@ -104,29 +106,17 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%s (%s, outcome %s: a write may or may not have taken effect)", p.Message, p.Reason, p.Outcome)
 }
 
-// Details returns the error reason and the write outcome that the coordinator attached to a status, if any.
-func Details(s *status.Status) (reason, outcome string) {
-	info := errorInfo(s)
-	return info.GetReason(), info.GetMetadata()["outcome"]
-}
+// Reason returns the error reason that the coordinator attached to an error, if any.
+func Reason(err error) string { return detail[errdetails.ErrorInfo](status.Convert(err)).GetReason() }
 
-func errorInfo(s *status.Status) *errdetails.ErrorInfo {
+// detail returns the first detail of a status that has the type T, or nil.
+func detail[T any](s *status.Status) *T {
 	for _, d := range s.Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return info
+		if found, ok := d.(*T); ok {
+			return found
 		}
 	}
 	return nil
-}
-
-// currentVersion returns the key's current version, which the status of a failed conditional write carries, or "".
-func currentVersion(s *status.Status) string {
-	for _, d := range s.Details() {
-		if current, ok := d.(*pb.CurrentValue); ok {
-			return current.GetVersion()
-		}
-	}
-	return ""
 }
 
 // CodeName returns a status code as written in the coordinator's documentation.
