@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/collection"
@@ -36,11 +37,11 @@ func pages() string {
 		return coord.Status{Nodes: []coord.NodeState{{ClockKnown: true, StorageNode: coord.StorageNode{ID: "storage-1"}}}}
 	})
 	s.Engine(func() coord.Counters { return coord.Counters{} })
-	up := []metrics.Dependency{{Name: "metadata", Up: true}}
-	s.Health("coordinator", func() bool { return true }, func() []metrics.Dependency { return up })
+	up := []health.Dependency{{Name: "metadata", State: "up"}}
+	s.Health("coordinator", func() bool { return true }, func() []health.Dependency { return up })
 	s.Pool("metadata", func() coord.PoolStats { return coord.PoolStats{} })
 	s.Pool("idempotency", func() coord.PoolStats { return coord.PoolStats{} })
-	s.Migrations(func() []metrics.Migration { return []metrics.Migration{{ID: "m"}} })
+	s.Migrations(func() (coord.MigrationState, bool) { return coord.MigrationState{}, true })
 	rejected := new(rejections.Counter)
 	rejected.AddUnknownCommand("hset", true)
 	s.Rejections(rejected)
@@ -59,7 +60,7 @@ func pages() string {
 	node.JoinToken(func() (auth.Term, error) { return auth.Term{}, nil })
 	node.Node("storage-1")
 	node.Storage(func() coord.NodeStats { return coord.NodeStats{Tables: []int64{1}} })
-	node.Health("storage", func() bool { return true }, func() []metrics.Dependency { return up })
+	node.Health("storage", func() bool { return true }, func() []health.Dependency { return up })
 	return string(node.Write(s.Write(nil)))
 }
 

@@ -13,7 +13,6 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/lasttopology"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
-	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
@@ -132,7 +131,7 @@ func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
 	}
 	c.metrics.ReportStatus(func() coord.Status { return c.core.Load().engine.Status(context.Background()) })
 	c.metrics.Engine(func() coord.Counters { return c.core.Load().engine.Counters() })
-	c.metrics.Migrations(c.runningMigrations)
+	c.metrics.Migrations(func() (coord.MigrationState, bool) { return c.core.Load().engine.Members.RunningMigration() })
 	c.attachConsole(k.engine)
 	if err := c.registerSoon(ctx, k); err != nil {
 		return err
@@ -229,15 +228,6 @@ func (c *coordinator) engineEvents(server *grpcapi.Server) coord.Events {
 		logFailure(what, err)
 	}
 	return e
-}
-
-// runningMigrations returns the topology change in progress, if any. The engine must have started.
-func (c *coordinator) runningMigrations() []metrics.Migration {
-	m, ok := c.core.Load().engine.Members.RunningMigration()
-	if !ok {
-		return nil
-	}
-	return []metrics.Migration{{ID: m.ID, Type: m.Kind.Type(), Moved: m.Keys, Keys: m.Total}}
 }
 
 // register adds the embedded and the configured storage nodes to the cluster. In dev mode, register also creates

@@ -75,9 +75,7 @@ func (p *process) protect(g *guard) {
 // measureHealth adds readiness and dependencies to the metrics. The prefix is
 // coordinator or storage.
 func measureHealth(page *metrics.Page, h *health.Health, prefix string) {
-	page.Health(prefix, func() bool { ready, _ := h.Ready(); return ready }, func() []metrics.Dependency {
-		return dependencies(h)
-	})
+	page.Health(prefix, func() bool { ready, _ := h.Ready(); return ready }, h.Dependencies)
 }
 
 // dependencyLog returns a callback that logs when a dependency fails, and when the dependency works again.
@@ -89,12 +87,4 @@ func dependencyLog(log hclog.Logger) func(name string, err error) {
 			log.Info("dependency works again", "name", name)
 		}
 	}
-}
-
-func dependencies(h *health.Health) []metrics.Dependency {
-	var all []metrics.Dependency
-	for _, d := range h.Dependencies() {
-		all = append(all, metrics.Dependency{Name: d.Name, Up: d.State == "up", Seconds: d.LatencyMillis / 1000})
-	}
-	return all
 }

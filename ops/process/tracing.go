@@ -38,7 +38,7 @@ func (p *process) trace(
 		}
 		return nil
 	})
-	page.Spans(kind, func() metrics.Spans { return metrics.Spans(traces.Stats()) })
+	page.Spans(kind, traces.Stats)
 	p.log.Info("tracing", "endpoint", o.Endpoint, "sample_ratio", o.SampleRatio)
 	return traces, nil
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 )
 
 func TestStorageNodeOnThePage(t *testing.T) {
@@ -39,8 +40,8 @@ func TestStorageNodeOnThePage(t *testing.T) {
 
 func TestHealthAndEngineOnThePage(t *testing.T) {
 	var p Page
-	p.Health("coordinator", func() bool { return true }, func() []Dependency {
-		return []Dependency{{Name: "metadata", Up: true, Seconds: 0.25}, {Name: "idempotency"}}
+	p.Health("coordinator", func() bool { return true }, func() []health.Dependency {
+		return []health.Dependency{{Name: "metadata", State: "up", LatencyMillis: 250}, {Name: "idempotency", State: "down"}}
 	})
 	p.Engine(func() coord.Counters {
 		return coord.Counters{HintsReplayed: 1, HintsGivenUp: 2, HintsInMemory: 3, CachedTenants: 4, EvictedTenants: 5, Watches: 6, WatchResyncs: 7, WatchExpiries: 8}
@@ -66,7 +67,10 @@ func TestPoolsAndMigrationsOnThePage(t *testing.T) {
 	p.Pool("metadata", func() coord.PoolStats {
 		return coord.PoolStats{Acquired: 1, Idle: 2, Max: 4, Waits: 5, Waited: 6 * time.Second, Cancelled: 7}
 	})
-	p.Migrations(func() []Migration { return []Migration{{ID: "m1", Type: "node_addition", Moved: 3, Keys: 10}} })
+	p.Migrations(func() (m coord.MigrationState, running bool) {
+		m.ID, m.Kind, m.Keys, m.Total = "m1", coord.MigrationAdd, 3, 10
+		return m, true
+	})
 	expect(t, scrape(t, &p), map[string]float64{
 		"coordinator_metadata_pool_acquired": 1, "coordinator_metadata_pool_idle": 2, "coordinator_metadata_pool_max": 4,
 		"coordinator_metadata_pool_waits_total": 5, "coordinator_metadata_pool_waited_seconds": 6, "coordinator_metadata_pool_cancelled_total": 7,

@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -206,10 +205,9 @@ func (w *Writer) maintenance(c coord.MaintenanceStats) {
 // The function read must be quick and safe for concurrent use.
 func (s *Set) ReportStatus(read func() coord.Status) { s.status.Store(&read) }
 
-// Request counts a finished request, given the short or the full name ("/package.Service/Name") of its method.
-// Methods of the same name are counted together.
+// Request counts a finished request, given the name of its method without the service.
 func (s *Set) Request(method string, c codes.Code, took time.Duration) {
-	m := s.methods.get(method[strings.LastIndexByte(method, '/')+1:])
+	m := s.methods.get(method)
 	if int(c) >= codeCount {
 		c = codes.Unknown
 	}

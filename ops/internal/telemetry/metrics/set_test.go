@@ -75,8 +75,8 @@ func expect(t *testing.T, samples map[string]float64, want map[string]float64) {
 
 func busySet() *Set {
 	s := New("1.2.3", "abc")
-	s.Request("/pairdb.coordinator.v1.CoordinatorService/WriteKeyValue", codes.OK, 3*time.Millisecond)
-	s.Request("/proto.CoordinatorService/WriteKeyValue", codes.Unavailable, 20*time.Second)
+	s.Request("WriteKeyValue", codes.OK, 3*time.Millisecond)
+	s.Request("WriteKeyValue", codes.Unavailable, 20*time.Second)
 	s.Request("ReadKeyValue", codes.Code(99), -time.Second)
 	e := s.Events()
 	e.Conflict("t", "k", coord.Head{}, coord.Head{})
@@ -231,7 +231,7 @@ func TestObservingDoesNotAllocate(t *testing.T) {
 	e := s.Events()
 	e.ReplicaCall("storage-1", coord.CallApply, time.Millisecond, nil)
 	if n := testing.AllocsPerRun(100, func() {
-		s.Request("/pairdb.coordinator.v1.CoordinatorService/WriteKeyValue", codes.OK, time.Millisecond)
+		s.Request("WriteKeyValue", codes.OK, time.Millisecond)
 		e.ReplicaCall("storage-1", coord.CallApply, time.Millisecond, nil)
 		e.TenantCache(true)
 		e.QuorumFailure("read", nil)
@@ -261,7 +261,7 @@ func BenchmarkRequest(b *testing.B) {
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
-			s.Request("/pairdb.coordinator.v1.CoordinatorService/WriteKeyValue", codes.OK, time.Millisecond)
+			s.Request("WriteKeyValue", codes.OK, time.Millisecond)
 		}
 	})
 }

@@ -1,15 +1,9 @@
 package metrics
 
-// Spans counts the trace spans of a process.
-type Spans struct {
-	Exported uint64
-	Dropped  uint64 // Dropped counts the spans lost to a full queue.
-	Failed   uint64 // Failed counts the spans that the collector did not accept.
-	Waiting  int64
-}
+import "github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 
 // Spans adds the trace span counts of the process "coordinator" or "storage". Each scrape runs the quick callback.
-func (p *Page) Spans(process string, read func() Spans) {
+func (p *Page) Spans(process string, read func() tracing.Stats) {
 	p.Collect(func(w *Writer) {
 		s := read()
 		w.Counter(process+"_spans_exported_total", "Spans that the trace collector accepted.", s.Exported)

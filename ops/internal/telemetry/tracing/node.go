@@ -3,10 +3,8 @@ package tracing
 import (
 	"context"
 	"encoding/binary"
-	"strings"
 	"time"
 
-	"go.opentelemetry.io/otel/codes"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
@@ -25,9 +23,6 @@ func (t *Tracing) Call(call *coord.Call, began time.Time, err error) {
 		trace.WithSpanKind(trace.SpanKindServer), trace.WithTimestamp(began),
 		trace.WithAttributes(semconv.DBSystemNameKey.String("pairdb"),
 			semconv.DBOperationName(call.Kind.String()), nodeKey.String(t.options.Instance)))
-	if err != nil {
-		span.SetStatus(codes.Error, strings.ToValidUTF8(err.Error(), "\uFFFD"))
-		span.SetAttributes(semconv.ErrorTypeKey.String(errorType(err)))
-	}
+	setError(span, err)
 	span.End()
 }

@@ -58,8 +58,7 @@ func (t *Tracing) Operation(
 	switch {
 	case parent != "":
 		kind = trace.SpanKindServer
-		outer = trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(),
-			traceparent(parent)))
+		outer = trace.SpanContextFromContext(withParent(context.Background(), parent))
 	case outer.IsRemote(): // The client's span that opened the stream is not used as the parent of the stream's many operations.
 		outer = trace.SpanContext{}
 	}
@@ -81,7 +80,7 @@ func (t *Tracing) Operation(
 // Serve starts the span of an HTTP request, as Handler does for an RPC. parent is the W3C traceparent, or empty.
 // The caller ends the span with the request's result.
 func (t *Tracing) Serve(ctx context.Context, parent, method string) (context.Context, func(entry.Code, string)) {
-	ctx = propagation.TraceContext{}.Extract(ctx, traceparent(parent))
+	ctx = withParent(ctx, parent)
 	ctx, span := t.rpcs.Tracer(scope).Start(ctx, method, trace.WithSpanKind(trace.SpanKindServer))
 	return ctx, ender(span)
 }
@@ -118,22 +117,10 @@ func (t *Tracing) about(tenant, key string, level coord.Level) []attribute.KeyVa
 	return about
 }
 
-// traceparent is a trace context that was sent for one operation.
-type traceparent string
-
-// Get returns the header with this name.
-func (p traceparent) Get(name string) string {
-	if name == "traceparent" {
-		return string(p)
-	}
-	return ""
+// withParent returns ctx with the W3C trace context that a client has sent, if that is valid.
+func withParent(ctx context.Context, parent string) context.Context {
+	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{"traceparent": parent})
 }
-
-// Set does nothing, and exists only to implement propagation.TextMapCarrier.
-func (traceparent) Set(string, string) {}
-
-// Keys returns the names that Get knows.
-func (traceparent) Keys() []string { return []string{"traceparent"} }
 
 // follow returns a coord.Trace that records an operation's events under the given parent span. The events become spans
 // only after the operation has ended, so the operation only pays for the recording.
@@ -164,10 +151,7 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 	) {
 		_, s := t.tracer.Start(ctx, name, trace.WithSpanKind(kind), trace.WithTimestamp(began.Add(from)),
 			trace.WithAttributes(common...), trace.WithAttributes(about...))
-		if err != nil {
-			s.SetStatus(codes.Error, strings.ToValidUTF8(err.Error(), "\uFFFD"))
-			s.SetAttributes(semconv.ErrorTypeKey.String(errorType(err)))
-		}
+		setError(s, err)
 		s.End(trace.WithTimestamp(began.Add(to)))
 	}
 	for i := range steps {
@@ -224,8 +208,16 @@ func errorType(err error) string {
 			return kind.name
 		}
 	}
-	if stale := (*coord.StaleRingError)(nil); errors.As(err, &stale) {
+	if errors.As(err, new(*coord.StaleRingError)) {
 		return "stale_ring"
 	}
 	return "_OTHER"
+}
+
+// setError marks a span as failed, unless err is nil.
+func setError(span trace.Span, err error) {
+	if err != nil {
+		span.SetStatus(codes.Error, strings.ToValidUTF8(err.Error(), "\uFFFD"))
+		span.SetAttributes(semconv.ErrorTypeKey.String(errorType(err)))
+	}
 }
