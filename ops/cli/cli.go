@@ -318,7 +318,7 @@ func (in *invocation) report(ctx context.Context, err error) int {
 	if err == nil {
 		return ExitDone
 	}
-	if usage := (*usageError)(nil); errors.As(err, &usage) {
+	if errors.As(err, new(*usageError)) {
 		in.out.problem(remote.Problem{Message: err.Error()})
 		if !in.out.json {
 			fmt.Fprintf(in.out.stderr, "Usage: %s (-h for details)\n", usageLine(in.command))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -150,4 +151,9 @@ func call[Q, A any](
 	ctx, cancel := context.WithTimeout(ctx, c.endpoint.Timeout)
 	defer cancel()
 	return method(conn, ctx, request, options...)
+}
+
+// client returns a client for the chosen tenant, which retries after temporary errors.
+func (c *connection) client() (*client.Client, error) {
+	return c.endpoint.Client(client.Options{Tenant: c.tenant, MaxAttempts: remote.DefaultAttempts})
 }

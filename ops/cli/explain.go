@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -145,16 +144,11 @@ func firstNodes(a *pb.ExplainResponse, n int, read bool) string {
 			names = append(names, r.GetNodeId())
 		}
 	}
-	if askedLevel(a).GetMet() {
-		n = len(names) // The replicas found meet the consistency level, which may need fewer than n while a node is rebuilt.
-	}
-	switch {
-	case len(names) < n || n == 0:
+	// While a node is rebuilt, fewer than n replicas may meet the consistency level.
+	if len(names) < n && !askedLevel(a).GetMet() {
 		return ""
-	case n == 1:
-		return names[0]
 	}
-	return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
+	return human.Enumerate("and", names...)
 }
 
 func micros(us int64) string {

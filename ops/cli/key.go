@@ -263,7 +263,7 @@ func prefixFlag(prefix *string) cli.Flag {
 }
 
 func (g *keyCommands) list(ctx context.Context, _ *cli.Command) error {
-	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant, MaxAttempts: remote.DefaultAttempts})
+	c, err := g.conn.client()
 	if err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ func (g *leaseCommands) getCommand() *cli.Command {
 }
 
 func (g *leaseCommands) get(ctx context.Context, cmd *cli.Command) error {
-	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant, MaxAttempts: remote.DefaultAttempts})
+	c, err := g.conn.client()
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -59,17 +60,15 @@ func (g *nodeCommands) scaleDown(ctx context.Context, name string, count int) (r
 	removed = []string{}
 	var leaving, removal string // leaving is the id of the node being removed, and removal the id of that migration.
 	for {
-		busy, err := g.migrating(ctx, removal, func(id string) bool { return number(id, name) >= count })
+		busy, err := g.migrating(ctx, removal, name, count)
 		if err != nil {
 			return removed, err
 		}
 		if busy {
-			select {
-			case <-time.After(scaleInterval):
-				continue
-			case <-ctx.Done():
+			if !backoff.Sleep(ctx, scaleInterval) {
 				return removed, ctx.Err()
 			}
+			continue
 		}
 		if leaving != "" {
 			removed = append(removed, leaving)
@@ -90,7 +89,7 @@ func (g *nodeCommands) scaleDown(ctx context.Context, name string, count int) (r
 
 // checkScaledDown fails unless the removal of all storage nodes NAME-N with N >= count is complete.
 func (g *nodeCommands) checkScaledDown(ctx context.Context, name string, count int) (removed []string, err error) {
-	busy, err := g.migrating(ctx, "", func(id string) bool { return number(id, name) >= count })
+	busy, err := g.migrating(ctx, "", name, count)
 	if err != nil {
 		return nil, err
 	}
@@ -106,11 +105,9 @@ func (g *nodeCommands) checkScaledDown(ctx context.Context, name string, count i
 	return []string{}, nil
 }
 
-// migrating reports whether a migration is unfinished for a node that the predicate selects. The call fails if the
+// migrating reports whether a migration is unfinished for a node NAME-N with N >= count. The call fails if the
 // migration whose id is in removal has failed or was cancelled.
-func (g *nodeCommands) migrating(
-	ctx context.Context, removal string, of func(node string) bool,
-) (busy bool, err error) {
+func (g *nodeCommands) migrating(ctx context.Context, removal, name string, count int) (busy bool, err error) {
 	var all *pb.ListMigrationsResponse
 	err = g.conn.endpoint.Retry(ctx, func(ctx context.Context) (err error) {
 		all, err = call(ctx, g.conn, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
@@ -119,7 +116,7 @@ func (g *nodeCommands) migrating(
 	for _, m := range all.GetMigrations() {
 		switch m.GetStatus() {
 		case "pending", "in_progress":
-			busy = busy || of(m.GetNodeId())
+			busy = busy || number(m.GetNodeId(), name) >= count
 		case "failed", "cancelled":
 			if m.GetMigrationId() == removal {
 				return false, errors.New(strings.TrimSuffix(fmt.Sprintf("the removal of node %s was %s: %s",

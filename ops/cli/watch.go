@@ -9,7 +9,6 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
-	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -31,7 +30,7 @@ to live has ended is printed as expired.`,
 }
 
 func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
-	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant, MaxAttempts: remote.DefaultAttempts})
+	c, err := g.conn.client()
 	if err != nil {
 		return err
 	}

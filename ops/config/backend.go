@@ -58,18 +58,10 @@ func (a postgresAddress) plain() (secret.Value, error) {
 				"metadata.url cannot be parsed; use host, port, database, user and password instead")
 		}
 		u = parsed
-		if a.host == "" {
-			a.host = u.Hostname()
-		}
-		if a.port == 0 {
-			a.port = postgresPort
-			if p, err := strconv.Atoi(u.Port()); err == nil {
-				a.port = p
-			}
-		}
-		if a.user == "" {
-			a.user = u.User.Username()
-		}
+		a.host = cmp.Or(a.host, u.Hostname())
+		port, _ := strconv.Atoi(u.Port()) // A URL without a port yields 0.
+		a.port = cmp.Or(a.port, port, postgresPort)
+		a.user = cmp.Or(a.user, u.User.Username())
 		if password, ok := u.User.Password(); ok && a.password.Empty() {
 			a.password = secret.New(password)
 		}

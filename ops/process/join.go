@@ -48,14 +48,8 @@ func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) 
 
 // join tries once to register a storage node under the given id and address.
 func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise string) error {
-	host, portText, err := net.SplitHostPort(advertise)
-	if err != nil {
-		return fmt.Errorf("join: %w", err)
-	}
-	port, err := strconv.Atoi(portText)
-	if err != nil {
-		return fmt.Errorf("join: %w", err)
-	}
+	host, portText, _ := net.SplitHostPort(advertise) // Join.Check has accepted the address.
+	port, _ := strconv.Atoi(portText)
 	endpoint := &remote.Endpoint{
 		Addr: j.Coordinator, Timeout: joinTimeout, TokenFile: j.TokenFile, CA: j.CA, Cert: j.Cert, Key: j.Key,
 		Version: Version(), Warnings: warnings,

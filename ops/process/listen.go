@@ -69,7 +69,7 @@ func reachable(addr net.Addr) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("derive the address for others from %s: %w", addr, err)
 	}
-	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
+	if net.ParseIP(host).IsUnspecified() {
 		if host, err = os.Hostname(); err != nil {
 			return "", fmt.Errorf("derive the address for others from %s: %w", addr, err)
 		}

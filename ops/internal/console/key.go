@@ -1,6 +1,7 @@
 package console
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -178,9 +179,9 @@ func showValue(value []byte) (text string, binary bool) {
 			head = head[:len(head)-1] // Drop the bytes of a character that was cut in half.
 		}
 	}
-	printable := utf8.Valid(head) && strings.IndexFunc(string(head), func(r rune) bool {
+	printable := utf8.Valid(head) && !bytes.ContainsFunc(head, func(r rune) bool {
 		return !unicode.IsPrint(r) && !unicode.IsSpace(r)
-	}) < 0
+	})
 	if !printable {
 		return hex.EncodeToString(head) + more, true
 	}

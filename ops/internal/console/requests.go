@@ -85,7 +85,7 @@ func (r *Requests) Add(q Request) {
 	}
 	if g == nil {
 		if len(r.groups) == maxGroups {
-			r.groups = append(r.groups[:0], r.groups[1:]...)
+			r.groups = slices.Delete(r.groups, 0, 1)
 		}
 		r.groups = append(r.groups, requestGroup{
 			FirstMillis: at, Operation: q.Operation, Tenant: tenant, Outcome: outcome, Failed: failed, TookMillis: -1,

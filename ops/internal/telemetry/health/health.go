@@ -229,14 +229,12 @@ func (c *check) result(opened bool) Dependency {
 	running, since := c.running, c.since
 	c.mu.Unlock()
 
-	timer := time.NewTimer(max(probeTimeout-time.Since(since), 0))
-	defer timer.Stop()
 	select {
 	case <-running:
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.latest
-	case <-timer.C:
+	case <-time.After(probeTimeout - time.Since(since)):
 		return Dependency{Name: c.name, State: "down", LatencyMillis: millis(time.Since(since)),
 			Error: fmt.Sprintf("no response within %v", probeTimeout)}
 	}
