@@ -48,7 +48,6 @@ func parseAddress(address string) (*pgxpool.Config, error) {
 
 // settings are the properties of a connection, except for the address.
 type settings struct {
-	name      string // name is the application_name.
 	connect   time.Duration
 	statement time.Duration
 	lock      time.Duration
@@ -72,7 +71,7 @@ func (s settings) apply(config *pgx.ConnConfig, pooled bool) {
 			config.RuntimeParams[name] = value
 		}
 	}
-	set("application_name", s.name)
+	set("application_name", "pairdb-coordinator")
 	if pooled {
 		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 		return

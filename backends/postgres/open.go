@@ -38,7 +38,6 @@ type Options struct {
 	// seconds) for each wait for a lock. A call fails after ConnectTimeout plus StatementTimeout at the latest.
 	StatementTimeout time.Duration
 	LockTimeout      time.Duration
-	ApplicationName  string // The default is pairdb-coordinator.
 
 	// With a positive OpenWait, opening waits only that long for the server, and succeeds even if the server is
 	// unavailable. The store then connects in the background, and calls fail as in any other outage.
@@ -60,7 +59,6 @@ func (o *Options) complete() error {
 	o.ConnectTimeout = cmp.Or(o.ConnectTimeout, 5*time.Second)
 	o.StatementTimeout = cmp.Or(o.StatementTimeout, 10*time.Second)
 	o.LockTimeout = cmp.Or(o.LockTimeout, 5*time.Second)
-	o.ApplicationName = cmp.Or(o.ApplicationName, "pairdb-coordinator")
 	var faults []error
 	if o.URL == "" {
 		faults = append(faults, errors.New("no url"))
@@ -85,7 +83,7 @@ func (o *Options) complete() error {
 
 func (o *Options) settings() settings {
 	return settings{
-		name: o.ApplicationName, connect: o.ConnectTimeout, statement: o.StatementTimeout,
+		connect: o.ConnectTimeout, statement: o.StatementTimeout,
 		lock: o.LockTimeout, idle: o.ConnectTimeout + o.StatementTimeout, later: o.later, passwordFile: o.PasswordFile,
 	}
 }

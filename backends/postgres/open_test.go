@@ -239,10 +239,10 @@ func TestServerDownAtStart(t *testing.T) {
 func TestSettings(t *testing.T) {
 	s := opened(t, Options{
 		URL: postgrestest.Shared(t).Database(t), StatementTimeout: 1234 * time.Millisecond, LockTimeout: 567 * time.Millisecond,
-		ApplicationName: "coordinator-7", MaxConnections: 3,
+		MaxConnections: 3,
 	})
 	for setting, want := range map[string]string{
-		"statement_timeout": "1234ms", "lock_timeout": "567ms", "application_name": "coordinator-7", "default_transaction_isolation": "read committed",
+		"statement_timeout": "1234ms", "lock_timeout": "567ms", "application_name": "pairdb-coordinator", "default_transaction_isolation": "read committed",
 	} {
 		var got string
 		if err := s.db.pool.QueryRow(t.Context(), "SELECT current_setting($1)", setting).Scan(&got); err != nil || got != want {

@@ -3,7 +3,6 @@ package redis
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -27,20 +26,17 @@ type Options struct {
 	MasterName string // MasterName is the name of the primary at the Sentinels.
 	Cluster    bool   // Cluster says that a single address is a node of a Redis Cluster.
 
-	Username, SentinelUsername string // An empty name selects Redis's default user.
+	Username                   string // An empty name selects Redis's default user.
 	Password, SentinelPassword secret.Value
-	DB                         int         // DB is the number of the database, and must be 0 with Cluster.
-	TLS                        *tls.Config // TLS also applies to Sentinels. Nil means no TLS.
+	DB                         int // DB is the number of the database, and must be 0 with Cluster.
 	// PasswordFile names a file that is read for each new connection, and replaces Password.
 	PasswordFile string
-	// A non-nil Dial connects to servers, and overrides TLS and DialTimeout.
+	// A non-nil Dial connects to servers and Sentinels, for example with TLS.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// Timeout bounds a call, including queueing, connecting and retries. A call waits for a restarting server for
 	// most of Timeout. The default is 1 s.
 	Timeout time.Duration
-	// DialTimeout, ReadTimeout and WriteTimeout bound one attempt. The default is Timeout.
-	DialTimeout, ReadTimeout, WriteTimeout time.Duration
 	// MaxRetries bounds the retries of a call that may have reached the server. The default is DefaultMaxRetries,
 	// and a negative number disables retries.
 	MaxRetries int
@@ -78,9 +74,6 @@ func (o *Options) cluster() bool { return o.MasterName == "" && (o.Cluster || le
 
 func (o *Options) setDefaults() {
 	o.Timeout = cmp.Or(o.Timeout, time.Second)
-	o.DialTimeout = cmp.Or(o.DialTimeout, o.Timeout)
-	o.ReadTimeout = cmp.Or(o.ReadTimeout, o.Timeout)
-	o.WriteTimeout = cmp.Or(o.WriteTimeout, o.Timeout)
 	o.TTL = cmp.Or(o.TTL, coord.DefaultIdempotencyTTL)
 	o.MaxRetries = max(cmp.Or(o.MaxRetries, DefaultMaxRetries), 0)
 	o.PoolSize = cmp.Or(o.PoolSize, DefaultPoolSize)
@@ -101,7 +94,7 @@ func (o *Options) check() error {
 		_, _, err := net.SplitHostPort(address)
 		fault(err == nil, "address %q: want HOST:PORT", address)
 	}
-	fault(o.Timeout > 0 && o.DialTimeout > 0 && o.ReadTimeout > 0 && o.WriteTimeout > 0, "a timeout is negative")
+	fault(o.Timeout > 0, "a timeout is negative")
 	fault(o.TTL >= time.Millisecond, "the TTL is %s, want at least 1ms", o.TTL)
 	fault(o.PoolSize > 0 && o.MinIdleConns >= 0 && o.MaxQueued > 0 &&
 		o.DB >= 0, "a size or the number of the database is negative")
@@ -176,10 +169,9 @@ func Open(opts Options) (*Store, error) {
 func newClient(o *Options) driver.UniversalClient {
 	shared := driver.UniversalOptions{
 		Addrs: o.Addresses, MasterName: o.MasterName,
-		Username: o.Username, Password: o.Password.Reveal(),
-		SentinelUsername: o.SentinelUsername, SentinelPassword: o.SentinelPassword.Reveal(),
-		DB: o.DB, TLSConfig: o.TLS, Dialer: o.Dial,
-		DialTimeout: o.DialTimeout, ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout,
+		Username: o.Username, Password: o.Password.Reveal(), SentinelPassword: o.SentinelPassword.Reveal(),
+		DB: o.DB, Dialer: o.Dial,
+		DialTimeout: o.Timeout, ReadTimeout: o.Timeout, WriteTimeout: o.Timeout,
 		ContextTimeoutEnabled: true,
 		PoolTimeout:           o.Timeout,
 		PoolSize:              o.PoolSize, MinIdleConns: o.MinIdleConns, PipelinePoolSize: -1,

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"strings"
@@ -123,7 +124,8 @@ func TestTLSPasswordAndDatabase(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{TLS: true, Password: "open sesame"})
 	opts := on(server)
-	opts.TLS, opts.Password, opts.DB = server.ClientTLS(), secret.New("open sesame"), 3
+	opts.Dial = (&tls.Dialer{Config: server.ClientTLS()}).DialContext
+	opts.Password, opts.DB = secret.New("open sesame"), 3
 	s := open(t, opts)
 	must(t, s.assign(t.Context(), 1))
 	must(t, s.Ping(t.Context()))
@@ -131,7 +133,7 @@ func TestTLSPasswordAndDatabase(t *testing.T) {
 	if must(t, err); !strings.Contains(response.(string), "db3:keys=1") {
 		t.Errorf("the record is not in database 3: %q", response)
 	}
-	opts.TLS = nil
+	opts.Dial = nil
 	refused(t, func() error { return open(t, opts).assign(t.Context(), 2) })
 }
 

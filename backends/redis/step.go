@@ -223,7 +223,7 @@ func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 
 // replicaTimeout returns how long to wait for Redis replicas, so that the response still arrives before ctx ends.
 func (s *Store) replicaTimeout(ctx context.Context) time.Duration {
-	left := min(s.opts.Timeout, s.opts.ReadTimeout)
+	left := s.opts.Timeout
 	if ends, ok := ctx.Deadline(); ok {
 		left = min(left, time.Until(ends))
 	}
