@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 const (
@@ -208,7 +209,7 @@ func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, *Engine)
 		engine := c.engine.Load()
 		if engine == nil {
 			_, reason := c.options.Observer.Health.Ready()
-			writeError(w, http.StatusServiceUnavailable, reason)
+			web.WriteError(w, http.StatusServiceUnavailable, reason)
 			return
 		}
 		h(w, r, engine)

@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 const (
@@ -71,16 +72,16 @@ type shownCopy struct {
 func readKeyRequest(w http.ResponseWriter, r *http.Request) (q keyRequest, ok bool) {
 	// Requiring JSON prevents cross-site request forgery, because HTML forms cannot send this content type.
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		writeError(w, http.StatusUnsupportedMediaType, "want application/json")
+		web.WriteError(w, http.StatusUnsupportedMediaType, "want application/json")
 		return q, false
 	}
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&q); err != nil {
-		writeError(w, http.StatusBadRequest,
+		web.WriteError(w, http.StatusBadRequest,
 			fmt.Sprintf("the request is not valid JSON of at most %d bytes: %v", maxRequestBytes, err))
 		return q, false
 	}
 	if q.Tenant == "" || q.Key == "" || strings.Contains(q.Tenant, ":") {
-		writeError(w, http.StatusBadRequest, "a tenant without a colon and a key are required")
+		web.WriteError(w, http.StatusBadRequest, "a tenant without a colon and a key are required")
 		return q, false
 	}
 	return q, true
@@ -197,14 +198,5 @@ func writeEngineError(w http.ResponseWriter, err error) {
 	case errors.Is(err, coord.ErrInvalidRequest):
 		status = http.StatusBadRequest
 	}
-	writeError(w, status, err.Error())
-}
-
-// writeError responds with an error, which the page shows.
-func writeError(w http.ResponseWriter, status int, message string) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(struct {
-		Error string `json:"error"`
-	}{message})
+	web.WriteError(w, status, err.Error())
 }

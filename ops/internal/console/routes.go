@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 // route is a handler with the role that its caller needs.
@@ -48,7 +49,7 @@ func (c *Console) withKeys(h http.HandlerFunc) http.HandlerFunc {
 		return h
 	}
 	return func(w http.ResponseWriter, _ *http.Request) {
-		writeError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
+		web.WriteError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net/http"
 	"time"
+
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 // stream calls serve, which sends server-sent events to a page. The function send fails when the
@@ -15,13 +17,13 @@ func (c *Console) stream(w http.ResponseWriter, r *http.Request, serve func(send
 	case c.streams <- struct{}{}:
 		defer func() { <-c.streams }()
 	default:
-		writeError(w, http.StatusServiceUnavailable, "too many open consoles")
+		web.WriteError(w, http.StatusServiceUnavailable, "too many open consoles")
 		return
 	}
 	control := http.NewResponseController(w)
 	// Lift the server's read timeout, which is meant for short requests.
 	if err := control.SetReadDeadline(time.Time{}); err != nil {
-		writeError(w, http.StatusInternalServerError, "this connection does not support streaming: "+err.Error())
+		web.WriteError(w, http.StatusInternalServerError, "this connection does not support streaming: "+err.Error())
 		return
 	}
 	out := &eventWriter{w: w, flush: control.Flush, plain: !acceptsGzip(r)}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/timeline"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 // traceResponse describes a traced read.
@@ -29,7 +30,7 @@ func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Eng
 	}
 	level, err := coord.ParseLevel(q.Consistency)
 	if err != nil {
-		writeError(w, http.StatusBadRequest, err.Error())
+		web.WriteError(w, http.StatusBadRequest, err.Error())
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), keyTimeout)
@@ -42,7 +43,7 @@ func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Eng
 	a := traceResponse{Found: err == nil, TookMillis: millis(time.Since(began))}
 	switch {
 	case errors.Is(err, coord.ErrTenantNotFound):
-		writeError(w, http.StatusNotFound, err.Error())
+		web.WriteError(w, http.StatusNotFound, err.Error())
 		return
 	case err != nil && !errors.Is(err, coord.ErrKeyNotFound):
 		a.Error = cut(err.Error(), maxErrorBytes)

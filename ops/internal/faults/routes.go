@@ -1,13 +1,14 @@
 package faults
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
 	"time"
+
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 // Cluster is what the HTTP routes under /dev/ control. Each method returns after the change has taken effect.
@@ -45,8 +46,8 @@ func Routes(c Cluster) http.Handler {
 		return c.Advance(by)
 	}})
 	mux.HandleFunc("/dev/", func(w http.ResponseWriter, _ *http.Request) {
-		fail(w, http.StatusNotFound,
-			errors.New("no such route; want /dev/nodes/ID/stop, /dev/nodes/ID/start, /dev/lose-responses, /dev/clock or /dev/reset"))
+		web.WriteError(w, http.StatusNotFound,
+			"no such route; want /dev/nodes/ID/stop, /dev/nodes/ID/start, /dev/lose-responses, /dev/clock or /dev/reset")
 	})
 	return mux
 }
@@ -60,7 +61,7 @@ type route struct {
 func (t route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		fail(w, http.StatusMethodNotAllowed, fmt.Errorf("the method is %.20s, want POST", r.Method))
+		web.WriteError(w, http.StatusMethodNotAllowed, fmt.Sprintf("the method is %.20s, want POST", r.Method))
 		return
 	}
 	value, err := t.argument(r.URL.RawQuery)
@@ -71,11 +72,11 @@ func (t route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case err == nil:
 		w.WriteHeader(http.StatusNoContent)
 	case errors.Is(err, ErrArgument):
-		fail(w, http.StatusBadRequest, err)
+		web.WriteError(w, http.StatusBadRequest, err.Error())
 	case errors.Is(err, ErrUnsupported):
-		fail(w, http.StatusConflict, err)
+		web.WriteError(w, http.StatusConflict, err.Error())
 	default:
-		fail(w, http.StatusServiceUnavailable, err)
+		web.WriteError(w, http.StatusServiceUnavailable, err.Error())
 	}
 }
 
@@ -94,10 +95,4 @@ func (t route) argument(rawQuery string) (string, error) {
 		}
 	}
 	return query.Get(t.parameter), nil
-}
-
-func fail(w http.ResponseWriter, status int, err error) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]string{"error": err.Error()}) // An error means that the client has gone.
 }

@@ -36,7 +36,12 @@ func RejectOperator(w http.ResponseWriter, _ *http.Request, f *entry.Failure) {
 		status = http.StatusUnauthorized
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
+	WriteError(w, status, f.Message)
+}
+
+// WriteError sends an error response in the format of the ops port.
+func WriteError(w http.ResponseWriter, status int, message string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]string{"error": f.Message}) // An error means that the client has gone.
+	_ = json.NewEncoder(w).Encode(map[string]string{"error": message}) // An error means that the client has gone.
 }
