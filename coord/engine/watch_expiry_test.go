@@ -119,10 +119,11 @@ func TestResumedWatchSendsExpiry(t *testing.T) {
 // The nodes have logged the expiry for a coordinator whose clock is ahead, before a watch lists the key as live.
 func TestWatchOfSlowerCoordinatorSendsExpiry(t *testing.T) {
 	run(t, func(t *testing.T) {
-		// Two nodes have no majority for either clock, so neither coordinator is corrected.
+		// Two nodes have no majority for either clock, so neither coordinator is corrected. With a difference of
+		// more than 2 s, both would refuse expiring values.
 		c := cluster.New(t, cluster.Config{Nodes: 2, ReplicationFactor: 2, Combined: true})
-		c.Node("n1").SetSkew(1900 * time.Millisecond)
-		c.Node("n2").SetSkew(-1900 * time.Millisecond)
+		c.Node("n1").SetSkew(950 * time.Millisecond)
+		c.Node("n2").SetSkew(-950 * time.Millisecond)
 		fast, slow := start(c, nil), start(c, nil)
 		putUntil(t, fast, "k", time.Now().Add(5*time.Second))
 		first := watch(t, fast, coord.WatchRequest{})
