@@ -15,7 +15,7 @@ const (
 // oversized lists the types that exceed a limit, with their exact sizes.
 // An entry may only shrink, and no entry may be added.
 var oversized = map[string]int{
-	"methods of ops/process.coordinator":               62,
+	"methods of ops/process.coordinator":               61,
 	"methods of rpc/redis/internal/script/lua.Machine": 55,
 	"methods of coord/internal/protocol.Write":         52,
 	"methods of coord/internal/protocol.Read":          63,
