@@ -200,6 +200,8 @@ func tracing(endpoint, ca string) (*config.Tracing, error) {
 	}
 	t := config.DefaultTracing()
 	t.TLS.CA = ca
+	// A storage node starts no traces, because a call without a trace is a coordinator's background work.
+	t.Exporter.SampleRatio = 0
 	if err := t.SetEndpoint(endpoint); err != nil {
 		return nil, err
 	}

@@ -70,6 +70,19 @@ func TestStorageReadsTheEnvironment(t *testing.T) {
 	}
 }
 
+// The coordinators decide what is sampled, so their probes of a node do not become traces.
+func TestStorageStartsNoTraces(t *testing.T) {
+	var got config.StorageProcess
+	if code := Run(t.Context(), strings.Fields("storage -id a -listen :1 -data d -trace-endpoint c:4317"), Env{
+		Storage: func(_ context.Context, s config.StorageProcess) error { got = s; return nil },
+	}); code != ExitDone {
+		t.Fatalf("exit %d", code)
+	}
+	if ratio := got.Tracing.Exporter.SampleRatio; ratio != 0 {
+		t.Errorf("the node samples %v of the calls without a trace", ratio)
+	}
+}
+
 // serveHealth serves h like the ops server.
 func serveHealth(t *testing.T, h *health.Health) string {
 	t.Helper()
