@@ -13,12 +13,17 @@ import (
 type Revocations struct {
 	Catalog *Catalog
 	Now     func() time.Time // Now is the clock by which tokens are issued.
+	// CheckClock fails if Now may be wrong.
+	CheckClock func() error
 }
 
 // Revoke ends the tokens of r's subject or tenant that are issued before the next whole second, once a majority of the
 // nodes knows it. The results are r with that second, and the time until then. Revoke ignores coord.MaxRevocations.
 func (v Revocations) Revoke(ctx context.Context, r coord.Revocation) (coord.Revocation, time.Duration, error) {
 	err := v.Catalog.changeTenant(ctx, r.Record().ID, func() error {
+		if err := v.CheckClock(); err != nil {
+			return err
+		}
 		r.Before = v.Now().Unix() + 1
 		return v.Catalog.fence.Revoke(ctx, r)
 	})

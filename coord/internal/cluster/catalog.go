@@ -17,7 +17,11 @@ func (c *Cluster) Catalog() *catalog.Catalog { return c.catalog }
 // time cannot be undone. It is not Clock.Wall, which the tests of applications advance without affecting tokens.
 func (c *Cluster) Revocations() catalog.Revocations {
 	now := func() time.Time { return time.Now().Add(c.Clock.Correction()) }
-	return catalog.Revocations{Catalog: c.catalog, Now: now}
+	check := func() error {
+		wall := c.Clock.Wall()
+		return c.Clock.CheckAll(wall, c.Clock.Now())
+	}
+	return catalog.Revocations{Catalog: c.catalog, Now: now, CheckClock: check}
 }
 
 // callCatalog reads or updates a node's copy of the topology and tenant records. A node that the current View lacks

@@ -81,15 +81,37 @@ func newClock(localWall func() time.Time, members func() []*Peer) *Clock {
 // to MaxClockTolerance. Until then, Wall may return a wrong local clock.
 func (c *Clock) Confirmed(at protocol.Instant) bool { return c.confirmedAt.Load() <= int64(at) }
 
-// Check fails if the clock of a node that has responded contradicts wall, the result of WallAt for an instant.
-func (c *Clock) Check(p *Peer, wall time.Time, at protocol.Instant) error {
+// Lead returns how far wall, the result of WallAt for an instant, is ahead of a node's clock. The result is 0 before
+// the node's first heartbeat.
+func (c *Clock) Lead(p *Peer, wall time.Time, at protocol.Instant) time.Duration {
 	h := p.Replica.Heartbeat()
-	offset := h.WallAt(c.TimeOf(at)).Sub(wall).Abs()
-	if h.Incarnation == 0 || offset <= MaxClockTolerance {
+	if h.Incarnation == 0 {
+		return 0
+	}
+	return wall.Sub(h.WallAt(c.TimeOf(at)))
+}
+
+// Check fails if a node's clock contradicts wall (see Lead).
+func (c *Clock) Check(p *Peer, wall time.Time, at protocol.Instant) error {
+	offset := c.Lead(p, wall, at).Abs()
+	if offset <= MaxClockTolerance {
 		return nil
 	}
 	return fmt.Errorf("its clock differs from this coordinator's by %v, and too few nodes have shown which is right; "+
 		"correct the wrong clock, or start the missing nodes", offset.Round(time.Second))
+}
+
+// CheckAll fails with coord.ErrNoQuorum if the clock was unconfirmed at the instant, and Check fails for any member.
+func (c *Clock) CheckAll(wall time.Time, at protocol.Instant) error {
+	if c.Confirmed(at) {
+		return nil
+	}
+	for _, p := range c.members() {
+		if err := c.Check(p, wall, at); err != nil {
+			return fmt.Errorf("%w: %s: %w", coord.ErrNoQuorum, p.Node.ID, err)
+		}
+	}
+	return nil
 }
 
 // correct clamps own, the local wall clock just after the instant now, to the nodes' clocks (see CorrectClock).

@@ -171,12 +171,14 @@ func (out *outCall) reply(now protocol.Instant) {
 // checkClock fails if the operation depends on the time, and the replica's clock contradicts that time. So a
 // coordinator whose clock is unconfirmed needs a quorum that agrees with the clock, and cannot end a value early.
 func (out *outCall) checkClock() error {
-	o := out.o
+	o, clock := out.o, out.o.x.cluster.Clock
 	o.timed = o.timed || o.kind == opRead && out.Held.Expires != 0
-	if !o.timed {
+	// A write that this replica rejects as too far ahead would stay on the others, and replace later writes.
+	tooFar := o.kind == opWrite && clock.Lead(out.peer, o.began, o.started) > coord.DefaultMaxClockOffset
+	if !o.timed && !tooFar {
 		return nil
 	}
-	return o.x.cluster.Clock.Check(out.peer, o.began, o.started)
+	return clock.Check(out.peer, o.began, o.started)
 }
 
 // wake tells the state machine that time has passed, unless the operation has ended or has no timer set.
@@ -337,7 +339,8 @@ func (o *operation) recycle() {
 // takeWrite fills in a write from the request. The caller holds mu.
 func (o *operation) takeWrite(req *coord.WriteRequest) {
 	o.traceFrom(req.Trace)
-	o.deletes, o.timed = req.Delete, req.TTL != 0
+	o.deletes = req.Delete
+	o.timed = req.TTL != 0
 	o.write.Prepare(o.x.env, o.deadline, req, o.newAttempt(req.IdempotencyKey, req.Stamp))
 }
 

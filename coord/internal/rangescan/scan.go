@@ -95,7 +95,7 @@ type scan struct {
 	known map[string]*coord.Entry // known has the entries of Previous, if values are wanted.
 }
 
-// Scan reads a span. It fails with a *coord.QuorumError if too few nodes respond.
+// Scan reads a span. It fails with coord.ErrNoQuorum if too few nodes respond, or if they leave the time in doubt.
 func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 	if err := x.Cluster.InFlight.Begin(); err != nil {
 		return nil, err
@@ -103,6 +103,8 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 	defer x.Cluster.InFlight.End()
 	s := &scan{Scanner: x, Request: req, known: map[string]*coord.Entry{}}
 	s.room.Store(int64(req.ValueBytes))
+	started := x.Cluster.Clock.Now()
+	wall := x.Cluster.Clock.WallAt(started)
 	page := s.firstPage()
 	for s.live < s.Limit && !s.span.Whole {
 		next, err := s.addPage(ctx, page)
@@ -114,6 +116,10 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 		}
 		page.After = next
 		page.Limit = min(pageGrowth*page.Limit, maxPage)
+	}
+	// The pages have brought the nodes' clocks, and a wrong clock would have hidden values as expired.
+	if err := x.Cluster.Clock.CheckAll(wall, started); err != nil {
+		return nil, err
 	}
 	return &s.span, nil
 }

@@ -45,6 +45,21 @@ func TestUnconfirmedClockDecidesNoExpiry(t *testing.T) {
 	}
 }
 
+// The nodes with the right time reject a timestamp that is hours ahead. On the others, it would replace later writes.
+func TestUnconfirmedClockLeavesNoWriteInTheFuture(t *testing.T) {
+	scenario{cluster.Config{Combined: true}, func(c *cluster.Cluster) {
+		c.Node("n3").Crash()
+		c.Coordinators[0].Crash()
+		c.Node("n1").SetSkew(2 * time.Hour)
+		c.Coordinators[0].Start()
+		write := coord.WriteRequest{Tenant: cluster.Tenant, Key: "plain", Value: []byte("v")}
+		_, err := c.Coordinators[0].Engine().KV.Write(c.Context(), write)
+		if failure, ok := errors.AsType[*coord.WriteError](err); !ok || failure.Outcome != coord.NotApplied {
+			c.Errorf("got error %v, want a write that is not applied", err)
+		}
+	}}.run(t)
+}
+
 // timedRequests returns the kinds of requests that depend on the first coordinator's clock.
 func timedRequests(c *cluster.Cluster) map[string]func() error {
 	ctx, e := c.Context(), c.Coordinators[0].Engine()
@@ -61,6 +76,17 @@ func timedRequests(c *cluster.Cluster) map[string]func() error {
 		"an update": func() error {
 			update := func(coord.State, time.Time) (coord.Mutation, any) { return set, nil }
 			_, err := e.KV.Update(ctx, coord.UpdateRequest{Tenant: cluster.Tenant, Key: "other", Update: update})
+			return err
+		},
+		"a range": func() error {
+			run := func(coord.ReadView) (map[string]coord.Mutation, any, error) { return nil, nil, nil }
+			req := coord.TransactionRequest{Tenant: cluster.Tenant, Run: run}
+			req.Ranges = []*coord.RangeAccess{{Prefix: "lock", Limit: 1}}
+			_, err := e.Transactions.Transact(ctx, req)
+			return err
+		},
+		"a revocation": func() error {
+			_, _, err := e.Cluster.Revocations().Revoke(ctx, coord.Revocation{Subject: "leaver"})
 			return err
 		},
 		"a transaction": func() error {
