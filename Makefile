@@ -155,13 +155,15 @@ proto: ## regenerate the code from rpc/*pb/*.proto
 	cd rpc && $(GO) run $(BUF) generate
 
 FUZZTIME ?= 30s
+# By default, Go spends up to a minute on shortening each input with new coverage, and tries no others meanwhile.
+FUZZFLAGS = -fuzztime $(FUZZTIME) -fuzzminimizetime 50x
 
 fuzz: ## all fuzz targets, each for FUZZTIME; FUZZSTAMPS=directory omits those that passed in an earlier run
 	@grep -rEo --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's|/[^/]*:func | |' | sort | \
 	while read -r package target; do \
 		$(if $(FUZZSTAMPS),stamp="$(FUZZSTAMPS)/$$package/$$target"; test -d "$$stamp" && continue;) \
 		echo "$$package $$target"; \
-		$(TEST) $$package -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) </dev/null || exit 1; \
+		$(TEST) $$package -run '^$$' -fuzz "^$$target\$$" $(FUZZFLAGS) </dev/null || exit 1; \
 		$(if $(FUZZSTAMPS),mkdir -p "$$stamp";) \
 	done
 
