@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -14,6 +15,22 @@ import (
 // transactions. After an error, work has not run.
 func (g *Gate) Compute(ctx context.Context, tenant string, began time.Time, work func()) error {
 	return g.limiter.Compute(ctx, tenant, limit.Earlier(ctx, began.Add(g.opts.ReadTimeout)), 0, work)
+}
+
+// Prepare calls work, which decodes or validates a request, and returns its error. If the cost, in bytes handled, is
+// above coord.CheapBytes, work waits as in Compute, and does not run for a tenant that has overdrawn its byte rate.
+func (g *Gate) Prepare(ctx context.Context, tenant string, cost int, work func() error) (err error) {
+	if cost <= coord.CheapBytes {
+		return work()
+	}
+	if err := check.Tenant(tenant); err != nil {
+		return err
+	}
+	if err := g.limiter.Prepay(tenant, 0); err != nil {
+		return err
+	}
+	refused := g.Compute(ctx, tenant, time.Now(), func() { err = work() })
+	return cmp.Or(refused, err)
 }
 
 // entryBytes is about the memory of a scanned name, without the bytes of the name and the value.

@@ -50,7 +50,13 @@ func (s *service) Transact(
 	ctx context.Context, req *coordinatorpb.TransactRequest,
 ) (*coordinatorpb.TransactResponse, error) {
 	req.TenantId = strings.Clone(req.TenantId) // A cached tenant id must not keep the whole message in memory.
-	program, err := steps.Compile(s.gate, req)
+	var program *steps.Program
+	err := s.gate.Prepare(ctx, req.TenantId, steps.Cost(req), func() (err error) {
+		if err = checkKnown(req.ProtoReflect()); err == nil {
+			program, err = steps.Compile(s.gate, req)
+		}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

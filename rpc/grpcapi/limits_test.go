@@ -2,12 +2,14 @@ package grpcapi
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
@@ -298,3 +300,22 @@ func benchmarkUnary(b *testing.B, name string, request codec.Message) {
 // without gRPC and with an engine that does nothing.
 func BenchmarkUnaryWrite(b *testing.B) { benchmarkUnary(b, entry.WriteKey.Name, aWrite) }
 func BenchmarkUnaryRead(b *testing.B)  { benchmarkUnary(b, entry.ReadKey.Name, aRead) }
+
+// Validating thousands of steps is costly, so a tenant that has overdrawn its rate is refused first.
+func TestLargeTransactionIsRefusedUnread(t *testing.T) {
+	engine := &script{write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
+		return coord.WriteResult{Level: coord.Quorum}, nil
+	}}
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10}})
+	client, ctx := pb.NewCoordinatorServiceClient(conn), testContext(t)
+	invalid := newer(&pb.Step{Kind: pb.Step_KIND_READ, Key: "k"})
+	large := &pb.TransactRequest{TenantId: "shop", Then: slices.Repeat([]*pb.Step{invalid}, 1000)}
+	if _, err := client.Transact(ctx, large); status.Code(err) != codes.InvalidArgument {
+		t.Errorf("within the rate: got %v, want the unknown field refused", err)
+	}
+	if _, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "shop", Key: "k", Value: make([]byte, 10_000)}); err != nil {
+		t.Fatal(err)
+	}
+	_, err := client.Transact(ctx, large)
+	failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
+}

@@ -81,6 +81,9 @@ func receive(ctx context.Context, c *entry.Call, decode func(any) error, message
 	if err := c.Allow(); err != nil || c.Method.ReadOnly() {
 		return err
 	}
+	if c.Method == entry.Transact {
+		return nil // A transaction can have thousands of messages, so its handler checks them in the tenant's turn.
+	}
 	return checkKnown(message.(proto.Message).ProtoReflect())
 }
 

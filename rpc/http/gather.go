@@ -10,6 +10,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -83,8 +84,9 @@ func (g *gathering) run(ctx context.Context) error {
 				g.gate.Reject(&o.Operation, &entry.KeyRequest{Tenant: g.in.Tenant, Key: c.Key}, err, o)
 			}
 		}
-		// A transaction never waits in start, and is decoded here so that a request decodes one at a time.
-		if c.Transaction == nil && g.gate.Limiter().MayWait(g.in.Tenant) {
+		// A small transaction never waits in start, and is decoded here so that a request decodes one at a time.
+		// A large one waits for the tenant's turn.
+		if len(c.Transaction) > coord.CheapBytes || c.Transaction == nil && g.gate.Limiter().MayWait(g.in.Tenant) {
 			go start()
 		} else {
 			start()
@@ -141,7 +143,7 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 	if o.Method == entry.Transact {
 		single := transactInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs}
 		single.Tenant, single.RawBody = g.in.Tenant, c.Transaction
-		if o.program, err = single.compile(g.gate); err != nil {
+		if o.program, err = single.prepare(ctx, g.gate); err != nil {
 			return err
 		}
 		o.program.Timeout, o.program.Traceparent = o.timeout(ctx, c), c.Traceparent

@@ -99,7 +99,7 @@ func (s *service) transactions(api huma.API) {
 }
 
 func (s *service) transact(ctx context.Context, in *transactInput, out *transactOutput) error {
-	program, err := in.compile(s.gate)
+	program, err := in.prepare(ctx, s.gate)
 	if err != nil {
 		return err
 	}
@@ -124,6 +124,15 @@ func transactBody(m *pb.TransactResponse) transactOutputBody {
 		results[i] = stepResult{r.Absent, value, entries, r.Deleted, r.LastKey}
 	}
 	return transactOutputBody{Success: true, Matched: m.Matched, Results: results, IsDuplicate: m.IsDuplicate}
+}
+
+// prepare decodes and validates the transaction, in the tenant's turn if the body is large.
+func (in *transactInput) prepare(ctx context.Context, gate *entry.Gate) (program *steps.Program, err error) {
+	err = gate.Prepare(ctx, in.Tenant, len(in.RawBody), func() (err error) {
+		program, err = in.compile(gate)
+		return err
+	})
+	return program, err
 }
 
 func (in *transactInput) compile(gate *entry.Gate) (*steps.Program, error) {

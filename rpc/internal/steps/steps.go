@@ -28,6 +28,12 @@ const (
 	envelopeBytes   = 128
 )
 
+// Cost estimates the work of validating a request, for entry.Gate.Prepare.
+func Cost(req *pb.TransactRequest) int {
+	const elementCost = 64
+	return elementCost * (len(req.Compare) + len(req.Then) + len(req.Otherwise))
+}
+
 // Compile validates a request, and converts the request to a transaction.
 func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
 	p := &Program{gate: gate, responseBytes: responseBytes, valueBytes: responseBytes}

@@ -189,3 +189,21 @@ func TestGatheredCallsContinueTheirOwnTraces(t *testing.T) {
 		}
 	})
 }
+
+// Decoding a large transaction is costly, so a tenant that has overdrawn its rate is refused first.
+func TestLargeTransactionIsRefusedUnread(t *testing.T) {
+	withHTTPClient(t, func(s *site, c *httpClient) {
+		invalid := `{"than":"` + strings.Repeat("x", coord.CheapBytes) + `"}`
+		want := func(reason string) {
+			alone, _, _ := c.do(http.MethodPost, tenantPath+"/transactions", invalid)
+			gathered := c.gather(`{"op":"transact","transaction":` + invalid + `}`)[0].Error
+			if alone.reason != reason || gathered.Reason != reason {
+				t.Errorf("got %v alone and %v gathered, want %s", alone, gathered, reason)
+			}
+		}
+		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(1000))})
+		want("INVALID_REQUEST")
+		c.Put([]string{"large"}, []string{strings.Repeat("v", 10_000)})
+		want("RATE_LIMIT_EXCEEDED")
+	})
+}
