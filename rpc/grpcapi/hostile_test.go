@@ -354,7 +354,7 @@ func TestResponsesThatNobodyReads(t *testing.T) {
 			}
 			break
 		}
-		eventually(t, "the response is counted", func() bool { return limiter.Bytes() > int64(waiting+1)*largeValue1M*3/4 })
+		eventually(t, "the response is counted", func() bool { return limiter.Bytes() > int64(waiting)*largeValue1M+largeValue1M/4 })
 	}
 	if waiting != most/4/largeValue1M {
 		t.Errorf("%d responses of 1 MiB wait, want a quarter of %d MiB", waiting, most>>20)
