@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // instant is an engine that answers reads immediately.
@@ -216,4 +217,31 @@ func TestPanicFreesTheLimits(t *testing.T) {
 	if l := g.Limiter(); failure == nil || failure.Code != Internal || l.InFlight() != 0 || l.Bytes() != 0 {
 		t.Errorf("got %+v, with %d operations and %d bytes held", failure, l.InFlight(), l.Bytes())
 	}
+}
+
+// A tenant without a byte rate is never refused unread, so only the turns keep its large requests from using all cores.
+func TestLargeRequestIsPreparedInTheTenantsTurn(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		g, err := New(Options{Engine: &Engine{Tenants: &instant{}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		invalid := errors.New("invalid")
+		prepare := func(tenant string, cost int) error {
+			return g.Prepare(t.Context(), tenant, cost, func() error { return invalid })
+		}
+		busy := g.Limiter().Account("busy")
+		for busy.AwaitTurn(t.Context(), time.Now().Add(time.Second)) == nil {
+			defer busy.EndTurn()
+		}
+		if err := prepare("busy", coord.CheapBytes+1); !errors.Is(err, limit.ErrOverloaded) {
+			t.Errorf("a large request without a free turn: got %v, want an overload", err)
+		}
+		if err := prepare("busy", coord.CheapBytes); !errors.Is(err, invalid) {
+			t.Errorf("a small request: got %v, want the error of its work", err)
+		}
+		if err := prepare("other", coord.CheapBytes+1); !errors.Is(err, invalid) {
+			t.Errorf("a large request of another tenant: got %v, want the error of its work", err)
+		}
+	})
 }
