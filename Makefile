@@ -174,7 +174,7 @@ sim: ## the simulator; SEED=n replays one seed, RUNS=n sets the number of runs (
 cluster: ## the real engine in virtual time with random faults; RUNS=n sets the number of runs, SEED=n the first seed
 	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults -cluster.runs=$(or $(RUNS),100) -cluster.seed=$(or $(SEED),1)
 
-month: ## a quiet month in virtual time, which must not grow in memory, disk or work; DAYS=n, a multiple of 4; over a minute of CPU time a day
+month: ## a quiet month in virtual time, which must not grow in memory, disk or work; DAYS=n, a multiple of 4; minutes of CPU time a day
 	$(TEST) ./ops/test/engine/quiet -count=1 -cpu 1 -v -timeout 0 -quiet.days=$(or $(DAYS),28) -quiet.day=24h
 
 faults: build ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... or all the kinds, RATE=n limits the operations per second, SHAPE=separate has separate coordinators and Redis, QUICK=1 fails on operations of more than 2 s
