@@ -112,7 +112,7 @@ STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
 SOAK    = test-soak applications redis-suite sim $(addprefix cluster-,$(shell seq 1 100 500)) month planted fuzz scale hostile \
 	$(addprefix faults-,$(shell seq 1 100 600)) separate race
 
-soak: ## the slowest tier, for about three hours; can be resumed; `.ci/run soak` also installs what it needs
+soak: ## the slowest tier, for several hours; can be resumed; `.ci/run soak` also installs what it needs
 	@git diff --quiet HEAD -- $(PRODUCT) || { echo "commit the changes of the program first: the stamps belong to a commit"; exit 1; }
 	@CI=true $(MAKE) -j1 $(addprefix $(STAMPS)/,$(SOAK))
 	@cd $(STAMPS) && awk '{ print FILENAME, $$1, "s"; all += $$1 } END { print "passed, in", int(all / 60), "minutes" }' $(SOAK)
@@ -127,12 +127,14 @@ soak_cluster = cluster RUNS=100 SEED=$(lastword $(subst -, ,$*))
 soak_faults  = faults FOR=10m FAULTS=all SEED=$(lastword $(subst -, ,$*))
 soak_separate = faults FOR=5m FAULTS=all SHAPE=separate
 soak_fuzz    = fuzz FUZZSTAMPS=$(STAMPS)/fuzzed
-soak_race    = race RACE=./...
+soak_race    = race RACE=./... RACETIME=2h
 
 RACE ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient ./ops/test/support/virtualtime
+# The soak needs more, because the race detector confines the cluster tests to one processor.
+RACETIME ?= 30m
 
 race: build ## the quick tests of the packages RACE, with the race detector; needs a C compiler
-	CGO_ENABLED=1 $(PROCESS) -race -timeout 30m $(RACE)
+	CGO_ENABLED=1 $(PROCESS) -race -timeout $(RACETIME) $(RACE)
 
 lint: ## formatting, vet and staticcheck, for the tests of all tiers too
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }

@@ -26,7 +26,7 @@ func TestManyClustersAreSmallAndLeaveNothing(t *testing.T) {
 	const most = 20 << 20
 	clusters := int64(50)
 	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		clusters = 10 // Under the race detector, the idle work of 50 clusters can saturate a small machine.
+		clusters = 3 // Under the race detector, the idle work of a few more clusters can saturate a small machine.
 	}
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)

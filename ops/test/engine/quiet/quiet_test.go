@@ -1,5 +1,8 @@
+//go:build !race
+
 // Package quiet_test checks that the cost of a quiet cluster does not grow with time. The test has a package, and so
-// a process, of its own, because the test measures the heap and the goroutines.
+// a process, of its own, because the test measures the heap and the goroutines. The race detector makes pools drop
+// their items at random, which would count as growth.
 package quiet_test
 
 import (
