@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -287,9 +288,14 @@ func sameStored(t *testing.T, got, want map[string]*pb.StoredVersion) {
 		if head.Expires != 0 {
 			ending++
 		}
-		if g := got[key]; !bytes.Equal(g.GetHead(), w.GetHead()) || !bytes.Equal(g.GetValue(), w.GetValue()) {
+		have, _, _ := headcodec.DecodeHead(got[key].GetHead(), nil)
+		sameValue := bytes.Equal(got[key].GetValue(), w.GetValue())
+		if key == "k-ended" { // Each cluster drops the bytes of an expired value in its own time.
+			sameValue = sameValue || have.Stripped || head.Stripped
+			have.Stripped = head.Stripped
+		}
+		if !sameValue || !reflect.DeepEqual(have, head) {
 			if wrong++; wrong < 5 {
-				have, _, _ := headcodec.DecodeHead(g.GetHead(), nil)
 				t.Errorf("%s is %v, want %v", key, &have, &head)
 			}
 		}
