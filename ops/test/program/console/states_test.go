@@ -136,8 +136,9 @@ maintenance { bytes_per_second = 4000 }
 	}
 	allIsWell(t, ctx)
 
-	// So much data that bytes_per_second keeps the migration from ending.
-	client(t, "bench", "-addr", grpc, "-tenant", "bank", "-mix", "write", "-workers", "2", "-count", "40", "-keys", "40", "-value-size", "1000000", "-keep")
+	// So much data that bytes_per_second keeps the migration from ending. The values are small, because the progress
+	// appears only after the first range of keys has been copied.
+	client(t, "bench", "-addr", grpc, "-tenant", "bank", "-mix", "write", "-workers", "2", "-count", "800", "-keys", "800", "-value-size", "4000", "-keep")
 	storage(4)
 	verdict(t, ctx, "warn", "Data is moving: storage-4 joins.")
 	waitFor(t, ctx, `document.getElementById('migration').textContent.includes('storage-4 joins: ')`)
