@@ -445,9 +445,9 @@ func TestSeveralCoordinators(t *testing.T) {
 }
 
 // With idempotency keys, no operation fails or takes effect twice while coordinators
-// restart and streams end.
+// restart and streams end. The test is not parallel, because other tests could delay
+// every request for longer than a stream lives.
 func TestRestartsAndAgeing(t *testing.T) {
-	t.Parallel()
 	e := newEngine(t)
 	age := func(o *grpcapi.Options) { o.MaxPipelineAge = 20 * time.Millisecond }
 	address, stop := serve(t, e, "", age)
