@@ -107,7 +107,7 @@ redis-suite: build ## Redis's own tests on the Redis port; first run `ops/test/c
 # Each step that passes leaves a stamp with its seconds, so an interrupted soak continues with the
 # next one. The stamps belong to the last commit that changed the program.
 PRODUCT = go.mod main.go backends coord ring rpc ops/cli ops/config ops/deploy/systemd ops/internal ops/pairdbtest ops/process \
-	':!*_test.go' ':!*/testdata/*' ':!rpc/clients'
+	':!*_test.go' ':!*/testdata/*' ':!rpc/clients' ':!backends/postgrestest'
 STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
 SOAK    = test-soak applications redis-suite sim $(addprefix cluster-,$(shell seq 1 100 500)) month planted fuzz scale hostile \
 	$(addprefix faults-,$(shell seq 1 100 600)) separate race
@@ -130,7 +130,7 @@ soak_fuzz    = fuzz FUZZSTAMPS=$(STAMPS)/fuzzed
 soak_race    = race RACE=./... RACETIME=2h
 
 RACE ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient ./ops/test/support/virtualtime
-# The soak needs more, because the race detector confines the cluster tests to one processor.
+# The soak needs more time, because the race detector confines the cluster tests to one processor.
 RACETIME ?= 30m
 
 race: build ## the quick tests of the packages RACE, with the race detector; needs a C compiler

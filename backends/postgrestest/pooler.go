@@ -46,6 +46,11 @@ func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) s
 			tb.Error(err)
 		}
 	})
+	// Given a plain password, PgBouncer would derive the secret at each login, in the thread that serves all statements.
+	secret, err := s.scramSecret()
+	if err != nil {
+		tb.Fatal(err)
+	}
 	users, config, output := filepath.Join(dir, "users"), filepath.Join(dir, "ini"), filepath.Join(dir, "log")
 	lines := append([]string{
 		"[databases]", fmt.Sprintf("* = host=127.0.0.1 port=%d", s.port),
@@ -53,7 +58,7 @@ func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) s
 		"auth_type = scram-sha-256", "auth_file = " + users, "pool_mode = transaction", "default_pool_size = 3",
 	}, settings...)
 	for name, text := range map[string]string{
-		users: fmt.Sprintf("%q %q\n", User, Password), config: strings.Join(lines, "\n") + "\n",
+		users: fmt.Sprintf("%q %q\n", User, secret), config: strings.Join(lines, "\n") + "\n",
 	} {
 		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
 			tb.Fatal(err)
@@ -101,4 +106,17 @@ func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) s
 			tb.Fatalf("pgbouncer does not start: %v\n%s", err, text)
 		}
 	}
+}
+
+// scramSecret returns the password of User in the form in which the server stores it.
+func (s *Server) scramSecret() (secret string, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	conn, err := pgx.Connect(ctx, s.url(admin, admin))
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close(ctx)
+	err = conn.QueryRow(ctx, "SELECT rolpassword FROM pg_authid WHERE rolname = $1", User).Scan(&secret)
+	return secret, err
 }

@@ -14,9 +14,7 @@ import (
 func TestClusterBehindAPooler(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, harness.Shape{})
-	// With SCRAM, PgBouncer's one thread derives a key for each login. On a busy machine, that delays statements
-	// beyond their deadlines, which causes more logins. The tests of the Postgres backend cover SCRAM.
-	c.Database = c.Postgres.Pooler(t, c.Database, "pool_mode = transaction", "auth_type = plain")
+	c.Database = c.Postgres.Pooler(t, c.Database, "pool_mode = transaction")
 	c.Start()
 	load, all := harness.NewLoad(t), c.All().Client(client.Options{IdempotentWrites: true})
 	load.Run(3, 20*time.Millisecond, load.OwnKeys(all), load.Increments(all))
