@@ -288,9 +288,13 @@ func sameStored(t *testing.T, got, want map[string]*pb.StoredVersion) {
 		if head.Expires != 0 {
 			ending++
 		}
-		have, _, _ := headcodec.DecodeHead(got[key].GetHead(), nil)
+		have, _, err := headcodec.DecodeHead(got[key].GetHead(), nil)
+		if err != nil {
+			t.Fatalf("the restored key %s: %v", key, err)
+		}
 		sameValue := bytes.Equal(got[key].GetValue(), w.GetValue())
-		if key == "k-ended" { // Each cluster drops the bytes of an expired value in its own time.
+		if head.Expired(time.Now()) {
+			// Each cluster drops the bytes of an expired value in its own time.
 			sameValue = sameValue || have.Stripped || head.Stripped
 			have.Stripped = head.Stripped
 		}
