@@ -4,13 +4,12 @@ import (
 	"io"
 	"os"
 	"runtime"
-	"runtime/debug"
-	"slices"
 	"testing"
 
 	"go.uber.org/goleak"
 
 	"github.com/pairdb/coordinator/ops/pairdbtest"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -25,7 +24,7 @@ func memoryInUse() int64 {
 func TestManyClustersAreSmallAndLeaveNothing(t *testing.T) {
 	const most = 20 << 20
 	clusters := int64(50)
-	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if virtualtime.RaceDetector {
 		clusters = 3 // Under the race detector, the idle work of a few more clusters can saturate a small machine.
 	}
 	dir := t.TempDir()

@@ -1,8 +1,5 @@
-//go:build !race
-
 // Package quiet_test checks that the cost of a quiet cluster does not grow with time. The test has a package, and so
-// a process, of its own, because the test measures the heap and the goroutines. The race detector makes pools drop
-// their items at random, which would count as growth.
+// a process, of its own, because the test measures the heap and the goroutines.
 package quiet_test
 
 import (
@@ -21,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 var (
@@ -202,6 +200,9 @@ func TestQuietMonth(t *testing.T) {
 		early := q.liveWeek(t)
 		q.liveWeek(t)
 		last := q.liveWeek(t)
+		if virtualtime.RaceDetector {
+			delete(last, "allocated bytes") // The detector makes pools drop their items at random.
+		}
 		for _, name := range slices.Sorted(maps.Keys(last)) {
 			if last[name] > early[name]+early[name]/10+slack[name] {
 				c.Errorf("%s: %d in the last week, %d in the second", name, last[name], early[name])

@@ -2,4 +2,7 @@
 
 package virtualtime
 
+// RaceDetector is set if the race detector is on.
+const RaceDetector = false
+
 func limitProcessors() (restore func()) { return func() {} }

@@ -7,6 +7,9 @@ import (
 	"sync"
 )
 
+// RaceDetector is set if the race detector is on.
+const RaceDetector = true
+
 // limit is global because GOMAXPROCS is.
 var limit struct {
 	sync.Mutex
