@@ -279,8 +279,8 @@ func (g *credentialCommands) signToken(file string) error {
 	dir := cmp.Or(g.authority, g.dev)
 	id, found := certs.KeyID(dir)
 	if !found && g.dev == "" {
-		return fmt.Errorf("%s has no key that signs tokens; for a new cluster, run: coordinator certs -authority %[1]s",
-			dir)
+		return fmt.Errorf("found no key that signs tokens in %s; name the cluster's authority, "+
+			"or only for a new cluster run: coordinator certs -authority %[1]s", dir)
 	}
 	g.token.KeyID = cmp.Or(g.token.KeyID, id)
 	token, key, err := certs.Sign(dir, g.token)

@@ -159,8 +159,8 @@ func backlogNotes(n *pb.NodeStatus) (notes []string) {
 	} else if n.GetHints() > 0 {
 		add("has missed %s. It gets them when it is up.", human.Count(n.GetHints(), "write"))
 	}
-	if n.GetDirtyRanges() > 0 {
-		add("has missed writes that were not kept. %d ranges will be compared with other replicas.", n.GetDirtyRanges())
+	if ranges := int64(n.GetDirtyRanges()); ranges > 0 {
+		add("may lack writes in %s. It gets them from the other replicas.", human.Count(ranges, "range"))
 	}
 	return notes
 }

@@ -152,7 +152,7 @@ func TestCredentials(t *testing.T) {
 		}
 		return strings.TrimSpace(o.out)
 	}
-	expect(ExitFailed, "run: coordinator certs -authority ca", "token -authority ca -subject ada -role admin")
+	expect(ExitFailed, "only for a new cluster run: coordinator certs -authority ca", "token -authority ca -subject ada -role admin")
 	expect(ExitDone, "created an authority in ca", "certs -authority ca a b,10.0.0.2")
 	expect(ExitDone, "renewed hosts/b/host.pem", "certs -authority ca b")
 	expect(ExitDone, "created apps/shop/client.pem", "certs -authority ca -out apps -role client shop")

@@ -55,7 +55,7 @@ func TestOutputFitsTheScreen(t *testing.T) {
 		}
 	}
 	out := run(t, addr, "", "status").out
-	for _, want := range []string{"1996 writes", "7 ranges", "other coordinators: the metadata store does not respond", "storage-1.stor…:50052"} {
+	for _, want := range []string{"1996 writes", "may lack writes in 7 ranges", "other coordinators: the metadata store does not respond", "storage-1.stor…:50052"} {
 		if !strings.Contains(human.OneLine(out), want) {
 			t.Errorf("status lacks %q:\n%s", want, out)
 		}

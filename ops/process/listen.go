@@ -41,7 +41,8 @@ func (p *process) bind(address, flag string) (net.Listener, error) {
 type addressInUse struct{ address, flag string }
 
 func (e *addressInUse) Error() string {
-	return fmt.Sprintf("address %s is in use; choose another with %s HOST:PORT", e.address, e.flag)
+	return fmt.Sprintf("address %s is in use; unless this server runs already, choose another with %s HOST:PORT",
+		e.address, e.flag)
 }
 
 func (e *addressInUse) Unwrap() error { return syscall.EADDRINUSE }

@@ -37,7 +37,8 @@ func (c *Checker) MayAdd(ctx context.Context, t *coord.Topology) error {
 	}
 	known := slices.ContainsFunc(c.Blocks, func(b coord.StorageNode) bool { return t.Known(b.ID) })
 	what := fmt.Sprintf("the storage_node blocks name no member of cluster %s, such as %s at %s;"+
-		" correct the metadata block, or add the block of a member", t.Cluster, t.Nodes[0].ID, t.Nodes[0].Address())
+		" correct the metadata block (a new cluster needs its own database), or add the block of a member",
+		t.Cluster, t.Nodes[0].ID, t.Nodes[0].Address())
 	switch {
 	case copied != nil, !known, responses == len(c.Blocks):
 		return cmp.Or(copied, refuse("%s", what))

@@ -84,7 +84,8 @@ func (r Remedy) Template() string {
 		CheckDirectory: "Check its address and its data directory: %s",
 		AcceptOlder: "It is rebuilt by itself if enough other nodes are up. If the whole cluster was " +
 			"restored from copies: `coordinator node accept-older %s`",
-		FindOldDisk: "If its old disk exists, stop all such nodes, correct their volumes or data directories, " +
+		FindOldDisk: "If this is meant to be a new cluster, give it another, empty database. " +
+			"If the node's old disk exists, stop all such nodes, correct their volumes or data directories, " +
 			"and start them. Otherwise it is rebuilt by itself once it and the other replicas are up. " +
 			"Only if their disks are lost too, start them on empty disks, and accept the loss of writes: " +
 			"`coordinator node add -accept-data-loss %s %s`",

@@ -85,7 +85,7 @@ func TestUnmountedVolumesRetireNoDisk(t *testing.T) {
 					queued = append(queued, f.Add(n))
 				}
 				f.wantStuck(queued[0], coord.MigrationPending)
-				f.wantStatus("Node n1 was started on an empty disk", "stop all such nodes")
+				f.wantStatus("Node n1 was started on an empty disk", "stop all such nodes", "give it another, empty database")
 				for n := range disks {
 					n.Crash()
 				}

@@ -59,7 +59,7 @@ func TestWorstMistakes(t *testing.T) {
 		{copied, emptyStore, "storage-1", "is a copy"},
 		{copied, liveStore, "storage-1", "is a copy"},
 		{t.TempDir(), liveStore, "storage-1", "runs already"},
-		{t.TempDir(), liveStore, "staging", "name no member"},
+		{t.TempDir(), liveStore, "staging", "a new cluster needs its own database"},
 	} {
 		staging := live.Apart()
 		staging.Database = tc.store

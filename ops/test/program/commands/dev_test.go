@@ -62,7 +62,8 @@ func TestAddressInUse(t *testing.T) {
 	for flag, address := range map[string]string{"-listen": dev.GRPC, "-ops-listen": dev.Ops} {
 		args := []string{"-dev", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0", flag, address}
 		_, stderr, code := harness.RunCommand(t, nil, args...)
-		if code != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, address) || !strings.Contains(stderr, flag) {
+		want := address + " is in use; unless this server runs already, choose another with " + flag
+		if code != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, want) {
 			t.Errorf("%s in use: exit %d, %q", flag, code, stderr)
 		}
 	}
