@@ -28,9 +28,9 @@ export class Connections {
     if (!cert !== !key) throw invalid("only one of cert and key is set, want both or neither");
     if (fetch && (ca || cert)) throw invalid("fetch is set, which would ignore ca and cert");
     this.#root = `/v1/tenants/${encodeURIComponent(tenant)}/`;
-    this.#fetch = fetch;
-    const tls = { ...POOL, ca: pemOf("ca", ca), cert: pemOf("cert", cert), key: pemOf("key", key) };
-    if (!fetch) this.#agents = { plain: new http.Agent(POOL), secure: new https.Agent(tls) };
+    const tls = { ca: pemOf("ca", ca), cert: pemOf("cert", cert), key: pemOf("key", key) };
+    this.#fetch = fetch ?? fetchOfOldBun(tls);
+    if (!this.#fetch) this.#agents = { plain: new http.Agent(POOL), secure: new https.Agent({ ...POOL, ...tls }) };
   }
 
   close(): void {
@@ -76,6 +76,13 @@ export class Connections {
     const { status, headers, body } = await fetch(url, { ...outgoing, redirect: "manual", signal: scope.newSignal() });
     return { status, header: (name) => headers.get(name) ?? undefined, chunks: body ?? new Blob([]).stream() };
   }
+}
+
+/** Returns `fetch` under a Bun before 1.3.14, whose `node:http` may stop reading a response. */
+function fetchOfOldBun(tls: object): ClientOptions["fetch"] {
+  const { bun } = process.versions;
+  if (!bun || bun.localeCompare("1.3.14", "en", { numeric: true }) >= 0) return undefined;
+  return (url, init) => fetch(url, { ...init, tls } as RequestInit);
 }
 
 /** Returns the text of an option that is PEM, or the path of a PEM file. */

@@ -185,5 +185,5 @@ export function breakageOf(error: unknown, { url, hasResponded }: Coordinator): 
 }
 
 function neverConnected({ syscall, code, message }: NodeJS.ErrnoException): boolean {
-  return /^(connect|getaddrinfo) |ECONNREFUSED|CONNECT_TIMEOUT/.test(`${syscall} ${code} ${message}`);
+  return /^(connect|getaddrinfo) |ECONNREFUSED|ConnectionRefused|CONNECT_TIMEOUT/.test(`${syscall} ${code} ${message}`);
 }

@@ -48,6 +48,21 @@ test("requests and streams use TLS with a client certificate", async () => {
   assert.equal(mirror.get("k")?.text(), "v");
 });
 
+test("only an old Bun sends with its fetch, which gets the certificates", async (t) => {
+  const refusal = Object.assign(new Error("Unable to connect"), { code: "ConnectionRefused" });
+  const { mock } = t.mock.method(globalThis, "fetch", (..._: unknown[]) => Promise.reject(refusal));
+  t.after(() => delete process.versions.bun);
+  for (const version of ["1.3.14", "1.10.0"]) {
+    process.versions.bun = version;
+    await connect({}).put("k", "v");
+  }
+  process.versions.bun = "1.3.9";
+  const write = connect({}).put("k", "v", { timeout: 1000 });
+  await assert.rejects(write, { outcome: "not_applied" });
+  const tls = { ca: String(pem("ca")), cert: String(pem("client")), key: String(pem("client-key")) };
+  assert.deepEqual((mock.calls[0]?.arguments[1] as { tls: object }).tls, tls);
+});
+
 test("nothing is sent to a coordinator that is not trusted", async () => {
   const db = connect({ ca: undefined });
   await assert.rejects(db.put("k", 1), { reason: "BAD_CERTIFICATE", outcome: "not_applied", attempts: 1 });
