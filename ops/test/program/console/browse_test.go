@@ -78,7 +78,9 @@ func TestKeyBrowser(t *testing.T) {
 		waitFor(t, ctx, `document.getElementById('edit').hidden`)
 	}
 	says(t, ctx, "#keys tr", "5000 B")
-	do(t, ctx, click("#keys [data-key]"), chromedp.Reload())
+	do(t, ctx, click("#keys [data-key]"))
+	says(t, ctx, "#value", markup) // An earlier reload could overtake the link, and load the previous address.
+	do(t, ctx, chromedp.Reload())
 	says(t, ctx, "#value", markup)
 	noMarkup()
 	inspect(t, ctx, "keys")
