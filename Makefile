@@ -23,15 +23,10 @@ CLIENTS = ./ops/test/clients/thirdparty
 .PHONY: build help release dev test test-ci test-soak test-docs applications redis-suite soak race lint vuln freeze golden proto fuzz sim cluster month faults \
 	planted mutants overload hostile scale upgrade-test bench many image clean
 
-# The first two tags leave Go's template packages out of two dependencies. Templates look up methods by name, which
-# stops the linker from dropping unused methods. The third tag omits pgx's table from Go types to Postgres types, which
-# only statements without a description need. The tested program and the released programs have the same tags.
-BUILD = $(GO) build -buildvcs=true -trimpath -tags grpcnotrace,urfave_cli_no_template,nopgxregisterdefaulttypes
-# Functions are aligned as on arm64. The default of amd64 is twice that, and pads the program.
-LINK  = -funcalign=16
+BUILD = $(GO) build -buildvcs=true
 
 build: ## one static binary, ./coordinator
-	$(BUILD) -ldflags=$(LINK) -o coordinator .
+	$(BUILD) -o coordinator .
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / { printf "%-13s %s\n", $$1, $$2 }' Makefile
@@ -60,7 +55,7 @@ release: ## programs for all PLATFORMS, the wheel, the npm package, the chart an
 	rm -rf "$(DIST)"
 	for platform in $(PLATFORMS); do \
 		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
-		$(BUILD) -ldflags='-s -w $(LINK)' -o "$(DIST)"/coordinator_$(VERSION)_$${GOOS}_$$GOARCH$$($(GO) env GOEXE) . || exit 1; \
+		$(BUILD) -ldflags='-s -w' -o "$(DIST)"/coordinator_$(VERSION)_$${GOOS}_$$GOARCH$$($(GO) env GOEXE) . || exit 1; \
 	done
 	work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT \
 		$(foreach name,$(PACKAGES),&& { $(package_$(name)) || $(call left_out,$(name)); })

@@ -28,7 +28,7 @@ func TestReleaseRefusesAnotherTag(t *testing.T) {
 	}
 }
 
-// TestRelease builds only the program. The release has build tags, and this test has none.
+// TestRelease builds only the program.
 func TestRelease(t *testing.T) {
 	dist := filepath.Join(t.TempDir(), "dist")
 	build := makeRelease(t, dist, "PACKAGES=", "TAG=v"+process.Version())
@@ -43,9 +43,10 @@ func TestRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if limit := int64(50_000_000); info.Size() > limit {
-		t.Errorf("the program has %d bytes, want at most %d; an excess of 10 MB or more means that a template or "+
-			"reflect's MethodByName is reachable: search the output of go build -ldflags=-dumpdep for ReflectMethod", info.Size(), limit)
+	const usualBytes, alarmingGrowth = 65_000_000, 10_000_000
+	if info.Size() > usualBytes+alarmingGrowth {
+		t.Errorf("the program has grown from %d to %d bytes; if that is intended, raise usualBytes",
+			usualBytes, info.Size())
 	}
 
 	compare := func(args ...string) {
