@@ -312,6 +312,9 @@ type ScanRequest struct {
 	Keyspace   string    // An empty Keyspace selects all keyspaces.
 	Prefix     string    // Prefix limits the scan to keys with this prefix.
 	After      *Position // A nil After starts at the beginning of Span.
+	// ForClient marks a scan that serves a request of the keyspace's tenant. Such scans take turns by keyspace when the
+	// node is busy. All other scans are background work, which takes its turns together.
+	ForClient bool
 	// An Order other than ByToken needs a Keyspace, excludes Snapshot, Since and DeadFor, and ignores Span. The scan then
 	// costs only as much as its result, or fails with ErrIndexIncomplete. Start and End apply only to such a scan.
 	Order      Order
@@ -379,6 +382,9 @@ type ScanPage struct {
 	At Moment
 	// OldestUnlisted is the age of the oldest tombstone or expired value that was too young for ScanRequest.DeadFor.
 	OldestUnlisted time.Duration
+	// Visited is how many names of ScanRequest.Keyspace the node has looked at, listed or not.
+	// Nodes of release 0.3.0 and earlier report 0.
+	Visited int
 }
 
 // ScanItem is one key that a replica holds, possibly as a tombstone.

@@ -14,6 +14,7 @@ type NodeStats struct {
 
 	QueuedReads, QueuedWrites int
 	QueuedBytes               int64 // QueuedBytes is the size of the waiting reads and writes together.
+	QueuedScans               int
 
 	Commits    uint64        // Commits counts group commits, each of which contains all waiting writes.
 	CommitTime time.Duration // CommitTime is the total duration of all commits.

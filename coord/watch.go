@@ -61,6 +61,9 @@ type WatchRequest struct {
 	FromNow bool
 	// Lease makes Prefix the key of the one lease to watch (see LeaseKey). A resync does not send the lease.
 	Lease bool
+	// A non-nil ListingDelay returns how long the watch waits before it lists another page of the existing keys.
+	// The watch asks again while it waits, and obeys only a shorter delay.
+	ListingDelay func() time.Duration
 }
 
 // WatchLag is the longest delay of a watch: an update without keys confirms that all changes that were committed
