@@ -19,6 +19,16 @@ type Lock struct {
 	Since  Since  // The transaction began at this time. Of two requests that compete for a key, the earlier goes first.
 }
 
+// IsPlaceholder reports whether a version is what remains after a client's key that was never written has been locked
+// and unlocked: a tombstone without a change. A placeholder hides no committed value, so scans by name leave it out,
+// and it may be dropped as soon as all replicas hold it.
+func IsPlaceholder(key string, h *Head) bool {
+	if !h.Tombstone || h.Lock != nil {
+		return false
+	}
+	return h.Change() == ChangeID{} && !IsInternalKey(key)
+}
+
 // MaxRecordNameBytes limits Lock.Record.
 const MaxRecordNameBytes = MaxIDBytes + 8
 

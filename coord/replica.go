@@ -23,6 +23,7 @@ const (
 	CallApply
 	// CallDrop removes the key if the replica holds exactly Call.Version. Dropping a tombstone or an expired version
 	// raises the timestamp that new versions in the key's range must exceed (see Call.LowWaterMark).
+	// Dropping a placeholder (see IsPlaceholder) does not.
 	CallDrop
 	// CallPrepare is phase 1 of Paxos: the replica promises to reject every ballot below the ballot of Call.Version.
 	// The response has the held version, with the value if the value has at most ShortValueBytes, and reflects
@@ -317,6 +318,7 @@ type ScanRequest struct {
 	ForClient bool
 	// An Order other than ByToken needs a Keyspace, excludes Snapshot, Since and DeadFor, and ignores Span. The scan then
 	// costs only as much as its result, or fails with ErrIndexIncomplete. Start and End apply only to such a scan.
+	// It leaves out placeholders (see IsPlaceholder).
 	Order      Order
 	Start, End string // Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
 	// Skip has the prefixes of keys that are not listed. Nodes before release 0.3.0 ignore Skip in a scan by token.
@@ -329,7 +331,7 @@ type ScanRequest struct {
 	// A nonzero DeadFor limits the scan to the candidates for garbage collection:
 	//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
 	//     timestamps are before the node's wall clock,
-	//   - all leases that have run out, and all locked versions,
+	//   - all leases that have run out, all locked versions, and all placeholders (see IsPlaceholder),
 	//   - transaction records that the node has held for DeadFor or for RecordLifetime.
 	DeadFor time.Duration
 	// A nonzero ReceiptTTL adds to those candidates the versions that end by age (see EndsByAge), and that the node has
@@ -347,7 +349,8 @@ type ScanRequest struct {
 	// The page ends once the included values add up to ValueBytes.
 	ValueBytes int
 	// A nonzero Claim makes a scan by name claim its range up to the end of the page, for the time ClaimFor, as the
-	// exclusive Priority of a transaction.
+	// exclusive Priority of a transaction. With a ClaimFor of 0, the scan lists nothing, and ends the claims of that
+	// transaction in Keyspace, even those that arrive later.
 	Claim    Since
 	ClaimFor time.Duration
 }
