@@ -309,6 +309,9 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 		if lock != nil && (next == nil || next.Since != lock.Since) && call.Intent == coord.IntentPropose {
 			c.node.claims.End(&current.key, lock.Since) // The transaction has unlocked the key.
 		}
+	} else if coord.IsPlaceholder(current.key.Key, &current.head) {
+		// The promise of its ballot keeps later versions above it. A mark this recent would preempt the range's writes.
+		return
 	} else if current.head.Tombstone || current.head.Expired(wall) || coord.EndsByAge(current.key.Key, &current.head) {
 		ch.lowWater = max(ch.lowWater, current.head.Timestamp)
 	}

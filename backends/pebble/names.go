@@ -73,7 +73,7 @@ func (x *nameIndex) step() error {
 }
 
 // walk passes the records of a scan by name to a visitor, and takes the records from the cache where possible.
-// A record whose index entry is stale has the zero head.
+// A placeholder, and a record whose index entry is stale, have the zero head.
 func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visitor) error {
 	n := x.node
 	var buffer []byte
@@ -93,6 +93,9 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visit
 			return false, err
 		}
 		rec = record{e.held, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changed}}
+		if coord.IsPlaceholder(at.Key, &rec.head) {
+			rec = record{}
+		}
 		return each(at, &rec)
 	})
 }

@@ -126,6 +126,10 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 		return page, fmt.Errorf("%w: %w: a scan by name needs a keyspace, and reads all current keys",
 			coord.ErrReplicaRejected, coord.ErrInvalidRequest)
 	}
+	if req.Claim != 0 && req.ClaimFor == 0 {
+		n.claims.EndIntervals(req.Keyspace, req.Claim) // Writers wait for this, so it does not queue behind other scans.
+		return page, nil
+	}
 	if req.Snapshot != 0 {
 		req.Epoch = 0
 	}
@@ -232,6 +236,8 @@ func deadFor(
 		return 0, true
 	case coord.IsRecordKey(item.Position.Key) && !h.Tombstone:
 		return 0, held >= min(req.DeadFor, coord.RecordLifetime)
+	case coord.IsPlaceholder(item.Position.Key, h):
+		return held, true
 	case req.ReceiptTTL != 0 && coord.EndsByAge(item.Position.Key, h):
 		// A timestamp ahead of the clock delays the drop, as for a tombstone, because the drop raises the low-water mark.
 		return max(held-req.ReceiptTTL, 0), held >= req.ReceiptTTL && h.Timestamp <= wall.UnixNano()

@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -56,6 +57,25 @@ func dropExactly(c *replicaCase) {
 	if got := c.describe().Keys; got != keys-1 {
 		c.t.Errorf("%d keys are counted after drops of nothing, want %d", got, keys-1)
 	}
+}
+
+func dropPlaceholder(c *replicaCase) {
+	c.open()
+	at := now()
+	placeholder := version(at, "c1", "")
+	placeholder.Tombstone = true
+	placeholder.History = new(coord.Head).Repeated()
+	c.apply("t", "k", placeholder)
+	c.drop("t", "k", placeholder.Head)
+	c.holds("t", "k", coord.Version{})
+
+	late := c.do(&coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: version(at-1, "c2", "late"),
+	})
+	if !errors.As(late.Err, new(*coord.PreemptedError)) {
+		c.t.Errorf("a write below the dropped placeholder: error %v, want it preempted", late.Err)
+	}
+	c.markOf("t", "other", 0)
 }
 
 func dropSizes(c *replicaCase) {

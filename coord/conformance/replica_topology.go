@@ -24,6 +24,7 @@ var topologyCases = []struct {
 	{"what is read at an epoch holds all that lower ones did", epochFence},
 	{"a drop forgets just the version that it names", dropExactly},
 	{"a drop of any size of value lets another one take its place", dropSizes},
+	{"a dropped placeholder leaves its promise, and no low-water mark", dropPlaceholder},
 	{"a dropped tombstone leaves a low-water mark", dropMark},
 	{"a dropped value that has not expired leaves no low-water mark", dropLive},
 	{"a dropped value that has expired leaves a low-water mark", dropExpired},

@@ -102,10 +102,12 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Idempotency = storename.New(state, o.stores(records, c.horizon))
 	keys.Reserve, keys.Nested = c.Idempotency.Reserve, false
 	c.KV = kv.New(state, hints, keys)
+	scanner := rangescan.Scanner{Cluster: state, Keys: c.KV}
+	placeholders := gc.NewPlaceholders(state, o.TombstoneGrace)
 	c.Transactions = txn.New(c.KV, txn.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
-		Conflict: c.HotKeys.Conflict, Scan: rangescan.Scanner{Cluster: state, Keys: c.KV}.Scan,
+		Conflict: c.HotKeys.Conflict, Scan: scanner.Scan, EndClaims: scanner.EndClaims, Placeholder: placeholders.Add,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
@@ -138,7 +140,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.stop = stop
 	for _, run := range []task{
 		state.Run, hints.Run, steps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run,
-		c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run, c.horizon.Run,
+		c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run, c.horizon.Run, placeholders.Run,
 	} {
 		c.background.Go(func() { run(running) })
 	}

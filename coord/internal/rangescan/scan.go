@@ -124,6 +124,24 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 	return &s.span, nil
 }
 
+// EndClaims asks the nodes to forget the claims that the scans of a transaction have made. since is the start time of
+// the transaction. Failures are ignored, because claims also expire.
+func (x Scanner) EndClaims(ctx context.Context, tenant string, since coord.Since) {
+	ctx, cancel := context.WithTimeout(ctx, protocol.RequestStragglerWait)
+	defer cancel()
+	view, t, err := x.Cluster.Tenants.Await(ctx, tenant, time.Time{})
+	if err != nil {
+		return
+	}
+
+	// A node of release 0.3.0 runs the scan. It skips all names, and replaces the claims by one that has expired.
+	req := coord.ScanRequest{
+		Keyspace: t.Keyspace, ForClient: true, Span: ring.Everything(), Order: coord.ByName,
+		Skip: []string{""}, Limit: 1, Claim: since,
+	}
+	cluster.ScanAll(ctx, view.IntactMembers(), cluster.AtLeast(0), req)
+}
+
 func (s *scan) firstPage() coord.ScanRequest {
 	page := coord.ScanRequest{
 		Span: ring.Everything(), Order: coord.ByName, Prefix: s.Prefix, Start: s.Start, End: s.End, Brief: true,

@@ -98,14 +98,14 @@ func (g *group) failKey(k *key, err error) {
 func (g *group) collect() error {
 	began := time.Now()
 	defer func() { g.collectTook = time.Since(began) }()
-	options := g.claiming(protocol.ReadOptions{})
-	if g.ranges.collected() && options.PriorityFor == 0 { // A scan also renews the claim on its span.
-		return g.collectKeys(options)
+	if g.ranges.collected() && !g.claims.ranges { // A scan also renews the claim on its span.
+		return g.collectKeys()
 	}
-	return g.scanBeside(options, func() error { return g.collectKeys(options) })
+	return g.scanBeside(g.claiming(g.claims.ranges, protocol.ReadOptions{}), g.collectKeys)
 }
 
-func (g *group) collectKeys(options protocol.ReadOptions) error {
+func (g *group) collectKeys() error {
+	options := g.claiming(g.claimsKeys(), protocol.ReadOptions{})
 	missing := slices.DeleteFunc(slices.Clone(g.keys), func(k *key) bool { return k.collected })
 	for _, k := range missing {
 		for _, r := range k.users {
@@ -158,6 +158,9 @@ func (g *group) startLock(k *key, to chan<- finding) {
 func (g *group) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
 	if coord.IsLeaseKey(k.name) {
 		options = protocol.ReadOptions{} // The token is in the value, and a claim would hold back the renewals.
+	}
+	if options.PriorityFor > 0 && !k.writable {
+		g.claims.unlocked[k.name] = false
 	}
 	g.m.store.StartRead(context.Background(), coord.ReadRequest{
 		Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline,
@@ -230,11 +233,11 @@ func (g *group) check(now time.Time) error {
 	began := time.Now()
 	defer func() { g.checkTook = time.Since(began) }()
 	heads := protocol.ReadOptions{HeadOnly: true, At: now}
-	claiming := g.claiming(heads)
-	return g.scanBeside(claiming, func() error { return g.checkKeys(heads, claiming) })
+	return g.scanBeside(g.claiming(g.claims.ranges, heads), func() error { return g.checkKeys(heads) })
 }
 
-func (g *group) checkKeys(heads, claiming protocol.ReadOptions) error {
+func (g *group) checkKeys(heads protocol.ReadOptions) error {
+	claiming := g.claiming(g.claimsKeys(), heads)
 	keys, record := g.keys, finding{}
 	if g.record != nil {
 		record.key = &key{name: g.record.key}

@@ -160,7 +160,7 @@ func (g *group) release(changes map[string]coord.Mutation) {
 		return
 	}
 	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes}
-	if !g.claimed { // A claim ends only with the unlock, and would turn away a lock in the same round.
+	if !g.claims.keys { // A claim ends only with the unlock, and would turn away a lock in the same round.
 		unlocks.invites = anyLock()
 	}
 	unlocks.startAll(keys)

@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 const (
@@ -79,6 +78,7 @@ func (g *group) wait() error {
 	if !backoff.Sleep(g.ctx, rand.N(g.trip())) {
 		return cluster.AbandonError(g.ctx)
 	}
+	g.beginClaims()
 	return g.look()
 }
 
@@ -132,19 +132,4 @@ func (g *group) tolerance() time.Duration {
 		shortest = min(shortest, r.Deadline.Sub(r.began))
 	}
 	return max(shortest/8, min(4*graceTrips*g.trip(), g.m.options.WriteTimeout/4))
-}
-
-// claiming makes a read claim its key ahead of later requests (coord.Priority), once the transaction has run for
-// graceTrips round trips, or at once if the group is wary. The claim must last until the next read, however many keys there are.
-func (g *group) claiming(options protocol.ReadOptions) protocol.ReadOptions {
-	age := time.Since(g.began)
-	if age < graceTrips*minTrip && !g.wary {
-		return options
-	}
-	if trip := g.trip(); age >= graceTrips*trip || g.wary {
-		g.claimed = true
-		options.Priority = coord.Priority{Since: g.since, Exclusive: true}
-		options.PriorityFor = max(claimTrips*trip, 2*(g.collectTook+g.checkTook))
-	}
-	return options
 }

@@ -46,6 +46,9 @@
 // check comes after the transaction. The deletion of a range locks the keys that it has found, and checks again.
 // A lease is a key that is only read, and whose check compares the fencing token instead of the version.
 //
+// The lock of a key that was never written needs a version to carry it. If the transaction does not write the key, that
+// version stays as a placeholder (coord.IsPlaceholder). Scans leave placeholders out, and package gc soon drops them.
+//
 // # Dead coordinators
 //
 // A coordinator that waits for a lock also ends the lock's transaction. After 8 round trips the coordinator reads the
@@ -67,8 +70,11 @@
 //
 // Only progress depends on the following rules. A transaction that holds locks waits only for younger transactions,
 // and otherwise unlocks and keeps its age, as in wait-die (Rosenkrantz, Stearns and Lewis, "System Level Concurrency
-// Control for Distributed Database Systems", 1978). A request that is 8 round trips old claims priority on its keys
-// (coord.Priority), so that younger requests cannot overtake it for ever.
+// Control for Distributed Database Systems", 1978).
+//
+// A request that is 8 round trips old claims priority on its keys (coord.Priority), so that younger requests cannot
+// overtake it for ever. A range, and the keys of a transaction that only reads, are claimed only after a failed check.
+// Slow readers make their claims in turns, which leave half of the time to the writers. Claims end with the transaction.
 //
 // The command "go test ./ops/test/engine/transactions" tests this package.
 package txn

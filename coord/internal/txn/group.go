@@ -41,7 +41,7 @@ type group struct {
 	// wary is set if an earlier group had to wait for the keys. The group then takes its place in line before it locks
 	// any key, because the locks of several groups at once would only cancel each other.
 	wary     bool
-	claimed  bool          // claimed is set once the group has claimed its keys.
+	claims   claims
 	hot      bool          // hot is set once the group has committed changes of several members to one key.
 	unlocked chan struct{} // unlocked is closed once the last attempt has unlocked its keys.
 	// These durations are how long it last took to lock and read the keys, to verify them, and to commit.
@@ -89,6 +89,7 @@ func (g *group) run() (unfinished []*member) {
 	ctx, cancel := context.WithDeadline(context.Background(), g.deadline)
 	defer cancel()
 	g.ctx = ctx
+	g.claims = claims{keys: g.wary, unlocked: keySet{}}
 	first := g.members
 	g.members = nil
 	g.admit(first)
@@ -116,6 +117,7 @@ func (g *group) run() (unfinished []*member) {
 		}
 	}
 	g.release(nil)
+	g.endClaims()
 	if g.hot {
 		// The next group could not lock the keys any earlier, and so gets the clients that have just had their responses.
 		backoff.Wait(g.ctx, gatherTrips*g.m.store.Trip(g.tenant, ""), g.unlocked)
@@ -219,6 +221,7 @@ func (g *group) conclude() error {
 	}
 	if !g.complete() || !g.ranges.confirmed() {
 		g.holdUp()
+		g.beginClaims()
 		return nil
 	}
 	d := g.decide(now)

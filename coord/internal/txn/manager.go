@@ -44,6 +44,10 @@ type Options struct {
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
 	// Scan is rangescan.Scanner.Scan.
 	Scan func(context.Context, rangescan.Request) (*rangescan.Span, error)
+	// EndClaims is rangescan.Scanner.EndClaims.
+	EndClaims func(ctx context.Context, tenant string, since coord.Since)
+	// Placeholder is gc.Placeholders.Add.
+	Placeholder func(tenant, key string)
 	// Conflict is hotkey.Tracker.Conflict.
 	Conflict func(tenant, key string, remote bool)
 	// Report receives the result of background work. err is nil after a success.

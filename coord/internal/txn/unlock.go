@@ -61,7 +61,13 @@ func (u *unlocks) start(key string, try int) {
 			}
 			return coord.Mutation{}, nil
 		},
-	}, func(_ coord.UpdateResult, err error) { u.results <- unlockResult{key, try, err} })
+	}, func(r coord.UpdateResult, err error) {
+		neverWritten := err == nil && r.Change == coord.ChangeID{}
+		if neverWritten && !coord.IsInternalKey(key) {
+			u.m.options.Placeholder(u.tenant, key)
+		}
+		u.results <- unlockResult{key, try, err}
+	})
 }
 
 // await waits for all unlocks. If any unlock has failed, await returns the last failure.

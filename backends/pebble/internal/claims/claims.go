@@ -25,7 +25,9 @@ type Table struct {
 	mu        sync.Mutex
 	byKey     map[coord.Position]held
 	intervals map[string][]interval // intervals has the claims on ranges by keyspace, the earliest transaction first.
-	pruned    time.Time
+	// ended has the transactions whose claims on ranges have recently ended, with the time of that.
+	ended  map[coord.Since]time.Time
+	pruned time.Time
 }
 
 // held has the two earliest claims on a key. The second claim keeps its place while the first transaction runs, so that
@@ -84,6 +86,7 @@ func (t *Table) prune() time.Time {
 		maps.DeleteFunc(t.intervals, func(_ string, claimed []interval) bool {
 			return !slices.ContainsFunc(claimed, func(i interval) bool { return now.Before(i.ends) })
 		})
+		maps.DeleteFunc(t.ended, func(_ coord.Since, at time.Time) bool { return now.Sub(at) > maxHold })
 		t.pruned = now
 	}
 	return now

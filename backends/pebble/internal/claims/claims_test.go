@@ -55,6 +55,26 @@ func TestClaimsAreBounded(t *testing.T) {
 	})
 }
 
+func TestEndedIntervalsDoNotReturn(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		var table Table
+		all := coord.IntervalOf("", "", "")
+		table.ClaimInterval("t", all, 1, maxHold)
+		table.ClaimInterval("t", all, 2, maxHold)
+		table.EndIntervals("t", 1)
+		table.ClaimInterval("t", all, 1, maxHold)
+		if got := table.Meet(&coord.Position{Keyspace: "t", Key: "k"}, coord.Priority{}, 0); got.Since != 2 {
+			t.Errorf("the key has the claim %v, want that of transaction 2", got)
+		}
+
+		time.Sleep(2 * maxHold)
+		table.EndIntervals("t", 2)
+		if table.size.Load() != 0 || len(table.ended) != 1 {
+			t.Errorf("%d claims and %d ended transactions are kept, want 0 and 1", table.size.Load(), len(table.ended))
+		}
+	})
+}
+
 func TestIntervals(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		var table Table

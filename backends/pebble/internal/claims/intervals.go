@@ -24,6 +24,10 @@ func (t *Table) ClaimInterval(keyspace string, names coord.Interval, since coord
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.prune()
+	if _, ended := t.ended[since]; ended {
+		return // The scan was overtaken by the end of its transaction.
+	}
+
 	kept := slices.DeleteFunc(t.intervals[keyspace], func(i interval) bool {
 		renewed := i.claim.Since == since && names.Low <= i.Low && i.High <= names.High
 		return renewed || !now.Before(i.ends)
@@ -40,6 +44,27 @@ func (t *Table) ClaimInterval(keyspace string, names coord.Interval, since coord
 		t.intervals = map[string][]interval{}
 	}
 	t.intervals[strings.Clone(keyspace)] = kept[:min(len(kept), maxIntervals)]
+	t.size.Store(int64(len(t.byKey) + len(t.intervals)))
+}
+
+// EndIntervals forgets the intervals that a transaction has claimed in a keyspace, and ignores its further ones.
+func (t *Table) EndIntervals(keyspace string, since coord.Since) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := t.prune()
+	if t.ended == nil {
+		t.ended = map[coord.Since]time.Time{}
+	}
+	if len(t.ended) < maxClaims {
+		t.ended[since] = now
+	}
+
+	kept := slices.DeleteFunc(t.intervals[keyspace], func(i interval) bool { return i.claim.Since == since })
+	if len(kept) == 0 {
+		delete(t.intervals, keyspace)
+	} else {
+		t.intervals[strings.Clone(keyspace)] = kept
+	}
 	t.size.Store(int64(len(t.byKey) + len(t.intervals)))
 }
 

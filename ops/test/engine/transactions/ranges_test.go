@@ -89,7 +89,7 @@ var rangeScenarios = []scenario{
 	{"the check notices a new key", finds(mutant.ChecksKnownKeys), func(w *world) {
 		betweenScans(w, everything, func() { w.b.put("d/2", "b") })
 	}},
-	{"the check notices a key that came and went", finds(mutant.SkipsDead), func(w *world) {
+	{"the check notices a key that came and went", finds(mutant.SkipsDead, mutant.DeletionIsPlaceholder), func(w *world) {
 		betweenScans(w, everything, func() { w.b.put("d/1", "") })
 	}},
 	{"the check notices a longer span", finds(mutant.AnyReach), func(w *world) {
@@ -104,7 +104,7 @@ var rangeScenarios = []scenario{
 			})
 		})
 	}},
-	{"a scan waits for the lock of an absent key", finds(mutant.SkipsLockedAbsent), func(w *world) {
+	{"a scan waits for the lock of an absent key", finds(mutant.SkipsLockedAbsent, mutant.LockIsPlaceholder), func(w *world) {
 		var second func() values
 		w.a.mustTransact(afterCheck(booking("d/a"), func() {
 			second = start(w, func() values { return w.b.mustTransact(booking("d/b")) })
@@ -306,6 +306,12 @@ func (r tapped) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage
 		req.Limit = 1
 	}
 	page, err := r.Replica.Scan(ctx, req)
+	if req.Order == coord.ByName && len(page.Items) > 0 {
+		time.Sleep(time.Duration(r.tap.scanTime.Load()))
+	}
+	if req.ClaimFor > 0 {
+		r.tap.claimingScans.Add(1)
+	}
 	if req.Order == coord.ByName && errors.As(err, new(*coord.StaleRingError)) {
 		r.tap.ignorant.Store(false)
 	}

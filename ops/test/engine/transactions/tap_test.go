@@ -19,6 +19,9 @@ type tap struct {
 	ignorant atomic.Bool                              // See tapped.Catalog.
 	short    atomic.Bool                              // short limits the pages of scans by name to one key.
 	catalogs sync.Map
+
+	scanTime      atomic.Int64 // scanTime is the time.Duration by which the pages of scans by name are late.
+	claimingScans atomic.Int64
 }
 
 type rule struct {

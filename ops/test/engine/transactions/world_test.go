@@ -3,6 +3,7 @@ package transactions
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -29,7 +30,7 @@ func scenarios() (all []scenario) {
 	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios, stampScenarios} {
 		all = append(all, of...)
 	}
-	return append(all, rangeScenarios...)
+	return slices.Concat(all, rangeScenarios, claimScenarios, placeholderScenarios)
 }
 
 func TestScenarios(t *testing.T) {

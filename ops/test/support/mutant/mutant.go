@@ -197,6 +197,14 @@ const (
 	DeletesUnchecked
 	TrustsToken
 	RenewalIsChange
+	ClaimsUndisturbed
+	KeepsClaims
+	ReadersSkipTurns
+	ListsPlaceholders
+	KeepsPlaceholders
+	LockIsPlaceholder
+	DeletionIsPlaceholder
+	DropsPlaceholderEarly
 	PlainAssignment
 	ReserveAtOne
 	RecordsVisible
