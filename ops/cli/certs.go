@@ -206,7 +206,7 @@ func (g *credentialCommands) tokenCommand() *cli.Command {
 				Usage: "allow reading and writing the keys of tenant `ID`; * allows all tenants",
 			},
 			&cli.StringSliceFlag{Name: "read", Usage: "with -tenant: allow only reading under `PREFIX`; repeatable"},
-			&cli.StringSliceFlag{Name: "write", Usage: "like -read, but also allow writing under `PREFIX`"},
+			&cli.StringSliceFlag{Name: "write", Usage: "like -read, but also allow writing; `PREFIX` is not empty"},
 			&cli.StringFlag{
 				Name: "role", Destination: &g.role,
 				Usage: "`ROLE`: admin (tenants and storage nodes), storage (-join), backup, or monitor (the status)",

@@ -259,7 +259,7 @@ func mayBeEmpty(command, flag string) bool {
 		return slices.Contains([]string{"keys", "watch", "dump", "list", "top", "du"}, command)
 	case "start", "end":
 		return command == "keys"
-	case "read", "write": // An empty prefix grants no more than -tenant alone.
+	case "read": // This is the only way to a token that reads all keys. To write all keys, -tenant alone is enough.
 		return command == "token"
 	case "zone": // Kubernetes passes an empty zone for a machine without a zone.
 		return command == "coordinator" || command == "storage"

@@ -417,7 +417,7 @@ func TestWrongUsage(t *testing.T) {
 // TestEmptyFlagsAreRejected gives every flag of every command an empty value, in each way.
 func TestEmptyFlagsAreRejected(t *testing.T) {
 	harmless := []string{"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "keys start", "keys end", "watch prefix", "dump prefix", "lease list prefix",
-		"top prefix", "du prefix", "token read", "token write"}
+		"top prefix", "du prefix", "token read"}
 	// The command lines are parsed and checked, but do nothing.
 	parse := func(args ...string) error {
 		in := newInvocation(args, Env{Stdout: io.Discard, Stderr: io.Discard})

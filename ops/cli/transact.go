@@ -41,7 +41,10 @@ present, version and text. For any bytes, use "value" in base64 instead of text.
 
 Instead of "key", comparisons and the kinds read_range and delete_range take
 "range" with prefix, start, end, reverse and limit. read_range also takes
-include_values. {"lease": "NAME", "fencing_token": "N"} compares a lease.`,
+include_values. {"lease": "NAME", "fencing_token": "N"} compares a lease.
+
+A field that would count as left out is refused, such as a limit or ttl_seconds
+of 0, an empty tenant_id, or an empty end in a deletion.`,
 		Flags: g.conn.flags("tenant idempotency-key", g.conn.traceFlag()), Action: g.transact,
 	}
 }
@@ -147,6 +150,9 @@ func readTransaction(ctx context.Context, path string, stdin io.Reader) (*pb.Tra
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s is not a transaction (-h has an example): %w", name, err)
+	}
+	if err := rejectUnsetFields(text, req.ProtoReflect(), false); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return req, nil
 }
