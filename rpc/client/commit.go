@@ -83,6 +83,7 @@ type Step struct {
 	Initial  int64
 
 	// Range replaces Key in StepReadRange, and in StepDeleteRange, which needs a Prefix, a Start or an End.
+	// With a Limit of 0, StepDeleteRange deletes the whole range.
 	Range  Range
 	Values bool // Values asks StepReadRange for the values.
 }

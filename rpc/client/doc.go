@@ -8,6 +8,12 @@
 //
 // If a context contains an OpenTelemetry span, the coordinator's spans become children of that span.
 //
+// # Zero values
+//
+// A field that is zero or empty counts as not set, because Go cannot tell the two apart. A Limit of 0 selects all keys,
+// an empty End is no upper bound, a TTL of 0 never expires, an empty IfVersion is no condition, and an empty Tenant is
+// the default tenant. So check a computed value before the call, above all before deleting a Range.
+//
 // # Errors
 //
 // Every error of an operation is an *Error. errors.Is finds the kind (ErrKeyNotFound, ErrOverloaded, ...).

@@ -70,6 +70,9 @@ type Lease struct {
 // Lease acquires a lease, which the caller must release. Without Wait, a lease that is taken causes ErrLeaseHeld.
 func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 	ttl := cmp.Or(req.TTL, 15*time.Second)
+	if ttl < time.Millisecond { // The coordinator would take 0 ms for its default.
+		return nil, invalid(true, fmt.Sprintf("TTL is %v, want 100 ms to 24 h, or 0 for the default", ttl))
+	}
 	if req.Margin < 0 || req.Margin >= ttl {
 		return nil, invalid(true, fmt.Sprintf("Margin is %v, want at least 0 and less than TTL, %v", req.Margin, ttl))
 	}

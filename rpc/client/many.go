@@ -57,6 +57,8 @@ func writeMany(keys []string, write func(key string) error) error {
 // DeleteRange lists and deletes a range of any size, and returns the number of keys. The range needs a Prefix, a Start
 // or an End. Unlike StepDeleteRange, DeleteRange is not atomic: keys that are written meanwhile may stay.
 // After an error, more keys than counted may be gone, and another call continues the work.
+//
+// A Limit of 0 deletes the whole range, and an empty End is no upper bound. Check computed values before the call.
 func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err error) {
 	if r.Prefix == "" && r.Start == "" && r.End == "" {
 		return 0, invalid(true, "the range has all keys, want a Prefix, a Start or an End")

@@ -12,8 +12,10 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Range selects keys as ListRequest does. In a transaction, a Limit of 0 means all keys or an error, never a part.
-// A transaction has at most 16 ranges, with 10,000 entries.
+// Range selects keys as ListRequest does. A transaction has at most 16 ranges, with 10,000 entries.
+//
+// A Limit of 0 means no limit, and an empty End means no upper bound, also in a deletion. So if a computed Limit is 0,
+// or a computed End is empty, skip the call. Without a limit, a transaction gets all keys or an error, never a part.
 type Range struct {
 	Prefix     string
 	Start, End string

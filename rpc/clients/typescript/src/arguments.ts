@@ -24,6 +24,7 @@ const timeout = optional(["positive milliseconds", (v) => typeof v === "number" 
 const consistency = optional(["one, quorum or all", (v) => ["one", "quorum", "all"].includes(v)]);
 const expiresAt = optional(["a Date after 1970", (v) => tagOf(v) === "Date" && v > 0]);
 const limit = optional(["a whole number", (v) => typeof v === "number" && v >= 0 && Math.floor(v) === v]);
+const positiveLimit = optional(["a whole number of at least 1", (v) => limit[1](v) && v > 0]);
 const margin = optional(["milliseconds", Number.isFinite]);
 const isInt64 = (v: unknown) => (typeof v === "bigint" ? BigInt.asIntN(64, v) === v : Number.isSafeInteger(v));
 const int64 = optional(["a safe integer or a bigint of 64 bits", isInt64]);
@@ -45,7 +46,7 @@ const expiry = { ttl, expiresAt, keepTtl: flag };
 const counter = { by: int64, initial: int64, min: int64, max: int64, ttl };
 const access = { tenant: name, token: either(text, FUNCTION), ca: pem, cert: pem, key: pem };
 
-const FIELDS = {
+export const FIELDS = {
   client: { addresses: either(text, list), ...access, timeout, consistency, idempotent: flag, codec, fetch: callback },
   call,
   get: { ...call, consistency },
@@ -54,6 +55,9 @@ const FIELDS = {
   delete: remove,
   deleteMany: { ...transact, consistency },
   "key range": bounds,
+  // The coordinator takes a limit of 0 and an empty end for no bound, although both select no key.
+  "range of a commit": { ...bounds, limit: positiveLimit },
+  "range to delete": { ...bounds, limit: positiveLimit, end: name },
   increment: { ...commit, ...counter },
   commit,
   transact,

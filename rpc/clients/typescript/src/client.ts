@@ -97,11 +97,9 @@ export class Client implements Disposable {
    * atomic: keys that are written meanwhile may stay. After an error, another call continues the work.
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
-    const bounds = checked("key range", range);
+    const bounds = checked("range to delete", range);
     const rest = checked("deleteMany", options, arguments[2]);
-    if (!(bounds.prefix || bounds.start || bounds.end) || bounds.limit === 0) {
-      throw invalid("deleteRange needs a prefix, a start or an end, and no limit of 0");
-    }
+    if (!(bounds.prefix || bounds.start || bounds.end)) throw invalid("deleteRange needs a prefix, a start or an end");
     return deleteMany(this.#transport, this.keys({ ...bounds, signal: rest.signal, timeout: rest.timeout }), rest);
   }
 
@@ -205,7 +203,14 @@ export class Client implements Disposable {
 /** Completes options without addresses. The environment's token must not reach another cluster. */
 function withEnvironment(options: ClientOptions): ClientOptions {
   if (options.addresses !== undefined) return options;
-  const variable = (name: string) => process.env[`COORDINATOR_${name}`] || undefined;
-  const { tenant = variable("TENANT"), token = variable("TOKEN"), ca = variable("CA") } = options;
-  return { ...options, addresses: variable("HTTP_ADDR") ?? "127.0.0.1:50080", tenant, token, ca };
+  const { tenant = variable("COORDINATOR_TENANT"), ca = variable("COORDINATOR_CA") } = options;
+  const { token = process.env.COORDINATOR_TOKEN || undefined } = options;
+  return { ...options, addresses: variable("COORDINATOR_HTTP_ADDR") ?? "127.0.0.1:50080", tenant, token, ca };
+}
+
+/** Reads an environment variable. An empty one must not select the default, which is another tenant or no TLS. */
+function variable(name: string): string | undefined {
+  const value = process.env[name];
+  if (value === "") throw invalid(`$${name} is empty; give it a value, or unset it`);
+  return value;
 }

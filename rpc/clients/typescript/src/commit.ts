@@ -13,7 +13,10 @@ export interface Program {
   otherwise?: readonly Step[];
 }
 
-/** The keys that `Client.range` would list. Without a limit, or with 0: all keys or an error, never a part. */
+/**
+ * The keys that `Client.range` would list. Without a limit, that means all keys or an error, never a part.
+ * `commit` and `deleteRange` refuse a limit of 0. A deletion also refuses an empty `end`.
+ */
 export type KeyRange = Pick<RangeOptions, "prefix" | "start" | "end" | "reverse" | "limit">;
 
 type Test = { absent: true } | { present: true } | { version: string };
@@ -122,8 +125,8 @@ function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepR
 
 type Encoded = { key?: string; [field: string]: unknown };
 
-function encodeRange(given: KeyRange): KeyRange {
-  const range = checked("key range", given);
+function encodeRange(given: KeyRange, kind: "range of a commit" | "range to delete" = "range of a commit"): KeyRange {
+  const range = checked(kind, given);
   return { ...range, limit: range.limit && Math.min(range.limit, 2 ** 31 - 1) }; // The field has 32 bits.
 }
 
@@ -149,12 +152,14 @@ function encodeStep(values: Values, given: Step): EncodedStep {
   const step = checked(`${verb} step`, given);
   if ("get" in step) return { kind: "KIND_READ", key: step.get };
   if ("delete" in step) return { kind: "KIND_DELETE", key: step.delete };
-  if ("deleteRange" in step) return { kind: "KIND_DELETE_RANGE", range: encodeRange(step.deleteRange) };
+  if ("deleteRange" in step)
+    return { kind: "KIND_DELETE_RANGE", range: encodeRange(step.deleteRange, "range to delete") };
   if ("getRange" in step) {
     return { kind: "KIND_READ_RANGE", range: encodeRange(step.getRange), include_values: step.values ?? true };
   }
   const { ttl, expiresAt, keepTtl }: Expiry = step;
-  const expiry = { ttl_seconds: ttl && Math.ceil(ttl / 1000), expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };
+  const ttl_seconds = ttl && Math.max(Math.ceil(ttl / 1000), 1); // 0 would mean never.
+  const expiry = { ttl_seconds, expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };
   if ("put" in step) {
     const value = values.encode(step.put, step.value).toString("base64");
     return { kind: "KIND_WRITE", key: step.put, value, ...expiry };

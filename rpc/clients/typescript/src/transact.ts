@@ -89,6 +89,7 @@ class Run implements Transaction {
 
   async #merge(range: KeyRange): Promise<Item[]> {
     const { prefix = "", start = "", end, reverse, limit } = range;
+    if (limit === 0) return [];
     this.#prefix ||= range.prefix;
     const covers = (key: string) => key.startsWith(prefix) && order(key, start) >= 0 && (!end || order(key, end) < 0);
     const own = new Map([...this.#changes].filter(([key]) => covers(key)));
@@ -98,7 +99,7 @@ class Run implements Transaction {
     if (!this.#scans.has(id)) this.#scans.set(id, this.#scan(wider));
     const stored = (await this.#scans.get(id)!).map(({ key }) => key).filter((key) => !own.has(key));
     const keys = [...stored, ...written].sort((a, b) => (reverse ? order(b, a) : order(a, b)));
-    const items = await Promise.all(keys.slice(0, limit || Infinity).map((key) => own.get(key) ?? this.#read(key)));
+    const items = await Promise.all(keys.slice(0, limit).map((key) => own.get(key) ?? this.#read(key)));
     return items.filter((item) => item !== undefined);
   }
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from os import PathLike
 from typing import Any
 
@@ -19,8 +19,8 @@ def _integer(value: object) -> bool:
 
 # A question mark allows None. Durations and values are checked when they are converted.
 _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
-    ("key prefix start end after delimiter name lease_value resume_token?", "a string of valid Unicode", _text),
-    ("lease tenant? holder? idempotency_key?", "a string that is not empty", lambda v: _text(v) and v),
+    ("key prefix start end after delimiter name lease_value", "a string of valid Unicode", _text),
+    ("lease tenant? holder? idempotency_key? resume_token?", "a string that is not empty", lambda v: _text(v) and v),
     ("version if_version", "the version of an entry", lambda v: _text(v) and re.fullmatch("[!#-~]+", v)),
     ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
     ("metadata atomic include_values", "a bool", lambda v: isinstance(v, bool)),
@@ -31,6 +31,8 @@ _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("keys compare then otherwise", "a collection", lambda v: isinstance(v, Iterable) and not isinstance(v, str)),
     ("addresses", "at least one HOST:PORT or URL", lambda v: isinstance(v, Collection) and v and all(map(_text, v))),
     ("values", "a mapping", lambda v: isinstance(v, Mapping)),
+    ("margin?", "seconds or a timedelta", lambda v: isinstance(v, int | float | timedelta)),
+    ("token?", "a string or a function", lambda v: isinstance(v, str) or callable(v)),
     ("function", "a function", callable),
     ("ca? cert?", "a file", lambda v: isinstance(v, str | PathLike) and v),
 ]
@@ -43,7 +45,8 @@ def check(arguments: Iterable[tuple[str, object]]) -> None:
         if name in _BY_NAME:
             optional, want, allows = _BY_NAME[name]
             if not (optional if value is None else allows(value)):
-                raise InvalidRequest(f"{name} is {value!r:.80}, want {want}")
+                shown = f"of the type {type(value).__name__}" if name == "token" else f"{value!r:.80}"  # A secret.
+                raise InvalidRequest(f"{name} is {shown}, want {want}")
 
 
 def header(name: str, value: str) -> str:

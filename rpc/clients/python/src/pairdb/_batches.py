@@ -9,6 +9,7 @@ from typing import Any
 
 from ._arguments import check
 from ._codec import base64, to_json
+from ._commit import NO_END, Range
 from ._driver import T
 from ._entry import Duration, Entry, decode_entry, whole_seconds
 from ._errors import InvalidRequest, ManyError, PairDBError, decode_error, final_outcome
@@ -68,7 +69,7 @@ async def delete_range(
     prefix: str = "",
     *,
     start: str = "",
-    end: str = "",
+    end: str = NO_END,
     reverse: bool = False,
     limit: int | None = None,
     idempotent: bool | None = None,
@@ -77,10 +78,11 @@ async def delete_range(
     """Delete any number of keys that `keys` lists, each 1,000 within `timeout`, and return their number.
 
     Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. After an error, another
-    call continues the work.
+    call continues the work. A limit of 0 and an empty `end` raise InvalidRequest.
     """
-    if not (prefix or start or end) or limit == 0:
-        raise InvalidRequest("want a prefix, a start or an end, and no limit of 0")
+    Range(prefix, start=start, end=end, limit=limit)._check(deletes=True)
+    if not (prefix or start or end):
+        raise InvalidRequest("the range to delete has all keys, want a prefix, a start or an end")
     deleted, page = 0, []
     try:
         async for key in list_keys(

@@ -65,7 +65,7 @@ class _Base:
             tenant = os.environ.get("COORDINATOR_TENANT") if tenant is None else tenant
             token = os.environ.get("COORDINATOR_TOKEN") if token is None else token
             ca = os.environ.get("COORDINATOR_CA") if ca is None else ca
-        check({"addresses": addresses, "tenant": tenant, "ca": ca, "cert": cert}.items())
+        check({"addresses": addresses, "tenant": tenant, "token": token, "ca": ca, "cert": cert}.items())
         check({"consistency": consistency, "idempotent": idempotent}.items())
         tls, timeout, codec = TLS(ca, cert, key), seconds("timeout", timeout), codec or Codec()
         listed = addresses.split(",") if isinstance(addresses, str) else addresses

@@ -44,14 +44,24 @@ class IfValue:
     value: object
 
 
+class _NoEnd(str):
+    """The default of `end`. It equals "", but a deletion can tell it from an empty string that the caller computed."""
+
+
+NO_END = _NoEnd()
+
+
 @dataclass(frozen=True)
 class Range:
-    """The keys that `range` would list. A limit of None or 0 means all keys or an error, never a part."""
+    """The keys that `range` would list. Without a limit, that means all keys or an error, never a part.
+
+    `commit` raises InvalidRequest for a limit of 0, and for an empty `end` in a DeleteRange.
+    """
 
     prefix: str = ""
     _: KW_ONLY
     start: str = ""
-    end: str = ""
+    end: str = NO_END
     reverse: bool = False
     limit: int | None = None
 
@@ -60,6 +70,13 @@ class Range:
 
     def _covers(self, key: str) -> bool:
         return key.startswith(self.prefix) and key >= self.start and (not self.end or key < self.end)
+
+    def _check(self, deletes: bool) -> None:
+        """Refuse a zero or empty bound that selects no key, but that the coordinator would take for no bound."""
+        if self.limit == 0:
+            raise InvalidRequest("the limit of a range is 0, want at least 1, or no limit for all keys")
+        if deletes and not self.end and not isinstance(self.end, _NoEnd):
+            raise InvalidRequest("the end of a range to delete is empty; give it a value, or leave it out")
 
 
 @dataclass(frozen=True)
@@ -236,6 +253,7 @@ def _encode(codec: Codec, part: Comparison | Step, allowed: Any) -> dict[str, ob
         elif name == "range":
             if not isinstance(value, Range):
                 raise InvalidRequest(f"the range is {value!r:.80}, want a Range")
+            value._check(deletes=isinstance(part, DeleteRange))
             wire[name] = vars(value) | {"limit": min(value.limit or 0, 2**31 - 1)}  # The field has 32 bits.
         elif name == "ttl":
             wire["ttl_seconds"] = whole_seconds(value)

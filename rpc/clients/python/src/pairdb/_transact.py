@@ -62,10 +62,12 @@ class AsyncTransaction:
         The transaction commits only if no key has entered, left or changed in the listed part of the range.
         """
         wanted = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
+        if limit == 0:
+            return []
         own = {key: entry for key, entry in self._changed.items() if wanted._covers(key)}
         stored = await self._scan(replace(wanted, limit=limit and limit + list(own.values()).count(None)))
         keys = [key for key in own.keys() | {entry.key for entry in stored} if own.get(key, True)]
-        return [entry for key in sorted(keys, reverse=reverse)[: limit or None] if (entry := await self.get(key))]
+        return [entry for key in sorted(keys, reverse=reverse)[:limit] if (entry := await self.get(key))]
 
     def require_lease(self, name: str, token: int) -> Coroutine[object, None, None]:
         """Commit only while the lease has this fencing token. Otherwise this call and `transact` raise LeaseLost."""
