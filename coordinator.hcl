@@ -390,8 +390,8 @@ limits {
   }
 }
 
-# The audit log: one JSON object per flush or administrative request, with time, caller,
-# operation, target and outcome. Default: the entries go to the log.
+# The audit log: JSON objects for flushes, administrative changes, and roles that see keys, with time, caller,
+# operation, target and outcome. Default: the entries go to the log, at every log level.
 # audit {
 #   file = "/var/log/pairdb/audit.jsonl"
 # }

@@ -172,6 +172,10 @@ func (c *coordinator) start(ctx context.Context) error {
 	if c.gate, err = entry.New(c.requestOptions()); err != nil {
 		return err
 	}
+	c.onClose("audit repeats", func() error { // This runs after the servers have stopped, and before the file closes.
+		c.gate.CloseAudit()
+		return nil
+	})
 	c.judge.limiter = c.gate.Limiter()
 	c.admin = admin.New(c.gate, func() *admin.Engine { return c.core.Load().admin })
 	var stopped func() map[string]bool

@@ -59,6 +59,7 @@ func (c *coordinator) audit(a *entry.Admin) {
 	e := logging.AuditEntry{
 		Time: time.Now().UTC(), Subject: a.Subject, KeyID: a.KeyID, Peer: a.Peer,
 		Operation: a.Method.Name, Target: a.Target, Outcome: a.Outcome(), RequestID: a.RequestID(),
+		Dropped: a.Dropped,
 	}
 	if file := c.guard.Audit; file != nil {
 		err := file.Write(e)
@@ -67,6 +68,13 @@ func (c *coordinator) audit(a *entry.Admin) {
 		}
 		c.log.Error("audit file cannot be written; the entry follows", "error", err)
 	}
-	c.log.Info("audit", "subject", e.Subject, "key_id", e.KeyID, "peer", e.Peer,
-		"operation", e.Operation, "target", e.Target, "outcome", e.Outcome, "request_id", e.RequestID)
+
+	fields := []any{
+		"subject", e.Subject, "key_id", e.KeyID, "peer", e.Peer,
+		"operation", e.Operation, "target", e.Target, "outcome", e.Outcome, "request_id", e.RequestID,
+	}
+	if e.Dropped > 0 {
+		fields = append(fields, "dropped", e.Dropped)
+	}
+	logging.Unfiltered(c.log).Info("audit", fields...) // A log level of warn must not switch the audit log off.
 }

@@ -242,15 +242,18 @@ func (c *Caller) Grants() []auth.Grant {
 // the caller (see CallOf), and ends when the token becomes invalid. ServeOperator also works while the coordinator
 // rejects other requests, as during startup, when operators need the console most. Only the role admin, which
 // reaches keys, must wait for Gate.Open, because revocations are unknown until then. The result is nil after a success.
-func (g *Gate) ServeOperator(ctx context.Context, role string, token Token, handle func(context.Context)) *Failure {
-	caller, err := g.Authenticate(token)
+func (g *Gate) ServeOperator(ctx context.Context, r OperatorRequest, handle func(context.Context)) *Failure {
+	role := r.Role
+	caller, err := g.Authenticate(r.Token)
 	if err == nil && role != "" && !caller.Has(role) {
 		err = fmt.Errorf("%w: the token lacks the role %s", errForbidden, role)
 	}
 	if err == nil && role == auth.AdminRole && !g.IsOpen() {
 		err = g.Traffic.Closed()
 	}
-	ctx = context.WithValue(ctx, callKey{}, &Call{Caller: caller})
+	call := g.operatorCall(r, caller)
+	defer g.auditOperator(call, err)
+	ctx = context.WithValue(ctx, callKey{}, call)
 	switch {
 	case err != nil:
 		failure := Explain(err, "")

@@ -1,59 +1,169 @@
 package entry
 
 import (
-	"golang.org/x/time/rate"
+	"net"
+	"strings"
+	"sync"
+	"time"
 )
 
-// Admin is an administrator's request that has ended or was rejected.
+// Admin is an entry of the audit log: a request that needs a role, or that deletes all keys.
 type Admin struct {
 	*Call
 	Subject string // Subject is the token's subject, or empty if requests need no token.
 	KeyID   string // KeyID names the key that signed the token.
 	Peer    string // Peer is the client's address.
+	// Dropped is 0 in the entry of a single request. Otherwise the entry stands for that many repeats of an earlier
+	// entry, and describes the last of them.
+	Dropped int
+
+	running bool // running is set if the request is about to show data, and has no result yet.
 }
 
-// Outcome returns "ok", or the reason why the request failed.
+// Outcome returns "ok", or the reason why the request failed. The outcome is "planned" after a dry run, and
+// "permitted" in an entry that precedes the data which a request shows.
 func (a *Admin) Outcome() string {
 	switch {
+	case a.running:
+		return "permitted"
 	case a.Reason != "":
 		return a.Reason
 	case a.Code != OK:
 		return a.Code.String()
+	case a.Plan:
+		return "planned"
 	}
 	return "ok"
 }
 
-// The audit log records a limited number per second of forbidden requests, imports, and Redis FLUSHDB or FLUSHALL
-// commands that deleted nothing. Otherwise any token, or a single restore, could fill the disk.
-const (
-	forbiddenPerSecond = 10
-	importsPerSecond   = 1
-)
-
-// audit passes the actions of administrators to Options.Audit.
-type audit struct {
-	report    func(*Admin)
-	forbidden *rate.Limiter
-	imports   *rate.Limiter
+// AuditAccess records that the request is about to show data of a tenant to the holder of a role. The entry precedes
+// the data, because the process may be killed before the request ends. AuditAccess must not be called concurrently,
+// and does nothing for a Call that no Gate serves.
+func (c *Call) AuditAccess(tenant string) {
+	if c.audit == nil || c.audit.report == nil {
+		return
+	}
+	c.accessAudited = true
+	e := newAuditEntry(c, tenant)
+	e.running = true
+	c.audit.writeUnlessRepeated(e)
 }
 
-// record reports a deletion of all keys (FlushKeys), or an administrative request that tried to change something or
-// was forbidden. A request without a valid token appears only in the request log.
+// CloseAudit reports the repeats that the audit log has not counted yet. Later requests each get their own entry.
+func (g *Gate) CloseAudit() {
+	a := &g.audit
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.closed = true
+	if a.timer != nil {
+		a.timer.Stop()
+	}
+	a.reportDropped()
+	clear(a.recent)
+}
+
+const (
+	// repeatInterval is the time between two entries that count the repeats of one request.
+	repeatInterval = time.Second
+	// maxRecentEntries limits the entries whose repeats are recognized. The repeats of further entries are written.
+	maxRecentEntries = 4096
+)
+
+// audit passes entries to Options.Audit, and replaces repeats by their number. An audit is safe for concurrent use.
+type audit struct {
+	report      func(*Admin)
+	needsTokens bool
+
+	mu     sync.Mutex          // mu is also held during a report of repeats, so that CloseAudit waits for it.
+	recent map[auditKey]*Admin // recent has the last repeat of each recent entry, or nil if none is unreported.
+	timer  *time.Timer         // timer runs while recent has entries.
+	closed bool
+}
+
+// auditKey is what an entry has in common with its repeats.
+type auditKey struct{ subject, keyID, host, operation, target, outcome string }
+
+// record writes the entry for a request that has ended, if the request needs one.
 func (a *audit) record(c *Call) {
-	if a.report == nil || c.Code == Unauthenticated {
+	// A sender without a valid token appears only in the request log, whatever the error, so that strangers cannot
+	// fill the disk. A token that ends during its request has a Caller.
+	stranger := a.needsTokens && c.Caller == nil
+	if a.report == nil || stranger {
 		return
 	}
-	switch {
-	case c.Code == PermissionDenied, c.NoEffect:
-		if !a.forbidden.Allow() {
-			return
-		}
-	case c.Method.readOnly, c.Plan, c.Method == importVersions && !a.imports.Allow():
+
+	forbidden := c.Code == PermissionDenied
+	if c.Method.readOnly && c.Method.metadataOnly && !forbidden {
 		return
 	}
-	admin := Admin{Call: c, Peer: c.Source.Peer()}
+
+	// Each change has its own entry, because two changes of one target may differ. The exception is an import, which
+	// consists of thousands of requests.
+	e := newAuditEntry(c, c.Target)
+	changesNothing := forbidden || c.Code == InvalidArgument || c.NoEffect || c.Method.readOnly
+	if changesNothing || c.Method == importVersions {
+		a.writeUnlessRepeated(e)
+	} else {
+		a.report(e)
+	}
+}
+
+// newAuditEntry returns an entry that shares no memory with the request, and so may outlive it.
+func newAuditEntry(c *Call, target string) *Admin {
+	e := &Admin{Peer: c.Source.Peer(), Call: &Call{
+		Method: c.Method, Target: strings.Clone(target), Plan: c.Plan, Code: c.Code, Reason: c.Reason,
+		id: strings.Clone(c.RequestID()),
+	}}
 	if c.Caller != nil {
-		admin.Subject, admin.KeyID = c.Caller.principal.Subject, c.Caller.principal.KeyID
+		e.Subject = c.Caller.principal.Subject
+		e.KeyID = c.Caller.principal.KeyID
 	}
-	a.report(&admin)
+	return e
+}
+
+// writeUnlessRepeated reports an entry, or only counts it if an equal entry is recent.
+func (a *audit) writeUnlessRepeated(e *Admin) {
+	host, _, _ := net.SplitHostPort(e.Peer) // The port is left out, because each new connection has another.
+	key := auditKey{e.Subject, e.KeyID, host, e.Method.Name, e.Target, e.Outcome()}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if last, repeated := a.recent[key]; repeated {
+		e.Dropped = 1
+		if last != nil {
+			e.Dropped += last.Dropped
+		}
+		a.recent[key] = e
+		return
+	}
+
+	a.report(e)
+	if a.closed || len(a.recent) >= maxRecentEntries {
+		return
+	}
+	if len(a.recent) == 0 {
+		a.timer = time.AfterFunc(repeatInterval, a.tick)
+	}
+	a.recent[key] = nil
+}
+
+func (a *audit) tick() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.reportDropped()
+	if len(a.recent) > 0 {
+		a.timer.Reset(repeatInterval)
+	}
+}
+
+// reportDropped reports the repeats since the last call, and forgets the entries that had none. The caller holds mu.
+func (a *audit) reportDropped() {
+	for key, last := range a.recent {
+		if last == nil {
+			delete(a.recent, key)
+			continue
+		}
+		a.report(last)
+		a.recent[key] = nil
+	}
 }

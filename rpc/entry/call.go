@@ -37,6 +37,9 @@ type Call struct {
 
 	id  string
 	ctx callContext
+
+	audit         *audit // audit is nil unless Serve or ServeOperator handles the request.
+	accessAudited bool   // accessAudited is set once AuditAccess has been called.
 }
 
 // callContext carries a Call under callKey. Unlike context.WithValue, it costs a request no allocation.
@@ -98,6 +101,7 @@ func RandomID() string {
 // The function handle must decode the request and then call c.Allow first. Serve returns nil after a success.
 func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(context.Context) error) *Failure {
 	c.Began = time.Now()
+	c.audit = &g.audit
 	var failure *Failure
 	if err := g.serve(ctx, c, token, handle); err != nil {
 		failure = c.fail(err)
@@ -171,7 +175,15 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 }
 
 // Allow fails if the caller's token does not permit the request.
-func (c *Call) Allow() error { return c.Caller.allow(c.Method, c.Tenant, c.Target) }
+func (c *Call) Allow() error {
+	if err := c.Caller.allow(c.Method, c.Tenant, c.Target); err != nil {
+		return err
+	}
+	if c.Method.streamsDataToRole() {
+		c.AuditAccess(c.Target)
+	}
+	return nil
+}
 
 // report passes an ended call to the rejection counter, to Options.Observe and to the audit log.
 func (g *Gate) report(c *Call) {
@@ -184,7 +196,7 @@ func (g *Gate) report(c *Call) {
 	if g.opts.Observe != nil {
 		g.opts.Observe(c)
 	}
-	if c.Method.access == accessAdmin || c.Method.access == accessJoin || c.Method == FlushKeys {
+	if c.Method.byRole() || c.Method == FlushKeys {
 		g.audit.record(c)
 	}
 }

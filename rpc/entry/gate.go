@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/singleflight"
-	"golang.org/x/time/rate"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
@@ -65,8 +64,8 @@ type Options struct {
 	// Observe receives each ended request, and each ended operation of a batch or stream. Observe runs on any
 	// goroutine, delays the response, and must not keep the Call. Observe may be nil.
 	Observe func(*Call)
-	// Audit receives each administrative request that tried to change something or was forbidden. Audit may be nil,
-	// runs on any goroutine, delays the response, and must not keep its argument.
+	// Audit receives the entries of the audit log: each request that needs a role, unless it has only read the state
+	// of the cluster. Audit may be nil, runs on any goroutine, and delays the response. See also Gate.CloseAudit.
 	Audit func(*Admin)
 	// Rejections counts the rejected requests and connections (default: a new counter).
 	Rejections *rejections.Counter
@@ -140,11 +139,7 @@ func New(opts Options) (*Gate, error) {
 	})
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
 	g.addParts()
-	g.audit = audit{
-		report:    opts.Audit,
-		forbidden: rate.NewLimiter(forbiddenPerSecond, forbiddenPerSecond),
-		imports:   rate.NewLimiter(importsPerSecond, importsPerSecond),
-	}
+	g.audit = audit{report: opts.Audit, needsTokens: g.NeedsTokens(), recent: map[auditKey]*Admin{}}
 	g.blocked.New = func() any { return &blocked{done: make(chan struct{}, 1)} }
 	if opts.Engine != nil {
 		g.Open(opts.Engine)

@@ -21,9 +21,12 @@ type Method struct {
 
 	access    access
 	roles     []string // Each of these roles permits the method, whatever access says.
-	readOnly  bool     // readOnly selects ReadTimeout, and keeps permitted requests out of the audit log.
+	readOnly  bool     // readOnly selects ReadTimeout.
 	deadlines bool     // deadlines is set if the method's operations get their own deadlines, so its context needs no timeout.
 	long      bool     // A long request has no timeout, and ends when the coordinator shuts down.
+	// metadataOnly is set if the response has no key or value of any tenant. Such a method is not in the audit log
+	// if it is readOnly, and its stream gets no entry in advance. By default, a role is assumed to reveal data.
+	metadataOnly bool
 }
 
 // These methods are the kinds of requests for single keys.
@@ -70,9 +73,7 @@ var methods = slices.Concat(
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
 		{Name: "Explain", Operation: OperationRead, access: accessAdmin, readOnly: true},
-		{Name: "ListRevocations", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-		{Name: "PlanNodeChange", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-		{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, long: true},
+		{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, long: true, metadataOnly: true},
 		{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, roles: backup, long: true},
 		{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin, roles: backup},
 		{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
@@ -85,15 +86,18 @@ var methods = slices.Concat(
 		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "RemoveStorageNode",
 		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "FinishUpgrade",
 		"SwitchIdempotencyStore", "RevokeTokens"),
-	Method{Operation: OperationAdmin, access: accessTenantOrAdmin, roles: observers, readOnly: true}.named(
-		"GetTenant", "GetTenantLimits"),
-	Method{Operation: OperationAdmin, access: accessAdmin, roles: observers, readOnly: true}.named(
-		"ListTenants", "GetStatus"),
-	Method{Operation: OperationAdmin, access: accessAdmin, roles: monitor, readOnly: true}.named(
+	readsMetadata(accessAdmin, nil).named("ListRevocations", "PlanNodeChange"),
+	readsMetadata(accessTenantOrAdmin, observers).named("GetTenant", "GetTenantLimits"),
+	readsMetadata(accessAdmin, observers).named("ListTenants", "GetStatus"),
+	readsMetadata(accessAdmin, monitor).named(
 		"ListStorageNodes", "GetMigrationStatus", "ListMigrations", "GetUpgradeStatus", "ListCoordinators"),
-	Method{Operation: OperationAdmin, access: accessAdmin, roles: backup, readOnly: true}.named(
-		"BeginBackup", "EndBackup"),
+	readsMetadata(accessAdmin, backup).named("BeginBackup", "EndBackup"),
 )
+
+// readsMetadata returns a method that changes nothing, and shows no key or value.
+func readsMetadata(access access, roles []string) Method {
+	return Method{Operation: OperationAdmin, access: access, roles: roles, readOnly: true, metadataOnly: true}
+}
 
 // named returns a copy of m for each name.
 func (m Method) named(names ...string) (all []*Method) {
@@ -131,3 +135,12 @@ func (m *Method) changesKeys() bool {
 
 // waits reports whether a request for m may last so long that its token must be checked meanwhile.
 func (m *Method) waits() bool { return m.long || m == acquireLease }
+
+// byRole reports whether a role can permit a request for m, without a grant for the tenant.
+func (m *Method) byRole() bool {
+	onlyGrants := m.access == accessTenant || m.access == accessEachTenant || m.access == accessWholeTenant
+	return !onlyGrants || m.roles != nil
+}
+
+// streamsDataToRole reports whether a request for m may show keys to the holder of a role before it ends.
+func (m *Method) streamsDataToRole() bool { return m.long && m.byRole() && !m.metadataOnly }

@@ -26,12 +26,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// How many requests of a kind the audit log records in a second.
-const (
-	forbiddenASecond = 10
-	importsASecond   = 1
-)
-
 const tokenSecret = "0123456789abcdef0123456789abcdef"
 
 // testVerifier accepts the tokens of withToken.
@@ -71,64 +65,113 @@ func TestBothLogsNameARequestAlike(t *testing.T) {
 	}
 }
 
-func TestAudit(t *testing.T) {
-	var got []string
-	engine := &script{
-		drop:    func(string) error { return coord.ErrTenantNotFound },
-		create:  func(id string, rf int) (coord.Tenant, error) { return coord.Tenant{ID: id, ReplicationFactor: rf}, nil },
-		addNode: func(coord.StorageNode) (coord.Migration, error) { panic("out of order") },
-		cancel:  func(string) error { return coord.ErrMigrationNotFound },
-		tenants: func(string, int) ([]coord.Tenant, error) { return nil, nil },
-		imports: func(string, []coord.KeyVersion) (coord.ImportResult, error) { return coord.ImportResult{}, nil },
-	}
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t), Audit: func(a *entry.Admin) {
-		got = append(got, fmt.Sprint(a.Subject, " ", a.KeyID, " ", a.Method.Name, " ", a.Target, " ", a.Outcome()))
-		if a.RequestID() != "mine" || a.Peer == "" {
-			t.Errorf("request id %q from %q", a.RequestID(), a.Peer)
+// auditSite is a server with tokens, whose audit log a test reads.
+type auditSite struct {
+	*testing.T
+	coordinatorpb.CoordinatorServiceClient
+	admin, user context.Context
+
+	mu      sync.Mutex
+	entries []string
+}
+
+func withAudit(t *testing.T, test func(*auditSite)) {
+	virtualtime.Test(t, func(t *testing.T) {
+		s := &auditSite{T: t}
+		engine := &script{
+			drop:    func(string) error { return coord.ErrTenantNotFound },
+			create:  func(id string, rf int) (coord.Tenant, error) { return coord.Tenant{ID: id}, nil },
+			addNode: func(coord.StorageNode) (coord.Migration, error) { panic("out of order") },
+			cancel:  func(string) error { return coord.ErrMigrationNotFound },
+			tenants: func(string, int) ([]coord.Tenant, error) { return nil, nil },
+			imports: func(string, []coord.KeyVersion) (coord.ImportResult, error) { return coord.ImportResult{}, nil },
 		}
-	}})
-	client := coordinatorpb.NewCoordinatorServiceClient(conn)
-	ctx := metadata.AppendToOutgoingContext(testContext(t), "x-request-id", "mine")
-	admin := withToken(t, ctx, time.Hour, jwt.MapClaims{"sub": "root", "roles": "admin"})
-	user := withToken(t, ctx, time.Hour, jwt.MapClaims{"sub": "joe", "tenant_id": "shop"})
-	client.CreateTenant(admin, &coordinatorpb.CreateTenantRequest{TenantId: "shop"})
-	client.DeleteTenant(admin, &coordinatorpb.DeleteTenantRequest{TenantId: "none"})
-	client.AddStorageNode(admin, &coordinatorpb.AddStorageNodeRequest{NodeId: "n", Host: "h", Port: 1})
-	client.CancelMigration(admin, &coordinatorpb.CancelMigrationRequest{MigrationId: "m"})
-	client.ListTenants(admin, &coordinatorpb.ListTenantsRequest{}) // changes nothing
-	client.ImportVersions(admin, &coordinatorpb.ImportVersionsRequest{TenantId: "plan", AsNew: true, Plan: true})
-	client.CreateTenant(ctx, &coordinatorpb.CreateTenantRequest{TenantId: "shop"}) // a stranger
-	imports := 0
-	for began := time.Now(); time.Since(began) < 500*time.Millisecond && imports < 20; imports++ {
-		if _, err := client.ImportVersions(admin, &coordinatorpb.ImportVersionsRequest{TenantId: "shop"}); err != nil {
-			t.Error(err)
+		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t), Audit: s.record})
+		s.CoordinatorServiceClient = coordinatorpb.NewCoordinatorServiceClient(conn)
+		ctx := metadata.AppendToOutgoingContext(testContext(t), "x-request-id", "mine")
+		s.admin = withToken(t, ctx, time.Hour, jwt.MapClaims{"sub": "root", "roles": "admin"})
+		s.user = withToken(t, ctx, time.Hour, jwt.MapClaims{"sub": "joe", "tenant_id": "shop"})
+		test(s)
+	})
+}
+
+func (s *auditSite) record(a *entry.Admin) {
+	if a.RequestID() != "mine" || a.Peer == "" || a.KeyID != "k" {
+		s.Errorf("request id %q from %q with key %q", a.RequestID(), a.Peer, a.KeyID)
+	}
+	line := fmt.Sprint(a.Subject, " ", a.Method.Name, " ", a.Target, " ", a.Outcome())
+	if a.Dropped > 0 {
+		line += fmt.Sprint(" dropped ", a.Dropped)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.entries = append(s.entries, line)
+}
+
+// expect checks the entries since the last call.
+func (s *auditSite) expect(want ...string) {
+	s.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Equal(s.entries, want) {
+		s.Errorf("recorded\n%s\nwant\n%s", strings.Join(s.entries, "\n"), strings.Join(want, "\n"))
+	}
+	s.entries = nil
+}
+
+func TestAuditHasEveryChangeButNoReadOfMetadata(t *testing.T) {
+	withAudit(t, func(s *auditSite) {
+		s.CreateTenant(s.admin, &coordinatorpb.CreateTenantRequest{TenantId: "shop"})
+		s.CreateTenant(s.admin, &coordinatorpb.CreateTenantRequest{TenantId: "shop"})
+		s.DeleteTenant(s.admin, &coordinatorpb.DeleteTenantRequest{TenantId: "none"})
+		s.AddStorageNode(s.admin, &coordinatorpb.AddStorageNodeRequest{NodeId: "n", Host: "h", Port: 1})
+		s.CancelMigration(s.admin, &coordinatorpb.CancelMigrationRequest{MigrationId: "m"})
+		s.ListTenants(s.admin, &coordinatorpb.ListTenantsRequest{})
+		s.CreateTenant(s.Context(), &coordinatorpb.CreateTenantRequest{TenantId: "stranger"})
+		s.expect("root CreateTenant shop ok", "root CreateTenant shop ok", "root DeleteTenant none TENANT_NOT_FOUND",
+			"root AddStorageNode n INTERNAL", "root CancelMigration m MIGRATION_NOT_FOUND")
+	})
+}
+
+func TestAuditNamesEveryTenantOfARestore(t *testing.T) {
+	withAudit(t, func(s *auditSite) {
+		for i := range 20 {
+			tenant := fmt.Sprint("shop-", i)
+			s.ImportVersions(s.admin, &coordinatorpb.ImportVersionsRequest{TenantId: tenant, AsNew: true, Plan: true})
+			s.ImportVersions(s.admin, &coordinatorpb.ImportVersionsRequest{TenantId: tenant})
+			s.expect("root ImportVersions "+tenant+" planned", "root ImportVersions "+tenant+" ok")
 		}
-	}
-	reported := len(got)
-	got = slices.DeleteFunc(got, func(line string) bool { return line == "root k ImportVersions shop ok" })
-	if n := reported - len(got); n < 1 || n > 2*importsASecond {
-		t.Errorf("%d of %d imports are recorded, want %d a second", n, imports, importsASecond)
-	}
-	const forbidden = 20 * forbiddenASecond
-	for range forbidden {
-		client.DeleteTenant(user, &coordinatorpb.DeleteTenantRequest{TenantId: "shop"})
-	}
-	want := []string{
-		"root k CreateTenant shop ok", "root k DeleteTenant none TENANT_NOT_FOUND", "root k AddStorageNode n INTERNAL",
-		"root k CancelMigration m MIGRATION_NOT_FOUND",
-	}
-	if len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
-		t.Fatalf("recorded\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
-	}
-	rejections := got[len(want):]
-	for _, line := range rejections {
-		if line != "joe k DeleteTenant shop FORBIDDEN" {
-			t.Errorf("recorded %q", line)
+	})
+}
+
+func TestAuditCountsDroppedRepeatsWithoutAFurtherRequest(t *testing.T) {
+	withAudit(t, func(s *auditSite) {
+		for range 200 {
+			s.DeleteTenant(s.user, &coordinatorpb.DeleteTenantRequest{TenantId: "shop"})
 		}
-	}
-	if n := len(rejections); n < forbiddenASecond || n == forbidden {
-		t.Errorf("%d refusals are recorded, want %d a second", n, forbiddenASecond)
-	}
+		s.DeleteTenant(s.user, &coordinatorpb.DeleteTenantRequest{TenantId: "bank"})
+		s.expect("joe DeleteTenant shop FORBIDDEN", "joe DeleteTenant bank FORBIDDEN")
+
+		time.Sleep(3 * time.Second)
+		s.expect("joe DeleteTenant shop FORBIDDEN dropped 199")
+
+		s.DeleteTenant(s.user, &coordinatorpb.DeleteTenantRequest{TenantId: "shop"})
+		s.expect("joe DeleteTenant shop FORBIDDEN")
+	})
+}
+
+// The engine of this site panics in both methods. Even a failed request may have shown something.
+func TestAuditNamesRolesThatReadKeys(t *testing.T) {
+	withAudit(t, func(s *auditSite) {
+		s.Explain(s.admin, &coordinatorpb.ExplainRequest{TenantId: "shop", Key: "k"})
+		s.expect("root Explain shop INTERNAL")
+
+		export, err := s.ExportVersions(s.admin, &coordinatorpb.ExportVersionsRequest{TenantId: "shop"})
+		for err == nil {
+			_, err = export.Recv()
+		}
+		s.expect("root ExportVersions shop permitted", "root ExportVersions shop INTERNAL")
+	})
 }
 
 // RPCs with a stream of responses are reported like others.

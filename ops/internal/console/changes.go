@@ -11,11 +11,7 @@ import (
 
 // serveChanges streams events that tell the page to read a key again: one event at the start, and two after each
 // change, because the slowest replica may store the change late. There is at most one event per second.
-func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := readKeyRequest(w, r)
-	if !ok {
-		return
-	}
+func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine *Engine, q keyRequest) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(c.open, cancel)()

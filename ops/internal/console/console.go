@@ -20,7 +20,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
-	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 const (
@@ -201,19 +200,6 @@ func serveFile(name string) http.HandlerFunc {
 
 func acceptsGzip(r *http.Request) bool {
 	return strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
-}
-
-// withEngine passes the engine to h, or responds with 503 before Attach.
-func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, *Engine)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		engine := c.engine.Load()
-		if engine == nil {
-			_, reason := c.options.Observer.Health.Ready()
-			web.WriteError(w, http.StatusServiceUnavailable, reason)
-			return
-		}
-		h(w, r, engine)
-	}
 }
 
 // showsKeys reports whether keys and values may be shown.

@@ -93,11 +93,7 @@ func writeJSON(w http.ResponseWriter, a any) {
 }
 
 // serveKey reads one key from all replicas.
-func (c *Console) serveKey(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := readKeyRequest(w, r)
-	if !ok {
-		return
-	}
+func (c *Console) serveKey(w http.ResponseWriter, r *http.Request, engine *Engine, q keyRequest) {
 	ctx, cancel := context.WithTimeout(r.Context(), keyTimeout)
 	defer cancel()
 	found, err := inspectKey(ctx, engine, q)

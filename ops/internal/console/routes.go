@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/web"
@@ -26,9 +27,9 @@ func (c *Console) routes() map[string]route {
 	return map[string]route{
 		"GET /console/session":  {anyRole, c.serveSession},
 		"GET /console/events":   {auth.MonitorRole, c.serveEvents},
-		"POST /console/key":     {auth.AdminRole, c.withKeys(c.withEngine(c.serveKey))},
-		"POST /console/changes": {auth.AdminRole, c.withKeys(c.withEngine(c.serveChanges))},
-		"POST /console/trace":   {auth.AdminRole, c.withKeys(c.withEngine(c.serveTrace))},
+		"POST /console/key":     {auth.AdminRole, c.forKey(c.serveKey)},
+		"POST /console/changes": {auth.AdminRole, c.forKey(c.serveChanges)},
+		"POST /console/trace":   {auth.AdminRole, c.forKey(c.serveTrace)},
 
 		"GET /console/v1/tenants/{tenant}/limits":           api,
 		"GET /console/v1/tenants/{tenant}/hot-keys":         api,
@@ -51,6 +52,24 @@ func (c *Console) withKeys(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		web.WriteError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
 	}
+}
+
+// forKey returns the handler of a route that reaches a key of any tenant. The audit log names the tenant before h runs.
+func (c *Console) forKey(h func(http.ResponseWriter, *http.Request, *Engine, keyRequest)) http.HandlerFunc {
+	return c.withKeys(func(w http.ResponseWriter, r *http.Request) {
+		engine := c.engine.Load()
+		if engine == nil {
+			_, reason := c.options.Observer.Health.Ready()
+			web.WriteError(w, http.StatusServiceUnavailable, reason)
+			return
+		}
+		q, ok := readKeyRequest(w, r)
+		if !ok {
+			return
+		}
+		entry.CallOf(r.Context()).AuditAccess(cut(q.Tenant, coord.MaxTenantBytes))
+		h(w, r, engine, q)
+	})
 }
 
 // session tells the page what to offer to its user.

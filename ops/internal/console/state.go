@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // state is the data that the page receives every second. Rates and latencies cover the last ten seconds.
@@ -123,13 +124,18 @@ type received struct {
 	showsKeys      bool
 	points, events int
 	requests       uint64
+
+	call    *entry.Call
+	audited map[string]bool // audited has the tenants that the audit log names for this page.
 }
 
 // serveEvents sends a state immediately and then every second, until the browser
 // disconnects or the console is closed.
 func (c *Console) serveEvents(w http.ResponseWriter, r *http.Request) {
 	c.stream(w, r, func(send func(string, any) error) {
-		page := received{console: c, showsKeys: c.sessionOf(r).Replicas}
+		page := received{
+			console: c, showsKeys: c.sessionOf(r).Replicas, call: entry.CallOf(r.Context()), audited: map[string]bool{},
+		}
 		tick := time.NewTicker(interval)
 		defer tick.Stop()
 		for send("state", page.next(time.Now())) == nil {
@@ -165,7 +171,30 @@ func (s *received) next(now time.Time) state {
 			}
 		}
 	}
+	for _, large := range e.Collections {
+		s.audit(large.Tenant)
+	}
+	for _, group := range e.Requests {
+		if group.Key != "" || group.Error != "" {
+			s.audit(group.Tenant)
+		}
+	}
 	return e
+}
+
+// maxAudited limits the tenants that a page remembers as audited. Beyond it, the audit log names a tenant again.
+const maxAudited = 1000
+
+// audit records that the page is about to get the name of a tenant's key, once for each tenant.
+func (s *received) audit(tenant string) {
+	if s.audited[tenant] {
+		return
+	}
+	if len(s.audited) >= maxAudited {
+		clear(s.audited)
+	}
+	s.audited[tenant] = true
+	s.call.AuditAccess(tenant)
 }
 
 func describeState(s span, known catalogue, o *Options) state {

@@ -23,11 +23,7 @@ type traceResponse struct {
 }
 
 // serveTrace reads a key like a client, and responds with a timeline of what the coordinator and the replicas did.
-func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := readKeyRequest(w, r)
-	if !ok {
-		return
-	}
+func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Engine, q keyRequest) {
 	level, err := coord.ParseLevel(q.Consistency)
 	if err != nil {
 		web.WriteError(w, http.StatusBadRequest, err.Error())

@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // Token returns the token in the value of the header Authorization.
@@ -16,8 +18,11 @@ func Token(authorization string) entry.Token {
 // Operators returns a handler that calls next only for callers with a role; see entry.Gate.ServeOperator.
 func Operators(gate *entry.Gate, role string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		token := Token(r.Header.Get("Authorization"))
-		failure := gate.ServeOperator(r.Context(), role, token, func(ctx context.Context) {
+		request := entry.OperatorRequest{
+			Name: convert.Shorten(r.Method+" "+r.URL.Path, maxNameBytes), Role: role,
+			Token: Token(r.Header.Get("Authorization")), Source: operatorSource{r},
+		}
+		failure := gate.ServeOperator(r.Context(), request, func(ctx context.Context) {
 			next.ServeHTTP(w, r.WithContext(ctx))
 		})
 		if failure != nil {
@@ -25,6 +30,16 @@ func Operators(gate *entry.Gate, role string, next http.Handler) http.Handler {
 		}
 	})
 }
+
+// maxNameBytes limits the method and path by which the audit log names an operator's request.
+const maxNameBytes = 128
+
+// operatorSource is the entry.Source of an operator's request.
+type operatorSource struct{ request *http.Request }
+
+func (s operatorSource) ID() string                  { return entry.RequestID(s.request.Header.Get("X-Request-ID")) }
+func (s operatorSource) Peer() string                { return s.request.RemoteAddr }
+func (operatorSource) Protocol() rejections.Protocol { return rejections.Ops }
 
 // RejectOperator responds to a request that is not admitted, in the format of the console's errors.
 func RejectOperator(w http.ResponseWriter, _ *http.Request, f *entry.Failure) {

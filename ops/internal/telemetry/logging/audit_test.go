@@ -87,3 +87,16 @@ func TestAuditLog(t *testing.T) {
 		t.Error("a path below a file is opened")
 	}
 }
+
+func TestUnfilteredIgnoresTheLevelAndLeavesIt(t *testing.T) {
+	var out strings.Builder
+	log, err := New(Options{Level: "error", Format: "text", Output: &out})
+	if err != nil {
+		t.Fatal(err)
+	}
+	Unfiltered(log).Info("audit")
+	log.Info("chatter")
+	if got := out.String(); !strings.Contains(got, "audit") || strings.Contains(got, "chatter") {
+		t.Errorf("the log has %q, want only the audit entry", got)
+	}
+}

@@ -37,5 +37,13 @@ func New(o Options) (hclog.Logger, error) {
 		Output:             o.Output,
 		JSONFormat:         o.Format == "json",
 		JSONEscapeDisabled: true, // The log is not HTML, and keys may contain < and &.
+		IndependentLevels:  true, // See Unfiltered.
 	}), nil
+}
+
+// Unfiltered returns a logger that writes to the output of log, which must come from New, whatever the level of log.
+func Unfiltered(log hclog.Logger) hclog.Logger {
+	all := log.With()
+	all.SetLevel(hclog.Trace)
+	return all
 }
