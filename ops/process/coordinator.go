@@ -177,6 +177,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		return nil
 	})
 	c.judge.limiter = c.gate.Limiter()
+	c.gate.ObserveTenants(c.tenantChanged)
 	c.admin = admin.New(c.gate, func() *admin.Engine { return c.core.Load().admin })
 	var stopped func() map[string]bool
 	if c.dev {
@@ -218,6 +219,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	}
 	c.joinOwnNode(k)
 	c.keepInspecting()
+	c.background(c.judge.measureChangedQuotas)
 	c.server.Ready()
 	where := []any{
 		"node_id", k.engine.Cluster.Identity.Writer().ID, "grpc", c.addresses.GRPC,

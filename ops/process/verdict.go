@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
@@ -49,6 +50,24 @@ func (j *judge) status(nodes []coord.NodeState) (_ *coordinatorpb.Verdict, store
 func (j *judge) measureQuotas(ctx context.Context) {
 	cluster := j.engine.Load().Cluster
 	j.Quotas.Measure(ctx, cluster.Catalog().KnownTenants(), cluster, j.limiter)
+}
+
+// changedQuotaPause is the time between two measurements of the tenants whose records have changed.
+const changedQuotaPause = time.Second
+
+// measureChangedQuotas keeps the verdict on changed tenants current until ctx ends. The engine must have started.
+func (j *judge) measureChangedQuotas(ctx context.Context) {
+	for backoff.Sleep(ctx, changedQuotaPause) {
+		j.Quotas.MeasureChanged(ctx, j.engine.Load().Cluster, j.limiter)
+	}
+}
+
+// tenantChanged updates what the verdict and the metrics say about a tenant (see entry.Gate.ObserveTenants).
+func (c *coordinator) tenantChanged(change entry.TenantChange) {
+	c.judge.Quotas.Changed(change.TenantRecord)
+	if change.Reset {
+		c.metrics.ResetTenant(change.ID, !change.Deleted)
+	}
 }
 
 // keepInspecting tries new connections and measures the quotas until the process closes, and logs each latent

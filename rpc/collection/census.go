@@ -93,3 +93,10 @@ func (c *Census) Large() []Large {
 	c.prune()
 	return slices.Clone(c.large)
 }
+
+// Forget drops the collections of a tenant that no longer exists.
+func (c *Census) Forget(tenant string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.large = slices.DeleteFunc(c.large, func(l Large) bool { return l.Tenant == tenant })
+}

@@ -17,6 +17,7 @@ type Engine struct {
 	StartWrite   func(context.Context, coord.WriteRequest, coord.Waiter)
 	Transactions Transactions
 	Tenants      Tenants
+	Records      TenantRecords // Records may be nil. The Gate then notices a changed tenant only in a request.
 	// Keys returns a page of a tenant's keys.
 	Keys func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	// Watch passes changed keys to send until ctx ends.
@@ -55,4 +56,12 @@ type Tenants interface {
 	Cached(ctx context.Context, id string, minEpoch uint64) (*coord.Tenant, error)
 	// Tenant reads from the metadata store, and returns a cached copy only while the store does not respond.
 	Tenant(ctx context.Context, id string) (coord.Tenant, error)
+}
+
+// TenantRecords is the coordinator's copy of the records of all tenants, which stays current without any request.
+type TenantRecords interface {
+	// Observe passes every later change of a record to observer, in order. The observer must not call TenantRecords.
+	Observe(observer func(before, after coord.TenantRecord))
+	// KnownRecord returns the record of a tenant id, or the zero record, without I/O.
+	KnownRecord(id string) coord.TenantRecord
 }

@@ -114,6 +114,7 @@ type Gate struct {
 	limiter       *limit.Limiter
 	tenantLookups singleflight.Group
 	audit         audit
+	observers     tenantObservers
 	blocked       sync.Pool // blocked holds *blocked values for reuse.
 }
 
@@ -153,6 +154,9 @@ func (g *Gate) Open(e *Engine) {
 		e.ChargeTo(g.limiter.Charge)
 	}
 	g.opened.Store(e)
+	if e.Records != nil {
+		e.Records.Observe(g.tenantChanged)
+	}
 	g.limiter.Forget()
 	g.Traffic.opened.Store(true)
 }

@@ -30,12 +30,12 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 	}
 }
 
-// storedSizes returns how many bytes each tenant stores. The size of a tenant that is not cached is -1.
+// storedSizes returns how many bytes each tenant stores. The size of an unknown or deleted tenant is -1.
 func (g *Gate) storedSizes(ctx context.Context, ids []string) (coord.StoredSizes, error) {
 	var known []coord.Tenant
 	var at []int
 	for i, id := range ids {
-		if t, ok := g.engine().Tenants.KnownTenant(id); ok {
+		if t, ok := g.tenantToMeasure(id); ok {
 			known, at = append(known, t), append(at, i)
 		}
 	}

@@ -316,8 +316,11 @@ func (l *Limiter) Quotas(n int) []QuotaUse {
 		t := value.(*tenant)
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if t.quota.known && t.limits.StoredBytes != coord.NoLimit {
-			l.measureSoon(t, l.now())
+		if t.limits.StoredBytes == coord.NoLimit {
+			return true
+		}
+		l.measureSoon(t, l.now())
+		if t.quota.known {
 			use := QuotaUse{Tenant: id.(string), Stored: t.quota.stored, Limit: bounds(t.limits.StoredBytes)}
 			for _, r := range rejecting() {
 				use.fullest = max(use.fullest, float64(use.Stored[r])/float64(use.Limit[r]))

@@ -60,12 +60,22 @@ func New(opts Options) (*Server, error) {
 	opts.MaxConnections = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections)
 	opts.MaxMembers = cmp.Or(opts.MaxMembers, collection.MaxMembers)
 	runner := scripts.NewRunner(opts.NoScripts)
-	return &Server{
+	s := &Server{
 		opts: opts, started: time.Now(), commands: newTable(runner), scripts: runner, open: map[*connection]struct{}{},
 		connections: opts.Gate.NewPool(rejections.Redis, opts.MaxConnections, entry.AuthenticationTimeout),
 		operations:  sync.Pool{New: func() any { return new(entry.Operation) }},
 		writers:     sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 16<<10) }},
-	}, nil
+	}
+	opts.Gate.ObserveTenants(s.tenantChanged)
+	return s, nil
+}
+
+// tenantChanged keeps the next tenant with an id from running the scripts of the former, or seeing its count of keys.
+func (s *Server) tenantChanged(change entry.TenantChange) {
+	if change.Reset {
+		s.scripts.Forget(change.ID)
+		s.censuses.forget(change.ID)
+	}
 }
 
 // acceptPause is the pause after a connection could not be accepted.

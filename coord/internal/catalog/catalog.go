@@ -156,10 +156,11 @@ type memory struct {
 
 	mu         sync.Mutex
 	seen       state
-	offered    coord.TopologyStamp // offered identifies the last topology that was sent to the storage nodes.
-	replicated map[string]bool     // replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
-	complete   bool                // complete is set once all tenant records were compared with a majority of the nodes.
-	checked    time.Time           // checked is when dueForCheck has last returned true.
+	offered    coord.TopologyStamp                    // offered identifies the last topology that was sent to the storage nodes.
+	replicated map[string]bool                        // replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
+	complete   bool                                   // complete is set once all tenant records were compared with a majority of the nodes.
+	observer   func(before, after coord.TenantRecord) // observer is the argument of Catalog.Observe, or nil.
+	checked    time.Time                              // checked is when dueForCheck has last returned true.
 	diverged   error
 	unrecorded []string
 }
@@ -206,6 +207,7 @@ func (m *memory) put(r coord.TenantRecord, replicated bool) {
 	}
 	if old.ID != "" && old != r {
 		m.changed(r.ID)
+		m.notifyObserver(old, r)
 	}
 }
 

@@ -52,9 +52,7 @@ func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 	if probes := o.Prober.last.Load(); probes != nil {
 		f.Probes = *probes
 	}
-	if full := o.Quotas.last.Load(); full != nil {
-		f.FullQuotas = *full
-	}
+	f.FullQuotas = o.Quotas.list()
 	if engine != nil {
 		f.Factors = engine.ReplicationFactors()
 		f.Running, f.Status = true, engine.Status(context.Background())

@@ -48,13 +48,16 @@ type tenants struct {
 	other   Tenant
 	now     func() time.Time
 
-	mu           sync.Mutex // mu guards the map candidates, and serializes replacements of the map tracked.
-	candidates   map[string]uint64
+	mu         sync.Mutex // mu guards the two maps below, and serializes replacements of the map tracked.
+	candidates map[string]uint64
+	// deleted has the times of recent deletions. A request that succeeded just before may be counted just after, and
+	// must not bring the tenant's metrics back.
+	deleted      map[string]time.Time
 	nextRotation atomic.Int64 // nextRotation is in Unix nanoseconds.
 }
 
 func newTenants(now func() time.Time) *tenants {
-	t := &tenants{now: now, candidates: map[string]uint64{}}
+	t := &tenants{now: now, candidates: map[string]uint64{}, deleted: map[string]time.Time{}}
 	t.tracked.Store(&map[string]*Tenant{})
 	t.nextRotation.Store(now().Add(tenantRotation).UnixNano())
 	return t
@@ -88,7 +91,7 @@ func (t *tenants) track(id string) *Tenant {
 	if tenant, ok := tracked[id]; ok {
 		return tenant
 	}
-	if len(tracked) >= maxTenants {
+	if _, deleted := t.deleted[id]; deleted || len(tracked) >= maxTenants {
 		return &t.other
 	}
 	tenant := &Tenant{busyAt: t.now()}
@@ -113,6 +116,12 @@ func (t *tenants) rotate() {
 		tenant.recent, tenant.counted = n-tenant.counted, n
 		if tenant.recent > 0 {
 			tenant.busyAt = now
+		}
+	}
+	for id, at := range t.deleted {
+		delete(t.candidates, id)
+		if now.Sub(at) >= tenantRotation {
+			delete(t.deleted, id)
 		}
 	}
 	// The tenants with their own counters are sorted from least to most busy, and the others from most to least busy.
@@ -170,6 +179,21 @@ func (s *Set) TenantRequest(id string, write bool, c codes.Code, took time.Durat
 		t.failed.Inc()
 	}
 	t.micros.AddInt64(max(took.Microseconds(), 0))
+}
+
+// ResetTenant drops the metrics of a tenant that was deleted. If a new tenant with the id exists, it starts at zero.
+func (s *Set) ResetTenant(id string, exists bool) {
+	t := s.tenants
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if exists {
+		delete(t.deleted, id)
+	} else {
+		t.deleted[id] = t.now()
+	}
+	tracked := maps.Clone(*t.tracked.Load())
+	delete(tracked, id)
+	t.tracked.Store(&tracked)
 }
 
 func (s *Set) writeTenants(w *Writer) {

@@ -58,6 +58,9 @@ func NewRunner(off bool) *Runner {
 	return &Runner{off: off, cache: newCache(tenantCacheBytes, cacheBytes)}
 }
 
+// Forget drops the cached scripts of a tenant that no longer exists.
+func (r *Runner) Forget(tenant string) { r.cache.flush(tenant) }
+
 // Outcomes returns how many calls have ended, by the name of the outcome.
 func (r *Runner) Outcomes() map[string]uint64 {
 	return map[string]uint64{

@@ -1,0 +1,25 @@
+package catalog
+
+import "github.com/pairdb/coordinator/coord"
+
+// Observe passes every later change of a remembered tenant to observer, in order, and replaces an earlier observer.
+// Reader.Follow finds the changes of other coordinators, so no request is needed. One change may stand for several,
+// such as a deletion and a new tenant with the same id. The observer must not wait, and must not call the Catalog.
+func (c *Catalog) Observe(observer func(before, after coord.TenantRecord)) {
+	c.memory.mu.Lock()
+	defer c.memory.mu.Unlock()
+	c.memory.observer = observer
+}
+
+// notifyObserver reports a changed record, unless the record is a revocation. The caller holds m.mu.
+func (m *memory) notifyObserver(before, after coord.TenantRecord) {
+	if _, revocation := after.Revocation(); !revocation && m.observer != nil {
+		m.observer(before, after)
+	}
+}
+
+// KnownRecord returns the remembered record of a tenant id, or the zero record, without I/O.
+func (c *Catalog) KnownRecord(id string) coord.TenantRecord {
+	record, _ := c.memory.tenant(id)
+	return record
+}
