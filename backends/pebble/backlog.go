@@ -7,14 +7,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/coord"
 )
 
 // backlog holds the calls that a node has accepted and not finished yet.
 type backlog struct {
 	writes, reads *queue
-	inFlight      []*inFlight   // inFlight has the calls in progress of the node's one writing goroutine and of each reader goroutine.
-	scans         chan struct{} // scans is the semaphore that limits concurrent scans.
+	inFlight      []*inFlight // inFlight has the calls in progress of the node's one writing goroutine and of each reader goroutine.
+	scans         *scanslots.Slots
 }
 
 // close finishes all waiting and future calls with an error. Calls in flight continue.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -20,7 +21,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted",
 			coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
 	}
-	end, err := n.beginScan(ctx, req.Epoch, 0)
+	end, err := n.beginScan(ctx, scanslots.Background, req.Epoch, 0)
 	if err != nil {
 		return nil, fmt.Errorf("checksums: %w", err)
 	}

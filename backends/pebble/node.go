@@ -19,6 +19,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
+	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/backends/pebble/internal/space"
@@ -104,7 +105,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		calls: backlog{
 			writes: newQueue(opts.MaxQueuedCalls, m.writeQueue),
 			reads:  newQueue(opts.MaxQueuedCalls, m.readQueue),
-			scans:  make(chan struct{}, maxScans),
+			scans:  scanslots.New(),
 		},
 		tree:   hashtree.New(m.treeBits(), m.treeEntries),
 		space:  space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
@@ -327,9 +328,7 @@ func (n *Node) close() error {
 	n.calls.close(n.Unavailable())
 	n.stop()
 	n.running.Wait()
-	for range maxScans { // Filling the whole semaphore waits for the scans in progress.
-		n.calls.scans <- struct{}{}
-	}
+	n.calls.scans.Close()
 	n.snapshots.EndAll()
 	_ = n.saveProgress() // A failed write is not lost: n.db.files.failure returns the error afterwards.
 	err := n.db.Close()
@@ -389,5 +388,6 @@ func (n *Node) Stats() coord.NodeStats {
 	s.QueuedReads, bytes = n.calls.reads.length()
 	s.QueuedWrites, s.QueuedBytes = n.calls.writes.length()
 	s.QueuedBytes += bytes
+	s.QueuedScans = n.calls.scans.Waiting()
 	return s
 }

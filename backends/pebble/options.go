@@ -59,7 +59,6 @@ type NodeOptions struct {
 
 const (
 	defaultQueuedCalls = 16 << 10
-	maxScans           = 4 // maxScans limits concurrent scans. Further scans wait.
 	readers            = 8
 )
 

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -93,25 +94,23 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 	return layout.Explain(it.Error())
 }
 
-// beginScan waits until fewer than maxScans scans run, and checks that the caller's epoch and expected disk generation
-// are valid. The caller must call the returned function.
-func (n *Node) beginScan(ctx context.Context, epoch, generation uint64) (end func(), err error) {
-	select {
-	case n.calls.scans <- struct{}{}:
-	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, ctx.Err())
+// beginScan waits for the owner's turn (see package scanslots), and checks that the caller's epoch and expected disk
+// generation are valid. The caller must call the returned function.
+func (n *Node) beginScan(ctx context.Context, owner string, epoch, generation uint64) (end func(), err error) {
+	if err := n.calls.scans.Acquire(ctx, owner); err != nil {
+		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
 	}
 	if err = cmp.Or(n.Unavailable(), n.disk.Check(generation)); err == nil {
 		err = n.reach(ctx, epoch)
 	}
 	if err != nil {
-		<-n.calls.scans
+		n.calls.scans.Release(owner)
 		return nil, err
 	}
 	n.content.RLock()
 	return func() {
 		n.content.RUnlock()
-		<-n.calls.scans
+		n.calls.scans.Release(owner)
 	}, nil
 }
 
@@ -133,7 +132,11 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	if req.Snapshot != 0 {
 		req.Epoch = 0
 	}
-	end, err := n.beginScan(ctx, req.Epoch, req.Generation)
+	owner := scanslots.Background
+	if req.ForClient {
+		owner = req.Keyspace
+	}
+	end, err := n.beginScan(ctx, owner, req.Epoch, req.Generation)
 	if err != nil {
 		return page, fmt.Errorf("scan: %w", err)
 	}
@@ -206,6 +209,9 @@ func (n *Node) scan(
 		}
 		if req.Brief && len(page.Items) == longScan {
 			page.Items = slices.Grow(page.Items, min(req.Limit, usualPage)-longScan)
+		}
+		if at.Keyspace == req.Keyspace {
+			page.Visited++ // A tenant must neither pay for the keys of others, nor learn their number.
 		}
 		if visits++; visits == maxScanVisits {
 			page.Next = new(at)

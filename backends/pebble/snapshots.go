@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -47,7 +48,7 @@ func (n *Node) ReleaseCommits(
 	if err := n.snapshots.Release(id); err != nil || base.Snapshot == 0 {
 		return coord.LineageUnknown, err
 	}
-	end, err := n.beginScan(ctx, 0, 0)
+	end, err := n.beginScan(ctx, scanslots.Background, 0, 0)
 	if err != nil {
 		return coord.LineageUnknown, fmt.Errorf("look up the mark of the previous backup: %w", err)
 	}

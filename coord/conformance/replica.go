@@ -64,6 +64,7 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 		{"a scan returns a tenant's keys in order", scanOrder},
 		{"a scan keeps to its tenant and prefix", scanTenantAndPrefix},
 		{"a scan in pages returns what one page does", scanPages},
+		{"a scan counts the names of its tenant that it visits", scanCountsVisits},
 		{"a scan stops when its context ends", scanCancelled},
 		{"a scan includes short values on request", scanValues},
 		{"a scan since a moment finds what was stored after it", scanSince},

@@ -96,6 +96,17 @@ func scanTenantAndPrefix(c *replicaCase) {
 	c.wantPositions(c.scan("t", "", 7, "green", "b", "r"), nil)
 }
 
+func scanCountsVisits(c *replicaCase) {
+	c.fill("a", "listed", 10)
+	c.fill("a", "other", 20)
+	c.fill("b", "listed", 5)
+	req := coord.ScanRequest{Span: ring.Everything(), Keyspace: "a", Prefix: "listed", Limit: 100, ForClient: true}
+	page, err := c.r.Scan(context.Background(), req)
+	if err != nil || len(page.Items) != 10 || page.Visited != 30 {
+		c.t.Errorf("scan: listed %d and visited %d names, want 10 and 30: %v", len(page.Items), page.Visited, err)
+	}
+}
+
 func scanPages(c *replicaCase) {
 	c.open()
 	want := c.fill("t", "key", 100)

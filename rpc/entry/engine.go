@@ -30,6 +30,9 @@ type Engine struct {
 	// ChargeTo registers a function that counts bytes against a tenant's rate limit. The engine reports the values that
 	// it reads and writes, except for plain writes and bytes that were counted in advance. ChargeTo may be nil.
 	ChargeTo func(charge func(tenant string, bytes int))
+	// ChargeScansTo registers a function that counts the names which listings, watches and ranges visit.
+	// The function gets a context that derives from that of the call of Keys. ChargeScansTo may be nil.
+	ChargeScansTo func(charge func(ctx context.Context, tenant string, names int))
 	// Now returns the current time on the clock that decides whether keys have expired. Now never waits.
 	Now func() time.Time
 	// StampTime returns the time from which clients derive their stamps, or 0 for none. It never waits, and may be nil.

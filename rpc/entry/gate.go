@@ -153,6 +153,9 @@ func (g *Gate) Open(e *Engine) {
 	if e.ChargeTo != nil {
 		e.ChargeTo(g.limiter.Charge)
 	}
+	if e.ChargeScansTo != nil {
+		e.ChargeScansTo(g.limiter.ChargeScan)
+	}
 	g.opened.Store(e)
 	if e.Records != nil {
 		e.Records.Observe(g.tenantChanged)

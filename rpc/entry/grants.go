@@ -6,8 +6,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math/bits"
 	"slices"
 	"sort"
+	"strings"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
@@ -159,18 +161,49 @@ func (s scope) list(ctx context.Context, e *Engine, r coord.KeysRequest) (coord.
 	if err := s.permit(space, commonPrefix(r.Prefix, r.Start, r.End), false); err != nil {
 		return coord.KeysPage{}, err
 	}
-	for {
-		page, err := e.Keys(ctx, r)
-		if err != nil || page.Next == nil || page.Next.Order != coord.ByToken || !s.partial() {
-			return page, err
-		}
-		// In the order of tokens, a page may end at any key of the tenant, which the page token would reveal.
-		if last := lastListed(&page); last != "" {
-			page.Next.Position = coord.Position{Token: ring.KeyToken(r.Tenant, last), Keyspace: r.Tenant, Key: last}
-			return page, nil
-		}
-		r.After = page.Next
+	page, err := e.Keys(ctx, r)
+	if err != nil || page.Next == nil || page.Next.Order != coord.ByToken || !s.partial() {
+		return page, err
 	}
+	page.Next.Position, err = concealEnd(&r, &page)
+	return page, err
+}
+
+var errCrowdedToken = fmt.Errorf("%w: too many names have the same hash; list in the order of names",
+	coord.ErrInvalidRequest)
+
+// endBits is about how many bits a concealed position tells about the length of its page on the ring.
+const endBits = 4
+
+// concealEnd returns where a listing in the order of ring tokens continues. Such a page may end at any name of the
+// tenant, and neither that name nor its ring token, which is a hash of the name, may reach the caller.
+func concealEnd(r *coord.KeysRequest, page *coord.KeysPage) (coord.Position, error) {
+	end, prefix := page.Next.Position, r.Prefix
+	if r.Leases {
+		prefix = coord.LeaseKey(prefix)
+	}
+	if strings.HasPrefix(end.Key, prefix) {
+		return end, nil
+	}
+
+	// The next page begins at a round token shortly before the end, and so repeats at most an eighth of the work.
+	var start ring.Token
+	if r.After != nil {
+		start = r.After.Token
+	}
+	hidden := max(bits.Len64(uint64(end.Token-start))-endBits, 0)
+	round := end.Token >> hidden << hidden
+
+	if last := lastListed(page); last != "" {
+		// A start before the last listed key would list that key twice.
+		if token := ring.KeyToken(r.Tenant, last); token >= round {
+			return coord.Position{Token: token, Keyspace: r.Tenant, Key: last}, nil
+		}
+	}
+	if round == start {
+		return coord.Position{}, errCrowdedToken // The same page would follow for ever.
+	}
+	return coord.Position{Token: round}, nil
 }
 
 // lastListed returns the stored name of a page's last key or lease, or "".

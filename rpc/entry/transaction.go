@@ -169,17 +169,17 @@ type meter struct {
 	quota    payment
 
 	declared     int // declared is the number of operations for which the transaction was admitted.
-	scans        int // scans is the number of operations that the scanned names count as.
 	scannedBytes int
 }
 
-// namesPerOperation is how many scanned names count as one operation in the tenant's rate.
-const namesPerOperation = 25
-
-// scanned implements coord.TransactionRequest.Scanned.
+// scanned implements coord.TransactionRequest.Scanned. The engine charges for each scan, so scanned only refuses ranges
+// that the tenant's rate cannot pay for in time.
 func (m *meter) scanned(names, bytes int) error {
-	m.scans, m.scannedBytes = names/namesPerOperation, bytes
-	return m.grant.Extend(m.Tenant, m.declared+m.scans)
+	m.scannedBytes = bytes
+	if names < limit.NamesPerOperation {
+		return nil
+	}
+	return m.grant.Check(m.Tenant, m.declared+names/limit.NamesPerOperation)
 }
 
 func (m *meter) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
@@ -215,7 +215,7 @@ func (m *meter) run(view coord.ReadView) (map[string]coord.Mutation, any, error)
 	if invalid != nil {
 		return nil, nil, invalid
 	}
-	err = cmp.Or(err, m.grant.Extend(m.Tenant, len(keys)+m.scans))
+	err = cmp.Or(err, m.grant.Extend(m.Tenant, len(keys)))
 	if err == nil && m.hasQuota {
 		changes, err = m.chargeQuota(get, changes, response)
 	}

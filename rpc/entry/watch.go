@@ -35,6 +35,7 @@ func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*p
 		return err
 	}
 	r := coord.WatchRequest{Tenant: req.TenantId, Prefix: req.Prefix, FromNow: req.FromNow}
+	r.ListingDelay = func() time.Duration { return g.limiter.Delay(req.TenantId, 0) }
 	if req.ResumeToken != "" {
 		var err error
 		r.Token, err = base64.RawURLEncoding.DecodeString(req.ResumeToken)

@@ -118,8 +118,7 @@ func (g *Grant) Extend(id string, operations int) error {
 	if operations <= g.paid {
 		return nil
 	}
-	if err := g.limiter.checkDuration(id, operations, g.timeout); err != nil {
-		g.limiter.limited.Add(1)
+	if err := g.Check(id, operations); err != nil {
 		return err
 	}
 	t := g.pass.tenant
@@ -130,6 +129,15 @@ func (g *Grant) Extend(id string, operations int) error {
 	}
 	g.paid = operations
 	return nil
+}
+
+// Check fails with ErrTooLong where Admit would have refused a number of operations. Check charges nothing.
+func (g *Grant) Check(id string, operations int) error {
+	err := g.limiter.checkDuration(id, operations, g.timeout)
+	if err != nil {
+		g.limiter.limited.Add(1)
+	}
+	return err
 }
 
 // Width returns how many operations may be in flight at once.

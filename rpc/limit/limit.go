@@ -153,6 +153,7 @@ type tenant struct {
 	bytes      *rate.Limiter // bytes limits the bytes per second, and is nil without a limit.
 	slots      chan struct{} // slots is a semaphore for the operations that fetch values (see AwaitSlot).
 	renewals   *rate.Limiter // renewals limits the rate of lease renewals, and is nil before the first one.
+	names      int           // names counts the scanned names that do not add up to an operation yet.
 	quota      quota
 }
 

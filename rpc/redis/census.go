@@ -9,6 +9,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // These constants keep the count of keys cheap, because clients send INFO whenever they connect.
@@ -17,6 +19,8 @@ const (
 	censusTimeout  = time.Second
 	censusLifetime = 10 * time.Second // A count of keys that failed or needed several pages is cached this long.
 	maxCensuses    = 4096
+	// censusReserve is how many operations the tenant's rate must have left for a count to list another page.
+	censusReserve = 2 * check.MaxPageSize / limit.NamesPerOperation
 )
 
 // census counts a tenant's keys at the beginning of the ring. The keys are a random sample, because tokens are hashes.
@@ -98,7 +102,9 @@ func (s *session) countKeys(fresh bool) census {
 				} else {
 					known.put(s.tenant, counted)
 				}
-				return pages < censusPages && time.Since(began) < censusTimeout/2, nil
+				// A larger sample must not use up the rate that the client needs for its commands.
+				affordable := s.gate.Limiter().Delay(s.tenant, censusReserve) == 0
+				return affordable && pages < censusPages && time.Since(began) < censusTimeout/2, nil
 			})
 		})
 	if failed != nil && pages == 0 {

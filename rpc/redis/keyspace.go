@@ -85,6 +85,13 @@ func (s *session) Walk(db int, prefix string, visit func(key string) (kept int, 
 		})
 }
 
+// AwaitRate implements command.Keyspace.
+func (s *session) AwaitRate() {
+	ctx, cancel := context.WithTimeout(s.ctx, walkTimeout)
+	defer cancel()
+	s.gate.Listings.AwaitRate(ctx, s.tenant)
+}
+
 // Continue implements scripts.Session.
 func (s *session) Continue(list func()) {
 	s.debt = limit.MaxRequestDebt

@@ -285,7 +285,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
 		Since: momentMessage(req.Since), Unchanged: req.Unchanged,
 		ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
-		Brief: req.Brief, Delimiter: req.Delimiter,
+		Brief: req.Brief, Delimiter: req.Delimiter, ForClient: req.ForClient,
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: int64(req.Claim), ClaimFor: int64(req.ClaimFor),
 	})
@@ -296,6 +296,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		Items: make([]coord.ScanItem, len(resp.Items)), Next: readPosition(resp.Next), At: readMoment(resp.At),
 	}
 	page.OldestUnlisted = time.Duration(resp.OldestUnlisted)
+	page.Visited = int(resp.Visited)
 	shared := new(stream.Strings)
 	for i, m := range resp.Items {
 		if m.Position == nil || m.Head == nil {

@@ -33,9 +33,6 @@ import (
 // scanPageBytes bounds the response to a scan. A larger page ends early, but always keeps at least one item.
 const scanPageBytes = 4 << 20
 
-// maxScans bounds the scans that run at the same time. Further scans wait.
-const maxScans = 4
-
 // ServerOptions configure a Server.
 type ServerOptions struct {
 	// Replica is served to coordinators, and is required. The caller closes Replica after Stop. A Replica that is a
@@ -90,7 +87,6 @@ type Server struct {
 	messages    Messages
 	compared    atomic.Int64 // compared is the total size of the Checksums requests and responses.
 	tasks       sync.Pool
-	scans       chan struct{} // scans is a semaphore with one element for each running scan.
 
 	life context.Context // life ends when Stop begins, and new operations are then rejected.
 	end  context.CancelFunc
@@ -111,7 +107,6 @@ func NewServer(opts ServerOptions) (*Server, error) {
 		health:      health.NewServer(),
 		connections: &grpcconn.Connections{Pool: admission.New(admission.Options{Places: opts.MaxConnections})},
 		tasks:       sync.Pool{New: func() any { return new(task) }},
-		scans:       make(chan struct{}, maxScans),
 	}
 	s.life, s.end = context.WithCancel(context.Background())
 	s.grace, s.endGrace = context.WithCancel(context.Background())
@@ -290,19 +285,14 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, want 1 to %d", req.Limit, coord.MaxScanPage)
 	}
-	end, err := s.server.beginScan(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer end()
 	page, err := s.replica.Scan(ctx, coord.ScanRequest{
 		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span),
 		Keyspace: req.Keyspace, Prefix: req.Prefix, Brief: req.Brief, Delimiter: req.Delimiter,
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor),
 		ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
 		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes),
-		Snapshot: coord.SnapshotID(req.Snapshot),
-		Order:    coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
+		Snapshot: coord.SnapshotID(req.Snapshot), ForClient: req.ForClient,
+		Order: coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: coord.Since(req.Claim), ClaimFor: time.Duration(req.ClaimFor),
 	})
 	if epoch := epochOf(err); epoch != 0 {
@@ -312,6 +302,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		return nil, unaryStatus(err)
 	}
 	resp := &storagepb.ScanResponse{Next: positionMessage(page.Next), At: momentMessage(page.At)}
+	resp.Visited = uint32(page.Visited)
 	if req.Brief {
 		resp.Brief = briefMessage(req, page.Items)
 		if sent := len(resp.Brief.Keys); sent < len(page.Items) {
@@ -372,7 +363,7 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	return resp, nil
 }
 
-// Checksums returns a checksum of each requested token range. The call counts towards maxScans.
+// Checksums returns a checksum of each requested token range.
 func (s *service) Checksums(
 	ctx context.Context, req *storagepb.ChecksumsRequest,
 ) (*storagepb.ChecksumsResponse, error) {
@@ -380,11 +371,6 @@ func (s *service) Checksums(
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d",
 			len(req.Spans), coord.MaxChecksumSpans)
 	}
-	end, err := s.server.beginScan(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer end()
 	checksums, err := s.replica.Checksums(ctx, coord.ChecksumRequest{
 		Epoch: req.Epoch, Spans: convert.Each(req.Spans, readSpan), Keyspace: req.Keyspace,
 	})
@@ -397,16 +383,4 @@ func (s *service) Checksums(
 	resp := checksumsMessage(checksums)
 	s.server.compared.Add(int64(req.SizeVT() + resp.SizeVT()))
 	return resp, nil
-}
-
-// beginScan waits until another scan may run. The caller must call end after the scan.
-func (s *Server) beginScan(ctx context.Context) (end func(), err error) {
-	select {
-	case s.scans <- struct{}{}:
-		return func() { <-s.scans }, nil
-	case <-s.life.Done():
-		return nil, errStopping
-	case <-ctx.Done():
-		return nil, status.FromContextError(ctx.Err()).Err()
-	}
 }

@@ -63,6 +63,8 @@ type Cluster struct {
 	view     atomic.Pointer[View]
 	applying sync.Mutex // applying is held while applyTopology replaces the current View.
 
+	chargeScan atomic.Pointer[func(ctx context.Context, tenant string, names int)] // See ChargeScansTo.
+
 	background sync.WaitGroup // background counts the goroutines that wait to close former peers' connections.
 	retired    chan struct{}  // retired is closed by Disconnect, when no operation uses a connection any more.
 }

@@ -24,10 +24,15 @@ type MemberScan struct {
 	Ask               func(*Peer, context.Context, coord.ScanRequest) (coord.ScanPage, error)
 	// CanFallBack makes Page fail with coord.ErrIndexIncomplete, instead of waiting until enough nodes have their index.
 	CanFallBack bool
+
+	client  string // client is the tenant whose request the scan serves, or empty for background work.
+	charge  *func(ctx context.Context, tenant string, names int)
+	visited int
 }
 
-// ScanMembers returns a scan of the current keys, for a tenant with the replication factor rf.
-func (v *View) ScanMembers(rf int) *MemberScan {
+// ScanInBackground returns a scan of the current keys of a tenant with the replication factor rf, for which nobody is
+// charged. A client's request uses Cluster.ScanForClient.
+func (v *View) ScanInBackground(rf int) *MemberScan {
 	return &MemberScan{
 		View: v, ReplicationFactor: rf, Nodes: v.IntactMembers(),
 		SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan,
@@ -75,12 +80,22 @@ func (s *MemberScan) Page(ctx context.Context, req coord.ScanRequest) ([]ScanRes
 const largePage = 256
 
 func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResponse, error) {
+	if ctx.Err() != nil {
+		return nil, AbandonError(ctx) // No node has worked yet, so nothing is charged.
+	}
+	req.ForClient = s.client != ""
+	var work visits
+	responded := 0
+	defer func() { s.bill(ctx, &req, &work, responded) }()
+
 	// Each node is asked for twice an average node's share of the page, which is enough for most nodes.
 	shareOf := func(all int) int { return min(2*all*s.ReplicationFactor/max(len(s.Nodes), 1)+1, all) }
 	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req
 		req.After, req.Limit, req.ValueBytes = after, limit, shareOf(req.ValueBytes)
-		return s.Ask(p, ctx, req)
+		page, err := s.Ask(p, ctx, req)
+		work.add(&page)
+		return page, err
 	}
 	share := shareOf(req.Limit)
 	var fallBack atomic.Bool
@@ -96,6 +111,8 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 		ask = s.sparing(&req, ask)
 	}
 	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, ask)
+	responded = len(Succeeded(s.Nodes, errs))
+
 	var responses []ScanResponse
 	for i, err := range errs {
 		if errors.As(err, new(*coord.StaleRingError)) {

@@ -59,10 +59,10 @@ var errNoIndex = fmt.Errorf(
 	coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
 
 // Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
-// keys, not the nodes. A page that is not full continues with further scans, until maxSkipped keys were skipped or
+// keys, not the nodes. A page that is not full continues with further scans, until maxVisited names were visited or
 // skipTime has passed since the first scan. That scan does not count, because it may wait longer for a silent node.
 const (
-	maxSkipped  = 10_000
+	maxVisited  = 10_000
 	skipTime    = 250 * time.Millisecond
 	maxSkipScan = 4096 // maxSkipScan limits each extra scan that refills a page of keys after deleted keys were left out.
 )
@@ -74,7 +74,7 @@ func (x *Executor) keys(
 ) (coord.KeysPage, error) {
 	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
 	l.folders = newFolders(&req)
-	scan, members := l.firstScan(), v.ScanMembers(tenant.ReplicationFactor)
+	scan, members := l.firstScan(), x.cluster.ScanForClient(v, tenant)
 	members.CanFallBack, l.page.Ordered = acceptsAnyOrder(&req), scan.Order != coord.ByToken
 	if l.page.Ordered && v.Topology.ClusterVersion() < coord.ClusterVersion2 {
 		if members.CanFallBack {
@@ -114,7 +114,7 @@ func (x *Executor) keys(
 		scan.After = l.add(found, next, scan.Order, responses, now)
 		// A scan by token also stops early at the keys of other tenants, whose number nothing bounds.
 		stalled := !l.page.Ordered && l.skipped == skipped
-		if scan.After == nil || l.room == 0 || stalled || l.skipped >= maxSkipped ||
+		if scan.After == nil || l.room == 0 || stalled || members.Visited() >= maxVisited ||
 			l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}

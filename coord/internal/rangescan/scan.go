@@ -182,7 +182,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 	if s.Previous == nil {
 		page.ValueBytes = min(max(int(s.room.Load()), 0), cluster.ScanValueBytes)
 	}
-	members := view.ScanMembers(tenant.ReplicationFactor)
+	members := s.Cluster.ScanForClient(view, tenant)
 	members.SilentAfter = s.Keys.Trip(s.Tenant, s.Prefix)
 	responses, err := members.Page(ctx, page)
 	if err != nil {

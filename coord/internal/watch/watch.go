@@ -57,6 +57,7 @@ type watch struct {
 	listing  bool          // listing is set while the existing keys are being sent.
 	after    *coord.Cursor // The sending of all existing keys continues after this position.
 	listed   bool          // listed is set once the listing of all existing keys has reached the last key.
+	listAt   time.Time     // listAt is when the tenant's rate permits the next page, or zero if that was not asked yet.
 	inResync bool          // inResync is set until the client has been told that all existing keys were sent.
 	due      bool          // due is set if the client must get a message, even without keys, once the watch catches up.
 }
@@ -312,6 +313,12 @@ func (w *watch) list(ctx context.Context) error {
 	if !w.listing || w.listed || len(w.follower.pending) > maxPending/2 {
 		return nil
 	}
+	w.scheduleListing()
+	if time.Now().Before(w.listAt) {
+		return nil
+	}
+	w.listAt = time.Time{}
+
 	page, err := w.hub.kv.Keys(ctx, coord.KeysRequest{
 		Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage, Undecided: true,
 	}, w.hub.locks)
@@ -323,6 +330,18 @@ func (w *watch) list(ctx context.Context) error {
 	}
 	w.after, w.listed = page.Next, page.Next == nil
 	return nil
+}
+
+// scheduleListing sets when the next page is listed. The time is never postponed, or the tenant's other scans could
+// starve the watch.
+func (w *watch) scheduleListing() {
+	if w.req.ListingDelay == nil {
+		return
+	}
+	delay := w.req.ListingDelay()
+	if at := time.Now().Add(delay); w.listAt.IsZero() || at.Before(w.listAt) {
+		w.listAt = at
+	}
 }
 
 // update sends the client the changed keys that were read since the last message.

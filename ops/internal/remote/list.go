@@ -33,8 +33,12 @@ const leasePageSize = 1000
 // Leases returns the leases of a tenant that are held and whose names have the prefix.
 func (c *Conn) Leases(ctx context.Context, tenant, prefix string) (leases []*pb.HeldLease, err error) {
 	for token := ""; ; {
-		page, err := CallOnce(ctx, c, c.ListLeases, &pb.ListLeasesRequest{
-			TenantId: tenant, Prefix: prefix, PageSize: leasePageSize, PageToken: token,
+		req := &pb.ListLeasesRequest{TenantId: tenant, Prefix: prefix, PageSize: leasePageSize, PageToken: token}
+		var page *pb.ListLeasesResponse
+		// One page may use up the tenant's rate, which then rejects the next page.
+		err := c.Retry(ctx, func(ctx context.Context) (err error) {
+			page, err = c.ListLeases(ctx, req)
+			return err
 		})
 		if err != nil {
 			return nil, err

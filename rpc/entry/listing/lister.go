@@ -1,6 +1,7 @@
 // Package listing lists a tenant's keys and leases for all protocols, page by page.
 //
 // Each page counts as one operation in the tenant's limits, and so does each value that must be read separately.
+// The engine also charges for the names that a page visits (see limit.Limiter.ChargeScan).
 // A page may end early, but its token never skips a key.
 package listing
 
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
@@ -55,11 +57,34 @@ func (l *Lister) Page(ctx context.Context, r Range, pageSize int32) (page coord.
 	if err != nil {
 		return page, "", err
 	}
-	page, err = l.keys(ctx, request, 0)
-	if err == nil && (r.Values || r.Metadata) {
-		page, err = l.complete(ctx, &request, page)
+	if r.Values || r.Metadata {
+		page, err = l.completeKeys(ctx, request)
+	} else {
+		page, err = l.keys(ctx, request, 0)
 	}
 	return page, pagetoken.ForKeys(&request, page.Next), err
+}
+
+// completeKeys lists one page, and reads the values or sizes that the page lacks.
+func (l *Lister) completeKeys(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
+	ctx, charge := l.Limiter.DeferScans(ctx, r.Tenant)
+	defer charge()
+	page, err := l.keys(ctx, r, 0)
+	if err != nil {
+		return page, err
+	}
+	return l.complete(ctx, &r, page)
+}
+
+// AwaitRate waits until the tenant's rate has paid for the scans so far, so that a request which has listed one page
+// can go on. Later scans do not prolong the wait. AwaitRate also returns when ctx ends, and in a shutdown.
+func (l *Lister) AwaitRate(ctx context.Context, tenant string) {
+	for left := l.Limiter.Delay(tenant, 1); left > 0 && l.Closed() == nil; {
+		if !backoff.Sleep(ctx, min(left, time.Second)) {
+			return
+		}
+		left = min(left-time.Second, l.Limiter.Delay(tenant, 1))
+	}
 }
 
 // ScanRequest asks for all keys of a Range. Only small values come with the keys (see coord.KeysPage.Values).
@@ -70,6 +95,7 @@ type ScanRequest struct {
 }
 
 // Scan passes each page of keys to send, with a token that continues after the page. The last token is empty.
+// Any page may be empty. After the first page, Scan runs at the pace of the tenant's operations per second.
 func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.KeysPage, next string) error) error {
 	request, err := r.Check()
 	if err != nil {
@@ -89,23 +115,28 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 		if err := l.Closed(); err != nil {
 			return err
 		}
-		page, err := l.keys(ctx, request, 0)
-		if err == nil && r.Metadata {
-			page, err = l.complete(ctx, &request, page)
-		} else if err == nil && !r.Raw {
+		var page coord.KeysPage
+		if r.Metadata {
+			page, err = l.completeKeys(ctx, request)
+		} else {
+			page, err = l.keys(ctx, request, 0)
+		}
+		if err == nil && !r.Metadata && !r.Raw {
 			err = l.showPage(ctx, r.Tenant, &page)
 		}
 		if err != nil {
 			return err
 		}
-		if len(page.Keys)+len(page.Prefixes) > 0 || page.Next == nil {
-			if err := send(page, pagetoken.ForKeys(&request, page.Next)); err != nil {
-				return err
-			}
+
+		// An empty page is sent too, or a client that resumes would pay for the same dead names again.
+		if err := send(page, pagetoken.ForKeys(&request, page.Next)); err != nil {
+			return err
 		}
-		if request.After = page.Next; request.After == nil {
+		if page.Next == nil {
 			return nil
 		}
+		request.After = page.Next
+		l.AwaitRate(ctx, r.Tenant)
 	}
 }
 

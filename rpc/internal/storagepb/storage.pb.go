@@ -1559,6 +1559,7 @@ type ScanRequest struct {
 	Brief         bool     `protobuf:"varint,18,opt,name=brief,proto3" json:"brief,omitempty"`                             // The response may have brief instead of items.
 	Delimiter     string   `protobuf:"bytes,19,opt,name=delimiter,proto3" json:"delimiter,omitempty"`                      // With brief, the node may leave a folder after its first live key.
 	ReceiptTtl    int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
+	ForClient     bool     `protobuf:"varint,20,opt,name=for_client,json=forClient,proto3" json:"for_client,omitempty"`    // The scan takes the turns of its keyspace, and not those of background work.
 	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // as in coord.ScanRequest
 	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
 	unknownFields protoimpl.UnknownFields
@@ -1728,6 +1729,13 @@ func (x *ScanRequest) GetReceiptTtl() int64 {
 	return 0
 }
 
+func (x *ScanRequest) GetForClient() bool {
+	if x != nil {
+		return x.ForClient
+	}
+	return false
+}
+
 func (x *ScanRequest) GetClaim() int64 {
 	if x != nil {
 		return x.Claim
@@ -1856,6 +1864,7 @@ type ScanResponse struct {
 	At             *Moment                `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`                                                // when the node had last stored something as the scan began
 	OldestUnlisted int64                  `protobuf:"varint,5,opt,name=oldest_unlisted,json=oldestUnlisted,proto3" json:"oldest_unlisted,omitempty"` // with dead_for: the highest ScanItem.dead of the records that are left out
 	Brief          *BriefItems            `protobuf:"bytes,6,opt,name=brief,proto3" json:"brief,omitempty"`
+	Visited        uint32                 `protobuf:"varint,7,opt,name=visited,proto3" json:"visited,omitempty"` // how many names of the keyspace the node has looked at, listed or not
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1930,6 +1939,13 @@ func (x *ScanResponse) GetBrief() *BriefItems {
 		return x.Brief
 	}
 	return nil
+}
+
+func (x *ScanResponse) GetVisited() uint32 {
+	if x != nil {
+		return x.Visited
+	}
+	return 0
 }
 
 // BriefItems has the items of a scan by name as columns, which need fewer bytes and allocations than a ScanItem each.
@@ -4062,7 +4078,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xee\x04\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\x8d\x05\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -4087,7 +4103,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05brief\x18\x12 \x01(\bR\x05brief\x12\x1c\n" +
 	"\tdelimiter\x18\x13 \x01(\tR\tdelimiter\x12\x1f\n" +
 	"\vreceipt_ttl\x18\x11 \x01(\x03R\n" +
-	"receiptTtl\x12\x14\n" +
+	"receiptTtl\x12\x1d\n" +
+	"\n" +
+	"for_client\x18\x14 \x01(\bR\tforClient\x12\x14\n" +
 	"\x05claim\x18\x1e \x01(\x03R\x05claim\x12\x1b\n" +
 	"\tclaim_for\x18\x1f \x01(\x03R\bclaimFor\"@\n" +
 	"\x06Moment\x12 \n" +
@@ -4095,7 +4113,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
 	"\x04Span\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x06R\x04last\"\x9c\x02\n" +
+	"\x04last\x18\x02 \x01(\x06R\x04last\"\xb6\x02\n" +
 	"\fScanResponse\x121\n" +
 	"\x05items\x18\x01 \x03(\v2\x1b.pairdb.storage.v1.ScanItemR\x05items\x12/\n" +
 	"\x04next\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.PositionR\x04next\x12\x1f\n" +
@@ -4103,7 +4121,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"staleEpoch\x12)\n" +
 	"\x02at\x18\x04 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\x12'\n" +
 	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\x123\n" +
-	"\x05brief\x18\x06 \x01(\v2\x1d.pairdb.storage.v1.BriefItemsR\x05brief\"\xb7\x01\n" +
+	"\x05brief\x18\x06 \x01(\v2\x1d.pairdb.storage.v1.BriefItemsR\x05brief\x12\x18\n" +
+	"\avisited\x18\a \x01(\rR\avisited\"\xb7\x01\n" +
 	"\n" +
 	"BriefItems\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12\x16\n" +

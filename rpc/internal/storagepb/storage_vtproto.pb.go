@@ -1259,6 +1259,18 @@ func (m *ScanRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xf0
 	}
+	if m.ForClient {
+		i--
+		if m.ForClient {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xa0
+	}
 	if len(m.Delimiter) > 0 {
 		i -= len(m.Delimiter)
 		copy(dAtA[i:], m.Delimiter)
@@ -1522,6 +1534,11 @@ func (m *ScanResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Visited != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Visited))
+		i--
+		dAtA[i] = 0x38
 	}
 	if m.Brief != nil {
 		size, err := m.Brief.MarshalToSizedBufferVT(dAtA[:i])
@@ -4127,6 +4144,9 @@ func (m *ScanRequest) SizeVT() (n int) {
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.ForClient {
+		n += 3
+	}
 	if m.Claim != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.Claim))
 	}
@@ -4198,6 +4218,9 @@ func (m *ScanResponse) SizeVT() (n int) {
 	if m.Brief != nil {
 		l = m.Brief.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.Visited != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Visited))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -8355,6 +8378,26 @@ func (m *ScanRequest) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.Delimiter = stringValue
 			iNdEx = postIndex
+		case 20:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ForClient", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ForClient = bool(v != 0)
 		case 30:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Claim", wireType)
@@ -8784,6 +8827,25 @@ func (m *ScanResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Visited", wireType)
+			}
+			m.Visited = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Visited |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

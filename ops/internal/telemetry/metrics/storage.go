@@ -37,6 +37,7 @@ func (w *Writer) storage(s coord.NodeStats) {
 		"Waiting calls, by kind. The kind apply includes prepares, drops and the node's own tasks.")
 	queued.sample("", float64(s.QueuedWrites), `kind="apply"`)
 	queued.sample("", float64(s.QueuedReads), `kind="read"`)
+	queued.sample("", float64(s.QueuedScans), `kind="scan"`)
 	w.Gauge("storage_queued_bytes", "Size of the waiting calls.", float64(s.QueuedBytes))
 	w.Counter("storage_commits_total",
 		"Group commits of keys and promises. Commits of the node's own state do not count.", s.Commits)

@@ -208,7 +208,7 @@ func TestListingLiesWithinOneGrant(t *testing.T) {
 // Here it does so after three.
 func TestCursorsNameNoForeignKey(t *testing.T) {
 	attack(t, func(s *site, token string) {
-		s.Fill("out/", 40, "secret")
+		foreign := append(s.Fill("out/", 40, "secret"), "out/k", "ro/k")
 		want := append(s.Fill("in/", 6, "1"), "in/pointer")
 		e := wiring.Gate(s.Engine())
 		list := e.Keys
@@ -231,7 +231,10 @@ func TestCursorsNameNoForeignKey(t *testing.T) {
 			listed = append(listed, page.Keys...)
 			after, err = pagetoken.ParseKeys(request, page.NextPageToken)
 			must(s.t, err)
-			if after != nil && (!slices.Contains(want, after.Key) || after.Token != ring.KeyToken(cluster.Tenant, after.Key)) {
+			reveals := func(key string) bool {
+				return after != nil && (after.Key == key || after.Token == ring.KeyToken(cluster.Tenant, key))
+			}
+			if slices.ContainsFunc(foreign, reveals) {
 				s.t.Errorf("a page token names %v", after)
 			}
 		}

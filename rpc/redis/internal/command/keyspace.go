@@ -19,6 +19,9 @@ type Keyspace interface {
 	// Walk passes each key of a database to visit, which returns how many bytes it has kept for the reply.
 	// Walk fails after a timeout, or if these bytes exceed a limit.
 	Walk(db int, prefix string, visit func(key string) (kept int, more bool)) (failed *resp.Reply)
+	// AwaitRate waits until the tenant's rate has paid for the names that were listed so far. A command that goes on
+	// after Page or Walk must call AwaitRate, or its own listing could have it rejected in every retry.
+	AwaitRate()
 	// Compute calls work, which is costly, once the tenant gets its share of the CPU (see coord.Scheduler).
 	Compute(work func()) (failed *resp.Reply)
 	// Flush deletes the keys of a database, or of coord.AllDatabases.
@@ -150,6 +153,7 @@ func parseRandomKey(env Env, _ [][]byte) Task {
 		if len(page.Keys) > 0 {
 			take(page.Keys[rand.IntN(len(page.Keys))])
 		} else if failed == nil {
+			space.AwaitRate()
 			failed = space.Walk(db, "", take)
 		}
 		if failed != nil {

@@ -135,10 +135,11 @@ func (l *listing) fetch(c *call, deadline time.Time) error {
 	}
 	for time.Now().Before(deadline) {
 		reply := c.commands.Lookup(args[0]).Parse(h, args).Serial(c.listings.space)
-		switch {
-		case reply.IsError():
+		if reply.IsError() {
 			return errors.New(strings.TrimPrefix(reply.Text(), "ERR "))
-		case !scans:
+		}
+		c.listings.space.AwaitRate()
+		if !scans {
 			l.keys = reply.Elements()
 			return nil
 		}

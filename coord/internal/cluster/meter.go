@@ -1,0 +1,56 @@
+package cluster
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// ChargeScansTo makes the Cluster report the names that each scan for a client visits (see ScanForClient). Dead names
+// count, and so do scans that are repeated or fail. A name counts once, however many replicas hold it.
+// charge gets the context of the scan before the scan returns, on any goroutine, and must not block.
+func (c *Cluster) ChargeScansTo(charge func(ctx context.Context, tenant string, names int)) {
+	c.chargeScan.Store(&charge)
+}
+
+// ScanForClient returns a scan of a tenant's current keys for a client's request.
+// The tenant is charged for the scan, and the scan takes the tenant's turns on the nodes.
+func (c *Cluster) ScanForClient(v *View, t *coord.Tenant) *MemberScan {
+	s := v.ScanInBackground(t.ReplicationFactor)
+	s.client = t.ID
+	s.charge = c.chargeScan.Load()
+	return s
+}
+
+// Visited returns how many names all pages so far have visited, as they are charged.
+func (s *MemberScan) Visited() int { return s.visited }
+
+// visits adds up the work of the nodes for one page. The nodes respond concurrently.
+type visits struct{ names atomic.Int64 }
+
+func (v *visits) add(page *coord.ScanPage) {
+	v.names.Add(int64(max(page.Visited, len(page.Items)))) // An older node reports only what it lists.
+}
+
+// bill counts the names of one attempt at a page, to which the given number of nodes has responded.
+func (s *MemberScan) bill(ctx context.Context, req *coord.ScanRequest, work *visits, responded int) {
+	names := 0
+	switch {
+	case responded > 0:
+		// The nodes that were spared, or have failed, hold as many names as the others.
+		nodes := len(s.Nodes)
+		names = int(work.names.Load()) * nodes / (responded * min(s.ReplicationFactor, nodes))
+	case ctx.Err() != nil:
+		// The nodes have worked, but cannot report it. Otherwise a client could scan for free, with short deadlines.
+		names = req.Limit
+		if req.Order == coord.ByToken && req.Prefix != "" {
+			names = coord.MaxScanPage // Names without the prefix do not count towards the limit.
+		}
+	}
+
+	s.visited += names
+	if s.charge != nil && names > 0 {
+		(*s.charge)(ctx, s.client, names)
+	}
+}

@@ -1,0 +1,79 @@
+package limit
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// NamesPerOperation is how many scanned names count as one operation in a tenant's rate.
+const NamesPerOperation = 25
+
+// ChargeScan counts names that a scan has visited against a tenant's operations per second, even if that overdraws the
+// limit. ctx is the context of the scan (see DeferScans). ChargeScan does not wait.
+func (l *Limiter) ChargeScan(ctx context.Context, id string, names int) {
+	if deferred, ok := ctx.Value(deferredNames{}).(*atomic.Int64); ok {
+		deferred.Add(int64(names))
+		return
+	}
+	l.chargeNames(id, names)
+}
+
+// deferredNames is the context key of the names that DeferScans has yet to charge.
+type deferredNames struct{}
+
+// DeferScans returns a context whose scans are charged only by the call of charge. A request needs that if it runs
+// further operations after a scan: its own scan would have them rejected, in every retry.
+func (l *Limiter) DeferScans(ctx context.Context, id string) (_ context.Context, charge func()) {
+	names := new(atomic.Int64)
+	return context.WithValue(ctx, deferredNames{}, names), func() { l.chargeNames(id, int(names.Load())) }
+}
+
+func (l *Limiter) chargeNames(id string, names int) {
+	if names == 0 {
+		return // A refused request must create no state for the tenant that it names.
+	}
+	now := l.now()
+	t := l.tenant(id, now)
+	if now < t.free.Load() && !t.uncached.Load() {
+		return
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l.lookUp(t, id, now) // The limits may have been unknown when the request was admitted.
+	if t.operations == nil {
+		return
+	}
+	t.used.Store(now)
+
+	// The remainder is carried over, or many short scans would be free.
+	t.names += names
+	spend(t.operations, t.names/NamesPerOperation, time.Now())
+	t.names %= NamesPerOperation
+}
+
+// Delay returns how long it takes until a tenant's rate permits a number of operations at once, if nothing more is
+// charged. Delay may wait for reloadWait, to notice that the limit has changed.
+func (l *Limiter) Delay(id string, operations int) time.Duration {
+	t := l.tenant(id, l.now())
+	if t.delay(operations) == 0 {
+		return 0
+	}
+	l.reload(t, id)
+	return t.delay(operations)
+}
+
+func (t *tenant) delay(operations int) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.operations == nil {
+		return 0
+	}
+	seconds := (float64(operations) - t.operations.Tokens()) / float64(t.operations.Limit())
+	if seconds <= 0 {
+		return 0
+	}
+	// A wait that is rounded down would end with a rejection.
+	return time.Duration(min(seconds, maxDebt.Seconds())*float64(time.Second)) + time.Microsecond
+}
