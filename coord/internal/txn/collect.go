@@ -107,13 +107,14 @@ func (g *group) collect() error {
 func (g *group) collectKeys() error {
 	options := g.claiming(g.claimsKeys(), protocol.ReadOptions{})
 	missing := slices.DeleteFunc(slices.Clone(g.keys), func(k *key) bool { return k.collected })
+	window := g.initialWindow(missing)
 	for _, k := range missing {
 		for _, r := range k.users {
 			r.size -= len(k.state.Value)
 		}
 		k.state = coord.State{}
 	}
-	return g.gather(missing, firstWindow, func(k *key, to chan<- finding) {
+	return g.gather(missing, window, func(k *key, to chan<- finding) {
 		if k.writable {
 			g.startLock(k, to)
 		} else {
@@ -123,27 +124,27 @@ func (g *group) collectKeys() error {
 		k := f.key
 		if f.err != nil {
 			g.failKey(k, f.err)
-		} else if k.collected = g.notice(k, &f.state); k.collected {
-			k.state = f.state
-			for _, r := range k.users {
-				if len(k.state.Value) > 0 {
-					r.grow(len(k.state.Value))
-				}
-			}
+			return
+		}
+		k.collected = g.notice(k, &f.state)
+		// The value under another transaction's lock does not count, because it may have been replaced already.
+		if k.collected || f.state.Lock == nil {
+			k.measure(&f.state)
 		}
 	})
 }
 
 // startLock locks a key, unless the key has another lock or an earlier request has claimed it (coord.Priority).
-// The channel receives the key's state after the operation.
+// A value above key.lockableBytes is only read. The channel receives the key's state after the operation.
 func (g *group) startLock(k *key, to chan<- finding) {
 	g.tried[k.name] = true
 	lock := g.record.lock
+	lockable := k.lockableBytes()
 	g.m.store.StartUpdate(context.Background(), coord.UpdateRequest{
 		Tenant: g.tenant, Key: k.name, Locking: true, NeedsValue: true, Fence: coord.StampOf(k.name).End(),
 		Joins: anyLock(),
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			if found.Lock != nil || found.Priority.Before(lock.Since) {
+			if found.Lock != nil || found.Priority.Before(lock.Since) || len(found.Value) > lockable {
 				return coord.Mutation{}, found
 			}
 			found.Lock = lock

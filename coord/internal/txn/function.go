@@ -61,6 +61,7 @@ func (g *group) decide(now time.Time) *decision {
 		r.grow(0)
 		if !r.do(func() error {
 			d.run(&o)
+			g.checkLimits(&o)
 			if o.result.Committed && len(o.missing) == 0 {
 				return r.inTime(d.need) // A member that fails only in seal makes the whole group check and decide again.
 			}

@@ -55,6 +55,7 @@ type key struct {
 	writable  bool
 	state     coord.State
 	collected bool        // collected is set if k.state was read and is not known to be stale, and a writable key is locked.
+	measured  bool        // measured is set once the size of the key's value has counted towards the members' limit.
 	locked    bool        // locked is set if the key had this attempt's lock at the last read.
 	pending   bool        // pending is set while the group waits for an operation on the key.
 	sent      bool        // sent is set once the pending operation has started.

@@ -281,8 +281,7 @@ func (r *member) grow(bytes int) {
 	r.size += bytes
 	r.do(func() error {
 		if r.size > coord.MaxCollectedBytes {
-			return fmt.Errorf("%w: want keys whose values have at most %d bytes (%d MiB)",
-				coord.ErrTransactionLimit, coord.MaxCollectedBytes, coord.MaxCollectedBytes>>20)
+			return errLargeValues
 		}
 		if r.Collected != nil {
 			return r.Collected(r.size)

@@ -1,0 +1,110 @@
+package txn
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// A lock writes the key's value again, and so does the unlock after a failure. So a transaction finds out that it
+// exceeds a limit before it locks large values.
+
+var errLargeValues = fmt.Errorf("%w: want keys whose values have at most %d bytes (%d MiB)",
+	coord.ErrTransactionLimit, coord.MaxCollectedBytes, coord.MaxCollectedBytes>>20)
+
+// lockableBytes returns the size of the largest value that the next operation on the key may lock.
+//
+// A member can exceed coord.MaxCollectedBytes only if a value exceeds its key's equal share of that limit. The first
+// collect only reads such a value. The next collect locks it, if the sum of all values has turned out to fit.
+func (k *key) lockableBytes() int {
+	if k.measured {
+		return math.MaxInt
+	}
+	keys := 1
+	for _, r := range k.users {
+		keys = max(keys, len(r.keys))
+	}
+	return coord.MaxCollectedBytes / keys
+}
+
+// measure keeps the state that a collect has found, and ends the members whose values have become too large.
+func (k *key) measure(found *coord.State) {
+	k.state = *found
+	k.measured = true
+	if len(found.Value) == 0 {
+		return
+	}
+	for _, r := range k.users {
+		r.grow(len(found.Value))
+	}
+}
+
+// initialWindow returns how many keys a collect begins with. The window is small if a scan or an earlier collect has
+// shown a large value, because many such locks at once overflow the queue of a storage node, in every retry too.
+func (g *group) initialWindow(missing []*key) int {
+	isLarge := func(size int) bool { return size > largeValue }
+	for _, k := range missing {
+		if isLarge(len(k.state.Value)) {
+			return minWindow
+		}
+	}
+	for _, s := range g.ranges {
+		if s.access.Deletes && s.span != nil && slices.ContainsFunc(s.span.Sizes, isLarge) {
+			return minWindow
+		}
+	}
+	return firstWindow
+}
+
+// checkLimits ends a run that lacks only keys which it deletes in its ranges, if locking these keys would be in vain.
+// The scans have shown the keys and their sizes, so the run after the locks would exceed the same limit.
+func (g *group) checkLimits(o *outcome) {
+	if len(g.ranges) == 0 || len(o.missing) == 0 || len(o.short) > 0 {
+		return
+	}
+	for name := range o.missing {
+		if !o.member.deletes(name) {
+			return
+		}
+	}
+
+	switch {
+	case errors.Is(o.err, coord.ErrTransactionLimit):
+	case g.bytesWith(o.member, o.missing) > coord.MaxCollectedBytes:
+		o.err = fmt.Errorf("%w; set a limit, and advance start past last_key", errLargeValues)
+	default:
+		return
+	}
+	// Without missing keys, the error is the member's outcome.
+	o.missing = nil
+	o.changes = nil
+	o.result = coord.TransactionResult{}
+}
+
+// bytesWith returns the total size of a member's values, once it has also collected some keys of its ranges.
+func (g *group) bytesWith(r *member, found keySet) (total int) {
+	sizes := map[string]int{} // Ranges may overlap each other and the member's keys, but a key counts once.
+	for _, s := range g.ranges {
+		if s.span == nil {
+			continue
+		}
+		for i, e := range s.span.Entries {
+			if _, wanted := found[e.Key]; wanted {
+				sizes[e.Key] = s.span.Sizes[i]
+			}
+		}
+	}
+	for name := range r.keys {
+		if k := g.byName[name]; k != nil {
+			sizes[name] = len(k.state.Value)
+		}
+	}
+
+	for _, size := range sizes {
+		total += size
+	}
+	return total
+}
