@@ -98,6 +98,7 @@ type TransactResult struct {
 }
 
 // StepResult is the value that a read in a transaction found. After an increment, Value is the new number as text.
+// A transaction fails with ErrInvalidRequest instead of omitting a value that it deletes or overwrites.
 type StepResult struct {
 	Absent    bool
 	Value     []byte

@@ -120,6 +120,9 @@ func (g *Gate) transact(
 	if meter.hasQuota = g.limiter.HasQuota(&pass, t.Tenant); meter.hasQuota {
 		req.LockLate = !meter.reserveLocks()
 	}
+	if t.Bytes > coord.MaxChangedBytes {
+		req.LockLate = true // The changes are probably too large, and the function shows that without any lock.
+	}
 	result, err := g.engine().Transactions.Transact(ctx, req)
 	memory.Release()
 	failure = err
@@ -127,7 +130,9 @@ func (g *Gate) transact(
 		g.Sample.Add(t.Tenant, key, i < len(t.Writes), began)
 	}
 	t.Follow = g.engine().Follow(t.Tenant, keys...)
-	if err == nil && !t.MayWrite() && !g.limiter.AccountOf(pass).MayKeep(meter.found+meter.scannedBytes) {
+	// Only a response without effects may be dropped. A script can commit without having declared a write.
+	onlyReads := !t.MayWrite() && !result.Committed
+	if err == nil && onlyReads && !g.limiter.AccountOf(pass).MayKeep(meter.found+meter.scannedBytes) {
 		return coord.TransactionResult{}, limit.ErrNoMemory
 	}
 	if err == nil {

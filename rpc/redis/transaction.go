@@ -233,11 +233,42 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 		if bytes += replies[i].Size(); bytes > maxBlockReplyBytes {
 			replies[i] = rejection(c.session.fail(errBlockReplies, true))
 		}
-		if replies[i].IsError() { // A failed KEYS or FLUSHDB makes EXEC return an error, because clients overlook a nested one.
-			return resp.Error(fmt.Sprintf(
-				"ERR the block has run, except for command %d and later listings and flushes: %s (in_doubt)",
-				i+1, replies[i].Text()))
+		if replies[i].IsError() {
+			return x.failedAt(i, replies)
 		}
 	}
 	return resp.Array(replies...)
+}
+
+// failedAt returns the reply to EXEC for a block that has run, except for the listing or flush at the given index.
+func (x *transaction) failedAt(index int, replies []resp.Reply) resp.Reply {
+	failure := resp.Error(fmt.Sprintf(
+		"ERR the block has run, except for command %d and later listings and flushes: %s (in_doubt)",
+		index+1, replies[index].Text()))
+	if !x.mayHaveTakenValues(replies) {
+		return failure // EXEC itself fails, because clients overlook a nested error.
+	}
+
+	// A reply such as that of GETDEL may be the last copy of a value, so all replies are sent.
+	for i := index; i < len(replies); i++ {
+		if x.tasks[i].Serial != nil {
+			replies[i] = failure
+		}
+	}
+	return resp.Array(replies...)
+}
+
+// mayHaveTakenValues reports whether a block that has run changes keys, and also replies with values.
+func (x *transaction) mayHaveTakenValues(replies []resp.Reply) bool {
+	changed := x.flushes || (x.request != nil && x.request.Changed())
+	if !changed {
+		return false
+	}
+	for i := range replies {
+		hasValues := replies[i].Kind() == resp.KindBulk || len(replies[i].Elements()) > 0
+		if hasValues && x.tasks[i].Serial == nil {
+			return true
+		}
+	}
+	return false
 }

@@ -9,7 +9,6 @@ import (
 	"strconv"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -91,13 +90,6 @@ type execution struct {
 	err    error          // err is the first limit that was exceeded.
 }
 
-// pendingValue is a value that was read, with its fields in the response.
-type pendingValue struct {
-	*coord.Entry
-	value   *[]byte
-	omitted *bool
-}
-
 // run implements coord.TransactionFunc.
 func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 	x := &execution{view: view, keys: coord.NewDraft(view, &p.Budget)}
@@ -117,8 +109,12 @@ func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, erro
 	if !x.within(size, p.responseBytes, "bytes of names and versions in its response") {
 		return nil, nil, x.err
 	}
-	x.addValues(min(p.valueBytes, p.responseBytes-size))
-	return x.keys.Changes(), response, nil
+
+	changes := x.keys.Changes()
+	if err := addValues(x.values, changes, min(p.valueBytes, p.responseBytes-size)); err != nil {
+		return nil, nil, err
+	}
+	return changes, response, nil
 }
 
 func (x *execution) read(key string, result *pb.StepResult) {
@@ -142,20 +138,4 @@ func (x *execution) update(key string, update coord.UpdateFunc, result *pb.StepR
 	}
 	x.keys.Apply(key, change)
 	return nil
-}
-
-// addValues puts the values that fit into room bytes into the response, and marks the others as omitted.
-func (x *execution) addValues(room int) {
-	tooLarge := map[string]bool{} // A collection that was too large is not encoded again.
-	for _, v := range x.values {
-		if v.Omitted || tooLarge[v.Key] && v.Type != coord.TypeString {
-			*v.omitted = true
-			continue
-		}
-		*v.value, *v.omitted = collection.Show(v.Type, v.Value, room)
-		room -= len(*v.value)
-		if *v.omitted {
-			tooLarge[v.Key] = true
-		}
-	}
 }

@@ -59,7 +59,10 @@ export interface Committed {
 export interface StepResult {
   /** What a `get` has found, or the sum of an `increment`. The version is empty if the transaction wrote the key. */
   entry: Entry | undefined;
-  /** The key has a value, but the response had no room for it: 4 MiB, or 64 KiB if the transaction writes. */
+  /**
+   * The key has a value, but the response had no room for it: 4 MiB, or 64 KiB if the transaction writes.
+   * A transaction fails with `INVALID_REQUEST` instead of omitting a value that it deletes or overwrites.
+   */
   omitted: boolean;
   /** What a `getRange` has found. Only the steps of ranges have this field and the following ones. */
   entries?: RangeEntry[];

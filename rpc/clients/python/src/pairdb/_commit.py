@@ -194,7 +194,10 @@ class CommitResult:
     matched: bool
     """Whether all comparisons held, so that `then` ran and not `otherwise`."""
     results: list[Entry | Any | None]  # With Any for RangeResult, code without ranges needs no isinstance.
-    """One result for each step that ran. Values beyond 4 MiB in all, or 64 KiB if a step writes, are left out."""
+    """One result for each step that ran. Values beyond 4 MiB in all, or 64 KiB if a step writes, are left out.
+
+    `commit` raises InvalidRequest instead of leaving out a value that the transaction deletes or overwrites.
+    """
     duplicate: bool
     """Whether an earlier request with the same idempotency key ran the steps, possibly an attempt of this call."""
 

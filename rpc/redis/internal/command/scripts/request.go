@@ -120,6 +120,9 @@ func (r *Request) Affords(bytes int) bool {
 	return true
 }
 
+// Changed reports whether a request that has succeeded has changed a key.
+func (r *Request) Changed() bool { return r.run != nil && len(r.run.changes) > 0 }
+
 // unfinished is the internal status reply of an attempt after which the script or MULTI block must run again.
 // No real status has a line break.
 const unfinished = "\n"

@@ -1,0 +1,80 @@
+package steps
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
+)
+
+// pendingValue is a value that was read, with its fields in the response.
+type pendingValue struct {
+	*coord.Entry
+	value   *[]byte
+	omitted *bool
+}
+
+// addValues puts the values that fit into room bytes into the response, and marks the others as omitted.
+// It fails if the changes delete or overwrite an omitted value, because nobody could read that value afterwards.
+func addValues(values []pendingValue, changes map[string]coord.Mutation, room int) error {
+	space := valueSpace{left: room, tooLarge: map[string]bool{}}
+
+	// The values that the changes remove get their room first. The client can read all others later.
+	optional := make([]pendingValue, 0, len(values))
+	returned := map[string]bool{} // returned has the keys whose value from before the transaction is in the response.
+	for _, v := range values {
+		if !v.removedBy(changes) || (returned[v.Key] && !v.written()) {
+			optional = append(optional, v)
+			continue
+		}
+		if !space.add(v) {
+			return fmt.Errorf("%w: it reads %q and then deletes or overwrites it, but the response has no room for "+
+				"the value (%d MiB in all, or %d KiB of values with an idempotency key); read the key first, and "+
+				"then delete or write it if its version is unchanged",
+				coord.ErrTransactionLimit, v.Key, responseBytes>>20, rememberedBytes>>10)
+		}
+		if !v.written() {
+			returned[v.Key] = true
+		}
+	}
+
+	for _, v := range optional {
+		space.add(v)
+	}
+	return nil
+}
+
+// written reports whether an earlier step of the same transaction has written the value.
+func (v pendingValue) written() bool { return v.Change == coord.ChangeID{} }
+
+// removedBy reports whether a transaction's changes delete or overwrite the value.
+func (v pendingValue) removedBy(changes map[string]coord.Mutation) bool {
+	last, changed := changes[v.Key]
+	if !changed {
+		return false
+	}
+	isLastWrite := v.written() && last.Kind == coord.MutationSet && bytes.Equal(last.Value, v.Value)
+	return !isLastWrite
+}
+
+// valueSpace is the room for values in a response.
+type valueSpace struct {
+	left     int
+	tooLarge map[string]bool // tooLarge has the collections that did not fit, so that they are not encoded again.
+}
+
+// add puts a value into the response or marks it as omitted, and reports whether the value has fit.
+func (s *valueSpace) add(v pendingValue) bool {
+	isCollection := v.Type != coord.TypeString
+	if v.Omitted || (isCollection && s.tooLarge[v.Key]) {
+		*v.omitted = true
+		return false
+	}
+	*v.value, *v.omitted = collection.Show(v.Type, v.Value, s.left)
+	s.left -= len(*v.value)
+	if *v.omitted && isCollection {
+		s.tooLarge[v.Key] = true
+	}
+	return !*v.omitted
+}
