@@ -32,16 +32,21 @@ func Relay(ctx context.Context, db *client.Client, publish func(id, event string
 			if change.Deleted {
 				continue
 			}
-			event, err := db.Get(ctx, change.Key)
+			event, err := db.Read(ctx, client.ReadRequest{Key: change.Key})
 			if errors.Is(err, client.ErrKeyNotFound) {
 				continue // The event has been published meanwhile.
 			} else if err != nil {
 				return err
 			}
-			if err := publish(strings.TrimPrefix(change.Key, "outbox/"), string(event)); err != nil {
+			if err := publish(strings.TrimPrefix(change.Key, "outbox/"), string(event.Value)); err != nil {
 				return err
 			}
-			if err := db.Delete(ctx, change.Key); err != nil {
+			// If the event has been replaced meanwhile, it stays, and the watch reports it again.
+			_, err = db.Commit(ctx, client.TransactRequest{
+				Compare: []client.Comparison{client.IfVersion(change.Key, event.Version)},
+				Then:    []client.Step{{Kind: client.StepDelete, Key: change.Key}},
+			})
+			if err != nil {
 				return err
 			}
 		}

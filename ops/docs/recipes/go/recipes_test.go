@@ -7,6 +7,7 @@ import (
 	"iter"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -142,6 +143,52 @@ func TestOutbox(t *testing.T) {
 	equal(t, Relay(ctx, db, publish), crash)
 	equal(t, published, []string{"5=pear", "3=plum", "3=plum", "9=fig"})
 	equal(t, stored(t, db, "outbox/"), []string{"outbox/9=fig"})
+}
+
+func TestOutboxRelaysALargeEventAndItsReplacement(t *testing.T) {
+	_, db, ctx := start(t)
+	must(t, PlaceOrder(ctx, db, "1", strings.Repeat("x", 1<<20)))
+	var sizes []int
+	stop := errors.New("stop")
+	err := Relay(ctx, db, func(id, event string) error {
+		sizes = append(sizes, len(event))
+		if len(sizes) > 1 {
+			return stop
+		}
+		return db.Put(ctx, "outbox/"+id, []byte("pear"))
+	})
+	equal(t, err, stop)
+	equal(t, sizes, []int{1 << 20, len("pear")})
+}
+
+func TestQueue(t *testing.T) {
+	cluster, producer, ctx := start(t)
+	db := cluster.Dial(client.Options{IdempotentWrites: true})
+	large := strings.Repeat("x", 1<<20)
+	must(t, producer.Put(ctx, "queue/mail/1", []byte(large)))
+	must(t, producer.Put(ctx, "queue/mail/2", []byte("pear")))
+
+	cluster.LoseResponses(1)
+	first, err := Take(ctx, db, "mail", "")
+	must(t, err)
+	equal(t, string(first.Value) == large, true)
+
+	var taken atomic.Int32
+	var consumers sync.WaitGroup
+	for range 3 {
+		consumers.Go(func() {
+			job, err := Take(ctx, db, "mail", first.Key)
+			if err != nil {
+				t.Error(err)
+			}
+			if job != nil {
+				taken.Add(1)
+			}
+		})
+	}
+	consumers.Wait()
+	equal(t, taken.Load(), 1)
+	equal(t, stored(t, db, "queue/"), nil)
 }
 
 func TestLeader(t *testing.T) {

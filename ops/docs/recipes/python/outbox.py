@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import closing
 
-from pairdb import Client, IfAbsent, Put
+from pairdb import Client, Delete, IfAbsent, IfVersion, Put
 
 
 def place_order(db: Client, order_id: str, order: str) -> None:
@@ -24,4 +24,5 @@ def relay(db: Client, publish: Callable[[str, str], None]) -> None:
                 # The read skips an event that has been published meanwhile.
                 if change.entry and (event := db.get(change.key)):
                     publish(change.key.removeprefix("outbox/"), event.text)
-                    db.delete(change.key)
+                    # If the event has been replaced meanwhile, it stays, and the watch reports it again.
+                    db.commit(compare=[IfVersion(change.key, event.version)], then=[Delete(change.key)])

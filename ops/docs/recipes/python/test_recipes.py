@@ -6,13 +6,14 @@ from contextlib import closing
 from threading import Event
 
 import pytest
-from pairdb import Client, LeaseLost, Transaction
+from pairdb import Client, Delete, Get, InvalidRequest, LeaseLost, Transaction
 from pairdb.testing import Cluster
 
 from booking import book
 from config import follow_config, set_config
 from discovery import discover, register
 from index import delete_user, save_user, users_in
+from jobs import take
 from leader import fenced, find_leader, lead
 from outbox import place_order, relay
 from payments import pay
@@ -83,6 +84,38 @@ def test_outbox(pairdb_cluster: Cluster, db: Client) -> None:
             relay(db, publish)
     assert published == ["5=pear", "3=plum", "3=plum", "9=fig"]
     assert stored(db, "outbox/") == {"outbox/9": "fig"}
+
+
+def test_outbox_relays_a_large_event_and_its_replacement(db: Client) -> None:
+    place_order(db, "1", "x" * 2**20)
+    sizes: list[int] = []
+
+    def publish(order_id: str, event: str) -> None:
+        sizes.append(len(event))
+        if len(sizes) > 1:
+            raise RuntimeError("stop")
+        db.put(f"outbox/{order_id}", "pear")
+
+    with pytest.raises(RuntimeError, match="stop"):
+        relay(db, publish)
+    assert sizes == [2**20, len("pear")]
+
+
+def test_queue(pairdb_cluster: Cluster, db: Client) -> None:
+    large = "x" * 2**20
+    db.put_many({"queue/mail/1": large, "queue/mail/2": "pear"})
+    with pytest.raises(InvalidRequest, match="if its version is unchanged"):
+        db.commit(then=[Get("queue/mail/1"), Delete("queue/mail/1")])
+
+    pairdb_cluster.lose_responses(1)
+    first = take(db, "mail")
+    assert first is not None
+    assert first.text == large
+
+    with ThreadPoolExecutor() as pool:
+        jobs = list(pool.map(lambda _: take(db, "mail", first.key), range(3)))
+    assert [job.text for job in jobs if job] == ["pear"]
+    assert stored(db, "queue/") == {}
 
 
 def test_leader(pairdb_cluster: Cluster, db: Client) -> None:

@@ -23,7 +23,8 @@ export async function relay(db: Client, publish: (id: string, event: string) => 
       const event = entry && (await db.get(key)); // The read skips an event that has been published meanwhile.
       if (!event) continue;
       await publish(key.slice("outbox/".length), event.text());
-      await db.delete(key);
+      // If the event has been replaced meanwhile, it stays, and the watch reports it again.
+      await db.commit({ compare: [{ key, version: event.version }], then: [{ delete: key }] });
     }
   }
 }

@@ -10,6 +10,7 @@ import { deleteUser, saveUser, usersIn } from "./index.js";
 import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
+import { take } from "./queue.js";
 
 const HOUR = 3_600_000;
 const cluster = await startCluster();
@@ -73,6 +74,34 @@ test("outbox", async () => {
   await assert.rejects(relay(db, publish), /crash/);
   assert.deepEqual(published, ["5=pear", "3=plum", "3=plum", "9=fig"]);
   assert.deepEqual(await stored("outbox/"), ["outbox/9=fig"]);
+});
+
+test("the outbox relays a large event and its replacement", async () => {
+  await placeOrder(db, "1", "x".repeat(2 ** 20));
+  const sizes: number[] = [];
+  async function publish(id: string, event: string) {
+    sizes.push(event.length);
+    if (sizes.length > 1) throw new Error("stop");
+    await db.put(`outbox/${id}`, "pear");
+  }
+  await assert.rejects(relay(db, publish), /stop/);
+  assert.deepEqual(sizes, [2 ** 20, "pear".length]);
+});
+
+test("queue", async () => {
+  const large = "x".repeat(2 ** 20);
+  await db.putMany({ "queue/mail/1": large, "queue/mail/2": "pear" });
+  const atOnce = db.commit({ then: [{ get: "queue/mail/1" }, { delete: "queue/mail/1" }] });
+  await assert.rejects(atOnce, { reason: "INVALID_REQUEST", outcome: "not_applied" });
+
+  await cluster.loseResponses(1);
+  const first = await take(db, "mail");
+  assert.ok(first?.text() === large);
+
+  const jobs = await Promise.all([1, 2, 3].map(() => take(db, "mail", first.key)));
+  const taken = jobs.flatMap((job) => job?.text() ?? []);
+  assert.deepEqual(taken, ["pear"]);
+  assert.deepEqual(await stored("queue/"), []);
 });
 
 test("leader", async () => {
