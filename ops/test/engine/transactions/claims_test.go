@@ -47,7 +47,7 @@ var claimScenarios = []scenario{
 		expectUnclaimed(w, "y")
 	}},
 	{"neither many listings nor a writer in their range starve", finds(mutant.ReadersSkipTurns), func(w *world) {
-		const readers = 12
+		const readers = 24
 		slowScans(w)
 
 		var inside, outside, listings atomic.Int64
@@ -61,7 +61,7 @@ var claimScenarios = []scenario{
 		stopInside := repeat(w, 1, write("d/1", &inside))
 		stopOutside := repeat(w, 1, write("x", &outside))
 		stopReaders := repeat(w, readers, func(int) error {
-			time.Sleep(time.Duration(w.Rand.Int64N(int64(moment))))
+			time.Sleep(time.Duration(w.Rand.Int64N(int64(4 * moment))))
 			defer listings.Add(1)
 			w.a.list(folder(everything))
 			return nil
