@@ -74,7 +74,7 @@
 //
 // A request that is 8 round trips old claims priority on its keys (coord.Priority), so that younger requests cannot
 // overtake it for ever. A range, and the keys of a transaction that only reads, are claimed only after a failed check.
-// Slow readers make their claims in turns, which leave half of the time to the writers. Claims end with the transaction.
+// Claims end with the transaction.
 //
 // The command "go test ./ops/test/engine/transactions" tests this package.
 package txn

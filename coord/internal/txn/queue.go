@@ -34,8 +34,6 @@ type queue struct {
 	tenant string
 	users  int // users counts the members and groups of the queue. queues.mu guards users.
 
-	readerTurns readerTurns
-
 	mu      sync.Mutex
 	running map[*group]*footprint
 	waiting []*member

@@ -46,7 +46,7 @@ var claimScenarios = []scenario{
 		w.a.mustTransact(snapshot("x", "y"))
 		expectUnclaimed(w, "y")
 	}},
-	{"neither many listings nor a writer in their range starve", finds(mutant.ReadersSkipTurns), func(w *world) {
+	{"neither many listings nor a writer in their range starve", finds(mutant.ClaimsUndisturbed, mutant.NoClaims), func(w *world) {
 		const readers = 24
 		slowScans(w)
 
@@ -71,8 +71,8 @@ var claimScenarios = []scenario{
 		stopInside()
 		stopOutside()
 
-		if 3*inside.Load() < outside.Load() || listings.Load() < 5*readers {
-			w.Errorf("%d writes in the range, %d outside it, and %d listings; want a third, and 5 for each reader",
+		if 5*inside.Load() < outside.Load() || listings.Load() < 5*readers {
+			w.Errorf("%d writes in the range, %d outside it, and %d listings; want a fifth, and 5 for each reader",
 				inside.Load(), outside.Load(), listings.Load())
 		}
 	}},

@@ -199,7 +199,6 @@ const (
 	RenewalIsChange
 	ClaimsUndisturbed
 	KeepsClaims
-	ReadersSkipTurns
 	ListsPlaceholders
 	KeepsPlaceholders
 	LockIsPlaceholder
