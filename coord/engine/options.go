@@ -26,6 +26,9 @@ type Options struct {
 	Metadata coord.Metadata
 	// RemoteStore is set if Metadata is a server, without which other coordinators may be running.
 	RemoteStore bool
+	// Tokens is set if requests need access tokens. The coordinator then keeps its lease on the revocations, and uses
+	// no tenant before it knows the revocations that precede the tenant.
+	Tokens bool
 	// Idempotency keeps the idempotency records. The default is the store on the storage nodes, Coordinator.Records.
 	Idempotency coord.Idempotency
 	IdempotencyPlaces

@@ -43,6 +43,7 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 		options.PreviousIdempotency, options.PreviousPlace = k.stores.Previous, stores.Previous.Place()
 	}
 	options.RemoteStore = k.cfg.Metadata.Postgres != nil
+	options.Tokens = c.guard.Tokens != nil
 	options.Connect, options.Discovery = c.connector(k), k.discovery
 	options.Version, options.GRPCAddress, options.OpsAddress = Version(), clients, operators
 	options.Wall, options.Events = k.wall, c.engineEvents(c.server)

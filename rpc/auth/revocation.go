@@ -2,8 +2,10 @@ package auth
 
 import "slices"
 
-// Revocations say which tokens have been revoked. The methods do no I/O, and are safe for concurrent use.
+// Revocations say which tokens have been revoked. The methods are safe for concurrent use, and only Await waits.
 type Revocations interface {
+	// Await brings outdated revocations up to date if it can, within a few seconds. It is cheap while they are recent.
+	Await()
 	// Before returns the Unix second before which the tokens of a subject, or else of a tenant, are revoked, or 0.
 	Before(subject, tenant string) int64
 	// Changes returns a number that changes whenever a result of Before has changed.
@@ -44,7 +46,18 @@ func (v *Verifier) lossOf(p *Principal) loss {
 	return *l
 }
 
+// awaitRevocations waits if the revocations are outdated, as after a pause of the process.
+func (v *Verifier) awaitRevocations() {
+	if source := v.revocations.Load(); source != nil {
+		(*source).Await()
+	}
+}
+
+// WhollyRevoked reports whether a principal has lost its subject or its last tenant. It never waits.
+func (v *Verifier) WhollyRevoked(p *Principal) bool { return v.lossOf(p).all }
+
 // Revoked reports whether a principal has lost a tenant. Its token stays valid while it names further tenants.
+// Revoked never waits.
 func (v *Verifier) Revoked(p *Principal, tenant string) bool {
 	return slices.Contains(v.lossOf(p).tenants, tenant)
 }

@@ -12,6 +12,7 @@ import (
 
 type cuts map[[2]string]int64
 
+func (cuts) Await()                                {}
 func (c cuts) Before(subject, tenant string) int64 { return c[[2]string{subject, tenant}] }
 func (c cuts) Changes() uint64                     { return uint64(len(c)) }
 

@@ -188,7 +188,7 @@ func (v *Verifier) lookUp(s *state, token string) (*Principal, error) {
 }
 
 // StillValid fails if the token of a principal has expired or was revoked, or if the signing key was removed
-// since Verify returned the principal. It never waits.
+// since Verify returned the principal. It waits only for outdated revocations (see Revocations.Await).
 func (v *Verifier) StillValid(p *Principal, token string) error {
 	if p.keys == v.state.Load().keys {
 		return v.inTime(p)
@@ -199,13 +199,14 @@ func (v *Verifier) StillValid(p *Principal, token string) error {
 
 // inTime accepts a verified token if it is valid now.
 func (v *Verifier) inTime(p *Principal) error {
+	v.awaitRevocations()
 	now := v.opts.Now()
 	switch {
 	case !now.Before(p.until):
 		return ErrExpired
 	case now.Before(p.from):
 		return ErrNotYetValid
-	case v.lossOf(p).all:
+	case v.WhollyRevoked(p):
 		return ErrRevoked
 	}
 	v.expiries.use(p, now)

@@ -46,9 +46,10 @@ var ErrNoAdmin = fmt.Errorf("%w: the token lacks the role %s", errForbidden, aut
 
 // Caller is the authenticated sender of requests. A nil *Caller means that requests need no token.
 type Caller struct {
-	verifier  *auth.Verifier
-	principal *auth.Principal
-	token     string
+	verifier   *auth.Verifier
+	principal  *auth.Principal
+	token      string
+	operations operationContext
 	// tenant is set once the caller's connection or waiting request depends on one of the token's tenants.
 	tenant  atomic.Pointer[string]
 	refused atomic.Bool // refused is set once the caller has asked for a tenant that its token has lost.
@@ -80,10 +81,13 @@ func (g *Gate) Authenticate(token Token) (*Caller, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errUnauthenticated, err)
 	}
-	return &Caller{verifier: g.opts.Auth, principal: principal, token: token.Text}, nil
+	c := &Caller{verifier: g.opts.Auth, principal: principal, token: token.Text}
+	c.operations = operationContext{context.Background(), grantGuard{c}}
+	return c, nil
 }
 
 // StillValid fails if the caller's token has expired, was revoked, or has lost its key. Every access check calls it.
+// After a pause of the process, StillValid waits for the revocations, so the engine's goroutines must not call it.
 func (c *Caller) StillValid() error {
 	if c == nil {
 		return nil
@@ -253,7 +257,7 @@ func (g *Gate) ServeOperator(ctx context.Context, r OperatorRequest, handle func
 	}
 	call := g.operatorCall(r, caller)
 	defer g.auditOperator(call, err)
-	ctx = context.WithValue(ctx, callKey{}, call)
+	ctx = &callContext{ctx, call}
 	switch {
 	case err != nil:
 		failure := Explain(err, "")
@@ -282,12 +286,24 @@ func (c *Caller) OnlyTenant() string {
 
 // mayReach fails if the caller's token does not permit a tenant. An invalid id yields an invalid-request error instead.
 func (c *Caller) mayReach(tenant string) error {
-	if c != nil && c.verifier.Revoked(c.principal, tenant) {
+	if c == nil {
+		return nil
+	}
+	invalid := c.StillValid() // This comes first, because it brings outdated revocations up to date.
+	if err := c.checkRevoked(tenant); err != nil {
+		return err
+	}
+	if c.principal.May(tenant) {
+		return invalid
+	}
+	return cmp.Or(check.Tenant(tenant), errOtherTenant)
+}
+
+// checkRevoked fails if the caller's token is known to have lost a tenant. It never waits.
+func (c *Caller) checkRevoked(tenant string) error {
+	if c.verifier.Revoked(c.principal, tenant) {
 		c.refused.Store(true)
 		return errRevoked
 	}
-	if c == nil || c.principal.May(tenant) {
-		return c.StillValid()
-	}
-	return cmp.Or(check.Tenant(tenant), errOtherTenant)
+	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -42,7 +43,7 @@ type Call struct {
 	accessAudited bool   // accessAudited is set once AuditAccess has been called.
 }
 
-// callContext carries a Call under callKey. Unlike context.WithValue, it costs a request no allocation.
+// callContext carries a Call and its guard. Unlike context.WithValue, it costs a request no allocation.
 type callContext struct {
 	context.Context
 	call *Call
@@ -50,8 +51,11 @@ type callContext struct {
 
 // Value implements context.Context.
 func (c *callContext) Value(key any) any {
-	if key == (callKey{}) {
+	switch key {
+	case callKey{}:
 		return c.call
+	case guard.Key{}:
+		return c.call.guard()
 	}
 	return c.Context.Value(key)
 }

@@ -154,8 +154,11 @@ func (o *Operation) sample(ctx context.Context, parent string, level coord.Level
 
 // context returns the context in which the operation runs. Only a caller that waits for the result can cancel it.
 func (o *Operation) context() context.Context {
-	if o.blocking != nil {
+	switch {
+	case o.blocking != nil:
 		return o.blocking
+	case o.Caller != nil:
+		return &o.Caller.operations
 	}
 	return context.Background()
 }

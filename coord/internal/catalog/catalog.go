@@ -37,6 +37,8 @@ type Options struct {
 	// turns out to have a newer version.
 	Supports coord.ClusterVersions
 	Outdated func(error)
+	// Wall is the local wall clock, without a correction.
+	Wall func() time.Time
 	// Report receives the errors of background work.
 	Report func(ctx context.Context, what string, err error)
 }
@@ -50,6 +52,7 @@ type Catalog struct {
 	leads   leads
 	options Options
 	memory  memory
+	lease   revocationLease
 
 	wake         chan struct{} // wake (capacity 1) makes Run compare the metadata store with the storage nodes now.
 	escalation   chan struct{} // escalation is a lock (capacity 1) that allows one Catalog.escalate at a time.
@@ -68,6 +71,12 @@ func New(options Options) *Catalog {
 	c.memory.changed = options.Changed
 	c.memory.seen = state{tenants: map[string]coord.TenantRecord{}}
 	c.memory.replicated = map[string]bool{}
+	c.memory.sight = c.lease.sight
+
+	c.lease = revocationLease{
+		wall: options.Wall, read: c.readRecords, report: options.Report, sightings: map[string]sighting{},
+	}
+	c.lease.life, c.lease.stop = context.WithCancel(context.Background())
 	return c
 }
 
@@ -80,6 +89,7 @@ const (
 // Run compares the topology and all tenant records in the metadata store with the copies on the storage nodes: at the
 // start, after every reconnection to the store, and periodically, until ctx ends.
 func (c *Catalog) Run(ctx context.Context) {
+	defer c.lease.stop()
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
 		err := c.compareAll(ctx)
@@ -152,10 +162,12 @@ func (c *Catalog) Stats() coord.CatalogStats {
 // memory holds the newest topology and tenant records that this coordinator has seen in the metadata store or on the nodes.
 type memory struct {
 	changed     func(tenant string)
+	sight       func(coord.TenantRecord) uint64
 	revocations atomic.Uint64 // revocations counts the changes of the records that are revocations.
 
 	mu         sync.Mutex
 	seen       state
+	sum        uint64                                 // sum is seen.checksum().
 	offered    coord.TopologyStamp                    // offered identifies the last topology that was sent to the storage nodes.
 	replicated map[string]bool                        // replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
 	complete   bool                                   // complete is set once all tenant records were compared with a majority of the nodes.
@@ -202,13 +214,28 @@ func (m *memory) note(r *round) {
 func (m *memory) put(r coord.TenantRecord, replicated bool) {
 	old := m.seen.tenants[r.ID]
 	m.seen.tenants[r.ID], m.replicated[r.ID] = r, replicated
-	if _, ok := r.Revocation(); ok && old != r {
+	if old == r {
+		return
+	}
+	m.sum ^= r.Checksum()
+	if _, ok := r.Revocation(); ok {
 		m.revocations.Add(1)
 	}
-	if old.ID != "" && old != r {
+	if !r.Deleted {
+		m.sight(r) // The next poll then covers the tenant, usually before its first request.
+	}
+	if old.ID != "" {
+		m.sum ^= old.Checksum()
 		m.changed(r.ID)
 		m.notifyObserver(old, r)
 	}
+}
+
+// equals reports whether m has exactly the records of a node that has reported a checksum.
+func (m *memory) equals(checksum uint64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.sum == checksum
 }
 
 // distrust forgets that a majority of the nodes has confirmed the cached tenant records, so they are checked again.

@@ -24,12 +24,14 @@ func (r Reader) Follow(ctx context.Context, polled func(took time.Duration)) {
 	f := follower{copies: c.copies, memory: &c.memory}
 	for ctx.Err() == nil {
 		began := time.Now()
+		reading := c.lease.begin()
 		before := c.memory.recall(onlyTopology).topology
 		probed, err := c.fromNodes(ctx, probe, lookup) // Other tasks report outages of the nodes.
 		if otherStore(&before, &probed.stored.topology) {
 			c.Compare() // An idle coordinator would otherwise not notice the fence until the next periodic comparison.
 		}
 		if f.fetch(ctx, probed.replies) && err == nil {
+			c.lease.finish(reading)
 			polled(time.Since(began))
 		}
 		backoff.Sleep(ctx, PollInterval(len(before.Nodes))-time.Since(began))
@@ -48,7 +50,7 @@ func (f *follower) fetch(ctx context.Context, replies []reply) (complete bool) {
 	read := map[uint64]bool{}
 	for _, r := range replies {
 		if r.err == nil && !read[r.Checksum] {
-			read[r.Checksum] = f.read[r.Checksum] || f.learn(ctx, r.node)
+			read[r.Checksum] = f.read[r.Checksum] || f.memory.equals(r.Checksum) || f.learn(ctx, r.node)
 		}
 	}
 	f.read = read

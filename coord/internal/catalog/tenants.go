@@ -107,6 +107,12 @@ func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 	return r, replicated || !used && r.ID == "" && m.complete
 }
 
+// KnownDeleted reports whether the deletion of a keyspace's tenant is remembered, without I/O.
+func (c *Catalog) KnownDeleted(keyspace string) bool {
+	seen, _ := c.memory.tenant(coord.TenantOfKeyspace(keyspace))
+	return seen.Deletes(keyspace)
+}
+
 // UnrecordedFactor is the replication factor that is assumed for a keyspace without a tenant record.
 const UnrecordedFactor = 3
 

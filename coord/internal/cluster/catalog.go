@@ -24,6 +24,12 @@ func (c *Cluster) Revocations() catalog.Revocations {
 	return catalog.Revocations{Catalog: c.catalog, Now: now, CheckClock: check}
 }
 
+func (c *Cluster) keepRevocations(ctx context.Context) {
+	if c.options.Tokens {
+		c.Revocations().Keep(ctx)
+	}
+}
+
 // callCatalog reads or updates a node's copy of the topology and tenant records. A node that the current View lacks
 // gets a temporary connection.
 func (c *Cluster) callCatalog(

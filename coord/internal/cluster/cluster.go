@@ -22,6 +22,7 @@ type Options struct {
 	NodeID      string
 	Metadata    coord.Metadata
 	RemoteStore bool
+	Tokens      bool
 	Connect     func(coord.StorageNode) (coord.Replica, error)
 
 	Ownership    *ownership.Checker
@@ -82,7 +83,7 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	c.view.Store(&View{Ring: &ring.Ring{}})
 	c.catalog = catalog.New(catalog.Options{
 		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval,
-		Restored: c.catalogRestored, Report: c.Report,
+		Restored: c.catalogRestored, Report: c.Report, Wall: options.Wall,
 		Supports: options.Supports, Outdated: c.fail, Learned: c.learned, Ownership: options.Ownership,
 		Changed: func(id string) { c.Tenants.cache.Invalidate(id) },
 	})
@@ -107,9 +108,11 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	return c, nil
 }
 
-// Run keeps the topology, the cached tenants, the clock correction and the node id up to date until ctx ends.
+// Run keeps the topology, the cached tenants, the revocations, the clock correction and the node id up to date
+// until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
 	RunAll(ctx, c.catalog.Run, c.Identity.run, c.watchTopology, c.watchDisks, c.Identity.announce, c.watchClock,
+		c.keepRevocations,
 		func(ctx context.Context) { c.catalog.Reader().Follow(ctx, c.Tenants.renewLease) })
 }
 

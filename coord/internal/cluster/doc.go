@@ -8,6 +8,8 @@
 //     Work that uses one View uses one epoch.
 //   - A tenant is used only with a View that Serves the tenant, so that the replication factor and the
 //     ring belong together.
+//   - A tenant is cached only once the revocations of access tokens that precede it are known, and a request gets it
+//     only if the request's guard (package guard) agrees. So no revoked token reaches a later tenant with the same id.
 //   - Every call states the highest known generation (see Disk) of the node's disk, so that an outdated
 //     copy of the disk has no vote.
 //   - InFlight.Drain waits for everything between Begin and End.

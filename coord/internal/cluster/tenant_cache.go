@@ -124,10 +124,14 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 		case errors.Is(r.Err, otter.ErrNotFound):
 			return nil, fmt.Errorf("%w: %q; create it with: coordinator tenant create %s",
 				coord.ErrTenantNotFound, id, id)
-		case !have:
+		case !have, t.catalog.KnownDeleted(cached.tenant.Keyspace):
 			return nil, fmt.Errorf("load tenant %q: %w", id, r.Err)
 		}
 	case <-giveUp:
+		if t.catalog.KnownDeleted(cached.tenant.Keyspace) {
+			// The outdated copy would show the former customer's keys to the next. It has left the cache by now.
+			return t.Cached(ctx, id, atLeast)
+		}
 	case <-ctx.Done():
 		return nil, AbandonError(ctx)
 	}
@@ -171,11 +175,24 @@ func (t *Tenants) load(ctx context.Context, id string) (*cachedTenant, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The wait has its own time limit, because a silent store or node may have used up most of the load's.
+	if err := t.awaitRevocations(t.life, &tenant); err != nil {
+		return nil, err
+	}
+
 	loaded := &cachedTenant{tenant: &tenant}
 	loaded.freshUntil.Store(int64(t.clock.Now().Add(t.options.TenantTTL)))
 	loaded.leasedUntil.Store(int64(began.Add(t.lease())))
 	loaded.changes.Store(changes)
 	return loaded, nil
+}
+
+// awaitRevocations returns nil once the revocations are at least as new as a tenant, or if requests need no token.
+func (t *Tenants) awaitRevocations(ctx context.Context, tenant *coord.Tenant) error {
+	if !t.options.Tokens {
+		return nil
+	}
+	return catalog.Revocations{Catalog: t.catalog}.Cover(ctx, tenant)
 }
 
 // Stats returns how many tenants are cached, and how many were dropped because the cache was full.

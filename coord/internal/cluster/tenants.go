@@ -8,13 +8,23 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 // Tenant reads a tenant from the metadata store or the nodes, or fails with ErrTenantNotFound. If neither responds,
-// Tenant returns the cached copy.
+// Tenant returns the cached copy. Tenant does not ask the guard of ctx, so that callers can share a call.
 func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
+	tenant, err := t.read(ctx, id)
+	if err == nil {
+		// A failure must not keep an operator from a repair. The result leads to no keys, because it is not cached.
+		_ = t.awaitRevocations(ctx, &tenant)
+	}
+	return tenant, err
+}
+
+func (t *Tenants) read(ctx context.Context, id string) (coord.Tenant, error) {
 	known, cached := t.cache.GetIfPresent(id)
 	if !cached {
 		tenant, err := t.catalog.Reader().Tenant(ctx, id)
@@ -100,14 +110,28 @@ func (v *View) Serves(t *coord.Tenant) bool {
 	return t.AsOf >= v.Topology.TenantsEpoch && t.Since <= v.Topology.Epoch
 }
 
-// Ready returns a cached tenant and the current View, and reports whether the two are usable together (View.Serves).
-func (t *Tenants) Ready(id string) (*View, *coord.Tenant, bool) {
+// Ready returns a cached tenant and the current View, and reports whether the two are usable together (View.Serves)
+// and the guard of ctx agrees. Ready never waits. If it reports false, Await has the tenant or the error.
+func (t *Tenants) Ready(ctx context.Context, id string) (*View, *coord.Tenant, bool) {
 	tenant, ok := t.ifFresh(id)
 	v := t.view.Load()
-	return v, tenant, ok && v.Serves(tenant)
+	return v, tenant, ok && v.Serves(tenant) && guard.Of(ctx).Check(tenant) == nil
+}
+
+// Keyspace returns the keyspace of the tenant that Await returns.
+func (t *Tenants) Keyspace(ctx context.Context, id string) (string, error) {
+	if _, tenant, ok := t.Ready(ctx, id); ok {
+		return tenant.Keyspace, nil
+	}
+	_, tenant, err := t.Await(ctx, id, time.Time{})
+	if err != nil {
+		return "", err
+	}
+	return tenant.Keyspace, nil
 }
 
 // Await loads a tenant and a View that fits the tenant (View.Serves). due is the deadline, or zero for no deadline.
+// Await fails if the guard of ctx refuses the tenant.
 func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *coord.Tenant, error) {
 	if !due.IsZero() {
 		var cancel context.CancelFunc
@@ -119,6 +143,9 @@ func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *
 		t.applyResizes(id, &v.Topology)
 		tenant, err := t.Cached(ctx, id, v.Topology.TenantsEpoch)
 		if err != nil {
+			return nil, nil, err
+		}
+		if err := guard.Of(ctx).Check(tenant); err != nil {
 			return nil, nil, err
 		}
 		if v.Serves(tenant) {

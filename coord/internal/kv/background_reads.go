@@ -73,7 +73,7 @@ func (x *Executor) StartTransfer(
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
-	v, t, ok := x.cluster.Tenants.Ready(tenant)
+	v, t, ok := x.cluster.Tenants.Ready(ctx, tenant)
 	if !ok {
 		x.cluster.InFlight.End()
 		go func() {

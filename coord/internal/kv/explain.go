@@ -57,7 +57,7 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 
 // Trip returns the usual round-trip time to the faster majority of a key's replicas.
 func (x *Executor) Trip(tenant, key string) time.Duration {
-	v, t, ok := x.cluster.Tenants.Ready(tenant)
+	v, t, ok := x.cluster.Tenants.Ready(context.Background(), tenant)
 	if !ok {
 		return cluster.HedgeAfter(nil, 0)
 	}

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"context"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -14,7 +15,7 @@ func (x *Executor) Prepare(req coord.UpdateRequest) {
 	req.Uncharged = true
 	req.Update = func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
 	t := &protocol.UpdateRequest{Request: req, Gated: true, Callback: func(coord.UpdateResult, error) {}}
-	v, tenant, ok := x.cluster.Tenants.Ready(req.Tenant)
+	v, tenant, ok := x.cluster.Tenants.Ready(context.Background(), req.Tenant)
 	if !ok || x.admit() != nil {
 		return
 	}
@@ -48,12 +49,12 @@ func (o *operation) takeNext() {
 	}
 	// A request must reach the same replicas and data as in a round of its own. Since the update began, the ring may
 	// have changed, and the tenant may have been deleted or created again.
-	v, t, ok := o.x.cluster.Tenants.Ready(o.tenantID)
+	v, t, ok := o.x.cluster.Tenants.Ready(context.Background(), o.tenantID)
 	current := ok && t.Keyspace == o.route.keyspace && v.Topology.Epoch == o.update.Epoch
 	now, awaited := o.x.cluster.Clock.Now(), false
 	o.x.queue.visit(&o.queued.Request, func(l *line) {
 		awaited = len(l.waiting) > 0
-		if awaited && current && o.update.Join(l.waiting[0], now) {
+		if awaited && current && l.waiting[0].Check(t) == nil && o.update.Join(l.waiting[0], now) {
 			o.meter.add(&l.waiting[0].Request)
 			l.waiting = l.waiting[1:]
 		}

@@ -63,7 +63,7 @@ func (o *operation) resume() {
 		o.leave()
 		return
 	}
-	v, t, ok := x.cluster.Tenants.Ready(o.tenantID)
+	v, t, ok := x.cluster.Tenants.Ready(context.Background(), o.tenantID)
 	if !ok {
 		// No cached tenant fits the newer ring, which may have changed the replication factor, so the tenant is loaded.
 		id, due := o.tenantID, o.expires

@@ -19,7 +19,7 @@ func (x *Executor) StartWrite(ctx context.Context, req coord.WriteRequest, w coo
 		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))
 		return
 	}
-	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
+	if v, t, ok := x.cluster.Tenants.Ready(ctx, req.Tenant); ok {
 		x.startWrite(ctx, v, t, &req, w)
 		return
 	}
@@ -69,7 +69,7 @@ func (x *Executor) StartRead(ctx context.Context, req coord.ReadRequest, options
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
-	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
+	if v, t, ok := x.cluster.Tenants.Ready(ctx, req.Tenant); ok {
 		x.startRead(ctx, v, t, &req, options, w)
 		return
 	}

@@ -2,10 +2,12 @@ package kv
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
@@ -18,7 +20,7 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 	if req.Lease {
 		req.Key = coord.LeaseKey(req.Key)
 	}
-	t := &protocol.UpdateRequest{Request: req, Callback: callback}
+	t := &protocol.UpdateRequest{Request: req, Callback: callback, Guard: guard.Of(ctx)}
 	if err := x.admit(); err != nil {
 		t.Leave(err)
 		return
@@ -81,7 +83,7 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 	}
 	x.cluster.InFlight.Extend()
 	req := &requests[0].Request
-	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
+	if v, t, ok := x.cluster.Tenants.Ready(context.Background(), req.Tenant); ok {
 		x.runBatch(v, t, requests)
 		return
 	}
@@ -99,7 +101,27 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 	}()
 }
 
+// dropRefused ends the requests that may not reach a tenant, and returns the others, in the same array.
+func dropRefused(requests []*protocol.UpdateRequest, t *coord.Tenant) []*protocol.UpdateRequest {
+	return slices.DeleteFunc(requests, func(r *protocol.UpdateRequest) bool {
+		err := r.Check(t)
+		if err != nil {
+			r.Leave(err)
+		}
+		return err != nil
+	})
+}
+
 func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
+	// The requests have different callers, and the tenant may have been created again while they were queued.
+	head := requests[0]
+	requests = dropRefused(requests, t)
+	if len(requests) == 0 {
+		x.cluster.InFlight.End()
+		x.nextBatch(head)
+		return
+	}
+
 	level, bill := coord.Quorum, meter{}
 	for _, waiting := range requests {
 		level = max(level, waiting.Request.Level)

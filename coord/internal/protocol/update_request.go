@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 )
 
 // UpdateRequest is one client's conditional operation. The request gets exactly one response: the result of the
@@ -17,6 +18,16 @@ type UpdateRequest struct {
 	Turn chan struct{}
 	// Gated is set if the request only prepares a round for a later request (see Update.Join).
 	Gated bool
+	// Guard is that of the request's context, or nil.
+	Guard guard.Guard
+}
+
+// Check fails if the request may not reach a tenant.
+func (t *UpdateRequest) Check(tenant *coord.Tenant) error {
+	if t.Guard == nil {
+		return nil
+	}
+	return t.Guard.Check(tenant)
 }
 
 const (

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/idempotency"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
@@ -26,6 +27,11 @@ type Keys interface {
 type Store struct {
 	keys     Keys
 	lifetime Lifetime
+}
+
+// inKeyspace keeps a request's record out of a later tenant with the same id.
+func inKeyspace(ctx context.Context, request *coord.IdempotentRequest) context.Context {
+	return guard.With(ctx, guard.Keyspace(request.Tenant))
 }
 
 // NewStore returns a Store.
@@ -60,7 +66,7 @@ func (s *Store) find(ctx context.Context, request *coord.IdempotentRequest) (coo
 	if request.Stamp != 0 { // A read has no ballot, and so could not tell a dropped record from none.
 		return s.change(ctx, request, keep)
 	}
-	read, err := s.keys.Read(ctx, coord.ReadRequest{
+	read, err := s.keys.Read(inKeyspace(ctx, request), coord.ReadRequest{
 		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(request), Level: coord.Quorum,
 	}, protocol.ReadOptions{})
 	switch found := read.State(err == nil); {
@@ -158,7 +164,7 @@ func (s *Store) changeIn(
 	step func(*coord.IdempotencyRecord) bool,
 ) (coord.IdempotencyRecord, error) {
 	lifetime := s.lifetime.Of(request.Stamp)
-	result, err := s.keys.Update(ctx, coord.UpdateRequest{
+	result, err := s.keys.Update(inKeyspace(ctx, request), coord.UpdateRequest{
 		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(request), NeedsValue: true, Fence: request.Stamp.End(),
 		Joins: round,
 		Update: func(found coord.State, now time.Time) (coord.Mutation, any) {

@@ -1,7 +1,6 @@
 package txn
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -140,7 +139,7 @@ func (g *group) startLock(k *key, to chan<- finding) {
 	g.tried[k.name] = true
 	lock := g.record.lock
 	lockable := k.lockableBytes()
-	g.m.store.StartUpdate(context.Background(), coord.UpdateRequest{
+	g.m.store.StartUpdate(g.queue.ctx, coord.UpdateRequest{
 		Tenant: g.tenant, Key: k.name, Locking: true, NeedsValue: true, Fence: coord.StampOf(k.name).End(),
 		Joins: anyLock(),
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
@@ -163,7 +162,7 @@ func (g *group) startRead(k *key, deadline time.Time, options protocol.ReadOptio
 	if options.PriorityFor > 0 && !k.writable {
 		g.claims.unlocked[k.name] = false
 	}
-	g.m.store.StartRead(context.Background(), coord.ReadRequest{
+	g.m.store.StartRead(g.queue.ctx, coord.ReadRequest{
 		Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline,
 	}, options, &finder{k, to})
 }

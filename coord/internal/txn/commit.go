@@ -95,7 +95,7 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 		}
 	}
 	// The check was in time, so the commit may outlast the group's deadline for a member that has joined late.
-	ctx, cancel := context.WithDeadline(context.Background(), g.latest())
+	ctx, cancel := context.WithDeadline(g.queue.ctx, g.latest())
 	defer cancel()
 	result, err := m.store.Update(ctx, coord.UpdateRequest{
 		Tenant: g.tenant, Key: r.key, NeedsValue: true, Prepaid: prepaid, Joins: coord.Invitation(id),

@@ -87,7 +87,7 @@ func (g *group) latest() (deadline time.Time) {
 
 // run works until no member is left or the deadline has passed, and returns the members that must run again.
 func (g *group) run() (unfinished []*member) {
-	ctx, cancel := context.WithDeadline(context.Background(), g.deadline)
+	ctx, cancel := context.WithDeadline(g.queue.ctx, g.deadline)
 	defer cancel()
 	g.ctx = ctx
 	g.claims = claims{keys: g.wary, unlocked: keySet{}}

@@ -42,6 +42,8 @@ type Options struct {
 
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
+	// Keyspace is cluster.Tenants.Keyspace.
+	Keyspace func(ctx context.Context, tenant string) (string, error)
 	// Scan is rangescan.Scanner.Scan.
 	Scan func(context.Context, rangescan.Request) (*rangescan.Span, error)
 	// EndClaims is rangescan.Scanner.EndClaims.
@@ -78,7 +80,7 @@ type Manager struct {
 func New(store Store, options Options) *Manager {
 	m := &Manager{options: options, store: store, readers: sync.Pool{New: func() any { return new(reader) }}}
 	m.life, m.stop = context.WithCancel(context.Background())
-	m.pools.byTenant, m.queues.byTenant = map[string]*pool{}, map[string]*queue{}
+	m.pools.byTenant, m.queues.byKeyspace = map[string]*pool{}, map[string]*queue{}
 	m.waits.byKey = map[address]*wait{}
 	m.waits.ofTenant = map[string]int{}
 	m.waits.verdicts = map[coord.TransactionID]*verdict{}

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 )
 
 const (
@@ -30,9 +32,13 @@ const (
 // Both rules hold up to maxFootprintRanges, and only progress depends on them. Members wait only while
 // a group is running.
 type queue struct {
-	m      *Manager
-	tenant string
-	users  int // users counts the members and groups of the queue. queues.mu guards users.
+	m        *Manager
+	tenant   string
+	keyspace string
+	// ctx never ends, and keeps the steps of the groups in the keyspace. The guards of the members have agreed to that
+	// keyspace, but not to a later tenant with the same id.
+	ctx   context.Context
+	users int // users counts the members and groups of the queue. queues.mu guards users.
 
 	mu      sync.Mutex
 	running map[*group]*footprint
@@ -47,18 +53,23 @@ type queue struct {
 
 // queues holds the queues of the tenants that have transactions in progress.
 type queues struct {
-	mu       sync.Mutex
-	byTenant map[string]*queue
+	mu         sync.Mutex
+	byKeyspace map[string]*queue
 }
 
 // enter returns a tenant's queue, which exists until the caller calls leave.
-func (qs *queues) enter(m *Manager, tenant string) *queue {
+func (qs *queues) enter(m *Manager, keyspace string) *queue {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	q := qs.byTenant[tenant]
+	q := qs.byKeyspace[keyspace]
 	if q == nil {
-		q = &queue{m: m, tenant: strings.Clone(tenant), running: map[*group]*footprint{}, wanted: newFootprint()}
-		qs.byTenant[q.tenant] = q
+		keyspace = strings.Clone(keyspace)
+		q = &queue{
+			m: m, tenant: coord.TenantOfKeyspace(keyspace), keyspace: keyspace,
+			ctx:     guard.With(context.Background(), guard.Keyspace(keyspace)),
+			running: map[*group]*footprint{}, wanted: newFootprint(),
+		}
+		qs.byKeyspace[keyspace] = q
 	}
 	q.users++
 	return q
@@ -68,7 +79,7 @@ func (qs *queues) leave(q *queue) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	if q.users--; q.users == 0 {
-		delete(qs.byTenant, q.tenant)
+		delete(qs.byKeyspace, q.keyspace)
 	}
 }
 
@@ -138,7 +149,7 @@ func (q *queue) add(r *member) error {
 
 // start runs a group. Other members wait for the keys, which may be nil. The caller holds q.mu.
 func (q *queue) start(members []*member, keys *footprint) {
-	g := newGroup(q.m.queues.enter(q.m, q.tenant), members)
+	g := newGroup(q.m.queues.enter(q.m, q.keyspace), members)
 	if keys != nil {
 		// One group takes all contested keys, so that all their users share this coordinator's turn.
 		if g.wary = slices.ContainsFunc(members, q.contested.conflicts); g.wary {
@@ -197,7 +208,7 @@ func (q *queue) finish(g *group, unfinished []*member) {
 func (q *queue) contest(keys keySet) {
 	q.contested = keys
 	if len(keys) > 0 {
-		q.m.queues.enter(q.m, q.tenant)
+		q.m.queues.enter(q.m, q.keyspace)
 		time.AfterFunc(contestTime, func() { q.m.queues.leave(q) })
 	}
 }

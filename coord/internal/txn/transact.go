@@ -33,16 +33,27 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		r.Trace.Begin(wall)
 		defer r.endTrace()
 	}
-	q := m.queues.enter(m, r.Tenant)
-	defer m.queues.leave(q)
-	if r.err = cmp.Or(r.declare(), m.options.AdmitStamp(ctx, r.Stamp)); r.err == nil {
-		if err := q.add(r); err != nil {
-			r.err = err
-		} else {
-			r.await(ctx)
-		}
+	err := m.run(ctx, r)
+	return r.result, m.conclude(r.result, err)
+}
+
+// run puts a member into its tenant's queue, and waits until the member has ended.
+func (m *Manager) run(ctx context.Context, r *member) error {
+	if err := cmp.Or(r.declare(), m.options.AdmitStamp(ctx, r.Stamp)); err != nil {
+		return err
 	}
-	return r.result, m.conclude(r.result, r.err)
+	keyspace, err := m.options.Keyspace(ctx, r.Tenant)
+	if err != nil {
+		return r.timedOut(err)
+	}
+
+	q := m.queues.enter(m, keyspace)
+	defer m.queues.leave(q)
+	if err := q.add(r); err != nil {
+		return err
+	}
+	r.await(ctx)
+	return r.err
 }
 
 // conclude counts a transaction's outcome, and returns the error for the client.

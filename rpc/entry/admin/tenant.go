@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -77,12 +78,16 @@ func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 	}
 }
 
-// tenant validates an id, and reads the tenant.
+// tenant validates an id, and reads the tenant if the request may reach it.
 func (e *Engine) tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err
 	}
-	return e.Tenants.Tenant(ctx, id)
+	t, err := e.Tenants.Tenant(ctx, id)
+	if err != nil {
+		return coord.Tenant{}, err
+	}
+	return t, guard.Of(ctx).Check(&t)
 }
 
 // ListTenants returns a page of the tenants, ordered by id.

@@ -58,7 +58,7 @@ var queueScenarios = []scenario{
 		expect(w, "reads that have met a lock", w.b.stats().Waits, 0)
 		expect(w, "waiting transactions", w.a.stats().Queued, 0)
 		// An empty queue shows only in the coordinator's memory.
-		expect(w, "queues", reflect.ValueOf(manager).Elem().FieldByName("queues").FieldByName("byTenant").Len(), 0)
+		expect(w, "queues", reflect.ValueOf(manager).Elem().FieldByName("queues").FieldByName("byKeyspace").Len(), 0)
 	}},
 	{"no client of three coordinators starves", nil, func(w *world) {
 		const clients, each = 30, 3

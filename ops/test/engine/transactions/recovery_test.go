@@ -105,14 +105,15 @@ var recoveryScenarios = []scenario{
 		w.Must(err)
 		expect(w, "the next record", lock.Record, "c1/0")
 	}},
-	{"a transaction begins again if its tenant was deleted and created after its check", nil, func(w *world) {
+	{"a transaction does not continue in a tenant that was created after its check", nil, func(w *world) {
 		e := w.a.Engine()
-		found := w.a.mustTransact(afterCheck(transfer(), func() {
+		_, err := w.a.transact(afterCheck(transfer(), func() {
 			w.Must(e.Tenants.DeleteTenant(w.Context(), cluster.Tenant))
 			_, err := e.Tenants.CreateTenant(w.Context(), cluster.Tenant, 3)
 			w.Must(err)
 		}))
-		expect(w, "what it has found, and left", fmt.Sprintf("%q %q %q", found["x"], w.a.get("x"), w.a.get("y")), `"" "-1" "1"`)
+		w.expectFailure("the transfer", err, coord.ErrTenantNotFound, coord.NotApplied)
+		expect(w, "the new tenant's values", w.a.get("x")+w.a.get("y"), "")
 	}},
 	{"an idle record that was deleted is opened again", nil, func(w *world) {
 		w.a.mustTransact(transfer())

@@ -1,0 +1,50 @@
+// Package guard lets a request's context say which tenants the request may reach.
+//
+// A request names a tenant by its id. While the request waits, the tenant may be deleted, and another customer may get
+// the id. So a check at the request's arrival is not enough: the engine asks the context's Guard each time it has
+// turned the id into a tenant, before it reads or writes anything of that tenant.
+//
+// The command "go test ./ops/test/operations/recovery -run Revo" tests this package.
+package guard
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Guard decides whether a request may reach a tenant. The engine may keep a Guard after the request has ended.
+type Guard interface {
+	// Check returns the error with which the request fails, or nil. It never waits, and is safe for concurrent use.
+	Check(*coord.Tenant) error
+}
+
+// Key is the context key of a Guard.
+type Key struct{}
+
+// With returns a context in which g replaces any earlier Guard.
+func With(ctx context.Context, g Guard) context.Context { return context.WithValue(ctx, Key{}, g) }
+
+// Of returns the Guard of a context. A context without a Guard may reach every tenant.
+func Of(ctx context.Context) Guard {
+	if g, ok := ctx.Value(Key{}).(Guard); ok {
+		return g
+	}
+	return none{}
+}
+
+type none struct{}
+
+func (none) Check(*coord.Tenant) error { return nil }
+
+// Keyspace is the Guard for the later steps of a request. It keeps them in the tenant that the first step has reached.
+type Keyspace string
+
+// Check fails with coord.ErrTenantNotFound for a tenant with another keyspace.
+func (k Keyspace) Check(t *coord.Tenant) error {
+	if t.Keyspace != string(k) {
+		return fmt.Errorf("%w: tenant %q was deleted and created again", coord.ErrTenantNotFound, t.ID)
+	}
+	return nil
+}

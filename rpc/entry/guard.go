@@ -1,0 +1,67 @@
+package entry
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
+	"github.com/pairdb/coordinator/rpc/auth"
+)
+
+// The Gate checks a token when a request arrives, and the engine asks the request's guard when the request reaches a
+// tenant. By then, the engine knows the revocations that precede that tenant. A guard looks only at revocations, so
+// a token that expires meanwhile does not fail a request that has begun.
+
+var errTokenRevoked = fmt.Errorf("%w: %w", errUnauthenticated, auth.ErrRevoked)
+
+// roleGuard is the guard of a request that a role permits. The role outlasts the loss of some of the token's tenants.
+type roleGuard struct{ caller *Caller }
+
+// Check implements guard.Guard.
+func (g roleGuard) Check(*coord.Tenant) error {
+	if g.caller.verifier.WhollyRevoked(g.caller.principal) {
+		return errTokenRevoked
+	}
+	return nil
+}
+
+// grantGuard is the guard of a request that a grant permits.
+type grantGuard struct{ caller *Caller }
+
+// Check implements guard.Guard.
+func (g grantGuard) Check(t *coord.Tenant) error {
+	if err := g.caller.checkRevoked(t.ID); err != nil {
+		return err
+	}
+	return roleGuard(g).Check(t)
+}
+
+// guard returns the guard of a request, or nil if requests need no token. The guard does not refer to the Call,
+// which may be reused.
+func (c *Call) guard() guard.Guard {
+	switch m := c.Method; {
+	case c.Caller == nil:
+		return nil
+	case m.access == 0: // The request is from Gate.ServeOperator, which has checked the role.
+		return roleGuard{c.Caller}
+	case m.access == accessAdmin, m.access == accessJoin, slices.ContainsFunc(m.roles, c.Caller.Has):
+		return roleGuard{c.Caller}
+	}
+	return grantGuard{c.Caller}
+}
+
+// operationContext is the context of a caller's asynchronous operations. It never ends, and carries only their guard.
+type operationContext struct {
+	context.Context
+	guard grantGuard
+}
+
+// Value implements context.Context.
+func (c *operationContext) Value(key any) any {
+	if key == (guard.Key{}) {
+		return c.guard
+	}
+	return nil
+}
