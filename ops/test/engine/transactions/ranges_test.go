@@ -305,13 +305,14 @@ func (r tapped) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage
 	if req.Order == coord.ByName && r.tap.short.Load() {
 		req.Limit = 1
 	}
-	page, err := r.Replica.Scan(ctx, req)
-	if req.Order == coord.ByName && len(page.Items) > 0 {
-		time.Sleep(time.Duration(r.tap.scanTime.Load()))
-	}
 	if req.ClaimFor > 0 {
 		r.tap.claimingScans.Add(1)
 	}
+	endsClaims := req.Claim != 0 && req.ClaimFor == 0
+	if req.Order == coord.ByName && !endsClaims {
+		time.Sleep(time.Duration(r.tap.scanTime.Load()))
+	}
+	page, err := r.Replica.Scan(ctx, req)
 	if req.Order == coord.ByName && errors.As(err, new(*coord.StaleRingError)) {
 		r.tap.ignorant.Store(false)
 	}

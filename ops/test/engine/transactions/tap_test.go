@@ -20,7 +20,7 @@ type tap struct {
 	short    atomic.Bool                              // short limits the pages of scans by name to one key.
 	catalogs sync.Map
 
-	scanTime      atomic.Int64 // scanTime is the time.Duration by which the pages of scans by name are late.
+	scanTime      atomic.Int64 // scanTime is the time.Duration that each scan by name takes.
 	claimingScans atomic.Int64
 }
 
