@@ -97,6 +97,7 @@ func scanTenantAndPrefix(c *replicaCase) {
 }
 
 func scanCountsVisits(c *replicaCase) {
+	c.open()
 	c.fill("a", "listed", 10)
 	c.fill("a", "other", 20)
 	c.fill("b", "listed", 5)

@@ -95,7 +95,7 @@ type ScanRequest struct {
 }
 
 // Scan passes each page of keys to send, with a token that continues after the page. The last token is empty.
-// Any page may be empty. After the first page, Scan runs at the pace of the tenant's operations per second.
+// After the first page, Scan runs at the pace of the tenant's operations per second.
 func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.KeysPage, next string) error) error {
 	request, err := r.Check()
 	if err != nil {
@@ -111,26 +111,24 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 	if r.Raw {
 		request.Database = coord.AllDatabases
 	}
+
+	var empty *coord.KeysPage // empty is the last page, if it had nothing to send.
 	for {
-		if err := l.Closed(); err != nil {
-			return err
-		}
-		var page coord.KeysPage
-		if r.Metadata {
-			page, err = l.completeKeys(ctx, request)
-		} else {
-			page, err = l.keys(ctx, request, 0)
-		}
-		if err == nil && !r.Metadata && !r.Raw {
-			err = l.showPage(ctx, r.Tenant, &page)
-		}
+		page, err := l.nextPage(ctx, &r, request)
 		if err != nil {
+			if empty != nil {
+				// Without this token, a client that resumes would pay for the same dead names again.
+				_ = send(*empty, pagetoken.ForKeys(&request, empty.Next))
+			}
 			return err
 		}
 
-		// An empty page is sent too, or a client that resumes would pay for the same dead names again.
-		if err := send(page, pagetoken.ForKeys(&request, page.Next)); err != nil {
-			return err
+		empty = &page
+		if len(page.Keys)+len(page.Prefixes) > 0 || page.Next == nil {
+			empty = nil
+			if err := send(page, pagetoken.ForKeys(&request, page.Next)); err != nil {
+				return err
+			}
 		}
 		if page.Next == nil {
 			return nil
@@ -138,6 +136,21 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 		request.After = page.Next
 		l.AwaitRate(ctx, r.Tenant)
 	}
+}
+
+// nextPage lists one page of Scan.
+func (l *Lister) nextPage(ctx context.Context, r *ScanRequest, request coord.KeysRequest) (coord.KeysPage, error) {
+	if err := l.Closed(); err != nil {
+		return coord.KeysPage{}, err
+	}
+	if r.Metadata {
+		return l.completeKeys(ctx, request)
+	}
+	page, err := l.keys(ctx, request, 0)
+	if err == nil && !r.Raw {
+		err = l.showPage(ctx, r.Tenant, &page)
+	}
+	return page, err
 }
 
 // KeysFrom returns a page of the keys of a Redis database, or of coord.AllDatabases, encoded as in package keyname.

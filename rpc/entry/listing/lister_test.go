@@ -112,3 +112,24 @@ func TestInvalidRanges(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedScanResumesBehindItsEmptyPages(t *testing.T) {
+	end := &coord.Cursor{Order: coord.ByName, Position: coord.Position{Keyspace: "t", Key: "dead"}}
+	l := &Lister{Closed: func() error { return nil }, Limiter: limit.New(limit.Options{}), Timeout: time.Minute}
+	l.List = func(_ context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
+		if r.After == nil {
+			return coord.KeysPage{Next: end}, nil
+		}
+		return coord.KeysPage{}, limit.ErrRate
+	}
+
+	r := ScanRequest{Range: Range{Tenant: "t"}}
+	err := l.Scan(t.Context(), r, func(_ coord.KeysPage, next string) error {
+		r.Token = next
+		return nil
+	})
+	resumed, _ := r.Check()
+	if !errors.Is(err, limit.ErrRate) || resumed.After == nil || *resumed.After != *end {
+		t.Errorf("the scan fails with %v, and resumes after %v", err, resumed.After)
+	}
+}
