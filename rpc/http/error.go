@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/validation"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -117,6 +118,9 @@ func malformed(status int, message string, errs []error) *failure {
 			text = strings.TrimPrefix(d.ErrorDetail().Location+": "+d.ErrorDetail().Message, ": ")
 		}
 		f.Message += "; " + text
+	}
+	if strings.Contains(f.Message, validation.MsgUnexpectedProperty) {
+		f.Message += "; " + seeDescription
 	}
 	if status >= http.StatusInternalServerError {
 		f.Reason, f.ErrorCode = "INTERNAL", "INTERNAL_ERROR"

@@ -5,15 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
-	"strings"
 	"time"
-	"unicode/utf8"
-
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/strictjson"
 )
 
 // maxCalls and maxGatherBytes limit a request of gathered calls.
@@ -65,7 +61,7 @@ func (s *nonEmpty) UnmarshalJSON(data []byte) error {
 	return errors.New("a condition or an idempotency key is empty; give it a value, or leave it out")
 }
 
-// calls decodes the body. An unknown field fails the whole request.
+// calls decodes the body. An unknown or repeated field fails the whole request.
 func (in *gatherInput) calls() ([]*gatheredCall, error) {
 	if err := in.verify(in.RawBody); err != nil {
 		return nil, err
@@ -76,25 +72,17 @@ func (in *gatherInput) calls() ([]*gatheredCall, error) {
 	if err := decoder.Decode(&body); err != nil {
 		return nil, check.Invalid("the body is not what /openapi.json describes: %.200s", err)
 	}
-	if decoder.More() || !utf8.Valid(in.RawBody) {
-		return nil, check.Invalid("the body is not one JSON object in UTF-8")
+	if decoder.More() {
+		return nil, check.Invalid("the body is not one JSON object")
+	}
+	if err := strictjson.Check(in.RawBody, objectLevels); err != nil {
+		return nil, check.Invalid("the body is ambiguous: %w", err)
 	}
 	n := slices.Index(body.Calls[:], nil)
 	if n < 1 || slices.ContainsFunc(body.Calls[n:], func(c *gatheredCall) bool { return c != nil }) {
 		return nil, check.Invalid("calls is not a list of 1 to %d objects", maxCalls)
 	}
-	if slices.ContainsFunc(body.Calls[:n], (*gatheredCall).mayBeAltered) {
-		strict := protojson.UnmarshalOptions{DiscardUnknown: true}
-		if err := strict.Unmarshal(in.RawBody, new(emptypb.Empty)); err != nil {
-			return nil, check.Invalid("the body is not valid Unicode: %.200s", err)
-		}
-	}
 	return body.Calls[:n], nil
-}
-
-// mayBeAltered reports whether a key has the character by which package json replaces half of a surrogate pair.
-func (c *gatheredCall) mayBeAltered() bool {
-	return strings.ContainsRune(c.Key+string(c.IdempotencyKey), utf8.RuneError)
 }
 
 // method returns the kind of the call, also with an error. A field that the call would ignore is an error.

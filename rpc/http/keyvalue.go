@@ -2,7 +2,11 @@ package http
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"net/http"
+	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -12,19 +16,61 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
-// open marks a JSON body that permits unknown fields, as PairDB's former HTTP gateway did. See unmarshal for exceptions.
-type open struct{}
-
 type storeInput struct {
 	Request
 	IdempotencyKey string `header:"Idempotency-Key" doc:"makes the request take effect at most once, however often it is sent"`
-	Body           struct {
-		_           open   `additionalProperties:"true"`
-		TenantID    string `json:"tenant_id,omitempty"`
-		Key         string `json:"key,omitempty"`
-		Value       string `json:"value,omitempty"`
-		Consistency string `json:"consistency,omitempty" doc:"one, quorum or all"`
+	Body           storeInputBody
+}
+
+// storeInputBody is the only body that permits unknown fields, because applications of PairDB's former HTTP gateway
+// may send them. checkExtraFields has the exceptions.
+type storeInputBody struct {
+	_           struct{} `additionalProperties:"true"`
+	TenantID    string   `json:"tenant_id,omitempty"`
+	Key         string   `json:"key,omitempty"`
+	Value       string   `json:"value,omitempty"`
+	Consistency string   `json:"consistency,omitempty" doc:"one, quorum or all"`
+}
+
+var storeFields = []string{"tenant_id", "key", "value", "consistency"}
+
+// These are the names, and the beginnings of names, of fields by which a client asks for a condition, an expiry or
+// another form of the value. They are in lower case and without underscores.
+var (
+	unsupportedFields = []string{
+		"condition", "version", "ifversion", "ifabsent", "ifmatch", "ifnonematch", "lease", "fencingtoken",
+		"idempotencykey", "stampms", "keepttl", "plan", "dryrun", "acceptdataloss", "keybase64", "db", "members",
 	}
+	unsupportedPrefixes = []string{"ttl", "expir", "value"}
+)
+
+// checkExtraFields rejects an unknown field of a storeInputBody if the write would be wrong without that field.
+func checkExtraFields(data []byte) error {
+	var fields map[string]*skipped // A field that is null stays nil.
+	if err := json.Unmarshal(data, &fields); err != nil {
+		return err
+	}
+
+	extra, hasValue := "", false
+	for name, value := range fields {
+		lower := strings.ToLower(name)
+		hasValue = hasValue || lower == "value"
+		if value == nil || slices.Contains(storeFields, lower) {
+			continue
+		}
+		plain := strings.ReplaceAll(lower, "_", "")
+		begins := func(prefix string) bool { return strings.HasPrefix(plain, prefix) }
+		if slices.Contains(unsupportedFields, plain) || slices.ContainsFunc(unsupportedPrefixes, begins) {
+			return fmt.Errorf("this route does not support the field %.40q; %s", name, seeDescription)
+		}
+		extra = name
+	}
+
+	// The value is probably under the unknown name, and the write would replace the stored value by an empty one.
+	if extra != "" && !hasValue {
+		return fmt.Errorf(`the body has the unknown field %.40q, and no "value"`, extra)
+	}
+	return nil
 }
 
 func (in *storeInput) about() about { return about{tenant: in.Body.TenantID, key: in.Body.Key} }
@@ -64,7 +110,9 @@ var errNotText = check.Invalid("the value is not text; its bytes are at /v1/tena
 
 // keyValue adds the JSON routes for keys, which are compatible with PairDB's former HTTP gateway.
 func (s *service) keyValue(api huma.API) {
-	huma.Register(api, route("store-key-value", http.MethodPost, "/v1/key-value", "Store a text", 0),
+	store := route("store-key-value", http.MethodPost, "/v1/key-value", "Store a text", 0)
+	store.SkipValidateBody = true // The function unmarshal checks all that huma would, so the body is decoded once less.
+	huma.Register(api, store,
 		served(s, entry.WriteKey.Name, func(ctx context.Context, in *storeInput, out *storeOutput) error {
 			r := entry.KeyRequest{
 				Tenant: in.Body.TenantID, Key: in.Body.Key, Value: []byte(in.Body.Value),

@@ -12,7 +12,6 @@ import (
 type addNodeInput struct {
 	Request
 	Body struct {
-		_            open   `additionalProperties:"true"`
 		NodeID       string `json:"node_id,omitempty"`
 		Host         string `json:"host,omitempty"`
 		Port         int32  `json:"port,omitempty"`

@@ -3,17 +3,18 @@ package http
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"unicode/utf8"
+	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/strictjson"
 )
 
 // safeguard is a header that changes the meaning of a request. A route honours the header by declaring an input
@@ -59,13 +60,16 @@ func reads(r *http.Request) bool { return r.Method == http.MethodGet || r.Method
 func inReads(r *http.Request, _ string) bool     { return reads(r) }
 func withoutBody(r *http.Request, _ string) bool { return r.ContentLength == 0 }
 
-// checkSafeguards rejects a request with a header or parameter that the route would ignore. Huma alone would
+// checkSafeguards rejects a request with a header, parameter or body that the route would ignore. Huma alone would
 // treat an empty value as absent, and take only the first of several values.
 func checkSafeguards(ctx huma.Context, next func(huma.Context)) {
 	r, w := humago.Unwrap(ctx)
 	failed := checkHeaders(r, ctx.Operation())
 	if failed == nil {
 		failed = checkQuery(r)
+	}
+	if failed == nil {
+		failed = checkBody(ctx, r)
 	}
 	if failed != nil {
 		failed.of(r).write(w)
@@ -145,29 +149,37 @@ func checkQuery(r *http.Request) *failure {
 	return nil
 }
 
-// unsupportedFields name conditions and options that only other routes, gRPC or the command line have, in lower case
-// and without underscores. No JSON body has such a field, so a client that sends one is mistaken.
-var unsupportedFields = []string{
-	"condition", "version", "ifversion", "ifabsent", "ifmatch", "ifnonematch", "idempotencykey",
-	"ttl", "ttlseconds", "keepttl", "expiresatms", "plan", "dryrun", "acceptdataloss", "stampms",
+// checkBody rejects a body in a write whose route has none, such as a DELETE with a condition in JSON.
+// A body that is too short for a field passes, because some clients send {} or null with every request.
+func checkBody(ctx huma.Context, r *http.Request) *failure {
+	route := ctx.Operation()
+	if r.ContentLength == 0 || route.RequestBody != nil || reads(r) {
+		return nil
+	}
+	const longestEmpty = int64(len("null\r\n"))
+	_ = ctx.SetReadDeadline(time.Now().Add(bodyTimeout)) // This fails only for a connection without deadlines.
+	if _, err := io.CopyN(io.Discard, r.Body, longestEmpty+1); !errors.Is(err, io.EOF) {
+		return badRequest("%s %s takes no body; %s", route.Method, route.Path, seeDescription)
+	}
+	return nil
 }
 
-// unmarshal decodes a JSON body, and rejects invalid UTF-8 and the names in unsupportedFields.
-// The names can be checked because huma first decodes each body into an any.
+const seeDescription = "/openapi.json lists the fields, headers and parameters of each route"
+
+// objectLevels is how deep objects with fixed fields are nested in a body. Those of a gRPC message do not count,
+// because protojson checks them.
+const objectLevels = 2
+
+// unmarshal decodes a JSON body, and rejects invalid Unicode and repeated fields. Huma rejects unknown fields.
 func unmarshal(data []byte, v any) error {
-	if !utf8.Valid(data) {
-		return errors.New("the body is not valid UTF-8")
-	}
 	if err := json.Unmarshal(data, v); err != nil {
 		return err
 	}
-	if decoded, ok := v.(*any); ok {
-		fields, _ := (*decoded).(map[string]any)
-		for name, value := range fields {
-			if value != nil && slices.Contains(unsupportedFields, strings.ToLower(strings.ReplaceAll(name, "_", ""))) {
-				return fmt.Errorf("this route does not support the field %.40q; /openapi.json lists the headers and parameters of each route", name)
-			}
-		}
+	if err := strictjson.Check(data, objectLevels); err != nil {
+		return err
+	}
+	if _, open := v.(*storeInputBody); open {
+		return checkExtraFields(data)
 	}
 	return nil
 }

@@ -30,7 +30,6 @@ func (in *TenantInput) about() about { return about{tenant: in.Tenant, target: i
 type createTenantInput struct {
 	Request
 	Body struct {
-		_                 open   `additionalProperties:"true"`
 		TenantID          string `json:"tenant_id,omitempty"`
 		ReplicationFactor int32  `json:"replication_factor,omitempty" doc:"default 3"`
 	}
@@ -43,7 +42,6 @@ func (in *createTenantInput) about() about {
 type setFactorInput struct {
 	TenantInput
 	Body struct {
-		_                 open  `additionalProperties:"true"`
 		ReplicationFactor int32 `json:"replication_factor,omitempty"`
 	}
 }

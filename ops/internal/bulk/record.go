@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/strictjson"
 )
 
 // MaxLineBytes limits a line of JSON. The largest value fits, in base64.
@@ -58,13 +59,13 @@ func encodeRecord(dst *bytes.Buffer, e Entry) (err error) {
 	return encoder.Encode(r)
 }
 
-// decodeRecord parses a line.
+// decodeRecord parses a line. An unknown field is an error, because it may change the meaning of the others.
 func decodeRecord(line []byte) (e Entry, err error) {
 	if !utf8.Valid(line) {
 		return Entry{}, errors.New("not valid UTF-8")
 	}
 	var r record
-	if err := json.Unmarshal(line, &r); err != nil {
+	if err := strictjson.Unmarshal(line, &r); err != nil {
 		return Entry{}, fmt.Errorf("not a JSON record: %w", err)
 	}
 	e = Entry{Key: r.Key, DB: r.DB, Expires: r.Expires}

@@ -571,3 +571,11 @@ func TestStreamReportsLargeCollections(t *testing.T) {
 func (e *engine) parts() *Engine {
 	return &Engine{Status: e, Replicas: e, Cluster: e, Migrations: e, Read: e.Read, Watch: e.Watch, Tenants: e.Tenants}
 }
+
+func TestUnknownFieldOfAQuestionIsRefused(t *testing.T) {
+	base, _ := serve(t, options(), threeNodes())
+	status, text := ask(t, base, "application/json", `{"tenant":"shop","key":"cart","level":"all"}`)
+	if status != http.StatusBadRequest || !strings.Contains(text, "level") {
+		t.Errorf("%d %s", status, text)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"mime"
 	"net/http"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/strictjson"
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
@@ -75,7 +77,11 @@ func readKeyRequest(w http.ResponseWriter, r *http.Request) (q keyRequest, ok bo
 		web.WriteError(w, http.StatusUnsupportedMediaType, "want application/json")
 		return q, false
 	}
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&q); err != nil {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
+	if err == nil {
+		err = strictjson.Unmarshal(body, &q)
+	}
+	if err != nil {
 		web.WriteError(w, http.StatusBadRequest,
 			fmt.Sprintf("the request is not valid JSON of at most %d bytes: %v", maxRequestBytes, err))
 		return q, false

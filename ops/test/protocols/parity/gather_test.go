@@ -140,7 +140,7 @@ func TestGatheredCallsIgnoreNothing(t *testing.T) {
 			{gatherBody(put+"}", "null", put+"}")}, {gatherBody(slices.Repeat([]string{put + "}"}, 257)...)},
 			{gatherBody(put + `,"if_match":null}`)}, {gatherBody(put + `,"idempotency_key":""}`)},
 			{gatherBody(put+"}", put+`,"condition":{}}`)}, {gatherBody(put + ",\"key\":\"\xff\"}")},
-			{gatherBody(`{"op":"get","key":"\ud800"}`)},
+			{gatherBody(`{"op":"get","key":"\ud800"}`)}, {gatherBody(put + `,"ttl_ms":1000,"ttl_ms":null}`)},
 			{valid, "Idempotency-Key", "whole"}, {valid, "Content-Digest", digestOfNothing},
 		} {
 			r, _, _ := c.do(http.MethodPost, gatherPath, whole[0], whole[1:]...)
