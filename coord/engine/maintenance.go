@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/rebalance"
 )
 
 const (
@@ -111,3 +112,6 @@ func (g *taskGroup) stop() {
 		g.active.Store(false)
 	}
 }
+
+// ErrOtherWeight means that a request to add a storage node names another number of virtual nodes than the member has.
+var ErrOtherWeight = rebalance.ErrOtherWeight

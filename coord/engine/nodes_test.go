@@ -230,3 +230,38 @@ func TestNewClusterHasItsVersionWithTheFirstTenant(t *testing.T) {
 		}
 	})
 }
+
+func TestAnotherWeightOfAMemberChangesNothing(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		node := c.Node("n1").Registration()
+		node.VirtualNodes++
+		node.Zone = "a"
+		if _, err := e.Members.AddNode(t.Context(), node); !errors.Is(err, coord.ErrNodeInUse) {
+			t.Errorf("got %v, want a refusal", err)
+		}
+		if after := c.Topology(); after.Node("n1").Zone != "" {
+			t.Errorf("the zone has changed: %+v", after)
+		}
+	})
+}
+
+func TestReplicationFactorIsNotConfirmedWhileAMigrationChangesIt(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		e := start(c, nil)
+		put(t, e, "k", "v", coord.All)
+		c.Node("n4").SetReach(cluster.Rejected) // The migration cannot end without this node.
+		begun := c.Resize(4)
+		_, _, err := e.Members.SetReplicationFactor(t.Context(), cluster.Tenant, 3)
+		if !errors.Is(err, coord.ErrMigrationConflict) || !strings.Contains(err.Error(), "cancel "+begun.ID) {
+			t.Errorf("during the migration: %v", err)
+		}
+
+		c.Must(e.Members.CancelMigration(t.Context(), begun.ID))
+		if _, _, err := e.Members.SetReplicationFactor(t.Context(), cluster.Tenant, 3); err != nil {
+			t.Errorf("after its cancellation: %v", err)
+		}
+	})
+}

@@ -44,7 +44,8 @@ func (g *nodeCommands) addCommand() *cli.Command {
 		Flags: g.conn.flags("", planFlag(&g.plan),
 			&cli.Int32Flag{
 				Name: "virtual-nodes", Destination: &g.add.VirtualNodes,
-				Usage: "weight, as a `NUMBER` of virtual nodes; 0 means " + strconv.Itoa(ring.DefaultVirtualNodes),
+				Usage: "weight of a new node, as a `NUMBER` of virtual nodes; 0 means " +
+					strconv.Itoa(ring.DefaultVirtualNodes),
 			},
 			boolFlag(&g.add.AcceptDataLoss, "accept-data-loss",
 				"rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them"),

@@ -289,8 +289,31 @@ func (c *coordinator) tryToRegister(ctx context.Context, k *core) error {
 				"node_id", n.ID)
 		}
 	}
+	c.warnOfIgnoredSettings(k)
 	if !c.dev {
 		return nil
 	}
 	return k.createDevTenant(ctx)
+}
+
+// warnOfIgnoredSettings logs where the configuration differs from a registered node, which it does not change.
+func (c *coordinator) warnOfIgnoredSettings(k *core) {
+	t := &k.engine.Cluster.View().Topology
+	for _, configured := range slices.Concat(k.discovery.Embedded, c.cfg.StorageNodes) {
+		member := t.Node(configured.ID)
+		if member == nil {
+			continue
+		}
+		if member.VirtualNodes != configured.VirtualNodes {
+			c.log.Warn("virtual_nodes has no effect on a member; remove the node, and then add it again",
+				"node_id", member.ID, "configured", configured.VirtualNodes, "registered", member.VirtualNodes)
+		}
+		// The node of this process reports its new address by itself.
+		own := c.cfg.OwnNode != nil && c.cfg.OwnNode.ID == member.ID
+		if !own && member.Address() != configured.Address() {
+			c.log.Warn("a storage_node block does not change a member's address; if the node has moved"+
+				" and does not join by itself, run: coordinator node add",
+				"node_id", member.ID, "configured", configured.Address(), "registered", member.Address())
+		}
+	}
 }

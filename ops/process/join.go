@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -44,6 +45,24 @@ func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) 
 		}
 		s.log.Info("joined", fields...)
 	})
+}
+
+// register tries once to join. A member whose -virtual-nodes differs from its weight joins with a warning,
+// because the cluster must still learn of a new address or a new disk.
+func (s *storageNode) register(ctx context.Context, warnings io.Writer, advertise string) error {
+	options := s.opts.Join
+	refusal := join(ctx, options, warnings, s.opts.ID, advertise)
+	// The text is compared, because the error has crossed the network.
+	if refusal == nil || !strings.Contains(refusal.Error(), engine.ErrOtherWeight.Error()) {
+		return refusal
+	}
+
+	options.VirtualNodes = 0
+	if err := join(ctx, options, warnings, s.opts.ID, advertise); err != nil {
+		return err
+	}
+	s.log.Warn("-virtual-nodes has no effect", "error", refusal)
+	return nil
 }
 
 // join tries once to register a storage node under the given id and address.

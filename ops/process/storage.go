@@ -127,7 +127,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 
 	if s.joins {
 		s.keepJoining(func(ctx context.Context) error {
-			return join(ctx, s.opts.Join, stderr, s.opts.ID, advertise)
+			return s.register(ctx, stderr, advertise)
 		}, "coordinator", s.opts.Join.Coordinator)
 	} else if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {
 		s.log.Warn("-zone and -virtual-nodes have no effect without -join; give them to coordinator node add")

@@ -327,7 +327,7 @@ func TestNodesAndStatus(t *testing.T) {
 	if err != nil || !a.Success || a.NodeId != "s1" || a.MigrationId != "m8" {
 		t.Errorf("add: %v, %v", a, err)
 	}
-	if added.ID != "s1" || added.VirtualNodes != ring.DefaultVirtualNodes || added.Address() != "[::1]:7" {
+	if added.ID != "s1" || added.VirtualNodes != 0 || added.Address() != "[::1]:7" {
 		t.Errorf("the engine was asked to add %+v", added)
 	}
 	_, err = client.RemoveStorageNode(ctx, &coordinatorpb.RemoveStorageNodeRequest{NodeId: "s1", Force: true})

@@ -45,23 +45,43 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 	return registered && err == nil, err
 }
 
+// ErrOtherWeight means that a request names another number of virtual nodes than the member has.
+var ErrOtherWeight = errors.New("the weight of a member cannot change")
+
 // AddNode identifies a storage node and adds it. The returned migration copies the node's ranges, and has no
 // id if no copy is needed. If the node's id is registered with the same UUID, only the address and the zone are
 // updated; placement uses a new zone after ApplyZones. With another UUID, the node replaces a lost disk once
 // the other replicas suffice to rebuild it, and has no vote until the data is rebuilt.
 // AddNode fails with ErrNodeInUse if the id or the data directory belongs to
 // another node. A node that has only restarted needs no metadata store, but a majority of the nodes.
+//
+// If n.VirtualNodes is 0, a new node gets the default weight, and a member keeps its own. Any other number must be the
+// member's, or AddNode changes nothing, and fails with both ErrNodeInUse and ErrOtherWeight.
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
+	weight := n.VirtualNodes
+	n.VirtualNodes = cmp.Or(weight, ring.DefaultVirtualNodes)
+	keepsWeight := func(t *coord.Topology) error { return checkWeight(t.Node(n.ID), weight) }
+
 	t := &r.cluster.View().Topology
 	known := t.Node(n.ID)
 	if known != nil && r.cluster.StoreDown() && known.Address() == n.Address() &&
 		cmp.Or(n.Zone, known.Zone) == known.Zone {
 		if who, err := r.cluster.Identify(ctx, n); err == nil && who.UUID == known.UUID {
-			return coord.Migration{}, cmp.Or(topology.CheckDescription(t, *known, who),
+			return coord.Migration{}, cmp.Or(keepsWeight(t), topology.CheckDescription(t, *known, who),
 				r.cluster.Catalog().Reader().CatchUp(ctx))
 		}
 	}
-	return r.addNode(ctx, n, func(*coord.Topology) error { return nil }, cluster.ErrRepeated)
+	return r.addNode(ctx, n, keepsWeight, cluster.ErrRepeated)
+}
+
+// checkWeight fails if a member, which may be nil, has another weight than a request names.
+func checkWeight(member *coord.StorageNode, weight int) error {
+	if member == nil || weight == 0 || weight == member.VirtualNodes {
+		return nil
+	}
+	return fmt.Errorf("%w: %w: node %q has %d virtual nodes, not %d;"+
+		" leave the number out, or remove the node and then add it again",
+		coord.ErrNodeInUse, ErrOtherWeight, member.ID, member.VirtualNodes, weight)
 }
 
 // CheckMove returns nil if the process at n's address is the only one with the disk of the member n.ID. The error wraps
@@ -347,6 +367,9 @@ func (r *Rebalancer) SetReplicationFactor(
 		return coord.Tenant{}, coord.Migration{}, err
 	}
 	if before.ReplicationFactor == replicationFactor {
+		if err := r.checkFactorStays(ctx, &before); err != nil {
+			return coord.Tenant{}, coord.Migration{}, err
+		}
 		return before, coord.Migration{}, r.cluster.Catalog().Replicate(ctx, id) // The nodes may not know the factor yet.
 	}
 	if err := r.cluster.View().CheckReplicationFactor(replicationFactor); err != nil {
@@ -366,4 +389,20 @@ func (r *Rebalancer) SetReplicationFactor(
 	}
 	r.notify()
 	return before, begun, nil
+}
+
+// checkFactorStays fails if an unfinished migration will give a tenant another replication factor than it has now.
+func (r *Rebalancer) checkFactorStays(ctx context.Context, tenant *coord.Tenant) error {
+	changes := func(m *coord.Migration) bool {
+		return m.Kind == coord.MigrationResize && m.Tenant == tenant.ID && m.To != tenant.ReplicationFactor
+	}
+	return r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
+		m := topology.Unfinished(t, changes)
+		if m == nil {
+			return coord.TopologyStep{}, cluster.ErrUnchanged
+		}
+		return coord.TopologyStep{}, fmt.Errorf("%w: migration %s changes the replication factor of tenant %q to %d;"+
+			" to keep %d, run: coordinator migration cancel %[2]s",
+			coord.ErrMigrationConflict, m.ID, tenant.ID, m.To, tenant.ReplicationFactor)
+	})
 }

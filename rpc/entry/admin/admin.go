@@ -51,6 +51,7 @@ type Tenants interface {
 
 // Members changes which storage nodes hold which keys. A returned migration has no id if no data must move.
 type Members interface {
+	// AddNode takes 0 virtual nodes for the default, or for the weight that a member has. No member's weight changes.
 	AddNode(context.Context, coord.StorageNode) (coord.Migration, error)
 	// CheckMove fails with coord.ErrWrongCluster if the node is another process than the running member with its id.
 	CheckMove(context.Context, coord.StorageNode) error

@@ -27,6 +27,12 @@ func (s *Service) AddStorageNode(
 			return nil, err
 		}
 	}
+	// Without this check, a new node would be added although the request fails.
+	if req.AcceptDataLoss && s.Engine().member(ctx, node.ID) == nil {
+		return nil, fmt.Errorf("%w: %q; accept_data_loss is for a member that has lost its disk",
+			coord.ErrNodeNotFound, node.ID)
+	}
+
 	begun, err := s.Engine().Members.AddNode(ctx, node)
 	if req.AcceptDataLoss && (err == nil || errors.Is(err, coord.ErrUnconfirmed)) { // The majority may be what is lost.
 		begun, err = s.Engine().Members.AcceptLostDisks(ctx, node.ID)
@@ -47,10 +53,29 @@ func (s *Service) AddStorageNode(
 		if unfinished := s.Engine().unfinished(ctx, node.ID); unfinished != "" {
 			message += "; migration " + unfinished + " of it has not ended"
 		}
+		if node.Zone != "" && s.Engine().awaitsZone(ctx, node.ID) {
+			message += "; its zone " + node.Zone + " places replicas only after: coordinator node zones -apply"
+		}
 	}
 	return &pb.AddStorageNodeResponse{
 		Success: true, NodeId: node.ID, MigrationId: begun.ID, Message: "storage node " + node.ID + " " + message,
 	}, nil
+}
+
+// member returns what this coordinator knows of a registered storage node, or nil.
+func (e *Engine) member(ctx context.Context, id string) *coord.NodeState {
+	for _, n := range e.Status.Status(ctx).Nodes {
+		if n.ID == id {
+			return &n
+		}
+	}
+	return nil
+}
+
+// awaitsZone reports whether a member's replicas are not placed by its recorded zone yet.
+func (e *Engine) awaitsZone(ctx context.Context, id string) bool {
+	n := e.member(ctx, id)
+	return n != nil && n.Status != coord.NodeInactive && n.Zone != n.PlacedZone
 }
 
 // onlyJoins rejects what a storage node's token may not request: accepting data loss, or changing the address of a node
@@ -80,9 +105,8 @@ func nodeToAdd(n *pb.AddStorageNodeRequest) (coord.StorageNode, error) {
 	if err := coord.CheckZone(n.Zone); err != nil {
 		return coord.StorageNode{}, check.Invalid("zone is %.50q, %w", n.Zone, err)
 	}
-	virtualNodes := cmp.Or(int(n.VirtualNodes), ring.DefaultVirtualNodes)
 	return coord.StorageNode{
-		ID: n.NodeId, Host: n.Host, Port: int(n.Port), VirtualNodes: virtualNodes, Zone: n.Zone,
+		ID: n.NodeId, Host: n.Host, Port: int(n.Port), VirtualNodes: int(n.VirtualNodes), Zone: n.Zone,
 	}, nil
 }
 
@@ -201,6 +225,10 @@ func (s *Service) PlanNodeChange(
 		if err != nil {
 			return nil, err
 		}
+		if req.Add.AcceptDataLoss {
+			return nil, check.Invalid("accept_data_loss is set, but the rebuild of a lost disk has no plan")
+		}
+		node.VirtualNodes = cmp.Or(node.VirtualNodes, ring.DefaultVirtualNodes)
 		change.Add = &node
 	}
 	if req.Remove != nil {
