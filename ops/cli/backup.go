@@ -53,7 +53,7 @@ what has changed since the backup in another file, if that is possible. With
 If too many storage nodes are lost for a quorum, -accept-data-loss saves what
 the others have in a file.`,
 		Commands: []*cli.Command{g.listCommand()},
-		Flags: g.conn.flags("", onlyTenant(&g.saving.Tenant),
+		Flags: g.conn.flags("tenant", onlyTenant(&g.saving.Tenant),
 			&cli.StringFlag{
 				Name: "out", Local: true, Destination: &g.place,
 				Usage: "`PLACE`: s3://BUCKET/PREFIX/, DIR/, a file that does not exist, or -",
@@ -167,7 +167,10 @@ func saveMemory() (undo func()) {
 }
 
 func salvageFlag(accept *bool) cli.Flag {
-	return boolFlag(accept, "accept-data-loss", "read without a quorum, from whichever replicas respond")
+	return &cli.BoolFlag{
+		Name: "accept-data-loss", Local: true, Destination: accept,
+		Usage: "read without a quorum, from whichever replicas respond",
+	}
 }
 
 func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remote.Conn) (err error) {
@@ -247,7 +250,7 @@ With -deleted, keys that exist now are left alone, whatever their value is.
 
 A tenant that fails does not stop the others; the exit code is then 1. If a
 restore was interrupted, run the command again to continue it.`,
-		Flags: g.conn.flags("", onlyTenant(&g.restoring.Tenant),
+		Flags: g.conn.flags("tenant", onlyTenant(&g.restoring.Tenant),
 			stringFlag(&g.at, "at",
 				"restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z"),
 			stringFlag(&g.restoring.Into, "into",
@@ -272,6 +275,11 @@ restore was interrupted, run the command again to continue it.`,
 			},
 			boolFlag(&g.check, "check", "check the files and describe their contents, without a coordinator")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
+			for _, name := range []string{"into", "prefix", "as-new", "plan", "deleted", "create"} {
+				if g.check && cmd.IsSet(name) {
+					return wrongUsage("-check only verifies the backup, and restores nothing: leave out -%s", name)
+				}
+			}
 			if err := g.checkTenantFlags(); err != nil {
 				return err
 			}

@@ -81,13 +81,11 @@ else writes the same keys.
 A line with "expires_at_ms" expires at this time, in milliseconds since 1970. A
 collection has "type" (hash, set, zset or list) and "members" instead of a
 value. Both are written at least at consistency quorum. "db" is a database of
-the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
+the Redis protocol. "key_base64" replaces "key" if that is empty or not text.
+A line with any other field, or with the same field twice, fails.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key",
 			concurrencyFlag(&g.loading.Concurrency, writesInFlight),
-			&cli.Int64Flag{
-				Name: "max-errors", Destination: &g.loading.MaxErrors, Value: 1000,
-				Usage: "stop after this `NUMBER` of failed records; 0: never",
-			}),
+			maxErrorsFlag(&g.loading.MaxErrors, "records")),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 			g.loading.Tenant = g.conn.tenant
 			g.loading.Consistency = g.conn.consistency
@@ -118,6 +116,14 @@ func concurrencyFlag(n *int, usual int) cli.Flag {
 		Usage: "largest `NUMBER` of requests in flight", Validator: between(1, 10_000, "must be between 1 and 10000")}
 }
 
+func maxErrorsFlag(n *int64, of string) cli.Flag {
+	return &cli.Int64Flag{
+		Name: "max-errors", Destination: n, Value: 1000,
+		Usage:     "stop after this `NUMBER` of failed " + of + "; 0: never",
+		Validator: between[int64](0, math.MaxInt64, "must not be negative"),
+	}
+}
+
 func (g *bulkCommands) importCommand() *cli.Command {
 	return &cli.Command{Name: "import", Usage: "Import the data of Redis or of the earlier PairDB",
 		Commands: []*cli.Command{
@@ -130,10 +136,7 @@ func (g *bulkCommands) importFlags(uses string, own ...cli.Flag) []cli.Flag {
 	return g.conn.flags(uses, append(own,
 		boolFlag(&g.importing.Overwrite, "overwrite", "replace the values of existing keys"),
 		concurrencyFlag(&g.importing.Concurrency, writesInFlight),
-		&cli.Int64Flag{
-			Name: "max-errors", Destination: &g.importing.MaxErrors, Value: 1000,
-			Usage: "stop after this `NUMBER` of failed writes; 0: never",
-		})...)
+		maxErrorsFlag(&g.importing.MaxErrors, "writes"))...)
 }
 
 func (g *bulkCommands) importRedisCommand() *cli.Command {
@@ -190,6 +193,10 @@ Postgres lists them ($PGPASSWORD is its password):
 Existing keys keep their values, unless -overwrite is given. If an import was
 interrupted, run the command again to continue it.`,
 		Flags: g.importFlags("",
+			// Other commands may ignore the common flag. Here the user would expect it to restrict the writes.
+			&cli.StringFlag{Name: "tenant", Hidden: true, Validator: func(string) error {
+				return errors.New("this import writes each key to the tenant that the folders name")
+			}},
 			stringFlag(&g.pairDB.Postgres, "tenants-from", "`URL` of the earlier PairDB's Postgres database")),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency

@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/scaffold"
 	"github.com/pairdb/coordinator/rpc/auth"
@@ -56,6 +57,9 @@ func (g *credentialCommands) writeCluster(_ context.Context, cmd *cli.Command) e
 	}
 	if err := cluster.Check(); err != nil {
 		return wrongUsage("%v", err)
+	}
+	if err := config.CheckPostgresURL(cluster.Postgres); err != nil {
+		return wrongUsage("-postgres %v", err)
 	}
 	if err := cluster.Write(); err != nil {
 		return err
@@ -110,6 +114,8 @@ certificate keeps its role, names and key. Processes reload it by themselves.`,
 					"certs needs either -authority DIR and the hosts as arguments, or only -dev DIR and -hosts")
 			case !slices.Contains([]string{"", certs.HostRole, certs.StorageRole, certs.ClientRole}, g.role):
 				return wrongUsage("-role %q is unknown; use host, storage or client", g.role)
+			case g.role == certs.ClientRole && strings.Contains(strings.Join(args(cmd), " "), ","):
+				return wrongUsage("the certificate of a client has no aliases; put spaces between several clients")
 			case g.ttl <= 0:
 				return wrongUsage("-ttl must be positive")
 			}

@@ -198,6 +198,9 @@ func (in *invocation) accept(_ context.Context, c *cli.Command) error {
 	if err := in.rejectEmptyFlags(c); err != nil {
 		return err
 	}
+	if err := rejectIgnoredFlags(c); err != nil {
+		return err
+	}
 	// A command with subcommands needs a subcommand, unless the command has a usage text and thus an action of its own.
 	if len(c.Commands) > 1 && (c.Root() == c || c.UsageText == "" || len(given) > 0) {
 		if len(given) == 0 && c.Root() != c {

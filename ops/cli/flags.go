@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"slices"
 
 	"github.com/urfave/cli/v3"
 )
@@ -55,3 +56,37 @@ func (v variable) IsFromEnv() bool        { return true }
 func (v variable) Key() string            { return string(v) }
 
 func fromEnv(name string) cli.ValueSourceChain { return cli.NewValueSourceChain(variable(name)) }
+
+// selectors are the flags that choose what a command applies to. Someone who repeats one means both values, but the
+// parser keeps only the last. Any other flag may be repeated, so that a script can override its own defaults.
+var selectors = []string{"tenant", "prefix", "subject", "role", "node", "hosts", "range", "db", "into", "cluster"}
+
+// rejectIgnoredFlags rejects a flag that the parser has accepted, but whose value the command c would never see.
+func rejectIgnoredFlags(c *cli.Command) error {
+	for _, parent := range c.Lineage()[1:] {
+		for _, f := range parent.Flags {
+			if own, ok := f.(cli.LocalFlag); ok && own.IsLocal() && f.IsSet() {
+				return wrongUsage("-%s before %q would have no effect; put the command first, and then its own flags",
+					f.Names()[0], c.Name)
+			}
+		}
+	}
+	for _, f := range c.Flags {
+		if name := f.Names()[0]; slices.Contains(selectors, name) && losesValues(f) {
+			return wrongUsage("-%s is given more than once, want once", name)
+		}
+	}
+	return nil
+}
+
+// losesValues reports whether a flag for a single value was repeated. A flag with a default from the environment
+// is one of the connection's, and so may be overridden.
+func losesValues(f cli.Flag) bool {
+	switch f := f.(type) {
+	case *cli.StringFlag:
+		return f.Count() > 1 && len(f.GetEnvVars()) == 0
+	case *cli.IntFlag:
+		return f.Count() > 1
+	}
+	return false
+}

@@ -29,7 +29,9 @@ respond, the command compares the others and then fails.`,
 
 // onlyTenant is the flag -tenant of commands that otherwise include all tenants.
 func onlyTenant(id *string) cli.Flag {
-	return stringFlag(id, "tenant", "only this tenant `ID`; default: all tenants")
+	return &cli.StringFlag{
+		Name: "tenant", Local: true, Destination: id, Usage: "only this tenant `ID`; default: all tenants",
+	}
 }
 
 func (g *clusterCommands) repair(ctx context.Context, _ *cli.Command) (err error) {

@@ -74,6 +74,10 @@ func (g *nodeCommands) scaleDown(ctx context.Context, name string, count int) (r
 			removed = append(removed, leaving)
 		}
 		last, err := g.lastNode(ctx, name)
+		if err == nil && last < 0 {
+			// After a success with a mistyped name, the operator would stop nodes that still hold data.
+			return removed, fmt.Errorf("no storage node is named %s-NUMBER; see: coordinator node list", name)
+		}
 		if err != nil || last < count {
 			return removed, err
 		}

@@ -94,3 +94,9 @@ func TestScaleDownCheckChangesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestScaleDownFailsForAMistypedName(t *testing.T) {
+	s := &shrinking{nodes: []string{"storage-0", "storage-1"}}
+	run(t, (&server{other: s.respond}).start(t), "", "node", "scale-down", "storge", "1").
+		expect(t, 1, "", "error: no storage node is named storge-NUMBER; see: coordinator node list\n")
+}

@@ -172,12 +172,15 @@ func (g *processCommands) storageCommand() *cli.Command {
 			stringFlag(&g.traceCA, "trace-ca",
 				"PEM `FILE`: certificate authorities for -trace-endpoint; default: the system's"),
 		}, joinFlags(&g.storage.Join)...),
-		Action: func(ctx context.Context, _ *cli.Command) (err error) {
+		Action: func(ctx context.Context, cmd *cli.Command) (err error) {
 			if g.storage.Tracing, err = tracing(g.traceEndpoint, g.traceCA); err != nil {
 				return wrongUsage("-trace-endpoint: %w", err)
 			}
 			if g.storage.AllowedHosts, err = config.ParseAllowedHosts(g.allowedHosts); err != nil {
 				return wrongUsage("-allowed-hosts: %w", err)
+			}
+			if g.storage.TLS.CA == "" && g.clientNames != "*" && cmd.IsSet("tls-client-names") {
+				return wrongUsage("-tls-client-names needs -tls-client-ca, without which no client is checked")
 			}
 			if g.storage.TLS.CA != "" && g.clientNames != "*" {
 				g.storage.TLS.Names = strings.Split(g.clientNames, ",")

@@ -175,33 +175,9 @@ func (b *block) postgresURL(dst *secret.Value, name string) {
 		return
 	}
 	b.secret(dst, name)
-	if !isPostgresURL(dst.Reveal()) {
-		b.invalid(attr, "Invalid "+words(name), "must have the form postgres://USER:PASSWORD@HOST:PORT/DATABASE.")
+	if err := CheckPostgresURL(dst.Reveal()); err != nil {
+		b.invalid(attr, "Invalid "+words(name), err.Error()+".")
 	}
-}
-
-// isPostgresURL reports whether s looks like a Postgres URL. The URL may have one host, several hosts separated by
-// commas, or no host, as for a Unix socket or a host in the parameters.
-func isPostgresURL(s string) bool {
-	scheme, rest, ok := strings.Cut(s, "://")
-	if !ok || scheme != "postgres" && scheme != "postgresql" {
-		return false
-	}
-	authority := rest
-	if end := strings.IndexAny(rest, "/?#"); end >= 0 {
-		authority = rest[:end]
-	}
-	_, servers, ok := strings.Cut(authority, "@")
-	if !ok {
-		servers = authority
-	}
-	for _, server := range strings.Split(servers, ",") {
-		_, port, given := strings.Cut(server[strings.LastIndexByte(server, ']')+1:], ":")
-		if n, err := strconv.ParseUint(port, 10, 16); given && (err != nil || n == 0) {
-			return false
-		}
-	}
-	return true
 }
 
 // decode reads the blocks idempotency and previous_idempotency. The longer ttl applies to both, because

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net"
-	"strconv"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -14,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // StorageProcess configures a storage node, which has flags and no configuration file.
@@ -84,19 +83,21 @@ func (j *Join) Check(advertise string) error {
 	if err := coord.CheckZone(j.Zone); err != nil {
 		return fmt.Errorf("-zone is %.50q, %w", j.Zone, err)
 	}
+	if j.VirtualNodes < 0 || j.VirtualNodes > ring.MaxVirtualNodes {
+		return fmt.Errorf("-virtual-nodes is %d, want 1 to %d", j.VirtualNodes, ring.MaxVirtualNodes)
+	}
 	if j.Coordinator == "" {
 		return nil
 	}
 	for addr := range strings.SplitSeq(j.Coordinator, ",") {
-		if _, _, err := net.SplitHostPort(addr); err != nil {
+		if _, _, err := splitAddress(addr, 1); err != nil {
 			return fmt.Errorf("-join %q is not HOST:PORT", addr)
 		}
 	}
 	if (j.Cert == "") != (j.Key == "") {
 		return errors.New("-join: -cert and -key need each other")
 	}
-	host, port, err := net.SplitHostPort(advertise)
-	if n, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || n == 0 || host == "" {
+	if checkAddress(advertise) != nil {
 		return fmt.Errorf("-advertise %q is not HOST:PORT", advertise)
 	}
 	return nil

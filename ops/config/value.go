@@ -16,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // decoder collects the mistakes that are found while decoding one configuration.
@@ -249,6 +250,9 @@ func checkAddress(s string) error {
 	host, _, err := splitAddress(s, 1)
 	if err == nil && host == "" {
 		return errors.New(`want HOST:PORT, as in "10.0.0.5:50051"; the host is missing`)
+	}
+	if err == nil && check.Host(host) != nil {
+		return errors.New("want HOST:PORT with a DNS name or an IP address as the host")
 	}
 	return err
 }

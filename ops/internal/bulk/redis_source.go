@@ -92,6 +92,9 @@ func (s *RedisSource) options() (*driver.Options, error) {
 	}
 	options.Password = cmp.Or(options.Password, s.Password)
 	if s.DB != nil {
+		if s.namesDatabase(options.DB) && options.DB != *s.DB {
+			return nil, fmt.Errorf("-db is %d, but the URL names database %d; give only one", *s.DB, options.DB)
+		}
 		options.DB = *s.DB
 	}
 	options.ReadTimeout = cmp.Or(options.ReadTimeout, redisTimeout)
@@ -108,11 +111,19 @@ func (s *RedisSource) options() (*driver.Options, error) {
 
 // onlyDatabase returns the connection's database if the user chose a database explicitly, and otherwise nil.
 func (s *RedisSource) onlyDatabase(connected int) *int {
-	u, err := url.Parse(s.Location)
-	if s.DB != nil || connected != 0 || err == nil && (u.Path == "/0" || u.Query().Has("db")) {
+	if s.DB != nil || s.namesDatabase(connected) {
 		return &connected
 	}
 	return nil
+}
+
+// namesDatabase reports whether the URL chooses a database. parsed is the driver's result, which is 0 without a choice.
+func (s *RedisSource) namesDatabase(parsed int) bool {
+	if parsed != 0 {
+		return true
+	}
+	u, err := url.Parse(s.Location)
+	return err == nil && (u.Path == "/0" || u.Query().Has("db"))
 }
 
 // targetDatabase maps a Redis database to a PairDB database. With a non-nil onlyDB, just the database

@@ -173,3 +173,7 @@ func TestReadRedisDatabasesWithLeastRights(t *testing.T) {
 		}
 	}
 }
+
+func TestTwoDifferentDatabasesAreRefused(t *testing.T) {
+	expectRejected(t, RedisSource{Location: "redis://127.0.0.1:1/0", DB: new(1)}, "the URL names database 0")
+}

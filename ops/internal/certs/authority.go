@@ -17,6 +17,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // CoordinatorName is the DNS name that storage nodes expect in a coordinator's certificate.
@@ -97,16 +99,28 @@ type Issued struct {
 var dnsName = regexp.MustCompile(`^(\*\.)?\w[\w.-]*$`)
 
 // ValidName reports whether a certificate can have the name: an IP address, a DNS name, or a wildcard.
-func ValidName(name string) bool { return net.ParseIP(name) != nil || dnsName.MatchString(name) }
+func ValidName(name string) bool {
+	if net.ParseIP(name) != nil {
+		return true
+	}
+	return dnsName.MatchString(name) && check.Host(strings.TrimPrefix(name, "*.")) == nil
+}
+
+func validateNames(names []string) error {
+	for _, name := range names {
+		if !ValidName(name) {
+			return fmt.Errorf("%q is neither a DNS name nor an IP address", name)
+		}
+	}
+	return nil
+}
 
 // Issue writes the files of one holder to the directory out/names[0]: a certificate that lasts ttl, its key, and the
 // authority's public files. An existing certificate is renewed. It keeps its role, its names and its key, so a
 // process never finds a certificate and a key that do not match. The default role of a new certificate is HostRole.
 func (a *Authority) Issue(out string, names []string, role string, ttl time.Duration) (Issued, error) {
-	for _, name := range names {
-		if !ValidName(name) {
-			return Issued{}, fmt.Errorf("%q is neither a DNS name nor an IP address", name)
-		}
+	if err := validateNames(names); err != nil {
+		return Issued{}, err
 	}
 	holder, dir := names[0], filepath.Join(out, names[0])
 	issued := Issued{Dir: dir, Role: cmp.Or(role, HostRole)}

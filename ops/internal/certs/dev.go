@@ -37,6 +37,9 @@ func devFiles(dir string) Dev {
 // (names or addresses). No file is overwritten: if dir has usable certificates for hosts, the error is ErrExist.
 func WriteDev(dir string, hosts []string) (Dev, error) {
 	files := devFiles(dir)
+	if err := validateNames(hosts); err != nil {
+		return files, err
+	}
 	if err := files.existing(dir, hosts); err != nil {
 		return files, err
 	}

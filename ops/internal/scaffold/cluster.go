@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/pairdb/coordinator/ops/internal/certs"
@@ -51,7 +52,7 @@ func (c Cluster) Check() error {
 			canonical = ip.String()
 		}
 		switch {
-		case !certs.ValidName(host) || strings.HasPrefix(host, "*") || ip.IsUnspecified():
+		case !isHost(host):
 			return fmt.Errorf("%q is no host; want one DNS name or IP address, without a port or brackets", host)
 		case seen[canonical]:
 			return fmt.Errorf("the host %s is given twice; for a trial, use 127.0.0.2 127.0.0.3 127.0.0.4", host)
@@ -61,6 +62,18 @@ func (c Cluster) Check() error {
 		seen[canonical] = true
 	}
 	return nil
+}
+
+// isHost reports whether a name or an address can lead to one machine.
+func isHost(host string) bool {
+	if ip := net.ParseIP(host); ip != nil {
+		return !ip.IsUnspecified() && !ip.IsMulticast() && !ip.Equal(net.IPv4bcast)
+	}
+	// No top-level domain is a number, so such a name is a port or a mistyped address.
+	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
+	numeric := strings.Trim(labels[len(labels)-1], "0123456789") == ""
+	looseHyphen := slices.ContainsFunc(labels, func(label string) bool { return strings.Trim(label, "-") != label })
+	return certs.ValidName(host) && labels[0] != "*" && !numeric && !looseHyphen
 }
 
 func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }

@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/scaffold"
 )
 
 const (
@@ -191,7 +192,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 }
 
 func TestMistakesLeaveNothingBehind(t *testing.T) {
-	enter(t)
+	dir := enter(t)
 	for _, url := range []string{
 		"", "db.invalid", "mysql://db/x", "postgres:s3cret@db", "host=db password=s3cret", "postgres://u:s3cret@db/x",
 		"postgres://u:s3cret/%@db/x", "postgres://u@db/x?password=s3cret", "postgres://u:12/s3cret@db/x",
@@ -206,7 +207,10 @@ func TestMistakesLeaveNothingBehind(t *testing.T) {
 	expectInit(t, cli.ExitUsage, "twice", postgres, "2001:db8::1", "2001:db8:0::1")
 	expectInit(t, cli.ExitUsage, "loopback", postgres, "a", "localhost")
 	// The folder of the first host is complete when that of the second one fails.
-	expectInit(t, cli.ExitFailed, "too long", postgres, "a", strings.Repeat("b", 300))
+	unchecked := scaffold.Cluster{Dir: dir, Postgres: postgres, Hosts: []string{"a", "b/c"}}
+	if err := unchecked.Write(); err == nil || !strings.Contains(err.Error(), "b/c") {
+		t.Errorf("got %v, want the failure of the second host", err)
+	}
 	for _, wrong := range []string{"", "s3cret\n"} {
 		t.Setenv("DATABASE_PASSWORD", wrong)
 		expectInit(t, cli.ExitUsage, "$DATABASE_PASSWORD", postgres, "a")
@@ -214,4 +218,39 @@ func TestMistakesLeaveNothingBehind(t *testing.T) {
 	for path := range tree(t, ".") {
 		t.Errorf("%s was left behind", path)
 	}
+}
+
+func TestImpossibleHostsAreRefused(t *testing.T) {
+	enter(t)
+	for _, host := range []string{
+		"10.0.0.256", "10.0.0", "010.0.0.1", "10.0.0.1.", "10.0.o.1", "7000", "224.0.0.1", "255.255.255.255",
+		"b..c", "b-.c", strings.Repeat("b", 64),
+	} {
+		expectInit(t, cli.ExitUsage, "is no host", postgres, "a", host)
+	}
+}
+
+func TestImpossiblePostgresURLsAreRefused(t *testing.T) {
+	enter(t)
+	for url, want := range map[string]string{
+		"postgres://u@10.0.0.256/x":                           "as the host",
+		"postgres://u@db:65536/x":                             "with a port",
+		"postgres://u@db:0/x":                                 "with a port",
+		"postgres://u@db/x?sslmode=bogus":                     "invalid sslmode; want disable, ",
+		"postgres://u@db/x?sslmode=":                          "invalid sslmode",
+		"postgres://u@db/x?sslmod=require":                    "unknown TLS parameter",
+		"postgres://u@db/x?sslmode=require&sslmode=disable":   "different values",
+		"postgres://u@db/x?connect_timeout=5s":                "invalid connect_timeout",
+		"postgres://u@/x?host=db&port=99999":                  "invalid port",
+		"postgres://u@/x?host=10.0.0.256":                     "invalid host",
+		"postgres://u@db/x?target_session_attrs=read-writing": "invalid target_session_attrs",
+	} {
+		expectInit(t, cli.ExitUsage, want, url, "a")
+	}
+}
+
+func TestFilesInThePostgresURLNeedExistOnlyOnTheHosts(t *testing.T) {
+	enter(t)
+	const url = "postgres://u@[2001:db8::1]:5433/x?sslmode=verify-full&sslrootcert=/no/such/file"
+	expectInit(t, cli.ExitDone, "", url, "1a.example.net")
 }

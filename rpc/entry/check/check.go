@@ -129,6 +129,10 @@ func Host(host string) error {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return nil
 	}
+	// Digits and dots, as in 10.0.0.256, are a mistyped address. Digits alone may be the id of a container.
+	if strings.Contains(host, ".") && strings.Trim(host, "0123456789.") == "" {
+		return Invalid("host is not a valid IP address")
+	}
 	for _, label := range strings.Split(strings.TrimSuffix(host, "."), ".") {
 		if label == "" || len(label) > 63 || strings.IndexFunc(label, notInHost) >= 0 {
 			return Invalid("host is neither an IP address nor a DNS name")
