@@ -314,8 +314,10 @@ func (c *httpClient) costliest() []request {
 		return r
 	})
 	return []request{list, costly("transact", func(key string) result {
-		steps := strings.Repeat(`{"kind":"KIND_READ","key":"`+key+`"},`, 3)
-		r, _, _ := c.do(http.MethodPost, "/v1/tenants/"+cluster.Tenant+"/transactions", `{"then":[`+steps+`{"kind":"KIND_DELETE","key":"`+key+`"}]}`,
+		reads := strings.Join(slices.Repeat([]string{readStep(key)}, 3), ",")
+		// The key is locked although it does not change.
+		body := fmt.Sprintf(`{"then":[%s],"otherwise":[{"kind":"KIND_DELETE","key":%q}]}`, reads, key)
+		r, _, _ := c.do(http.MethodPost, "/v1/tenants/"+cluster.Tenant+"/transactions", body,
 			"Content-Type", "application/json", "Idempotency-Key", "once")
 		return r
 	})}
