@@ -29,6 +29,9 @@ import (
 
 const tokenSecret = "a secret that is long enough to sign"
 
+// writeTimeout lets a request wait while its tenant is deleted and created again.
+const writeTimeout = 9 * time.Second
+
 // guarded is a coordinator whose requests need tokens. Another coordinator makes the changes.
 type guarded struct {
 	world
@@ -43,7 +46,7 @@ func needTokens(o *engine.Options) { o.Tokens = true }
 func runGuarded(t *testing.T, test func(guarded)) {
 	run(t, cluster.Config{Latency: 100 * time.Microsecond}, func(w world) {
 		w.found()
-		g := guarded{world: w, co: w.start(needTokens)}
+		g := guarded{world: w, co: w.start(needTokens, func(o *engine.Options) { o.WriteTimeout = writeTimeout })}
 		file := filepath.Join(w.t.TempDir(), "secret")
 		w.Must(os.WriteFile(file, []byte(tokenSecret), 0o600))
 		verifier, err := auth.New(auth.Options{Keys: []auth.Key{{ID: "only", Algorithm: "HS256", File: file}}})
@@ -51,7 +54,7 @@ func runGuarded(t *testing.T, test func(guarded)) {
 		verifier.Obey(g.co.Engine().Cluster.Revocations())
 
 		g.parts = wiring.Gate(g.co.Engine())
-		g.gate, err = entry.New(entry.Options{Engine: g.parts, Auth: verifier})
+		g.gate, err = entry.New(entry.Options{Engine: g.parts, Auth: verifier, WriteTimeout: writeTimeout})
 		w.Must(err)
 		g.admin = admin.New(g.gate, func() *admin.Engine { return wiring.Admin(g.co.Engine(), g.parts) })
 		time.Sleep(2500 * time.Millisecond) // The coordinator has polled the nodes, and is between two polls.
