@@ -199,3 +199,27 @@ func TestWorkOfAScanByName(t *testing.T) {
 		}
 	}
 }
+
+func TestScanWaitsOnlyForItsOwnersSlots(t *testing.T) {
+	n := openIndexedNode(t)
+	impatient, cancel := context.WithCancel(t.Context())
+	cancel()
+	for n.calls.scans.Acquire(impatient, "busy") == nil {
+		defer n.calls.scans.Release("busy")
+	}
+
+	for _, c := range []struct {
+		keyspace         string
+		forClient, waits bool
+	}{
+		{keyspace: "busy", forClient: true, waits: true},
+		{keyspace: "neighbour", forClient: true},
+		{keyspace: "busy"},
+	} {
+		// A scan of an empty keyspace notices the cancellation only if it has to wait.
+		req := coord.ScanRequest{Keyspace: c.keyspace, ForClient: c.forClient, Order: coord.ByName, Limit: 1}
+		if _, err := n.Scan(impatient, req); (err != nil) != c.waits {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -626,5 +627,25 @@ func BenchmarkStream(b *testing.B) {
 			l.end.Wait()
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "ops/s")
 		})
+	}
+}
+
+// clientsOnly is a replica that fails the scans of background work.
+type clientsOnly struct{ coord.Replica }
+
+func (clientsOnly) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	if !req.ForClient {
+		return coord.ScanPage{}, coord.ErrReplicaUnavailable
+	}
+	return coord.ScanPage{}, nil
+}
+
+func TestNodeLearnsWhomAScanServes(t *testing.T) {
+	client := startNode(t, clientsOnly{newMemoryReplica()}).connect(Options{})
+	for _, forClient := range []bool{true, false} {
+		_, err := client.Scan(testContext(t), coord.ScanRequest{Keyspace: "t", Limit: 1, ForClient: forClient})
+		if (err == nil) != forClient {
+			t.Errorf("with ForClient %t: %v", forClient, err)
+		}
 	}
 }
