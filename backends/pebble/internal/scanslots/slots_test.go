@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // node runs scans that end only when the test says so.
@@ -21,7 +23,7 @@ type node struct {
 }
 
 func withNode(t *testing.T, test func(*node)) {
-	synctest.Test(t, func(t *testing.T) { test(&node{Slots: New(), t: t}) })
+	virtualtime.Test(t, func(t *testing.T) { test(&node{Slots: New(), t: t}) })
 }
 
 // arrive lets scans arrive, and returns when each of them runs, waits or has failed.
