@@ -69,6 +69,8 @@ func newCommitter(n *Node, maxBytes int64) *committer {
 	}
 }
 
+// run commits the queued calls. It must not recover from a panic: the versions in memory and the hash tree may then
+// differ from the disk, and later commits would rest on them. A restart rebuilds both from the disk.
 func (c *committer) run() {
 	var calls []*coord.Call
 	for {

@@ -153,6 +153,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	c.health.Verdict = func() any { return c.judge.verdict() }
 	c.metrics.Gauge("coordinator_verdict", "0 if all is well, 1 if something needs attention, 2 if requests fail.",
 		func() float64 { return float64(c.judge.verdict().Severity()) })
+	c.measurePanics(&c.metrics.Page, "coordinator")
 	c.metrics.Rejections(&c.rejections)
 	c.metrics.LargeCollections(&c.collections)
 	c.metrics.Certificates("coordinator", c.guard.terms)
@@ -320,6 +321,7 @@ func (c *coordinator) requestOptions() entry.Options {
 	o.Starting = func() string { _, reason := c.health.Ready(); return reason }
 	o.Auth, o.Audit = c.guard.Tokens, c.audit
 	o.Collections = &c.collections
+	o.Panicked = c.reportPanic
 	o.Rejections, o.Warn, o.Observe = &c.rejections, c.log.Warn, c.requests.observe
 	if c.traces != nil {
 		o.Tracing = c.traces

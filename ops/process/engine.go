@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ops/internal/lasttopology"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
@@ -225,6 +226,10 @@ func (c *coordinator) engineEvents(server *grpcapi.Server) coord.Events {
 	}
 	countFailure, logFailure := e.Background, logging.Background(c.log)
 	e.Background = func(what string, err error) {
+		if what == panics.Work {
+			c.reportPanic(err)
+			return
+		}
 		countFailure(what, err)
 		logFailure(what, err)
 	}

@@ -24,6 +24,7 @@ const opsShutdownTimeout = time.Second
 // serveOps starts the HTTP server for operators, with the health endpoints and the routes in o.
 func (p *process) serveOps(l net.Listener, o opsserver.Options) {
 	o.Live = p.health.ServeLive
+	o.Panicked = p.reportPanic
 	if o.Ready == nil {
 		o.Ready = p.health.ServeReady
 	}

@@ -3,12 +3,14 @@ package process
 import (
 	"context"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/ops/internal/descriptors"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -21,6 +23,8 @@ type process struct {
 	collections collection.Census
 	descriptors descriptors.Budget
 	test        bool // test is set if the process serves the tests of an application.
+
+	panics atomic.Uint64 // panics counts the calls of reportPanic.
 
 	failed chan error     // failed holds the first failure, which ends the process.
 	reload chan os.Signal // reload holds a pending request to reload files.
@@ -57,6 +61,17 @@ func (p *process) graceful(stop func(context.Context) error) func(context.Contex
 // serve runs a server in the background. A failure of the server ends the process.
 func (p *process) serve(run func() error) {
 	go func() { p.fail(run()) }()
+}
+
+// reportPanic logs and counts a panic that the process has recovered from.
+func (p *process) reportPanic(fault error) {
+	p.panics.Add(1)
+	p.log.Error("recovered from a panic; this is a bug", "error", fault)
+}
+
+// measurePanics adds the count of reportPanic to the metrics. The prefix is coordinator or storage.
+func (p *process) measurePanics(page *metrics.Page, prefix string) {
+	page.Counter(prefix+"_panics_total", "Panics that the process has recovered from.", p.panics.Load)
 }
 
 func (p *process) fail(err error) {

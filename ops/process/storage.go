@@ -151,7 +151,7 @@ func (s *storageNode) open(
 	if s.store, err = s.openNode(page); err != nil {
 		return err
 	}
-	serving := storage.ServerOptions{Replica: s.store, TLS: tls, MaxConnections: s.connections}
+	serving := storage.ServerOptions{Replica: s.store, TLS: tls, MaxConnections: s.connections, Panicked: s.reportPanic}
 	if traces != nil {
 		serving.Tracing = traces
 	}
@@ -160,6 +160,7 @@ func (s *storageNode) open(
 		return err
 	}
 	measureStorageServer(page, server)
+	s.measurePanics(page, "storage")
 	s.server = server
 	s.onCloseWithin(storageShutdownTimeout, "storage server", func(ctx context.Context) error {
 		s.health.Draining()

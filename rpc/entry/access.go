@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -119,6 +120,7 @@ func (c *Caller) whileValid(ctx context.Context, handle func(context.Context) er
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
+		defer panics.Handle(cancel) // A request whose token is no longer checked must end.
 		ticker := time.NewTicker(validityInterval)
 		defer ticker.Stop()
 		for {
@@ -136,7 +138,9 @@ func (c *Caller) whileValid(ctx context.Context, handle func(context.Context) er
 	if write, ok := errors.AsType[*coord.WriteError](err); ok && write.Outcome == coord.InDoubt {
 		return err
 	}
-	if cause := context.Cause(ctx); err != nil && errors.Is(cause, errUnauthenticated) {
+	cause := context.Cause(ctx)
+	panics.Resume(cause)
+	if err != nil && errors.Is(cause, errUnauthenticated) {
 		return cause
 	}
 	return err

@@ -6,13 +6,12 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"math/rand/v2"
-	"runtime/debug"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/guard"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -137,15 +136,8 @@ func left(ctx context.Context) bool {
 	return errors.Is(ctx.Err(), context.Canceled) && (!ok || time.Until(deadline) > earlyCancel)
 }
 
-// catch turns a panic into an error, so that the panic fails only one request.
-func catch(err *error) {
-	if fault := recover(); fault != nil {
-		*err = fmt.Errorf("panic: %v\n%s", fault, debug.Stack())
-	}
-}
-
 func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(context.Context) error) (err error) {
-	defer catch(&err)
+	defer panics.Catch(&err)
 	if c.Method.long {
 		if err := g.Traffic.Closed(); err != nil {
 			return err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
@@ -134,7 +135,7 @@ func (t *Traffic) Stream(ctx context.Context, run func(ctx context.Context, send
 		go func() {
 			var err error
 			defer func() { ended <- err }()
-			defer catch(&err)
+			defer panics.Catch(&err)
 			err = run(ctx, sending)
 		}()
 		select {

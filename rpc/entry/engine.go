@@ -12,7 +12,7 @@ import (
 // All errors wrap the sentinel errors of package coord. Every error of a write, an update or a transaction is a
 // *coord.WriteError. A function whose name begins with Start returns at once. The response arrives exactly once,
 // at the latest when the request's deadline passes or the context ends. Every function must obey the context's
-// guard (package guard).
+// guard (package guard). A Start function that panics never responds.
 type Engine struct {
 	// StartWrite starts to write a value or to delete a key.
 	StartWrite   func(context.Context, coord.WriteRequest, coord.Waiter)

@@ -67,6 +67,8 @@ type Options struct {
 	// Audit receives the entries of the audit log: each request that needs a role, unless it has only read the state
 	// of the cluster. Audit may be nil, runs on any goroutine, and delays the response. See also Gate.CloseAudit.
 	Audit func(*Admin)
+	// Panicked receives the recovered panics that Observe does not get as the error of a request. It may be nil.
+	Panicked func(error)
 	// Rejections counts the rejected requests and connections (default: a new counter).
 	Rejections *rejections.Counter
 	// Collections tracks the largest Redis collections that requests write (default: a new collection.Census).

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
@@ -24,6 +25,7 @@ func (g *Gate) StartIncrement(
 	ctx context.Context, o *Operation, r *KeyRequest, by *Increment, parent string, w Waiter,
 ) {
 	o.Method = IncrementKey
+	defer panics.Handle(func(fault error) { g.abort(o, w, fault) })
 	update, err := g.Checker.increment(r, by, o.Began)
 	g.startUpdate(ctx, o, r, update, parent, w, err)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -58,6 +59,7 @@ type Waiter interface{ Ended() }
 // size, or a slot (see limit.Limiter.AwaitSlot). A goroutine that serves several tenants must not make such a call.
 func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, parent string, w Waiter) {
 	o.Method = r.WriteMethod()
+	defer panics.Handle(func(fault error) { g.abort(o, w, fault) })
 	if r.conditional() {
 		update, err := g.Checker.conditional(r, o.Began)
 		g.startUpdate(ctx, o, r, update, parent, w, err)
@@ -78,6 +80,7 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 // StartRead starts a read like StartWrite. The client accepts values of at most maxValue bytes; 0 means no limit.
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
 	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
+	defer panics.Handle(func(fault error) { g.abort(o, w, fault) })
 	read, err := g.Checker.read(r, o.Began)
 	if g.start(ctx, o, r, read.Level, &read.Deadline, parent, w, err) && o.awaitSlot(r) {
 		read.Trace, o.deadline = o.Trace, read.Deadline
@@ -187,6 +190,7 @@ func (o *Operation) Written(r coord.WriteResult, err error) {
 
 // Found receives the result of a read, and ends the operation.
 func (o *Operation) Found(r coord.ReadResult, err error) {
+	defer panics.Handle(o.abort)
 	o.leave(err)
 	if r.Type != coord.TypeString && !o.raw && (o.maxValue == 0 || len(r.Value) <= o.maxValue) {
 		if len(r.Value) > coord.ShortValueBytes {
@@ -201,6 +205,7 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 // showAside converts a large collection to JSON within the tenant's share of the CPU. showAside needs its own
 // goroutine, because all tenants share the goroutine that calls Found.
 func (o *Operation) showAside(r coord.ReadResult) {
+	defer panics.Handle(o.abort)
 	var err error
 	refused := o.gate.limiter.Compute(o.context(), o.Tenant, o.deadline, len(r.Value), func() { r, err = showRead(r) })
 	if refused != nil {
@@ -235,10 +240,14 @@ func (o *Operation) leave(err error) {
 	}
 }
 
+// end reports the operation, and tells the waiter. No panic leaves end, because the caller would end the operation a
+// second time, when it may already serve another request.
 func (o *Operation) end(err error) {
+	defer panics.Handle(o.gate.ReportPanic)
+	defer o.waiter.Ended()
+	defer panics.Handle(o.failUnreported)
 	if o.blocking != nil { // A blocking call such as Gate.Write leaves it to Gate.Serve to convert and report the error.
 		o.Err = err
-		o.waiter.Ended()
 		return
 	}
 	if err != nil {
@@ -251,7 +260,6 @@ func (o *Operation) end(err error) {
 	if o.endSpan != nil {
 		o.endSpan(o.Code, o.Reason)
 	}
-	o.waiter.Ended()
 }
 
 // Release frees the operation's memory. The protocol calls Release after sending or dropping the response.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -167,6 +168,7 @@ func (r *replacement) start() {
 // Found receives the key's current value, checks the storage quota, and starts the write in a new goroutine, because
 // the caller of Found may hold locks.
 func (r *replacement) Found(current coord.ReadResult, err error) {
+	defer panics.Handle(r.abort)
 	if err == nil || errors.Is(err, coord.ErrKeyNotFound) {
 		next := coord.Mutation{Kind: coord.MutationSet, Value: r.write.Value}
 		if r.write.Delete {
@@ -181,7 +183,10 @@ func (r *replacement) Found(current coord.ReadResult, err error) {
 		return
 	}
 	r.write.Rejection = err
-	go r.gate.engine().StartWrite(r.context(), r.write, r.Operation)
+	go func() {
+		defer panics.Handle(r.abort)
+		r.gate.engine().StartWrite(r.context(), r.write, r.Operation)
+	}()
 }
 
 // reserveLocks reports whether the quota has room for the tombstones that locking the keys to write may leave.

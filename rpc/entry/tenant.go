@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // learnTenant loads a tenant that is not cached, and passes the tenant's limits to the rate limiter.
@@ -13,7 +14,8 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 		return nil
 	}
 	// No rate limit protects the metadata store from this lookup, so a tenant's concurrent requests share one.
-	learned := g.tenantLookups.DoChan(id, func() (any, error) {
+	learned := g.tenantLookups.DoChan(id, func() (_ any, err error) {
+		defer panics.Catch(&err) // DoChan would end the process.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.opts.ReadTimeout)
 		defer cancel()
 		t, err := g.engine().Tenants.Tenant(ctx, id)
@@ -31,7 +33,11 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 }
 
 // storedSizes returns how many bytes each tenant stores. The size of an unknown or deleted tenant is -1.
-func (g *Gate) storedSizes(ctx context.Context, ids []string) (coord.StoredSizes, error) {
+func (g *Gate) storedSizes(ctx context.Context, ids []string) (_ coord.StoredSizes, err error) {
+	defer panics.Handle(func(fault error) { // The limiter also measures in the background, and ignores errors.
+		g.ReportPanic(fault)
+		err = fault
+	})
 	var known []coord.Tenant
 	var at []int
 	for i, id := range ids {

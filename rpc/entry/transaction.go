@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -67,10 +68,10 @@ func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
 // The response of the transaction's function becomes o.Response. A response that is an error fails the operation.
 func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transaction, w Waiter) {
 	o.Method, o.gate, o.waiter, o.Tenant, o.Trace = Transact, g, w, t.Tenant, t.Trace
+	defer panics.Handle(o.abort)
 	o.sample(ctx, t.Traceparent, coord.Quorum)
 	t.Trace = o.Trace
 	run := func() (err error) {
-		defer catch(&err)
 		t.scope = g.Checker.scope(o.Caller, t.Tenant)
 		if err := t.scope.permitTransaction(t); err != nil {
 			return err
@@ -79,7 +80,7 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 		o.Response, o.Follow = t.Result.Response, t.Follow
 		return err
 	}
-	go func() { o.end(run()) }()
+	go func() { o.end(panics.Guard(run)()) }()
 }
 
 // transact runs a transaction. A group that is not nil has already been admitted for the same keys and values.

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/collection"
 )
 
@@ -63,6 +64,7 @@ func (g *Gate) StartUpdate(
 	ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter,
 ) {
 	o.Method = r.WriteMethod()
+	defer panics.Handle(func(fault error) { g.abort(o, w, fault) })
 	request, err := g.Checker.update(r, o.Began, update)
 	request.NeedsValue, request.Scheduler, request.Cost = !r.Delete, g.limiter, r.Cost
 	g.startUpdate(ctx, o, r, request, parent, w, err)
@@ -86,6 +88,7 @@ func (g *Gate) startUpdate(
 
 // updated receives the result of a conditional operation, and ends the operation.
 func (o *Operation) updated(r coord.UpdateResult, err error) {
+	defer panics.Handle(o.abort)
 	if err == nil {
 		err = responseError(r.Response, r.Duplicate)
 	}

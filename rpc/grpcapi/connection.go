@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -108,7 +109,10 @@ func decodeWithinLimit(ctx context.Context, decode func(any) error, request any)
 	}
 	done := make(chan error, 2)
 	stream.OnRejection(func() { done <- limit.ErrNoMemory })
-	go func() { done <- broken(decode(request)) }()
+	go func() {
+		defer panics.Handle(func(fault error) { done <- fault })
+		done <- broken(decode(request))
+	}()
 	return <-done
 }
 

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -99,7 +100,10 @@ func (p *pipeline) run() (err error) {
 	if m := meterOf(p.stream.Context()); m != nil {
 		m.OnRejection(func() { received <- p.reject(limit.ErrNoMemory) })
 	}
-	go func() { received <- p.receive() }()
+	go func() {
+		defer panics.Handle(func(fault error) { received <- p.service.internalError(fault) })
+		received <- p.receive()
+	}()
 	stopped := p.reject(coord.ErrShuttingDown)
 	err = p.flow.Serve(p.stream.Context(), stream.Endings{
 		Received: received, Stopping: gate.Traffic.Draining(), Stopped: stopped, Expired: age.C,
@@ -173,19 +177,21 @@ func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 }
 
 // send sends the responses to operations, and releases the operations.
-func (p *pipeline) send(operations []*pipelined) error {
+func (p *pipeline) send(operations []*pipelined) (err error) {
+	defer func() {
+		for i, o := range operations {
+			p.responses.made[i].clear()
+			p.release(o)
+		}
+		p.service.gate.Traffic.Leave(len(operations))
+	}()
+	defer panics.Handle(func(fault error) { err = p.service.internalError(fault) })
 	p.responses.fill(operations)
 	p.responses.message.TimeMs = p.service.gate.TimeMs()
 	for _, o := range operations {
 		p.endTrace(o) // Free the trace's slot before sending, because the client may ask for another trace as soon as it has the response.
 	}
-	err := p.stream.SendMsg(&p.responses.message)
-	for i, o := range operations {
-		p.responses.made[i].clear()
-		p.release(o)
-	}
-	p.service.gate.Traffic.Leave(len(operations))
-	return err
+	return p.stream.SendMsg(&p.responses.message)
 }
 
 // endTrace stops counting the operation against the stream's limit on traced operations (maxPipelineTraces).
@@ -216,6 +222,7 @@ type pipelined struct {
 // start starts the operation that op describes. If rejected is not nil, the operation fails with it.
 func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound, rejected error) {
 	p, gate := o.pipeline, o.pipeline.service.gate
+	defer panics.Handle(o.abort)
 	r := copyRequest(op, in)
 	if op.Trace {
 		if p.traces.Add(1) <= maxPipelineTraces {
@@ -252,8 +259,15 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	}
 }
 
+// abort fails an operation that has panicked before the gate got it. The gate itself never panics.
+func (o *pipelined) abort(fault error) {
+	o.Method = cmp.Or(o.Method, entry.WriteKey)
+	o.pipeline.service.gate.Reject(&o.Operation, new(entry.KeyRequest), fault, o)
+}
+
 // enter passes the operation to the gate. op supplies the fields that r lacks.
 func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyRequest) {
+	defer panics.Handle(o.abort)
 	switch gate, ctx := o.pipeline.service.gate, o.pipeline.stream.Context(); o.Method {
 	case entry.ReadKey:
 		maxValue := int(op.MaxValueBytes)

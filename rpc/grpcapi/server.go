@@ -12,13 +12,16 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/stats"
+	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -238,7 +241,8 @@ func (s *Server) Stop(ctx context.Context) error {
 // when entry.Gate stops accepting requests.
 func (s *Server) interceptStream(
 	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
-) error {
+) (err error) {
+	defer panics.Handle(func(fault error) { err = s.service.internalError(fault) })
 	switch {
 	case srv != any(s.service):
 		ctx, cancel := context.WithCancel(stream.Context())
@@ -249,6 +253,12 @@ func (s *Server) interceptStream(
 		return handler(srv, stream)
 	}
 	return s.streaming(stream, info.FullMethod, handler)
+}
+
+// internalError reports a panic outside entry.Gate.Serve, and returns the status that ends the RPC.
+func (s *service) internalError(fault error) error {
+	s.gate.ReportPanic(fault)
+	return status.Error(codes.Internal, "internal error; the coordinator's log has the details")
 }
 
 // endingStream is a health or reflection stream whose context also ends when the server stops.

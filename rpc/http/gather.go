@@ -11,6 +11,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -79,17 +80,12 @@ func (g *gathering) run(ctx context.Context) error {
 	for i, c := range calls {
 		o := &gathered{gathering: g, index: i}
 		o.Source, o.Caller, o.Began = request.Source, request.Caller, now
-		start := func() {
-			if err := o.start(ctx, c); err != nil {
-				g.gate.Reject(&o.Operation, &entry.KeyRequest{Tenant: g.in.Tenant, Key: c.Key}, err, o)
-			}
-		}
 		// A small transaction never waits in start, and is decoded here so that a request decodes one at a time.
 		// A large one waits for the tenant's turn.
 		if len(c.Transaction) > coord.CheapBytes || c.Transaction == nil && g.gate.Limiter().MayWait(g.in.Tenant) {
-			go start()
+			go o.startOrReject(ctx, c)
 		} else {
-			start()
+			o.startOrReject(ctx, c)
 		}
 	}
 	g.respond(len(calls))
@@ -134,6 +130,18 @@ type gathered struct {
 	held      int            // held is the size of a transaction's response, which counts as the tenant's memory.
 }
 
+// startOrReject starts the operation, or ends it if the call is invalid, or if decoding the call panics.
+func (o *gathered) startOrReject(ctx context.Context, c *gatheredCall) {
+	g := o.gathering
+	reject := func(err error) {
+		g.gate.Reject(&o.Operation, &entry.KeyRequest{Tenant: g.in.Tenant, Key: c.Key}, err, o)
+	}
+	defer panics.Handle(reject)
+	if err := o.start(ctx, c); err != nil {
+		reject(err)
+	}
+}
+
 // start starts the operation, or returns why the call is invalid.
 func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 	g := o.gathering
@@ -175,15 +183,19 @@ func (o *gathered) timeout(ctx context.Context, c *gatheredCall) time.Duration {
 
 // Ended implements entry.Waiter.
 func (o *gathered) Ended() {
+	defer func() { o.gathering.ended <- o }() // The response waits for every call, even after a panic.
 	if o.program != nil && o.Failure == nil {
 		o.held = o.program.Response().SizeVT()
 		o.gathering.exchange.tenant.Hold(o.held)
 	}
-	o.gathering.ended <- o
 }
 
-func (o *gathered) result() *callResult {
-	r := &callResult{Index: o.index, Follow: o.Follow}
+func (o *gathered) result() (r *callResult) {
+	defer panics.Handle(func(fault error) {
+		r = &callResult{Index: o.index, Error: rejection(o.gathering.gate.Fail(&o.Call, fault), o.RequestID())}
+		r.Status = r.Error.status
+	})
+	r = &callResult{Index: o.index, Follow: o.Follow}
 	switch {
 	case o.Failure != nil:
 		r.Error = rejection(o.Failure, o.RequestID())

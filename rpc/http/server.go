@@ -119,8 +119,9 @@ func New(opts Options) (*Server, error) {
 	}
 	connections := opts.Gate.NewPool(rejections.HTTP, opts.MaxConnections, entry.AuthenticationTimeout)
 	return &Server{opts: opts, connections: connections, http: http.Server{
-		Handler: protect(&opts, admitter{opts.Gate, mux}), ReadHeaderTimeout: headerTimeout,
-		WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
+		Handler:           web.Recovering(opts.Gate.ReportPanic, protect(&opts, admitter{opts.Gate, mux})),
+		ReadHeaderTimeout: headerTimeout,
+		WriteTimeout:      responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		ErrorLog: log.New(io.Discard, "", 0), // The log is discarded, because net/http would log errors that clients cause.
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(admission.Context(ctx, conn), peerKey{}, conn.RemoteAddr().String())

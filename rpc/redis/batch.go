@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
@@ -94,7 +95,10 @@ func (r *round) reserve(key string) {
 // is the number of leading commands that are done. Commands on the same key run in the order of arrival.
 func (e *executor) advance(jobs []job) (done int) {
 	if j := &jobs[0]; !j.done && j.Serial != nil {
-		j.Reply, j.done = j.Serial(e), true
+		if fault := panics.Try(func() { j.Reply = j.Serial(e) }); fault != nil {
+			j.Reply = e.internalError(fault)
+		}
+		j.done = true
 		e.hold(j, j.Reply.Size())
 	}
 	for !jobs[0].done {
@@ -224,12 +228,7 @@ func (e *executor) start(o *entry.Operation, key string, op command.Op, cost int
 func (e *executor) finishRound() {
 	r, bytes, built := &e.round, 0, 0
 	for _, s := range r.steps {
-		var reply resp.Reply
-		if s.costly() {
-			reply = s.replyInTurn(e)
-		} else {
-			reply = s.reply()
-		}
+		reply := e.replyTo(s)
 		size := reply.Size()
 		// A read has reserved memory only for the stored value, but the reply for a collection can be much larger.
 		if _, reads := s.Op.(*command.Read); reads && size-len(s.operation.Read.Value) > limit.Large {
@@ -287,6 +286,15 @@ func (j *job) end() {
 		j.group.Release()
 	}
 	j.done = true
+}
+
+// replyTo computes the reply for an operation that has ended, in the tenant's turn if that is costly.
+func (e *executor) replyTo(s runningStep) (reply resp.Reply) {
+	defer panics.Handle(func(fault error) { reply = e.internalError(fault) })
+	if s.costly() {
+		return s.replyInTurn(e)
+	}
+	return s.reply()
 }
 
 // reply returns the Redis reply for an operation that has ended.

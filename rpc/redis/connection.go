@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -115,6 +116,14 @@ func (c *connection) abort(reply string, reason rejections.Reason) {
 	c.ending = true
 }
 
+// abandon frees what a connection holds after a panic that belongs to no single command. The client gets no further
+// reply, because it could not tell which command a reply belongs to.
+func (c *connection) abandon(fault error) {
+	c.session.gate.ReportPanic(fault)
+	c.session.gate.Traffic.Leave(len(c.executor.round.steps))
+	c.executor.drop(c.batch)
+}
+
 func (c *connection) count(reason rejections.Reason) {
 	c.session.gate.Rejections().Add(rejections.Redis, reason)
 }
@@ -207,6 +216,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	reject := func(err error) command.Task {
 		return command.Replied(rejection(c.session.fail(err, !cmd.Is(command.Write))))
 	}
+	defer panics.Handle(func(fault error) { t, accepted = command.Replied(c.session.internalError(fault)), false })
 	switch {
 	case cmd == nil:
 		name := resp.Printable(args[0])

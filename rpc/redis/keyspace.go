@@ -11,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -152,7 +153,11 @@ func (s *session) deleteKeys(ctx context.Context, keys []string, changed *atomic
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(flushWidth)
 	for _, key := range keys {
-		group.Go(func() error {
+		group.Go(func() (fault error) {
+			defer panics.Handle(func(err error) {
+				changed.Store(true)
+				fault = err
+			})
 			return retryLimited(ctx, func() error {
 				_, err := s.gate.Write(ctx, &entry.KeyRequest{Tenant: s.tenant, Key: key, Delete: true, Raw: true})
 				failed, ok := errors.AsType[*coord.WriteError](err)

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
@@ -134,6 +135,7 @@ func (s *Server) run(c *connection) {
 		s.opts.Gate.Traffic.CloseStream()
 	}()
 	_ = s.opts.Gate.Traffic.OpenStream() // OpenStream fails during a shutdown, which each command then reports to the client.
+	defer panics.Handle(c.abandon)
 	var cancel context.CancelFunc
 	c.session.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()

@@ -53,6 +53,9 @@ func (s *session) fail(err error, readOnly bool) *entry.Failure {
 	return s.gate.Fail(&call, err)
 }
 
+// internalError reports the panic of a command, and returns the reply. The command may have changed keys.
+func (s *session) internalError(fault error) resp.Reply { return rejection(s.fail(fault, false)) }
+
 // serveCall checks, runs and reports a request that concerns no single key. The result is an error reply, or nil.
 func (s *session) serveCall(call *entry.Call, timeout time.Duration, handle func(context.Context) error) *resp.Reply {
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)

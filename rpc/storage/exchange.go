@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
@@ -44,7 +45,8 @@ func (s *service) Exchange(
 }
 
 // exchange greets a coordinator, and serves its stream.
-func (s *Server) exchange(coordinator messageStream) error {
+func (s *Server) exchange(coordinator messageStream) (err error) {
+	defer panics.Handle(func(fault error) { err = s.internalError(fault) })
 	if s.isStopping() {
 		return errStopping
 	}
@@ -120,7 +122,8 @@ func (x *exchange) run() error {
 }
 
 // receive starts operations until the stream ends. receive may return shortly after run has returned.
-func (x *exchange) receive() error {
+func (x *exchange) receive() (err error) {
+	defer panics.Handle(func(fault error) { err = x.server.internalError(fault) })
 	message := storagepb.ExchangeRequestFromVTPool()
 	defer message.ReturnToVTPool()
 	in := codec.Inbound{Message: message}
@@ -147,12 +150,19 @@ func (x *exchange) receive() error {
 			return nil
 		}
 		x.Hold()
-		if x.start(message.Operations, shared) {
+		aliased := true // After a panic, any operation may still point into the receive buffer.
+		fault := panics.Try(func() { aliased = x.start(message.Operations, shared) })
+		if aliased {
 			in.Detach()
 		}
 		message.ResetVT()
 		in.Free()
-		if err := x.Release(x.send); err != nil {
+		err := x.Release(x.send)
+		if fault != nil {
+			// The whole stream ends, because nobody knows whether the replica will still finish the operation.
+			return x.server.internalError(fault)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
@@ -43,6 +44,8 @@ type ServerOptions struct {
 
 	// Tracing records spans for the calls that coordinators trace. A nil Tracing records nothing.
 	Tracing Tracing
+	// Panicked receives each panic that has failed a call or a stream, and may be nil.
+	Panicked func(error)
 
 	// MaxConnections bounds the open connections (default 256). Further connections are closed on arrival.
 	MaxConnections int
@@ -160,11 +163,21 @@ func (s *Server) isStopping() bool { return s.life.Err() != nil }
 
 var errStopping = status.Error(codes.Unavailable, "the storage node is shutting down")
 
+// internalError reports a panic, and returns the status that ends the call or stream. The node goes on serving,
+// because a handler stores nothing but whole, atomic batches.
+func (s *Server) internalError(fault error) error {
+	if s.opts.Panicked != nil {
+		s.opts.Panicked(fault)
+	}
+	return status.Error(codes.Internal, "internal error; the storage node's log has the details")
+}
+
 // interceptUnary rejects the unary calls of the storage service during shutdown, and otherwise limits each
 // call to maxUnaryTime. Health checks pass unchanged, so that a client can see the shutdown.
 func (s *Server) interceptUnary(
 	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
-) (any, error) {
+) (_ any, err error) {
+	defer panics.Handle(func(fault error) { err = s.internalError(fault) })
 	if _, storage := info.Server.(*service); !storage {
 		return handle(ctx, req)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // highest reads the highest version of each key among the replicas that respond. That version may belong to a failed
@@ -63,7 +64,7 @@ func (h *highest) call(v *cluster.View, p *cluster.Peer, kind coord.CallKind, ke
 // all nodes that hold that version of window[i]. A newer ring causes a *coord.StaleRingError instead.
 func (h *highest) values(v *cluster.View, window []cluster.FoundKey) (all []coord.KeyVersion, errs []error) {
 	all, errs = make([]coord.KeyVersion, len(window)), make([]error, len(window))
-	var reads sync.WaitGroup
+	var reads panics.Group
 	for i := range window {
 		k := &window[i]
 		all[i] = coord.KeyVersion{Key: k.Key, Version: coord.Version{Head: k.Newest, Value: k.Value}}

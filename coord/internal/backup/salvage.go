@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -12,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -26,7 +26,7 @@ func (s *salvage) list(
 ) ([]cluster.FoundKey, *coord.Position, error) {
 	peers := cluster.Union(slices.Clone(v.Members), v.NextMembers)
 	pages, errs := make([]coord.ScanPage, len(peers)), make([]error, len(peers))
-	var all sync.WaitGroup
+	var all panics.Group
 	for i, p := range peers {
 		all.Go(func() {
 			if pages[i], errs[i] = s.scan(ctx, p, req); errors.Is(errs[i], coord.ErrCorrupt) {

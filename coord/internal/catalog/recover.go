@@ -6,10 +6,10 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Recover fills an empty or outdated metadata store from storage nodes, of which only Host and Port need to be set.
@@ -154,7 +154,7 @@ func (c *copies) readNode(ctx context.Context, n coord.StorageNode, s scope) rep
 // arrived at once, possibly concurrently.
 func (c *copies) readNodes(ctx context.Context, nodes []coord.StorageNode, s scope, arrived func(reply)) []reply {
 	replies := make([]reply, len(nodes))
-	var all sync.WaitGroup
+	var all panics.Group
 	for i, n := range nodes {
 		all.Go(func() {
 			replies[i] = c.readNode(ctx, n, s)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 const (
@@ -123,8 +124,12 @@ func (l *revocationLease) refresh(ctx context.Context) error {
 	if l.life.Err() != nil {
 		return coord.ErrShuttingDown
 	}
+	results := l.shared.DoChan("", func() (_ any, err error) {
+		defer panics.Catch(&err) // DoChan would end the process.
+		return nil, l.readOnce()
+	})
 	select {
-	case result := <-l.shared.DoChan("", func() (any, error) { return nil, l.readOnce() }):
+	case result := <-results:
 		return result.Err
 	case <-ctx.Done():
 		return ctx.Err()
@@ -193,7 +198,12 @@ func (v Revocations) Cover(ctx context.Context, t *coord.Tenant) error {
 func (c *Catalog) readRecords(ctx context.Context) error {
 	results := make(chan error, 2)
 	nodesFailed := make(chan struct{})
+	failAfterPanic := func(fault error) {
+		c.options.Report(context.Background(), panics.Work, fault) // The other source may hide the error.
+		results <- fault
+	}
 	go func() {
+		defer panics.Handle(failAfterPanic)
 		err := c.readFromNodes(ctx)
 		if err != nil {
 			close(nodesFailed)
@@ -201,6 +211,7 @@ func (c *Catalog) readRecords(ctx context.Context) error {
 		results <- err
 	}()
 	go func() {
+		defer panics.Handle(failAfterPanic)
 		if !backoff.Wait(ctx, storeWait, nodesFailed) {
 			results <- ctx.Err()
 			return

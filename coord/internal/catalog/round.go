@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // timeouts limit how long an exchange of the topology and tenant records waits for the storage nodes.
@@ -65,6 +66,7 @@ func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts
 	voters, need := electorate(&stored.topology, false)
 	for range nodes {
 		next := <-replies
+		panics.Resume(next.err)
 		r.replies = append(r.replies, next)
 		if voters[next.node.ID] && next.err == nil {
 			need--
@@ -241,8 +243,9 @@ func fanOut(ctx context.Context, nodes []coord.StorageNode, ask func(context.Con
 	for _, n := range nodes {
 		go func() {
 			r := reply{node: n}
+			defer func() { replies <- r }()
+			defer panics.Catch(&r.err)
 			r.err = ask(ctx, &r)
-			replies <- r
 		}()
 	}
 	return replies

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Topology reads the topology from the store. The result is never older than an earlier result.
@@ -160,7 +161,9 @@ func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch
 	var found *coord.Topology
 	failure := fmt.Errorf("no storage node has sent the topology of epoch %d", epoch)
 	for range nodes {
-		if r := <-replies; found == nil && r.topology != nil && r.topology.Epoch >= epoch {
+		r := <-replies
+		panics.Resume(r.err)
+		if found == nil && r.topology != nil && r.topology.Epoch >= epoch {
 			found = r.topology
 			cancel()
 		} else {

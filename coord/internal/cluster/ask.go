@@ -5,19 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // AskEach calls ask concurrently for all peers that are not known to be unavailable. The results are in the order
 // of peers. AskEach waits for every call. Work that can do without some responses uses AskEnough.
 func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (responses []T, errs []error) {
 	responses, errs = make([]T, len(peers)), make([]error, len(peers))
-	var all sync.WaitGroup
+	var all panics.Group
 	for i, p := range peers {
 		if errs[i] = p.Unavailable(); errs[i] == nil {
 			all.Go(func() { responses[i], errs[i] = ask(p) })
@@ -53,8 +53,9 @@ func AskEnough[T any](
 		if errs[i] = p.Unavailable(); errs[i] == nil {
 			pending = append(pending, p)
 			go func() {
+				defer func() { finished <- i }()
+				defer panics.Catch(&errs[i])
 				responses[i], errs[i] = ask(ctx, p)
-				finished <- i
 			}()
 		}
 	}
@@ -94,6 +95,7 @@ func AskEnough[T any](
 			}
 			i = <-finished
 		}
+		panics.Resume(errs[i])
 		pending = slices.DeleteFunc(pending, func(p *Peer) bool { return p == peers[i] })
 		switch {
 		case errs[i] == nil:

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Repeat runs a task at an interval until ctx ends, and passes the task's errors to Report.
@@ -18,6 +20,15 @@ func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, 
 func (c *Cluster) Report(ctx context.Context, what string, err error) {
 	if f := c.options.Events.Background; f != nil && err != nil && ctx.Err() == nil {
 		f(what, err)
+	}
+}
+
+// ReportPanic passes a recovered panic to Events.Background, which logs and counts it.
+func (c *Cluster) ReportPanic(err error) { c.options.reportPanic(err) }
+
+func (o *Options) reportPanic(err error) {
+	if f := o.Events.Background; f != nil {
+		f(panics.Work, err)
 	}
 }
 

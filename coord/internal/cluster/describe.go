@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -29,7 +30,7 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	cutoff := time.AfterFunc(describeTimeout, cancel)
 	defer cutoff.Stop()
 	responded := sync.OnceFunc(func() { cutoff.Reset(describeGrace) })
-	var all sync.WaitGroup
+	var all panics.Group
 	for i := range states {
 		s := &states[i]
 		// A node whose disk hangs, or whose cluster or cluster version is wrong, is still asked, to notice a recovery.

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Disk is what a coordinator knows about the disk of a storage node.
@@ -121,7 +121,7 @@ func (v *View) uncompared() (peers []*Peer) {
 func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	var all sync.WaitGroup
+	var all panics.Group
 	for _, p := range peers {
 		all.Go(func() {
 			p.Disk.compared.Store(p.NodeClock().Incarnation)

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Tenants reads and changes tenants, and caches a limited number of tenants for a limited time.
@@ -160,7 +161,12 @@ func (t *Tenants) extend(c *cachedTenant) {
 	c.changes.Store(t.changes.Load())
 }
 
-func (t *Tenants) load(ctx context.Context, id string) (*cachedTenant, error) {
+func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err error) {
+	// The cache runs load on a goroutine of its own. The panic is reported, because an outdated copy may hide the error.
+	defer panics.Handle(func(fault error) {
+		t.options.reportPanic(fault)
+		err = fault
+	})
 	ctx, cancel := context.WithTimeout(ctx, tenantLoadTimeout)
 	defer cancel()
 	defer context.AfterFunc(t.life, cancel)()

@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Tenant reads a tenant from the metadata store or the nodes, or fails with ErrTenantNotFound. If neither responds,
@@ -132,7 +133,8 @@ func (t *Tenants) Keyspace(ctx context.Context, id string) (string, error) {
 
 // Await loads a tenant and a View that fits the tenant (View.Serves). due is the deadline, or zero for no deadline.
 // Await fails if the guard of ctx refuses the tenant.
-func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *coord.Tenant, error) {
+func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (_ *View, _ *coord.Tenant, err error) {
+	defer panics.Catch(&err) // Asynchronous requests start a goroutine for this wait.
 	if !due.IsZero() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, due)

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // watchTopology polls the metadata store, which alone has a node's new address while too few nodes are reachable.
@@ -155,7 +155,7 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	fromStore := make(chan error, 1)
-	var asking sync.WaitGroup
+	var asking panics.Group
 	asking.Go(func() { fromStore <- c.Refresh(ctx) })
 	var failure error
 	select {

@@ -50,7 +50,7 @@ func (o *operation) takeNext() {
 	// A request must reach the same replicas and data as in a round of its own. Since the update began, the ring may
 	// have changed, and the tenant may have been deleted or created again.
 	v, t, ok := o.x.cluster.Tenants.Ready(context.Background(), o.tenantID)
-	current := ok && t.Keyspace == o.route.keyspace && v.Topology.Epoch == o.update.Epoch
+	current := ok && o.fault == nil && t.Keyspace == o.route.keyspace && v.Topology.Epoch == o.update.Epoch
 	now, awaited := o.x.cluster.Clock.Now(), false
 	o.x.queue.visit(&o.queued.Request, func(l *line) {
 		awaited = len(l.waiting) > 0
@@ -60,7 +60,7 @@ func (o *operation) takeNext() {
 		}
 	})
 	if awaited {
-		o.update.OpenGate(now, &o.fx)
+		o.step(func() { o.update.OpenGate(now, &o.fx) })
 	}
 	o.dispatch()
 }

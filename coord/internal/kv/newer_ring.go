@@ -52,14 +52,14 @@ func (x *Executor) checkRings(ctx context.Context) {
 func (o *operation) resume() {
 	x := o.x
 	o.mu.Lock()
-	if o.machine.Responded() {
+	if o.responded() {
 		o.leave()
 		return
 	}
 	if now := x.cluster.Clock.Now(); now >= o.deadline {
 		// The process may have been paused, so that the operation's timer has not fired yet. The operation must end
 		// here: a new call would carry a node's uptime from before the pause, and the node would reject it as too old.
-		o.machine.Wake(now, &o.fx)
+		o.step(func() { o.machine.Wake(now, &o.fx) })
 		o.leave()
 		return
 	}
@@ -80,15 +80,15 @@ func (o *operation) resume() {
 	}
 	o.route.nextAttempt()
 	o.route.place(o.machine.Plan(), v, t.ReplicationFactor, o.kind, o.started)
-	o.machine.Restart(x.cluster.Clock.Now(), &o.fx)
+	o.step(func() { o.machine.Restart(x.cluster.Clock.Now(), &o.fx) })
 	o.leave()
 }
 
 // abort ends an operation that cannot continue with a newer ring.
 func (o *operation) abort(err error) {
 	o.mu.Lock()
-	if !o.machine.Responded() {
-		o.machine.Cancel(err, &o.fx)
+	if !o.responded() {
+		o.step(func() { o.machine.Cancel(err, &o.fx) })
 	}
 	o.leave()
 }

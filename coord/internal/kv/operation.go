@@ -30,6 +30,9 @@ type operation struct {
 	wakeAt  protocol.Instant // wakeAt is when o.timer next wakes the state machine.
 	timer   *time.Timer      // timer calls operation.wake for timeouts and hedges, and is nil before the first use.
 
+	fault              error // fault is the panic that has ended the state machine, or nil (see step).
+	responseDispatched bool  // responseDispatched is set once dispatch has seen Effects.Respond.
+
 	tenantID  string
 	key       string
 	deletes   bool // deletes is set if the write stores a tombstone.
@@ -108,7 +111,7 @@ func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation
 
 // start starts the operation. mu is held before, and released after.
 func (o *operation) start() {
-	o.machine.Start(o.started, &o.fx)
+	o.step(func() { o.machine.Start(o.started, &o.fx) })
 	o.dispatch()
 }
 
@@ -156,14 +159,16 @@ func (out *outCall) reply(now protocol.Instant) {
 	newer := protocol.NewerEpoch(call.Err)
 	switch {
 	case !o.machine.Plan().Counts(out.attempt, o.route.attempt):
-	case newer != 0 && !o.machine.Responded():
+	case newer != 0 && !o.responded():
 		o.outdate(newer)
 	default:
 		if out.send.Phase == protocol.PhasePrepare {
 			// Nodes reject calls that quote an old reading of their uptime, so the Paxos proposal gets a fresh one.
 			o.route.clocks[out.send.Target] = out.peer.NodeClock()
 		}
-		o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
+		o.step(func() {
+			o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
+		})
 	}
 	o.leave()
 }
@@ -189,15 +194,15 @@ func (o *operation) wake() {
 		return
 	}
 	o.wakeAt = protocol.Never
-	if plan := o.machine.Plan(); plan.Waiting() && !o.machine.Responded() {
+	if plan := o.machine.Plan(); plan.Waiting() && !o.responded() {
 		o.doubtRing()
 		// The nodes' uptimes, which calls carry, are read before the local time. If the process is paused in
 		// between, the nodes reject the calls that are sent afterwards as too old.
 		cluster.Revisit(o.route.peers, plan.Targets, o.route.clocks[:])
 	}
 	now := o.x.cluster.Clock.Now()
-	o.machine.Wake(now, &o.fx)
-	if now >= o.limit && !o.machine.Responded() {
+	o.step(func() { o.machine.Wake(now, &o.fx) })
+	if now >= o.limit && !o.responded() {
 		o.expire()
 		return
 	}
@@ -230,6 +235,7 @@ func (o *operation) dispatch() {
 	}
 	callback := false
 	if fx.Respond {
+		o.responseDispatched = true
 		o.noteResponse()
 		callback = o.waiter != nil || o.kind == opUpdate
 	}
@@ -243,10 +249,11 @@ func (o *operation) dispatch() {
 	if fx.Store != protocol.NoStep {
 		go o.store(fx.Store, o.records)
 	}
+	x := o.x
 	o.mu.Unlock()
 
 	for _, call := range calls[:len(sends)] {
-		call.peer.Replica.Do(&call.Call)
+		x.send(call)
 	}
 	if callback {
 		o.callBack()
@@ -286,6 +293,9 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 }
 
 func (o *operation) setTimer() {
+	if o.fault != nil {
+		return
+	}
 	at := o.machine.WakeAt()
 	if at != protocol.Never { // An unfinished operation must also wake at the caller's deadline.
 		at = min(at, o.limit)
@@ -325,6 +335,8 @@ func (o *operation) recycle() {
 		*o.update, o.inline = protocol.Update{}, nil
 		o.aside.Store(false)
 	}
+	o.fault = nil
+	o.responseDispatched = false
 	trace := o.trace
 	o.kind, o.wakeAt, o.record, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil
 	o.tenantID, o.key, o.transfers, o.meter, o.records = "", "", false, meter{}, nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // store makes one call on the operation's idempotency record, and passes the result to the state machine.
@@ -17,23 +18,32 @@ func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
 	defer cancel()
 	var record coord.IdempotencyRecord
 	var err error
-	switch step {
-	case protocol.StepReserve:
-		err = o.standAside(func() (err error) {
-			record, records, err = o.x.options.Reserve(ctx, o.record, a.Fingerprint,
-				a.Attempt, o.reservationTime(), a.Blind)
-			return err
-		})
-	case protocol.StepAssignVersion:
-		record, err = records.AssignVersion(ctx, o.record, a.Fingerprint, a.Attempt, a.Version, a.Response)
-	case protocol.StepComplete:
-		err = records.Complete(ctx, o.record, a.Version, a.Level)
-	case protocol.StepRelease:
-		err = records.Release(ctx, o.record, a.Attempt)
-	case protocol.StepRetract:
-		err = records.Retract(ctx, o.record, a.Attempt, a.Version)
-	}
+	fault := panics.Try(func() {
+		switch step {
+		case protocol.StepReserve:
+			err = o.standAside(func() (err error) {
+				defer panics.Catch(&err) // standAside must stop its timer before the operation ends.
+				record, records, err = o.x.options.Reserve(ctx, o.record, a.Fingerprint,
+					a.Attempt, o.reservationTime(), a.Blind)
+				return err
+			})
+			panics.Resume(err)
+		case protocol.StepAssignVersion:
+			record, err = records.AssignVersion(ctx, o.record, a.Fingerprint, a.Attempt, a.Version, a.Response)
+		case protocol.StepComplete:
+			err = records.Complete(ctx, o.record, a.Version, a.Level)
+		case protocol.StepRelease:
+			err = records.Release(ctx, o.record, a.Attempt)
+		case protocol.StepRetract:
+			err = records.Retract(ctx, o.record, a.Attempt, a.Version)
+		}
+	})
 	o.mu.Lock()
+	if fault != nil {
+		o.fail(fault)
+		o.leave()
+		return
+	}
 	if step == protocol.StepReserve && records != nil {
 		o.records = records
 	}
@@ -42,7 +52,7 @@ func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
 	}
 	switch step {
 	case protocol.StepReserve, protocol.StepAssignVersion, protocol.StepRetract:
-		machine.Recorded(step, record, err, o.x.cluster.Clock.Now(), &o.fx)
+		o.step(func() { machine.Recorded(step, record, err, o.x.cluster.Clock.Now(), &o.fx) })
 	default:
 		// A failure to complete or release an idempotency record is only reported: at worst, a retry does more work.
 		o.x.cluster.Report(context.Background(), "update an idempotency record", err)
@@ -116,7 +126,7 @@ func (o *operation) awaitTurn(place *protocol.UpdateRequest) error {
 	}
 	o.mu.Lock()
 	o.queued = place
-	ended := o.machine.Responded()
+	ended := o.responded()
 	o.mu.Unlock()
 	if ended {
 		o.passTurn()

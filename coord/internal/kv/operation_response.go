@@ -8,18 +8,23 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // leaveWrite returns the result of a write and removes the caller's reference. If there is no result yet, the write is
 // abandoned. mu is held before, and released after.
 func (o *operation) leaveWrite(ctx context.Context) (coord.WriteResult, error) {
+	if fault := o.fault; fault != nil {
+		o.leave()
+		return coord.WriteResult{}, inDoubt(fault)
+	}
 	x, w := o.x, &o.write
 	result, err := w.Response()
 	phase := "write"
 	if o.deletes {
 		phase = "delete"
 	}
-	if !o.machine.Responded() {
+	if !o.responded() {
 		cause := cluster.AbandonError(ctx)
 		err = &coord.WriteError{Outcome: w.Abandon(cause, &o.fx), Err: cause}
 	}
@@ -30,9 +35,13 @@ func (o *operation) leaveWrite(ctx context.Context) (coord.WriteResult, error) {
 
 // leaveRead returns the result of a read and removes the caller's reference. mu is held before, and released after.
 func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
+	if fault := o.fault; fault != nil {
+		o.leave()
+		return coord.ReadResult{}, fault
+	}
 	x, r := o.x, &o.read
 	result, err := r.Response()
-	if !o.machine.Responded() {
+	if !o.responded() {
 		err = cluster.AbandonError(ctx)
 	}
 	o.leave()
@@ -48,13 +57,16 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 // before, and released after.
 func (o *operation) leaveUpdate() {
 	x := o.x
-	requests, results, err := o.update.Response()
+	requests, results, err := o.updateResponse()
 	if o.update.Preempted() {
 		x.options.Conflict(o.tenantID, o.key, true)
 	}
 	queued := o.queued
 	o.queued = nil
 	o.leave()
+	if queued != nil {
+		defer x.nextBatch(queued) // Even a callback that panics must not block the key.
+	}
 	x.noteFailure("change", err)
 	for i, t := range requests {
 		if err != nil {
@@ -63,9 +75,13 @@ func (o *operation) leaveUpdate() {
 			t.End(results[i], nil)
 		}
 	}
-	if queued != nil {
-		x.nextBatch(queued)
+}
+
+func (o *operation) updateResponse() ([]*protocol.UpdateRequest, []coord.UpdateResult, error) {
+	if o.fault != nil {
+		return o.update.Requests(), nil, inDoubt(o.fault)
 	}
+	return o.update.Response()
 }
 
 // callBack passes the operation's response to o.waiter, whose reference keeps the operation from being reused.
@@ -77,6 +93,7 @@ func (o *operation) callBack() {
 // callBackLocked passes the response to the waiter. If there is no response yet, ctx provides the cause of the error.
 // mu is held before, and released after.
 func (o *operation) callBackLocked(ctx context.Context) {
+	defer panics.Handle(o.x.cluster.ReportPanic) // This goroutine may deliver the replies of all tenants.
 	waiter := o.waiter
 	o.waiter = nil
 	switch o.kind {
@@ -103,7 +120,7 @@ func (o *operation) expire() {
 // or is about to. The operation may then already belong to another caller.
 func (o *operation) abandon(ctx context.Context, w coord.Waiter) {
 	o.mu.Lock()
-	if o.waiter != w || o.machine.Responded() {
+	if o.waiter != w || o.responded() {
 		o.mu.Unlock()
 		return
 	}
@@ -111,6 +128,9 @@ func (o *operation) abandon(ctx context.Context, w coord.Waiter) {
 }
 
 func (o *operation) noteResponse() {
+	if o.fault != nil {
+		return
+	}
 	if f := o.x.options.Events.Wait; f != nil && o.machine.Plan().Waited() {
 		f()
 	}

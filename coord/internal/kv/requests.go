@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -56,6 +57,11 @@ func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteReques
 func (x *Executor) startWrite(
 	ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.WriteRequest, w coord.Waiter,
 ) {
+	// Only a panic before the first call to a replica arrives here, so nothing else will respond.
+	defer panics.Handle(func(fault error) {
+		x.cluster.InFlight.End()
+		w.Written(coord.WriteResult{}, inDoubt(fault))
+	})
 	o := x.open(opWrite, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = o.cancellable(ctx, w)
 	o.takeWrite(req)
@@ -92,6 +98,10 @@ func (x *Executor) startRead(
 	ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.ReadRequest,
 	options protocol.ReadOptions, w coord.Waiter,
 ) {
+	defer panics.Handle(func(fault error) { // See startWrite.
+		x.cluster.InFlight.End()
+		w.Found(coord.ReadResult{}, fault)
+	})
 	o := x.open(opRead, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = o.cancellable(ctx, w)
 	if options.Transfer == nil { // Client reads are billed to the tenant. Backup reads, which have a Transfer, are not.

@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // StartUpdate starts a conditional operation and returns at once. The callback receives the response when the
@@ -53,6 +54,11 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 		early.stop = context.AfterFunc(ctx, func() { early.ready.Wait(); t.Leave(cluster.AbandonError(ctx)) })
 	}
 	early.ready.Done()
+	// A panic must not reach the caller, who would respond, and then get a second response at the deadline.
+	defer panics.Handle(func(fault error) {
+		x.cluster.ReportPanic(fault)
+		t.Leave(fault)
+	})
 	first, err := x.queue.Join(t)
 	switch {
 	case err != nil:
@@ -90,11 +96,7 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 	go func() {
 		v, t, err := x.cluster.Tenants.Await(context.Background(), req.Tenant, req.Deadline)
 		if err != nil {
-			x.cluster.InFlight.End()
-			for _, waiting := range requests {
-				waiting.Leave(err)
-			}
-			x.nextBatch(requests[0])
+			x.dropBatch(requests, err)
 			return
 		}
 		x.runBatch(v, t, requests)
@@ -112,16 +114,20 @@ func dropRefused(requests []*protocol.UpdateRequest, t *coord.Tenant) []*protoco
 	})
 }
 
-func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
-	// The requests have different callers, and the tenant may have been created again while they were queued.
-	head := requests[0]
-	requests = dropRefused(requests, t)
-	if len(requests) == 0 {
-		x.cluster.InFlight.End()
-		x.nextBatch(head)
-		return
+// dropBatch fails requests whose operation could not begin, and starts the next update of their key.
+func (x *Executor) dropBatch(requests []*protocol.UpdateRequest, err error) {
+	x.cluster.InFlight.End()
+	for _, waiting := range requests {
+		waiting.Leave(err)
 	}
+	x.nextBatch(requests[0])
+}
 
+// openBatch returns the locked operation for requests of the same key. The only error is a panic.
+func (x *Executor) openBatch(
+	v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest,
+) (_ *operation, err error) {
+	defer panics.Catch(&err)
 	level, bill := coord.Quorum, meter{}
 	for _, waiting := range requests {
 		level = max(level, waiting.Request.Level)
@@ -133,6 +139,25 @@ func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protoc
 	first := &requests[0].Request
 	o.traceFrom(first.Trace)
 	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(first.IdempotencyKey, first.Stamp))
+	return o, nil
+}
+
+func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
+	// The requests have different callers, and the tenant may have been created again while they were queued.
+	head := requests[0]
+	requests = dropRefused(requests, t)
+	if len(requests) == 0 {
+		x.cluster.InFlight.End()
+		x.nextBatch(head)
+		return
+	}
+
+	o, err := x.openBatch(v, t, requests)
+	if err != nil {
+		x.dropBatch(requests, err)
+		return
+	}
+	first := &requests[0].Request
 	if len(requests) > 1 || first.Invites == (coord.Invitation{}) {
 		o.start()
 		return

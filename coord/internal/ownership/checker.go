@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/witness"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 const (
@@ -72,7 +72,7 @@ func (c *Checker) visit(ctx context.Context, n coord.StorageNode) contact {
 // visitAll visits the nodes concurrently, and returns the contacts in the same order.
 func (c *Checker) visitAll(ctx context.Context, nodes []coord.StorageNode) []contact {
 	contacts := make([]contact, len(nodes))
-	var visits sync.WaitGroup
+	var visits panics.Group
 	for i, n := range nodes {
 		visits.Go(func() { contacts[i] = c.visit(ctx, n) })
 	}

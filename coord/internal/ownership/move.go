@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/witness"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // ErrOtherDisk means that the process at a member's new address does not have the member's disk.
@@ -96,7 +97,10 @@ func (c *Checker) MayRecover(ctx context.Context, t *coord.Topology, named []coo
 	}
 	checks := make(chan error, len(moved))
 	for _, to := range moved {
-		go func() { checks <- c.MayMove(ctx, t, to) }()
+		go func() {
+			defer panics.Handle(func(err error) { checks <- err })
+			checks <- c.MayMove(ctx, t, to)
+		}()
 	}
 	stayed := c.responding(ctx, t.Nodes)
 	for range moved {

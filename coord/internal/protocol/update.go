@@ -53,6 +53,9 @@ func (e *Update) Decided() (version, winner, loser coord.Head) {
 // Preempted reports whether a competing write has cost the update a round.
 func (e *Update) Preempted() bool { return e.proposer.lost > 0 }
 
+// Requests returns the requests that share the update.
+func (e *Update) Requests() []*UpdateRequest { return e.requests }
+
 // Start implements Machine.
 func (e *Update) Start(now Instant, fx *Effects) {
 	e.proposer.ReplicaPlan, e.proposer.chooser = &e.ReplicaPlan, e

@@ -25,6 +25,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -235,7 +236,7 @@ func (s *scan) settle(
 				// Concurrent reads would otherwise all fetch a value, and take the room in the order of their arrival.
 				s.room.Add(-int64(size))
 			}
-			reads.Go(func() error { return s.read(ctx, e, fetch, size) })
+			reads.Go(panics.Guard(func() error { return s.read(ctx, e, fetch, size) }))
 		}
 	}
 	s.Keys.Charge(s.Tenant, scanned)

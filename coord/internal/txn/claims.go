@@ -66,7 +66,7 @@ func (g *group) endClaims() {
 
 	m := g.m
 	if g.claims.ranges && len(g.ranges) > 0 {
-		m.active.Go(func() { m.options.EndClaims(m.life, g.tenant, g.since) })
+		m.background(func() { m.options.EndClaims(m.life, g.tenant, g.since) })
 	}
 
 	// A short claim on a key is not worth a further read.

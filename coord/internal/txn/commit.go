@@ -43,7 +43,7 @@ func (m *Manager) openSpare(taken *record) {
 	if !m.pools.needsSpare(taken.pool) {
 		return
 	}
-	m.active.Go(func() {
+	m.background(func() {
 		r, err := m.pools.take(m.life, taken.tenant, m.options.NodeID)
 		if err != nil {
 			return
@@ -166,7 +166,7 @@ func (g *group) release(changes map[string]coord.Mutation) {
 	unlocks.startAll(keys)
 	unlocked := make(chan struct{})
 	g.unlocked = unlocked
-	m.active.Go(func() {
+	m.background(func() {
 		err := unlocks.await(m.life)
 		close(unlocked)
 		m.recycle(r, changes != nil, err)
@@ -180,7 +180,7 @@ func (g *group) releaseInDoubt() {
 		return
 	}
 	m := g.m
-	m.active.Go(func() {
+	m.background(func() {
 		changes, err := m.abort(m.life, r.tenant, r.lock)
 		if err == nil {
 			err = m.startUnlocks(r.tenant, r.id, keys, changes).await(m.life)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // member is one client's transaction. The member waits in a queue, and then runs in a group.
@@ -215,11 +215,6 @@ func (r *member) timedOut(err error) error {
 	return errSilent
 }
 
-// panicked carries the panic of a request's function from the group's goroutine to the client's goroutine.
-type panicked struct{ text string }
-
-func (p *panicked) Error() string { return p.text }
-
 // do calls work under r.turn, unless the member has ended, and reports whether the member goes on. An error or a panic
 // of work ends the member, and no other member.
 func (r *member) do(work func() error) (alive bool) {
@@ -228,11 +223,7 @@ func (r *member) do(work func() error) (alive bool) {
 	if r.ended() {
 		return false
 	}
-	defer func() {
-		if p := recover(); p != nil {
-			r.end(coord.TransactionResult{}, &panicked{fmt.Sprintf("%v\n%s", p, debug.Stack())})
-		}
-	}()
+	defer panics.Handle(func(fault error) { r.end(coord.TransactionResult{}, fault) })
 	if err := work(); err != nil {
 		r.end(coord.TransactionResult{}, err)
 	}

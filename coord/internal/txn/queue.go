@@ -157,9 +157,9 @@ func (q *queue) start(members []*member, keys *footprint) {
 		}
 		q.running[g] = keys
 	}
-	q.m.active.Go(func() {
+	q.m.background(func() {
 		defer q.m.queues.leave(q)
-		q.finish(g, g.run())
+		q.finish(g, g.runOrFail())
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/rangescan"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // scannedRange is a range of a group's only member.
@@ -64,7 +65,7 @@ func (g *group) scanBeside(options protocol.ReadOptions, onKeys func() error) er
 		}
 		req.Limit = s.limit
 		if s.tooLarge == nil {
-			scans.Go(func() error { return s.take(g.m.options.Scan(ctx, req)) })
+			scans.Go(panics.Guard(func() error { return s.take(g.m.options.Scan(ctx, req)) }))
 		}
 	}
 	err := onKeys()

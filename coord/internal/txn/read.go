@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Read returns the value of a key, or coord.ErrKeyNotFound. If the key is locked, Read waits for the lock to go.
@@ -54,7 +55,9 @@ func (r *reader) Found(found coord.ReadResult, err error) {
 }
 
 func (r *reader) wait(found coord.ReadResult, err error) {
-	r.Waiter.Found(r.m.readPast(r.ctx, r.req, protocol.ReadOptions{}, found, err))
+	defer func() { r.Waiter.Found(found, err) }()
+	defer panics.Handle(func(fault error) { found, err = coord.ReadResult{}, fault })
+	found, err = r.m.readPast(r.ctx, r.req, protocol.ReadOptions{}, found, err)
 }
 
 // readPast continues a read that has found a lock, until that lock is gone. The read must wait even for an uncommitted
@@ -117,7 +120,8 @@ func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVer
 		if k.Version.Lock == nil && !k.Undecided {
 			continue
 		}
-		group.Go(func() error {
+		group.Go(func() (fault error) {
+			defer panics.Catch(&fault)
 			found := &protocol.Transfer{Awaited: true}
 			req := coord.ReadRequest{Tenant: tenant, Key: k.Key, Level: coord.Quorum}
 			_, err := m.read(ctx, req, protocol.ReadOptions{Transfer: found, HeadOnly: headOnly})

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // responseTime is how long the response to a client may take on a busy coordinator.
@@ -58,8 +60,8 @@ func (m *Manager) run(ctx context.Context, r *member) error {
 
 // conclude counts a transaction's outcome, and returns the error for the client.
 func (m *Manager) conclude(result coord.TransactionResult, err error) error {
-	if p, ok := errors.AsType[*panicked](err); ok {
-		panic(p.text) // The caller has passed the function, and handles the function's panics.
+	if p, ok := errors.AsType[*panics.Error](err); ok {
+		panic(fmt.Sprintf("%v\n%s", p.Value, p.Stack)) // The caller has passed the function, and handles the function's panics.
 	}
 	switch {
 	case err == nil && result.Committed:

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Update runs a conditional operation, once no transaction has locked the key and none that began earlier has claimed
@@ -31,7 +32,12 @@ func (m *Manager) StartUpdate(ctx context.Context, req coord.UpdateRequest, call
 func (m *Manager) callBackLater(
 	ctx context.Context, req coord.UpdateRequest, blocked coord.UpdateResult, callback func(coord.UpdateResult, error),
 ) {
-	callback(m.updateLater(ctx, req, blocked))
+	var result coord.UpdateResult
+	var err error
+	if fault := panics.Try(func() { result, err = m.updateLater(ctx, req, blocked) }); fault != nil {
+		err = coord.Failed(coord.InDoubt, fault)
+	}
+	callback(result, err)
 }
 
 // updateLater repeats an operation that a transaction's lock or claim has kept from running, once the key is free.

@@ -87,7 +87,7 @@ func (m *Manager) waitFor(a address, lock coord.TransactionID) (*wait, error) {
 		}
 		m.waits.byKey[w.address] = w
 		m.waits.ofTenant[w.tenant]++
-		m.waits.running.Go(w.run)
+		m.waits.running.Go(w.runOrFree)
 	}
 	if lock != w.followed && lock != (coord.TransactionID{}) {
 		w.followed, w.found, w.news = lock, time.Now(), true

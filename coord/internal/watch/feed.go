@@ -3,11 +3,13 @@ package watch
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 const (
@@ -32,6 +34,7 @@ type feed struct {
 	keyspace string
 	ctx      context.Context
 	stop     context.CancelFunc
+	fault    atomic.Pointer[error] // fault is the panic that has ended the feed, or nil.
 
 	mu        sync.Mutex
 	version   uint64        // version identifies the topology whose nodes' change logs are read.
@@ -57,6 +60,14 @@ func newFeed(h *Hub, tenant, keyspace string) *feed {
 	return f
 }
 
+// fail ends all watches of the feed after a panic, because they would otherwise miss changes without knowing.
+func (f *feed) fail(fault error) {
+	f.fault.Store(&fault)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.audiences.wakeAll()
+}
+
 // follow starts to fetch the change log of each of the peers (see tail), and stops fetching all other logs.
 func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer, quorum int) {
 	f.mu.Lock()
@@ -80,7 +91,10 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer, quorum in
 			ctx, stop := context.WithCancel(f.ctx)
 			t.stop = stop
 			f.tails[id] = t
-			f.hub.spawn(func() { t.run(ctx) })
+			f.hub.spawn(func() {
+				defer panics.Handle(f.fail)
+				t.run(ctx)
+			})
 		}
 	}
 }

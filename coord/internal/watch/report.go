@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // announced is a version that waits for reports from a quorum, or for readPause, before the key is read.
@@ -55,10 +56,18 @@ func (f *feed) report(c *coord.KeyChange) bool {
 
 // prefetch starts to read an announced key. If no read can start now, the key's watches take over.
 func (f *feed) prefetch(key string) {
+	defer panics.Handle(f.fail)
+	if l, begun := f.beginPrefetch(key); begun {
+		l.start()
+	}
+}
+
+// beginPrefetch is the part of prefetch that needs the lock. If begun is set, the caller must start the read.
+func (f *feed) beginPrefetch(key string) (_ *keyRead, begun bool) {
 	f.mu.Lock()
+	defer f.mu.Unlock()
 	version := f.announced[key].version
 	delete(f.announced, key)
-	begun := false
 	if f.reading < maxReading {
 		l := f.readOf(key)
 		begun = !l.running && !includes(&l.Version.Head, version, f.hub.wall) && l.begin(version, true)
@@ -67,8 +76,5 @@ func (f *feed) prefetch(key string) {
 	if l == nil || !l.running {
 		f.audiences.wake(key)
 	}
-	f.mu.Unlock()
-	if begun {
-		l.start()
-	}
+	return l, begun
 }

@@ -47,18 +47,26 @@ func (t *tail) run(ctx context.Context) {
 
 // take handles the outcome of a request for changes, and returns false once the tail has been stopped.
 func (t *tail) take(ctx context.Context, page *coord.ChangesPage, responded, first bool) bool {
+	due, running := t.store(ctx, page, responded, first)
+	for _, key := range due {
+		t.feed.prefetch(key)
+	}
+	return running
+}
+
+// store is the part of take that needs the lock. It returns the keys for feed.prefetch.
+func (t *tail) store(ctx context.Context, page *coord.ChangesPage, responded, first bool) (due []string, running bool) {
 	f := t.feed
 	f.mu.Lock()
+	defer f.mu.Unlock()
 	if ctx.Err() != nil { // The check needs the lock, because feed.follow removes the windows of a stopped tail.
-		f.mu.Unlock()
-		return false
+		return nil, false
 	}
 	// A watch must follow a change of the ring even if none of its keys changes.
 	if v := f.hub.cluster.View(); v != f.seen {
 		f.seen = v
 		f.audiences.wakeAll()
 	}
-	var due []string
 	if responded {
 		t.respondedAt = time.Now()
 		if first {
@@ -67,11 +75,7 @@ func (t *tail) take(ctx context.Context, page *coord.ChangesPage, responded, fir
 			due = t.add(page)
 		}
 	}
-	f.mu.Unlock()
-	for _, key := range due {
-		f.prefetch(key)
-	}
-	return true
+	return due, true
 }
 
 // reset makes the tail begin at the end of the node's change log. The caller holds feed.mu.

@@ -153,6 +153,9 @@ func (w *watch) step(ctx context.Context) error {
 	if w.hub.cluster.InFlight.Draining() {
 		return coord.ErrShuttingDown
 	}
+	if fault := w.feed.fault.Load(); fault != nil {
+		return *fault
+	}
 	if err := w.follow(ctx); err != nil {
 		return err
 	}

@@ -43,6 +43,7 @@ type Options struct {
 	Dev            http.Handler // Dev serves /dev/, and may be nil.
 	OnShutdown     func()       // OnShutdown ends streams when Shutdown begins, and may be nil.
 	ErrorLog       *log.Logger  // The server's errors are not logged if ErrorLog is nil.
+	Panicked       func(error)  // Panicked receives the panics of handlers, and may be nil.
 	// Connections limits the server's connections. Only a connection with a request in flight counts.
 	// The default limit is MaxConnections.
 	Connections *admission.Pool
@@ -66,8 +67,12 @@ func New(o Options) *Server {
 	if o.Connections == nil {
 		o.Connections = admission.New(admission.Options{Places: MaxConnections})
 	}
+	handler := admitOperators(o, newMux(o))
+	if o.Panicked != nil {
+		handler = web.Recovering(o.Panicked, handler)
+	}
 	server := &http.Server{
-		Handler:           admitOperators(o, newMux(o)),
+		Handler:           handler,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      10 * time.Second, // The handlers of profiles extend this timeout.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -38,6 +39,7 @@ func (e *Engine) rewriteAll(
 			continue
 		}
 		group.Go(func() (err error) {
+			defer panics.Catch(&err)
 			did[i], err = e.rewrite(ctx, req, &versions[i])
 			return err
 		})

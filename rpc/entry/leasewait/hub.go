@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // ID identifies a lease.
@@ -133,6 +134,7 @@ func (r *room) observe() {
 	updates := make(chan coord.WatchUpdate)
 	request := coord.WatchRequest{Tenant: r.id.Tenant, Prefix: coord.LeaseKey(r.id.Name), Lease: true, FromNow: true}
 	go func() {
+		defer panics.Handle(r.end)
 		r.end(r.hub.source.Watch(r.ctx, request, func(u coord.WatchUpdate) error {
 			select {
 			case updates <- u:
@@ -141,7 +143,10 @@ func (r *room) observe() {
 			return r.ctx.Err()
 		}))
 	}()
-	go func() { r.end(r.track(updates)) }()
+	go func() {
+		defer panics.Handle(r.end)
+		r.end(r.track(updates))
+	}()
 }
 
 // silence is how long the observer trusts a watch that sends nothing, not even its heartbeat. The read that follows

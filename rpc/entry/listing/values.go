@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -125,6 +126,7 @@ func (l *Lister) readValues(
 		if values[i] == nil {
 			n--
 			reads.Go(func() {
+				defer panics.Handle(func(fault error) { values[i] = &pageValue{err: fault} })
 				found, err := l.Read(ctx, tenant, keys[i])
 				values[i] = &pageValue{found, len(found.Value), err}
 				account.Hold(len(found.Value))

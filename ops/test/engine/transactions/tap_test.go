@@ -19,6 +19,7 @@ type tap struct {
 	ignorant atomic.Bool                              // See tapped.Catalog.
 	short    atomic.Bool                              // short limits the pages of scans by name to one key.
 	catalogs sync.Map
+	buggy    atomic.Bool // See tap.panicInGroup.
 
 	scanTime      atomic.Int64 // scanTime is the time.Duration that each scan by name takes.
 	claimingScans atomic.Int64
@@ -44,6 +45,11 @@ func on(key string, kinds ...coord.CallKind) match {
 }
 
 func (t *tap) install(o *engine.Options) {
+	wall := o.Wall
+	o.Wall = func() time.Time {
+		t.panicInGroup()
+		return wall()
+	}
 	connect := o.Connect
 	o.Connect = func(n coord.StorageNode) (coord.Replica, error) {
 		r, err := connect(n)

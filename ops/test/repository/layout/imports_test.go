@@ -12,7 +12,8 @@ const module = "github.com/pairdb/coordinator/"
 // and that each driver and framework is used in one place only.
 func TestArrowsPointOneWay(t *testing.T) {
 	const (
-		contract  = ".coord coord/acceptor coord/backoff coord/guard coord/headcodec coord/idempotency coord/keyname ring"
+		contract = ".coord coord/acceptor coord/backoff coord/guard coord/headcodec " +
+			"coord/idempotency coord/keyname coord/panics ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster coord/internal/witness"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"

@@ -1,0 +1,40 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// buggyReplica panics for the key "bug", and in every query of sizes.
+type buggyReplica struct{ *memoryReplica }
+
+func (r buggyReplica) Do(c *coord.Call) {
+	if c.Key == "bug" {
+		panic("a bug")
+	}
+	r.memoryReplica.Do(c)
+}
+
+func (buggyReplica) Sizes(context.Context, []string) ([]coord.Usage, error) { panic("a bug") }
+
+func TestNodeSurvivesAPanicOfItsReplica(t *testing.T) {
+	client := startNode(t, buggyReplica{newMemoryReplica()}).connect(Options{})
+	if _, err := client.Sizes(testContext(t), []string{"shop"}); err == nil {
+		t.Error("the query that panics has succeeded")
+	}
+
+	done := make(ended, 1)
+	client.Do(applyCall("bug", version(1, nil), done))
+	err := done.wait(t).Err
+	if !errors.Is(err, coord.ErrReplicaUnavailable) || errors.Is(err, coord.ErrReplicaRejected) {
+		t.Errorf("the write that panics got %v, want an error that leaves it in doubt", err)
+	}
+	eventually(t, "the node serves again", func() bool {
+		client.Do(readCall("k", time.Minute, done))
+		return done.wait(t).Err == nil
+	})
+}
