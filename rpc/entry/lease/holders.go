@@ -45,6 +45,10 @@ func (s *Service) Follow(ctx context.Context, tenant, name string, send func(coo
 		}
 		defer free()
 		return s.hub.Follow(ctx, leasewait.ID{Tenant: tenant, Name: name}, first, func(l coord.LeaseState) error {
+			// The followers of a lease share one observer, which reads from whichever tenant has the id now.
+			if err := s.opts.Permit(ctx, tenant, name, false); err != nil {
+				return err
+			}
 			s.opts.Limiter.Charge(tenant, len(name)+len(l.Holder)+len(l.Value))
 			sending(true)
 			defer sending(false)

@@ -69,6 +69,30 @@ func acquire(t *testing.T, s *Service, r Request, want error) (Lease, error) {
 	return l, err
 }
 
+func (*register) Stream(ctx context.Context, run func(context.Context, func(bool)) error) error {
+	return run(ctx, func(bool) {})
+}
+
+func TestFollowerGetsNothingOnceItHasLostItsAccess(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		s := new(register).service()
+		revoked := errors.New("revoked")
+		var refusal error
+		s.opts.Permit = func(context.Context, string, string, bool) error { return refusal }
+
+		err := s.Follow(t.Context(), "t", "n", func(coord.LeaseState) error {
+			if refusal != nil {
+				return errors.New("the lease was sent again")
+			}
+			refusal = revoked
+			return nil
+		})
+		if !errors.Is(err, revoked) {
+			t.Errorf("got error %v, want %v", err, revoked)
+		}
+	})
+}
+
 func TestLifeOfALease(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		s := new(register).service()
