@@ -35,7 +35,7 @@ func rejectUnsetFields(text []byte, m protoreflect.Message, deletes bool) error 
 			if err := rejectUnsetInList(value, m.Get(field).List()); err != nil {
 				return fmt.Errorf("%s%w", name, err)
 			}
-		case string(value) == "null", !m.Has(field) && !mayBeZero(field, deletes):
+		case string(value) == "null", !m.Has(field) && !mayBeZero(m, field, deletes):
 			return fmt.Errorf("%s is %.20s, which would count as left out; give it a value, or leave it out",
 				name, value)
 		case field.Message() != nil:
@@ -62,10 +62,13 @@ func rejectUnsetInList(text []byte, list protoreflect.List) error {
 }
 
 // mayBeZero reports whether the zero value of a transaction's field means what it says, or is harmless.
-func mayBeZero(field protoreflect.FieldDescriptor, deletes bool) bool {
+func mayBeZero(m protoreflect.Message, field protoreflect.FieldDescriptor, deletes bool) bool {
 	switch field.Name() {
-	case "value", "delta", "initial", "prefix", "start":
+	case "value", "delta", "initial", "start":
 		return true
+	case "prefix": // Without the prefix, a deletion with one bound would reach the first or last key of the tenant.
+		bounds, _ := m.Interface().(*pb.KeyRange)
+		return !deletes || (bounds.GetStart() != "" && bounds.GetEnd() != "")
 	case "end": // An empty end is no bound, which the first page of a read relies on.
 		return !deletes
 	}

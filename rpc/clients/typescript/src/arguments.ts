@@ -98,3 +98,14 @@ export function checked<T extends object>(kind: keyof typeof FIELDS, given: T, s
   copy.expiresAt &&= new Date(copy.expiresAt);
   return copy as T;
 }
+
+/** Returns a copy of a range to delete, or throws if an empty string would widen the range. */
+export function checkedDeletion<T extends { prefix?: string | undefined; start?: unknown; end?: unknown }>(
+  given: T,
+): T {
+  const range = checked("range to delete", given);
+  if (range.prefix === "" && !(range.start && range.end)) {
+    throw invalid("the prefix of a range to delete is empty; give it a value, or leave it out");
+  }
+  return range;
+}

@@ -1,4 +1,4 @@
-import { checked, expect, FUNCTION, ITERABLE } from "./arguments.js";
+import { checked, checkedDeletion, expect, FUNCTION, ITERABLE } from "./arguments.js";
 import { deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
 import { commit, type Committed, type IncrementOptions, type KeyRange, type Program } from "./commit.js";
 import { invalid } from "./errors.js";
@@ -97,7 +97,7 @@ export class Client implements Disposable {
    * atomic: keys that are written meanwhile may stay. After an error, another call continues the work.
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
-    const bounds = checked("range to delete", range);
+    const bounds = checkedDeletion(range);
     const rest = checked("deleteMany", options, arguments[2]);
     if (!(bounds.prefix || bounds.start || bounds.end)) throw invalid("deleteRange needs a prefix, a start or an end");
     return deleteMany(this.#transport, this.keys({ ...bounds, signal: rest.signal, timeout: rest.timeout }), rest);

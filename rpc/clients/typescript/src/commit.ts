@@ -1,4 +1,4 @@
-import { checked } from "./arguments.js";
+import { checked, checkedDeletion } from "./arguments.js";
 import { invalid } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
 import type { RangeOptions } from "./keys.js";
@@ -15,7 +15,8 @@ export interface Program {
 
 /**
  * The keys that `Client.range` would list. Without a limit, that means all keys or an error, never a part.
- * `commit` and `deleteRange` refuse a limit of 0. A deletion also refuses an empty `end`.
+ * `commit` and `deleteRange` refuse a limit of 0. A deletion also refuses an empty `end`, and an empty `prefix` unless
+ * it has both a `start` and an `end`.
  */
 export type KeyRange = Pick<RangeOptions, "prefix" | "start" | "end" | "reverse" | "limit">;
 
@@ -128,8 +129,8 @@ function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepR
 
 type Encoded = { key?: string; [field: string]: unknown };
 
-function encodeRange(given: KeyRange, kind: "range of a commit" | "range to delete" = "range of a commit"): KeyRange {
-  const range = checked(kind, given);
+function encodeRange(given: KeyRange): KeyRange {
+  const range = checked("range of a commit", given);
   return { ...range, limit: range.limit && Math.min(range.limit, 2 ** 31 - 1) }; // The field has 32 bits.
 }
 
@@ -156,7 +157,7 @@ function encodeStep(values: Values, given: Step): EncodedStep {
   if ("get" in step) return { kind: "KIND_READ", key: step.get };
   if ("delete" in step) return { kind: "KIND_DELETE", key: step.delete };
   if ("deleteRange" in step)
-    return { kind: "KIND_DELETE_RANGE", range: encodeRange(step.deleteRange, "range to delete") };
+    return { kind: "KIND_DELETE_RANGE", range: encodeRange(checkedDeletion(step.deleteRange)) };
   if ("getRange" in step) {
     return { kind: "KIND_READ_RANGE", range: encodeRange(step.getRange), include_values: step.values ?? true };
   }

@@ -9,7 +9,7 @@ from typing import Any
 
 from ._arguments import check
 from ._codec import base64, to_json
-from ._commit import NO_END, Range
+from ._commit import NO_BOUND, Range
 from ._driver import T
 from ._entry import Duration, Entry, decode_entry, whole_seconds
 from ._errors import InvalidRequest, ManyError, PairDBError, decode_error, final_outcome
@@ -66,10 +66,10 @@ async def delete_many(
 
 async def delete_range(
     session: Session,
-    prefix: str = "",
+    prefix: str = NO_BOUND,
     *,
     start: str = "",
-    end: str = NO_END,
+    end: str = NO_BOUND,
     reverse: bool = False,
     limit: int | None = None,
     idempotent: bool | None = None,
@@ -78,7 +78,7 @@ async def delete_range(
     """Delete any number of keys that `keys` lists, each 1,000 within `timeout`, and return their number.
 
     Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. After an error, another
-    call continues the work. A limit of 0 and an empty `end` raise InvalidRequest.
+    call continues the work. Zero and empty arguments are refused as in DeleteRange.
     """
     Range(prefix, start=start, end=end, limit=limit)._check(deletes=True)
     if not (prefix or start or end):

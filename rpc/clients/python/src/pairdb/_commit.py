@@ -44,24 +44,25 @@ class IfValue:
     value: object
 
 
-class _NoEnd(str):
-    """The default of `end`. It equals "", but a deletion can tell it from an empty string that the caller computed."""
+class _NoBound(str):
+    """The default of a bound. It equals "", but a deletion can tell it from an empty string that the caller computed."""
 
 
-NO_END = _NoEnd()
+NO_BOUND = _NoBound()
 
 
 @dataclass(frozen=True)
 class Range:
     """The keys that `range` would list. Without a limit, that means all keys or an error, never a part.
 
-    `commit` raises InvalidRequest for a limit of 0, and for an empty `end` in a DeleteRange.
+    `commit` raises InvalidRequest for a limit of 0, and for an empty `end` or `prefix` in a DeleteRange.
+    An empty `prefix` is allowed beside both a `start` and an `end`.
     """
 
-    prefix: str = ""
+    prefix: str = NO_BOUND
     _: KW_ONLY
     start: str = ""
-    end: str = NO_END
+    end: str = NO_BOUND
     reverse: bool = False
     limit: int | None = None
 
@@ -72,11 +73,13 @@ class Range:
         return key.startswith(self.prefix) and key >= self.start and (not self.end or key < self.end)
 
     def _check(self, deletes: bool) -> None:
-        """Refuse a zero or empty bound that selects no key, but that the coordinator would take for no bound."""
+        """Refuse a zero or empty bound that the coordinator would take for no bound."""
         if self.limit == 0:
             raise InvalidRequest("the limit of a range is 0, want at least 1, or no limit for all keys")
-        if deletes and not self.end and not isinstance(self.end, _NoEnd):
+        if deletes and not self.end and not isinstance(self.end, _NoBound):
             raise InvalidRequest("the end of a range to delete is empty; give it a value, or leave it out")
+        if deletes and not self.prefix and not isinstance(self.prefix, _NoBound) and not (self.start and self.end):
+            raise InvalidRequest("the prefix of a range to delete is empty; give it a value, or leave it out")
 
 
 @dataclass(frozen=True)
