@@ -78,12 +78,19 @@ var postgresTLSFiles = []string{"sslrootcert", "sslcert", "sslkey", "sslpassword
 
 func checkPostgresParameters(query string) error {
 	// A pair that this parser skips is the driver's to judge, because the two differ in characters such as ";".
+	// But sslmode must not be skipped, or the connection could be weaker than the operator believes.
+	for pair := range strings.SplitSeq(query, "&") {
+		if _, err := url.ParseQuery(pair); err != nil && strings.HasPrefix(pair, "sslmode") {
+			return errors.New("has an invalid sslmode; want its value without special characters")
+		}
+	}
+
 	parameters, _ := url.ParseQuery(query)
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		values := slices.Compact(parameters[name])
 		checkValue, known := postgresParameters[name]
 		switch {
-		case !known && strings.HasPrefix(name, "ssl") && !slices.Contains(postgresTLSFiles, name):
+		case !known && strings.HasPrefix(strings.ToLower(name), "ssl") && !slices.Contains(postgresTLSFiles, name):
 			return errors.New("has an unknown TLS parameter; want sslmode, sslrootcert, sslcert, sslkey," +
 				" sslpassword, sslsni or sslnegotiation")
 		case !known:

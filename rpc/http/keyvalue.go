@@ -35,13 +35,14 @@ type storeInputBody struct {
 var storeFields = []string{"tenant_id", "key", "value", "consistency"}
 
 // These are the names, and the beginnings of names, of fields by which a client asks for a condition, an expiry or
-// another form of the value. They are in lower case and without underscores.
+// another form of the value. They are in lower case and without underscores and hyphens.
 var (
 	unsupportedFields = []string{
-		"condition", "version", "ifversion", "ifabsent", "ifmatch", "ifnonematch", "lease", "fencingtoken",
+		"condition", "version", "lease", "fencingtoken",
 		"idempotencykey", "stampms", "keepttl", "plan", "dryrun", "acceptdataloss", "keybase64", "db", "members",
+		"nx", "xx", "ex", "px", "cas",
 	}
-	unsupportedPrefixes = []string{"ttl", "expir", "value"}
+	unsupportedPrefixes = []string{"ttl", "expir", "value", "if", "consistency"}
 )
 
 // checkExtraFields rejects an unknown field of a storeInputBody if the write would be wrong without that field.
@@ -58,7 +59,7 @@ func checkExtraFields(data []byte) error {
 		if value == nil || slices.Contains(storeFields, lower) {
 			continue
 		}
-		plain := strings.ReplaceAll(lower, "_", "")
+		plain := strings.ReplaceAll(strings.ReplaceAll(lower, "_", ""), "-", "")
 		begins := func(prefix string) bool { return strings.HasPrefix(plain, prefix) }
 		if slices.Contains(unsupportedFields, plain) || slices.ContainsFunc(unsupportedPrefixes, begins) {
 			return fmt.Errorf("this route does not support the field %.40q; %s", name, seeDescription)

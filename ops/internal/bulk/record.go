@@ -20,6 +20,12 @@ import (
 // MaxLineBytes limits a line of JSON. The largest value fits, in base64.
 const MaxLineBytes = 16 << 20
 
+// As Unix seconds, these times are in the years 2001 and 5138. As milliseconds, both are before 1974.
+const (
+	firstUnixSeconds = 1e9
+	lastUnixSeconds  = 1e11
+)
+
 // record is a line of a dump. A key or a string value is text if valid UTF-8, and otherwise base64.
 // The empty key is base64, too. A collection is JSON. A value whose text or JSON would exceed MaxLineBytes
 // is written in PairDB's binary encoding, as base64.
@@ -78,6 +84,9 @@ func decodeRecord(line []byte) (e Entry, err error) {
 		return Entry{}, fmt.Errorf(`"db" is %d, want 0 to %d`, r.DB, keyname.Databases-1)
 	case r.Expires < 0:
 		return Entry{}, errors.New(`"expires_at_ms" is negative`)
+	case r.Expires >= firstUnixSeconds && r.Expires < lastUnixSeconds:
+		// The value would have expired long ago, and so would delete the key.
+		return Entry{}, fmt.Errorf(`"expires_at_ms" is %d, which looks like seconds; want milliseconds`, r.Expires)
 	case r.KeyBase64 != nil:
 		key, err := base64.StdEncoding.DecodeString(*r.KeyBase64)
 		if err != nil {

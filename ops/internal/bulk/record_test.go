@@ -54,14 +54,16 @@ func FuzzDecodeRecord(f *testing.F) {
 
 func TestInvalidRecords(t *testing.T) {
 	for line, want := range map[string]string{
-		`{"key":"","value":"v"}`:                         `"key" is missing`,
-		`{"key":"k","key_base64":"","value":"v"}`:        `either "key"`,
-		`{"key":"k","db":16,"value":"v"}`:                "want 0 to 15",
-		`{"key":"k","members":["a"]}`:                    `needs the "type"`,
-		`{"key":"k","type":"stream","members":["a"]}`:    "want hash, set, zset or list",
-		`{"key":"k","type":"set","value":"a"}`:           `needs "members"`,
-		`{"key":"k","type":"set","members":["a","a"]}`:   "twice",
-		`{"key":"k","type":"set","value_base64":"AA=="}`: "invalid collection",
+		`{"key":"","value":"v"}`:                             `"key" is missing`,
+		`{"key":"k","key_base64":"","value":"v"}`:            `either "key"`,
+		`{"Key":"k","Value":"dg=="}`:                         `unknown field "Key"`,
+		`{"key":"k","value":"v","expires_at_ms":1900000000}`: "looks like seconds",
+		`{"key":"k","db":16,"value":"v"}`:                    "want 0 to 15",
+		`{"key":"k","members":["a"]}`:                        `needs the "type"`,
+		`{"key":"k","type":"stream","members":["a"]}`:        "want hash, set, zset or list",
+		`{"key":"k","type":"set","value":"a"}`:               `needs "members"`,
+		`{"key":"k","type":"set","members":["a","a"]}`:       "twice",
+		`{"key":"k","type":"set","value_base64":"AA=="}`:     "invalid collection",
 	} {
 		if _, err := decodeRecord([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", line, err, want)

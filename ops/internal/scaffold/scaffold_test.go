@@ -237,6 +237,8 @@ func TestImpossiblePostgresURLsAreRefused(t *testing.T) {
 		"postgres://u@db:65536/x":                             "with a port",
 		"postgres://u@db:0/x":                                 "with a port",
 		"postgres://u@db/x?sslmode=bogus":                     "invalid sslmode; want disable, ",
+		"postgres://u@db/x?sslmode=bogus;x":                   "invalid sslmode",
+		"postgres://u@db/x?SSLMODE=require":                   "unknown TLS parameter",
 		"postgres://u@db/x?sslmode=":                          "invalid sslmode",
 		"postgres://u@db/x?sslmod=require":                    "unknown TLS parameter",
 		"postgres://u@db/x?sslmode=require&sslmode=disable":   "different values",

@@ -1,7 +1,7 @@
 // Package strictjson refuses JSON input that package encoding/json would accept with a loss.
 //
-// That package skips unknown fields, keeps only the last of a repeated field, and replaces invalid Unicode.
-// RFC 7493 (I-JSON) forbids the last two. All functions are safe for concurrent use.
+// That package skips unknown fields, ignores the case of names, keeps only the last of a repeated field, and replaces
+// invalid Unicode. RFC 7493 (I-JSON) forbids the last two. All functions are safe for concurrent use.
 package strictjson
 
 import (
@@ -19,30 +19,31 @@ import (
 )
 
 // Unmarshal decodes one JSON object into the struct that v points to. The struct has no embedded or nested struct.
-// An unknown field is an error that lists the known fields. The object must also pass Check.
+// A field is an error unless its name is exactly that of a tag. The object must also pass Check.
 func Unmarshal(data []byte, v any) error {
 	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(v); err != nil {
-		// Package json has no type for this error.
-		if name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
-			return fmt.Errorf("unknown field %.50s; the fields are %s", name, fieldNames(v))
-		}
 		return err
 	}
 	if rest := bytes.TrimSpace(data[decoder.InputOffset():]); len(rest) > 0 {
 		return errors.New("more text follows the object")
 	}
-	return Check(data, 1)
+
+	known := fieldNames(v)
+	return check(data, 1, func(quoted []byte) error {
+		if !slices.Contains(known, string(quoted[1:len(quoted)-1])) {
+			return fmt.Errorf("unknown field %.50s; the fields are %s", quoted, strings.Join(known, ", "))
+		}
+		return nil
+	})
 }
 
-func fieldNames(v any) string {
-	var names []string
+func fieldNames(v any) (names []string) {
 	for field := range reflect.TypeOf(v).Elem().Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		names = append(names, name)
 	}
-	return strings.Join(names, ", ")
+	return names
 }
 
 // Check refuses invalid Unicode and repeated fields in a text that package json has accepted.
@@ -50,6 +51,11 @@ func fieldNames(v any) string {
 // Fields are compared as package json matches them, without regard to case. That is wrong for an object whose names are
 // data, so only the outer levels of objects are compared. The outermost object is level 1, and lists add no level.
 func Check(data []byte, levels int) error {
+	return check(data, levels, func([]byte) error { return nil })
+}
+
+// check is Check, and also passes each compared name to admit, with its quotes.
+func check(data []byte, levels int, admit func(quoted []byte) error) error {
 	if !utf8.Valid(data) {
 		return errors.New("the text is not valid UTF-8")
 	}
@@ -71,9 +77,13 @@ func Check(data []byte, levels int) error {
 		case '{':
 			starts = append(starts, len(names))
 		case ':':
-			if len(starts) <= levels {
-				names = append(names, canonical(last))
+			if len(starts) > levels {
+				continue
 			}
+			if err := admit(last); err != nil {
+				return err
+			}
+			names = append(names, canonical(last))
 		case '}':
 			if len(starts) == 0 {
 				return errSyntax

@@ -15,9 +15,7 @@ func TestInputThatWouldBeLostIsRefused(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"key":"k","ttl":1}`:                   `unknown field "ttl"; the fields are key, data`,
 		`{"key":"a","data":{"x":1},"key" :"b"}`: `"key" is given twice`,
-		`{"key":"a","KEY":"b"}`:                 `"key" is given twice`,
-		`{"key":"a","\u006bey":"b"}`:            `"key" is given twice`,
-		`{"key":"a","\u212aey":"b"}`:            `"key" is given twice`,
+		`{"Key":"a"}`:                           `unknown field "Key"`,
 		`{"key":"\ud83d"}`:                      `\ud83d is half`,
 		`{"key":"\ud83d\u0041"}`:                `\ud83d is half`,
 		`{"data":["\\\ude00"]}`:                 `\ude00 is half`,
@@ -31,9 +29,18 @@ func TestInputThatWouldBeLostIsRefused(t *testing.T) {
 	}
 }
 
+func TestOtherSpellingsRepeatAField(t *testing.T) {
+	for _, name := range []string{"KEY", `\u006bey`, `\u212aey`} {
+		err := Check([]byte(`{"key":"a","`+name+`":"b"}`), 1)
+		if err == nil || !strings.Contains(err.Error(), `"key" is given twice`) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 func TestCompleteInputIsAccepted(t *testing.T) {
 	for _, text := range []string{
-		` {"Key":"\ud83d\ude00 \ufffd \\ud83d"} `,
+		` {"key":"\ud83d\ude00 \ufffd \\ud83d"} `,
 		`{"key":"\",\"key\":{}}\\","data":"key"}`,
 		`{"key":"k","data":{"key":1,"a":2,"A":3}}`,
 	} {
