@@ -62,6 +62,7 @@ type Entry struct {
 	Key string
 	State
 	Omitted bool // Omitted is set if State.Value was not fetched.
+	Size    int  // Size is the length of the value as the nodes have listed it, also if Omitted, or 0 if it is unknown.
 }
 
 // Range returns the first r.Limit live keys of a range in TransactionRequest.Ranges, with the changes so far.

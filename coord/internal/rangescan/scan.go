@@ -67,8 +67,6 @@ type Request struct {
 type Span struct {
 	// Entries are in the order of the range, and include deleted, expired and locked names.
 	Entries []*coord.Entry
-	// Sizes has the size of each entry's value as the nodes have listed it, also if the value was omitted.
-	Sizes []int
 	// Whole is set if the range has ended before the limit was reached.
 	Whole bool
 }
@@ -202,7 +200,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 	if err != nil {
 		return nil, err
 	}
-	return next, s.extend(entries, found, next == nil)
+	return next, s.extend(entries, next == nil)
 }
 
 // needed returns how many of a page's keys complete the span, if reads confirm their versions.
@@ -228,15 +226,15 @@ func (s *scan) settle(
 		e.Key, e.Change, e.Lock = k.Key, k.Newest.Change(), k.Newest.Lock
 		if k.Newest.Live(s.At) {
 			e.Exists, e.Type, e.Expires = true, k.Newest.Type, k.Newest.Expires
+			e.Size = int(k.Size)
 		}
 		if !certain(k) || e.Exists && !s.fill(e, k) {
-			size := sizeOf(e, k)
-			fetch := s.fits(size)
+			fetch := s.fits(e.Size)
 			if fetch {
 				// Concurrent reads would otherwise all fetch a value, and take the room in the order of their arrival.
-				s.room.Add(-int64(size))
+				s.room.Add(-int64(e.Size))
 			}
-			reads.Go(panics.Guard(func() error { return s.read(ctx, e, fetch, size) }))
+			reads.Go(panics.Guard(func() error { return s.read(ctx, e, fetch) }))
 		}
 	}
 	s.Keys.Charge(s.Tenant, scanned)
@@ -250,15 +248,7 @@ func (s *scan) fill(e *coord.Entry, k *cluster.FoundKey) bool {
 		return true
 	}
 	s.keep(e, k.Value, k.Valued)
-	return k.Valued || !s.fits(sizeOf(e, k))
-}
-
-// sizeOf returns the size of an entry's value according to the scan, or 0 if the key is dead or the size unknown.
-func sizeOf(e *coord.Entry, k *cluster.FoundKey) int {
-	if !e.Exists || !k.Sized {
-		return 0
-	}
-	return int(k.Size)
+	return k.Valued || !s.fits(e.Size)
 }
 
 // fits reports whether a value of the given size is worth fetching.
@@ -273,15 +263,15 @@ func (s *scan) keep(e *coord.Entry, value []byte, fetched bool) {
 }
 
 // read replaces the state of an entry by the result of a quorum read. If fetch is set, the value is read too, and the
-// caller has taken room for the expected size.
-func (s *scan) read(ctx context.Context, e *coord.Entry, fetch bool, expected int) error {
+// caller has taken room for e.Size.
+func (s *scan) read(ctx context.Context, e *coord.Entry, fetch bool) error {
 	options := protocol.ReadOptions{At: s.At, HeadOnly: !fetch}
 	result, err := s.Keys.Read(ctx, coord.ReadRequest{Tenant: s.Tenant, Key: e.Key, Level: coord.Quorum}, options)
 	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
 		return err
 	}
 	e.State = result.State(err == nil)
-	growth := int64(len(result.Value) - expected) // The key may have changed since the nodes listed it.
+	growth := int64(len(result.Value) - e.Size) // The key may have changed since the nodes listed it.
 	if !fetch || (growth > 0 && s.room.Add(-growth) < 0) {
 		e.Value, e.Omitted = nil, true
 		return nil
@@ -290,14 +280,12 @@ func (s *scan) read(ctx context.Context, e *coord.Entry, fetch bool, expected in
 	return nil
 }
 
-// extend appends the entries of the found keys to the span, up to the limit. last is set if the range has no further
-// names.
-func (s *scan) extend(entries []coord.Entry, found []cluster.FoundKey, last bool) error {
+// extend appends entries to the span, up to the limit. last is set if the range has no further names.
+func (s *scan) extend(entries []coord.Entry, last bool) error {
 	names, bytes := 0, 0
 	for ; names < len(entries) && s.live < s.Limit; names++ {
 		e := &entries[names]
 		s.span.Entries = append(s.span.Entries, e)
-		s.span.Sizes = append(s.span.Sizes, sizeOf(e, &found[names]))
 		bytes += len(e.Key) + len(e.Value)
 		if e.Exists {
 			s.live++

@@ -45,14 +45,14 @@ func (k *key) measure(found *coord.State) {
 // initialWindow returns how many keys a collect begins with. The window is small if a scan or an earlier collect has
 // shown a large value, because many such locks at once overflow the queue of a storage node, in every retry too.
 func (g *group) initialWindow(missing []*key) int {
-	isLarge := func(size int) bool { return size > largeValue }
 	for _, k := range missing {
-		if isLarge(len(k.state.Value)) {
+		if len(k.state.Value) > largeValue {
 			return minWindow
 		}
 	}
+	isLarge := func(e *coord.Entry) bool { return e.Size > largeValue }
 	for _, s := range g.ranges {
-		if s.access.Deletes && s.span != nil && slices.ContainsFunc(s.span.Sizes, isLarge) {
+		if s.access.Deletes && s.span != nil && slices.ContainsFunc(s.span.Entries, isLarge) {
 			return minWindow
 		}
 	}
@@ -91,9 +91,9 @@ func (g *group) bytesWith(r *member, found keySet) (total int) {
 		if s.span == nil {
 			continue
 		}
-		for i, e := range s.span.Entries {
+		for _, e := range s.span.Entries {
 			if _, wanted := found[e.Key]; wanted {
-				sizes[e.Key] = s.span.Sizes[i]
+				sizes[e.Key] = e.Size
 			}
 		}
 	}

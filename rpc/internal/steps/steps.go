@@ -111,7 +111,7 @@ func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, erro
 	}
 
 	changes := x.keys.Changes()
-	if err := addValues(x.values, changes, min(p.valueBytes, p.responseBytes-size)); err != nil {
+	if err := addValues(view, x.values, changes, min(p.valueBytes, p.responseBytes-size)); err != nil {
 		return nil, nil, err
 	}
 	return changes, response, nil

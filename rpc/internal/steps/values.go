@@ -17,7 +17,7 @@ type pendingValue struct {
 
 // addValues puts the values that fit into room bytes into the response, and marks the others as omitted.
 // It fails if the changes delete or overwrite an omitted value, because nobody could read that value afterwards.
-func addValues(values []pendingValue, changes map[string]coord.Mutation, room int) error {
+func addValues(view coord.ReadView, values []pendingValue, changes map[string]coord.Mutation, room int) error {
 	space := valueSpace{left: room, tooLarge: map[string]bool{}}
 
 	// The values that the changes remove get their room first. The client can read all others later.
@@ -28,7 +28,7 @@ func addValues(values []pendingValue, changes map[string]coord.Mutation, room in
 			optional = append(optional, v)
 			continue
 		}
-		if !space.add(v) {
+		if !space.addRemoved(view, v) {
 			return fmt.Errorf("%w: it reads %q and then deletes or overwrites it, but the response has no room for "+
 				"the value (%d MiB in all, or %d KiB of values with an idempotency key); read the key first, and "+
 				"then delete or write it if its version is unchanged",
@@ -62,6 +62,24 @@ func (v pendingValue) removedBy(changes map[string]coord.Mutation) bool {
 type valueSpace struct {
 	left     int
 	tooLarge map[string]bool // tooLarge has the collections that did not fit, so that they are not encoded again.
+}
+
+// addRemoved is add for a value that the transaction removes. A scan may have left out such a value, after it has
+// spent the room on others. The key's lock brings the value then.
+func (s *valueSpace) addRemoved(view coord.ReadView, v pendingValue) bool {
+	if !v.Omitted {
+		return s.add(v)
+	}
+	if state, locked := view.Get(v.Key); locked {
+		v.Entry = &coord.Entry{Key: v.Key, State: state}
+		return s.add(v)
+	}
+
+	// The function runs again once the key is locked. Locking is in vain if the scan shows that the value cannot fit.
+	if v.Type == coord.TypeString {
+		s.left -= v.Size
+	}
+	return s.left >= 0
 }
 
 // add puts a value into the response or marks it as omitted, and reports whether the value has fit.

@@ -110,6 +110,20 @@ func TestFirstValuesOfARangeGetTheRoom(t *testing.T) {
 	})
 }
 
+func TestRemovedValueAtTheEndOfARangeGetsTheRoom(t *testing.T) {
+	t.Parallel()
+	withRanges(t, false, func(s *rangeSite) {
+		job := strings.Repeat("j", 1000)
+		s.Fill("job/", 100, job)
+		response, r := s.send(then(readJobs, "{CLEAR {'prefix': 'job/', 'reverse': true, 'limit': 1}}"), "pop")
+		must(s.t, r.err())
+		if last := response.Results[0].Entries[99]; string(last.Value) != job {
+			s.t.Errorf("%s has %d bytes, want %d", last.Key, len(last.Value), len(job))
+		}
+		s.expectStored("job/99", "")
+	})
+}
+
 func TestSharedRequestLosesNoValue(t *testing.T) {
 	withRedis(t, settings{stamps: true}, func(s *site, _ *redisClient) {
 		job := strings.Repeat("j", 65<<10)
