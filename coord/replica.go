@@ -345,6 +345,8 @@ type ScanRequest struct {
 	Since     Moment
 	Unchanged bool
 	Limit     int // Limit is the maximum number of keys, from 1 to MaxScanPage.
+	// A nonzero MaxVisited ends the page once ScanPage.Visited has reached it. Nodes of release 0.3.0 ignore MaxVisited.
+	MaxVisited int
 	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes, except for unchanged versions.
 	// The page ends once the included values add up to ValueBytes.
 	ValueBytes int

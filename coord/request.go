@@ -128,6 +128,8 @@ type KeysRequest struct {
 	After  *Cursor
 	Limit  int  // Limit is the maximum number of keys, from 1 to MaxScanPage.
 	Leases bool // Leases lists the held leases instead of keys.
+	// A nonzero MaxVisited ends the page after about that many names, listed or not. The page may be empty then.
+	MaxVisited int
 	// Undecided makes the listing include deleted or expired keys that are locked, or whose last version may be uncommitted.
 	Undecided bool
 	Values    bool // Values asks for small values along with the keys (see KeysPage.Values).

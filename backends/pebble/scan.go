@@ -213,7 +213,8 @@ func (n *Node) scan(
 		if at.Keyspace == req.Keyspace {
 			page.Visited++ // A tenant must neither pay for the keys of others, nor learn their number.
 		}
-		if visits++; visits == maxScanVisits {
+		visits++
+		if visits == maxScanVisits || (req.MaxVisited != 0 && page.Visited == req.MaxVisited) {
 			page.Next = new(at)
 			return false, nil
 		}

@@ -99,16 +99,8 @@ func (l *Limiter) AwaitSlot(p *Pass, allowed int) (err error) {
 	t.mu.Lock()
 	slots := t.slots
 	t.mu.Unlock()
-	select {
-	case slots <- struct{}{}:
-	default:
-		select {
-		case slots <- struct{}{}:
-		case <-time.After(min(maxSlotWait, time.Duration(p.due-l.now()))):
-			l.limited.Add(1)
-			return reject(ErrRate, defaultRetry,
-				"the tenant's byte rate permits %d reads and updates at once", cap(slots))
-		}
+	if !l.takeSlot(slots, p) {
+		return reject(ErrRate, defaultRetry, "the tenant's byte rate permits %d reads and updates at once", cap(slots))
 	}
 	p.slots = slots
 	t.mu.Lock()
@@ -117,6 +109,22 @@ func (l *Limiter) AwaitSlot(p *Pass, allowed int) (err error) {
 		l.limited.Add(1)
 	}
 	return err
+}
+
+// takeSlot acquires a semaphore for an operation. If that takes too long, takeSlot counts a rejection and reports false.
+func (l *Limiter) takeSlot(slots chan struct{}, p *Pass) bool {
+	select {
+	case slots <- struct{}{}:
+		return true
+	default: // Only an operation that has to wait needs a timer.
+	}
+	select {
+	case slots <- struct{}{}:
+		return true
+	case <-time.After(min(maxSlotWait, time.Duration(p.due-l.now()))):
+		l.limited.Add(1)
+		return false
+	}
 }
 
 // abandonedWait is how long an operation keeps its slot after a cancellation or a timeout. The value may still be on

@@ -152,6 +152,7 @@ type tenant struct {
 	operations *rate.Limiter // operations limits the operations per second, and is nil without a limit.
 	bytes      *rate.Limiter // bytes limits the bytes per second, and is nil without a limit.
 	slots      chan struct{} // slots is a semaphore for the operations that fetch values (see AwaitSlot).
+	scanSlots  chan struct{} // scanSlots is a semaphore for listings (see AwaitScanSlot), and is nil without operations.
 	renewals   *rate.Limiter // renewals limits the rate of lease renewals, and is nil before the first one.
 	names      int           // names counts the scanned names that do not add up to an operation yet.
 	quota      quota
@@ -312,8 +313,14 @@ func (l *Limiter) evictIdle(now int64) {
 	}
 	l.tenants.Range(func(id, value any) bool {
 		t := value.(*tenant)
-		if t.inFlight.Load() == 0 && t.waiting.Load() == 0 && len(t.turns) == 0 &&
-			now-t.used.Load() > int64(idle) && l.tenants.CompareAndDelete(id, value) {
+		busy := t.inFlight.Load() > 0 || t.waiting.Load() > 0 || len(t.turns) > 0
+		if busy || now-t.used.Load() <= int64(idle) {
+			return true
+		}
+		if t.delay(0) > 0 {
+			return true // The debt of the tenant's scans would be forgiven.
+		}
+		if l.tenants.CompareAndDelete(id, value) {
 			l.count.Add(-1)
 		}
 		return true
@@ -394,6 +401,7 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	t.hasQuota.Store(t.limits.StoredBytes != coord.NoLimit)
 	if t.limits.OperationsPerSecond != before.OperationsPerSecond {
 		t.operations = newRate(t.limits.OperationsPerSecond)
+		t.scanSlots = l.newScanSlots(t.limits.OperationsPerSecond)
 	}
 	if t.limits.BytesPerSecond != before.BytesPerSecond {
 		t.bytes = newRate(t.limits.BytesPerSecond)

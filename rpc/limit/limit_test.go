@@ -263,6 +263,15 @@ func TestTenantsAreBounded(t *testing.T) {
 	}
 }
 
+func TestIdleTenantKeepsItsDebt(t *testing.T) {
+	l := New(Options{Tenant: coord.TenantLimits{OperationsPerSecond: 1}})
+	l.ChargeScan(t.Context(), "t", 3600*NamesPerOperation)
+	l.evictIdle(int64(time.Since(l.origin) + 2*idle))
+	if _, err := l.Enter("t", 0, soon()); !errors.Is(err, ErrRate) {
+		t.Errorf("got error %v, want %v", err, ErrRate)
+	}
+}
+
 // The window shrinks while all operations use too much of their time, and then grows
 // again.
 func TestWindow(t *testing.T) {

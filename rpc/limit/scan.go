@@ -2,12 +2,59 @@ package limit
 
 import (
 	"context"
+	"math"
 	"sync/atomic"
 	"time"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
 // NamesPerOperation is how many scanned names count as one operation in a tenant's rate.
 const NamesPerOperation = 25
+
+// A scan is charged afterwards, so the size of a page and the number of pages at once together bound a tenant's debt.
+const (
+	// pageTime is for how long one page may use up the tenant's rate, unless it would then visit less than minPageNames.
+	pageTime     = time.Second / 2
+	minPageNames = 4 * NamesPerOperation
+	// A tenant lists minScanSlots pages at once, and one more for each ratePerScanSlot operations per second.
+	minScanSlots    = 4
+	ratePerScanSlot = 200
+)
+
+// AwaitScanSlot blocks until an admitted operation may list a page, and returns how many names the page may visit,
+// or 0 for any number. It fails with a *Rejection if the wait is too long, or if other pages have used up the tenant's
+// rate meanwhile. After a success, the caller must call free, once the page has been charged.
+func (l *Limiter) AwaitScanSlot(p *Pass) (names int, free func(), err error) {
+	t := p.tenant
+	t.mu.Lock()
+	slots := t.scanSlots
+	perSecond := t.limits.OperationsPerSecond
+	t.mu.Unlock()
+	if slots == nil {
+		return 0, func() {}, nil
+	}
+
+	if !l.takeSlot(slots, p) {
+		return 0, nil, reject(ErrRate, defaultRetry, "the tenant's rate permits %d listings at once", cap(slots))
+	}
+	if repaidIn := t.delay(0); repaidIn > 0 {
+		<-slots
+		l.limited.Add(1)
+		return 0, nil, reject(ErrRate, repaidIn, "the tenant's limit is %d operations per second", perSecond)
+	}
+
+	affordable := min(float64(perSecond)*pageTime.Seconds()*NamesPerOperation, math.MaxInt32)
+	return max(int(affordable), minPageNames), func() { <-slots }, nil
+}
+
+// newScanSlots returns the semaphore of AwaitScanSlot for a limit of operations per second, or nil for coord.NoLimit.
+func (l *Limiter) newScanSlots(perSecond int64) chan struct{} {
+	if perSecond == coord.NoLimit {
+		return nil
+	}
+	return make(chan struct{}, minScanSlots+min(perSecond/ratePerScanSlot, int64(l.opts.MaxInFlight)))
+}
 
 // ChargeScan counts names that a scan has visited against a tenant's operations per second, even if that overdraws the
 // limit. ctx is the context of the scan (see DeferScans). ChargeScan does not wait.

@@ -37,13 +37,19 @@ var errWalkBytes = check.Invalid("the keys take more than %d bytes; use SCAN", m
 func (s *session) Page(
 	db int, prefix string, cursor uint64, limit int,
 ) (page coord.KeysPage, next uint64, failed *resp.Reply) {
-	failed = s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")},
-		walkTimeout, func(ctx context.Context) (err error) {
-			page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, &coord.Cursor{
-				Position: coord.Position{Token: ring.Token(cursor << cursorShift)},
-			}, limit, s.debt)
+	after := &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}
+	call := entry.Call{Method: entry.MethodNamed("ListKeys")}
+	failed = s.serveCall(&call, walkTimeout, func(ctx context.Context) error {
+		list := func() (err error) {
+			page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, after, limit, s.debt)
 			return err
-		})
+		}
+		if cursor == 0 {
+			return list()
+		}
+		// Redis libraries do not retry. An iteration that its own last page had rejected would begin again, and never end.
+		return retryLimited(ctx, list)
+	})
 	if failed != nil || page.Next == nil {
 		return page, 0, failed
 	}

@@ -285,7 +285,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
 		Since: momentMessage(req.Since), Unchanged: req.Unchanged,
 		ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
-		Brief: req.Brief, Delimiter: req.Delimiter, ForClient: req.ForClient,
+		Brief: req.Brief, Delimiter: req.Delimiter, ForClient: req.ForClient, MaxVisited: uint32(req.MaxVisited),
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: int64(req.Claim), ClaimFor: int64(req.ClaimFor),
 	})

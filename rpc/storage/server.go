@@ -304,7 +304,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor),
 		ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
 		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes),
-		Snapshot: coord.SnapshotID(req.Snapshot), ForClient: req.ForClient,
+		Snapshot: coord.SnapshotID(req.Snapshot), ForClient: req.ForClient, MaxVisited: int(req.MaxVisited),
 		Order: coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: coord.Since(req.Claim), ClaimFor: time.Duration(req.ClaimFor),
 	})

@@ -93,6 +93,7 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req
 		req.After, req.Limit, req.ValueBytes = after, limit, shareOf(req.ValueBytes)
+		req.MaxVisited = shareOf(req.MaxVisited)
 		page, err := s.Ask(p, ctx, req)
 		work.add(&page)
 		return page, err

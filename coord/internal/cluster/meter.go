@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 
@@ -47,6 +48,7 @@ func (s *MemberScan) bill(ctx context.Context, req *coord.ScanRequest, work *vis
 		if req.Order == coord.ByToken && req.Prefix != "" {
 			names = coord.MaxScanPage // Names without the prefix do not count towards the limit.
 		}
+		names = min(names, cmp.Or(req.MaxVisited, names))
 	}
 
 	s.visited += names

@@ -73,6 +73,8 @@ func (x *Executor) keys(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks,
 ) (coord.KeysPage, error) {
 	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
+	mostVisited := min(cmp.Or(req.MaxVisited, maxVisited), maxVisited)
+	l.room = min(l.room, mostVisited)
 	l.folders = newFolders(&req)
 	scan, members := l.firstScan(), x.cluster.ScanForClient(v, tenant)
 	members.CanFallBack, l.page.Ordered = acceptsAnyOrder(&req), scan.Order != coord.ByToken
@@ -114,13 +116,16 @@ func (x *Executor) keys(
 		scan.After = l.add(found, next, scan.Order, responses, now)
 		// A scan by token also stops early at the keys of other tenants, whose number nothing bounds.
 		stalled := !l.page.Ordered && l.skipped == skipped
-		if scan.After == nil || l.room == 0 || stalled || members.Visited() >= maxVisited ||
+		if scan.After == nil || l.room == 0 || stalled || members.Visited() >= mostVisited ||
 			l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
 		// Skipped keys, such as deleted ones, left room. The next scan asks for twice the keys expected to fill the page.
 		listed := len(l.page.Keys) + len(l.page.Leases) + len(l.page.Prefixes)
 		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
+		if req.MaxVisited != 0 {
+			scan.MaxVisited = req.MaxVisited - members.Visited()
+		}
 	}
 	if scan.After != nil {
 		l.page.Next = &coord.Cursor{Order: scan.Order, Position: *outsideKeyspace(tenant, scan.After)}
@@ -133,7 +138,7 @@ func (x *Executor) keys(
 func (l *listing) firstScan() coord.ScanRequest {
 	scan := coord.ScanRequest{
 		Epoch: l.view.Topology.Epoch, Span: ring.Everything(), Keyspace: l.tenant.Keyspace,
-		Prefix: l.Prefix, Limit: l.room,
+		Prefix: l.Prefix, Limit: l.room, MaxVisited: l.MaxVisited,
 		Order: coord.ByName, Start: l.Start, End: l.End,
 	}
 	if l.Reverse {

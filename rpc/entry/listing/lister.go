@@ -206,7 +206,7 @@ func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page 
 		return coord.KeysPage{}, err
 	}
 	if err = l.Limiter.AwaitSlot(&pass, debt); err == nil {
-		page, err = l.List(ctx, r)
+		page, err = l.listInSlot(ctx, r, &pass)
 	}
 	found := 0
 	for _, key := range page.Keys {
@@ -223,4 +223,15 @@ func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page 
 	}
 	l.Limiter.Leave(pass, found, err)
 	return page, err
+}
+
+// listInSlot lists one page, with a size and at a time that the tenant's operations per second can afford.
+func (l *Lister) listInSlot(ctx context.Context, r coord.KeysRequest, pass *limit.Pass) (coord.KeysPage, error) {
+	names, free, err := l.Limiter.AwaitScanSlot(pass)
+	if err != nil {
+		return coord.KeysPage{}, err
+	}
+	defer free()
+	r.MaxVisited = names
+	return l.List(ctx, r)
 }

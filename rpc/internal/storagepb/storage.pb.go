@@ -1560,6 +1560,7 @@ type ScanRequest struct {
 	Delimiter     string   `protobuf:"bytes,19,opt,name=delimiter,proto3" json:"delimiter,omitempty"`                      // With brief, the node may leave a folder after its first live key.
 	ReceiptTtl    int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
 	ForClient     bool     `protobuf:"varint,20,opt,name=for_client,json=forClient,proto3" json:"for_client,omitempty"`    // The scan takes the turns of its keyspace, and not those of background work.
+	MaxVisited    uint32   `protobuf:"varint,21,opt,name=max_visited,json=maxVisited,proto3" json:"max_visited,omitempty"` // If not 0, the page ends once ScanResponse.visited has reached this number.
 	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // as in coord.ScanRequest
 	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
 	unknownFields protoimpl.UnknownFields
@@ -1734,6 +1735,13 @@ func (x *ScanRequest) GetForClient() bool {
 		return x.ForClient
 	}
 	return false
+}
+
+func (x *ScanRequest) GetMaxVisited() uint32 {
+	if x != nil {
+		return x.MaxVisited
+	}
+	return 0
 }
 
 func (x *ScanRequest) GetClaim() int64 {
@@ -4078,7 +4086,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\x8d\x05\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xae\x05\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -4105,7 +4113,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vreceipt_ttl\x18\x11 \x01(\x03R\n" +
 	"receiptTtl\x12\x1d\n" +
 	"\n" +
-	"for_client\x18\x14 \x01(\bR\tforClient\x12\x14\n" +
+	"for_client\x18\x14 \x01(\bR\tforClient\x12\x1f\n" +
+	"\vmax_visited\x18\x15 \x01(\rR\n" +
+	"maxVisited\x12\x14\n" +
 	"\x05claim\x18\x1e \x01(\x03R\x05claim\x12\x1b\n" +
 	"\tclaim_for\x18\x1f \x01(\x03R\bclaimFor\"@\n" +
 	"\x06Moment\x12 \n" +

@@ -1259,6 +1259,13 @@ func (m *ScanRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xf0
 	}
+	if m.MaxVisited != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MaxVisited))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xa8
+	}
 	if m.ForClient {
 		i--
 		if m.ForClient {
@@ -4146,6 +4153,9 @@ func (m *ScanRequest) SizeVT() (n int) {
 	}
 	if m.ForClient {
 		n += 3
+	}
+	if m.MaxVisited != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.MaxVisited))
 	}
 	if m.Claim != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.Claim))
@@ -8398,6 +8408,25 @@ func (m *ScanRequest) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.ForClient = bool(v != 0)
+		case 21:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field MaxVisited", wireType)
+			}
+			m.MaxVisited = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.MaxVisited |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		case 30:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Claim", wireType)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -225,7 +226,7 @@ func TestScansWithoutAQuorumAreCharged(t *testing.T) {
 	})
 }
 
-// The first page of each request costs more than the tenant may use in a second.
+// Each request costs more than the tenant may use in a second.
 func TestRequestsOutlastTheCostOfTheirOwnScans(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		s.seedDead("k/dead/", 1500)
@@ -235,13 +236,15 @@ func TestRequestsOutlastTheCostOfTheirOwnScans(t *testing.T) {
 		g := connectGRPC(s, "").(*grpcClient)
 		rest := func() { time.Sleep(s.gate.Limiter().Delay(cluster.Tenant, scanRate/5)) }
 
-		if page, failed := g.page(&pb.ListKeysRequest{Prefix: "k/", IncludeValues: true}); len(page.Values) != 1 {
+		s.gate.Limiter().ChargeScan(s.t.Context(), cluster.Tenant, (scanRate/5-3)*limit.NamesPerOperation)
+		lastNames := &pb.ListKeysRequest{Prefix: "k/", Start: "k/dead/01300", IncludeValues: true}
+		if page, failed := g.page(lastNames); len(page.Values) != 1 {
 			s.t.Errorf("a page with a long value: %q, %+v", page.Keys, failed)
 		}
 		for _, line := range []string{
 			"DBSIZE -> 2502",
 			"EVAL return(redis.call('keys','k/*')) 0 -> [k/long]",
-			"EVAL return(redis.call('scan',0,'match','k/*')[2]) 0 -> [k/long]",
+			"EVAL return(#redis.call('scan',0,'match','none*')[2]) 0 -> 0",
 			"RANDOMKEY -> <nil>",
 		} {
 			rest()
@@ -253,6 +256,50 @@ func TestRequestsOutlastTheCostOfTheirOwnScans(t *testing.T) {
 		rest()
 		if keys := streamKeys(g, &pb.ScanKeysRequest{Prefix: "many/"}); keys != 2500 {
 			s.t.Errorf("the stream has %d keys, want 2500", keys)
+		}
+	})
+}
+
+func TestScanIterationEndsWithinALowRate(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		const keys = 3000
+		s.seedKeys("k", keys)
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(scanRate / 10))})
+
+		found := map[any]bool{}
+		for cursor := "00"; cursor != "0"; {
+			reply := c.do("SCAN", cursor, "MATCH", "k*", "COUNT", "1000")
+			page, ok := reply.([]any)
+			if !ok {
+				s.t.Fatalf("after %d keys: %v", len(found), reply)
+			}
+			cursor = page[0].(string)
+			for _, key := range page[1].([]any) {
+				found[key] = true
+			}
+			if debt := s.gate.Limiter().Delay(cluster.Tenant, 0); debt > time.Second {
+				s.t.Fatalf("a page has left a debt of %v", debt)
+			}
+		}
+		if len(found) != keys {
+			s.t.Errorf("found %d keys, want %d", len(found), keys)
+		}
+	})
+}
+
+func TestConcurrentScansLeaveASmallDebt(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		s.seedKeys("k", 3000)
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(scanRate))})
+
+		var scans sync.WaitGroup
+		for range 24 {
+			c := connectRedis(s, "").(*redisClient)
+			scans.Go(func() { c.do("SCAN", "0", "MATCH", "none*") })
+		}
+		scans.Wait()
+		if debt := s.gate.Limiter().Delay(cluster.Tenant, 0); debt > 3*time.Second {
+			s.t.Errorf("the scans have left a debt of %v", debt)
 		}
 	})
 }
