@@ -57,7 +57,7 @@ func (u *unlocks) start(key string, try int) {
 		Tenant: u.tenant, Key: key, Locking: true, Invites: u.invites,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if found.Lock != nil && found.Lock.ID == u.id {
-				return change, nil
+				return effectOn(&found, change), nil
 			}
 			return coord.Mutation{}, nil
 		},
@@ -68,6 +68,16 @@ func (u *unlocks) start(key string, try int) {
 		}
 		u.results <- unlockResult{key, try, err}
 	})
+}
+
+// effectOn returns the mutation that an unlock with a change needs.
+func effectOn(found *coord.State, change coord.Mutation) coord.Mutation {
+	// Deleting a key that was never written changes nothing, and a tombstone would slow down scans for a day.
+	neverWritten := found.Change == coord.ChangeID{}
+	if neverWritten && change.Kind == coord.MutationDelete {
+		return coord.Mutation{Unlock: true}
+	}
+	return change
 }
 
 // await waits for all unlocks. If any unlock has failed, await returns the last failure.

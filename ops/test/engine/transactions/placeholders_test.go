@@ -47,6 +47,12 @@ var placeholderScenarios = []scenario{
 		w.b.put("d/refused1", "later")
 		w.expectValues(values{"d/refused0": "", "d/refused1": "later"})
 	}},
+	{"deleting a key that never existed leaves nothing on the nodes", nil, func(w *world) {
+		w.a.mustTransact(writing(values{"d/refused": "", "x": ""}))
+		time.Sleep(placeholderTime)
+		expect(w, "records", refusedRecords(w), 0)
+		w.expectValues(values{"x": ""})
+	}},
 	{"refused inserts do not fill a range while a node is away", finds(mutant.ListsPlaceholders), func(w *world) {
 		w.Node("n1").SetReach(cluster.Rejected)
 		refuseBookings(w, 20)
