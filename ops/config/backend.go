@@ -176,7 +176,7 @@ func (b *block) postgresURL(dst *secret.Value, name string) {
 	}
 	b.secret(dst, name)
 	if err := CheckPostgresURL(dst.Reveal()); err != nil {
-		b.invalid(attr, "Invalid "+words(name), err.Error()+".")
+		b.invalid(attr, "Invalid "+words(name), "%v.", err)
 	}
 }
 
