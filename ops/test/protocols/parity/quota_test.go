@@ -328,6 +328,7 @@ func TestReceiptsOfAnOlderVersionDoNotCount(t *testing.T) {
 
 func TestLocksLeaveFewTombstones(t *testing.T) {
 	withQuota(t, func(r renter) {
+		r.Nodes()[0].SetReach(cluster.Rejected) // With all replicas, the coordinator would drop what the locks leave.
 		for round := range 10 {
 			key := fmt.Sprint("k", round)
 			steps := []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: key, Delta: 1}}
