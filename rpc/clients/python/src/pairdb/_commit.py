@@ -45,7 +45,7 @@ class IfValue:
 
 
 class _NoBound(str):
-    """The default of a bound. It equals "", but a deletion can tell it from an empty string that the caller computed."""
+    """The default of a bound. It equals "", but a deletion can tell it from an empty string of the caller."""
 
 
 NO_BOUND = _NoBound()
