@@ -38,10 +38,11 @@ func (l *Limiter) AwaitScanSlot(p *Pass) (names int, free func(), err error) {
 	if !l.takeSlot(slots, p) {
 		return 0, nil, reject(ErrRate, defaultRetry, "the tenant's rate permits %d listings at once", cap(slots))
 	}
-	if repaidIn := t.delay(0); repaidIn > 0 {
+	// A debt of less than one operation may be the rounding of this operation's own admission.
+	if inDebt := t.delay(-1) > 0; inDebt {
 		<-slots
 		l.limited.Add(1)
-		return 0, nil, reject(ErrRate, repaidIn, "the tenant's limit is %d operations per second", perSecond)
+		return 0, nil, reject(ErrRate, min(t.delay(1), maxRetry), "the tenant's limit is %d operations per second", perSecond)
 	}
 
 	affordable := min(float64(perSecond)*pageTime.Seconds()*NamesPerOperation, math.MaxInt32)

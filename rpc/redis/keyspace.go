@@ -35,7 +35,7 @@ var errWalkBytes = check.Invalid("the keys take more than %d bytes; use SCAN", m
 
 // Page implements command.Keyspace. The cursor is the high bits of the ring token at which the page begins.
 func (s *session) Page(
-	db int, prefix string, cursor uint64, limit int,
+	db int, prefix string, cursor uint64, limit int, continues bool,
 ) (page coord.KeysPage, next uint64, failed *resp.Reply) {
 	after := &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}
 	call := entry.Call{Method: entry.MethodNamed("ListKeys")}
@@ -44,7 +44,7 @@ func (s *session) Page(
 			page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, after, limit, s.debt)
 			return err
 		}
-		if cursor == 0 {
+		if !continues {
 			return list()
 		}
 		// Redis libraries do not retry. An iteration that its own last page had rejected would begin again, and never end.

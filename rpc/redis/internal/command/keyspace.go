@@ -15,7 +15,10 @@ import (
 // the Redis client wrote the key, and may include more. The result failed is an error reply, or nil.
 type Keyspace interface {
 	// Page returns up to limit keys of a database, and the cursor of the next page. Cursor 0 is both the start and the end.
-	Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply)
+	// A page that continues an iteration waits for the tenant's rate, instead of being rejected.
+	Page(
+		db int, prefix string, cursor uint64, limit int, continues bool,
+	) (page coord.KeysPage, next uint64, failed *resp.Reply)
 	// Walk passes each key of a database to visit, which returns how many bytes it has kept for the reply.
 	// Walk fails after a timeout, or if these bytes exceed a limit.
 	Walk(db int, prefix string, visit func(key string) (kept int, more bool)) (failed *resp.Reply)
@@ -94,7 +97,7 @@ func parseScan(env Env, args [][]byte) Task {
 	}
 	return Task{Serial: func(space Keyspace) resp.Reply {
 		// Ask for one extra key, because the last key of a page is also the first key of the next page.
-		page, next, failed := space.Page(db, string(prefix), cursor, int(min(count, maxScanPage-1))+1)
+		page, next, failed := space.Page(db, string(prefix), cursor, int(min(count, maxScanPage-1))+1, cursor != 0)
 		if failed != nil {
 			return *failed
 		}
@@ -149,7 +152,7 @@ func parseRandomKey(env Env, _ [][]byte) Task {
 	db := env.Database()
 	return Task{Serial: func(space Keyspace) (reply resp.Reply) {
 		take := func(stored string) (int, bool) { reply = resp.String(ClientKey(stored)); return 0, false }
-		page, _, failed := space.Page(db, "", rand.Uint64N(1<<CursorBits), scanPage)
+		page, _, failed := space.Page(db, "", rand.Uint64N(1<<CursorBits), scanPage, false)
 		if len(page.Keys) > 0 {
 			take(page.Keys[rand.IntN(len(page.Keys))])
 		} else if failed == nil {
