@@ -111,7 +111,7 @@ func (l *Limiter) AwaitSlot(p *Pass, allowed int) (err error) {
 	return err
 }
 
-// takeSlot acquires a semaphore for an operation. If that takes too long, takeSlot counts a rejection and reports false.
+// takeSlot acquires a semaphore for an operation. If that takes too long, it counts a rejection and reports false.
 func (l *Limiter) takeSlot(slots chan struct{}, p *Pass) bool {
 	select {
 	case slots <- struct{}{}:

@@ -42,7 +42,8 @@ func (l *Limiter) AwaitScanSlot(p *Pass) (names int, free func(), err error) {
 	if inDebt := t.delay(-1) > 0; inDebt {
 		<-slots
 		l.limited.Add(1)
-		return 0, nil, reject(ErrRate, min(t.delay(1), maxRetry), "the tenant's limit is %d operations per second", perSecond)
+		retry := min(t.delay(1), maxRetry)
+		return 0, nil, reject(ErrRate, retry, "the tenant's limit is %d operations per second", perSecond)
 	}
 
 	affordable := min(float64(perSecond)*pageTime.Seconds()*NamesPerOperation, math.MaxInt32)

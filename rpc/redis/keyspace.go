@@ -47,7 +47,7 @@ func (s *session) Page(
 		if !continues {
 			return list()
 		}
-		// Redis libraries do not retry. An iteration that its own last page had rejected would begin again, and never end.
+		// Redis libraries do not retry. A rejected iteration would begin again, and so never end.
 		return retryLimited(ctx, list)
 	})
 	if failed != nil || page.Next == nil {

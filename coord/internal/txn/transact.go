@@ -61,7 +61,8 @@ func (m *Manager) run(ctx context.Context, r *member) error {
 // conclude counts a transaction's outcome, and returns the error for the client.
 func (m *Manager) conclude(result coord.TransactionResult, err error) error {
 	if p, ok := errors.AsType[*panics.Error](err); ok {
-		panic(fmt.Sprintf("%v\n%s", p.Value, p.Stack)) // The caller has passed the function, and handles the function's panics.
+		// The caller has passed the function, and handles the function's panics.
+		panic(fmt.Sprintf("%v\n%s", p.Value, p.Stack))
 	}
 	switch {
 	case err == nil && result.Committed:
