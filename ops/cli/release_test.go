@@ -43,7 +43,7 @@ func TestRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const usualBytes, alarmingGrowth = 65_000_000, 10_000_000
+	const usualBytes, alarmingGrowth = 67_000_000, 10_000_000
 	if info.Size() > usualBytes+alarmingGrowth {
 		t.Errorf("the program has grown from %d to %d bytes; if that is intended, raise usualBytes",
 			usualBytes, info.Size())
