@@ -97,16 +97,19 @@ func (g *group) failKey(k *key, err error) {
 func (g *group) collect() error {
 	began := time.Now()
 	defer func() { g.collectTook = time.Since(began) }()
+
+	// The window depends on the spans, so it must be known before the scans replace them.
+	window := g.initialWindow()
 	if g.ranges.collected() && !g.claims.ranges { // A scan also renews the claim on its span.
-		return g.collectKeys()
+		return g.collectKeys(window)
 	}
-	return g.scanBeside(g.claiming(g.claims.ranges, protocol.ReadOptions{}), g.collectKeys)
+	options := g.claiming(g.claims.ranges, protocol.ReadOptions{})
+	return g.scanBeside(options, func() error { return g.collectKeys(window) })
 }
 
-func (g *group) collectKeys() error {
+func (g *group) collectKeys(window int) error {
 	options := g.claiming(g.claimsKeys(), protocol.ReadOptions{})
 	missing := slices.DeleteFunc(slices.Clone(g.keys), func(k *key) bool { return k.collected })
-	window := g.initialWindow(missing)
 	for _, k := range missing {
 		for _, r := range k.users {
 			r.size -= len(k.state.Value)

@@ -44,9 +44,9 @@ func (k *key) measure(found *coord.State) {
 
 // initialWindow returns how many keys a collect begins with. The window is small if a scan or an earlier collect has
 // shown a large value, because many such locks at once overflow the queue of a storage node, in every retry too.
-func (g *group) initialWindow(missing []*key) int {
-	for _, k := range missing {
-		if len(k.state.Value) > largeValue {
+func (g *group) initialWindow() int {
+	for _, k := range g.keys {
+		if !k.collected && len(k.state.Value) > largeValue {
 			return minWindow
 		}
 	}
