@@ -87,9 +87,7 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	if now := r.stored.topology; now.Version != step.Next.Version-1 {
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
 	} else if s.all || queues {
-		// The majority must leave out nodes whose data is lost, so the migrations of both topologies are considered.
-		now.Migrations = slices.Concat(step.Next.Migrations, now.Migrations)
-		if err := r.majority(&now, true); err != nil {
+		if err := r.majorityBefore(&step.Next); err != nil {
 			return err
 		}
 	}
@@ -113,6 +111,23 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 		return fmt.Errorf("the topology was changed, but too few storage nodes know it yet: %w", err)
 	}
 	return nil
+}
+
+// CheckMajority fails like SetTopology if too few nodes respond for the new epoch of next. It changes no topology.
+func (c *Catalog) CheckMajority(ctx context.Context, next *coord.Topology) error {
+	r, err := c.compare(ctx, onlyTopology, decisive)
+	if err != nil {
+		return err
+	}
+	return r.majorityBefore(next)
+}
+
+// majorityBefore returns a *coord.QuorumError unless enough members have replied for a change to next.
+func (r *round) majorityBefore(next *coord.Topology) error {
+	// The majority must leave out nodes whose data is lost, so the migrations of both topologies are considered.
+	now := r.stored.topology
+	now.Migrations = slices.Concat(next.Migrations, now.Migrations)
+	return r.majority(&now, true)
 }
 
 // exempt reports whether a change is acknowledged without a majority, because the change may be what brings a majority

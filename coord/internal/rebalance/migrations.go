@@ -198,6 +198,9 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 			if next.Kind == coord.MigrationRemove && !next.Force {
 				step.MostReplicas = t.Members() - 1 // The metadata store checks that no tenant, even a new one, needs more nodes.
 			}
+			if err == nil {
+				err = r.ready.confirm(bounded, next, &step.Next)
+			}
 		}
 		return step, err
 	})

@@ -74,6 +74,20 @@ func (r readiness) checkReplacement(ctx context.Context, v *cluster.View, m *coo
 	return check() // The search for the old disk may have taken seconds.
 }
 
+// confirm is the last check before the topology in which m has begun is stored.
+//
+// The beginning of a replacement waits for a majority of the nodes. If all were started on empty disks by mistake, that
+// majority appears just when the old disks return. So the new disk must still respond once there is a majority.
+func (r readiness) confirm(ctx context.Context, m *coord.Migration, begun *coord.Topology) error {
+	if m.Kind != coord.MigrationReplace || m.Older != 0 || m.Force {
+		return nil
+	}
+	if err := r.cluster.Catalog().CheckMajority(ctx, begun); err != nil {
+		return err
+	}
+	return r.checkNewDisk(ctx, m)
+}
+
 // checkSources returns an error unless the other replicas can rebuild the disk that m replaces. Keys that never had
 // another replica do not count, unless the disk is the cluster's only one.
 func checkSources(ctx context.Context, v *cluster.View, m *coord.Migration, factors []int) error {
