@@ -14,14 +14,15 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-// transfersPerClient lets clients move money among ten keys for 200 round trips of virtual time, and returns how many
+// transfersPerClient lets clients move money among ten keys for 600 round trips of virtual time, and returns how many
 // transfers each client has made. The clients are spread over the coordinators.
+// The run is so long that one stall of a hundred round trips does not decide the result.
 func transfersPerClient(t *testing.T, coordinators, clients int) []int {
 	const latency = 2 * time.Millisecond
 	done := make([]int, clients)
 	err := cluster.Try(t, cluster.Config{Seed: 1, Coordinators: coordinators, Latency: latency}, func(c *cluster.Cluster) {
 		keys := c.Fill("account", 10, "1000000")
-		ends := time.Now().Add(400 * latency)
+		ends := time.Now().Add(1200 * latency)
 		var all sync.WaitGroup
 		for i := range clients {
 			all.Go(func() {
