@@ -43,7 +43,7 @@ func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*p
 			return check.Invalid("invalid resume_token, want one from an earlier update")
 		}
 	}
-	if err := g.limiter.Prepay(req.TenantId, 0); err != nil {
+	if err := g.limiter.CheckByteRate(req.TenantId); err != nil {
 		return err
 	}
 	forward := func(u coord.WatchUpdate, sending func(bool)) error {

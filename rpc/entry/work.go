@@ -26,7 +26,7 @@ func (g *Gate) Prepare(ctx context.Context, tenant string, cost int, work func()
 	if err := check.Tenant(tenant); err != nil {
 		return err
 	}
-	if err := g.limiter.Prepay(tenant, 0); err != nil {
+	if err := g.limiter.CheckByteRate(tenant); err != nil {
 		return err
 	}
 	refused := g.Compute(ctx, tenant, time.Now(), func() { err = work() })

@@ -28,19 +28,18 @@ func (l *Limiter) Charge(id string, bytes int) {
 	}
 }
 
-// Prepay counts bytes against a tenant's limit of bytes per second, for a request that does not call Enter.
-// Prepay fails with a *Rejection if the limit is already overdrawn.
-func (l *Limiter) Prepay(id string, bytes int) error {
+// CheckByteRate fails with a *Rejection if a tenant has overdrawn its limit of bytes per second. It is for work that
+// does not pass through Enter. CheckByteRate charges nothing, and may wait briefly to reload the tenant's limits.
+func (l *Limiter) CheckByteRate(id string) error {
 	l.Refresh(id)
 	t := l.tenant(id, l.now())
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := t.checkBytes(0, time.Now()); err != nil {
+	err := t.checkBytes(0, time.Now())
+	if err != nil {
 		l.limited.Add(1)
-		return err
 	}
-	l.spendBytes(t, bytes, time.Now())
-	return nil
+	return err
 }
 
 // Charged returns how many bytes have been counted against all tenants' limits of bytes per second.
