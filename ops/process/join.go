@@ -89,6 +89,8 @@ func addNode(ctx context.Context, endpoint *remote.Endpoint, request *pb.AddStor
 		return err
 	}
 	defer conn.Close()
-	_, err = remote.CallOnce(ctx, conn, conn.AddStorageNode, request)
-	return err
+	return conn.Once(ctx, func(ctx context.Context) error {
+		_, err := conn.AddStorageNode(ctx, request)
+		return err
+	})
 }

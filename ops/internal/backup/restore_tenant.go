@@ -195,7 +195,10 @@ func (r *restoreJob) importVersions(
 		Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
 	}
 	err = r.conn.Resume(ctx, remote.Transient, func() (progressed bool, err error) {
-		done, err = remote.CallOnce(ctx, r.conn, r.conn.ImportVersions, req)
+		err = r.conn.Once(ctx, func(ctx context.Context) (err error) {
+			done, err = r.conn.ImportVersions(ctx, req)
+			return err
+		})
 		// A coordinator of release 0.1.0 applies the tenant's byte rate, which must only slow the restore down.
 		return remote.Reason(err) == "RATE_LIMIT_EXCEEDED", err
 	})

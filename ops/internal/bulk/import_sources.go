@@ -91,8 +91,11 @@ func (i *importJob) createTenants(ctx context.Context, url string) error {
 		return fmt.Errorf("read the tenants: %w", err)
 	}
 	for _, t := range tenants {
-		_, err := remote.CallOnce(ctx, i.conn, i.conn.CreateTenant, &pb.CreateTenantRequest{
-			TenantId: t.ID, ReplicationFactor: t.ReplicationFactor,
+		err := i.conn.Once(ctx, func(ctx context.Context) error {
+			_, err := i.conn.CreateTenant(ctx, &pb.CreateTenantRequest{
+				TenantId: t.ID, ReplicationFactor: t.ReplicationFactor,
+			})
+			return err
 		})
 		if err != nil && status.Code(err) != codes.AlreadyExists {
 			return fmt.Errorf("create tenant %q with replication factor %d: %w", t.ID, t.ReplicationFactor, err)
@@ -104,7 +107,10 @@ func (i *importJob) createTenants(ctx context.Context, url string) error {
 // needTenants fails unless all tenants exist.
 func (i *importJob) needTenants(ctx context.Context, ids []string) error {
 	for _, id := range ids {
-		_, err := remote.CallOnce(ctx, i.conn, i.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
+		err := i.conn.Once(ctx, func(ctx context.Context) error {
+			_, err := i.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: id})
+			return err
+		})
 		if status.Code(err) == codes.NotFound {
 			return fmt.Errorf("%w; create it with: coordinator tenant create %s", err, id)
 		}

@@ -33,7 +33,11 @@ func Measure(
 	req := &pb.ListKeysRequest{TenantId: tenant, Prefix: prefix, PageSize: 1000, IncludeMetadata: true}
 	err := conn.Resume(ctx, client.Temporary, func() (progressed bool, _ error) {
 		for ; !progressed || req.PageToken != ""; progressed = true {
-			page, err := remote.CallOnce(ctx, conn, conn.ListKeys, req)
+			var page *pb.ListKeysResponse
+			err := conn.Once(ctx, func(ctx context.Context) (err error) {
+				page, err = conn.ListKeys(ctx, req)
+				return err
+			})
 			if err != nil {
 				return progressed, err
 			}

@@ -132,10 +132,12 @@ func (g *generator) read(ctx context.Context, conn *remote.Conn, key int) error 
 		})
 		return err
 	}
-	_, err := remote.CallOnce(ctx, conn, conn.ReadKeyValue, &pb.ReadKeyValueRequest{
-		TenantId: g.TenantOf(key), Key: g.key(key), Consistency: g.Consistency,
+	return conn.Once(ctx, func(ctx context.Context) error {
+		_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{
+			TenantId: g.TenantOf(key), Key: g.key(key), Consistency: g.Consistency,
+		})
+		return err
 	})
-	return err
 }
 
 func (g *generator) key(i int) string { return cmp.Or(g.Prefix, "bench-") + strconv.Itoa(i) }

@@ -14,8 +14,12 @@ const tenantPageSize = 500
 // Tenants returns all tenants, and on request their sizes.
 func (c *Conn) Tenants(ctx context.Context, sizes bool) (tenants []*pb.GetTenantResponse, err error) {
 	for token := ""; ; {
-		page, err := CallOnce(ctx, c, c.ListTenants, &pb.ListTenantsRequest{
-			PageSize: tenantPageSize, PageToken: token, IncludeSizes: sizes,
+		var page *pb.ListTenantsResponse
+		err := c.Once(ctx, func(ctx context.Context) (err error) {
+			page, err = c.ListTenants(ctx, &pb.ListTenantsRequest{
+				PageSize: tenantPageSize, PageToken: token, IncludeSizes: sizes,
+			})
+			return err
 		})
 		if err != nil {
 			return nil, err

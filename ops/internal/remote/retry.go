@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -20,16 +19,6 @@ func (e *Endpoint) Once(ctx context.Context, call func(context.Context) error) e
 	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
 	defer cancel()
 	return call(ctx)
-}
-
-// CallOnce calls a method of conn with the timeout, without retries.
-func CallOnce[Request, Response any](
-	ctx context.Context, conn *Conn,
-	method func(context.Context, Request, ...grpc.CallOption) (Response, error), req Request,
-) (Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
-	defer cancel()
-	return method(ctx, req)
 }
 
 // Retry makes a call, and retries after temporary errors. The call must be idempotent.
