@@ -52,8 +52,9 @@ type Caller struct {
 	token      string
 	operations operationContext
 	// tenant is set once the caller's connection or waiting request depends on one of the token's tenants.
-	tenant  atomic.Pointer[string]
-	refused atomic.Bool // refused is set once the caller has asked for a tenant that its token has lost.
+	tenant atomic.Pointer[string]
+	// askedRevoked is set once the caller has asked for a tenant that its token has lost.
+	askedRevoked atomic.Bool
 }
 
 // Token is the bearer token that came with a request or a connection.
@@ -103,7 +104,9 @@ func (c *Caller) StillValid() error {
 }
 
 // NeedsNewToken reports whether the token is no longer valid, or was revoked for the tenant of an earlier operation.
-func (c *Caller) NeedsNewToken() bool { return c != nil && (c.refused.Load() || c.StillValid() != nil) }
+func (c *Caller) NeedsNewToken() bool {
+	return c != nil && (c.askedRevoked.Load() || c.StillValid() != nil)
+}
 
 // bind makes StillValid fail once the token is revoked for a tenant, although it may name further tenants.
 func (c *Caller) bind(tenant string) {
@@ -119,87 +122,118 @@ const validityInterval = 500 * time.Millisecond
 func (c *Caller) whileValid(ctx context.Context, handle func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go func() {
-		defer panics.Handle(cancel) // A request whose token is no longer checked must end.
-		ticker := time.NewTicker(validityInterval)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-ticker.C:
-				if err := c.StillValid(); err != nil {
-					cancel(err)
-				}
-			}
-		}
-	}()
+	go c.cancelWhenInvalid(ctx, cancel)
+
 	err := handle(ctx)
 	if write, ok := errors.AsType[*coord.WriteError](err); ok && write.Outcome == coord.InDoubt {
+		// The token's error would tell the client that the write had no effect.
 		return err
 	}
+
 	cause := context.Cause(ctx)
 	panics.Resume(cause)
 	if err != nil && errors.Is(cause, errUnauthenticated) {
+		// The handler has seen only a cancellation. The client must learn that it needs a new token.
 		return cause
 	}
 	return err
 }
 
+// cancelWhenInvalid checks the token periodically until ctx ends, and passes the error of a failed check to cancel.
+func (c *Caller) cancelWhenInvalid(ctx context.Context, cancel context.CancelCauseFunc) {
+	defer panics.Handle(cancel) // A request whose token is no longer checked must end.
+	ticker := time.NewTicker(validityInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+			if err := c.StillValid(); err != nil {
+				cancel(err)
+			}
+		}
+	}
+}
+
 // SignIn fails if a connection may not select a tenant, or the tenant is known not to exist.
 func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
 	c.bind(tenant)
-	if err := c.May(tenant); err != nil || g.Traffic.Closed() != nil {
+	if err := c.May(tenant); err != nil {
 		return err
+	}
+
+	// The sign-in succeeds if the tenant cannot be looked up, because later operations report that failure.
+	canLookUp := g.Traffic.Closed() == nil
+	if !canLookUp {
+		return nil
 	}
 	if err := g.learnTenant(ctx, tenant); errors.Is(err, coord.ErrTenantNotFound) {
 		return err
 	}
-	return nil // A failed lookup of the tenant does not fail the sign-in, because later operations report the failure.
+	return nil
 }
 
 // allow fails if the caller's token does not permit method m for this tenant and administered object, such as a node.
 func (c *Caller) allow(m *Method, tenant, target string) error {
 	if c == nil {
-		return nil
+		return nil // Requests need no token.
 	}
 	if err := c.StillValid(); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(m.roles, c.Has) {
-		return nil
+		return nil // A role such as backup permits its methods for all tenants.
 	}
+
 	switch m.access {
+	case accessTenant:
+		return c.allowTenant(m, tenant)
 	case accessWholeTenant:
-		return c.MayWrite(tenant, "")
-	case accessJoin:
-		switch {
-		case c.admin(), c.principal.MayJoin(target):
-			return nil
-		case c.principal.Has(auth.StorageRole):
-			return errOtherNode
-		}
-		return errNoJoin
-	case accessAdmin:
-		if c.admin() {
-			return nil
-		}
-		if m.roles != nil {
-			return fmt.Errorf("%w or %s", ErrNoAdmin, strings.Join(m.roles, " or "))
-		}
-		return ErrNoAdmin
+		return c.MayWrite(tenant, "") // Every key has the empty prefix.
 	case accessTenantOrAdmin:
 		if c.admin() {
 			return nil
 		}
-	case accessTenant:
+		return c.allowTenant(m, tenant)
+	case accessAdmin:
+		return c.allowAdmin(m)
+	case accessJoin:
+		return c.allowJoin(target)
 	default:
-		return errNoRule
+		return errNoRule // A forgotten rule must not open a method to everybody.
 	}
-	if m.waits() {
+}
+
+// allowTenant fails if the caller's token does not permit the tenant of a request for m.
+func (c *Caller) allowTenant(m *Method, tenant string) error {
+	if m.rechecksToken() {
+		// The request must end if the token loses this tenant, even if the token stays valid for others.
 		c.bind(tenant)
 	}
 	return c.mayReach(tenant)
+}
+
+// allowAdmin fails if the caller lacks the role admin. The error names all roles that would permit m.
+func (c *Caller) allowAdmin(m *Method) error {
+	if c.admin() {
+		return nil
+	}
+	if m.roles != nil {
+		return fmt.Errorf("%w or %s", ErrNoAdmin, strings.Join(m.roles, " or "))
+	}
+	return ErrNoAdmin
+}
+
+// allowJoin fails if the caller may not add a storage node to the cluster.
+func (c *Caller) allowJoin(node string) error {
+	if c.admin() || c.principal.MayJoin(node) {
+		return nil
+	}
+	if c.principal.Has(auth.StorageRole) {
+		return errOtherNode
+	}
+	return errNoJoin
 }
 
 // callKey is the context key of the *Call in a request that Gate.Serve handles.
@@ -236,6 +270,7 @@ func (c *Caller) MayTrace() error {
 	return errNoTrace
 }
 
+// NeedsTokens reports whether requests need a token.
 func (g *Gate) NeedsTokens() bool { return g.opts.Auth != nil }
 
 // Grants returns the keys that the caller's token names.
@@ -251,28 +286,42 @@ func (c *Caller) Grants() []auth.Grant {
 // rejects other requests, as during startup, when operators need the console most. Only the role admin, which
 // reaches keys, must wait for Gate.Open, because revocations are unknown until then. The result is nil after a success.
 func (g *Gate) ServeOperator(ctx context.Context, r OperatorRequest, handle func(context.Context)) *Failure {
-	role := r.Role
-	caller, err := g.Authenticate(r.Token)
-	if err == nil && role != "" && !caller.Has(role) {
-		err = fmt.Errorf("%w: the token lacks the role %s", errForbidden, role)
-	}
-	if err == nil && role == auth.AdminRole && !g.IsOpen() {
-		err = g.Traffic.Closed()
-	}
+	caller, err := g.authorizeOperator(r)
 	call := g.operatorCall(r, caller)
 	defer g.auditOperator(call, err)
-	ctx = &callContext{ctx, call}
-	switch {
-	case err != nil:
+	if err != nil {
 		failure := Explain(err, "")
 		g.Rejections().Add(rejections.Ops, rejections.Reason(failure.Reason))
 		return failure
-	case caller == nil:
-		handle(ctx)
-	default:
-		_ = caller.whileValid(ctx, func(ctx context.Context) error { handle(ctx); return nil }) // The callback never fails.
 	}
+
+	ctx = &callContext{ctx, call}
+	if caller == nil {
+		handle(ctx) // There is no token that could become invalid.
+		return nil
+	}
+	_ = caller.whileValid(ctx, func(ctx context.Context) error { // The callback never fails.
+		handle(ctx)
+		return nil
+	})
 	return nil
+}
+
+// authorizeOperator checks the token and the role of a request. The sender of a valid token is returned with an error
+// too, so that the audit log can name who was refused.
+func (g *Gate) authorizeOperator(r OperatorRequest) (*Caller, error) {
+	caller, err := g.Authenticate(r.Token)
+	if err != nil {
+		return nil, err
+	}
+	if r.Role != "" && !caller.Has(r.Role) {
+		return caller, fmt.Errorf("%w: the token lacks the role %s", errForbidden, r.Role)
+	}
+	if r.Role == auth.AdminRole && !g.IsOpen() {
+		// This role reaches keys, and it is not yet known whether the token was revoked.
+		return caller, g.Traffic.Closed()
+	}
+	return caller, nil
 }
 
 // May fails if the caller's token does not permit a tenant, or the id is invalid.
@@ -306,7 +355,7 @@ func (c *Caller) mayReach(tenant string) error {
 // checkRevoked fails if the caller's token is known to have lost a tenant. It never waits.
 func (c *Caller) checkRevoked(tenant string) error {
 	if c.verifier.Revoked(c.principal, tenant) {
-		c.refused.Store(true)
+		c.askedRevoked.Store(true)
 		return errRevoked
 	}
 	return nil

@@ -93,8 +93,9 @@ func (a *audit) record(c *Call) {
 	}
 
 	forbidden := c.Code == PermissionDenied
-	if c.Method.readOnly && c.Method.metadataOnly && !forbidden {
-		return
+	onlyReadsMetadata := c.Method.readOnly && c.Method.metadataOnly
+	if onlyReadsMetadata && !forbidden {
+		return // The request has changed nothing, and has seen no tenant's data.
 	}
 
 	// Each change has its own entry, because two changes of one target may differ. The exception is an import, which
@@ -139,6 +140,7 @@ func (a *audit) writeUnlessRepeated(e *Admin) {
 
 	a.report(e)
 	if a.closed || len(a.recent) >= maxRecentEntries {
+		// Repeats get their own entries, because a count would never be reported, or has no room.
 		return
 	}
 	if len(a.recent) == 0 {
@@ -147,6 +149,7 @@ func (a *audit) writeUnlessRepeated(e *Admin) {
 	a.recent[key] = nil
 }
 
+// tick reports the repeats of one interval, and keeps the timer running while entries are recent.
 func (a *audit) tick() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

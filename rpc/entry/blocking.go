@@ -9,7 +9,7 @@ import (
 
 // Write calls StartWrite and waits for the response. Write and the other blocking methods run inside Serve.
 func (g *Gate) Write(ctx context.Context, r *KeyRequest) (coord.WriteResult, error) {
-	b := g.block(ctx)
+	b := g.newBlockingOperation(ctx)
 	defer b.release()
 	g.StartWrite(ctx, &b.Operation, r, "", b)
 	err := b.wait()
@@ -19,7 +19,7 @@ func (g *Gate) Write(ctx context.Context, r *KeyRequest) (coord.WriteResult, err
 
 // Read calls StartRead and waits for the response. The error for an absent key is coord.ErrKeyNotFound.
 func (g *Gate) Read(ctx context.Context, r *KeyRequest) (coord.ReadResult, error) {
-	b := g.block(ctx)
+	b := g.newBlockingOperation(ctx)
 	defer b.release()
 	g.StartRead(ctx, &b.Operation, r, 0, "", b)
 	err := b.wait()
@@ -28,7 +28,7 @@ func (g *Gate) Read(ctx context.Context, r *KeyRequest) (coord.ReadResult, error
 
 // Increment calls StartIncrement and waits for the new number.
 func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int64, coord.WriteResult, error) {
-	b := g.block(ctx)
+	b := g.newBlockingOperation(ctx)
 	defer b.release()
 	g.StartIncrement(ctx, &b.Operation, r, by, "", b)
 	err := b.wait()
@@ -37,7 +37,7 @@ func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int
 
 // Transact calls StartTransaction and waits for the result.
 func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionResult, error) {
-	b := g.block(ctx)
+	b := g.newBlockingOperation(ctx)
 	defer b.release()
 	g.StartTransaction(ctx, &b.Operation, t, b)
 	err := b.wait()
@@ -47,27 +47,30 @@ func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionR
 	return t.Result, err
 }
 
-// blocked is an Operation for which a goroutine waits.
-type blocked struct {
+// blockingOperation is an Operation for which a goroutine waits.
+type blockingOperation struct {
 	Operation
 	done  chan struct{}
 	ended bool
 }
 
-// block returns an operation that ends early when ctx ends.
-func (g *Gate) block(ctx context.Context) *blocked {
-	b := g.blocked.Get().(*blocked)
-	b.gate, b.blocking, b.Began, b.ended = g, ctx, time.Now(), false
+// newBlockingOperation returns an operation that ends early when ctx ends.
+func (g *Gate) newBlockingOperation(ctx context.Context) *blockingOperation {
+	b := g.blockingPool.Get().(*blockingOperation)
+	b.gate = g
+	b.blockingCtx = ctx
+	b.Began = time.Now()
+	b.ended = false
 	b.Caller = callerOf(ctx)
 	return b
 }
 
 // Ended implements Waiter.
-func (b *blocked) Ended() { b.done <- struct{}{} }
+func (b *blockingOperation) Ended() { b.done <- struct{}{} }
 
 // wait waits until the operation has ended, and returns its error. wait does not return early when the context ends,
 // because only the Engine, which runs the write, knows whether a cancelled write took effect.
-func (b *blocked) wait() error {
+func (b *blockingOperation) wait() error {
 	<-b.done
 	b.ended = true
 	return b.Err
@@ -75,12 +78,12 @@ func (b *blocked) wait() error {
 
 // release recycles an operation that has ended. After a panic, the engine may still use the operation, so
 // release only stops counting the operation as in flight.
-func (b *blocked) release() {
+func (b *blockingOperation) release() {
 	if !b.ended {
 		b.leave(context.Canceled)
 		return
 	}
-	pool := &b.gate.blocked
+	pool := &b.gate.blockingPool
 	b.Release()
 	pool.Put(b)
 }

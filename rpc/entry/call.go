@@ -108,9 +108,8 @@ func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(cont
 	var failure *Failure
 	if err := g.serve(ctx, c, token, handle); err != nil {
 		failure = c.fail(err)
-		gone := left(ctx) || c.Code == Unavailable // Unavailable counts as a disconnect, because a closed connection's context may end a moment later.
-		if (c.Code == DeadlineExceeded || failure.Broken != nil) && gone && g.Traffic.Closed() == nil {
-			c.Code = Canceled
+		if g.interruptedByClient(ctx, failure) {
+			c.Code = Canceled // Metrics and logs must not count this as a failure of the server.
 		}
 		if g.opts.Tracing != nil {
 			g.opts.Tracing.Failed(ctx, c.Reason)
@@ -120,7 +119,8 @@ func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(cont
 	return failure
 }
 
-// Fail reports a request that the protocol rejects before Serve, and returns the Failure. The protocol must set c.Began.
+// Fail reports a request that the protocol rejects before Serve, and returns the Failure.
+// The protocol must set c.Began.
 func (g *Gate) Fail(c *Call, err error) *Failure {
 	failure := c.fail(err)
 	g.report(c)
@@ -130,37 +130,57 @@ func (g *Gate) Fail(c *Call, err error) *Failure {
 // A cancellation within earlyCancel of the deadline counts as a timeout, because the client's timer started earlier.
 const earlyCancel = 100 * time.Millisecond
 
-// left reports whether the client cancelled the request or disconnected. Unlike a timeout, neither is the server's fault.
-func left(ctx context.Context) bool {
+// clientCancelled reports whether the client cancelled the request or disconnected. A timeout is neither.
+func clientCancelled(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return errors.Is(ctx.Err(), context.Canceled) && (!ok || time.Until(deadline) > earlyCancel)
 }
 
+// interruptedByClient reports whether a request has failed only because its client went away.
+func (g *Gate) interruptedByClient(ctx context.Context, failure *Failure) bool {
+	interrupted := failure.Code == DeadlineExceeded || failure.Broken != nil
+	// Unavailable counts as a disconnect, because a closed connection's context may end a moment later.
+	disconnected := clientCancelled(ctx) || failure.Code == Unavailable
+	// During a shutdown, the coordinator itself may have closed the connection.
+	return interrupted && disconnected && g.Traffic.Closed() == nil
+}
+
+// serve counts a request as in flight, authenticates its sender, and calls handle. A panic becomes the error.
 func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(context.Context) error) (err error) {
 	defer panics.Catch(&err)
-	if c.Method.long {
-		if err := g.Traffic.Closed(); err != nil {
-			return err
-		}
+
+	if c.Method.longRunning {
+		// A shutdown waits for all counted requests, and this one may never end by itself.
+		err = g.Traffic.Closed()
 	} else {
-		defer g.Traffic.Leave(1)
-		if err := g.Traffic.Enter(1); err != nil {
+		defer g.Traffic.Leave(1) // Enter counts a rejected request too.
+		err = g.Traffic.Enter(1)
+	}
+	if err != nil {
+		return err
+	}
+
+	if c.Caller == nil { // Otherwise the protocol has authenticated the whole connection.
+		c.Caller, err = g.Authenticate(token)
+		if err != nil {
 			return err
 		}
 	}
-	if c.Caller == nil {
-		if c.Caller, err = g.Authenticate(token); err != nil {
-			return err
-		}
-	}
+
 	c.ctx = callContext{ctx, c}
-	ctx = &c.ctx
-	if c.Method.waits() && c.Caller != nil {
+	return g.handleInTime(&c.ctx, c, handle)
+}
+
+// handleInTime calls handle with a context that limits how long the request may last.
+func (g *Gate) handleInTime(ctx context.Context, c *Call, handle func(context.Context) error) error {
+	if c.Method.rechecksToken() && c.Caller != nil {
+		// Without further checks, a watch would go on after its token has expired or was revoked.
 		return c.Caller.whileValid(ctx, handle)
 	}
-	if c.Method.long || c.Method.deadlines {
+	if c.Method.longRunning || c.Method.ownDeadlines {
 		return handle(ctx)
 	}
+
 	timeout := g.opts.WriteTimeout
 	if c.Method.readOnly {
 		timeout = g.opts.ReadTimeout
@@ -192,7 +212,7 @@ func (g *Gate) report(c *Call) {
 	if g.opts.Observe != nil {
 		g.opts.Observe(c)
 	}
-	if c.Method.byRole() || c.Method == FlushKeys {
+	if c.Method.permittedByRole() || c.Method == FlushKeys {
 		g.audit.record(c)
 	}
 }
@@ -202,7 +222,8 @@ func (g *Gate) report(c *Call) {
 func (c *Call) rejection() rejections.Reason {
 	switch c.Code {
 	case Unauthenticated, PermissionDenied, InvalidArgument, ResourceExhausted:
-		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest) // A transport error (*Broken) has no reason.
+		// A transport error (*Broken) has no reason.
+		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest)
 	case NotFound, Unavailable:
 		if c.Reason == "TENANT_NOT_FOUND" || c.Reason == "SHUTTING_DOWN" || c.Reason == "STARTING" {
 			return rejections.Reason(c.Reason)
@@ -214,20 +235,27 @@ func (c *Call) rejection() rejections.Reason {
 // fail records err in the call, and returns the Failure for the client.
 func (c *Call) fail(err error) *Failure {
 	if broken, ok := errors.AsType[*Broken](err); ok {
-		c.Code, c.Err = broken.Code, broken.Err
+		// The protocol reports the errors of its transport in its own way.
+		c.Code = broken.Code
+		c.Err = broken.Err
 		return &Failure{Code: broken.Code, Broken: broken.Err}
 	}
-	v := judge(err)
-	c.Code, c.Reason, c.Err = v.code, v.reason, err
-	if v.kind == keyNotFound.kind && !c.Method.changesKeys() {
-		return KeyNotFound
+
+	class := classify(err)
+	c.Code = class.code
+	c.Reason = class.reason
+	c.Err = err
+	if class.kind == keyNotFound.kind && !c.Method.changesKeys() {
+		return KeyNotFound // Reads of absent keys are frequent, so they share one Failure.
 	}
+
 	requestID := ""
-	if v.code == Internal {
-		requestID = c.RequestID()
+	if class.code == Internal {
+		requestID = c.RequestID() // The client gets no details, only the id under which the log has them.
 	}
-	failure := v.failure(err, c.Method.changesKeys(), requestID)
+	failure := class.failure(err, c.Method.changesKeys(), requestID)
 	if !c.Caller.seesNodes() {
+		// A tenant must not learn the ids and addresses of storage nodes.
 		failure.Message = withoutNodes(err, failure.Message)
 	}
 	return failure

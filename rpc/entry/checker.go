@@ -22,13 +22,10 @@ func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, err
 	level, err := c.Address(r)
 	err = cmp.Or(err, check.IdempotencyKey(r.IdempotencyKey, r.Stamp),
 		check.Value(r.Value, c.opts.MaxValue), r.Expiry.invalid, r.Condition.Invalid)
-	switch {
-	case err != nil || !r.Delete:
-	case len(r.Value) > 0 || r.Expiry.Kind != ExpiryNever:
-		err = check.Invalid("a delete has a value or an expiry, want neither")
-	case r.Condition.Kind == ConditionAbsent:
-		err = check.Invalid("condition is absent, want present or version for a delete")
+	if err == nil && r.Delete {
+		err = checkDelete(r)
 	}
+
 	write := coord.WriteRequest{
 		Tenant: r.Tenant, Key: r.Key, Delete: r.Delete, Level: level, IdempotencyKey: r.IdempotencyKey, Stamp: r.Stamp,
 		Deadline: deadline(began, c.opts.WriteTimeout, r.Timeout), TTL: r.Expiry.timeIf(ExpiryAfter),
@@ -39,6 +36,18 @@ func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, err
 	return write, err
 }
 
+// checkDelete rejects the fields that have a meaning only for a write.
+func checkDelete(r *KeyRequest) error {
+	if len(r.Value) > 0 || r.Expiry.Kind != ExpiryNever {
+		return check.Invalid("a delete has a value or an expiry, want neither")
+	}
+	if r.Condition.Kind == ConditionAbsent {
+		return check.Invalid("condition is absent, want present or version for a delete")
+	}
+	return nil
+}
+
+// read validates a read, and converts it to a coord.ReadRequest. The timeout counts from the time began.
 func (c *Checker) read(r *KeyRequest, began time.Time) (coord.ReadRequest, error) {
 	level, err := c.Address(r)
 	return coord.ReadRequest{
@@ -52,11 +61,10 @@ func (c *Checker) Address(r *KeyRequest) (coord.Level, error) {
 	return level, cmp.Or(check.Tenant(r.Tenant), check.Key(r.Key, r.Raw), err)
 }
 
-// deadline returns when a request must end. lower is the client's own timeout, which counts only if it
-// is shorter than timeout and not 0.
-func deadline(began time.Time, timeout, lower time.Duration) time.Time {
-	if lower > 0 {
-		timeout = min(timeout, lower)
+// deadline returns when a request must end. clientTimeout counts only if it is shorter than timeout and not 0.
+func deadline(began time.Time, timeout, clientTimeout time.Duration) time.Time {
+	if clientTimeout > 0 {
+		timeout = min(timeout, clientTimeout)
 	}
 	return began.Add(timeout)
 }
@@ -98,22 +106,29 @@ func (c *Checker) update(
 		return coord.UpdateRequest{}, check.Invalid(
 			"consistency is one, want quorum or all for an operation that depends on the current value")
 	}
+
+	level := max(write.Level, coord.Quorum) // Paxos needs a majority, even if the default level is lower.
 	record := c.recordOf(r.IdempotencyKey, r.Stamp)
 	request := coord.UpdateRequest{
 		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, record, update),
-		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline, Stamp: r.Stamp,
+		Level: level, Deadline: write.Deadline, Stamp: r.Stamp,
 	}
+
 	// A TTL counts in the form in which the client has sent it, as seconds or as a duration. The other form is 0.
 	seconds := r.Expiry.seconds
-	arguments = append(arguments, r.Value, r.Delete, seconds, write.TTL-time.Duration(seconds)*time.Second)
-	return request, makeIdempotent(&request, r.IdempotencyKey, arguments...)
+	duration := write.TTL - time.Duration(seconds)*time.Second
+	arguments = append(arguments, r.Value, r.Delete, seconds, duration)
+	err = makeIdempotent(&request, r.IdempotencyKey, arguments...)
+	return request, err
 }
 
-// observe records a key's computed change, which may still fail, in the list of large Redis collections, and may log it.
+// observe records a key's computed change, which may still fail, in the list of large Redis collections.
+// It may also log a warning.
 func (c *Checker) observe(tenant, key string, found *coord.State, next *coord.Mutation) {
-	if l, warn := c.opts.Collections.Observe(tenant, key, found, next); warn && c.opts.Warn != nil {
+	large, warn := c.opts.Collections.Observe(tenant, key, found, next)
+	if warn && c.opts.Warn != nil {
 		c.opts.Warn("a collection is large, and every command on it is slow",
-			"tenant", tenant, "database", l.Database, "key", l.Key, "members", l.Members,
+			"tenant", tenant, "database", large.Database, "key", large.Key, "members", large.Members,
 			"max_members", c.opts.MaxMembers)
 	}
 }

@@ -39,8 +39,10 @@ func ConditionOf[M interface {
 	case m.GetVersion() == "":
 		c.Invalid = check.Invalid("condition is empty or unknown, want absent, present or version")
 	default:
-		c.Kind, c.Version = ConditionVersion, m.GetVersion()
-		if c.version, c.Invalid = coord.ParseChangeID(c.Version); c.Invalid != nil {
+		c.Kind = ConditionVersion
+		c.Version = m.GetVersion()
+		c.version, c.Invalid = coord.ParseChangeID(c.Version)
+		if c.Invalid != nil {
 			c.Invalid = check.Invalid("condition.version: %w", c.Invalid)
 		}
 	}
@@ -76,17 +78,20 @@ func (r *KeyRequest) conditional() bool {
 // conditional validates a conditional write or delete, and converts it to an atomic read-modify-write request.
 func (c *Checker) conditional(r *KeyRequest, began time.Time) (coord.UpdateRequest, error) {
 	t, badType := c.valueType(r)
-	keep, atMs := r.Expiry.Kind == ExpiryKeep, r.Expiry.timeIf(ExpiryAt).Milliseconds()
+	keep := r.Expiry.Kind == ExpiryKeep
+	atMs := r.Expiry.timeIf(ExpiryAt).Milliseconds()
 	update, err := c.update(r, began, writeIf(r, t), r.Condition, keep, atMs, t)
 	return update, cmp.Or(err, badType)
 }
 
 // Unmet returns why the found value does not meet a valid condition, or "" if the condition holds.
 func (c Condition) Unmet(found *coord.State) string {
+	wantsAbsent := c.Kind == ConditionAbsent || (c.NoneOf != nil && c.NoneOf.All)
+	wantsPresent := c.Kind >= ConditionPresent || c.OneOf != nil
 	switch {
-	case found.Exists && (c.Kind == ConditionAbsent || c.NoneOf != nil && c.NoneOf.All):
+	case found.Exists && wantsAbsent:
 		return "the key exists"
-	case !found.Exists && (c.Kind >= ConditionPresent || c.OneOf != nil):
+	case !found.Exists && wantsPresent:
 		return "the key is absent"
 	case c.Kind == ConditionVersion && found.Change != c.version,
 		c.OneOf != nil && !c.OneOf.Contains(found.Change.String()):
@@ -107,7 +112,10 @@ func OtherVersion(found string) error {
 // writeIf returns a function that applies a valid write or delete if its condition holds. The function responds
 // with nil or an error, and does not keep r.
 func writeIf(r *KeyRequest, t coord.ValueType) coord.UpdateFunc {
-	condition, expiry, value, deletes := r.Condition, r.Expiry, r.Value, r.Delete
+	condition := r.Condition
+	expiry := r.Expiry
+	value := r.Value
+	deletes := r.Delete
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		if why := condition.Unmet(&found); why != "" {
 			return reject(&found, errConditionNotMet, why)

@@ -4,7 +4,7 @@
 //
 // A protocol passes a single request to Gate.Serve, whose handler calls a blocking method such as Gate.Write, or a
 // method of package admin. A protocol starts each request of a batch or stream as an Operation, with a method such
-// as Gate.StartWrite. A blocking method starts an Operation too, and waits. So Gate.start admits every request
+// as Gate.StartWrite. A blocking method starts an Operation too, and waits. So Gate.admit admits every request
 // for one key, and Gate.admitAll every request for several keys.
 //
 // Packages listing, lease and scriptstore serve the other requests. Gate.addParts gives each what it needs.

@@ -56,6 +56,7 @@ func (t *Traffic) CloseStream() {
 	}
 }
 
+// wake makes Drain look at the counters again, if a shutdown has begun.
 func (t *Traffic) wake() {
 	if t.serving.Err() != nil {
 		t.idle.Notify()
@@ -94,7 +95,7 @@ func (t *Traffic) Drain(ctx context.Context) error {
 			if n := t.requests.Load(); n > 0 {
 				return fmt.Errorf("%d requests were cut off: %w", n, ctx.Err())
 			}
-			return nil
+			return nil // Only idle streams are left, so no request is cut off.
 		}
 	}
 	t.wake() // Pass the idle signal on, because a concurrent call of Drain may be waiting for it.
@@ -106,7 +107,9 @@ func (t *Traffic) Drain(ctx context.Context) error {
 func (t *Traffic) UntilDrain(ctx context.Context, run func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(t.serving, func() { cancel(coord.ErrShuttingDown) })()
+	stop := context.AfterFunc(t.serving, func() { cancel(coord.ErrShuttingDown) })
+	defer stop()
+
 	err := run(ctx)
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, coord.ErrShuttingDown) {
 		return cause
@@ -118,9 +121,9 @@ func (t *Traffic) UntilDrain(ctx context.Context, run func(context.Context) erro
 const sendTimeout = time.Minute
 
 // Stream is like UntilDrain, but also fails as soon as a send has taken too long. The function run calls sending with
-// true before each send, and with false afterwards. Only the return of its handler interrupts a gRPC send, so run
-// gets its own goroutine, and may outlast Stream.
+// true before each send, and with false afterwards. The call of run may outlast Stream.
 func (t *Traffic) Stream(ctx context.Context, run func(ctx context.Context, sending func(bool)) error) error {
+	// The timer runs only during a send, because a stream may have nothing to send for any length of time.
 	stalled := time.NewTimer(sendTimeout)
 	stalled.Stop()
 	sending := func(begins bool) {
@@ -130,7 +133,10 @@ func (t *Traffic) Stream(ctx context.Context, run func(ctx context.Context, send
 			stalled.Stop()
 		}
 	}
+
 	return t.UntilDrain(ctx, func(ctx context.Context) error {
+		// Only the return of its handler interrupts a gRPC send, so run needs its own goroutine. The buffer lets that
+		// goroutine end when nobody waits for it any more.
 		ended := make(chan error, 1)
 		go func() {
 			var err error
@@ -138,6 +144,7 @@ func (t *Traffic) Stream(ctx context.Context, run func(ctx context.Context, send
 			defer panics.Catch(&err)
 			err = run(ctx, sending)
 		}()
+
 		select {
 		case err := <-ended:
 			return err

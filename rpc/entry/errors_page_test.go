@@ -18,9 +18,9 @@ func TestErrorsAreDocumented(t *testing.T) {
 		explained = append(explained, regexp.MustCompile("[A-Z_]{2,}").FindAllString(row[1], -1)...)
 	}
 	reasons := []string{"INTERNAL"}
-	for _, v := range verdicts {
-		if !slices.Contains(reasons, v.reason) {
-			reasons = append(reasons, v.reason)
+	for _, class := range errorClasses {
+		if !slices.Contains(reasons, class.reason) {
+			reasons = append(reasons, class.reason)
 		}
 	}
 	slices.Sort(explained)

@@ -53,16 +53,19 @@ func AfterSeconds(seconds int64) Expiry {
 
 // Or combines a time to live with the fields keep_ttl and expires_at_ms. At most one of the three may be set.
 func (e Expiry) Or(keep bool, atMs int64) Expiry {
+	if !keep && atMs == 0 {
+		return e
+	}
 	switch {
-	case !keep && atMs == 0:
-	case e.Kind != ExpiryNever || keep && atMs != 0:
+	case e.Kind != ExpiryNever || (keep && atMs != 0):
 		e.invalid = check.Invalid("several of a TTL, keep_ttl and expires_at_ms are set, want one of them")
 	case keep:
 		e.Kind = ExpiryKeep
 	case atMs < 0 || atMs > MaxExpiresAt:
 		e.invalid = check.Invalid("expires_at_ms is %d, want 0 (see ttl_seconds) to %d", atMs, MaxExpiresAt)
 	default:
-		e.Kind, e.Time = ExpiryAt, time.Duration(atMs)*time.Millisecond
+		e.Kind = ExpiryAt
+		e.Time = time.Duration(atMs) * time.Millisecond
 	}
 	return e
 }
@@ -72,16 +75,21 @@ func (e Expiry) IsPlain() bool { return e.Kind <= ExpiryAfter && e.Time <= check
 
 // End returns coord.Mutation.Expires for a value that replaces found now. A time beyond MaxExpiresAt is capped.
 func (e Expiry) End(found *coord.State, now time.Time) int64 {
-	var from int64
 	switch {
 	case e.Kind == ExpiryKeep && found.Exists:
 		return found.Expires
 	case e.Kind == ExpiryAfter:
-		from = now.UnixNano()
-	case e.Kind != ExpiryAt:
-		return 0
+		return e.endFrom(now.UnixNano())
+	case e.Kind == ExpiryAt:
+		return e.endFrom(0)
 	}
-	end := from + min(int64(e.Time), MaxExpiresAt*int64(time.Millisecond)-from)
+	return 0
+}
+
+// endFrom adds e.Time to a time in Unix nanoseconds, up to MaxExpiresAt.
+func (e Expiry) endFrom(start int64) int64 {
+	longest := MaxExpiresAt*int64(time.Millisecond) - start // Capping the sum instead would let it overflow.
+	end := start + min(int64(e.Time), longest)
 	return max(end, 1) // 0 would mean never.
 }
 

@@ -17,7 +17,8 @@ type Failure struct {
 	Code    Code
 	Reason  string // Reason names the error for programs, such as "KEY_NOT_FOUND". The API's documentation lists all.
 	Message string
-	// Outcome is not_applied or in_doubt for a failed write or delete and for a rejection by a limit, and empty otherwise.
+	// Outcome is not_applied or in_doubt for a failed write or delete and for a rejection by a limit.
+	// Otherwise it is empty.
 	Outcome string
 	// RetryAfter is how long the client should wait before a retry. 0 gives no advice.
 	RetryAfter time.Duration
@@ -57,19 +58,19 @@ var errStarting = errors.New("the coordinator cannot serve requests yet")
 // overloadRetry is the default wait that a client is asked for if the coordinator or a key is overloaded.
 const overloadRetry = 100 * time.Millisecond
 
-// verdict says how the API reports one kind of error.
-type verdict struct {
+// errorClass says how the API reports one kind of error.
+type errorClass struct {
 	kind   error
 	code   Code
 	reason string
 	word   string // The message must contain word, because clients search for the word.
 }
 
-var keyNotFound = verdict{coord.ErrKeyNotFound, NotFound, "KEY_NOT_FOUND", ""}
+var keyNotFound = errorClass{coord.ErrKeyNotFound, NotFound, "KEY_NOT_FOUND", ""}
 
 // The first row that matches an error decides how the error is reported. So the failure of a store, such as the
 // metadata store, outranks the resulting timeout.
-var verdicts = [...]verdict{
+var errorClasses = [...]errorClass{
 	keyNotFound,
 	{errUnauthenticated, Unauthenticated, "UNAUTHENTICATED", ""},
 	{errForbidden, PermissionDenied, "FORBIDDEN", ""},
@@ -108,82 +109,96 @@ var verdicts = [...]verdict{
 	{coord.ErrMetadataUnavailable, Unavailable, "METADATA_UNAVAILABLE", ""},
 	{coord.ErrReplicaRejected, Unavailable, "QUORUM_NOT_REACHED", "node"},
 	{coord.ErrReplicaUnavailable, Unavailable, "QUORUM_NOT_REACHED", "node"},
-	{coord.ErrClusterVersion, Unavailable, "SHUTTING_DOWN", ""}, // A coordinator that does not support the cluster's version exits.
+	// A coordinator that does not support the cluster's version exits.
+	{coord.ErrClusterVersion, Unavailable, "SHUTTING_DOWN", ""},
 	{coord.ErrDeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.DeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.Canceled, Canceled, "DEADLINE_EXCEEDED", ""}, // The client has gone away.
 }
 
-// judge returns the status code and reason for err. An error that the table verdicts lacks is an internal error.
-func judge(err error) verdict {
+// classify returns the status code and reason for err. An error that the table errorClasses lacks is an internal error.
+func classify(err error) errorClass {
 	// The reason CONTENTION promises that the write had no effect, so a write in doubt needs another reason.
 	failed, ok := errors.AsType[*coord.WriteError](err)
 	if ok && failed.Outcome == coord.InDoubt && errors.Is(err, coord.ErrContention) {
-		return judge(coord.ErrNoQuorum)
+		return classify(coord.ErrNoQuorum)
 	}
-	for i := range verdicts {
-		if errors.Is(err, verdicts[i].kind) {
-			return verdicts[i]
+	for i := range errorClasses {
+		if errors.Is(err, errorClasses[i].kind) {
+			return errorClasses[i]
 		}
 	}
-	return verdict{code: Internal, reason: "INTERNAL"}
+	return errorClass{code: Internal, reason: "INTERNAL"}
 }
 
 // Explain returns the Failure for an error that belongs to no single request, such as the end of a stream.
 // The message of an internal error contains requestID.
 func Explain(err error, requestID string) *Failure {
-	return judge(err).failure(err, false, requestID)
+	return classify(err).failure(err, false, requestID)
 }
 
-// failure returns the Failure for err. The Failure has an outcome if the request changes keys or a limit rejected the request.
-func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure {
+// failure returns the Failure for an error of this class, with the details that tell the client what to do next.
+func (class errorClass) failure(err error, changesKeys bool, requestID string) *Failure {
 	f := &Failure{
-		Code: v.code, Reason: v.reason, Message: v.message(err, requestID), Duplicate: errors.Is(err, errDuplicate),
+		Code:      class.code,
+		Reason:    class.reason,
+		Message:   class.message(err, requestID),
+		Duplicate: errors.Is(err, errDuplicate),
 		LateStamp: errors.Is(err, coord.ErrLateStamp),
 	}
 	if contended, ok := errors.AsType[*contendedError](err); ok {
+		// Clients that follow the same token retry at the same coordinator, where they queue instead of conflicting.
 		f.Follow = contended.follow
 	}
-	if changesKeys || v.code == ResourceExhausted {
-		f.Outcome = v.outcome(err).String()
+	if changesKeys || class.code == ResourceExhausted {
+		// After a failed write or a rejection by a limit, the outcome tells the client whether a retry is safe.
+		f.Outcome = class.outcome(err).String()
 	}
-	switch v.code {
+
+	switch class.code {
 	case ResourceExhausted, Aborted:
+		// A retry at once would add to the overload or contention. The limiter knows best how long to wait.
 		f.RetryAfter = overloadRetry
 		if rejection, ok := errors.AsType[*limit.Rejection](err); ok {
 			f.RetryAfter = rejection.After
 		}
 	case FailedPrecondition:
-		if r, ok := errors.AsType[*rejectedError](err); ok {
-			f.Current = r.current
-		}
-		if held, ok := errors.AsType[*lease.HeldError](err); ok {
-			f.Holder, f.RetryAfter = held.Holder, held.Left
-		}
-		if step, ok := errors.AsType[*StepError](err); ok {
-			f.Step = &step.Index
-		}
+		f.describePrecondition(err)
 	case Internal:
-		f.RequestID = requestID
+		f.RequestID = requestID // Only the log has the details.
 	}
 	return f
 }
 
+// describePrecondition adds what stood in a request's way: a value, the holder of a lease, or a transaction's step.
+func (f *Failure) describePrecondition(err error) {
+	if rejected, ok := errors.AsType[*rejectedError](err); ok {
+		f.Current = rejected.current
+	}
+	if held, ok := errors.AsType[*lease.HeldError](err); ok {
+		f.Holder = held.Holder
+		f.RetryAfter = held.Left
+	}
+	if step, ok := errors.AsType[*StepError](err); ok {
+		f.Step = &step.Index
+	}
+}
+
 // message returns the text for the client, without internal details and without the addresses and user names of stores.
-func (v verdict) message(err error, requestID string) string {
+func (class errorClass) message(err error, requestID string) string {
 	switch {
-	case v.code == Internal:
+	case class.code == Internal:
 		return "internal error; the coordinator's log has the details under request id " + requestID
-	case v.kind == coord.ErrKeyNotFound:
+	case class.kind == coord.ErrKeyNotFound:
 		return coord.ErrKeyNotFound.Error()
-	case v.kind == coord.ErrOtherIdempotencyStore:
-		return v.kind.Error() + `; "coordinator status" names both`
-	case v.kind == coord.ErrMetadataUnavailable, v.kind == coord.ErrIdempotencyUnavailable:
-		return v.kind.Error() + "; the coordinator's log says why"
+	case class.kind == coord.ErrOtherIdempotencyStore:
+		return class.kind.Error() + `; "coordinator status" names both`
+	case class.kind == coord.ErrMetadataUnavailable, class.kind == coord.ErrIdempotencyUnavailable:
+		return class.kind.Error() + "; the coordinator's log says why"
 	}
 	text := strings.ToValidUTF8(err.Error(), "\uFFFD")
-	if v.word != "" && !strings.Contains(strings.ToLower(text), v.word) {
-		return v.word + ": " + text
+	if class.word != "" && !strings.Contains(strings.ToLower(text), class.word) {
+		return class.word + ": " + text
 	}
 	return text
 }
@@ -199,7 +214,7 @@ func withoutNodes(err error, message string) string {
 				Node: "a node", Err: cmp.Or(replicaFault(r.Err), coord.ErrReplicaUnavailable),
 			}
 		}
-		return cmp.Or(judge(err).kind, coord.ErrNoQuorum).Error() + ": " + plain.Error() + hint
+		return cmp.Or(classify(err).kind, coord.ErrNoQuorum).Error() + ": " + plain.Error() + hint
 	}
 	if kind := replicaFault(err); kind != nil {
 		return "node: " + kind.Error() + hint
@@ -221,11 +236,11 @@ func replicaFault(err error) error {
 
 // outcome returns whether a failed write or delete may have taken effect. A *coord.WriteError states the outcome.
 // A request that was rejected before it was started had no effect. Any other error leaves the write in doubt.
-func (v verdict) outcome(err error) coord.Outcome {
+func (class errorClass) outcome(err error) coord.Outcome {
 	if failed, ok := errors.AsType[*coord.WriteError](err); ok {
 		return failed.Outcome
 	}
-	switch v.kind {
+	switch class.kind {
 	case errUnauthenticated, errForbidden, coord.ErrInvalidRequest, ErrMalformed, coord.ErrShuttingDown,
 		errStarting, coord.ErrOverloaded, limit.ErrRate, limit.ErrQuota,
 		errConditionNotMet, errOutOfBounds, errNotANumber, lease.ErrHeld, lease.ErrEnded, coord.ErrContention:

@@ -19,11 +19,12 @@ func TestStoresThatAreOutKeepTheirAddress(t *testing.T) {
 	}
 }
 
-func TestVerdictsHoldTheirWord(t *testing.T) {
-	for _, v := range verdicts {
-		err := fmt.Errorf("%w", &bare{v.kind})
-		if got := Explain(err, ""); got.Reason != v.reason || !strings.Contains(got.Message, v.word) {
-			t.Errorf("%v: got %s with message %q, want %s with the word %q", v.kind, got.Reason, got.Message, v.reason, v.word)
+func TestErrorClassesHoldTheirWord(t *testing.T) {
+	for _, class := range errorClasses {
+		err := fmt.Errorf("%w", &bare{class.kind})
+		if got := Explain(err, ""); got.Reason != class.reason || !strings.Contains(got.Message, class.word) {
+			t.Errorf("%v: got %s with message %q, want %s with the word %q",
+				class.kind, got.Reason, got.Message, class.reason, class.word)
 		}
 	}
 }

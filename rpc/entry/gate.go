@@ -33,12 +33,14 @@ const (
 type Options struct {
 	// Engine executes the requests. Without an Engine, all requests are rejected until Gate.Open supplies one.
 	Engine *Engine
-	// Starting tells clients why requests are rejected until Gate.Open is called. Starting is required if Engine is nil.
+	// Starting tells clients why requests are rejected until Gate.Open is called.
+	// Starting is required if Engine is nil.
 	Starting func() string
 
 	// Auth verifies the token of every request. If Auth is nil, requests need no token.
 	Auth *auth.Verifier
-	// DefaultLevel is the consistency level of requests that name no level. If DefaultLevel is zero, the Engine chooses.
+	// DefaultLevel is the consistency level of requests that name no level.
+	// If DefaultLevel is zero, the Engine chooses.
 	DefaultLevel coord.Level
 	// MaxMembers limits the members of a Redis collection that a request writes as a whole (default: no limit).
 	MaxMembers int
@@ -77,11 +79,14 @@ type Options struct {
 	Warn func(message string, pairs ...any)
 }
 
+// withDefaults returns the options with their defaults, and an error that lists all invalid options.
 func (o Options) withDefaults() (Options, error) {
 	o.MaxValue = cmp.Or(o.MaxValue, coord.MaxValueBytes)
-	o.ReadTimeout, o.WriteTimeout = cmp.Or(o.ReadTimeout, DefaultTimeout), cmp.Or(o.WriteTimeout, DefaultTimeout)
+	o.ReadTimeout = cmp.Or(o.ReadTimeout, DefaultTimeout)
+	o.WriteTimeout = cmp.Or(o.WriteTimeout, DefaultTimeout)
 	o.Rejections = cmp.Or(o.Rejections, new(rejections.Counter))
 	o.Collections = cmp.Or(o.Collections, new(collection.Census))
+
 	var faults []error
 	if o.Engine == nil && o.Starting == nil {
 		faults = append(faults, errors.New("no engine"))
@@ -92,8 +97,9 @@ func (o Options) withDefaults() (Options, error) {
 	if min(o.ReadTimeout, o.WriteTimeout) < 0 {
 		faults = append(faults, errors.New("a negative duration"))
 	}
-	if min(int64(o.MaxInFlight), o.MaxHeldBytes, int64(o.MaxTenants), o.TenantLimits.OperationsPerSecond,
-		o.TenantLimits.BytesPerSecond, o.TenantLimits.Concurrency, o.TenantLimits.StoredBytes) < 0 {
+	lowestLimit := min(int64(o.MaxInFlight), o.MaxHeldBytes, int64(o.MaxTenants), o.TenantLimits.OperationsPerSecond,
+		o.TenantLimits.BytesPerSecond, o.TenantLimits.Concurrency, o.TenantLimits.StoredBytes)
+	if lowestLimit < 0 {
 		faults = append(faults, errors.New("a negative limit"))
 	}
 	if err := errors.Join(faults...); err != nil {
@@ -112,12 +118,12 @@ type Gate struct {
 	Sample   sample.Keys
 
 	opts          Options
-	opened        atomic.Pointer[Engine]
+	currentEngine atomic.Pointer[Engine] // currentEngine is nil until Open is called.
 	limiter       *limit.Limiter
 	tenantLookups singleflight.Group
 	audit         audit
 	observers     tenantObservers
-	blocked       sync.Pool // blocked holds *blocked values for reuse.
+	blockingPool  sync.Pool // blockingPool holds *blockingOperation values for reuse.
 }
 
 // New returns a Gate, or an error that lists all invalid options.
@@ -126,10 +132,27 @@ func New(opts Options) (*Gate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	g := &Gate{opts: opts, Traffic: newTraffic(opts.Starting)}
-	g.limiter = limit.New(limit.Options{
-		MaxInFlight: opts.MaxInFlight, MaxBytes: opts.MaxHeldBytes,
-		Tenant: opts.TenantLimits, MaxTenants: opts.MaxTenants,
+	g.limiter = g.newLimiter()
+	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
+	g.addParts()
+	g.audit = audit{report: opts.Audit, needsTokens: g.NeedsTokens(), recent: map[auditKey]*Admin{}}
+	g.blockingPool.New = func() any { return &blockingOperation{done: make(chan struct{}, 1)} }
+
+	if opts.Engine != nil {
+		g.Open(opts.Engine)
+	}
+	return g, nil
+}
+
+// newLimiter returns a limiter that learns the tenants' limits and sizes from the current engine.
+func (g *Gate) newLimiter() *limit.Limiter {
+	return limit.New(limit.Options{
+		MaxInFlight: g.opts.MaxInFlight,
+		MaxBytes:    g.opts.MaxHeldBytes,
+		Tenant:      g.opts.TenantLimits,
+		MaxTenants:  g.opts.MaxTenants,
 		Of: func(id string) (coord.TenantLimits, bool) {
 			t, known := g.engine().Tenants.KnownTenant(id)
 			return t.Limits, known
@@ -140,14 +163,6 @@ func New(opts Options) (*Gate, error) {
 		},
 		Stored: g.storedSizes,
 	})
-	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
-	g.addParts()
-	g.audit = audit{report: opts.Audit, needsTokens: g.NeedsTokens(), recent: map[auditKey]*Admin{}}
-	g.blocked.New = func() any { return &blocked{done: make(chan struct{}, 1)} }
-	if opts.Engine != nil {
-		g.Open(opts.Engine)
-	}
-	return g, nil
 }
 
 // Open makes the Gate accept requests, which e executes. A later call replaces e, and resets all tenants' rate limits.
@@ -158,7 +173,7 @@ func (g *Gate) Open(e *Engine) {
 	if e.ChargeScansTo != nil {
 		e.ChargeScansTo(g.limiter.ChargeScan)
 	}
-	g.opened.Store(e)
+	g.currentEngine.Store(e)
 	if e.Records != nil {
 		e.Records.Observe(g.tenantChanged)
 	}
@@ -167,9 +182,9 @@ func (g *Gate) Open(e *Engine) {
 }
 
 // IsOpen reports whether the Gate has been given an Engine, which executes the requests (see Open).
-func (g *Gate) IsOpen() bool { return g.opened.Load() != nil }
+func (g *Gate) IsOpen() bool { return g.currentEngine.Load() != nil }
 
-func (g *Gate) engine() *Engine { return g.opened.Load() }
+func (g *Gate) engine() *Engine { return g.currentEngine.Load() }
 
 // Now returns the time on the clock that decides whether keys have expired. Before Open, Now uses the system clock.
 func (g *Gate) Now() time.Time {
@@ -188,7 +203,8 @@ func (g *Gate) Limiter() *limit.Limiter { return g.limiter }
 // Collections returns the record of the largest Redis collections that were written recently.
 func (g *Gate) Collections() *collection.Census { return g.opts.Collections }
 
-// Rejections returns the counter of rejections. A protocol adds only the rejections that happen before calling the Gate.
+// Rejections returns the counter of rejections.
+// A protocol adds only the rejections that happen before calling the Gate.
 func (g *Gate) Rejections() *rejections.Counter { return g.opts.Rejections }
 
 // MaxTimeout returns the longest time that a single request may take.

@@ -68,7 +68,7 @@ func (c *Caller) MayWrite(tenant, prefix string) error {
 // The context must come from the Serve call of that request.
 func SeesUsage(ctx context.Context, tenant string) bool {
 	c := callerOf(ctx)
-	return slices.ContainsFunc(observers, c.Has) || c.MayRead(tenant, "") == nil
+	return slices.ContainsFunc(observerRoles, c.Has) || c.MayRead(tenant, "") == nil
 }
 
 // permit fails unless one grant covers a name, and so all names that begin with it.
@@ -88,8 +88,8 @@ func (s scope) permit(space namespace, name string, write bool) error {
 	return errNoRead
 }
 
-// partial reports whether the caller must not see some of the tenant's keys.
-func (s scope) partial() bool { return s.permit(ofKeys, "", false) != nil }
+// hidesKeys reports whether the caller must not see some of the tenant's keys.
+func (s scope) hidesKeys() bool { return s.permit(ofKeys, "", false) != nil }
 
 // commonPrefix returns a prefix of all names that begin with prefix and lie in [start, end). An empty end is no limit.
 func commonPrefix(prefix, start, end string) string {
@@ -97,8 +97,9 @@ func commonPrefix(prefix, start, end string) string {
 	for n < min(len(start), len(end)) && start[n] == end[n] {
 		n++
 	}
-	if n < len(start) && n == len(end)-1 && start[n]+1 == end[n] { // All names in ["a/", "a0") begin with "a/".
-		n++
+	endIsSuccessor := n < len(start) && n == len(end)-1 && start[n]+1 == end[n]
+	if endIsSuccessor {
+		n++ // All names in ["a/", "a0") begin with "a/".
 	}
 	if n > len(prefix) {
 		return start[:n]
@@ -133,7 +134,7 @@ func (s scope) receiptName(t *Transaction) string {
 	}
 	written := firstWritten(t)
 	shortest := sort.Search(len(written), func(n int) bool { return s.permit(ofKeys, written[:n], true) == nil })
-	if shortest == 0 {
+	if shortest == 0 { // The caller may write all keys, or the transaction declares no write.
 		return t.IdempotencyKey
 	}
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(written[:shortest]+"\x00"+t.IdempotencyKey)))
@@ -161,11 +162,16 @@ func (s scope) list(ctx context.Context, e *Engine, r coord.KeysRequest) (coord.
 	if err := s.permit(space, commonPrefix(r.Prefix, r.Start, r.End), false); err != nil {
 		return coord.KeysPage{}, err
 	}
+
 	page, err := e.Keys(ctx, r)
-	if err != nil || page.Next == nil || page.Next.Order != coord.ByToken || !s.partial() {
+	if err != nil {
 		return page, err
 	}
-	page.Next.Position, err = concealEnd(&r, &page)
+	continuesOnRing := page.Next != nil && page.Next.Order == coord.ByToken
+	if continuesOnRing && s.hidesKeys() {
+		// The page may end at a key outside the grant, which the page token would reveal.
+		page.Next.Position, err = concealEnd(&r, &page)
+	}
 	return page, err
 }
 
@@ -178,12 +184,13 @@ const endBits = 4
 // concealEnd returns where a listing in the order of ring tokens continues. Such a page may end at any name of the
 // tenant, and neither that name nor its ring token, which is a hash of the name, may reach the caller.
 func concealEnd(r *coord.KeysRequest, page *coord.KeysPage) (coord.Position, error) {
-	end, prefix := page.Next.Position, r.Prefix
+	end := page.Next.Position
+	prefix := r.Prefix
 	if r.Leases {
 		prefix = coord.LeaseKey(prefix)
 	}
 	if strings.HasPrefix(end.Key, prefix) {
-		return end, nil
+		return end, nil // The name belongs to the listing, so the caller may see it.
 	}
 
 	// The next page begins at a round token shortly before the end, and so repeats at most an eighth of the work.

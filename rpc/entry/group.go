@@ -22,19 +22,28 @@ const MaxBatchItems = 1000
 // set, when fewer than Width operations are in flight and Due has passed. After the last operation has ended, the
 // protocol calls Release. Only one goroutine may call these methods.
 type Group struct {
-	gate     *Gate
-	scope    scope
-	demand   limit.Demand
-	invalid  error // invalid is the error of the first invalid or forbidden operation.
-	grant    *limit.Grant
-	started  int
-	growth   limit.Need // growth is what the writes add to the tenant's storage at most.
-	reserved bool       // reserved is set once the quota has been charged with growth.
+	gate  *Gate
+	scope scope
 
-	mu      sync.Mutex
-	failure *Failure // failure belongs to the first operation that failed.
-	changed int      // changed counts the writes that succeeded.
-	doubted int      // doubted counts the failed writes that may still take effect.
+	// Add sets these fields.
+	demand  limit.Demand
+	growth  limit.Need // growth is what the writes add to the tenant's storage at most.
+	invalid error      // invalid is the error of the first invalid or forbidden operation.
+
+	// These fields apply from Admit to Release.
+	grant    *limit.Grant
+	reserved bool // reserved is set once the quota has been charged with growth.
+	started  int  // started counts the operations that have been started.
+
+	results groupResults
+}
+
+// groupResults sums up the ended operations of a Group. It is safe for concurrent use.
+type groupResults struct {
+	mu           sync.Mutex
+	firstFailure *Failure
+	applied      int // applied counts the writes that succeeded.
+	inDoubt      int // inDoubt counts the failed writes that may still take effect.
 }
 
 // NewGroup returns a group without operations.
@@ -43,49 +52,56 @@ func (g *Gate) NewGroup(caller *Caller, tenant string) *Group {
 }
 
 // Add validates an operation, and adds the operation to the totals that Admit checks against the tenant's limits.
-func (p *Group) Add(r *KeyRequest, readOnly bool) {
-	p.demand.Operations++
-	err := cmp.Or(check.Key(r.Key, r.Raw), p.scope.permit(ofKeys, r.Key, !readOnly))
-	if err == nil && !readOnly && !r.Delete {
-		err = check.Value(r.Value, p.gate.opts.MaxValue)
-		p.demand.Bytes += len(r.Value)
-		for resource, bytes := range p.gate.Checker.mostNeed(r, len(r.Value)) {
-			p.growth[resource] += bytes
+func (group *Group) Add(r *KeyRequest, readOnly bool) {
+	group.demand.Operations++
+	err := cmp.Or(check.Key(r.Key, r.Raw), group.scope.permit(ofKeys, r.Key, !readOnly))
+	writesValue := !readOnly && !r.Delete
+	if err == nil && writesValue {
+		err = check.Value(r.Value, group.gate.opts.MaxValue)
+		group.demand.Bytes += len(r.Value)
+		for resource, bytes := range group.gate.Checker.maxNeed(r, len(r.Value)) {
+			group.growth[resource] += bytes
 		}
 	}
-	if err != nil && p.invalid == nil {
-		p.invalid = fmt.Errorf("operation %d: %w", p.demand.Operations, err)
+	if err != nil && group.invalid == nil {
+		group.invalid = fmt.Errorf("operation %d: %w", group.demand.Operations, err)
 	}
 }
 
 // Invalid returns the error of the first invalid or forbidden operation, or nil.
-func (p *Group) Invalid() error { return p.invalid }
+func (group *Group) Invalid() error { return group.invalid }
 
 // Admit checks all operations against the tenant's limits at once. The rate limit must let them start within
 // Gate.MaxTimeout. After an error, the group must not be used.
-func (p *Group) Admit(ctx context.Context) (err error) {
-	tenant := p.scope.tenant
-	if err := cmp.Or(p.scope.err, check.Tenant(tenant)); err != nil {
+func (group *Group) Admit(ctx context.Context) (err error) {
+	tenant := group.scope.tenant
+	if err := cmp.Or(group.scope.err, check.Tenant(tenant)); err != nil {
 		return err
 	}
-	p.grant, err = p.gate.admitAll(ctx, tenant, p.demand, p.gate.MaxTimeout())
+	group.grant, err = group.gate.admitAll(ctx, tenant, group.demand, group.gate.MaxTimeout())
 	return err
 }
 
 // Reserve charges the tenant's quota for all writes of an admitted group, so that the quota cannot reject only some.
 // If the result is false without an error, the current values decide: the protocol must then start one transaction
 // with Operation.Group set, instead of the writes. A group that is too large for a transaction gets the quota's error.
-func (p *Group) Reserve(tenant string) (fits bool, err error) {
-	l := p.gate.limiter
-	if p.growth == (limit.Need{}) {
+func (group *Group) Reserve(tenant string) (fits bool, err error) {
+	if group.growth == (limit.Need{}) {
 		return true, nil
 	}
-	p.reserved = l.Reserve(tenant, p.growth)
-	if !p.reserved && (p.demand.Operations > coord.MaxTransactionKeys || p.demand.Bytes > coord.MaxChangedBytes) {
-		err = l.Store(tenant, p.growth)
-		p.reserved = err == nil
+
+	limiter := group.gate.limiter
+	group.reserved = limiter.Reserve(tenant, group.growth)
+	fitsTransaction := group.demand.Operations <= coord.MaxTransactionKeys &&
+		group.demand.Bytes <= coord.MaxChangedBytes
+	if group.reserved || fitsTransaction {
+		return group.reserved, nil
 	}
-	return p.reserved, err
+
+	// Unlike Limiter.Reserve, Store counts the rejection, and says which part of the quota is full.
+	err = limiter.Store(tenant, group.growth)
+	group.reserved = err == nil
+	return group.reserved, err
 }
 
 // admitAll admits all operations of a request with several keys. The tenant's rate limit must let the last operation
@@ -98,51 +114,57 @@ func (g *Gate) admitAll(
 }
 
 // Width returns how many operations may be in flight at once.
-func (p *Group) Width() int { return p.grant.Width() }
+func (group *Group) Width() int { return group.grant.Width() }
 
 // Due returns when the tenant's rate limit lets the group's next operation start.
-func (p *Group) Due() time.Time { return p.grant.Due(p.started) }
+func (group *Group) Due() time.Time { return group.grant.Due(group.started) }
 
 // Release stops counting the group's operations as in flight.
-func (p *Group) Release() { p.grant.Release() }
+func (group *Group) Release() { group.grant.Release() }
 
 // enter counts the group's next operation as started. Admit has already checked the tenant's limits.
-func (p *Group) enter(deadline time.Time) limit.Pass {
-	p.started++
-	return p.grant.Enter(deadline)
+func (group *Group) enter(deadline time.Time) limit.Pass {
+	group.started++
+	return group.grant.Enter(deadline)
 }
 
-// ended records the result of an operation.
-func (p *Group) ended(o *Operation) {
+// add records the result of an operation.
+func (r *groupResults) add(o *Operation) {
 	failed := o.Failure != nil && o.Failure != KeyNotFound
 	if !failed && !o.Method.changesKeys() {
+		return // A successful read has no bearing on the group's outcome.
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !failed {
+		r.applied++
 		return
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	switch {
-	case !failed:
-		p.changed++
-		return
-	case o.Failure.Outcome == coord.InDoubt.String():
-		p.doubted++
+	if o.Failure.Outcome == coord.InDoubt.String() {
+		r.inDoubt++
 	}
-	if p.failure == nil {
-		p.failure = o.Failure
+	if r.firstFailure == nil {
+		r.firstFailure = o.Failure
 	}
 }
 
 // Failure returns the failure of the whole request, or nil if no operation failed. The outcome is not_applied only
 // if no operation has taken effect or ever will. The caller must wait until all operations have ended.
-func (p *Group) Failure() *Failure {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.failure == nil || p.changed+p.doubted == 0 {
-		return p.failure
+func (group *Group) Failure() *Failure {
+	r := &group.results
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	noEffect := r.applied+r.inDoubt == 0
+	if r.firstFailure == nil || noEffect {
+		return r.firstFailure
 	}
-	whole := *p.failure
-	whole.Outcome, whole.RetryAfter = coord.InDoubt.String(), 0
+
+	// The failure of one operation may invite a retry, which would repeat the writes of the others.
+	whole := *r.firstFailure
+	whole.Outcome = coord.InDoubt.String()
+	whole.RetryAfter = 0
 	whole.Message += fmt.Sprintf("; of %d operations, %d writes have succeeded, and %d more may take effect",
-		p.demand.Operations, p.changed, p.doubted)
+		group.demand.Operations, r.applied, r.inDoubt)
 	return &whole
 }

@@ -41,7 +41,8 @@ func (g grantGuard) Check(t *coord.Tenant) error {
 // guard returns the guard of a request, or nil if requests need no token. The guard does not refer to the Call,
 // which may be reused.
 func (c *Call) guard() guard.Guard {
-	switch m := c.Method; {
+	m := c.Method
+	switch {
 	case c.Caller == nil:
 		return nil
 	case m.access == 0: // The request is from Gate.ServeOperator, which has checked the role.

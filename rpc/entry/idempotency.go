@@ -12,14 +12,16 @@ import (
 
 // storedResponse is the form in which an idempotency record stores the response of an UpdateFunc.
 type storedResponse struct {
-	Number   *int64   `json:"number,omitempty"`  // Number is the result of an increment.
-	Rejected int      `json:"refused,omitempty"` // Rejected indexes storedErrors. The JSON name must match existing records.
+	Number *int64 `json:"number,omitempty"` // Number is the result of an increment.
+	// Rejected indexes storedErrors. The JSON name must match existing records.
+	Rejected int      `json:"refused,omitempty"`
 	Text     string   `json:"text,omitempty"`
 	Current  *Current `json:"current,omitempty"`
 	Step     *int     `json:"step,omitempty"`
 }
 
-// storedErrors lists the errors that an idempotency record can name. Records store an index, so the order must not change.
+// storedErrors lists the errors that an idempotency record can name.
+// Records store an index, so the order must not change.
 var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest}
 
 // errDuplicate marks a rejection that is the stored response of an earlier request with the same idempotency key.
@@ -35,7 +37,8 @@ func responseError(response any, duplicate bool) error {
 	return err
 }
 
-// makeIdempotent makes a conditional operation take effect at most once. The request's fingerprint is a hash of arguments.
+// makeIdempotent makes a conditional operation take effect at most once.
+// The request's fingerprint is a hash of arguments.
 func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, arguments ...any) error {
 	if idempotencyKey == "" {
 		return nil
@@ -45,8 +48,10 @@ func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, argument
 		return fmt.Errorf("fingerprint the request: %w", err)
 	}
 	sum := sha256.Sum256(text)
-	update.IdempotencyKey, update.Fingerprint = idempotencyKey, coord.Fingerprint(sum[:16])
-	update.Encode, update.Decode = EncodeResponse, DecodeResponse
+	update.IdempotencyKey = idempotencyKey
+	update.Fingerprint = coord.Fingerprint(sum[:16])
+	update.Encode = EncodeResponse
+	update.Decode = DecodeResponse
 	return nil
 }
 
@@ -55,16 +60,21 @@ func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, argument
 func EncodeResponse(response any) []byte {
 	var stored storedResponse
 	if step, ok := response.(*StepError); ok {
-		stored.Step, response = &step.Index, step.Err
+		stored.Step = &step.Index
+		response = step.Err
 	}
-	switch a := response.(type) {
+
+	switch response := response.(type) {
 	case int64:
-		stored.Number = &a
+		stored.Number = &response
 	case *rejectedError:
-		stored.Rejected, stored.Text, stored.Current = slices.Index(storedErrors, a.kind), a.text, a.current
+		stored.Rejected = slices.Index(storedErrors, response.kind)
+		stored.Text = response.text
+		stored.Current = response.current
 	case error:
-		return nil
+		return nil // A stored rejection by a limit would also fail the retries for which there is room.
 	}
+
 	b, err := json.Marshal(&stored)
 	if err != nil {
 		return nil // DecodeResponse rejects an empty response.
@@ -101,10 +111,19 @@ func doubtCopies(err error) error {
 	if !ok {
 		return err
 	}
-	switch v := judge(err); {
-	case v.reason == "SHUTTING_DOWN":
-	case v.code == Unavailable, v.code == DeadlineExceeded, v.code == Canceled, v.code == Internal,
-		v.code == Aborted && errors.Is(err, coord.ErrIdempotencyUnavailable):
+
+	clusterFailed := false
+	class := classify(err)
+	switch class.code {
+	case DeadlineExceeded, Canceled, Internal:
+		clusterFailed = true
+	case Unavailable:
+		clusterFailed = class.reason != "SHUTTING_DOWN" // A shutdown is a refusal.
+	case Aborted:
+		// Contention is a refusal, unless it has kept the request from its record.
+		clusterFailed = errors.Is(err, coord.ErrIdempotencyUnavailable)
+	}
+	if clusterFailed {
 		return &coord.WriteError{Outcome: coord.InDoubt, Err: failed.Err}
 	}
 	return err

@@ -30,12 +30,27 @@ func (g *Gate) StartIncrement(
 	g.startUpdate(ctx, o, r, update, parent, w, err)
 }
 
+// increment validates an increment, and converts it to an atomic read-modify-write request.
 func (c *Checker) increment(r *KeyRequest, by *Increment, began time.Time) (coord.UpdateRequest, error) {
 	update, err := c.update(r, began, increment(*by, r.Expiry), by)
 	update.NeedsValue = true
 	return update, cmp.Or(err, by.check(r))
 }
 
+// boundsOf returns the lowest and the highest result that an increment permits.
+func boundsOf(by Increment) (least, most int64) {
+	least = math.MinInt64
+	if by.Min != nil {
+		least = *by.Min
+	}
+	most = math.MaxInt64
+	if by.Max != nil {
+		most = *by.Max
+	}
+	return least, most
+}
+
+// check rejects the fields that an increment does not support, and bounds that permit no result.
 func (by *Increment) check(r *KeyRequest) error {
 	if r.conditional() {
 		return check.Invalid(
@@ -49,34 +64,36 @@ func (by *Increment) check(r *KeyRequest) error {
 
 // increment returns a function that adds to a number, and responds with the sum or an error.
 func increment(by Increment, expiry Expiry) coord.UpdateFunc {
-	least, most := int64(math.MinInt64), int64(math.MaxInt64)
-	if by.Min != nil {
-		least = *by.Min
-	}
-	if by.Max != nil {
-		most = *by.Max
-	}
+	least, most := boundsOf(by)
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
-		number, next := by.Initial, coord.Mutation{Kind: coord.MutationSet}
-		switch {
-		case found.Type != coord.TypeString:
+		if found.Type != coord.TypeString {
 			return reject(&found, errNotANumber, "the value is a "+found.Type.String())
-		case found.Exists:
-			var ok bool
-			if number, ok = ParseNumber(found.Value); !ok {
+		}
+
+		number := by.Initial
+		next := coord.Mutation{Kind: coord.MutationSet}
+		if found.Exists {
+			stored, ok := ParseNumber(found.Value)
+			if !ok {
 				return reject(&found, errNotANumber, "the value is not a 64-bit decimal integer")
 			}
+			number = stored
+			// If each increment renewed the TTL, the counter of a busy time window would never expire.
 			next.Expires = found.Expires
-		default:
+		} else {
 			next.Expires = expiry.End(&found, now)
 		}
+
 		sum := number + by.Delta
-		switch {
-		case by.Delta > 0 && sum < number, sum > most:
+		overflows := by.Delta > 0 && sum < number
+		if overflows || sum > most {
 			return reject(&found, errOutOfBounds, fmt.Sprintf("%d%+d is more than %d", number, by.Delta, most))
-		case by.Delta < 0 && sum > number, sum < least:
+		}
+		underflows := by.Delta < 0 && sum > number
+		if underflows || sum < least {
 			return reject(&found, errOutOfBounds, fmt.Sprintf("%d%+d is less than %d", number, by.Delta, least))
 		}
+
 		next.Value = strconv.AppendInt(nil, sum, 10)
 		return next, sum
 	}

@@ -19,11 +19,13 @@ type Method struct {
 	Name      string
 	Operation string // Operation says what the method does to keys, or is OperationAdmin for other methods.
 
-	access    access
-	roles     []string // Each of these roles permits the method, whatever access says.
-	readOnly  bool     // readOnly selects ReadTimeout.
-	deadlines bool     // deadlines is set if the method's operations get their own deadlines, so its context needs no timeout.
-	long      bool     // A long request has no timeout, and ends when the coordinator shuts down.
+	access   access
+	roles    []string // Each of these roles permits the method, whatever access says.
+	readOnly bool     // readOnly selects ReadTimeout.
+	// ownDeadlines is set if the method's operations get their own deadlines, so its context needs no timeout.
+	ownDeadlines bool
+	// longRunning is set if a request has no timeout, and ends when the coordinator shuts down.
+	longRunning bool
 	// metadataOnly is set if the response has no key or value of any tenant. Such a method is not in the audit log
 	// if it is readOnly, and its stream gets no entry in advance. By default, a role is assumed to reveal data.
 	metadataOnly bool
@@ -31,67 +33,71 @@ type Method struct {
 
 // These methods are the kinds of requests for single keys.
 var (
-	WriteKey  = &Method{Name: "WriteKeyValue", Operation: OperationWrite, access: accessTenant, deadlines: true}
-	DeleteKey = &Method{Name: "DeleteKeyValue", Operation: OperationDelete, access: accessTenant, deadlines: true}
+	WriteKey  = &Method{Name: "WriteKeyValue", Operation: OperationWrite, access: accessTenant, ownDeadlines: true}
+	DeleteKey = &Method{Name: "DeleteKeyValue", Operation: OperationDelete, access: accessTenant, ownDeadlines: true}
 	ReadKey   = &Method{
-		Name: "ReadKeyValue", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true,
+		Name: "ReadKeyValue", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true,
 	}
 
 	// WatchKeys lasts as long as the client wants.
-	WatchKeys = &Method{Name: "WatchKeys", Operation: OperationRead, access: accessTenant, readOnly: true, long: true}
+	WatchKeys = &Method{
+		Name: "WatchKeys", Operation: OperationRead, access: accessTenant, readOnly: true, longRunning: true,
+	}
 
-	IncrementKey = &Method{Name: "IncrementKeyValue", Operation: OperationWrite, access: accessTenant, deadlines: true}
+	IncrementKey = &Method{
+		Name: "IncrementKeyValue", Operation: OperationWrite, access: accessTenant, ownDeadlines: true,
+	}
 )
 
 // Transact is the method of all transactions, including read-only transactions.
-var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: accessTenant, deadlines: true}
+var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: accessTenant, ownDeadlines: true}
 
 // These methods are the kinds of batches. Each operation of a batch also counts as a request for a single key.
 var (
-	BatchWrite = &Method{Name: "BatchWrite", Operation: OperationWrite, access: accessTenant, deadlines: true}
-	BatchCalls = &Method{Name: "BatchCalls", Operation: OperationWrite, access: accessTenant, deadlines: true}
+	BatchWrite = &Method{Name: "BatchWrite", Operation: OperationWrite, access: accessTenant, ownDeadlines: true}
+	BatchCalls = &Method{Name: "BatchCalls", Operation: OperationWrite, access: accessTenant, ownDeadlines: true}
 	BatchRead  = &Method{
-		Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true,
+		Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true,
 	}
 )
 
 // FlushKeys deletes all keys of a tenant or of one database. The audit log records a flush.
-var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessWholeTenant, long: true}
+var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessWholeTenant, longRunning: true}
 
 // These are the values of Method.roles.
 var (
-	backup    = []string{auth.BackupRole}
-	monitor   = []string{auth.MonitorRole}
-	observers = slices.Concat(monitor, backup)
+	backupRoles   = []string{auth.BackupRole}
+	monitorRoles  = []string{auth.MonitorRole}
+	observerRoles = slices.Concat(monitorRoles, backupRoles)
 )
 
 var methods = slices.Concat(
 	[]*Method{
 		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
 		BatchCalls, acquireLease, importVersions,
-		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
-		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
+		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true},
+		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
 		{Name: "Explain", Operation: OperationRead, access: accessAdmin, readOnly: true},
-		{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, long: true, metadataOnly: true},
-		{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, roles: backup, long: true},
-		{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin, roles: backup},
+		{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, longRunning: true, metadataOnly: true},
+		{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, roles: backupRoles, longRunning: true},
+		{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin, roles: backupRoles},
 		{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
 	},
 	Method{Operation: OperationRead, access: accessTenant, readOnly: true}.named(
 		"ListLeases", "ListKeys", "ListHotKeys"),
-	Method{Operation: OperationRead, access: accessTenant, readOnly: true, long: true}.named(
+	Method{Operation: OperationRead, access: accessTenant, readOnly: true, longRunning: true}.named(
 		"WatchLease", "ScanKeys"),
 	Method{Operation: OperationAdmin, access: accessAdmin}.named(
 		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "RemoveStorageNode",
 		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "FinishUpgrade",
 		"SwitchIdempotencyStore", "RevokeTokens"),
 	readsMetadata(accessAdmin, nil).named("ListRevocations", "PlanNodeChange"),
-	readsMetadata(accessTenantOrAdmin, observers).named("GetTenant", "GetTenantLimits"),
-	readsMetadata(accessAdmin, observers).named("ListTenants", "GetStatus"),
-	readsMetadata(accessAdmin, monitor).named(
+	readsMetadata(accessTenantOrAdmin, observerRoles).named("GetTenant", "GetTenantLimits"),
+	readsMetadata(accessAdmin, observerRoles).named("ListTenants", "GetStatus"),
+	readsMetadata(accessAdmin, monitorRoles).named(
 		"ListStorageNodes", "GetMigrationStatus", "ListMigrations", "GetUpgradeStatus", "ListCoordinators"),
-	readsMetadata(accessAdmin, backup).named("BeginBackup", "EndBackup"),
+	readsMetadata(accessAdmin, backupRoles).named("BeginBackup", "EndBackup"),
 )
 
 // readsMetadata returns a method that changes nothing, and shows no key or value.
@@ -108,11 +114,12 @@ func (m Method) named(names ...string) (all []*Method) {
 	return all
 }
 
-var acquireLease = &Method{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, deadlines: true}
+var acquireLease = &Method{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true}
 
 var importVersions = &Method{Name: "ImportVersions", Operation: OperationAdmin, access: accessAdmin}
 
-// MethodNamed returns the method with a name, or nil. A request without a Method has no access rule and cannot be served.
+// MethodNamed returns the method with a name, or nil.
+// A request without a Method has no access rule and cannot be served.
 func MethodNamed(name string) *Method {
 	for _, m := range methods {
 		if m.Name == name {
@@ -133,14 +140,16 @@ func (m *Method) changesKeys() bool {
 	return m.Operation == OperationWrite || m.Operation == OperationDelete
 }
 
-// waits reports whether a request for m may last so long that its token must be checked meanwhile.
-func (m *Method) waits() bool { return m.long || m == acquireLease }
+// rechecksToken reports whether a request for m may last so long that its token must be checked meanwhile.
+func (m *Method) rechecksToken() bool { return m.longRunning || m == acquireLease }
 
-// byRole reports whether a role can permit a request for m, without a grant for the tenant.
-func (m *Method) byRole() bool {
+// permittedByRole reports whether a role can permit a request for m, without a grant for the tenant.
+func (m *Method) permittedByRole() bool {
 	onlyGrants := m.access == accessTenant || m.access == accessEachTenant || m.access == accessWholeTenant
 	return !onlyGrants || m.roles != nil
 }
 
 // streamsDataToRole reports whether a request for m may show keys to the holder of a role before it ends.
-func (m *Method) streamsDataToRole() bool { return m.long && m.byRole() && !m.metadataOnly }
+func (m *Method) streamsDataToRole() bool {
+	return m.longRunning && m.permittedByRole() && !m.metadataOnly
+}

@@ -34,19 +34,31 @@ type Operation struct {
 	Omitted  bool         // Omitted means that the value is larger than the client accepts.
 	Trace    *coord.Trace // Trace is nil if nothing was recorded.
 
-	// blocking is the context of a caller that waits for the result, as Gate.Write does. Otherwise blocking is nil.
-	blocking context.Context
-	gate     *Gate
-	pass     limit.Pass
-	left     atomic.Bool
-	deadline time.Time
-	maxValue int
-	raw      bool // raw is set if a collection is returned as stored, not as JSON.
-	keyed    bool // keyed is set if the request has an idempotency key.
-	held     int  // held is how many bytes of the read value count against the tenant's memory.
-	endSpan  func(Code, string)
-	waiter   Waiter
+	// The following fields say who learns of the operation's end.
+	gate    *Gate
+	waiter  Waiter
+	endSpan func(Code, string) // endSpan is nil unless the operation has its own span.
+	// blockingCtx is the context of a caller that waits for the result, as Gate.Write does. Otherwise it is nil.
+	blockingCtx context.Context
+
+	// The following fields hold the operation's share of the tenant's limits.
+	pass        limit.Pass
+	heldBytes   int         // heldBytes is how much of the read value counts as the tenant's memory, until Release.
+	leftLimiter atomic.Bool // leftLimiter is set once pass has been given back.
+
+	hasIdempotencyKey bool
+	readOptions       readOptions
 }
+
+// readOptions say how the value that a read has found becomes the response.
+type readOptions struct {
+	maxValue int       // maxValue is the size in bytes of the largest value that the client accepts, or 0 for any.
+	raw      bool      // raw is set if a collection is returned as stored, not as JSON.
+	deadline time.Time // deadline limits the wait for the conversion to JSON.
+}
+
+// accepts reports whether a value is small enough for the client.
+func (r *readOptions) accepts(value []byte) bool { return r.maxValue == 0 || len(value) <= r.maxValue }
 
 // Waiter learns that an operation has ended. Ended is called once, from any goroutine, possibly before the
 // Start method has returned. Ended must not block.
@@ -60,96 +72,163 @@ type Waiter interface{ Ended() }
 func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, parent string, w Waiter) {
 	o.Method = r.WriteMethod()
 	defer panics.Handle(func(fault error) { g.abort(o, w, fault) })
+
 	if r.conditional() {
-		update, err := g.Checker.conditional(r, o.Began)
-		g.startUpdate(ctx, o, r, update, parent, w, err)
+		// A quorum write does not see the current value, and can store only a string with a TTL.
+		update, invalid := g.Checker.conditional(r, o.Began)
+		g.startUpdate(ctx, o, r, update, parent, w, invalid)
 		return
 	}
-	write, err := g.Checker.write(r, o.Began)
-	if g.start(ctx, o, r, write.Level, &write.Deadline, parent, w, err) {
-		write.Trace = o.Trace
-		if !g.limiter.HasQuota(&o.pass, r.Tenant) || o.Group != nil && o.Group.reserved ||
-			g.limiter.Reserve(r.Tenant, g.Checker.mostNeed(r, len(r.Value))) {
-			g.engine().StartWrite(o.context(), write, o)
-		} else if o.awaitSlot(r) {
-			(&replacement{o, write}).start()
-		}
+
+	write, invalid := g.Checker.write(r, o.Began)
+	admitted := g.admit(ctx, o, r, write.Level, &write.Deadline, parent, w, invalid)
+	if !admitted {
+		return
 	}
+	write.Trace = o.Trace
+
+	reserved := g.reserveSpace(o, r)
+	if reserved {
+		g.engine().StartWrite(o.context(), write, o)
+		return
+	}
+
+	// The quota has no room for a new key. A full tenant may still replace or delete a value, so read the key first.
+	mayFetch := o.awaitSlot(r)
+	if mayFetch {
+		(&replacement{o, write}).start()
+	}
+}
+
+// reserveSpace charges the tenant's quota with the most that an unconditional write or delete can add, and reports
+// whether that fits.
+func (g *Gate) reserveSpace(o *Operation, r *KeyRequest) bool {
+	if !g.limiter.HasQuota(&o.pass, r.Tenant) {
+		return true
+	}
+	if o.Group != nil && o.Group.reserved {
+		return true // The group has paid for all its writes. A second charge could reject some of them.
+	}
+	return g.limiter.Reserve(r.Tenant, g.Checker.maxNeed(r, len(r.Value)))
 }
 
 // StartRead starts a read like StartWrite. The client accepts values of at most maxValue bytes; 0 means no limit.
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
-	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
+	o.Method = ReadKey
 	defer panics.Handle(func(fault error) { g.abort(o, w, fault) })
-	read, err := g.Checker.read(r, o.Began)
-	if g.start(ctx, o, r, read.Level, &read.Deadline, parent, w, err) && o.awaitSlot(r) {
-		read.Trace, o.deadline = o.Trace, read.Deadline
-		g.engine().Transactions.StartRead(o.context(), read, o)
+
+	read, invalid := g.Checker.read(r, o.Began)
+	admitted := g.admit(ctx, o, r, read.Level, &read.Deadline, parent, w, invalid)
+	if !admitted {
+		return
 	}
+	mayFetch := o.awaitSlot(r)
+	if !mayFetch {
+		return
+	}
+
+	read.Trace = o.Trace
+	o.readOptions = readOptions{maxValue: maxValue, raw: r.Raw, deadline: read.Deadline}
+	g.engine().Transactions.StartRead(o.context(), read, o)
 }
 
-// start checks an operation against the caller's rights and the tenant's limits, and sets up tracing. err
-// is the result of validation. If start returns false, the operation has already failed. If a caller waits for the
-// result, start lowers the deadline to that of the caller's context.
-func (g *Gate) start(
+// admit checks an operation against the caller's rights and the tenant's limits, and sets up tracing. invalid
+// is the result of validation. If admit returns false, it has ended the operation with the error.
+func (g *Gate) admit(
 	ctx context.Context, o *Operation, r *KeyRequest, level coord.Level,
-	deadline *time.Time, parent string, w Waiter, err error,
+	deadline *time.Time, parent string, w Waiter, invalid error,
 ) bool {
-	if err == nil {
-		err = g.Checker.scope(o.Caller, r.Tenant).permit(r.space, r.Key, o.Method != ReadKey)
+	if invalid != nil {
+		g.Reject(o, r, invalid, w)
+		return false
 	}
-	if err == nil && r.Trace != nil {
-		err = o.Caller.MayTrace()
-	}
-	if err != nil {
+	// Rights come before limits, or a caller could use up the rate of another tenant.
+	if err := g.authorize(o, r); err != nil {
 		g.Reject(o, r, err, w)
 		return false
 	}
-	o.gate, o.waiter, o.Tenant, o.Key, o.Trace = g, w, r.Tenant, r.Key, r.Trace
-	o.keyed = r.IdempotencyKey != ""
+
+	o.gate = g
+	o.waiter = w
+	o.Tenant = r.Tenant
+	o.Key = r.Key
+	o.Trace = r.Trace
+	o.hasIdempotencyKey = r.IdempotencyKey != ""
 	o.sample(ctx, parent, level)
-	if o.blocking != nil {
-		r.Trace, *deadline = o.Trace, limit.Earlier(ctx, *deadline)
+	if o.blockingCtx != nil {
+		// The caller of a blocking method never sees the Operation, and finds the trace in its request.
+		r.Trace = o.Trace
+		// Here ctx belongs to this request alone, not to a stream, so its deadline applies.
+		*deadline = limit.Earlier(ctx, *deadline)
 	}
-	switch {
-	case o.Group != nil:
-		o.pass = o.Group.enter(*deadline)
-	case r.renewsLease:
-		o.pass, err = g.limiter.EnterRenewal(r.Tenant, *deadline)
-	default:
-		o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, *deadline)
-	}
-	if err != nil {
+
+	if err := o.enter(r, *deadline); err != nil {
 		o.end(err)
-	} else if r.space == ofKeys {
+		return false
+	}
+	if r.space == ofKeys { // Leases and scripts must not show up among the tenant's hot keys.
 		g.Sample.Add(r.Tenant, r.Key, !o.Method.readOnly, o.Began)
 	}
-	return err == nil
+	return true
+}
+
+// authorize fails if the caller's token does not permit an operation, or the trace that the request asks for.
+func (g *Gate) authorize(o *Operation, r *KeyRequest) error {
+	writes := o.Method != ReadKey
+	if err := g.Checker.scope(o.Caller, r.Tenant).permit(r.space, r.Key, writes); err != nil {
+		return err
+	}
+	if r.Trace != nil {
+		return o.Caller.MayTrace()
+	}
+	return nil
+}
+
+// enter counts the operation as in flight until leave is called, or returns the limiter's rejection.
+func (o *Operation) enter(r *KeyRequest, deadline time.Time) (err error) {
+	switch {
+	case o.Group != nil:
+		// The group was admitted as a whole, so that no limit rejects a part of it.
+		o.pass = o.Group.enter(deadline)
+	case r.renewsLease:
+		// A holder must not lose its lease because the tenant's other clients have used up the rate.
+		o.pass, err = o.gate.limiter.EnterRenewal(r.Tenant, deadline)
+	default:
+		o.pass, err = o.gate.limiter.Enter(r.Tenant, r.sentBytes(), deadline)
+	}
+	return err
 }
 
 // awaitSlot waits until an admitted operation may fetch a value. If the result is false, the operation has ended with
 // a rejection. Only a tenant with a limit of bytes per second waits, which slows down the caller's connection.
 func (o *Operation) awaitSlot(r *KeyRequest) bool {
-	allowed := len(r.Value) + r.OtherBytes
+	// The request's own bytes were charged at its admission, and must not get it rejected now.
+	allowedDebt := r.sentBytes()
 	if o.Group != nil {
-		allowed = o.Group.demand.Bytes + limit.MaxRequestDebt
+		// The same holds for the values that the group's other operations have fetched.
+		allowedDebt = o.Group.demand.Bytes + limit.MaxRequestDebt
 	}
-	err := o.gate.limiter.AwaitSlot(&o.pass, allowed)
-	if err != nil {
+
+	if err := o.gate.limiter.AwaitSlot(&o.pass, allowedDebt); err != nil {
 		o.leave(err)
 		o.end(err)
+		return false
 	}
-	return err == nil
+	return true
 }
 
-// sample replaces o.Trace if the operation is chosen for tracing. If a caller waits for the result, ctx already has a span.
+// sample replaces o.Trace if the operation is chosen for tracing.
 func (o *Operation) sample(ctx context.Context, parent string, level coord.Level) {
+	tracing := o.gate.opts.Tracing
+	if tracing == nil {
+		return
+	}
+
 	var sampled *coord.Trace
-	switch tracing := o.gate.opts.Tracing; {
-	case tracing == nil:
-	case o.blocking != nil:
+	if o.blockingCtx != nil {
+		// The operation is a whole request, for which ctx already has a span.
 		sampled = tracing.Request(ctx, o.Tenant, o.Key, level)
-	default:
+	} else {
 		sampled, o.endSpan = tracing.Operation(ctx, parent, o.Method.Name, o.Tenant, o.Key, level)
 	}
 	o.Trace = cmp.Or(sampled, o.Trace)
@@ -158,8 +237,8 @@ func (o *Operation) sample(ctx context.Context, parent string, level coord.Level
 // context returns the context in which the operation runs. Only a caller that waits for the result can cancel it.
 func (o *Operation) context() context.Context {
 	switch {
-	case o.blocking != nil:
-		return o.blocking
+	case o.blockingCtx != nil:
+		return o.blockingCtx
 	case o.Caller != nil:
 		return &o.Caller.operations
 	}
@@ -168,12 +247,15 @@ func (o *Operation) context() context.Context {
 
 // Reject ends an operation that was not started. A protocol that calls Reject must set o.Method first.
 func (g *Gate) Reject(o *Operation, r *KeyRequest, err error, w Waiter) {
-	o.gate, o.waiter = g, w
-	// Truncate the tenant and key of a rejected request, which may be huge, because the response may be queued for long.
-	o.Tenant, o.Key = clip(r.Tenant, coord.MaxTenantBytes), clip(r.Key, coord.MaxKeyBytes)
+	o.gate = g
+	o.waiter = w
+	// The tenant and key of a rejected request may be huge, and the response may be queued for long.
+	o.Tenant = clip(r.Tenant, coord.MaxTenantBytes)
+	o.Key = clip(r.Key, coord.MaxKeyBytes)
 	o.end(err)
 }
 
+// clip shortens s. The result is a copy, so that it does not keep the memory of s alive.
 func clip(s string, most int) string { return strings.Clone(convert.Shorten(s, most)) }
 
 var _ coord.Waiter = (*Operation)(nil)
@@ -182,7 +264,7 @@ var _ coord.Waiter = (*Operation)(nil)
 func (o *Operation) Written(r coord.WriteResult, err error) {
 	o.leave(err)
 	o.Write = r
-	if o.keyed {
+	if o.hasIdempotencyKey {
 		err = doubtCopies(err)
 	}
 	o.end(err)
@@ -192,50 +274,63 @@ func (o *Operation) Written(r coord.WriteResult, err error) {
 func (o *Operation) Found(r coord.ReadResult, err error) {
 	defer panics.Handle(o.abort)
 	o.leave(err)
-	if r.Type != coord.TypeString && !o.raw && (o.maxValue == 0 || len(r.Value) <= o.maxValue) {
+
+	needsJSON := r.Type != coord.TypeString && !o.readOptions.raw
+	if needsJSON && o.readOptions.accepts(r.Value) {
 		if len(r.Value) > coord.ShortValueBytes {
-			go o.showAside(r)
+			// All tenants share the goroutine that calls Found, so a long conversion would delay them all.
+			go o.endLargeCollectionRead(r)
 			return
 		}
-		r, err = showRead(r)
+		r, err = readableResult(r)
 	}
-	o.keep(&r, err)
+	o.endRead(&r, err)
 }
 
-// showAside converts a large collection to JSON within the tenant's share of the CPU. showAside needs its own
-// goroutine, because all tenants share the goroutine that calls Found.
-func (o *Operation) showAside(r coord.ReadResult) {
+// endLargeCollectionRead waits for the tenant's share of the CPU, converts a collection to JSON, and ends the read.
+func (o *Operation) endLargeCollectionRead(r coord.ReadResult) {
 	defer panics.Handle(o.abort)
 	var err error
-	refused := o.gate.limiter.Compute(o.context(), o.Tenant, o.deadline, len(r.Value), func() { r, err = showRead(r) })
-	if refused != nil {
-		r, err = coord.ReadResult{}, refused
+	toJSON := func() { r, err = readableResult(r) }
+	rejection := o.gate.limiter.Compute(o.context(), o.Tenant, o.readOptions.deadline, len(r.Value), toJSON)
+	if rejection != nil {
+		r = coord.ReadResult{}
+		err = rejection
 	}
-	o.keep(&r, err)
+	o.endRead(&r, err)
 }
 
-// keep ends a read with a result, if the client accepts the value and the tenant has the memory.
-func (o *Operation) keep(r *coord.ReadResult, err error) {
-	if o.maxValue != 0 && len(r.Value) > o.maxValue {
+// endRead ends a read. The response has the value only if the client accepts its size and the tenant has the memory.
+func (o *Operation) endRead(r *coord.ReadResult, err error) {
+	if !o.readOptions.accepts(r.Value) {
+		// The protocol has chosen between an error and a response without the value.
 		if o.TooLarge != nil {
-			*r, err = coord.ReadResult{}, o.TooLarge
+			*r = coord.ReadResult{}
+			err = o.TooLarge
 		} else {
-			r.Value, o.Omitted = nil, true
+			r.Value = nil
+			o.Omitted = true
 		}
 	}
+
+	// The value counts until it is sent, or a client that reads no responses could fill the coordinator's memory.
 	account := o.gate.limiter.AccountOf(o.pass)
-	if !account.MayKeep(len(r.Value)) {
-		*r, err = coord.ReadResult{}, limit.ErrNoMemory
+	hasMemory := account.MayKeep(len(r.Value))
+	if !hasMemory {
+		*r = coord.ReadResult{}
+		err = limit.ErrNoMemory
 	}
-	o.held = len(r.Value)
-	account.Hold(o.held)
+	o.heldBytes = len(r.Value)
+	account.Hold(o.heldBytes)
+
 	o.Read = *r
 	o.end(err)
 }
 
 // leave tells the limiter, at most once, that the operation is no longer in flight.
 func (o *Operation) leave(err error) {
-	if !o.left.Swap(true) {
+	alreadyLeft := o.leftLimiter.Swap(true)
+	if !alreadyLeft {
 		o.gate.limiter.Leave(o.pass, 0, err)
 	}
 }
@@ -243,18 +338,23 @@ func (o *Operation) leave(err error) {
 // end reports the operation, and tells the waiter. No panic leaves end, because the caller would end the operation a
 // second time, when it may already serve another request.
 func (o *Operation) end(err error) {
+	// These run in reverse: a panic of the report becomes the result, the waiter gets the result in any case, and a
+	// panic of the waiter is only logged.
 	defer panics.Handle(o.gate.ReportPanic)
 	defer o.waiter.Ended()
 	defer panics.Handle(o.failUnreported)
-	if o.blocking != nil { // A blocking call such as Gate.Write leaves it to Gate.Serve to convert and report the error.
+
+	if o.blockingCtx != nil {
+		// A blocking call such as Gate.Write leaves it to Gate.Serve to convert and report the error.
 		o.Err = err
 		return
 	}
+
 	if err != nil {
 		o.Failure = o.fail(err)
 	}
 	if o.Group != nil {
-		o.Group.ended(o)
+		o.Group.results.add(o)
 	}
 	o.gate.report(&o.Call)
 	if o.endSpan != nil {
@@ -264,8 +364,8 @@ func (o *Operation) end(err error) {
 
 // Release frees the operation's memory. The protocol calls Release after sending or dropping the response.
 func (o *Operation) Release() {
-	if o.held > 0 {
-		o.gate.limiter.AccountOf(o.pass).Hold(-o.held)
+	if o.heldBytes > 0 {
+		o.gate.limiter.AccountOf(o.pass).Hold(-o.heldBytes)
 	}
 	*o = Operation{}
 }

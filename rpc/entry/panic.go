@@ -12,12 +12,14 @@ func (g *Gate) ReportPanic(fault error) {
 // abort ends an operation after a panic, and frees its share of the limits. The engine must not have the operation:
 // the panic came before the engine was called, from that call, or after the engine's response.
 func (g *Gate) abort(o *Operation, w Waiter, fault error) {
-	o.gate, o.waiter = g, w
+	o.gate = g
+	o.waiter = w
 	o.abort(fault)
 }
 
 func (o *Operation) abort(fault error) {
 	if o.Method.changesKeys() {
+		// The panic may have come after the write was sent.
 		fault = coord.Failed(coord.InDoubt, fault)
 	}
 	o.leave(fault)

@@ -13,7 +13,17 @@ import (
 
 // addParts gives each part what it needs. The functions look up the engine in each call, because Open replaces it.
 func (g *Gate) addParts() {
-	g.Listings = &listing.Lister{
+	g.Listings = g.newLister()
+	g.Leases = g.newLeaseService()
+	g.Scripts = g.newScriptStore()
+	g.Sample.Keyspace = func(id string) string {
+		t, _ := g.engine().Tenants.KnownTenant(id)
+		return t.Keyspace
+	}
+}
+
+func (g *Gate) newLister() *listing.Lister {
+	return &listing.Lister{
 		List: func(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 			return g.Checker.scopeOf(ctx, r.Tenant).list(ctx, g.engine(), r)
 		},
@@ -22,7 +32,10 @@ func (g *Gate) addParts() {
 		},
 		Closed: g.Traffic.Closed, Limiter: g.limiter, Timeout: g.opts.ReadTimeout,
 	}
-	g.Leases = lease.New(lease.Options{
+}
+
+func (g *Gate) newLeaseService() *lease.Service {
+	return lease.New(lease.Options{
 		Permit: func(ctx context.Context, tenant, name string, write bool) error {
 			return g.Checker.scopeOf(ctx, tenant).permit(ofLeases, name, write)
 		},
@@ -35,11 +48,10 @@ func (g *Gate) addParts() {
 		Update: g.updateInternal, ClusterVersion: g.clusterVersion, Resume: resume, NewHolder: RandomID,
 		Traffic: g.Traffic, Limiter: g.limiter, ReadTimeout: g.opts.ReadTimeout, WriteTimeout: g.opts.WriteTimeout,
 	})
-	g.Sample.Keyspace = func(id string) string {
-		t, _ := g.engine().Tenants.KnownTenant(id)
-		return t.Keyspace
-	}
-	g.Scripts = &scriptstore.Store{
+}
+
+func (g *Gate) newScriptStore() *scriptstore.Store {
+	return &scriptstore.Store{
 		MayWrite: func(ctx context.Context, tenant string) (some bool, all error) {
 			s := g.Checker.scopeOf(ctx, tenant)
 			return s.caller == nil || s.caller.principal.MayChange(tenant), s.permit(ofKeys, "", true)
@@ -72,13 +84,23 @@ func resume(ctx context.Context) error {
 
 // readInternal reads an internal key from a quorum, within the tenant's limits.
 func (g *Gate) readInternal(ctx context.Context, tenant, key string) ([]byte, error) {
-	b, r := g.block(ctx), &KeyRequest{Tenant: tenant, space: ofScripts}
+	b := g.newBlockingOperation(ctx)
 	defer b.release()
-	b.Method, b.raw = ReadKey, true
+	b.Method = ReadKey
+	b.readOptions.raw = true
+
+	r := &KeyRequest{Tenant: tenant, space: ofScripts}
 	read := coord.ReadRequest{Tenant: tenant, Key: key, Level: coord.Quorum, Deadline: b.Began.Add(g.opts.ReadTimeout)}
-	if g.start(ctx, &b.Operation, r, read.Level, &read.Deadline, "", b, check.Tenant(tenant)) && b.awaitSlot(r) {
-		g.engine().Transactions.StartRead(ctx, read, &b.Operation)
+	admitted := g.admit(ctx, &b.Operation, r, read.Level, &read.Deadline, "", b, check.Tenant(tenant))
+	if !admitted {
+		return nil, b.wait()
 	}
+	mayFetch := b.awaitSlot(r)
+	if !mayFetch {
+		return nil, b.wait()
+	}
+
+	g.engine().Transactions.StartRead(ctx, read, &b.Operation)
 	err := b.wait()
 	return b.Read.Value, err
 }
@@ -86,16 +108,23 @@ func (g *Gate) readInternal(ctx context.Context, tenant, key string) ([]byte, er
 // updateInternal runs a conditional operation on a lease or another internal key, within the tenant's limits.
 // The result has only Response and Change. A caller that needs space calls limit.Limiter.Prepare first.
 func (g *Gate) updateInternal(ctx context.Context, u coord.UpdateRequest, renewal bool) (coord.UpdateResult, error) {
-	b := g.block(ctx)
+	b := g.newBlockingOperation(ctx)
 	defer b.release()
-	r, key := &KeyRequest{Tenant: u.Tenant, SkipQuota: true, space: ofScripts, renewsLease: renewal}, u.Key
-	if u.Lease {
-		r.Key, key = u.Key, coord.LeaseKey(u.Key)
-		r.space = ofLeases
-	}
-	u.Update = g.Checker.withinLimits(u.Tenant, key, recordCharge{}, u.Update)
-	u.NeedsValue, u.Level, u.Deadline = true, coord.Quorum, b.Began.Add(g.opts.WriteTimeout)
 	b.Method = WriteKey
+
+	r := &KeyRequest{Tenant: u.Tenant, SkipQuota: true, space: ofScripts, renewsLease: renewal}
+	storedKey := u.Key
+	if u.Lease {
+		// Grants apply to the name of a lease, while the quota counts the key under which it is stored.
+		r.Key = u.Key
+		r.space = ofLeases
+		storedKey = coord.LeaseKey(u.Key)
+	}
+	u.Update = g.Checker.withinLimits(u.Tenant, storedKey, recordCharge{}, u.Update)
+	u.NeedsValue = true
+	u.Level = coord.Quorum
+	u.Deadline = b.Began.Add(g.opts.WriteTimeout)
+
 	g.startUpdate(ctx, &b.Operation, r, u, "", b, check.Tenant(u.Tenant))
 	err := b.wait()
 	return coord.UpdateResult{Response: b.Response, Change: b.Write.Change}, err

@@ -12,26 +12,36 @@ import (
 
 // growth returns how many bytes a change of a key adds to each part of a tenant's quota, negative for freed space.
 func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Need) {
-	lease := coord.IsLeaseKey(key)
-	if next.Kind == coord.MutationNone ||
-		lease && found.Exists && next.Kind == coord.MutationSet && !leaseValueGrows(found, next) {
-		return need // No change costs nothing. A lease renewal is free even if a few bytes longer, because it must not fail.
+	if next.Kind == coord.MutationNone {
+		return need
 	}
-	size, name := limit.Data, len(key)
+	isLease := coord.IsLeaseKey(key)
+	rewritesLease := isLease && found.Exists && next.Kind == coord.MutationSet
+	if rewritesLease && !leaseValueGrows(found, next) {
+		return need // A renewal is free even if it is a few bytes longer, because it must not fail.
+	}
+
+	// Internal keys and leases have their own parts of the quota, so that the tenant's data cannot keep them out.
+	valuePart := limit.Data
+	tombstonePart := limit.Names
+	keyBytes := len(key)
 	if coord.IsInternalKey(key) {
-		size, name = limit.Records, coord.HeadBytes+len(key)
+		valuePart = limit.Records
+		keyBytes += coord.HeadBytes
 	}
-	names := limit.Names
-	if lease {
-		size, names = limit.Leases, limit.LeaseNames
+	if isLease {
+		valuePart = limit.Leases
+		tombstonePart = limit.LeaseNames
 	}
+
 	if found.Exists {
-		need[size] -= int64(name + len(found.Value))
+		need[valuePart] -= int64(keyBytes + len(found.Value))
 	} else {
-		need[names] = int64(coord.HeadBytes + len(key))
+		// A new key pays for its tombstone at once, because the later deletion must not fail.
+		need[tombstonePart] = int64(coord.HeadBytes + len(key))
 	}
 	if next.Kind == coord.MutationSet {
-		need[size] += int64(name + len(next.Value))
+		need[valuePart] += int64(keyBytes + len(next.Value))
 	}
 	return need
 }
@@ -44,8 +54,8 @@ func leaseValueGrows(found *coord.State, next *coord.Mutation) bool {
 	return len(after.Value) > len(before.Value)
 }
 
-// mostGrowth returns how much a write or delete adds to a tenant's storage at most. bytes is the value's size.
-func mostGrowth(key string, bytes int, deletes bool) limit.Need {
+// maxGrowth returns how much a write or delete adds to a tenant's storage at most. bytes is the value's size.
+func maxGrowth(key string, bytes int, deletes bool) limit.Need {
 	need := limit.Need{limit.Data: int64(len(key) + bytes), limit.Names: int64(coord.HeadBytes + len(key))}
 	if deletes {
 		need[limit.Data] = -int64(len(key))
@@ -65,7 +75,8 @@ type recordCharge struct {
 
 // recordOf returns the charge for a request's record. The nodes keep stamped keys whatever the configured store.
 func (c *Checker) recordOf(idempotencyKey string, stamp coord.Stamp) recordCharge {
-	if idempotencyKey == "" || stamp == 0 && !c.opts.RecordsCount {
+	storedOnNodes := stamp != 0 || c.opts.RecordsCount
+	if idempotencyKey == "" || !storedOnNodes {
 		return recordCharge{}
 	}
 	return recordCharge{recordPart(stamp), recordBytes}
@@ -87,9 +98,9 @@ func (r recordCharge) addTo(need limit.Need, deletes bool) limit.Need {
 	return need
 }
 
-// mostNeed returns the most that a request and its record add to a tenant's storage. bytes is the value's size.
-func (c *Checker) mostNeed(r *KeyRequest, bytes int) limit.Need {
-	return c.recordOf(r.IdempotencyKey, r.Stamp).addTo(mostGrowth(r.Key, bytes, r.Delete), r.Delete)
+// maxNeed returns the most that a request and its record add to a tenant's storage. bytes is the value's size.
+func (c *Checker) maxNeed(r *KeyRequest, bytes int) limit.Need {
+	return c.recordOf(r.IdempotencyKey, r.Stamp).addTo(maxGrowth(r.Key, bytes, r.Delete), r.Delete)
 }
 
 // payment is how much of the storage quota one request has been charged. The request's function may run several times.
@@ -98,10 +109,10 @@ type payment struct{ paid limit.Need }
 // raise charges the quota with the part of need that earlier calls for the same request have not charged.
 func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error {
 	paid := p.paid
-	for r := range need {
-		if need[r] > 0 {
-			need[r] = max(need[r]-paid[r], 0)
-			paid[r] += need[r]
+	for part := range need {
+		if need[part] > 0 {
+			need[part] = max(need[part]-paid[part], 0)
+			paid[part] += need[part]
 		}
 	}
 	err := l.Store(tenant, need)
@@ -114,25 +125,29 @@ func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error 
 // withinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
 // A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
 func (c *Checker) withinLimits(tenant, key string, record recordCharge, update coord.UpdateFunc) coord.UpdateFunc {
-	var quota payment
+	var quota payment // The engine may call the function several times, but the request pays only once.
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)
-		internal := coord.IsInternalKey(key) // Leases and stored scripts have their own size limits.
-		if !internal {
+
+		if !coord.IsInternalKey(key) { // Leases and stored scripts have their own size limits.
 			c.observe(tenant, key, &found, &next)
+			if c.growsTooLarge(&found, &next) {
+				text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), c.opts.MaxValue)
+				return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
+			}
 		}
-		if len(next.Value) > max(c.opts.MaxValue, len(found.Value)) && !internal {
-			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), c.opts.MaxValue)
-			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
-		}
+
 		need := record.addTo(growth(key, &found, &next), next.Kind == coord.MutationDelete)
 		if _, rejected := response.(*rejectedError); rejected && record.bytes > 0 {
-			// The record of a failed condition contains the current value.
+			// The idempotency record of a failed condition contains the current value.
 			need[record.part] += int64(len(EncodeResponse(response)))
 		}
-		if found.Exists && found.Value == nil && len(next.Value) <= coord.ShortValueBytes {
-			need[limit.Data] = min(need[limit.Data], 0) // Only values above ShortValueBytes go unfetched, so the new value is shorter and adds no data.
+		unfetched := found.Exists && found.Value == nil
+		if unfetched && len(next.Value) <= coord.ShortValueBytes {
+			// Only values above ShortValueBytes go unfetched, so the new value is shorter and adds no data.
+			need[limit.Data] = min(need[limit.Data], 0)
 		}
+
 		if err := quota.raise(c.limiter, tenant, need); err != nil {
 			return coord.Mutation{}, err
 		}
@@ -140,18 +155,24 @@ func (c *Checker) withinLimits(tenant, key string, record recordCharge, update c
 	}
 }
 
+// growsTooLarge reports whether a change violates the size limit of values. A value that is already above the limit
+// may change as long as it does not grow, so that a client can shrink it.
+func (c *Checker) growsTooLarge(found *coord.State, next *coord.Mutation) bool {
+	return len(next.Value) > max(c.opts.MaxValue, len(found.Value))
+}
+
 // prepareQuota makes sure that an update's quota check will see current sizes of the old value and of the tenant's
 // data. The tenant must have a quota.
 func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
 	update.NeedsValue = update.NeedsValue || len(r.Value) > coord.ShortValueBytes
 	if !r.SkipQuota && !r.Delete {
-		g.limiter.Prepare(r.Tenant, g.Checker.mostNeed(r, len(r.Value)+r.OtherBytes))
+		g.limiter.Prepare(r.Tenant, g.Checker.maxNeed(r, r.sentBytes()))
 	}
 }
 
-// replacement is an unconditional write or delete that fits the storage quota only if the key already has a value, which
-// is therefore read first. The write does not become a conditional update, because a retry must find the idempotency
-// record of an earlier attempt.
+// replacement is an unconditional write or delete that fits the storage quota only if the key already has a value,
+// which is therefore read first. The write does not become a conditional update, because a retry must find the
+// idempotency record of an earlier attempt.
 type replacement struct {
 	*Operation
 	write coord.WriteRequest
@@ -165,33 +186,41 @@ func (r *replacement) start() {
 	}, r)
 }
 
-// Found receives the key's current value, checks the storage quota, and starts the write in a new goroutine, because
-// the caller of Found may hold locks.
+// Found receives the key's current value, checks the storage quota, and starts the write.
 func (r *replacement) Found(current coord.ReadResult, err error) {
 	defer panics.Handle(r.abort)
-	if err == nil || errors.Is(err, coord.ErrKeyNotFound) {
-		next := coord.Mutation{Kind: coord.MutationSet, Value: r.write.Value}
-		if r.write.Delete {
-			next.Kind = coord.MutationDelete
-		}
-		need := growth(r.write.Key, &coord.State{Exists: err == nil, Value: current.Value}, &next)
-		record := r.gate.Checker.recordOf(r.write.IdempotencyKey, r.write.Stamp)
-		err = r.gate.limiter.Store(r.write.Tenant, record.addTo(need, r.write.Delete))
+	exists := err == nil
+	if exists || errors.Is(err, coord.ErrKeyNotFound) {
+		err = r.chargeQuota(&coord.State{Exists: exists, Value: current.Value})
 	}
 	if err != nil && r.write.IdempotencyKey == "" {
 		r.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
 		return
 	}
+
+	// A write with an idempotency key may be the retry of one that took effect. Only the engine can tell, so the
+	// engine decides whether the error applies.
 	r.write.Rejection = err
-	go func() {
+	go func() { // The caller of Found may hold locks of the engine.
 		defer panics.Handle(r.abort)
 		r.gate.engine().StartWrite(r.context(), r.write, r.Operation)
 	}()
 }
 
+// chargeQuota charges the tenant's quota with what the write and its idempotency record add to the found state.
+func (r *replacement) chargeQuota(found *coord.State) error {
+	next := coord.Mutation{Kind: coord.MutationSet, Value: r.write.Value}
+	if r.write.Delete {
+		next.Kind = coord.MutationDelete
+	}
+	need := growth(r.write.Key, found, &next)
+	record := r.gate.Checker.recordOf(r.write.IdempotencyKey, r.write.Stamp)
+	return r.gate.limiter.Store(r.write.Tenant, record.addTo(need, r.write.Delete))
+}
+
 // reserveLocks reports whether the quota has room for the tombstones that locking the keys to write may leave.
 // reserveLocks also refreshes the tenant's stored size if needed, because the transaction's function must not wait.
-func (m *meter) reserveLocks() bool {
+func (m *transactionMeter) reserveLocks() bool {
 	if !m.MayWrite() {
 		return true
 	}
@@ -208,38 +237,51 @@ func (m *meter) reserveLocks() bool {
 // freeResponseBytes is how much of a stored response each deleted key pays for, besides the key's own size.
 const freeResponseBytes = 256
 
-// chargeQuota charges the quota for a transaction's changes and idempotency record, and returns the changes that the
-// engine must make. A transaction that deletes keys and adds no data needs no room for its record, unless the response
-// outweighs the deleted keys. The excess then counts against a larger bound, limit.Names or limit.Stamped.
-func (m *meter) chargeQuota(
+// chargeQuota charges the quota for a transaction's changes and receipt, and returns the changes that the engine
+// must make.
+func (m *transactionMeter) chargeQuota(
 	get func(string) (coord.State, bool), changes map[string]coord.Mutation, response any,
 ) (map[string]coord.Mutation, error) {
 	var need limit.Need
-	needed, deletes := make(map[string]coord.Mutation, len(changes)), 0
+	effective := make(map[string]coord.Mutation, len(changes))
+	deletes := 0
 	for key, change := range changes {
 		before, _ := get(key)
-		if change.Kind == coord.MutationDelete && !before.Exists {
-			continue
-		}
-		needed[key] = change
 		if change.Kind == coord.MutationDelete {
+			if !before.Exists {
+				continue // Deleting an absent key would only add a tombstone, for which there may be no room.
+			}
 			deletes++
 		}
-		for r, bytes := range growth(key, &before, &change) {
-			need[r] += bytes
+		effective[key] = change
+		for part, bytes := range growth(key, &before, &change) {
+			need[part] += bytes
 		}
 	}
-	switch {
-	case m.IdempotencyKey == "" || !m.MayWrite():
-	case deletes == 0 || need[limit.Data] > 0:
-		need[recordPart(m.Stamp)] = int64(coord.HeadBytes + len(coord.ReceiptKey(m.IdempotencyKey)) +
-			len(m.Fingerprint) + len(m.Encode(response)))
-	default:
-		part := limit.Names
-		if m.Stamp != 0 {
-			part = limit.Stamped
-		}
-		need[part] += max(int64(len(m.Encode(response))-deletes*freeResponseBytes)+need[limit.Data], 0)
+
+	leavesReceipt := m.IdempotencyKey != "" && m.MayWrite()
+	if leavesReceipt {
+		m.addReceipt(&need, deletes, len(m.Encode(response)))
 	}
-	return needed, m.quota.raise(m.gate.limiter, m.Tenant, need)
+	return effective, m.quota.raise(m.gate.limiter, m.Tenant, need)
+}
+
+// addReceipt adds the transaction's receipt to the need of its changes. deletes is the number of deleted keys.
+func (m *transactionMeter) addReceipt(need *limit.Need, deletes, responseBytes int) {
+	freesSpace := deletes > 0 && need[limit.Data] <= 0
+	if !freesSpace {
+		keyBytes := len(coord.ReceiptKey(m.IdempotencyKey))
+		need[recordPart(m.Stamp)] = int64(coord.HeadBytes + keyBytes + len(m.Fingerprint) + responseBytes)
+		return
+	}
+
+	// A full tenant must be able to delete, so the deleted keys pay for the receipt. A response that outweighs them
+	// could store any amount that way. So the excess counts, in a part with a larger bound than limit.Records.
+	part := limit.Names
+	if m.Stamp != 0 {
+		part = limit.Stamped
+	}
+	freed := -need[limit.Data]
+	excess := int64(responseBytes-deletes*freeResponseBytes) - freed
+	need[part] += max(excess, 0)
 }

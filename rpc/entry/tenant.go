@@ -13,9 +13,11 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 	if _, known := g.engine().Tenants.KnownTenant(id); known {
 		return nil
 	}
+
 	// No rate limit protects the metadata store from this lookup, so a tenant's concurrent requests share one.
 	learned := g.tenantLookups.DoChan(id, func() (_ any, err error) {
 		defer panics.Catch(&err) // DoChan would end the process.
+		// The first request's cancellation must not fail the others.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.opts.ReadTimeout)
 		defer cancel()
 		t, err := g.engine().Tenants.Tenant(ctx, id)
@@ -24,6 +26,7 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 		}
 		return nil, err
 	})
+
 	select {
 	case result := <-learned:
 		return result.Err
@@ -38,19 +41,23 @@ func (g *Gate) storedSizes(ctx context.Context, ids []string) (_ coord.StoredSiz
 		g.ReportPanic(fault)
 		err = fault
 	})
+
 	var known []coord.Tenant
-	var at []int
+	var indexInIDs []int
 	for i, id := range ids {
 		if t, ok := g.tenantToMeasure(id); ok {
-			known, at = append(known, t), append(at, i)
+			known = append(known, t)
+			indexInIDs = append(indexInIDs, i)
 		}
 	}
 	found, err := g.engine().StoredSizes(ctx, known)
 	if err != nil {
 		return coord.StoredSizes{}, err
 	}
+
+	// The limiter expects one size for each id, in the same order.
 	sizes := coord.StoredSizes{Usage: slices.Repeat([]coord.Usage{{Live: -1}}, len(ids)), Above: found.Above}
-	for n, i := range at {
+	for n, i := range indexInIDs {
 		sizes.Usage[i] = found.Usage[n]
 	}
 	return sizes, nil

@@ -23,7 +23,8 @@ type Transaction struct {
 	Timeout time.Duration
 	// Traceparent is the W3C trace context of a transaction that shares its request with others.
 	Traceparent string
-	// Budget limits the work of each call of Run. The Gate fills in Budget, and Run must pass &Budget to coord.NewDraft.
+	// Budget limits the work of each call of Run.
+	// The Gate fills in Budget, and Run must pass &Budget to coord.NewDraft.
 	Budget coord.Budget
 	// Continues marks a further attempt of a request that was already admitted, such as a script. The bytes that the
 	// earlier attempts have used must not make the rate limit reject this attempt.
@@ -67,23 +68,29 @@ func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
 // StartTransaction starts a transaction like StartWrite. Each key counts as one operation in the tenant's limits.
 // The response of the transaction's function becomes o.Response. A response that is an error fails the operation.
 func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transaction, w Waiter) {
-	o.Method, o.gate, o.waiter, o.Tenant, o.Trace = Transact, g, w, t.Tenant, t.Trace
+	o.Method = Transact
+	o.gate = g
+	o.waiter = w
+	o.Tenant = t.Tenant
+	o.Trace = t.Trace
 	defer panics.Handle(o.abort)
 	o.sample(ctx, t.Traceparent, coord.Quorum)
 	t.Trace = o.Trace
+
 	run := func() (err error) {
 		t.scope = g.Checker.scope(o.Caller, t.Tenant)
 		if err := t.scope.permitTransaction(t); err != nil {
 			return err
 		}
 		t.Result, err = g.transact(o.context(), t, o.Began, o.Group)
-		o.Response, o.Follow = t.Result.Response, t.Follow
+		o.Response = t.Result.Response
+		o.Follow = t.Follow
 		return err
 	}
 	go func() { o.end(panics.Guard(run)()) }()
 }
 
-// transact runs a transaction. A group that is not nil has already been admitted for the same keys and values.
+// transact validates, admits and runs a transaction. group is nil unless the transaction replaces a group's writes.
 func (g *Gate) transact(
 	ctx context.Context, t *Transaction, began time.Time, group *Group,
 ) (coord.TransactionResult, error) {
@@ -94,54 +101,59 @@ func (g *Gate) transact(
 	req := t.TransactionRequest
 	req.IdempotencyKey = t.scope.receiptName(t)
 	req.Deadline = limit.Earlier(ctx, deadline(began, g.opts.WriteTimeout, t.Timeout))
-	demand := limit.Demand{Operations: max(len(keys)+len(t.Leases)+len(t.Ranges), 1), Bytes: t.Bytes}
-	if t.Continues {
-		demand.Debt = limit.MaxRequestDebt
-	}
+
+	demand := t.demand(len(keys))
 	var grant *limit.Grant
 	if group != nil {
-		grant = group.grant
-	} else if grant, err = g.admitAll(ctx, t.Tenant, demand, time.Until(req.Deadline)); err != nil {
-		return coord.TransactionResult{}, err
+		grant = group.grant // The group was admitted for the same keys and values, which must not count twice.
 	} else {
+		grant, err = g.admitAll(ctx, t.Tenant, demand, time.Until(req.Deadline))
+		if err != nil {
+			return coord.TransactionResult{}, err
+		}
 		defer grant.Release()
 	}
-	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t, grant: grant}
-	failure := context.Canceled // Overload detection ignores the duration of a transaction that is rejected or panics.
-	// Only the first read of each key has been charged to the tenant's limit of bytes per second, so charge the repeats.
-	defer func() { g.limiter.Leave(pass, t.Budget.Reread, failure) }()
+
+	pass := grant.Enter(req.Deadline)
+	// A transaction that is rejected or panics leaves as cancelled, so that overload detection ignores its duration.
+	engineErr := context.Canceled
+	// The engine charges the tenant's byte rate only for the first read of each key, so Leave charges the repeats.
+	defer func() { g.limiter.Leave(pass, t.Budget.Reread, engineErr) }()
 	if err := g.limiter.AwaitSlot(&pass, t.Bytes+demand.Debt); err != nil {
 		return coord.TransactionResult{}, err
 	}
-	meter.declared = demand.Operations
-	req.Run, req.Scanned, req.Prepaid = meter.run, meter.scanned, t.Bytes
-	memory := limit.Reservation{Account: g.limiter.AccountOf(pass)}
-	defer memory.Release()
-	req.Run = t.budgeted(ctx, &req, &memory)
-	if meter.hasQuota = g.limiter.HasQuota(&pass, t.Tenant); meter.hasQuota {
-		req.LockLate = !meter.reserveLocks()
-	}
-	if t.Bytes > coord.MaxChangedBytes {
-		req.LockLate = true // The changes are probably too large, and the function shows that without any lock.
-	}
-	result, err := g.engine().Transactions.Transact(ctx, req)
-	memory.Release()
-	failure = err
+
+	meter := transactionMeter{Transaction: t, gate: g, grant: grant, declared: demand.Operations}
+	result, engineErr := meter.execute(ctx, &req, &pass)
+
+	// A failed transaction also counts for the hot keys, and its client most needs to know where to retry.
 	for i, key := range slices.Concat(t.Writes, t.Reads) {
-		g.Sample.Add(t.Tenant, key, i < len(t.Writes), began)
+		written := i < len(t.Writes)
+		g.Sample.Add(t.Tenant, key, written, began)
 	}
 	t.Follow = g.engine().Follow(t.Tenant, keys...)
+
+	if engineErr != nil {
+		return result, meter.failure(engineErr)
+	}
 	// Only a response without effects may be dropped. A script can commit without having declared a write.
 	onlyReads := !t.MayWrite() && !result.Committed
-	if err == nil && onlyReads && !g.limiter.AccountOf(pass).MayKeep(meter.found+meter.scannedBytes) {
-		return coord.TransactionResult{}, limit.ErrNoMemory
+	if onlyReads {
+		hasMemory := g.limiter.AccountOf(pass).MayKeep(meter.readBytes + meter.scannedBytes)
+		if !hasMemory {
+			return coord.TransactionResult{}, limit.ErrNoMemory
+		}
 	}
-	if err == nil {
-		err = responseError(result.Response, result.Duplicate)
-	} else if t.Encode != nil && !meter.ran {
-		err = doubtCopies(err)
+	return result, responseError(result.Response, result.Duplicate)
+}
+
+// demand returns what a transaction with a number of distinct keys asks of the tenant's limits.
+func (t *Transaction) demand(keys int) limit.Demand {
+	demand := limit.Demand{Operations: max(keys+len(t.Leases)+len(t.Ranges), 1), Bytes: t.Bytes}
+	if t.Continues {
+		demand.Debt = limit.MaxRequestDebt // The bytes of the earlier attempts must not get this one rejected.
 	}
-	return result, err
+	return demand
 }
 
 // checkTransaction validates a transaction, and returns its distinct keys.
@@ -151,7 +163,8 @@ func checkTransaction(t *Transaction) ([]string, error) {
 	}
 	keys := slices.Concat(t.Writes, t.Reads)
 	slices.Sort(keys)
-	if keys = slices.Compact(keys); len(keys)+len(t.Leases) > coord.MaxTransactionKeys {
+	keys = slices.Compact(keys)
+	if len(keys)+len(t.Leases) > coord.MaxTransactionKeys {
 		return nil, fmt.Errorf("%w: it has %d keys, want at most %d",
 			coord.ErrTransactionLimit, len(keys)+len(t.Leases), coord.MaxTransactionKeys)
 	}
@@ -163,24 +176,61 @@ func checkTransaction(t *Transaction) ([]string, error) {
 	return keys, nil
 }
 
-// meter applies the value size limit and the tenant's quota to the changes that a transaction computes. A transaction
-// that needs no more space always passes. Undeclared keys that the function uses count in the tenant's rate too.
-type meter struct {
+// transactionMeter applies the value size limit and the tenant's quota to the changes that a transaction computes.
+// A transaction that needs no more space always passes.
+// Undeclared keys that the function uses count in the tenant's rate too.
+type transactionMeter struct {
 	*Transaction
 	gate     *Gate
 	grant    *limit.Grant
-	found    int  // found is the total size of the values that the function has read.
-	ran      bool // ran is set once the function has run, which shows that the transaction had no receipt.
+	declared int // declared is the number of operations for which the transaction was admitted.
 	hasQuota bool
-	quota    payment
 
-	declared     int // declared is the number of operations for which the transaction was admitted.
+	// The engine may run the function several times. These fields cover all runs.
+	ran   bool // ran is set once the function has run, which shows that the transaction had no receipt.
+	quota payment
+
+	// These fields describe the latest run and the latest scan.
+	readBytes    int // readBytes is the total size of the values that the function has read.
 	scannedBytes int
+}
+
+// execute has the engine run an admitted transaction, within the tenant's quota and its shares of memory and CPU.
+func (m *transactionMeter) execute(
+	ctx context.Context, req *coord.TransactionRequest, pass *limit.Pass,
+) (coord.TransactionResult, error) {
+	req.Run = m.run
+	req.Scanned = m.scanned
+	req.Prepaid = m.Bytes
+	memory := limit.Reservation{Account: m.gate.limiter.AccountOf(*pass)}
+	defer memory.Release()
+	m.applyBudget(ctx, req, &memory)
+
+	m.hasQuota = m.gate.limiter.HasQuota(pass, m.Tenant)
+	if m.hasQuota {
+		// The lock of an absent key may leave a tombstone. Without room for those, only changed keys are locked.
+		reserved := m.reserveLocks()
+		req.LockLate = !reserved
+	}
+	if m.Bytes > coord.MaxChangedBytes {
+		req.LockLate = true // The changes are probably too large, and the function shows that without any lock.
+	}
+	return m.gate.engine().Transactions.Transact(ctx, *req)
+}
+
+// failure returns the client's error for a transaction that the engine has failed with err.
+func (m *transactionMeter) failure(err error) error {
+	// Until the function has run, another copy of the request may have committed and left a receipt.
+	mayHaveReceipt := m.Encode != nil && !m.ran
+	if mayHaveReceipt {
+		return doubtCopies(err)
+	}
+	return err
 }
 
 // scanned implements coord.TransactionRequest.Scanned. The engine charges for each scan, so scanned only refuses ranges
 // that the tenant's rate cannot pay for in time.
-func (m *meter) scanned(names, bytes int) error {
+func (m *transactionMeter) scanned(names, bytes int) error {
 	m.scannedBytes = bytes
 	if names < limit.NamesPerOperation {
 		return nil
@@ -188,42 +238,56 @@ func (m *meter) scanned(names, bytes int) error {
 	return m.grant.Check(m.Tenant, m.declared+names/limit.NamesPerOperation)
 }
 
-func (m *meter) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
-	get := view.Get
-	m.found, m.ran = 0, true
-	keys := map[string]struct{}{}
-	var invalid error // The transaction's function may use further keys, which were not validated with the request.
-	checked := func(key string) (coord.State, bool) {
-		invalid = cmp.Or(invalid, check.Key(key, m.Raw), m.scope.permit(ofKeys, key, false))
-		if invalid != nil {
+// run is the coord.TransactionFunc that the engine calls. It runs the client's function, and checks what that function
+// reads and changes against the caller's grants and the tenant's limits.
+func (m *transactionMeter) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+	m.readBytes = 0
+	m.ran = true
+
+	// The function may use undeclared keys, which were not checked with the request. Get cannot fail, so it shows
+	// nothing from the first invalid or forbidden key on, and the transaction fails afterwards.
+	var keyErr error
+	usedKeys := map[string]struct{}{}
+	uncheckedGet := view.Get
+	checkedGet := func(key string) (coord.State, bool) {
+		keyErr = cmp.Or(keyErr, check.Key(key, m.Raw), m.scope.permit(ofKeys, key, false))
+		if keyErr != nil {
 			return coord.State{}, false
 		}
-		keys[key] = struct{}{}
-		return get(key)
+		usedKeys[key] = struct{}{}
+		return uncheckedGet(key)
 	}
 	view.Get = func(key string) (coord.State, bool) {
-		found, ok := checked(key)
-		m.found += len(found.Value)
+		found, ok := checkedGet(key)
+		m.readBytes += len(found.Value)
 		return found, ok
 	}
+
 	changes, response, err := m.Run(view)
+	if keyErr != nil {
+		return nil, nil, keyErr
+	}
+
+	// A changed key needs a grant for writing, and its new value is known only now.
 	for key, change := range changes {
-		invalid = cmp.Or(invalid, m.scope.permit(ofKeys, key, true))
-		before, _ := checked(key)
-		if invalid != nil {
-			break
+		if err := m.scope.permit(ofKeys, key, true); err != nil {
+			return nil, nil, err
+		}
+		before, _ := checkedGet(key)
+		if keyErr != nil {
+			return nil, nil, keyErr
 		}
 		m.gate.Checker.observe(m.Tenant, key, &before, &change)
-		if len(change.Value) > max(m.gate.opts.MaxValue, len(before.Value)) {
+		if m.gate.Checker.growsTooLarge(&before, &change) {
 			return nil, nil, check.Value(change.Value, m.gate.opts.MaxValue)
 		}
 	}
-	if invalid != nil {
-		return nil, nil, invalid
-	}
-	err = cmp.Or(err, m.grant.Extend(m.Tenant, len(keys)))
+
+	// Undeclared keys count in the tenant's rate even if the function has failed, or a script could read for free.
+	rateErr := m.grant.Extend(m.Tenant, len(usedKeys))
+	err = cmp.Or(err, rateErr)
 	if err == nil && m.hasQuota {
-		changes, err = m.chargeQuota(get, changes, response)
+		changes, err = m.chargeQuota(uncheckedGet, changes, response)
 	}
 	return changes, response, err
 }

@@ -17,7 +17,7 @@ var (
 	errOutOfBounds     = errors.New("out of bounds")
 )
 
-// rejectedError is the response of an UpdateFunc that left a key unchanged, because the value did not permit the change.
+// rejectedError is the response of an UpdateFunc whose change the key's value did not permit.
 type rejectedError struct {
 	kind    error
 	text    string
@@ -41,7 +41,8 @@ type Current struct {
 	Version string // Version is empty if the key has no value.
 }
 
-// maxCurrent limits the bytes of Current.Value. gRPC sends the value as metadata, of which some clients accept only 8 KiB.
+// maxCurrent limits the bytes of Current.Value.
+// gRPC sends the value as metadata, of which some clients accept only 8 KiB.
 const maxCurrent = coord.ShortValueBytes
 
 // currentOf describes the key's current value, for the error of a conditional operation that the value did not permit.
@@ -50,7 +51,8 @@ func currentOf(found *coord.State) *Current {
 		return &Current{Absent: true}
 	}
 	c := &Current{Version: found.Change.String(), Type: TypeName(found.Type), Omitted: true}
-	// The engine does not fetch a large value unless coord.UpdateRequest.NeedsValue is set. The value then stays Omitted.
+	// The engine does not fetch a large value unless coord.UpdateRequest.NeedsValue is set.
+	// The value then stays Omitted.
 	if found.Value != nil {
 		c.Value, c.Omitted = collection.Show(found.Type, found.Value, maxCurrent)
 		c.Value = bytes.Clone(c.Value)
@@ -66,24 +68,37 @@ func (g *Gate) StartUpdate(
 	o.Method = r.WriteMethod()
 	defer panics.Handle(func(fault error) { g.abort(o, w, fault) })
 	request, err := g.Checker.update(r, o.Began, update)
-	request.NeedsValue, request.Scheduler, request.Cost = !r.Delete, g.limiter, r.Cost
+	request.NeedsValue = !r.Delete
+	request.Scheduler = g.limiter
+	request.Cost = r.Cost
 	g.startUpdate(ctx, o, r, request, parent, w, err)
 }
 
-// startUpdate starts a conditional operation, or rejects the operation if validation failed with err.
+// startUpdate starts a conditional operation, or rejects it if validation has returned the error invalid.
 func (g *Gate) startUpdate(
-	ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error,
+	ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest,
+	parent string, w Waiter, invalid error,
 ) {
-	if !g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) {
+	admitted := g.admit(ctx, o, r, update.Level, &update.Deadline, parent, w, invalid)
+	if !admitted {
 		return
 	}
 	if g.limiter.HasQuota(&o.pass, r.Tenant) {
+		// The update's function checks the quota, but must not wait for the tenant's size.
 		g.prepareQuota(r, &update)
 	}
-	if !update.NeedsValue || update.Lease || o.awaitSlot(r) {
-		update.Trace, update.Prepaid = o.Trace, len(r.Value)+r.OtherBytes
-		g.engine().Transactions.StartUpdate(o.context(), update, o.updated)
+
+	// Slots limit how many values of unknown size a tenant fetches at once. A lease is known to be small.
+	if update.NeedsValue && !update.Lease {
+		mayFetch := o.awaitSlot(r)
+		if !mayFetch {
+			return
+		}
 	}
+
+	update.Trace = o.Trace
+	update.Prepaid = r.sentBytes()
+	g.engine().Transactions.StartUpdate(o.context(), update, o.updated)
 }
 
 // updated receives the result of a conditional operation, and ends the operation.

@@ -18,9 +18,10 @@ func TypeName(t coord.ValueType) string {
 	return t.String()
 }
 
-// showRead converts the value of a read to the form that clients receive.
-func showRead(found coord.ReadResult) (_ coord.ReadResult, err error) {
-	if found.Value, err = collection.Readable(found.Type, found.Value); err != nil {
+// readableResult converts the value of a read to the form that clients receive.
+func readableResult(found coord.ReadResult) (_ coord.ReadResult, err error) {
+	found.Value, err = collection.Readable(found.Type, found.Value)
+	if err != nil {
 		return coord.ReadResult{}, fmt.Errorf("%w: %w", coord.ErrCorrupt, err)
 	}
 	if len(found.Value) > coord.MaxValueBytes {

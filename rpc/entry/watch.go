@@ -16,74 +16,113 @@ import (
 )
 
 const (
-	// A watch omits a value above maxWatchedValue bytes, so that each message fits the default size limit of gRPC clients.
+	// A watch omits a value above maxWatchedValue bytes, so that each message fits gRPC's default size limit.
 	maxWatchedValue = 2 << 20
-	// maxWatchedBytes limits the keys and values in one message of a watch, after collections have been converted to JSON.
+	// maxWatchedBytes limits the keys and values in one message of a watch, with collections counted as JSON.
 	maxWatchedBytes = maxWatchedValue + 1<<20
 	maxWatchToken   = 64 << 10
-	// pausedHeartbeat is how often a watch that waits for the byte rate sends an empty message. Clients expect one in 15 s.
+	// pausedHeartbeat is how often a watch that waits for the byte rate sends an empty message.
+	// Clients expect one in 15 s.
 	pausedHeartbeat = 10 * time.Second
 )
 
 // Watch passes the state of each changed key to send, until ctx ends, the coordinator begins to shut down, or the
 // client is too slow. With a slow client, Watch may return while send is still running.
 func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*pb.WatchKeysResponse) error) error {
-	if _, err := (&listing.Range{Tenant: req.TenantId, Prefix: req.Prefix}).Check(); err != nil {
+	watch, err := g.Checker.watch(ctx, req)
+	if err != nil {
 		return err
 	}
-	if err := g.Checker.scopeOf(ctx, req.TenantId).permit(ofKeys, req.Prefix, false); err != nil {
-		return err
-	}
-	r := coord.WatchRequest{Tenant: req.TenantId, Prefix: req.Prefix, FromNow: req.FromNow}
-	r.ListingDelay = func() time.Duration { return g.limiter.Delay(req.TenantId, 0) }
-	if req.ResumeToken != "" {
-		var err error
-		r.Token, err = base64.RawURLEncoding.DecodeString(req.ResumeToken)
-		if err != nil || len(r.Token) > maxWatchToken {
-			return check.Invalid("invalid resume_token, want one from an earlier update")
-		}
-	}
+	// A tenant in debt must not escape the pause below by starting a new watch.
 	if err := g.limiter.CheckByteRate(req.TenantId); err != nil {
 		return err
 	}
-	forward := func(u coord.WatchUpdate, sending func(bool)) error {
-		account, bytes := g.limiter.Account(req.TenantId), sizeOf(&u, true)
-		if bytes > limit.Large && !account.HasRoom(bytes) {
-			return limit.ErrNoMemory // The client can resume the watch later.
+
+	return g.Traffic.Stream(ctx, func(streamCtx context.Context, sending func(bool)) error {
+		timedSend := func(response *pb.WatchKeysResponse) error {
+			sending(true)
+			defer sending(false)
+			return send(response)
 		}
-		account.Hold(bytes)
-		defer account.Hold(-bytes)
-		g.limiter.Charge(req.TenantId, sizeOf(&u, req.IncludeValues))
-		var update *pb.WatchKeysResponse
-		show := func() { update = watchUpdate(&u, req.IncludeValues) }
-		if !req.IncludeValues || bytes <= coord.ShortValueBytes || !slices.ContainsFunc(u.Keys, isCollection) {
-			show()
-		} else if err := g.Compute(ctx, req.TenantId, time.Now(), show); err != nil {
-			return err
-		}
-		sending(true)
-		defer sending(false)
-		return send(update)
-	}
-	return g.Traffic.Stream(ctx, func(ctx context.Context, sending func(bool)) error {
-		return g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
-			err := forward(u, sending)
-			if err == nil && len(u.Keys) > 0 {
-				err = g.awaitRate(ctx, req.TenantId, func() error {
-					return forward(coord.WatchUpdate{Token: u.Token, Resync: u.Resync}, sending)
-				})
+
+		return g.engine().Watch(streamCtx, watch, func(u coord.WatchUpdate) error {
+			if err := g.sendWatchUpdate(ctx, req, u, timedSend); err != nil {
+				return err
 			}
-			return err
+			if len(u.Keys) == 0 {
+				return nil // The update has cost no bytes, so it needs no pause.
+			}
+
+			// The client would take a silent watch for a broken one, so a pause repeats the update without its keys.
+			heartbeat := func() error {
+				return g.sendWatchUpdate(ctx, req, coord.WatchUpdate{Token: u.Token, Resync: u.Resync}, timedSend)
+			}
+			return g.awaitRate(streamCtx, req.TenantId, heartbeat)
 		})
 	})
+}
+
+// watch validates a watch, checks the caller's grants, and converts the request to a coord.WatchRequest.
+func (c *Checker) watch(ctx context.Context, req *pb.WatchKeysRequest) (coord.WatchRequest, error) {
+	watched := listing.Range{Tenant: req.TenantId, Prefix: req.Prefix}
+	if _, err := watched.Check(); err != nil {
+		return coord.WatchRequest{}, err
+	}
+	if err := c.scopeOf(ctx, req.TenantId).permit(ofKeys, req.Prefix, false); err != nil {
+		return coord.WatchRequest{}, err
+	}
+
+	watch := coord.WatchRequest{Tenant: req.TenantId, Prefix: req.Prefix, FromNow: req.FromNow}
+	watch.ListingDelay = func() time.Duration { return c.limiter.Delay(req.TenantId, 0) }
+	if req.ResumeToken != "" {
+		token, err := base64.RawURLEncoding.DecodeString(req.ResumeToken)
+		if err != nil || len(token) > maxWatchToken {
+			return coord.WatchRequest{}, check.Invalid("invalid resume_token, want one from an earlier update")
+		}
+		watch.Token = token
+	}
+	return watch, nil
+}
+
+// sendWatchUpdate charges the tenant for one update of a watch, and sends the update to the client.
+func (g *Gate) sendWatchUpdate(
+	ctx context.Context, req *pb.WatchKeysRequest, u coord.WatchUpdate, send func(*pb.WatchKeysResponse) error,
+) error {
+	// The update's values stay in memory during the send, even if the client has not asked for them.
+	account := g.limiter.Account(req.TenantId)
+	heldBytes := sizeOf(&u, true)
+	if heldBytes > limit.Large && !account.HasRoom(heldBytes) {
+		return limit.ErrNoMemory // The client can resume the watch later.
+	}
+	account.Hold(heldBytes)
+	defer account.Hold(-heldBytes)
+	g.limiter.Charge(req.TenantId, sizeOf(&u, req.IncludeValues))
+
+	// Only the conversion of large collections to JSON has to wait for the tenant's share of the CPU.
+	costly := req.IncludeValues && heldBytes > coord.ShortValueBytes && slices.ContainsFunc(u.Keys, isCollection)
+	if !costly {
+		return send(watchResponse(&u, req.IncludeValues))
+	}
+	var response *pb.WatchKeysResponse
+	build := func() { response = watchResponse(&u, req.IncludeValues) }
+	if err := g.Compute(ctx, req.TenantId, time.Now(), build); err != nil {
+		return err
+	}
+	return send(response)
 }
 
 // awaitRate pauses a watch until the tenant's present overdraft of the byte rate is repaid, or the limit is raised.
 // Later overdrafts do not prolong the pause, so the watch cannot starve.
 func (g *Gate) awaitRate(ctx context.Context, tenant string, heartbeat func() error) error {
 	sent := time.Now()
-	for left := g.limiter.Debt(tenant); left > 0 && backoff.Sleep(ctx, min(left, time.Second)); {
-		left = min(left-time.Second, g.limiter.Debt(tenant))
+	remaining := g.limiter.Debt(tenant)
+	for remaining > 0 {
+		slept := backoff.Sleep(ctx, min(remaining, time.Second))
+		if !slept {
+			return nil // The context has ended, and the engine ends the watch.
+		}
+		remaining = min(remaining-time.Second, g.limiter.Debt(tenant))
+
 		if time.Since(sent) >= pausedHeartbeat {
 			if err := heartbeat(); err != nil {
 				return err
@@ -99,44 +138,63 @@ func isCollection(k coord.KeyVersion) bool { return k.Version.Type != coord.Type
 // sizeOf returns the bytes of the keys in an update, and optionally of the values.
 func sizeOf(u *coord.WatchUpdate, values bool) (bytes int) {
 	for i := range u.Keys {
-		if bytes += len(u.Keys[i].Key); values {
+		bytes += len(u.Keys[i].Key)
+		if values {
 			bytes += len(u.Keys[i].Version.Value)
 		}
 	}
 	return bytes
 }
 
-func watchUpdate(u *coord.WatchUpdate, values bool) *pb.WatchKeysResponse {
-	out := &pb.WatchKeysResponse{
-		Changes: make([]*pb.KeyChange, len(u.Keys)), Resync: u.Resync,
+// watchResponse converts an update to the message for the client. It omits the values that do not fit the message.
+func watchResponse(u *coord.WatchUpdate, includeValues bool) *pb.WatchKeysResponse {
+	response := &pb.WatchKeysResponse{
+		Changes:     make([]*pb.KeyChange, len(u.Keys)),
+		Resync:      u.Resync,
 		ResumeToken: base64.RawURLEncoding.EncodeToString(u.Token),
 	}
-	states := make([]pb.KeyChange, len(u.Keys))
+	changes := make([]pb.KeyChange, len(u.Keys)) // All changes share one allocation.
 	room := maxWatchedBytes
+
 	for i := range u.Keys {
-		v, state := &u.Keys[i].Version, &states[i]
-		out.Changes[i] = state
-		state.Key = u.Keys[i].Key
-		if v.Exists() {
-			state.Version, state.UpdatedAt = v.Change().String(), v.UpdatedAt().UnixMilli()
+		version := &u.Keys[i].Version
+		change := &changes[i]
+		response.Changes[i] = change
+		change.Key = u.Keys[i].Key
+		if version.Exists() { // A deleted key without a tombstone has no version.
+			change.Version = version.Change().String()
+			change.UpdatedAt = version.UpdatedAt().UnixMilli()
 		}
-		if state.Deleted, state.Expired = !v.HasValue(), v.Stripped; state.Deleted {
+		change.Deleted = !version.HasValue()
+		change.Expired = version.Stripped
+		if change.Deleted {
 			continue
 		}
-		state.ExpiresAtMs = Milliseconds(v.Expires)
-		state.Type = TypeName(v.Type)
-		if values && v.Type == coord.TypeString {
-			state.Value, state.ValueOmitted = collection.Show(v.Type, v.Value, min(maxWatchedValue, room))
-		} else if values {
-			shown := u.Encodings[state.Key].Get(func() []byte {
-				shown, _ := collection.Show(v.Type, v.Value, maxWatchedValue)
-				return shown
-			})
-			if state.ValueOmitted = shown == nil || len(shown) > room; !state.ValueOmitted {
-				state.Value = shown
-			}
+
+		change.ExpiresAtMs = Milliseconds(version.Expires)
+		change.Type = TypeName(version.Type)
+		if includeValues {
+			change.Value, change.ValueOmitted = watchedValue(u, &u.Keys[i], room)
 		}
-		room -= len(state.Key) + len(state.Value)
+		room -= len(change.Key) + len(change.Value)
 	}
-	return out
+	return response
+}
+
+// watchedValue returns the value of one key of an update as clients receive it, unless it needs more than room bytes.
+func watchedValue(u *coord.WatchUpdate, key *coord.KeyVersion, room int) (value []byte, omitted bool) {
+	version := &key.Version
+	if version.Type == coord.TypeString {
+		return collection.Show(version.Type, version.Value, min(maxWatchedValue, room))
+	}
+
+	// All watches of the key share one conversion to JSON, so it must not depend on the room in this message.
+	value = u.Encodings[key.Key].Get(func() []byte {
+		encoded, _ := collection.Show(version.Type, version.Value, maxWatchedValue)
+		return encoded
+	})
+	if value == nil || len(value) > room {
+		return nil, true
+	}
+	return value, false
 }

@@ -36,45 +36,55 @@ func (g *Gate) Prepare(ctx context.Context, tenant string, cost int, work func()
 // entryBytes is about the memory of a scanned name, without the bytes of the name and the value.
 const entryBytes = 160
 
-// budgeted wraps req.Run, so that t.Budget limits its work, and the transaction's values count as the tenant's memory.
-func (t *Transaction) budgeted(
-	ctx context.Context, req *coord.TransactionRequest, memory *limit.Reservation,
-) coord.TransactionFunc {
-	run, charge, deadline := req.Run, req.Scanned, req.Deadline
-	collected, scanned := 0, 0
+// applyBudget wraps the functions of req, so that t.Budget limits the work of each run, and the values that the
+// transaction fetches, scans and computes count as the tenant's memory.
+func (t *Transaction) applyBudget(ctx context.Context, req *coord.TransactionRequest, memory *limit.Reservation) {
+	var collectedBytes, scannedBytes int // The engine reports totals, not increments.
 	req.Collected = func(bytes int) error {
-		collected = bytes
-		return memory.Grow(collected + scanned)
+		collectedBytes = bytes
+		return memory.Grow(collectedBytes + scannedBytes)
 	}
+
+	checkScan := req.Scanned
 	req.Scanned = func(names, bytes int) error {
-		scanned = 2 * (bytes + names*entryBytes) // The engine compares two scans.
-		return cmp.Or(charge(names, bytes), memory.Grow(collected+scanned))
+		scannedBytes = 2 * (bytes + names*entryBytes) // The engine compares two scans.
+		return cmp.Or(checkScan(names, bytes), memory.Grow(collectedBytes+scannedBytes))
 	}
-	return func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+
+	run := req.Run
+	deadline := req.Deadline
+	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+		// A cheap run never waits. The budget asks for the tenant's turn at a CPU core once the run becomes costly.
 		hasTurn := false
+		awaitTurn := func() error {
+			err := memory.AwaitTurn(ctx, deadline)
+			hasTurn = err == nil
+			return err
+		}
 		defer func() {
 			if hasTurn {
 				memory.EndTurn()
 			}
 		}()
-		t.Budget = coord.Budget{Deadline: deadline, Reread: t.Budget.Reread, AwaitTurn: func() error {
-			err := memory.AwaitTurn(ctx, deadline)
-			hasTurn = err == nil
-			return err
-		}}
+
+		// Each run has a new budget. Only Reread adds up, because it is charged when the transaction ends.
+		t.Budget = coord.Budget{Deadline: deadline, Reread: t.Budget.Reread, AwaitTurn: awaitTurn}
 		if err := t.Budget.Spend(t.Cost); err != nil {
 			return nil, nil, err
 		}
 		changes, response, err := run(view)
+		// A budget that has failed once fails again here, so a run that was cut short cannot commit.
 		if exceeded := t.Budget.Spend(0); exceeded != nil {
 			return nil, nil, exceeded
 		}
-		bytes := collected
+
+		changedBytes := 0
 		for _, change := range changes {
-			bytes += len(change.Value)
+			changedBytes += len(change.Value)
 		}
-		if err == nil && bytes-collected <= coord.MaxChangedBytes { // Oversized changes reserve no memory, so they fail later as too large, not as a temporary overload.
-			err = memory.Grow(bytes + scanned)
+		// Oversized changes reserve no memory, so they fail later as too large, not as a temporary overload.
+		if err == nil && changedBytes <= coord.MaxChangedBytes {
+			err = memory.Grow(collectedBytes + scannedBytes + changedBytes)
 		}
 		return changes, response, err
 	}
