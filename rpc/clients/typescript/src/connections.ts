@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
-import type { Coordinator } from "./coordinators.js";
+import type { Coordinator } from "./coordinator.js";
 import { invalid } from "./errors.js";
 import { type Envelope, headersOf, type Incoming, type Message, type Reply, replyOf, targetOf } from "./http.js";
 import { Instant } from "./instant.js";

@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import type { Coordinator } from "./coordinators.js";
+import type { Coordinator } from "./coordinator.js";
 
 const MAX_KEYS = 1024;
 const MAX_KEYS_OF_CALL = 16;

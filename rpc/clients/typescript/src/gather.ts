@@ -1,6 +1,7 @@
 import { setImmediate, setTimeout } from "node:timers";
 import type { Connections } from "./connections.js";
-import type { Coordinator, Coordinators } from "./coordinators.js";
+import type { Coordinator } from "./coordinator.js";
+import type { Coordinators } from "./coordinators.js";
 import { PairDBError } from "./errors.js";
 import type { Envelope, Message, Reply } from "./http.js";
 import { Scope } from "./scope.js";

@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 import { fitsHeader } from "./arguments.js";
-import type { Coordinator } from "./coordinators.js";
+import type { Coordinator } from "./coordinator.js";
 import { invalid, type Outcome, PairDBError, type Reason } from "./errors.js";
 import type { Instant } from "./instant.js";
 import type { EntryBody } from "./value.js";

@@ -1,6 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { Connections } from "./connections.js";
-import { type Coordinator, Coordinators } from "./coordinators.js";
+import type { Coordinator } from "./coordinator.js";
+import { Coordinators } from "./coordinators.js";
 import { Tokens } from "./credentials.js";
 import { amend, hasReason, PairDBError, STORED } from "./errors.js";
 import { Gatherer, MAX_GATHERED } from "./gather.js";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import { Contention } from "../src/contention.js";
-import { Coordinator } from "../src/coordinators.js";
+import { Coordinator } from "../src/coordinator.js";
 import { clocks, proxied, testdata, withHeader } from "./support.js";
 
 const vectors = testdata<{ follow: string; best_first: string[] }[]>("rendezvous.json");
