@@ -7,7 +7,8 @@ program=$(realpath "$1") keys=${KEYS:-1000000} away=${AWAY:-300} rate=${RATE:-10
 net=127.$((RANDOM % 200 + 20)).$((RANDOM % 250)) work=$(mktemp -d) pids=()
 trap 'kill -9 "${pids[@]}" 2>/dev/null; wait 2>/dev/null; rm -rf "$work"' EXIT
 cd "$work"
-printf 'node_id = "auto"\nidempotency "cluster" {}\nmetadata "postgres" {\nurl = "%s"\nmax_connections = 15\n}\n' "$2" >c.hcl
+printf 'node_id = "auto"\nidempotency "cluster" {}\nmetadata "postgres" {\nurl = "%s"\nmax_connections = 15\n}\n' \
+	"$2" >c.hcl
 for i in 1 2 3; do echo "storage_node \"n$i\" { address = \"$net.$i:7000\" }" >>c.hcl; done
 export COORDINATOR_ADDR=$net.1:7001,$net.2:7001
 
@@ -25,7 +26,8 @@ ticks() { for pid in "${pids[@]}"; do cat "/proc/$pid/stat"; done | awk '{ sum +
 
 for i in 1 2 3; do start $i; done
 until "$program" tenant create default >/dev/null 2>&1; do sleep 1; done
-awk -v n="$keys" 'BEGIN { for (i = 0; i < n; i++) printf "{\"key\":\"k%d\",\"value_base64\":\"%0132d\"}\n", i, i }' >keys
+awk -v n="$keys" \
+	'BEGIN { for (i = 0; i < n; i++) printf "{\"key\":\"k%d\",\"value_base64\":\"%0132d\"}\n", i, i }' >keys
 "$program" load keys 2>&1 | tail -n 1
 while behind; do sleep 1; done
 

@@ -28,7 +28,8 @@ function show(s) {
   $('about').textContent = [s.version, s.started_at > 0 && `up ${duration((s.at - s.started_at) / 1000)}`,
     s.backup_at > 0 && `backup ${duration(Math.max(s.at - s.backup_at, 0) / 1000)} ago`,
     ...s.stores.map((d) => `${d.name} ${d.up ? duration(d.took_ms / 1000) : 'down'}`)].filter(Boolean).join(' · ');
-  once(showAddresses, [['gRPC', s.coordinators?.find((c) => c.id === s.node_id)?.grpc], ['Redis', s.redis], ['HTTP', s.http]]);
+  once(showAddresses,
+    [['gRPC', s.coordinators?.find((c) => c.id === s.node_id)?.grpc], ['Redis', s.redis], ['HTTP', s.http]]);
   once(showFaults, (session.replicas && s.stopped) || {});
   showTiles(s);
   if (fresh || s.points) addPoints(s.points || [], fresh);
@@ -36,12 +37,17 @@ function show(s) {
   (s.events || []).forEach(showEvent);
   once(showMigration, s.migration);
   once(showNodes, s.nodes || []);
-  once(showCoordinators, (s.coordinators || []).map((c) => [c.id + (c.id === s.node_id ? ' (this one)' : ''), c.version, duration((s.at - c.started_at) / 1000), c.grpc, c.ops]));
+  once(showCoordinators, (s.coordinators || []).map((c) => [
+    c.id + (c.id === s.node_id ? ' (this one)' : ''), c.version,
+    duration((s.at - c.started_at) / 1000), c.grpc, c.ops,
+  ]));
   once(showTenants, s.tenants || []);
   once(showRejections, s.rejections || []);
   once(showCollections, s.collections || []);
   for (const e of document.querySelectorAll('[data-total]')) e.textContent = number(s.repairs[e.dataset.total]);
-  for (const e of document.querySelectorAll('[data-transactions]')) e.textContent = number(s.transactions[e.dataset.transactions]);
+  for (const e of document.querySelectorAll('[data-transactions]')) {
+    e.textContent = number(s.transactions[e.dataset.transactions]);
+  }
   if (s.requests) {
     requests = s.requests;
     showRequests();
@@ -55,7 +61,8 @@ const withCommands = (text) => text.split('`').map((part, i) => (i % 2 ? element
 function showFindings(findings) {
   $('views').dataset.verdict = severities[findings[0].severity];
   $('verdict').replaceChildren(...findings.map((f) => element('div', { class: `finding ${severities[f.severity]}` },
-    element('h2', {}, f.what), element('p', {}, f.means), f.do && element('p', { class: 'do' }, ...withCommands(f.do)))));
+    element('h2', {}, f.what), element('p', {}, f.means),
+    f.do && element('p', { class: 'do' }, ...withCommands(f.do)))));
 }
 
 function showAddresses(all) {
@@ -74,7 +81,8 @@ function showTiles(s) {
 }
 
 function showEvent(e) {
-  $('events').prepend(element('li', { class: severities[e.severity] }, element('time', { datetime: new Date(e.at).toISOString() }, clock(e.at)), element('span', {}, e.text)));
+  $('events').prepend(element('li', { class: severities[e.severity] },
+    element('time', { datetime: new Date(e.at).toISOString() }, clock(e.at)), element('span', {}, e.text)));
   if ($('events').children.length > 200) $('events').lastChild.remove();
 }
 
@@ -83,19 +91,26 @@ function showMigration(m) {
   $('migration').hidden = !m?.of;
   if (!m?.of) return;
   $('migration').firstElementChild.value = m.part;
-  $('migration').lastElementChild.textContent = `${m.what}: ${number(m.keys)} of about ${number(m.of)} records, including internal ones`;
+  $('migration').lastElementChild.textContent =
+    `${m.what}: ${number(m.keys)} of about ${number(m.of)} records, including internal ones`;
 }
 
 function showNodes(nodes) {
   const table = $('nodes');
   table.tBodies[0].replaceChildren(...nodes.flatMap((n) => {
     const apart = Math.abs(n.clock_s) >= 2;
-    const rows = [row(table, [n.id, [n.state, { up: 'good', down: 'bad' }[n.state] || 'warn'], n.address, n.keys || n.disk ? number(n.keys) : '–',
-      [n.disk ? (n.disk * 100).toFixed(0) + ' %' : '–', n.disk > 0.85 ? 'bad' : ''], number(n.calls.per_s), duration(n.calls.p95),
-      [number(n.errors), n.errors ? 'bad' : ''], [number(n.hints) + (n.hints ? `, since ${duration(n.oldest_s)}` : ''), n.hints ? 'warn' : ''],
+    const rows = [row(table, [n.id, [n.state, { up: 'good', down: 'bad' }[n.state] || 'warn'], n.address,
+      n.keys || n.disk ? number(n.keys) : '–',
+      [n.disk ? (n.disk * 100).toFixed(0) + ' %' : '–', n.disk > 0.85 ? 'bad' : ''],
+      number(n.calls.per_s), duration(n.calls.p95),
+      [number(n.errors), n.errors ? 'bad' : ''],
+      [number(n.hints) + (n.hints ? `, since ${duration(n.oldest_s)}` : ''), n.hints ? 'warn' : ''],
       [number(n.dirty_ranges), n.dirty_ranges ? 'warn' : '']], { 'data-node': n.id, 'data-state': n.state })];
     if (n.reason) rows.push(line(table, n.reason, 'bad'));
-    if (apart) rows.push(line(table, `Its clock is ${duration(Math.abs(n.clock_s))} ${n.clock_s > 0 ? 'ahead' : 'behind'}.`, 'warn'));
+    if (apart) {
+      rows.push(line(table,
+        `Its clock is ${duration(Math.abs(n.clock_s))} ${n.clock_s > 0 ? 'ahead' : 'behind'}.`, 'warn'));
+    }
     return rows;
   }));
   if (!nodes.length) table.tBodies[0].append(line(table, 'none yet', 'dim'));
@@ -114,34 +129,48 @@ function showTenants(tenants) {
   const name = (tenant) => (session.grants.some((g) => g.tenant === tenant || g.tenant === '*')
     ? element('a', { href: link('data', { tenant }) }, tenant) : tenant);
   tenants.sort((a, b) => (b.reads + b.writes) - (a.reads + a.writes) || a.id.localeCompare(b.id));
-  table.tBodies[0].replaceChildren(...tenants.map((t) => row(table, [name(t.id), ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)), t.replication_factor || '–', number(t.reads), number(t.writes),
-    [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''], t.replication_factor ? limits(t.limits) : '–'])));
-  if (!tenants.length) table.tBodies[0].append(line(table, 'none yet; create one with: coordinator tenant create NAME', 'dim'));
-  if (tenants.length >= maxTenants) table.tBodies[0].append(line(table, 'for all tenants: coordinator tenant list', 'dim'));
+  table.tBodies[0].replaceChildren(...tenants.map((t) => row(table, [
+    name(t.id), ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)),
+    t.replication_factor || '–', number(t.reads), number(t.writes),
+    [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''],
+    t.replication_factor ? limits(t.limits) : '–'])));
+  if (!tenants.length) {
+    table.tBodies[0].append(line(table, 'none yet; create one with: coordinator tenant create NAME', 'dim'));
+  }
+  if (tenants.length >= maxTenants) {
+    table.tBodies[0].append(line(table, 'for all tenants: coordinator tenant list', 'dim'));
+  }
   [...table.querySelectorAll('a')].find((a) => a.textContent === focused)?.focus({ preventScroll: true });
 }
 
 function showRejections(rejections) {
   const table = $('rejections');
-  table.tBodies[0].replaceChildren(...rejections.slice(0, rest).map((r) => row(table, [r.reason, r.protocol, r.command || '–', number(r.count)])));
+  table.tBodies[0].replaceChildren(...rejections.slice(0, rest).map((r) =>
+    row(table, [r.reason, r.protocol, r.command || '–', number(r.count)])));
   if (!rejections.length) table.tBodies[0].append(line(table, 'none', 'dim'));
-  if (rejections.length > rest) table.tBodies[0].append(line(table, `and ${rejections.length - rest} more in the metrics`, 'dim'));
+  if (rejections.length > rest) {
+    table.tBodies[0].append(line(table, `and ${rejections.length - rest} more in the metrics`, 'dim'));
+  }
 }
 
 function showCollections(collections) {
   const table = $('collections');
   table.closest('section').hidden = !collections.length;
-  table.tBodies[0].replaceChildren(...collections.map((c) => row(table, [c.tenant, number(c.members), visible(c.key) + (c.database ? ` (database ${c.database})` : '')])));
+  table.tBodies[0].replaceChildren(...collections.map((c) =>
+    row(table, [c.tenant, number(c.members), visible(c.key) + (c.database ? ` (database ${c.database})` : '')])));
 }
 
 function showRequests() {
   const table = $('requests'), filter = $('requests-tenant'), chosen = filter.value;
   const tenants = [...new Set(requests.map((r) => r.tenant))].sort();
   if (chosen && !tenants.includes(chosen)) tenants.push(chosen);
-  filter.replaceChildren(element('option', { value: '' }, 'all tenants'), ...tenants.map((t) => element('option', {}, t)));
+  filter.replaceChildren(
+    element('option', { value: '' }, 'all tenants'),
+    ...tenants.map((t) => element('option', {}, t)));
   filter.value = chosen;
   const shown = requests.filter((r) => !chosen || r.tenant === chosen);
-  table.tBodies[0].replaceChildren(...shown.map((r) => row(table, [clock(r.last), r.operation, r.tenant, [r.outcome, r.failed ? 'bad' : ''], number(r.count),
+  table.tBodies[0].replaceChildren(...shown.map((r) => row(table, [
+    clock(r.last), r.operation, r.tenant, [r.outcome, r.failed ? 'bad' : ''], number(r.count),
     duration(r.took_ms / 1000), visible(r.key || ''), r.error])));
   if (!shown.length) table.tBodies[0].append(line(table, 'none', 'dim'));
 }
@@ -173,7 +202,12 @@ async function follow() {
       console.warn(error);
     }
     document.body.classList.add('stale');
-    once(showFindings, [{ severity: 2, what: 'This page has no connection to the coordinator.', means: 'It shows the last known state, and tries again.', do: '' }]);
+    once(showFindings, [{
+      severity: 2,
+      what: 'This page has no connection to the coordinator.',
+      means: 'It shows the last known state, and tries again.',
+      do: '',
+    }]);
     await new Promise((resume) => setTimeout(resume, backoff));
   }
 }
@@ -199,7 +233,9 @@ async function begin() {
   $('no-data').hidden = session.grants.length > 0;
   const streamed = () => {};
   offer({
-    ...(session.status && { overview: streamed, tenants: streamed, diagnosis: session.replicas ? showReplicas : streamed }),
+    ...(session.status && {
+      overview: streamed, tenants: streamed, diagnosis: session.replicas ? showReplicas : streamed,
+    }),
     ...(session.grants.length && { data: showData }),
   });
   if (session.status) follow();

@@ -7,11 +7,17 @@ const maxPoints = 720;
 
 // A chart shows lines: [title, index in a point, colour, dashed].
 const charts = [
-  { target: $('throughput'), format: number, lines: [['reads', 1, '--reads'], ['writes', 2, '--writes'], ['failures', 3, '--bad']],
+  { target: $('throughput'), format: number,
+    lines: [['reads', 1, '--reads'], ['writes', 2, '--writes'], ['failures', 3, '--bad']],
     scale: { range: (_, low, high) => [0, Math.max(high * 1.1, 10)] } },
-  { target: $('latency'), format: duration, lines: [['reads, p50', 4, '--reads', true], ['reads, p99', 5, '--reads'], ['writes, p50', 6, '--writes', true], ['writes, p99', 7, '--writes']],
-    scale: { distr: 3, range: (_, low, high) => (high > 0 ? [10 ** Math.floor(Math.log10(low)), 10 ** Math.ceil(Math.log10(high * 1.01))] : [1e-4, 1]) },
-    splits: (_, __, low, high) => Array.from({ length: Math.round(Math.log10(high / low)) + 1 }, (___, i) => low * 10 ** i) },
+  { target: $('latency'), format: duration,
+    lines: [['reads, p50', 4, '--reads', true], ['reads, p99', 5, '--reads'],
+      ['writes, p50', 6, '--writes', true], ['writes, p99', 7, '--writes']],
+    scale: { distr: 3,
+      range: (_, low, high) =>
+        (high > 0 ? [10 ** Math.floor(Math.log10(low)), 10 ** Math.ceil(Math.log10(high * 1.01))] : [1e-4, 1]) },
+    splits: (_, __, low, high) =>
+      Array.from({ length: Math.round(Math.log10(high / low)) + 1 }, (___, i) => low * 10 ** i) },
 ];
 
 const period = () => Number(document.querySelector('[name=period]:checked').value);
@@ -32,25 +38,39 @@ function alone(plot, line) {
 }
 
 function create(chart) {
-  const axis = { stroke: () => style('--dim'), grid: { stroke: () => style('--line'), width: 1 }, ticks: { show: false }, font: '12px system-ui, sans-serif' };
+  const axis = {
+    stroke: () => style('--dim'),
+    grid: { stroke: () => style('--line'), width: 1 },
+    ticks: { show: false },
+    font: '12px system-ui, sans-serif',
+  };
   chart.plot = new uPlot({
     ...size(chart.target),
     cursor: { sync: { key: 'time' }, drag: { x: false, y: false }, points: { size: 7 } },
-    scales: { x: { range: (_, low, high) => [(high || Date.now() / 1000) - period(), high || Date.now() / 1000] }, y: chart.scale },
+    scales: {
+      x: { range: (_, low, high) => [(high || Date.now() / 1000) - period(), high || Date.now() / 1000] },
+      y: chart.scale,
+    },
     axes: [
-      { ...axis, size: 30, space: 60, values: (_, marks) => marks.map((s) => clock(s * 1000, marks[1] - marks[0] < 60)) },
+      { ...axis, size: 30, space: 60,
+        values: (_, marks) => marks.map((s) => clock(s * 1000, marks[1] - marks[0] < 60)) },
       { ...axis, size: 62, space: 28, splits: chart.splits, values: (_, marks) => marks.map((v) => text(chart, v)) },
     ],
-    series: [{ label: 'time', value: (_, s) => (s ? clock(s * 1000) : 'latest') }, ...chart.lines.map(([label, , colour, dashed]) => ({
-      label, stroke: () => style(colour), width: dashed ? 1.5 : 2, dash: dashed ? [5, 4] : undefined, points: { show: () => false, filter: alone, size: 5 },
-      value: (plot, v, line, at) => text(chart, at === null ? plot.data[line].at(-1) : v),
-    }))],
+    series: [
+      { label: 'time', value: (_, s) => (s ? clock(s * 1000) : 'latest') },
+      ...chart.lines.map(([label, , colour, dashed]) => ({
+        label, stroke: () => style(colour), width: dashed ? 1.5 : 2, dash: dashed ? [5, 4] : undefined,
+        points: { show: () => false, filter: alone, size: 5 },
+        value: (plot, v, line, at) => text(chart, at === null ? plot.data[line].at(-1) : v),
+      })),
+    ],
   }, data(chart), chart.target);
   new ResizeObserver(() => chart.target.clientWidth && chart.plot.setSize(size(chart.target))).observe(chart.target);
   // The arrow keys move the cursor from point to point.
   chart.target.tabIndex = 0;
   chart.target.setAttribute('role', 'group');
-  chart.target.setAttribute('aria-label', `${chart.target.previousElementSibling.textContent} over time; arrow keys show the values`);
+  chart.target.setAttribute('aria-label',
+    `${chart.target.previousElementSibling.textContent} over time; arrow keys show the values`);
   chart.target.addEventListener('keydown', (event) => {
     const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key], last = chart.plot.data[0].length - 1;
     if (!by || last < 0) return;
@@ -73,4 +93,5 @@ export function addPoints(more, restart) {
 
 charts.forEach(create);
 $('period').addEventListener('change', redraw);
-matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => charts.forEach((c) => c.plot.redraw(false)));
+matchMedia('(prefers-color-scheme: dark)')
+  .addEventListener('change', () => charts.forEach((c) => c.plot.redraw(false)));

@@ -27,14 +27,18 @@ export function offerTenants(ids) {
   tenants = [...new Set([...session.grants.map((g) => g.tenant), ...ids])]
     .filter((id) => id !== '*' && grantsOf(id).length);
   $('tenant-names').replaceChildren(...tenants.map((id) => element('option', { value: id })));
-  if (first && tenants.length && currentView() === 'data' && !location.hash.includes('tenant=')) go(location.hash, true);
+  if (first && tenants.length && currentView() === 'data' && !location.hash.includes('tenant=')) {
+    go(location.hash, true);
+  }
 }
 
 export function showData(state) {
   clearTimeout(typing);
   if (!state) return;
   at = { tenant: tenants.includes('default') ? 'default' : tenants[0] ?? 'default', ...state };
-  for (const name of ['tenant', 'show', 'prefix', 'folders', 'start', 'end']) form.elements[name].value = at[name] ?? '';
+  for (const name of ['tenant', 'show', 'prefix', 'folders', 'start', 'end']) {
+    form.elements[name].value = at[name] ?? '';
+  }
   form.elements.reverse.checked = !!at.reverse;
   if (at.start || at.end || at.reverse) $('range').open = true;
   $('new').hidden = !grantsOf(at.tenant).some((g) => g.write);
@@ -151,7 +155,8 @@ async function showFigures() {
 
 function showUsage({ stored_bytes: stored, in_force: l }) {
   const quota = l.stored_bytes > 0;
-  $('stored').textContent = (stored === undefined ? '–' : bytes(stored)) + (quota ? ` of ${bytes(l.stored_bytes)}` : '');
+  $('stored').textContent =
+    (stored === undefined ? '–' : bytes(stored)) + (quota ? ` of ${bytes(l.stored_bytes)}` : '');
   $('quota').hidden = !quota;
   $('quota').value = quota ? (stored ?? 0) / l.stored_bytes : 0;
   $('limits').textContent = limits({
@@ -162,7 +167,8 @@ function showUsage({ stored_bytes: stored, in_force: l }) {
 function showHot({ keys = [], seconds }) {
   const total = (k) => (k.reads ?? 0) + (k.writes ?? 0);
   $('hot').hidden = !keys.length;
-  $('hot-note').textContent = `${keys.length ? 'From a sample of the' : 'No requests in the'} last ${seconds} s at this coordinator.`;
+  $('hot-note').textContent =
+    `${keys.length ? 'From a sample of the' : 'No requests in the'} last ${seconds} s at this coordinator.`;
   $('hot').tBodies[0].replaceChildren(...keys.slice(0, 5).map((k) => {
     const key = visible(k.key);
     const name = k.database ? `${key} (database ${k.database})` : element('a', { href: here({ key }) }, key);

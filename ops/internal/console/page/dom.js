@@ -25,16 +25,20 @@ export const line = (table, text, style) =>
 
 // visible writes the control characters of a key as \xNN, and other invisible ones as \u{NNNN}. fromVisible is its
 // inverse. A browser hides such characters or lets them reverse the text, and a text field drops line breaks.
-export const visible = (key) => key.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|\\(?=x[0-7][0-9a-f]|u\{[0-9a-f]{2,5}\})/gu, (c) => {
-  const code = c.codePointAt().toString(16).padStart(2, '0');
-  return c < '\x80' ? `\\x${code}` : `\\u{${code}}`;
-});
+export const visible = (key) =>
+  key.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|\\(?=x[0-7][0-9a-f]|u\{[0-9a-f]{2,5}\})/gu, (c) => {
+    const code = c.codePointAt().toString(16).padStart(2, '0');
+    return c < '\x80' ? `\\x${code}` : `\\u{${code}}`;
+  });
 export const fromVisible = (text) =>
-  text.replace(/\\x([0-7][0-9a-f])|\\u\{([0-9a-f]{2,5})\}/g, (_, ascii, other) => String.fromCodePoint(parseInt(ascii ?? other, 16)));
+  text.replace(/\\x([0-7][0-9a-f])|\\u\{([0-9a-f]{2,5})\}/g,
+    (_, ascii, other) => String.fromCodePoint(parseInt(ascii ?? other, 16)));
 
 export function number(n) {
   const a = Math.abs(n);
-  for (const [size, unit] of [[1e9, ' G'], [1e6, ' M'], [1e4, ' k']]) if (a >= size) return (n / (size === 1e4 ? 1e3 : size)).toFixed(1) + unit;
+  for (const [size, unit] of [[1e9, ' G'], [1e6, ' M'], [1e4, ' k']]) {
+    if (a >= size) return (n / (size === 1e4 ? 1e3 : size)).toFixed(1) + unit;
+  }
   if (a >= 100 || Number.isInteger(n)) return n.toFixed(0);
   return n.toFixed(a >= 10 ? 1 : 2);
 }
@@ -53,7 +57,9 @@ export function duration(seconds) {
 }
 
 export const clock = (millis, seconds = true) =>
-  new Date(millis).toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit', ...(seconds && { second: '2-digit' }) });
+  new Date(millis).toLocaleTimeString('en-GB', {
+    hour: '2-digit', minute: '2-digit', ...(seconds && { second: '2-digit' }),
+  });
 
 // timeLeft formats the time until an expiry, by the clock of the browser.
 export const timeLeft = (millis) => (millis ? duration(Math.max((millis - Date.now()) / 1000, 1)) : '–');

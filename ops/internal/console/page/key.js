@@ -6,7 +6,9 @@ import { drawTrace } from './trace.js';
 import { go, link } from './views.js';
 
 const post = (path, question, signal) =>
-  request(path, { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(question), signal });
+  request(path, {
+    method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(question), signal,
+  });
 const ask = async (path, question) => (await post(path, question)).json();
 
 let shown, watch; // the question whose response is shown, and what ends the watch of its key
@@ -69,7 +71,8 @@ $('key-trace').addEventListener('click', async () => {
   if (!$('key-form').reportValidity()) return;
   $('key-error').textContent = '';
   try {
-    const level = $('key-level').value, question = { tenant: $('key-tenant').value, key: fromVisible($('key-key').value), consistency: level };
+    const level = $('key-level').value,
+      question = { tenant: $('key-tenant').value, key: fromVisible($('key-key').value), consistency: level };
     drawTrace($('trace'), await ask('console/trace', question), level);
   } catch (error) {
     $('key-error').textContent = error.message;
@@ -77,17 +80,24 @@ $('key-trace').addEventListener('click', async () => {
   }
 });
 
-const relations = { highest: ['the newest version', 'good'], outdated: ['outdated', 'warn'], concurrent: ['in conflict, will be replaced', 'bad'] };
+const relations = {
+  highest: ['the newest version', 'good'],
+  outdated: ['outdated', 'warn'],
+  concurrent: ['in conflict, will be replaced', 'bad'],
+};
 
 function showKey(a) {
   const replicas = a.copies.map((c) => c.node);
   $('key-result').hidden = false;
   drawRing($('ring'), a.ring, a.place, replicas);
-  $('key-where').textContent = `A read asks ${a.replicas.map((r) => (r.standing === 'preferred' ? r.node : `${r.node} (${r.standing})`)).join(', then ')}. ` +
+  $('key-where').textContent = `A read asks ${
+    a.replicas.map((r) => (r.standing === 'preferred' ? r.node : `${r.node} (${r.standing})`)).join(', then ')
+  }. ` +
     `The position on the ring follows from the key (token ${a.token}).`;
   $('copies').replaceChildren(...a.copies.map((c, i) => {
     const list = element('dl');
-    const add = (name, value, style) => value && list.append(element('dt', {}, name), element('dd', { class: style }, value));
+    const add = (name, value, style) =>
+      value && list.append(element('dt', {}, name), element('dd', { class: style }, value));
     add('holds', c.error ? 'no response' : c.held, c.error ? 'bad' : '');
     add('error', c.error, 'bad');
     add('is', ...(relations[c.relation] || []));
@@ -98,8 +108,11 @@ function showKey(a) {
     add('clock', c.clock);
     add('responded in', duration(c.took_ms / 1000));
     if (c.type) add('type', c.type);
-    if (c.held === 'value') add('size', `${c.size} ${c.size === 1 ? 'byte' : 'bytes'}${c.binary ? ', in hexadecimal' : ''}`);
-    const card = element('div', { class: 'copy', 'data-copy': c.node, 'data-relation': c.relation }, element('h3', {}, c.node), list);
+    if (c.held === 'value') {
+      add('size', `${c.size} ${c.size === 1 ? 'byte' : 'bytes'}${c.binary ? ', in hexadecimal' : ''}`);
+    }
+    const card = element('div', { class: 'copy', 'data-copy': c.node, 'data-relation': c.relation },
+      element('h3', {}, c.node), list);
     card.style.borderLeftColor = nodeColor(i);
     if (c.held === 'value') card.append(element('pre', { tabindex: 0 }, c.value));
     return card;

@@ -35,7 +35,10 @@ export function drawRing(target, ring, place, replicas) {
   const [x1, y1] = at(62, place), [x2, y2] = at(106, place);
   target.replaceChildren(...ring.nodes.map((id, i) => {
     const n = replicas.indexOf(id);
-    return svg('path', { d: paths[i], 'data-node': id, fill: n < 0 ? 'var(--line)' : nodeColor(n) }, svg('title', {}, id));
-  }), svg('text', { 'text-anchor': 'middle', y: -2 }, `${replicas.length} of ${ring.nodes.length}`), svg('text', { 'text-anchor': 'middle', y: 14 }, 'nodes hold it'),
-  svg('line', { x1, y1, x2, y2, stroke: 'var(--text)', 'stroke-width': 3 }), svg('circle', { cx: x2, cy: y2, r: 5, fill: 'var(--text)', id: 'ring-key' }));
+    return svg('path', { d: paths[i], 'data-node': id, fill: n < 0 ? 'var(--line)' : nodeColor(n) },
+      svg('title', {}, id));
+  }), svg('text', { 'text-anchor': 'middle', y: -2 }, `${replicas.length} of ${ring.nodes.length}`),
+  svg('text', { 'text-anchor': 'middle', y: 14 }, 'nodes hold it'),
+  svg('line', { x1, y1, x2, y2, stroke: 'var(--text)', 'stroke-width': 3 }),
+  svg('circle', { cx: x2, cy: y2, r: 5, fill: 'var(--text)', id: 'ring-key' }));
 }

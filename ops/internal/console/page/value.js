@@ -102,7 +102,8 @@ async function change(method, parameters, body) {
   const asked = shown, headers = shown.version ? { 'If-Match': `"${shown.version}"` } : { 'If-None-Match': '*' };
   try {
     await request(api(shown.tenant, 'keys/', parameters), { method, headers, body });
-    $('notice').replaceChildren(element('p', {}, `${method === 'PUT' ? 'Saved' : 'Deleted'} ${visible(parameters.key)}`));
+    $('notice').replaceChildren(
+      element('p', {}, `${method === 'PUT' ? 'Saved' : 'Deleted'} ${visible(parameters.key)}`));
     if (asked === shown) close(method === 'PUT' ? parameters.key : '', true);
   } catch (error) {
     if (asked === shown) $('value-error').textContent = explain(error);
@@ -115,7 +116,8 @@ async function change(method, parameters, body) {
 function explain(error) {
   if (error.status === 412 && !shown.version) return 'A key with this name exists already.';
   if (error.status === 412) {
-    return `The key has changed since it was shown, and was left alone. ${editor.hidden ? 'Reload' : 'Cancel'} to see it.`;
+    return 'The key has changed since it was shown, and was left alone. ' +
+      `${editor.hidden ? 'Reload' : 'Cancel'} to see it.`;
   }
   const refused = error.outcome ? error.outcome === 'not_applied' : error.status < 500;
   return refused ? error.message : `The change may have taken effect, or not. ${error.message}`;
@@ -125,7 +127,8 @@ editor.addEventListener('submit', (event) => {
   event.preventDefault();
   const { key, value, ttl } = editor.elements, time = ttl.value.trim();
   const expiry = { ttl: time !== 'never' && time, keep_ttl: !time && !!shown.version };
-  change('PUT', { key: fromVisible(key.value), ...expiry }, new Blob([value.value], { type: 'application/octet-stream' }));
+  change('PUT', { key: fromVisible(key.value), ...expiry },
+    new Blob([value.value], { type: 'application/octet-stream' }));
 });
 editor.elements.value.addEventListener('input', ({ target: { value } }) => {
   const broken = /^\s*[{[]/.test(value) && value.length <= maxShown && !formatJSON(value);

@@ -46,7 +46,10 @@ type Details = Partial<Omit<PairDBError, "name" | "message" | "stack" | "reason"
 export class PairDBError extends Error {
   override readonly name: string = "PairDBError";
   readonly reason: Reason;
-  /** The outcome of all attempts of this call together. An earlier call with the same idempotency key stays in doubt. */
+  /**
+   * The outcome of all attempts of this call together.
+   * An earlier call with the same idempotency key stays in doubt.
+   */
   declare readonly outcome?: Outcome;
   /** How often the request was tried. */
   declare readonly attempts?: number;

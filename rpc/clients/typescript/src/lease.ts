@@ -23,7 +23,10 @@ export interface LeaseOptions extends CallOptions {
   holder?: string | undefined;
   /** Up to 1 KiB of text that others see, such as the holder's address. */
   value?: string | undefined;
-  /** By default, the call outwaits holders, outages and `timeout`. With false, a taken lease fails with `LEASE_HELD`. */
+  /**
+   * By default, the call outwaits holders, outages and `timeout`.
+   * With false, a taken lease fails with `LEASE_HELD`.
+   */
   wait?: boolean | undefined;
 }
 

@@ -39,7 +39,10 @@ export const DEAD = "127.0.0.1:2";
 /** The network between a client and a coordinator. */
 export class Link {
   address = "";
-  /** With `silent`, requests vanish. With `lossy`, requests arrive, and the connection breaks instead of the response. */
+  /**
+   * With `silent`, requests vanish.
+   * With `lossy`, requests arrive, and the connection breaks instead of the response.
+   */
   state: "up" | "silent" | "lossy" = "up";
   connections = 0;
   /** All that the client has sent. */
