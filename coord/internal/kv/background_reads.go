@@ -27,10 +27,12 @@ func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key)
 		}
 		o := x.open(opRead, v, k.Tenant, k.Name, coord.Quorum, time.Time{})
 		o.waiter = resultWaiter(results)
-		o.takeRead(nil, protocol.ReadOptions{Mode: mode, AwaitRepair: true, Transfer: k.Transfer})
+		o.prepareRead(nil, protocol.ReadOptions{Mode: mode, AwaitRepair: true, Transfer: k.Transfer})
 		o.start()
 		started++
 	}
+
+	// Even if a shutdown has refused the later reads, the earlier ones still write to their Key.Transfer.
 	for range started {
 		r := <-results
 		bytes += int64(r.bytes)
@@ -73,8 +75,10 @@ func (x *Executor) StartTransfer(
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
+
 	v, t, ok := x.cluster.Tenants.Ready(ctx, tenant)
 	if !ok {
+		// Loading the tenant may block. The second start counts the read as in flight again.
 		x.cluster.InFlight.End()
 		go func() {
 			if _, _, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{}); err != nil {
@@ -85,8 +89,10 @@ func (x *Executor) StartTransfer(
 		}()
 		return
 	}
+
 	o := x.open(opRead, v, t, key, coord.Quorum, time.Time{})
-	o.waiter, o.meter.requests = w, 1
-	o.takeRead(nil, protocol.ReadOptions{Mode: mode, Transfer: into})
+	o.waiter = w
+	o.meter.requests = 1 // The tenant pays for the value, as for a read of a client.
+	o.prepareRead(nil, protocol.ReadOptions{Mode: mode, Transfer: into})
 	o.start()
 }

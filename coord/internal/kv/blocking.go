@@ -31,7 +31,8 @@ func (x *Executor) Read(
 func (x *Executor) Update(ctx context.Context, req coord.UpdateRequest) (result coord.UpdateResult, err error) {
 	done := make(chan struct{})
 	x.StartUpdate(ctx, req, func(r coord.UpdateResult, failure error) {
-		result, err = r, failure
+		result = r
+		err = failure
 		close(done)
 	})
 	<-done
@@ -54,13 +55,15 @@ func newFuture() any { return &future{done: make(chan struct{}, 1)} }
 
 // Written implements coord.Waiter.
 func (f *future) Written(r coord.WriteResult, err error) {
-	f.response.write, f.response.err = r, err
+	f.response.write = r
+	f.response.err = err
 	f.done <- struct{}{}
 }
 
 // Found implements coord.Waiter.
 func (f *future) Found(r coord.ReadResult, err error) {
-	f.response.read, f.response.err = r, err
+	f.response.read = r
+	f.response.err = err
 	f.done <- struct{}{}
 }
 

@@ -8,42 +8,45 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// takeFunctions checks whether the requests' UpdateFuncs are so costly that they must wait for a CPU core (see
-// moveAside), now or once a long value arrives. The caller holds mu.
-func (o *operation) takeFunctions(requests []*protocol.UpdateRequest) {
+// weighFunctions checks whether the requests' UpdateFuncs are so costly that they must wait for a CPU core (see
+// scheduleFunctions), now or once a long value arrives. The caller holds mu.
+func (o *operation) weighFunctions(requests []*protocol.UpdateRequest) {
 	cost := 0
-	for _, t := range requests {
-		if t.Request.Scheduler != nil {
-			o.inline, cost = requests, cost+t.Request.Cost
+	for _, request := range requests {
+		if request.Request.Scheduler != nil {
+			o.unscheduled = requests
+			cost += request.Request.Cost
 		}
 	}
 	if cost > coord.CheapBytes {
-		o.moveAside()
+		o.scheduleFunctions()
 	}
 }
 
-// moveAside makes the update's UpdateFuncs wait for a CPU core (coord.Scheduler). The functions then hold mu for
-// long, so every later reply gets its own goroutine, and does not block the goroutines that deliver the replies of
+// scheduleFunctions makes the update's UpdateFuncs wait for a CPU core (coord.Scheduler). The functions then hold mu
+// for long, so every later reply gets its own goroutine, and does not block the goroutines that deliver the replies of
 // all tenants. The caller holds mu.
-func (o *operation) moveAside() {
-	for _, t := range o.inline {
-		if t.Request.Scheduler != nil {
-			t.Request.Update = scheduled(t.Request)
+func (o *operation) scheduleFunctions() {
+	for _, request := range o.unscheduled {
+		if request.Request.Scheduler != nil {
+			request.Request.Update = scheduled(request.Request)
 		}
 	}
-	o.inline = nil
-	o.aside.Store(true)
+	o.unscheduled = nil
+	o.costly.Store(true)
 }
 
-// scheduled returns an UpdateFunc that runs r.Update once r.Scheduler has granted the tenant a CPU core. A cheap call runs
-// at once, because each request of a hot key would otherwise wait in turn for the tenant's costly work.
+// scheduled returns an UpdateFunc that runs r.Update once r.Scheduler has granted the tenant a CPU core. A cheap call
+// runs at once, because each request of a hot key would otherwise wait in turn for the tenant's costly work.
 func scheduled(r coord.UpdateRequest) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (change coord.Mutation, response any) {
 		if r.Cost+len(found.Value) <= coord.CheapBytes {
 			return r.Update(found, now)
 		}
+
 		work := func() { change, response = r.Update(found, now) }
-		if err := r.Scheduler.Compute(context.Background(), r.Tenant, r.Deadline, len(found.Value), work); err != nil {
+		err := r.Scheduler.Compute(context.Background(), r.Tenant, r.Deadline, len(found.Value), work)
+		if err != nil {
 			return coord.Mutation{}, err
 		}
 		return change, response

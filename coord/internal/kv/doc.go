@@ -1,5 +1,6 @@
 // Package kv runs the state machines of package protocol over real replicas and the idempotency store. The package
-// serves the reads, writes, updates and listings of clients, and reads keys for repair, rebalancing, backups and watches.
+// serves the reads, writes, updates and listings of clients, and reads keys for repair, rebalancing, backups and
+// watches.
 //
 // The invariants:
 //

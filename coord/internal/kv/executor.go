@@ -28,7 +28,7 @@ type Options struct {
 	Events         coord.Events
 	// Conflict is hotkey.Tracker.Conflict.
 	Conflict func(tenant, key string, remote bool)
-	// Nested is set if the operations are steps of another Executor's operations, and so must run during a shutdown too.
+	// Nested is set if the operations are steps of another Executor's operations, and so run during a shutdown too.
 	Nested bool
 }
 
@@ -40,20 +40,26 @@ type Executor struct {
 
 	env     protocol.Environment
 	queue   Queue     // queue orders the conditional operations on each key.
-	rings   rings     // rings holds the operations that wait for a newer ring.
+	rings   ringWaits // rings holds the operations that wait for a newer ring.
 	pool    sync.Pool // pool holds *operation values.
-	futures sync.Pool
+	futures sync.Pool // futures holds *future values.
 
-	charge         atomic.Pointer[func(tenant string, bytes int)] // charge bills a tenant for bytes, and is nil before ChargeTo.
-	reservesSlowly atomic.Bool                                    // reservesSlowly is set while the idempotency store is slow (see operation.standAside).
+	// charge bills a tenant for bytes, and is nil before ChargeTo.
+	charge atomic.Pointer[func(tenant string, bytes int)]
+	// reservesSlowly is set while the idempotency store is slow (see operation.reserveOrYield).
+	reservesSlowly atomic.Bool
 }
 
 // New returns an Executor that passes the versions that replicas have missed to hints, for hinted handoff.
 // Operations that meet a newer ring continue only while Run is running.
 func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor {
 	return &Executor{
-		options: options, cluster: c, handoff: hints, env: protocol.NewEnvironment(c.HLC, protocol.MaxHedges),
-		rings: rings{wake: make(chan struct{}, 1), doubted: make(chan struct{}, 1)},
-		pool:  sync.Pool{New: func() any { return new(operation) }}, futures: sync.Pool{New: newFuture},
+		options: options,
+		cluster: c,
+		handoff: hints,
+		env:     protocol.NewEnvironment(c.HLC, protocol.MaxHedges),
+		rings:   ringWaits{wake: make(chan struct{}, 1), checkWanted: make(chan struct{}, 1)},
+		pool:    sync.Pool{New: func() any { return new(operation) }},
+		futures: sync.Pool{New: newFuture},
 	}
 }

@@ -18,34 +18,48 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 		return coord.Explanation{}, err
 	}
 	defer x.cluster.InFlight.End()
+
 	v, t, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{})
 	if err != nil {
 		return coord.Explanation{}, err
 	}
 	level = cmp.Or(level, x.options.DefaultLevel)
-	peers := v.Natural(ring.KeyToken(tenant, key), t.ReplicationFactor)
-	natural := slices.Clone(peers)
+
+	// Rank sorts the replicas as a request would. A replica's Place refers to the order on the ring.
+	token := ring.KeyToken(tenant, key)
+	peers := v.Natural(token, t.ReplicationFactor)
+	ringOrder := slices.Clone(peers)
 	now := x.cluster.Clock.Now()
 	down := make([]error, len(peers))
 	cluster.Rank(peers, now, level, down)
+
 	backlogs := x.handoff.Backlogs()
 	e := coord.Explanation{
-		Epoch: v.Topology.Epoch, Token: ring.KeyToken(tenant, key),
-		ReplicationFactor: t.ReplicationFactor, Level: level,
-		HedgeAfter: cluster.HedgeAfter(peers, protocol.Needed(level, t.ReplicationFactor)),
+		Epoch:             v.Topology.Epoch,
+		Token:             token,
+		ReplicationFactor: t.ReplicationFactor,
+		Level:             level,
+		HedgeAfter:        cluster.HedgeAfter(peers, protocol.Needed(level, t.ReplicationFactor)),
 	}
+
 	best := cluster.BestMeans(peers)
 	votes := v.Votes(x.cluster.NodeStates(v, nil))
 	for _, p := range peers {
-		reads, writes := votes.Fault(p, e.Token)
+		readFault, writeFault := votes.Fault(p, e.Token)
 		e.Replicas = append(e.Replicas, coord.ExplainedReplica{
-			Node: *v.Topology.Node(p.Node.ID), Place: slices.Index(natural, p) + 1,
-			Standing:    p.Standing(now, level, best, writes),
-			Unavailable: writes, ServesReads: reads == nil && writes != nil,
-			Latency: time.Duration(p.Mean.Load()), P95: time.Duration(p.P95.Load()),
-			Outstanding: int(p.Outstanding.Load()), Backlog: backlogs[p.Node.ID],
+			Node:        *v.Topology.Node(p.Node.ID),
+			Place:       slices.Index(ringOrder, p) + 1,
+			Standing:    p.Standing(now, level, best, writeFault),
+			Unavailable: writeFault,
+			ServesReads: readFault == nil && writeFault != nil,
+			Latency:     time.Duration(p.Mean.Load()),
+			P95:         time.Duration(p.P95.Load()),
+			Outstanding: int(p.Outstanding.Load()),
+			Backlog:     backlogs[p.Node.ID],
 		})
 	}
+
+	// The explanation also tells which consistency levels the replicas could meet now.
 	for _, l := range []coord.Level{coord.One, coord.Quorum, coord.All} {
 		_, met := votes.Meet(t.Keyspace, e.Token, t.ReplicationFactor, l)
 		e.Levels = append(e.Levels, coord.ExplainedLevel{
@@ -55,7 +69,7 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	return e, nil
 }
 
-// Trip returns the usual round-trip time to the faster majority of a key's replicas.
+// Trip returns the expected round-trip time to the faster majority of a key's replicas.
 func (x *Executor) Trip(tenant, key string) time.Duration {
 	v, t, ok := x.cluster.Tenants.Ready(context.Background(), tenant)
 	if !ok {

@@ -16,9 +16,9 @@ import (
 type folders struct {
 	prefix, delimiter string
 	listed            string // listed is the last folder that this page or an earlier one has listed.
-	// misled is set after a node has left a folder at a dead key. That node may have missed many deletions, each of
-	// which would cost a scan. So the nodes send all keys, until a scan ends within a listed folder.
-	misled bool
+	// needsAllKeys is set after a node has left a folder at a dead key. That node may have missed many deletions, each
+	// of which would cost a scan. So the nodes send all keys, until a scan ends within a listed folder.
+	needsAllKeys bool
 }
 
 func newFolders(req *coord.KeysRequest) folders {
@@ -29,8 +29,10 @@ func newFolders(req *coord.KeysRequest) folders {
 	return f
 }
 
+// of returns the folder that contains a key, or "" if the key is listed by its own name.
 func (f *folders) of(key string) string { return coord.Folder(key, f.prefix, f.delimiter) }
 
+// inListed reports whether a key is in the folder that was listed last.
 func (f *folders) inListed(key string) bool {
 	return f.listed != "" && strings.HasPrefix(key, f.listed)
 }
@@ -39,29 +41,31 @@ func (f *folders) inListed(key string) bool {
 func (f *folders) narrow(scan coord.ScanRequest) coord.ScanRequest {
 	if scan.After != nil && f.inListed(scan.After.Key) {
 		scan.Skip = append(slices.Clip(scan.Skip), f.listed)
-		f.misled = false
+		f.needsAllKeys = false
 	}
-	if !f.misled {
+	if !f.needsAllKeys {
 		scan.Delimiter = f.delimiter
 	}
 	return scan
 }
 
-// thin removes a folder's keys after one that proves the folder, or at which a node has left the folder.
+// dropRedundant removes a folder's keys after one that proves the folder, or at which a node has left the folder.
 // Those keys would otherwise cost quorum reads.
-func (f *folders) thin(found []cluster.FoundKey, proves func(*cluster.FoundKey) bool) []cluster.FoundKey {
+func (f *folders) dropRedundant(found []cluster.FoundKey, proves func(*cluster.FoundKey) bool) []cluster.FoundKey {
 	if f.delimiter == "" {
 		return found
 	}
-	kept, ended := found[:0], ""
+
+	kept := found[:0]
+	endedFolder := ""
 	for i := range found {
 		key := &found[i]
 		folder := f.of(key.Key)
-		if folder != "" && folder == ended {
+		if folder != "" && folder == endedFolder {
 			continue
 		}
 		if key.EndsFolder || proves(key) {
-			ended = folder
+			endedFolder = folder
 		}
 		kept = append(kept, *key)
 	}

@@ -14,16 +14,22 @@ import (
 func (x *Executor) Prepare(req coord.UpdateRequest) {
 	req.Uncharged = true
 	req.Update = func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
-	t := &protocol.UpdateRequest{Request: req, Gated: true, Callback: func(coord.UpdateResult, error) {}}
+	request := &protocol.UpdateRequest{Request: req, Gated: true, Callback: func(coord.UpdateResult, error) {}}
+
 	v, tenant, ok := x.cluster.Tenants.Ready(context.Background(), req.Tenant)
-	if !ok || x.admit() != nil {
+	if !ok {
 		return
 	}
-	if first, _ := x.queue.Join(t); !first {
+	if err := x.admit(); err != nil {
+		return
+	}
+
+	first, _ := x.queue.Join(request) // Only a busy key causes an error.
+	if !first {
 		x.cluster.InFlight.End()
 		return
 	}
-	x.runBatch(v, tenant, []*protocol.UpdateRequest{t})
+	x.runBatch(v, tenant, []*protocol.UpdateRequest{request})
 }
 
 // offerNext offers the first request that waits for req's key to the running update, if that has an invitation.
@@ -35,31 +41,46 @@ func (x *Executor) offerNext(req *coord.UpdateRequest) {
 		}
 	})
 	if host != nil {
-		host.takeNext()
+		host.joinNext()
 	}
 }
 
-// takeNext lets the first waiting request join the update, if it is invited. Any waiting request opens the gate, so a
-// gate never blocks the queue. The pooled operation may serve another request by now, for which the call is harmless.
-func (o *operation) takeNext() {
+// joinNext lets the first request that waits for the key join the running update, if the update invites it.
+// The pooled operation may serve another request by now, for which the call is harmless.
+func (o *operation) joinNext() {
 	o.mu.Lock()
-	if o.queued == nil {
+	if o.turn == nil { // The update has ended, or has let other updates of the key go first.
 		o.mu.Unlock()
 		return
 	}
+
 	// A request must reach the same replicas and data as in a round of its own. Since the update began, the ring may
 	// have changed, and the tenant may have been deleted or created again.
-	v, t, ok := o.x.cluster.Tenants.Ready(context.Background(), o.tenantID)
-	current := ok && o.fault == nil && t.Keyspace == o.route.keyspace && v.Topology.Epoch == o.update.Epoch
-	now, awaited := o.x.cluster.Clock.Now(), false
-	o.x.queue.visit(&o.queued.Request, func(l *line) {
-		awaited = len(l.waiting) > 0
-		if awaited && current && l.waiting[0].Check(t) == nil && o.update.Join(l.waiting[0], now) {
-			o.meter.add(&l.waiting[0].Request)
+	v, tenant, ok := o.x.cluster.Tenants.Ready(context.Background(), o.tenantID)
+	joinable := ok && o.fault == nil && tenant.Keyspace == o.route.keyspace && v.Topology.Epoch == o.update.Epoch
+
+	now := o.x.cluster.Clock.Now()
+	requestWaits := false
+	o.x.queue.visit(&o.turn.Request, func(l *line) {
+		requestWaits = len(l.waiting) > 0
+		if !requestWaits || !joinable {
+			return
+		}
+		next := l.waiting[0]
+		if err := next.Check(tenant); err != nil {
+			return // The request may not reach this tenant, and is refused when its own turn comes.
+		}
+
+		joined := o.update.Join(next, now)
+		if joined {
+			o.meter.add(&next.Request)
 			l.waiting = l.waiting[1:]
 		}
 	})
-	if awaited {
+
+	// A round from Executor.Prepare waits at a gate between its two phases. Even a request that could not join opens
+	// the gate, because the round would otherwise block the key's queue.
+	if requestWaits {
 		o.step(func() { o.update.OpenGate(now, &o.fx) })
 	}
 	o.dispatch()

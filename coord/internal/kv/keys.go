@@ -30,17 +30,22 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 		return coord.KeysPage{}, err
 	}
 	defer x.cluster.InFlight.End()
+
 	for {
 		v, tenant, err := x.cluster.Tenants.Await(ctx, req.Tenant, time.Time{})
 		if err != nil {
 			return coord.KeysPage{}, err
 		}
+
 		page, err := x.keys(ctx, v, tenant, req, locks)
 		if acceptsAnyOrder(&req) && errors.Is(err, coord.ErrIndexIncomplete) {
+			// A node is still building its index of names. The zero cursor lists by token, which needs no index.
 			byToken := req
 			byToken.After = new(coord.Cursor)
 			page, err = x.keys(ctx, v, tenant, byToken, locks)
 		}
+
+		// If a node knows a newer ring, keys may have moved, so the page is listed again with that ring.
 		stale, ok := errors.AsType[*coord.StaleRingError](err)
 		if !ok {
 			return page, err
@@ -51,6 +56,7 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 	}
 }
 
+// acceptsAnyOrder reports whether a request neither continues a listing nor depends on the order of names.
 func acceptsAnyOrder(req *coord.KeysRequest) bool { return req.After == nil && !req.Ranged() }
 
 var errNoIndex = fmt.Errorf(
@@ -60,11 +66,11 @@ var errNoIndex = fmt.Errorf(
 
 // Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
 // keys, not the nodes. A page that is not full continues with further scans, until maxVisited names were visited or
-// skipTime has passed since the first scan. That scan does not count, because it may wait longer for a silent node.
+// skipTime has passed since the first scan.
 const (
 	maxVisited  = 10_000
 	skipTime    = 250 * time.Millisecond
-	maxSkipScan = 4096 // maxSkipScan limits each extra scan that refills a page of keys after deleted keys were left out.
+	maxSkipScan = 4096 // maxSkipScan limits the keys of each further scan.
 )
 
 // keys lists a page with one view of the ring and tenant. The error is a *coord.StaleRingError if a node knows a
@@ -72,12 +78,22 @@ const (
 func (x *Executor) keys(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks,
 ) (coord.KeysPage, error) {
-	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
-	mostVisited := min(cmp.Or(req.MaxVisited, maxVisited), maxVisited)
-	l.room = min(l.room, mostVisited)
-	l.folders = newFolders(&req)
-	scan, members := l.firstScan(), x.cluster.ScanForClient(v, tenant)
-	members.CanFallBack, l.page.Ordered = acceptsAnyOrder(&req), scan.Order != coord.ByToken
+	members := x.cluster.ScanForClient(v, tenant)
+	members.CanFallBack = acceptsAnyOrder(&req)
+	l := listing{
+		KeysRequest: req,
+		cluster:     x.cluster,
+		view:        v,
+		tenant:      tenant,
+		members:     members,
+		locks:       locks,
+		visitLimit:  min(cmp.Or(req.MaxVisited, maxVisited), maxVisited),
+		folders:     newFolders(&req),
+	}
+	l.room = min(max(req.Limit, 1), coord.MaxScanPage, l.visitLimit)
+
+	scan := l.firstScan()
+	l.page.Ordered = scan.Order != coord.ByToken
 	if l.page.Ordered && v.Topology.ClusterVersion() < coord.ClusterVersion2 {
 		if members.CanFallBack {
 			return coord.KeysPage{}, coord.ErrIndexIncomplete
@@ -89,49 +105,106 @@ func (x *Executor) keys(
 	if !req.Leases && req.End == req.Prefix+"\x01" { // No key contains NUL, so only the prefix itself is in the range.
 		members.OnlyReplicasOf(tenant, req.Prefix)
 	}
-	var began time.Time
-	for first := true; ; first = false {
-		responses, err := members.Page(ctx, l.folders.narrow(scan))
-		found, next := cluster.MergeInOrder(scan.Order, responses)
-		now := x.cluster.Clock.Wall()
-		found = l.folders.thin(found, func(key *cluster.FoundKey) bool {
-			return l.selects(key) && key.Newest.Live(now) && !l.undecided(key)
-		})
-		unsettled, end := l.unsettled(found, now)
-		if end < len(found) {
-			found, next = found[:end], &found[end-1].Position
-		}
-		if err == nil {
-			err = l.settle(ctx, unsettled, locks)
-		}
-		if first {
-			began = time.Now()
-		}
-		if err != nil && (first || time.Since(began) <= skipTime) {
-			return coord.KeysPage{}, err
-		} else if err != nil {
-			break // An extra scan has failed and the time is up, so the keys listed so far are returned as a smaller page.
-		}
-		skipped := l.skipped
-		scan.After = l.add(found, next, scan.Order, responses, now)
-		// A scan by token also stops early at the keys of other tenants, whose number nothing bounds.
-		stalled := !l.page.Ordered && l.skipped == skipped
-		if scan.After == nil || l.room == 0 || stalled || members.Visited() >= mostVisited ||
-			l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
-			break
-		}
-		// Skipped keys, such as deleted ones, left room. The next scan asks for twice the keys expected to fill the page.
-		listed := len(l.page.Keys) + len(l.page.Leases) + len(l.page.Prefixes)
-		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
-		if req.MaxVisited != 0 {
-			scan.MaxVisited = req.MaxVisited - members.Visited()
-		}
+
+	next, err := l.fill(ctx, scan)
+	if err != nil {
+		return coord.KeysPage{}, err
 	}
-	if scan.After != nil {
-		l.page.Next = &coord.Cursor{Order: scan.Order, Position: *outsideKeyspace(tenant, scan.After)}
-		l.page.Next.PastFolder = l.folders.inListed(scan.After.Key)
+	if next != nil {
+		// A scan by token may end at another tenant's key, which the cursor must not reveal.
+		l.page.Next = &coord.Cursor{Order: scan.Order, Position: *outsideKeyspace(tenant, next)}
+		l.page.Next.PastFolder = l.folders.inListed(next.Key)
 	}
 	return l.page, nil
+}
+
+// listing is a page of keys or leases that is being filled.
+type listing struct {
+	coord.KeysRequest
+	cluster    *cluster.Cluster
+	view       *cluster.View
+	tenant     *coord.Tenant
+	members    *cluster.MemberScan
+	locks      Locks
+	visitLimit int // visitLimit is the number of visited names from which no further scan begins.
+
+	page    coord.KeysPage
+	folders folders
+	room    int // room is how many more entries fit into the page.
+	skipped int // skipped counts the scanned keys that were not listed, such as deleted keys.
+	bytes   int // bytes is the size of the listed values.
+}
+
+// fill scans until the page is full or has cost too much. One scan may not be enough, because the nodes also return
+// deleted and expired keys. The result is the position after which the next page begins, or nil after the last page.
+func (l *listing) fill(ctx context.Context, scan coord.ScanRequest) (*coord.Position, error) {
+	var firstEnded time.Time
+	for first := true; ; first = false {
+		result, err := l.scanOnce(ctx, scan)
+		if first {
+			firstEnded = time.Now() // The first scan does not count, because it may wait longer for a silent node.
+		}
+		if err != nil {
+			if !first && time.Since(firstEnded) > skipTime {
+				return scan.After, nil // The time is up anyway, so the keys listed so far make a smaller page.
+			}
+			return nil, err
+		}
+
+		skippedBefore := l.skipped
+		scan.After = l.add(&result, scan.Order)
+		if scan.After == nil {
+			return nil, nil
+		}
+
+		full := l.room == 0 || l.bytes >= maxListedBytes/2
+		// A scan by token that has skipped nothing was cut short by other tenants' keys, whose number nothing bounds.
+		stalled := !l.page.Ordered && l.skipped == skippedBefore
+		if full || stalled || l.members.Visited() >= l.visitLimit || time.Since(firstEnded) > skipTime {
+			return scan.After, nil
+		}
+
+		// The next scan asks for twice the keys that would fill the page if the same share were skipped again.
+		listed := len(l.page.Keys) + len(l.page.Leases) + len(l.page.Prefixes)
+		keysPerEntry := 1 + l.skipped/(listed+1)
+		scan.Limit = min(2*l.room*keysPerEntry, maxSkipScan)
+		if l.MaxVisited != 0 {
+			scan.MaxVisited = l.MaxVisited - l.members.Visited() // The caller's limit covers all scans together.
+		}
+	}
+}
+
+// scanResult is what the nodes together have returned for one scan.
+type scanResult struct {
+	responses []cluster.ScanResponse
+	found     []cluster.FoundKey // found has the newest version of each key, in the order of the scan.
+	next      *coord.Position    // next is the position up to which found is complete, or nil at the end.
+	now       time.Time          // now is the time at which expiry is judged.
+}
+
+// scanOnce merges one scan of the nodes, and reads at quorum the keys whose state the responses leave open.
+func (l *listing) scanOnce(ctx context.Context, scan coord.ScanRequest) (scanResult, error) {
+	responses, err := l.members.Page(ctx, l.folders.narrow(scan))
+	if err != nil {
+		return scanResult{}, err
+	}
+	found, next := cluster.MergeInOrder(scan.Order, responses)
+	now := l.cluster.Clock.Wall()
+
+	provesFolder := func(key *cluster.FoundKey) bool {
+		return l.selects(key) && key.Newest.Live(now) && !l.undecided(key)
+	}
+	found = l.folders.dropRedundant(found, provesFolder)
+
+	unsettled, end := l.unsettled(found, now)
+	if end < len(found) { // The remaining keys are not read now, so a later scan must find them again.
+		next = &found[end-1].Position
+		found = found[:end]
+	}
+	if err := l.settle(ctx, unsettled); err != nil {
+		return scanResult{}, err
+	}
+	return scanResult{responses: responses, found: found, next: next, now: now}, nil
 }
 
 // firstScan returns the scan with which the page begins.
@@ -145,19 +218,27 @@ func (l *listing) firstScan() coord.ScanRequest {
 		scan.Order = coord.ByNameReversed
 	}
 	if l.After != nil {
-		scan.Order, scan.After = l.After.Order, insideKeyspace(l.tenant, &l.After.Position)
+		// A position has a meaning only in the order in which the listing began.
+		scan.Order = l.After.Order
+		scan.After = insideKeyspace(l.tenant, &l.After.Position)
 	}
+
+	// Only a scan by name can be brief, and its items may then lack the state of a lease.
 	scan.Brief = scan.Order != coord.ByToken && !l.Leases
 	if l.Values {
-		scan.ValueBytes = maxListedBytes / 2
+		scan.ValueBytes = maxListedBytes / 2 // The nodes together may send twice as much.
 	}
+
 	switch {
 	case l.Leases:
-		scan.Prefix, scan.Start = coord.LeaseKey(l.Prefix), coord.LeaseKey(l.Start)
+		// A lease is stored as an internal key, so the bounds need the same prefix. An empty End means no bound.
+		scan.Prefix = coord.LeaseKey(l.Prefix)
+		scan.Start = coord.LeaseKey(l.Start)
 		if l.End != "" {
 			scan.End = coord.LeaseKey(l.End)
 		}
 	case l.Database == 0:
+		// The keys of database 0 have no prefix of their own, so the other databases must be left out by theirs.
 		scan.Skip = append(coord.InternalPrefixes(), keyname.OtherDatabases)
 	default:
 		scan.Skip = coord.InternalPrefixes()
@@ -179,13 +260,16 @@ func (l *listing) undecided(key *cluster.FoundKey) bool {
 // committed is key.Committed, but needs no search of the ring if any majority will do.
 func (l *listing) committed(key *cluster.FoundKey) bool {
 	rf := l.tenant.ReplicationFactor
-	return l.view.FullyReplicated(rf) && len(key.Holders) >= coord.Majority(rf) || key.Committed(l.view, l.tenant)
+	if l.view.FullyReplicated(rf) && len(key.Holders) >= coord.Majority(rf) {
+		return true
+	}
+	return key.Committed(l.view, l.tenant)
 }
 
 // needsRead reports whether the key must be read at quorum before the page lists or omits the key.
 func (l *listing) needsRead(key *cluster.FoundKey, now time.Time) bool {
 	if l.undecided(key) {
-		return !l.Undecided
+		return !l.Undecided // A request with Undecided lists such a key whatever its outcome.
 	}
 	// A scan does not show an unfinished update that extends the lifetime (see "Expiry" in package protocol).
 	return key.Newest.Expired(now) && !key.Newest.Stripped
@@ -217,32 +301,26 @@ func (l *listing) unsettled(found []cluster.FoundKey, now time.Time) (keys []*cl
 }
 
 // settle gives each key the version that a quorum read finds. Only a lease keeps a value.
-func (l *listing) settle(ctx context.Context, keys []*cluster.FoundKey, locks Locks) error {
+func (l *listing) settle(ctx context.Context, keys []*cluster.FoundKey) error {
 	read := make([]coord.KeyVersion, len(keys))
 	for i, key := range keys {
 		read[i] = coord.KeyVersion{Key: key.Key, Undecided: true}
 	}
-	if err := locks.Settle(ctx, l.tenant.ID, read, !l.Leases); err != nil {
+	headOnly := !l.Leases
+	if err := l.locks.Settle(ctx, l.tenant.ID, read, headOnly); err != nil {
 		return err
 	}
+
 	for i, key := range keys {
-		key.Sized = key.Sized && key.Newest.Lock == nil && key.Newest.Compare(&read[i].Version.Head) == 0
-		key.Newest, key.Value, key.Valued = read[i].Version.Head, read[i].Version.Value, l.Leases
+		settled := &read[i].Version
+		// The scan's size is that of the scanned version, which a commit or a newer write may have replaced.
+		unchanged := key.Newest.Lock == nil && key.Newest.Compare(&settled.Head) == 0
+		key.Sized = key.Sized && unchanged
+		key.Newest = settled.Head
+		key.Value = settled.Value
+		key.Valued = !headOnly
 	}
 	return nil
-}
-
-// listing is a page of keys or leases that is being filled.
-type listing struct {
-	coord.KeysRequest
-	view   *cluster.View
-	tenant *coord.Tenant
-
-	page    coord.KeysPage
-	folders folders
-	room    int // room is how many more entries fit into the page.
-	skipped int // skipped counts the scanned keys that were not listed, such as deleted keys.
-	bytes   int // bytes is the size of the listed values.
 }
 
 // maxListedBytes limits the values in a page of keys. Nodes are asked for half as much, as they may send double.
@@ -250,30 +328,40 @@ const maxListedBytes = 512 << 10
 
 // add adds the live entries of a scan, as far as there is room. The result is the position after which the listing
 // continues, or nil at the end of the listing.
-func (l *listing) add(
-	found []cluster.FoundKey, next *coord.Position, order coord.Order, responses []cluster.ScanResponse, now time.Time,
-) *coord.Position {
-	for i := range found {
-		key := &found[i]
-		var lease *coord.LeaseState
-		listed := l.selects(key) && (key.Newest.Live(now) || l.Undecided && l.undecided(key))
-		if listed && l.Leases {
-			lease = leaseOf(key, order, responses)
-			listed = lease != nil && lease.Left > 0
+func (l *listing) add(scan *scanResult, order coord.Order) *coord.Position {
+	for i := range scan.found {
+		key := &scan.found[i]
+		if l.folders.inListed(key.Key) {
+			continue // A folder is listed once, for all its keys.
 		}
+
+		// A request with Undecided also wants the keys that may turn out to be live.
+		visible := l.selects(key) && (key.Newest.Live(scan.now) || (l.Undecided && l.undecided(key)))
+		var lease *coord.LeaseState
+		if visible && l.Leases {
+			// A lease runs out by the nodes' running time, while its version stays live.
+			lease = leaseOf(key, order, scan.responses)
+			visible = lease != nil && lease.Left > 0
+		}
+		if !visible {
+			l.skipped++
+			if key.EndsFolder {
+				// A node took this key for live, and left out the rest of the folder. A live key may be among
+				// the rest, so the listing must scan again from here.
+				l.folders.needsAllKeys = true
+				return &key.Position
+			}
+			continue
+		}
+
+		if l.room == 0 {
+			// The next page begins with this key. A scan begins only while there is room, so i is not 0.
+			return &scan.found[i-1].Position
+		}
+		l.room--
+
 		folder := l.folders.of(key.Key)
 		switch {
-		case l.folders.inListed(key.Key):
-			continue
-		case !listed && key.EndsFolder:
-			l.skipped++
-			l.folders.misled = true
-			return &key.Position
-		case !listed:
-			l.skipped++
-			continue
-		case l.room == 0:
-			return &found[i-1].Position
 		case folder != "":
 			l.folders.listed = folder
 			l.page.Prefixes = append(l.page.Prefixes, folder)
@@ -282,20 +370,24 @@ func (l *listing) add(
 		default:
 			l.addKey(key)
 		}
-		l.room--
 	}
-	return next
+	return scan.next
 }
 
+// addKey appends a key to the page, with its value and metadata where the page can have them.
 func (l *listing) addKey(key *cluster.FoundKey) {
+	// A value that only a minority holds may never take effect, so the client must not see it.
 	if key.Valued && l.bytes < maxListedBytes && l.committed(key) {
 		l.bytes += len(key.Value)
 		l.page.Values = append(l.page.Values, coord.ListedValue{
 			Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires,
 		})
 	}
-	l.page.Keys, l.page.Types = append(l.page.Keys, key.Key), append(l.page.Types, key.Newest.Type)
+
+	l.page.Keys = append(l.page.Keys, key.Key)
+	l.page.Types = append(l.page.Types, key.Newest.Type)
 	l.page.Expiring = append(l.page.Expiring, key.Newest.Expires != 0)
+
 	if l.Metadata {
 		m := coord.KeyMetadata{Change: key.Newest.Change(), Size: coord.UnknownSize, Expires: key.Newest.Expires}
 		if key.Sized {
@@ -305,8 +397,8 @@ func (l *listing) addKey(key *cluster.FoundKey) {
 	}
 }
 
-// leaseOf returns the state of the newest version of a lease, with the shortest remaining time that any replica reports,
-// because one replica is enough to end a lease. The result is nil if no replica can read the lease.
+// leaseOf returns the state of the newest version of a lease, with the shortest remaining time that any replica
+// reports, because one replica is enough to end a lease. The result is nil if no replica can read the lease.
 func leaseOf(key *cluster.FoundKey, order coord.Order, responses []cluster.ScanResponse) (lease *coord.LeaseState) {
 	for i := range responses {
 		items := responses[i].Page.Items
@@ -320,6 +412,7 @@ func leaseOf(key *cluster.FoundKey, order coord.Order, responses []cluster.ScanR
 			lease = seen
 		}
 	}
+
 	if lease == nil && key.Valued { // The read in settle has found a version that is newer than the scan.
 		lease, _ = coord.ReadLease(&coord.Version{Head: key.Newest, Value: key.Value}, 0)
 	}

@@ -3,16 +3,18 @@ package kv
 import "github.com/pairdb/coordinator/coord"
 
 // ChargeTo makes the Executor report the bytes of the values that it fetches and proposes for a tenant's reads,
-// updates, transactions and watches. A version counts once, however many replicas hold the version. Maintenance does not
-// count, and neither do plain writes, whose size the caller knows. charge runs on any goroutine, and must not block.
+// updates, transactions and watches. A version counts once, however many replicas hold the version. Maintenance does
+// not count, and neither do plain writes, whose size the caller knows. charge runs on any goroutine, and must not
+// block.
 func (x *Executor) ChargeTo(charge func(tenant string, bytes int)) { x.charge.Store(&charge) }
 
 // meter tracks the bytes of values that an operation has billed to its tenant (see ChargeTo). A zero meter bills none.
 type meter struct {
 	// requests is how many client requests share the operation. The tenant is billed for a fetched value once per
 	// request, because each request's UpdateFunc works on the value.
-	requests          int
-	prepaid           int // prepaid is how many more proposed bytes were billed in advance (UpdateRequest.Prepaid).
+	requests int
+	prepaid  int // prepaid is how many more proposed bytes were billed in advance (UpdateRequest.Prepaid).
+	// fetched and proposed are the versions that were billed last. Their copies on further replicas are free.
 	fetched, proposed coord.Ballot
 }
 
@@ -26,19 +28,25 @@ func (m *meter) add(req *coord.UpdateRequest) {
 
 // chargeFetch bills the tenant for the bytes of a value that a replica has returned. The caller holds mu.
 func (o *operation) chargeFetch(v *coord.Version) {
-	if m := &o.meter; len(v.Value) > 0 && v.Ballot() != m.fetched {
-		m.fetched = v.Ballot()
-		o.x.Charge(o.tenantID, len(v.Value)*m.requests)
+	m := &o.meter
+	if len(v.Value) == 0 || v.Ballot() == m.fetched {
+		return
 	}
+	m.fetched = v.Ballot()
+	o.x.Charge(o.tenantID, len(v.Value)*m.requests)
 }
 
 // chargeProposal bills the tenant for the bytes of a value that is proposed to a replica. The caller holds mu.
 func (o *operation) chargeProposal(v *coord.Version) {
-	if m := &o.meter; m.requests > 0 && v.Ballot() != m.proposed {
-		paid := min(len(v.Value), m.prepaid)
-		m.proposed, m.prepaid = v.Ballot(), m.prepaid-paid
-		o.x.Charge(o.tenantID, len(v.Value)-paid)
+	m := &o.meter
+	if m.requests == 0 || v.Ballot() == m.proposed {
+		return
 	}
+	m.proposed = v.Ballot()
+
+	paid := min(len(v.Value), m.prepaid)
+	m.prepaid -= paid
+	o.x.Charge(o.tenantID, len(v.Value)-paid)
 }
 
 // Charge bills a tenant for bytes of values (see ChargeTo).

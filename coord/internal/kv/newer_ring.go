@@ -13,34 +13,34 @@ import (
 // If a replica knows a newer ring, the operation stops asking replicas, because a phase counts the responses of one
 // ring only. The operation waits until this coordinator knows the newer ring too, and then continues with that ring.
 
-// outdate records that a replica knows a newer epoch, and adds a reference to the operation, which resume or abort
+// awaitRing records that a replica knows a newer epoch, and adds a reference to the operation, which resume or abort
 // removes. The caller holds mu.
-func (o *operation) outdate(epoch uint64) {
+func (o *operation) awaitRing(epoch uint64) {
 	o.machine.Plan().Outdate()
 	o.refs++
 	o.x.rings.await(ringWait{o, epoch, o.deadline})
 }
 
-// doubtRing looks for a newer ring while the operation waits for unreachable replicas, because a newer ring may not
-// need these replicas. The caller holds mu.
-func (o *operation) doubtRing() {
+// lookForNewerRing looks for a newer ring while the operation waits for unreachable replicas, because a newer ring may
+// not need these replicas. The caller holds mu.
+func (o *operation) lookForNewerRing() {
 	if epoch := o.x.cluster.View().Topology.Epoch; epoch > o.machine.Plan().Epoch {
-		o.outdate(epoch)
+		o.awaitRing(epoch)
 		return
 	}
 	select {
-	case o.x.rings.doubted <- struct{}{}:
+	case o.x.rings.checkWanted <- struct{}{}:
 	default:
 	}
 }
 
-// checkRings asks for a newer ring whenever an operation is stuck on unreachable replicas (doubtRing), until ctx ends.
+// checkRings asks for a newer ring whenever an operation is stuck on unreachable replicas, until ctx ends.
 func (x *Executor) checkRings(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-x.rings.doubted:
+		case <-x.rings.checkWanted:
 		}
 		x.cluster.Report(ctx, "get a newer ring", x.cluster.CheckRing(ctx))
 		backoff.Sleep(ctx, ringRetryMax)
@@ -48,7 +48,7 @@ func (x *Executor) checkRings(ctx context.Context) {
 }
 
 // resume continues the operation with the newer ring, unless the operation has ended, and removes the reference that
-// outdate has added. The caller holds no lock.
+// awaitRing has added. The caller holds no lock.
 func (o *operation) resume() {
 	x := o.x
 	o.mu.Lock()
@@ -63,10 +63,13 @@ func (o *operation) resume() {
 		o.leave()
 		return
 	}
+
 	v, t, ok := x.cluster.Tenants.Ready(context.Background(), o.tenantID)
 	if !ok {
 		// No cached tenant fits the newer ring, which may have changed the replication factor, so the tenant is loaded.
-		id, due := o.tenantID, o.expires
+		// That must not block the caller, which resumes the operations of all tenants.
+		id := o.tenantID
+		due := o.deadlineTime
 		o.mu.Unlock()
 		go func() {
 			_, _, err := x.cluster.Tenants.Await(context.Background(), id, due)
@@ -78,7 +81,8 @@ func (o *operation) resume() {
 		}()
 		return
 	}
-	o.route.nextAttempt()
+
+	o.route.restart()
 	o.route.place(o.machine.Plan(), v, t.ReplicationFactor, o.kind, o.started)
 	o.step(func() { o.machine.Restart(x.cluster.Clock.Now(), &o.fx) })
 	o.leave()
@@ -93,21 +97,22 @@ func (o *operation) abort(err error) {
 	o.leave()
 }
 
-// rings contains the operations that wait for a newer ring.
-type rings struct {
-	mu      sync.Mutex
-	waiting []ringWait
-	wake    chan struct{} // wake makes Executor.Run look at the operations that wait for a newer ring.
-	doubted chan struct{} // doubted signals that an operation is stuck on unreachable replicas (see doubtRing).
+// ringWaits contains the operations that wait for a newer ring.
+type ringWaits struct {
+	mu          sync.Mutex
+	waiting     []ringWait
+	wake        chan struct{} // wake makes Executor.Run look at the operations that wait for a newer ring.
+	checkWanted chan struct{} // checkWanted signals that an operation is stuck on unreachable replicas.
 }
 
+// ringWait is an operation that waits until this coordinator knows an epoch, or until a deadline.
 type ringWait struct {
 	o        *operation
 	epoch    uint64
 	deadline protocol.Instant
 }
 
-func (r *rings) await(w ringWait) {
+func (r *ringWaits) await(w ringWait) {
 	r.mu.Lock()
 	r.waiting = append(r.waiting, w)
 	r.mu.Unlock()
@@ -119,7 +124,7 @@ func (r *rings) await(w ringWait) {
 
 // take removes and returns the operations that wait for at most epoch, or whose deadline is not after now. left is the
 // highest epoch that the remaining operations wait for, or 0.
-func (r *rings) take(epoch uint64, now protocol.Instant) (ready []*operation, left uint64) {
+func (r *ringWaits) take(epoch uint64, now protocol.Instant) (ready []*operation, left uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	kept := r.waiting[:0]
@@ -136,8 +141,7 @@ func (r *rings) take(epoch uint64, now protocol.Instant) (ready []*operation, le
 	return ready, left
 }
 
-// ringRetryMin and ringRetryMax limit the pauses between attempts to get a
-// newer ring.
+// ringRetryMin and ringRetryMax limit the pauses between attempts to get a newer ring.
 const (
 	ringRetryMin = 5 * time.Millisecond
 	ringRetryMax = 500 * time.Millisecond
@@ -149,6 +153,7 @@ func (x *Executor) Run(ctx context.Context) {
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	checks.Go(func() { x.checkRings(ctx) })
+
 	delays := backoff.Backoff{First: ringRetryMin, Limit: ringRetryMax}
 	for {
 		v := x.cluster.View()
@@ -156,9 +161,11 @@ func (x *Executor) Run(ctx context.Context) {
 		for _, o := range ready {
 			o.resume()
 		}
+
 		var retry <-chan time.Time
-		if wanted > 0 {
+		if wanted > 0 { // Some operations need a higher epoch than that of v.
 			err := x.cluster.LearnRing(ctx, wanted)
+			// The view decides, not err, because the ring may also have arrived in another way.
 			if x.cluster.View().Topology.Epoch >= wanted {
 				delays.Reset()
 				continue
@@ -166,14 +173,16 @@ func (x *Executor) Run(ctx context.Context) {
 			x.cluster.Report(ctx, "get a newer ring", err)
 			retry = time.After(delays.Next())
 		}
+
 		select {
 		case <-ctx.Done():
-			ready, _ := x.rings.take(0, protocol.Never)
-			for _, o := range ready {
+			// Nobody would resume the remaining operations, which would stay in flight forever.
+			remaining, _ := x.rings.take(0, protocol.Never)
+			for _, o := range remaining {
 				o.abort(coord.ErrShuttingDown)
 			}
 			return
-		case <-x.rings.wake:
+		case <-x.rings.wake: // Another operation has begun to wait.
 		case <-v.Superseded():
 		case <-retry:
 		}

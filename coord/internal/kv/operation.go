@@ -19,41 +19,52 @@ import (
 type operation struct {
 	x *Executor
 
-	mu      sync.Mutex
+	mu sync.Mutex
+	operationState
+	// costly is set once the update's functions wait for a CPU core (see scheduleFunctions). It is read without mu.
+	costly atomic.Bool
+
+	// The memory of the remaining fields is kept for the next use.
+	write  protocol.Write
+	read   protocol.Read
+	update *protocol.Update // update is allocated when this pooled operation first runs a conditional update.
+	fx     protocol.Effects // fx holds the I/O that the state machine asks for after the current event.
+	route  route
+	timer  *time.Timer      // timer calls operation.wake for timeouts and hedges, and is nil before the first use.
+	wakeAt protocol.Instant // wakeAt is when timer fires next, or Never.
+}
+
+// operationState is the state of one use of an operation, from acquire to recycle. It is zero in the pool.
+type operationState struct {
 	kind    operationKind
 	machine machine // machine is the state machine in use: o.write, o.read or o.update.
-	write   protocol.Write
-	read    protocol.Read
-	update  *protocol.Update // update is allocated when this pooled operation first runs a conditional update.
-	fx      protocol.Effects // fx holds the I/O that the state machine asks for after the current event.
-	refs    int              // refs counts the operation's users: the caller, and unfinished replica and store calls.
-	wakeAt  protocol.Instant // wakeAt is when o.timer next wakes the state machine.
-	timer   *time.Timer      // timer calls operation.wake for timeouts and hedges, and is nil before the first use.
+	refs    int     // refs counts the operation's users: the caller, unfinished calls, and a wait for a newer ring.
+	fault   error   // fault is the panic that has ended the state machine, or nil (see step).
 
-	fault              error // fault is the panic that has ended the state machine, or nil (see step).
-	responseDispatched bool  // responseDispatched is set once dispatch has seen Effects.Respond.
+	tenantID      string
+	key           string
+	deletes       bool // deletes is set if the write stores a tombstone.
+	dependsOnTime bool // dependsOnTime is set once the operation may set an expiry, or judge one.
+	transfers     bool // transfers marks a read for a backup or watch, whose write-backs do not count as read repairs.
 
-	tenantID  string
-	key       string
-	deletes   bool // deletes is set if the write stores a tombstone.
-	timed     bool // timed is set once the operation may set an expiry, or decide whether a value has expired.
-	transfers bool // transfers marks a read for a backup or watch, whose write-backs are not counted as read repairs.
+	started        protocol.Instant
+	startedWall    time.Time        // startedWall is started by the cluster's wall clock.
+	deadline       protocol.Instant // deadline is when the state machine gives up.
+	deadlineTime   time.Time        // deadlineTime is deadline in the form that calls need.
+	callerDeadline protocol.Instant // callerDeadline is when the caller stops waiting, or Never if deadline is first.
 
-	record   coord.IdempotentRequest
-	records  coord.Idempotency // records is the store in which the idempotency record was last reserved or found.
-	began    time.Time         // began is the instant o.started by the cluster's wall clock.
-	started  protocol.Instant
-	deadline protocol.Instant
-	expires  time.Time               // expires is o.deadline as a time.Time, which calls to replicas need.
-	limit    protocol.Instant        // limit is the caller's own deadline, or Never if o.deadline comes first.
-	queued   *protocol.UpdateRequest // queued is this update's entry in the key's Queue, while it is the update's turn.
-	trace    *coord.Trace            // trace is nil if the operation is not traced.
-	waiter   coord.Waiter            // waiter receives the response of a read or write, and is nil once it has.
+	waiter             coord.Waiter // waiter receives the response of a read or write, and is nil once it has.
+	responseDispatched bool         // responseDispatched is set once dispatch has seen Effects.Respond.
 
-	inline []*protocol.UpdateRequest // inline holds an update's requests while their functions run without coord.Scheduler.
-	aside  atomic.Bool               // aside is set once the update's functions wait for a CPU core (see moveAside).
+	record      coord.IdempotentRequest // record names the idempotency record, if the request has one.
+	recordStore coord.Idempotency       // recordStore is the store in which the record was last reserved or found.
 
-	route route
+	// turn is this update's entry in the key's Queue while it is the update's turn, and nil otherwise.
+	turn *protocol.UpdateRequest
+	// unscheduled holds an update's requests while their functions run without their coord.Scheduler.
+	unscheduled []*protocol.UpdateRequest
+
+	trace *coord.Trace // trace is nil if the operation is not traced.
 	meter meter
 }
 
@@ -68,20 +79,19 @@ type machine interface {
 type operationKind uint8
 
 const (
-	opNone operationKind = iota
-	opWrite
+	opWrite operationKind = iota + 1
 	opRead
 	opUpdate
 )
 
-// outCall is a call to a replica, with the data needed to process the response.
-type outCall struct {
+// replicaCall is a call to a replica, with the data needed to process the response.
+type replicaCall struct {
 	coord.Call
-	o       *operation
-	peer    *cluster.Peer
-	sentAt  protocol.Instant
-	attempt uint32 // attempt is how often the operation had restarted with a newer ring at the time of the call.
-	send    protocol.Send
+	o        *operation
+	peer     *cluster.Peer
+	sentAt   protocol.Instant
+	restarts uint32 // restarts is how often the operation had restarted with a newer ring at the time of the call.
+	send     protocol.Send
 }
 
 // acquire takes an operation from the pool, with one reference for the caller. The operation is returned locked,
@@ -89,23 +99,30 @@ type outCall struct {
 func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation {
 	o := x.pool.Get().(*operation)
 	o.mu.Lock()
-	o.x, o.kind, o.refs, o.wakeAt, o.limit = x, kind, 1, protocol.Never, protocol.Never
+	o.x = x
+	o.kind = kind
+	o.refs = 1
+	o.wakeAt = protocol.Never
+	o.callerDeadline = protocol.Never
+
 	switch kind {
 	case opWrite:
 		o.machine = &o.write
 	case opRead:
 		o.machine = &o.read
 	case opUpdate:
+		// Operations that only ever read and write need no memory for an update.
 		if o.update == nil {
 			o.update = new(protocol.Update)
 		}
 		o.machine = o.update
+		o.dependsOnTime = true // An update's function receives the time.
 	}
-	o.timed = kind == opUpdate
+
 	o.started = x.cluster.Clock.Now()
-	o.began = x.cluster.Clock.WallAt(o.started)
+	o.startedWall = x.cluster.Clock.WallAt(o.started)
 	o.deadline = o.started.Add(timeout)
-	o.expires = x.cluster.Clock.TimeOf(o.deadline)
+	o.deadlineTime = x.cluster.Clock.TimeOf(o.deadline)
 	return o
 }
 
@@ -116,37 +133,55 @@ func (o *operation) start() {
 }
 
 // Done continues the operation with a finished call.
-func (out *outCall) Done(call *coord.Call) {
+func (out *replicaCall) Done(*coord.Call) {
 	o := out.o
 	now := o.x.cluster.Clock.Now()
-	took := time.Duration(now - out.sentAt)
-	out.peer.Responded(now, took, call.Kind != coord.CallApply && !out.send.Hedge, call.Err)
-	out.peer.Commits.End(now, call)
-	if call.Kind == coord.CallApply && call.Err == nil && took < protocol.RequestStragglerWait {
-		out.peer.Repairs.Clear()
+	out.noteLatency(now)
+
+	// This goroutine delivers the replies of all tenants. It must neither run a costly function of a client, nor wait
+	// for mu while such a function runs.
+	if o.costly.Load() {
+		go out.lockAndReply()
+		return
 	}
-	if f := o.x.options.Events.ReplicaCall; f != nil {
-		f(out.peer.Node.ID, call.Kind, took, call.Err)
-	}
-	if !o.aside.Load() {
-		o.mu.Lock()
-		if !o.aside.Load() {
-			out.reply(now)
-			return
-		}
+	o.mu.Lock()
+	if o.costly.Load() { // Another event has made the functions costly during the wait for mu.
 		o.mu.Unlock()
+		go out.lockAndReply()
+		return
 	}
-	go out.replyAside()
+	out.reply(now)
 }
 
-func (out *outCall) replyAside() {
+// noteLatency reports a finished call to the statistics by which replicas are ranked, and to coord.Events.
+func (out *replicaCall) noteLatency(now protocol.Instant) {
+	took := time.Duration(now - out.sentAt)
+	isApply := out.Kind == coord.CallApply
+
+	// The samples decide when a read is hedged. That threshold would drift if hedged calls fed back into it.
+	isSample := !isApply && !out.send.Hedge
+	out.peer.Responded(now, took, isSample, out.Err)
+	out.peer.Commits.End(now, &out.Call)
+	if isApply && out.Err == nil && took < protocol.RequestStragglerWait {
+		out.peer.Repairs.Clear() // The node stores versions promptly, so repairs may wait for it again.
+	}
+
+	if report := out.o.x.options.Events.ReplicaCall; report != nil {
+		report(out.peer.Node.ID, out.Kind, took, out.Err)
+	}
+}
+
+func (out *replicaCall) lockAndReply() {
 	out.o.mu.Lock()
 	out.reply(out.o.x.cluster.Clock.Now())
 }
 
 // reply passes a finished call to the state machine. mu is held before, and released after.
-func (out *outCall) reply(now protocol.Instant) {
-	o, call := out.o, &out.Call
+func (out *replicaCall) reply(now protocol.Instant) {
+	o := out.o
+	call := &out.Call
+
+	// Until the nodes have confirmed this coordinator's clock, a wrong clock could end values early.
 	if call.Err == nil && !o.x.cluster.Clock.Confirmed(o.started) {
 		call.Err = out.checkClock()
 	}
@@ -156,11 +191,14 @@ func (out *outCall) reply(now protocol.Instant) {
 	if call.Err == nil {
 		o.chargeFetch(&call.Held)
 	}
+
 	newer := protocol.NewerEpoch(call.Err)
 	switch {
-	case !o.machine.Plan().Counts(out.attempt, o.route.attempt):
+	case !o.machine.Plan().Counts(out.restarts, o.route.restarts):
+		// The call was made with an outdated ring. A quorum must not mix the responses of two rings.
 	case newer != 0 && !o.responded():
-		o.outdate(newer)
+		// The key may have other replicas now. The phase restarts once this coordinator knows them.
+		o.awaitRing(newer)
 	default:
 		if out.send.Phase == protocol.PhasePrepare {
 			// Nodes reject calls that quote an old reading of their uptime, so the Paxos proposal gets a fresh one.
@@ -175,35 +213,43 @@ func (out *outCall) reply(now protocol.Instant) {
 
 // checkClock fails if the operation depends on the time, and the replica's clock contradicts that time. So a
 // coordinator whose clock is unconfirmed needs a quorum that agrees with the clock, and cannot end a value early.
-func (out *outCall) checkClock() error {
-	o, clock := out.o, out.o.x.cluster.Clock
-	o.timed = o.timed || o.kind == opRead && out.Held.Expires != 0
+func (out *replicaCall) checkClock() error {
+	o := out.o
+	clock := o.x.cluster.Clock
+	if o.kind == opRead && out.Held.Expires != 0 {
+		o.dependsOnTime = true
+	}
+
 	// A write that this replica rejects as too far ahead would stay on the others, and replace later writes.
-	tooFar := o.kind == opWrite && clock.Lead(out.peer, o.began, o.started) > coord.DefaultMaxClockOffset
-	if !o.timed && !tooFar {
+	tooFar := o.kind == opWrite && clock.Lead(out.peer, o.startedWall, o.started) > coord.DefaultMaxClockOffset
+	if !o.dependsOnTime && !tooFar {
 		return nil
 	}
-	return clock.Check(out.peer, o.began, o.started)
+	return clock.Check(out.peer, o.startedWall, o.started)
 }
 
 // wake tells the state machine that time has passed, unless the operation has ended or has no timer set.
 func (o *operation) wake() {
 	o.mu.Lock()
+	// A timer that has fired cannot be stopped, so the operation may be in the pool, or in its next use.
 	if o.refs == 0 || o.wakeAt == protocol.Never {
 		o.mu.Unlock()
 		return
 	}
 	o.wakeAt = protocol.Never
+
+	// An operation that waits for unreachable replicas can continue with a newer ring, or if a replica has returned.
 	if plan := o.machine.Plan(); plan.Waiting() && !o.responded() {
-		o.doubtRing()
+		o.lookForNewerRing()
 		// The nodes' uptimes, which calls carry, are read before the local time. If the process is paused in
 		// between, the nodes reject the calls that are sent afterwards as too old.
 		cluster.Revisit(o.route.peers, plan.Targets, o.route.clocks[:])
 	}
+
 	now := o.x.cluster.Clock.Now()
 	o.step(func() { o.machine.Wake(now, &o.fx) })
-	if now >= o.limit && !o.responded() {
-		o.expire()
+	if now >= o.callerDeadline && !o.responded() {
+		o.expire() // Only the caller leaves. A write that may have had an effect continues.
 		return
 	}
 	o.dispatch()
@@ -212,34 +258,42 @@ func (o *operation) wake() {
 // dispatch does the I/O that the state machine has asked for in o.fx. mu is held before, and released after. A call
 // may finish before Replica.Do returns, and then continues the operation on the same goroutine.
 func (o *operation) dispatch() {
+	// The effects are copied, because the next event fills o.fx as soon as mu is released.
 	fx := o.fx
 	o.fx.Reset()
-	var calls [2 * protocol.MaxTargets]*outCall
+
+	// The calls are built now, because the next event may change the version that they carry. Each call to a replica or
+	// to the idempotency store holds a reference.
+	var calls [2 * protocol.MaxTargets]*replicaCall
 	sends := fx.Sends()
 	if len(sends) > 0 {
 		now := o.x.cluster.Clock.Now()
 		for i, s := range sends {
-			calls[i] = o.prepare(&fx, s, now)
+			calls[i] = o.buildCall(&fx, s, now)
 		}
 	}
 	o.refs += len(sends)
 	if fx.Store != protocol.NoStep {
 		o.refs++
 	}
+
 	if o.trace != nil {
 		o.traceEffects(&fx)
 	}
 	for _, hint := range fx.Hints(o.machine.Plan()) {
-		hint.Since = o.began
+		hint.Since = o.startedWall
 		o.x.handoff.Add(hint)
 	}
-	callback := false
+
+	callerWaits := false
 	if fx.Respond {
 		o.responseDispatched = true
 		o.noteResponse()
-		callback = o.waiter != nil || o.kind == opUpdate
+		// The caller of a read or write may have left. An update must always end its turn in the key's queue.
+		callerWaits = o.waiter != nil || o.kind == opUpdate
 	}
 	o.setTimer()
+
 	// The operation may be recycled once mu is released and no reference is left. The code after the unlock uses only
 	// the replica calls and the waiter, each of which holds a reference.
 	if o.refs == 0 {
@@ -247,7 +301,7 @@ func (o *operation) dispatch() {
 		return
 	}
 	if fx.Store != protocol.NoStep {
-		go o.store(fx.Store, o.records)
+		go o.runStoreStep(fx.Store, o.recordStore)
 	}
 	x := o.x
 	o.mu.Unlock()
@@ -255,54 +309,74 @@ func (o *operation) dispatch() {
 	for _, call := range calls[:len(sends)] {
 		x.send(call)
 	}
-	if callback {
+	if callerWaits {
 		o.callBack()
 	}
 }
 
-// prepare builds the call to a replica that the state machine has asked for (s), and records the call as sent.
-func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.Instant) *outCall {
+// buildCall builds the call to a replica that the state machine has asked for, and records the call as sent.
+func (o *operation) buildCall(fx *protocol.Effects, send protocol.Send, now protocol.Instant) *replicaCall {
 	out := o.route.newCall()
-	out.Call = coord.Call{Deadline: o.expires, Caller: out}
-	out.o, out.attempt, out.send, out.peer = o, o.route.attempt, s, o.route.peers[s.Target]
-	if mutates := fx.FillCall(&out.Call, o.machine, s); mutates {
-		o.route.clocks[s.Target].Stamp(&out.Call)
-		if s.Phase == protocol.PhasePropose {
+	out.Call = coord.Call{Deadline: o.deadlineTime, Caller: out}
+	out.o = o
+	out.restarts = o.route.restarts
+	out.send = send
+	out.peer = o.route.peers[send.Target]
+
+	mutates := fx.FillCall(&out.Call, o.machine, send)
+	if mutates {
+		// The stamp lets the node reject a call that arrives so late that it could bring back a deleted key.
+		o.route.clocks[send.Target].Stamp(&out.Call)
+		if send.Phase == protocol.PhasePropose {
 			o.chargeProposal(&out.Version)
 		}
-		if f := o.x.options.Events.Repair; f != nil && s.Phase == protocol.PhaseRepair && !o.transfers {
-			f(o.tenantID, o.key, out.peer.Node.ID)
+		isReadRepair := send.Phase == protocol.PhaseRepair && !o.transfers
+		if report := o.x.options.Events.Repair; report != nil && isReadRepair {
+			report(o.tenantID, o.key, out.peer.Node.ID)
 		}
 	}
-	// If the update fetches or proposes a long value, its UpdateFuncs become costly, and must queue for a CPU core.
-	if o.inline != nil && (out.Kind == coord.CallRead || len(out.Version.Value) > coord.ShortValueBytes) {
-		o.moveAside()
+
+	// A long value makes an update's functions costly, so they must queue for a CPU core. An update needs CallRead
+	// to fetch a value that has not come with the Paxos promises, as short values do.
+	movesLongValue := out.Kind == coord.CallRead || len(out.Version.Value) > coord.ShortValueBytes
+	if o.unscheduled != nil && movesLongValue {
+		o.scheduleFunctions()
 	}
-	out.Generation = out.peer.Disk.Generation()
+
+	out.Generation = out.peer.Disk.Generation() // A node that runs on an older copy of its disk rejects the call.
+	o.noteSent(out, now)
+	return out
+}
+
+// noteSent reports a new call to the statistics by which replicas are ranked, to the trace, and to coord.Events.
+func (o *operation) noteSent(out *replicaCall, now protocol.Instant) {
 	out.sentAt = now
-	out.peer.Sending(out.sentAt)
+	out.peer.Sending(now)
 	out.peer.Commits.Begin(now, &out.Call)
+
 	if o.trace != nil {
 		out.Trace = o.trace.Context.Child()
 		o.traceCall(out)
 	}
-	if f := o.x.options.Events.Hedge; s.Hedge && f != nil {
-		f(out.peer.Node.ID)
+	if report := o.x.options.Events.Hedge; report != nil && out.send.Hedge {
+		report(out.peer.Node.ID)
 	}
-	return out
 }
 
+// setTimer makes sure that wake runs no later than the operation needs. The caller holds mu.
 func (o *operation) setTimer() {
 	if o.fault != nil {
-		return
+		return // A state machine that has panicked gets no further event.
 	}
+
 	at := o.machine.WakeAt()
 	if at != protocol.Never { // An unfinished operation must also wake at the caller's deadline.
-		at = min(at, o.limit)
+		at = min(at, o.callerDeadline)
 	}
 	if at >= o.wakeAt {
 		return // The timer already fires no later than needed, and waking too early is harmless.
 	}
+
 	o.wakeAt = at
 	wait := time.Duration(at - o.x.cluster.Clock.Now())
 	if o.timer == nil {
@@ -321,10 +395,13 @@ func (o *operation) leave() {
 // recycle returns an operation without references to the pool. mu is held before, and released after.
 func (o *operation) recycle() {
 	x := o.x
+	trace := o.trace
 	if o.timer != nil {
 		o.timer.Stop()
 	}
-	// A pooled operation must not keep values, keys and errors alive.
+	o.wakeAt = protocol.Never
+
+	// A pooled operation must not keep values, keys and errors alive. The machines that were not used are still zero.
 	o.route.reset()
 	switch o.kind {
 	case opWrite:
@@ -332,34 +409,32 @@ func (o *operation) recycle() {
 	case opRead:
 		o.read = protocol.Read{}
 	case opUpdate:
-		*o.update, o.inline = protocol.Update{}, nil
-		o.aside.Store(false)
+		*o.update = protocol.Update{}
+		o.costly.Store(false)
 	}
-	o.fault = nil
-	o.responseDispatched = false
-	trace := o.trace
-	o.kind, o.wakeAt, o.record, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil
-	o.tenantID, o.key, o.transfers, o.meter, o.records = "", "", false, meter{}, nil
+	o.operationState = operationState{}
 	o.mu.Unlock()
 	x.pool.Put(o)
+
+	// Calls can outlast the response, so only now is the trace complete, and may a shutdown go on.
 	if trace != nil && trace.Ended != nil {
 		trace.Ended(trace)
 	}
 	x.cluster.InFlight.End()
 }
 
-// takeWrite fills in a write from the request. The caller holds mu.
-func (o *operation) takeWrite(req *coord.WriteRequest) {
+// prepareWrite fills in a write from the request. The caller holds mu.
+func (o *operation) prepareWrite(req *coord.WriteRequest) {
 	o.traceFrom(req.Trace)
 	o.deletes = req.Delete
-	o.timed = req.TTL != 0
+	o.dependsOnTime = req.TTL != 0
 	o.write.Prepare(o.x.env, o.deadline, req, o.newAttempt(req.IdempotencyKey, req.Stamp))
 }
 
-// takeRead fills in a read. The caller holds mu.
-func (o *operation) takeRead(trace *coord.Trace, options protocol.ReadOptions) {
+// prepareRead fills in a read. The caller holds mu.
+func (o *operation) prepareRead(trace *coord.Trace, options protocol.ReadOptions) {
 	o.traceFrom(trace)
 	o.transfers = options.Transfer != nil
 	options.AwaitRepair = options.AwaitRepair || o.x.options.AwaitRepair
-	o.read.Prepare(o.x.env, o.deadline, o.began, options)
+	o.read.Prepare(o.x.env, o.deadline, o.startedWall, options)
 }

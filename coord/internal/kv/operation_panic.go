@@ -30,7 +30,7 @@ func (o *operation) responded() bool { return o.fault != nil || o.machine.Respon
 
 // send passes a call to its replica. A call that panics is not finished here, because the replica may still finish it,
 // when the operation serves another request. The operation treats the replica as silent, and is never reused.
-func (x *Executor) send(call *outCall) {
+func (x *Executor) send(call *replicaCall) {
 	defer panics.Handle(x.cluster.ReportPanic)
 	call.peer.Replica.Do(&call.Call)
 }

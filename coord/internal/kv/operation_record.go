@@ -10,46 +10,46 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// store makes one call on the operation's idempotency record, and passes the result to the state machine.
-func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
+// runStoreStep makes one call on the operation's idempotency record, and passes the result to the state machine.
+// It runs on its own goroutine, and drops the reference that dispatch has added for the call.
+func (o *operation) runStoreStep(step protocol.StoreStep, store coord.Idempotency) {
 	machine := o.machine.(protocol.Recorder)
-	a := machine.RecordArguments()
-	ctx, cancel := context.WithDeadline(context.Background(), o.expires)
+	args := machine.RecordArguments() // The arguments are fixed until the call ends, so mu is not needed.
+	ctx, cancel := context.WithDeadline(context.Background(), o.deadlineTime)
 	defer cancel()
+
 	var record coord.IdempotencyRecord
 	var err error
 	fault := panics.Try(func() {
 		switch step {
 		case protocol.StepReserve:
-			err = o.standAside(func() (err error) {
-				defer panics.Catch(&err) // standAside must stop its timer before the operation ends.
-				record, records, err = o.x.options.Reserve(ctx, o.record, a.Fingerprint,
-					a.Attempt, o.reservationTime(), a.Blind)
-				return err
-			})
-			panics.Resume(err)
+			record, store, err = o.reserveRecord(ctx, &args)
 		case protocol.StepAssignVersion:
-			record, err = records.AssignVersion(ctx, o.record, a.Fingerprint, a.Attempt, a.Version, a.Response)
+			record, err = store.AssignVersion(
+				ctx, o.record, args.Fingerprint, args.Attempt, args.Version, args.Response)
 		case protocol.StepComplete:
-			err = records.Complete(ctx, o.record, a.Version, a.Level)
+			err = store.Complete(ctx, o.record, args.Version, args.Level)
 		case protocol.StepRelease:
-			err = records.Release(ctx, o.record, a.Attempt)
+			err = store.Release(ctx, o.record, args.Attempt)
 		case protocol.StepRetract:
-			err = records.Retract(ctx, o.record, a.Attempt, a.Version)
+			err = store.Retract(ctx, o.record, args.Attempt, args.Version)
 		}
 	})
+
 	o.mu.Lock()
-	if fault != nil {
+	if fault != nil { // A panic of the store fails this request, not the process.
 		o.fail(fault)
 		o.leave()
 		return
 	}
-	if step == protocol.StepReserve && records != nil {
-		o.records = records
+	if step == protocol.StepReserve && store != nil {
+		// The cluster may change its store at any time, but the further steps must go where the record is.
+		o.recordStore = store
 	}
 	if o.trace != nil {
 		o.traceStored(step, err)
 	}
+
 	switch step {
 	case protocol.StepReserve, protocol.StepAssignVersion, protocol.StepRetract:
 		o.step(func() { machine.Recorded(step, record, err, o.x.cluster.Clock.Now(), &o.fx) })
@@ -58,6 +58,21 @@ func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
 		o.x.cluster.Report(context.Background(), "update an idempotency record", err)
 	}
 	o.leave()
+}
+
+// reserveRecord reserves or finds the operation's idempotency record, and also returns the store that has it.
+func (o *operation) reserveRecord(
+	ctx context.Context, args *protocol.RecordArguments,
+) (record coord.IdempotencyRecord, store coord.Idempotency, err error) {
+	err = o.reserveOrYield(func() (err error) {
+		// A panic passes reserveOrYield as an error, because that must stop its timer before the operation ends.
+		defer panics.Catch(&err)
+		record, store, err = o.x.options.Reserve(
+			ctx, o.record, args.Fingerprint, args.Attempt, o.reservationTime(), args.Blind)
+		return err
+	})
+	panics.Resume(err)
+	return record, store, err
 }
 
 // minReservation is the shortest time for which the reservation of an idempotency record blocks other attempts,
@@ -73,32 +88,38 @@ func (o *operation) reservationTime() time.Duration {
 // reserveWait is how long an update that is reserving its idempotency record may block other updates of the same key.
 const reserveWait = 100 * time.Millisecond
 
-// standAside runs the reservation of an idempotency record. If the reservation is slow, an update lets the other
+// reserveOrYield runs the reservation of an idempotency record. If the reservation is slow, an update lets the other
 // updates in the key's queue go first, which may not need the idempotency store. The update has no proposal in flight
-// during a reservation, and has the turn again before standAside returns nil.
-func (o *operation) standAside(reserve func() error) error {
+// during a reservation, and has the turn again before reserveOrYield returns nil.
+func (o *operation) reserveOrYield(reserve func() error) error {
 	if o.kind != opUpdate {
-		return reserve()
+		return reserve() // Only updates queue for their key.
 	}
-	x, wait := o.x, reserveWait
+
+	x := o.x
+	wait := reserveWait
 	if x.reservesSlowly.Load() {
 		wait = 0 // The idempotency store is slow, so other updates of the key go first at once.
 	}
-	left := make(chan *protocol.UpdateRequest, 1)
+	yielded := make(chan *protocol.UpdateRequest, 1)
 	timer := time.AfterFunc(wait, func() {
 		x.reservesSlowly.Store(true)
-		left <- o.passTurn()
+		yielded <- o.passTurn()
 	})
+
 	began := time.Now()
 	err := reserve()
-	if timer.Stop() {
+	keptTurn := timer.Stop()
+	if keptTurn {
 		return err
 	}
-	request := <-left
+
+	// The timer has given the turn away. An update that has no reservation, or has ended, does not need it back.
+	request := <-yielded
 	if err != nil || request == nil {
 		return err
 	}
-	x.reservesSlowly.Store(time.Since(began) >= reserveWait)
+	x.reservesSlowly.Store(time.Since(began) >= reserveWait) // A quick reservation shows that the store has recovered.
 	return o.awaitTurn(&protocol.UpdateRequest{Request: request.Request, Turn: make(chan struct{})})
 }
 
@@ -106,8 +127,8 @@ func (o *operation) standAside(reserve func() error) error {
 // is nil if this update has ended.
 func (o *operation) passTurn() *protocol.UpdateRequest {
 	o.mu.Lock()
-	queued := o.queued
-	o.queued = nil
+	queued := o.turn
+	o.turn = nil
 	o.mu.Unlock()
 	if queued != nil {
 		o.x.nextBatch(queued)
@@ -124,11 +145,13 @@ func (o *operation) awaitTurn(place *protocol.UpdateRequest) error {
 	if !first {
 		<-place.Turn
 	}
+
 	o.mu.Lock()
-	o.queued = place
+	o.turn = place
 	ended := o.responded()
 	o.mu.Unlock()
 	if ended {
+		// The update has ended during the wait, so leaveUpdate may have found no turn to pass on.
 		o.passTurn()
 	}
 	return nil

@@ -18,18 +18,21 @@ func (o *operation) leaveWrite(ctx context.Context) (coord.WriteResult, error) {
 		o.leave()
 		return coord.WriteResult{}, inDoubt(fault)
 	}
-	x, w := o.x, &o.write
-	result, err := w.Response()
-	phase := "write"
+
+	x := o.x // After leave, the operation may belong to another caller.
+	result, err := o.write.Response()
+	name := "write"
 	if o.deletes {
-		phase = "delete"
+		name = "delete"
 	}
 	if !o.responded() {
 		cause := cluster.AbandonError(ctx)
-		err = &coord.WriteError{Outcome: w.Abandon(cause, &o.fx), Err: cause}
+		outcome := o.write.Abandon(cause, &o.fx)
+		err = &coord.WriteError{Outcome: outcome, Err: cause}
 	}
 	o.leave()
-	x.noteFailure(phase, err)
+
+	x.noteFailure(name, err)
 	return result, err
 }
 
@@ -39,14 +42,16 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 		o.leave()
 		return coord.ReadResult{}, fault
 	}
-	x, r := o.x, &o.read
-	result, err := r.Response()
+
+	x := o.x // After leave, the operation may belong to another caller.
+	result, err := o.read.Response()
 	if !o.responded() {
 		err = cluster.AbandonError(ctx)
 	}
 	o.leave()
+
 	if errors.Is(err, coord.ErrKeyNotFound) {
-		// Remembered is until when a new tombstone of the key is surely kept. Halving allows for nodes with fast clocks.
+		// Remembered is until when a new tombstone of the key is surely kept. Halving allows for fast node clocks.
 		result.Remembered = time.Now().Add(x.options.TombstoneGrace/2 - x.options.ReadTimeout)
 	}
 	x.noteFailure("read", err)
@@ -59,24 +64,28 @@ func (o *operation) leaveUpdate() {
 	x := o.x
 	requests, results, err := o.updateResponse()
 	if o.update.Preempted() {
+		// Another coordinator competes for the key. Clients are told of such keys, so that they meet at one.
 		x.options.Conflict(o.tenantID, o.key, true)
 	}
-	queued := o.queued
-	o.queued = nil
+
+	queued := o.turn
+	o.turn = nil
 	o.leave()
 	if queued != nil {
 		defer x.nextBatch(queued) // Even a callback that panics must not block the key.
 	}
+
 	x.noteFailure("change", err)
-	for i, t := range requests {
+	for i, request := range requests {
 		if err != nil {
-			t.End(coord.UpdateResult{}, err)
+			request.End(coord.UpdateResult{}, err)
 		} else {
-			t.End(results[i], nil)
+			request.End(results[i], nil)
 		}
 	}
 }
 
+// updateResponse returns the update's requests, and either a result for each or one error for all.
 func (o *operation) updateResponse() ([]*protocol.UpdateRequest, []coord.UpdateResult, error) {
 	if o.fault != nil {
 		return o.update.Requests(), nil, inDoubt(o.fault)
@@ -108,7 +117,7 @@ func (o *operation) callBackLocked(ctx context.Context) {
 
 // expire ends the wait of a caller whose deadline has passed. mu is held before, and released after.
 func (o *operation) expire() {
-	o.limit = protocol.Never
+	o.callerDeadline = protocol.Never
 	if o.waiter != nil {
 		o.callBackLocked(context.Background())
 		return
@@ -127,6 +136,8 @@ func (o *operation) abandon(ctx context.Context, w coord.Waiter) {
 	o.callBackLocked(ctx)
 }
 
+// noteResponse reports what the operation has met until its response: waits, slow replicas, and concurrent versions.
+// The caller holds mu.
 func (o *operation) noteResponse() {
 	if o.fault != nil {
 		return
@@ -152,6 +163,7 @@ func (o *operation) noteStragglers() {
 	}
 }
 
+// noteFailure reports err to coord.Events if the operation has missed its quorum.
 func (x *Executor) noteFailure(operation string, err error) {
 	if quorum, ok := errors.AsType[*coord.QuorumError](err); ok && x.options.Events.QuorumFailure != nil {
 		x.options.Events.QuorumFailure(operation, quorum)

@@ -29,10 +29,12 @@ type line struct {
 
 // lock returns the shard of a key, which the caller must unlock.
 func (q *Queue) lock(k queueKey) *queueShard {
+	// The hash is FNV-1a, over the first byte of each character.
 	sum := uint32(2166136261)
 	for i := range k.key {
 		sum = (sum ^ uint32(k.key[i])) * 16777619
 	}
+
 	s := &q.shards[sum%queueShards]
 	s.mu.Lock()
 	if s.keys == nil {
@@ -42,19 +44,22 @@ func (q *Queue) lock(k queueKey) *queueShard {
 }
 
 // Join adds a request. If first is set, the key was free, and the caller must start an update with the request.
-// A gated request is of no use later, and is dropped if the key is busy.
-func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
-	k := queueKey{t.Request.Tenant, t.Request.Key}
+// A request from Executor.Prepare (Gated) is of no use later, and is dropped if the key is busy.
+func (q *Queue) Join(request *protocol.UpdateRequest) (first bool, err error) {
+	k := queueKey{request.Request.Tenant, request.Request.Key}
 	s := q.lock(k)
 	defer s.mu.Unlock()
-	switch l := s.keys[k]; {
-	case l == nil:
+
+	l := s.keys[k]
+	if l == nil {
 		s.keys[k] = new(line)
 		return true, nil
-	case len(l.waiting) >= maxWaiting:
+	}
+	if len(l.waiting) >= maxWaiting {
 		return false, fmt.Errorf("%w: %d conditional operations wait for the key", coord.ErrOverloaded, len(l.waiting))
-	case !t.Gated:
-		l.waiting = append(l.waiting, t)
+	}
+	if !request.Gated {
+		l.waiting = append(l.waiting, request)
 	}
 	return false, nil
 }
@@ -65,17 +70,21 @@ func (q *Queue) Next(tenant, key string) []*protocol.UpdateRequest {
 	k := queueKey{tenant, key}
 	s := q.lock(k)
 	defer s.mu.Unlock()
+
 	l := s.keys[k]
 	if l == nil || len(l.waiting) == 0 {
 		delete(s.keys, k)
 		return nil
 	}
-	waiting, n := l.waiting, 1
+
+	// Requests keep their order, so the batch ends before a request that needs an update of its own.
+	waiting := l.waiting
+	n := 1
 	for n < min(len(waiting), maxBatch) && !waiting[0].Alone() && !waiting[n].Alone() {
 		n++
 	}
 	*l = line{waiting: waiting[n:]}
-	return waiting[:n:n]
+	return waiting[:n:n] // An append to the batch must not overwrite the requests that still wait.
 }
 
 // visit calls f with the locked line of a request's key, unless the key is free.

@@ -44,6 +44,7 @@ func (x *Executor) admit() error {
 	return x.cluster.InFlight.Begin()
 }
 
+// awaitTenantOfWrite loads a tenant that is not cached, and then starts the write.
 func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
 	v, t, err := x.cluster.Tenants.Await(ctx, req.Tenant, req.Deadline)
 	if err != nil {
@@ -62,9 +63,10 @@ func (x *Executor) startWrite(
 		x.cluster.InFlight.End()
 		w.Written(coord.WriteResult{}, inDoubt(fault))
 	})
+
 	o := x.open(opWrite, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = o.cancellable(ctx, w)
-	o.takeWrite(req)
+	o.prepareWrite(req)
 	o.start()
 }
 
@@ -82,6 +84,7 @@ func (x *Executor) StartRead(ctx context.Context, req coord.ReadRequest, options
 	go x.awaitTenantOfRead(ctx, req, options, w)
 }
 
+// awaitTenantOfRead loads a tenant that is not cached, and then starts the read.
 func (x *Executor) awaitTenantOfRead(
 	ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter,
 ) {
@@ -102,16 +105,19 @@ func (x *Executor) startRead(
 		x.cluster.InFlight.End()
 		w.Found(coord.ReadResult{}, fault)
 	})
+
 	o := x.open(opRead, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = o.cancellable(ctx, w)
-	if options.Transfer == nil { // Client reads are billed to the tenant. Backup reads, which have a Transfer, are not.
+	// Client reads are billed to the tenant. Backup reads, which have a Transfer, are not.
+	if options.Transfer == nil {
 		o.meter.requests = 1
 	}
-	o.takeRead(req.Trace, options)
+	o.prepareRead(req.Trace, options)
 	o.start()
 }
 
 // open takes an operation from the pool, and chooses and ranks the key's replicas. The operation is returned locked.
+// due is the caller's deadline, or zero.
 func (x *Executor) open(
 	kind operationKind, v *cluster.View, t *coord.Tenant, key string, level coord.Level, due time.Time,
 ) *operation {
@@ -120,13 +126,21 @@ func (x *Executor) open(
 	if kind != opRead {
 		timeout = x.options.WriteTimeout
 	}
+
 	o := x.acquire(kind, timeout)
+	// The caller's deadline ends only the caller's wait. The state machine keeps its whole timeout, so that a write
+	// that has reached a replica can finish.
 	if at := x.cluster.Clock.InstantOf(due); !due.IsZero() && at < o.deadline {
-		o.limit = at
+		o.callerDeadline = at
 	}
-	o.tenantID, o.key = t.ID, key
-	o.route.keyspace, o.route.token, o.route.level = t.Keyspace, ring.KeyToken(t.ID, key), level
-	*o.machine.Plan() = protocol.NewReplicaPlan(o.route.keyspace, key, o.route.token, level, min(o.limit, o.deadline))
+	o.tenantID = t.ID
+	o.key = key
+
+	o.route.keyspace = t.Keyspace
+	o.route.token = ring.KeyToken(t.ID, key)
+	o.route.level = level
+	respondBy := min(o.callerDeadline, o.deadline)
+	*o.machine.Plan() = protocol.NewReplicaPlan(o.route.keyspace, key, o.route.token, level, respondBy)
 	o.route.place(o.machine.Plan(), v, t.ReplicationFactor, kind, o.started)
 	return o
 }

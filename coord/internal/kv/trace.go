@@ -13,7 +13,7 @@ func (o *operation) traceFrom(t *coord.Trace) {
 	if t == nil {
 		return
 	}
-	t.Begin(o.began)
+	t.Begin(o.startedWall)
 	for _, target := range o.machine.Plan().Targets {
 		if target.Down != nil {
 			t.Record(coord.TraceStep{Kind: coord.TraceSkip, Node: target.Node, Err: target.Down})
@@ -21,17 +21,19 @@ func (o *operation) traceFrom(t *coord.Trace) {
 	}
 }
 
-func (o *operation) traceCall(out *outCall) {
+func (o *operation) traceCall(out *replicaCall) {
 	o.trace.Record(coord.TraceStep{
 		At: time.Duration(out.sentAt - o.started), Kind: coord.TraceSend, Node: out.peer.Node.ID,
 		What: out.send.Phase.String(), Hedge: out.send.Hedge, Span: out.Trace.Span,
 	})
 }
 
-func (o *operation) traceReply(out *outCall, now protocol.Instant) {
-	s := coord.TraceStep{At: time.Duration(now - o.started), Kind: coord.TraceReply,
+func (o *operation) traceReply(out *replicaCall, now protocol.Instant) {
+	s := coord.TraceStep{
+		At: time.Duration(now - o.started), Kind: coord.TraceReply,
 		Node: out.peer.Node.ID, What: out.send.Phase.String(),
-		Took: time.Duration(now - out.sentAt), Err: out.Err, Span: out.Trace.Span}
+		Took: time.Duration(now - out.sentAt), Err: out.Err, Span: out.Trace.Span,
+	}
 	if out.Err == nil {
 		s.Held = out.Held.Head
 	}

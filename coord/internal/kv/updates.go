@@ -19,58 +19,81 @@ import (
 // block, and may run before StartUpdate has returned.
 func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
 	if req.Lease {
-		req.Key = coord.LeaseKey(req.Key)
+		req.Key = coord.LeaseKey(req.Key) // A lease is stored as an internal key, apart from a value of the same name.
 	}
-	t := &protocol.UpdateRequest{Request: req, Callback: callback, Guard: guard.Of(ctx)}
+	request := &protocol.UpdateRequest{Request: req, Callback: callback, Guard: guard.Of(ctx)}
 	if err := x.admit(); err != nil {
-		t.Leave(err)
+		request.Leave(err)
 		return
 	}
-	// early ends the request at its deadline or when ctx ends. Both triggers wait for early.ready, so that
-	// t.Callback finds both set up and can stop them.
-	var early struct {
-		ready sync.WaitGroup
-		timer *time.Timer
-		stop  func() bool
-	}
-	t.Callback = func(r coord.UpdateResult, err error) {
-		if early.timer != nil {
-			early.timer.Stop()
-		}
-		if early.stop != nil {
-			early.stop()
-		}
+
+	// The request may wait in the key's queue, and share an operation with others. So it watches its own deadline.
+	var cancel cancellation
+	request.Callback = func(r coord.UpdateResult, err error) {
+		cancel.disarm()
 		x.cluster.InFlight.End()
 		callback(r, err)
 	}
-	early.ready.Add(1)
-	if !req.Deadline.IsZero() {
-		early.timer = time.AfterFunc(time.Until(req.Deadline), func() {
-			early.ready.Wait()
-			t.Leave(coord.ErrDeadlineExceeded)
-		})
-	}
-	if ctx.Done() != nil {
-		early.stop = context.AfterFunc(ctx, func() { early.ready.Wait(); t.Leave(cluster.AbandonError(ctx)) })
-	}
-	early.ready.Done()
+	cancel.arm(ctx, request)
+
 	// A panic must not reach the caller, who would respond, and then get a second response at the deadline.
 	defer panics.Handle(func(fault error) {
 		x.cluster.ReportPanic(fault)
-		t.Leave(fault)
+		request.Leave(fault)
 	})
-	first, err := x.queue.Join(t)
-	switch {
-	case err != nil:
-		t.Leave(err)
-	case first:
-		x.startBatch([]*protocol.UpdateRequest{t})
-	default:
-		x.offerNext(&req)
-		// The steps of one client often queue behind each other, which is no conflict.
-		if !req.Locking && req.Joins == (coord.Invitation{}) {
-			x.options.Conflict(req.Tenant, req.Key, false)
-		}
+
+	first, err := x.queue.Join(request)
+	if err != nil {
+		request.Leave(err)
+		return
+	}
+	if first {
+		x.startBatch([]*protocol.UpdateRequest{request})
+		return
+	}
+
+	// Another update of the key is running. The request joins its round if invited, and otherwise waits for its end.
+	x.offerNext(&req)
+	// The steps of one client's transactions often queue behind each other, which is no conflict.
+	isStep := req.Locking || req.Joins != (coord.Invitation{})
+	if !isStep {
+		x.options.Conflict(req.Tenant, req.Key, false)
+	}
+}
+
+// cancellation ends an update request at its deadline, or when its context ends.
+type cancellation struct {
+	armed       sync.WaitGroup // armed is done once the other fields are set.
+	timer       *time.Timer    // timer is nil without a deadline.
+	stopContext func() bool    // stopContext is nil if the context cannot end.
+}
+
+// arm starts to watch ctx and the request's deadline.
+func (c *cancellation) arm(ctx context.Context, request *protocol.UpdateRequest) {
+	// Either trigger may fire at once. It must wait, because the request's callback calls disarm, which reads both.
+	c.armed.Add(1)
+	if deadline := request.Request.Deadline; !deadline.IsZero() {
+		c.timer = time.AfterFunc(time.Until(deadline), func() {
+			c.armed.Wait()
+			request.Leave(coord.ErrDeadlineExceeded)
+		})
+	}
+	if ctx.Done() != nil {
+		c.stopContext = context.AfterFunc(ctx, func() {
+			c.armed.Wait()
+			request.Leave(cluster.AbandonError(ctx))
+		})
+	}
+	c.armed.Done()
+}
+
+// disarm stops both triggers.
+func (c *cancellation) disarm() {
+	if c.timer != nil {
+		c.timer.Stop()
+	}
+	if c.stopContext != nil {
+		c.stopContext()
 	}
 }
 
@@ -84,15 +107,20 @@ func (x *Executor) nextBatch(last *protocol.UpdateRequest) {
 // startBatch starts an operation for requests of the same key.
 func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 	if turn := requests[0].Turn; turn != nil {
+		// The entry stands for an update that is already running, and waits to get its turn back (see awaitTurn).
 		close(turn)
 		return
 	}
+
+	// The requests were admitted, so their operation runs even during a shutdown.
 	x.cluster.InFlight.Extend()
 	req := &requests[0].Request
 	if v, t, ok := x.cluster.Tenants.Ready(context.Background(), req.Tenant); ok {
 		x.runBatch(v, t, requests)
 		return
 	}
+
+	// Loading the tenant may block, and this goroutine may deliver the replies of all tenants.
 	go func() {
 		v, t, err := x.cluster.Tenants.Await(context.Background(), req.Tenant, req.Deadline)
 		if err != nil {
@@ -128,20 +156,28 @@ func (x *Executor) openBatch(
 	v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest,
 ) (_ *operation, err error) {
 	defer panics.Catch(&err)
-	level, bill := coord.Quorum, meter{}
+
+	// Paxos needs at least a quorum, and the shared proposal must meet the level of every request.
+	level := coord.Quorum
+	var bill meter
 	for _, waiting := range requests {
 		level = max(level, waiting.Request.Level)
 		bill.add(&waiting.Request)
 	}
+
 	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
-	o.queued, o.meter = requests[0], bill
-	o.takeFunctions(requests)
+	o.turn = requests[0]
+	o.meter = bill
+	o.weighFunctions(requests)
 	first := &requests[0].Request
 	o.traceFrom(first.Trace)
+	// A request with an idempotency key is alone in its batch.
 	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(first.IdempotencyKey, first.Stamp))
 	return o, nil
 }
 
+// runBatch starts one update for requests that have the turn in their key's queue. The caller has counted the operation
+// as in flight. If the update cannot start, the turn passes to the next requests.
 func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
 	// The requests have different callers, and the tenant may have been created again while they were queued.
 	head := requests[0]
@@ -157,8 +193,12 @@ func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protoc
 		x.dropBatch(requests, err)
 		return
 	}
+
+	// An update of a single request may invite a later request into its Paxos round, which saves that one a round.
+	// The later request finds the update through the queue.
 	first := &requests[0].Request
-	if len(requests) > 1 || first.Invites == (coord.Invitation{}) {
+	invites := len(requests) == 1 && first.Invites != (coord.Invitation{})
+	if !invites {
 		o.start()
 		return
 	}
