@@ -22,8 +22,7 @@ const justAbove = time.Second
 //
 // Unless the version is committed (coord.IntentRepair), Admit returns a *coord.PreemptedError if the version's
 // ballot is below promised, or below the ballot of a conditional held version. The range's low-water mark (see
-// coord.Call.LowWaterMark) counts as a promise, because it contains the promises of the range's former replicas. A mark
-// far ahead of the clock also contains this replica's own promises, so the promised ballot passes such a mark.
+// coord.Call.LowWaterMark) counts as a promise too.
 //
 // A new write (coord.IntentWrite) more than maxOffset ahead of the replica's time, wall, fails with
 // coord.ErrReplicaRejected, unless the timestamp is just above held, promised or the mark. The timestamps of other
@@ -34,28 +33,45 @@ func Admit(
 ) (store bool, err error) {
 	order := incoming.Compare(held)
 	if order == 0 {
-		return false, nil
+		return false, nil // The replica has accepted this version before, which no later promise undoes.
 	}
+
+	// A repair carries a version that a quorum has accepted, so no promise can stand against it. Any other version is
+	// checked even if it is below held. Otherwise two proposals that replace the same version could both get a quorum.
 	if intent != coord.IntentRepair {
-		if held.Conditional() && held.Ballot().Compare(promised) > 0 {
-			promised = held.Ballot()
-		}
-		own := incoming.Ballot() == promised && mark > wall.Add(maxOffset).UnixNano()
-		if mark >= promised.Timestamp && !own {
-			promised = coord.Ballot{Timestamp: mark, Writer: lastWriter}
-		}
+		promised = effectivePromise(held, mark, promised, incoming, wall, maxOffset)
 		if incoming.Ballot().Compare(promised) < 0 {
 			return false, &coord.PreemptedError{Above: promised.Timestamp}
 		}
 	}
 	if order < 0 {
-		return false, nil
+		return false, nil // The version counts as written, and at once replaced by held.
 	}
+
+	// A timestamp from a broken clock would win against the writes that follow it.
 	if intent == coord.IntentWrite {
-		if err := checkAhead(incoming.Timestamp, max(held.Timestamp, mark, promised.Timestamp),
-			wall, maxOffset); err != nil {
+		highest := max(held.Timestamp, mark, promised.Timestamp)
+		if err := checkAhead(incoming.Timestamp, highest, wall, maxOffset); err != nil {
 			return false, err
 		}
 	}
 	return true, nil
+}
+
+// effectivePromise returns the ballot that an uncommitted version must reach. The arguments are those of Admit.
+func effectivePromise(
+	held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.Head, wall time.Time, maxOffset time.Duration,
+) coord.Ballot {
+	// Accepting a conditional version has promised its ballot too.
+	if held.Conditional() && held.Ballot().Compare(promised) > 0 {
+		promised = held.Ballot()
+	}
+
+	// The mark contains the promises of the range's former replicas. But this replica also stores a promise far ahead
+	// of the clock as the mark, which must not reject the very proposal that the promise was made for.
+	passesMark := incoming.Ballot() == promised && mark > wall.Add(maxOffset).UnixNano()
+	if mark >= promised.Timestamp && !passesMark {
+		return coord.Ballot{Timestamp: mark, Writer: lastWriter}
+	}
+	return promised
 }

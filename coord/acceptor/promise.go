@@ -31,31 +31,40 @@ const (
 //
 // The methods are safe for concurrent use.
 type Promises struct {
-	wall      func() time.Time
-	maxOffset time.Duration
-	started   int64 // started is the upper bound of all promised Paxos ballots that was on disk at the replica's start.
+	wall         func() time.Time
+	maxOffset    time.Duration
+	boundAtStart int64 // boundAtStart is the upper bound of all promises that was on disk at the replica's start.
 
-	// rest is the highest timestamp among the promises that are no longer in memory, because of age or a restart.
-	rest atomic.Int64
+	// forgotten is the highest timestamp among the promises that are no longer in memory, because of age or a restart.
+	forgotten atomic.Int64
+	// size counts the entries of recent and older. While it is 0, readers need not lock mu.
 	size atomic.Int64
 
-	mu            sync.RWMutex
-	stored        int64
+	mu    sync.RWMutex
+	bound int64 // bound is the upper bound of all promises that the replica was last told to store.
+	// The promises are kept in two generations. New promises go to recent, and rotate evicts all of older at once.
 	recent, older map[coord.Position]promise
-	turned        time.Duration
-	// undecided holds, by token range, the highest timestamp of a change that may still be in flight for a key whose
-	// Paxos promise was evicted from memory.
-	undecided map[uint16]int64
+	rotatedAt     time.Duration // rotatedAt is the replica's running time at the last rotation.
+	// undecidedByRange holds, by token range, the highest timestamp of a change that may still be in flight for a key
+	// whose promise was evicted.
+	undecidedByRange map[uint16]int64
 }
 
+// promise is what a replica remembers about the Paxos rounds of one key.
 type promise struct {
-	ballot    coord.Ballot
+	ballot coord.Ballot
+	// busyUntil is the running time until which even higher ballots are rejected.
 	busyUntil time.Duration
-	marked    bool // marked is set if the ballot is so far in the future that it is stored as a coord.LowWaterMark.
-	// undecided is the highest timestamp that was promised for a change and not released: such a change may still be
-	// in flight. before is the value that undecided returns to if this promise's ballot is released.
-	undecided, before int64
-	superseded        bool // superseded is set if a version at or above the timestamp in undecided is stored, or is being synced.
+	// storedAsMark is set if the ballot is so far in the future that it is stored as a coord.LowWaterMark.
+	storedAsMark bool
+
+	// undecided is the highest timestamp that was promised for a change and not released. Such a change may still be
+	// in flight.
+	undecided int64
+	// undecidedBefore is the value that undecided returns to if ballot is released.
+	undecidedBefore int64
+	// superseded is set if a version at or above the timestamp in undecided is stored, or is being synced.
+	superseded bool
 }
 
 // Cover is what a replica must store before responding, so that a promise survives a restart.
@@ -68,10 +77,14 @@ type Cover struct {
 // stored (the last Cover.Stored, or 0). maxOffset is how far ahead of the wall clock a ballot may normally be.
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
 	p := &Promises{
-		wall: wall, maxOffset: maxOffset, started: stored, stored: stored,
-		recent: map[coord.Position]promise{}, undecided: map[uint16]int64{},
+		wall:             wall,
+		maxOffset:        maxOffset,
+		boundAtStart:     stored,
+		bound:            stored,
+		recent:           map[coord.Position]promise{},
+		undecidedByRange: map[uint16]int64{},
 	}
-	p.rest.Store(stored)
+	p.forgotten.Store(stored)
 	return p
 }
 
@@ -85,13 +98,13 @@ func (p *Promises) Of(key *coord.Position) coord.Ballot {
 		defer p.mu.RUnlock()
 		return p.find(key).ballot
 	}
-	return p.general()
+	return p.defaultBallot()
 }
 
-// general returns the ballot that counts as promised for every key that has no Paxos promise of its own in memory.
-func (p *Promises) general() coord.Ballot {
-	if rest := p.rest.Load(); rest != 0 {
-		return coord.Ballot{Timestamp: rest, Writer: lastWriter}
+// defaultBallot returns the ballot that counts as promised for every key without a promise of its own in memory.
+func (p *Promises) defaultBallot() coord.Ballot {
+	if forgotten := p.forgotten.Load(); forgotten != 0 {
+		return coord.Ballot{Timestamp: forgotten, Writer: lastWriter}
 	}
 	return coord.Ballot{}
 }
@@ -100,24 +113,27 @@ func (p *Promises) general() coord.Ballot {
 // timestamp that new versions in the key's range must exceed. The result omits a promise far ahead of the clock,
 // unless mark is far ahead too, because the other replicas may form a quorum without this replica.
 func (p *Promises) Report(key *coord.Position, held *coord.Head, mark int64) (lowWaterMark, undecided int64) {
-	// The range's low-water mark (mark) includes ballots that the range's former replicas have promised.
-	promised, undecided := p.rest.Load(), max(mark, p.started)
+	promised := p.forgotten.Load()
+	// Any promise of the range's former replicas (mark), or from before the restart, may have been for this key.
+	undecided = max(mark, p.boundAtStart)
 	if p.size.Load() > 0 {
 		p.mu.RLock()
 		known := p.find(key)
 		promised = known.ballot.Timestamp
-		undecided = max(undecided, known.undecided, p.undecided[coord.RangeOf(key.Token)])
+		undecided = max(undecided, known.undecided, p.undecidedByRange[coord.RangeOf(key.Token)])
 		p.mu.RUnlock()
 	}
 	if undecided <= held.Timestamp {
-		undecided = 0
+		undecided = 0 // Such a change can no longer replace the held version.
 	}
+
 	if promised > mark && (!p.farAhead(promised) || p.farAhead(mark)) {
 		return promised, undecided
 	}
 	return mark, undecided
 }
 
+// farAhead reports whether a timestamp is further ahead of the replica's clock than a working clock can be.
 func (p *Promises) farAhead(timestamp int64) bool {
 	return timestamp > p.wall().Add(p.maxOffset).UnixNano()
 }
@@ -130,7 +146,7 @@ func (p *Promises) find(key *coord.Position) promise {
 	if known, ok := p.older[*key]; ok {
 		return known
 	}
-	return promise{ballot: p.general()}
+	return promise{ballot: p.defaultBallot()}
 }
 
 // Prepare promises to reject every ballot below b for a key, or returns an error that wraps ErrReplicaRejected.
@@ -144,55 +160,80 @@ func (p *Promises) Prepare(
 ) (Cover, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	known := p.find(key)
-	above := max(known.ballot.Timestamp, mark, held.Timestamp)
+	above := max(known.ballot.Timestamp, mark, held.Timestamp) // A rejected proposer must exceed this timestamp.
 	order := b.Compare(known.ballot)
-	switch {
-	case known.busyUntil > now && order != 0:
+	if known.busyUntil > now && order != 0 {
+		// Another round is between its two phases. If b preempted that round, its proposal could end in doubt.
 		return Cover{}, &coord.PreemptedError{Above: above, Busy: true}
-	case order < 0, b.Timestamp <= mark, b.Compare(held.Ballot()) <= 0:
+	}
+
+	// The ballot becomes the timestamp of the new version. So it must also exceed the version that it replaces, and
+	// the mark, which stands for dropped tombstones that other replicas may still hold.
+	belowPromise := order < 0
+	belowMark := b.Timestamp <= mark
+	belowHeld := b.Compare(held.Ballot()) <= 0
+	if belowPromise || belowMark || belowHeld {
 		return Cover{}, &coord.PreemptedError{Above: above}
 	}
+
+	// With IntentPropose, a ballot is far ahead in order to exceed another replica's timestamp, not by a broken clock.
 	if intent != coord.IntentPropose {
 		if err := checkAhead(b.Timestamp, above, p.wall(), p.maxOffset); err != nil {
 			return Cover{}, err
 		}
 	}
-	made := promise{
-		ballot: b, busyUntil: now + hold, undecided: known.undecided,
-		before: known.undecided, superseded: known.superseded,
-	}
-	if !repeats {
-		if order == 0 {
-			made.before = known.before
-		}
-		if made.before <= held.Timestamp {
-			made.before = 0
-		}
-		made.undecided, made.superseded = b.Timestamp, false
-	}
+
+	made := known.successor(b, repeats, held)
+	made.busyUntil = now + hold
 	return p.keep(key, made, now), nil
+}
+
+// successor returns the promise of ballot b that replaces p. The arguments are those of Promises.Prepare.
+func (p *promise) successor(b coord.Ballot, repeats bool, held *coord.Head) promise {
+	if repeats {
+		// The round changes no value. If its ballot counted as undecided, the reads of an expired key would keep
+		// forcing each other into further rounds.
+		return promise{ballot: b, undecided: p.undecided, undecidedBefore: p.undecided, superseded: p.superseded}
+	}
+
+	before := p.undecided
+	if b.Compare(p.ballot) == 0 {
+		before = p.undecidedBefore // The same ballot is prepared again, and one release must undo both.
+	}
+	if before <= held.Timestamp {
+		before = 0 // The earlier change can no longer replace the held version.
+	}
+	return promise{ballot: b, undecided: b.Timestamp, undecidedBefore: before}
 }
 
 // Accept records that a version has passed Admit. A stored conditional version counts as a promise of the version's
 // ballot. If a plain write has overtaken the version, so that stored is false, other proposers may proceed at once.
 func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now time.Duration) Cover {
 	if !h.Conditional() {
-		return Cover{}
+		return Cover{} // A plain write belongs to no Paxos round.
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if !stored {
-		p.amend(key, h.Ballot(), func(known *promise) { known.busyUntil, known.superseded = 0, true })
+		// The replica holds this version or a higher one, so other proposers need not wait for the round.
+		p.amend(key, h.Ballot(), func(known *promise) {
+			known.busyUntil = 0
+			known.superseded = true
+		})
 		return Cover{}
 	}
+
 	known := p.find(key)
-	if h.Ballot().Compare(known.ballot) < 0 { // Only a repair may store a version below the promised ballot, and the promise stays.
+	if h.Ballot().Compare(known.ballot) < 0 {
+		// Only a repair may store a version below the promised ballot, and the promise stays.
 		return Cover{}
 	}
 	// The promise keeps its undecided timestamp, because reads do not see the accepted version until it is on disk.
 	return p.keep(key, promise{
-		ballot: h.Ballot(), undecided: known.undecided, before: known.undecided, superseded: true,
+		ballot: h.Ballot(), undecided: known.undecided, undecidedBefore: known.undecided, superseded: true,
 	}, now)
 }
 
@@ -200,7 +241,10 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 func (p *Promises) Release(key *coord.Position, b coord.Ballot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.amend(key, b, func(known *promise) { known.busyUntil, known.undecided = 0, known.before })
+	p.amend(key, b, func(known *promise) {
+		known.busyUntil = 0
+		known.undecided = known.undecidedBefore
+	})
 }
 
 // amend changes the promise for a key if the promise has ballot b. The caller holds mu.
@@ -213,45 +257,66 @@ func (p *Promises) amend(key *coord.Position, b coord.Ballot, change func(*promi
 	}
 }
 
-// keep records a promise, and evicts old promises from memory (see promiseMemory). The caller holds mu.
+// keep records a promise, and returns what the replica must store so that the promise survives a restart.
+// The caller holds mu.
 func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (cover Cover) {
-	switch timestamp := made.ballot.Timestamp; {
+	timestamp := made.ballot.Timestamp
+	switch {
 	case p.farAhead(timestamp):
-		made.marked, cover.LowWaterMark = true, timestamp
-	case timestamp > p.stored:
-		p.stored = timestamp + int64(promiseLead)
-		cover.Stored = p.stored
+		// As the bound, this timestamp would move all keys into the future after a restart. A mark moves one range.
+		made.storedAsMark = true
+		cover.LowWaterMark = timestamp
+	case timestamp > p.bound:
+		p.bound = timestamp + int64(promiseLead) // The lead spares the next promises a write to disk.
+		cover.Stored = p.bound
 	}
-	if now-p.turned > promiseMemory || len(p.recent) >= maxPromises {
-		for position, old := range p.older {
-			if !old.marked {
-				p.rest.Store(max(p.rest.Load(), old.ballot.Timestamp))
-			}
-			if old.undecided == 0 || old.superseded {
-				continue
-			}
-			if _, renewed := p.recent[position]; !renewed && position != *key {
-				at := coord.RangeOf(position.Token)
-				p.undecided[at] = max(p.undecided[at], old.undecided)
-			}
-		}
-		p.older, p.recent, p.turned = p.recent, map[coord.Position]promise{}, now
+
+	if now-p.rotatedAt > promiseMemory || len(p.recent) >= maxPromises {
+		p.rotate(key, now) // Evicting old promises bounds the memory.
 	}
+
 	if _, known := p.recent[*key]; !known {
-		own := *key
-		own.Keyspace, own.Key = strings.Clone(key.Keyspace), strings.Clone(key.Key)
-		key = &own
+		// The caller's strings may be part of a larger buffer, and the promise outlives the call.
+		cloned := *key
+		cloned.Keyspace = strings.Clone(key.Keyspace)
+		cloned.Key = strings.Clone(key.Key)
+		key = &cloned
 	}
 	p.recent[*key] = made
 	p.size.Store(int64(len(p.recent) + len(p.older)))
 	return cover
 }
 
+// rotate evicts the older generation of promises, and starts a new one. The key renewing is about to get a new
+// promise. The caller holds mu.
+func (p *Promises) rotate(renewing *coord.Position, now time.Duration) {
+	for key, old := range p.older {
+		// An evicted promise must still be kept, so it now counts for all keys, unless its range's mark covers it.
+		if !old.storedAsMark {
+			p.forgotten.Store(max(p.forgotten.Load(), old.ballot.Timestamp))
+		}
+
+		// Reads must still learn of a change that may be in flight: from the key's newer promise, or from the range.
+		inFlight := old.undecided != 0 && !old.superseded
+		if !inFlight {
+			continue
+		}
+		if _, renewed := p.recent[key]; !renewed && key != *renewing {
+			at := coord.RangeOf(key.Token)
+			p.undecidedByRange[at] = max(p.undecidedByRange[at], old.undecided)
+		}
+	}
+
+	p.older = p.recent
+	p.recent = map[coord.Position]promise{}
+	p.rotatedAt = now
+}
+
 // Stored returns the upper bound of all promises that the replica has stored.
 func (p *Promises) Stored() int64 {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return p.stored
+	return p.bound
 }
 
 // checkAhead rejects a timestamp that is too far ahead of the replica's clock. Known is
