@@ -14,7 +14,7 @@ import (
 // backlog holds the calls that a node has accepted and not finished yet.
 type backlog struct {
 	writes, reads *queue
-	inFlight      []*inFlight // inFlight has the calls in progress of the node's one writing goroutine and of each reader goroutine.
+	inFlight      []*inFlight // inFlight has the calls in progress of the committer and of each reader.
 	scans         *scanslots.Slots
 }
 
@@ -26,9 +26,13 @@ func (b *backlog) close(err error) {
 
 // expire finishes the calls whose deadline has passed.
 func (b *backlog) expire(now time.Time) {
-	for _, call := range b.reads.expire(now, b.writes.expire(now, nil)) {
+	late := b.writes.expire(now, nil)
+	late = b.reads.expire(now, late)
+	for _, call := range late {
 		call.Finish(errLate)
 	}
+
+	// A call in progress may still take effect, so its error must not say that it was rejected.
 	for _, f := range b.inFlight {
 		f.finish(errOverdue, func(call *coord.Call) bool { return expired(call, now) })
 	}
@@ -46,7 +50,7 @@ type task struct {
 // Done implements coord.Caller.
 func (t *task) Done(c *coord.Call) { t.done <- c.Err }
 
-// post asks the node's writing goroutine to run a function, and does not wait. A full queue drops the function.
+// post asks the committer goroutine to run a function, and does not wait. A full queue drops the function.
 func (b *backlog) post(do func() error) { b.start(context.Background(), 0, do) }
 
 // run makes the committer goroutine run a function, and waits for the result. The node first adopts the given epoch
@@ -87,6 +91,7 @@ func (f *inFlight) set(calls []*coord.Call) {
 	f.mu.Unlock()
 }
 
+// take returns call i for the caller to finish, or nil if another goroutine has taken it.
 func (f *inFlight) take(i int) *coord.Call {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,7 +106,8 @@ func (f *inFlight) finish(err error, match func(*coord.Call) bool) {
 	var taken []*coord.Call
 	for i, call := range f.calls {
 		if call != nil && match(call) {
-			taken, f.calls[i] = append(taken, call), nil
+			taken = append(taken, call)
+			f.calls[i] = nil
 		}
 	}
 	f.mu.Unlock()
@@ -125,11 +131,16 @@ type queue struct {
 
 	mu     sync.Mutex
 	wake   sync.Cond // wake is signalled when a call arrives or the queue is closed.
-	calls  []*coord.Call
-	head   int // head is the index of the first call that has not been taken.
-	bytes  int64
-	short  int64 // short is the total size of the waiting calls whose values have at most coord.ShortValueBytes.
-	closed error // closed is nil while the queue is open.
+	closed error     // closed is nil while the queue is open.
+	queueContent
+}
+
+// queueContent is what waits in a queue.
+type queueContent struct {
+	calls      []*coord.Call
+	head       int // head is the index of the first call that has not been taken.
+	bytes      int64
+	shortBytes int64 // shortBytes is the part of bytes from calls whose values have at most coord.ShortValueBytes.
 }
 
 func newQueue(maxCalls int, maxBytes int64) *queue {
@@ -142,12 +153,17 @@ func newQueue(maxCalls int, maxBytes int64) *queue {
 func (q *queue) push(c *coord.Call) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	switch {
-	case q.closed != nil:
+	if q.closed != nil {
 		return q.closed
-	case len(q.calls)-q.head >= q.maxCalls, q.bytes >= q.maxBytes && (!isShort(c) || q.short >= q.maxBytes/4):
+	}
+
+	hasSlot := len(q.calls)-q.head < q.maxCalls
+	// Short calls have an allowance of their own, so that one large value does not block them.
+	hasBytes := q.bytes < q.maxBytes || (isShort(c) && q.shortBytes < q.maxBytes/4)
+	if !hasSlot || !hasBytes {
 		return errQueueFull
 	}
+
 	q.calls = append(q.calls, c)
 	q.count(c, 1)
 	q.wake.Signal()
@@ -167,7 +183,7 @@ func isShort(c *coord.Call) bool { return len(c.Version.Value) <= coord.ShortVal
 func (q *queue) count(c *coord.Call, sign int64) {
 	q.bytes += sign * callBytes(c)
 	if isShort(c) {
-		q.short += sign * callBytes(c)
+		q.shortBytes += sign * callBytes(c)
 	}
 }
 
@@ -179,17 +195,24 @@ func (q *queue) take(dst []*coord.Call, maxCalls int, maxBytes int64) []*coord.C
 	for len(q.calls) == q.head && q.closed == nil {
 		q.wake.Wait()
 	}
-	for bytes := int64(0); len(dst) < maxCalls && q.head < len(q.calls); q.head++ {
+
+	var bytes int64
+	for len(dst) < maxCalls && q.head < len(q.calls) {
 		c := q.calls[q.head]
-		if bytes += callBytes(c); len(dst) > 0 && bytes > maxBytes {
+		bytes += callBytes(c)
+		if len(dst) > 0 && bytes > maxBytes { // A first call above the limit would otherwise wait for ever.
 			break
 		}
 		q.count(c, -1)
 		q.calls[q.head] = nil
+		q.head++
 		dst = append(dst, c)
 	}
+
+	// The rest moves to the front only when half the slice is unused, so the amortised cost of a call is constant.
 	if q.head > len(q.calls)/2 {
-		q.calls, q.head = slices.Delete(q.calls, 0, q.head), 0
+		q.calls = slices.Delete(q.calls, 0, q.head)
+		q.head = 0
 	}
 	return dst
 }
@@ -216,7 +239,8 @@ func (q *queue) expire(now time.Time, dst []*coord.Call) []*coord.Call {
 func (q *queue) close(err error) {
 	q.mu.Lock()
 	left := q.calls[q.head:]
-	q.closed, q.calls, q.head, q.bytes, q.short = err, nil, 0, 0, 0
+	q.closed = err
+	q.queueContent = queueContent{}
 	q.wake.Broadcast()
 	q.mu.Unlock()
 	for _, call := range left {

@@ -18,24 +18,24 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// held is the version that a node stores for a key.
-type held struct {
-	head  coord.Head // head is the version's metadata, and is zero if the key is absent.
-	size  int        // size is the length of the stored value, even if the value is not loaded.
-	value []byte
-	known bool // known is set if value holds the stored value, and false if only the metadata was loaded.
+// storedVersion is the version that a node stores for a key.
+type storedVersion struct {
+	head   coord.Head // head is the version's metadata, and is zero if the key is absent.
+	size   int        // size is the length of the stored value, even if the value is not loaded.
+	value  []byte
+	loaded bool // loaded is set if value holds the stored value, and false if only the metadata was read.
 }
 
 // entry is a key together with the version that this node stores for the key.
 type entry struct {
 	key coord.Position
-	held
-	changed time.Duration // changed is the node's total uptime, across restarts, when the key last changed, or a later time.
+	storedVersion
+	changedAt time.Duration // changedAt is the node's running time when the key last changed, or a later time.
 }
 
 // cache keeps the metadata and the small values of committed keys in memory. The metadata is encoded as:
 //
-//	entry.changed | size of the value | coord.Head
+//	entry.changedAt | size of the value | coord.Head
 type cache struct {
 	*resident.Cache
 	intern       func([]byte) string
@@ -66,37 +66,45 @@ func (s *scratch) record(e *entry) resident.Record {
 	if !e.head.Exists() {
 		return resident.Record{}
 	}
-	head := binary.AppendUvarint(binary.AppendUvarint(s[:0], uint64(e.changed)), uint64(e.size))
+	head := binary.AppendUvarint(s[:0], uint64(e.changedAt))
+	head = binary.AppendUvarint(head, uint64(e.size))
 	return resident.Record{Head: headcodec.AppendHead(head, &e.head), Value: e.value}
 }
 
-// get fills in e from the cache, and copies the value unless larger than the size limit (wanted). After a miss, the
+// get fills in e from the cache, with a copy of the value if that has at most valueLimit bytes. After a miss, the
 // caller may read the database and call fill, which uses the returned stamp to detect a commit in between.
-func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
+func (c *cache) get(e *entry, valueLimit int) (stamp resident.Stamp, found bool) {
 	stamp = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
-		e.held, found = (held{known: true}), true
+		e.storedVersion = storedVersion{loaded: true}
 		if len(r.Head) == 0 {
+			found = true // The cache knows that the key is absent.
 			return
 		}
-		changed, n := binary.Uvarint(r.Head)
+
+		changedAt, n := binary.Uvarint(r.Head)
 		size, m := binary.Uvarint(r.Head[n:])
 		head, _, err := headcodec.DecodeHead(r.Head[n+m:], c.intern)
 		if err != nil {
-			found = false // An undecodable entry counts as a miss, so the caller reads the database instead.
-			return
+			return // An undecodable entry counts as a miss, so the caller reads the database instead.
 		}
-		e.head, e.changed, e.size = head, time.Duration(changed), int(size)
-		if e.known = len(r.Value) == e.size && e.size <= max(wanted, 0); e.known && e.size > 0 {
-			e.value = bytes.Clone(r.Value)
+		e.head = head
+		e.changedAt = time.Duration(changedAt)
+		e.size = int(size)
+
+		// The cache may have the head without the value. That is a hit only if the caller does not want the value.
+		valueCached := len(r.Value) == e.size
+		e.loaded = valueCached && e.size <= max(valueLimit, 0)
+		if e.loaded && e.size > 0 {
+			e.value = bytes.Clone(r.Value) // r is valid only during this callback.
 		}
-		found = e.known || e.size > wanted
+		found = e.loaded || e.size > valueLimit
 	})
 	return stamp, found
 }
 
 // lookUp fills in e from the cache like get, and also counts the hit or miss for the metrics.
-func (c *cache) lookUp(e *entry, wanted int) bool {
-	_, found := c.get(e, wanted)
+func (c *cache) lookUp(e *entry, valueLimit int) bool {
+	_, found := c.get(e, valueLimit)
 	if found {
 		c.hits.Add(1)
 	} else {
@@ -123,9 +131,10 @@ const (
 
 // keepCacheComplete reloads a cache that has evicted keys whenever all keys fit again, until the node is closed.
 func keepCacheComplete(n *Node) {
-	for rest := time.Duration(0); backoff.Sleep(n.background, reloadEvery+rest); {
+	var rest time.Duration
+	for backoff.Sleep(n.background, reloadEvery+rest) {
 		began := time.Now()
-		totals := n.tree.Totals() // Counting the tree loads the cache too.
+		totals := n.tree.Totals() // While the tree is being built, buildTree loads the cache.
 		if totals.Counted && n.records.cache.HasRoom(n.records.count.Load()-totals.Receipts, totals.Receipts) {
 			n.records.cache.DropAbsent()
 			err := loadCache(n, func() {}, func(coord.Position, *record) {})
@@ -140,6 +149,8 @@ func keepCacheComplete(n *Node) {
 // loadCache fills the cache from a snapshot of the database, and passes every record to each. The function begin runs
 // on the committer, at the moment of the snapshot.
 func loadCache(n *Node, begin func(), each func(coord.Position, *record)) error {
+	// The snapshot and the load begin between the same two commits. Otherwise the load could bring back a version
+	// that a commit has replaced or dropped.
 	var snapshot *pebble.Snapshot
 	var load resident.Load
 	err := n.calls.run(context.Background(), 0, func() error {
@@ -152,18 +163,23 @@ func loadCache(n *Node, begin func(), each func(coord.Position, *record)) error 
 		return err
 	}
 	defer snapshot.Close()
+
 	visits := 0
 	err = n.records.walk(n.background, snapshot, coord.ScanRequest{Span: ring.Everything()},
 		func(at coord.Position, rec *record) (bool, error) {
 			each(at, rec)
 			n.records.cache.load(load, new(n.records.entryOf(at, rec)))
-			if visits++; visits%checkEvery == 0 {
+			visits++
+			if visits%checkEvery == 0 {
 				time.Sleep(time.Millisecond) // The pause leaves processor time for reads and writes.
 			}
 			return true, nil
 		})
-	if err == nil {
-		load.Finish()
+	if err != nil {
+		return err
 	}
-	return err
+
+	// Only a cache that has seen every record may conclude that a key which it lacks is absent.
+	load.Finish()
+	return nil
 }

@@ -80,27 +80,42 @@ func (c *catalog) put(r coord.TenantRecord) {
 	}
 }
 
-// Catalog implements coord.Replica.
+// Catalog implements coord.Replica. It stores what is new in the request, and then reads the node's catalog.
 func (n *Node) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	who, err := n.Describe(ctx)
+	self, err := n.Describe(ctx)
 	if err == nil {
-		err = checkCatalogRequest(&req, &who)
+		err = checkCatalogRequest(&req, &self)
 	}
-	if err == nil && len(req.Topology)+len(req.Tenants) > 0 {
-		stamp, encoded, tenants := req.Stamp, bytes.Clone(req.Topology), slices.Clone(req.Tenants)
-		err = n.calls.run(ctx, 0, func() error { return n.mergeCatalog(storedTopology{stamp, encoded}, tenants) })
+	if err == nil {
+		err = n.offerCatalog(ctx, &req)
 	}
 	if err != nil {
 		return coord.CatalogResponse{}, fmt.Errorf("catalog: %w", err)
 	}
-	c := &n.catalog
-	resp := c.read(&req, n.records.count.Load())
-	resp.NodeID, resp.UUID, resp.Epoch = who.ID, who.UUID, n.epoch.current.Load()
-	// The search takes long with many tenants, so the lookup of one tenant and all pages but the last are spared.
-	if req.Limit == 0 || req.Limit > 1 && len(resp.Tenants) < req.Limit {
-		resp.Unrecorded = c.unrecorded(n.tree.LiveKeyspaces())
+
+	resp := n.catalog.read(&req, n.records.count.Load())
+	resp.NodeID = self.ID
+	resp.UUID = self.UUID
+	resp.Epoch = n.epoch.current.Load()
+
+	// The search for keys without a tenant record takes long with many tenants. So it is left out of the lookup of
+	// one tenant, and of all pages but the last.
+	lastPage := req.Limit > 1 && len(resp.Tenants) < req.Limit
+	if req.Limit == 0 || lastPage {
+		resp.Unrecorded = n.catalog.unrecorded(n.tree.LiveKeyspaces())
 	}
 	return resp, nil
+}
+
+// offerCatalog makes the committer merge the topology and the tenant records of a request, if there are any.
+func (n *Node) offerCatalog(ctx context.Context, req *coord.CatalogRequest) error {
+	if len(req.Topology) == 0 && len(req.Tenants) == 0 {
+		return nil
+	}
+	// The task gets copies, because it may still run after ctx has ended the call.
+	topology := storedTopology{Stamp: req.Stamp, Encoded: bytes.Clone(req.Topology)}
+	tenants := slices.Clone(req.Tenants)
+	return n.calls.run(ctx, 0, func() error { return n.mergeCatalog(topology, tenants) })
 }
 
 // read returns the topology and the tenant records that req asks for. The node has the given number of keys.
@@ -112,10 +127,12 @@ func (c *catalog) read(req *coord.CatalogRequest, keys int64) coord.CatalogRespo
 		Stamp: c.topology.Stamp, Checksum: c.checksum,
 		Tenants: slices.Clone(c.tenants[from:min(from+req.Limit, len(c.tenants))]),
 	}
+
 	if resp.Stamp.Foreign(req.Stamp) && c.vacant(keys) {
-		resp.Stamp = coord.TopologyStamp{}
+		resp.Stamp = coord.TopologyStamp{} // A node without data is free to join the caller's cluster.
 	}
-	if resp.Stamp != req.Stamp && !req.Stamp.After(resp.Stamp) {
+	callerUpToDate := req.Stamp == resp.Stamp || req.Stamp.After(resp.Stamp)
+	if !callerUpToDate {
 		resp.Topology = bytes.Clone(c.topology.Encoded)
 	}
 	return resp
@@ -133,12 +150,12 @@ func (c *catalog) unrecorded(keyspaces []string) (found []string) {
 	return found
 }
 
-func checkCatalogRequest(req *coord.CatalogRequest, who *coord.NodeDescription) error {
+func checkCatalogRequest(req *coord.CatalogRequest, self *coord.NodeDescription) error {
 	var problem string
 	switch {
-	case cmp.Or(req.NodeID, who.ID) != who.ID, cmp.Or(req.UUID, who.UUID) != who.UUID:
+	case cmp.Or(req.NodeID, self.ID) != self.ID, cmp.Or(req.UUID, self.UUID) != self.UUID:
 		problem = fmt.Sprintf("this is node %q with data directory %s, not node %q with %s",
-			who.ID, who.UUID, req.NodeID, cmp.Or(req.UUID, "any"))
+			self.ID, self.UUID, req.NodeID, cmp.Or(req.UUID, "any"))
 	case len(req.Topology) > maxTopologyBytes:
 		problem = fmt.Sprintf("the topology has %d bytes, want at most %d", len(req.Topology), maxTopologyBytes)
 	case req.Limit < 0, max(req.Limit, len(req.Tenants)) > coord.MaxCatalogPage:
@@ -157,40 +174,56 @@ func checkCatalogRequest(req *coord.CatalogRequest, who *coord.NodeDescription) 
 // mergeCatalog stores the offered topology and tenant records where they are newer than the node's own, in one commit.
 // mergeCatalog runs on the committer goroutine.
 func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord) error {
-	// This commit must not count as a change, which would raise the counter that exposes outdated disks (see diskstate).
-	// Each rise is recorded in the topology, which is then stored here, so an idle node's counter would rise for ever.
+	// This commit must not count as a change, which would raise the disk's generation. Each rise is recorded in the
+	// topology, which is then stored here, so an idle node's generation would rise for ever.
 	defer n.db.changed.Store(n.db.changed.Load())
-	c, b := &n.catalog, n.db.newBatch()
+	c := &n.catalog
+	b := n.db.newBatch()
 	defer b.Close()
-	b.Sync = true
+	b.Sync = true // A metadata store that has lost writes is restored from this copy.
+
 	topology := c.topology
-	if len(offered.Encoded) > 0 &&
-		(offered.Stamp.After(topology.Stamp) ||
-			offered.Stamp.Foreign(topology.Stamp) && c.vacant(n.records.count.Load())) {
+	if c.accepts(offered, n.records.count.Load()) {
 		topology = offered
 		b.PutJSON([]byte(layout.CatalogKey), topology)
 	}
-	news := map[string]coord.TenantRecord{}
+
+	// Another cluster's records say nothing about the tenants here, even if the ids are the same.
+	sameCluster := topology.Stamp.Cluster == offered.Stamp.Cluster
+	updates := map[string]coord.TenantRecord{}
 	for _, r := range tenants {
-		held, _ := c.find(r.ID)
-		if topology.Stamp.Cluster == offered.Stamp.Cluster && held != r && !held.After(r) && !news[r.ID].After(r) {
-			news[r.ID] = r
+		stored, _ := c.find(r.ID)
+		outdated := stored.After(r) || updates[r.ID].After(r) // A request may have several records of one id.
+		if sameCluster && r != stored && !outdated {
+			updates[r.ID] = r
 			b.PutJSON(append([]byte{layout.Tenant}, r.ID...), r)
 		}
 	}
 	if b.Empty() {
-		return b.Err
+		return b.Err // Nothing is new, unless the encoding has failed.
 	}
+
+	// The topology's epoch is stored in the same commit. Readers see the new catalog only once it is durable.
 	if err := n.adopt(topology.Stamp.Epoch, b); err != nil {
 		return err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.topology = topology
-	for _, r := range news {
+	for _, r := range updates {
 		c.put(r)
 	}
 	return nil
+}
+
+// accepts reports whether a topology replaces that of a node with the given number of keys.
+// Only the committer may call accepts.
+func (c *catalog) accepts(offered storedTopology, keys int64) bool {
+	if len(offered.Encoded) == 0 {
+		return false
+	}
+	takeover := offered.Stamp.Foreign(c.topology.Stamp) && c.vacant(keys)
+	return takeover || offered.Stamp.After(c.topology.Stamp)
 }
 
 // vacant reports whether the node has neither tenants nor keys, so that another cluster may take over the node.

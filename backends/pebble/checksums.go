@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // maxChecksumWork limits the records read plus the checksums returned. At the limit, further token ranges are omitted.
@@ -26,46 +27,58 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		return nil, fmt.Errorf("checksums: %w", err)
 	}
 	defer end()
+
 	// All token ranges share one iterator, because separate iterators would each read the same large block again.
 	it, err := n.db.NewIter(layout.Bounds(layout.Record))
 	if err != nil {
 		return nil, fmt.Errorf("%w: checksums: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
 	}
 	defer it.Close()
-	table, read := hashtree.NewTable(req.Keyspace), 0
+
+	table := hashtree.NewTable(req.Keyspace)
+	work := 0
 	addRecord := func(at coord.Position, rec *record) (more bool, err error) {
-		read++
+		work++
+		// Replicas drop stamped keys at different times, which must not look like a difference to repair.
 		if !coord.IsStampedKey(at.Key) {
 			table.Add(at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
 		}
 		return true, nil
 	}
-	wanted := &coord.ScanRequest{Keyspace: req.Keyspace}
-	all, total := make([]coord.SpanChecksums, len(req.Spans)), 0
+	filter := &coord.ScanRequest{Keyspace: req.Keyspace}
+	addFromDatabase := func(span ring.Span) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		first, end := recordsOf(span, nil)
+		return n.records.visitKeyspace(ctx, it, filter, first, end, addRecord)
+	}
+
+	all := make([]coord.SpanChecksums, len(req.Spans))
 	for i, span := range req.Spans {
 		if span.First > span.Last {
 			return nil, fmt.Errorf("%w: checksums: span %d ends before it begins", coord.ErrReplicaRejected, i)
 		}
-		for _, part := range n.tree.Checksums(span, table) {
-			if err = ctx.Err(); err == nil {
-				first, end := recordsOf(part, nil)
-				err = n.records.visitKeyspace(ctx, it, wanted, first, end, addRecord)
-			}
-			if err != nil {
+		uncovered := n.tree.Checksums(span, table)
+		for _, part := range uncovered {
+			if err := addFromDatabase(part); err != nil {
 				return nil, fmt.Errorf("%w: checksums: %w", coord.ErrReplicaUnavailable, err)
 			}
 		}
 		all[i] = table.Take()
-		if total += len(all[i]); total+read >= maxChecksumWork {
+
+		// Other scans wait for their turn, so the caller must ask again for the remaining spans.
+		work += len(all[i])
+		if work >= maxChecksumWork {
 			all = all[:i+1]
 			break
 		}
 	}
-	return all, n.epoch.check(req.Epoch)
+	return all, n.epoch.check(req.Epoch) // Keys may have left the node meanwhile, if the ring has changed.
 }
 
-// countTree builds the hash tree and fills the cache from a snapshot of the database, in the background.
-func (n *Node) countTree() {
+// buildTree builds the hash tree and fills the cache from a snapshot of the database, in the background.
+func (n *Node) buildTree() {
 	var counted *hashtree.Tree
 	begin := func() { counted = n.tree.Begin(time.Duration(n.records.committed.Load())) }
 	err := loadCache(n, begin, func(at coord.Position, rec *record) {

@@ -37,33 +37,46 @@ func (n *Node) scrub() {
 	ctx := n.background
 	tick := time.NewTicker(min(n.opts.ScrubPeriod/16, time.Minute))
 	defer tick.Stop()
-	for last := n.opts.Wall(); ; {
-		var err error
-		lacksTokens := func(keys pebble.KeyRange) bool { return scrub.TokensOf(keys) == nil }
-		if slices.ContainsFunc(n.scrubber.Damaged(), lacksTokens) {
-			err = n.calls.run(ctx, 0, func() error { return n.dropDamaged(nil) })
-		}
-		for err == nil && n.records.unindexed.Load() {
-			err = n.calls.run(ctx, 0, n.reindex)
-		}
-		if err != nil && n.Unavailable() == nil {
+
+	lastCheck := n.opts.Wall()
+	for {
+		// The repair comes first, because a restart may have interrupted one. A node that has stopped needs no warning.
+		if err := n.repairLocally(ctx); err != nil && n.Unavailable() == nil {
 			n.warn(fmt.Errorf("repair damaged tables: %w", err))
 			// The pause prevents a busy loop, because the failure may have triggered another check.
 			backoff.Sleep(ctx, warnEvery)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-		case <-n.scrubber.Suspected():
+		case <-n.scrubber.Suspected(): // A table may be damaged, and is checked before its turn.
 		}
+
 		now := n.opts.Wall()
-		n.scrubber.Check(ctx, n.db.DB, last, now, func(err error) {
-			line, _, _ := strings.Cut(err.Error(), "\n")
+		n.scrubber.Check(ctx, n.db.DB, lastCheck, now, func(err error) {
+			line, _, _ := strings.Cut(err.Error(), "\n") // A warning is one line.
 			n.opts.Warn(line)
 		})
-		last = now
+		lastCheck = now
 	}
+}
+
+// repairLocally repairs what needs no other replica: it drops damaged ranges without records, and rebuilds indexes.
+func (n *Node) repairLocally(ctx context.Context) error {
+	hasNoRecords := func(keys pebble.KeyRange) bool { return scrub.TokensOf(keys) == nil }
+	if slices.ContainsFunc(n.scrubber.Damaged(), hasNoRecords) {
+		if err := n.calls.run(ctx, 0, func() error { return n.dropDamaged(nil) }); err != nil {
+			return err
+		}
+	}
+	for n.records.unindexed.Load() {
+		if err := n.calls.run(ctx, 0, n.reindex); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // DropDamaged implements coord.Replica.
@@ -72,12 +85,14 @@ func (n *Node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 		return fmt.Errorf("%w: discard damaged ranges: no epoch is given", coord.ErrReplicaRejected)
 	}
 	spans = ring.Union(spans, len(spans))
-	if err := n.calls.run(ctx, epoch, func() error {
+	drop := func() error {
+		// Under another ring, the replicas that the caller has counted on may no longer have the keys.
 		if err := n.epoch.check(epoch); err != nil {
 			return err
 		}
 		return n.dropDamaged(spans)
-	}); err != nil {
+	}
+	if err := n.calls.run(ctx, epoch, drop); err != nil {
 		return fmt.Errorf("discard damaged ranges: %w", err)
 	}
 	return nil
@@ -91,24 +106,20 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 			return s.Contains(lost.First) && s.Contains(lost.Last)
 		})
 	}
+
 	for _, keys := range n.scrubber.Current(n.db.DB) {
 		if slices.ContainsFunc(scrub.TokensOf(keys), outside) {
-			continue
+			continue // Nobody is ready to rebuild these keys. Their reads must go on failing, and not find them absent.
 		}
 		if err := n.space.Check(); err != nil {
 			return err // The disk has no room for the keys that other replicas would send back.
 		}
-		if err := n.forget(keys); err != nil {
+
+		if err := n.deleteDependents(keys); err != nil {
 			return err
 		}
-		state := &layout.Batch{Batch: n.db.NewIndexedBatch()}
-		n.saveState(state)
-		err := state.Err
-		if err == nil {
-			err = n.scrubber.Excise(n.db.DB, keys, state.Batch)
-		}
-		_ = state.Close() // The batch only supplied keys to Excise, and is never committed.
-		n.running.Go(n.countTree)
+		err := n.excise(keys)
+		n.running.Go(n.buildTree) // The hash tree was emptied with the dependents, even if the excision has failed.
 		if err != nil {
 			return layout.Explain(err)
 		}
@@ -118,27 +129,46 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 	return n.db.failure()
 }
 
-// forget deletes the records, indexes and change logs that depend on a damaged range of Pebble keys, so that the
-// database is consistent with and without the range. Paxos promises and the minimum timestamps for new versions stay.
-func (n *Node) forget(keys pebble.KeyRange) error {
+// excise cuts a range of Pebble keys out of all tables. Whatever the range had of the node's own state is restored
+// from memory in the same step.
+func (n *Node) excise(keys pebble.KeyRange) error {
+	state := &layout.Batch{Batch: n.db.NewIndexedBatch()}
+	defer state.Close() // The batch only supplies keys, and is never committed.
+	n.saveState(state)
+	if state.Err != nil {
+		return state.Err
+	}
+	return n.scrubber.Excise(n.db.DB, keys, state.Batch)
+}
+
+// deleteDependents deletes the records, indexes and change logs that depend on a damaged range of Pebble keys, so that
+// the database is consistent with and without the range. Paxos promises and low-water marks stay.
+func (n *Node) deleteDependents(keys pebble.KeyRange) error {
 	n.content.Lock()
 	defer n.content.Unlock()
 	b := n.db.newBatch()
 	defer b.Close()
-	b.Sync = true
-	n.forgetPast(b)
-	for _, span := range scrub.TokensOf(keys) {
+	b.Sync = true // No crash may bring back the dependents once the range is cut out.
+	n.invalidateBackups(b)
+
+	// A record and its separately stored value go together, whichever of them is damaged.
+	lostTokens := scrub.TokensOf(keys)
+	for _, span := range lostTokens {
 		first, end := recordsOf(span, nil)
 		b.Keep(b.DeleteRange(first, end, nil))
-		first[0], end[0] = layout.Value, end[0]-layout.Record+layout.Value
+		first[0] = layout.Value
+		end[0] += layout.Value - layout.Record // After the last token, end is the start of the next namespace.
 		b.Keep(b.DeleteRange(first, end, nil))
 	}
-	// If records are deleted, the expiry index is rebuilt: its stale entries would later shrink tenants' sizes wrongly.
-	expiries := scrub.Touches(keys, layout.Expiry) || scrub.TokensOf(keys) != nil && n.expiries.Last() >= 0
-	if expiries {
+
+	// Indexes are rebuilt from the records in the background. Deleted records also invalidate the expiry index,
+	// unless it is empty: its stale entries would later shrink tenants' sizes wrongly.
+	staleExpiries := lostTokens != nil && n.expiries.Last() >= 0
+	rebuildExpiries := staleExpiries || scrub.Touches(keys, layout.Expiry)
+	if rebuildExpiries {
 		b.RemoveAll(layout.Expiry)
 	}
-	if expiries || scrub.Touches(keys, layout.Index) {
+	if rebuildExpiries || scrub.Touches(keys, layout.Index) {
 		b.PutNumber(layout.UnindexedKey, 1)
 		n.records.unindexed.Store(true)
 		n.records.reindexFrom = nil
@@ -147,6 +177,8 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 		n.names.Rebuild(b)
 		n.names.signal()
 	}
+
+	// A change log with a hole would hide changes. Without the log, watchers learn that changes were forgotten.
 	if scrub.Touches(keys, layout.Change) || scrub.Touches(keys, layout.Watch) {
 		b.RemoveAll(layout.Change, layout.Watch)
 		n.changes.Clear()
@@ -154,6 +186,8 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 	if err := n.db.commit(b); err != nil {
 		return err
 	}
+
+	// The deleted keys cannot be listed, so the cache and the hash tree start over.
 	n.records.cache.Reset(false)
 	n.tree.Begin(time.Duration(n.records.committed.Load()))
 	return nil
@@ -189,9 +223,14 @@ func (n *Node) saveState(b *layout.Batch) {
 func (c *committer) correctCount() error {
 	n := c.node
 	totals := n.tree.Totals()
-	if !totals.Counted || n.records.count.Swap(totals.Keys) == totals.Keys {
+	if !totals.Counted {
+		return nil // Another rebuild of the tree has begun, and corrects the count at its end.
+	}
+	previous := n.records.count.Swap(totals.Keys)
+	if previous == totals.Keys {
 		return nil
 	}
+
 	b := n.db.newBatch()
 	defer b.Close()
 	b.PutNumber(layout.KeyCountKey, uint64(totals.Keys))
@@ -201,15 +240,17 @@ func (c *committer) correctCount() error {
 // reindexPage limits the work of one commit while the node rebuilds damaged indexes, in entries.
 const reindexPage = 4096
 
-// reindex rebuilds the next part of the indexes by keyspace and by expiry time, on the node's writing goroutine.
+// reindex rebuilds the next part of the indexes by keyspace and by expiry time. It runs on the committer goroutine.
 func (n *Node) reindex() error {
 	if err := n.space.Check(); err != nil {
-		return err
+		return err // An index must not use up the reserve that deletions need.
 	}
+
 	b := n.db.newBatch()
 	defer b.Close()
 	next, err := b.IndexRecords(n.db, n.records.reindexFrom, reindexPage, func(at coord.Position, stored []byte) {
 		b.Put(layout.AppendIndexKey(nil, &at), nil)
+		// A record that cannot be decoded has no known expiry, and must not stop the rebuild.
 		if rec, err := decodeRecord(stored, n.records.ids.bytes); err == nil {
 			n.expiries.Update(b, &at, &coord.Head{}, &rec.head, rec.size)
 		}
@@ -218,15 +259,19 @@ func (n *Node) reindex() error {
 		return err
 	}
 	if len(next) > 0 {
-		n.records.reindexFrom = next
+		n.records.reindexFrom = next // The next call continues there, after the writes that are waiting.
 		return n.db.commit(b)
 	}
+
 	b.Remove([]byte(layout.UnindexedKey))
 	if err := n.db.commit(b); err != nil {
 		return err
 	}
-	n.running.Go(n.countTree) // The tenants' sizes are recounted, because values may have expired while the expiry index was incomplete.
-	n.content.Lock()          // The lock waits for running scans, whose iterators may still see the incomplete index.
+	// The tenants' sizes are recounted, because values may have expired while the expiry index was incomplete.
+	n.running.Go(n.buildTree)
+
+	// The lock waits for running scans, whose iterators may still see the incomplete index.
+	n.content.Lock()
 	defer n.content.Unlock()
 	n.records.unindexed.Store(false)
 	return nil

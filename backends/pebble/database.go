@@ -54,43 +54,57 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log *logger) (*datab
 	if err != nil {
 		return nil, err
 	}
-	if slices.Contains(names, "KEYREGISTRY") { // Only Badger writes this file.
+	if slices.Contains(names, "KEYREGISTRY") { // Only Badger writes this file, and its data cannot be read here.
 		return nil, layout.ErrUnreleased
 	}
-	lock, err := pebble.LockDirectory(dir, fs)
-	if _, ok := errors.AsType[*iofs.PathError](err); ok {
-		return nil, err // The lock file cannot be created, so the error does not mean that the directory is in use.
-	} else if err != nil {
-		return nil, fmt.Errorf("%w (%w)", ErrInUse, err)
+
+	lock, err := lockDirectory(dir, fs)
+	if err != nil {
+		return nil, err
 	}
 	o.Lock = lock
 	// Without a manifest, Pebble would create a new database and remove the existing tables.
 	o.ErrorIfNotExists = slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") })
 	scheduler := compaction.NewScheduler(log.paused)
 	o.Experimental.CompactionScheduler = scheduler
+
 	db, err := pebble.Open(dir, o)
 	if err != nil {
 		scheduler.Unregister() // A failed pebble.Open leaves the scheduler running.
 		_ = lock.Close()
 		if failure := fs.failure(); failure != nil {
-			return nil, failure
+			return nil, failure // A failed write is hidden from Pebble, whose error is only the consequence.
 		}
 		return nil, layout.Explain(err)
 	}
+
 	opened := &database{DB: db, files: fs, lock: lock}
-	opened.changed.Store(true)
+	opened.changed.Store(true) // The previous run may have written after the disk's generation last rose.
 	return opened, nil
 }
 
-const repairAdvice = "keep this directory, and start the node with another one and -join: it is then rebuilt from the other replicas"
+// lockDirectory locks a data directory, or fails with ErrInUse if another store has the lock.
+func lockDirectory(dir string, fs *files) (*pebble.Lock, error) {
+	lock, err := pebble.LockDirectory(dir, fs)
+	if _, ok := errors.AsType[*iofs.PathError](err); ok {
+		return nil, err // The lock file cannot be created, so the error does not mean that the directory is in use.
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w (%w)", ErrInUse, err)
+	}
+	return lock, nil
+}
+
+const repairAdvice = "keep this directory, and start the node with another one and -join: " +
+	"it is then rebuilt from the other replicas"
 
 // logger turns Pebble's errors into warnings of the node.
 type logger struct {
 	files *files
 	warn  func(error)
 
-	// failed and warned are the times of the last background error and the last warning, in Unix nanoseconds.
-	failed, warned atomic.Int64
+	// The times of the last background error and the last warning are in Unix nanoseconds.
+	lastError, lastWarning atomic.Int64
 }
 
 func (*logger) Infof(string, ...any) {}
@@ -107,10 +121,18 @@ func (l *logger) Fatalf(format string, args ...any) {
 // warnEvery is the least time between two warnings, because Pebble retries failed work continuously.
 const warnEvery = 10 * time.Second
 
+// background records an error of Pebble's background work, and warns of it at most once in warnEvery.
 func (l *logger) background(err error) {
-	now, warned := time.Now().UnixNano(), l.warned.Load()
-	l.failed.Store(now)
-	if now-warned >= int64(warnEvery) && l.files.failure() == nil && l.warned.CompareAndSwap(warned, now) {
+	now := time.Now().UnixNano()
+	lastWarning := l.lastWarning.Load()
+	l.lastError.Store(now)
+
+	// After the node has failed, Pebble's errors are only consequences of that failure.
+	if now-lastWarning < int64(warnEvery) || l.files.failure() != nil {
+		return
+	}
+	first := l.lastWarning.CompareAndSwap(lastWarning, now)
+	if first {
 		l.warn(layout.Explain(err))
 	}
 }
@@ -119,7 +141,7 @@ func (l *logger) background(err error) {
 // A compaction that starts during a failing pebble.Open would crash the process.
 func (l *logger) paused() bool {
 	return !l.files.running.Load() || l.files.failure() != nil ||
-		time.Now().UnixNano()-l.failed.Load() < int64(retryAfter)
+		time.Now().UnixNano()-l.lastError.Load() < int64(retryAfter)
 }
 
 // database is the open Pebble database of a node.
@@ -138,7 +160,7 @@ func (db *database) newBatch() *layout.Batch { return layout.NewBatch(db.DB) }
 // commit makes a batch durable. A failed commit stops the node, because reads might still see the batch's changes.
 func (db *database) commit(b *layout.Batch) error {
 	if b.Err == nil && !b.Empty() {
-		db.files.must.Store(b.Sync)
+		db.files.forceSync.Store(b.Sync)
 		b.Err = b.Commit(pebble.Sync)
 		db.changed.Store(true)
 	}

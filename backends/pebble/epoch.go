@@ -16,7 +16,7 @@ import (
 // after the calls of lower epochs and before the calls of the new epoch.
 type epochState struct {
 	current  atomic.Uint64 // current is the node's ring epoch, which is already on disk and never falls.
-	promised atomic.Int64  // promised is a timestamp above all Paxos ballots that this node promised before the current epoch.
+	promised atomic.Int64  // promised is a timestamp above all Paxos ballots promised before the current epoch.
 }
 
 func (s *epochState) load(r pebble.Reader, supports coord.ClusterVersions) error {
@@ -65,8 +65,8 @@ func (n *Node) beginFormats(epoch uint64, b *layout.Batch) {
 	}
 }
 
-// reach raises the node's epoch to the given epoch, or rejects an epoch below the node's epoch.
-func (n *Node) reach(ctx context.Context, epoch uint64) error {
+// ensureEpoch raises the node's epoch to the given epoch, or rejects an epoch below the node's epoch.
+func (n *Node) ensureEpoch(ctx context.Context, epoch uint64) error {
 	if n.epoch.behind(epoch) {
 		return n.calls.run(ctx, epoch, func() error { return nil })
 	}

@@ -26,11 +26,11 @@ type files struct {
 	// sync makes a commit wait for the disk. Otherwise a commit only reaches the operating system.
 	// Pebble's own NoSync option would leave the commit in the memory of the process.
 	sync bool
-	// must makes the commit in progress wait for an fsync, even on a node that is configured not to sync commits.
-	must atomic.Bool
-	// running is false while the node is being opened or closed. A full disk is then a fatal error, not a reason to wait.
+	// forceSync makes the commit in progress wait for an fsync, even on a node that does not sync commits.
+	forceSync atomic.Bool
+	// running is false while the node opens or closes. A full disk is then a fatal error, not a reason to wait.
 	running atomic.Bool
-	full    func(error) // full is called each time that the disk has no space for a write.
+	onFull  func(error) // onFull is called each time that the disk has no space for a write.
 	ballast *space.Ballast
 
 	freezing sync.Once
@@ -73,9 +73,7 @@ func (fs *files) checkDirectory() {
 // retryAfter is the pause before retrying a write on a full disk, or a compaction after a background error.
 const retryAfter = time.Second
 
-// change runs a function that changes the named file, unless an error has ended all writing. On a full disk, change
-// deletes the space.Ballast file and retries until there is room. Only the write-ahead log gets no such wait, which
-// would block all calls.
+// change runs a function that changes the named file, until it succeeds or an error has ended all writing.
 func (fs *files) change(name string, do func() error) {
 	for fs.failure() == nil {
 		err := do()
@@ -83,25 +81,35 @@ func (fs *files) change(name string, do func() error) {
 			return
 		}
 		if path, ok := errors.AsType[*iofs.PathError](err); ok {
-			err = path.Err
+			err = path.Err // The message would otherwise name the file twice.
 		}
 		err = fmt.Errorf("write %s: %w", name, err)
-		if space.IsFull(err) && fs.ballast.Release() {
-			fs.full(err)
+		if !space.IsFull(err) {
+			fs.freeze(err) // Only a full disk is known to leave the file fit for another attempt.
+			return
+		}
+
+		// The ballast is a file that exists only to be deleted now.
+		madeRoom := fs.ballast.Release()
+		if madeRoom {
+			fs.onFull(err)
 			continue
 		}
-		if !space.IsFull(err) || isLog(name) || !fs.running.Load() {
+
+		// Flushes and compactions can wait for space. A wait of the write-ahead log would block all calls,
+		// and a wait while the node opens or closes would hang the process.
+		if isLog(name) || !fs.running.Load() {
 			fs.freeze(err)
 			return
 		}
-		fs.full(err)
+		fs.onFull(err)
 		time.Sleep(retryAfter)
 	}
 }
 
-// settle runs a function that syncs the named file, unless an error has ended all writing. A failure ends all
+// syncOnce runs a function that syncs the named file, unless an error has ended all writing. A failure ends all
 // writing and is never retried, because the operating system may drop the data after a failed sync.
-func (fs *files) settle(name string, do func() error) {
+func (fs *files) syncOnce(name string, do func() error) {
 	if fs.failure() != nil {
 		return
 	}
@@ -124,7 +132,8 @@ func (fs *files) create(name string, do func() (vfs.File, error)) (vfs.File, err
 	})
 	if f == nil { // An error has ended all writing, so Pebble gets a dummy file in memory.
 		var err error
-		if f, err = vfs.NewMem().Create("dropped", vfs.WriteCategoryUnspecified); err != nil {
+		f, err = vfs.NewMem().Create("dropped", vfs.WriteCategoryUnspecified)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -196,32 +205,34 @@ func (f file) Preallocate(offset, length int64) error {
 }
 
 func (f file) Sync() error {
-	f.wait(f.File.Sync)
+	f.syncIfRequired(f.File.Sync)
 	return nil
 }
 
 func (f file) SyncData() error {
-	f.wait(f.File.SyncData)
+	f.syncIfRequired(f.File.SyncData)
 	return nil
 }
 
 func (f file) SyncTo(length int64) (full bool, err error) {
-	f.wait(func() error {
+	f.syncIfRequired(func() error {
 		full, err = f.File.SyncTo(length)
 		return err
 	})
 	return full && err == nil, nil
 }
 
-func (f file) wait(sync func() error) {
-	if f.fs.sync || f.fs.must.Load() || !isLog(f.name) {
-		f.fs.settle(f.name, sync)
+// syncIfRequired omits only the syncs of the write-ahead log, on a node that does not sync commits. Without the syncs
+// of the other files, a power failure could damage the database instead of losing its last commits.
+func (f file) syncIfRequired(sync func() error) {
+	if f.fs.sync || f.fs.forceSync.Load() || !isLog(f.name) {
+		f.fs.syncOnce(f.name, sync)
 	}
 }
 
 // Close frees the descriptor even after an error has ended all writing.
 func (f file) Close() error {
 	err := f.File.Close()
-	f.fs.settle(f.name, func() error { return err })
+	f.fs.syncOnce(f.name, func() error { return err })
 	return nil
 }

@@ -40,9 +40,10 @@ func (n *Node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.Forge
 	if len(req.Keyspaces) > 0 {
 		select {
 		case f.drops <- req:
-		default:
+		default: // The node is busy with earlier drops, and a later call asks for these keys again.
 		}
 	}
+
 	resp := coord.ForgetResponse{Horizon: f.horizon.Load(), Keyspaces: f.keyspaces()}
 	resp.Highest = max(resp.Horizon, n.promises.Stored())
 	for at := range n.lowWaterMarks {
@@ -51,19 +52,29 @@ func (n *Node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.Forge
 	return resp, n.epoch.check(req.Epoch)
 }
 
+// raise durably raises the horizon, which is a Paxos promise for all stamped keys that end up to it.
 func (f *forgetter) raise(ctx context.Context, req *coord.ForgetRequest) error {
-	n, to := f.node, max(req.Raise, req.Drop)
+	n := f.node
+	// The horizon covers whatever is dropped. Otherwise a late retry would find no record, and repeat its write.
+	to := max(req.Raise, req.Drop)
+
+	// The promise counts for a majority only if the caller knows this disk and the current ring.
 	if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
 		return err
 	}
-	if err := n.reach(ctx, req.Epoch); err != nil || to <= f.horizon.Load() {
+	if err := n.ensureEpoch(ctx, req.Epoch); err != nil {
 		return err
 	}
+	if to <= f.horizon.Load() {
+		return nil
+	}
+	// Forgetting frees space, and so is allowed on an almost full disk.
 	if err := n.space.CheckSmall(); err != nil {
 		return err
 	}
+
 	return n.calls.run(ctx, req.Epoch, func() error {
-		to = max(to, f.horizon.Load())
+		to = max(to, f.horizon.Load()) // Another call may have raised the horizon further meanwhile.
 		b := n.db.newBatch()
 		defer b.Close()
 		b.PutNumber(layout.HorizonKey, uint64(to))
@@ -111,22 +122,29 @@ func (f *forgetter) keyspaces() (names []string) {
 
 // run drops keys as Forget asks, until the node is closed. After a failure, the next call of Forget tries again.
 func (f *forgetter) run() {
-	n := f.node
 	for {
 		select {
-		case <-n.background.Done():
+		case <-f.node.background.Done():
 			return
 		case req := <-f.drops:
-			left := req.Keyspaces
-			step := func() error {
-				left = f.dropBatch(left, req.Drop)
-				return nil
-			}
-			for len(left) > 0 && n.space.CheckSmall() == nil {
-				if n.calls.run(n.background, 0, step) != nil {
-					break
-				}
-			}
+			f.drop(req.Keyspaces, req.Drop)
+		}
+	}
+}
+
+// drop drops the keyspaces' stamped keys up to an end, in commits between which writes can run.
+func (f *forgetter) drop(keyspaces []string, end int64) {
+	n := f.node
+	step := func() error {
+		keyspaces = f.dropBatch(keyspaces, end)
+		return nil
+	}
+	for len(keyspaces) > 0 {
+		if err := n.space.CheckSmall(); err != nil {
+			return
+		}
+		if err := n.calls.run(n.background, 0, step); err != nil {
+			return
 		}
 	}
 }
@@ -137,7 +155,7 @@ func (f *forgetter) dropBatch(keyspaces []string, end int64) []string {
 	c := f.node.committer
 	for len(keyspaces) > 0 {
 		f.stage(keyspaces[0], end)
-		if len(c.changes) == forgetBatch {
+		if len(c.batch.changes) == forgetBatch {
 			break
 		}
 		keyspaces = keyspaces[1:]
@@ -147,36 +165,48 @@ func (f *forgetter) dropBatch(keyspaces []string, end int64) []string {
 	return keyspaces
 }
 
-// stage adds drops to the committer's batch. They raise no low-water mark, which would affect the keys of users.
+// stage adds the drops of a keyspace's stamped keys up to an end to the committer's batch, as far as they fit.
+// The drops raise no low-water mark, which would affect the keys of users.
 func (f *forgetter) stage(keyspace string, end int64) {
-	n, c := f.node, f.node.committer
+	n := f.node
+	c := n.committer
 	f.mu.Lock()
-	from, known := f.oldest[keyspace]
+	from, hasStampedKeys := f.oldest[keyspace]
 	f.mu.Unlock()
-	if !known {
+	if !hasStampedKeys {
 		return
 	}
-	kept := ""
+
+	firstKept := ""
 	scan := coord.ScanRequest{Keyspace: keyspace, Order: coord.ByName, Prefix: coord.StampedPrefix, Start: from}
 	err := n.names.Walk(n.db, &scan, func(at coord.Position) (bool, error) {
-		if len(c.changes) == forgetBatch || coord.StampOf(at.Key).End() > end {
-			kept = at.Key
+		// The order by name is the order by end, so no key after a key that is too young may be dropped.
+		tooYoung := coord.StampOf(at.Key).End() > end
+		if tooYoung || len(c.batch.changes) == forgetBatch {
+			firstKept = at.Key
 			return false, nil
 		}
+
 		c.progress()
-		// A key that cannot be read is skipped, because its damaged range is deleted as a whole.
-		if held := (&entry{key: at}); n.records.load(held, &c.key, headOnly) == nil && held.head.Exists() {
-			c.changes = append(c.changes, change{before: held, after: &entry{key: at}})
+		current := &entry{key: at}
+		if err := n.records.load(current, &c.key, headOnly); err != nil {
+			return true, nil // A key that cannot be read is skipped, because its damaged range is deleted as a whole.
+		}
+		if current.head.Exists() { // The index entry may be stale.
+			c.batch.changes = append(c.batch.changes, change{before: current, after: &entry{key: at}})
 		}
 		return true, nil
 	})
+	if err != nil {
+		return // The index is incomplete or damaged, which the node reports elsewhere.
+	}
+
+	// The next walk starts at the first kept key, and so does not step over Pebble's tombstones of these drops.
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	switch {
-	case err != nil: // The index is incomplete or damaged, which the node reports elsewhere.
-	case kept == "":
+	if firstKept == "" {
 		delete(f.oldest, keyspace)
-	default:
-		f.oldest[keyspace] = kept
+	} else {
+		f.oldest[keyspace] = firstKept
 	}
 }

@@ -46,11 +46,11 @@ func TestFormats(t *testing.T) {
 		{"value key", layout.AppendKey(nil, layout.Value, &coord.Position{Token: ^ring.Token(0), Keyspace: "t", Key: ""})},
 		{"index key", layout.AppendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
 		{"floor key", layout.LowWaterKey(0x0a0b)},
-		{"record with a short value", appendRecord(nil, &held{head: version.Head, size: 5}, []byte("value"), now)},
-		{"record with a long value", appendRecord(nil, &held{head: version.Head, size: 10 << 20}, make([]byte, 10<<20), now)},
-		{"record that expires", appendRecord(nil, &held{head: expires}, nil, now)},
-		{"tombstone", appendRecord(nil, &held{head: tombstone}, nil, now)},
-		{"stripped record", appendRecord(nil, &held{head: stripped}, nil, now)},
+		{"record with a short value", appendRecord(nil, &storedVersion{head: version.Head, size: 5}, []byte("value"), now)},
+		{"record with a long value", appendRecord(nil, &storedVersion{head: version.Head, size: 10 << 20}, make([]byte, 10<<20), now)},
+		{"record that expires", appendRecord(nil, &storedVersion{head: expires}, nil, now)},
+		{"tombstone", appendRecord(nil, &storedVersion{head: tombstone}, nil, now)},
+		{"stripped record", appendRecord(nil, &storedVersion{head: stripped}, nil, now)},
 		{"expiry key", expiry.Position{At: expires.Expires, Key: coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"}}.Append(nil)},
 	} {
 		fmt.Fprintf(&text, "%s\n%s\n", stored.name, hex.Dump(stored.bytes))
@@ -106,16 +106,16 @@ func TestKeyOrderIsPositionOrder(t *testing.T) {
 
 func FuzzDecodeRecord(f *testing.F) {
 	head := testVersion(1_700_000_000_000_000_000, nil).Head
-	f.Add(appendRecord(nil, &held{head: head, size: 5}, []byte("value"), coord.Moment{}))
-	f.Add(appendRecord(nil, &held{head: head, size: 10 << 20}, nil, coord.Moment{Incarnation: 3, Clock: time.Hour}))
+	f.Add(appendRecord(nil, &storedVersion{head: head, size: 5}, []byte("value"), coord.Moment{}))
+	f.Add(appendRecord(nil, &storedVersion{head: head, size: 10 << 20}, nil, coord.Moment{Incarnation: 3, Clock: time.Hour}))
 	head.Tombstone = true
-	f.Add(appendRecord(nil, &held{head: head}, nil, coord.Moment{Incarnation: 3, Clock: time.Hour}))
+	f.Add(appendRecord(nil, &storedVersion{head: head}, nil, coord.Moment{Incarnation: 3, Clock: time.Hour}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := decodeRecord(b, nil)
 		if err != nil {
 			return
 		}
-		again, err := decodeRecord(appendRecord(nil, &held{head: r.head, size: r.size}, r.value, r.stored), nil)
+		again, err := decodeRecord(appendRecord(nil, &storedVersion{head: r.head, size: r.size}, r.value, r.stored), nil)
 		if err != nil || again.head.Compare(&r.head) != 0 || again.stored != r.stored || again.size != r.size || !bytes.Equal(again.value, r.value) {
 			t.Fatalf("decoded %+v, encoded and decoded again %+v, error %v", r, again, err)
 		}

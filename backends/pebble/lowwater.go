@@ -18,28 +18,28 @@ import (
 // tombstone or of a Paxos promise far in the future. Marks only rise, and do so before the drop becomes visible.
 type lowWaterMarks [1 << coord.RangeBits]atomic.Int64
 
-func (f *lowWaterMarks) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load() }
+func (m *lowWaterMarks) of(t ring.Token) int64 { return m[coord.RangeOf(t)].Load() }
 
 // raise lifts the timestamp that new versions in a token range must exceed, in memory and in a batch. The timestamp
-// never falls. raise runs on the node's writing goroutine.
-func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *layout.Batch) {
-	if timestamp > f[at].Load() {
-		f[at].Store(timestamp)
+// never falls. raise runs on the committer goroutine.
+func (m *lowWaterMarks) raise(at uint16, timestamp int64, b *layout.Batch) {
+	if timestamp > m[at].Load() {
+		m[at].Store(timestamp)
 		b.PutNumber(string(layout.LowWaterKey(at)), uint64(timestamp))
 	}
 }
 
-func (f *lowWaterMarks) load(r pebble.Reader) error {
+func (m *lowWaterMarks) load(r pebble.Reader) error {
 	return layout.Each(r, layout.LowWater, func(key, value []byte) error {
 		if len(key) != 2 || len(value) != 8 {
 			return fmt.Errorf("read low-water mark %x: %w", key, coord.ErrCorrupt)
 		}
-		f[binary.BigEndian.Uint16(key)].Store(int64(binary.BigEndian.Uint64(value)))
+		m[binary.BigEndian.Uint16(key)].Store(int64(binary.BigEndian.Uint64(value)))
 		return nil
 	})
 }
 
-// LowWaterMarks implements coord.Replica.
+// LowWaterMarks implements coord.Replica. It raises the given marks, and then returns all marks.
 func (n *Node) LowWaterMarks(
 	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
 ) ([]coord.LowWaterMark, error) {
@@ -49,33 +49,42 @@ func (n *Node) LowWaterMarks(
 				coord.ErrReplicaRejected, r.Range, r.Timestamp)
 		}
 	}
+
+	// An outdated disk may lack marks. A node that is still at an older epoch could make promises after responding.
 	err := n.disk.Check(generation)
 	if err == nil {
-		err = n.reach(ctx, epoch)
+		err = n.ensureEpoch(ctx, epoch)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("low-water marks: %w", err)
 	}
-	if len(raise) > 0 {
-		raise = slices.Clone(raise)
-		if err := n.calls.run(ctx, epoch, func() error {
-			b := n.db.newBatch()
-			defer b.Close()
-			for _, r := range raise {
-				n.lowWaterMarks.raise(r.Range, r.Timestamp, b)
-			}
-			return n.db.commit(b)
-		}); err != nil {
-			return nil, fmt.Errorf("raise low-water marks: %w", err)
-		}
+	if err := n.raiseLowWaterMarks(ctx, epoch, raise); err != nil {
+		return nil, fmt.Errorf("raise low-water marks: %w", err)
 	}
+
+	// Each mark includes this node's Paxos promises, so that a node that takes over the range keeps them.
 	var all []coord.LowWaterMark
 	promised := n.epoch.promised.Load()
 	for at := range n.lowWaterMarks {
-		// Each range's timestamp includes this node's Paxos promises, so that a node that takes over the range keeps them.
 		if timestamp := max(n.lowWaterMarks[at].Load(), promised); timestamp != 0 {
 			all = append(all, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
 		}
 	}
-	return all, n.epoch.check(epoch)
+	return all, n.epoch.check(epoch) // The ring may have changed during the call.
+}
+
+// raiseLowWaterMarks makes the committer raise marks in one commit.
+func (n *Node) raiseLowWaterMarks(ctx context.Context, epoch uint64, marks []coord.LowWaterMark) error {
+	if len(marks) == 0 {
+		return nil
+	}
+	marks = slices.Clone(marks) // The task may still run after ctx has ended the call.
+	return n.calls.run(ctx, epoch, func() error {
+		b := n.db.newBatch()
+		defer b.Close()
+		for _, mark := range marks {
+			n.lowWaterMarks.raise(mark.Range, mark.Timestamp, b)
+		}
+		return n.db.commit(b)
+	})
 }

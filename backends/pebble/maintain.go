@@ -17,11 +17,13 @@ const (
 	measureEvery = time.Second
 )
 
-// maintain enforces deadlines and watches the disk until the node is closed. If the node fails, maintain ends all calls.
+// maintain enforces deadlines and watches the disk until the node is closed. If the node fails, it ends all calls.
 func (n *Node) maintain() {
-	expire, measure := time.NewTicker(expireEvery), time.NewTicker(measureEvery)
+	expire := time.NewTicker(expireEvery)
 	defer expire.Stop()
+	measure := time.NewTicker(measureEvery)
 	defer measure.Stop()
+
 	for {
 		select {
 		case <-n.background.Done():
@@ -30,24 +32,35 @@ func (n *Node) maintain() {
 			n.fail()
 			return
 		case now := <-expire.C:
-			n.calls.expire(now)
-			if n.snapshots.Expire(now, n.space.Free()) > 0 {
-				n.opts.Warn(
-					"ended the snapshot of a backup, because nobody has read it for long, or the disk is filling up")
-			}
+			n.enforceDeadlines(now)
 		case <-measure.C:
-			n.db.files.checkDirectory()
-			if n.db.files.failure() != nil {
-				continue
-			}
-			n.warn(n.space.Measure())
-			if n.space.HasRoomForBallast() {
-				n.warn(n.db.files.ballast.Renew())
-			}
+			n.checkDisk()
 		}
 	}
 }
 
+// enforceDeadlines ends overdue calls and snapshots. A snapshot keeps overwritten values on the disk.
+func (n *Node) enforceDeadlines(now time.Time) {
+	n.calls.expire(now)
+	ended := n.snapshots.Expire(now, n.space.Free())
+	if ended > 0 {
+		n.opts.Warn("ended the snapshot of a backup, because nobody has read it for long, or the disk is filling up")
+	}
+}
+
+// checkDisk measures the free space, and replaces a ballast file that a full disk has used up.
+func (n *Node) checkDisk() {
+	n.db.files.checkDirectory()
+	if n.db.files.failure() != nil {
+		return // A failed node must leave its directory as it is.
+	}
+	n.warn(n.space.Measure())
+	if n.space.HasRoomForBallast() {
+		n.warn(n.db.files.ballast.Renew())
+	}
+}
+
+// fail finishes all calls with the error that has stopped the node, and tells the node's owner.
 func (n *Node) fail() {
 	err := n.db.failure()
 	n.calls.close(err)
@@ -55,7 +68,7 @@ func (n *Node) fail() {
 		f.finish(err, func(*coord.Call) bool { return true })
 	}
 	if !n.closed.Load() { // A closed node returns the error from Close instead.
-		n.reported.Store(true)
+		n.failureSent.Store(true)
 		n.failed <- fmt.Errorf("storage node %s: %w", n.opts.ID, n.db.files.failure())
 	}
 }
@@ -69,15 +82,15 @@ type nodeClock struct {
 
 func (c *nodeClock) now() time.Duration { return c.ranBefore + c.sinceOpen() }
 
-// heldSince returns the node's total uptime, across restarts, at which a record was stored, for computing its age.
+// heldSince returns the node's running time at which a record was stored, for computing its age.
 func (c *nodeClock) heldSince(stored coord.Moment) time.Duration {
 	if stored.Incarnation == c.incarnation {
 		return stored.Clock
 	}
-	return min(stored.Clock, c.ranBefore) // A crash may have lost the last seconds of the node's recorded uptime.
+	return min(stored.Clock, c.ranBefore) // A crash may have lost the last seconds of the node's recorded running time.
 }
 
-// saveEvery is how often the node stores its total uptime. A crash loses at most this much of the count.
+// saveEvery is how often the node stores its running time. A crash loses at most this much of the count.
 const saveEvery = 5 * time.Second
 
 // saveProgress stores the running time and the count of deleted bytes, unless the disk is full or the node
@@ -90,17 +103,19 @@ func (n *Node) saveProgress() error {
 	defer b.Close()
 	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
 	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
-	// The uptime and the count of deleted bytes are not user data, so this commit leaves the flag db.changed as it was.
+	// These numbers are not user data, so this commit is no reason to raise the disk's generation.
 	defer n.db.changed.Store(n.db.changed.Load())
 	return n.db.commit(b)
 }
 
-// keepTime periodically logs expired values, subtracts them from the keyspaces' sizes, and stores the node's running time.
+// keepTime periodically logs expired values, subtracts them from the keyspaces' sizes, and stores the running time.
 // After a failure, the next tick tries again.
 func (n *Node) keepTime() {
-	count, save := time.NewTicker(countExpiredEvery), time.NewTicker(saveEvery)
+	count := time.NewTicker(countExpiredEvery)
 	defer count.Stop()
+	save := time.NewTicker(saveEvery)
 	defer save.Stop()
+
 	for {
 		select {
 		case <-n.background.Done():

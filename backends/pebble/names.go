@@ -33,14 +33,18 @@ func (x *nameIndex) build() {
 			defer func() { more <- x.Building() }()
 			return x.step()
 		})
-		var pause <-chan time.Time
-		switch {
-		case err != nil && n.Unavailable() == nil && n.background.Err() == nil:
+
+		var pause <-chan time.Time // It stays nil if the index is complete, or the node has stopped.
+		if err == nil {
+			incomplete := <-more
+			if incomplete {
+				pause = time.After(time.Since(began)) // Writes get at least half of the committer's time.
+			}
+		} else if n.Unavailable() == nil && n.background.Err() == nil {
 			n.warn(fmt.Errorf("build the index by name: %w", err))
-			pause = time.After(warnEvery)
-		case err == nil && <-more:
-			pause = time.After(time.Since(began)) // Writes get at least half of the committer's time.
+			pause = time.After(warnEvery) // The cause, such as a full disk, may pass.
 		}
+
 		select {
 		case <-n.background.Done():
 			return
@@ -76,23 +80,31 @@ func (x *nameIndex) step() error {
 // A placeholder, and a record whose index entry is stale, have the zero head.
 func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visitor) error {
 	n := x.node
+	// All keys share these variables, which saves allocations.
 	var buffer []byte
 	var e entry
 	var rec record
+
 	visits := 0
 	return x.Walk(n.db, req, func(at coord.Position) (bool, error) {
-		if visits++; visits%checkEvery == 0 && ctx.Err() != nil {
+		visits++
+		if visits%checkEvery == 0 && ctx.Err() != nil {
 			return false, ctx.Err()
 		}
-		wanted := headOnly
+
+		// A scan reports the state of a lease, which is in the value, even if no values are asked for.
+		valueLimit := headOnly
 		if req.ValueBytes > 0 || coord.IsLeaseKey(at.Key) {
-			wanted = inlineBytes
+			valueLimit = inlineBytes
 		}
 		e = entry{key: at}
-		if err := n.records.load(&e, &buffer, wanted); err != nil {
+		if err := n.records.load(&e, &buffer, valueLimit); err != nil {
 			return false, err
 		}
-		rec = record{e.held, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changed}}
+
+		// Tombstones are passed on, because they outvote stale values of other replicas. A placeholder hides no value.
+		// It still counts as a visit, so that the work for a page stays limited.
+		rec = record{e.storedVersion, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changedAt}}
 		if coord.IsPlaceholder(at.Key, &rec.head) {
 			rec = record{}
 		}
@@ -109,6 +121,7 @@ func (x *nameIndex) finishPage(req *coord.ScanRequest, page *coord.ScanPage) {
 			item.Decided = undecided == 0
 		}
 	}
+
 	if req.Claim == 0 {
 		return
 	}

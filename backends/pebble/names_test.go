@@ -52,7 +52,7 @@ func wantNames(t *testing.T, n *Node, count int) {
 // Release 0.1.0 would not maintain an index that it found after a rollback.
 func TestNoNameIndexBeforeVersion2(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
-	if err := n.reach(t.Context(), coord.ClusterVersion2.FirstEpoch()-1); err != nil {
+	if err := n.ensureEpoch(t.Context(), coord.ClusterVersion2.FirstEpoch()-1); err != nil {
 		t.Fatal(err)
 	}
 	fillKeyspace(t, n, "t", 10)

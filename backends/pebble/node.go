@@ -32,23 +32,32 @@ var ErrInUse = errors.New("data directory is in use")
 
 // Node is a storage node on a directory. Node implements coord.Replica.
 type Node struct {
-	opts      NodeOptions
-	clock     nodeClock
-	db        *database
+	opts  NodeOptions
+	clock nodeClock
+
+	// A call waits in the backlog for the committer or a reader.
 	calls     backlog
 	committer *committer
-	records   records
-	tree      *hashtree.Tree
-	changes   *changelog.Log
-	expiries  *expiry.Index
-	reporter  expiry.Reporter
-	disk      *diskstate.Disk
-	space     *space.Monitor
-	scrubber  *scrub.Scrubber
-	names     nameIndex
+
+	// The records, and what is derived from them.
+	records  records
+	names    nameIndex
+	tree     *hashtree.Tree
+	changes  *changelog.Log
+	expiries *expiry.Index
+	reporter expiry.Reporter
+
+	// The data directory and its health.
+	db       *database
+	disk     *diskstate.Disk
+	space    *space.Monitor
+	scrubber *scrub.Scrubber
+
+	// The backups in progress, and the past ones.
 	snapshots snapshot.Table
 	history   snapshot.History
 
+	// What coordinators have told the node, and what the node has promised them.
 	epoch         epochState
 	catalog       catalog
 	lowWaterMarks lowWaterMarks
@@ -59,13 +68,19 @@ type Node struct {
 	// content is read-locked during reads of the database, and locked while whole ranges are deleted.
 	content sync.RWMutex
 
+	lifecycle
+}
+
+// lifecycle is the state by which a node ends, either through Close or through a failure.
+type lifecycle struct {
 	background context.Context // background ends when the node is closed.
 	stop       context.CancelFunc
 	running    sync.WaitGroup
 	closed     atomic.Bool
 	closeOnce  func() error
-	failed     chan error  // failed receives the error that has stopped the node, and is buffered so that the sender never waits.
-	reported   atomic.Bool // reported is set once the node's fatal error has been sent on the channel failed.
+
+	failed      chan error  // failed receives the error that has stopped the node. The sender never waits.
+	failureSent atomic.Bool // failureSent is set once that error has been sent.
 }
 
 var _ coord.Replica = (*Node)(nil)
@@ -76,15 +91,16 @@ func HasNode(dir string) bool {
 	return err == nil && found.Exists
 }
 
-// OpenNode opens or creates the storage node in opts.Dir. OpenNode fails with ErrInUse if the directory is open already.
+// OpenNode opens or creates the storage node in opts.Dir. It fails with ErrInUse if the directory is open already.
 func OpenNode(opts NodeOptions) (*Node, error) {
 	opts = opts.withDefaults()
 	n, err := openNode(opts)
 	if space.IsFull(err) {
 		disk := space.NewMonitor(opts.FS, opts.Dir, 0)
-		_ = disk.Measure() // The free space only adds detail to the error message, so a failed measurement is ignored.
-		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w",
-			disk.Free()>>20, min(opts.MemoryBytes, workingBytes)>>22, err)
+		_ = disk.Measure() // The free space only adds detail to the message.
+
+		needed := min(opts.MemoryBytes, workingBytes) / 4 // Recovery may have to flush all memtables.
+		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", disk.Free()>>20, needed>>20, err)
 	}
 	if errors.Is(err, coord.ErrCorrupt) {
 		err = fmt.Errorf("%w (%s)", err, repairAdvice)
@@ -95,11 +111,39 @@ func OpenNode(opts NodeOptions) (*Node, error) {
 	return n, nil
 }
 
+// openNode opens the database, loads the node's state from it, and starts the node's goroutines.
 func openNode(opts NodeOptions) (*Node, error) {
 	if err := opts.check(); err != nil {
 		return nil, err
 	}
 	m := divideMemory(opts.MemoryBytes)
+	n := newNode(opts, m)
+	if err := n.openFiles(m); err != nil {
+		return nil, err
+	}
+
+	ids := newInternTable()
+	n.records = records{
+		db: n.db, clock: &n.clock, ids: ids,
+		cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache), rank), intern: ids.bytes},
+	}
+
+	err := n.loadState()
+	if err == nil {
+		err = n.space.Measure() // Until the first measurement, the disk counts as full.
+	}
+	// A failed write is hidden from Pebble, so any other error may be only its consequence.
+	if err = cmp.Or(n.db.files.failure(), err); err != nil {
+		_ = n.db.Close() // The error that made the opening fail is returned instead.
+		return nil, err
+	}
+
+	n.start(m)
+	return n, nil
+}
+
+// newNode returns a node with the parts that need no database.
+func newNode(opts NodeOptions, m memory) *Node {
 	n := &Node{
 		opts: opts,
 		calls: backlog{
@@ -107,93 +151,112 @@ func openNode(opts NodeOptions) (*Node, error) {
 			reads:  newQueue(opts.MaxQueuedCalls, m.readQueue),
 			scans:  scanslots.New(),
 		},
-		tree:   hashtree.New(m.treeBits(), m.treeEntries),
-		space:  space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
-		failed: make(chan error, 1),
+		tree:      hashtree.New(m.treeBits(), m.treeEntries),
+		space:     space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
+		lifecycle: lifecycle{failed: make(chan error, 1)},
 	}
-	n.names.node, n.names.wake = n, make(chan struct{}, 1)
+	n.names = nameIndex{node: n, wake: make(chan struct{}, 1)}
 	n.forgetter = forgetter{node: n, drops: make(chan coord.ForgetRequest, 1), oldest: map[string]string{}}
-	files := newFiles(opts.FS, opts.Dir, opts.Sync)
+	return n
+}
+
+// openFiles opens the database, which reports a full disk to the space monitor, and damage to the scrubber.
+func (n *Node) openFiles(m memory) (err error) {
+	files := newFiles(n.opts.FS, n.opts.Dir, n.opts.Sync)
 	log := &logger{files: files, warn: n.warn}
-	files.full = func(err error) {
+	files.onFull = func(err error) {
 		_ = n.space.Measure() // The periodic measurement reports errors.
 		log.background(err)
 	}
-	o := options(files, m, opts.MaxOpenFiles, log)
-	n.scrubber = scrub.New(opts.Dir, o, opts.ScrubPeriod)
+
+	o := options(files, m, n.opts.MaxOpenFiles, log)
+	n.scrubber = scrub.New(n.opts.Dir, o, n.opts.ScrubPeriod)
 	o.EventListener.DataCorruption = func(info pebble.DataCorruptionInfo) {
 		n.scrubber.Suspect(info.Path)
 		log.background(info.Details)
 	}
-	var err error
-	if n.db, err = openDatabase(opts.Dir, files, o, log); err != nil {
-		return nil, err
-	}
-	ids := newInternTable()
-	n.records = records{
-		db: n.db, clock: &n.clock, ids: ids,
-		cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache), rank), intern: ids.bytes},
-	}
-	if err = n.loadState(); err == nil {
-		err = n.space.Measure()
-	}
-	if err = cmp.Or(files.failure(), err); err != nil {
-		_ = n.db.Close() // The error that made the opening fail is returned instead.
-		return nil, err
-	}
-	n.start(m)
-	return n, nil
+
+	n.db, err = openDatabase(n.opts.Dir, files, o, log)
+	return err
 }
 
 // loadState reads the state that the node keeps in memory, and gives this run of the node a new incarnation number.
 func (n *Node) loadState() error {
-	db, b := n.db.DB, n.db.newBatch()
+	db := n.db.DB
+	b := n.db.newBatch()
 	defer b.Close()
-	if err := n.epoch.load(db, n.opts.Supports); err != nil { // The epoch includes the version of the data format, so it is checked first.
+
+	// Nothing else is read before the format and the owner are known to be right. The epoch includes the format.
+	if err := n.epoch.load(db, n.opts.Supports); err != nil {
 		return err
 	}
 	uuid, err := diskstate.Identify(db, n.opts.ID, b)
-	number := func(key string) (value uint64) {
-		if err == nil {
-			value, err = layout.Number(db, key)
-		}
-		return value
-	}
-	// The number that identifies this start of the node follows the wall clock, so a restored disk repeats no number.
-	incarnation := max(number(layout.IncarnationKey)+1, uint64(max(n.opts.Wall().UnixMilli(), 0)))
-	n.clock = nodeClock{incarnation, time.Duration(number(layout.RunningKey)), n.opts.Clock}
-	n.records.count.Store(int64(number(layout.KeyCountKey)))
-	n.records.unindexed.Store(number(layout.UnindexedKey) != 0)
-	n.space.Deleted.Store(int64(number(layout.DeletedKey)))
-	n.forgetter.horizon.Store(int64(number(layout.HorizonKey)))
-	promised := number(layout.PromiseKey)
 	if err != nil {
 		return err
 	}
-	n.promises = acceptor.NewPromises(int64(promised), n.opts.Wall, n.opts.MaxClockOffset)
-	n.epoch.promised.Store(int64(promised))
-	n.tree.MoveHorizon(expiry.After(n.opts.Wall()), nil)
+
+	if err := n.loadNumbers(); err != nil {
+		return err
+	}
+	incarnation := n.clock.incarnation
+	n.tree.MoveHorizon(expiry.After(n.opts.Wall()), nil) // Values that have expired by now do not count as live.
 	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db), n.history.Load(db), n.names.Load(db)); err != nil {
 		return err
 	}
-	if n.disk, err = diskstate.Load(db, n.opts.ID, uuid, incarnation); err != nil {
+	n.disk, err = diskstate.Load(db, n.opts.ID, uuid, incarnation)
+	if err != nil {
 		return err
 	}
-	if n.changes, err = changelog.Open(db, incarnation, n.opts.MaxChangeBytes); err != nil {
+	n.changes, err = changelog.Open(db, incarnation, n.opts.MaxChangeBytes)
+	if err != nil {
 		return err
 	}
-	if n.expiries, err = expiry.Open(db); err != nil {
+	n.expiries, err = expiry.Open(db)
+	if err != nil {
 		return err
 	}
+
+	// The incarnation is stored before the node serves a call, so that the next start gets a higher one.
 	b.PutNumber(layout.IncarnationKey, incarnation)
 	n.beginFormats(n.epoch.current.Load(), b) // The stored state of the index may have been lost with a damaged table.
 	defer n.names.Publish()
 	return n.db.commit(b)
 }
 
+// loadNumbers reads the node's clock, counters and promises. A number that was never stored is 0.
+func (n *Node) loadNumbers() (err error) {
+	number := func(key string) (value uint64) {
+		if err == nil { // The first error is kept.
+			value, err = layout.Number(n.db.DB, key)
+		}
+		return value
+	}
+
+	// The incarnation follows the wall clock, so a disk that was restored from a copy repeats no incarnation.
+	incarnation := max(number(layout.IncarnationKey)+1, uint64(max(n.opts.Wall().UnixMilli(), 0)))
+	ranBefore := time.Duration(number(layout.RunningKey))
+	n.clock = nodeClock{incarnation: incarnation, ranBefore: ranBefore, sinceOpen: n.opts.Clock}
+
+	n.records.count.Store(int64(number(layout.KeyCountKey)))
+	n.records.unindexed.Store(number(layout.UnindexedKey) != 0)
+	n.space.Deleted.Store(int64(number(layout.DeletedKey)))
+	n.forgetter.horizon.Store(int64(number(layout.HorizonKey)))
+	promiseBound := int64(number(layout.PromiseKey))
+	if err != nil {
+		return err
+	}
+
+	// Only an upper bound of the Paxos promises is stored, so every key now counts as promised up to that bound.
+	n.promises = acceptor.NewPromises(promiseBound, n.opts.Wall, n.opts.MaxClockOffset)
+	n.epoch.promised.Store(promiseBound)
+	return nil
+}
+
+// start starts the goroutines that serve calls, and those of the background work.
 func (n *Node) start(m memory) {
 	n.background, n.stop = context.WithCancel(context.Background())
 	n.closeOnce = sync.OnceValue(n.close)
+
 	for range readers {
 		r := &reader{node: n}
 		n.calls.inFlight = append(n.calls.inFlight, &r.inFlight)
@@ -202,9 +265,10 @@ func (n *Node) start(m memory) {
 	n.committer = newCommitter(n, int64(m.memTable/4))
 	n.calls.inFlight = append(n.calls.inFlight, &n.committer.inFlight)
 	n.running.Go(n.committer.run)
+
 	n.running.Go(n.keepTime)
 	n.running.Go(n.maintain)
-	n.running.Go(n.countTree)
+	n.running.Go(n.buildTree)
 	n.running.Go(func() { keepCacheComplete(n) })
 	n.running.Go(n.reclaim)
 	n.running.Go(n.scrub)
@@ -223,37 +287,41 @@ var (
 
 // Do implements coord.Replica. Reads of cached keys complete before Do returns.
 func (n *Node) Do(call *coord.Call) {
+	// A disk that is older than the caller expects lacks acknowledged writes, and must not count for a quorum.
 	if err := cmp.Or(n.Unavailable(), n.disk.Check(call.Generation)); err != nil {
 		call.Finish(err)
 		return
 	}
+
 	switch call.Kind {
 	case coord.CallApply, coord.CallDrop, coord.CallPrepare:
+		// A write for which the disk is certainly too full takes no room in the queue.
 		if err := n.space.Admit(call, nil); err != nil {
 			call.Finish(err)
 			return
 		}
+		n.calls.writes.submit(call)
+
 	case coord.CallRelease:
-		n.promises.Release(&coord.Position{
-			Token: call.Token, Keyspace: call.Keyspace, Key: call.Key,
-		}, call.Version.Ballot())
+		// Giving up a ballot changes only memory, so it need not wait for the committer.
+		key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
+		n.promises.Release(&key, call.Version.Ballot())
 		call.Finish(nil)
-		return
+
 	case coord.CallHead, coord.CallRead:
-		if call.Snapshot != 0 {
-			n.calls.reads.submit(call)
-			return
-		}
-		if !n.epoch.behind(call.Epoch) {
+		switch {
+		case call.Snapshot != 0:
+			n.calls.reads.submit(call) // The cache may have versions that are newer than the snapshot.
+		case n.epoch.behind(call.Epoch):
+			// The committer stores the new epoch first, so that no write of an older epoch succeeds after this read.
+			n.calls.writes.submit(call)
+		default:
 			n.read(call)
-			return
 		}
-		// A read with a higher epoch than the node's joins the write queue, so that the epoch is stored before the read.
+
 	default:
 		call.Finish(errUnknownCall)
-		return
 	}
-	n.calls.writes.submit(call)
 }
 
 // Unavailable implements coord.Replica. A node with a full disk can still be read.
@@ -273,12 +341,17 @@ func (n *Node) Failed() <-chan error { return n.failed }
 
 // Heartbeat implements coord.Replica.
 func (n *Node) Heartbeat() coord.Heartbeat {
-	damaged, _ := n.scrubber.Stats()
 	return coord.Heartbeat{
 		Incarnation: n.clock.incarnation, Clock: n.clock.now(), Wall: n.opts.Wall(), At: time.Now(),
 		Synced:   n.disk.State().Synced,
-		Degraded: damaged > 0 && n.scrubber.DamagedSpans() != nil || n.committer.stalled() > 0 || n.space.Full(),
+		Degraded: n.hasDamagedKeys() || n.committer.stalled() > 0 || n.space.Full(),
 	}
+}
+
+// hasDamagedKeys reports whether there is damage that only other replicas can repair.
+func (n *Node) hasDamagedKeys() bool {
+	tables, _ := n.scrubber.Stats()
+	return tables > 0 && n.scrubber.DamagedSpans() != nil
 }
 
 // Describe implements coord.Replica. The number of keys is exact. The number of bytes comes from the hash tree,
@@ -291,10 +364,13 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	if err := n.Unavailable(); err != nil {
 		return coord.NodeDescription{}, err
 	}
+
 	totals := n.tree.Totals()
-	if !totals.Counted {
+	if !totals.Counted { // The totals of an unfinished tree are too low, or even negative.
 		totals.Bytes = int64(n.Stats().FileBytes)
 	}
+
+	// Without the lock, a wipe could show the new UUID together with the old number of keys.
 	n.content.RLock()
 	defer n.content.RUnlock()
 	disk := n.disk.State()
@@ -324,12 +400,15 @@ func (n *Node) Close() error { return n.closeOnce() }
 
 func (n *Node) close() error {
 	n.closed.Store(true)
-	n.db.files.running.Store(false)
+	n.db.files.running.Store(false) // A flush that waited for space would keep the database from closing.
+
+	// Everything that uses the database ends before the database does.
 	n.calls.close(n.Unavailable())
 	n.stop()
 	n.running.Wait()
 	n.calls.scans.Close()
 	n.snapshots.EndAll()
+
 	_ = n.saveProgress() // A failed write is not lost: n.db.files.failure returns the error afterwards.
 	err := n.db.Close()
 	err = cmp.Or(n.db.files.failure(), err)
@@ -338,7 +417,7 @@ func (n *Node) close() error {
 		n.warn(fmt.Errorf("the node was not closed cleanly: %w", err))
 		return nil
 	}
-	if err == nil || n.reported.Load() {
+	if err == nil || n.failureSent.Load() { // The owner is not told the same failure twice.
 		return nil
 	}
 	return fmt.Errorf("close storage node %s: %w", n.opts.ID, err)
@@ -355,8 +434,9 @@ func (n *Node) Stats() coord.NodeStats {
 	n.db.closing.RLock()
 	defer n.db.closing.RUnlock()
 	if n.closed.Load() || n.db.files.inconsistent.Load() {
-		return coord.NodeStats{}
+		return coord.NodeStats{} // Pebble must not be used after Close, or after a fatal error.
 	}
+
 	m := n.db.Metrics()
 	s := coord.NodeStats{
 		Keys: n.records.count.Load(), DiskUsedFraction: n.space.UsedFraction(),
@@ -375,8 +455,10 @@ func (n *Node) Stats() coord.NodeStats {
 	for _, level := range m.Levels {
 		s.Tables = append(s.Tables, level.TablesCount)
 		s.TableBytes += level.TablesSize
-		s.TableBytesWritten += level.TableBytesFlushed + level.TableBytesCompacted // Pebble's total would include the write-ahead log.
+		// Pebble's own total would include the write-ahead log.
+		s.TableBytesWritten += level.TableBytesFlushed + level.TableBytesCompacted
 	}
+
 	s.KeyCache = n.records.cache.Stats()
 	s.KeyCache.Hits = n.records.cache.hits.Load()
 	s.KeyCache.Misses = n.records.cache.misses.Load()
@@ -384,10 +466,11 @@ func (n *Node) Stats() coord.NodeStats {
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	s.IndexedByName = n.names.Complete()
 	s.Snapshots = n.snapshots.Stats()
-	var bytes int64
-	s.QueuedReads, bytes = n.calls.reads.length()
-	s.QueuedWrites, s.QueuedBytes = n.calls.writes.length()
-	s.QueuedBytes += bytes
+
+	var readBytes, writeBytes int64
+	s.QueuedReads, readBytes = n.calls.reads.length()
+	s.QueuedWrites, writeBytes = n.calls.writes.length()
+	s.QueuedBytes = readBytes + writeBytes
 	s.QueuedScans = n.calls.scans.Waiting()
 	return s
 }

@@ -31,8 +31,9 @@ type NodeOptions struct {
 	KeyCacheBytes int64
 	// MaxOpenFiles is how many files the node keeps open, approximately; default 1000.
 	MaxOpenFiles int
-	// MinFreeBytes is the free disk space below which writes of new data fail with coord.ErrDiskFull. Deletions and some
-	// other calls may use this reserve (see space.Monitor.Admit). The default is twice MemoryBytes, at most 1 GiB.
+	// MinFreeBytes is the free disk space below which writes of new data fail with coord.ErrDiskFull.
+	// Deletions and some other calls may use this reserve (see space.Monitor.Admit).
+	// The default is twice MemoryBytes, at most 1 GiB.
 	MinFreeBytes uint64
 	// MaxQueuedCalls limits the waiting reads and, separately, the waiting writes; default 16,384.
 	MaxQueuedCalls int
@@ -62,6 +63,7 @@ const (
 	readers            = 8
 )
 
+// withDefaults returns the options with the default in place of each zero value.
 func (o NodeOptions) withDefaults() NodeOptions {
 	o.Supports = cmp.Or(o.Supports, coord.SupportedVersions())
 	o.MemoryBytes = cmp.Or(o.MemoryBytes, DefaultMemoryBytes)
@@ -70,6 +72,7 @@ func (o NodeOptions) withDefaults() NodeOptions {
 	o.MaxChangeBytes = cmp.Or(o.MaxChangeBytes, o.MemoryBytes)
 	o.MaxClockOffset = cmp.Or(o.MaxClockOffset, coord.DefaultMaxClockOffset)
 	o.ScrubPeriod = cmp.Or(o.ScrubPeriod, 7*24*time.Hour)
+
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}

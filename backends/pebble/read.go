@@ -31,7 +31,7 @@ type records struct {
 	committed  atomic.Int64 // committed is the node's running time at the last durable commit.
 
 	unindexed   atomic.Bool // unindexed is set while the keyspace index or the expiry index lacks entries.
-	reindexFrom []byte      // reindexFrom is the Pebble key of the record at which the rebuilding of damaged indexes continues.
+	reindexFrom []byte      // reindexFrom is the Pebble key of the record at which Node.reindex continues.
 }
 
 // keyOf returns a copy of the key of a call, which stays valid after the call is finished.
@@ -40,18 +40,20 @@ func (s *records) keyOf(call *coord.Call) coord.Position {
 }
 
 // load fills in e with the committed version of e.key, from the cache or else the database, and caches the version.
-// The value is copied only if it has at most `wanted` bytes.
-func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
-	stamp, cached := s.cache.get(e, wanted)
+// The value is copied only if it has at most valueLimit bytes.
+func (s *records) load(e *entry, buffer *[]byte, valueLimit int) error {
+	stamp, cached := s.cache.get(e, valueLimit)
 	if cached {
 		return nil
 	}
+
+	// Even after a miss, the cache may have supplied the size. If the value is stored apart, loadLong reads the record.
 	*buffer = layout.AppendKey((*buffer)[:0], layout.Record, &e.key)
 	var err error
-	if e.size <= inlineBytes { // A value that the cache knows to be stored separately makes this read of the record useless.
-		err = s.loadRecord(s.db, e, *buffer, wanted, stamp)
+	if e.size <= inlineBytes {
+		err = s.loadRecord(s.db, e, *buffer, valueLimit, stamp)
 	}
-	if err == nil && e.size > inlineBytes && e.size <= wanted {
+	if err == nil && e.size > inlineBytes && e.size <= valueLimit {
 		err = s.loadLong(e, *buffer, stamp)
 	}
 	if err != nil {
@@ -65,11 +67,13 @@ func readError(token ring.Token, keyspace string, err error) error {
 	return fmt.Errorf("read the key at token %016x of tenant %q: %w", uint64(token), keyspace, err)
 }
 
-// loadRecord is like load, but omits a value that is too long to be stored in the record.
-func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, wanted int, stamp resident.Stamp) error {
+// loadRecord fills in e from the record with a Pebble key, and caches the result unless a commit has overtaken stamp.
+// It omits a value that is above valueLimit, or is stored apart from the record.
+func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, valueLimit int, stamp resident.Stamp) error {
 	b, closer, err := r.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
-		e.held, e.changed = held{known: true}, 0
+		// The absence is cached too, which spares a write that follows another lookup.
+		*e = entry{key: e.key, storedVersion: storedVersion{loaded: true}}
 		s.cache.fill(e, stamp)
 		return nil
 	}
@@ -77,25 +81,29 @@ func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, wanted int, 
 		return layout.Explain(err)
 	}
 	defer closer.Close()
+
 	rec, err := decodeRecord(b, s.ids.bytes)
 	if err != nil {
 		return err
 	}
+	// Pebble shows a record before it is synced. A read must not return what a crash could take back.
 	if err := s.awaitDurable(rec.stored); err != nil {
 		return err
 	}
+
 	*e = s.entryOf(e.key, &rec)
-	if e.size > max(wanted, 0) {
-		e.value, e.known = nil, false
+	if e.size > max(valueLimit, 0) { // A value that nobody has asked for is neither copied nor cached.
+		e.value = nil
+		e.loaded = false
 	}
 	s.cache.fill(e, stamp)
-	e.value = bytes.Clone(e.value)
+	e.value = bytes.Clone(e.value) // Pebble's buffer is valid only until closer is closed.
 	return nil
 }
 
 // entryOf converts a key's decoded database record to the form that the cache takes, without copying the value.
 func (s *records) entryOf(key coord.Position, rec *record) entry {
-	return entry{key, rec.held, s.clock.heldSince(rec.stored)}
+	return entry{key, rec.storedVersion, s.clock.heldSince(rec.stored)}
 }
 
 // loadLong reads a record and the separately stored value from one snapshot.
@@ -103,11 +111,11 @@ func (s *records) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
 	snapshot := s.db.NewSnapshot()
 	defer snapshot.Close()
 	err := s.loadRecord(snapshot, e, key, maxValueBytes, stamp)
-	if err != nil || e.known {
+	if err != nil || e.loaded {
 		return err
 	}
 	e.value, err = longValue(snapshot, key, e.size)
-	e.known = err == nil
+	e.loaded = err == nil
 	return err
 }
 
@@ -143,22 +151,24 @@ func (s *records) awaitDurable(stored coord.Moment) error {
 	return nil
 }
 
-// own returns a copy of a write's version that outlives the call. If Call.Owned is set, the call's memory is reused.
-func (s *records) own(call *coord.Call) held {
-	v := &call.Version
-	h := held{head: v.Head, size: len(v.Value), known: len(v.Value) <= inlineBytes}
-	if h.known {
-		h.value = v.Value
+// retain returns a copy of a write's version that outlives the call. If Call.Owned is set, the call's memory is reused.
+func (s *records) retain(call *coord.Call) storedVersion {
+	value := call.Version.Value
+	v := storedVersion{head: call.Version.Head, size: len(value), loaded: len(value) <= inlineBytes}
+	if v.loaded {
+		v.value = value
 	}
-	if !call.Owned {
-		h.value = slices.Clone(h.value)
-		h.head.Writer.ID = s.ids.string(h.head.Writer.ID)
-		h.head.Clock = slices.Clone(h.head.Clock)
-		for i := range h.head.Clock {
-			h.head.Clock[i].ID = s.ids.string(h.head.Clock[i].ID)
-		}
+	if call.Owned {
+		return v
 	}
-	return h
+
+	v.value = slices.Clone(v.value)
+	v.head.Writer.ID = s.ids.string(v.head.Writer.ID)
+	v.head.Clock = slices.Clone(v.head.Clock)
+	for i := range v.head.Clock {
+		v.head.Clock[i].ID = s.ids.string(v.head.Clock[i].ID)
+	}
+	return v
 }
 
 // readBatch is how many queued reads a reader goroutine takes at a time.
@@ -173,10 +183,15 @@ type reader struct {
 
 // read finishes a read from the cache, or queues the read for the readers.
 func (n *Node) read(call *coord.Call) {
+	if layout.CheckKey(call.Keyspace, call.Key) != nil || expired(call, time.Now()) {
+		n.calls.reads.submit(call) // A reader rejects the call.
+		return
+	}
+
 	e := entry{key: coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}}
-	if layout.CheckKey(call.Keyspace, call.Key) != nil || expired(call, time.Now()) ||
-		!n.records.cache.lookUp(&e, wantedBytes(call)) {
-		n.calls.reads.submit(call)
+	cached := n.records.cache.lookUp(&e, valueLimitOf(call))
+	if !cached {
+		n.calls.reads.submit(call) // The caller's goroutine must not wait for the disk.
 		return
 	}
 	n.finishRead(call, &e, nil)
@@ -185,8 +200,8 @@ func (n *Node) read(call *coord.Call) {
 // headOnly is the limit on the value's size for a call that needs only the version's metadata.
 const headOnly = -1
 
-// wantedBytes returns the size up to which a call needs the value.
-func wantedBytes(call *coord.Call) int {
+// valueLimitOf returns the size up to which a call needs the value.
+func valueLimitOf(call *coord.Call) int {
 	switch call.Kind {
 	case coord.CallRead:
 		return cmp.Or(call.MaxValue, maxValueBytes)
@@ -196,6 +211,7 @@ func wantedBytes(call *coord.Call) int {
 	return headOnly
 }
 
+// run serves queued reads until the queue is closed.
 func (r *reader) run() {
 	q := r.node.calls.reads
 	var calls []*coord.Call
@@ -215,50 +231,66 @@ func (r *reader) run() {
 	}
 }
 
+// read serves call i of the reader's calls in flight.
 func (r *reader) read(i int, now time.Time) {
 	r.inFlight.mu.Lock()
 	call := r.inFlight.calls[i]
-	if call == nil {
+	if call == nil { // The call's deadline, or the node's failure, has finished it already.
 		r.inFlight.mu.Unlock()
 		return
 	}
 	// Once inFlight.mu is unlocked, another goroutine may finish the call, so the call's fields are copied first.
-	key, wanted, late, snapshot := r.node.records.keyOf(call), wantedBytes(call), expired(call, now), call.Snapshot
+	e := entry{key: r.node.records.keyOf(call)}
+	valueLimit := valueLimitOf(call)
+	late := expired(call, now)
+	snapshot := call.Snapshot
 	r.inFlight.mu.Unlock()
-	e := entry{key: key}
-	err := layout.CheckKey(key.Keyspace, key.Key)
-	switch {
-	case late:
-		err = errLate
-	case err != nil:
-		err = fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
-	default:
-		if snapshot != 0 {
-			err = r.node.records.loadHeld(&r.node.snapshots, snapshot, &e, wanted)
-		} else {
-			err = r.node.records.load(&e, &r.key, wanted)
-		}
-		if err != nil {
-			err = fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
-		}
+
+	err := errLate
+	if !late {
+		err = r.load(&e, snapshot, valueLimit)
 	}
-	if call := r.inFlight.take(i); call != nil {
+	call = r.inFlight.take(i)
+	if call != nil {
 		r.node.finishRead(call, &e, err)
 	}
 }
 
+// load fills in e from a snapshot, or with the current version if snapshot is 0. The error is fit for coord.Call.Err.
+func (r *reader) load(e *entry, snapshot coord.SnapshotID, valueLimit int) error {
+	err := layout.CheckKey(e.key.Keyspace, e.key.Key)
+	if err != nil {
+		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
+	}
+
+	if snapshot != 0 {
+		err = r.node.records.loadFromSnapshot(&r.node.snapshots, snapshot, e, valueLimit)
+	} else {
+		err = r.node.records.load(e, &r.key, valueLimit)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
+	}
+	return nil
+}
+
 // finishRead completes a read, or fails the read if the node's epoch has risen above the call's epoch meanwhile.
 func (n *Node) finishRead(call *coord.Call, e *entry, err error) {
-	live := call.Snapshot == 0
-	if err == nil && live {
+	// Epochs, promises and claims are about the present, and do not apply to a snapshot.
+	current := call.Snapshot == 0
+	if err == nil && current {
 		err = n.epoch.check(call.Epoch)
 	}
-	if err == nil {
-		call.Held, call.Omitted = coord.Version{Head: e.head, Value: e.value}, call.Kind == coord.CallRead && !e.known
+	if err != nil {
+		call.Finish(err)
+		return
 	}
-	if err == nil && live {
+
+	call.Held = coord.Version{Head: e.head, Value: e.value}
+	call.Omitted = call.Kind == coord.CallRead && !e.loaded
+	if current {
 		call.LowWaterMark, call.Undecided = n.promises.Report(&e.key, &call.Held.Head, n.lowWaterMarks.of(call.Token))
 		call.OldestPriority = n.claims.Meet(&e.key, call.Priority, call.Hold)
 	}
-	call.Finish(err)
+	call.Finish(nil)
 }

@@ -26,49 +26,62 @@ const (
 	maxIDBytes    = 256
 )
 
-// record is a decoded record. Its value is known if at most inlineBytes, and points into the buffer that was decoded.
+// record is a decoded record. Its value is loaded if at most inlineBytes, and points into the buffer that was decoded.
 type record struct {
-	held
+	storedVersion
 	stored coord.Moment
 }
 
-func appendRecord(dst []byte, h *held, value []byte, now coord.Moment) []byte {
+func appendRecord(dst []byte, v *storedVersion, value []byte, now coord.Moment) []byte {
 	dst = append(dst, recordFormat)
 	dst = binary.AppendUvarint(dst, now.Incarnation)
 	dst = binary.AppendUvarint(dst, uint64(now.Clock))
-	dst = binary.AppendUvarint(dst, uint64(h.size))
-	dst = headcodec.AppendHead(dst, &h.head)
-	if h.size <= inlineBytes {
+	dst = binary.AppendUvarint(dst, uint64(v.size))
+	dst = headcodec.AppendHead(dst, &v.head)
+	if v.size <= inlineBytes {
 		dst = append(dst, value...)
 	}
 	return dst
 }
 
+// decodeRecord is the inverse of appendRecord. The result's value points into b.
 func decodeRecord(b []byte, intern func([]byte) string) (r record, err error) {
 	if len(b) == 0 || b[0] != recordFormat {
 		return r, fmt.Errorf("decode record: %w: unknown format", coord.ErrCorrupt)
 	}
-	var fields [3]uint64
 	b = b[1:]
+
+	var fields [3]uint64 // The incarnation, the clock, and the size of the value.
 	for i := range fields {
 		v, n := binary.Uvarint(b)
 		if n <= 0 {
 			return r, fmt.Errorf("decode record: %w: field %d", coord.ErrCorrupt, i)
 		}
-		fields[i], b = v, b[n:]
+		fields[i] = v
+		b = b[n:]
 	}
-	if fields[2] > maxValueBytes {
-		return r, fmt.Errorf("decode record: %w: a value of %d bytes", coord.ErrCorrupt, fields[2])
+	size := fields[2]
+	if size > maxValueBytes { // No write stores that much, and the number might not fit in an int.
+		return r, fmt.Errorf("decode record: %w: a value of %d bytes", coord.ErrCorrupt, size)
 	}
-	r.stored, r.size = coord.Moment{Incarnation: fields[0], Clock: time.Duration(fields[1])}, int(fields[2])
-	r.known = r.size <= inlineBytes
-	if r.head, b, err = headcodec.DecodeHead(b, intern); err != nil {
+	r.stored = coord.Moment{Incarnation: fields[0], Clock: time.Duration(fields[1])}
+	r.size = int(size)
+	r.loaded = r.size <= inlineBytes
+
+	r.head, b, err = headcodec.DecodeHead(b, intern)
+	if err != nil {
 		return r, err
 	}
-	if r.known && len(b) != r.size || !r.known && len(b) > 0 {
+
+	// The rest is the whole value, or nothing if the value is stored under a separate key.
+	inline := 0
+	if r.loaded {
+		inline = r.size
+	}
+	if len(b) != inline {
 		return r, fmt.Errorf("decode record: %w: %d bytes of a value of %d", coord.ErrCorrupt, len(b), r.size)
 	}
-	if len(b) > 0 {
+	if inline > 0 { // An empty value stays nil.
 		r.value = b
 	}
 	return r, nil
@@ -76,6 +89,9 @@ func decodeRecord(b []byte, intern func([]byte) string) (r record, err error) {
 
 // checkVersion returns an error if a version cannot be stored and decoded again.
 func checkVersion(v *coord.Version) error {
+	// Only Paxos sets a lock. It may also propose an expired value again, under a ballot that is later than the expiry.
+	conditional := v.History != nil
+
 	switch {
 	case v.Timestamp <= 0:
 		return errors.New("the version has no timestamp")
@@ -88,22 +104,28 @@ func checkVersion(v *coord.Version) error {
 		return fmt.Errorf("the value has %d bytes, at most %d are accepted", len(v.Value), maxValueBytes)
 	case v.Tombstone && len(v.Value) > 0:
 		return errors.New("the version is a tombstone with a value")
-	case !v.Type.Known() || v.Tombstone && v.Type != coord.TypeString:
+	case !v.Type.Known() || (v.Tombstone && v.Type != coord.TypeString):
 		return errors.New("the version has an unknown type, or is a tombstone with a type")
 	case v.Stripped && (v.Expires == 0 || len(v.Value) > 0):
 		return errors.New("the version is stripped, but has a value or no expiry")
-	case v.Lock != nil && (v.History == nil || v.Lock.Since <= 0 || v.Lock.Record == "" ||
-		len(v.Lock.Record) > coord.MaxRecordNameBytes):
+	case v.Lock != nil && (!conditional || !validLock(v.Lock)):
 		return errors.New("the version's lock is malformed")
-	case v.Expires != 0 && (v.Tombstone || v.Expires <= v.Timestamp && v.History == nil):
+	case v.Expires != 0 && (v.Tombstone || (v.Expires <= v.Timestamp && !conditional)):
 		return errors.New("the version expires before it was written, or is a tombstone that expires")
 	}
+
 	for i, e := range v.Clock {
-		if !validID(e.ID) || e.Counter < 0 || v.Timestamp-e.Updated < 0 || i > 0 && v.Clock[i-1].ID >= e.ID {
+		sorted := i == 0 || v.Clock[i-1].ID < e.ID
+		age := v.Timestamp - e.Updated // The encoding has no sign for the age or the counter.
+		if !validID(e.ID) || !sorted || e.Counter < 0 || age < 0 {
 			return fmt.Errorf("entry %d of the version's clock is malformed", i)
 		}
 	}
 	return nil
+}
+
+func validLock(lock *coord.Lock) bool {
+	return lock.Since > 0 && lock.Record != "" && len(lock.Record) <= coord.MaxRecordNameBytes
 }
 
 func validID(id string) bool { return id != "" && len(id) <= maxIDBytes }

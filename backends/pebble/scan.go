@@ -26,10 +26,10 @@ const (
 	maxScanBytes  = 4 << 20
 )
 
-// A listing that has found longScan keys gets room for up to usualPage keys at once, which saves copying the items.
+// A listing that has found growAtItems keys gets room for up to growToItems at once, which saves copying the items.
 const (
-	longScan  = 64
-	usualPage = 1024
+	growAtItems = 64
+	growToItems = 1024
 )
 
 // checkEvery is the number of records that a scan reads between two checks whether its context has ended.
@@ -64,26 +64,28 @@ func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
 
 // visit passes the records with Pebble keys in [first, end) to a visitor, until the visitor returns false or fails.
 func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []byte, each visitor) error {
-	last := "" // Neighbouring records often have the same tenant, and then share this string.
+	keyspace := ""
 	state := it.SeekGEWithLimit(first, end)
 	// Pebble may return keys beyond the limit of a seek, so the loop compares each key with the end of the range.
 	for visits := 1; state == pebble.IterValid && bytes.Compare(it.Key(), end) < 0; visits++ {
-		token, tenant, key, err := layout.SplitKey(it.Key())
+		token, keyspaceBytes, key, err := layout.SplitKey(it.Key())
 		if err != nil {
 			return err
 		}
-		if last != string(tenant) {
-			last = string(tenant)
+		if keyspace != string(keyspaceBytes) { // Neighbours in one keyspace share the string, which saves allocations.
+			keyspace = string(keyspaceBytes)
 		}
+
 		rec, err := decodeRecord(it.Value(), s.ids.bytes)
 		if err == nil {
-			err = s.awaitDurable(rec.stored)
+			err = s.awaitDurable(rec.stored) // Pebble shows records that a crash could still take back.
 		}
 		if err != nil {
-			return readError(token, last, err)
+			return readError(token, keyspace, err)
 		}
-		if more, err := each(coord.Position{Token: token, Keyspace: last, Key: string(key)}, &rec); err != nil ||
-			!more {
+
+		more, err := each(coord.Position{Token: token, Keyspace: keyspace, Key: string(key)}, &rec)
+		if err != nil || !more {
 			return err
 		}
 		if visits%checkEvery == 0 && ctx.Err() != nil {
@@ -91,7 +93,7 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 		}
 		state = it.NextWithLimit(end)
 	}
-	return layout.Explain(it.Error())
+	return layout.Explain(it.Error()) // A damaged block also ends the loop, and must not pass for the end of the range.
 }
 
 // beginScan waits for the owner's turn (see package scanslots), and checks that the caller's epoch and expected disk
@@ -101,7 +103,7 @@ func (n *Node) beginScan(ctx context.Context, owner string, epoch, generation ui
 		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
 	}
 	if err = cmp.Or(n.Unavailable(), n.disk.Check(generation)); err == nil {
-		err = n.reach(ctx, epoch)
+		err = n.ensureEpoch(ctx, epoch)
 	}
 	if err != nil {
 		n.calls.scans.Release(owner)
@@ -114,24 +116,21 @@ func (n *Node) beginScan(ctx context.Context, owner string, epoch, generation ui
 	}, nil
 }
 
-// Scan implements coord.Replica.
+// Scan implements coord.Replica. It returns one page of the current keys, or of a snapshot.
 func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.ScanPage, err error) {
-	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return page, fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Limit)
-	}
-	if req.Order != coord.ByToken &&
-		(req.Order > coord.ByNameReversed || req.Keyspace == "" || req.Snapshot != 0 ||
-			req.DeadFor != 0 || req.Since != coord.Moment{}) {
-		return page, fmt.Errorf("%w: %w: a scan by name needs a keyspace, and reads all current keys",
-			coord.ErrReplicaRejected, coord.ErrInvalidRequest)
+	if err := checkScan(&req); err != nil {
+		return page, err
 	}
 	if req.Claim != 0 && req.ClaimFor == 0 {
-		n.claims.EndIntervals(req.Keyspace, req.Claim) // Writers wait for this, so it does not queue behind other scans.
+		// The request only ends a transaction's claims. Writers wait for this, so it does not queue behind other scans.
+		n.claims.EndIntervals(req.Keyspace, req.Claim)
 		return page, nil
 	}
 	if req.Snapshot != 0 {
-		req.Epoch = 0
+		req.Epoch = 0 // A snapshot keeps its keys when the ring changes, so the epoch is not checked.
 	}
+
+	// Tenants and background work take turns, so that none of them can starve the others.
 	owner := scanslots.Background
 	if req.ForClient {
 		owner = req.Keyspace
@@ -141,6 +140,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 		return page, fmt.Errorf("scan: %w", err)
 	}
 	defer end()
+
 	if req.Snapshot == 0 {
 		page, err = n.scan(ctx, n.db, true, &req)
 	} else {
@@ -150,110 +150,198 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 		})
 	}
 	if errors.Is(err, coord.ErrIndexIncomplete) {
-		return coord.ScanPage{}, err
-	} else if err != nil {
+		return coord.ScanPage{}, err // The node is available, and only cannot list by name yet.
+	}
+	if err != nil {
 		return coord.ScanPage{}, fmt.Errorf("%w: scan: %w", coord.ErrReplicaUnavailable, err)
 	}
 	return page, n.epoch.check(req.Epoch) // Keys may have left the node during the scan, if the ring has changed.
 }
 
+// checkScan rejects a malformed request.
+func checkScan(req *coord.ScanRequest) error {
+	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
+		return fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Limit)
+	}
+	if req.Order == coord.ByToken {
+		return nil
+	}
+
+	// A scan by name reads through the cache, which has neither snapshots nor the moment when a record was stored.
+	allCurrentKeys := req.Snapshot == 0 && req.DeadFor == 0 && req.Since == coord.Moment{}
+	if req.Order > coord.ByNameReversed || req.Keyspace == "" || !allCurrentKeys {
+		return fmt.Errorf("%w: %w: a scan by name needs a keyspace, and reads all current keys",
+			coord.ErrReplicaRejected, coord.ErrInvalidRequest)
+	}
+	return nil
+}
+
 // scan reads a page from the database or a snapshot. indexed allows the use of the index by keyspace.
 func (n *Node) scan(
 	ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest,
-) (page coord.ScanPage, err error) {
-	now, wall, walked := n.clock.now(), n.opts.Wall(), *req
-	walked.Skip = slices.Clip(req.Skip) // The walk appends the folder that it is leaving.
+) (coord.ScanPage, error) {
+	b := pageBuilder{req: *req, walk: *req, clock: &n.clock, now: n.clock.now(), wall: n.opts.Wall()}
+	b.walk.Skip = slices.Clip(req.Skip) // An append must not write to the caller's array.
 	if !indexed {
-		walked.Keyspace = ""
+		b.walk.Keyspace = "" // The walk reads all keyspaces, and the builder filters.
 	}
-	page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
-	visits, size, values := 0, 0, 0
-	add := func(at coord.Position, rec *record) (bool, error) {
-		if len(page.Items) == req.Limit || size > maxScanBytes || values >= max(req.ValueBytes, 1) {
-			page.Next = &page.Items[len(page.Items)-1].Position
-			return false, nil
-		}
-		unchanged := !rec.stored.After(req.Since) && rec.head.Lock == nil
-		if rec.head.Exists() && (req.Keyspace == "" || at.Keyspace == req.Keyspace) &&
-			strings.HasPrefix(at.Key, req.Prefix) && !req.Skips(at.Key) && (!unchanged || req.Unchanged) {
-			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
-			held := max(now-n.clock.heldSince(rec.stored), 0)
-			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
-				// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
-				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, held)
-			}
-			if req.Brief {
-				item.Size, item.Sized = int32(rec.size), true
-				folder := coord.Folder(at.Key, req.Prefix, req.Delimiter)
-				item.EndsFolder = folder != "" && rec.head.Live(wall)
-				if item.EndsFolder {
-					walked.Skip = append(walked.Skip[:len(req.Skip)], folder)
-				}
-			}
-			if req.DeadFor != 0 {
-				item.Dead, listed = deadFor(&item, held, wall, req)
-			}
-			item.Valued = req.ValueBytes > 0 && !unchanged && rec.size <= min(inlineBytes, coord.ShortValueBytes)
-			if item.Valued && rec.size > 0 {
-				item.Value = rec.value
-				if req.Order == coord.ByToken { // A scan by name has copied the value already.
-					item.Value = bytes.Clone(rec.value)
-				}
-			}
-			if listed {
-				page.Items, values = append(page.Items, item), values+len(item.Value)
-				size += len(at.Keyspace) + len(at.Key) + len(item.Value) + 64*(1+len(rec.head.Clock))
-			} else {
-				page.OldestUnlisted = max(page.OldestUnlisted, item.Dead)
-			}
-		}
-		if req.Brief && len(page.Items) == longScan {
-			page.Items = slices.Grow(page.Items, min(req.Limit, usualPage)-longScan)
-		}
-		if at.Keyspace == req.Keyspace {
-			page.Visited++ // A tenant must neither pay for the keys of others, nor learn their number.
-		}
-		visits++
-		if visits == maxScanVisits || (req.MaxVisited != 0 && page.Visited == req.MaxVisited) {
-			page.Next = new(at)
-			return false, nil
-		}
-		return true, nil
-	}
+	b.page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
+
 	if req.Order == coord.ByToken {
-		err = n.records.walk(ctx, r, walked, add)
-	} else {
-		err = n.names.walk(ctx, &walked, add)
-		n.names.finishPage(req, &page)
+		err := n.records.walk(ctx, r, b.walk, b.visit)
+		return b.page, err
 	}
-	return page, err
+	err := n.names.walk(ctx, &b.walk, b.visit)
+	n.names.finishPage(req, &b.page)
+	return b.page, err
+}
+
+// pageBuilder turns the records that a walk visits into one page of a scan.
+type pageBuilder struct {
+	req   coord.ScanRequest // req decides what is listed.
+	walk  coord.ScanRequest // walk decides what is visited. Its Skip also has the folder that the walk is leaving.
+	clock *nodeClock
+	now   time.Duration // now is the node's running time at the start of the page.
+	wall  time.Time
+
+	page       coord.ScanPage
+	visits     int // visits counts the records of all keyspaces, listed or not.
+	bytes      int // bytes estimates the size of the items.
+	valueBytes int // valueBytes is the size of the included values.
+}
+
+// visit is the visitor of the walk. It lists a record if the request asks for it, and ends the page at a limit.
+func (b *pageBuilder) visit(at coord.Position, rec *record) (more bool, err error) {
+	req := &b.req
+	page := &b.page
+
+	// A full page ends only at the next record, so that the page with the very last record has no Next.
+	valuesFull := b.valueBytes >= max(req.ValueBytes, 1)
+	if len(page.Items) == req.Limit || b.bytes > maxScanBytes || valuesFull {
+		page.Next = &page.Items[len(page.Items)-1].Position
+		return false, nil
+	}
+
+	if rec.head.Exists() && b.matches(&at) {
+		b.add(&at, rec)
+	}
+	if req.Brief && len(page.Items) == growAtItems { // A long listing grows in one step, which saves copying.
+		page.Items = slices.Grow(page.Items, min(req.Limit, growToItems)-growAtItems)
+	}
+
+	// Records that are not listed cost work too. Without this limit, a page with few matches could read the whole disk.
+	b.visits++
+	if at.Keyspace == req.Keyspace {
+		page.Visited++ // A tenant must neither pay for the keys of others, nor learn their number.
+	}
+	if b.visits == maxScanVisits || (req.MaxVisited != 0 && page.Visited == req.MaxVisited) {
+		page.Next = new(at)
+		return false, nil
+	}
+	return true, nil
+}
+
+// matches reports whether the request asks for a key. A walk also visits other keys, even those of other keyspaces.
+func (b *pageBuilder) matches(at *coord.Position) bool {
+	inKeyspace := b.req.Keyspace == "" || at.Keyspace == b.req.Keyspace
+	return inKeyspace && strings.HasPrefix(at.Key, b.req.Prefix) && !b.req.Skips(at.Key)
+}
+
+// add lists a matching record, unless the request asks only for changed records or for garbage, and this is none.
+func (b *pageBuilder) add(at *coord.Position, rec *record) {
+	req := &b.req
+
+	// A locked key always counts as changed, because its transaction may have committed without unlocking it yet.
+	unchanged := !rec.stored.After(req.Since) && rec.head.Lock == nil
+	if unchanged && !req.Unchanged {
+		return
+	}
+
+	item := coord.ScanItem{Position: *at, Head: rec.head, Unchanged: unchanged}
+	age := max(b.now-b.clock.heldSince(rec.stored), 0)
+	if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
+		// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
+		item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, age)
+	}
+	if req.Brief {
+		b.describeForListing(&item, rec)
+	}
+
+	listed := true
+	if req.DeadFor != 0 {
+		item.Dead, listed = deadFor(&item, age, b.wall, req)
+	}
+	if !listed {
+		// This tells garbage collection how old the garbage is that must still wait.
+		b.page.OldestUnlisted = max(b.page.OldestUnlisted, item.Dead)
+		return
+	}
+
+	if req.ValueBytes > 0 && !unchanged {
+		b.includeValue(&item, rec)
+	}
+	b.page.Items = append(b.page.Items, item)
+	b.valueBytes += len(item.Value)
+	const metadataBytes = 64 // This is an estimate for the head, and for each entry of its clock.
+	b.bytes += len(at.Keyspace) + len(at.Key) + len(item.Value) + metadataBytes*(1+len(rec.head.Clock))
+}
+
+// describeForListing sets the fields of coord.ScanRequest.Brief.
+func (b *pageBuilder) describeForListing(item *coord.ScanItem, rec *record) {
+	item.Size = int32(rec.size)
+	item.Sized = true
+
+	// One live key shows that its folder exists, so the walk skips the rest. It never returns to an earlier folder.
+	folder := coord.Folder(item.Position.Key, b.req.Prefix, b.req.Delimiter)
+	item.EndsFolder = folder != "" && rec.head.Live(b.wall)
+	if item.EndsFolder {
+		b.walk.Skip = append(b.walk.Skip[:len(b.req.Skip)], folder)
+	}
+}
+
+// includeValue gives an item the record's value, if that is short and needs no further read.
+func (b *pageBuilder) includeValue(item *coord.ScanItem, rec *record) {
+	item.Valued = rec.size <= min(inlineBytes, coord.ShortValueBytes)
+	if !item.Valued || rec.size == 0 {
+		return
+	}
+	item.Value = rec.value
+	if b.req.Order == coord.ByToken { // A scan by name has copied the value already.
+		item.Value = bytes.Clone(rec.value)
+	}
 }
 
 // deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see
-// coord.ScanRequest.DeadFor) lists the item. held is how long the node has stored the item.
+// coord.ScanRequest.DeadFor) lists the item. age is how long the node has stored the item.
 func deadFor(
-	item *coord.ScanItem, held time.Duration, wall time.Time, req *coord.ScanRequest,
+	item *coord.ScanItem, age time.Duration, wall time.Time, req *coord.ScanRequest,
 ) (dead time.Duration, listed bool) {
-	switch h := &item.Head; {
-	case coord.IsStampedKey(item.Position.Key):
+	key := item.Position.Key
+	head := &item.Head
+	// A drop raises the low-water mark to the version's timestamp. A mark in the future would preempt new writes.
+	inPast := head.Timestamp <= wall.UnixNano()
+
+	switch {
+	case coord.IsStampedKey(key):
 		return 0, false // Only the horizon ends a stamped key.
 	case item.Lease != nil:
-		return max(-item.Lease.Left, 0), item.Lease.Left <= 0
-	case h.Lock != nil:
+		return max(-item.Lease.Left, 0), item.Lease.Left <= 0 // A lease is garbage once it has run out.
+	case head.Lock != nil:
+		// An abandoned lock must be resolved. It is never dead, because its transaction may have committed.
 		return 0, true
-	case coord.IsRecordKey(item.Position.Key) && !h.Tombstone:
-		return 0, held >= min(req.DeadFor, coord.RecordLifetime)
-	case coord.IsPlaceholder(item.Position.Key, h):
-		return held, true
-	case req.ReceiptTTL != 0 && coord.EndsByAge(item.Position.Key, h):
-		// A timestamp ahead of the clock delays the drop, as for a tombstone, because the drop raises the low-water mark.
-		return max(held-req.ReceiptTTL, 0), held >= req.ReceiptTTL && h.Timestamp <= wall.UnixNano()
-	case h.Tombstone:
-		dead = held
-	case h.Expires != 0:
-		dead = max(min(held, wall.Sub(time.Unix(0, h.Expires))), 0)
+	case coord.IsRecordKey(key) && !head.Tombstone:
+		return 0, age >= min(req.DeadFor, coord.RecordLifetime) // A transaction may have left its record behind.
+	case coord.IsPlaceholder(key, head):
+		return age, true // A placeholder hides no value, and so needs no grace period.
+	case req.ReceiptTTL != 0 && coord.EndsByAge(key, head):
+		return max(age-req.ReceiptTTL, 0), age >= req.ReceiptTTL && inPast // Retries need the receipt until then.
+	case head.Tombstone:
+		dead = age
+	case head.Expires != 0:
+		// The age is the limit, so that a wall clock which jumps ahead cannot make a new record old.
+		dead = max(min(age, wall.Sub(time.Unix(0, head.Expires))), 0)
 	}
-	return dead, dead >= req.DeadFor && item.Head.Timestamp <= wall.UnixNano()
+	return dead, dead >= req.DeadFor && inPast
 }
 
 const (
@@ -263,65 +351,89 @@ const (
 	maxIndexSkip = 256
 )
 
-// visitKeyspace is like visit, but uses the index to skip long runs of records of other keyspaces, or in req.Skip.
-// The work is proportional to the size of the keyspace. The keyspace "" means all keyspaces.
+// visitKeyspace passes the records in [first, end) to a visitor, but uses the index to skip long runs of records of
+// other keyspaces, or in req.Skip. The work is proportional to the size of the keyspace.
 func (s *records) visitKeyspace(
 	ctx context.Context, records *pebble.Iterator, req *coord.ScanRequest, first, end []byte, each visitor,
 ) error {
-	keyspace := req.Keyspace
-	if keyspace == "" || s.unindexed.Load() {
+	// The keyspace "" means all keyspaces. An index that is being rebuilt would skip records that are wanted.
+	if req.Keyspace == "" || s.unindexed.Load() {
 		return s.visit(ctx, records, first, end, each)
 	}
-	lower, upper := layout.AppendIndexPrefix(nil, keyspace), layout.AppendIndexPrefix(nil, keyspace)
-	upper[len(upper)-1]++
-	// The iterator over the keyspace index is cloned from the one over the records, so both see the same snapshot.
-	index, err := records.Clone(pebble.CloneOptions{
-		IterOptions: &pebble.IterOptions{LowerBound: lower, UpperBound: upper},
-	})
+	index, err := keyspaceIndex(records, req.Keyspace)
 	if err != nil {
 		return layout.Explain(err)
 	}
 	defer index.Close()
+
 	for ctx.Err() == nil {
+		// A step is cheaper than a seek, so the walk reads on until it meets a run of unwanted records.
+		// The visitor gets those too, because it limits the work.
 		var last coord.Position
-		skipped := 0
+		unwanted := 0
 		err := s.visit(ctx, records, first, end, func(at coord.Position, rec *record) (bool, error) {
-			if more, err := each(at, rec); err != nil || !more {
+			more, err := each(at, rec)
+			if err != nil || !more {
 				return false, err
 			}
-			last, skipped = at, skipped+1
-			if at.Keyspace == keyspace && !req.Skips(at.Key) {
-				skipped = 0
+			last = at
+			if at.Keyspace == req.Keyspace && !req.Skips(at.Key) {
+				unwanted = 0
+			} else {
+				unwanted++
 			}
-			return skipped < maxSequentialSkip, nil
+			return unwanted < maxSequentialSkip, nil
 		})
-		if err != nil || skipped < maxSequentialSkip {
+		if err != nil {
 			return err
 		}
-		if first, err = nextRecord(index, req, last); first == nil || bytes.Compare(first, end) >= 0 {
+		if unwanted < maxSequentialSkip {
+			return nil // The range has ended, or the visitor has enough.
+		}
+
+		first, err = nextRecord(index, req, last)
+		if err != nil {
 			return err
+		}
+		if first == nil || bytes.Compare(first, end) >= 0 {
+			return nil // The keyspace has no further record in the range.
 		}
 	}
 	return ctx.Err()
 }
 
+// keyspaceIndex returns an iterator over a keyspace's index entries, which sees the same snapshot as records does.
+func keyspaceIndex(records *pebble.Iterator, keyspace string) (*pebble.Iterator, error) {
+	lower := layout.AppendIndexPrefix(nil, keyspace)
+	upper := layout.AppendIndexPrefix(nil, keyspace)
+	upper[len(upper)-1]++
+	return records.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lower, UpperBound: upper}})
+}
+
 // nextRecord returns the Pebble key of the record after a position at which a walk continues, or nil.
 // The iterator is bounded by the index entries of the keyspace.
 func nextRecord(index *pebble.Iterator, req *coord.ScanRequest, after coord.Position) ([]byte, error) {
-	keyspace, skipped := req.Keyspace, 0
-	start := layout.AppendIndexKey(nil, &coord.Position{Token: after.Token, Keyspace: keyspace})
+	skipped := 0
+	start := layout.AppendIndexKey(nil, &coord.Position{Token: after.Token, Keyspace: req.Keyspace})
 	for valid := index.SeekGE(start); valid; valid = index.Next() {
+		// An entry ends with the token and the key. The key of start is empty.
 		entry := index.Key()
 		if len(entry) < len(start) {
 			return nil, fmt.Errorf("decode index entry: %w: %d bytes", coord.ErrCorrupt, len(entry))
 		}
-		token, key := binary.BigEndian.Uint64(entry[len(start)-8:]), entry[len(start):]
+		token := ring.Token(binary.BigEndian.Uint64(entry[len(start)-8:]))
+		key := entry[len(start):]
+
+		// Now and then even a skipped key is returned, because a page can end only at a visited record.
 		if skipped < maxIndexSkip && req.Skips(string(key)) {
 			skipped++
 			continue
 		}
-		if p := (coord.Position{Token: ring.Token(token), Keyspace: keyspace, Key: string(key)}); p.Compare(after) > 0 {
-			return layout.AppendKey(nil, layout.Record, &p), nil
+
+		// The seek was by token alone, so it may have found records that the walk has passed.
+		at := coord.Position{Token: token, Keyspace: req.Keyspace, Key: string(key)}
+		if at.Compare(after) > 0 {
+			return layout.AppendKey(nil, layout.Record, &at), nil
 		}
 	}
 	return nil, layout.Explain(index.Error())
