@@ -461,14 +461,20 @@ func (c *committer) commit() {
 	n := c.node
 	b := n.db.newBatch()
 	defer b.Close()
-	created := c.writeBatch(b)
+
+	// Prepares below the stored bound of all promises need no write. Then nothing may be added to b either:
+	// a change log that was trimmed only in memory would come back with a hole after a restart.
+	needsWrite := len(c.batch.changes) > 0 || c.batch.promiseBound != 0 || len(c.batch.lowWaterMarks) > 0
+	var created int64
+	if needsWrite {
+		created = c.writeBatch(b)
+	}
 
 	// From here on, another goroutine may finish the calls, so that their deadlines hold even if the disk hangs.
 	c.inFlight.set(c.batch.waiting)
 
-	// Prepares below the stored bound of all promises need no write.
 	var err error
-	if len(c.batch.changes) > 0 || c.batch.promiseBound != 0 || len(c.batch.lowWaterMarks) > 0 {
+	if needsWrite {
 		err = c.makeDurable(b)
 	}
 	if err == nil { // Repair and watchers must see only what a crash cannot take back.
@@ -492,7 +498,8 @@ func (c *committer) commit() {
 	c.batch.reset()
 }
 
-// writeBatch adds the batch's changes and promises to b, and returns by how much the number of keys grows.
+// writeBatch adds the batch's changes and promises to b, and trims the change logs. The caller must commit b.
+// The result is by how much the number of keys grows.
 func (c *committer) writeBatch(b *layout.Batch) (created int64) {
 	n := c.node
 	for i := range c.batch.changes {
