@@ -22,6 +22,9 @@ const (
 	phaseRelease                  // A Paxos round gives up its ballot.
 )
 
+// isPaxos reports whether the phase belongs to a Paxos round.
+func (p Phase) isPaxos() bool { return p >= PhasePrepare }
+
 func (p Phase) String() string {
 	return [...]string{"none", "clocks", "send", "read", "fetch", "repair", "prepare", "found", "propose", "release"}[p]
 }
@@ -55,15 +58,17 @@ func (s StoreStep) String() string {
 // idempotency record, and two calls per replica.
 type Effects struct {
 	sends   [2 * MaxTargets]Send
-	n       int
+	n       int // n is the number of sends.
 	Store   StoreStep
 	Respond bool // Respond is set if the operation's result is now known.
+
 	// missed are the replicas that lack fx.version and need a hint. committed is set if a quorum has that version.
 	missed    Set
 	version   *coord.Version
 	committed bool
-	hold      time.Duration // hold is how long a replica that promises the Paxos ballot being sent rejects other ballots.
-	repeats   bool          // repeats marks a Paxos prepare that will not lead to a change of the key.
+
+	hold    time.Duration // hold is how long a replica that promises the Paxos ballot being sent rejects other ballots.
+	repeats bool          // repeats marks a Paxos prepare that will not lead to a change of the key.
 }
 
 // Sends returns the calls to replicas that the state machine asks for. The slice is valid until Reset.
@@ -73,13 +78,25 @@ func (fx *Effects) Sends() []Send { return fx.sends[:fx.n] }
 // event of m. The result reports whether the call carries a version or a ballot, and so can change the replica.
 func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) {
 	plan := m.Plan()
-	call.Kind, call.Intent = s.kind, s.intent
-	call.Keyspace, call.Key, call.Token, call.Epoch = plan.keyspace, plan.key, plan.token, plan.Epoch
-	if s.kind != coord.CallApply && s.kind != coord.CallPrepare && s.kind != coord.CallRelease {
-		call.Priority, call.Hold = plan.priority, plan.priorityFor
+	call.Kind = s.kind
+	call.Intent = s.intent
+	call.Keyspace = plan.keyspace
+	call.Key = plan.key
+	call.Token = plan.token
+	call.Epoch = plan.Epoch
+
+	mutates = s.kind == coord.CallApply || s.kind == coord.CallPrepare || s.kind == coord.CallRelease
+	if !mutates {
+		// A read may claim the key, so that requests which began later wait.
+		call.Priority = plan.priority
+		call.Hold = plan.priorityFor
 		return false
 	}
-	call.Version, call.Hold, call.Repeats = *m.outgoing(s.Phase), fx.hold, fx.repeats
+
+	call.Version = *m.outgoing(s.Phase)
+	call.Hold = fx.hold
+	call.Repeats = fx.repeats
+	// Reads and deletions must work on a full disk, and may need a write-back or a proposal to do so.
 	if s.Phase == PhaseRepair || s.Phase == PhasePropose {
 		call.Reserve = reserveFor(m, s.Phase)
 	}
@@ -104,7 +121,13 @@ func (fx *Effects) Hints(plan *ReplicaPlan) iter.Seq2[int, coord.Hint] {
 
 // Reset empties fx, so that fx can collect what the state machine asks for after its next event.
 func (fx *Effects) Reset() {
-	fx.n, fx.Store, fx.Respond, fx.missed, fx.version, fx.hold, fx.repeats = 0, NoStep, false, 0, nil, 0, false
+	fx.n = 0
+	fx.Store = NoStep
+	fx.Respond = false
+	fx.missed = 0
+	fx.version = nil
+	fx.hold = 0
+	fx.repeats = false
 }
 
 func (fx *Effects) call(kind coord.CallKind, intent coord.Intent, phase Phase, target int) {
@@ -112,5 +135,5 @@ func (fx *Effects) call(kind coord.CallKind, intent coord.Intent, phase Phase, t
 	fx.n++
 }
 
-// hedged marks the call last added to fx as an extra call, made because another replica is slow.
-func (fx *Effects) hedged() { fx.sends[fx.n-1].Hedge = true }
+// markHedge marks the call last added to fx as an extra call, made because another replica is slow.
+func (fx *Effects) markHedge() { fx.sends[fx.n-1].Hedge = true }

@@ -30,8 +30,10 @@ func (b *hedgeBudget) earn() {
 	}
 }
 
+// take pays for one hedged call, and reports false if the budget is used up.
 func (b *hedgeBudget) take() bool {
-	if b.credit.Add(-hedgeCost) < 0 {
+	left := b.credit.Add(-hedgeCost)
+	if left < 0 {
 		b.credit.Add(hedgeCost)
 		return false
 	}
@@ -60,11 +62,32 @@ func nextHedge(now Instant, hedgeAfter time.Duration) Instant {
 	return now.Add(max(hedgeAfter, SilentAfter))
 }
 
+// hedgeTimer schedules the hedged calls of a read or a write.
+type hedgeTimer struct {
+	at     Instant // at is when one more replica is asked, or Never.
+	exempt bool    // exempt is set if that call needs no budget, because a replica counts as silent by then.
+}
+
+// fire reports whether the hedged call that is due may be made now, and sets the timer again.
+func (t *hedgeTimer) fire(budget *hedgeBudget, now Instant, hedgeAfter time.Duration) (allowed bool) {
+	if !t.exempt {
+		paid := budget.take()
+		if !paid {
+			// The call is only postponed. Without it, a silent replica would hold the operation until its deadline.
+			*t = hedgeTimer{at: now.Add(SilentAfter), exempt: true}
+			return false
+		}
+	}
+	*t = hedgeTimer{at: nextHedge(now, hedgeAfter), exempt: true}
+	return true
+}
+
 // countdown is a timer in a state machine: the instant at which a wait ends, or 0 if no wait has begun.
 type countdown Instant
 
-// lasts starts a wait of length d unless a wait has begun, and reports whether the wait goes on.
-func (c *countdown) lasts(now Instant, d time.Duration) bool {
+// run starts a wait of length d unless a wait has begun, and reports whether the wait goes on. A countdown that has
+// ended is reset, so the next call starts another wait.
+func (c *countdown) run(now Instant, d time.Duration) (waiting bool) {
 	if *c == 0 {
 		*c = countdown(now.Add(d))
 	}

@@ -70,115 +70,142 @@ type issued struct {
 // issue returns the metadata of a new version of a key. seen is the highest timestamp of the versions that it
 // replaces, and clock is the join of their vector clocks. The intent is IntentWrite, so that replicas check this
 // process's clock, or IntentPropose if the timestamp is far in the future only because a replica's version was.
-func (s *HLC) issue(
+func (h *HLC) issue(
 	token ring.Token, tenant, key string, seen int64, clock coord.Clock, tombstone bool,
 ) (coord.Head, coord.Intent) {
-	shard := &s.shards[token%hlcShards]
+	shard := &h.shards[token%hlcShards]
 	shard.mu.Lock()
 	defer shard.mu.Unlock()
-	mine := shard.find(token, s.name(tenant, key))
 
-	var timestamp int64
-	intent := coord.IntentWrite
-	wall := s.wall().UnixNano()
-	above := max(seen, mine.last)
-	if above-wall > int64(s.maxOffset) {
-		if mine.last-wall <= int64(s.maxOffset) { // The HLC may have forgotten a far-future timestamp of this key.
-			above = max(above, shard.forgotten)
-		}
-		timestamp = above + 1
-		if s.last.Load()-wall <= int64(s.maxOffset) {
-			intent = coord.IntentPropose
-		} else if timestamp-seen > int64(time.Second) {
-			// Replicas accept a timestamp far in the future only if it is just above the version that they hold.
-			// The new timestamp is over a second above, so this process's HLC is too far ahead and must be restarted.
-			s.signal()
-		}
-	} else {
-		timestamp = s.tick(wall, above)
-	}
-	mine.last = timestamp
-	mine.counter = max(mine.counter, clock.Counter(s.writer.ID)) + 1
-	shard.recent[token] = mine
+	// Concurrent writes of this coordinator may all have seen the same version. Each also exceeds what was last issued
+	// for the key, so that they get different timestamps and counters.
+	entry := shard.find(token, h.name(tenant, key))
+	timestamp, intent := h.nextTimestamp(shard, seen, entry.last)
+	entry.last = timestamp
+	entry.counter = max(entry.counter, clock.Counter(h.writer.ID)) + 1
+	shard.recent[token] = entry
+
 	return coord.Head{
 		Timestamp: timestamp,
-		Writer:    s.writer,
-		Clock:     clock.With(s.writer.ID, mine.counter, timestamp),
+		Writer:    h.writer,
+		Clock:     clock.With(h.writer.ID, entry.counter, timestamp),
 		Tombstone: tombstone,
 	}, intent
 }
 
+// nextTimestamp returns a timestamp for a key of the locked shard, above the highest that was seen on replicas and
+// the last that was issued for the key. The intent is that of issue.
+func (h *HLC) nextTimestamp(shard *hlcShard, seen, lastIssued int64) (int64, coord.Intent) {
+	wall := h.wall().UnixNano()
+	above := max(seen, lastIssued)
+	if !h.farAhead(above, wall) {
+		return h.tick(wall, above), coord.IntentWrite
+	}
+
+	// The key's timestamp comes from a broken clock. A tick would spread it to all keys, so only this key follows it.
+	if !h.farAhead(lastIssued, wall) {
+		// The shard may have evicted a far-future timestamp of this key, which must not be issued twice.
+		above = max(above, shard.forgotten)
+	}
+	timestamp := above + 1
+	if !h.farAhead(h.last.Load(), wall) {
+		return timestamp, coord.IntentPropose // This HLC is not the broken clock.
+	}
+
+	// Replicas accept a timestamp far in the future only if it is just above the version that they hold. If it is
+	// over a second above, this HLC must be restarted.
+	if timestamp-seen > int64(time.Second) {
+		h.signalStuck()
+	}
+	return timestamp, coord.IntentWrite
+}
+
+// farAhead reports whether a timestamp is further ahead of the wall clock than clocks may differ.
+func (h *HLC) farAhead(timestamp, wall int64) bool { return timestamp-wall > int64(h.maxOffset) }
+
 // tick issues the next timestamp: the highest of wall, above+1 and the last issued timestamp plus 1.
-func (s *HLC) tick(wall, above int64) int64 {
+func (h *HLC) tick(wall, above int64) int64 {
 	for {
-		last := s.last.Load()
+		last := h.last.Load()
 		next := max(wall, last+1, above+1)
-		if s.last.CompareAndSwap(last, next) {
-			if last-wall > int64(s.maxOffset) {
-				s.signal()
-			}
-			return next
+		swapped := h.last.CompareAndSwap(last, next)
+		if !swapped {
+			continue // A key of another shard has taken a timestamp meanwhile.
 		}
+		if h.farAhead(last, wall) {
+			h.signalStuck()
+		}
+		return next
 	}
 }
 
-// signal reports on s.Stuck that this HLC has run so far ahead of the wall clock that replicas reject its timestamps.
-func (s *HLC) signal() {
+// signalStuck reports on h.Stuck that this HLC is so far ahead of the wall clock that replicas reject its timestamps.
+func (h *HLC) signalStuck() {
 	select {
-	case s.Stuck <- struct{}{}:
+	case h.Stuck <- struct{}{}:
 	default:
 	}
 }
 
 // Reincarnate makes the HLC continue as writer w, like a restarted process: all keys are forgotten, and timestamps
 // start again from the wall clock.
-func (s *HLC) Reincarnate(w coord.Writer) {
-	for i := range s.shards {
-		s.shards[i].mu.Lock()
+func (h *HLC) Reincarnate(w coord.Writer) {
+	// All shards are locked, or the old writer could issue one of its timestamps again from the reset clock.
+	for i := range h.shards {
+		h.shards[i].mu.Lock()
 	}
-	s.writer = w
-	s.last.Store(0)
+
+	h.writer = w
+	h.last.Store(0)
 	select {
-	case <-s.Stuck: // A pending signal that the HLC is too far ahead concerns the previous incarnation.
+	case <-h.Stuck: // A pending signal that the HLC is too far ahead concerns the previous incarnation.
 	default:
 	}
-	for i := range s.shards {
-		s.shards[i].recent, s.shards[i].older, s.shards[i].forgotten = nil, nil, 0
+	for i := range h.shards {
+		shard := &h.shards[i]
+		shard.recent = nil
+		shard.older = nil
+		shard.forgotten = 0
 	}
-	for i := range s.shards {
-		s.shards[i].mu.Unlock()
+
+	for i := range h.shards {
+		h.shards[i].mu.Unlock()
 	}
 }
 
 // name returns a hash of a key's full name. If two keys have the same hash and the same token, the only effect is
 // that counters and timestamps are higher than necessary.
-func (s *HLC) name(tenant, key string) uint64 {
-	return maphash.String(s.seed, key) ^ bits.RotateLeft64(maphash.String(s.seed, tenant), 1)
+func (h *HLC) name(tenant, key string) uint64 {
+	return maphash.String(h.seed, key) ^ bits.RotateLeft64(maphash.String(h.seed, tenant), 1)
 }
 
 // find returns what the shard remembers about a key. The caller holds mu, and stores the updated entry in recent.
 func (s *hlcShard) find(token ring.Token, name uint64) issued {
-	e, ok := s.recent[token]
+	entry, ok := s.recent[token]
 	if !ok {
+		// The caller is about to add the token, so recent needs room for it.
 		if len(s.recent) >= hlcShardKeys {
-			s.age()
+			s.rotate()
 		}
 		if s.recent == nil {
 			s.recent = make(map[ring.Token]issued)
 		}
-		if e, ok = s.older[token]; !ok {
-			return issued{name: name}
-		}
+		entry, ok = s.older[token]
 	}
-	if e.name != name {
-		s.forgotten = max(s.forgotten, e.last)
+
+	if !ok {
 		return issued{name: name}
 	}
-	return e
+	if entry.name != name {
+		// Another key has the same token, and is evicted.
+		s.forgotten = max(s.forgotten, entry.last)
+		return issued{name: name}
+	}
+	return entry
 }
 
-// age forgets the counters and timestamps of the keys that were not written since the previous call of age.
-func (s *hlcShard) age() {
+// rotate forgets the counters and timestamps of the keys that were not written since the previous call of rotate.
+func (s *hlcShard) rotate() {
 	for token, e := range s.older {
 		if _, ok := s.recent[token]; !ok {
 			s.forgotten = max(s.forgotten, e.last)
@@ -189,4 +216,4 @@ func (s *hlcShard) age() {
 }
 
 // Latest returns the highest timestamp issued so far, except those issued only to exceed a version far in the future.
-func (s *HLC) Latest() int64 { return s.last.Load() }
+func (h *HLC) Latest() int64 { return h.last.Load() }

@@ -54,7 +54,8 @@ func TestHLCExceedsWhatItSaw(t *testing.T) {
 	}
 	// A wall clock that jumps back changes nothing.
 	wall = wall.Add(-time.Hour)
-	if third, _ := s.issue(1, "t", "a", 0, nil, false); third.Timestamp <= first.Timestamp || third.Clock.Counter("c1") != 2 {
+	third, _ := s.issue(1, "t", "a", 0, nil, false)
+	if third.Timestamp <= first.Timestamp || third.Clock.Counter("c1") != 2 {
 		t.Errorf("%v was issued after %v", &third, &first)
 	}
 }

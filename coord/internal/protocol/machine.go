@@ -20,7 +20,7 @@ type Machine interface {
 	// Restart continues with the replicas of a newer ring, which the caller has already put into Plan().
 	Restart(now Instant, fx *Effects)
 	// Reply processes the response of replica Plan().Targets[i] to a call of phase p.
-	Reply(p Phase, i int, a Response, now Instant, fx *Effects)
+	Reply(p Phase, i int, resp Response, now Instant, fx *Effects)
 	// WakeAt returns when Wake must be called next.
 	WakeAt() Instant
 	// Wake tells the state machine that time has passed. An early call, before the time from WakeAt, is allowed.
@@ -49,7 +49,7 @@ type RecordArguments struct {
 	Version     coord.Head
 	Response    []byte
 	Level       coord.Level
-	// Blind is set if StepReserve need not look for a record, because StepAssignVersion follows and returns that record.
+	// Blind is set if StepReserve need not look for a record, because StepAssignVersion follows and returns it.
 	Blind bool
 }
 
@@ -68,8 +68,14 @@ type Response struct {
 // ResponseTo returns the response in a finished call. The response refers to the call's memory.
 func ResponseTo(call *coord.Call) Response {
 	return Response{
-		&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided,
-		call.OldestPriority, call.Err, call.Version.Ballot(),
+		Held:         &call.Held,
+		Valued:       call.Valued,
+		Age:          call.Age,
+		LowWaterMark: call.LowWaterMark,
+		Undecided:    call.Undecided,
+		Priority:     call.OldestPriority,
+		Err:          call.Err,
+		Sent:         call.Version.Ballot(),
 	}
 }
 

@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -25,72 +24,94 @@ import (
 // adopted that proposal.
 type proposer struct {
 	*ReplicaPlan
-	hlc     *HLC
-	chooser chooser
-
-	stage     proposerStage
+	hlc       *HLC
+	chooser   chooser
 	deadline  Instant
-	roundTrip time.Duration // roundTrip is the longest time that a replica usually needs for a response.
-	resumeAt  Instant       // resumeAt is when a backoff ends, or when a Paxos round stops waiting for responses.
-	silence   time.Duration // silence is how long a Paxos round waits for responses before another round begins.
-	hedged    bool
+	roundTrip time.Duration // roundTrip is the expected round trip, within which a healthy replica responds.
+	read      precedingRead // read is zero unless the proposer continues a Read.
 
-	ballot coord.Head   // ballot is the Paxos round's ballot, with this coordinator's next vector clock counter.
-	intent coord.Intent // intent tells replicas whether to check the ballot against their clocks.
-	above  int64        // The next Paxos ballot must exceed this timestamp.
-	lead   time.Duration
-	lost   int // lost counts the Paxos rounds that competing proposers have won.
+	stage    proposerStage
+	resumeAt Instant      // resumeAt is when a backoff ends, or when the round stops waiting for responses.
+	ballot   coord.Head   // ballot is the latest ballot, with this coordinator's next vector clock counter.
+	intent   coord.Intent // intent tells replicas whether to check the ballot against their clocks.
+	round    round
 
-	prepares       quorumCall
-	waiting        Set                    // waiting are the replicas that promised this Paxos ballot and await a proposal.
-	heads          [MaxTargets]coord.Head // heads[i] is the version, without the value, that replica i returned in this Paxos round.
-	found          coord.Version          // found is the highest version that replicas have returned in this Paxos round.
-	valued         bool                   // valued is set once the value of the highest version (c.found) is known.
-	age            time.Duration          // age is the longest time for which a replica has held the highest version (c.found).
-	undecided      int64                  // undecided is the highest ballot timestamp that a replica promised to an unfinished change.
-	oldestPriority coord.Priority         // oldestPriority is the claim on the key (coord.Priority) of the oldest waiting request.
-	began          time.Time              // began is when the current Paxos round began, by the wall clock.
-	transfer       valueTransfer
-	proposals      quorumCall
-	version        coord.Version // version is what the current Paxos round has proposed.
-	earlier        coord.Version // earlier is the last version that one of this proposer's earlier Paxos rounds has proposed.
-	rejected       Set           // rejected are the replicas that did not accept an earlier round's proposal (c.earlier).
-	hinted         Set           // hinted are the replicas for which hinted handoff of the result was already requested.
+	// These fields carry what one round has learned to the next.
+	above      int64         // above is the timestamp that the next ballot must exceed.
+	lead       time.Duration // lead is the margin by which the next ballot exceeds that timestamp (see firstLead).
+	lostRounds int           // lostRounds counts the rounds that ended in a backoff.
+	timeout    time.Duration // timeout is how long a round waits for responses before another round begins.
+	earlier    earlierProposal
+	transfer   valueTransfer
 
-	// seen is a version that a replica held before the first Paxos round. The version counts as one more response to
-	// each prepare, which Paxos allows. That replica may have the only copy of a write at level coord.One.
-	seen coord.Version
-	// restores is set if the version to propose comes from a backup. Such a version keeps its vector clock, which
-	// determines the version's place among the changes of the key (see coord.Head.Origin).
-	restores bool
-	repeats  bool // repeats is set if the operation at most proposes the key's current version again.
-	// judged is the time at which a read has checked the value's expiry. The wall clock may have been set back since.
-	judged time.Time
-
-	// attempts are the changes that earlier Paxos rounds have proposed, and that may or may not have taken effect.
+	// attempts are the changes that were proposed so far, and that may or may not have taken effect.
 	attempts []coord.Head
-	applied  int  // applied is the index of the earlier proposal (c.attempts) that took effect, or -1.
-	changes  bool // changes is set if the Paxos round proposes a change, rather than the key's current version again.
+	applied  int  // applied is the index of the attempt that a later round found to have taken effect, or noAttempt.
+	changes  bool // changes is set if the last proposal chosen is a change, and not the key's current version again.
+	decision decision
 
-	// hold is set if the idempotency record must store what the update will propose or respond, before that happens.
-	// The owning Update stores this decision, and then calls proceed.
-	hold    bool
-	next    coord.Version // next is the version to propose once the idempotency record has it, or zero for no change.
-	cleared bool          // cleared is set if the idempotency record contains what the update will propose or respond.
-	stale   bool          // stale is set if the ring has changed since the version to propose (c.next) was chosen.
-	ending  bool          // ending is set if the Paxos round only ensures that earlier proposals never take effect.
-
+	hinted  Set // hinted are the replicas for which hinted handoff of the result was already requested.
 	outcome coord.Outcome
 	err     error
 }
 
+// noAttempt is the value of proposer.applied while no attempt is known to have taken effect.
+const noAttempt = -1
+
+// round is the state of one Paxos round. Nothing in it is valid under another ballot, so a new round replaces it whole.
+type round struct {
+	began       time.Time // began is when the round began, by the wall clock.
+	ringChanged bool      // ringChanged is set if the promises came from the replicas of an older ring.
+
+	prepares quorumCall
+	hedged   bool // hedged is set once the promises have been late enough for a hedged call.
+	promised Set  // promised are the replicas that have promised the ballot, and await a proposal or a release.
+
+	// These fields sum up what the replicas have returned with their promises.
+	heads          [MaxTargets]coord.Head // heads[i] is the version of replica i, without the value.
+	found          coord.Version          // found is the highest version.
+	hasValue       bool                   // hasValue is set if found includes its value, or has none to fetch.
+	age            time.Duration          // age is the longest time for which a replica has held found.
+	undecided      int64                  // undecided is the highest timestamp promised to an unfinished change.
+	oldestPriority coord.Priority         // oldestPriority is the oldest waiting request's claim on the key.
+
+	fetches   quorumCall    // fetches has the replicas that have failed to return the value of found.
+	proposal  coord.Version // proposal is the version that the round has proposed, or zero.
+	proposals quorumCall
+}
+
+// earlierProposal is the last proposal that a proposer has made before its current round.
+type earlierProposal struct {
+	version  coord.Version
+	missedBy Set // missedBy are the replicas that rejected the version, or failed.
+}
+
+// precedingRead is what a Read passes to the proposer that continues it.
+type precedingRead struct {
+	// found is the highest version that the read has found, or zero if the read lacks the value.
+	found    coord.Version
+	restores bool      // restores is set if the read imports a version from a backup.
+	repeats  bool      // repeats is set if the read at most proposes the key's current version again.
+	wall     time.Time // wall is the time against which the read checks expiry.
+}
+
+// decision is what an update with an idempotency key will propose or respond. The idempotency record must have the
+// decision first, so the proposer stops at proposerDecided. The Update stores the decision, and then calls proceed.
+type decision struct {
+	mustRecord bool          // mustRecord is set if the update has an idempotency key.
+	next       coord.Version // next is the version to propose once the record has it, or zero for no change.
+	recorded   bool          // recorded is set once the record has the decision.
+	voiding    bool          // voiding is set if the round only ensures that the recorded version never takes effect.
+}
+
+// proposerStage is what a proposer waits for. Stages are compared, so their order matters.
 type proposerStage uint8
 
 const (
 	proposerIdle proposerStage = iota
 	proposerPaused
 	proposerPreparing
-	proposerAtGate
+	proposerAtGate // The round has its promises, and waits for Update.OpenGate.
 	proposerFetching
 	proposerProposing
 	proposerDecided // The proposer waits until the idempotency record has stored the chosen result.
@@ -121,86 +142,67 @@ const (
 	// unconditional writes could overtake the proposer again and again. The lead doubles up to maxLead.
 	firstLead = 2 * time.Millisecond
 	maxLead   = 100 * time.Millisecond
-	// maxBackoff limits the pause between Paxos rounds to 2^maxBackoff usual round trips.
+	// maxBackoff limits the pause between Paxos rounds to 2^maxBackoff expected round trips.
 	maxBackoff = 5
 	// maxPause limits the pause between Paxos rounds, unless a round takes about as long. An overloaded replica
 	// makes round trips look long, and a few pauses would then use up the operation's time.
 	maxPause = 200 * time.Millisecond
-	// firstSilence is how many usual round trips the first Paxos round waits for responses before another begins.
-	firstSilence = 8
+	// firstTimeoutTrips is how many expected round trips the first Paxos round waits for responses.
+	firstTimeoutTrips = 8
 	// minRounds caps the estimate of a round trip, so that this many round trips fit into the operation's time.
 	minRounds = 8
-	// holdTrips is for how many usual round trips a replica that has promised a Paxos ballot rejects other ballots.
-	holdTrips   = 3
+	// holdTrips is for how many expected round trips a replica that has promised a Paxos ballot rejects other ballots.
+	holdTrips = 3
+	// maxAttempts is how many changes an operation proposes before it gives up.
 	maxAttempts = 16
 )
 
 // begin starts the first Paxos round.
-func (c *proposer) begin(now Instant, fx *Effects) {
-	c.applied, c.next, c.ending = -1, coord.Version{}, false
+func (p *proposer) begin(now Instant, fx *Effects) {
+	p.applied = noAttempt
+
 	// The round-trip estimate is capped, or slow replicas would leave no time for several Paxos rounds.
-	c.roundTrip = max(min(c.roundTrip, time.Duration(c.deadline-now)/minRounds), time.Millisecond)
-	c.silence = firstSilence * c.roundTrip
-	c.round(now, fx)
+	p.roundTrip = max(min(p.roundTrip, time.Duration(p.deadline-now)/minRounds), time.Millisecond)
+	p.timeout = firstTimeoutTrips * p.roundTrip
+	p.beginRound(now, fx)
 }
 
 // reply processes replica i's response to a call of a Paxos round.
-func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
-	held, err := a.Held, a.Err
+func (p *proposer) reply(phase Phase, i int, resp Response, now Instant, fx *Effects) {
 	switch {
-	case p != phaseFound && a.Sent != c.ballot.Ballot(): // A response to an earlier Paxos round is ignored.
-	case p == PhasePrepare && c.stage == proposerPreparing:
-		if err != nil {
-			c.prepares.fail(i, err)
-			// Once a replica has refused the ballot, the Paxos round waits at most two more round trips for the others.
-			if c.prepares.contested() {
-				c.resumeAt = min(c.resumeAt, now.Add(2*c.roundTrip))
-			}
-			c.prepare(now, fx)
-			return
-		}
-		c.meet(i, held, a.Valued, a.Age)
-		c.undecided, c.oldestPriority = max(c.undecided, a.Undecided), c.oldestPriority.Older(a.Priority)
-		c.prepares.tally.ack(i)
-		c.waiting = c.waiting.With(i)
-		if c.prepares.tally.verdict() == won {
-			c.promised(now, fx)
-		}
-	case p == phaseFound:
-		c.fetchReply(i, held, err, now, fx)
-	case p == PhasePropose && c.stage >= proposerProposing: // Replies count even after the round, so failed replicas get hints.
-		switch {
-		case err != nil:
-			c.proposals.fail(i, err)
-		case held.Compare(&c.version.Head) < 0:
-			c.proposals.fail(i, fmt.Errorf("%w: it returned an older version than it was given",
-				coord.ErrReplicaUnavailable))
-		default:
-			c.proposals.tally.ack(i)
-		}
-		if c.stage == proposerProposing {
-			c.timeProposal(now)
-			c.conclude(now, fx)
-		}
+	case phase == phaseFound:
+		// A fetch carries no ballot, and can serve a later round than its own.
+		p.fetchReply(i, resp.Held, resp.Err, now, fx)
+	case resp.Sent != p.ballot.Ballot():
+		// A vote for an earlier ballot must not count towards this round's quorum.
+	case phase == PhasePrepare && p.stage == proposerPreparing:
+		p.prepareReply(i, &resp, now, fx)
+	case phase == PhasePropose && p.stage >= proposerProposing:
+		// These responses count even after the round has ended, so that a replica that fails late gets a hint.
+		p.proposeReply(i, resp.Held, resp.Err, now, fx)
 	}
 }
 
 // outgoing returns the version that a call of a phase carries.
-func (c *proposer) outgoing(p Phase) *coord.Version {
-	if p == PhasePropose {
-		return &c.version
+func (p *proposer) outgoing(phase Phase) *coord.Version {
+	if phase == PhasePropose {
+		return &p.round.proposal
 	}
-	return &coord.Version{Head: coord.Head{Timestamp: c.ballot.Timestamp, Writer: c.ballot.Writer}}
+	return &coord.Version{Head: coord.Head{Timestamp: p.ballot.Timestamp, Writer: p.ballot.Writer}}
 }
 
 // fail ends the operation with an error. The outcome is in doubt if a change was sent.
-func (c *proposer) fail(err error) {
-	c.stage, c.outcome, c.err = proposerEnded, coord.NotApplied, err
-	if len(c.attempts) > 0 {
-		c.outcome = coord.InDoubt
+func (p *proposer) fail(err error) {
+	p.stage = proposerEnded
+	p.err = err
+	p.outcome = coord.NotApplied
+	if len(p.attempts) > 0 {
+		p.outcome = coord.InDoubt
 	}
 }
 
-func (c *proposer) doubt(err error) {
-	c.stage, c.outcome, c.err = proposerEnded, coord.InDoubt, err
+// failInDoubt ends the operation with an error, and reports that its change may have taken effect.
+func (p *proposer) failInDoubt(err error) {
+	p.fail(err)
+	p.outcome = coord.InDoubt
 }

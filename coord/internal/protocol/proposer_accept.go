@@ -3,100 +3,139 @@ package protocol
 import "github.com/pairdb/coordinator/coord"
 
 // propose asks the replicas to accept the version next, under the ballot of the current Paxos round.
-func (c *proposer) propose(next coord.Version, now Instant, fx *Effects) {
-	next.Timestamp, next.Writer = c.ballot.Timestamp, c.ballot.Writer
-	c.proposals.open(c.Targets, c.at(max(c.level, coord.Quorum))) // Paxos needs a quorum even at level one.
-	if c.proposals.tally.verdict() == lost {
-		// Too few replicas are reachable, so the proposal is not sent.
-		c.stage, c.resumeAt = proposerPaused, c.deadline
-		c.lose(&c.proposals, "change", now, fx)
+func (p *proposer) propose(next coord.Version, now Instant, fx *Effects) {
+	proposals := &p.round.proposals
+	proposals.open(p.Targets, p.quorums(max(p.level, coord.Quorum))) // Paxos needs a quorum even at level one.
+	if proposals.tally.verdict() == lost {
+		// Too few replicas are reachable. Sending the proposal could only leave the outcome in doubt.
+		p.pauseUntil(p.deadline)
+		p.lose(proposals, "change", now, fx)
 		return
 	}
-	c.version, c.waiting = next, 0
-	if c.changes && len(next.History.Updates) > 0 {
-		c.attempts = append(c.attempts, next.Head)
+
+	next.Timestamp = p.ballot.Timestamp
+	next.Writer = p.ballot.Writer
+	p.round.proposal = next
+	p.round.promised = 0 // The proposal ends the replicas' wait, so they need no release.
+	// If this round fails, the next must look for the change in the key's history. A plain write has no entry in
+	// History.Updates, and is found by the version that it had at first.
+	if p.changes && len(next.History.Updates) > 0 {
+		p.attempts = append(p.attempts, next.Head)
 	}
-	c.stage = proposerProposing
-	c.resumeAt, c.transfer.began = now.Add(c.silence), now
-	if isLarge(&next) { // Another round would only preempt this proposal, and send the value again.
-		c.resumeAt = c.deadline
+
+	p.stage = proposerProposing
+	p.transfer.began = now
+	p.resumeAt = now.Add(p.timeout)
+	if isLarge(&next) {
+		// A large value may be slow. Another round would only preempt this proposal, and send the value again.
+		p.resumeAt = p.deadline
 	}
-	for i := range c.Targets {
-		if c.Targets[i].Down == nil {
-			c.proposals.asked = c.proposals.asked.With(i)
+
+	for i := range p.Targets {
+		if p.Targets[i].Down == nil {
+			proposals.markAsked(i)
 			fx.call(coord.CallApply, coord.IntentPropose, PhasePropose, i)
 		}
 	}
 }
 
-// conclude ends the Paxos round once enough replicas have accepted the proposal, or too few still can.
-func (c *proposer) conclude(now Instant, fx *Effects) {
-	switch c.proposals.tally.verdict() {
+// proposeReply counts replica i's response to the proposal. The Paxos round ends once enough replicas have accepted,
+// or too few still can.
+func (p *proposer) proposeReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
+	proposals := &p.round.proposals
+	switch {
+	case err != nil:
+		proposals.fail(i, err)
+	case held.Compare(&p.round.proposal.Head) < 0:
+		proposals.fail(i, errNotStored)
+	default:
+		proposals.tally.ack(i)
+	}
+	if p.stage != proposerProposing {
+		return // The round has ended, and the response matters only for hints.
+	}
+
+	p.timeProposal(now)
+	switch proposals.tally.verdict() {
 	case won:
-		c.finish()
+		p.finish()
 	case lost:
-		c.lose(&c.proposals, "change", now, fx)
+		p.lose(proposals, "change", now, fx)
 	}
 }
 
 // finish ends a successful Paxos round. The owning Update may then have to write the idempotency record.
-func (c *proposer) finish() {
+func (p *proposer) finish() {
 	switch {
-	case c.ending:
-		c.attempts, c.stage = nil, proposerVoid
-	case c.hold && !c.cleared && c.applied < 0:
-		c.stage = proposerDecided
+	case p.decision.voiding:
+		// A higher ballot is committed now, so no attempt can take effect any more.
+		p.attempts = nil
+		p.stage = proposerVoid
+	case p.decision.mustRecord && !p.decision.recorded && p.applied == noAttempt:
+		// The update has changed nothing. That is recorded too, so that a retry gets the same response.
+		p.stage = proposerDecided
 	default:
-		c.stage = proposerEnded
+		p.stage = proposerEnded
 	}
 }
 
-// proceed proposes c.next, or ends an update that changes nothing, once the idempotency record has stored that choice.
-func (c *proposer) proceed(now Instant, fx *Effects) {
-	c.cleared = true
-	next := c.next
-	c.next = coord.Version{}
+// proceed carries out the decision that the idempotency record has just stored.
+func (p *proposer) proceed(now Instant, fx *Effects) {
+	next := p.decision.next
+	p.decision.next = coord.Version{}
+	p.decision.recorded = true
+
 	switch {
 	case !next.Exists():
-		c.stage = proposerEnded
-	case c.stale:
-		c.round(now, fx)
+		// The decision was to change nothing.
+		p.stage = proposerEnded
+	case p.round.ringChanged:
+		// The new replicas have promised nothing, and may have accepted a version that the round has not seen.
+		p.beginRound(now, fx)
 	default:
-		c.propose(next, now, fx)
+		p.propose(next, now, fx)
 	}
 }
 
 // result returns the version that the key has after the Paxos rounds.
-func (c *proposer) result() *coord.Version {
-	if c.version.Exists() {
-		return &c.version
+func (p *proposer) result() *coord.Version {
+	if p.round.proposal.Exists() {
+		return &p.round.proposal
 	}
-	return &c.found
+	return &p.round.found
 }
 
 // hint requests hints for the replicas that have missed the result of a successful operation.
-func (c *proposer) hint(fx *Effects) {
-	if c.err != nil {
+func (p *proposer) hint(fx *Effects) {
+	if p.err != nil {
 		return
 	}
-	if missed := c.missed() &^ c.hinted; missed != 0 {
-		c.hinted |= missed
-		fx.missed, fx.version, fx.committed = missed, c.result(), true
+	if missed := p.missed() &^ p.hinted; missed != 0 {
+		p.hinted |= missed
+		fx.missed = missed
+		fx.version = p.result()
+		fx.committed = true
 	}
 }
 
 // missed returns the replicas that may lack the key's final version, or none if that version's value is unknown.
-func (c *proposer) missed() (missed Set) {
-	switch {
-	case c.version.Exists():
-		return c.proposals.tally.no
-	case c.applied < 0 && c.found.Compare(&c.earlier.Head) == 0:
-		return c.rejected
-	case c.applied < 0:
+func (p *proposer) missed() Set {
+	r := &p.round
+	if r.proposal.Exists() {
+		return r.proposals.tally.no
+	}
+	if p.applied == noAttempt {
+		// The operation has changed nothing, and owes hints only if the final version is its own earlier proposal.
+		if r.found.Compare(&p.earlier.version.Head) == 0 {
+			return p.earlier.missedBy
+		}
 		return 0
 	}
-	for i := range c.Targets {
-		if c.valued && c.heads[i].Compare(&c.found.Head) < 0 {
+
+	// An earlier attempt took effect. Every replica that has not shown the final version may have missed the change.
+	var missed Set
+	for i := range p.Targets {
+		if r.hasValue && r.heads[i].Compare(&r.found.Head) < 0 {
 			missed = missed.With(i)
 		}
 	}

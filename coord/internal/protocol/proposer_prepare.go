@@ -7,175 +7,273 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// round starts a Paxos round with a new ballot.
-func (c *proposer) round(now Instant, fx *Effects) {
-	if now.Add(2*c.roundTrip) > c.deadline {
-		c.expire()
+// beginRound starts a Paxos round with a new ballot.
+func (p *proposer) beginRound(now Instant, fx *Effects) {
+	// A round needs two round trips. If the deadline cut it short, its proposal would be left in doubt.
+	if now.Add(2*p.roundTrip) > p.deadline {
+		p.expire()
 		return
 	}
-	if len(c.attempts) >= maxAttempts {
-		c.doubt(fmt.Errorf("%w: %d attempts got no response", coord.ErrNoQuorum, len(c.attempts)))
+	if len(p.attempts) >= maxAttempts {
+		p.failInDoubt(fmt.Errorf("%w: %d attempts got no response", coord.ErrNoQuorum, len(p.attempts)))
 		return
 	}
-	c.ballot, c.intent = c.hlc.issue(c.token, c.keyspace, c.key, c.above+int64(c.lead), nil, false)
-	if c.fenced() {
-		c.fail(coord.ErrLateStamp)
+
+	// Every ballot is checked, because a later round may cross a fence that the first round was below.
+	p.ballot, p.intent = p.hlc.issue(p.token, p.keyspace, p.key, p.above+int64(p.lead), nil, false)
+	if p.fenced() {
+		p.fail(coord.ErrLateStamp)
 		return
 	}
-	if c.version.Exists() {
-		c.earlier, c.rejected = c.version, c.proposals.tally.no
+
+	// The new round may find the last proposal. It then needs no fetch, and knows which replicas need hints.
+	if p.round.proposal.Exists() {
+		p.earlier.version = p.round.proposal
+		p.earlier.missedBy = p.round.proposals.tally.no
 	}
-	c.stage, c.hedged = proposerPreparing, false
-	c.heads, c.found, c.valued, c.age, c.version = [MaxTargets]coord.Head{}, coord.Version{}, true, 0, coord.Version{}
-	c.proposals, c.waiting, c.stale = quorumCall{}, 0, false
-	c.began, c.undecided, c.oldestPriority = c.hlc.wall(), 0, coord.Priority{}
-	c.prepares.open(c.Targets, c.at(coord.Quorum))
-	c.transfer.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
-	c.resumeAt = now.Add(c.roundTrip)
-	c.prepare(now, fx)
+
+	began := p.hlc.wall()
+	p.round = round{began: began, hasValue: true} // No version is found yet, so there is no value to fetch.
+	p.round.prepares.open(p.Targets, p.quorums(coord.Quorum))
+	p.round.fetches.open(p.Targets, p.anyReplica())
+
+	p.stage = proposerPreparing
+	p.resumeAt = now.Add(p.roundTrip)
+	p.prepare(now, fx)
 }
 
 // fenced reports whether a request must not use the ballot for its stamped key. Above the fence, replicas may have
 // dropped the key. Far below, the stamp is from the future, and its key would stay for long.
-func (c *proposer) fenced() bool {
+func (p *proposer) fenced() bool {
 	var fence int64
-	if e, ok := c.chooser.(*Update); ok {
-		fence = e.requests[0].Request.Fence
+	if u, ok := p.chooser.(*Update); ok {
+		fence = u.requests[0].Request.Fence
 	}
-	left := time.Duration(fence - c.ballot.Timestamp)
+	left := time.Duration(fence - p.ballot.Timestamp)
 	return fence != 0 && (left < 0 || left > 2*coord.StampLife)
 }
 
-func (c *proposer) prepare(now Instant, fx *Effects) {
-	if c.prepares.tally.verdict() == lost {
-		c.lose(&c.prepares, "prepare a change", now, fx)
+// prepare asks as many replicas for promises as a quorum still needs, or ends the round if too few are left.
+func (p *proposer) prepare(now Instant, fx *Effects) {
+	if p.round.prepares.tally.verdict() == lost {
+		p.lose(&p.round.prepares, "prepare a change", now, fx)
 		return
 	}
 	for {
-		i, ok := c.prepares.next()
+		i, ok := p.round.prepares.askNeeded()
 		if !ok {
 			return
 		}
-		c.ask(i, fx)
+		p.sendPrepare(i, fx)
 	}
 }
 
-func (c *proposer) ask(i int, fx *Effects) {
-	fx.call(coord.CallPrepare, c.intent, PhasePrepare, i)
-	fx.hold, fx.repeats = holdTrips*c.roundTrip+c.transfer.hold(), c.repeats
+// sendPrepare asks replica i to promise the ballot, and to hold off other proposers until the proposal can arrive.
+func (p *proposer) sendPrepare(i int, fx *Effects) {
+	fx.call(coord.CallPrepare, p.intent, PhasePrepare, i)
+	fx.hold = holdTrips*p.roundTrip + p.transfer.hold()
+	fx.repeats = p.read.repeats
 }
 
-// meet records the version that replica i has returned with its Paxos promise.
-func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Duration) {
-	c.heads[i] = held.Head
-	valued = valued || !held.Exists() || held.Tombstone || held.Stripped
-	switch order := held.Compare(&c.found.Head); {
+// prepareReply processes replica i's promise, or its failure to give one.
+func (p *proposer) prepareReply(i int, resp *Response, now Instant, fx *Effects) {
+	prepares := &p.round.prepares
+	if resp.Err != nil {
+		prepares.fail(i, resp.Err)
+		// A replica that has rejected this ballot may accept the next, so a silent replica is not worth a long wait.
+		if prepares.contested() {
+			p.resumeAt = min(p.resumeAt, now.Add(2*p.roundTrip))
+		}
+		p.prepare(now, fx)
+		return
+	}
+
+	p.round.addPromise(i, resp)
+	if prepares.tally.verdict() == won {
+		p.promised(now, fx)
+	}
+}
+
+// addPromise records the promise of replica i, and the version that came with it.
+func (r *round) addPromise(i int, resp *Response) {
+	held := resp.Held
+	r.prepares.tally.ack(i)
+	r.promised = r.promised.With(i)
+	r.heads[i] = held.Head
+	r.undecided = max(r.undecided, resp.Undecided)
+	r.oldestPriority = r.oldestPriority.Older(resp.Priority)
+
+	// A promise omits a large value. An absent key, a tombstone and a stripped version have no value to omit.
+	hasValue := resp.Valued || !held.Exists() || held.Tombstone || held.Stripped
+	order := held.Compare(&r.found.Head)
+	switch {
 	case order > 0:
-		c.found, c.valued, c.age = *held, valued, age
+		r.found = *held
+		r.hasValue = hasValue
+		r.age = resp.Age
 	case order == 0:
-		c.age = max(c.age, age)
-		if held.Stripped || valued && !c.valued {
-			c.found.TakeValue(held)
-			c.valued = true
+		// A version is at least as old as its oldest copy. A stripped copy shows that the value has expired, and
+		// so takes precedence over a copy that still has the bytes.
+		r.age = max(r.age, resp.Age)
+		if held.Stripped || (hasValue && !r.hasValue) {
+			r.takeValue(held)
 		}
 	}
+}
+
+// takeValue completes the highest version found with the value from another copy of that version.
+func (r *round) takeValue(from *coord.Version) {
+	r.found.TakeValue(from)
+	r.hasValue = true
 }
 
 // committed reports whether a quorum, or more if the level asks for more, holds exactly the highest version found.
-func (c *proposer) committed() bool {
-	if !c.found.Exists() {
+func (p *proposer) committed() bool {
+	if !p.round.found.Exists() {
 		return true
 	}
-	t := tally{groups: c.at(max(c.level, coord.Quorum)), yes: c.holders()}
+	t := tally{groups: p.quorums(max(p.level, coord.Quorum)), yes: p.holders()}
 	return t.verdict() == won
 }
 
-// errForgotten ends an operation whose proposal is older than all changes in the key's coord.History.
-var errForgotten = fmt.Errorf("%w: the change got no response, and other clients have changed the key since",
+// errBeyondHistory ends an operation whose proposal is older than all changes in the key's coord.History.
+var errBeyondHistory = fmt.Errorf("%w: the change got no response, and other clients have changed the key since",
 	coord.ErrNoQuorum)
 
-// decide chooses what the Paxos round proposes, after a majority has promised the round's ballot.
-func (c *proposer) decide(now Instant, fx *Effects) {
-	if c.found.Compare(&c.seen.Head) < 0 {
-		c.found, c.valued = c.seen, true
-	}
-	if !c.valued && c.found.Compare(&c.transfer.fetched.Head) == 0 {
-		c.found.TakeValue(&c.transfer.fetched)
-		c.valued = true
-	}
-	if !c.valued && c.found.Compare(&c.earlier.Head) == 0 {
-		c.found.TakeValue(&c.earlier)
-		c.valued = true
-	}
-	if c.found.Timestamp >= c.ballot.Timestamp {
-		// The ballot must win by its timestamp, not only by the writer id, because a lease's fencing token is the timestamp.
-		c.exceed(c.found.Timestamp, now, fx)
+// decide chooses what the Paxos round proposes, after a majority has promised the round's ballot. If the choice needs
+// a value that must be fetched, decide runs again when the value has arrived.
+func (p *proposer) decide(now Instant, fx *Effects) {
+	p.completeFound()
+	found := &p.round.found
+
+	// The ballot must win by its timestamp, not only by the writer id, as a lease's fencing token is the timestamp.
+	if found.Timestamp >= p.ballot.Timestamp {
+		p.exceed(found.Timestamp, now, fx)
 		return
 	}
-	c.applied = -1
-	for i := range c.attempts {
-		switch c.found.Fate(&c.attempts[i]) {
+
+	// Another proposer may have completed an attempt that seemed lost. Repeating that change would apply it twice.
+	p.applied = noAttempt
+	for i := range p.attempts {
+		switch found.Fate(&p.attempts[i]) {
 		case coord.FateApplied:
-			c.applied = i
+			p.applied = i
 		case coord.FateUnknown:
-			c.doubt(errForgotten)
+			p.failInDoubt(errBeyondHistory)
 			return
 		}
 	}
-	c.ending = c.hold && c.applied < 0 && len(c.attempts) > 0
-	if len(c.attempts) == 0 {
-		c.cleared = false // No proposal is outstanding, so this round's decision must be stored in the idempotency record.
+
+	// An idempotency record names one version. It can take another only when the first can never take effect.
+	p.decision.voiding = p.decision.mustRecord && p.hasOpenAttempt()
+	if len(p.attempts) == 0 {
+		// Nothing was proposed, so this round decides anew, and whatever was recorded before does not cover it.
+		p.decision.recorded = false
 	}
-	lock, relocks := c.found.Lock, false
-	if c.applied < 0 && !c.ending {
-		if !c.valued && c.chooser.needsValue() {
-			c.stage = proposerFetching
-			c.fetch(now, fx)
-			return
-		}
-		next, how := c.chooser.choose(&c.found, c.ballot.Ballot())
-		switch how {
-		case changeLock:
-			lock, relocks = next.Lock, true
-		case changeValue:
-			c.changes = true
-			if !c.restores {
-				next.Clock = c.count(next.Clock)
-			}
-			if c.hold {
-				next.Timestamp, next.Writer = c.ballot.Timestamp, c.ballot.Writer
-				c.next, c.stage = next, proposerDecided
-				return
-			}
-			c.propose(next, now, fx)
-			return
-		}
-	}
-	// A change from an earlier round that was not adopted could still take effect, until a higher ballot is committed.
-	settled := c.applied >= 0 || len(c.attempts) == 0
-	if !relocks && settled && c.committed() && !c.mayBeExtended() {
-		c.finish()
-		c.release(fx)
+
+	if p.applied != noAttempt || p.decision.voiding {
+		p.commitFound(now, fx)
 		return
 	}
-	if !c.valued {
-		c.stage = proposerFetching
-		c.fetch(now, fx)
-		return
-	}
-	c.changes = false
-	again := c.found
-	again.History, again.Lock = c.found.Repeated(), lock
-	if !c.found.Exists() {
-		again.Tombstone = true
-	}
-	c.propose(again, now, fx)
+	p.runChooser(now, fx)
 }
 
-// count returns the vector clock of the version to be proposed. own is the clock that the version already has if
+// completeFound adds what the operation knew before this round to what the promises have shown.
+func (p *proposer) completeFound() {
+	r := &p.round
+
+	// The read's version counts as one more response to the prepare, which Paxos allows. The replica that returned it
+	// may have the only copy of a write at level coord.One.
+	if r.found.Compare(&p.read.found.Head) < 0 {
+		r.found = p.read.found
+		r.hasValue = true
+	}
+
+	// A large value that an earlier round has fetched or proposed need not be fetched again.
+	if !r.hasValue && r.found.Compare(&p.transfer.fetched.Head) == 0 {
+		r.takeValue(&p.transfer.fetched)
+	}
+	if !r.hasValue && r.found.Compare(&p.earlier.version.Head) == 0 {
+		r.takeValue(&p.earlier.version)
+	}
+}
+
+// hasOpenAttempt reports whether a change was proposed that has not taken effect. Such a change may be on a minority,
+// and can still take effect until a higher ballot is committed.
+func (p *proposer) hasOpenAttempt() bool { return p.applied == noAttempt && len(p.attempts) > 0 }
+
+// runChooser asks the operation what becomes of the version found, and carries that out.
+func (p *proposer) runChooser(now Instant, fx *Effects) {
+	if !p.round.hasValue && p.chooser.needsValue() {
+		p.fetch(now, fx)
+		return
+	}
+
+	next, how := p.chooser.choose(&p.round.found, p.ballot.Ballot())
+	switch how {
+	case keepVersion:
+		p.commitFound(now, fx)
+	case changeLock:
+		p.proposeFound(next.Lock, now, fx)
+	case changeValue:
+		p.proposeChange(&next, now, fx)
+	}
+}
+
+// proposeChange completes the changed version next and proposes it, unless the idempotency record must have it first.
+func (p *proposer) proposeChange(next *coord.Version, now Instant, fx *Effects) {
+	p.changes = true
+	// A version from a backup keeps its vector clock, which gives it its place among the changes (coord.Head.Origin).
+	if !p.read.restores {
+		next.Clock = p.nextClock(next.Clock)
+	}
+
+	// If a replica had the version before the record, a retry would not know of it, and would make a second change.
+	if p.decision.mustRecord {
+		next.Timestamp = p.ballot.Timestamp
+		next.Writer = p.ballot.Writer
+		p.decision.next = *next
+		p.stage = proposerDecided
+		return
+	}
+	p.propose(*next, now, fx)
+}
+
+// commitFound continues a round that makes no change. The operation's response relies on the version found, so that
+// version is proposed again if it could be lost, or if a change under a lower ballot could still replace it.
+func (p *proposer) commitFound(now Instant, fx *Effects) {
+	if p.hasOpenAttempt() || !p.committed() || p.mayBeExtended() {
+		p.proposeFound(p.round.found.Lock, now, fx)
+		return
+	}
+	p.finish()
+	p.release(fx)
+}
+
+// proposeFound proposes the content of the version found again, with the given lock. Clients see no new change.
+func (p *proposer) proposeFound(lock *coord.Lock, now Instant, fx *Effects) {
+	if !p.round.hasValue {
+		p.fetch(now, fx)
+		return
+	}
+
+	found := &p.round.found
+	again := *found
+	again.History = found.Repeated()
+	again.Lock = lock
+	if !found.Exists() {
+		again.Tombstone = true // Otherwise the proposal would create the key, with an empty value.
+	}
+
+	p.changes = false
+	p.propose(again, now, fx)
+}
+
+// nextClock returns the vector clock of the version to be proposed. own is the clock that the version already has if
 // the version is sent again. The result includes own.
-func (c *proposer) count(own coord.Clock) coord.Clock {
-	id := c.ballot.Writer.ID
-	counter := max(c.ballot.Clock.Counter(id), c.found.Clock.Counter(id)+1, own.Counter(id))
-	return c.found.Clock.Join(own).With(id, counter, c.ballot.Timestamp)
+func (p *proposer) nextClock(own coord.Clock) coord.Clock {
+	id := p.ballot.Writer.ID
+	found := p.round.found.Clock
+	counter := max(p.ballot.Clock.Counter(id), found.Counter(id)+1, own.Counter(id))
+	return found.Join(own).With(id, counter, p.ballot.Timestamp)
 }

@@ -7,133 +7,185 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// lose ends a Paxos round in which too few replicas have promised or accepted.
-func (c *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
-	preempted, busy, above := q.preempted()
-	if preempted {
-		c.above = max(c.above, above)
+// lose ends a Paxos round in which too few replicas have promised or accepted. what names the phase q in an error.
+func (p *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
+	if preempted, busy, above := q.preempted(); preempted {
+		p.above = max(p.above, above)
+		// A busy replica rejects even a ballot that is high enough, so a greater lead would not help there.
 		if !busy {
-			c.lead = min(max(2*c.lead, firstLead), maxLead)
+			p.lead = min(max(2*p.lead, firstLead), maxLead)
 		}
-		c.backOff(now, fx)
+		p.backOff(now, fx)
 		return
 	}
-	c.release(fx)
-	if !c.awaitsReplicas(q, now) { // The operation fails, unless it may wait for unreachable replicas to come back.
-		c.fail(q.shortfall(what, c.ReplicaPlan))
+
+	// Nobody competes, so another round helps only if unreachable replicas come back.
+	p.release(fx)
+	waiting := p.awaitReplicas(q, now)
+	if !waiting {
+		p.fail(q.quorumError(what, p.ReplicaPlan))
 	}
 }
 
 // exceed abandons a Paxos round whose ballot is not above the timestamp. The next round follows without a pause, but
 // in a separate event, because all calls in one Effects carry the same ballot.
-func (c *proposer) exceed(timestamp int64, now Instant, fx *Effects) {
-	c.release(fx)
-	c.above = max(c.above, timestamp)
-	c.stage, c.resumeAt = proposerPaused, now
+func (p *proposer) exceed(timestamp int64, now Instant, fx *Effects) {
+	p.release(fx)
+	p.above = max(p.above, timestamp)
+	p.pauseUntil(now)
 }
 
 // backOff pauses with exponential backoff and jitter, so that competing proposers do not livelock.
-func (c *proposer) backOff(now Instant, fx *Effects) {
-	c.release(fx)
-	c.stage = proposerPaused
-	c.lost++
-	spread := uint64(c.ballot.Timestamp) * 0x9e3779b97f4a7c15 >> 24
-	longest := min(c.roundTrip<<min(c.lost, maxBackoff), max(maxPause, holdTrips*c.roundTrip))
-	c.resumeAt = now.Add(time.Duration(spread) % longest)
+func (p *proposer) backOff(now Instant, fx *Effects) {
+	p.release(fx)
+	p.lostRounds++
+
+	// The jitter is a multiplicative hash of the ballot, so that the state machine stays deterministic.
+	jitter := (uint64(p.ballot.Timestamp) * 0x9e3779b97f4a7c15) >> 24
+	exponential := p.roundTrip << min(p.lostRounds, maxBackoff)
+	limit := max(maxPause, holdTrips*p.roundTrip)
+	p.pauseUntil(now.Add(time.Duration(jitter) % min(exponential, limit)))
 }
 
-// release tells the replicas to give up this Paxos round's ballot, so that other proposers can prepare the key at once.
-func (c *proposer) release(fx *Effects) {
-	for ; c.waiting != 0; c.waiting = c.waiting.without(c.waiting.first()) {
-		fx.call(coord.CallRelease, 0, phaseRelease, c.waiting.first())
+// pauseUntil leaves the current Paxos round, and schedules the next.
+func (p *proposer) pauseUntil(next Instant) {
+	p.stage = proposerPaused
+	p.resumeAt = next
+}
+
+// release tells the replicas that no proposal follows, so that other proposers can prepare the key at once.
+func (p *proposer) release(fx *Effects) {
+	for i := range p.round.promised.all() {
+		fx.call(coord.CallRelease, 0, phaseRelease, i)
 	}
+	p.round.promised = 0
 }
 
 // restart begins another round with the replicas of a newer ring, because both phases must use the same ring.
-func (c *proposer) restart(now Instant, fx *Effects) {
-	c.stale = true
-	c.proposals, c.rejected, c.waiting = quorumCall{}, 0, 0 // These sets hold indexes into the former ring's replicas.
-	c.transfer.inFlight = 0
-	if c.stage < proposerDecided && c.stage != proposerIdle {
-		c.round(now, fx)
+func (p *proposer) restart(now Instant, fx *Effects) {
+	p.round.ringChanged = true
+
+	// These sets hold indexes into the former ring's replicas, so hints and releases would go to the wrong nodes.
+	p.round.proposals = quorumCall{}
+	p.round.promised = 0
+	p.earlier.missedBy = 0
+	p.transfer.inFlight = 0
+
+	if p.running() {
+		p.beginRound(now, fx)
 	}
 }
 
-func (c *proposer) wakeAt() Instant {
+// running reports whether the proposer is in a round, or between two. Otherwise it has not begun, has ended, or waits
+// for the idempotency record.
+func (p *proposer) running() bool { return p.stage != proposerIdle && p.stage < proposerDecided }
+
+// wakeAt returns when wake must be called next.
+func (p *proposer) wakeAt() Instant {
 	switch {
-	case c.stage == proposerEnded:
+	case p.stage == proposerEnded:
 		return Never
-	case c.outdated:
-		return c.deadline
-	case c.retry.waits():
-		return min(c.deadline, c.retry.pollAt)
-	case c.stage >= proposerDecided || c.stage == proposerIdle:
-		return c.deadline
+	case p.outdated:
+		return p.deadline
+	case p.retry.waits():
+		return min(p.deadline, p.retry.pollAt)
+	case p.running():
+		return min(p.deadline, p.resumeAt)
 	}
-	return min(c.deadline, c.resumeAt)
+	return p.deadline
 }
 
-func (c *proposer) wake(now Instant, fx *Effects) {
+// wake acts on the timer that is due, if any.
+func (p *proposer) wake(now Instant, fx *Effects) {
 	switch {
-	case c.stage == proposerEnded:
-	case now >= c.deadline:
-		c.expire()
-	case c.outdated: // A replica knows a newer ring, so no Paxos round begins until the restart with that ring.
-	case c.retry.waits():
-		if c.retry.polls(now) {
-			c.round(now, fx)
+	case p.stage == proposerEnded:
+	case now >= p.deadline:
+		p.expire()
+	case p.outdated:
+		// A replica knows a newer ring, so no Paxos round begins until the restart with that ring.
+	case p.retry.waits():
+		if now >= p.retry.pollAt {
+			p.retry.endPause()
+			p.beginRound(now, fx)
 		}
-	case now < c.resumeAt || c.stage >= proposerDecided || c.stage == proposerIdle:
-	case c.stage == proposerPreparing && (!c.hedged || c.prepares.reserves() != 0):
-		c.hedge(now, fx)
-	case c.stage == proposerPreparing && c.prepares.contested():
-		c.lose(&c.prepares, "prepare a change", now, fx)
-	case c.stage == proposerProposing && c.proposals.contested():
-		c.lose(&c.proposals, "change", now, fx)
-	case c.stage == proposerFetching && c.unaskedHolders() != 0:
-		c.fetch(now, fx)
-		fx.hedged()
-	case c.stage == proposerPaused:
-		c.round(now, fx)
-	default: // Too few replicas have responded in time, so a new Paxos round begins, with twice the timeout.
-		c.silence *= 2
-		c.round(now, fx)
+	case p.running() && now >= p.resumeAt:
+		p.resume(now, fx)
 	}
 }
 
-// hedge asks one more replica for a promise, if an unasked replica is left.
-func (c *proposer) hedge(now Instant, fx *Effects) {
-	c.hedged = true
-	if i, ok := c.prepares.hedge(); ok {
-		c.ask(i, fx)
-		fx.hedged()
-	}
+// resume continues after a pause between rounds, or after the responses of a round have not come in time.
+func (p *proposer) resume(now Instant, fx *Effects) {
+	r := &p.round
 	switch {
-	case c.prepares.contested():
-		c.resumeAt = now.Add(2 * c.roundTrip)
-	case c.prepares.reserves() != 0:
-		c.resumeAt = nextHedge(now, c.roundTrip)
+	case p.stage == proposerPaused:
+		p.beginRound(now, fx)
+
+	// Asking another replica is cheaper than a new round. The first wait for promises is only one round trip, so
+	// hedge extends it even if nobody is left to ask.
+	case p.stage == proposerPreparing && (!r.hedged || r.prepares.hedgeTargets() != 0):
+		p.hedge(now, fx)
+	case p.stage == proposerFetching && p.unaskedHolders() != 0:
+		p.fetch(now, fx)
+		fx.markHedge()
+
+	// Some replicas have rejected the ballot and others are silent. A higher ballot can win without the silent ones.
+	case p.stage == proposerPreparing && r.prepares.contested():
+		p.lose(&r.prepares, "prepare a change", now, fx)
+	case p.stage == proposerProposing && r.proposals.contested():
+		p.lose(&r.proposals, "change", now, fx)
+
+	// Messages were lost or replicas are slow. With a fixed timeout, slow replicas could never finish a round.
 	default:
-		c.resumeAt = now.Add(c.silence)
+		p.timeout *= 2
+		p.beginRound(now, fx)
 	}
 }
 
-// expire ends the operation because there is no time for another Paxos round.
-func (c *proposer) expire() {
-	// A lost round does not explain the failure if a fetch has been under way for long.
-	slow := c.lost == 0 || c.transfer.began.Add(RequestStragglerWait) <= c.deadline
-	unanswered := c.transfer.inFlight | c.transfer.fetches.tally.no // A fetch may time out just before the proposer.
-	if q := &c.transfer.fetches; unanswered != 0 && slow && c.stage <= proposerFetching {
-		q.asked, q.expired = unanswered, true
-		c.fail(q.shortfall("fetch the value to change", c.ReplicaPlan))
+// hedge asks one more replica for a promise, if an unasked replica is left, and decides how much longer to wait.
+func (p *proposer) hedge(now Instant, fx *Effects) {
+	prepares := &p.round.prepares
+	p.round.hedged = true
+	i, ok := prepares.askHedge()
+	if ok {
+		p.sendPrepare(i, fx)
+		fx.markHedge()
+	}
+
+	switch {
+	case prepares.contested():
+		// A replica that has rejected this ballot may accept the next, so the wait is short.
+		p.resumeAt = now.Add(2 * p.roundTrip)
+	case prepares.hedgeTargets() != 0:
+		p.resumeAt = nextHedge(now, p.roundTrip)
+	default:
+		p.resumeAt = now.Add(p.timeout)
+	}
+}
+
+// expire ends the operation because there is no time for another Paxos round. The error names the likeliest cause:
+// a slow fetch, replicas that did not vote, or contention.
+func (p *proposer) expire() {
+	// Failed fetches count as unanswered, because a fetch may time out just before the proposer.
+	fetches := &p.round.fetches
+	unanswered := p.transfer.inFlight | fetches.tally.no
+	// After lost rounds, a fetch is to blame only if it has been under way for long.
+	fetchHadTime := p.lostRounds == 0 || p.transfer.began.Add(RequestStragglerWait) <= p.deadline
+	if unanswered != 0 && fetchHadTime && p.stage <= proposerFetching {
+		fetches.asked = unanswered
+		fetches.expired = true
+		p.fail(fetches.quorumError("fetch the value to change", p.ReplicaPlan))
 		return
 	}
-	for _, q := range []*quorumCall{&c.prepares, &c.proposals} {
-		if preempted, _, _ := q.preempted(); !preempted && q.asked != 0 && q.tally.verdict() != won {
+
+	for _, q := range []*quorumCall{&p.round.prepares, &p.round.proposals} {
+		preempted, _, _ := q.preempted()
+		lacksQuorum := q.asked != 0 && q.tally.verdict() != won
+		if lacksQuorum && !preempted {
 			q.expired = true
-			c.fail(q.shortfall("change", c.ReplicaPlan))
+			p.fail(q.quorumError("change", p.ReplicaPlan))
 			return
 		}
 	}
-	c.fail(fmt.Errorf("%w: too many rounds were preempted", coord.ErrContention))
+
+	p.fail(fmt.Errorf("%w: too many rounds were preempted", coord.ErrContention))
 }

@@ -38,7 +38,10 @@ func replicasOf(epoch uint64, nodes ...string) ReplicaPlan {
 func TestRingChangeBetweenPhases(t *testing.T) {
 	wall := func() time.Time { return time.Unix(1000, 0) }
 	key := replicasOf(1, "n1", "n2", "n3")
-	c := proposer{ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: createIt{}, deadline: Instant(time.Minute), roundTrip: time.Millisecond}
+	p := proposer{
+		ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: createIt{},
+		deadline: Instant(time.Minute), roundTrip: time.Millisecond,
+	}
 	var fx Effects
 	expect := func(what string, kind coord.CallKind, calls int) {
 		t.Helper()
@@ -51,20 +54,20 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 			}
 		}
 	}
-	c.begin(0, &fx)
+	p.begin(0, &fx)
 	expect("beginning", coord.CallPrepare, 2)
-	prepared := c.ballot.Ballot()
+	prepared := p.ballot.Ballot()
 	fx.Reset()
 	for i := range 2 {
-		c.reply(PhasePrepare, i, Response{Held: &coord.Version{}, Valued: true, Sent: prepared}, 0, &fx)
+		p.reply(PhasePrepare, i, Response{Held: &coord.Version{}, Valued: true, Sent: prepared}, 0, &fx)
 	}
 	expect("promised by a majority", coord.CallApply, 3)
 
 	key = replicasOf(2, "n4", "n5", "n6")
 	fx.Reset()
-	c.restart(0, &fx)
+	p.restart(0, &fx)
 	expect("after a change of the ring", coord.CallPrepare, 2)
-	if c.ballot.Ballot() == prepared {
+	if p.ballot.Ballot() == prepared {
 		t.Error("the ballot that the old replicas have promised is used again")
 	}
 }
@@ -73,14 +76,14 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 func TestHintsDoNotUseFormerTargets(t *testing.T) {
 	wall := func() time.Time { return time.Unix(1000, 0) }
 	key := replicasOf(1, "n1", "n2", "n3", "n4")
-	c := proposer{ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{}, stage: proposerDecided, applied: -1}
-	c.version.Timestamp = 1
-	c.proposals.fail(3, coord.ErrReplicaUnavailable)
+	p := proposer{ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{}, stage: proposerDecided, applied: -1}
+	p.round.proposal.Timestamp = 1
+	p.round.proposals.fail(3, coord.ErrReplicaUnavailable)
 	var fx Effects
 	key = replicasOf(2, "n1", "n2", "n3")
-	c.restart(0, &fx)
-	c.proceed(0, &fx)
-	c.hint(&fx)
+	p.restart(0, &fx)
+	p.proceed(0, &fx)
+	p.hint(&fx)
 	for _, hint := range fx.Hints(&key) {
 		t.Errorf("a hint for %s, which has missed nothing", hint.Node)
 	}
@@ -91,23 +94,30 @@ func TestHintsDoNotUseFormerTargets(t *testing.T) {
 func TestLateRejectionLeavesAHint(t *testing.T) {
 	wall := func() time.Time { return time.Unix(1000, 0) }
 	key := replicasOf(1, "n1", "n2", "n3")
-	c := proposer{ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{}, deadline: Instant(time.Minute), roundTrip: time.Millisecond, hold: true}
+	p := proposer{
+		ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{},
+		deadline: Instant(time.Minute), roundTrip: time.Millisecond, decision: decision{mustRecord: true},
+	}
 	var fx Effects
-	c.begin(0, &fx)
-	sent := c.ballot.Ballot()
-	uncommitted := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c2", Incarnation: 1}}, Value: []byte("value")}
-	c.reply(PhasePrepare, 0, Response{Held: &uncommitted, Valued: true, Sent: sent}, 0, &fx)
-	c.reply(PhasePrepare, 1, Response{Held: &coord.Version{}, Valued: true, Sent: sent}, 0, &fx)
+	p.begin(0, &fx)
+	sent := p.ballot.Ballot()
+	uncommitted := coord.Version{
+		Head:  coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c2", Incarnation: 1}},
+		Value: []byte("value"),
+	}
+	p.reply(PhasePrepare, 0, Response{Held: &uncommitted, Valued: true, Sent: sent}, 0, &fx)
+	p.reply(PhasePrepare, 1, Response{Held: &coord.Version{}, Valued: true, Sent: sent}, 0, &fx)
 	for i := range 2 {
-		c.reply(PhasePropose, i, Response{Held: &c.version, Sent: sent}, 0, &fx)
+		p.reply(PhasePropose, i, Response{Held: &p.round.proposal, Sent: sent}, 0, &fx)
 	}
-	if c.stage != proposerDecided {
-		t.Fatalf("stage %d after a majority has accepted", c.stage)
+	if p.stage != proposerDecided {
+		t.Fatalf("stage %d after a majority has accepted", p.stage)
 	}
-	c.reply(PhasePropose, 2, Response{Err: coord.ErrDiskFull, Sent: sent}, 0, &fx)
-	c.proceed(0, &fx)
+	p.reply(PhasePropose, 2, Response{Err: coord.ErrDiskFull, Sent: sent}, 0, &fx)
+	p.proceed(0, &fx)
 	fx.Reset()
-	if c.hint(&fx); fx.missed != Set(0).With(2) {
+	p.hint(&fx)
+	if fx.missed != Set(0).With(2) {
 		t.Errorf("hints for replicas %b", fx.missed)
 	}
 }
@@ -118,10 +128,10 @@ func TestPausesGrowWithTheRoundTrip(t *testing.T) {
 	key := replicasOf(1, "n1", "n2", "n3")
 	longest := func(trip time.Duration) (longest Instant) {
 		for i := range 1000 {
-			c := proposer{ReplicaPlan: &key, roundTrip: trip, lost: maxBackoff}
-			c.ballot.Timestamp = int64(i) * int64(time.Millisecond)
-			c.backOff(0, new(Effects))
-			longest = max(longest, c.resumeAt)
+			p := proposer{ReplicaPlan: &key, roundTrip: trip, lostRounds: maxBackoff}
+			p.ballot.Timestamp = int64(i) * int64(time.Millisecond)
+			p.backOff(0, new(Effects))
+			longest = max(longest, p.resumeAt)
 		}
 		return longest
 	}
@@ -137,37 +147,41 @@ func TestPausesGrowWithTheRoundTrip(t *testing.T) {
 // same operation. A round that ends without a proposal must therefore release them.
 func TestRoundWithoutProposalReleasesReplicas(t *testing.T) {
 	older := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "a", Incarnation: 1}}}
-	for name, end := range map[string]func(c *proposer, sent coord.Ballot, fx *Effects){
-		"too few promises": func(c *proposer, sent coord.Ballot, fx *Effects) {
-			c.reply(PhasePrepare, 1, Response{Err: coord.ErrDiskFull, Sent: sent}, 0, fx)
-			c.reply(PhasePrepare, 2, Response{Err: coord.ErrDiskFull, Sent: sent}, 0, fx)
+	for name, end := range map[string]func(p *proposer, sent coord.Ballot, fx *Effects){
+		"too few promises": func(p *proposer, sent coord.Ballot, fx *Effects) {
+			p.reply(PhasePrepare, 1, Response{Err: coord.ErrDiskFull, Sent: sent}, 0, fx)
+			p.reply(PhasePrepare, 2, Response{Err: coord.ErrDiskFull, Sent: sent}, 0, fx)
 		},
-		"same timestamp": func(c *proposer, sent coord.Ballot, fx *Effects) {
+		"same timestamp": func(p *proposer, sent coord.Ballot, fx *Effects) {
 			same := older
 			same.Timestamp = sent.Timestamp
-			c.reply(PhasePrepare, 1, Response{Held: &same, Sent: sent}, 0, fx)
+			p.reply(PhasePrepare, 1, Response{Held: &same, Sent: sent}, 0, fx)
 		},
-		"value replaced meanwhile": func(c *proposer, sent coord.Ballot, fx *Effects) {
+		"value replaced meanwhile": func(p *proposer, sent coord.Ballot, fx *Effects) {
 			newer := older
 			newer.Timestamp = sent.Timestamp + 1
-			c.reply(PhasePrepare, 1, Response{Held: &older, Sent: sent}, 0, fx)
-			c.reply(phaseFound, 1, Response{Held: &newer}, 0, fx)
+			p.reply(PhasePrepare, 1, Response{Held: &older, Sent: sent}, 0, fx)
+			p.reply(phaseFound, 1, Response{Held: &newer}, 0, fx)
 		},
 	} {
 		wall := func() time.Time { return time.Unix(1000, 0) }
 		key := replicasOf(1, "n1", "n2", "n3")
-		c := proposer{ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{}, deadline: Instant(time.Minute), roundTrip: time.Millisecond}
+		p := proposer{
+			ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{},
+			deadline: Instant(time.Minute), roundTrip: time.Millisecond,
+		}
 		var fx Effects
-		c.begin(0, &fx)
-		sent := c.ballot.Ballot()
-		c.reply(PhasePrepare, 0, Response{Held: &coord.Version{}, Sent: sent}, 0, &fx)
-		end(&c, sent, &fx)
+		p.begin(0, &fx)
+		sent := p.ballot.Ballot()
+		p.reply(PhasePrepare, 0, Response{Held: &coord.Version{}, Sent: sent}, 0, &fx)
+		end(&p, sent, &fx)
 		released := slices.Contains(fx.sends[:fx.n], Send{kind: coord.CallRelease, Phase: phaseRelease, Target: 0})
-		if !released || c.outgoing(phaseRelease).Ballot() != sent {
+		if !released || p.outgoing(phaseRelease).Ballot() != sent {
 			t.Errorf("%s: the ballot is not released", name)
 		}
 		fx.Reset()
-		if c.release(&fx); fx.n != 0 {
+		p.release(&fx)
+		if fx.n != 0 {
 			t.Errorf("%s: the ballot is released twice", name)
 		}
 	}

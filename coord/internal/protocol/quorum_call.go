@@ -11,36 +11,40 @@ import (
 // quorumCall asks replicas in order of preference until enough have responded: first as many replicas as are
 // needed, then one more for each failure, and one more each time that a response is late.
 type quorumCall struct {
-	tally   tally
-	asked   Set
-	absent  Set // absent are the replicas that failed without being reached, and may be asked again.
-	errs    [MaxTargets]error
-	expired bool // expired is set after the deadline. Replicas without a response then count as failed.
+	tally       tally
+	asked       Set
+	unreachable Set // unreachable are the replicas that failed without being reached, and may be asked again.
+	errs        [MaxTargets]error
+	expired     bool // expired is set after the deadline. Replicas without a response then count as failed.
 }
 
-// open prepares q to collect the quorums that need describes. Replicas that are known to be unavailable count as failed.
+// open prepares q to collect the quorums that need describes. Replicas that are known to be down count as failed.
 func (q *quorumCall) open(targets []Target, need groups) {
 	*q = quorumCall{tally: tally{groups: need}}
 	for i := range targets {
 		if targets[i].Down != nil {
 			q.fail(i, targets[i].Down)
-			q.absent = q.absent.With(i)
+			q.unreachable = q.unreachable.With(i)
 		}
 	}
 }
 
+func (q *quorumCall) markAsked(i int) { q.asked = q.asked.With(i) }
+
+// fail records that replica i has failed or refused.
 func (q *quorumCall) fail(i int, err error) {
 	q.errs[i] = err
 	q.tally.fail(i)
+	// Together, the two errors say that the call has had no effect, and that the replica may respond later.
 	if errors.Is(err, coord.ErrReplicaRejected) && errors.Is(err, coord.ErrReplicaUnavailable) {
-		q.absent = q.absent.With(i)
+		q.unreachable = q.unreachable.With(i)
 	}
 }
 
 // recoverable reports whether enough replicas could still agree if the unreachable replicas came back.
 func (q *quorumCall) recoverable() bool {
 	t := q.tally
-	t.no &^= q.absent
+	t.no &^= q.unreachable
 	return t.verdict() != lost
 }
 
@@ -48,37 +52,43 @@ func (q *quorumCall) recoverable() bool {
 func (q *quorumCall) readmit(targets []Target) Set {
 	var back Set
 	for i := range targets {
-		if q.absent.has(i) && targets[i].Down == nil {
+		if q.unreachable.has(i) && targets[i].Down == nil {
 			back = back.With(i)
 			q.errs[i] = nil
 		}
 	}
-	q.absent &^= back
+	q.unreachable &^= back
 	q.asked &^= back
 	q.tally.no &^= back
 	return back
 }
 
 // preempted reports whether a replica has rejected a ballot. busy is set if such a replica only waits for the
-// proposal of another operation. above is the timestamp that the next ballot must exceed for enough replicas to
-// accept. A single replica may demand more, because its clock was wrong.
+// proposal of another operation. above is the timestamp that the next ballot must exceed for enough replicas to accept.
 func (q *quorumCall) preempted() (preempted, busy bool, above int64) {
-	var wanted [MaxTargets]int64
+	var demanded [MaxTargets]int64
 	for i := range q.errs {
 		if rejection, ok := errors.AsType[*coord.PreemptedError](q.errs[i]); ok {
-			preempted, busy, wanted[i] = true, busy || rejection.Busy, rejection.Above
+			preempted = true
+			busy = busy || rejection.Busy
+			demanded[i] = rejection.Above
 		}
 	}
+
+	// Only the lowest demands are met, as many as each replica set lacks votes. The highest demand may be far in the
+	// future, because a single replica's clock was wrong.
 	for _, g := range q.tally.groups {
-		var of []int64
-		for i, timestamp := range wanted {
+		var demands []int64
+		for i, timestamp := range demanded {
 			if g.voters.has(i) && timestamp != 0 {
-				of = append(of, timestamp)
+				demands = append(demands, timestamp)
 			}
 		}
-		slices.Sort(of)
-		if missing := g.need - (q.tally.yes & g.voters).size(); missing > 0 && len(of) > 0 {
-			above = max(above, of[min(missing, len(of))-1])
+		slices.Sort(demands)
+
+		missing := g.need - (q.tally.yes & g.voters).size()
+		if toMeet := min(missing, len(demands)); toMeet > 0 {
+			above = max(above, demands[toMeet-1])
 		}
 	}
 	return preempted, busy, above
@@ -90,88 +100,115 @@ func (q *quorumCall) unasked() Set { return q.tally.voters() &^ q.asked &^ q.tal
 // outstanding returns the replicas that were asked and have neither agreed nor failed.
 func (q *quorumCall) outstanding() Set { return q.asked &^ q.tally.yes &^ q.tally.no }
 
-// next chooses the next replica that must be asked, and marks the replica as asked. The replica belongs to a replica
-// set (current or future) that would lack its quorum even if all asked replicas agreed.
-func (q *quorumCall) next() (int, bool) {
-	var short Set
+// askNeeded chooses the next replica that must be asked, and marks the replica as asked. The replica belongs to a
+// replica set (current or future) that would lack its quorum even if all asked replicas agreed.
+func (q *quorumCall) askNeeded() (int, bool) {
+	expected := (q.asked | q.tally.yes) &^ q.tally.no
+	var candidates Set
 	for _, g := range q.tally.groups {
-		if (g.voters & (q.asked | q.tally.yes) &^ q.tally.no).size() < g.need {
-			short |= g.voters
+		if !g.metBy(expected) {
+			candidates |= g.voters
 		}
 	}
-	return q.ask(short)
+	return q.askOneOf(candidates)
 }
 
-// spare chooses any unasked replica, and marks the replica as asked.
-func (q *quorumCall) spare() (int, bool) { return q.ask(q.tally.voters()) }
+// askAny chooses any unasked replica, and marks the replica as asked.
+func (q *quorumCall) askAny() (int, bool) { return q.askOneOf(q.tally.voters()) }
 
-// reserves returns the unasked replicas of each replica set (current or future) that still lacks its quorum.
-func (q *quorumCall) reserves() (of Set) {
+// hedgeTargets returns the unasked replicas of each replica set (current or future) that still lacks its quorum.
+func (q *quorumCall) hedgeTargets() Set {
+	var candidates Set
 	for _, g := range q.tally.groups {
-		if (g.voters & q.tally.yes).size() < g.need {
-			of |= g.voters
+		if !g.metBy(q.tally.yes) {
+			candidates |= g.voters
 		}
 	}
-	return of & q.unasked()
+	return candidates & q.unasked()
 }
 
-// hedge chooses an unasked replica of a replica set that still lacks its quorum, and marks the replica as asked.
-func (q *quorumCall) hedge() (int, bool) { return q.ask(q.reserves()) }
+// askHedge chooses an unasked replica of a replica set that still lacks its quorum, and marks the replica as asked.
+func (q *quorumCall) askHedge() (int, bool) { return q.askOneOf(q.hedgeTargets()) }
 
 // contested reports whether a replica has rejected a ballot. Unlike preempted, contested does not allocate.
 func (q *quorumCall) contested() bool {
-	for left := q.tally.no &^ q.absent; left != 0; left = left.without(left.first()) {
-		if _, ok := errors.AsType[*coord.PreemptedError](q.errs[left.first()]); ok {
+	for i := range (q.tally.no &^ q.unreachable).all() {
+		if isPreempted(q.errs[i]) {
 			return true
 		}
 	}
 	return false
 }
 
-func (q *quorumCall) ask(of Set) (int, bool) {
-	left := q.unasked() & of
+// isPreempted reports whether err is a replica's rejection because of a Paxos promise.
+func isPreempted(err error) bool {
+	_, ok := errors.AsType[*coord.PreemptedError](err)
+	return ok
+}
+
+// askOneOf chooses the most preferred unasked candidate, and marks it as asked. It reports false if there is none.
+func (q *quorumCall) askOneOf(candidates Set) (int, bool) {
+	left := q.unasked() & candidates
 	if left == 0 {
 		return 0, false
 	}
 	i := left.first()
-	q.asked = q.asked.With(i)
+	q.markAsked(i)
 	return i, true
 }
 
-var errNoResponse = errors.New("no response in time")
+var (
+	errNoResponse = errors.New("no response in time")
+	// errNotStored is the failure of a replica that acknowledges a version without holding it, or a higher one.
+	errNotStored = fmt.Errorf("%w: it returned an older version than it was given", coord.ErrReplicaUnavailable)
+)
 
-// shortfall returns the error for too few agreeing replicas. The error describes a replica set that lacks its quorum.
-func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
-	at := -1
-	for i := range q.tally.groups { // The error preferably describes a replica set that can no longer succeed.
-		g := &q.tally.groups[i]
-		switch short := (q.tally.yes & g.voters).size() < g.need; {
-		case short && (g.voters&^q.tally.no).size() < g.need:
-			at = i
-		case short && at < 0:
-			at = i
-		}
+// quorumError returns the error for too few agreeing replicas. It describes one replica set that lacks its quorum.
+func (q *quorumCall) quorumError(what string, plan *ReplicaPlan) *coord.QuorumError {
+	failed := q.failedGroup()
+	g := &q.tally.groups[failed]
+	e := &coord.QuorumError{Phase: what, Level: plan.level, Need: g.need, Have: (q.tally.yes & g.voters).size()}
+	if plan.joint() {
+		e.ReplicaSet = [...]string{"before", "after"}[failed]
 	}
-	at = max(at, 0)
-	g := &q.tally.groups[at]
-	e := &coord.QuorumError{Phase: what, Level: s.level, Need: g.need, Have: (q.tally.yes & g.voters).size()}
-	if reachable := (g.voters &^ q.tally.no).size(); q.asked&g.voters == 0 && reachable < g.need {
-		e.Have, e.Unasked = reachable, true
+
+	// If the phase gave up before asking anybody, a count of 0 responses would make the healthy replicas look down.
+	reachable := (g.voters &^ q.tally.no).size()
+	if q.asked&g.voters == 0 && reachable < g.need {
+		e.Have = reachable
+		e.Unasked = true
 	}
-	if s.joint() {
-		e.ReplicaSet = [...]string{"before", "after"}[at]
-	}
+
+	// The causes are a ring with too few nodes, failures, and silence. Silence is a cause only after the deadline.
 	if members := g.voters.size(); members < g.need {
-		e.Add("ring", fmt.Errorf("only %d of %d replicas exist", members, s.rf))
+		e.Add("ring", fmt.Errorf("only %d of %d replicas exist", members, plan.rf))
 	}
-	for i := range s.Targets {
-		switch {
-		case !g.voters.has(i):
-		case q.errs[i] != nil:
-			e.Add(s.Targets[i].Node, q.errs[i])
-		case q.expired && !q.tally.yes.has(i) && q.asked.has(i):
-			e.Add(s.Targets[i].Node, errNoResponse)
+	for i := range plan.Targets {
+		if !g.voters.has(i) {
+			continue
+		}
+		silent := q.asked.has(i) && !q.tally.yes.has(i)
+		if q.errs[i] != nil {
+			e.Add(plan.Targets[i].Node, q.errs[i])
+		} else if silent && q.expired {
+			e.Add(plan.Targets[i].Node, errNoResponse)
 		}
 	}
 	return e
+}
+
+// failedGroup returns the index of a replica set that lacks its quorum, or 0 if there is none. It prefers a set that
+// can no longer succeed to one that still waits for responses.
+func (q *quorumCall) failedGroup() int {
+	failed := -1
+	for i, g := range q.tally.groups {
+		if g.metBy(q.tally.yes) {
+			continue
+		}
+		canSucceed := g.metBy(g.voters &^ q.tally.no)
+		if !canSucceed || failed < 0 {
+			failed = i
+		}
+	}
+	return max(failed, 0)
 }

@@ -18,46 +18,57 @@ import (
 type Read struct {
 	ReplicaPlan
 	hlc      *HLC
-	mode     ReadMode
-	wall     time.Time // wall is the time against which the read checks expiry, usually when the read began.
-	stage    readStage
-	began    Instant // began is when the read began, or last restarted.
-	deadline Instant
-	hedgeAt  Instant
 	hedges   *hedgeBudget
-	overdue  bool // overdue lets the next hedged call ignore the limit on hedges, as a replica is silent.
-	// giveUp limits how long a phase of the read waits for silent replicas while a quorum is lacking. linger limits how
-	// long a phase that has its quorum waits for the remaining replicas.
-	giveUp, linger countdown
-	stragglers     Set // stragglers are the replicas that the read has stopped waiting for after having a quorum.
-	// awaitRepair delays the response until all stale replicas that were found are repaired, instead of a majority.
+	deadline Instant
+	wall     time.Time // wall is the time against which the read checks expiry, usually when the read began.
+
+	// ReadOptions describes these fields.
+	mode        ReadMode
 	awaitRepair bool
-	// transfer receives the version found, for a backup or a watch, and may supply a version to import. It may be nil.
-	transfer *Transfer
-	headOnly bool
-	hurried  bool // hurried is set once the import of a backup version stops waiting for replicas beyond a quorum.
+	transfer    *Transfer
+	headOnly    bool
 
-	asks   quorumCall
-	heads  [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.
-	valued Set                    // valued are the replicas that were asked for the value, and have not failed.
-	best   coord.Version          // best is the highest version found. best.Value is valid only if r.value is set.
-	value  bool                   // value is set if the read has the value of the highest version (r.best), or needs to fetch none.
-	// passedOver is set if a replica reported a higher version after the read had settled on the one to return (r.best).
-	passedOver     bool
-	undecided      int64          // undecided is the highest Paxos ballot timestamp that a replica promised to an unfinished change.
-	oldestPriority coord.Priority // oldestPriority is the claim on the key (coord.Priority) of the oldest waiting request.
-
-	fetches   quorumCall // fetches tracks the replicas that were asked for the highest version's value.
-	repairs   quorumCall // repairs tracks the replicas that the highest version was written back to.
-	sentLower Set        // sentLower are the replicas that were repaired before a still higher version was found.
-	conflict  conflict
-	pending   int          // pending counts the read's calls to replicas that are in flight, except those of Paxos rounds.
+	readPass
 	rereads   int          // rereads counts the restarts after a Paxos promise had blocked the write-back.
 	preempted coord.Ballot // preempted is the last version whose write-back a Paxos promise has blocked.
 	proposer  *proposer    // proposer is nil unless the read continues with rounds of Paxos.
 
 	result coord.ReadResult
 	err    error
+}
+
+// readPass is the state of one pass through the stages of a read. A read that begins again, for a newer ring or after
+// a rejected write-back, replaces it whole.
+type readPass struct {
+	stage    readStage
+	began    Instant
+	inFlight int // inFlight counts the calls to replicas that have not returned, except those of Paxos rounds.
+
+	readTimers
+	stragglers     Set  // stragglers are the replicas that the read has stopped waiting for after having a quorum.
+	quorumSuffices bool // quorumSuffices is set once an import stops waiting for the versions of further replicas.
+
+	asks          quorumCall // asks tracks the replicas that were asked which version they hold.
+	fetches       quorumCall // fetches tracks the replicas that were asked for the highest version's value.
+	repairs       quorumCall // repairs tracks the replicas that the highest version was written back to.
+	askedForValue Set        // askedForValue are the replicas whose response includes the value.
+	sentLower     Set        // sentLower are the replicas that were repaired before a still higher version was found.
+
+	// These fields sum up what the replicas have returned.
+	heads          [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.
+	best           coord.Version          // best is the highest version found.
+	hasValue       bool                   // hasValue is set if best includes its value, or has none to fetch.
+	sawHigherLate  bool                   // sawHigherLate is set if a version above best came too late to be returned.
+	undecided      int64                  // undecided is the highest timestamp promised to an unfinished change.
+	oldestPriority coord.Priority         // oldestPriority is the oldest waiting request's claim on the key.
+	conflict       conflict
+}
+
+// readTimers are the timers of one stage of a read.
+type readTimers struct {
+	hedging hedgeTimer
+	giveUp  countdown // giveUp limits the wait for silent replicas while the stage lacks its quorum.
+	linger  countdown // linger limits the wait for the remaining replicas once the stage has its quorum.
 }
 
 type readStage uint8
@@ -85,12 +96,20 @@ type ReadOptions struct {
 	At time.Time
 }
 
-// Prepare sets up a zero Read whose ReplicaPlan is filled in. Values that have expired at the time wall count as absent.
+// Prepare sets up a zero Read whose ReplicaPlan is filled in. Values that are expired at the time wall count as absent.
 func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, options ReadOptions) {
 	env.hedges.earn()
-	r.hlc, r.hedges, r.deadline, r.wall = env.hlc, env.hedges, deadline, wall
-	r.mode, r.awaitRepair, r.transfer = options.Mode, options.AwaitRepair, options.Transfer
-	r.headOnly, r.priority, r.priorityFor = options.HeadOnly, options.Priority, options.PriorityFor
+	r.hlc = env.hlc
+	r.hedges = env.hedges
+	r.deadline = deadline
+	r.wall = wall
+
+	r.mode = options.Mode
+	r.awaitRepair = options.AwaitRepair
+	r.transfer = options.Transfer
+	r.headOnly = options.HeadOnly
+	r.priority = options.Priority
+	r.priorityFor = options.PriorityFor
 	if !options.At.IsZero() {
 		r.wall = options.At
 	}
@@ -106,19 +125,24 @@ func (r *Read) Decided() (version, winner, loser coord.Head) {
 
 // Start implements Machine.
 func (r *Read) Start(now Instant, fx *Effects) {
-	r.asks.open(r.Targets, r.at(r.level))
-	r.fetches.open(r.Targets, groups{{voters: FirstN(len(r.Targets)), need: 1}})
-	r.repairs.open(r.Targets, r.at(coord.Quorum))
+	r.asks.open(r.Targets, r.quorums(r.level))
+	r.fetches.open(r.Targets, r.anyReplica())
+	r.repairs.open(r.Targets, r.quorums(coord.Quorum))
 	if r.mode == ModeCopy {
-		old, next := &r.sets[0], &r.sets[1]
-		r.asks.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
-		// The replicas from before the migration vote on the write-back too, as one may have promised a higher ballot.
-		r.repairs.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
+		// To find every committed version, a copy needs only enough current replicas to intersect every quorum.
+		// Those vote on the write-back too, as one may have promised a higher ballot.
+		current := &r.sets[0]
+		future := &r.sets[1]
+		need := groups{{current.members, current.fence}, {future.members, future.quorum}}
+		r.asks.open(r.Targets, need)
+		r.repairs.open(r.Targets, need)
 	}
-	r.began, r.hedgeAt = now, now.Add(r.hedgeAfter)
-	r.value = true // No version has been found yet, so there is no value to fetch.
+
+	r.began = now
+	r.hedging.at = now.Add(r.hedgeAfter)
+	r.hasValue = true // No version has been found yet, so there is no value to fetch.
 	if r.restores() {
-		// The version from the backup is treated like a version that a replica returned.
+		// The version from the backup is treated like a version that a replica returned, so the write-back imports it.
 		r.best = *r.transfer.Restored
 	}
 	r.ask(now, fx)
@@ -129,22 +153,18 @@ func (r *Read) Start(now Instant, fx *Effects) {
 func (r *Read) Restart(now Instant, fx *Effects) {
 	switch r.stage {
 	case readResponded:
-		return
 	case readContending:
 		r.proposer.restart(now, fx)
-		r.conclude(fx)
-		return
+		r.concludePaxos(fx)
+	default:
+		r.readPass = readPass{}
+		r.Start(now, fx)
 	}
-	*r = Read{ReplicaPlan: r.ReplicaPlan, hlc: r.hlc, mode: r.mode,
-		wall: r.wall, deadline: r.deadline, hedges: r.hedges,
-		awaitRepair: r.awaitRepair, transfer: r.transfer, headOnly: r.headOnly,
-		rereads: r.rereads, preempted: r.preempted}
-	r.Start(now, fx)
 }
 
-func (r *Read) call(kind coord.CallKind, intent coord.Intent, p Phase, target int, fx *Effects) {
-	r.pending++
-	fx.call(kind, intent, p, target)
+func (r *Read) call(kind coord.CallKind, intent coord.Intent, phase Phase, target int, fx *Effects) {
+	r.inFlight++
+	fx.call(kind, intent, phase, target)
 }
 
 // poll continues after a wait for unreachable replicas, which may be back.
@@ -152,7 +172,7 @@ func (r *Read) poll(now Instant, fx *Effects) {
 	r.asks.readmit(r.Targets)
 	r.fetches.readmit(r.Targets)
 	r.repairs.readmit(r.Targets)
-	r.hedgeAt = now.Add(r.hedgeAfter)
+	r.hedging.at = now.Add(r.hedgeAfter)
 	switch r.stage {
 	case readAsking:
 		r.ask(now, fx)
@@ -163,106 +183,153 @@ func (r *Read) poll(now Instant, fx *Effects) {
 	}
 }
 
+// ask asks as many replicas for their versions as the read still needs. If too few are left, the read waits or fails.
 func (r *Read) ask(now Instant, fx *Effects) {
 	if r.asks.tally.verdict() == lost {
-		if !r.awaitsReplicas(&r.asks, now) {
-			r.fail(r.asks.shortfall("read", &r.ReplicaPlan), fx)
-		}
+		r.waitOrFail(&r.asks, "read", now, fx)
 		return
 	}
+
 	for {
-		i, ok := r.asks.next()
+		i, ok := r.asks.askNeeded()
 		if !ok && r.mode != ModeRead {
-			i, ok = r.asks.spare()
+			// A copy, repair or restore brings every replica up to date, and so asks beyond the quorum.
+			i, ok = r.asks.askAny()
 		}
 		if !ok {
 			return
 		}
-		if r.valued == 0 && !r.restores() && !r.headOnly {
-			r.valued = r.valued.With(i)
-			r.call(coord.CallRead, 0, phaseRead, i, fx)
+
+		// Replicas mostly agree, so one copy of the value is enough. A restore brings its own value.
+		needsValue := r.askedForValue == 0 && !r.restores() && !r.headOnly
+		if needsValue {
+			r.askValue(i, fx)
 		} else {
 			r.call(coord.CallHead, 0, phaseRead, i, fx)
 		}
 	}
 }
 
+// askValue asks replica i for its version, including the value.
+func (r *Read) askValue(i int, fx *Effects) {
+	r.asks.markAsked(i)
+	r.askedForValue = r.askedForValue.With(i)
+	r.call(coord.CallRead, 0, phaseRead, i, fx)
+}
+
+// waitOrFail handles a phase q that has too few replicas left. The read fails, unless it can wait for their return.
+func (r *Read) waitOrFail(q *quorumCall, what string, now Instant, fx *Effects) {
+	waiting := r.awaitReplicas(q, now)
+	if !waiting {
+		r.fail(q.quorumError(what, &r.ReplicaPlan), fx)
+	}
+}
+
 // Reply implements Machine.
-func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
-	if p >= PhasePrepare {
-		r.proposer.reply(p, i, a, now, fx)
-		r.conclude(fx)
+func (r *Read) Reply(phase Phase, i int, resp Response, now Instant, fx *Effects) {
+	if phase.isPaxos() {
+		r.proposer.reply(phase, i, resp, now, fx)
+		r.concludePaxos(fx)
 		// Replicas that missed the result of the read's Paxos rounds get hints, even if they fail after the response.
 		if r.proposer.stage == proposerEnded {
 			r.proposer.hint(fx)
 		}
 		return
 	}
-	r.pending--
-	held, err := a.Held, a.Err
-	if err == nil && held.Compare(&r.heads[i]) > 0 {
-		r.heads[i] = held.Head
+
+	// Every response shows what the replica holds. Responses can overtake each other, so only the highest counts.
+	r.inFlight--
+	if resp.Err == nil && resp.Held.Compare(&r.heads[i]) > 0 {
+		r.heads[i] = resp.Held.Head
 	}
-	switch p {
+
+	switch phase {
 	case phaseRead:
-		if err == nil {
-			r.undecided, r.oldestPriority = max(r.undecided, a.Undecided), r.oldestPriority.Older(a.Priority)
+		if resp.Err != nil {
+			r.askFailed(i, resp.Err, now, fx)
+		} else {
+			r.askReply(i, &resp, now, fx)
 		}
-		r.readReply(i, held, err, now, fx)
 	case phaseFetch:
-		r.fetchReply(i, held, err, now, fx)
+		r.fetchReply(i, resp.Held, resp.Err, now, fx)
 	case PhaseRepair:
-		r.repairReply(i, err, now, fx)
+		r.repairReply(i, resp.Err, now, fx)
 	}
 }
 
-func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
-	if err != nil {
-		r.asks.fail(i, err)
-		r.valued = r.valued.without(i)
-		if r.stage == readAsking {
-			r.ask(now, fx)
-			r.settleOnce(now, fx)
-		}
-		r.checkBackground(fx)
-		return
+// askFailed processes the failure of replica i to report its version.
+func (r *Read) askFailed(i int, err error, now Instant, fx *Effects) {
+	r.asks.fail(i, err)
+	r.askedForValue = r.askedForValue.without(i) // The next replica is asked for the value instead.
+	if r.stage == readAsking {
+		r.ask(now, fx)
+		r.settleIfReady(now, fx) // The read may have its quorum, and have waited only for this replica.
 	}
+	r.repairInBackground(fx)
+}
+
+// askReply processes the version that replica i reports. The read may have moved on without that replica.
+func (r *Read) askReply(i int, resp *Response, now Instant, fx *Effects) {
+	held := resp.Held
 	r.asks.tally.ack(i)
+	r.undecided = max(r.undecided, resp.Undecided)
+	r.oldestPriority = r.oldestPriority.Older(resp.Priority)
+
 	switch r.stage {
 	case readAsking:
-		r.meet(i, held)
-		r.settleOnce(now, fx)
+		r.observe(i, held)
+		r.settleIfReady(now, fx)
+
 	case readFetching:
 		// A late reply with the value of the highest version found, or of a higher one, ends the wait for that value.
-		if r.valued.has(i) && held.Compare(&r.best.Head) >= 0 {
-			r.meet(i, held)
+		if r.askedForValue.has(i) && held.Compare(&r.best.Head) >= 0 {
+			r.observe(i, held)
 			r.settle(now, fx)
 			return
 		}
-		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
-		// The read soon asks another replica for the value, in case the replica that it is fetching from is silent.
-		r.hedgeAt = min(r.hedgeAt, nextHedge(now, r.hedgeAfter))
+		r.observeLate(held)
+		// The replica that the read is fetching from may be silent, and this response may offer a way around it.
+		r.hedging.at = min(r.hedging.at, nextHedge(now, r.hedgeAfter))
+
 	case readWritingBack:
-		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
-		if r.mode != ModeRead { // A read that copies, repairs or restores a key also repairs replicas that respond late.
+		// The acknowledgements so far are for r.best, so the read must not switch to a higher version now.
+		r.observeLate(held)
+		// A copy, repair or restore also repairs the replicas that its quorum does not need.
+		if r.mode != ModeRead {
 			r.repairStale(fx)
 		}
+
 	case readResponded:
-		r.meet(i, held)
-		r.checkBackground(fx)
+		r.observe(i, held)
+		r.repairInBackground(fx)
 	}
 }
 
-// meet records a version that replica i holds. The version includes the value if the replica was asked for the value.
-func (r *Read) meet(i int, held *coord.Version) {
+// observe records a version that replica i holds. The version includes the value if the replica was asked for it.
+func (r *Read) observe(i int, held *coord.Version) {
 	r.conflict.note(&r.best.Head, &held.Head)
-	full := r.valued.has(i) || held.Tombstone || held.Stripped
-	switch order := held.Compare(&r.best.Head); {
+
+	hasValue := r.askedForValue.has(i) || held.Tombstone || held.Stripped
+	order := held.Compare(&r.best.Head)
+	switch {
 	case order > 0:
-		r.best, r.value, r.sentLower = *held, full, r.repairs.asked
-	case order == 0 && (held.Stripped || full && !r.value):
-		r.best.TakeValue(held)
-		r.value = true
+		r.best = *held
+		r.hasValue = hasValue
+		r.sentLower = r.repairs.asked // The repairs so far must not count towards committing this version.
+	case order == 0:
+		// A stripped copy shows that the value has expired, and so takes precedence over a copy that has the bytes.
+		if held.Stripped || (hasValue && !r.hasValue) {
+			r.best.TakeValue(held)
+			r.hasValue = true
+		}
+	}
+}
+
+// observeLate records a version that comes too late to be returned. If it is higher, the read is not
+// Transfer.Complete, so that a watch keeps looking for that version.
+func (r *Read) observeLate(held *coord.Version) {
+	if held.Compare(&r.best.Head) > 0 {
+		r.sawHigherLate = true
 	}
 }
 
@@ -280,84 +347,103 @@ func (r *Read) holders() Set {
 // stale returns the replicas that responded with less than the highest version found.
 func (r *Read) stale() Set { return r.asks.tally.yes &^ r.holders() }
 
-// settleOnce calls settle as soon as enough replicas have responded for the consistency level. A read that copies,
+// settleIfReady calls settle as soon as enough replicas have responded for the consistency level. A read that copies,
 // repairs or restores (see ReadMode) first waits for the other replicas.
-func (r *Read) settleOnce(now Instant, fx *Effects) {
+func (r *Read) settleIfReady(now Instant, fx *Effects) {
 	if r.stage != readAsking || r.asks.tally.verdict() != won {
 		return
 	}
-	if r.mode != ModeRead && !r.hurried && r.lingers(r.asks.outstanding(), now) {
-		return
+	if r.mode != ModeRead && !r.quorumSuffices {
+		waiting := r.awaitStragglers(r.asks.outstanding(), now)
+		if waiting {
+			return
+		}
 	}
 	r.settle(now, fx)
 }
 
 // settle responds, fetches the value, writes back or starts Paxos, once enough replicas have reported their versions.
 func (r *Read) settle(now Instant, fx *Effects) {
-	if !r.best.Exists() {
+	// An expiry that is in doubt takes a proposal, which needs the value even if the caller does not.
+	headSuffices := r.restores() || (r.headOnly && !r.mayBeExtended())
+
+	switch {
+	case !r.best.Exists():
+		// There is nothing to fetch or write back. A single replica may just have missed the key, and need a repair.
 		r.respond(fx)
 		if r.level == coord.One {
 			r.askRest(fx)
 		}
-		return
-	}
-	if r.supersedes(&r.best.Head) {
-		// The replicas hold an older change than the imported one, but under a higher ballot, so the import needs Paxos.
-		r.compete(0, now, fx)
-		return
-	}
-	if (r.restores() || r.headOnly && !r.mayBeExtended()) && r.stale() == 0 {
-		// Enough replicas hold the highest version found (r.best) or a higher version, and the value is not needed.
+
+	case r.supersedes(&r.best.Head):
+		// The replicas hold an older change than the imported one, but under a higher ballot. A write-back would lose.
+		r.beginPaxos(0, now, fx)
+
+	case headSuffices && r.stale() == 0:
+		// Neither the caller nor a stale replica needs the value.
 		r.respond(fx)
-		return
-	}
-	if !r.value {
+
+	case !r.hasValue:
 		r.enter(readFetching, now)
 		r.fetch(now, fx)
-		return
-	}
-	if r.level == coord.One {
+
+	case r.level == coord.One:
+		// This level may return an uncommitted version, so repairs can follow the response.
 		r.respond(fx)
 		r.askRest(fx)
-		return
-	}
-	if r.mayBeExtended() {
-		r.compete(0, now, fx)
-		return
-	}
-	if r.stale() == 0 {
+
+	case r.mayBeExtended():
+		// If the read reported the expiry now, an unfinished update could bring the value back afterwards.
+		r.beginPaxos(0, now, fx)
+
+	case r.stale() == 0:
 		// No write-back is needed: the replicas that responded are a majority, and all hold the highest version.
 		r.respond(fx)
-		return
+
+	default:
+		// The version may be on a minority. If the read returned it now, a later read could return an older one.
+		r.enter(readWritingBack, now)
+		r.repairs.tally.yes = r.holders()
+		r.writeBack(now, fx)
 	}
-	r.enter(readWritingBack, now)
-	r.repairs.tally.yes = r.holders()
-	r.writeBack(now, fx)
 }
 
 // enter moves the read's state machine to a stage, and resets the timers for hedges and waits.
 func (r *Read) enter(stage readStage, now Instant) {
-	r.stage, r.giveUp, r.linger = stage, 0, 0
-	r.hedgeAt = nextHedge(now, r.hedgeAfter)
-	r.overdue = true
+	r.stage = stage
+	r.readTimers = readTimers{hedging: hedgeTimer{at: nextHedge(now, r.hedgeAfter), exempt: true}}
 }
 
 // fetch asks one replica that holds the highest version found for that version's value.
 func (r *Read) fetch(now Instant, fx *Effects) {
-	candidates := r.holders() &^ r.fetches.asked &^ r.fetches.tally.no
-	if candidates == 0 {
-		outstanding := r.fetches.asked&^r.fetches.tally.no != 0
-		if !outstanding && !(r.holders()&r.fetches.absent != 0 && r.retry.lasts(now)) {
-			r.fail(r.fetches.shortfall("read", &r.ReplicaPlan), fx)
-		}
+	if unasked := r.unaskedHolders(); unasked != 0 {
+		r.fetchFrom(unasked.first(), fx)
 		return
 	}
-	i := candidates.first()
-	r.fetches.asked = r.fetches.asked.With(i)
-	r.valued = r.valued.With(i)
+	if r.fetches.outstanding() != 0 {
+		return // An earlier fetch may still bring the value.
+	}
+
+	// Every holder has failed. One that was only unreachable may be restarting.
+	if r.holders()&r.fetches.unreachable != 0 {
+		waiting := r.retry.schedulePoll(now)
+		if waiting {
+			return
+		}
+	}
+	r.fail(r.fetches.quorumError("read", &r.ReplicaPlan), fx)
+}
+
+// unaskedHolders returns the holders that may still be asked for the value.
+func (r *Read) unaskedHolders() Set { return r.holders() &^ r.fetches.asked &^ r.fetches.tally.no }
+
+func (r *Read) fetchFrom(i int, fx *Effects) {
+	r.fetches.markAsked(i)
+	r.askedForValue = r.askedForValue.With(i)
 	r.call(coord.CallRead, 0, phaseFetch, i, fx)
 }
 
+// fetchReply processes replica i's response to a fetch. The replica may have received a higher version meanwhile.
 func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
 	if err == nil && held.Compare(&r.best.Head) < 0 {
 		err = fmt.Errorf("%w: it responded with an older version than before", coord.ErrReplicaUnavailable)
@@ -369,19 +455,21 @@ func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx
 		}
 		return
 	}
+
 	switch r.stage {
 	case readFetching:
-		r.meet(i, held)
+		r.observe(i, held)
 		r.settle(now, fx)
 	case readResponded:
-		r.meet(i, held)
+		// Only the repair in the background still needs the value.
+		r.observe(i, held)
 		r.repairStale(fx)
 	}
 }
 
-func (r *Read) outgoing(p Phase) *coord.Version {
-	if p >= PhasePrepare {
-		return r.proposer.outgoing(p)
+func (r *Read) outgoing(phase Phase) *coord.Version {
+	if phase.isPaxos() {
+		return r.proposer.outgoing(phase)
 	}
 	return &r.best
 }
@@ -392,19 +480,24 @@ func (r *Read) Responded() bool { return r.stage == readResponded }
 // Cancel implements Machine.
 func (r *Read) Cancel(err error, fx *Effects) { r.fail(err, fx) }
 
+// respond returns the highest version found to the caller.
 func (r *Read) respond(fx *Effects) {
 	if r.transfer != nil {
 		r.fillTransfer()
 	}
+
+	// A transaction needs the last change, the lock and the claim even of a key that has no value.
+	r.result = coord.ReadResult{Change: r.best.Change(), Lock: r.best.Lock, Priority: r.oldestPriority, Now: r.wall}
 	if r.best.Live(r.wall) {
-		r.result = coord.ReadResult{
-			Value: r.best.Value, Type: r.best.Type, Clock: r.best.Clock, Change: r.best.Change(),
-			Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall,
-		}
+		r.result.Value = r.best.Value
+		r.result.Type = r.best.Type
+		r.result.Clock = r.best.Clock
+		r.result.Expires = r.best.Expires
+		r.result.UpdatedAt = r.best.UpdatedAt()
 	} else {
-		r.result, r.err = coord.ReadResult{Change: r.best.Change(), Now: r.wall}, coord.ErrKeyNotFound
+		r.err = coord.ErrKeyNotFound
 	}
-	r.result.Lock, r.result.Priority = r.best.Lock, r.oldestPriority
+
 	r.stage = readResponded
 	fx.Respond = true
 }
@@ -418,7 +511,7 @@ func (r *Read) fail(err error, fx *Effects) {
 // askRest asks the remaining replicas after a read at level coord.One has responded, in order to find stale replicas.
 func (r *Read) askRest(fx *Effects) {
 	for {
-		i, ok := r.asks.spare()
+		i, ok := r.asks.askAny()
 		if !ok {
 			return
 		}
@@ -428,10 +521,9 @@ func (r *Read) askRest(fx *Effects) {
 
 // WakeAt implements Machine.
 func (r *Read) WakeAt() Instant {
-	if r.stage == readResponded {
-		return Never
-	}
 	switch {
+	case r.stage == readResponded:
+		return Never
 	case r.stage == readContending:
 		return r.proposer.wakeAt()
 	case r.outdated:
@@ -439,7 +531,7 @@ func (r *Read) WakeAt() Instant {
 	case r.retry.waits():
 		return min(r.deadline, r.retry.pollAt)
 	}
-	return min(r.deadline, r.hedgeAt, r.giveUp.end(), r.linger.end())
+	return min(r.deadline, r.hedging.at, r.giveUp.end(), r.linger.end())
 }
 
 // Wake implements Machine.
@@ -448,33 +540,38 @@ func (r *Read) Wake(now Instant, fx *Effects) {
 	case r.stage == readResponded:
 	case r.stage == readContending:
 		r.proposer.wake(now, fx)
-		r.conclude(fx)
+		r.concludePaxos(fx)
 	case now >= r.deadline:
 		r.expire(fx)
 	case r.outdated: // A replica knows a newer ring, so the read does nothing until it is restarted with that ring.
 	case r.retry.waits():
-		if r.retry.polls(now) {
+		if now >= r.retry.pollAt {
+			r.retry.endPause()
 			r.poll(now, fx)
 		}
-	case now >= r.hedgeAt:
+	case now >= r.hedging.at:
 		r.hedge(now, fx)
 	case now >= min(r.giveUp.end(), r.linger.end()):
 		r.stopWaiting(now, fx)
 	}
 }
 
+// expire ends the read at its deadline.
 func (r *Read) expire(fx *Effects) {
-	r.asks.expired, r.fetches.expired, r.repairs.expired = true, true, true
+	r.asks.expired = true
+	r.fetches.expired = true
+	r.repairs.expired = true
+
 	switch r.stage {
 	case readAsking:
-		r.fail(r.asks.shortfall("read", &r.ReplicaPlan), fx)
+		r.fail(r.asks.quorumError("read", &r.ReplicaPlan), fx)
 	case readFetching:
-		r.fail(r.fetches.shortfall("read", &r.ReplicaPlan), fx)
+		r.fail(r.fetches.quorumError("read", &r.ReplicaPlan), fx)
 	case readWritingBack:
 		if r.repairs.tally.verdict() == won {
 			r.respond(fx) // The read has its quorum, and was waiting only to repair further replicas.
 			return
 		}
-		r.fail(r.repairs.shortfall("write back for read", &r.ReplicaPlan), fx)
+		r.fail(r.repairs.quorumError("write back for read", &r.ReplicaPlan), fx)
 	}
 }

@@ -5,7 +5,8 @@ import "github.com/pairdb/coordinator/coord"
 // Transfer lets a backup or a watch receive the whole version that a Read has found, or pass in a version to import.
 type Transfer struct {
 	Restored *coord.Version // Restored is the version to import from a backup, or nil.
-	// Undecided is set if Restored may never have taken effect. Like a delayed write, Restored then yields to higher ballots.
+	// Undecided is set if Restored may never have taken effect. Like a delayed write, Restored then yields to higher
+	// ballots.
 	Undecided bool
 	// Awaited marks a read that a client waits for, such as a watch's. In any ReadMode, such a read settles an expiry,
 	// and may write back into the disk space that a full replica keeps free (see reserveFor).
@@ -20,8 +21,9 @@ type Transfer struct {
 // fillTransfer copies the outcome of the read into r.transfer, when the read responds.
 func (r *Read) fillTransfer() {
 	t := r.transfer
-	t.Version, t.Sent = r.best, r.repairs.asked != 0 || r.proposer != nil
-	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets)) && !r.passedOver
+	t.Version = r.best
+	t.Sent = r.repairs.asked != 0 || r.proposer != nil
+	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets)) && !r.sawHigherLate
 	// A read that has run Paxos never reports stale replicas, because hints bring those replicas up to date.
 	t.Stale = r.best.Exists() && r.proposer == nil && r.stale() != 0
 }
@@ -31,10 +33,15 @@ func (r *Read) restores() bool { return r.transfer != nil && r.transfer.Restored
 
 // supersedes reports whether the read imports, from a backup, a change that is later than the change in h.
 func (r *Read) supersedes(h *coord.Head) bool {
-	if r.restores() && r.transfer.Undecided {
+	if !r.restores() {
+		return false
+	}
+	// A version that may never have taken effect must not replace what was committed under a higher ballot.
+	if r.transfer.Undecided {
 		return h.Compare(&r.transfer.Restored.Head) < 0
 	}
-	return r.restores() && h.Origin() < r.transfer.Restored.Origin()
+	// Ballots do not order changes, because an old change gets a higher ballot whenever it is proposed again.
+	return h.Origin() < r.transfer.Restored.Origin()
 }
 
 // ReadMode says whether a read also copies the key to new replicas, repairs all replicas, or imports from a backup.

@@ -1,17 +1,13 @@
 package protocol
 
-import (
-	"errors"
-
-	"github.com/pairdb/coordinator/coord"
-)
+import "github.com/pairdb/coordinator/coord"
 
 // writeBack sends the highest version found to the stale replicas, and also to further replicas if a majority needs
 // more. The read responds when a majority holds the version.
 func (r *Read) writeBack(now Instant, fx *Effects) {
 	r.repairStale(fx)
 	for {
-		i, ok := r.repairs.next()
+		i, ok := r.repairs.askNeeded()
 		if !ok {
 			break
 		}
@@ -20,18 +16,22 @@ func (r *Read) writeBack(now Instant, fx *Effects) {
 	r.decideWriteBack(now, fx)
 }
 
+// repairStale sends the highest version found to each stale replica that has neither had a repair nor failed.
 func (r *Read) repairStale(fx *Effects) {
-	for left := r.stale() &^ r.repairs.asked &^ r.repairs.tally.no; left != 0; left = left.without(left.first()) {
-		r.repair(left.first(), fx)
+	unrepaired := r.stale() &^ r.repairs.asked &^ r.repairs.tally.no
+	for i := range unrepaired.all() {
+		r.repair(i, fx)
 	}
 }
 
+// repair sends the highest version found to replica i.
 func (r *Read) repair(i int, fx *Effects) {
+	// IntentRepair overrides Paxos promises. With an uncommitted version, it could spread a proposal that has lost.
 	intent := coord.IntentPropose
 	if r.committed() {
 		intent = coord.IntentRepair
 	}
-	r.repairs.asked = r.repairs.asked.With(i)
+	r.repairs.markAsked(i)
 	r.call(coord.CallApply, intent, PhaseRepair, i, fx)
 }
 
@@ -41,36 +41,50 @@ func (r *Read) repairReply(i int, err error, now Instant, fx *Effects) {
 	} else {
 		r.repairs.tally.ack(i)
 	}
-	r.insist(fx)
+	r.retryPreemptedRepairs(fx)
 	if r.stage == readWritingBack {
 		r.writeBack(now, fx)
 	}
 }
 
+// decideWriteBack ends the write-back if its votes allow that, or if the remaining votes are not worth the wait.
 func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 	switch r.repairs.tally.verdict() {
 	case pending:
 		if !r.repairs.contested() {
-			r.giveUp = 0
-		} else if !r.giveUp.lasts(now, preemptedWait) {
-			r.contend(now, fx)
-		}
-	case won:
-		r.giveUp = 0
-		if !r.awaitRepair || !r.lingers(r.repairs.outstanding(), now) {
-			r.respond(fx)
-		}
-	case lost:
-		if r.contend(now, fx) || r.awaitsReplicas(&r.repairs, now) {
+			r.giveUp = 0 // Any earlier rejection has been overcome.
 			return
 		}
-		r.fail(r.repairs.shortfall("write back for read", &r.ReplicaPlan), fx)
+		// After a rejection for a Paxos promise, the quorum may depend on a silent replica, so the wait is limited.
+		waiting := r.giveUp.run(now, preemptedWait)
+		if !waiting {
+			_, _, above := r.repairs.preempted()
+			r.contend(above, now, fx)
+		}
+
+	case won:
+		r.giveUp = 0
+		if r.awaitRepair { // The caller wants all stale replicas repaired, not only a majority.
+			waiting := r.awaitStragglers(r.repairs.outstanding(), now)
+			if waiting {
+				return
+			}
+		}
+		r.respond(fx)
+
+	case lost:
+		// A replica that rejects because of a promise is healthy, so the read can still succeed.
+		if preempted, _, above := r.repairs.preempted(); preempted {
+			r.contend(above, now, fx)
+			return
+		}
+		r.waitOrFail(&r.repairs, "write back for read", now, fx)
 	}
 }
 
 // committed reports whether so many replicas hold exactly r.best, the highest version found, that it cannot be lost.
 func (r *Read) committed() bool {
-	t := tally{groups: r.at(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked &^ r.sentLower}
+	t := tally{groups: r.quorums(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked &^ r.sentLower}
 	if r.mode == ModeCopy {
 		// Until the topology change ends, every Paxos prepare asks a quorum of the old replicas, and so finds r.best.
 		t.groups = groups{{r.sets[0].members, r.sets[0].fence}}
@@ -83,61 +97,72 @@ func (r *Read) committed() bool {
 	return t.verdict() == won
 }
 
-// insist repeats the write-back on replicas that rejected it for a Paxos promise, once the version is known committed.
-func (r *Read) insist(fx *Effects) {
+// retryPreemptedRepairs repeats the write-back on replicas that rejected it for a Paxos promise, once the version is
+// known to be committed. A committed version overrides promises.
+func (r *Read) retryPreemptedRepairs(fx *Effects) {
 	for i := range r.Targets {
-		preempted := (*coord.PreemptedError)(nil)
-		if r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &preempted) && r.committed() {
-			r.repairs.tally.no, r.repairs.errs[i] = r.repairs.tally.no.without(i), nil
+		rejected := r.repairs.tally.no.has(i) && isPreempted(r.repairs.errs[i])
+		if rejected && r.committed() {
+			r.repairs.tally.no = r.repairs.tally.no.without(i)
+			r.repairs.errs[i] = nil
 			r.repair(i, fx)
 		}
 	}
 }
 
 const (
-	// maxRereads is how often a read begins again after a Paxos promise has blocked its write-back, before it runs Paxos.
+	// maxRereads is how often a read begins again after a promise has blocked its write-back, before it runs Paxos.
 	maxRereads = 3
 	// rereadReserve keeps time for Paxos: a read whose write-back was rejected begins again only if this many
 	// attempts, each as long as the last, fit into the remaining time.
 	rereadReserve = 16
 )
 
-// mayReread reports whether a read whose write-back a Paxos promise has blocked may begin again. Only ModeRead may,
-// because the other modes must commit the version that was found. If a read finds the same version twice, nobody else
-// is about to commit that version.
+// mayReread reports whether a read whose write-back a Paxos promise has blocked may begin again.
 func (r *Read) mayReread(now Instant) bool {
-	return r.mode == ModeRead && r.pending == 0 && r.best.Ballot() != r.preempted &&
-		r.rereads < maxRereads && rereadReserve*(now-r.began) < r.deadline-now
+	switch {
+	case r.mode != ModeRead:
+		return false // The other modes must commit the version that was found.
+	case r.inFlight != 0:
+		return false // A late response would be taken for the response to a new call.
+	case r.best.Ballot() == r.preempted:
+		return false // The read has found the same version twice, so nobody else is about to commit one.
+	}
+	leavesTimeForPaxos := rereadReserve*(now-r.began) < r.deadline-now
+	return r.rereads < maxRereads && leavesTimeForPaxos
 }
 
-// contend continues a read whose write-back was rejected because of a conditional change, and reports false if
-// there was no such rejection. Usually the change is committed a moment later, so the read begins again, which
-// delays nobody else. As a last resort the read becomes a conditional operation that changes nothing.
-func (r *Read) contend(now Instant, fx *Effects) bool {
-	preempted, _, above := r.repairs.preempted()
-	if !preempted {
-		return false
+// contend continues a read whose write-back was rejected because of a conditional change. Usually the change is
+// committed a moment later, so the read begins again, which delays nobody else. As a last resort the read becomes a
+// conditional operation that changes nothing, with ballots above the given timestamp.
+func (r *Read) contend(above int64, now Instant, fx *Effects) {
+	if !r.mayReread(now) {
+		r.beginPaxos(above, now, fx)
+		return
 	}
-	if r.mayReread(now) {
-		r.rereads, r.preempted = r.rereads+1, r.best.Ballot()
-		r.Restart(now, fx)
-	} else {
-		r.compete(above, now, fx)
-	}
-	return true
+	r.rereads++
+	r.preempted = r.best.Ballot()
+	r.Restart(now, fx)
 }
 
-// compete continues the read with rounds of Paxos, whose ballots are above the given timestamp.
-func (r *Read) compete(above int64, now Instant, fx *Effects) {
+// beginPaxos continues the read with rounds of Paxos, whose ballots are above the given timestamp.
+func (r *Read) beginPaxos(above int64, now Instant, fx *Effects) {
 	r.stage = readContending
-	r.proposer = &proposer{ReplicaPlan: &r.ReplicaPlan, hlc: r.hlc, chooser: r,
-		deadline: r.deadline, roundTrip: r.hedgeAfter,
-		above: max(above, r.best.Timestamp), restores: r.restores(), repeats: !r.restores(), judged: r.wall}
-	if r.value {
-		r.proposer.seen = r.best
+	r.proposer = &proposer{
+		ReplicaPlan: &r.ReplicaPlan,
+		hlc:         r.hlc,
+		chooser:     r,
+		deadline:    r.deadline,
+		roundTrip:   r.hedgeAfter,
+		read:        precedingRead{restores: r.restores(), repeats: !r.restores(), wall: r.wall},
+		above:       max(above, r.best.Timestamp),
 	}
+	if r.hasValue { // A version cannot be proposed without its value.
+		r.proposer.read.found = r.best
+	}
+
 	r.proposer.begin(now, fx)
-	r.conclude(fx)
+	r.concludePaxos(fx)
 }
 
 func (r *Read) needsValue() bool { return true }
@@ -153,34 +178,33 @@ func (r *Read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choi
 	return restored, changeValue
 }
 
-// conclude ends the read if the read's Paxos rounds have ended.
-func (r *Read) conclude(fx *Effects) {
-	c := r.proposer
-	switch {
-	case r.stage != readContending || c.stage != proposerEnded:
-	case c.err != nil:
-		r.fail(c.err, fx)
-	default:
-		r.best, r.value = *c.result(), true
-		r.respond(fx)
+// concludePaxos ends the read if the read's Paxos rounds have ended.
+func (r *Read) concludePaxos(fx *Effects) {
+	p := r.proposer
+	if r.stage != readContending || p.stage != proposerEnded {
+		return
 	}
+	if p.err != nil {
+		r.fail(p.err, fx)
+		return
+	}
+	r.best = *p.result()
+	r.hasValue = true
+	r.respond(fx)
 }
 
-// checkBackground repairs stale replicas after the response, once all asked replicas have responded or failed.
-func (r *Read) checkBackground(fx *Effects) {
-	if r.stage != readResponded {
+// repairInBackground repairs stale replicas after the response, once all asked replicas have responded or failed.
+func (r *Read) repairInBackground(fx *Effects) {
+	if r.stage != readResponded || r.asks.outstanding() != 0 {
 		return
 	}
-	if r.asks.outstanding() != 0 || !r.best.Exists() || r.stale() == 0 {
+	if !r.best.Exists() || r.stale() == 0 {
 		return
 	}
-	if r.value {
+
+	if r.hasValue {
 		r.repairStale(fx)
-		return
-	}
-	if i := r.holders() &^ r.fetches.asked &^ r.fetches.tally.no; i != 0 {
-		r.fetches.asked = r.fetches.asked.With(i.first())
-		r.valued = r.valued.With(i.first())
-		r.call(coord.CallRead, 0, phaseFetch, i.first(), fx)
+	} else if unasked := r.unaskedHolders(); unasked != 0 {
+		r.fetchFrom(unasked.first(), fx) // The repair follows when the value arrives.
 	}
 }

@@ -25,7 +25,10 @@ func startDrivenRead() *drivenRead {
 }
 
 func (r *drivenRead) finds(i int, timestamp int64, value string) {
-	held := coord.Version{Head: coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "c2", Incarnation: 1}}, Value: []byte(value)}
+	held := coord.Version{
+		Head:  coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "c2", Incarnation: 1}},
+		Value: []byte(value),
+	}
 	r.fx.Reset()
 	r.Reply(phaseRead, i, Response{Held: &held}, r.now, &r.fx)
 }
@@ -46,7 +49,8 @@ func (r *drivenRead) prepares() bool {
 
 func TestPreemptedReadNeedsNoBallot(t *testing.T) {
 	r := startDrivenRead()
-	if r.isPreempted(2); r.prepares() {
+	r.isPreempted(2)
+	if r.prepares() {
 		t.Fatal("the read competes with the update")
 	}
 	r.finds(0, 3, "edited")
@@ -60,7 +64,8 @@ func TestPreemptedReadNeedsNoBallot(t *testing.T) {
 func TestReadWithCallsInFlightDoesNotBeginAgain(t *testing.T) {
 	r := startDrivenRead()
 	r.Wake(r.WakeAt(), &r.fx) // it asks the third replica, too
-	if r.isPreempted(2); !r.prepares() {
+	r.isPreempted(2)
+	if !r.prepares() {
 		t.Error("the read does not prepare a ballot")
 	}
 }
@@ -68,13 +73,17 @@ func TestReadWithCallsInFlightDoesNotBeginAgain(t *testing.T) {
 func TestSlowReadKeepsItsTimeForABallot(t *testing.T) {
 	r := startDrivenRead()
 	r.now = r.deadline / 4
-	if r.isPreempted(2); !r.prepares() {
+	r.isPreempted(2)
+	if !r.prepares() {
 		t.Error("the read does not prepare a ballot")
 	}
 }
 
 func TestReadThatStaysPreemptedTakesABallot(t *testing.T) {
-	for name, found := range map[string][]int64{"the update has died": {2, 2}, "updates are always faster": {2, 3, 4, 5}} {
+	for name, found := range map[string][]int64{
+		"the update has died":       {2, 2},
+		"updates are always faster": {2, 3, 4, 5},
+	} {
 		r := startDrivenRead()
 		for _, timestamp := range found {
 			r.isPreempted(timestamp)

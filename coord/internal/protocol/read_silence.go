@@ -8,64 +8,72 @@ import (
 
 // hedge asks one more replica, so that the read's current phase can end without the slow replicas.
 func (r *Read) hedge(now Instant, fx *Effects) {
-	r.hedgeAt = Never
+	r.hedging.at = Never
 	if r.stage == readAsking && r.restores() {
-		r.hurried = true
-		r.settleOnce(now, fx)
+		// An import has asked every replica already. All it can do about a slow one is to stop waiting for it.
+		r.quorumSuffices = true
+		r.settleIfReady(now, fx)
 		return
 	}
-	var reserves Set
-	switch r.stage {
-	case readAsking:
-		reserves = r.asks.reserves()
-	case readFetching:
-		reserves = r.holders() &^ r.fetches.asked &^ r.fetches.tally.no
-		if reserves == 0 && r.mode == ModeRead {
+
+	targets := r.hedgeTargets()
+	if targets == 0 {
+		// No other replica is known to have the value. A plain read may do without that version, whereas the other
+		// modes must commit it.
+		if r.stage == readFetching && r.mode == ModeRead {
 			r.bypassHolders(now, fx)
 		}
-	case readWritingBack:
-		reserves = r.repairs.reserves()
-	}
-	if reserves == 0 {
 		return
 	}
-	if !r.overdue && !r.hedges.take() {
-		// The coordinator's budget of hedged calls is used up, so the read hedges only after SilentAfter of silence.
-		r.overdue, r.hedgeAt = true, now.Add(SilentAfter)
-		return
+
+	allowed := r.hedging.fire(r.hedges, now, r.hedgeAfter)
+	if !allowed {
+		return // The budget of hedged calls is used up, and the timer fires again later.
 	}
-	switch i := reserves.first(); r.stage {
+	switch r.stage {
 	case readAsking:
-		r.askValue(i, fx)
+		r.askValue(targets.first(), fx) // The slow replica may be the one that was asked for the value.
 	case readFetching:
-		r.fetch(now, fx)
+		r.fetchFrom(targets.first(), fx)
 	case readWritingBack:
-		r.repair(i, fx)
+		r.repair(targets.first(), fx)
 	}
-	fx.hedged()
-	r.overdue, r.hedgeAt = true, nextHedge(now, r.hedgeAfter)
+	fx.markHedge()
 }
 
-func (r *Read) askValue(i int, fx *Effects) {
-	r.asks.asked, r.valued = r.asks.asked.With(i), r.valued.With(i)
-	r.call(coord.CallRead, 0, phaseRead, i, fx)
+// hedgeTargets returns the unasked replicas that could help the read's current phase to end.
+func (r *Read) hedgeTargets() Set {
+	switch r.stage {
+	case readAsking:
+		return r.asks.hedgeTargets()
+	case readFetching:
+		return r.unaskedHolders()
+	case readWritingBack:
+		return r.repairs.hedgeTargets()
+	}
+	return 0
 }
 
 // bypassHolders continues a read after all replicas with the highest version have stopped responding before sending
 // the value. The read asks the other replicas. If enough of those respond without that version, the read continues as
 // if the holders' responses had been lost. That is safe, because the version was neither returned nor sent to anybody.
 func (r *Read) bypassHolders(now Instant, fx *Effects) {
-	if !r.giveUp.lasts(now, RequestStragglerWait) {
-		others := r.asks.tally
-		others.yes &^= r.holders()
-		if others.verdict() == won {
-			r.forgetHolders()
-			r.settle(now, fx)
+	waiting := r.giveUp.run(now, RequestStragglerWait)
+	if waiting {
+		// The holders may only be slow. Meanwhile the read collects the responses that it would need without them.
+		if unasked := r.asks.unasked(); unasked != 0 {
+			r.askValue(unasked.first(), fx)
+			fx.markHedge()
+			r.hedging.at = nextHedge(now, r.hedgeAfter)
 		}
-	} else if left := r.asks.unasked(); left != 0 {
-		r.askValue(left.first(), fx)
-		fx.hedged()
-		r.hedgeAt = nextHedge(now, r.hedgeAfter)
+		return
+	}
+
+	others := r.asks.tally
+	others.yes &^= r.holders()
+	if others.verdict() == won {
+		r.forgetHolders()
+		r.settle(now, fx)
 	}
 }
 
@@ -82,14 +90,14 @@ func (r *Read) forgetHolders() {
 			r.best.Head = r.heads[i]
 		}
 	}
-	r.value = !r.best.Exists() || r.best.Tombstone || r.best.Stripped
+	r.hasValue = !r.best.Exists() || r.best.Tombstone || r.best.Stripped
 }
 
 // stopWaiting continues the read without the replicas that have not responded in time.
 func (r *Read) stopWaiting(now Instant, fx *Effects) {
 	switch r.stage {
 	case readAsking:
-		r.settleOnce(now, fx)
+		r.settleIfReady(now, fx)
 	case readFetching:
 		r.bypassHolders(now, fx)
 	case readWritingBack:
@@ -97,24 +105,31 @@ func (r *Read) stopWaiting(now Instant, fx *Effects) {
 	}
 }
 
-// lingers reports whether a phase of the read that has its quorum still waits for the outstanding replicas.
-// The outstanding calls take effect even if the read stops waiting.
-func (r *Read) lingers(outstanding Set, now Instant) bool {
+// awaitStragglers lets a phase that has its quorum wait for the outstanding replicas, and reports whether the wait
+// goes on. The outstanding calls take effect even if the read stops waiting.
+func (r *Read) awaitStragglers(outstanding Set, now Instant) (waiting bool) {
+	// If quorums need not intersect, any replica may hold the only copy of a version, so a copy leaves none out.
 	if r.mode == ModeCopy && r.stage == readAsking && r.sets[0].lossy {
 		return outstanding != 0
 	}
+
+	// A replica that this read or a recent one has given up on is skipped, or it would delay every phase of every key.
 	outstanding &^= r.stragglers
 	for i := range r.Targets {
 		if r.Targets[i].Lag >= r.stragglerWait() {
 			outstanding = outstanding.without(i)
 		}
 	}
-	if outstanding != 0 && r.linger.lasts(now, min(r.stragglerWait(), time.Duration(r.deadline-now)/2)) {
-		return true
+
+	if outstanding != 0 {
+		// Half of the remaining time is kept for the phases that follow.
+		waiting = r.linger.run(now, min(r.stragglerWait(), time.Duration(r.deadline-now)/2))
 	}
-	r.stragglers |= outstanding
-	r.linger = 0
-	return false
+	if !waiting {
+		r.stragglers |= outstanding
+		r.linger = 0
+	}
+	return waiting
 }
 
 func (r *Read) stragglerWait() time.Duration {

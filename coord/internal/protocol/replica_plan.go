@@ -20,20 +20,21 @@ type ReplicaPlan struct {
 	keyspace string
 	key      string
 	token    ring.Token
-	Epoch    uint64
 	level    coord.Level
-	rf       int
-	Targets  []Target
-	// hedgeAfter is how long to wait for a response before one more replica is asked.
-	hedgeAfter time.Duration
-	// sets[0] holds the key's current replicas. sets[1] holds the future replicas while a topology change moves the
-	// key, and is empty otherwise.
-	sets     [2]ReplicaSet
-	outdated bool // outdated is set if a replica knows a newer ring.
 	retry    retryWindow
 	// priority is sent with reads, and asks requests that began later to leave the key alone for priorityFor.
 	priority    coord.Priority
 	priorityFor time.Duration
+
+	// The remaining fields belong to one ring, and Place replaces them.
+	Epoch   uint64
+	rf      int
+	Targets []Target
+	// sets[0] holds the key's current replicas. sets[1] holds the future replicas while a topology change moves the
+	// key, and is empty otherwise.
+	sets       [2]ReplicaSet
+	hedgeAfter time.Duration // hedgeAfter is how long to wait for a response before one more replica is asked.
+	outdated   bool          // outdated is set if a replica knows a newer ring.
 }
 
 // NewReplicaPlan returns a ReplicaPlan that has a key but no replicas yet. The operation may wait for unreachable
@@ -44,42 +45,50 @@ func NewReplicaPlan(keyspace, key string, token ring.Token, level coord.Level, d
 
 // Place sets the replicas that the ring of an epoch has chosen. The sets contain indexes of targets.
 // One more replica is asked if a response takes longer than hedgeAfter.
-func (s *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, hedgeAfter time.Duration) {
-	s.Epoch, s.rf, s.Targets, s.sets, s.hedgeAfter, s.outdated = epoch, rf, targets, sets, hedgeAfter, false
-	s.retry.pollAt = 0 // The operation stops waiting for the former ring's unreachable replicas.
+func (p *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, hedgeAfter time.Duration) {
+	p.Epoch = epoch
+	p.rf = rf
+	p.Targets = targets
+	p.sets = sets
+	p.hedgeAfter = hedgeAfter
+	p.outdated = false
+	p.retry.endPause() // The operation stops waiting for the former ring's unreachable replicas.
 }
 
 // Outdate records that a replica knows a newer ring. The operation asks nothing new until the caller has called Place
 // and Machine.Restart.
-func (s *ReplicaPlan) Outdate() { s.outdated = true }
+func (p *ReplicaPlan) Outdate() { p.outdated = true }
 
 // Waiting reports whether the operation waits for unreachable replicas. The caller must then update Targets before
 // waking the operation.
-func (s *ReplicaPlan) Waiting() bool { return s.retry.waits() && !s.outdated }
+func (p *ReplicaPlan) Waiting() bool { return p.retry.waits() && !p.outdated }
 
 // Waited reports whether the operation has ever waited for unreachable replicas.
-func (s *ReplicaPlan) Waited() bool { return s.retry.ends != 0 }
+func (p *ReplicaPlan) Waited() bool { return p.retry.ends != 0 }
 
-// awaitsReplicas reports whether the operation waits for unreachable replicas, without which q cannot succeed.
-// If the result is false, the operation must fail.
-func (s *ReplicaPlan) awaitsReplicas(q *quorumCall, now Instant) bool {
-	return q.recoverable() && s.retry.lasts(now)
+// awaitReplicas makes the operation wait for the unreachable replicas without which q cannot succeed. It reports false
+// if their return would not help, or if the time for waiting is over. The operation must then fail.
+func (p *ReplicaPlan) awaitReplicas(q *quorumCall, now Instant) (waiting bool) {
+	if !q.recoverable() {
+		return false
+	}
+	return p.retry.schedulePoll(now)
 }
 
 // Counts reports whether a call's response may be passed to Machine.Reply: a phase counts responses of one ring only.
 // The caller numbers the rings that an operation uses. made is the number when the call was made, now the current one.
-func (s *ReplicaPlan) Counts(made, now uint32) bool {
-	return made == now && !s.outdated
+func (p *ReplicaPlan) Counts(made, now uint32) bool {
+	return made == now && !p.outdated
 }
 
 // joint reports whether the key's replicas are changing.
-func (s *ReplicaPlan) joint() bool { return s.sets[1].members != 0 }
+func (p *ReplicaPlan) joint() bool { return p.sets[1].members != 0 }
 
-// at returns the votes that a phase needs at a consistency level. At coord.One, a single response from the current
+// quorums returns the votes that a phase needs at a consistency level. At coord.One, a single response from the current
 // replicas is enough. At other levels, both the current and any future replicas must respond.
-func (s *ReplicaPlan) at(level coord.Level) (g groups) {
-	for i := range s.sets {
-		set := &s.sets[i]
+func (p *ReplicaPlan) quorums(level coord.Level) (g groups) {
+	for i := range p.sets {
+		set := &p.sets[i]
 		if set.members == 0 {
 			continue
 		}
@@ -96,5 +105,8 @@ func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	return g
 }
 
+// anyReplica returns the votes of a phase that one response completes, such as the fetch of a value.
+func (p *ReplicaPlan) anyReplica() groups { return groups{{voters: FirstN(len(p.Targets)), need: 1}} }
+
 // Plan implements Machine for the state machines, which embed their plan.
-func (s *ReplicaPlan) Plan() *ReplicaPlan { return s }
+func (p *ReplicaPlan) Plan() *ReplicaPlan { return p }

@@ -15,7 +15,7 @@ func Needed(l coord.Level, rf int) int {
 }
 
 // Fence returns the smallest number of a key's replicas that always includes a member of every quorum. members is the
-// number of existing replicas, and rf the replication factor. The result is 0 if there are too few members for a quorum.
+// number of existing replicas, and rf the replication factor. The result is 0 if too few members exist for a quorum.
 func Fence(members, rf int) int { return max(members-rf/2, 0) }
 
 // ReplicaSet is either the current or the future replicas of a key, with the sizes of their quorums.
@@ -34,7 +34,8 @@ func NewReplicaSet(members Set, rf int) ReplicaSet {
 
 // AnyMember returns the set with quorums of one member, for a topology change that accepts data loss.
 func (s ReplicaSet) AnyMember() ReplicaSet {
-	s.quorum, s.lossy = min(1, s.members.size()), true
+	s.quorum = min(1, s.members.size())
+	s.lossy = true
 	s.fence = s.quorum
 	return s
 }
@@ -42,7 +43,8 @@ func (s ReplicaSet) AnyMember() ReplicaSet {
 // Survivors returns the set with the quorum that applies after members were lost for good. The argument "of" is the
 // former number of members. Any Fence(of, rf) survivors together hold every version that a former quorum held.
 func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {
-	s.quorum, s.all = min(Fence(of, rf), s.members.size()), s.members.size()
+	s.quorum = min(Fence(of, rf), s.members.size())
+	s.all = s.members.size()
 	s.fence = s.quorum
 	return s
 }
@@ -50,6 +52,6 @@ func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {
 // Meets reports whether the responses of some targets satisfy a level in a key's current and future replica sets.
 func Meets(sets [2]ReplicaSet, level coord.Level, responding Set) bool {
 	plan := ReplicaPlan{sets: sets}
-	t := tally{groups: plan.at(level), yes: responding}
+	t := tally{groups: plan.quorums(level), yes: responding}
 	return t.verdict() == won && sets[0].members|sets[1].members != 0
 }

@@ -11,7 +11,7 @@ const (
 	// responseMargin is how long before the caller's deadline an operation stops waiting for unreachable replicas, so
 	// that the caller still receives the reason for the failure.
 	responseMargin = 10 * time.Millisecond
-	// A waiting operation looks for unreachable replicas after pollMin, and then after pauses that double up to PollMax.
+	// An operation looks for unreachable replicas after pollMin, and then after pauses that double up to PollMax.
 	pollMin = 5 * time.Millisecond
 	PollMax = 50 * time.Millisecond
 )
@@ -24,29 +24,25 @@ type retryWindow struct {
 	pause  time.Duration
 }
 
-// lasts reports whether the operation may still wait for unreachable replicas, and if so schedules the next check.
-func (p *retryWindow) lasts(now Instant) bool {
-	if p.ends == 0 {
-		p.ends = min(now.Add(RetryLimit), p.due.Add(-responseMargin))
-		p.pause = pollMin
+// schedulePoll schedules the next check for unreachable replicas, and reports false if the time for waiting is over.
+func (w *retryWindow) schedulePoll(now Instant) (waiting bool) {
+	if w.ends == 0 { // All waits of an operation share the window that the first one opens.
+		w.ends = min(now.Add(RetryLimit), w.due.Add(-responseMargin))
+		w.pause = pollMin
 	}
-	if now >= p.ends {
+	if now >= w.ends {
 		return false
 	}
-	if p.pollAt == 0 {
-		p.pollAt = min(now.Add(p.pause), p.ends)
-		p.pause = min(2*p.pause, PollMax)
+
+	if !w.waits() {
+		w.pollAt = min(now.Add(w.pause), w.ends)
+		w.pause = min(2*w.pause, PollMax)
 	}
 	return true
 }
 
-func (p *retryWindow) waits() bool { return p.pollAt != 0 }
+// waits reports whether the operation pauses until pollAt.
+func (w *retryWindow) waits() bool { return w.pollAt != 0 }
 
-// polls reports whether it is time to look for the unreachable replicas again, and if so clears pollAt.
-func (p *retryWindow) polls(now Instant) bool {
-	if now < p.pollAt {
-		return false
-	}
-	p.pollAt = 0
-	return true
-}
+// endPause lets the operation continue. A later pause still ends with the same window.
+func (w *retryWindow) endPause() { w.pollAt = 0 }

@@ -28,15 +28,16 @@ type Snapshot struct {
 
 func (s *Snapshot) addProposer(p *proposer) {
 	if p != nil {
-		s.Ballot, s.ProposerFailed = p.ballot.Ballot(), p.err != nil
+		s.Ballot = p.ballot.Ballot()
+		s.ProposerFailed = p.err != nil
 	}
 }
 
 // Snapshot returns the state of the write.
 func (w *Write) Snapshot() Snapshot {
 	s := Snapshot{
-		Version: &w.version, ClocksKnown: w.clocksOK, Duplicate: w.duplicate,
-		FromRecord: w.doneAt != 0 && w.sends.asked == 0,
+		Version: &w.version, ClocksKnown: w.clocksKnown, Duplicate: w.record.duplicate,
+		FromRecord: w.record.metLevel != 0 && w.sends.asked == 0,
 	}
 	s.addProposer(w.proposer)
 	return s
@@ -50,11 +51,12 @@ func (r *Read) Snapshot() Snapshot {
 }
 
 // Snapshot returns the state of the update.
-func (e *Update) Snapshot() Snapshot {
-	s := Snapshot{Version: e.proposer.result()}
-	s.addProposer(&e.proposer)
-	if e.proposer.changes {
-		s.Proposed, s.Results = e.requests, e.results
+func (u *Update) Snapshot() Snapshot {
+	s := Snapshot{Version: u.proposer.result()}
+	s.addProposer(&u.proposer)
+	if u.proposer.changes {
+		s.Proposed = u.requests
+		s.Results = u.results
 	}
 	return s
 }

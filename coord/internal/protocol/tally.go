@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"iter"
 	"math/bits"
 
 	"github.com/pairdb/coordinator/coord"
@@ -35,11 +36,25 @@ func (s Set) size() int         { return bits.OnesCount32(uint32(s)) }
 // first returns the lowest index of a set that is not empty, which is the set's most preferred replica.
 func (s Set) first() int { return bits.TrailingZeros32(uint32(s)) }
 
+// all yields the indexes in the set, in order of preference.
+func (s Set) all() iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for left := s; left != 0; left = left.without(left.first()) {
+			if !yield(left.first()) {
+				return
+			}
+		}
+	}
+}
+
 // group is a set of voters, and the number of voters that must agree. The zero group always agrees.
 type group struct {
 	voters Set
 	need   int
 }
+
+// metBy reports whether the replicas include enough of the group's voters.
+func (g group) metBy(replicas Set) bool { return (g.voters & replicas).size() >= g.need }
 
 // groups are the votes that a phase needs. While a topology change moves the key, the current and the future
 // replicas must agree separately.
@@ -67,17 +82,18 @@ func (t *tally) fail(i int) {
 	}
 }
 
+// verdict is won if every group has its quorum, and lost if any group can no longer get it.
 func (t *tally) verdict() verdict {
 	v := won
 	for i := range t.groups {
 		g := &t.groups[i]
-		switch {
-		case (t.yes & g.voters).size() >= g.need:
-		case (g.voters &^ t.no).size() < g.need:
-			return lost
-		default:
-			v = pending
+		if g.metBy(t.yes) {
+			continue
 		}
+		if !g.metBy(g.voters &^ t.no) {
+			return lost
+		}
+		v = pending
 	}
 	return v
 }

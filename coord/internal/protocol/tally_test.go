@@ -61,7 +61,10 @@ func TestLevelsNeed(t *testing.T) {
 		level coord.Level
 		rf    int
 		need  int
-	}{{coord.One, 3, 1}, {coord.Quorum, 1, 1}, {coord.Quorum, 2, 2}, {coord.Quorum, 3, 2}, {coord.Quorum, 4, 3}, {coord.Quorum, 5, 3}, {coord.All, 5, 5}} {
+	}{
+		{coord.One, 3, 1}, {coord.Quorum, 1, 1}, {coord.Quorum, 2, 2}, {coord.Quorum, 3, 2},
+		{coord.Quorum, 4, 3}, {coord.Quorum, 5, 3}, {coord.All, 5, 5},
+	} {
 		if got := Needed(c.level, c.rf); got != c.need {
 			t.Errorf("%v of %d needs %d, want %d", c.level, c.rf, got, c.need)
 		}

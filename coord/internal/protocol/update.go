@@ -1,6 +1,10 @@
 package protocol
 
-import "github.com/pairdb/coordinator/coord"
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
 
 // Update is the state machine of conditional operations on one key. An Update runs several requests at once: the
 // requests' functions run one after another on the value that was found, and the result is written once.
@@ -8,115 +12,125 @@ type Update struct {
 	ReplicaPlan
 	proposer   proposer
 	requests   []*UpdateRequest
-	results    []coord.UpdateResult   // results[i] is the result of requests[i] in the last Paxos round.
-	sent       [][]coord.UpdateResult // sent[i] holds the requests' results if the proposal proposer.attempts[i] takes effect.
-	adds       bool                   // adds is set if an UpdateFunc of the last Paxos round stores data that a full disk rejects.
-	done       bool
 	idempotent *idempotentUpdate // idempotent is nil without an idempotency key.
+	gate       gate
+	responded  bool
 
-	invitesUntil Instant // invitesUntil is when it is too late for a request to join.
-	gated        bool    // gated is set while a round that has its promises must wait for OpenGate.
+	evaluation
+	// attemptResults[i] holds the requests' results if the proposal proposer.attempts[i] takes effect.
+	attemptResults [][]coord.UpdateResult
+}
+
+// evaluation is the outcome of running the requests' functions once. A round that runs them again replaces it whole.
+type evaluation struct {
+	results  []coord.UpdateResult // results[i] is the result of requests[i].
+	addsData bool                 // addsData is set if a function stores data that a full disk rejects.
 }
 
 // Prepare sets up a zero Update whose ReplicaPlan is filled in. A request with an idempotency key must be the only
 // request. attempt is used only for such a request.
-func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRequest, attempt coord.AttemptID) {
+func (u *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRequest, attempt coord.AttemptID) {
 	env.hedges.earn()
-	e.requests = requests
-	e.proposer.hlc, e.proposer.deadline, e.proposer.roundTrip = env.hlc, deadline, e.hedgeAfter
-	if requests[0].Request.IdempotencyKey != "" {
-		e.idempotent = &idempotentUpdate{fingerprint: requests[0].Request.Fingerprint, attempt: attempt, retryAt: Never}
+	u.requests = requests
+	u.proposer.hlc = env.hlc
+	u.proposer.deadline = deadline
+	u.proposer.roundTrip = u.hedgeAfter
+
+	if first := &requests[0].Request; first.IdempotencyKey != "" {
+		u.idempotent = &idempotentUpdate{fingerprint: first.Fingerprint, attempt: attempt, poll: recordPoll{at: Never}}
 	}
 }
 
 // Response returns the requests of an update that has responded, and either a result for each request or one
 // *coord.WriteError for all requests.
-func (e *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
-	if c := &e.proposer; c.err != nil {
-		return e.requests, nil, coord.Failed(c.outcome, c.err)
+func (u *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
+	if p := &u.proposer; p.err != nil {
+		return u.requests, nil, coord.Failed(p.outcome, p.err)
 	}
-	for i := range e.results {
-		r := &e.results[i]
-		r.Level, r.Replicas = e.level, Needed(e.level, e.rf)
+	for i := range u.results {
+		r := &u.results[i]
+		r.Level = u.level
+		r.Replicas = Needed(u.level, u.rf)
 		if r.Clock == nil {
-			r.Clock = e.proposer.result().Clock
+			r.Clock = u.proposer.result().Clock
 		}
 	}
-	return e.requests, e.results, nil
+	return u.requests, u.results, nil
 }
 
 // Decided returns the version that the key has after the update. An update reports no concurrent versions.
-func (e *Update) Decided() (version, winner, loser coord.Head) {
-	return e.proposer.result().Head, coord.Head{}, coord.Head{}
+func (u *Update) Decided() (version, winner, loser coord.Head) {
+	return u.proposer.result().Head, coord.Head{}, coord.Head{}
 }
 
 // Preempted reports whether a competing write has cost the update a round.
-func (e *Update) Preempted() bool { return e.proposer.lost > 0 }
+func (u *Update) Preempted() bool { return u.proposer.lostRounds > 0 }
 
 // Requests returns the requests that share the update.
-func (e *Update) Requests() []*UpdateRequest { return e.requests }
+func (u *Update) Requests() []*UpdateRequest { return u.requests }
 
 // Start implements Machine.
-func (e *Update) Start(now Instant, fx *Effects) {
-	e.proposer.ReplicaPlan, e.proposer.chooser = &e.ReplicaPlan, e
-	if e.idempotent != nil {
+func (u *Update) Start(now Instant, fx *Effects) {
+	u.proposer.ReplicaPlan = &u.ReplicaPlan
+	u.proposer.chooser = u
+	if u.idempotent != nil {
 		fx.Store = StepReserve
 		return
 	}
-	e.invite(now)
-	e.proposer.begin(now, fx)
-	e.settle(fx)
+	u.invite(now)
+	u.proposer.begin(now, fx)
+	u.settle(fx)
 }
 
 // Restart implements Machine.
-func (e *Update) Restart(now Instant, fx *Effects) {
-	e.proposer.restart(now, fx)
-	e.settle(fx)
+func (u *Update) Restart(now Instant, fx *Effects) {
+	u.proposer.restart(now, fx)
+	u.settle(fx)
 }
 
 // Reply implements Machine.
-func (e *Update) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
-	e.proposer.reply(p, i, a, now, fx)
-	e.settle(fx)
+func (u *Update) Reply(phase Phase, i int, resp Response, now Instant, fx *Effects) {
+	u.proposer.reply(phase, i, resp, now, fx)
+	u.settle(fx)
 }
 
 // WakeAt implements Machine.
-func (e *Update) WakeAt() Instant {
-	if e.idempotent != nil && !e.done {
-		return min(e.proposer.wakeAt(), e.idempotent.retryAt)
+func (u *Update) WakeAt() Instant {
+	if u.idempotent != nil && !u.responded {
+		return min(u.proposer.wakeAt(), u.idempotent.poll.at)
 	}
-	return min(e.proposer.wakeAt(), e.givesUpAt())
+	return min(u.proposer.wakeAt(), u.givesUpAt())
 }
 
 // Wake implements Machine.
-func (e *Update) Wake(now Instant, fx *Effects) {
-	if e.idempotent != nil && now >= e.idempotent.retryAt && !e.done {
-		e.idempotent.retryAt = Never
+func (u *Update) Wake(now Instant, fx *Effects) {
+	if u.idempotent != nil && now >= u.idempotent.poll.at && !u.responded {
+		u.idempotent.poll.at = Never
 		fx.Store = StepReserve
 		return
 	}
-	if now >= e.givesUpAt() {
-		e.giveUp(fx)
+	if now >= u.givesUpAt() {
+		u.giveUp(fx)
 		return
 	}
-	e.proposer.wake(now, fx)
-	e.settle(fx)
+	u.proposer.wake(now, fx)
+	u.settle(fx)
 }
 
 // Responded implements Machine.
-func (e *Update) Responded() bool { return e.done }
+func (u *Update) Responded() bool { return u.responded }
 
 // Cancel implements Machine.
-func (e *Update) Cancel(err error, fx *Effects) {
-	e.proposer.fail(err)
-	e.settle(fx)
+func (u *Update) Cancel(err error, fx *Effects) {
+	u.proposer.fail(err)
+	u.settle(fx)
 }
 
-func (e *Update) outgoing(p Phase) *coord.Version { return e.proposer.outgoing(p) }
+func (u *Update) outgoing(phase Phase) *coord.Version { return u.proposer.outgoing(phase) }
 
-func (e *Update) needsValue() bool {
-	for _, t := range e.requests {
-		if t.Request.NeedsValue {
+func (u *Update) needsValue() bool {
+	for _, request := range u.requests {
+		if request.Request.NeedsValue {
 			return true
 		}
 	}
@@ -124,55 +138,103 @@ func (e *Update) needsValue() bool {
 }
 
 // choose runs the functions of the requests in order, each on the result of the previous function.
-func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice) {
-	wall := e.proposer.hlc.wall()
-	e.adds = false
-	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Age: e.proposer.age}
+func (u *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice) {
+	wall := u.proposer.hlc.wall()
+	proposal := coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}
+	b := batch{state: u.stateOf(found, wall), wall: wall, nextChange: proposal.Change()}
+	u.evaluation = evaluation{results: make([]coord.UpdateResult, len(u.requests))}
+	for i, request := range u.requests {
+		u.results[i] = u.evaluate(request, &b)
+	}
+
+	// Only the final state is written. If no function has changed the value, the key keeps its last change.
+	next.Lock = b.state.Lock
+	switch {
+	case b.changed:
+		next.History = found.Changed(ballot, b.state.Change.Part)
+		next.Value = b.state.Value
+		next.Type = b.state.Type
+		next.Expires = b.state.Expires
+		next.Tombstone = !b.state.Exists
+		return next, changeValue
+	case next.Lock != found.Lock:
+		return next, changeLock
+	}
+	return next, keepVersion
+}
+
+// batch is what the requests of an update pass on to each other while their functions run.
+type batch struct {
+	state      coord.State    // state is the key as the next function sees it.
+	wall       time.Time      // wall is the time that all functions see.
+	nextChange coord.ChangeID // nextChange is the id that the next change of the value gets.
+	changed    bool           // changed is set once a function has changed the value.
+}
+
+// stateOf returns the version found as the first function sees it. A value that is expired at the time wall is absent.
+func (u *Update) stateOf(found *coord.Version, wall time.Time) coord.State {
+	round := &u.proposer.round
+	state := coord.State{
+		Exists:   found.Live(wall),
+		Change:   found.Change(),
+		Age:      round.age,
+		Lock:     found.Lock,
+		Priority: round.oldestPriority,
+	}
 	if state.Exists {
-		state.Type, state.Expires = found.Type, found.Expires
-		if e.proposer.valued {
+		state.Type = found.Type
+		state.Expires = found.Expires
+		if round.hasValue {
 			state.Value = notNil(found.Value)
 		}
 	}
-	own := coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}
-	id, last := own.Change(), uint32(0)
-	next.Lock = found.Lock
-	e.results = make([]coord.UpdateResult, len(e.requests))
-	for i, t := range e.requests {
-		state.Lock, state.Priority = next.Lock, e.proposer.oldestPriority
-		if t.blockedBy(&state) {
-			e.results[i].Blocked = true
-			if state.Lock != nil {
-				e.results[i].Lock = state.Lock.ID
-			}
-			continue
+	return state
+}
+
+// evaluate runs the function of one request, applies its mutation to the batch, and returns the request's result.
+func (u *Update) evaluate(request *UpdateRequest, b *batch) coord.UpdateResult {
+	// A transaction has locked or claimed the key. The caller waits for it, and then submits the request again.
+	if request.blockedBy(&b.state) {
+		result := coord.UpdateResult{Blocked: true}
+		if b.state.Lock != nil {
+			result.Lock = b.state.Lock.ID
 		}
-		if !t.take() {
-			continue
-		}
-		update, response := t.Request.Update(state, wall)
-		if update.Lock != nil || update.Unlock {
-			next.Lock = update.Lock
-		}
-		if update.Kind != coord.MutationNone {
-			how, last, e.adds = changeValue, id.Part, e.adds || update.Adds(&state)
-			state = update.State()
-			state.Change = id
-			if state.Exists {
-				state.Value = notNil(state.Value)
-			}
-			id.Part++
-		}
-		e.results[i] = coord.UpdateResult{Response: response, Change: state.Change}
+		return result
 	}
-	switch {
-	case how == changeValue:
-		next.History = found.Changed(ballot, last)
-		next.Value, next.Type, next.Expires, next.Tombstone = state.Value, state.Type, state.Expires, !state.Exists
-	case next.Lock != found.Lock:
-		how = changeLock
+
+	// A client that has left may have been told "not applied", so its change must not be proposed.
+	taken := request.take()
+	if !taken {
+		return coord.UpdateResult{}
 	}
-	return next, how
+
+	// The lock and the value change independently. Later requests of the batch must see both.
+	mutation, response := request.Request.Update(b.state, b.wall)
+	if mutation.Kind != coord.MutationNone {
+		u.addsData = u.addsData || mutation.Adds(&b.state)
+		b.changeValue(&mutation)
+	}
+	if mutation.Lock != nil || mutation.Unlock {
+		b.state.Lock = mutation.Lock
+	}
+	return coord.UpdateResult{Response: response, Change: b.state.Change}
+}
+
+// changeValue replaces or deletes the value, and keeps the key's lock and claim.
+func (b *batch) changeValue(mutation *coord.Mutation) {
+	state := mutation.State()
+	state.Lock = b.state.Lock
+	state.Priority = b.state.Priority
+	if state.Exists {
+		state.Value = notNil(state.Value)
+	}
+
+	// Each change has its own id. With a shared one, the client of the first change could replace the second unseen.
+	state.Change = b.nextChange
+	b.nextChange.Part++
+
+	b.state = state
+	b.changed = true
 }
 
 // notNil returns an empty value as a non-nil slice, because nil means that the value was not fetched.
@@ -185,26 +247,35 @@ func notNil(value []byte) []byte {
 
 // settle ends the update if its Paxos rounds have ended. Replicas that have missed the result get hints, even if a
 // failure is reported only after the response.
-func (e *Update) settle(fx *Effects) {
-	e.conclude(fx)
-	if e.done {
-		e.proposer.hint(fx)
+func (u *Update) settle(fx *Effects) {
+	u.conclude(fx)
+	if u.responded {
+		u.proposer.hint(fx)
 	}
 }
 
-func (e *Update) conclude(fx *Effects) {
-	c := &e.proposer
-	if len(c.attempts) > len(e.sent) {
-		e.sent = append(e.sent, e.results)
+// conclude acts on what the proposer has done in this event, and responds if the proposer has ended.
+func (u *Update) conclude(fx *Effects) {
+	p := &u.proposer
+	// The results of a new attempt are saved, because a later round may run the functions again.
+	if len(p.attempts) > len(u.attemptResults) {
+		u.attemptResults = append(u.attemptResults, u.results)
 	}
-	if e.idempotent != nil && !e.done {
-		e.followRecord(fx)
-	}
-	if e.done || c.stage != proposerEnded {
+	if u.responded {
 		return
 	}
-	e.done, fx.Respond = true, true
-	if c.err == nil && c.applied >= 0 && e.idempotent == nil {
-		e.results = e.sent[c.applied]
+
+	if u.idempotent != nil {
+		u.advanceRecord(fx)
 	}
+	if p.stage != proposerEnded {
+		return
+	}
+
+	// Clients get the results of the attempt that took effect. With an idempotency key, those come from the record.
+	if p.err == nil && p.applied != noAttempt && u.idempotent == nil {
+		u.results = u.attemptResults[p.applied]
+	}
+	u.responded = true
+	fx.Respond = true
 }

@@ -12,63 +12,77 @@ import (
 //
 // An update that was started only for that request (UpdateRequest.Gated) waits at a gate between its two phases.
 
-// invitationTrips is for how many usual round trips after its start an update can be joined. The request that joins
+// invitationTrips is for how many expected round trips after its start an update can be joined. The request that joins
 // shares the update's deadline, and so must not join one that is stuck.
 const invitationTrips = 8
 
 var errNobodyJoined = errors.New("no request has joined the prepared round")
 
+// gate is the state of an update's invitation.
+type gate struct {
+	invitesUntil Instant // invitesUntil is when it is too late for a request to join.
+	closed       bool    // closed is set while a round that has its promises must wait for OpenGate.
+}
+
 // invite starts the time in which a request may join.
-func (e *Update) invite(now Instant) {
-	c := &e.proposer
-	e.gated = e.requests[0].Gated
-	e.invitesUntil = now.Add(min(invitationTrips*c.roundTrip, time.Duration(c.deadline-now)/4))
+func (u *Update) invite(now Instant) {
+	p := &u.proposer
+	window := min(invitationTrips*p.roundTrip, time.Duration(p.deadline-now)/4)
+	u.gate = gate{invitesUntil: now.Add(window), closed: u.requests[0].Gated}
 }
 
 // Join adds a request to a running update if the update invites it, and reports whether it has done so.
-func (e *Update) Join(t *UpdateRequest, now Instant) bool {
-	if e.done || e.results != nil || len(e.requests) > 1 || now >= e.invitesUntil {
+func (u *Update) Join(request *UpdateRequest, now Instant) bool {
+	evaluated := u.results != nil
+	hasGuest := len(u.requests) > 1
+	if u.responded || evaluated || hasGuest || now >= u.gate.invitesUntil {
 		return false
 	}
-	host, guest := &e.requests[0].Request, &t.Request
+
+	// A guest finds a state from before its own start, which only an invited request is prepared for.
+	host := &u.requests[0].Request
+	guest := &request.Request
 	invited := guest.Joins == host.Invites && guest.Joins != coord.Invitation{}
+	// Ballots are checked against the host's fence only.
 	if !invited || guest.Fence != host.Fence {
 		return false
 	}
-	e.requests = append(e.requests, t)
+
+	u.requests = append(u.requests, request)
 	return true
 }
 
 // OpenGate lets a gated update continue, with or without a request that has joined.
-func (e *Update) OpenGate(now Instant, fx *Effects) {
-	c := &e.proposer
-	e.gated = false
-	if now >= e.givesUpAt() {
-		e.giveUp(fx)
-	} else if c.stage == proposerAtGate && !c.outdated {
-		c.decide(now, fx)
-		e.settle(fx)
+func (u *Update) OpenGate(now Instant, fx *Effects) {
+	p := &u.proposer
+	u.gate.closed = false
+	if now >= u.givesUpAt() {
+		u.giveUp(fx)
+	} else if p.stage == proposerAtGate && !p.outdated {
+		p.decide(now, fx)
+		u.settle(fx)
 	}
 }
 
 // givesUpAt returns when a gated update ends because no request has joined, or Never.
-func (e *Update) givesUpAt() Instant {
-	if e.done || len(e.requests) > 1 || !e.requests[0].Gated {
+func (u *Update) givesUpAt() Instant {
+	if u.responded || len(u.requests) > 1 || !u.requests[0].Gated {
 		return Never
 	}
-	return e.invitesUntil
+	return u.gate.invitesUntil
 }
 
-func (e *Update) giveUp(fx *Effects) {
-	e.proposer.release(fx)
-	e.Cancel(errNobodyJoined, fx)
+func (u *Update) giveUp(fx *Effects) {
+	u.proposer.release(fx)
+	u.Cancel(errNobodyJoined, fx)
 }
 
 // promised continues a Paxos round whose ballot a majority has promised.
-func (c *proposer) promised(now Instant, fx *Effects) {
-	if e, ok := c.chooser.(*Update); ok && e.gated {
-		c.stage, c.resumeAt = proposerAtGate, c.deadline
+func (p *proposer) promised(now Instant, fx *Effects) {
+	if u, ok := p.chooser.(*Update); ok && u.gate.closed {
+		p.stage = proposerAtGate
+		p.resumeAt = p.deadline
 		return
 	}
-	c.decide(now, fx)
+	p.decide(now, fx)
 }

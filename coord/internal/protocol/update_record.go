@@ -15,27 +15,22 @@ import (
 type idempotentUpdate struct {
 	fingerprint coord.Fingerprint
 	attempt     coord.AttemptID
-	retryAt     Instant // retryAt is when to reread the idempotency record, which another try of the request holds.
-	backoff     time.Duration
-	record      coord.IdempotencyRecord // record is the idempotency record, with the version or rejection chosen for the request.
-	busy        bool                    // busy is set while a call on the idempotency record is in progress.
-	// forgotten is set if the key's history no longer shows the fate of record.Version. The attempt that proposed
+
+	record  coord.IdempotencyRecord // record has the version or the rejection that was chosen for the request.
+	writing bool                    // writing is set while an assignment or a retraction is in flight.
+	poll    recordPoll
+
+	// fateUnknown is set if the key's history no longer shows the fate of record.Version. The attempt that proposed
 	// the version may still complete the record, so the record is polled until pollUntil.
-	forgotten bool
-	pollUntil Instant
+	fateUnknown bool
+	pollUntil   Instant
 }
 
 // completionWait is how long an update waits for another attempt to record an outcome that the key has forgotten.
 const completionWait = time.Second
 
-var errOutcomeUnknown = fmt.Errorf("%w: the first attempt got no response, and the key has changed too often since to tell whether it took effect;"+
-	" do not retry, but read the key", coord.ErrOutcomeUnknown)
-
-// poll schedules the next read of the idempotency record.
-func (k *idempotentUpdate) poll(now Instant) {
-	k.backoff = min(max(2*k.backoff, recordPollMin), recordPollMax)
-	k.retryAt = now.Add(k.backoff)
-}
+var errOutcomeUnknown = fmt.Errorf("%w: the first attempt got no response, and the key has changed too often since "+
+	"to tell whether it took effect; do not retry, but read the key", coord.ErrOutcomeUnknown)
 
 // These constants are the first byte of a response in an idempotency record.
 const (
@@ -44,128 +39,193 @@ const (
 )
 
 // RecordArguments implements Recorder.
-func (e *Update) RecordArguments() RecordArguments {
-	k := e.idempotent
-	a := RecordArguments{
-		Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version,
-		Response: k.record.Response, Level: max(e.level, coord.Quorum),
+func (u *Update) RecordArguments() RecordArguments {
+	own := u.idempotent
+	args := RecordArguments{
+		Fingerprint: own.fingerprint,
+		Attempt:     own.attempt,
+		Version:     own.record.Version,
+		Response:    own.record.Response,
+		Level:       max(u.level, coord.Quorum),
 	}
-	if k.record.State != 0 {
-		a.Attempt = k.record.Attempt // Removing the idempotency record requires the id of the attempt that made the record.
+	if own.record.State != noRecord {
+		args.Attempt = own.record.Attempt // Removing the record requires the id of the attempt that made it.
 	}
-	return a
+	return args
 }
 
-// followRecord requests the action on the idempotency record that the state of the Paxos rounds calls for.
-func (e *Update) followRecord(fx *Effects) {
-	k, c := e.idempotent, &e.proposer
-	switch {
-	case k.busy:
-	case c.stage == proposerEnded && errors.Is(c.err, errForgotten) &&
-		!errors.Is(c.err, coord.ErrIdempotencyUnavailable):
-		k.forgotten, k.pollUntil = true, Never
-		c.stage, c.err, fx.Store = proposerIdle, nil, StepReserve
-	case c.stage == proposerVoid:
-		k.busy, fx.Store = true, StepRetract
-	case c.stage == proposerDecided && e.requests[0].state.Load() == requestEnded:
-		c.fail(coord.ErrDeadlineExceeded) // The client has stopped waiting, so the update is not proposed.
-		fx.Store = StepRelease
-	case c.stage == proposerDecided && e.results[0].Blocked:
-		// An update that found a transaction's lock has no response to store. What earlier attempts sent can no longer
-		// take effect, and their idempotency record is removed.
-		c.stage, fx.Store = proposerEnded, StepRelease
-	case c.stage == proposerDecided:
-		changed := byte(responseUnchanged)
-		decided := c.next.Head
-		if decided.Exists() {
-			changed = responseChanged
-		} else {
-			decided = coord.Head{Timestamp: c.ballot.Timestamp, Writer: c.ballot.Writer, Clock: c.ballot.Clock}
-		}
-		response := e.requests[0].Request.Encode(e.results[0].Response)
-		if response == nil && changed == responseUnchanged {
-			c.stage, fx.Store = proposerEnded, StepRelease
-			return
-		}
-		k.record = coord.IdempotencyRecord{
-			Attempt: k.attempt, Version: decided, Response: append([]byte{changed}, response...),
-		}
-		k.busy, fx.Store = true, StepAssignVersion
-	case c.stage == proposerEnded && c.err == nil && k.record.State != coord.RecordDone:
-		e.respondFrom(&k.record)
-		fx.Store = StepComplete
+// advanceRecord requests the action on the idempotency record that the state of the Paxos rounds calls for.
+func (u *Update) advanceRecord(fx *Effects) {
+	own := u.idempotent
+	p := &u.proposer
+	if own.writing {
+		return // Recorded continues when the store has responded.
 	}
+
+	switch p.stage {
+	case proposerDecided:
+		u.recordDecision(fx)
+
+	case proposerVoid:
+		// The recorded version can never take effect, and must make room for a new decision.
+		own.writing = true
+		fx.Store = StepRetract
+
+	case proposerEnded:
+		// A store that keeps its records in the cluster can fail with errBeyondHistory too, but about the record's key.
+		fateUnknown := errors.Is(p.err, errBeyondHistory) && !errors.Is(p.err, coord.ErrIdempotencyUnavailable)
+		if fateUnknown {
+			// The key no longer shows whether the version took effect, but another attempt may have recorded that.
+			own.fateUnknown = true
+			own.pollUntil = Never
+			p.stage = proposerIdle
+			p.err = nil
+			fx.Store = StepReserve
+		} else if p.err == nil && own.record.State != coord.RecordDone {
+			// A completed record answers retries even after the change has left the key's history.
+			u.respondFrom(&own.record)
+			fx.Store = StepComplete
+		}
+	}
+}
+
+// recordDecision stores what the proposer has decided in the idempotency record. If there is nothing that a retry must
+// repeat, the update ends and releases its reservation instead.
+func (u *Update) recordDecision(fx *Effects) {
+	p := &u.proposer
+	request := u.requests[0]
+	if request.state.Load() == requestEnded {
+		// The client has stopped waiting, so the function may not have run, and nothing is proposed.
+		p.fail(coord.ErrDeadlineExceeded)
+		fx.Store = StepRelease
+		return
+	}
+	if u.results[0].Blocked {
+		// An update that must wait for a transaction has no response yet.
+		p.stage = proposerEnded
+		fx.Store = StepRelease
+		return
+	}
+
+	changes := p.decision.next.Exists()
+	response := request.Request.Encode(u.results[0].Response)
+	if response == nil && !changes {
+		// By encoding no response, the request asks that a retry run the function again.
+		p.stage = proposerEnded
+		fx.Store = StepRelease
+		return
+	}
+
+	own := u.idempotent
+	own.record = coord.IdempotencyRecord{Attempt: own.attempt}
+	if changes {
+		own.record.Version = p.decision.next.Head
+		own.record.Response = append([]byte{responseChanged}, response...)
+	} else {
+		// A record needs a version. The ballot stands in for it, and is unique too.
+		own.record.Version = coord.Head{Timestamp: p.ballot.Timestamp, Writer: p.ballot.Writer, Clock: p.ballot.Clock}
+		own.record.Response = append([]byte{responseUnchanged}, response...)
+	}
+	own.writing = true
+	fx.Store = StepAssignVersion
 }
 
 // Recorded implements Recorder.
-func (e *Update) Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
-	k, c := e.idempotent, &e.proposer
-	k.busy = false
-	if e.done {
+func (u *Update) Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
+	own := u.idempotent
+	p := &u.proposer
+	own.writing = false
+	if u.responded {
 		return
 	}
+
+	hasOwnDecision := record.Attempt == own.attempt && record.Version.Compare(&own.record.Version) == 0
 	switch {
 	case err != nil:
-		c.fail(fmt.Errorf("%s idempotency key: %w", step, err))
-	case step == StepAssignVersion && record.Attempt == k.attempt && record.Version.Compare(&k.record.Version) == 0:
-		k.record = record
-		c.proceed(now, fx)
+		p.fail(fmt.Errorf("%s idempotency key: %w", step, err))
 	case step == StepReserve:
-		e.reserved(record, now, fx)
-	default: // The idempotency record was removed, or its reservation expired, so the update reserves it again.
-		k.record = coord.IdempotencyRecord{}
-		c.stage = proposerIdle
+		u.reserved(record, now, fx)
+	case step == StepAssignVersion && hasOwnDecision:
+		// Every retry will find this decision, so it may be carried out now.
+		own.record = record
+		p.proceed(now, fx)
+	default:
+		// The record was retracted, the reservation has expired, or another decision came first. A decision that the
+		// record lacks must not be carried out, so the update begins again.
+		own.record = coord.IdempotencyRecord{}
+		p.stage = proposerIdle
 		fx.Store = StepReserve
 	}
-	e.settle(fx)
+	u.settle(fx)
 }
 
 // reserved acts on the idempotency record that StepReserve has returned.
-func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effects) {
-	k, c := e.idempotent, &e.proposer
+func (u *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effects) {
+	own := u.idempotent
+	p := &u.proposer
+	assigned := record.State == coord.RecordAssigned
+	changesNothing := len(record.Response) > 0 && record.Response[0] == responseUnchanged
+
 	switch {
-	case record.Fingerprint != k.fingerprint:
-		c.fail(coord.ErrIdempotencyConflict)
-	case record.State == coord.RecordReserved && record.Attempt != k.attempt:
-		k.poll(now)
-	case k.forgotten && record.State == coord.RecordAssigned && record.Version.Compare(&k.record.Version) == 0:
-		k.pollUntil = min(k.pollUntil, now.Add(min(completionWait, time.Duration(c.deadline-now)/2)))
-		k.poll(now)
-		if k.retryAt > k.pollUntil {
-			c.doubt(errOutcomeUnknown)
+	case record.Fingerprint != own.fingerprint:
+		// Another request has used the idempotency key.
+		p.fail(coord.ErrIdempotencyConflict)
+
+	case record.State == coord.RecordReserved && record.Attempt != own.attempt:
+		// Another attempt is in progress. It will record a decision, or its reservation will end.
+		own.poll.schedule(now)
+
+	case own.fateUnknown && assigned && record.Version.Compare(&own.record.Version) == 0:
+		// Another round could not tell the version's fate either, so the update waits for the record to be completed.
+		// It gives up before the deadline, so that the client learns that a retry is useless.
+		wait := min(completionWait, time.Duration(p.deadline-now)/2)
+		own.pollUntil = min(own.pollUntil, now.Add(wait))
+		own.poll.schedule(now)
+		if own.poll.at > own.pollUntil {
+			p.failInDoubt(errOutcomeUnknown)
 		}
-	case record.State == coord.RecordDone,
-		record.State == coord.RecordAssigned && len(record.Response) > 0 && record.Response[0] == responseUnchanged:
-		e.respondFrom(&record)
-		record.State = coord.RecordDone
-		k.record, c.stage = record, proposerEnded
-		// The result comes from the idempotency record. No hints are made, as the versions seen may be uncommitted.
-		c.hinted = FirstN(len(c.Targets))
+
+	case record.State == coord.RecordDone || (assigned && changesNothing):
+		// The response is final. A decision to change nothing has no proposal that could still fail.
+		u.respondFrom(&record)
+		own.record = record
+		own.record.State = coord.RecordDone
+		p.stage = proposerEnded
+		p.hinted = FirstN(len(p.Targets)) // No hints are made, as the versions seen so far may be uncommitted.
+
 	default:
-		k.forgotten, c.hold, c.cleared, c.attempts = false, true, false, nil
-		if record.State == coord.RecordAssigned {
-			k.record, c.attempts = record, []coord.Head{record.Version}
+		// Either this attempt may decide, or Paxos must find out whether the recorded version took effect.
+		own.fateUnknown = false
+		p.decision = decision{mustRecord: true}
+		p.attempts = nil
+		if assigned {
+			own.record = record
+			p.attempts = []coord.Head{record.Version}
 		}
-		c.begin(now, fx)
+		p.begin(now, fx)
 	}
 }
 
 // respondFrom takes the update's result from the response that is stored in an idempotency record.
-func (e *Update) respondFrom(record *coord.IdempotencyRecord) {
-	r := coord.UpdateResult{
-		Change: record.Version.Change(), Clock: record.Version.Clock, Duplicate: record.Attempt != e.idempotent.attempt,
-	}
+func (u *Update) respondFrom(record *coord.IdempotencyRecord) {
 	if len(record.Response) == 0 {
-		e.proposer.fail(fmt.Errorf("%w: idempotency record without a response", coord.ErrCorrupt))
+		u.proposer.fail(fmt.Errorf("%w: idempotency record without a response", coord.ErrCorrupt))
 		return
 	}
-	if record.Response[0] == responseUnchanged {
-		r.Change = coord.ChangeID{}
-	}
-	var err error
-	if r.Response, err = e.requests[0].Request.Decode(record.Response[1:]); err != nil {
-		e.proposer.fail(fmt.Errorf("response in idempotency record: %w", err))
+	response, err := u.requests[0].Request.Decode(record.Response[1:])
+	if err != nil {
+		u.proposer.fail(fmt.Errorf("response in idempotency record: %w", err))
 		return
 	}
-	e.results = []coord.UpdateResult{r}
+
+	result := coord.UpdateResult{
+		Response:  response,
+		Clock:     record.Version.Clock,
+		Duplicate: record.Attempt != u.idempotent.attempt,
+	}
+	// Without a change, the record's version is only a ballot, which no replica has stored.
+	if record.Response[0] != responseUnchanged {
+		result.Change = record.Version.Change()
+	}
+	u.results = []coord.UpdateResult{result}
 }

@@ -23,11 +23,11 @@ type UpdateRequest struct {
 }
 
 // Check fails if the request may not reach a tenant.
-func (t *UpdateRequest) Check(tenant *coord.Tenant) error {
-	if t.Guard == nil {
+func (r *UpdateRequest) Check(tenant *coord.Tenant) error {
+	if r.Guard == nil {
 		return nil
 	}
-	return t.Guard.Check(tenant)
+	return r.Guard.Check(tenant)
 }
 
 const (
@@ -37,31 +37,35 @@ const (
 )
 
 // Alone reports whether the request has an idempotency key or a fence, and so cannot share an Update with others.
-func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" || t.Request.Fence != 0 }
+func (r *UpdateRequest) Alone() bool { return r.Request.IdempotencyKey != "" || r.Request.Fence != 0 }
 
 // blockedBy reports whether the request must wait for a transaction.
-func (t *UpdateRequest) blockedBy(found *coord.State) bool {
-	return !t.Request.Locking && (found.Lock != nil || found.Priority.HoldsBack(t.Request.Since))
+func (r *UpdateRequest) blockedBy(found *coord.State) bool {
+	return !r.Request.Locking && (found.Lock != nil || found.Priority.HoldsBack(r.Request.Since))
 }
 
-// take reports whether the request's UpdateFunc may run, which it must not once the client has had a response.
-func (t *UpdateRequest) take() bool {
-	return t.state.CompareAndSwap(requestWaits, requestTaken) || t.state.Load() == requestTaken
+// take marks the request as one that may take effect, and reports false if the client has had a response. The
+// request's UpdateFunc must not run then.
+func (r *UpdateRequest) take() bool {
+	first := r.state.CompareAndSwap(requestWaits, requestTaken)
+	return first || r.state.Load() == requestTaken // An earlier round may have taken the request.
 }
 
 // End responds to the client, unless the client has left.
-func (t *UpdateRequest) End(r coord.UpdateResult, err error) {
-	if t.state.Swap(requestEnded) != requestEnded {
-		t.Callback(r, err)
+func (r *UpdateRequest) End(result coord.UpdateResult, err error) {
+	before := r.state.Swap(requestEnded)
+	if before != requestEnded {
+		r.Callback(result, err)
 	}
 }
 
 // Leave responds with an error to a client that stops waiting. The outcome is in doubt if the function has run.
-func (t *UpdateRequest) Leave(cause error) {
-	switch t.state.Swap(requestEnded) {
+func (r *UpdateRequest) Leave(cause error) {
+	before := r.state.Swap(requestEnded)
+	switch before {
 	case requestWaits:
-		t.Callback(coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: cause})
+		r.Callback(coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: cause})
 	case requestTaken:
-		t.Callback(coord.UpdateResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: cause})
+		r.Callback(coord.UpdateResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: cause})
 	}
 }

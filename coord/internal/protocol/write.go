@@ -14,60 +14,42 @@ import (
 // A version's identity never changes once the version was assigned or sent.
 type Write struct {
 	ReplicaPlan
-	hlc         *HLC
-	value       []byte
-	delete      bool
-	ttl         time.Duration
-	idempotent  bool
-	attempt     coord.AttemptID
-	fingerprint coord.Fingerprint
-
-	stage    writeStage
-	deadline Instant
-	hedgeAt  Instant // hedgeAt is when one more replica is asked for its version.
+	hlc      *HLC
 	hedges   *hedgeBudget
-	overdue  bool // overdue lets the next hedged call ignore the limit on hedges, as a replica is silent.
+	deadline Instant
+	value    []byte
+	delete   bool
+	ttl      time.Duration
 
-	clocks         quorumCall
-	clocksOK       bool
-	seen           coord.Head // seen is the highest version that a replica has returned.
-	lowWaterMark   int64      // lowWaterMark is the highest timestamp that replicas say a new version must exceed.
-	joined         coord.Clock
-	conflict       conflict       // conflict is a pair of concurrent versions that the write has seen, for coord.Events.
-	oldestPriority coord.Priority // oldestPriority is the oldest waiting request's claim on the key (see Write.yields).
-	since          coord.Since    // since is when the write first found its key claimed by a transaction, or 0.
-	yielded        bool           // yielded is set if the write is delayed for a transaction that began earlier (see yields).
+	stage      writeStage
+	idempotent bool // idempotent is set if the request has an idempotency key, and so uses record.
+	record     writeRecord
 
-	owns    bool // owns is set if this try of the request holds the idempotency record, or has no idempotency key.
-	retryAt Instant
-	backoff time.Duration
-	blind   bool        // blind is RecordArguments.Blind, and ends with the result of the first assignment.
-	doneAt  coord.Level // doneAt is the consistency level that an earlier try has met, by the idempotency record.
+	// The first phase asks which versions the replicas hold.
+	clocks      quorumCall
+	clocksKnown bool // clocksKnown is set once that phase has ended.
+	hedging     hedgeTimer
+	seen        seenVersions
+	claims      claimWait
 
-	version    coord.Version
-	intent     coord.Intent
-	assignSent bool
-	sends      quorumCall
-	// sentBefore is set if the version was also sent to the replicas of an older ring, with an unknown result.
-	sentBefore bool
-	verdictAt  Instant   // verdictAt is when a failed write stops waiting to learn if all replicas rejected it, or 0.
-	giveUp     countdown // giveUp limits the wait for other replicas after one rejected the write for a Paxos promise.
-	hinted     Set       // hinted are the replicas for which hinted handoff of the write was already requested.
-	duplicate  bool
+	// The second phase sends the new version.
+	version coord.Version
+	intent  coord.Intent
+	sends   sendPhase
+	// sentToOlderRing is set if the version was also sent to the replicas of an older ring, with an unknown result.
+	sentToOlderRing bool
+	proposer        *proposer // proposer is nil unless a Paxos promise has forced the write to run Paxos too.
 
-	proposer *proposer // proposer is nil unless a Paxos promise has forced the write to run Paxos too.
-
-	result coord.WriteResult
-	// err is the write's error. With an idempotency key, err starts as WriteRequest.Rejection, which applies only if
-	// no earlier try of the request has stored a version in the idempotency record.
-	err error
+	conflict conflict // conflict is a pair of concurrent versions that the write has seen, for coord.Events.
+	result   coord.WriteResult
+	err      error
 }
 
 type writeStage uint8
 
 const (
 	writeGathering writeStage = iota
-	writeWaiting              // The write waits, because another try of the same request holds the idempotency record.
+	writeWaiting              // Another attempt of the same request holds the idempotency record.
 	writeAssigning
 	writeSending
 	writeContending // The write's proposer runs rounds of Paxos.
@@ -77,33 +59,39 @@ const (
 // conflict is a pair of versions that were written without knowledge of each other.
 type conflict struct{ winner, loser coord.Head }
 
+// note records x and y if they are concurrent versions.
 func (c *conflict) note(x, y *coord.Head) {
-	if !x.Exists() || !y.Exists() || x.Compare(y) == 0 || x.Clock.Compare(y.Clock) != coord.Concurrent {
+	distinct := x.Exists() && y.Exists() && x.Compare(y) != 0
+	if !distinct || x.Clock.Compare(y.Clock) != coord.Concurrent {
 		return
 	}
 	if x.Compare(y) < 0 {
 		x, y = y, x
 	}
-	c.winner, c.loser = *x, *y
+	c.winner = *x
+	c.loser = *y
 }
-
-const (
-	// A request whose idempotency record belongs to another attempt looks at the record again after recordPollMin,
-	// and then after pauses that double up to recordPollMax. rejectionGrace is how long a failed write waits for
-	// more rejections: if all replicas reject the version, the outcome is "not applied" instead of "in doubt".
-	recordPollMin  = 5 * time.Millisecond
-	recordPollMax  = 100 * time.Millisecond
-	rejectionGrace = 50 * time.Millisecond
-)
 
 // Prepare sets up a zero Write whose ReplicaPlan is filled in. attempt is used only with an idempotency key.
 func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteRequest, attempt coord.AttemptID) {
 	env.hedges.earn()
-	w.hlc, w.hedges, w.deadline = env.hlc, env.hedges, deadline
-	w.value, w.delete, w.ttl = req.Value, req.Delete, req.TTL
+	w.hlc = env.hlc
+	w.hedges = env.hedges
+	w.deadline = deadline
+	w.value = req.Value
+	w.delete = req.Delete
+	w.ttl = req.TTL
+
 	if req.IdempotencyKey != "" {
-		w.idempotent, w.fingerprint, w.attempt, w.err = true, fingerprintOf(*req), attempt, req.Rejection
-		w.blind = req.Rejection == nil && w.level == coord.Quorum
+		w.idempotent = true
+		w.record = writeRecord{
+			fingerprint: fingerprintOf(*req),
+			attempt:     attempt,
+			rejection:   req.Rejection,
+			// A rejected request assigns no version, so only a lookup can tell whether it is a retry.
+			skipLookup: req.Rejection == nil && w.level == coord.Quorum,
+			poll:       recordPoll{at: Never},
+		}
 	}
 }
 
@@ -119,14 +107,10 @@ func (w *Write) Decided() (version, winner, loser coord.Head) {
 func (w *Write) Start(now Instant, fx *Effects) {
 	w.openClocks()
 	w.openSends()
-	w.owns = !w.idempotent
-	w.retryAt = Never
-	w.backoff = recordPollMin
-	w.hedgeAt = now.Add(w.hedgeAfter)
 	if w.idempotent {
 		fx.Store = StepReserve
 	}
-	w.askClocks(now, fx)
+	w.beginClocks(now, fx)
 }
 
 // Restart continues with the replicas of a newer ring, which are already in w.ReplicaPlan. A phase counts responses
@@ -135,29 +119,30 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 	if w.stage == writeResponded {
 		return
 	}
-	if w.stage == writeSending {
-		w.sentBefore = true
-	}
 	if w.stage == writeContending {
 		// Failures from before the ring changed must not lead to hints, because their indexes now mean other replicas.
-		w.hinted = w.sends.tally.no
+		w.sends.hinted = w.sends.tally.no
 		w.proposer.restart(now, fx)
-		w.settle(fx)
+		w.concludePaxos(fx)
 		return
 	}
+
+	w.sends = sendPhase{}
 	w.openSends()
-	if !w.clocksOK {
+	if !w.clocksKnown { // A first phase that has ended stays valid.
 		w.openClocks()
 	}
+
+	// In the other stages, the write waits for its idempotency record, and continues when the store responds.
 	switch w.stage {
 	case writeGathering:
-		if !w.clocksOK {
-			w.hedgeAt, w.overdue = now.Add(w.hedgeAfter), false
-			w.askClocks(now, fx)
+		if !w.clocksKnown {
+			w.beginClocks(now, fx)
 		}
 		w.proceed(now, fx)
 	case writeSending:
-		w.verdictAt, w.giveUp, w.hinted = 0, 0, 0
+		// A former replica may have the version, so the write can no longer end as "not applied".
+		w.sentToOlderRing = true
 		w.send(now, fx)
 	}
 }
@@ -170,27 +155,27 @@ func (w *Write) phaseName() string {
 	return "write"
 }
 
-// unsent returns the outcome of a write that has sent nothing to replicas. The outcome is "not applied", unless the
-// idempotency record may have received the version, which a retry would then send.
-func (w *Write) unsent() coord.Outcome {
-	if w.assignSent {
+// unsentOutcome returns the outcome of a write that has sent nothing to replicas. The outcome is "not applied",
+// unless the idempotency record may have received the version, which a retry would then send.
+func (w *Write) unsentOutcome() coord.Outcome {
+	if w.record.mayHaveVersion {
 		return coord.InDoubt
 	}
 	return coord.NotApplied
 }
 
 // Reply implements Machine.
-func (w *Write) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
-	switch p {
+func (w *Write) Reply(phase Phase, i int, resp Response, now Instant, fx *Effects) {
+	switch phase {
 	case PhaseClocks:
-		w.lowWaterMark = max(w.lowWaterMark, a.LowWaterMark)
-		w.oldestPriority = w.oldestPriority.Older(a.Priority)
-		w.clockReply(i, a.Held, a.Err, now, fx)
+		w.seen.lowWaterMark = max(w.seen.lowWaterMark, resp.LowWaterMark)
+		w.claims.oldest = w.claims.oldest.Older(resp.Priority)
+		w.clockReply(i, resp.Held, resp.Err, now, fx)
 	case PhaseSend:
-		w.sendReply(i, a.Held, a.Err, now, fx)
+		w.sendReply(i, resp.Held, resp.Err, now, fx)
 	default:
-		w.proposer.reply(p, i, a, now, fx)
-		w.settle(fx)
+		w.proposer.reply(phase, i, resp, now, fx)
+		w.concludePaxos(fx)
 	}
 }
 
@@ -199,31 +184,35 @@ func (w *Write) succeed(fx *Effects) {
 		Clock:     w.version.Clock,
 		Replicas:  Needed(w.level, w.rf),
 		Level:     w.level,
-		Duplicate: w.duplicate,
+		Duplicate: w.record.duplicate,
 		Change:    w.version.Change(),
 	}
 	w.stage = writeResponded
 	fx.Respond = true
 	w.hint(fx)
-	if w.idempotent && w.doneAt < w.level {
+	if w.idempotent && w.record.metLevel < w.level {
 		fx.Store = StepComplete
 	}
 }
 
 func (w *Write) fail(outcome coord.Outcome, err error, fx *Effects) {
 	w.err = coord.Failed(outcome, err)
+
+	// A reservation that this event has asked for is not made. One that exists is released, or a retry would have to
+	// wait for it to expire. A record that may have the version must stay, so that a retry sends the same version.
 	fx.Store = NoStep
-	if w.idempotent && w.owns && !w.assignSent {
+	if w.record.reserved && !w.record.mayHaveVersion {
 		fx.Store = StepRelease
 	}
+
 	w.stage = writeResponded
 	fx.Respond = true
 	w.hint(fx)
 }
 
-func (w *Write) outgoing(p Phase) *coord.Version {
-	if p >= PhasePrepare {
-		return w.proposer.outgoing(p)
+func (w *Write) outgoing(phase Phase) *coord.Version {
+	if phase.isPaxos() {
+		return w.proposer.outgoing(phase)
 	}
 	return &w.version
 }

@@ -9,10 +9,33 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
+// writeRecord is what one attempt of a write knows about the request's idempotency record.
+type writeRecord struct {
+	fingerprint coord.Fingerprint
+	attempt     coord.AttemptID
+	rejection   error // rejection fails the write, unless an earlier attempt has stored a version in the record.
+	skipLookup  bool  // skipLookup is RecordArguments.Blind, and ends with the result of the first assignment.
+
+	poll           recordPoll
+	reserved       bool        // reserved is set if this attempt holds the record's reservation.
+	mayHaveVersion bool        // mayHaveVersion is set if the record may have a version, which a retry would send.
+	duplicate      bool        // duplicate is set if the write has adopted the version that it found in the record.
+	metLevel       coord.Level // metLevel is the consistency level that an earlier attempt has met.
+}
+
+// reservedIn reports whether a stored record is this attempt's reservation.
+func (r *writeRecord) reservedIn(record *coord.IdempotencyRecord) bool {
+	return record.State == coord.RecordReserved && record.Attempt == r.attempt
+}
+
 // RecordArguments implements Recorder.
 func (w *Write) RecordArguments() RecordArguments {
 	return RecordArguments{
-		Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.level, Blind: w.blind,
+		Fingerprint: w.record.fingerprint,
+		Attempt:     w.record.attempt,
+		Version:     w.version.Head,
+		Level:       w.level,
+		Blind:       w.record.skipLookup,
 	}
 }
 
@@ -27,81 +50,103 @@ func (w *Write) Recorded(step StoreStep, record coord.IdempotencyRecord, err err
 
 // reserved processes the result of StepReserve.
 func (w *Write) reserved(record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
-	if w.stage != writeGathering && w.stage != writeWaiting {
-		if err == nil && record.State == coord.RecordReserved && record.Attempt == w.attempt && !w.assignSent {
+	if !w.needsVersion() {
+		// The write has ended meanwhile. If the reservation stayed, a retry would have to wait for it to expire.
+		if err == nil && w.record.reservedIn(&record) && !w.record.mayHaveVersion {
 			fx.Store = StepRelease
 		}
 		return
 	}
 	if err != nil {
-		w.fail(w.unsent(), fmt.Errorf("reserve idempotency key: %w", err), fx)
+		w.fail(w.unsentOutcome(), fmt.Errorf("reserve idempotency key: %w", err), fx)
 		return
 	}
-	w.follow(record, now, fx)
+	w.followRecord(record, now, fx)
 }
 
 // versionAssigned processes the result of StepAssignVersion.
 func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
 	if w.stage != writeAssigning {
-		return
+		return // The write has timed out, or was cancelled.
 	}
-	// A blind write learns only now what a reservation would have shown, and must report the same outcome.
-	failure, stated := errors.AsType[*coord.WriteError](err)
-	if w.blind && (stated && failure.Outcome == coord.NotApplied ||
-		record.State >= coord.RecordAssigned && record.Fingerprint != w.fingerprint) {
-		w.assignSent = false
+	assigned := record.State >= coord.RecordAssigned
+
+	// A write that skipped the lookup learns only now that the store is down, or that another request has used the
+	// idempotency key. A lookup would have ended as "not applied" then, and so must this write.
+	if w.record.skipLookup {
+		w.record.skipLookup = false
+		otherRequest := assigned && record.Fingerprint != w.record.fingerprint
+		if isNotApplied(err) || otherRequest {
+			w.record.mayHaveVersion = false
+		}
 	}
-	w.blind = false
-	if err != nil {
-		w.fail(w.unsent(), fmt.Errorf("assign a version to the idempotency key: %w", err), fx)
-		return
-	}
+
 	switch {
-	case record.State >= coord.RecordAssigned && record.Attempt == w.attempt &&
-		record.Version.Compare(&w.version.Head) == 0:
+	case err != nil:
+		w.fail(w.unsentOutcome(), fmt.Errorf("assign a version to the idempotency key: %w", err), fx)
+	case assigned && record.Attempt == w.record.attempt && record.Version.Compare(&w.version.Head) == 0:
+		// Every retry will find this version, so replicas may have it now.
 		w.send(now, fx)
-	case record.State == 0:
-		// The reservation of the idempotency record ended before the version was stored there. The attempt keeps its id,
-		// and assignSent stays set: if a delayed copy of the call still stores the version, the write continues with it.
+	case record.State == noRecord:
+		// The reservation ended before the version was stored. The attempt keeps its id, and mayHaveVersion stays set:
+		// if a delayed copy of the call still stores the version, the write continues with it.
 		w.stage = writeGathering
-		w.owns = false
+		w.record.reserved = false
 		fx.Store = StepReserve
 	default:
-		w.follow(record, now, fx)
+		// Another reservation or version came first, and the version just issued must never be sent.
+		w.followRecord(record, now, fx)
 	}
 }
 
-// follow acts on the current idempotency record. There are three cases: this attempt must assign a version, another
-// attempt is in progress, or the record already contains a version.
-func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects) {
+// isNotApplied reports whether err states that a write has had no effect, and never will.
+func isNotApplied(err error) bool {
+	failure, ok := errors.AsType[*coord.WriteError](err)
+	return ok && failure.Outcome == coord.NotApplied
+}
+
+// followRecord continues the write as the stored idempotency record demands.
+func (w *Write) followRecord(record coord.IdempotencyRecord, now Instant, fx *Effects) {
 	switch {
-	case record.Fingerprint != w.fingerprint:
-		w.fail(w.unsent(), coord.ErrIdempotencyConflict, fx)
-	case record.State == coord.RecordReserved && record.Attempt == w.attempt:
-		w.owns = true
-		if w.err != nil {
-			w.fail(w.unsent(), w.err, fx)
+	case record.Fingerprint != w.record.fingerprint:
+		// Another request has used the idempotency key. Its version must not be sent with this request's value.
+		w.fail(w.unsentOutcome(), coord.ErrIdempotencyConflict, fx)
+
+	case w.record.reservedIn(&record):
+		// No earlier attempt has chosen a version. So this is a new write, to which the caller's rejection applies.
+		w.record.reserved = true
+		if w.record.rejection != nil {
+			w.fail(w.unsentOutcome(), w.record.rejection, fx)
 			return
 		}
 		w.stage = writeGathering
-		w.askClocks(now, fx)
+		w.askClocks(now, fx) // Replicas that failed during a wait for the record have not been replaced yet.
 		w.proceed(now, fx)
+
 	case record.State == coord.RecordReserved:
+		// Another attempt is in progress. It will assign a version, or its reservation will end.
 		w.stage = writeWaiting
-		w.retryAt = now.Add(w.backoff)
-		w.backoff = min(2*w.backoff, recordPollMax)
+		w.record.poll.schedule(now)
+
 	default:
-		w.version = coord.Version{Head: record.Version, Value: w.value}
-		w.duplicate, w.err = true, nil
-		w.intent = coord.IntentPropose
-		w.assignSent = true
-		w.doneAt = record.Level
-		if record.State == coord.RecordDone && record.Level >= w.level {
-			w.succeed(fx)
-			return
-		}
-		w.send(now, fx)
+		w.adoptVersion(&record, now, fx)
 	}
+}
+
+// adoptVersion completes the write with the version that the record already has. A new version would apply the request
+// a second time, over whatever others have written since.
+func (w *Write) adoptVersion(record *coord.IdempotencyRecord, now Instant, fx *Effects) {
+	w.version = coord.Version{Head: record.Version, Value: w.value}
+	w.intent = coord.IntentPropose // The version is not new, but may be uncommitted.
+	w.record.duplicate = true
+	w.record.mayHaveVersion = true
+	w.record.metLevel = record.Level
+
+	if record.State == coord.RecordDone && record.Level >= w.level {
+		w.succeed(fx)
+		return
+	}
+	w.send(now, fx)
 }
 
 // fingerprintOf identifies what a request with an idempotency key does. A retry may use another level, but not

@@ -2,32 +2,49 @@ package protocol
 
 import (
 	"errors"
-	"fmt"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
 
-func (w *Write) openSends() {
-	w.sends.open(w.Targets, w.at(w.level))
+// rejectionGrace is how long a failed write waits to learn whether all replicas reject its version.
+const rejectionGrace = 50 * time.Millisecond
+
+// sendPhase is the state of sending a write's version to the replicas of one ring. A newer ring replaces it whole.
+type sendPhase struct {
+	quorumCall
+	graceEnds Instant   // graceEnds is when the rejectionGrace of a failed write ends, or 0.
+	giveUp    countdown // giveUp limits the wait for other replicas after one rejected the write for a Paxos promise.
+	hinted    Set       // hinted are the replicas for which hinted handoff of the write was already requested.
 }
 
+func (w *Write) openSends() {
+	w.sends.open(w.Targets, w.quorums(w.level))
+}
+
+// send sends the version to every reachable replica. The level only says how many of them the write waits for.
 func (w *Write) send(now Instant, fx *Effects) {
 	w.stage = writeSending
 	for i := range w.Targets {
 		if w.Targets[i].Down == nil {
-			w.sends.asked = w.sends.asked.With(i)
-			fx.call(coord.CallApply, w.intent, PhaseSend, i)
+			w.sendTo(i, fx)
 		}
 	}
 	w.decide(now, fx)
 }
 
+func (w *Write) sendTo(i int, fx *Effects) {
+	w.sends.markAsked(i)
+	fx.call(coord.CallApply, w.intent, PhaseSend, i)
+}
+
+// sendReply counts replica i's response to the version. A replica that fails after the write has responded gets a hint.
 func (w *Write) sendReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
 	switch {
 	case err != nil:
 		w.sends.fail(i, err)
 	case held.Compare(&w.version.Head) < 0:
-		w.sends.fail(i, fmt.Errorf("%w: it returned an older version than it was given", coord.ErrReplicaUnavailable))
+		w.sends.fail(i, errNotStored)
 	default:
 		w.conflict.note(&w.version.Head, &held.Head)
 		w.sends.tally.ack(i)
@@ -36,38 +53,59 @@ func (w *Write) sendReply(i int, held *coord.Version, err error, now Instant, fx
 	w.hint(fx)
 }
 
+// decide ends the second phase if its votes allow that, or if the remaining votes are not worth the wait.
 func (w *Write) decide(now Instant, fx *Effects) {
 	if w.stage != writeSending {
 		return
 	}
+
 	switch w.sends.tally.verdict() {
 	case pending:
-		if w.sends.contested() && !w.giveUp.lasts(now, preemptedWait) {
-			w.contend(now, fx)
-		}
-	case won:
-		w.succeed(fx)
-	case lost:
-		if w.contend(now, fx) || w.awaitsReplicas(&w.sends, now) {
+		if !w.sends.contested() {
 			return
 		}
-		outcome := coord.InDoubt
-		if !w.assignSent && !w.sentBefore && w.sends.tally.yes == 0 && w.allRejected() {
-			outstanding := w.sends.asked &^ w.sends.tally.no
-			if outstanding != 0 && w.verdictAt == 0 {
-				// The write has failed, but waits briefly: if the remaining replicas reject the version too, the client
-				// learns "not applied" instead of "in doubt".
-				w.verdictAt = now.Add(rejectionGrace)
-			}
-			if outstanding != 0 && now < w.verdictAt {
-				return
-			}
-			if outstanding == 0 {
-				outcome = coord.NotApplied
-			}
+		// After a rejection for a Paxos promise, the quorum may depend on a silent replica, so the wait is limited.
+		waiting := w.sends.giveUp.run(now, preemptedWait)
+		if !waiting {
+			_, _, above := w.sends.preempted()
+			w.beginPaxos(above, now, fx)
 		}
-		w.fail(outcome, w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
+
+	case won:
+		w.succeed(fx)
+
+	case lost:
+		// The write can still succeed with a higher ballot, or when unreachable replicas come back.
+		if preempted, _, above := w.sends.preempted(); preempted {
+			w.beginPaxos(above, now, fx)
+			return
+		}
+		waiting := w.awaitReplicas(&w.sends.quorumCall, now)
+		if !waiting {
+			w.failSend(now, fx)
+		}
 	}
+}
+
+// failSend ends a write that too few replicas have acknowledged. The outcome is "not applied" only if the version is
+// stored nowhere, because a repair or a retry would spread a single copy.
+func (w *Write) failSend(now Instant, fx *Effects) {
+	mayBeStored := w.record.mayHaveVersion || w.sentToOlderRing || w.sends.tally.yes != 0 || !w.allRejected()
+	outcome := coord.InDoubt
+	switch {
+	case mayBeStored:
+	case w.sends.outstanding() == 0:
+		outcome = coord.NotApplied
+	default:
+		// The write waits briefly. If the remaining replicas reject the version too, the client is spared the doubt.
+		if w.sends.graceEnds == 0 {
+			w.sends.graceEnds = now.Add(rejectionGrace)
+		}
+		if now < w.sends.graceEnds {
+			return
+		}
+	}
+	w.fail(outcome, w.sends.quorumError(w.phaseName(), &w.ReplicaPlan), fx)
 }
 
 // allRejected reports whether every failure so far was a rejection, so that no failed replica has applied the version.
@@ -83,46 +121,55 @@ func (w *Write) allRejected() bool {
 // hint requests hints for the replicas that failed or were not asked, once the write has responded and the version
 // may have taken effect. Hints do not count as acknowledgements.
 func (w *Write) hint(fx *Effects) {
-	failed := w.sends.tally.no &^ w.hinted
-	if w.proposer != nil && w.err == nil {
-		failed = w.proposer.missed() &^ w.hinted
-	}
-	if w.stage != writeResponded || w.sends.asked == 0 || failed == 0 {
+	if w.stage != writeResponded || w.sends.asked == 0 {
 		return
 	}
-	if failure, ok := errors.AsType[*coord.WriteError](w.err); ok && failure.Outcome == coord.NotApplied {
+
+	missed := w.sends.tally.no
+	if w.succeededByPaxos() {
+		missed = w.proposer.missed()
+	}
+	missed &^= w.sends.hinted
+	// After "not applied", a hint would make the write take effect after all.
+	if missed == 0 || isNotApplied(w.err) {
 		return
 	}
-	w.hinted |= failed
-	fx.missed |= failed
-	fx.version, fx.committed = w.missing()
+
+	w.sends.hinted |= missed
+	fx.missed |= missed
+	fx.version, fx.committed = w.hintVersion()
 }
 
-// missing returns the version to put into hints for the replicas that missed the write, and whether it is committed.
-func (w *Write) missing() (v *coord.Version, committed bool) {
-	if w.proposer != nil && w.err == nil {
+// succeededByPaxos reports, for a write that has responded, whether its proposer has committed the result.
+func (w *Write) succeededByPaxos() bool { return w.proposer != nil && w.err == nil }
+
+// hintVersion returns the version for the replicas that missed the write, and whether it is committed.
+func (w *Write) hintVersion() (v *coord.Version, committed bool) {
+	if w.succeededByPaxos() {
 		return w.proposer.result(), true
 	}
-	t := tally{groups: w.at(coord.Quorum), yes: w.sends.tally.yes}
+	t := tally{groups: w.quorums(coord.Quorum), yes: w.sends.tally.yes}
 	// The hint of a retry may outlive a tombstone that has long replaced the version. Only an uncommitted hint is
 	// checked against the low-water mark.
-	return &w.version, t.verdict() == won && !w.duplicate
+	return &w.version, t.verdict() == won && !w.record.duplicate
 }
 
-// contend continues a write that replicas have rejected because of a conditional change, and reports false if there
-// was no such rejection. The write continues with rounds of Paxos, like an update whose condition always holds.
-func (w *Write) contend(now Instant, fx *Effects) bool {
-	preempted, _, above := w.sends.preempted()
-	if !preempted {
-		return false
-	}
+// beginPaxos continues a write that replicas have rejected because of a conditional change. The write runs rounds of
+// Paxos with ballots above the given timestamp, like an update whose condition always holds.
+func (w *Write) beginPaxos(above int64, now Instant, fx *Effects) {
 	w.stage = writeContending
-	w.proposer = &proposer{ReplicaPlan: &w.ReplicaPlan, hlc: w.hlc, chooser: w,
-		deadline: w.deadline, roundTrip: w.hedgeAfter,
-		above: above, attempts: []coord.Head{w.version.Head}}
+	w.proposer = &proposer{
+		ReplicaPlan: &w.ReplicaPlan,
+		hlc:         w.hlc,
+		chooser:     w,
+		deadline:    w.deadline,
+		roundTrip:   w.hedgeAfter,
+		above:       above,
+		// The competing change may have built on the version already. Writing it again would then undo that change.
+		attempts: []coord.Head{w.version.Head},
+	}
 	w.proposer.begin(now, fx)
-	w.settle(fx)
-	return true
+	w.concludePaxos(fx)
 }
 
 func (w *Write) needsValue() bool { return false }
@@ -134,17 +181,20 @@ func (w *Write) choose(_ *coord.Version, _ coord.Ballot) (coord.Version, choice)
 	return again, changeValue
 }
 
-// settle ends the write if the write's Paxos rounds have ended.
-func (w *Write) settle(fx *Effects) {
-	c := w.proposer
+// concludePaxos ends the write if the write's Paxos rounds have ended.
+func (w *Write) concludePaxos(fx *Effects) {
+	p := w.proposer
+	if p.stage != proposerEnded {
+		return
+	}
+
 	switch {
-	case c.stage != proposerEnded:
 	case w.stage == writeResponded:
-		w.hint(fx)
-	case c.err != nil:
-		w.fail(c.outcome, c.err, fx)
+		w.hint(fx) // A replica may have failed after the response.
+	case p.err != nil:
+		w.fail(p.outcome, p.err, fx)
 	default:
-		w.hinted = 0
+		w.sends.hinted = 0 // Restart may have suppressed hints, but the proposer's indexes are of the current ring.
 		w.succeed(fx)
 	}
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// WakeAt returns when the operation must be woken next.
+// WakeAt implements Machine.
 func (w *Write) WakeAt() Instant {
+	// Paxos, the wait for a newer ring and the wait for unreachable replicas each suspend the timers of the stages.
 	switch {
 	case w.stage == writeResponded:
 		return Never
@@ -18,16 +19,17 @@ func (w *Write) WakeAt() Instant {
 	case w.retry.waits():
 		return min(w.deadline, w.retry.pollAt)
 	}
+
 	switch w.stage {
 	case writeWaiting:
-		return min(w.deadline, w.retryAt)
+		return min(w.deadline, w.record.poll.at)
 	case writeGathering:
-		return min(w.deadline, w.hedgeAt)
+		return min(w.deadline, w.hedging.at)
 	case writeSending:
-		if w.verdictAt != 0 {
-			return min(w.deadline, w.verdictAt)
+		if w.sends.graceEnds != 0 { // The write has failed, and only waits to learn its outcome.
+			return min(w.deadline, w.sends.graceEnds)
 		}
-		return min(w.deadline, w.giveUp.end())
+		return min(w.deadline, w.sends.giveUp.end())
 	}
 	return w.deadline
 }
@@ -37,36 +39,48 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 	switch {
 	case w.stage == writeResponded:
 	case w.stage == writeContending:
+		// The proposer has its own timers, and watches the deadline too.
 		w.proposer.wake(now, fx)
-		w.settle(fx)
+		w.concludePaxos(fx)
 	case now >= w.deadline:
 		w.expire(fx)
-	case w.outdated: // A replica knows a newer ring, so the write does nothing until it is restarted with that ring.
+	case w.outdated:
+		// A replica knows a newer ring, so the write does nothing until it is restarted with that ring.
 	case w.retry.waits():
-		if w.retry.polls(now) {
+		// No stage can go on until unreachable replicas are back.
+		if now >= w.retry.pollAt {
+			w.retry.endPause()
 			w.poll(now, fx)
 		}
-	case w.stage == writeWaiting && now >= w.retryAt:
-		w.retryAt = Never
+
+	case w.stage == writeWaiting && now >= w.record.poll.at:
+		// The attempt that holds the idempotency record may have assigned a version by now, or have given up.
+		w.record.poll.at = Never
 		fx.Store = StepReserve
-	case w.stage == writeGathering && now >= w.hedgeAt && w.yielded && w.clocks.asked == 0:
-		w.hedgeAt, w.overdue = now.Add(w.hedgeAfter), false
-		w.askClocks(now, fx)
-	case w.stage == writeGathering && now >= w.hedgeAt:
-		w.hedgeAt = Never
-		switch {
-		case w.clocksOK || w.clocks.reserves() == 0:
-		case w.overdue || w.hedges.take():
-			i, _ := w.clocks.hedge()
-			fx.call(coord.CallHead, 0, PhaseClocks, i)
-			fx.hedged()
-			w.overdue, w.hedgeAt = true, nextHedge(now, w.hedgeAfter)
-		default:
-			// The coordinator's budget of hedged calls is used up, so the write hedges only after SilentAfter of silence.
-			w.overdue, w.hedgeAt = true, now.Add(SilentAfter)
+	case w.stage == writeGathering && now >= w.hedging.at:
+		// The timer for hedges also ends the pause for an older transaction, during which no replica is asked.
+		if w.claims.blocked && w.clocks.asked == 0 {
+			w.beginClocks(now, fx)
+		} else {
+			w.hedge(now, fx)
 		}
 	case w.stage == writeSending:
-		w.decide(now, fx)
+		w.decide(now, fx) // The wait for the remaining replicas may be over.
+	}
+}
+
+// hedge asks one more replica for its version, so that the first phase can end without the slow replicas.
+func (w *Write) hedge(now Instant, fx *Effects) {
+	w.hedging.at = Never
+	if w.clocksKnown || w.clocks.hedgeTargets() == 0 {
+		return
+	}
+
+	allowed := w.hedging.fire(w.hedges, now, w.hedgeAfter)
+	if allowed {
+		i, _ := w.clocks.askHedge()
+		fx.call(coord.CallHead, 0, PhaseClocks, i)
+		fx.markHedge()
 	}
 }
 
@@ -77,38 +91,46 @@ func (w *Write) poll(now Instant, fx *Effects) {
 	case writeGathering:
 		w.openSends()
 		w.clocks.readmit(w.Targets)
-		w.hedgeAt = now.Add(w.hedgeAfter)
+		w.hedging.at = now.Add(w.hedgeAfter)
 		w.askClocks(now, fx)
 		w.proceed(now, fx)
 	case writeSending:
-		for back := w.sends.readmit(w.Targets); back != 0; back = back.without(back.first()) {
-			w.sends.asked = w.sends.asked.With(back.first())
-			fx.call(coord.CallApply, w.intent, PhaseSend, back.first())
+		back := w.sends.readmit(w.Targets)
+		for i := range back.all() {
+			w.sendTo(i, fx)
 		}
 		w.decide(now, fx)
 	}
 }
 
+var errStoreTimeout = fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable)
+
+// expire ends the write at its deadline, with an error that names what the write was waiting for.
 func (w *Write) expire(fx *Effects) {
-	w.clocks.expired, w.sends.expired = true, true
+	w.clocks.expired = true
+	w.sends.expired = true
+
 	switch w.stage {
 	case writeGathering:
-		if w.yielded {
-			w.fail(w.unsent(), fmt.Errorf("%w: older transactions have claimed the key", coord.ErrContention), fx)
-			return
+		var err error
+		switch {
+		case w.claims.blocked:
+			err = fmt.Errorf("%w: older transactions have claimed the key", coord.ErrContention)
+		case w.clocksKnown:
+			err = errStoreTimeout // The replicas have responded, so the reservation is what is missing.
+		default:
+			err = w.clocks.quorumError("read clocks for "+w.phaseName(), &w.ReplicaPlan)
 		}
-		if w.clocksOK {
-			w.fail(w.unsent(), fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
-			return
-		}
-		w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.phaseName(), &w.ReplicaPlan), fx)
+		w.fail(w.unsentOutcome(), err, fx)
 	case writeWaiting:
+		// This attempt has sent nothing, but the other one may apply the request.
 		w.fail(coord.InDoubt, fmt.Errorf("%w: another attempt with this idempotency key is still in progress",
 			coord.ErrIdempotencyUnavailable), fx)
 	case writeAssigning:
-		w.fail(coord.InDoubt, fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
+		// The record may have received the version, which a retry would send.
+		w.fail(coord.InDoubt, errStoreTimeout, fx)
 	case writeSending:
-		w.fail(coord.InDoubt, w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
+		w.fail(coord.InDoubt, w.sends.quorumError(w.phaseName(), &w.ReplicaPlan), fx)
 	}
 }
 
@@ -118,7 +140,7 @@ func (w *Write) expire(fx *Effects) {
 func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
 	switch w.stage {
 	case writeGathering:
-		outcome := w.unsent()
+		outcome := w.unsentOutcome()
 		w.fail(outcome, cause, fx)
 		return outcome
 	case writeWaiting:
