@@ -20,36 +20,36 @@ type claims struct {
 // checks without a claim. The next claim needs a write, and then a whole scan that notices the write.
 func (g *group) beginClaims() {
 	// Most transactions succeed at their second try, and a claim would delay others in vain.
-	if g.young() && !g.wary {
+	if g.inGracePeriod() && !g.expectsContention {
 		return
 	}
 	g.claims.keys = true
 	g.claims.ranges = true
 }
 
-// claimsKeys reports whether the group's reads claim their keys from now on.
-func (g *group) claimsKeys() bool {
-	// A slow group that writes does not wait for a failed check. Only reads make claims, so the group would have to take
-	// its locks a second time without one, against the writes that have just replaced them.
-	if !g.claims.keys && !g.young() && g.locks() {
+// claimKeysIfSlow makes a group that writes claim its keys once the grace period is over.
+//
+// Such a group does not wait for a failed check. Only reads make claims, so the group would have to take its locks a
+// second time without one, against the writes that have just replaced them.
+func (g *group) claimKeysIfSlow() {
+	if !g.claims.keys && !g.inGracePeriod() && g.needsLocks() {
 		g.claims.keys = true
 	}
-	return g.claims.keys
 }
 
-// young reports whether the group has run for less than graceTrips round trips.
-func (g *group) young() bool {
+// inGracePeriod reports whether the group has run for less than graceTrips round trips.
+func (g *group) inGracePeriod() bool {
 	age := time.Since(g.began)
 	return age < graceTrips*minTrip || age < graceTrips*g.trip()
 }
 
 // claimTime returns how long a claim must last, so that the next read renews it in time, however many keys there are.
 func (g *group) claimTime() time.Duration {
-	return max(claimTrips*g.trip(), 2*(g.collectTook+g.checkTook))
+	return max(claimTrips*g.trip(), 2*(g.took.collect+g.took.check))
 }
 
-// claiming returns the options with the group's claim added, if wanted is set.
-func (g *group) claiming(wanted bool, options protocol.ReadOptions) protocol.ReadOptions {
+// withClaim returns the options with the group's claim added, if wanted is set.
+func (g *group) withClaim(wanted bool, options protocol.ReadOptions) protocol.ReadOptions {
 	if wanted {
 		options.Priority = coord.Priority{Since: g.since, Exclusive: true}
 		options.PriorityFor = g.claimTime()
@@ -71,6 +71,7 @@ func (g *group) endClaims() {
 
 	// A short claim on a key is not worth a further read.
 	if len(g.claims.unlocked) > 0 && g.claimTime() > 2*graceTrips*g.trip() {
+		// A claim without a duration ends the earlier claim.
 		ending := protocol.ReadOptions{HeadOnly: true, Priority: coord.Priority{Since: g.since, Exclusive: true}}
 		ignored := make(chan finding, len(g.claims.unlocked))
 		for name := range g.claims.unlocked {

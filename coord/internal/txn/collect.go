@@ -27,67 +27,106 @@ type finding struct {
 }
 
 // gather starts an operation for each key, and passes each result to take. window is the initial number of operations
-// in flight. A key's error ends the members that use the key. gather stops waiting for a key that has no member left,
-// and the result is dropped. The error is that of the group's deadline.
-//
-// When results stop arriving, the members with silent keys are separated from all others, including those in the queue.
+// in flight. gather stops waiting for a key that has no member left, and drops that key's result.
+// The only error is that of the group's deadline.
 func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding)) error {
-	most, inFlight := max(window, maxWindow), 0
-	findings := make(chan finding, len(keys))
+	findings := make(chan finding, len(keys)) // There is room for all results, so that a late one blocks nobody.
 	for _, k := range keys {
-		k.pending, k.sent = true, false
+		k.op = keyOperation{pending: true}
 	}
-	patience := g.tolerance()
-	slow := time.NewTimer(patience)
-	defer slow.Stop()
-	for started, awaited := 0, len(keys); awaited > 0; {
-		for ; started < len(keys) && inFlight < window; started++ {
-			if keys[started].pending {
-				inFlight, keys[started].sent = inFlight+1, true
-				start(keys[started], findings)
+	flow := flowControl{window: window, limit: max(window, maxWindow), pending: len(keys)}
+
+	tolerance := g.tolerance()
+	stalled := time.NewTimer(tolerance)
+	defer stalled.Stop()
+
+	unsent := keys
+	for flow.pending > 0 {
+		for len(unsent) > 0 && flow.inFlight < flow.window {
+			k := unsent[0]
+			unsent = unsent[1:]
+			if k.op.pending { // The key may have lost its members while it waited for the window.
+				flow.begin(k)
+				start(k, findings)
 			}
 		}
+
 		select {
 		case f := <-findings:
-			window = min(window+2, most)
-			if len(f.state.Value) > largeValue {
-				window = max(window/2, minWindow)
-			}
-			slow.Reset(patience)
-			if f.key.pending {
-				f.key.pending, awaited, inFlight = false, awaited-1, inFlight-1
+			flow.resize(len(f.state.Value))
+			stalled.Reset(tolerance)
+			if f.key.op.pending {
+				flow.end(f.key)
 				take(&f)
 			}
-			continue
-		case <-g.left:
+		case <-g.memberEnded:
 			g.prune()
-		case <-slow.C:
-			slow.Reset(patience)
-			if !g.separate(func(k *key) bool { return k.pending && k.sent }) {
-				g.stepAside()
+			g.abandonUnused(keys, &flow)
+		case <-stalled.C:
+			// Silent replicas must not delay the transactions on other keys. The members that need those replicas move
+			// to a group of their own. If the group cannot be split that way, the queue stops waiting for it.
+			stalled.Reset(tolerance)
+			separated := g.separate((*key).inFlight)
+			if !separated {
+				g.leaveQueue()
 			}
+			g.abandonUnused(keys, &flow)
 		case <-g.ctx.Done():
 			return cluster.AbandonError(g.ctx)
 		}
-		for _, k := range keys {
-			if k.pending && (len(g.members) == 0 || len(k.users) == 0 && !coord.IsRecordKey(k.name)) {
-				k.pending, awaited = false, awaited-1
-				if k.sent {
-					inFlight--
-				}
-			}
-		}
 	}
 	return nil
+}
+
+// abandonUnused stops waiting for the keys that no member needs any more.
+func (g *group) abandonUnused(keys []*key, flow *flowControl) {
+	for _, k := range keys {
+		// The transaction record has no users of its own, but every member needs it.
+		needed := len(g.members) > 0 && (len(k.users) > 0 || coord.IsRecordKey(k.name))
+		if k.op.pending && !needed {
+			flow.end(k)
+		}
+	}
+}
+
+// flowControl counts the operations of one call of group.gather.
+type flowControl struct {
+	window   int // window is how many operations may be in flight.
+	limit    int // limit is the largest window.
+	pending  int // pending counts the keys whose results are still needed.
+	inFlight int // inFlight counts the pending keys whose operations have started.
+}
+
+// begin notes that the operation on a pending key starts.
+func (c *flowControl) begin(k *key) {
+	k.op.sent = true
+	c.inFlight++
+}
+
+// end notes that the result for a pending key has arrived, or is no longer needed.
+func (c *flowControl) end(k *key) {
+	k.op.pending = false
+	c.pending--
+	if k.op.sent {
+		c.inFlight--
+	}
+}
+
+// resize adapts the window to the size of a value that has arrived.
+func (c *flowControl) resize(valueBytes int) {
+	c.window = min(c.window+2, c.limit)
+	if valueBytes > largeValue {
+		c.window = max(c.window/2, minWindow)
+	}
 }
 
 // failKey ends the members that use a key which cannot be read or locked. An error at the group's deadline is left to
 // member.await, because a member's deadline may be later, and the error depends on whose deadline it is.
 func (g *group) failKey(k *key, err error) {
 	k.collected = false
-	for _, r := range k.users {
-		if time.Now().Before(g.deadline) {
-			r.fail(err)
+	for _, tx := range k.users {
+		if !g.expired() {
+			tx.fail(err)
 		}
 	}
 }
@@ -96,78 +135,99 @@ func (g *group) failKey(k *key, err error) {
 // request holds is left for a later call.
 func (g *group) collect() error {
 	began := time.Now()
-	defer func() { g.collectTook = time.Since(began) }()
+	defer func() { g.took.collect = time.Since(began) }()
 
 	// The window depends on the spans, so it must be known before the scans replace them.
 	window := g.initialWindow()
 	if g.ranges.collected() && !g.claims.ranges { // A scan also renews the claim on its span.
 		return g.collectKeys(window)
 	}
-	options := g.claiming(g.claims.ranges, protocol.ReadOptions{})
-	return g.scanBeside(options, func() error { return g.collectKeys(window) })
+	options := g.withClaim(g.claims.ranges, protocol.ReadOptions{})
+	return g.scanDuring(options, func() error { return g.collectKeys(window) })
 }
 
+// collectKeys locks or reads the keys that are not collected. window is the initial number of operations in flight.
 func (g *group) collectKeys(window int) error {
-	options := g.claiming(g.claimsKeys(), protocol.ReadOptions{})
+	g.claimKeysIfSlow()
+	options := g.withClaim(g.claims.keys, protocol.ReadOptions{})
+
+	// Stale values are forgotten, or their keys would count twice towards the members' limit of bytes.
 	missing := slices.DeleteFunc(slices.Clone(g.keys), func(k *key) bool { return k.collected })
 	for _, k := range missing {
-		for _, r := range k.users {
-			r.size -= len(k.state.Value)
+		for _, tx := range k.users {
+			tx.size -= len(k.state.Value)
 		}
 		k.state = coord.State{}
 	}
-	return g.gather(missing, window, func(k *key, to chan<- finding) {
+
+	start := func(k *key, to chan<- finding) {
 		if k.writable {
 			g.startLock(k, to)
 		} else {
 			g.startRead(k, g.deadline, options, to)
 		}
-	}, func(f *finding) {
-		k := f.key
-		if f.err != nil {
-			g.failKey(k, f.err)
-			return
-		}
-		k.collected = g.notice(k, &f.state)
-		// The value under another transaction's lock does not count, because it may have been replaced already.
-		if k.collected || f.state.Lock == nil {
-			k.measure(&f.state)
-		}
-	})
+	}
+	return g.gather(missing, window, start, g.takeCollected)
+}
+
+// takeCollected records what a collect has found on one key.
+func (g *group) takeCollected(f *finding) {
+	k := f.key
+	if f.err != nil {
+		g.failKey(k, f.err)
+		return
+	}
+
+	k.collected = g.observeLock(k, &f.state)
+	// The value under another transaction's lock does not count, because it may have been replaced already.
+	if k.collected || f.state.Lock == nil {
+		k.measure(&f.state)
+	}
 }
 
 // startLock locks a key, unless the key has another lock or an earlier request has claimed it (coord.Priority).
 // A value above key.lockableBytes is only read. The channel receives the key's state after the operation.
 func (g *group) startLock(k *key, to chan<- finding) {
-	g.tried[k.name] = true
-	lock := g.record.lock
+	g.attempt.tried[k.name] = true // Even an operation that fails may set the lock, so the key needs an unlock.
+	lock := g.attempt.record.lock
 	lockable := k.lockableBytes()
-	g.m.store.StartUpdate(g.queue.ctx, coord.UpdateRequest{
-		Tenant: g.tenant, Key: k.name, Locking: true, NeedsValue: true, Fence: coord.StampOf(k.name).End(),
+
+	req := coord.UpdateRequest{
+		Tenant:     g.tenant,
+		Key:        k.name,
+		Locking:    true,
+		NeedsValue: true,
+		// Nodes forget a stamped receipt after its end. A later lock must fail, or a retry would take effect again.
+		Fence: coord.StampOf(k.name).End(),
 		Joins: anyLock(),
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			if found.Lock != nil || found.Priority.Before(lock.Since) || len(found.Value) > lockable {
+			taken := found.Lock != nil || found.Priority.Before(lock.Since)
+			// A lock writes the value again, which is in vain if the transaction turns out to be too large.
+			tooLarge := len(found.Value) > lockable
+			if taken || tooLarge {
 				return coord.Mutation{}, found
 			}
 			found.Lock = lock
 			return coord.Mutation{Lock: lock}, found
 		},
-	}, func(r coord.UpdateResult, err error) {
-		state, _ := r.Response.(coord.State)
+	}
+	g.m.store.StartUpdate(g.queue.ctx, req, func(result coord.UpdateResult, err error) {
+		state, _ := result.Response.(coord.State)
 		to <- finding{k, state, err}
 	})
 }
 
+// startRead reads a key at quorum, without waiting for a lock. The channel receives the key's state.
 func (g *group) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
 	if coord.IsLeaseKey(k.name) {
 		options = protocol.ReadOptions{} // The token is in the value, and a claim would hold back the renewals.
 	}
 	if options.PriorityFor > 0 && !k.writable {
-		g.claims.unlocked[k.name] = false
+		g.claims.unlocked[k.name] = false // No unlock will end this claim, so it is left to endClaims.
 	}
-	g.m.store.StartRead(g.queue.ctx, coord.ReadRequest{
-		Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline,
-	}, options, &finder{k, to})
+
+	req := coord.ReadRequest{Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}
+	g.m.store.StartRead(g.queue.ctx, req, options, &finder{k, to})
 }
 
 // finder receives the result of a read.
@@ -180,8 +240,8 @@ type finder struct {
 func (*finder) Written(coord.WriteResult, error) {}
 
 // Found implements coord.Waiter.
-func (f *finder) Found(r coord.ReadResult, err error) {
-	f.to <- finding{f.key, r.State(err == nil), unlessAbsent(err)}
+func (f *finder) Found(result coord.ReadResult, err error) {
+	f.to <- finding{f.key, result.State(err == nil), unlessAbsent(err)}
 }
 
 // unlessAbsent returns the error of a read, or nil if the error only says that the key was not found.
@@ -192,27 +252,32 @@ func unlessAbsent(err error) error {
 	return err
 }
 
-// notice records any lock, and any other request's claim, that was found on a key. The result reports whether the
+// observeLock records any lock, and any other request's claim, that was found on a key. The result reports whether the
 // transaction can use the key: a writable key must have the transaction's own lock, and any other key no lock.
-func (g *group) notice(k *key, found *coord.State) bool {
+func (g *group) observeLock(k *key, found *coord.State) (usable bool) {
 	lock := found.Lock
-	k.locked, k.obstacle = g.owns(lock), 0
-	if k.locked || !k.writable && lock == nil {
+	k.locked = g.owns(lock)
+	k.blocker = 0
+	if k.locked || (!k.writable && lock == nil) {
 		return true
 	}
+
 	if lock != nil {
-		k.obstacle = lock.Since
-		g.m.Follow(g.tenant, k.name, lock.ID)
+		k.blocker = lock.Since
+		g.m.Follow(g.tenant, k.name, lock.ID) // The owner may have died, and would then never unlock the key.
 	}
-	if k.writable && found.Priority.Before(g.since) && found.Priority.Before(k.obstacle) {
-		k.obstacle = found.Priority.Since
+
+	// A claim holds back only the writers that are younger than its request.
+	yieldsToClaim := k.writable && found.Priority.Before(g.since)
+	if yieldsToClaim && found.Priority.Before(k.blocker) {
+		k.blocker = found.Priority.Since
 	}
 	return false
 }
 
 // owns reports whether a lock, which may be nil, belongs to the current attempt.
 func (g *group) owns(lock *coord.Lock) bool {
-	return lock != nil && g.record != nil && lock.ID == g.record.lock.ID
+	return lock != nil && g.attempt.record != nil && lock.ID == g.attempt.record.lock.ID
 }
 
 // unchanged reports whether a key has stayed as it was collected. The renewal of a lease is no change.
@@ -234,43 +299,68 @@ func tokenOf(lease *coord.State) int64 {
 // Changed keys must be locked or read anew. If the record shows that the transaction was aborted, the attempt ends.
 func (g *group) check(now time.Time) error {
 	began := time.Now()
-	defer func() { g.checkTook = time.Since(began) }()
+	defer func() { g.took.check = time.Since(began) }()
 	heads := protocol.ReadOptions{HeadOnly: true, At: now}
-	return g.scanBeside(g.claiming(g.claims.ranges, heads), func() error { return g.checkKeys(heads) })
+	return g.scanDuring(g.withClaim(g.claims.ranges, heads), func() error { return g.checkKeys(heads) })
 }
 
+// checkKeys reads the versions of all keys and of the transaction record. A key that has changed is no longer
+// collected afterwards. If the record has changed or cannot be read, the attempt ends.
 func (g *group) checkKeys(heads protocol.ReadOptions) error {
-	claiming := g.claiming(g.claimsKeys(), heads)
-	keys, record := g.keys, finding{}
-	if g.record != nil {
-		record.key = &key{name: g.record.key}
+	g.claimKeysIfSlow()
+	headsWithClaim := g.withClaim(g.claims.keys, heads)
+
+	// The record is read too. If only the commit found the record without a quorum, the outcome could be in doubt.
+	keys := g.keys
+	var record finding
+	if g.attempt.record != nil {
+		record.key = &key{name: g.attempt.record.key}
 		keys = append(slices.Clip(keys), record.key)
 	}
-	err := g.gather(keys, len(keys), func(k *key, to chan<- finding) {
+
+	start := func(k *key, to chan<- finding) {
 		if k == record.key {
 			g.startRead(k, g.recordDeadline(), heads, to)
 		} else {
-			g.startRead(k, g.deadline, claiming, to)
+			g.startRead(k, g.deadline, headsWithClaim, to)
 		}
-	}, func(f *finding) {
-		switch k := f.key; {
-		case k == record.key:
+	}
+	take := func(f *finding) {
+		if f.key == record.key {
 			record = *f
-		case f.err != nil:
-			g.failKey(k, f.err)
-		default:
-			same := k.unchanged(&f.state)
-			k.collected = g.notice(k, &f.state) && same && k.collected
+		} else {
+			g.takeChecked(f)
 		}
-	})
+	}
+	err := g.gather(keys, len(keys), start, take) // Versions are small, so all reads start at once.
 	g.prune()
-	switch {
-	case err != nil || g.record == nil || len(g.members) == 0:
+	if err != nil {
 		return err
+	}
+
+	switch {
+	case g.attempt.record == nil || len(g.members) == 0:
+		// There is no record, or nobody has waited for its read.
 	case record.err != nil:
-		return g.distrustRecord(record.err)
-	case record.state.Change != g.record.change:
-		g.release(nil)
+		return g.abandonRecord(record.err)
+	case record.state.Change != g.attempt.record.change:
+		g.release(nil) // Another request has aborted the attempt, so its commit would fail.
 	}
 	return nil
+}
+
+// takeChecked records what a check has found on one key.
+func (g *group) takeChecked(f *finding) {
+	k := f.key
+	if f.err != nil {
+		g.failKey(k, f.err)
+		return
+	}
+
+	// A key that the group has locked needs the check too, because a plain write replaces a lock.
+	unchanged := k.unchanged(&f.state)
+	usable := g.observeLock(k, &f.state)
+	if !unchanged || !usable {
+		k.collected = false
+	}
 }

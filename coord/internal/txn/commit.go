@@ -21,17 +21,20 @@ func (g *group) open() error {
 		return err
 	}
 	g.m.count(&g.m.stats.Attempts, 1)
-	g.record = r
+	g.attempt.record = r
+
+	// Anybody may remove a lock whose record is not open, so a new or failed record must be opened first.
 	if !r.open {
 		ctx, cancel := context.WithDeadline(g.ctx, g.recordDeadline())
 		defer cancel()
 		if err := g.m.open(ctx, r); err != nil {
-			if errors.Is(err, context.DeadlineExceeded) && time.Now().Before(g.deadline) {
+			if errors.Is(err, context.DeadlineExceeded) && !g.expired() {
 				err = errSilent // Only the record's share of the time has passed, not the deadline of a client.
 			}
-			return g.distrustRecord(err)
+			return g.abandonRecord(err)
 		}
 	}
+
 	g.m.openSpare(r)
 	r.lock = &coord.Lock{ID: r.id, Record: r.name, Since: g.since}
 	return nil
@@ -58,7 +61,7 @@ func (m *Manager) openSpare(taken *record) {
 // prepareCommit runs the first phase of the commit beside the check. Only conditional operations change a record, so an
 // abort in between has a higher ballot, and the commit then finds it in a second round.
 func (g *group) prepareCommit() {
-	if r := g.record; r != nil {
+	if r := g.attempt.record; r != nil {
 		g.m.store.Prepare(coord.UpdateRequest{Tenant: g.tenant, Key: r.key, Invites: coord.Invitation(r.id)})
 	}
 }
@@ -67,82 +70,133 @@ func (g *group) prepareCommit() {
 // for trying another record, in case this record's replicas do not respond. A short deadline alone does not put a
 // record out of use.
 func (g *group) recordDeadline() time.Time {
-	return time.Now().Add(max(time.Until(g.latest())/2, graceTrips*g.trip()))
+	return time.Now().Add(max(time.Until(g.latestDeadline())/2, graceTrips*g.trip()))
 }
 
-// distrustRecord ends an attempt whose transaction record has failed with err. The result is nil if the transaction
+// abandonRecord ends an attempt whose transaction record has failed with err. The result is nil if the transaction
 // may try again with another record.
-func (g *group) distrustRecord(err error) error {
-	g.record.failure = err
+func (g *group) abandonRecord(err error) error {
+	g.attempt.record.failure = err
 	g.release(nil)
-	if g.badRecords++; g.badRecords == maxBadRecords || errors.Is(err, coord.ErrTenantNotFound) {
+	g.badRecords++
+
+	// Another record may have other replicas, but that does not help if the tenant is gone.
+	if g.badRecords == maxBadRecords || errors.Is(err, coord.ErrTenantNotFound) {
 		return err
 	}
 	return nil
 }
 
 // commit stores the changes in the transaction record, and ends the attempt. The result is false without an error if
-// the transaction was aborted.
+// another request has aborted the attempt. The error wraps errCommitInDoubt if the changes may take effect.
 func (g *group) commit(d *decision) (committed bool, err error) {
-	m, r, began := g.m, g.record, time.Now()
-	id, value, adds := r.id, encodeCommit(r.id, d.changes), d.adds()
-	prepaid, writers, receipts := 0, 0, 0
-	for _, o := range d.outcomes {
-		if o.result.Committed {
-			prepaid = prepaid + o.member.Prepaid
-			writers = writers + 1
-			receipts = receipts + len(o.changes[o.member.receipt].Value)
-		}
-	}
+	began := time.Now()
+	r := g.attempt.record
+	value := encodeCommit(r.id, d.changes)
+	totals := d.totals()
+
 	// The check was in time, so the commit may outlast the group's deadline for a member that has joined late.
-	ctx, cancel := context.WithDeadline(g.queue.ctx, g.latest())
+	ctx, cancel := context.WithDeadline(g.queue.ctx, g.latestDeadline())
 	defer cancel()
-	result, err := m.store.Update(ctx, coord.UpdateRequest{
-		Tenant: g.tenant, Key: r.key, NeedsValue: true, Prepaid: prepaid, Joins: coord.Invitation(id),
-		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			if held, _ := decodeEntry(&found); !held.openFor(id) {
-				return coord.Mutation{}, false
-			}
-			return coord.Mutation{Kind: coord.MutationSet, Value: value, Auxiliary: !adds}, true
-		},
-	})
+	committed, err = g.storeCommit(ctx, value, totals)
 	failure, _ := errors.AsType[*coord.WriteError](err)
 	inDoubt := failure != nil && failure.Outcome == coord.InDoubt
+
 	if inDoubt && len(g.members) > 1 {
-		// One member's change may be why replicas refuse the commit, so an abort settles the outcome for the others.
-		if changes, unsettled := m.abort(ctx, g.tenant, r.lock); unsettled == nil && changes == nil {
-			g.release(nil)
-			return false, err
-		} else if unsettled == nil {
-			result.Response, inDoubt = true, false
+		// One member's change may be why replicas refuse the commit, and should not leave the others in doubt.
+		// An abort settles the outcome: it either finds the commit, or rules the commit out.
+		changes, abortErr := g.m.abort(ctx, g.tenant, r.lock)
+		if abortErr == nil {
+			inDoubt = false
+			committed = changes != nil
 		}
 	}
+
 	if inDoubt {
+		// Unlocking the keys without their changes would lose those changes if the commit has taken effect.
 		g.releaseInDoubt()
 		return false, fmt.Errorf("%w: %w", errCommitInDoubt, failure.Err)
 	}
-	if result.Response != true {
+	if !committed {
 		g.release(nil)
 		return false, err
 	}
-	g.commitTook = time.Since(began)
-	m.mu.Lock()
-	m.stats.Commits++
-	m.stats.Grouped += uint64(min(writers-1, 1))
-	m.stats.RecordBytes += uint64(len(value))
-	m.stats.ReceiptBytes += uint64(receipts)
-	m.mu.Unlock()
+
+	g.took.commit = time.Since(began)
+	g.m.countCommit(len(value), totals)
 	g.release(d.changes)
 	return true, nil
 }
 
-// detach ends the attempt, and returns its transaction record, or nil, and the keys that the attempt tried to lock.
-func (g *group) detach() (r *record, tried []string) {
-	r, g.record = g.record, nil
-	tried = slices.Sorted(maps.Keys(g.tried))
-	clear(g.tried)
+// storeCommit writes an encoded commit to the attempt's record, if the record is still open for the attempt.
+func (g *group) storeCommit(ctx context.Context, value []byte, totals commitTotals) (stored bool, err error) {
+	id := g.attempt.record.id // The function below may outlive the attempt, after which the record has another id.
+	auxiliary := !totals.addsData
+
+	result, err := g.m.store.Update(ctx, coord.UpdateRequest{
+		Tenant:     g.tenant,
+		Key:        g.attempt.record.key,
+		NeedsValue: true,
+		Prepaid:    totals.prepaidBytes,
+		Joins:      coord.Invitation(id), // prepareCommit has begun the round.
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			// After an abort, some locks may be gone, and a commit would change only the other keys.
+			if held, _ := decodeEntry(&found); !held.openFor(id) {
+				return coord.Mutation{}, false
+			}
+			return coord.Mutation{Kind: coord.MutationSet, Value: value, Auxiliary: auxiliary}, true
+		},
+	})
+	stored, _ = result.Response.(bool)
+	return stored, err
+}
+
+// commitTotals describes a commit for limits and statistics.
+type commitTotals struct {
+	writers      int // writers counts the members with changes.
+	prepaidBytes int // prepaidBytes were already charged to the tenant's rate limit.
+	receiptBytes int
+	addsData     bool // addsData is set if full disks must reject the commit.
+}
+
+func (d *decision) totals() commitTotals {
+	totals := commitTotals{addsData: d.addsData()}
+	for _, o := range d.outcomes {
+		if o.result.Committed {
+			totals.writers++
+			totals.prepaidBytes += o.member.Prepaid
+			totals.receiptBytes += len(o.changes[o.member.receipt].Value)
+		}
+	}
+	return totals
+}
+
+// countCommit adds a successful commit to the statistics.
+func (m *Manager) countCommit(recordBytes int, totals commitTotals) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.stats.Commits++
+	if totals.writers > 1 {
+		m.stats.Grouped++
+	}
+	m.stats.RecordBytes += uint64(recordBytes)
+	m.stats.ReceiptBytes += uint64(totals.receiptBytes)
+}
+
+// endAttempt forgets the attempt. It returns the attempt's record, or nil, and the keys that the caller must unlock.
+func (g *group) endAttempt() (r *record, tried []string) {
+	r = g.attempt.record
+	tried = slices.Sorted(maps.Keys(g.attempt.tried))
+	clear(g.attempt.tried)
+	g.attempt = attempt{tried: g.attempt.tried} // The next attempt reuses the empty map.
+
+	// The next attempt needs its own locks. It keeps the keys that were only read, because its check covers them.
 	for _, k := range g.keys {
-		k.locked, k.collected = false, k.collected && !k.writable
+		k.locked = false
+		if k.writable {
+			k.collected = false
+		}
 	}
 	return r, tried
 }
@@ -150,23 +204,29 @@ func (g *group) detach() (r *record, tried []string) {
 // release ends the current attempt, if any, and unlocks the keys. changes is nil unless the attempt has committed.
 // The unlocks are queued before release returns, and so precede this coordinator's later operations on the keys.
 func (g *group) release(changes map[string]coord.Mutation) {
-	r, keys := g.detach()
+	r, keys := g.endAttempt()
 	if r == nil {
 		return
 	}
+
 	m := g.m
 	if r.failure != nil && len(keys) == 0 {
-		m.recycle(r, false, nil) // recycle does no I/O for a transaction record that has failed.
+		m.recycle(r, false, nil) // This needs no goroutine, because recycle does no I/O for a record that has failed.
 		return
 	}
+
 	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes}
-	if !g.claims.keys { // A claim ends only with the unlock, and would turn away a lock in the same round.
+	// The next lock of a key may share the unlock's round of Paxos, except after a claim. A claim ends only with the
+	// unlock, and would turn away a lock in the same round.
+	if !g.claims.keys {
 		unlocks.invites = anyLock()
 	}
 	unlocks.startAll(keys)
+
 	unlocked := make(chan struct{})
 	g.unlocked = unlocked
 	m.background(func() {
+		// If the record were reused earlier, others would remove the remaining locks without applying their changes.
 		err := unlocks.await(m.life)
 		close(unlocked)
 		m.recycle(r, changes != nil, err)
@@ -175,7 +235,7 @@ func (g *group) release(changes map[string]coord.Mutation) {
 
 // releaseInDoubt ends an attempt whose commit may have taken effect. An abort in the background decides the outcome.
 func (g *group) releaseInDoubt() {
-	r, keys := g.detach()
+	r, keys := g.endAttempt()
 	if r == nil {
 		return
 	}
@@ -189,17 +249,21 @@ func (g *group) releaseInDoubt() {
 	})
 }
 
-// recycle prepares a transaction record for the next transaction, and returns the record to the pool. err is the error
-// of unlocking the keys. A lock that remains after an error is removed by the next request that waits for the lock.
-func (m *Manager) recycle(r *record, committed bool, err error) {
-	m.options.Report(m.life, "unlock the keys of a transaction", err)
-	if committed && err == nil {
-		r.finished = r.id
+// recycle prepares a transaction record for the next transaction, and returns the record to the pool. unlockErr is the
+// error of unlocking the keys. A lock that remains is removed by the next request that waits for the lock.
+func (m *Manager) recycle(r *record, committed bool, unlockErr error) {
+	m.options.Report(m.life, "unlock the keys of a transaction", unlockErr)
+	if committed {
+		if unlockErr == nil {
+			r.finished = r.id
+		} else {
+			r.failure = unlockErr // The commit must stay in the record, because some keys may still lack their changes.
+		}
 	}
+
+	// Opening the record now saves the next transaction two round trips.
 	r.renew()
-	if committed && err != nil {
-		r.failure = err
-	} else if r.failure == nil {
+	if r.failure == nil {
 		r.failure = m.open(m.life, r)
 		m.options.Report(m.life, "open a transaction record", r.failure)
 	}
@@ -220,26 +284,31 @@ func (m *Manager) replace(
 	ctx context.Context, tenant, key string, finished coord.TransactionID, next func(*coord.State) coord.Mutation,
 ) (coord.ChangeID, error) {
 	for {
-		applied := finished // The Update function below gets its own copy of the id, as it may outlive this call.
+		applied := finished // The function below gets its own copy of the id, as it may outlive this call.
+		update := func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			mutation := next(&found)
+			held, err := decodeEntry(&found)
+			if err != nil {
+				return coord.Mutation{}, err
+			}
+
+			// Once a commit is gone, its remaining locks are removed without their changes.
+			mayBeUnapplied := held.committed && held.id != applied
+			if mayBeUnapplied && mutation.Kind != coord.MutationNone {
+				return coord.Mutation{}, held
+			}
+			return mutation, nil
+		}
+
 		result, err := m.store.Update(ctx, coord.UpdateRequest{
-			Tenant: tenant, Key: key, NeedsValue: true,
-			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-				mutation := next(&found)
-				switch held, err := decodeEntry(&found); {
-				case err != nil:
-					return coord.Mutation{}, err
-				case mutation.Kind != coord.MutationNone && held.committed && held.id != applied:
-					return coord.Mutation{}, held
-				}
-				return mutation, nil
-			},
+			Tenant: tenant, Key: key, NeedsValue: true, Update: update,
 		})
 		switch response := result.Response.(type) {
-		case nil:
+		case nil: // Nothing was in the way, or the operation itself has failed.
 			return result.Change, err
-		case error:
+		case error: // The record cannot be decoded.
 			return coord.ChangeID{}, response
-		case entry:
+		case entry: // A commit is in the way, and the next try may replace it.
 			if err := m.apply(ctx, tenant, &response); err != nil {
 				return coord.ChangeID{}, err
 			}
@@ -254,6 +323,8 @@ func (m *Manager) abort(ctx context.Context, tenant string, lock *coord.Lock) (m
 	result, err := m.store.Update(ctx, coord.UpdateRequest{
 		Tenant: tenant, Key: coord.RecordKey(lock.Record), NeedsValue: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			// A commit needs the open record too, so only one of the two succeeds. This makes an abort safe even if
+			// the owner is alive.
 			if held, _ := decodeEntry(&found); held.openFor(lock.ID) {
 				return coord.Mutation{Kind: coord.MutationDelete}, nil
 			}
@@ -263,10 +334,14 @@ func (m *Manager) abort(ctx context.Context, tenant string, lock *coord.Lock) (m
 	if err != nil {
 		return nil, fmt.Errorf("abort transaction %v: %w", lock.ID, err)
 	}
-	found, kept := result.Response.(coord.State)
-	if !kept {
+
+	found, endedBefore := result.Response.(coord.State)
+	if !endedBefore {
 		m.count(&m.stats.Aborts, 1)
+		return nil, nil
 	}
+
+	// The record is absent, belongs to another transaction by now, or holds this transaction's commit.
 	held, err := decodeEntry(&found)
 	if err != nil {
 		return nil, err

@@ -23,13 +23,13 @@ const (
 	minTrip = 2 * time.Millisecond
 )
 
-// obstacle returns the start time of the oldest request that has locked a key of g or waits ahead of g, or 0.
-func (g *group) obstacle() (oldest coord.Since) {
+// blocker returns the start time of the oldest request that has locked a key of g or waits ahead of g, or 0.
+func (g *group) blocker() (oldest coord.Since) {
 	for _, k := range g.keys {
-		oldest = older(oldest, k.obstacle)
+		oldest = older(oldest, k.blocker)
 	}
 	for _, s := range g.ranges {
-		oldest = older(oldest, s.obstacle)
+		oldest = older(oldest, s.blocker)
 	}
 	return oldest
 }
@@ -37,60 +37,90 @@ func (g *group) obstacle() (oldest coord.Since) {
 // older returns the earlier of two start times, ignoring a zero.
 func older(a, b coord.Since) coord.Since { return cmp.Or(min(a, b), max(a, b)) }
 
-// wait pauses, and then reads the keys again. A group that waits for a request that began earlier first unlocks all
-// keys, because that request may be waiting for this group.
+// wait is the step of a group that another request blocks. The group either goes on without the blocked members, or
+// pauses and then reads its keys again.
 func (g *group) wait() error {
-	first := g.waited.IsZero()
-	if first {
-		g.waited = time.Now()
+	firstWait := g.blocked.began.IsZero()
+	if firstWait {
+		g.blocked.began = time.Now()
 		g.m.count(&g.m.stats.Waits, len(g.members))
 	}
-	blocked := func(k *key) bool { return k.obstacle != 0 }
-	for _, k := range g.keys {
-		if blocked(k) && !g.contested[k.name] {
-			g.m.options.Conflict(g.tenant, k.name, true)
-		}
-	}
-	stuck := g.using(blocked)
-	// A few blocked members make way for the others, but only once: the next group waits for them.
-	if first && !g.wary && 2*len(stuck) <= len(g.members) && !slices.ContainsFunc(g.members, func(r *member) bool {
-		return stuck[r] && r.deferred
-	}) {
-		g.postpone(func(r *member) bool { return stuck[r] }, maxMembers)
+	g.reportNewConflicts()
+
+	// A few blocked members make way for the others, unless the group has started in order to wait for these keys.
+	stuck := g.using((*key).isBlocked)
+	if firstWait && !g.expectsContention && g.mayPostpone(stuck) {
+		g.postpone(func(tx *member) bool { return stuck[tx] }, maxMembers)
 		return nil
 	}
-	// While one request follows another, the group only waits for its turn, and its parts would compete with each other.
-	if obstacle := g.obstacle(); obstacle != g.awaited {
-		g.awaited, g.waited = obstacle, time.Now()
+
+	// The group splits if a single request blocks it for long. While one request follows another, the group only waits
+	// for its turn, and its parts would compete with each other.
+	if blocker := g.blocker(); blocker != g.blocked.by {
+		g.blocked = blockage{by: blocker, began: time.Now()}
 	}
-	if time.Since(g.waited) > g.tolerance() && g.separate(blocked) {
-		return nil
-	}
-	g.holdUp()
-	for _, k := range g.keys {
-		if blocked(k) && len(g.contested) < maxGroupKeys {
-			g.contested[k.name] = true
+	if time.Since(g.blocked.began) > g.tolerance() {
+		separated := g.separate((*key).isBlocked)
+		if separated {
+			return nil
 		}
 	}
-	if g.obstacle() <= g.since && g.mayHoldLocks() {
+
+	g.markDelayed()
+	g.noteContestedKeys()
+
+	// This is wait-die: an older request may be waiting for the group's locks, so keeping them could be a deadlock.
+	blockerIsOlder := g.blocker() <= g.since
+	if blockerIsOlder && g.mayHoldLocks() {
 		g.release(nil)
 	}
-	if !backoff.Sleep(g.ctx, rand.N(g.trip())) {
+
+	// The pause is random, so that competing groups do not try again in step.
+	slept := backoff.Sleep(g.ctx, rand.N(g.trip()))
+	if !slept {
 		return cluster.AbandonError(g.ctx)
 	}
 	g.beginClaims()
-	return g.look()
+	return g.pollKeys()
 }
 
-// look admits the members that wait for the group's keys, and reads which keys other requests hold or claim.
-func (g *group) look() error {
-	g.invite(false)
+// reportNewConflicts reports the blocked keys for which the group has not waited before.
+func (g *group) reportNewConflicts() {
+	for _, k := range g.keys {
+		if k.isBlocked() && !g.contested[k.name] {
+			g.m.options.Conflict(g.tenant, k.name, true)
+		}
+	}
+}
+
+// noteContestedKeys remembers the blocked keys, so that the queue's next group expects contention for them.
+func (g *group) noteContestedKeys() {
+	for _, k := range g.keys {
+		if k.isBlocked() && len(g.contested) < maxGroupKeys {
+			g.contested[k.name] = true
+		}
+	}
+}
+
+// mayPostpone reports whether the stuck members are at most half of the group, and none was postponed before.
+// A member that made way for others every time would starve.
+func (g *group) mayPostpone(stuck map[*member]bool) bool {
+	if 2*len(stuck) > len(g.members) {
+		return false
+	}
+	return !slices.ContainsFunc(g.members, func(tx *member) bool { return stuck[tx] && tx.postponed })
+}
+
+// pollKeys admits the members that wait for the group's keys, and reads which keys other requests hold or claim.
+func (g *group) pollKeys() error {
+	g.invite(everyMember)
 	return g.check(time.Time{})
 }
 
-// mayHoldLocks reports whether a key has the lock of the current attempt. The keys of former members are not read any more.
+// mayHoldLocks reports whether a key may have the lock of the current attempt.
 func (g *group) mayHoldLocks() bool {
-	for name := range g.tried {
+	for name := range g.attempt.tried {
+		// The key of a former member is not read any more, so it counts as locked.
 		if k := g.byName[name]; k == nil || k.locked {
 			return true
 		}
@@ -103,8 +133,8 @@ func (g *group) using(matches func(*key) bool) map[*member]bool {
 	users := map[*member]bool{}
 	for _, k := range g.keys {
 		if matches(k) {
-			for _, r := range k.users {
-				users[r] = true
+			for _, tx := range k.users {
+				users[tx] = true
 			}
 		}
 	}
@@ -113,12 +143,14 @@ func (g *group) using(matches func(*key) bool) map[*member]bool {
 
 // separate moves the members that use a stuck key to a group of their own, unless that would be all members or none.
 // Nobody queues behind that group, which competes for its locks like a group of another coordinator.
-func (g *group) separate(stuck func(*key) bool) bool {
+func (g *group) separate(stuck func(*key) bool) (separated bool) {
 	users := g.using(stuck)
 	if len(users) == 0 || len(users) == len(g.members) {
 		return false
 	}
-	if members := g.remove(func(r *member) bool { return users[r] }); len(members) > 0 {
+
+	members := g.remove(func(tx *member) bool { return users[tx] })
+	if len(members) > 0 {
 		g.queue.detach(members)
 	}
 	return true
@@ -128,8 +160,9 @@ func (g *group) separate(stuck func(*key) bool) bool {
 // longer than a healthy transaction holds its keys.
 func (g *group) tolerance() time.Duration {
 	shortest := g.m.options.WriteTimeout
-	for _, r := range g.members {
-		shortest = min(shortest, r.Deadline.Sub(r.began))
+	for _, tx := range g.members {
+		shortest = min(shortest, tx.Deadline.Sub(tx.began))
 	}
-	return max(shortest/8, min(4*graceTrips*g.trip(), g.m.options.WriteTimeout/4))
+	healthyHold := min(4*graceTrips*g.trip(), g.m.options.WriteTimeout/4)
+	return max(shortest/8, healthyHold)
 }

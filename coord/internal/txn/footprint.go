@@ -18,41 +18,47 @@ type footprint struct {
 
 func newFootprint() *footprint { return &footprint{keySet{}, map[coord.Interval]bool{}} }
 
-// include adds what a member declares.
-func (f *footprint) include(r *member) {
-	for _, name := range r.Reads {
-		if !f.keys[name] {
+// include adds what a member declares. A key or range that is already written stays so, even if the member only reads.
+func (f *footprint) include(tx *member) {
+	for _, name := range tx.Reads {
+		if written := f.keys[name]; !written {
 			f.keys[name] = false
 		}
 	}
-	for _, name := range r.Writes {
+	for _, name := range tx.Writes {
 		f.keys[name] = true
 	}
-	if r.receipt != "" {
-		f.keys[r.receipt] = true
+	if tx.receipt != "" {
+		f.keys[tx.receipt] = true
 	}
-	for _, a := range r.Ranges {
-		if interval := a.Interval(); len(f.ranges) < maxFootprintRanges && !f.ranges[interval] {
-			f.ranges[interval] = a.Deletes
+
+	for _, access := range tx.Ranges {
+		interval := access.Interval()
+		if len(f.ranges) < maxFootprintRanges && !f.ranges[interval] {
+			f.ranges[interval] = access.Deletes
 		}
 	}
 }
 
 // conflicts reports whether a member and the footprint share a name that one of them writes.
-func (f *footprint) conflicts(r *member) bool {
+func (f *footprint) conflicts(tx *member) bool {
 	for interval, written := range f.ranges {
-		if slices.ContainsFunc(r.Writes, interval.Contains) ||
-			written && slices.ContainsFunc(r.Reads, interval.Contains) {
+		if slices.ContainsFunc(tx.Writes, interval.Contains) {
+			return true
+		}
+		if written && slices.ContainsFunc(tx.Reads, interval.Contains) {
 			return true
 		}
 	}
-	return f.keys.conflicts(r) || slices.ContainsFunc(r.Ranges, f.blocksRange)
+	return f.keys.conflicts(tx) || slices.ContainsFunc(tx.Ranges, f.blocksRange)
 }
 
+// blocksRange reports whether a range and the footprint share a name that one of them writes.
 func (f *footprint) blocksRange(a *coord.RangeAccess) bool {
 	if len(f.keys) > 2*maxGroupKeys {
 		return true // Only a long queue has so many keys, and waiting behind it is cheaper than comparing them.
 	}
+
 	wanted := a.Interval()
 	for interval, written := range f.ranges {
 		if (written || a.Deletes) && interval.Overlaps(wanted) {
@@ -68,13 +74,13 @@ func (f *footprint) blocksRange(a *coord.RangeAccess) bool {
 }
 
 // conflicts reports whether a member declares a key of the set, and the member or the set writes that key.
-func (s keySet) conflicts(r *member) bool {
-	return slices.ContainsFunc(r.Writes, func(name string) bool { return s.blocks(name, true) }) ||
-		slices.ContainsFunc(r.Reads, func(name string) bool { return s[name] }) || s[r.receipt]
+func (s keySet) conflicts(tx *member) bool {
+	return slices.ContainsFunc(tx.Writes, func(name string) bool { return s.blocks(name, true) }) ||
+		slices.ContainsFunc(tx.Reads, func(name string) bool { return s[name] }) || s[tx.receipt]
 }
 
 // blocks reports whether the set conflicts with a read or a write of a key.
 func (s keySet) blocks(name string, write bool) bool {
 	written, used := s[name]
-	return written || used && write
+	return written || (used && write)
 }

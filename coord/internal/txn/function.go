@@ -18,8 +18,10 @@ const maxDecideTime = 100 * time.Millisecond
 
 // decision is the result of running the functions of a group's members, one after another.
 type decision struct {
-	g        *group
-	now      time.Time
+	g          *group
+	now        time.Time     // now is the moment of the check, by the cluster's clock.
+	commitTime time.Duration // commitTime is the time that a member must have left for the commit.
+
 	outcomes []outcome
 	changes  map[string]coord.Mutation // changes has the last change of each key.
 	size     int                       // size is at least the size of the commit.
@@ -27,8 +29,20 @@ type decision struct {
 	// A provisional version differs from all real versions, which is all that a comparison needs.
 	provisional map[string]coord.ChangeID
 	read        map[*key]bool // read has the keys that a member has used.
-	advanced    int           // advanced counts the members without an outcome that will probably have one in the next group.
-	need        time.Duration // need is the time that a member must have left for the commit.
+	// readyNext counts the members without an outcome that will probably have one in the next group.
+	readyNext int
+}
+
+func newDecision(g *group, now time.Time) *decision {
+	return &decision{
+		g:           g,
+		now:         now,
+		changes:     map[string]coord.Mutation{},
+		provisional: map[string]coord.ChangeID{},
+		read:        map[*key]bool{},
+		// A commit takes two round trips and a synced write. A check takes one round trip, but may have been delayed.
+		commitTime: g.took.check + min(2*g.took.check, commitTrips*g.trip()),
+	}
 }
 
 // outcome is what one member gets once the changes before it are committed.
@@ -37,81 +51,122 @@ type outcome struct {
 	result  coord.TransactionResult
 	err     error
 	changes map[string]coord.Mutation
-	missing keySet // missing has the keys that the function needs and the group has not read or locked.
-	short   ranges // short has the ranges in which the function has read beyond the span.
-	shared  int    // shared is the size of the values that were fetched, and charged, for an earlier member too.
+	// sharedBytes is the size of the values that were fetched, and charged, for an earlier member too.
+	sharedBytes int
+
+	// The run of the function counts only if both of these are empty.
+	missing     keySet // missing has the keys that the function needs and the group has not read or locked.
+	shortRanges ranges // shortRanges has the ranges in which the function has read beyond the span.
 }
 
-// decide runs the members' functions. The result is nil if the group must go on without a commit. A member that needs
-// further keys, or does not fit into the commit, has no outcome. That never happens to the first member, so no member starves.
+// decide runs the members' functions, each on the changes of those before it. The result is nil if the group must
+// collect or check again. A member that needs further keys, or does not fit into the commit, gets no outcome and is
+// left for a later group. The first member is never passed over like that, so no member starves.
 func (g *group) decide(now time.Time) *decision {
-	d := &decision{
-		g: g, now: now, changes: map[string]coord.Mutation{},
-		provisional: map[string]coord.ChangeID{}, read: map[*key]bool{},
-	}
-	// A commit takes two round trips and a synced write. A check takes one round trip, but may have been delayed.
-	d.need = g.checkTook + min(2*g.checkTook, commitTrips*g.trip())
-	began, writer := time.Now(), rand.Uint32()
-	for _, r := range g.members {
+	d := newDecision(g, now)
+	began := time.Now()
+	writer := rand.Uint32() // A random writer keeps the provisional versions apart from real ones.
+
+	for _, tx := range g.members {
 		first := len(d.outcomes) == 0
-		if !time.Now().Before(g.deadline) || !first && time.Since(began) > maxDecideTime {
+		// The keys are locked meanwhile, and other requests abort a transaction that keeps them waiting for long.
+		if g.expired() || (!first && time.Since(began) > maxDecideTime) {
 			break
 		}
-		o, started := outcome{member: r}, time.Now()
-		r.grow(0)
-		if !r.do(func() error {
-			d.run(&o)
-			g.checkLimits(&o)
-			if o.result.Committed && len(o.missing) == 0 {
-				return r.inTime(d.need) // A member that fails only in seal makes the whole group check and decide again.
-			}
-			return nil
-		}) {
+
+		o := outcome{member: tx}
+		alive := d.evaluate(&o)
+		if !alive {
 			continue
 		}
-		r.slow = time.Since(started) > maxDecideTime
-		if len(o.short) > 0 {
-			o.short.lengthen()
+
+		switch {
+		case len(o.shortRanges) > 0:
+			// The function has read beyond a scan, and may have taken the end of the scan for the end of the range.
+			o.shortRanges.lengthen()
 			return nil
-		}
-		if known := len(r.Reads) + len(r.Writes); len(o.missing) > 0 {
-			if r.do(func() error { return r.discover(o.missing, first) }) && first {
-				g.index()
-				if r.MayWrite() && !g.queue.extend(g, r) {
-					g.postpone(func(*member) bool { return true }, r.room)
-				}
+		case len(o.missing) > 0:
+			// The run does not count. The group collects the missing keys only for its first member.
+			declared := len(tx.Reads) + len(tx.Writes)
+			alive = tx.do(func() error { return tx.discover(o.missing, first) })
+			if alive && first {
+				g.adoptDiscoveredKeys(tx)
 				return nil
 			}
-			d.advanced += min(len(r.Reads)+len(r.Writes)-known, 1)
-		} else if first || d.fits(&o) {
+			if len(tx.Reads)+len(tx.Writes) > declared {
+				d.readyNext++ // The next group collects the new keys from the start.
+			}
+		case first || d.fits(&o):
 			d.add(o, coord.ChangeID{Timestamp: now.UnixNano(), Writer: writer, Part: uint32(len(d.outcomes))})
-		} else if sizeOf(o.changes) <= coord.MaxChangedBytes/maxMembers {
-			d.advanced++
+		case sizeOf(o.changes) <= coord.MaxChangedBytes/maxMembers:
+			d.readyNext++ // Even a full group of such small changes fits into one commit.
 		}
 	}
-	if !d.seal() {
+
+	ready := d.markCommitting()
+	if !ready {
+		g.markDelayed() // This takes back the marks, because no commit follows.
 		return nil
 	}
 	return d
 }
 
-// seal marks the members with changes as committing, so that they can no longer leave without doubt. seal fails if
-// such a member has left, or lacks the time for the commit: later members may have seen that member's changes.
-func (d *decision) seal() bool {
-	g, sealed := d.g, len(d.outcomes) > 0
+// evaluate fills in the outcome of o.member, and reports whether the member goes on.
+func (d *decision) evaluate(o *outcome) (alive bool) {
+	tx := o.member
+	began := time.Now()
+	tx.grow(0) // The limits have not yet seen the values that were collected before the member joined.
+
+	alive = tx.do(func() error {
+		d.run(o)
+		d.g.checkLimits(o)
+		if o.result.Committed && len(o.missing) == 0 {
+			// A member that fails only in markCommitting makes the whole group check and decide again.
+			return tx.checkTimeLeft(d.commitTime)
+		}
+		return nil
+	})
+	if alive {
+		tx.slow = time.Since(began) > maxDecideTime
+	}
+	return alive
+}
+
+// adoptDiscoveredKeys adds a member's new keys to the group. If the member writes, and conflicts with another running
+// group now, all members return to the queue. Otherwise the two groups would compete on the storage nodes.
+func (g *group) adoptDiscoveredKeys(tx *member) {
+	g.index()
+	if !tx.MayWrite() {
+		return
+	}
+
+	extended := g.queue.extend(g, tx)
+	if !extended {
+		g.postpone(everyMember, tx.groupLimit)
+	}
+}
+
+// markCommitting marks the members with changes as committing, so that they can no longer leave without doubt.
+// The result reports whether the decision has outcomes, and all of them still hold.
+func (d *decision) markCommitting() (ready bool) {
+	ready = len(d.outcomes) > 0
 	for _, o := range d.outcomes {
-		if r := o.member; o.result.Committed {
-			sealed = r.do(func() error {
-				err := r.inTime(d.need)
-				r.committing = err == nil
-				return err
-			}) && sealed
+		if !o.result.Committed {
+			continue
+		}
+
+		tx := o.member
+		alive := tx.do(func() error {
+			err := tx.checkTimeLeft(d.commitTime)
+			tx.committing = err == nil
+			return err
+		})
+		if !alive {
+			// The client is told that nothing was applied, but later members may have seen this member's changes.
+			ready = false
 		}
 	}
-	if !sealed {
-		g.holdUp()
-	}
-	return sealed
+	return ready
 }
 
 // get returns the state of a collected key after the changes so far, as of d.now, by when a value may have expired.
@@ -121,94 +176,137 @@ func (d *decision) get(k *key) coord.State {
 		found = change.State()
 		found.Change = d.provisional[k.name]
 	}
-	s := coord.State{Change: found.Change, Age: found.Age}
-	if found.Exists && (found.Expires == 0 || d.now.UnixNano() < found.Expires) {
-		s.Exists, s.Value, s.Type, s.Expires = true, found.Value, found.Type, found.Expires
+
+	visible := coord.State{Change: found.Change, Age: found.Age}
+	expired := found.Expires != 0 && found.Expires <= d.now.UnixNano()
+	if found.Exists && !expired {
+		visible.Exists = true
+		visible.Value = found.Value
+		visible.Type = found.Type
+		visible.Expires = found.Expires
 	}
-	return s
+	return visible
 }
 
-// run runs a member's function, unless the response is already stored under the idempotency key.
+// run runs a member's function, unless the response is already stored under the idempotency key. o gets the result,
+// the error, or what the group must collect before the next run. The caller holds the member's mutex.
 func (d *decision) run(o *outcome) {
-	r := o.member
+	tx := o.member
 	o.missing = keySet{}
-	if r.receipt != "" {
-		k, lifetime := d.g.byName[r.receipt], d.g.m.options.Receipts.Of(r.Stamp)
-		switch stored := d.get(k); {
-		case !k.writable && lifetime.MayHaveEnded(&stored, d.now):
-			o.missing[r.receipt] = true // Locking the receipt shows the age, which a read does not.
+
+	if tx.receipt != "" {
+		k := d.g.byName[tx.receipt]
+		lifetime := d.g.m.options.Receipts.Of(tx.Stamp)
+		stored := d.get(k)
+		if !k.writable && lifetime.MayHaveEnded(&stored, d.now) {
+			o.missing[tx.receipt] = true // Locking the receipt shows its age, which a read does not.
 			return
-		case lifetime.Holds(&stored):
-			o.result, o.err = r.recall(stored.Value)
+		}
+		if lifetime.Holds(&stored) { // The request is a retry, and must not take effect again.
+			o.result, o.err = tx.decodeReceipt(stored.Value)
 			return
 		}
 	}
-	changes, response, err := d.call(o)
-	o.err = cmp.Or(o.err, err)
-	if o.err != nil || len(o.missing) > 0 || len(o.short) > 0 {
+
+	returned, response, err := d.call(o)
+	o.err = cmp.Or(o.err, err) // The function cannot see that a scan has failed, so that error comes first.
+	lacksData := len(o.missing) > 0 || len(o.shortRanges) > 0
+	if o.err != nil || lacksData {
 		return
 	}
-	own, size := make(map[string]coord.Mutation, len(changes)+1), 0
-	for name, change := range changes {
+
+	changes, err := validChanges(returned)
+	if err != nil {
+		o.err = err
+		return
+	}
+	if tx.receipt != "" {
+		// The receipt is a part of the same commit. If it were written later, a retry in between would run again.
+		changes[tx.receipt], o.err = tx.encodeReceipt(response, d.g.m.options.Receipts, d.now)
+		if o.err != nil {
+			return
+		}
+	}
+
+	// Only an unlock applies a change, so each changed key must be locked first.
+	for name := range changes {
+		_, known := tx.keys[name]
+		if k := d.g.byName[name]; !known || k == nil || !k.writable {
+			o.missing[name] = true
+		}
+	}
+	o.changes = changes
+	o.result = coord.TransactionResult{Response: response, Committed: len(changes) > 0}
+}
+
+// validChanges copies the mutations that a function has returned, except for those that change nothing. It fails if
+// they name an internal key, or are too large.
+func validChanges(returned map[string]coord.Mutation) (map[string]coord.Mutation, error) {
+	changes := make(map[string]coord.Mutation, len(returned)+1) // The caller may add a receipt.
+	size := 0
+	for name, change := range returned {
 		if change.Kind == coord.MutationNone {
 			continue
 		}
 		if coord.IsInternalKey(name) {
-			o.err = r.add(name, true)
-			return
+			return nil, errInternalKey
 		}
+		changes[name] = change
 		// A key name that escaping has made longer than MaxKeyBytes counts towards the size limit with its excess.
-		own[name], size = change, size+len(change.Value)+max(len(name)-coord.MaxKeyBytes, 0)
+		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0)
 	}
+
 	if size > coord.MaxChangedBytes {
-		o.err = fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)",
+		return nil, fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)",
 			coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
-		return
 	}
-	if r.receipt != "" {
-		if own[r.receipt], o.err = r.remember(response, d.g.m.options.Receipts, d.now); o.err != nil {
-			return
-		}
-	}
-	for name := range own {
-		if _, known := r.keys[name]; !known || d.g.byName[name] == nil || !d.g.byName[name].writable {
-			o.missing[name] = true
-		}
-	}
-	o.changes, o.result = own, coord.TransactionResult{Response: response, Committed: len(own) > 0}
+	return changes, nil
 }
 
 // call calls a member's function, and notes in o what the function has missed.
 func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
-	r, g := o.member, d.g
+	tx := o.member
+	g := d.g
+
+	// A key that an earlier run has found in a range stays with the member only if this run uses it too.
 	used := keySet{}
-	defer r.forgetUnused(used)
-	return r.Run(coord.ReadView{
-		Now: d.now,
-		Get: func(name string) (coord.State, bool) {
-			if r.inRanges[name] {
-				used[name] = true
-			}
-			if _, known := r.keys[name]; known && name != r.receipt && g.byName[name] != nil {
-				return d.get(g.byName[name]), true
-			}
-			o.missing[name] = false
-			return coord.State{}, false
-		},
+	defer tx.forgetUnused(used)
+
+	get := func(name string) (coord.State, bool) {
+		if tx.inRanges[name] {
+			used[name] = true
+		}
+		// The function sees only its member's keys, and not the receipt, which is an internal key.
+		_, known := tx.keys[name]
+		if known && name != tx.receipt && g.byName[name] != nil {
+			return d.get(g.byName[name]), true
+		}
+		o.missing[name] = false // The key must be read, but needs no lock so far.
+		return coord.State{}, false
+	}
+
+	return tx.Run(coord.ReadView{
+		Now:   d.now,
+		Get:   get,
 		Scan:  func(access *coord.RangeAccess) iter.Seq[*coord.Entry] { return g.ranges.scan(access, o) },
 		Token: func(lease string) int64 { return tokenOf(&g.byName[coord.LeaseKey(lease)].state) },
 	})
 }
 
-// fits reports whether an outcome can be a part of the decision. The response must not reveal the provisional version
-// of a key that may end with that version, because a later comparison with the real version would fail.
+// fits reports whether an outcome can be a part of the decision.
 func (d *decision) fits(o *outcome) bool {
-	return d.size+sizeOf(o.changes) <= coord.MaxChangedBytes &&
-		!slices.ContainsFunc(o.member.Versions, func(name string) bool {
-			_, changed := d.changes[name]
-			_, replaced := o.changes[name]
-			return changed && !replaced
-		})
+	if d.size+sizeOf(o.changes) > coord.MaxChangedBytes {
+		return false
+	}
+
+	// The response must not reveal the provisional version of a key that may end with that version, because a later
+	// comparison with the real version would fail.
+	revealsProvisional := slices.ContainsFunc(o.member.Versions, func(name string) bool {
+		_, changed := d.changes[name]
+		_, replaced := o.changes[name]
+		return changed && !replaced
+	})
+	return !revealsProvisional
 }
 
 func sizeOf(changes map[string]coord.Mutation) (size int) {
@@ -218,24 +316,29 @@ func sizeOf(changes map[string]coord.Mutation) (size int) {
 	return size
 }
 
+// add makes an outcome a part of the decision. Later members see its changes with the provisional version.
 func (d *decision) add(o outcome, version coord.ChangeID) {
+	// The group fetches a value once, but the tenant is charged for each member that uses the value.
 	for name := range o.member.keys {
 		if k := d.g.byName[name]; k != nil {
 			if d.read[k] {
-				o.shared += len(d.get(k).Value)
+				o.sharedBytes += len(d.get(k).Value)
 			}
 			d.read[k] = true
 		}
 	}
+
 	for name, change := range o.changes {
-		d.changes[name], d.provisional[name] = change, version
+		d.changes[name] = change
+		d.provisional[name] = version
 	}
-	d.outcomes, d.size = append(d.outcomes, o), d.size+sizeOf(o.changes)
+	d.outcomes = append(d.outcomes, o)
+	d.size += sizeOf(o.changes)
 }
 
-// adds reports whether the changes store new data, which full disks reject. The responses that are stored for idempotency
-// keys count only if they exceed what the changes remove by more than coord.ShortValueBytes.
-func (d *decision) adds() bool {
+// addsData reports whether the changes store new data, which full disks reject. The responses that are stored for
+// idempotency keys count only if they exceed what the changes remove by more than coord.ShortValueBytes.
+func (d *decision) addsData() bool {
 	growth := 0
 	for name, change := range d.changes {
 		before := &d.g.byName[name].state
@@ -251,23 +354,23 @@ func (d *decision) adds() bool {
 // transaction, and so is committed together with the changes. The receipt's value is the fingerprint of the request,
 // followed by the response.
 
-// remember returns the change that stores the response under the member's idempotency key.
-func (r *member) remember(response any, lifetime receipt.Lifetime, now time.Time) (coord.Mutation, error) {
-	encoded := r.Encode(response)
+// encodeReceipt returns the change that stores the response under the member's idempotency key.
+func (tx *member) encodeReceipt(response any, lifetime receipt.Lifetime, now time.Time) (coord.Mutation, error) {
+	encoded := tx.Encode(response)
 	if len(encoded) > coord.MaxReceiptBytes {
 		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key",
 			coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
 	}
-	return lifetime.Set(append(bytes.Clone(r.Fingerprint[:]), encoded...), now), nil
+	return lifetime.Set(append(bytes.Clone(tx.Fingerprint[:]), encoded...), now), nil
 }
 
-// recall decodes the response that an earlier request with the same idempotency key has stored.
-func (r *member) recall(stored []byte) (coord.TransactionResult, error) {
-	encoded, same := bytes.CutPrefix(stored, r.Fingerprint[:])
+// decodeReceipt decodes the response that an earlier request with the same idempotency key has stored.
+func (tx *member) decodeReceipt(stored []byte) (coord.TransactionResult, error) {
+	encoded, same := bytes.CutPrefix(stored, tx.Fingerprint[:])
 	if !same {
 		return coord.TransactionResult{}, coord.ErrIdempotencyConflict
 	}
-	response, err := r.Decode(encoded)
+	response, err := tx.Decode(encoded)
 	if err != nil {
 		return coord.TransactionResult{}, fmt.Errorf("response in the receipt of a transaction: %w", err)
 	}

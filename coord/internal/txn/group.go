@@ -14,6 +14,7 @@ import (
 // group runs the transactions of its members as one transaction of the protocol: with one set of locks, one check and
 // one commit. The members' functions run one after another. Only the group's goroutine uses the state.
 type group struct {
+	// These fields stay the same while the group runs.
 	m      *Manager
 	queue  *queue
 	tenant string
@@ -22,64 +23,108 @@ type group struct {
 	ctx      context.Context
 	deadline time.Time
 	began    time.Time
-	since    coord.Since
+	since    coord.Since // since is the start time of the oldest initial member, and gives the group its priority.
+	// expectsContention is set if an earlier group had to wait for the keys.
+	expectsContention bool
 
-	members    []*member
-	unfinished []*member     // unfinished are the members that the group has left for a later group.
-	left       chan struct{} // left is signalled when a member has ended.
+	// These fields follow the members as they come and go.
+	members     []*member
+	unfinished  []*member     // unfinished are the members that the group has left for a later group.
+	memberEnded chan struct{} // memberEnded is signalled when a member has ended.
+	keys        []*key        // keys are the keys of the members, sorted by name.
+	byName      map[string]*key
+	ranges      ranges
 
-	keys   []*key // keys are the keys of the members.
-	byName map[string]*key
-	ranges ranges
-	tried  map[string]bool // tried has the keys that the current attempt has tried to lock, even for former members.
+	attempt attempt
 
-	record     *record   // record is the internal key that the attempt commits in, or nil between attempts or without writes.
-	badRecords int       // badRecords counts the transaction records that could not be used.
-	waited     time.Time // waited is since when the request g.awaited has blocked the group, or zero if none ever has.
-	awaited    coord.Since
-	contested  keySet // contested has the keys that the group has waited for.
-	// wary is set if an earlier group had to wait for the keys. The group then takes its place in line before it locks
-	// any key, because the locks of several groups at once would only cancel each other.
-	wary     bool
-	claims   claims
-	hot      bool          // hot is set once the group has committed changes of several members to one key.
-	unlocked chan struct{} // unlocked is closed once the last attempt has unlocked its keys.
-	// These durations are how long it last took to lock and read the keys, to verify them, and to commit.
-	collectTook, checkTook, commitTook time.Duration
+	// These fields outlast an attempt.
+	badRecords      int // badRecords counts the transaction records that could not be used.
+	blocked         blockage
+	contested       keySet // contested has the keys that the group has waited for.
+	claims          claims
+	took            phaseTimes
+	committedHotKey bool          // committedHotKey is set if several members shared a locked key at the commit.
+	unlocked        chan struct{} // unlocked is closed once the last attempt has unlocked its keys.
+}
+
+// attempt is one try to commit, under one transaction id. It lasts from group.open to group.endAttempt.
+type attempt struct {
+	record *record         // record is where the attempt commits. It is nil between attempts, and without writes.
+	tried  map[string]bool // tried has the keys that the attempt has tried to lock, even for former members.
+}
+
+// blockage is a group's latest wait for one other request. It is zero if the group has never waited.
+type blockage struct {
+	by    coord.Since // by is the start time of the other request, which identifies that request.
+	began time.Time
+}
+
+// phaseTimes says how long each phase of the protocol took when it last ran.
+type phaseTimes struct {
+	collect, check, commit time.Duration
 }
 
 // key is a key of a group.
 type key struct {
-	name      string
-	users     []*member
-	writable  bool
+	// group.index derives these fields from the members.
+	name     string
+	users    []*member
+	writable bool
+
+	// These fields say what the collects and checks have found.
 	state     coord.State
-	collected bool        // collected is set if k.state was read and is not known to be stale, and a writable key is locked.
+	collected bool        // collected is set if state is not known to be stale, and a writable key is locked.
 	measured  bool        // measured is set once the size of the key's value has counted towards the members' limit.
 	locked    bool        // locked is set if the key had this attempt's lock at the last read.
-	pending   bool        // pending is set while the group waits for an operation on the key.
-	sent      bool        // sent is set once the pending operation has started.
-	obstacle  coord.Since // obstacle is the start time of the oldest request that blocks the key, or 0.
+	blocker   coord.Since // blocker is the start time of the oldest request that blocks the key, or 0.
+
+	op keyOperation
 }
+
+// keyOperation is the progress of locking or reading a key, during one call of group.gather.
+type keyOperation struct {
+	pending bool // pending is set while the group waits for the result.
+	sent    bool // sent is set once the operation has started.
+}
+
+// inFlight reports whether the group waits for a response of the key's replicas.
+func (k *key) inFlight() bool { return k.op.pending && k.op.sent }
+
+// isBlocked reports whether another request had locked or claimed the key at the last read.
+func (k *key) isBlocked() bool { return k.blocker != 0 }
+
+// everyMember is the filter that matches all members.
+func everyMember(*member) bool { return true }
 
 func newGroup(q *queue, members []*member) *group {
 	g := &group{
-		m: q.m, queue: q, tenant: q.tenant, began: time.Now(), since: members[0].since, members: members,
-		left: make(chan struct{}, 1), byName: map[string]*key{}, tried: map[string]bool{}, contested: keySet{},
-		ranges: rangesOf(members[0]),
+		m:           q.m,
+		queue:       q,
+		tenant:      q.tenant,
+		began:       time.Now(),
+		since:       members[0].since,
+		members:     members,
+		memberEnded: make(chan struct{}, 1),
+		byName:      map[string]*key{},
+		ranges:      rangesOf(members[0]), // A member with ranges is the only member of its group.
+		attempt:     attempt{tried: map[string]bool{}},
+		contested:   keySet{},
 	}
-	for _, r := range members {
-		g.since = min(g.since, r.since)
+	for _, tx := range members {
+		g.since = min(g.since, tx.since)
 	}
 	g.deadline = g.began.Add(g.m.options.WriteTimeout)
 	return g
 }
 
-// latest returns the latest deadline of the members.
-func (g *group) latest() (deadline time.Time) {
-	for _, r := range g.members {
-		if r.Deadline.After(deadline) {
-			deadline = r.Deadline
+// expired reports whether the group's deadline has passed.
+func (g *group) expired() bool { return !time.Now().Before(g.deadline) }
+
+// latestDeadline returns the latest deadline of the members.
+func (g *group) latestDeadline() (deadline time.Time) {
+	for _, tx := range g.members {
+		if tx.Deadline.After(deadline) {
+			deadline = tx.Deadline
 		}
 	}
 	return deadline
@@ -90,42 +135,57 @@ func (g *group) run() (unfinished []*member) {
 	ctx, cancel := context.WithDeadline(g.queue.ctx, g.deadline)
 	defer cancel()
 	g.ctx = ctx
-	g.claims = claims{keys: g.wary, unlocked: keySet{}}
-	first := g.members
+	g.claims = claims{keys: g.expectsContention, unlocked: keySet{}}
+
+	// The initial members enter in the same way as those that join later.
+	initial := g.members
 	g.members = nil
-	g.admit(first)
-	if !g.locks() {
-		g.m.count(&g.m.stats.Attempts, 1)
+	g.admit(initial)
+	if !g.needsLocks() {
+		g.m.count(&g.m.stats.Attempts, 1) // A group that writes counts an attempt whenever it takes a record.
 	}
-	for looked := !g.wary; len(g.members) > 0 && time.Now().Before(g.deadline); g.prune() {
-		var err error
-		switch {
-		case !looked:
-			looked, err = true, g.phase("wait", g.look)
-		case g.obstacle() != 0:
-			err = g.phase("wait", g.wait)
-		case g.record == nil && g.locks():
-			err = g.phase("open", g.open)
-		case !g.complete():
-			err = g.phase("collect", g.collect)
-		default:
-			err = g.conclude()
-		}
-		if err != nil && time.Now().Before(g.deadline) {
-			for _, r := range g.members {
-				r.fail(err)
+
+	for first := true; len(g.members) > 0 && !g.expired(); first = false {
+		err := g.step(first)
+		// The group's deadline fails nobody, because a member with a later deadline can run in another group.
+		if err != nil && !g.expired() {
+			for _, tx := range g.members {
+				tx.fail(err)
 			}
 		}
+		g.prune()
 	}
-	g.release(nil)
+
+	g.release(nil) // An attempt that has not committed may still hold locks.
 	g.endClaims()
-	if g.hot {
-		// The next group could not lock the keys any earlier, and so gets the clients that have just had their responses.
+	if g.committedHotKey {
+		// The next group could not lock the key before the unlock anyway. If that group starts only then, it includes
+		// the next transactions of the clients that have just had their responses.
 		backoff.Wait(g.ctx, gatherTrips*g.m.store.Trip(g.tenant, ""), g.unlocked)
 	}
-	return slices.DeleteFunc(append(g.unfinished, g.members...), func(r *member) bool {
-		return r.ended() || !time.Now().Before(r.Deadline)
+
+	return slices.DeleteFunc(append(g.unfinished, g.members...), func(tx *member) bool {
+		return tx.ended() || !time.Now().Before(tx.Deadline)
 	})
+}
+
+// step runs the phase of the protocol that the group needs next. first is set for the group's first step.
+func (g *group) step(first bool) error {
+	switch {
+	case first && g.expectsContention:
+		// The group claims its place in line before it locks any key. Groups that lock at the same time would each
+		// get some of the keys, and have to give them up again.
+		return g.phase("wait", g.pollKeys)
+	case g.blocker() != 0:
+		return g.phase("wait", g.wait)
+	case g.attempt.record == nil && g.needsLocks():
+		// The record must be open before the first lock, or others would take that lock for abandoned.
+		return g.phase("open", g.open)
+	case !g.complete():
+		return g.phase("collect", g.collect)
+	default:
+		return g.conclude()
+	}
 }
 
 // admit adds members to the group.
@@ -133,22 +193,24 @@ func (g *group) admit(members []*member) {
 	if len(members) == 0 {
 		return
 	}
-	for _, r := range members {
-		r.do(func() error {
-			r.left = g.signal
+
+	for _, tx := range members {
+		tx.do(func() error {
+			tx.onEnd = g.signalMemberEnded
 			return nil
 		})
-		if r.heldUp {
-			r.trace("queue", r.began, nil)
+		if tx.delayed {
+			tx.trace("queue", tx.began, nil)
 		}
 	}
 	g.members = append(g.members, members...)
 	g.index()
 }
 
-func (g *group) signal() {
+// signalMemberEnded wakes the group if it waits for keys. Any goroutine may call it.
+func (g *group) signalMemberEnded() {
 	select {
-	case g.left <- struct{}{}:
+	case g.memberEnded <- struct{}{}:
 	default:
 	}
 }
@@ -159,10 +221,10 @@ func (g *group) prune() { g.remove((*member).ended) }
 // remove takes members out of the group, and returns those that have not ended.
 func (g *group) remove(leaves func(*member) bool) (removed []*member) {
 	before := len(g.members)
-	g.members = slices.DeleteFunc(g.members, func(r *member) bool {
-		goes := leaves(r)
-		if goes && !r.ended() {
-			removed = append(removed, r)
+	g.members = slices.DeleteFunc(g.members, func(tx *member) bool {
+		goes := leaves(tx)
+		if goes && !tx.ended() {
+			removed = append(removed, tx)
 		}
 		return goes
 	})
@@ -174,46 +236,61 @@ func (g *group) remove(leaves func(*member) bool) (removed []*member) {
 
 // index derives the group's keys from the members. A key that no member uses any more keeps its lock until the end.
 func (g *group) index() {
+	// Find the users of each key anew. A known key keeps what was collected for it.
 	for _, k := range g.keys {
 		k.users = k.users[:0]
 	}
-	for _, r := range g.members {
-		r.size = 0
-		for name := range r.keys {
+	for _, tx := range g.members {
+		tx.size = 0
+		for name := range tx.keys {
 			if g.byName[name] == nil {
 				g.byName[name] = &key{name: name}
 			}
 			k := g.byName[name]
-			k.users, r.size = append(k.users, r), r.size+len(k.state.Value)
+			k.users = append(k.users, tx)
+			tx.size += len(k.state.Value)
 		}
 	}
 	maps.DeleteFunc(g.byName, func(_ string, k *key) bool { return len(k.users) == 0 })
-	g.keys = g.keys[:0:0] // A running gather keeps the former slice.
+
+	g.keys = g.keys[:0:0] // The list needs a new array, because a running gather still uses the former one.
 	for _, name := range slices.Sorted(maps.Keys(g.byName)) {
 		k := g.byName[name]
-		writable := slices.ContainsFunc(k.users, func(r *member) bool { return r.keys[name] })
-		k.collected, k.writable = k.collected && (k.writable || !writable), writable
+		writable := slices.ContainsFunc(k.users, func(tx *member) bool { return tx.keys[name] })
+		if writable && !k.writable {
+			k.collected = false // The key was at most read so far, and now needs a lock.
+		}
+		k.writable = writable
 		g.keys = append(g.keys, k)
 	}
 }
 
-// invite admits waiting members. If collected is set, only members that need no further key or lock join.
+// invite admits the members that wait for the group's keys and pass the filter.
 // A member may join only before the check, or the member would take place before it has begun.
-func (g *group) invite(collected bool) {
-	g.admit(g.queue.join(g, g.members[0].room-len(g.members), func(r *member) bool {
-		for name, writable := range r.keys {
-			if k := g.byName[name]; collected && (k == nil || writable && !k.writable) {
-				return false
-			}
-		}
-		return true
-	}))
+func (g *group) invite(fits func(*member) bool) {
+	room := g.members[0].groupLimit - len(g.members)
+	g.admit(g.queue.join(g, room, fits))
 }
 
-// conclude verifies that no key has changed, runs the members' functions, and commits the changes.
+// covers reports whether a member needs no key and no lock beyond those of the group.
+func (g *group) covers(tx *member) bool {
+	for name, writable := range tx.keys {
+		k := g.byName[name]
+		if k == nil || (writable && !k.writable) {
+			return false
+		}
+	}
+	return true
+}
+
+// conclude checks that no key has changed, runs the members' functions, and commits the changes.
+// Members that remain in the group afterwards go on with the group's next step.
 func (g *group) conclude() error {
 	g.prepareCommit()
-	g.invite(true)
+	// This is the last chance to join. The group takes place just before the check, so a member that joined later
+	// could take place before its request.
+	g.invite(g.covers)
+
 	// The time is taken before the keys are read again. With a later time, a value that is renewed just after that
 	// read would count as expired.
 	now := g.m.options.Wall()
@@ -221,83 +298,109 @@ func (g *group) conclude() error {
 		return err
 	}
 	if !g.complete() || !g.ranges.confirmed() {
-		g.holdUp()
+		// Another request has interfered. Without claims, that could happen before every further check.
+		g.markDelayed()
 		g.beginClaims()
 		return nil
 	}
+
 	d := g.decide(now)
 	if d == nil {
-		return nil
+		return nil // A function needs more keys, or a member has dropped out.
 	}
 	if len(d.changes) == 0 {
-		g.respond(d)
+		g.respond(d) // The check alone has shown that the values existed together.
 		return nil
 	}
+
+	// No response leaves before the commit, because even a refusal may depend on an earlier member's change.
 	var committed bool
 	err := g.phase("commit", func() (err error) {
 		committed, err = g.commit(d)
 		return err
 	})
-	switch {
-	case committed:
-		g.hot = slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable && len(k.users) > 1 })
-		g.respond(d)
-	case errors.Is(err, errCommitInDoubt):
-		// A member without changes has had no effect, but its response may depend on the commit, and is dropped.
+	if !committed {
+		return g.handleFailedCommit(d, err)
+	}
+
+	g.committedHotKey = slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable && len(k.users) > 1 })
+	g.respond(d)
+	return nil
+}
+
+// handleFailedCommit decides how the members go on after a commit that has failed with err. A nil err means that
+// another request has aborted the attempt. The result is the error for the remaining members, or nil if they try again.
+func (g *group) handleFailedCommit(d *decision, err error) error {
+	if errors.Is(err, errCommitInDoubt) {
+		// A member with changes must not run again, or it could take effect twice. A member without changes has had no
+		// effect. Its response may depend on the commit, so that member runs again.
 		for _, o := range d.outcomes {
 			if o.result.Committed {
 				o.member.fail(err)
 			}
 		}
-	case err != nil && len(g.members) > 1:
-		// The reason may be one member's change, for example on a full disk, so the members try again in smaller groups.
-		g.holdUp()
-		g.postpone(func(*member) bool { return true }, 1)
-	default:
-		g.holdUp()
+		return nil
+	}
+
+	g.markDelayed()
+	switch {
+	case err == nil:
 		// A slow function may be why the attempt was aborted, and would cause the next abort too.
-		if slow := g.remove(func(r *member) bool { return r.slow && err == nil }); len(slow) > 0 {
+		slow := g.remove(func(tx *member) bool { return tx.slow })
+		if len(slow) > 0 {
 			g.queue.detach(slow)
 		}
+		return nil
+	case len(g.members) > 1:
+		// One member's change may be the reason, for example on a full disk, so all try again in smaller groups.
+		g.postpone(everyMember, 1)
+		return nil
+	default:
 		return err
 	}
-	return nil
 }
 
-// stepAside lets the waiting members start without waiting for the group, as if the group were another coordinator's.
-func (g *group) stepAside() {
+// leaveQueue lets the waiting members start without waiting for the group, as if it were another coordinator's.
+func (g *group) leaveQueue() {
 	g.queue.finish(g, g.unfinished)
-	g.unfinished, g.contested = nil, keySet{} // The queue owns both now.
+
+	// The queue owns the slice and the map now.
+	g.unfinished = nil
+	g.contested = keySet{}
 }
 
 // respond ends the members whose functions have run, and leaves the other members for a later group.
 func (g *group) respond(d *decision) {
 	for _, o := range d.outcomes {
 		if o.err != nil {
-			o.member.do(func() error { return o.err }) // A function that has used up the time is not worth a retry.
-		} else {
-			g.m.store.Charge(g.tenant, o.shared)
-			o.member.succeed(o.result)
+			// member.fail could turn a timeout into an error that clients retry. A function that has used up the time
+			// is not worth a retry.
+			o.member.do(func() error { return o.err })
+			continue
 		}
+		g.m.store.Charge(g.tenant, o.sharedBytes)
+		o.member.succeed(o.result)
 	}
-	// The next group is hardly larger than this one was of use, or each group would lock the keys of all members in vain.
-	g.postpone(func(*member) bool { return true }, min(2*len(d.outcomes)+d.advanced, maxMembers))
+
+	// The size of the next group depends on how many members this one has served. Otherwise each group could lock the
+	// keys of all members, and serve only a few of them.
+	g.postpone(everyMember, min(2*len(d.outcomes)+d.readyNext, maxMembers))
 }
 
-// postpone leaves members for later groups. The first of these groups has at most room members. Each further group may be
-// as large as all before it, because the reason for a small group is usually a single member.
-func (g *group) postpone(leaves func(*member) bool, room int) {
-	for i, r := range g.remove(leaves) {
-		r.deferred = true
-		r.setRoom(max(room, i))
-		r.holdUp()
-		g.unfinished = append(g.unfinished, r)
+// postpone leaves members for later groups. The first of these groups has at most limit members. Each further group
+// may be as large as all before it, because the reason for a small group is usually a single member.
+func (g *group) postpone(leaves func(*member) bool, limit int) {
+	for i, tx := range g.remove(leaves) {
+		tx.postponed = true
+		tx.setGroupLimit(max(limit, i))
+		tx.markDelayed()
+		g.unfinished = append(g.unfinished, tx)
 	}
 }
 
-func (g *group) holdUp() {
-	for _, r := range g.members {
-		r.holdUp()
+func (g *group) markDelayed() {
+	for _, tx := range g.members {
+		tx.markDelayed()
 	}
 }
 
@@ -306,8 +409,8 @@ func (g *group) complete() bool {
 	return g.ranges.collected() && !slices.ContainsFunc(g.keys, func(k *key) bool { return !k.collected })
 }
 
-// locks reports whether the group may write, and so must lock, at least one key.
-func (g *group) locks() bool {
+// needsLocks reports whether the group may write, and so must lock, at least one key.
+func (g *group) needsLocks() bool {
 	return slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable })
 }
 
@@ -324,8 +427,8 @@ func (g *group) trip() time.Duration {
 func (g *group) phase(name string, run func() error) error {
 	began := time.Now()
 	err := run()
-	for _, r := range g.members {
-		r.trace(name, began, err)
+	for _, tx := range g.members {
+		tx.trace(name, began, err)
 	}
 	return err
 }

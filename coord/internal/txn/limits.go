@@ -24,8 +24,8 @@ func (k *key) lockableBytes() int {
 		return math.MaxInt
 	}
 	keys := 1
-	for _, r := range k.users {
-		keys = max(keys, len(r.keys))
+	for _, tx := range k.users {
+		keys = max(keys, len(tx.keys))
 	}
 	return coord.MaxCollectedBytes / keys
 }
@@ -37,8 +37,8 @@ func (k *key) measure(found *coord.State) {
 	if len(found.Value) == 0 {
 		return
 	}
-	for _, r := range k.users {
-		r.grow(len(found.Value))
+	for _, tx := range k.users {
+		tx.grow(len(found.Value))
 	}
 }
 
@@ -62,22 +62,24 @@ func (g *group) initialWindow() int {
 // checkLimits ends a run that lacks only keys which it deletes in its ranges, if locking these keys would be in vain.
 // The scans have shown the keys and their sizes, so the run after the locks would exceed the same limit.
 func (g *group) checkLimits(o *outcome) {
-	if len(g.ranges) == 0 || len(o.missing) == 0 || len(o.short) > 0 {
+	if len(g.ranges) == 0 || len(o.missing) == 0 || len(o.shortRanges) > 0 {
 		return
 	}
 	for name := range o.missing {
 		if !o.member.deletes(name) {
-			return
+			return // Once the function sees this key, it may decide otherwise.
 		}
 	}
 
 	switch {
 	case errors.Is(o.err, coord.ErrTransactionLimit):
+		// The run itself has exceeded a limit.
 	case g.bytesWith(o.member, o.missing) > coord.MaxCollectedBytes:
 		o.err = fmt.Errorf("%w; set a limit, and advance start past last_key", errLargeValues)
 	default:
 		return
 	}
+
 	// Without missing keys, the error is the member's outcome.
 	o.missing = nil
 	o.changes = nil
@@ -85,7 +87,7 @@ func (g *group) checkLimits(o *outcome) {
 }
 
 // bytesWith returns the total size of a member's values, once it has also collected some keys of its ranges.
-func (g *group) bytesWith(r *member, found keySet) (total int) {
+func (g *group) bytesWith(tx *member, found keySet) (total int) {
 	sizes := map[string]int{} // Ranges may overlap each other and the member's keys, but a key counts once.
 	for _, s := range g.ranges {
 		if s.span == nil {
@@ -97,7 +99,7 @@ func (g *group) bytesWith(r *member, found keySet) (total int) {
 			}
 		}
 	}
-	for name := range r.keys {
+	for name := range tx.keys {
 		if k := g.byName[name]; k != nil {
 			sizes[name] = len(k.state.Value)
 		}

@@ -64,7 +64,7 @@ type Manager struct {
 	queues  queues
 	queued  atomic.Int64 // queued counts the members that wait in all queues.
 	pools   pools
-	waits   waits
+	pollers pollers
 	readers sync.Pool // readers holds *reader values.
 
 	life context.Context // life is the context of background work, such as unlocking keys, and ends with Run.
@@ -78,23 +78,33 @@ type Manager struct {
 
 // New returns a Manager.
 func New(store Store, options Options) *Manager {
-	m := &Manager{options: options, store: store, readers: sync.Pool{New: func() any { return new(reader) }}}
+	m := &Manager{
+		options: options,
+		store:   store,
+		queues:  queues{byKeyspace: map[string]*queue{}},
+		pools:   pools{byTenant: map[string]*pool{}},
+		pollers: pollers{
+			byKey:    map[address]*poller{},
+			ofTenant: map[string]int{},
+			verdicts: map[coord.TransactionID]*verdict{},
+		},
+		readers: sync.Pool{New: func() any { return new(reader) }},
+	}
 	m.life, m.stop = context.WithCancel(context.Background())
-	m.pools.byTenant, m.queues.byKeyspace = map[string]*pool{}, map[string]*queue{}
-	m.waits.byKey = map[address]*wait{}
-	m.waits.ofTenant = map[string]int{}
-	m.waits.verdicts = map[coord.TransactionID]*verdict{}
 	return m
 }
 
 // Run waits until ctx ends, and then ends the background work. Drain must have been called by then.
 func (m *Manager) Run(ctx context.Context) {
 	<-ctx.Done()
-	m.waits.mu.Lock()
+
+	// pollerFor checks m.life under the same lock, so no poller starts during the wait below.
+	m.pollers.mu.Lock()
 	m.stop()
-	m.waits.mu.Unlock()
+	m.pollers.mu.Unlock()
+
 	m.active.Wait()
-	m.waits.running.Wait()
+	m.pollers.running.Wait()
 }
 
 // Drain rejects new transactions, and waits until the running transactions have unlocked all keys or ctx ends.
@@ -102,6 +112,7 @@ func (m *Manager) Drain(ctx context.Context) error {
 	m.mu.Lock()
 	m.draining = true
 	m.mu.Unlock()
+
 	idle := make(chan struct{})
 	go func() {
 		m.active.Wait()
@@ -142,9 +153,10 @@ func (m *Manager) count(total *uint64, n int) {
 	*total += uint64(n)
 }
 
-// bound returns ctx limited by the client's deadline, which may be zero, and by the coordinator's timeout. Only the
-// timeout ends the context with the cause, which may be nil. Clients do not retry what looks like their own deadline.
-func bound(
+// withTimeLimit returns ctx limited by the client's deadline, which may be zero, and by the coordinator's timeout.
+// Only the timeout ends the context with the cause, which may be nil. Clients do not retry what looks like their own
+// deadline.
+func withTimeLimit(
 	ctx context.Context, deadline time.Time, timeout time.Duration, cause error,
 ) (context.Context, context.CancelFunc) {
 	if own := time.Now().Add(timeout); deadline.IsZero() || own.Before(deadline) {

@@ -20,29 +20,31 @@ import (
 // The client's goroutine only waits, and may leave at any time. The goroutine of the member's group does the work.
 type member struct {
 	coord.TransactionRequest
-	began  time.Time
-	since  coord.Since
-	margin time.Duration // margin is how long before the deadline a delayed member gives up.
-	// hurried is set if the deadline is the client's, and clear if the deadline is the coordinator's write timeout.
-	hurried bool
 
-	// The following fields belong to the queue or the group that has the member.
+	// These fields stay the same once the member is in a queue.
+	began   time.Time
+	since   coord.Since
+	margin  time.Duration // margin is how long before the deadline a delayed member gives up.
+	receipt string        // receipt is the internal key that stores the response, or empty without an idempotency key.
+	// clientDeadline is set if the deadline is the client's, and clear if it is the coordinator's write timeout.
+	clientDeadline bool
+
+	// These fields belong to the queue or the group that has the member.
 	keys       keySet // keys has the keys to read, and tells which of them to lock.
 	inRanges   keySet // inRanges has the keys that the member has only because a run has found them in a range.
-	undeclared int
-	receipt    string // receipt is the internal key that stores the response, or empty without an idempotency key.
+	undeclared int    // undeclared counts towards coord.MaxUndeclaredKeys.
 	size       int    // size is the total size of the values that were collected for the member.
-	room       int    // room limits the members of a group that this member leads.
+	groupLimit int    // groupLimit is the largest number of members that the member's next group may have.
 	slow       bool   // slow is set if the last run of the function took longer than maxDecideTime.
-	deferred   bool   // deferred is set once a group has gone on without the member.
+	postponed  bool   // postponed is set once a group has gone on without the member.
 
-	// turn is a lock that guards the fields below, and is held while a function of the request runs. The lock is a
-	// channel, because virtual time (testing/synctest) stands still while a goroutine waits for a mutex.
-	turn       chan struct{}
-	heldUp     bool   // heldUp is set once other requests have delayed the member.
-	committing bool   // committing is set while a commit with the member's changes may take effect.
-	left       func() // left tells the member's group that the member has ended, and may be nil.
-	done       chan struct{}
+	// mutex guards the fields below, and is held while a function of the request runs. It is a channel, because
+	// virtual time (testing/synctest) stands still while a goroutine waits for a sync.Mutex.
+	mutex      chan struct{}
+	delayed    bool          // delayed is set once other requests have delayed the member.
+	committing bool          // committing is set while a commit with the member's changes may take effect.
+	onEnd      func()        // onEnd tells the member's group that the member has ended, and may be nil.
+	done       chan struct{} // done is closed when the member has ended, with result and err.
 	result     coord.TransactionResult
 	err        error
 }
@@ -51,162 +53,204 @@ type member struct {
 type keySet map[string]bool
 
 var (
-	errHeldUp = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline",
+	errDelayed = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline",
 		coord.ErrContention)
 	errTooLate = fmt.Errorf("%w: too little time was left for the commit", coord.ErrDeadlineExceeded)
 	errSilent  = fmt.Errorf("%w: the replicas of the transaction did not respond within the write timeout",
 		coord.ErrNoQuorum)
 	errCommitInDoubt = errors.New("commit")
+	errInternalKey   = fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
 )
 
-// declare adds the request's Reads, Writes and Leases to the member's keys.
-func (r *member) declare() error {
-	r.keys = make(keySet, len(r.Writes)+len(r.Reads)+1)
-	for _, name := range r.Writes {
-		if err := r.add(name, !r.LockLate); err != nil {
+// declare adds the request's Reads, Writes and Leases, and its receipt, to the member's keys.
+func (tx *member) declare() error {
+	tx.keys = make(keySet, len(tx.Writes)+len(tx.Reads)+1)
+	for _, name := range tx.Writes {
+		// With LockLate, a key is only read until a run of the function changes it.
+		if err := tx.add(name, !tx.LockLate); err != nil {
 			return err
 		}
 	}
-	for _, name := range r.Reads {
-		if err := r.add(name, false); err != nil {
+	for _, name := range tx.Reads {
+		if err := tx.add(name, false); err != nil {
 			return err
 		}
 	}
-	for _, name := range r.Leases {
-		r.keys[coord.LeaseKey(name)] = false
+	for _, name := range tx.Leases {
+		tx.keys[coord.LeaseKey(name)] = false
 	}
-	if len(r.Ranges) > 0 {
-		r.inRanges = keySet{}
+
+	if len(tx.Ranges) > 0 {
+		tx.inRanges = keySet{}
 	}
-	if strings.HasPrefix(r.IdempotencyKey, coord.RequestMark) {
+	return tx.declareReceipt()
+}
+
+// declareReceipt adds the key that stores the response for the request's idempotency key, if there is one.
+func (tx *member) declareReceipt() error {
+	if strings.HasPrefix(tx.IdempotencyKey, coord.RequestMark) {
 		return fmt.Errorf("%w: the idempotency key begins with %q, which is reserved",
 			coord.ErrInvalidRequest, coord.RequestMark)
 	}
-	switch {
-	case !r.MayWrite() || r.IdempotencyKey == "":
-	case r.Stamp != 0:
-		r.receipt = receipt.Key(&coord.IdempotentRequest{IdempotencyKey: r.IdempotencyKey, Stamp: r.Stamp})
-		r.keys[r.receipt] = true // Only a lock has a ballot, which shows that the receipt was not dropped.
-	default:
-		r.receipt = coord.ReceiptKey(r.IdempotencyKey)
-		r.keys[r.receipt] = !r.LockLate
+	if !tx.MayWrite() || tx.IdempotencyKey == "" {
+		return nil // A request that only reads is safe to repeat, so its idempotency key is ignored.
 	}
+
+	if tx.Stamp != 0 {
+		tx.receipt = receipt.Key(&coord.IdempotentRequest{IdempotencyKey: tx.IdempotencyKey, Stamp: tx.Stamp})
+		tx.keys[tx.receipt] = true // Only a lock has a ballot, which shows that the receipt was not dropped.
+		return nil
+	}
+	tx.receipt = coord.ReceiptKey(tx.IdempotencyKey)
+	tx.keys[tx.receipt] = !tx.LockLate
 	return nil
 }
 
-// setRoom limits the size of the member's next group. A member with a range runs alone, because a scan does not show
-// the changes of other members.
-func (r *member) setRoom(room int) {
-	r.room = room
-	if len(r.Ranges) > 0 {
-		r.room = 1
+// setGroupLimit limits the size of the member's next group.
+func (tx *member) setGroupLimit(limit int) {
+	tx.groupLimit = limit
+	if len(tx.Ranges) > 0 {
+		tx.groupLimit = 1 // A scan would not show the changes of other members.
 	}
 }
 
 // add adds a client's key to the member, or makes a known key writable.
-func (r *member) add(name string, writable bool) error {
-	was, known := r.keys[name]
-	switch {
-	case coord.IsInternalKey(name):
-		return fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
-	case known:
-	case name == "" || len(name) > keyname.MaxBytes: // A key that the TransactionFunc has computed was never validated.
+func (tx *member) add(name string, writable bool) error {
+	if coord.IsInternalKey(name) {
+		return errInternalKey
+	}
+	if wasWritable, known := tx.keys[name]; known {
+		tx.keys[name] = wasWritable || writable
+		return nil
+	}
+
+	// A key that the TransactionFunc has computed was never validated.
+	if name == "" || len(name) > keyname.MaxBytes {
 		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
-	case len(r.keys)-min(len(r.receipt), 1) >= coord.MaxTransactionKeys:
+	}
+
+	count := len(tx.keys)
+	if tx.receipt != "" {
+		count-- // The receipt is not one of the client's keys.
+	}
+	if count >= coord.MaxTransactionKeys {
 		return fmt.Errorf("%w: want at most %d keys", coord.ErrTransactionLimit, coord.MaxTransactionKeys)
 	}
-	r.keys[name] = was || writable
+
+	tx.keys[name] = writable
 	return nil
 }
 
 // foreseen reports whether the request has declared a key, or expects the key.
-func (r *member) foreseen(name string) bool {
-	_, known := r.keys[name]
-	return known || r.Expected != nil && r.Expected(name)
+func (tx *member) foreseen(name string) bool {
+	_, known := tx.keys[name]
+	return known || tx.Expected != nil && tx.Expected(name)
 }
 
-// discover adds keys that the member's function has read or changed, and enforces the limit of undeclared keys.
-// A member that is not the first of a decision gets only one key that was not foreseen: such keys may depend on
-// the changes of earlier members, and then differ in the next run.
-func (r *member) discover(found keySet, first bool) error {
-	for name, writable := range found {
-		if r.receipt != "" && name == r.receipt && writable {
-			r.keys[name] = true
-			continue
-		}
-		if !r.foreseen(name) && r.deletes(name) {
-			r.inRanges[name] = true
-			if err := r.add(name, true); err != nil {
-				return err
-			}
-			continue
-		}
-		if !r.foreseen(name) {
-			if !first && r.undeclared > 0 {
-				continue
-			}
-			if r.undeclared++; r.undeclared > coord.MaxUndeclaredKeys {
-				return fmt.Errorf("%w: want at most %d keys that it has not declared",
-					coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
-			}
-		}
-		if err := r.add(name, writable); err != nil {
+// discover adds the keys that a run of the member's function has missed, and enforces the limit of undeclared keys.
+// first is set if the run has seen no changes of other members.
+func (tx *member) discover(missing keySet, first bool) error {
+	for name, writable := range missing {
+		if err := tx.discoverKey(name, writable, first); err != nil {
 			return err
 		}
-		if writable { // The queue orders members by Reads and Writes, whose arrays belong to the caller.
-			r.Writes = append(slices.Clip(r.Writes), name)
-		} else {
-			r.Reads = append(slices.Clip(r.Reads), name)
+	}
+	return nil
+}
+
+// discoverKey adds one key that a run has missed. first is set if the run has seen no changes of other members.
+func (tx *member) discoverKey(name string, writable, first bool) error {
+	locksReceipt := tx.receipt != "" && name == tx.receipt && writable
+	if locksReceipt {
+		tx.keys[name] = true // add would reject this internal key.
+		return nil
+	}
+
+	if !tx.foreseen(name) {
+		// The request has declared the range that it deletes, so the keys in that range do not count as undeclared.
+		if tx.deletes(name) {
+			tx.inRanges[name] = true
+			return tx.add(name, true)
 		}
+
+		// The name may depend on the changes of earlier members, and differ in the next run. Such names would use up
+		// the limit, so the member gets only one of them.
+		if !first && tx.undeclared > 0 {
+			return nil
+		}
+		tx.undeclared++
+		if tx.undeclared > coord.MaxUndeclaredKeys {
+			return fmt.Errorf("%w: want at most %d keys that it has not declared",
+				coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
+		}
+	}
+	if err := tx.add(name, writable); err != nil {
+		return err
+	}
+
+	// The queue orders members by Reads and Writes. Their arrays belong to the caller, so append must copy them.
+	if writable {
+		tx.Writes = append(slices.Clip(tx.Writes), name)
+	} else {
+		tx.Reads = append(slices.Clip(tx.Reads), name)
 	}
 	return nil
 }
 
 // await waits on the client's goroutine until the member has ended. A member that others have delayed gives up a little
 // before the deadline, so that the client learns that the transaction has had no effect.
-func (r *member) await(ctx context.Context) {
-	early := time.NewTimer(time.Until(r.Deadline) - r.margin)
+func (tx *member) await(ctx context.Context) {
+	early := time.NewTimer(time.Until(tx.Deadline) - tx.margin)
 	defer early.Stop()
-	for !r.ended() {
+
+	for !tx.ended() {
 		select {
-		case <-r.done:
+		case <-tx.done:
 		case <-early.C:
-			r.do(func() error { return r.inTime(0) })
+			tx.do(func() error { return tx.checkTimeLeft(0) })
 		case <-ctx.Done():
-			r.do(func() error {
-				err, expired := cluster.AbandonError(ctx), errors.Is(ctx.Err(), context.DeadlineExceeded)
-				if expired {
-					err = r.timedOut(err)
-				}
-				switch {
-				case r.committing:
-					return fmt.Errorf("%w: %w", errCommitInDoubt, err)
-				case r.heldUp && expired:
-					return errHeldUp
-				default:
-					return err
-				}
-			})
+			tx.do(func() error { return tx.abandonError(ctx) })
 		}
 	}
 }
 
-// inTime fails unless the member is committing or has more time left than need. The caller holds r.turn.
-func (r *member) inTime(need time.Duration) error {
-	switch left := time.Until(r.Deadline); {
-	case r.committing:
-	case r.heldUp && left <= max(need, r.margin):
-		return errHeldUp
-	case left <= need && need > 0:
-		return r.timedOut(errTooLate)
+// abandonError returns the error of a member whose context has ended. The caller holds tx.mutex.
+func (tx *member) abandonError(ctx context.Context) error {
+	err := cluster.AbandonError(ctx)
+	expired := errors.Is(ctx.Err(), context.DeadlineExceeded)
+	if expired {
+		err = tx.timedOut(err)
 	}
-	return nil
+
+	switch {
+	case tx.committing: // The group's commit goes on without the client.
+		return fmt.Errorf("%w: %w", errCommitInDoubt, err)
+	case tx.delayed && expired:
+		return errDelayed
+	default:
+		return err
+	}
+}
+
+// checkTimeLeft fails unless the member is committing or has more time left than need. The caller holds tx.mutex.
+func (tx *member) checkTimeLeft(need time.Duration) error {
+	left := time.Until(tx.Deadline)
+	switch {
+	case tx.committing:
+		return nil // It is too late to give up without effect.
+	case tx.delayed && left <= max(need, tx.margin):
+		return errDelayed
+	case need > 0 && left <= need:
+		return tx.timedOut(errTooLate)
+	default:
+		return nil
+	}
 }
 
 // timedOut returns the error that the client gets instead of err. Only the client's own deadline is reported as
 // coord.ErrDeadlineExceeded. After the write timeout, the client still has time, and may try another coordinator.
-func (r *member) timedOut(err error) error {
-	if r.hurried || !errors.Is(err, coord.ErrDeadlineExceeded) || errors.Is(err, coord.ErrNoQuorum) {
+func (tx *member) timedOut(err error) error {
+	if tx.clientDeadline || !errors.Is(err, coord.ErrDeadlineExceeded) || errors.Is(err, coord.ErrNoQuorum) {
 		return err
 	}
 	if errors.Is(err, errCommitInDoubt) {
@@ -215,78 +259,82 @@ func (r *member) timedOut(err error) error {
 	return errSilent
 }
 
-// do calls work under r.turn, unless the member has ended, and reports whether the member goes on. An error or a panic
-// of work ends the member, and no other member.
-func (r *member) do(work func() error) (alive bool) {
-	r.turn <- struct{}{}
-	defer func() { <-r.turn }()
-	if r.ended() {
+// do calls work under tx.mutex, unless the member has ended, and reports whether the member goes on. An error or a
+// panic of work ends the member, and no other member.
+func (tx *member) do(work func() error) (alive bool) {
+	tx.mutex <- struct{}{}
+	defer func() { <-tx.mutex }()
+	if tx.ended() {
 		return false
 	}
-	defer panics.Handle(func(fault error) { r.end(coord.TransactionResult{}, fault) })
+
+	defer panics.Handle(func(fault error) { tx.end(coord.TransactionResult{}, fault) })
 	if err := work(); err != nil {
-		r.end(coord.TransactionResult{}, err)
+		tx.end(coord.TransactionResult{}, err)
 	}
-	return !r.ended()
+	return !tx.ended()
 }
 
 // fail ends the member with an error of its group, unless the member has ended.
-func (r *member) fail(err error) { r.do(func() error { return r.timedOut(err) }) }
+func (tx *member) fail(err error) { tx.do(func() error { return tx.timedOut(err) }) }
 
 // succeed ends the member with a result, unless the member has ended.
-func (r *member) succeed(result coord.TransactionResult) {
-	r.do(func() error {
-		r.end(result, nil)
+func (tx *member) succeed(result coord.TransactionResult) {
+	tx.do(func() error {
+		tx.end(result, nil)
 		return nil
 	})
 }
 
-// end wakes the client's goroutine. The caller holds r.turn.
-func (r *member) end(result coord.TransactionResult, err error) {
-	r.result, r.err = result, err
-	close(r.done)
-	if r.left != nil {
-		r.left()
+// end wakes the client's goroutine. The caller holds tx.mutex.
+func (tx *member) end(result coord.TransactionResult, err error) {
+	tx.result = result
+	tx.err = err
+	close(tx.done)
+	if tx.onEnd != nil {
+		tx.onEnd()
 	}
 }
 
-func (r *member) ended() bool {
+func (tx *member) ended() bool {
 	select {
-	case <-r.done:
+	case <-tx.done:
 		return true
 	default:
 		return false
 	}
 }
 
-// holdUp notes that other requests have delayed the member, and that no commit of the member is in flight.
-func (r *member) holdUp() {
-	r.do(func() error {
-		r.heldUp, r.committing = true, false
-		return r.inTime(0)
+// markDelayed notes that other requests have delayed the member, and that no commit of the member is in flight.
+// A member that is close to its deadline ends.
+func (tx *member) markDelayed() {
+	tx.do(func() error {
+		tx.delayed = true
+		tx.committing = false
+		return tx.checkTimeLeft(0)
 	})
 }
 
 // grow adds to the size of the member's collected values, and ends a member that exceeds a limit.
-func (r *member) grow(bytes int) {
-	r.size += bytes
-	r.do(func() error {
-		if r.size > coord.MaxCollectedBytes {
+func (tx *member) grow(bytes int) {
+	tx.size += bytes
+	tx.do(func() error {
+		if tx.size > coord.MaxCollectedBytes {
 			return errLargeValues
 		}
-		if r.Collected != nil {
-			return r.Collected(r.size)
+		if tx.Collected != nil {
+			return tx.Collected(tx.size)
 		}
 		return nil
 	})
 }
 
 // trace records a phase that has just ended, if the request is traced.
-func (r *member) trace(name string, began time.Time, err error) {
-	if r.Trace != nil {
-		r.do(func() error {
-			r.Trace.Record(coord.TraceStep{
-				At: began.Sub(r.began), Kind: coord.TraceTransaction, What: name, Took: time.Since(began), Err: err,
+func (tx *member) trace(name string, began time.Time, err error) {
+	if tx.Trace != nil {
+		tx.do(func() error {
+			tx.Trace.Record(coord.TraceStep{
+				At: began.Sub(tx.began), Kind: coord.TraceTransaction, What: name, Took: time.Since(began), Err: err,
 			})
 			return nil
 		})

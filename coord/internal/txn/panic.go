@@ -9,13 +9,16 @@ import (
 
 // runOrFail is run, except that a panic fails all members, and ends the attempt.
 func (g *group) runOrFail() (unfinished []*member) {
-	first := slices.Clone(g.members)
+	initial := slices.Clone(g.members)
 	defer panics.Handle(func(fault error) {
-		for _, r := range slices.Concat(first, g.members, g.unfinished) {
-			r.fail(fault)
+		for _, tx := range slices.Concat(initial, g.members, g.unfinished) {
+			tx.fail(fault)
 		}
-		// A commit may have been sent, so only an abort can tell how the keys must be unlocked.
-		if r := g.record; r != nil && r.lock != nil && r.lock.ID == r.id {
+
+		r := g.attempt.record
+		opened := r != nil && r.lock != nil && r.lock.ID == r.id
+		if opened {
+			// A commit may have been sent, so only an abort can tell how the keys must be unlocked.
 			g.releaseInDoubt()
 		} else {
 			g.release(nil)
@@ -38,10 +41,10 @@ func (m *Manager) reportPanic(fault error) {
 }
 
 // runOrFree is run, except that a panic frees the waiting requests, which then try the key again.
-func (w *wait) runOrFree() {
+func (p *poller) runOrFree() {
 	defer panics.Handle(func(fault error) {
-		w.m.reportPanic(fault)
-		w.endPoll(nil, fault, maxFailures)
+		p.m.reportPanic(fault)
+		p.endPoll(nil, fault, maxFailures)
 	})
-	w.run()
+	p.run()
 }

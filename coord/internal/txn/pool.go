@@ -18,9 +18,9 @@ const (
 	// maxRecords limits a coordinator's transaction records for one tenant. Further transactions wait.
 	maxRecords = 256
 	// maxSpares is the size from which a pool grows only on demand.
-	maxSpares = 3 * usualGroups
-	// restTime is how long a transaction record is not reused after an operation on it has failed.
-	restTime = time.Minute
+	maxSpares = 3 * targetGroups
+	// quarantineTime is how long a transaction record is not reused after an operation on it has failed.
+	quarantineTime = time.Minute
 	// poolLifetime is how long a tenant's unused pool of transaction records is kept. Sweep deletes the records later.
 	poolLifetime = coord.RecordLifetime / 4
 )
@@ -28,34 +28,42 @@ const (
 // record is an internal key in which transactions commit, one after another. Reusing the key avoids a tombstone for
 // each transaction. The transaction that has taken a record from the pool owns the record.
 type record struct {
+	// These fields never change.
 	pool              *pool
 	tenant, name, key string
 	owner             string // owner is the coordinator's name when the record was made.
 	number            int    // number tells apart the records of a pool.
 
-	id       coord.TransactionID // id identifies the current or next transaction attempt that uses the record.
-	open     bool                // open is set if the stored transaction record (version r.change) shows r.id in progress.
-	change   coord.ChangeID
-	lock     *coord.Lock         // lock is the lock that the transaction now using this record sets on its keys.
-	finished coord.TransactionID // finished is the last transaction that committed in this record and was fully applied.
-	failure  error               // failure is why this transaction record is out of use: no quorum, or an unapplied commit.
-	rests    time.Time           // rests is when this transaction record was taken out of use after a failure.
+	recordUse
+
+	// These fields outlast an attempt.
+	change   coord.ChangeID      // change is the version that the last opening has stored.
+	finished coord.TransactionID // finished is the last transaction that committed here and was fully applied.
+	failure  error               // failure is why the record is out of use: no quorum, or an unapplied commit.
+	failedAt time.Time           // failedAt is when the record was taken out of use.
+}
+
+// recordUse is the state of a transaction record that belongs to one attempt, the current or the next one.
+type recordUse struct {
+	id   coord.TransactionID
+	open bool        // open is set once the stored record shows that transaction id is in progress.
+	lock *coord.Lock // lock is what the attempt sets on its keys, or nil before the attempt.
 }
 
 // renew gives the transaction record a new random transaction id, for the next attempt.
 func (r *record) renew() {
+	r.recordUse = recordUse{}
 	rand.Read(r.id[:])
-	r.open, r.lock = false, nil
 }
 
 // pool holds the reusable transaction records of one tenant.
 type pool struct {
-	places  chan struct{} // places is a semaphore that counts the transaction records in use.
-	ready   []*record
-	resting []*record // resting holds the transaction records set aside after a failure, oldest first.
-	made    int
-	users   int // users counts the transactions that have a transaction record or wait for one.
-	used    time.Time
+	slots       chan struct{} // slots is a semaphore that counts the transaction records in use.
+	ready       []*record
+	quarantined []*record // quarantined holds the transaction records that have failed, oldest first.
+	made        int
+	users       int // users counts the transactions that have a transaction record or wait for one.
+	used        time.Time
 }
 
 // pools holds a coordinator's reusable transaction records, by tenant.
@@ -69,28 +77,23 @@ type pools struct {
 func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) (*record, error) {
 	p := ps.join(tenant)
 	select {
-	case p.places <- struct{}{}:
+	case p.slots <- struct{}{}:
 	case <-ctx.Done():
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
-		p.users--
+		p.users-- // This undoes join, because a pool with users is never dropped.
 		return nil, cluster.AbandonError(ctx)
 	}
+
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	var r *record
-	switch last := len(p.ready) - 1; {
-	case last >= 0:
-		r, p.ready = p.ready[last], p.ready[:last]
-	case len(p.resting) > 0 && (p.made == maxRecords || time.Since(p.resting[0].rests) > restTime):
-		r, p.resting = p.resting[0], p.resting[1:]
-	default:
-		r = &record{number: p.made}
-		p.made++
-	}
-	// Another process may have taken this coordinator's former name. Sharing its records would be safe, but the two
-	// would abort each other's transactions. So the former record is left to Sweep.
-	if owner := nodeID(); r.pool == nil || r.owner != owner {
+	r := p.next()
+
+	// A record is named after its coordinator, whose former name another process may have taken. Sharing its records
+	// would be safe, but the two would abort each other's transactions. So the former record is left to Sweep.
+	owner := nodeID()
+	isNew := r.pool == nil
+	if isNew || r.owner != owner {
 		name := owner + "/" + strconv.Itoa(r.number)
 		r = &record{
 			pool: p, tenant: strings.Clone(tenant), name: name, key: coord.RecordKey(name),
@@ -98,8 +101,32 @@ func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) 
 		}
 		r.renew()
 	}
-	r.failure = nil
+
+	r.failure = nil // A record from the quarantine gets another chance.
 	return r, nil
+}
+
+// next removes a record from the pool, or returns a new one that has only a number. The caller holds pools.mu and
+// one of the pool's slots.
+func (p *pool) next() *record {
+	if last := len(p.ready) - 1; last >= 0 {
+		r := p.ready[last]
+		p.ready = p.ready[:last]
+		return r
+	}
+
+	if len(p.quarantined) > 0 {
+		// A record that has just failed would probably fail again, so a new one is better while the pool may grow.
+		oldest := p.quarantined[0]
+		if p.made == maxRecords || time.Since(oldest.failedAt) > quarantineTime {
+			p.quarantined = p.quarantined[1:]
+			return oldest
+		}
+	}
+
+	r := &record{number: p.made}
+	p.made++
+	return r
 }
 
 // needsSpare reports whether the next transaction would have to open a record, and the pool is still small.
@@ -109,9 +136,11 @@ func (ps *pools) needsSpare(p *pool) bool {
 	return len(p.ready) == 0 && p.made < maxSpares
 }
 
+// join returns a tenant's pool, and counts the caller as a user. From time to time, it also drops the unused pools.
 func (ps *pools) join(tenant string) *pool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+
 	now := time.Now()
 	if now.Sub(ps.pruned) > poolLifetime {
 		maps.DeleteFunc(ps.byTenant, func(_ string, p *pool) bool {
@@ -119,12 +148,14 @@ func (ps *pools) join(tenant string) *pool {
 		})
 		ps.pruned = now
 	}
+
 	p := ps.byTenant[tenant]
 	if p == nil {
-		p = &pool{places: make(chan struct{}, maxRecords)}
+		p = &pool{slots: make(chan struct{}, maxRecords)}
 		ps.byTenant[strings.Clone(tenant)] = p
 	}
-	p.users, p.used = p.users+1, now
+	p.users++
+	p.used = now
 	return p
 }
 
@@ -132,14 +163,18 @@ func (ps *pools) join(tenant string) *pool {
 func (ps *pools) put(r *record) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+
 	p := r.pool
 	if r.failure != nil {
-		r.rests, p.resting = time.Now(), append(p.resting, r)
+		r.failedAt = time.Now()
+		p.quarantined = append(p.quarantined, r)
 	} else {
 		p.ready = append(p.ready, r)
 	}
-	if p.users--; p.users == 0 && errors.Is(r.failure, coord.ErrTenantNotFound) {
+
+	p.users--
+	if p.users == 0 && errors.Is(r.failure, coord.ErrTenantNotFound) {
 		delete(ps.byTenant, r.tenant)
 	}
-	<-p.places
+	<-p.slots
 }

@@ -19,10 +19,11 @@ const (
 	maxGroupKeys = coord.MaxTransactionKeys
 	// maxQueued limits the transactions of one tenant that wait in a coordinator.
 	maxQueued = 4096
-	// While usualGroups groups of a tenant run, even transactions on other keys wait, so that many share the cost of one
-	// record. These transactions wait for at most gatherTrips round trips, because the running groups may be stuck.
-	usualGroups = 4
-	gatherTrips = 4
+	// While targetGroups groups of a tenant run, even transactions on other keys wait, so that many share the cost of
+	// one record. These transactions wait for at most gatherTrips round trips, because the running groups may be
+	// stuck.
+	targetGroups = 4
+	gatherTrips  = 4
 	// contestTime is how long an idle queue remembers its contested keys.
 	contestTime = time.Second
 )
@@ -43,11 +44,11 @@ type queue struct {
 	mu      sync.Mutex
 	running map[*group]*footprint
 	waiting []*member
-	wanted  *footprint  // wanted belongs to the waiting members.
-	timer   *time.Timer // timer starts a group beyond usualGroups, and is nil unless a member waits only for that.
+	wanted  *footprint  // wanted is the footprint of the waiting members.
+	timer   *time.Timer // timer starts a group beyond targetGroups, and is nil unless a member waits only for that.
 	// took is how long the last group needed for a commit, without waiting for others.
 	took time.Duration
-	// contested has the keys for which the last such group had to wait. Other coordinators probably still want these keys.
+	// contested has the keys for which a group last had to wait. Other coordinators probably still want them.
 	contested keySet
 }
 
@@ -78,23 +79,25 @@ func (qs *queues) enter(m *Manager, keyspace string) *queue {
 func (qs *queues) leave(q *queue) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	if q.users--; q.users == 0 {
+	q.users--
+	if q.users == 0 {
 		delete(qs.byKeyspace, q.keyspace)
 	}
 }
 
-// busy reports whether a member conflicts with a running group other than except. The caller holds q.mu.
-func (q *queue) busy(r *member, except *group) bool {
+// conflictsWithRunning reports whether a member conflicts with a running group other than except.
+// The caller holds q.mu.
+func (q *queue) conflictsWithRunning(tx *member, except *group) bool {
 	for g, keys := range q.running {
-		if g != except && keys.conflicts(r) {
+		if g != except && keys.conflicts(tx) {
 			return true
 		}
 	}
 	return false
 }
 
-// usual counts the running groups without ranges. Only these can share a record. The caller holds q.mu.
-func (q *queue) usual() (groups int) {
+// keyGroups counts the running groups without ranges. Only these can share a record. The caller holds q.mu.
+func (q *queue) keyGroups() (groups int) {
 	for g := range q.running {
 		if len(g.ranges) == 0 {
 			groups++
@@ -104,8 +107,8 @@ func (q *queue) usual() (groups int) {
 }
 
 // reportConflicts reports the keys for which a new member must wait. The caller holds q.mu.
-func (q *queue) reportConflicts(r *member) {
-	for name, write := range r.keys {
+func (q *queue) reportConflicts(tx *member) {
+	for name, write := range tx.keys {
 		blocked := q.wanted.keys.blocks(name, write)
 		for _, used := range q.running {
 			blocked = blocked || used.keys.blocks(name, write)
@@ -117,49 +120,75 @@ func (q *queue) reportConflicts(r *member) {
 }
 
 // add starts a member or makes the member wait, or fails if the member could not end in time.
-func (q *queue) add(r *member) error {
+func (q *queue) add(tx *member) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	conflicts := q.wanted.conflicts(r) || q.busy(r, nil)
-	if conflicts {
-		q.reportConflicts(r)
-	}
-	switch ahead := time.Duration(len(q.waiting)/maxMembers+1) * q.took; {
-	case !conflicts && !r.MayWrite():
-		q.start([]*member{r}, nil) // A reader needs no record, and so gains nothing from a group.
+
+	// The waiting members count too, because they could starve if later members overtook them.
+	conflicts := q.wanted.conflicts(tx) || q.conflictsWithRunning(tx, nil)
+	switch {
+	case conflicts:
+		q.reportConflicts(tx)
+	case !tx.MayWrite():
+		q.start([]*member{tx}, nil) // A reader needs no record, and so gains nothing from a group.
 		return nil
-	case !conflicts && (q.usual() < usualGroups || len(r.Ranges) > 0 || time.Until(r.Deadline) < 2*q.took+r.margin):
+	case !q.worthGrouping(tx):
 		keys := newFootprint()
-		keys.include(r)
-		q.start([]*member{r}, keys)
+		keys.include(tx)
+		q.start([]*member{tx}, keys)
 		return nil
-	case len(q.waiting) >= maxQueued:
-		return fmt.Errorf("%w: %d transactions of the tenant are waiting", coord.ErrOverloaded, len(q.waiting))
-	case conflicts && time.Until(r.Deadline) < ahead:
-		return fmt.Errorf("%w: the transaction would have to wait for others beyond its deadline", coord.ErrContention)
-	case !conflicts:
-		q.startSoon()
 	}
-	r.heldUp = conflicts
-	q.waiting = append(q.waiting, r)
-	q.wanted.include(r)
+
+	// The member has to wait, either for its keys or for others to share a commit with.
+	if len(q.waiting) >= maxQueued {
+		return fmt.Errorf("%w: %d transactions of the tenant are waiting", coord.ErrOverloaded, len(q.waiting))
+	}
+	if conflicts {
+		groupsAhead := len(q.waiting)/maxMembers + 1
+		if time.Until(tx.Deadline) < time.Duration(groupsAhead)*q.took {
+			return fmt.Errorf("%w: the transaction would have to wait for others beyond its deadline",
+				coord.ErrContention)
+		}
+	} else {
+		q.startSoon() // The running groups may be stuck, and the member needs none of their keys.
+	}
+
+	tx.delayed = conflicts
+	q.waiting = append(q.waiting, tx)
+	q.wanted.include(tx)
 	q.m.queued.Add(1)
 	return nil
+}
+
+// worthGrouping reports whether a member that could start now should wait, in order to share a commit with others.
+// The caller holds q.mu.
+func (q *queue) worthGrouping(tx *member) bool {
+	if q.keyGroups() < targetGroups {
+		return false
+	}
+	if len(tx.Ranges) > 0 {
+		return false // The member will run alone anyway.
+	}
+	// The time must suffice for a running group, and then for the member's own.
+	return time.Until(tx.Deadline) >= 2*q.took+tx.margin
 }
 
 // start runs a group. Other members wait for the keys, which may be nil. The caller holds q.mu.
 func (q *queue) start(members []*member, keys *footprint) {
 	g := newGroup(q.m.queues.enter(q.m, q.keyspace), members)
 	if keys != nil {
-		// One group takes all contested keys, so that all their users share this coordinator's turn.
-		if g.wary = slices.ContainsFunc(members, q.contested.conflicts); g.wary {
+		g.expectsContention = slices.ContainsFunc(members, q.contested.conflicts)
+		if g.expectsContention {
+			// One group takes all contested keys, so that all their users share this coordinator's turn.
 			maps.Copy(keys.keys, q.contested)
 		}
 		q.running[g] = keys
 	}
+
 	q.m.background(func() {
 		defer q.m.queues.leave(q)
-		q.finish(g, g.runOrFail())
+		unfinished := g.runOrFail()
+		q.finish(g, unfinished)
 	})
 }
 
@@ -171,16 +200,16 @@ func (q *queue) detach(members []*member) {
 }
 
 // extend assigns the keys that a member has discovered to the member's group, unless another group conflicts with them.
-func (q *queue) extend(g *group, r *member) bool {
+func (q *queue) extend(g *group, tx *member) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.busy(r, g) {
+	if q.conflictsWithRunning(tx, g) {
 		return false
 	}
 	if q.running[g] == nil {
 		q.running[g] = newFootprint()
 	}
-	q.running[g].include(r)
+	q.running[g].include(tx)
 	return true
 }
 
@@ -188,19 +217,24 @@ func (q *queue) extend(g *group, r *member) bool {
 func (q *queue) finish(g *group, unfinished []*member) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if _, queued := q.running[g]; !queued && len(unfinished) == 0 {
-		return
+		return // Nobody has waited for this group.
 	}
 	delete(q.running, g)
-	if g.wary || len(g.contested) > 0 {
+
+	// A group that has expected contention, but met none, clears the contested keys.
+	if g.expectsContention || len(g.contested) > 0 {
 		q.contest(g.contested)
 	}
-	if g.commitTook > 0 && len(g.ranges) == 0 {
-		q.took = g.collectTook + g.checkTook + g.commitTook
+	// The duration of scans says little about the next group.
+	if g.took.commit > 0 && len(g.ranges) == 0 {
+		q.took = g.took.collect + g.took.check + g.took.commit
 	}
+
 	q.waiting = append(unfinished, q.waiting...)
 	q.m.queued.Add(int64(len(unfinished)))
-	q.schedule(usualGroups)
+	q.schedule(targetGroups)
 }
 
 // contest replaces the contested keys. The queue outlasts its members for a moment, because all clients of a group
@@ -213,19 +247,22 @@ func (q *queue) contest(keys keySet) {
 	}
 }
 
-// schedule starts groups of waiting members, until limit groups run. A full group always starts. The caller holds q.mu.
+// schedule starts groups of waiting members, until limit groups run. The caller holds q.mu.
 func (q *queue) schedule(limit int) {
-	for full := false; len(q.waiting) > 0; {
-		if q.usual() >= limit && !full {
+	lastWasFull := false
+	for len(q.waiting) > 0 {
+		// The limit only serves to make groups larger, so it does not apply while they are full.
+		if q.keyGroups() >= limit && !lastWasFull {
 			q.startSoon()
 			return
 		}
+
 		keys := newFootprint()
-		members := q.take(nil, keys, maxMembers, func(*member) bool { return true })
+		members := q.take(nil, keys, maxMembers, everyMember)
 		if len(members) == 0 {
-			return
+			return // Whoever still waits needs a running group to finish, which schedules again.
 		}
-		full = len(members) == maxMembers
+		lastWasFull = len(members) == maxMembers
 		q.start(members, keys)
 	}
 }
@@ -239,41 +276,60 @@ func (q *queue) startSoon() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.timer = nil
-		q.schedule(q.usual() + 1)
+		q.schedule(q.keyGroups() + 1)
 	})
 }
 
 // take removes up to room waiting members that fit and that conflict with no group but g, which may be nil.
 // The members' keys are added to keys. The caller holds q.mu.
 func (q *queue) take(g *group, keys *footprint, room int, fits func(*member) bool) (taken []*member) {
-	before := len(q.waiting)
-	clear(q.wanted.keys)
-	clear(q.wanted.ranges)
-	q.waiting = slices.DeleteFunc(q.waiting, func(r *member) bool {
-		if r.ended() {
-			return true
-		}
-		large := len(keys.keys) > 0 && len(keys.keys)+len(r.keys) > maxGroupKeys
-		if len(taken) >= min(room, r.room) && len(taken) > 0 || room <= 0 || large ||
-			q.wanted.conflicts(r) || q.busy(r, g) || !fits(r) {
-			q.wanted.include(r)
+	mayTake := func(tx *member) bool {
+		// The limits on members and keys spare a group's first member, which could otherwise never run.
+		full := room <= 0 || (len(taken) > 0 && len(taken) >= min(room, tx.groupLimit))
+		tooManyKeys := len(keys.keys) > 0 && len(keys.keys)+len(tx.keys) > maxGroupKeys
+		if full || tooManyKeys {
 			return false
 		}
-		taken, room = append(taken, r), min(room, r.room)
-		keys.include(r)
+
+		// Passing an earlier member that waits for the same keys could starve that member.
+		overtakes := q.wanted.conflicts(tx)
+		return !overtakes && !q.conflictsWithRunning(tx, g) && fits(tx)
+	}
+
+	// q.wanted is rebuilt in the order of the queue, so each member is compared only with those that stay ahead of it.
+	clear(q.wanted.keys)
+	clear(q.wanted.ranges)
+	before := len(q.waiting)
+	q.waiting = slices.DeleteFunc(q.waiting, func(tx *member) bool {
+		if tx.ended() {
+			return true // The client has given up.
+		}
+		if !mayTake(tx) {
+			q.wanted.include(tx)
+			return false
+		}
+
+		taken = append(taken, tx)
+		room = min(room, tx.groupLimit)
+		keys.include(tx)
 		return true
 	})
+
 	q.m.queued.Add(int64(len(q.waiting) - before))
 	return taken
 }
 
-// join returns up to room waiting members that conflict with a running group and fit, and assigns the members to the group.
+// join assigns to a running group up to room waiting members that conflict with the group and fit, and returns them.
 func (q *queue) join(g *group, room int, fits func(*member) bool) []*member {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	keys := q.running[g]
 	if keys == nil || room <= 0 || len(q.waiting) == 0 {
 		return nil
 	}
-	return q.take(g, keys, room, func(r *member) bool { return r.room == maxMembers && keys.conflicts(r) && fits(r) })
+	return q.take(g, keys, room, func(tx *member) bool {
+		needsSmallGroup := tx.groupLimit != maxMembers
+		return !needsSmallGroup && keys.conflicts(tx) && fits(tx)
+	})
 }

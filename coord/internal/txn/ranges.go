@@ -20,7 +20,7 @@ type scannedRange struct {
 	access    *coord.RangeAccess
 	limit     int             // limit is the number of live keys to scan, and at least access.Limit.
 	span      *rangescan.Span // span is the result of the last scan, or nil.
-	obstacle  coord.Since     // obstacle is the start time of the oldest other transaction with a lock in span, or 0.
+	blocker   coord.Since     // blocker is the start time of the oldest other transaction with a lock in span, or 0.
 	confirmed bool            // confirmed is set if the last two scans agree, and have met no such lock.
 	// tooLarge is the limit that a scan has exceeded. Only a function that reads the range fails, so that a retry still
 	// gets its stored response.
@@ -30,8 +30,8 @@ type scannedRange struct {
 // ranges are the ranges of a group.
 type ranges []*scannedRange
 
-func rangesOf(r *member) (all ranges) {
-	for _, access := range r.Ranges {
+func rangesOf(tx *member) (all ranges) {
+	for _, access := range tx.Ranges {
 		all = append(all, &scannedRange{access: access, limit: access.Limit})
 	}
 	return all
@@ -47,45 +47,53 @@ func (all ranges) confirmed() bool {
 	return !slices.ContainsFunc(all, func(s *scannedRange) bool { return !s.confirmed && s.tooLarge == nil })
 }
 
-// scanBeside scans all ranges while onKeys works on the group's keys. Each scan is the collect for the next one.
-func (g *group) scanBeside(options protocol.ReadOptions, onKeys func() error) error {
+// scanDuring scans all ranges while onKeys works on the group's keys. Each scan is compared with the previous one, so
+// a failed check also serves as the next collect.
+func (g *group) scanDuring(options protocol.ReadOptions, onKeys func() error) error {
 	if len(g.ranges) == 0 || len(g.members) == 0 {
 		return onKeys()
 	}
 	if options.At.IsZero() {
-		options.At = g.m.options.Wall()
+		options.At = g.m.options.Wall() // All scans judge expiry at the same moment.
 	}
-	size := spanSize{member: g.members[0]}
-	ctx, cancel := size.member.whileAlive(g.ctx)
+
+	// A group with ranges has a single member, without which the scans are of no use.
+	tx := g.members[0]
+	ctx, cancel := tx.whileAlive(g.ctx)
 	defer cancel()
+
+	size := spanSize{member: tx}
 	scans, ctx := errgroup.WithContext(ctx)
 	for _, s := range g.ranges {
+		if s.tooLarge != nil {
+			continue // A function that reads this range fails, so no result depends on its keys.
+		}
 		req := rangescan.Request{
 			Tenant: g.tenant, RangeAccess: *s.access, ReadOptions: options, Previous: s.span, Grown: size.grow,
 		}
 		req.Limit = s.limit
-		if s.tooLarge == nil {
-			scans.Go(panics.Guard(func() error { return s.take(g.m.options.Scan(ctx, req)) }))
-		}
+		scans.Go(panics.Guard(func() error { return s.take(g.m.options.Scan(ctx, req)) }))
 	}
-	err := onKeys()
-	failure := scans.Wait()
+
+	keysErr := onKeys()
+	scanErr := scans.Wait() // The scans write to g.ranges, so they must end even if onKeys has failed.
 	g.m.count(&g.m.stats.ScannedNames, size.names)
-	if failure != nil {
-		return failure
+	if scanErr != nil {
+		return scanErr
 	}
+
 	for _, s := range g.ranges {
-		g.noticeLocks(s)
+		g.observeRangeLocks(s)
 	}
-	return err
+	return keysErr
 }
 
 // whileAlive returns a context that also ends with the member.
-func (r *member) whileAlive(parent context.Context) (context.Context, context.CancelFunc) {
+func (tx *member) whileAlive(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)
 	go func() {
 		select {
-		case <-r.done:
+		case <-tx.done:
 			cancel()
 		case <-ctx.Done():
 		}
@@ -95,8 +103,10 @@ func (r *member) whileAlive(parent context.Context) (context.Context, context.Ca
 
 // take records the result of a scan.
 func (s *scannedRange) take(span *rangescan.Span, err error) error {
-	s.confirmed = err == nil && s.obstacle == 0 && span.Confirms(s.span)
-	s.span, s.obstacle = span, 0
+	s.confirmed = err == nil && s.blocker == 0 && span.Confirms(s.span)
+	s.span = span
+	s.blocker = 0
+
 	if errors.Is(err, coord.ErrTransactionLimit) {
 		s.tooLarge = err
 		return nil
@@ -104,21 +114,22 @@ func (s *scannedRange) take(span *rangescan.Span, err error) error {
 	return err
 }
 
-// noticeLocks records the locks of other transactions in a span. A lock on an absent key counts too, or two
+// observeRangeLocks records the locks of other transactions in a span. A lock on an absent key counts too, or two
 // transactions could both find the range empty, and both add a key.
-func (g *group) noticeLocks(s *scannedRange) {
+func (g *group) observeRangeLocks(s *scannedRange) {
 	if s.span == nil {
 		return
 	}
 	for _, e := range s.span.Entries {
 		if e.Lock != nil && !g.owns(e.Lock) {
-			s.confirmed, s.obstacle = false, older(s.obstacle, e.Lock.Since)
+			s.confirmed = false
+			s.blocker = older(s.blocker, e.Lock.Since)
 			g.m.Follow(g.tenant, e.Key, e.Lock.ID)
 		}
 	}
 }
 
-// spanSize adds up the spans of a member while they are scanned concurrently. member.turn guards the sums.
+// spanSize adds up the spans of a member while they are scanned concurrently. member.mutex guards the sums.
 type spanSize struct {
 	member       *member
 	names, bytes int
@@ -126,17 +137,17 @@ type spanSize struct {
 
 // grow implements rangescan.Request.Grown.
 func (s *spanSize) grow(names, bytes int) (err error) {
-	r := s.member
-	r.do(func() error {
+	tx := s.member
+	tx.do(func() error {
 		s.names += names
 		s.bytes += bytes
 		if s.names > coord.MaxScannedNames || s.bytes > coord.MaxCollectedBytes {
-			err = errLongSpans
+			err = errLongSpans // This ends only the scan, and not the member (see scannedRange.tooLarge).
 		}
-		if r.Scanned == nil {
+		if tx.Scanned == nil {
 			return nil
 		}
-		return r.Scanned(s.names, s.bytes)
+		return tx.Scanned(s.names, s.bytes)
 	})
 	return err
 }
@@ -158,8 +169,10 @@ func (all ranges) scan(access *coord.RangeAccess, o *outcome) iter.Seq[*coord.En
 				return
 			}
 		}
+
+		// The function wants more keys than were scanned, so it must run again after a longer scan.
 		if !s.span.Whole {
-			o.short = append(o.short, s)
+			o.shortRanges = append(o.shortRanges, s)
 		}
 	}
 }
@@ -167,24 +180,25 @@ func (all ranges) scan(access *coord.RangeAccess, o *outcome) iter.Seq[*coord.En
 // lengthen makes the next scans read twice as many keys.
 func (all ranges) lengthen() {
 	for _, s := range all {
-		s.span, s.limit = nil, 2*s.limit
+		s.span = nil
+		s.limit *= 2
 	}
 }
 
 // deletes reports whether a name is in a range whose keys the member may change.
-func (r *member) deletes(name string) bool {
-	return slices.ContainsFunc(r.Ranges, func(a *coord.RangeAccess) bool {
+func (tx *member) deletes(name string) bool {
+	return slices.ContainsFunc(tx.Ranges, func(a *coord.RangeAccess) bool {
 		return a.Deletes && a.Interval().Contains(name)
 	})
 }
 
 // forgetUnused removes the keys that only an earlier run has found in a range, so that they stop counting towards
 // coord.MaxTransactionKeys. used has the keys of the last run.
-func (r *member) forgetUnused(used keySet) {
-	for name := range r.inRanges {
+func (tx *member) forgetUnused(used keySet) {
+	for name := range tx.inRanges {
 		if !used[name] {
-			delete(r.keys, name)
-			delete(r.inRanges, name)
+			delete(tx.keys, name)
+			delete(tx.inRanges, name)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (m *Manager) read(
 	if found.Lock == nil {
 		return found, err
 	}
-	return m.readPast(ctx, req, options, found, err)
+	return m.readAfterLock(ctx, req, options, found, err)
 }
 
 // StartRead is like Read, but returns at once.
@@ -48,62 +48,81 @@ func (r *reader) Found(found coord.ReadResult, err error) {
 		go r.wait(found, err)
 		return
 	}
-	m, w := r.m, r.Waiter
+
+	m := r.m
+	w := r.Waiter
 	*r = reader{}
 	m.readers.Put(r)
 	w.Found(found, err)
 }
 
+// wait passes on the result once the lock is gone. The Waiter is called even after a panic.
 func (r *reader) wait(found coord.ReadResult, err error) {
 	defer func() { r.Waiter.Found(found, err) }()
-	defer panics.Handle(func(fault error) { found, err = coord.ReadResult{}, fault })
-	found, err = r.m.readPast(r.ctx, r.req, protocol.ReadOptions{}, found, err)
+	defer panics.Handle(func(fault error) {
+		found = coord.ReadResult{}
+		err = fault
+	})
+	found, err = r.m.readAfterLock(r.ctx, r.req, protocol.ReadOptions{}, found, err)
 }
 
-// readPast continues a read that has found a lock, until that lock is gone. The read must wait even for an uncommitted
-// transaction, which may already be ordered before an unconditional write that has replaced another of its locks (see
-// the package comment). The read need not wait for a later lock: such a lock was set during the read, so the value
-// under the lock was current during the read.
-func (m *Manager) readPast(
+// readAfterLock continues a read that has found a lock, until that lock is gone. found and err are that read's results.
+//
+// The read must wait even for an uncommitted transaction. A plain write may have replaced another of its locks, and
+// so come after the transaction. If that write's client then read the old value here, it would also come before.
+func (m *Manager) readAfterLock(
 	ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, found coord.ReadResult, err error,
 ) (coord.ReadResult, error) {
 	m.count(&m.stats.Waits, 1)
-	ctx, cancel := bound(ctx, req.Deadline, m.options.ReadTimeout, errLocked)
+	ctx, cancel := withTimeLimit(ctx, req.Deadline, m.options.ReadTimeout, errLocked)
 	defer cancel()
-	waiting := ctx
-	one := req.Level == coord.One || req.Level == coord.LevelDefault && m.options.DefaultLevel == coord.One
-	if one {
+	req.Trace = nil // Only the first read is traced, not the rereads after waiting for the lock.
+
+	// A read at level one may be stale. So it waits only briefly, and then returns the value under the lock.
+	waitCtx := ctx
+	levelOne := req.Level == coord.One || (req.Level == coord.LevelDefault && m.options.DefaultLevel == coord.One)
+	if levelOne {
 		deadline, _ := ctx.Deadline()
-		waiting, cancel = context.WithTimeout(ctx,
-			min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
+		timeout := min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2)
+		waitCtx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
-	req.Trace = nil // Only the first read is traced, not the rereads after waiting for the lock.
-	for first := found; ; {
-		if failure := m.await(waiting, address{req.Tenant, req.Key}, waiter{lock: first.Lock.ID}); failure != nil {
-			if one {
+
+	first := found
+	for {
+		waitErr := m.await(waitCtx, address{req.Tenant, req.Key}, waiter{lock: first.Lock.ID})
+		if waitErr != nil {
+			if levelOne {
 				return found, err
 			}
-			return coord.ReadResult{}, failure
+			return coord.ReadResult{}, waitErr
 		}
-		// Expiry is checked as of the first read, because a transaction that locked the key since may be extending the TTL.
+
+		// Expiry is judged as of the first read, because a transaction that has locked the key since then may be
+		// extending the TTL.
 		now := m.options.Wall()
 		options.At = first.Now
 		found, err = m.store.Read(ctx, req, options)
 		switch {
 		case found.Lock != nil && found.Lock.ID == first.Lock.ID:
-		case found.Lock != nil || unlessAbsent(err) != nil:
+			continue // A wait can end early, for example after a failed poll of the key.
+		case found.Lock != nil:
+			// This lock was set during the request, so the value under it was current during the request.
+			return found, err
+		case unlessAbsent(err) != nil:
 			return found, err
 		case found.Expires == 0 || now.UnixNano() < found.Expires:
-			found.Now = now
+			found.Now = now // The result also holds at the current time.
 			return found, err
-		default: // The value has expired by now, but may postdate the first read, so a read at the current time decides.
-			options.At = time.Time{}
-			if found, err = m.store.Read(ctx, req, options); found.Lock == nil {
-				return found, err
-			}
-			first = found
 		}
+
+		// The value has expired by now, but may postdate the first read, so a read at the current time decides.
+		options.At = time.Time{}
+		found, err = m.store.Read(ctx, req, options)
+		if found.Lock == nil {
+			return found, err
+		}
+		first = found
 	}
 }
 
@@ -120,6 +139,7 @@ func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVer
 		if k.Version.Lock == nil && !k.Undecided {
 			continue
 		}
+
 		group.Go(func() (fault error) {
 			defer panics.Catch(&fault)
 			found := &protocol.Transfer{Awaited: true}
@@ -145,37 +165,51 @@ func (m *Manager) LockOf(ctx context.Context, tenant, key string) (*coord.LockSt
 	if err != nil || version.Lock == nil {
 		return nil, err
 	}
+
+	// The lock is worth reporting even if its record cannot be read.
 	status := &coord.LockStatus{Lock: *version.Lock}
-	var held entry
-	if version, status.Err = m.highest(ctx, tenant, coord.RecordKey(status.Record)); status.Err == nil {
-		held, status.Err = decodeEntry(&coord.State{
-			Exists: version.Exists() && !version.Tombstone, Value: version.Value,
-		})
-	}
-	switch {
-	case status.Err != nil:
-	case held.id != status.ID:
-		status.State = "aborted"
-	case held.committed:
-		status.State = "committed"
-	default:
-		status.State = "open"
-	}
+	status.State, status.Err = m.stateOf(ctx, tenant, version.Lock)
 	return status, nil
+}
+
+// stateOf returns the state of a lock's transaction, for coord.LockStatus.
+func (m *Manager) stateOf(ctx context.Context, tenant string, lock *coord.Lock) (string, error) {
+	version, err := m.highest(ctx, tenant, coord.RecordKey(lock.Record))
+	if err != nil {
+		return "", err
+	}
+	held, err := decodeVersion(&version)
+	if err != nil {
+		return "", err
+	}
+
+	switch {
+	case held.id != lock.ID: // The record was deleted or reused.
+		return "aborted", nil
+	case held.committed:
+		return "committed", nil
+	default:
+		return "open", nil
+	}
 }
 
 // highest returns the highest version of a key among the replicas that respond, and fails if no replica responds.
 func (m *Manager) highest(ctx context.Context, tenant, key string) (highest coord.Version, err error) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
+
 	copies, err := m.store.Inspect(ctx, tenant, key)
 	responded := false
 	for _, c := range copies {
-		responded, err = responded || c.Err == nil, errors.Join(err, c.Err)
+		if c.Err == nil {
+			responded = true
+		}
+		err = errors.Join(err, c.Err)
 		if c.Highest {
 			highest = c.Version
 		}
 	}
+
 	if responded {
 		return highest, nil
 	}

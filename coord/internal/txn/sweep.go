@@ -24,18 +24,21 @@ func (m *Manager) Sweep(ctx context.Context, found []cluster.FoundKey) error {
 			m.Follow(tenant, k.Key, lock.ID)
 			continue
 		}
-		group.Go(func() error {
-			_, err := m.replace(ctx, tenant, k.Key, coord.TransactionID{}, func(record *coord.State) coord.Mutation {
-				if record.Change != k.Newest.Change() {
-					return coord.Mutation{}
-				}
-				return coord.Mutation{Kind: coord.MutationDelete}
-			})
-			if err != nil {
-				return fmt.Errorf("delete record %q of tenant %q: %w", k.Key, tenant, err)
-			}
-			return nil
-		})
+		group.Go(func() error { return m.deleteRecord(ctx, tenant, k.Key, k.Newest.Change()) })
 	}
 	return group.Wait()
+}
+
+// deleteRecord deletes a transaction record that still has the scanned version. A commit in it is applied first.
+func (m *Manager) deleteRecord(ctx context.Context, tenant, key string, scanned coord.ChangeID) error {
+	_, err := m.replace(ctx, tenant, key, coord.TransactionID{}, func(record *coord.State) coord.Mutation {
+		if record.Change != scanned {
+			return coord.Mutation{} // A coordinator may be using the record again.
+		}
+		return coord.Mutation{Kind: coord.MutationDelete}
+	})
+	if err != nil {
+		return fmt.Errorf("delete record %q of tenant %q: %w", key, tenant, err)
+	}
+	return nil
 }

@@ -21,41 +21,53 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		return coord.TransactionResult{}, coord.Failed(coord.NotApplied, err)
 	}
 	defer m.active.Done()
+
 	began := time.Now()
-	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout, nil)
+	ctx, cancel := withTimeLimit(ctx, req.Deadline, m.options.WriteTimeout, nil)
 	defer cancel()
+
 	wall := m.options.Wall()
-	r := &member{TransactionRequest: req, began: began, since: coord.NewSince(wall)}
-	r.setRoom(maxMembers)
-	r.turn, r.done = make(chan struct{}, 1), make(chan struct{})
-	r.Deadline, _ = ctx.Deadline()
-	r.hurried = r.Deadline.Sub(began) < m.options.WriteTimeout
-	r.margin = min(r.Deadline.Sub(r.began)/4, commitTrips*m.store.Trip(r.Tenant, "")+responseTime)
-	if r.Trace != nil {
-		r.Trace.Begin(wall)
-		defer r.endTrace()
+	tx := &member{
+		TransactionRequest: req,
+		began:              began,
+		since:              coord.NewSince(wall),
+		mutex:              make(chan struct{}, 1),
+		done:               make(chan struct{}),
 	}
-	err := m.run(ctx, r)
-	return r.result, m.conclude(r.result, err)
+	tx.setGroupLimit(maxMembers)
+
+	// A transaction that others delay gives up a margin before its deadline, so that the client still learns that
+	// nothing was applied. The margin must not use up a short deadline.
+	tx.Deadline, _ = ctx.Deadline()
+	available := tx.Deadline.Sub(began)
+	tx.clientDeadline = available < m.options.WriteTimeout
+	tx.margin = min(available/4, commitTrips*m.store.Trip(tx.Tenant, "")+responseTime)
+
+	if tx.Trace != nil {
+		tx.Trace.Begin(wall)
+		defer tx.endTrace()
+	}
+	err := m.run(ctx, tx)
+	return tx.result, m.conclude(tx.result, err)
 }
 
 // run puts a member into its tenant's queue, and waits until the member has ended.
-func (m *Manager) run(ctx context.Context, r *member) error {
-	if err := cmp.Or(r.declare(), m.options.AdmitStamp(ctx, r.Stamp)); err != nil {
+func (m *Manager) run(ctx context.Context, tx *member) error {
+	if err := cmp.Or(tx.declare(), m.options.AdmitStamp(ctx, tx.Stamp)); err != nil {
 		return err
 	}
-	keyspace, err := m.options.Keyspace(ctx, r.Tenant)
+	keyspace, err := m.options.Keyspace(ctx, tx.Tenant)
 	if err != nil {
-		return r.timedOut(err)
+		return tx.timedOut(err)
 	}
 
 	q := m.queues.enter(m, keyspace)
 	defer m.queues.leave(q)
-	if err := q.add(r); err != nil {
+	if err := q.add(tx); err != nil {
 		return err
 	}
-	r.await(ctx)
-	return r.err
+	tx.await(ctx)
+	return tx.err
 }
 
 // conclude counts a transaction's outcome, and returns the error for the client.
@@ -64,6 +76,7 @@ func (m *Manager) conclude(result coord.TransactionResult, err error) error {
 		// The caller has passed the function, and handles the function's panics.
 		panic(fmt.Sprintf("%v\n%s", p.Value, p.Stack))
 	}
+
 	switch {
 	case err == nil && result.Committed:
 		m.count(&m.stats.Committed, 1)
@@ -72,9 +85,11 @@ func (m *Manager) conclude(result coord.TransactionResult, err error) error {
 		m.count(&m.stats.Unchanged, 1)
 		return nil
 	case errors.Is(err, errCommitInDoubt), errors.Is(err, coord.ErrLateStamp):
+		// After a late stamp, an earlier copy of the request may have committed, and its receipt may be gone.
 		m.count(&m.stats.InDoubt, 1)
 		return &coord.WriteError{Outcome: coord.InDoubt, Err: err}
 	}
+
 	// A nested WriteError is unwrapped: its outcome is that of locking one key, not that of the transaction.
 	if failure, ok := errors.AsType[*coord.WriteError](err); ok {
 		err = failure.Err
@@ -83,9 +98,9 @@ func (m *Manager) conclude(result coord.TransactionResult, err error) error {
 	return &coord.WriteError{Outcome: coord.NotApplied, Err: err}
 }
 
-func (r *member) endTrace() {
-	r.Trace.Record(coord.TraceStep{At: time.Since(r.began), Kind: coord.TraceResponse})
-	if r.Trace.Ended != nil {
-		r.Trace.Ended(r.Trace)
+func (tx *member) endTrace() {
+	tx.Trace.Record(coord.TraceStep{At: time.Since(tx.began), Kind: coord.TraceResponse})
+	if tx.Trace.Ended != nil {
+		tx.Trace.Ended(tx.Trace)
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-// unlockTries is how often the unlock of a key is tried. Repeats are safe: an unlock affects only one transaction's lock.
+// unlockTries is how often the unlock of a key is tried.
+// Repeats are safe: an unlock affects only one transaction's lock.
 const unlockTries = 2
 
 // anyLock lets the next lock of a key join the round of an unlock. The lock may miss a finished write, but the check
@@ -50,19 +51,26 @@ func (u *unlocks) startAll(keys []string) *unlocks {
 	return u
 }
 
+// start queues the operation that unlocks one key, and applies the key's change if there is one. try counts from 1.
 func (u *unlocks) start(key string, try int) {
 	change := u.changes[key]
 	change.Unlock = true
-	u.m.store.StartUpdate(context.Background(), coord.UpdateRequest{
+	req := coord.UpdateRequest{
 		Tenant: u.tenant, Key: key, Locking: true, Invites: u.invites,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			if found.Lock != nil && found.Lock.ID == u.id {
-				return effectOn(&found, change), nil
+			// If the lock is gone, somebody else has unlocked the key, or a plain write has replaced the lock. Going on
+			// could undo a later write, or remove the next transaction's lock.
+			stillLocked := found.Lock != nil && found.Lock.ID == u.id
+			if !stillLocked {
+				return coord.Mutation{}, nil
 			}
-			return coord.Mutation{}, nil
+			return effectOn(&found, change), nil
 		},
-	}, func(r coord.UpdateResult, err error) {
-		neverWritten := err == nil && r.Change == coord.ChangeID{}
+	}
+
+	u.m.store.StartUpdate(context.Background(), req, func(result coord.UpdateResult, err error) {
+		// The version that has carried the lock of an absent key stays behind, so garbage collection is told of it.
+		neverWritten := err == nil && result.Change == coord.ChangeID{}
 		if neverWritten && !coord.IsInternalKey(key) {
 			u.m.options.Placeholder(u.tenant, key)
 		}
@@ -82,13 +90,17 @@ func effectOn(found *coord.State, change coord.Mutation) coord.Mutation {
 
 // await waits for all unlocks. If any unlock has failed, await returns the last failure.
 func (u *unlocks) await(ctx context.Context) (failure error) {
-	for left := cap(u.results); left > 0; {
+	remaining := cap(u.results)
+	for remaining > 0 {
 		select {
-		case r := <-u.results:
-			if r.err != nil && r.try < unlockTries {
-				u.start(r.key, r.try+1)
-			} else if left--; r.err != nil {
-				failure = fmt.Errorf("unlock for transaction %v: %w", u.id, r.err)
+		case result := <-u.results:
+			if result.err != nil && result.try < unlockTries {
+				u.start(result.key, result.try+1)
+				continue
+			}
+			remaining--
+			if result.err != nil {
+				failure = fmt.Errorf("unlock for transaction %v: %w", u.id, result.err)
 			}
 		case <-ctx.Done():
 			return cluster.AbandonError(ctx)

@@ -34,7 +34,8 @@ func (m *Manager) callBackLater(
 ) {
 	var result coord.UpdateResult
 	var err error
-	if fault := panics.Try(func() { result, err = m.updateLater(ctx, req, blocked) }); fault != nil {
+	fault := panics.Try(func() { result, err = m.updateLater(ctx, req, blocked) })
+	if fault != nil {
 		err = coord.Failed(coord.InDoubt, fault)
 	}
 	callback(result, err)
@@ -46,15 +47,18 @@ func (m *Manager) updateLater(
 ) (_ coord.UpdateResult, err error) {
 	m.count(&m.stats.Waits, 1)
 	m.options.Conflict(req.Tenant, req.Key, false)
-	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout, errLocked)
+	ctx, cancel := withTimeLimit(ctx, req.Deadline, m.options.WriteTimeout, errLocked)
 	defer cancel()
+
+	// All tries have the same start time, so that younger requests cannot overtake the operation for ever.
 	req.Since = coord.NewSince(m.options.Wall())
 	req.Trace = nil // Only the first try of the update is traced, not the retries.
-	for began := time.Now(); result.Blocked; {
-		if err := m.await(ctx, address{req.Tenant, req.Key}, waiter{
-			lock: result.Lock, since: req.Since, began: began,
-		}); err != nil {
-			return coord.UpdateResult{}, coord.Failed(coord.NotApplied, err)
+	began := time.Now()
+
+	for result.Blocked {
+		request := waiter{lock: result.Lock, since: req.Since, began: began}
+		if err := m.await(ctx, address{req.Tenant, req.Key}, request); err != nil {
+			return coord.UpdateResult{}, coord.Failed(coord.NotApplied, err) // A blocked try has had no effect.
 		}
 		result, err = m.store.Update(ctx, req)
 	}

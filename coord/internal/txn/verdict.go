@@ -11,75 +11,92 @@ import (
 // abortAfter is how long a transaction may keep other requests waiting before being aborted.
 const abortAfter = time.Second
 
-// verdict is what this coordinator knows about the end of a transaction. The pollers of the transaction's keys (type
-// wait) share one verdict, so that only one reads the transaction record. waits.mu guards the fields that change.
+// verdict is what this coordinator knows about the end of a transaction. The pollers of the transaction's keys share
+// one verdict, so that only one reads the transaction record. pollers.mu guards the fields that change.
 type verdict struct {
 	lock  *coord.Lock
 	found time.Time // found is when the first lock of the transaction was found.
-	users int
 
-	asking  bool
-	asked   time.Time
-	failure error // failure is the error of the last attempt to learn the transaction's outcome.
+	users  int    // users counts the pollers that share the verdict.
+	asking bool   // asking is set while a poller looks up the transaction record.
+	last   lookup // last does not change any more once it shows that the transaction has ended.
+}
+
+// lookup is the result of one try to learn a transaction's outcome from its record.
+type lookup struct {
+	at      time.Time // at is when the try ended.
+	err     error
 	ended   bool
 	changes map[string]coord.Mutation // changes are the transaction's writes by key, or nil unless it has committed.
 }
 
-// join returns what the pollers of locked keys jointly know about the outcome of lock's transaction. w is the poller
-// that has found lock. earlier is w's previous result of join, or nil, and is released.
-func (ws *waits) join(earlier *verdict, w *wait, lock *coord.Lock) *verdict {
+// join returns what the pollers of locked keys jointly know about the outcome of lock's transaction. p is the poller
+// that has found lock. earlier is p's previous result of join, or nil, and is released.
+func (ps *pollers) join(earlier *verdict, p *poller, lock *coord.Lock) *verdict {
 	if earlier != nil && earlier.lock.ID == lock.ID {
 		return earlier
 	}
-	ws.leave(earlier)
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	v := ws.verdicts[lock.ID]
+	ps.leave(earlier)
+
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	v := ps.verdicts[lock.ID]
 	if v == nil {
 		v = &verdict{lock: lock, found: time.Now()}
-		if w.followed == lock.ID {
-			v.found = w.found
+		if p.followed.id == lock.ID {
+			v.found = p.followed.found // A request has met the lock before the poller did.
 		}
-		ws.verdicts[lock.ID] = v
+		ps.verdicts[lock.ID] = v
 	}
 	v.users++
 	return v
 }
 
 // leave drops a reference to v, the shared knowledge about a transaction's outcome. v may be nil.
-func (ws *waits) leave(v *verdict) {
+func (ps *pollers) leave(v *verdict) {
 	if v == nil {
 		return
 	}
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	if v.users--; v.users == 0 {
-		delete(ws.verdicts, v.lock.ID)
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	v.users--
+	if v.users == 0 {
+		delete(ps.verdicts, v.lock.ID)
 	}
 }
 
 // resolve removes the key's lock if the lock's transaction has ended, and aborts a transaction that takes too long.
-func (w *wait) resolve(v *verdict, trip time.Duration) error {
-	m, age := w.m, time.Since(v.found)
+func (p *poller) resolve(v *verdict, trip time.Duration) error {
+	m := p.m
+	age := time.Since(v.found)
 	if age < graceTrips*trip {
-		return nil
+		return nil // A live owner usually unlocks within this time, so reading its record would be in vain.
 	}
-	m.waits.mu.Lock()
-	if !v.ended && !v.asking && time.Since(v.asked) >= max(trip, min(age/graceTrips, maxPause)/2) {
+
+	// One poller at a time looks up the record for all keys of the transaction, and less often as the lock ages.
+	interval := max(trip, min(age/graceTrips, maxPause)/2)
+	m.pollers.mu.Lock()
+	lookupDue := !v.last.ended && !v.asking && time.Since(v.last.at) >= interval
+	if lookupDue {
 		v.asking = true
-		m.waits.mu.Unlock()
-		changes, ended, err := m.ask(m.life, w.tenant, v.lock, age >= abortAfter)
-		m.waits.mu.Lock()
-		v.asking, v.asked, v.changes, v.ended, v.failure = false, time.Now(), changes, ended && err == nil, err
+		m.pollers.mu.Unlock() // All pollers share the mutex, so it is not held during I/O.
+		changes, ended, err := m.ask(m.life, p.tenant, v.lock, age >= abortAfter)
+		m.pollers.mu.Lock()
+		v.asking = false
+		v.last = lookup{at: time.Now(), err: err, ended: ended && err == nil, changes: changes}
 	}
-	ended, err := v.ended, v.failure
-	m.waits.mu.Unlock()
-	if ended {
-		err = m.startUnlocks(w.tenant, v.lock.ID, []string{w.key}, v.changes).await(m.life)
+	last := v.last
+	m.pollers.mu.Unlock()
+
+	err := last.err
+	if last.ended {
+		err = m.startUnlocks(p.tenant, v.lock.ID, []string{p.key}, last.changes).await(m.life)
 	}
-	m.waits.mu.Lock()
-	defer m.waits.mu.Unlock()
-	w.failure = err
+
+	// A request that reaches its deadline can then say why the lock has stayed.
+	m.pollers.mu.Lock()
+	defer m.pollers.mu.Unlock()
+	p.failure = err
 	return err
 }
 
@@ -92,16 +109,20 @@ func (m *Manager) ask(
 		changes, err = m.abort(ctx, tenant, lock)
 		return changes, true, err
 	}
-	found, err := m.store.Read(ctx, coord.ReadRequest{
-		Tenant: tenant, Key: coord.RecordKey(lock.Record), Level: coord.Quorum,
-	}, protocol.ReadOptions{})
+
+	req := coord.ReadRequest{Tenant: tenant, Key: coord.RecordKey(lock.Record), Level: coord.Quorum}
+	found, err := m.store.Read(ctx, req, protocol.ReadOptions{})
 	if unlessAbsent(err) != nil {
 		return nil, false, err
 	}
-	held, err := decodeEntry(new(found.State(err == nil)))
+	record := found.State(err == nil)
+	held, err := decodeEntry(&record)
 	if err != nil {
 		return nil, false, err
 	}
+
+	// The record was open before the lock was set. So any other state, even an absent record, comes after the end.
+	ended = !held.openFor(lock.ID)
 	changes, err = held.changesOf(lock.ID)
-	return changes, abort || !held.openFor(lock.ID), err
+	return changes, ended, err
 }

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxWaits limits how many locked keys are polled for waiting requests. No tenant gets more than remain free.
-	maxWaits = 1 << 15
+	// maxPollers limits how many locked keys are polled for waiting requests. No tenant gets more than remain free.
+	maxPollers = 1 << 15
 	// maxFailures is the number of failures in a row after which polling of a locked key stops, unless a request waits.
 	maxFailures = 3
 	maxPause    = 100 * time.Millisecond
@@ -25,27 +25,32 @@ const (
 
 type address struct{ tenant, key string }
 
-// waits holds the keys on which this coordinator waits for a lock or another request's claim (coord.Priority) to end.
-type waits struct {
+// pollers holds the keys on which this coordinator waits for a lock or another request's claim (coord.Priority) to end.
+type pollers struct {
 	mu       sync.Mutex // mu also guards the fields of each value in byKey and verdicts.
-	byKey    map[address]*wait
+	byKey    map[address]*poller
 	ofTenant map[string]int // ofTenant counts each tenant's keys in byKey.
 	verdicts map[coord.TransactionID]*verdict
 	running  sync.WaitGroup
 }
 
-// wait polls one key for all requests that wait for the key. The wait outlives the requests, or clients with short
+// poller polls one key for all requests that wait for the key. The poller outlives the requests, or clients with short
 // deadlines would never get the lock of a dead coordinator removed.
-type wait struct {
+type poller struct {
 	address
-	m       *Manager
-	wake    chan struct{} // wake is signalled when the first request begins to wait for the key.
-	waiters map[*waiter]struct{}
+	m    *Manager
+	wake chan struct{} // wake is signalled when the first request begins to wait for the key.
 
-	followed coord.TransactionID // Polling goes on until this transaction's lock on the key is gone.
-	found    time.Time           // found is when the lock of transaction w.followed was found.
-	news     bool                // news is set if a request met another transaction's lock during the current read of the key.
-	failure  error               // failure is the error of the last attempt to remove the key's lock.
+	waiters  map[*waiter]struct{}
+	followed followedLock
+	failure  error // failure is the error of the last attempt to remove the key's lock.
+}
+
+// followedLock is the last lock that a request has met on a key. Polling goes on until that lock is gone.
+type followedLock struct {
+	id       coord.TransactionID
+	found    time.Time
+	unpolled bool // unpolled is set until the next read of the key begins. An earlier read may miss the lock.
 }
 
 // waiter is a request that waits for a key.
@@ -56,8 +61,10 @@ type waiter struct {
 	free  chan struct{} // free is closed when the key no longer blocks the request, or polling the key has failed.
 }
 
-func (w *waiter) heldUpBy(head *coord.ReadResult) bool {
-	if w.since == 0 {
+// blockedBy reports whether the request must go on waiting after a poll has found head.
+func (w *waiter) blockedBy(head *coord.ReadResult) bool {
+	if isRead := w.since == 0; isRead {
+		// The value under a later lock was current during the read, and claims do not hold back reads.
 		return head.Lock != nil && head.Lock.ID == w.lock
 	}
 	return head.Lock != nil || head.Priority.HoldsBack(w.since)
@@ -65,124 +72,162 @@ func (w *waiter) heldUpBy(head *coord.ReadResult) bool {
 
 // Follow makes sure in the background that the lock of a key goes away, and returns at once.
 func (m *Manager) Follow(tenant, key string, lock coord.TransactionID) {
-	m.waits.mu.Lock()
-	defer m.waits.mu.Unlock()
-	_, _ = m.waitFor(address{tenant, key}, lock) // Errors do not matter: the next request that meets the lock starts the polling.
+	m.pollers.mu.Lock()
+	defer m.pollers.mu.Unlock()
+	// Errors do not matter: the next request that meets the lock starts the polling.
+	_, _ = m.pollerFor(address{tenant, key}, lock)
 }
 
-// waitFor returns the poller of a blocked key, and starts one if necessary. lock may be zero. The caller holds waits.mu.
-func (m *Manager) waitFor(a address, lock coord.TransactionID) (*wait, error) {
-	w := m.waits.byKey[a]
-	switch {
-	case m.life.Err() != nil:
+// pollerFor returns the poller of a blocked key, and starts one if necessary. lock is zero if only a claim blocks the
+// key. The caller holds pollers.mu.
+func (m *Manager) pollerFor(a address, lock coord.TransactionID) (*poller, error) {
+	if m.life.Err() != nil {
 		return nil, coord.ErrShuttingDown
-	case w != nil:
-	case m.waits.ofTenant[a.tenant] >= maxWaits-len(m.waits.byKey):
-		return nil, fmt.Errorf("%w: requests of the tenant wait for the locks of %d keys",
-			coord.ErrOverloaded, m.waits.ofTenant[a.tenant])
-	default:
-		w = &wait{
-			address: address{strings.Clone(a.tenant), strings.Clone(a.key)}, m: m,
-			wake: make(chan struct{}, 1), waiters: map[*waiter]struct{}{},
+	}
+
+	ps := &m.pollers
+	p := ps.byKey[a]
+	if p == nil {
+		// No tenant gets more pollers than remain free, so that one tenant cannot take them all.
+		free := maxPollers - len(ps.byKey)
+		if ps.ofTenant[a.tenant] >= free {
+			return nil, fmt.Errorf("%w: requests of the tenant wait for the locks of %d keys",
+				coord.ErrOverloaded, ps.ofTenant[a.tenant])
 		}
-		m.waits.byKey[w.address] = w
-		m.waits.ofTenant[w.tenant]++
-		m.waits.running.Go(w.runOrFree)
+
+		p = &poller{
+			address: address{strings.Clone(a.tenant), strings.Clone(a.key)}, // The poller outlives the request.
+			m:       m,
+			wake:    make(chan struct{}, 1),
+			waiters: map[*waiter]struct{}{},
+		}
+		ps.byKey[p.address] = p
+		ps.ofTenant[p.tenant]++
+		ps.running.Go(p.runOrFree)
 	}
-	if lock != w.followed && lock != (coord.TransactionID{}) {
-		w.followed, w.found, w.news = lock, time.Now(), true
+
+	// A known lock keeps the time at which it was found, because its age decides when its transaction is aborted.
+	isNewLock := lock != p.followed.id && lock != coord.TransactionID{}
+	if isNewLock {
+		p.followed = followedLock{id: lock, found: time.Now(), unpolled: true}
 	}
-	return w, nil
+	return p, nil
 }
 
 // await blocks until a request may try the key again.
 func (m *Manager) await(ctx context.Context, a address, request waiter) error {
 	request.free = make(chan struct{})
-	m.waits.mu.Lock()
-	w, err := m.waitFor(a, request.lock)
+	p, err := m.addWaiter(a, &request)
 	if err != nil {
-		m.waits.mu.Unlock()
 		return err
 	}
-	w.waiters[&request] = struct{}{}
-	if len(w.waiters) == 1 {
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
-	}
-	m.waits.mu.Unlock()
+
 	select {
 	case <-request.free:
 		return nil
 	case <-ctx.Done():
 	}
-	m.waits.mu.Lock()
-	defer m.waits.mu.Unlock()
-	delete(w.waiters, &request)
-	switch failure, _ := errors.AsType[*coord.QuorumError](w.failure); {
-	case errors.Is(ctx.Err(), context.Canceled):
+
+	m.pollers.mu.Lock()
+	defer m.pollers.mu.Unlock()
+	delete(p.waiters, &request)
+	if errors.Is(ctx.Err(), context.Canceled) {
 		return cluster.AbandonError(ctx)
-	case failure != nil:
+	}
+
+	// The deadline has passed. If the lock has stayed for lack of a quorum, reporting contention would hide an outage.
+	if failure, _ := errors.AsType[*coord.QuorumError](p.failure); failure != nil {
 		return fmt.Errorf("the key is locked by a transaction that cannot be ended: %w", failure)
 	}
 	return errLocked
 }
 
+// addWaiter hands a request to the poller of its key, and returns that poller.
+func (m *Manager) addWaiter(a address, request *waiter) (*poller, error) {
+	m.pollers.mu.Lock()
+	defer m.pollers.mu.Unlock()
+
+	p, err := m.pollerFor(a, request.lock)
+	if err != nil {
+		return nil, err
+	}
+
+	p.waiters[request] = struct{}{}
+	if len(p.waiters) == 1 { // A poller without waiters may be in a long pause.
+		select {
+		case p.wake <- struct{}{}:
+		default:
+		}
+	}
+	return p, nil
+}
+
 var errLocked = fmt.Errorf("%w: transactions have held the key until the deadline", coord.ErrContention)
 
-// run polls the key until no request waits, and the lock of transaction w.followed is gone.
-func (w *wait) run() {
-	m := w.m
+// run polls the key until no request waits, and the followed lock is gone.
+func (p *poller) run() {
+	m := p.m
 	var current *verdict // current tracks the outcome of the transaction whose lock was found last.
-	defer func() { m.waits.leave(current) }()
-	for failures := 0; ; {
-		trip := m.store.Trip(w.tenant, w.key)
-		longest := trip
+	defer func() { m.pollers.leave(current) }()
+
+	failures := 0 // failures counts the rounds in a row that have failed.
+	for {
+		trip := m.store.Trip(p.tenant, p.key)
+		longestPause := trip
 		if current != nil { // The longer a lock has lasted, the less often its key is polled.
-			longest = max(trip, min(time.Since(current.found)/graceTrips, maxPause))
+			longestPause = max(trip, min(time.Since(current.found)/graceTrips, maxPause))
 		}
-		if w.unattended() {
-			backoff.Wait(m.life, min(graceTrips*trip, maxPause), w.wake)
-		}
-		backoff.Sleep(m.life, rand.N(longest))
-		head, err := m.store.Read(m.life, coord.ReadRequest{
-			Tenant: w.tenant, Key: w.key, Level: coord.Quorum,
-		}, w.beginPoll(trip, longest))
+		p.pauseWhileIdle(min(graceTrips*trip, maxPause))
+		backoff.Sleep(m.life, rand.N(longestPause))
+
+		req := coord.ReadRequest{Tenant: p.tenant, Key: p.key, Level: coord.Quorum}
+		options := p.beginPoll(trip, longestPause)
+		head, err := m.store.Read(m.life, req, options)
 		err = unlessAbsent(err)
-		if !w.endPoll(&head, err, failures) {
+		goesOn := p.endPoll(&head, err, failures)
+		if !goesOn {
 			return
 		}
+
+		// The lock's owner may have died, so whoever waits for a lock must also end its transaction.
 		if head.Lock != nil {
-			current = m.waits.join(current, w, head.Lock)
-			err = w.resolve(current, trip)
+			current = m.pollers.join(current, p, head.Lock)
+			err = p.resolve(current, trip)
 		}
-		failures++
-		if err == nil {
+
+		if err != nil {
+			failures++
+		} else {
 			failures = 0
 		}
 	}
 }
 
-// unattended reports whether no request waits for the key any more.
-func (w *wait) unattended() bool {
-	w.m.waits.mu.Lock()
-	defer w.m.waits.mu.Unlock()
+// pauseWhileIdle blocks until a request waits for the key, but at most for the given time.
+func (p *poller) pauseWhileIdle(limit time.Duration) {
+	p.m.pollers.mu.Lock()
 	select {
-	case <-w.wake:
+	case <-p.wake: // The signal of an earlier request must not end the pause.
 	default:
 	}
-	return len(w.waiters) == 0
+	idle := len(p.waiters) == 0
+	p.m.pollers.mu.Unlock()
+
+	if idle {
+		backoff.Wait(p.m.life, limit, p.wake)
+	}
 }
 
 // beginPoll returns the options of the next read of the key. The read claims the key (coord.Priority) for the oldest
 // waiting conditional operation, if that operation has waited long enough.
-func (w *wait) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
-	w.m.waits.mu.Lock()
-	defer w.m.waits.mu.Unlock()
-	w.news = false
+func (p *poller) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
+	p.m.pollers.mu.Lock()
+	defer p.m.pollers.mu.Unlock()
+	p.followed.unpolled = false
+
+	// The claim must outlast the pause, so that the next poll renews it in time.
 	options := protocol.ReadOptions{HeadOnly: true, PriorityFor: (claimTrips-1)*trip + pause}
-	for request := range w.waiters {
+	for request := range p.waiters {
 		if time.Since(request.began) >= graceTrips*trip {
 			options.Priority = options.Priority.Older(coord.Priority{Since: request.since})
 		}
@@ -190,25 +235,35 @@ func (w *wait) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
 	return options
 }
 
-// endPoll frees the requests that the key no longer blocks. After a failed poll all requests are freed, so that each
-// request gets its own error. The result reports whether the wait goes on.
-func (w *wait) endPoll(head *coord.ReadResult, err error, failures int) bool {
-	ws := &w.m.waits
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	for request := range w.waiters {
-		if err != nil || !request.heldUpBy(head) {
+// endPoll frees the requests that the key no longer blocks, and removes a poller that is no longer needed.
+// head and err are the poll's results. failures counts the rounds in a row that have failed before.
+func (p *poller) endPoll(head *coord.ReadResult, err error, failures int) (goesOn bool) {
+	ps := &p.m.pollers
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+
+	// After a failed poll all requests try the key again, so that each request gets its own error.
+	for request := range p.waiters {
+		if err != nil || !request.blockedBy(head) {
 			close(request.free)
-			delete(w.waiters, request)
+			delete(p.waiters, request)
 		}
 	}
-	lasts := err != nil || w.news || head.Lock != nil && head.Lock.ID == w.followed
-	if len(w.waiters) > 0 || lasts && failures < maxFailures && w.m.life.Err() == nil {
+	if len(p.waiters) > 0 {
 		return true
 	}
-	delete(ws.byKey, w.address)
-	if ws.ofTenant[w.tenant]--; ws.ofTenant[w.tenant] == 0 {
-		delete(ws.ofTenant, w.tenant)
+
+	// Polling goes on without waiters, or clients with short deadlines would never get a dead coordinator's lock
+	// removed. A poll says nothing about the lock if the poll has failed, or began before a request met the lock.
+	mayBeLocked := err != nil || p.followed.unpolled || (head.Lock != nil && head.Lock.ID == p.followed.id)
+	if mayBeLocked && failures < maxFailures && p.m.life.Err() == nil {
+		return true
+	}
+
+	delete(ps.byKey, p.address)
+	ps.ofTenant[p.tenant]--
+	if ps.ofTenant[p.tenant] == 0 {
+		delete(ps.ofTenant, p.tenant)
 	}
 	return false
 }
