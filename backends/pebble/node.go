@@ -66,7 +66,7 @@ type Node struct {
 	claims        claims.Table
 
 	// content is read-locked during reads of the database, and locked while whole ranges are deleted.
-	content sync.RWMutex
+	content diskLock
 
 	lifecycle
 }
@@ -124,7 +124,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 
 	ids := newInternTable()
 	n.records = records{
-		db: n.db, clock: &n.clock, ids: ids,
+		db: n.db, clock: &n.clock, ids: ids, committing: newDiskLock(),
 		cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache), rank), intern: ids.bytes},
 	}
 
@@ -153,6 +153,7 @@ func newNode(opts NodeOptions, m memory) *Node {
 		},
 		tree:      hashtree.New(m.treeBits(), m.treeEntries),
 		space:     space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
+		content:   newDiskLock(),
 		lifecycle: lifecycle{failed: make(chan error, 1)},
 	}
 	n.names = nameIndex{node: n, wake: make(chan struct{}, 1)}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,7 +26,7 @@ type records struct {
 	ids   *internTable
 	count atomic.Int64 // count is the number of keys that the node stores, tombstones included.
 
-	committing sync.RWMutex // committing is locked while a commit is not durable yet.
+	committing diskLock     // committing is locked while a commit is not durable yet.
 	committed  atomic.Int64 // committed is the node's running time at the last durable commit.
 
 	unindexed   atomic.Bool // unindexed is set while the keyspace index or the expiry index lacks entries.

@@ -21,17 +21,12 @@ import (
 )
 
 // disk is a file system whose write-ahead log can stall.
-//
-// A storage node makes a read of unsynced data wait on a mutex, which would stop
-// virtual time. Such reads therefore wait in admit, before they reach the node.
 type disk struct {
 	vfs.FS
 	size atomic.Pointer[diskSize] // size is nil until Node.LimitDisk.
 
-	mu       sync.Mutex
-	resumed  chan struct{}   // nil unless the disk is stalled
-	writing  map[string]int  // the number of unfinished writes of each key
-	unsynced map[string]bool // keys with a write that was unfinished at any time of the stall
+	mu      sync.Mutex
+	resumed chan struct{} // nil unless the disk is stalled
 }
 
 // diskSize is the room for the node's files, and what other programs use, in bytes.
@@ -59,10 +54,9 @@ func (d *disk) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: uint64(max(size.room-own, 0)), UsedBytes: uint64(size.others + own)}, err
 }
 
-// access is how a call uses the disk.
+// access is how a call from the network uses the disk.
 type access struct {
-	reads, writes string // a key
-	everything    bool   // it may read any key
+	everything bool // The call may read any key, and so waits for a stalled disk.
 }
 
 func (d *disk) stall() (changed bool) {
@@ -73,10 +67,7 @@ func (d *disk) stall() (changed bool) {
 	if d.resumed != nil {
 		return false
 	}
-	d.resumed, d.unsynced = make(chan struct{}), map[string]bool{}
-	for key := range d.writing { // These writes wait for the end of a backup's hold.
-		d.unsynced[key] = true
-	}
+	d.resumed = make(chan struct{})
 	return true
 }
 
@@ -91,41 +82,11 @@ func (d *disk) resume() (changed bool) {
 	return true
 }
 
-func (d *disk) stalled() bool {
+// endOfStall returns a channel that is closed when the disk resumes, or nil if the disk is not stalled.
+func (d *disk) endOfStall() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.resumed != nil
-}
-
-// write records a write of a key. The caller calls finish when the node has responded.
-func (d *disk) write(key string) (finish func()) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.writing[key]++
-	if d.resumed != nil {
-		d.unsynced[key] = true
-	}
-	return func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if d.writing[key]--; d.writing[key] == 0 {
-			delete(d.writing, key)
-		}
-	}
-}
-
-// admit waits while the disk is stalled, if the access may read unsynced data.
-func (d *disk) admit(a access) {
-	for {
-		d.mu.Lock()
-		resumed := d.resumed
-		waits := resumed != nil && (a.everything || d.unsynced[a.reads])
-		d.mu.Unlock()
-		if !waits {
-			return
-		}
-		<-resumed
-	}
+	return d.resumed
 }
 
 func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
@@ -153,8 +114,8 @@ type logFile struct {
 // Sync waits while the disk is stalled, except when the log is being closed. A manual compaction
 // does that under a mutex, on which the next commit would stop virtual time.
 func (f logFile) Sync() error {
-	if f.disk.stalled() && !bytes.Contains(debug.Stack(), []byte(").Close(")) {
-		f.disk.admit(access{everything: true})
+	if resumed := f.disk.endOfStall(); resumed != nil && !bytes.Contains(debug.Stack(), []byte(").Close(")) {
+		<-resumed
 	}
 	return f.File.Sync()
 }

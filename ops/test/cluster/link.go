@@ -81,10 +81,9 @@ func exchange[T any](ctx context.Context, l *link, a access, serve func(context.
 	net.inFlight.Go(func() {
 		arrived <- l.route.carry(ctx, request) && !net.loses() &&
 			p.run(ctx, func(ctx context.Context) {
-				if a.writes != "" {
-					defer p.disk.write(a.writes)()
+				if resumed := p.disk.endOfStall(); resumed != nil && a.everything {
+					<-resumed
 				}
-				p.disk.admit(a)
 				result, err = serve(ctx, p.replica())
 				synced = p.store.Heartbeat().Synced
 			}) &&
@@ -117,10 +116,6 @@ func (l *link) Do(call *coord.Call) {
 	sent, done := *call, make(finished)
 	sent.Version.Value, sent.Version.Clock = bytes.Clone(call.Version.Value), slices.Clone(call.Version.Clock)
 	sent.Owned, sent.Caller = true, done
-	a := access{writes: call.Key}
-	if call.Kind == coord.CallHead || call.Kind == coord.CallRead {
-		a = access{reads: call.Key}
-	}
 	l.route.cluster.network.inFlight.Go(func() {
 		ctx := context.Background()
 		if !sent.Deadline.IsZero() {
@@ -128,7 +123,7 @@ func (l *link) Do(call *coord.Call) {
 			ctx, cancel = context.WithDeadline(ctx, sent.Deadline)
 			defer cancel()
 		}
-		got, err := exchange(ctx, l, a, func(_ context.Context, r coord.Replica) (*coord.Call, error) {
+		got, err := exchange(ctx, l, access{}, func(_ context.Context, r coord.Replica) (*coord.Call, error) {
 			r.Do(&sent)
 			<-done
 			return &sent, sent.Err

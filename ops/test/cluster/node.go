@@ -65,7 +65,7 @@ func (n *Node) Start() {
 // open returns a process that nobody can reach yet.
 func (n *Node) open() *nodeProcess {
 	n.cluster.Logf("%s starts", n.host)
-	d := &disk{FS: n.files, writing: map[string]int{}}
+	d := &disk{FS: n.files}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now, ScrubPeriod: n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
