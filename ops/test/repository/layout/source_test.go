@@ -4,38 +4,54 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"os"
 	"path"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // source is a parsed Go file.
 type source struct {
 	*ast.File
 	name      string // name is the path of the file, relative to root.
+	text      string
 	positions *token.FileSet
 }
 
 func (s source) dir() string { return path.Dir(s.name) }
 
-// productFiles parses the hand-written files of the product, without tests and their support.
-func productFiles(t *testing.T) []source {
+func (s source) position(node ast.Node) token.Position { return s.positions.Position(node.Pos()) }
+
+func parse(t *testing.T, name, text string) source {
+	t.Helper()
+	positions := token.NewFileSet()
+	file, err := parser.ParseFile(positions, name, text, parser.ParseComments|parser.SkipObjectResolution)
+	must.Succeed(t, err)
+	return source{File: file, name: name, text: text, positions: positions}
+}
+
+// handWrittenFiles parses all files that are not generated.
+func handWrittenFiles(t *testing.T) []source {
 	t.Helper()
 	var files []source
-	positions := token.NewFileSet()
 	for _, name := range goFiles(t) {
-		if strings.HasSuffix(name, "_test.go") || within(path.Dir(name), testSupport) {
-			continue
-		}
-		file, err := parser.ParseFile(positions, path.Join(root, name), nil, parser.ParseComments|parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !ast.IsGenerated(file) {
-			files = append(files, source{file, name, positions})
+		text := must.Value(os.ReadFile(path.Join(root, name)))(t)
+		if file := parse(t, name, string(text)); !ast.IsGenerated(file.File) {
+			files = append(files, file)
 		}
 	}
 	return files
+}
+
+// productFiles parses the hand-written files of the product, without tests and their support.
+func productFiles(t *testing.T) []source {
+	t.Helper()
+	return slices.DeleteFunc(handWrittenFiles(t), func(file source) bool {
+		return strings.HasSuffix(file.name, "_test.go") || within(file.dir(), testSupport)
+	})
 }
 
 const testSupport = "ops/test coord/conformance coord/internal/race backends/postgrestest backends/redistest " +
