@@ -390,8 +390,11 @@ func (s *snapshots) start(t *testing.T) string {
 			m.Versions[0].Key = fmt.Sprintf("%s%d", q.GetTenantId(), s.begun)
 			m.Versions[0].Undecided, m.MissingNodes = !s.absent, []string{"n1"}
 			m.Verdicts = []*pb.TransactionVerdict{{TransactionId: []byte(q.GetTenantId()), Committed: true}}
-		} else if s.resumed = q; s.fail != nil {
-			err = s.fail(q.GetTenantId(), s.begun)
+		} else {
+			s.resumed = q
+			if s.fail != nil {
+				err = s.fail(q.GetTenantId(), s.begun)
+			}
 		}
 		return m, err
 	}

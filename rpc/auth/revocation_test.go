@@ -42,7 +42,9 @@ func TestWhatARevocationEnds(t *testing.T) {
 		if err != nil {
 			t.Fatal(name, err)
 		}
-		list[[2]string{"thief", ""}], list[[2]string{"", "acme"}], list[[2]string{"", "*"}] = 100, 100, 100
+		list[[2]string{"thief", ""}] = 100
+		list[[2]string{"", "acme"}] = 100
+		list[[2]string{"", "*"}] = 100
 		open := v.StillValid(p, token)
 		if err := v.Reload(); err != nil {
 			t.Fatal(err)

@@ -153,7 +153,8 @@ func TestWatch(t *testing.T) {
 	for _, want := range []string{
 		"id: b25l\ndata: {\"changes\":[],\"resync\":false}\n\n",
 		"id: dHdv\ndata:\n\n",
-		"id: dGhyZWU\ndata: {\"changes\":[{\"key\":\"gone\",\"value\":\"\",\"version\":\"\",\"deleted\":true,\"updated_at\":0,\"value_omitted\":false,\"expires_at_ms\":0,\"expired\":false}],\"resync\":false}\n\n",
+		"id: dGhyZWU\ndata: {\"changes\":[{\"key\":\"gone\",\"value\":\"\",\"version\":\"\",\"deleted\":true," +
+			"\"updated_at\":0,\"value_omitted\":false,\"expires_at_ms\":0,\"expired\":false}],\"resync\":false}\n\n",
 	} {
 		if got := event(t, events); got != want {
 			t.Errorf("got %q\nwant %q", got, want)

@@ -254,8 +254,11 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 	var inFlight int64
 	if p.granted {
 		inFlight = l.inFlight.Load()
-	} else if inFlight = l.inFlight.Add(-1) + 1; t.inFlight.Add(-1) == 0 {
-		l.busy.Add(-1)
+	} else {
+		inFlight = l.inFlight.Add(-1) + 1
+		if t.inFlight.Add(-1) == 0 {
+			l.busy.Add(-1)
+		}
 	}
 	if used := p.used(now, failure); used >= 0 {
 		l.window.note(used, inFlight, now)

@@ -34,13 +34,13 @@ func ringIDs(t *testing.T, r *ring.Ring, err error) []string {
 	return ids
 }
 
-func must[T any](t *testing.T) func(T, error) T {
-	return func(v T, err error) T {
+func must[T any](value T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
-		return v
+		return value
 	}
 }
 
@@ -74,7 +74,7 @@ func TestMigrationSteps(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			start := topologyOf("a", "b", "c")
 			c.m.ID = "m"
-			queued := must[coord.Topology](t)(Queue(&start, c.m))
+			queued := must(Queue(&start, c.m))(t)
 			if queued.Epoch != start.Epoch || queued.Version != start.Version+1 {
 				t.Errorf("waiting has epoch %d and version %d, want %d and %d", queued.Epoch, queued.Version, start.Epoch, start.Version+1)
 			}
@@ -84,7 +84,7 @@ func TestMigrationSteps(t *testing.T) {
 			if _, err := Cancel(&queued, "m", now); errors.Is(err, coord.ErrMigrationConflict) != c.m.Force {
 				t.Errorf("cancel while it waits: %v", err)
 			}
-			joint := must[coord.Topology](t)(Begin(&queued, "m", now))
+			joint := must(Begin(&queued, "m", now))(t)
 			if joint.Epoch != start.Epoch+1 || joint.Current() == nil || joint.Current().Joint != joint.Epoch {
 				t.Errorf("in progress: epoch %d, %+v", joint.Epoch, joint.Current())
 			}
@@ -150,7 +150,7 @@ func uncleaned(t *coord.Topology) (ids []string) {
 // more.
 func TestUncleanedNodesWait(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	grown := must[coord.Topology](t)(func() (coord.Topology, error) {
+	grown := must(func() (coord.Topology, error) {
 		start := topologyOf("a", "b", "c")
 		q, err := Queue(&start, coord.Migration{ID: "1", Kind: coord.MigrationAdd, Node: "d", Joining: &coord.StorageNode{ID: "d", VirtualNodes: 8}})
 		if err != nil {
@@ -161,19 +161,19 @@ func TestUncleanedNodesWait(t *testing.T) {
 		}
 		q, _, err = Finish(&q, now)
 		return q, err
-	}())
-	queued := must[coord.Topology](t)(Queue(&grown, coord.Migration{ID: "2", Kind: coord.MigrationRemove, Node: "d"}))
-	if must := NodesToClean(&queued, queued.Migration("2")); !slices.Equal(must, []string{"a", "b", "c"}) {
-		t.Errorf("to be cleaned up: %v", must)
+	}())(t)
+	queued := must(Queue(&grown, coord.Migration{ID: "2", Kind: coord.MigrationRemove, Node: "d"}))(t)
+	if nodes := NodesToClean(&queued, queued.Migration("2")); !slices.Equal(nodes, []string{"a", "b", "c"}) {
+		t.Errorf("to be cleaned up: %v", nodes)
 	}
 	if _, err := WithCleaned(&queued, "a", queued.Epoch-1); !errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("cleaned at an older epoch: %v", err)
 	}
 	for _, id := range []string{"a", "b", "c"} {
-		queued = must[coord.Topology](t)(WithCleaned(&queued, id, queued.Epoch))
+		queued = must(WithCleaned(&queued, id, queued.Epoch))(t)
 	}
-	if must := NodesToClean(&queued, queued.Migration("2")); len(must) > 0 {
-		t.Errorf("still to be cleaned up: %v", must)
+	if nodes := NodesToClean(&queued, queued.Migration("2")); len(nodes) > 0 {
+		t.Errorf("still to be cleaned up: %v", nodes)
 	}
 }
 
@@ -183,7 +183,7 @@ func TestQueueBounds(t *testing.T) {
 		return coord.Migration{ID: fmt.Sprint(i), Kind: coord.MigrationResize, Tenant: fmt.Sprint("t", i), From: 1, To: 2}
 	}
 	for i := range maxWaitingMigrations {
-		q = must[coord.Topology](t)(Queue(&q, resize(i)))
+		q = must(Queue(&q, resize(i)))(t)
 	}
 	if _, err := Queue(&q, resize(maxWaitingMigrations)); !errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("one too many: %v", err)
@@ -192,11 +192,11 @@ func TestQueueBounds(t *testing.T) {
 		t.Errorf("another of the same tenant: %v", err)
 	}
 	for i := range maxWaitingMigrations {
-		q = must[coord.Topology](t)(Cancel(&q, fmt.Sprint(i), time.Unix(int64(i+1), 0)))
+		q = must(Cancel(&q, fmt.Sprint(i), time.Unix(int64(i+1), 0)))(t)
 	}
 	for i := range 50 {
-		q = must[coord.Topology](t)(Queue(&q, resize(1000+i)))
-		q = must[coord.Topology](t)(Cancel(&q, fmt.Sprint(1000+i), time.Unix(5000, 0)))
+		q = must(Queue(&q, resize(1000+i)))(t)
+		q = must(Cancel(&q, fmt.Sprint(1000+i), time.Unix(5000, 0)))(t)
 	}
 	if len(q.Migrations) != keptMigrations || q.Migrations[len(q.Migrations)-1].ID != "1049" || q.Migration("0") != nil {
 		t.Errorf("%d ended migrations are remembered, the last is %s", len(q.Migrations), q.Migrations[len(q.Migrations)-1].ID)

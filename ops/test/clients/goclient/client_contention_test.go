@@ -75,8 +75,11 @@ func TestContentionLeavesNoDoubt(t *testing.T) {
 					cancel()
 					if failure, _ := errors.AsType[*client.Error](err); err == nil {
 						succeeded.Add(1)
-					} else if failed.Add(1); failure.Outcome == client.InDoubt {
-						t.Error(err)
+					} else {
+						failed.Add(1)
+						if failure.Outcome == client.InDoubt {
+							t.Error(err)
+						}
 					}
 				}
 			})

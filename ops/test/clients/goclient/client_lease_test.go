@@ -127,8 +127,11 @@ func TestWaitingForALeaseSurvivesOutages(t *testing.T) {
 		lease, err := c.Lease(t.Context(), client.LeaseRequest{Name: "n", Wait: true, OnWait: func(reason error) {
 			if errors.Is(reason, client.ErrLeaseHeld) && outages == 0 {
 				e.failWith(errOutage)
-			} else if outages++; outages == 2 {
-				e.failWith(nil)
+			} else {
+				outages++
+				if outages == 2 {
+					e.failWith(nil)
+				}
 			}
 		}})
 		if err != nil || outages < 2 || lease.Err() != nil {

@@ -214,8 +214,11 @@ func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
 			var err error
 			if worker%2 == 0 {
 				err = c.Put(ctx, key, nil)
-			} else if _, err = c.Get(ctx, "k"); time.Since(began) > time.Second {
-				t.Errorf("a read took %v", time.Since(began))
+			} else {
+				_, err = c.Get(ctx, "k")
+				if time.Since(began) > time.Second {
+					t.Errorf("a read took %v", time.Since(began))
+				}
 			}
 			switch {
 			case err == nil:

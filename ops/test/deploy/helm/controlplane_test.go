@@ -93,7 +93,8 @@ func startControlPlane(t *testing.T) *controlPlane {
 	common := []string{"--kubeconfig=" + c.kubeconfig, "--leader-elect=false", "--secure-port=0"}
 	start(t, "kube-scheduler", common...)
 	start(t, "kube-controller-manager", append(common, "--horizontal-pod-autoscaler-sync-period=1s",
-		"--controllers=deployment,replicaset,statefulset,job,horizontalpodautoscaling,resourcequota,garbagecollector,persistentvolume-binder")...)
+		"--controllers=deployment,replicaset,statefulset,job,horizontalpodautoscaling,resourcequota,"+
+			"garbagecollector,persistentvolume-binder")...)
 	return c
 }
 

@@ -32,7 +32,11 @@ func TestProtoFilesAreCompatible(t *testing.T) {
 }
 
 func TestBreakingChangesAreFound(t *testing.T) {
-	const api, legacy, storage = "coordinatorpb/coordinator.proto", "coordinatorpb/legacypb/legacy.proto", "internal/storagepb/storage.proto"
+	const (
+		api     = "coordinatorpb/coordinator.proto"
+		legacy  = "coordinatorpb/legacypb/legacy.proto"
+		storage = "internal/storagepb/storage.proto"
+	)
 	before := compile(t, sources(t))
 	for name, edit := range map[string]struct{ file, old, new, want string }{
 		"new field":          {api, "bool keep_ttl = 8;", "bool keep_ttl = 8; string note = 99;", ""},
