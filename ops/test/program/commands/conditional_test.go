@@ -204,6 +204,9 @@ func (p conditionalTests) fillCart(t *testing.T) {
 // is exact. Under contention, a few outcomes may be in doubt.
 func (p conditionalTests) count(t *testing.T) {
 	const clients, each = 64, 5
+	// A coordinator proposes the increments of all its clients together, so one stalled Paxos round leaves them all
+	// in doubt. That may happen once to each coordinator.
+	const maxDoubts = clients
 	var mu sync.Mutex
 	seen, doubts := map[int64]bool{}, 0
 	p.all(clients, func(_ int, c *client.Client) {
@@ -223,7 +226,7 @@ func (p conditionalTests) count(t *testing.T) {
 	})
 	value, err := p.connect(0).Get(t.Context(), "counter")
 	sum, _ := strconv.Atoi(string(value))
-	if err != nil || sum < clients*each-doubts || sum > clients*each || doubts > clients*each/20 {
+	if err != nil || sum < clients*each-doubts || sum > clients*each || doubts > maxDoubts {
 		t.Errorf("the sum is %s, %v, want %d; %d increments are in doubt", value, err, clients*each, doubts)
 	}
 }
