@@ -23,7 +23,7 @@ const (
 	CallApply
 	// CallDrop removes the key if the replica holds exactly Call.Version. Dropping a tombstone or an expired version
 	// raises the timestamp that new versions in the key's range must exceed (see Call.LowWaterMark).
-	// Dropping a placeholder (see IsPlaceholder) does not.
+	// Dropping a placeholder (see IsPlaceholder) that no backup needs does not.
 	CallDrop
 	// CallPrepare is phase 1 of Paxos: the replica promises to reject every ballot below the ballot of Call.Version.
 	// The response has the held version, with the value if the value has at most ShortValueBytes, and reflects
@@ -331,7 +331,8 @@ type ScanRequest struct {
 	// A nonzero DeadFor limits the scan to the candidates for garbage collection:
 	//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
 	//     timestamps are before the node's wall clock,
-	//   - all leases that have run out, all locked versions, and all placeholders (see IsPlaceholder),
+	//   - all leases that have run out, and all locked versions,
+	//   - younger placeholders (see IsPlaceholder), unless a snapshot may hold an earlier version of their key,
 	//   - transaction records that the node has held for DeadFor or for RecordLifetime.
 	DeadFor time.Duration
 	// A nonzero ReceiptTTL adds to those candidates the versions that end by age (see EndsByAge), and that the node has

@@ -421,13 +421,13 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 	ch.value = nil
 
 	// Paxos may propose the stored value again under a new ballot. If that reset the age, it would extend a lease.
-	reproposed := call.Version.History != nil && call.Version.Change() == current.head.Change()
+	reproposed := current.head.Exists() && call.Version.History != nil && call.Version.Change() == current.head.Change()
 	if reproposed {
 		ch.after.changedAt = current.changedAt
 	}
 
 	if call.Kind == coord.CallDrop {
-		if dropRaisesLowWater(current, wall) {
+		if c.dropRaisesLowWater(current, wall) {
 			ch.lowWater = max(ch.lowWater, current.head.Timestamp)
 		}
 		return
@@ -448,9 +448,10 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 
 // dropRaisesLowWater reports whether the low-water mark must take over the timestamp of a version that is dropped.
 // Without the mark, a new write could get a lower timestamp, and lose against a tombstone on another replica.
-func dropRaisesLowWater(e *entry, wall time.Time) bool {
-	if coord.IsPlaceholder(e.key.Key, &e.head) {
-		// The promise of its ballot keeps later versions above it. A mark this recent would preempt the range's writes.
+func (c *committer) dropRaisesLowWater(e *entry, wall time.Time) bool {
+	if c.node.pins.MayDropEarly(&e.key, &e.head, e.changedAt) {
+		// The promise of a placeholder's ballot keeps later versions above it.
+		// A mark this recent would preempt the range's writes.
 		return false
 	}
 	return e.head.Tombstone || e.head.Expired(wall) || coord.EndsByAge(e.key.Key, &e.head)
@@ -582,6 +583,7 @@ func (c *committer) writeChange(b *layout.Batch, ch *change) (created int64) {
 		n.lowWaterMarks.raise(coord.RangeOf(key.Token), ch.lowWater, b)
 		c.noteDrop(b, ch)
 	}
+	n.pins.NoteChange(key, &before.head, &after.head, before.changedAt, c.now.Clock)
 	c.writeRecord(b, ch)
 	created = c.writeKeyIndexes(b, ch)
 

@@ -56,6 +56,7 @@ type Node struct {
 	// The backups in progress, and the past ones.
 	snapshots snapshot.Table
 	history   snapshot.History
+	pins      *snapshot.Pins
 
 	// What coordinators have told the node, and what the node has promised them.
 	epoch         epochState
@@ -200,6 +201,7 @@ func (n *Node) loadState() error {
 		return err
 	}
 	incarnation := n.clock.incarnation
+	n.pins = snapshot.NewPins(n.clock.ranBefore)
 	n.tree.MoveHorizon(expiry.After(n.opts.Wall()), nil) // Values that have expired by now do not count as live.
 	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db), n.history.Load(db), n.names.Load(db)); err != nil {
 		return err

@@ -180,7 +180,7 @@ func checkScan(req *coord.ScanRequest) error {
 func (n *Node) scan(
 	ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest,
 ) (coord.ScanPage, error) {
-	b := pageBuilder{req: *req, walk: *req, clock: &n.clock, now: n.clock.now(), wall: n.opts.Wall()}
+	b := pageBuilder{req: *req, walk: *req, clock: &n.clock, pins: n.pins, now: n.clock.now(), wall: n.opts.Wall()}
 	b.walk.Skip = slices.Clip(req.Skip) // An append must not write to the caller's array.
 	if !indexed {
 		b.walk.Keyspace = "" // The walk reads all keyspaces, and the builder filters.
@@ -201,6 +201,7 @@ type pageBuilder struct {
 	req   coord.ScanRequest // req decides what is listed.
 	walk  coord.ScanRequest // walk decides what is visited. Its Skip also has the folder that the walk is leaving.
 	clock *nodeClock
+	pins  *snapshot.Pins
 	now   time.Duration // now is the node's running time at the start of the page.
 	wall  time.Time
 
@@ -258,10 +259,10 @@ func (b *pageBuilder) add(at *coord.Position, rec *record) {
 	}
 
 	item := coord.ScanItem{Position: *at, Head: rec.head, Unchanged: unchanged}
-	age := max(b.now-b.clock.heldSince(rec.stored), 0)
+	storedAt := b.clock.heldSince(rec.stored)
 	if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
 		// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
-		item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, age)
+		item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, b.age(storedAt))
 	}
 	if req.Brief {
 		b.describeForListing(&item, rec)
@@ -269,7 +270,7 @@ func (b *pageBuilder) add(at *coord.Position, rec *record) {
 
 	listed := true
 	if req.DeadFor != 0 {
-		item.Dead, listed = deadFor(&item, age, b.wall, req)
+		item.Dead, listed = b.deadFor(&item, storedAt)
 	}
 	if !listed {
 		// This tells garbage collection how old the garbage is that must still wait.
@@ -311,15 +312,18 @@ func (b *pageBuilder) includeValue(item *coord.ScanItem, rec *record) {
 	}
 }
 
+// age returns how long the node has held a record. storedAt is the node's running time when it stored the record.
+func (b *pageBuilder) age(storedAt time.Duration) time.Duration { return max(b.now-storedAt, 0) }
+
 // deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see
-// coord.ScanRequest.DeadFor) lists the item. age is how long the node has stored the item.
-func deadFor(
-	item *coord.ScanItem, age time.Duration, wall time.Time, req *coord.ScanRequest,
-) (dead time.Duration, listed bool) {
+// coord.ScanRequest.DeadFor) lists the item.
+func (b *pageBuilder) deadFor(item *coord.ScanItem, storedAt time.Duration) (dead time.Duration, listed bool) {
+	req := &b.req
+	age := b.age(storedAt)
 	key := item.Position.Key
 	head := &item.Head
 	// A drop raises the low-water mark to the version's timestamp. A mark in the future would preempt new writes.
-	inPast := head.Timestamp <= wall.UnixNano()
+	inPast := head.Timestamp <= b.wall.UnixNano()
 
 	switch {
 	case coord.IsStampedKey(key):
@@ -331,15 +335,15 @@ func deadFor(
 		return 0, true
 	case coord.IsRecordKey(key) && !head.Tombstone:
 		return 0, age >= min(req.DeadFor, coord.RecordLifetime) // A transaction may have left its record behind.
-	case coord.IsPlaceholder(key, head):
-		return age, true // A placeholder hides no value, and so needs no grace period.
+	case b.pins.MayDropEarly(&item.Position, head, storedAt):
+		return age, true // This placeholder hides no value, not even in a backup, and so needs no grace period.
 	case req.ReceiptTTL != 0 && coord.EndsByAge(key, head):
 		return max(age-req.ReceiptTTL, 0), age >= req.ReceiptTTL && inPast // Retries need the receipt until then.
 	case head.Tombstone:
 		dead = age
 	case head.Expires != 0:
 		// The age is the limit, so that a wall clock which jumps ahead cannot make a new record old.
-		dead = max(min(age, wall.Sub(time.Unix(0, head.Expires))), 0)
+		dead = max(min(age, b.wall.Sub(time.Unix(0, head.Expires))), 0)
 	}
 	return dead, dead >= req.DeadFor && inPast
 }

@@ -39,6 +39,7 @@ func (n *Node) hold(ctx context.Context, req coord.HoldRequest, taken chan<- coo
 
 	n.committer.tick() // The snapshot's moment lies between those of the previous commit and the next commit.
 	mark := coord.NodeMark{Snapshot: req.Snapshot, At: n.committer.now}
+	n.pins.NoteSnapshot(mark.At.Clock)
 	snap := &snapshot.Snapshot{
 		Snapshot: n.db.NewSnapshot(), Mark: mark, Indexed: !n.records.unindexed.Load(),
 		MinFree: n.space.SnapshotFloor(),

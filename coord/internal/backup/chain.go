@@ -21,9 +21,6 @@ import (
 //   - The node's disk has continued from that snapshot, and still has every tombstone since. The node itself confirms
 //     that (coord.Lineage), so no setting and no clock has to be trusted.
 //   - The nodes with such a mark cover the ring, and keys have the same replicas as before.
-//
-// There is one exception. A node drops a placeholder (coord.IsPlaceholder) without noting that in its lineage. If the
-// previous backup has an undecided value that the placeholder has replaced, the chain keeps that value.
 
 // graceMargin covers the differences between the clocks of the cluster, when the age of a backup is judged.
 const graceMargin = time.Minute

@@ -22,7 +22,6 @@ import (
 // the backup is from does not apply a change that has failed there.
 //
 // Import brings a key back if the key was deleted after the backup and the tombstone has been collected.
-// That includes an undecided version whose key had only a placeholder (coord.IsPlaceholder), which is dropped early.
 func (s *Service) Import(
 	ctx context.Context, tenantID string, versions []coord.KeyVersion,
 ) (result coord.ImportResult, err error) {

@@ -26,6 +26,7 @@
 // A placeholder (coord.IsPlaceholder) needs no grace period, because it hides no committed value that a hint could
 // bring back. It may hide a write that has failed on a minority, so every replica must still hold it. A late message of
 // such a write is rejected by the Paxos promise of the placeholder's ballot, which outlasts the drop.
+// If a backup may hold an earlier version of the key, a node lists the placeholder only after the grace period.
 //
 // No other version is dropped while the metadata store is down, because a drop must first be recorded in the
 // disks' generations. Values are still stripped, and ended leases and receipts are deleted with a tombstone.

@@ -1,6 +1,7 @@
 // Package snapshot keeps the snapshots that a storage node takes for backups (see coord.Snapshotter).
 //
 // A Table holds the open snapshots, in memory. A History remembers on disk which snapshots belong to the disk's past.
+// Pins keeps the placeholders that the next incremental backup must see.
 // The invariant of a Table: a snapshot that has ended is never read, and the attempt is an error.
 //
 // The command "go test ./backends/pebble" tests this package.

@@ -2,7 +2,6 @@ package transactions
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -37,12 +36,6 @@ func refusedRecords(w *world) (n int) {
 		}
 	}
 	return n
-}
-
-// awaitDrop waits until no node has a version of a key.
-func awaitDrop(w *world, key string) {
-	holds := func(n *cluster.Node) bool { return new(n.Head(key)).Exists() }
-	w.Until("the placeholder is dropped", func() bool { return !slices.ContainsFunc(w.Nodes(), holds) })
 }
 
 var placeholderScenarios = []scenario{
@@ -94,40 +87,5 @@ var placeholderScenarios = []scenario{
 		refuseBookings(w, 20)
 		time.Sleep(placeholderTime)
 		w.expectBackup(w.beginBackup(full), values{"d/first": "booked", "x": "10", "y": "10"})
-	}},
-
-	// The next two scenarios show a known weakness: an incremental backup cannot list a placeholder that was dropped.
-	// See "A restore can bring back a key whose creation failed" in ops/docs/operations/backup.md.
-	{"only a full backup forgets a failed write that a transaction has deleted unseen", nil, func(w *world) {
-		holder := onMinority(w, func() error { return w.b.write("d/1", "failed", 0) })
-		w.b.heal()
-		withKey := values{"d/1": "failed", "x": "10", "y": "10"}
-		full := w.expectBackup(w.beginBackup(nil), withKey)
-
-		rejectAt(holder, func(c *coord.Call) bool { return c.Key == "d/1" && c.Kind != coord.CallApply })
-		w.a.mustTransact(writing(values{"d/1": "", "x": "10"}))
-		holder.Intercept(holder.Store())
-		awaitDrop(w, "d/1")
-
-		chain := w.expectBackup(w.beginBackup(full), withKey)
-		w.CheckRestore(chain, "copy")
-		w.expectBackup(w.beginBackup(nil), values{"x": "10", "y": "10"})
-	}},
-	{"only a full backup forgets the new key of a commit that was aborted", nil, func(w *world) {
-		changes := values{"x": "9", "y": "11", "created": "new"}
-		w.dieInCommit(writing(changes))
-		full := w.expectBackup(w.beginBackup(nil), changes)
-
-		w.a.Crash()
-		w.expectValues(values{"x": "10", "y": "10", "created": ""})
-		awaitDrop(w, "created")
-
-		chain := w.expectBackup(w.beginBackup(full), values{"x": "10", "y": "10", "created": "new"})
-		w.CheckRestore(chain, "copy")
-		w.expectBackup(w.beginBackup(nil), values{"x": "10", "y": "10"})
-
-		_, err := full.Restore(w.Context(), w.b.Engine(), cluster.Tenant)
-		w.Must(err)
-		w.expectValues(values{"x": "10", "y": "10", "created": "new"})
 	}},
 }

@@ -30,7 +30,7 @@ func scenarios() (all []scenario) {
 	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios, stampScenarios} {
 		all = append(all, of...)
 	}
-	return slices.Concat(all, rangeScenarios, claimScenarios, placeholderScenarios, panicScenarios)
+	return slices.Concat(all, rangeScenarios, claimScenarios, placeholderScenarios, pinScenarios, panicScenarios)
 }
 
 func TestScenarios(t *testing.T) {

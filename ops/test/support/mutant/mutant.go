@@ -204,6 +204,9 @@ const (
 	LockIsPlaceholder
 	DeletionIsPlaceholder
 	DropsPlaceholderEarly
+	IgnoresPins
+	SnapshotPinsNothing
+	RestartUnpins
 	PlainAssignment
 	ReserveAtOne
 	RecordsVisible
