@@ -197,7 +197,8 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	return calls[1:]
 }
 
-// process accepts or rejects calls that do not raise the node's epoch, and commits the changes as one batch.
+// process accepts or rejects calls, and commits the changes as one batch. No call is ahead of the node's epoch, because
+// step has stored any newer epoch before.
 func (c *committer) process(calls []*coord.Call) {
 	n := c.node
 	now := time.Now()
@@ -208,7 +209,8 @@ func (c *committer) process(calls []*coord.Call) {
 	for _, call := range calls {
 		switch {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
-			n.read(call) // The read came through the write queue only to raise the node's epoch.
+			// The read was queued here only to have its epoch stored, which is done. read checks the deadline itself.
+			n.read(call)
 		case expired(call, now):
 			call.Finish(errLate)
 		default:
@@ -249,6 +251,7 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		// A version that has arrived since the caller chose the key must survive.
 		changesKey = current.head.Compare(&call.Version.Head) == 0
 	default:
+		// An apply changes the key only if its version is higher than the current one.
 		changesKey, err = c.accept(call, &key, state, wall)
 		if err != nil {
 			return err

@@ -126,6 +126,7 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 		n.opts.Warn(fmt.Sprintf("removed a damaged range; %.2g %% of the tokens are rebuilt from other replicas",
 			100*ring.Share(scrub.TokensOf(keys))))
 	}
+	// A failed write to disk is hidden from Pebble, so an excision may only have seemed to succeed.
 	return n.db.failure()
 }
 
@@ -263,6 +264,7 @@ func (n *Node) reindex() error {
 		return n.db.commit(b)
 	}
 
+	// All records are indexed. Without this marker, a restart does not begin the rebuild again.
 	b.Remove([]byte(layout.UnindexedKey))
 	if err := n.db.commit(b); err != nil {
 		return err

@@ -94,7 +94,8 @@ func (c *committer) logExpiry(b *layout.Batch, key coord.Position) error {
 	return nil
 }
 
-// DropExpiredValues implements coord.Replica.
+// DropExpiredValues implements coord.Replica. It strips a batch of values that have expired before the given Unix time
+// in nanoseconds. more is set if the caller should call again.
 func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
 	if n.expiries.Last() < 0 {
 		return false, n.Unavailable() // No value has an expiry.
@@ -114,6 +115,7 @@ func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, 
 		if err != nil { // An unreadable record must not keep the caller from dropping the other values.
 			n.warn(fmt.Errorf("strip expired values: %w", err))
 		}
+		// Only a failure of the whole node, such as a failed commit, fails the call.
 		return n.db.failure()
 	})
 	if err != nil {

@@ -74,6 +74,7 @@ func (fs *files) checkDirectory() {
 const retryAfter = time.Second
 
 // change runs a function that changes the named file, until it succeeds or an error has ended all writing.
+// Such an error is not returned. freeze keeps it, and the node learns of it from failure.
 func (fs *files) change(name string, do func() error) {
 	for fs.failure() == nil {
 		err := do()

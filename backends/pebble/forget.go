@@ -53,6 +53,7 @@ func (n *Node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.Forge
 }
 
 // raise durably raises the horizon, which is a Paxos promise for all stamped keys that end up to it.
+// A stamped key is an idempotency record or receipt whose name tells when it ends.
 func (f *forgetter) raise(ctx context.Context, req *coord.ForgetRequest) error {
 	n := f.node
 	// The horizon covers whatever is dropped. Otherwise a late retry would find no record, and repeat its write.

@@ -105,6 +105,7 @@ func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 		return false, err
 	}
 
+	// The state in memory follows the disk, which is now empty.
 	n.records.count.Store(0)
 	for at := range n.lowWaterMarks {
 		n.lowWaterMarks[at].Store(0)

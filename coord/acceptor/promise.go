@@ -154,6 +154,7 @@ func (p *Promises) find(key *coord.Position) promise {
 // and repeats is Call.Repeats. A ballot far ahead of the clock needs IntentPropose, unless the ballot is just above
 // a known timestamp. For the duration of hold, Prepare rejects other ballots as busy, even from the same writer,
 // because a preempted proposal may end in doubt.
+// The result is what the replica must store before it responds, so that the promise survives a restart.
 func (p *Promises) Prepare(
 	key *coord.Position, b coord.Ballot, intent coord.Intent, repeats bool,
 	held *coord.Head, mark int64, now, hold time.Duration,
@@ -210,6 +211,7 @@ func (p *promise) successor(b coord.Ballot, repeats bool, held *coord.Head) prom
 
 // Accept records that a version has passed Admit. A stored conditional version counts as a promise of the version's
 // ballot. If a plain write has overtaken the version, so that stored is false, other proposers may proceed at once.
+// The result is what the replica must store so that the promise survives a restart. It is zero if that needs nothing.
 func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now time.Duration) Cover {
 	if !h.Conditional() {
 		return Cover{} // A plain write belongs to no Paxos round.
@@ -219,6 +221,7 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 
 	if !stored {
 		// The replica holds this version or a higher one, so other proposers need not wait for the round.
+		// superseded notes that the round's change is no longer in flight.
 		p.amend(key, h.Ballot(), func(known *promise) {
 			known.busyUntil = 0
 			known.superseded = true
@@ -232,6 +235,8 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 		return Cover{}
 	}
 	// The promise keeps its undecided timestamp, because reads do not see the accepted version until it is on disk.
+	// Release falls back to undecidedBefore, so that gets the same timestamp. superseded notes that the change has
+	// arrived, and so does not count as in flight when the promise is evicted.
 	return p.keep(key, promise{
 		ballot: h.Ballot(), undecided: known.undecided, undecidedBefore: known.undecided, superseded: true,
 	}, now)
@@ -260,6 +265,8 @@ func (p *Promises) amend(key *coord.Position, b coord.Ballot, change func(*promi
 // keep records a promise, and returns what the replica must store so that the promise survives a restart.
 // The caller holds mu.
 func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (cover Cover) {
+	// Promises are not stored one by one. The disk has an upper bound of their timestamps, which counts as promised for
+	// all keys after a restart. A promise within that bound needs no write.
 	timestamp := made.ballot.Timestamp
 	switch {
 	case p.farAhead(timestamp):

@@ -198,6 +198,7 @@ func concealEnd(r *coord.KeysRequest, page *coord.KeysPage) (coord.Position, err
 	if r.After != nil {
 		start = r.After.Token
 	}
+	// Rounding clears the token's low bits, so that it no longer identifies a name.
 	hidden := max(bits.Len64(uint64(end.Token-start))-endBits, 0)
 	round := end.Token >> hidden << hidden
 

@@ -82,6 +82,7 @@ func relate(copies []coord.Copy) {
 		}
 	}
 	if highest == nil {
+		// No replica has reported a version to compare with.
 		return
 	}
 

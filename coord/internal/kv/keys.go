@@ -95,6 +95,7 @@ func (x *Executor) keys(
 	scan := l.firstScan()
 	l.page.Ordered = scan.Order != coord.ByToken
 	if l.page.Ordered && v.Topology.ClusterVersion() < coord.ClusterVersion2 {
+		// Nodes have no index of names before that version. On ErrIndexIncomplete, Keys lists by token instead.
 		if members.CanFallBack {
 			return coord.KeysPage{}, coord.ErrIndexIncomplete
 		}

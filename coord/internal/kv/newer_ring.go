@@ -82,6 +82,7 @@ func (o *operation) resume() {
 		return
 	}
 
+	// The key's replicas are chosen anew, and responses to the earlier calls no longer count.
 	o.route.restart()
 	o.route.place(o.machine.Plan(), v, t.ReplicationFactor, o.kind, o.started)
 	o.step(func() { o.machine.Restart(x.cluster.Clock.Now(), &o.fx) })

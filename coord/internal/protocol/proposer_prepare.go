@@ -21,6 +21,7 @@ func (p *proposer) beginRound(now Instant, fx *Effects) {
 
 	// Every ballot is checked, because a later round may cross a fence that the first round was below.
 	p.ballot, p.intent = p.hlc.issue(p.token, p.keyspace, p.key, p.above+int64(p.lead), nil, false)
+	// Beyond the fence, replicas may have dropped the stamped key, so a retry could pass for a new request.
 	if p.fenced() {
 		p.fail(coord.ErrLateStamp)
 		return
@@ -165,12 +166,17 @@ func (p *proposer) decide(now Instant, fx *Effects) {
 	}
 
 	// An idempotency record names one version. It can take another only when the first can never take effect.
+	// An open attempt may still be on a minority, so this round only voids it.
 	p.decision.voiding = p.decision.mustRecord && p.hasOpenAttempt()
 	if len(p.attempts) == 0 {
-		// Nothing was proposed, so this round decides anew, and whatever was recorded before does not cover it.
+		// A decision is recorded before it is proposed, and a ring change in between leaves it unproposed. This round
+		// decides anew, so its decision must be recorded again.
 		p.decision.recorded = false
 	}
 
+	// Neither case makes a new change. An applied attempt only needs the version found to be committed. Committing that
+	// version under this higher ballot also voids an open attempt. The Update then retracts the attempt from the
+	// record, and begins again.
 	if p.applied != noAttempt || p.decision.voiding {
 		p.commitFound(now, fx)
 		return

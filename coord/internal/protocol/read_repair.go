@@ -48,6 +48,7 @@ func (r *Read) repairReply(i int, err error, now Instant, fx *Effects) {
 }
 
 // decideWriteBack ends the write-back if its votes allow that, or if the remaining votes are not worth the wait.
+// If a Paxos promise is in the way, contend reads again or, as a last resort, runs a Paxos round.
 func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 	switch r.repairs.tally.verdict() {
 	case pending:

@@ -76,6 +76,7 @@ func (u *Update) advanceRecord(fx *Effects) {
 		fateUnknown := errors.Is(p.err, errBeyondHistory) && !errors.Is(p.err, coord.ErrIdempotencyUnavailable)
 		if fateUnknown {
 			// The key no longer shows whether the version took effect, but another attempt may have recorded that.
+			// StepReserve reads the record again, and reserved limits how long the update polls it.
 			own.fateUnknown = true
 			own.pollUntil = Never
 			p.stage = proposerIdle
@@ -130,7 +131,7 @@ func (u *Update) recordDecision(fx *Effects) {
 	fx.Store = StepAssignVersion
 }
 
-// Recorded implements Recorder.
+// Recorded implements Recorder. It continues the update with the result of a call to the idempotency store.
 func (u *Update) Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
 	own := u.idempotent
 	p := &u.proposer

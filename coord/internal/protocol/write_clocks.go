@@ -63,6 +63,7 @@ func (w *Write) askClocks(now Instant, fx *Effects) {
 
 // clockReply processes the version that replica i reports in the first phase.
 func (w *Write) clockReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
+	// A late response is of no use once a quorum has responded, or the write has its version.
 	if w.clocksKnown || !w.needsVersion() {
 		return
 	}

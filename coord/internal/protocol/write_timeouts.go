@@ -6,7 +6,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// WakeAt implements Machine.
+// WakeAt implements Machine. It returns when the write's next timer is due.
 func (w *Write) WakeAt() Instant {
 	// Paxos, the wait for a newer ring and the wait for unreachable replicas each suspend the timers of the stages.
 	switch {
@@ -107,6 +107,7 @@ var errStoreTimeout = fmt.Errorf("%w: it did not respond in time", coord.ErrIdem
 
 // expire ends the write at its deadline, with an error that names what the write was waiting for.
 func (w *Write) expire(fx *Effects) {
+	// From now on, a quorum error names the silent replicas as causes.
 	w.clocks.expired = true
 	w.sends.expired = true
 

@@ -194,6 +194,7 @@ func (d *decision) run(o *outcome) {
 	tx := o.member
 	o.missing = keySet{}
 
+	// The receipt is the internal key that stores the response of a request with an idempotency key.
 	if tx.receipt != "" {
 		k := d.g.byName[tx.receipt]
 		lifetime := d.g.m.options.Receipts.Of(tx.Stamp)
@@ -277,14 +278,18 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 			used[name] = true
 		}
 		// The function sees only its member's keys, and not the receipt, which is an internal key.
+		// byName lacks a key that the member has discovered since the group last indexed its keys.
 		_, known := tx.keys[name]
 		if known && name != tx.receipt && g.byName[name] != nil {
 			return d.get(g.byName[name]), true
 		}
-		o.missing[name] = false // The key must be read, but needs no lock so far.
+		// The entry marks the key as missing, and false asks for a read without a lock. If the function has named the
+		// receipt, discoverKey then rejects it like any other internal key.
+		o.missing[name] = false
 		return coord.State{}, false
 	}
 
+	// Token may be called only for the request's Leases. Those are declared keys, so byName always has them.
 	return tx.Run(coord.ReadView{
 		Now:   d.now,
 		Get:   get,

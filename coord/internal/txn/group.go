@@ -135,6 +135,8 @@ func (g *group) run() (unfinished []*member) {
 	ctx, cancel := context.WithDeadline(g.queue.ctx, g.deadline)
 	defer cancel()
 	g.ctx = ctx
+	// A claim asks later requests to leave a key alone. If an earlier group had to wait for these keys, this one claims
+	// them from the start. Other groups claim only after they were disturbed.
 	g.claims = claims{keys: g.expectsContention, unlocked: keySet{}}
 
 	// The initial members enter in the same way as those that join later.
@@ -145,6 +147,7 @@ func (g *group) run() (unfinished []*member) {
 		g.m.count(&g.m.stats.Attempts, 1) // A group that writes counts an attempt whenever it takes a record.
 	}
 
+	// Each step runs one phase. A group that expects contention uses the first to place its claims, before any lock.
 	for first := true; len(g.members) > 0 && !g.expired(); first = false {
 		err := g.step(first)
 		// The group's deadline fails nobody, because a member with a later deadline can run in another group.
@@ -164,6 +167,7 @@ func (g *group) run() (unfinished []*member) {
 		backoff.Wait(g.ctx, gatherTrips*g.m.store.Trip(g.tenant, ""), g.unlocked)
 	}
 
+	// Postponed and remaining members run again, unless they have ended or their own deadline has passed.
 	return slices.DeleteFunc(append(g.unfinished, g.members...), func(tx *member) bool {
 		return tx.ended() || !time.Now().Before(tx.Deadline)
 	})
@@ -323,6 +327,7 @@ func (g *group) conclude() error {
 		return g.handleFailedCommit(d, err)
 	}
 
+	// A written key with several users is likely to be wanted again, so run waits for its unlock.
 	g.committedHotKey = slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable && len(k.users) > 1 })
 	g.respond(d)
 	return nil

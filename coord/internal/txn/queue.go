@@ -133,6 +133,7 @@ func (q *queue) add(tx *member) error {
 		q.start([]*member{tx}, nil) // A reader needs no record, and so gains nothing from a group.
 		return nil
 	case !q.worthGrouping(tx):
+		// The writer starts alone. Its footprint makes later members wait for its keys.
 		keys := newFootprint()
 		keys.include(tx)
 		q.start([]*member{tx}, keys)

@@ -110,6 +110,7 @@ func (m *Manager) readAfterLock(
 			// This lock was set during the request, so the value under it was current during the request.
 			return found, err
 		case unlessAbsent(err) != nil:
+			// The read has failed. An absent key is a result, not a failure.
 			return found, err
 		case found.Expires == 0 || now.UnixNano() < found.Expires:
 			found.Now = now // The result also holds at the current time.
