@@ -355,6 +355,10 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, state keyStat
 	if r.current.size > coord.ShortValueBytes {
 		r.includesValue = false // A proposer that needs a long value reads it separately.
 	}
+	if r.includesValue {
+		// A staged value belongs to an earlier call of the batch, whose caller may reuse it before this call ends.
+		r.value = bytes.Clone(r.value)
+	}
 
 	// The report precedes the promise. Otherwise this very ballot would count as an undecided earlier round.
 	head := &r.current.head
@@ -533,7 +537,7 @@ func (c *committer) fillResponse(call *coord.Call, r *response) {
 	call.Held = coord.Version{Head: r.current.head}
 	call.Valued = r.includesValue
 	if r.includesValue {
-		call.Held.Value = bytes.Clone(r.value)
+		call.Held.Value = r.value
 	}
 	call.Undecided = r.undecided
 	call.LowWaterMark = c.node.lowWaterMarks.of(call.Token)
