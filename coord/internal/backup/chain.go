@@ -21,6 +21,9 @@ import (
 //   - The node's disk has continued from that snapshot, and still has every tombstone since. The node itself confirms
 //     that (coord.Lineage), so no setting and no clock has to be trusted.
 //   - The nodes with such a mark cover the ring, and keys have the same replicas as before.
+//
+// Only the nodes whose snapshots had a key know that its placeholder (coord.IsPlaceholder) counts as a tombstone. While
+// all of those are away, the chain does rely on tombstone_grace not having been raised since the previous backup.
 
 // graceMargin covers the differences between the clocks of the cluster, when the age of a backup is judged.
 const graceMargin = time.Minute
@@ -93,7 +96,8 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 		case c.lineage[i] == coord.LineageIntact:
 			base.Nodes[p.Node.ID], confirmed = mark.At, append(confirmed, p)
 		case c.lineage[i] == coord.LineageCollected:
-			full = fmt.Sprintf(
+			// The other nodes cannot stand in: this may be the only one that knew that a backup needs a placeholder.
+			return nil, fmt.Sprintf(
 				"storage node %s has forgotten keys that were deleted after the previous backup (tombstone_grace)",
 				p.Node.ID)
 		default:

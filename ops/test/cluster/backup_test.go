@@ -320,6 +320,27 @@ var chainEndsWithItsTombstones = scenario{cluster.Config{Latency: time.Milliseco
 
 func TestChainEndsWithItsTombstones(t *testing.T) { chainEndsWithItsTombstones.run(t) }
 
+func TestChainEndsWithAPlaceholderThatOneNodeHasPinned(t *testing.T) {
+	scenario{cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
+		giveVersion(c, "k", "undecided", time.Now().UnixNano(), c.Node("n1"))
+		full := takeBackup(c, nil)
+
+		key := coord.Position{Token: ring.KeyToken(cluster.Tenant, "k"), Keyspace: cluster.Tenant, Key: "k"}
+		placeholder := coord.Head{
+			Timestamp: time.Now().UnixNano(), Writer: coord.Writer{ID: "elsewhere", Incarnation: 1},
+			Tombstone: true, History: new(coord.Head).Repeated(),
+		}
+		for _, n := range c.Nodes() {
+			callDirectly(c, n, coord.CallApply, key, coord.Version{Head: placeholder})
+		}
+		awaitEmpty(c, c.Nodes()...)
+
+		c.Coordinators[0].Shutdown()
+		c.AddCoordinator(func(o *engine.Options) { o.TombstoneGrace = 24 * time.Hour })
+		expect(c, "keys after tombstone_grace was raised", len(takeBackup(c, full).Values()), 0)
+	}}.run(t)
+}
+
 // salvage exports without a quorum. It returns the live values, and the nodes that were missing.
 func salvage(c *cluster.Cluster) (values map[string]string, missing string, err error) {
 	values = map[string]string{}
