@@ -428,6 +428,7 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 	ch.value = nil
 
 	// Paxos may propose the stored value again under a new ballot. If that reset the age, it would extend a lease.
+	// Such a version has a history, which names the same change.
 	reproposed := current.head.Exists() && call.Version.History != nil && call.Version.Change() == current.head.Change()
 	if reproposed {
 		ch.after.changedAt = current.changedAt
@@ -435,6 +436,7 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 
 	if call.Kind == coord.CallDrop {
 		if c.dropRaisesLowWater(current, wall) {
+			// A new write must still get a higher timestamp than the tombstone, which other replicas may hold.
 			ch.lowWater = max(ch.lowWater, current.head.Timestamp)
 		}
 		return
@@ -443,9 +445,10 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 	ch.after.storedVersion = c.node.records.retain(call)
 	ch.value = call.Version.Value
 	ch.applied = true
-	ch.logged = ch.logged || call.Intent.Reported()
+	ch.logged = ch.logged || call.Intent.Reported() // Watches need every change, but no repair of an earlier one.
 
 	// A transaction that unlocks the key no longer waits for it. Its claim would only hold up later transactions.
+	// Unlocks are Paxos proposals. If a plain write replaces the lock instead, the transaction must lock the key again.
 	oldLock, newLock := current.head.Lock, call.Version.Lock
 	unlocks := oldLock != nil && (newLock == nil || newLock.Since != oldLock.Since)
 	if unlocks && call.Intent == coord.IntentPropose {

@@ -113,7 +113,8 @@ func (w *Write) followRecord(record coord.IdempotencyRecord, now Instant, fx *Ef
 		w.fail(w.unsentOutcome(), coord.ErrIdempotencyConflict, fx)
 
 	case w.record.reservedIn(&record):
-		// No earlier attempt has chosen a version. So this is a new write, to which the caller's rejection applies.
+		// No earlier attempt has chosen a version. So this is a new write, which the caller may have rejected, for
+		// example because of a full quota. The rejection has waited until now, since a retry must still succeed.
 		w.record.reserved = true
 		if w.record.rejection != nil {
 			w.fail(w.unsentOutcome(), w.record.rejection, fx)
