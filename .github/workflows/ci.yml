@@ -13,7 +13,12 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  ci:
+  check:
+    name: ${{ matrix.job }}
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [lint, test, processes, modules, planted, race]
     runs-on: ubuntu-latest
     # The tests run clients from Debian 12's packages.
     container:
@@ -33,4 +38,16 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run
+      # Each job compiles with other flags, so each has its own cache. A cache never changes, so the key names the
+      # commit, and a run starts from the newest cache with the same dependencies.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache/go-build
+            ~/.cache/staticcheck
+          key: go-${{ matrix.job }}-${{ hashFiles('**/go.sum') }}-${{ github.sha }}
+          restore-keys: go-${{ matrix.job }}-${{ hashFiles('**/go.sum') }}-
+      # The build cache also holds results of tests, which do not notice a new version of Postgres or of a client.
+      - run: go clean -testcache
+      - run: .ci/run ${{ matrix.job }}
