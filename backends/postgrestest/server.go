@@ -117,27 +117,11 @@ func createWith(tb testing.TB, tls *TLS) *Server {
 	return s
 }
 
-func (s *Server) initialise() error {
-	passwordFile := filepath.Join(s.dir, "password")
-	if err := os.WriteFile(passwordFile, []byte(Password), 0o644); err != nil {
+func (s *Server) initialise() (err error) {
+	if err := s.own(s.dir); err != nil {
 		return err
 	}
-	if s.credential != nil {
-		if err := os.Chown(s.dir, int(s.credential.Uid), int(s.credential.Gid)); err != nil {
-			return err
-		}
-	}
-	initdb := filepath.Join(s.bin, "initdb")
-	help, err := run(s.credential, s.dir, initdb, "--help")
-	if err != nil {
-		return err
-	}
-	args := []string{"-D", s.data(), "-U", admin, "-A", "scram-sha-256", "--pwfile", passwordFile, "-E", "UTF8", "--locale", "C", "--no-sync"}
-	if strings.Contains(help, "--icu-locale") {
-		// Like many production servers, the test server does not sort text by bytes.
-		args = append(args, "--locale-provider", "icu", "--icu-locale", "en")
-	}
-	if _, err := run(s.credential, s.dir, initdb, args...); err != nil {
+	if err := s.createData(); err != nil {
 		return err
 	}
 	if s.tls != nil {
