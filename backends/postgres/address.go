@@ -37,8 +37,8 @@ func parseAddress(address string) (*pgxpool.Config, error) {
 	if err != nil {
 		return nil, errAddress
 	}
-	// The released program lacks the driver's table of default types (see the Makefile), so the server must describe
-	// the parameters. The mode that replaces the address's choice also works without named prepared statements.
+	// In these two modes, the driver guesses the types of parameters instead of asking the server. The mode that
+	// replaces them also works without named prepared statements.
 	mode := &config.ConnConfig.DefaultQueryExecMode
 	if *mode == pgx.QueryExecModeExec || *mode == pgx.QueryExecModeSimpleProtocol {
 		*mode = pgx.QueryExecModeCacheDescribe

@@ -344,7 +344,7 @@ func TestParametersAreDescribedInEveryMode(t *testing.T) {
 				query.Set("default_query_exec_mode", mode)
 				u.RawQuery = query.Encode()
 			})})
-			// No build of the driver has a default type for a map.
+			// The driver has no default type for a map.
 			var got string
 			err := s.db.pool.QueryRow(t.Context(), "SELECT $1::jsonb ->> 'a'", map[string]int{"a": 1}).Scan(&got)
 			if err != nil || got != "1" {
