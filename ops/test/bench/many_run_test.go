@@ -4,6 +4,7 @@ package main
 
 import (
 	"math"
+	"os"
 	"strings"
 	"testing"
 )
@@ -14,9 +15,16 @@ func TestMany(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.dir = t.TempDir()
-	if o.binaries[0].path, err = compile(t.Context(), o.dir); err != nil {
+	o.binaries[0].path = os.Getenv("PAIRDB_TEST_PROGRAM")
+	if o.binaries[0].path == "" {
+		o.binaries[0].path, err = compile(t.Context(), o.dir)
+	} else {
+		_, err = os.Stat(o.binaries[0].path) // "go test" then discards its cached result when the program changes.
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
+
 	figures, err := o.measure(t.Context(), 4)
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-# Cases that take days. With the interval of alerts_test.yml they would be slow.
+# Cases that take hours or days. With the interval of alerts_test.yml they would be slow.
 rule_files:
   - alerts.yml
 evaluation_interval: 1h
@@ -80,4 +80,22 @@ tests:
     promql_expr_test:
       - expr: count(count by (alertname) (ALERTS{alertname="BackupMissing", alertstate="firing"}))
         eval_time: 32h
+        exp_samples: []
+  - name: StorageDiskFullInADay fires
+    interval: 1m
+    input_series:
+      - series: 'storage_disk_free_bytes{instance="s1:9090", job="storage"}'
+        values: '100000-100x600'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskFullInADay", alertstate="firing"}))
+        eval_time: 8h
+        exp_samples: [{value: 1}]
+  - name: StorageDiskFullInADay is quiet
+    interval: 1m
+    input_series:
+      - series: 'storage_disk_free_bytes{instance="s1:9090", job="storage"}'
+        values: '1000000-1x600'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskFullInADay", alertstate="firing"}))
+        eval_time: 8h
         exp_samples: []

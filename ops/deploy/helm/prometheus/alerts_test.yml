@@ -909,24 +909,6 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskFilling", alertstate="firing"}))
         eval_time: 15m
         exp_samples: []
-  - name: StorageDiskFullInADay fires
-    interval: 1m
-    input_series:
-      - series: 'storage_disk_free_bytes{instance="s1:9090", job="storage"}'
-        values: '100000-100x600'
-    promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskFullInADay", alertstate="firing"}))
-        eval_time: 8h
-        exp_samples: [{value: 1}]
-  - name: StorageDiskFullInADay is quiet
-    interval: 1m
-    input_series:
-      - series: 'storage_disk_free_bytes{instance="s1:9090", job="storage"}'
-        values: '1000000-1x600'
-    promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskFullInADay", alertstate="firing"}))
-        eval_time: 8h
-        exp_samples: []
   - name: StorageQueueLong fires
     interval: 1m
     input_series:

@@ -20,8 +20,9 @@ const (
 func TestClientExamples(t *testing.T) {
 	t.Parallel()
 	address, _ := serve(t, newEngine(t), "", nil)
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-v", "-run=^Example", clientPackage)
-	cmd.Env = append(os.Environ(), "PAIRDB_EXAMPLE_ADDRESS="+address)
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-v", "-run=^Example", clientPackage)
+	// The race detector needs cgo, with which the client and its dependencies would be compiled once more.
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "PAIRDB_EXAMPLE_ADDRESS="+address)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)

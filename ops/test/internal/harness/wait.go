@@ -13,10 +13,13 @@ import (
 func Eventually(t *testing.T, within time.Duration, check func() error) {
 	t.Helper()
 	var err error
-	for deadline := time.Now().Add(within); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(within); time.Now().Before(deadline); {
+		began := time.Now()
 		if err = check(); err == nil {
 			return
 		}
+		// A costly check, such as a command, would otherwise take a processor from the servers that it waits for.
+		time.Sleep(min(20*time.Millisecond+2*time.Since(began), 200*time.Millisecond))
 	}
 	t.Fatalf("not within %v: %v", within, err)
 }
