@@ -59,6 +59,8 @@ type Config struct {
 	Latency time.Duration
 	// ClusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
 	ClusterStore bool
+	// BadgerOnDisk gives Badger files, which StoreBytes counts. By default it stays in memory, and opens faster.
+	BadgerOnDisk bool
 	// Stamps keeps tombstones long enough for stamped idempotency keys, which the workloads then use too.
 	Stamps bool
 	// Combined gives c1 the clock of n1, c2 that of n2, and so on, as in processes that have both roles.
@@ -167,6 +169,7 @@ func newCluster(ctx context.Context, config Config, abort func()) *Cluster {
 	c.Rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 0)})
 	c.network.rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 1)})
 	c.network.fixed = config.Latency
+	c.network.workers = startWorkers()
 	return c
 }
 
@@ -180,7 +183,9 @@ func (c *Cluster) open(dir string) {
 	c.Metadata, err = sqlite.Open(c.ctx, sqlite.Options{Path: c.metadataPath})
 	c.Must(err)
 	c.emptyMetadata = c.DumpMetadata()
-	c.idempotency, err = badger.OpenIdempotency(badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency"), TTL: IdempotencyTTL})
+	c.idempotency, err = badger.OpenIdempotency(badger.IdempotencyOptions{
+		Dir: filepath.Join(dir, "idempotency"), InMemory: !c.config.BadgerOnDisk, TTL: IdempotencyTTL,
+	})
 	c.Must(err)
 	for range c.config.Nodes {
 		c.NewNode()
@@ -211,7 +216,7 @@ func (c *Cluster) close() {
 	for _, n := range c.Nodes() {
 		n.Crash()
 	}
-	c.network.inFlight.Wait()
+	c.network.workers.stop()
 	var err error
 	if c.idempotency != nil {
 		err = c.idempotency.Close()

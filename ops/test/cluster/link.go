@@ -78,7 +78,7 @@ func exchange[T any](ctx context.Context, l *link, a access, serve func(context.
 	var synced uint64
 	arrived := make(chan bool, 1)
 	net := &l.route.cluster.network
-	net.inFlight.Go(func() {
+	net.workers.start(func() {
 		arrived <- l.route.carry(ctx, request) && !net.loses() &&
 			p.run(ctx, func(ctx context.Context) {
 				if resumed := p.disk.endOfStall(); resumed != nil && a.everything {
@@ -116,7 +116,7 @@ func (l *link) Do(call *coord.Call) {
 	sent, done := *call, make(finished)
 	sent.Version.Value, sent.Version.Clock = bytes.Clone(call.Version.Value), slices.Clone(call.Version.Clock)
 	sent.Owned, sent.Caller = true, done
-	l.route.cluster.network.inFlight.Go(func() {
+	l.route.cluster.network.workers.start(func() {
 		ctx := context.Background()
 		if !sent.Deadline.IsZero() {
 			var cancel context.CancelFunc

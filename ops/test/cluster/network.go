@@ -84,7 +84,7 @@ type network struct {
 	fixed    time.Duration // latency; 0: random
 	loss     atomic.Int64  // percent
 	delay    atomic.Int64  // nanoseconds
-	inFlight sync.WaitGroup
+	workers  *workers
 	releases sync.Map // releases has, by snapshot id, the Cluster.Now at which the first ReleaseCommits was sent.
 }
 

@@ -24,6 +24,7 @@ type Node struct {
 	host    string // host is the id, except on a spare machine.
 	clock   clock
 	files   *vfs.MemFS
+	logs    openLogs
 	running atomic.Pointer[nodeProcess] // nil while the node is down
 }
 
@@ -65,7 +66,7 @@ func (n *Node) Start() {
 // open returns a process that nobody can reach yet.
 func (n *Node) open() *nodeProcess {
 	n.cluster.Logf("%s starts", n.host)
-	d := &disk{FS: n.files}
+	d := &disk{FS: bufferingFS{n.files, &n.logs}}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now, ScrubPeriod: n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
@@ -84,7 +85,7 @@ func (n *Node) Crash() {
 	n.cluster.Logf("%s crashes", n.host)
 	// A dead process sends no responses, so the clone has all that was acknowledged.
 	p.kill()
-	n.files = n.files.CrashClone(vfs.CrashCloneCfg{})
+	n.files = n.logs.crashClone(n.files)
 	p.disk.resume()
 	p.calls.Wait()
 	if err := p.store.Close(); err != nil {
@@ -145,7 +146,7 @@ func (n *Node) LoseDisk() {
 type Snapshot struct{ files *vfs.MemFS }
 
 // CopyDisk copies what the node has synced. Unlike Snapshot, it does nothing that makes the copy recognisable as older.
-func (n *Node) CopyDisk() Snapshot { return Snapshot{n.files.CrashClone(vfs.CrashCloneCfg{})} }
+func (n *Node) CopyDisk() Snapshot { return Snapshot{n.logs.crashClone(n.files)} }
 
 // Snapshot copies the node's disk. It then restarts the node, which makes the
 // cluster raise the disk's generation, and waits until every coordinator would

@@ -177,11 +177,13 @@ func TestQuietMonth(t *testing.T) {
 		slack["heap objects"] = 30_000 // The bounded caches of a watch need a day and a half to fill.
 		slack["blocks read"] = 150_000 // A node reads no blocks before its first flush, which takes hours.
 	}
-	cluster.Run(t, cluster.Config{Coordinators: 1, Latency: time.Millisecond, ScrubPeriod: 7 * *quietDay, Options: func(o *engine.Options) {
+	config := cluster.Config{Coordinators: 1, Latency: time.Millisecond, ScrubPeriod: 7 * *quietDay, BadgerOnDisk: true}
+	config.Options = func(o *engine.Options) {
 		o.HintLifetime, o.TombstoneGrace = *quietDay, 0 // The default grace period follows the lifetime of hints.
 		// Idle rounds take most of the test's time, and fewer rounds show the same growth.
 		o.ReplayInterval, o.RepairInterval = time.Minute, 5*time.Minute
-	}}, func(c *cluster.Cluster) {
+	}
+	cluster.Run(t, config, func(c *cluster.Cluster) {
 		q := &quietCluster{Cluster: c}
 		q.token = q.updateLease(coord.AcquireLease("a", "", leaseTTL)).Change.Timestamp
 		for _, n := range c.Nodes() {
