@@ -75,6 +75,12 @@ func TestContendedCallsMeetAtOneCoordinator(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withEngines(t, func(t *testing.T, p *pair, engines []*engine) {
+				// Distant nodes mean fewer calls to compute, which overlap all the same.
+				for _, co := range p.Coordinators {
+					for _, n := range p.Nodes() {
+						co.Route(n).SetRoundTrip(20 * time.Millisecond)
+					}
+				}
 				clients := 2
 				if name == "transactions" {
 					clients = 4
