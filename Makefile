@@ -12,14 +12,17 @@ PLANTED = ops/test/support/mutant/go.sh test -vet=off
 
 SIM       = ./coord/internal/sim
 CLUSTER   = ./ops/test/cluster
+# The large packages whose quick tests run in virtual time, with the longest first.
+VIRTUAL   = $(CLUSTER) ./ops/test/protocols/parity ./ops/test/engine/... ./coord/engine \
+	$(addprefix ./ops/test/operations/,mistakes remedies recovery) $(SIM)
 FIND_BUGS = $(CLUSTER) ./ops/test/engine/transactions $(SIM) ./ops/test/operations/recovery
 RACE     ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient \
 	./ops/test/support/virtualtime
 PARALLEL ?= 3
 
-.PHONY: build dev image release clean help test test-docs test-ci planted race lint soak test-soak applications \
-	redis-suite sim cluster month faults fuzz scale hostile upgrade-test vuln bench many overload proto golden \
-	mutants freeze
+.PHONY: build dev image release clean help test test-real test-virtual test-docs test-ci planted race lint \
+	soak test-soak applications redis-suite sim cluster month faults fuzz scale hostile upgrade-test vuln \
+	bench many overload proto golden mutants freeze
 
 ## Building
 
@@ -47,20 +50,28 @@ help: ## this list
 
 ## Before a merge (.ci/run runs all of these)
 
-test: build ## the quick tier: unit, conformance, simulator and cluster tests, and a few process tests
-	$(PROGRAM) $(TEST) -timeout 20m ./...
+test: ## the quick tier: unit, conformance, simulator and cluster tests, and a few process tests
+	@$(MAKE) --no-print-directory -j 2 test-real test-virtual
+
+test-real: build ## the part of the quick tier that waits in real time, and the small packages
+	$(PROGRAM) $(TEST) -timeout 20m $$($(GO) list ./... | grep -vxF "$$($(GO) list $(VIRTUAL))")
+
+# In virtual time, goroutines mostly take turns. A second processor would spend its time on looking for work.
+test-virtual: ## the part that only computes; at a low priority, it uses the time in which other tests wait
+	GOGC=200 nice $(TEST) -timeout 20m -cpu 1 -parallel 1 $(VIRTUAL)
 
 test-docs: build ## the links, tables and examples of the documentation
 	$(PROGRAM) $(TEST) -tags ci ./ops/test/repository/docs
 
 test-ci: build ## the other process tests, outages of stores, and 20 s of faults
-	$(PROGRAM) .ci/tier ci -p 1 -parallel $(PARALLEL)
+	$(PROGRAM) .ci/tier ci -parallel $(PARALLEL)
 
 planted: ## show that the simulator and the cluster tests find planted bugs
 	$(PLANTED) -run TestPlantedBugs -timeout 30m $(FIND_BUGS)
 
+# By default, the race detector makes each test program sleep for a second before it exits.
 race: build ## the quick tests of the packages RACE, with the race detector; needs a C compiler
-	CGO_ENABLED=1 $(PROGRAM) $(TEST) -race -timeout $(or $(RACETIME),30m) $(RACE)
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(PROGRAM) $(TEST) -race -timeout $(or $(RACETIME),30m) $(RACE)
 
 lint: ## formatting, vet and staticcheck, also for the tests of all tiers
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }

@@ -18,7 +18,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [lint, test, processes, modules, planted, race]
+        job: [lint, test, processes, modules, simulations, race]
     runs-on: ubuntu-latest
     # The tests run clients from Debian 12's packages.
     container:

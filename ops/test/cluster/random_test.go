@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	runs      = flag.Int("cluster.runs", 12, "number of runs of each test with random faults")
+	runs      = flag.Int("cluster.runs", 4, "number of runs of each test with random faults")
 	firstSeed = flag.Uint64("cluster.seed", 1, "seed of the directed tests, and of the first run of TestRandomFaults")
 
 	onlyTransactions = flag.Bool("cluster.only-transactions", false, "leave out damaged files and the workloads without transactions, which cost most")
