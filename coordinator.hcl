@@ -109,10 +109,6 @@ metadata "postgres" {
   # password, and overrides DATABASE_PASSWORD and a password in url.
   # password_file = "/etc/pairdb/postgres.password"
 
-  # Has no effect since release 0.3.0, and causes a warning: the address above may
-  # be a pooler in transaction mode.
-  # session_url = "postgres://coordinator@localhost:5433/pairdb_metadata"
-
   # The connection pool: maximum (1 to 100000) and minimum (0 to 100000) number of
   # connections, and the maximum age of a connection (1s to 24h).
   max_connections   = 50
@@ -132,12 +128,12 @@ metadata "postgres" {
 #   path = "/var/lib/pairdb/metadata.db"
 # }
 
-# The store for idempotency keys: "cluster", "redis" or "postgres", which coordinators
+# The store for idempotency keys: "cluster" or "redis", which coordinators
 # can share, or "badger", for a single coordinator. Exactly one block is required,
-# except with -dev. A request takes effect at most once only while this store keeps
-# its records. A failover or restart of Redis may lose the latest ones, and so may a
-# failover of Postgres to an asynchronous standby. The coordinator then logs "lost
-# idempotency records". ops/docs/operations/stores.md lists the arrangements that lose none.
+# except with -dev, which uses "badger". A request takes effect at most once only while
+# this store keeps its records. A failover or restart of Redis may lose the latest ones.
+# The coordinator then logs "lost idempotency records". ops/docs/operations/stores.md
+# lists the arrangements that lose none.
 idempotency "redis" {
   # HOST:PORT, or host and port separately. Environment: REDIS_HOST, REDIS_PORT.
   address = "localhost:6379"
@@ -190,20 +186,6 @@ idempotency "redis" {
 #   ttl = "24h"
 # }
 
-# idempotency "postgres" {
-#   # Default: the database of metadata "postgres", and its connections. The
-#   # setting max_connections counts only with url.
-#   url             = "postgres://coordinator@localhost:5432/pairdb_idempotency"
-#   max_connections = 20
-#   ttl             = "24h"
-#   # The password of url, as in metadata "postgres".
-#   password_file = "/etc/pairdb/postgres.password"
-#   # TLS of url, as in metadata "postgres".
-#   tls {
-#     ca_file = "/etc/pairdb/postgres-ca.pem"
-#   }
-# }
-
 # idempotency "badger" {
 #   # The directory. Default: idempotency in data_dir.
 #   path = "/var/lib/pairdb/idempotency"
@@ -213,7 +195,7 @@ idempotency "redis" {
 # The store that the cluster is leaving, with the attributes of idempotency. The
 # longer ttl of the two blocks applies to both. Needed only around
 # "coordinator idempotency switch". Default: none.
-# previous_idempotency "postgres" {}
+# previous_idempotency "redis" {}
 
 # Storage nodes to register at start, one block each, labelled with the node's ID.
 # Nodes that are already members are not changed. Nodes that were removed from the

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pairdb/coordinator/backends/postgres"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -23,13 +22,6 @@ func (o *Options) Place() string {
 	case o.Redis != nil:
 		address = strings.Join(slices.Sorted(slices.Values(o.Redis.Addresses)), ",")
 		place = strings.TrimSpace(fmt.Sprintf("Redis at %s/%d %s", address, o.Redis.DB, o.Redis.MasterName))
-	case o.PostgresIdempotency != nil:
-		for _, database := range []*postgres.Options{o.Postgres, o.IdempotencyDatabase} {
-			if database != nil {
-				address = database.Place()
-			}
-		}
-		place = "Postgres at " + address
 	}
 	host, _, _ := net.SplitHostPort(strings.Split(address, ",")[0])
 	if o.SQLite == nil && (filepath.IsAbs(address) || host == "localhost" || net.ParseIP(host).IsLoopback()) {

@@ -12,7 +12,8 @@ func (s *Stores) openPrevious(ctx context.Context, o *Options) error {
 		return nil
 	}
 	previous := *o.Previous
-	previous.Wall, previous.InMemory, previous.refused = o.Wall, o.InMemory, o.refused
+	previous.Wall = o.Wall
+	previous.InMemory = o.InMemory
 	watched, err := s.openWatched(ctx, o, &previous, "open the previous idempotency store")
 	if err == nil {
 		s.Previous = watched

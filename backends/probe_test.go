@@ -95,12 +95,7 @@ func TestProbesOfPostgres(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	records, err := store.Idempotency(postgres.IdempotencyOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer records.Close()
-	writes := []func(context.Context) error{writeCheckpoint(store, "c1"), writeRecords(records, "c1")}
+	write := writeCheckpoint(store, "c1")
 	// query fails unless a condition holds.
 	query := func(condition string) func(context.Context) error {
 		return func(context.Context) error {
@@ -115,22 +110,18 @@ func TestProbesOfPostgres(t *testing.T) {
 	for setting, value := range map[string]string{"default_transaction_read_only": "on", "synchronous_standby_names": "gone"} {
 		server.Administer(t, url, "ALTER SYSTEM SET "+setting+" = '"+value+"'")
 		server.Administer(t, url, "SELECT pg_reload_conf()")
-		for _, write := range writes {
-			expectWrite(t, setting, write, false)
-			for range 2 {
-				ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-				if write(ctx) == nil {
-					t.Errorf("%s: a later write succeeds", setting)
-				}
-				cancel()
+		expectWrite(t, setting, write, false)
+		for range 2 {
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			if write(ctx) == nil {
+				t.Errorf("%s: a later write succeeds", setting)
 			}
+			cancel()
 		}
 		expectWrite(t, "abandoned commits", query("NOT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')"), true)
 		server.Administer(t, url, "ALTER SYSTEM RESET "+setting)
 		server.Administer(t, url, "SELECT pg_reload_conf()")
-		for _, write := range writes {
-			expectWrite(t, "after "+setting, write, true)
-		}
+		expectWrite(t, "after "+setting, write, true)
 	}
-	expectWrite(t, "rows of probes", query("NOT EXISTS (SELECT FROM checkpoints) AND NOT EXISTS (SELECT FROM idempotency_records)"), true)
+	expectWrite(t, "rows of probes", query("NOT EXISTS (SELECT FROM checkpoints)"), true)
 }

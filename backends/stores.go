@@ -26,12 +26,9 @@ type Options struct {
 	SQLite   *sqlite.Options
 	Postgres *postgres.Options
 
-	// Badger, Redis or PostgresIdempotency keeps the idempotency records. Without any, the storage nodes do.
-	Badger              *badger.IdempotencyOptions
-	Redis               *redis.Options
-	PostgresIdempotency *postgres.IdempotencyOptions
-	// IdempotencyDatabase is the database for PostgresIdempotency; nil means the metadata database.
-	IdempotencyDatabase *postgres.Options
+	// Badger or Redis keeps the idempotency records. Without either, the storage nodes do.
+	Badger *badger.IdempotencyOptions
+	Redis  *redis.Options
 	// Previous chooses the idempotency store that the cluster is leaving, with the same metadata store, or is nil.
 	Previous *Options
 	// IdempotencyTTL is the TTL of the idempotency store. Lost receives a message when the store has lost records.
@@ -54,8 +51,6 @@ type Options struct {
 	Waiting func(doing string, err error)
 	// Failed, unless nil, is called concurrently with the error of each periodic test write that fails.
 	Failed func(doing string, err error)
-
-	refused func(error) // refused is the postgres.Options.Refused of all stores.
 }
 
 // Metadata is a store of metadata and dirty ranges.
@@ -78,7 +73,7 @@ type Stores struct {
 	Identity coord.Identity
 	// Previous is the watched store of Options.Previous, or nil.
 	Previous coord.Idempotency
-	// Refusal is why a Postgres has refused its first connection, or nil. Such a store behaves as in an outage.
+	// Refusal is why Postgres has refused its first connection, or nil. Such a store behaves as in an outage.
 	Refusal error
 
 	metadataWrites, idempotencyWrites writeProbe
@@ -107,7 +102,6 @@ const (
 // Open opens the stores and takes the node id. Postgres and Redis connect in the background if they are unavailable.
 // Open waits for SQLite and Badger until ctx ends, and fails at once if waiting would not help. Close must be called even after a failure.
 func (s *Stores) Open(ctx context.Context, o Options) (err error) {
-	o.refused = func(err error) { s.Refusal = cmp.Or(s.Refusal, err) }
 	waiting := o.Waiting
 	o.Waiting = func(doing string, err error) {
 		s.mu.Lock()
@@ -123,7 +117,7 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	}
 	o.Opening("metadata", s.pingMetadata)
 	s.Metadata, err = Retry(ctx, o.Waiting, "open the metadata store", func() (Metadata, error) {
-		return o.openMetadata(ctx)
+		return o.openMetadata(ctx, func(err error) { s.Refusal = err })
 	})
 	if err != nil {
 		return fmt.Errorf("open the metadata store: %w", err)
@@ -214,12 +208,6 @@ func (s *Stores) name(o *Options) string {
 	return "host/" + host
 }
 
-// impatient returns a copy of the options with which a store connects in the background if Postgres is unavailable.
-func (o *Options) impatient(database postgres.Options) postgres.Options {
-	database.OpenWait, database.Refused = briefWait, o.refused
-	return database
-}
-
 // startProbes starts periodic test writes to the stores, except for stores in memory, which refuse nothing, and Badger.
 // Badger's Ping checks the free space instead, because a write would make every copy of an idle directory outdated.
 func (s *Stores) startProbes(o *Options) {
@@ -234,15 +222,6 @@ func (s *Stores) startProbes(o *Options) {
 		s.idempotencyWrites.store, s.idempotencyWrites.failed = "idempotency", o.Failed
 		s.probes.Go(func() { s.idempotencyWrites.run(ctx, writeRecords(s.Idempotency, id)) })
 	}
-}
-
-// Migrate applies the idempotency store's schema changes for a cluster version (the cluster's agreed format level).
-// The metadata store needs no such call, because the transaction that raises the version also migrates its tables.
-func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) error {
-	if store, ok := s.Idempotency.(*postgres.Idempotency); ok {
-		return store.Migrate(ctx, version)
-	}
-	return nil
 }
 
 // Transient reports whether a start may succeed later: a store is unavailable, or other processes have yet to respond.
@@ -275,14 +254,17 @@ func Retry[T any](
 // ErrNoStore means that the options do not choose a store.
 var ErrNoStore = errors.New("no store is configured")
 
-func (o *Options) openMetadata(ctx context.Context) (Metadata, error) {
+func (o *Options) openMetadata(ctx context.Context, refused func(error)) (Metadata, error) {
 	switch {
 	case o.SQLite != nil && o.InMemory:
 		return sqlite.OpenMemory(ctx)
 	case o.SQLite != nil:
 		return sqlite.Open(ctx, *o.SQLite)
 	case o.Postgres != nil:
-		return postgres.Open(ctx, o.impatient(*o.Postgres))
+		database := *o.Postgres
+		database.OpenWait = briefWait // The store connects in the background if Postgres is unavailable.
+		database.Refused = refused
+		return postgres.Open(ctx, database)
 	}
 	return nil, ErrNoStore
 }
@@ -298,15 +280,8 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 		return badger.OpenIdempotency(options)
 	case o.Redis != nil:
 		return redis.Open(*o.Redis)
-	case o.PostgresIdempotency == nil:
-		return nil, ErrNoStore
-	case o.IdempotencyDatabase != nil:
-		return postgres.OpenIdempotency(ctx, o.impatient(*o.IdempotencyDatabase), *o.PostgresIdempotency)
 	}
-	if shared, ok := metadata.(*postgres.Store); ok {
-		return shared.Idempotency(*o.PostgresIdempotency)
-	}
-	return nil, fmt.Errorf("%w: idempotency records in Postgres need a database", ErrNoStore)
+	return nil, ErrNoStore
 }
 
 var errNotOpen = errors.New("not open yet")

@@ -31,7 +31,6 @@ const (
 	codeReadOnly          = "25006"
 	codeNoPrivilege       = "42501"
 	codeNoTable           = "42P01"
-	codeLockTimeout       = "55P03"
 )
 
 // code returns the SQLSTATE of err, or "" if err does not come from the server.

@@ -23,7 +23,7 @@ func awaitPings(t *testing.T, stores ...coord.Connection) {
 	defer cancel()
 	for _, s := range stores {
 		for err := s.Ping(ctx); err != nil; err = s.Ping(ctx) {
-			if !errors.Is(err, coord.ErrMetadataUnavailable) && !errors.Is(err, coord.ErrIdempotencyUnavailable) || !backoff.Sleep(ctx, 20*time.Millisecond) {
+			if !errors.Is(err, coord.ErrMetadataUnavailable) || !backoff.Sleep(ctx, 20*time.Millisecond) {
 				t.Fatal(err)
 			}
 		}
@@ -33,7 +33,7 @@ func awaitPings(t *testing.T, stores ...coord.Connection) {
 func TestOpensBeforeTheServer(t *testing.T) {
 	t.Parallel()
 	server := postgrestest.Start(t)
-	address, other := server.Database(t), server.Database(t)
+	address := server.Database(t)
 	u := must(url.Parse(address))(t)
 	u.User = url.UserPassword(postgrestest.User, "wrong")
 	wrong := Options{URL: u.String(), OpenWait: time.Minute}
@@ -43,17 +43,12 @@ func TestOpensBeforeTheServer(t *testing.T) {
 
 	server.Stop(t)
 	s, refused := opened(t, Options{URL: address, OpenWait: time.Minute}), opened(t, wrong)
-	records := must(OpenIdempotency(t.Context(), Options{URL: other, OpenWait: time.Minute}, IdempotencyOptions{}))(t)
-	t.Cleanup(func() { closed(t, records) })
 	if _, err := s.AcquireIdentity(t.Context(), "c1"); !errors.Is(err, coord.ErrMetadataUnavailable) || !strings.Contains(err.Error(), "refused") {
-		t.Errorf("without a server: %v", err)
-	}
-	if err := records.Ping(t.Context()); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Errorf("without a server: %v", err)
 	}
 
 	server.Start(t)
-	awaitPings(t, s, records)
+	awaitPings(t, s)
 	held := must(s.AcquireIdentity(t.Context(), "c1"))(t)
 	must(s.CreateTenant(t.Context(), "t", 1, 0))(t)
 	for end := time.Now().Add(time.Minute); !strings.Contains(refused.Ping(t.Context()).Error(), "password authentication failed"); {
@@ -62,13 +57,11 @@ func TestOpensBeforeTheServer(t *testing.T) {
 		}
 	}
 
-	// Both databases are replaced by empty ones.
+	// The database is replaced by an empty one.
 	server.Empty(t, address)
-	server.Empty(t, other)
-	awaitPings(t, s, records)
+	awaitPings(t, s)
 	eventually(t, "the node id of the former database is lost", func() bool { return isLost(held) })
 	must(s.CreateTenant(t.Context(), "t", 1, 0))(t)
-	must(records.Reserve(t.Context(), coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}, coord.Fingerprint{}, coord.AttemptID{1}, time.Second))(t)
 }
 
 func TestOpensWithoutAUsableServer(t *testing.T) {

@@ -1,5 +1,4 @@
-// Package postgres keeps what coordinators share in a Postgres database: metadata
-// (Store), and idempotency records (Idempotency).
+// Package postgres keeps the metadata that coordinators share in a Postgres database.
 //
 // No state outlasts a transaction on the server, so the URL may lead through a connection pooler in session or
 // transaction mode. Each coordinator uses up to Options.MaxConnections + 1 of the server's max_connections.
@@ -102,7 +101,7 @@ const nowNanoseconds = "floor(extract(epoch FROM clock_timestamp()) * 1000000)::
 // succeed. Wrong credentials, an unsuitable server and tables of a newer release are permanent errors,
 // unless Options.Refused is set.
 func Open(ctx context.Context, opts Options) (*Store, error) {
-	db, err := openDatabase(ctx, &opts, "open metadata in Postgres", coord.ErrMetadataUnavailable)
+	db, err := openDatabase(ctx, &opts)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +127,6 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 func (s *Store) PoolStats() coord.PoolStats { return s.db.stats() }
 
 // Close rejects new calls, and waits up to 2 s for the calls in flight. Leases of node ids are no longer renewed.
-// An Idempotency that shares the pool must be closed first.
 func (s *Store) Close() error {
 	s.db.close()
 	return nil

@@ -212,12 +212,6 @@ func TestErrorsHoldNoPassword(t *testing.T) {
 		} else {
 			wantNoSecret(t, err)
 		}
-		if c, err := OpenIdempotency(ctx, Options{URL: address}, IdempotencyOptions{}); err == nil {
-			closed(t, c)
-			t.Errorf("records at an address were opened: %s", address)
-		} else {
-			wantNoSecret(t, err)
-		}
 		cancel()
 	}
 }
@@ -228,9 +222,6 @@ func TestServerDownAtStart(t *testing.T) {
 	server.Stop(t)
 	if _, err := Open(t.Context(), Options{URL: address}); !errors.Is(err, coord.ErrMetadataUnavailable) {
 		t.Errorf("open while the server is down: got %v, want ErrMetadataUnavailable", err)
-	}
-	if _, err := OpenIdempotency(t.Context(), Options{URL: address}, IdempotencyOptions{}); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
-		t.Errorf("open records while the server is down: got %v, want ErrIdempotencyUnavailable", err)
 	}
 	server.Start(t)
 	must(opened(t, Options{URL: address}).CreateTenant(t.Context(), "shop", 3, 0))(t)

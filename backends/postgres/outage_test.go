@@ -23,12 +23,8 @@ func TestServerRestarts(t *testing.T) {
 	server := postgrestest.Start(t)
 	address := server.Database(t)
 	s := opened(t, Options{URL: address})
-	records := must(s.Idempotency(IdempotencyOptions{}))(t)
-	t.Cleanup(func() { closed(t, records) })
 	ctx := t.Context()
 	must(s.CreateTenant(ctx, "shop", 3, 0))(t)
-	must(records.Reserve(ctx, someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
-	assigned := must(records.AssignVersion(ctx, someKey, coord.Fingerprint{}, someTry, head(7), nil))(t)
 	held := must(s.AcquireIdentity(ctx, "c1"))(t)
 	version := uint64(0)
 	for what, end := range map[string]func(testing.TB){"killed": server.Kill, "stopped": server.Stop} {
@@ -52,9 +48,6 @@ func TestServerRestarts(t *testing.T) {
 				wantNoSecret(t, err)
 			}
 		}
-		if _, err := records.Reserve(hasty, someKey, coord.Fingerprint{}, someTry, time.Minute); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
-			t.Errorf("Reserve while the server is %s: got %v, want ErrIdempotencyUnavailable", what, err)
-		}
 		cancel()
 		if isLost(held) {
 			t.Errorf("the server is %s, so nobody else can have the id, but it is lost", what)
@@ -62,9 +55,6 @@ func TestServerRestarts(t *testing.T) {
 		server.Start(t)
 		awaitPings(t, s)
 		must(s.Tenant(ctx, "shop"))(t)
-		if record := must(records.Reserve(ctx, someKey, coord.Fingerprint{}, coord.AttemptID{9}, time.Minute))(t); record.State != assigned.State || record.Attempt != assigned.Attempt {
-			t.Errorf("after the server was %s the record is %+v, want %+v", what, record, assigned)
-		}
 		other := opened(t, Options{URL: address})
 		must(other.CreateTenant(ctx, what, 3, 0))(t)
 		version++
@@ -162,8 +152,6 @@ func TestCallsWaitForTheServer(t *testing.T) {
 	server := postgrestest.Shared(t)
 	w := newWire(t, server.Address())
 	s := opened(t, Options{URL: changed(t, server.Database(t), func(u *url.URL) { u.Host = w.listener.Addr().String() })})
-	records := must(s.Idempotency(IdempotencyOptions{}))(t)
-	t.Cleanup(func() { closed(t, records) })
 	for what, call := range map[string]func() error{
 		"an update": func() error {
 			_, err := s.CreateTenant(t.Context(), "shop", 3, 0)
@@ -171,10 +159,6 @@ func TestCallsWaitForTheServer(t *testing.T) {
 		},
 		"a read": func() error {
 			_, err := s.Topology(t.Context())
-			return err
-		},
-		"a reservation": func() error {
-			_, err := records.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Hour)
 			return err
 		},
 	} {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore/schematest"
 	"github.com/pairdb/coordinator/backends/postgrestest"
-	"github.com/pairdb/coordinator/coord"
 )
 
 func TestStatementsReadFewRows(t *testing.T) { testPlans(t, 10_000) }
@@ -16,8 +15,6 @@ func TestStatementsReadFewRows(t *testing.T) { testPlans(t, 10_000) }
 // testPlans gives the store a single connection, because only a connection knows the counts that it has not yet reported.
 func testPlans(t *testing.T, rows int) {
 	s := opened(t, Options{URL: postgrestest.Shared(t).Database(t), MaxConnections: 1, StatementTimeout: time.Hour, ConnMaxLifetime: 24 * time.Hour})
-	records := must(s.Idempotency(IdempotencyOptions{}))(t)
-	defer closed(t, records)
 	rowsRead := func() (n int64) {
 		if err := s.db.pool.QueryRow(t.Context(), `SELECT sum(pg_stat_get_tuples_returned(oid) + pg_stat_get_xact_tuples_returned(oid))::bigint
 			FROM pg_class WHERE relnamespace = current_schema()::regnamespace`).Scan(&n); err != nil {
@@ -29,7 +26,7 @@ func testPlans(t *testing.T, rows int) {
 		DB: s.db, Tables: "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema()", Blob: "''::bytea", Cost: rowsRead, Limit: 100,
 		Rows: map[string]string{
 			"leases":              "id, 'c1', now()",
-			"idempotency_records": "id::bytea, 1, 0, BLOB, BLOB, NULL, NULL, now() + interval '1 day' + i * interval '1 ms'",
+			"idempotency_records": "", // No statement uses this table.
 		},
 	}
 	must(s.db.pool.Exec(t.Context(), "ALTER TABLE tenants DISABLE TRIGGER announce"))(t)
@@ -39,17 +36,6 @@ func testPlans(t *testing.T, rows int) {
 		t.Run(mode, func(t *testing.T) {
 			must(s.db.pool.Exec(t.Context(), "SET plan_cache_mode = "+mode))(t)
 			schematest.RunPlans(t, d, rows, s, s)
-			reserve := schematest.Call{"Reserve", someKey, coord.Fingerprint{}, someTry, time.Hour}
-			schematest.Check[coord.Idempotency](t, d, records, reserve, reserve,
-				schematest.Call{"AssignVersion", someKey, coord.Fingerprint{}, someTry, head(1), []byte(nil)},
-				schematest.Call{"Complete", someKey, head(1), coord.Quorum},
-				schematest.Call{"Release", someKey, someTry},
-				schematest.Call{"Retract", someKey, someTry, head(1)},
-			)
-			d.Measure(t, "cleanup", func() error {
-				_, err := records.cleanUpBatch(t.Context())
-				return err
-			})
 		})
 	}
 }

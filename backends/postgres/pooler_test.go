@@ -22,8 +22,6 @@ func TestSecondStartThroughLenientPooler(t *testing.T) {
 	address := server.Database(t)
 	pooled := server.Pooler(t, address, ignored, "default_pool_size = 1")
 	for range 2 {
-		records := openedIdempotency(t, Options{URL: pooled}, IdempotencyOptions{})
-		must(records.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Minute))(t)
 		must(opened(t, Options{URL: pooled}).Topology(t.Context()))(t)
 	}
 }
@@ -41,26 +39,16 @@ func TestPoolerForQueries(t *testing.T) {
 	if held.Writer.ID != "coordinator-1" {
 		t.Errorf("acquired %+v", held.Writer)
 	}
-	records := openedIdempotency(t, Options{URL: pooled}, IdempotencyOptions{})
 	var group sync.WaitGroup
 	for i, s := range stores {
 		group.Go(func() {
 			for n := range 20 {
-				attempt := coord.AttemptID{byte(i), byte(n)}
-				key := coord.IdempotentRequest{Tenant: string(rune('a' + i)), IdempotencyKey: string(rune('a' + n))}
-				record, err := records.Reserve(t.Context(), key, coord.Fingerprint{}, attempt, time.Minute)
-				if err == nil && record.Attempt == attempt {
-					record, err = records.AssignVersion(t.Context(), key, coord.Fingerprint{}, attempt, head(int64(n+1)), nil)
-				}
-				if err != nil || record.State != coord.RecordAssigned {
-					t.Errorf("record %+v, %v", record, err)
-					return
-				}
 				if err := s.MarkDirty(t.Context(), string(rune('a'+i)), []uint16{uint16(n)}); err != nil {
 					t.Error(err)
 					return
 				}
-				for err = coord.ErrMigrationConflict; errors.Is(err, coord.ErrMigrationConflict); {
+				err := coord.ErrMigrationConflict
+				for errors.Is(err, coord.ErrMigrationConflict) {
 					var topology coord.Topology
 					if topology, err = s.Topology(t.Context()); err == nil {
 						topology.Version++
@@ -95,5 +83,4 @@ func TestSchemaMigrationsThroughPooler(t *testing.T) {
 		address := server.Database(t)
 		return builds(t, Options{URL: server.Pooler(t, address)})
 	})
-	testIdempotencyMigrations(t, server.Pooler(t, server.Database(t)))
 }

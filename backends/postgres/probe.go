@@ -7,13 +7,8 @@ import (
 )
 
 // TryConnection opens and closes a connection beside the pool, whose connections outlive their credentials.
-func (s *Store) TryConnection(ctx context.Context) error { return s.db.tryConnection(ctx) }
-
-// TryConnection is like Store.TryConnection.
-func (c *Idempotency) TryConnection(ctx context.Context) error { return c.db.tryConnection(ctx) }
-
-func (d *database) tryConnection(ctx context.Context) error {
-	config := d.pool.Config()
+func (s *Store) TryConnection(ctx context.Context) error {
+	config := s.db.pool.Config()
 	if err := config.BeforeConnect(ctx, config.ConnConfig); err != nil {
 		return err
 	}

@@ -35,19 +35,14 @@ func TestEveryRefusalIsAnOutage(t *testing.T) {
 			server.Administer(t, c.in, names.Replace(c.refuse))
 			server.Administer(t, elsewhere, names.Replace(disconnect))
 			starting := opened(t, options)
-			records := must(OpenIdempotency(t.Context(), options, IdempotencyOptions{}))(t)
-			defer closed(t, records)
-			for store, outage := range map[coord.Connection]error{
-				running: coord.ErrMetadataUnavailable, starting: coord.ErrMetadataUnavailable,
-				records: coord.ErrIdempotencyUnavailable,
-			} {
+			for _, store := range []*Store{running, starting} {
 				eventually(t, "an outage with its reason", func() bool {
 					err := store.Ping(t.Context())
-					return errors.Is(err, outage) && strings.Contains(err.Error(), c.reason)
+					return errors.Is(err, coord.ErrMetadataUnavailable) && strings.Contains(err.Error(), c.reason)
 				})
 			}
 			server.Administer(t, c.in, names.Replace(c.undo))
-			awaitPings(t, running, starting, records)
+			awaitPings(t, running, starting)
 		})
 	}
 }

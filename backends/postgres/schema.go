@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
-	"github.com/pairdb/coordinator/coord"
 )
 
 //go:embed migrations/1_tables.sql
@@ -89,16 +88,6 @@ func limitTransaction(tx sqlstore.Tx, s settings) error {
 func (s settings) openSchema(ctx context.Context, conn *pgx.Conn) error {
 	schema := s.schema()
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return schema.Open(runner(ctx, tx)) })
-}
-
-// Migrate applies the schema migrations that a cluster version allows. A database that has only
-// idempotency records needs this call, because such a database has no topology with the cluster version.
-func (c *Idempotency) Migrate(ctx context.Context, version coord.ClusterVersion) error {
-	schema := c.db.settings.schema()
-	if err := c.db.Update(ctx, func(tx sqlstore.Tx) error { return schema.Migrate(tx, version) }); err != nil {
-		return fmt.Errorf("migrate the idempotency store in Postgres: %w", err)
-	}
-	return nil
 }
 
 // lockKey returns the number of a lock that lasts for one transaction. All schemas of a database share the numbers,

@@ -40,22 +40,3 @@ func TestInterruptedMigration(t *testing.T) {
 	opts.later[0].Script = create
 	must(opened(t, opts).db.pool.Exec(t.Context(), "SELECT name FROM owners"))(t)
 }
-
-func TestIdempotencyMigrations(t *testing.T) {
-	testIdempotencyMigrations(t, postgrestest.Shared(t).Database(t))
-}
-
-func testIdempotencyMigrations(t *testing.T, address string) {
-	const next = coord.NewestClusterVersion + 1
-	later := []sqlstore.Migration{{ClusterVersion: next, Script: "ALTER TABLE idempotency_records RENAME COLUMN assigned TO head"}}
-	newer := openedIdempotency(t, Options{URL: address, later: later}, IdempotencyOptions{})
-	openedIdempotency(t, Options{URL: address}, IdempotencyOptions{})
-	if err := newer.Migrate(t.Context(), next); err != nil {
-		t.Fatal(err)
-	}
-	must(newer.db.pool.Exec(t.Context(), "SELECT head FROM idempotency_records"))(t)
-	_, err := OpenIdempotency(t.Context(), Options{URL: address}, IdempotencyOptions{})
-	if !errors.Is(err, sqlstore.ErrUnsupportedSchema) || errors.Is(err, coord.ErrIdempotencyUnavailable) {
-		t.Errorf("an older build got %v, want ErrUnsupportedSchema alone", err)
-	}
-}

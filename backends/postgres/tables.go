@@ -20,8 +20,9 @@ const (
 )
 
 // openDatabase makes a pool, and tries once to prepare the tables. A wrong configuration is a permanent error.
-// A temporary error wraps unavailable, or is ignored under Options.OpenWait.
-func openDatabase(ctx context.Context, o *Options, doing string, unavailable error) (*database, error) {
+// A temporary error wraps coord.ErrMetadataUnavailable, or is ignored under Options.OpenWait.
+func openDatabase(ctx context.Context, o *Options) (*database, error) {
+	const doing = "open metadata in Postgres"
 	d, err := openPool(o)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", doing, err)
@@ -34,7 +35,7 @@ func openDatabase(ctx context.Context, o *Options, doing string, unavailable err
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	case err != nil && (o.OpenWait == 0 || ctx.Err() != nil):
 		d.close()
-		return nil, sqlstore.Unavailable(ctx, unavailable, doing, err)
+		return nil, sqlstore.Unavailable(ctx, doing, err)
 	}
 	d.background.Go(d.watchTables)
 	return d, nil

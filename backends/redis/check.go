@@ -82,7 +82,7 @@ func (s *Store) risks(info map[string]string, fsync string) []string {
 	case replicas < wait:
 		add("has %d replicas, and writes wait for %d: idempotent requests are rejected", replicas, wait)
 	case replicas > 0 && s.opts.cluster():
-		add("has %d replicas, and a cluster cannot wait for them: a failover may lose idempotency records; Postgres with synchronous standbys loses none", replicas)
+		add("has %d replicas, and a cluster cannot wait for them: a failover may lose idempotency records; the cluster store loses none", replicas)
 	case replicas > wait:
 		add("has %d replicas, and writes wait for %d: a failover may lose idempotency records, even with min-replicas-to-write; set wait_replicas = %[1]d",
 			replicas, wait)

@@ -32,5 +32,5 @@
 // not available with Cluster, where each node has separate replicas.
 //
 // Check reports which losses a server's settings permit, and package rollback notices a loss. If no record may be
-// lost even when a server fails, keep the records in Postgres.
+// lost even when a server fails, keep the records on the storage nodes.
 package redis

@@ -147,9 +147,6 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })
 	c.background.Go(func() { upgrade.Found(running, state, c.Idempotency.NameFirst) })
-	if o.Migrate != nil {
-		c.background.Go(func() { upgrade.Follow(running, state, o.Migrate) })
-	}
 	return c, nil
 }
 

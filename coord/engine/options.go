@@ -2,7 +2,6 @@ package engine
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -34,9 +33,6 @@ type Options struct {
 	IdempotencyPlaces
 	// Hints records where replicas have missed writes. Without Hints, only reads and anti-entropy repair replicas.
 	Hints coord.BacklogStore
-	// Migrate upgrades the stores that do not hold the topology, and may be nil. Migrate runs in the background,
-	// at the start and after each rise of the cluster version.
-	Migrate func(context.Context, coord.ClusterVersion) error
 	// Connect opens a storage node without waiting for a response. The Coordinator closes the replica.
 	Connect func(coord.StorageNode) (coord.Replica, error)
 	Discovery

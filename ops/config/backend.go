@@ -86,10 +86,19 @@ func (a postgresAddress) plain() (secret.Value, error) {
 	return secret.New(u.String()), nil
 }
 
+// leavePostgres is the advice for a configuration that has its idempotency records in Postgres.
+const leavePostgres = `Postgres no longer keeps idempotency records; use idempotency "cluster" or "redis".` +
+	` An existing cluster must first switch stores with release 0.3.0 (coordinator idempotency switch),` +
+	` and wait out the old ttl. Then remove this block.`
+
 // backend decodes a block whose label selects one of the known stores.
 func (b *block) backend(kind string, known []string, decode func(*block)) {
 	found := b.blocks(kind, "backend")
 	for _, store := range found {
+		if kind != "metadata" && store.label == "postgres" {
+			b.report(store.labelAt, "Removed idempotency backend", leavePostgres)
+			continue
+		}
 		if !slices.Contains(known, store.label) {
 			b.report(store.labelAt, "Unknown "+kind+" backend",
 				fmt.Sprintf("%q is unknown; use %s.", store.label, alternatives(known)))
@@ -123,8 +132,8 @@ func (b *block) metadata(c *Config) (address postgresAddress) {
 			}
 			address = b.postgresAddress()
 			b.passwordFile(&p.Pool.PasswordFile, address.password)
-			if b.attr("session_url") != nil {
-				c.Warnings = append(c.Warnings, "session_url has no effect: url alone works behind any pooler")
+			if attr := b.attr("session_url"); attr != nil {
+				b.report(attr.Range, "Removed session url", "Delete session_url: url alone works behind any pooler.")
 			}
 			b.integer(&p.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
 			b.integer(&p.Pool.MinConnections, "min_connections", 0, maxPoolSize)
@@ -194,7 +203,7 @@ func (i *Idempotency) decode(b *block, ttl *time.Duration) {
 
 // idempotencyStore decodes a block that describes an idempotency store, and then passes the block to rest.
 func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block)) {
-	b.backend(kind, []string{coord.ClusterStore, "redis", "badger", "postgres"}, func(b *block) {
+	b.backend(kind, []string{coord.ClusterStore, "redis", "badger"}, func(b *block) {
 		switch b.label {
 		case coord.ClusterStore:
 			*dst = Idempotency{Cluster: true}
@@ -222,19 +231,6 @@ func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block
 		case "badger":
 			*dst = Idempotency{Badger: &badger.IdempotencyOptions{}}
 			b.text(&dst.Badger.Dir, "path", checkPath)
-		case "postgres":
-			*dst = Idempotency{Postgres: &Postgres{Pool: postgres.Options{MaxConnections: 20}}}
-			b.postgresURL(&dst.Postgres.URL, "url")
-			b.passwordFile(&dst.Postgres.Pool.PasswordFile, secret.Value{})
-			if file := b.attr("password_file"); file != nil && b.attr("url") == nil {
-				b.report(file.Range, "Password file without url",
-					kind+".password_file needs "+kind+".url; the metadata database uses metadata.password_file.")
-			}
-			b.integer(&dst.Postgres.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
-			if t := b.postgresTLS(&dst.Postgres.URL); t != nil && b.attr("url") == nil {
-				b.report(b.opened[kind+".tls"][0].at, "TLS without url",
-					kind+".tls needs "+kind+".url; the metadata database is configured by metadata.tls.")
-			}
 		}
 		rest(b)
 	})

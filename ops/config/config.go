@@ -79,7 +79,6 @@ type Idempotency struct {
 	Redis    *redis.Options
 	RedisTLS *certs.Files               // Connections to Redis are plain text if RedisTLS is nil.
 	Badger   *badger.IdempotencyOptions // An empty directory selects the folder "idempotency" in the data directory.
-	Postgres *Postgres                  // An empty URL means the database of the metadata store.
 	// Previous is the block previous_idempotency, the store that the cluster is leaving, or nil.
 	Previous *Idempotency
 }

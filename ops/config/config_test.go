@@ -259,7 +259,7 @@ func TestCommentedExamplesDecode(t *testing.T) {
 	}
 	example := regexp.MustCompile(`^(\s*)# ?(\s*(?:[a-z_]+ += .*|[a-z_]+( "[^"]*")? \{|\}))$`)
 	// Alternative stores and alternative ways to give an address remain comments.
-	alternative := regexp.MustCompile(`^\s*# (metadata "sqlite"|idempotency "(badger|postgres|cluster)"|url|host|port|addresses)`)
+	alternative := regexp.MustCompile(`^\s*# (metadata "sqlite"|idempotency "(badger|cluster)"|url|host|port|addresses)`)
 	skipping := false
 	var out []string
 	for line := range strings.Lines(string(text)) {
@@ -288,7 +288,7 @@ func TestEverySettingIsDocumented(t *testing.T) {
 	// The settings of a store depend on its label.
 	for _, stores := range []string{
 		`metadata "sqlite" {}` + "\n" + `idempotency "badger" {}`,
-		`metadata "postgres" {}` + "\n" + `idempotency "postgres" {}`,
+		`metadata "postgres" {}` + "\n" + `idempotency "cluster" {}`,
 		`metadata "postgres" {}` + "\n" + `idempotency "redis" {}`,
 	} {
 		file, diags := hclsyntax.ParseConfig([]byte(stores), "test.hcl", hcl.InitialPos)
@@ -297,7 +297,8 @@ func TestEverySettingIsDocumented(t *testing.T) {
 		}
 		for _, b := range declared(file.Body.(*hclsyntax.Body)) {
 			for _, s := range b.schema.Attributes {
-				if !documented(s.Name + ` += `) {
+				// The decoder knows session_url only to say that it was removed.
+				if s.Name != "session_url" && !documented(s.Name+` += `) {
 					t.Errorf("coordinator.hcl does not mention %s", b.qualify(s.Name))
 				}
 			}
@@ -357,40 +358,36 @@ func TestLongerTTLAppliesWhileTheStoreIsChanged(t *testing.T) {
 func TestPostgresTLS(t *testing.T) {
 	c := mustParse(t, Source{Env: environment("DATABASE_PASSWORD", "s3cret")}, `
 metadata "postgres" {
-  host        = "db"
-  session_url = "postgres://coordinator@db:5433/pairdb_metadata"
+  host = "db"
   tls {
     ca_file   = "/ca.pem"
     cert_file = "/c.pem"
     key_file  = "/k.pem"
   }
 }
-idempotency "postgres" {
-  url = "postgres://claims@db/idempotency"
-  tls {}
-}
+idempotency "cluster" {}
 `)
-	if len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0], "session_url has no effect") {
-		t.Errorf("warnings = %q", c.Warnings)
-	}
 	const parameters = "?sslcert=%2Fc.pem&sslkey=%2Fk.pem&sslmode=verify-full&sslrootcert=%2Fca.pem"
-	for got, want := range map[string]string{
-		c.Metadata.Postgres.URL.Reveal():    "postgres://coordinator:s3cret@db:5432/pairdb_metadata" + parameters,
-		c.Idempotency.Postgres.URL.Reveal(): "postgres://claims@db/idempotency?sslmode=verify-full",
-	} {
-		if got != want {
-			t.Errorf("url is %s, want %s", got, want)
-		}
+	const want = "postgres://coordinator:s3cret@db:5432/pairdb_metadata" + parameters
+	if got := c.Metadata.Postgres.URL.Reveal(); got != want {
+		t.Errorf("url is %s, want %s", got, want)
 	}
 	mustFail(t, Source{}, `
 metadata "postgres" {
   url = "postgres://db/pairdb?sslmode=disable"
   tls {}
 }
-idempotency "postgres" {
-  tls {}
-}
+idempotency "cluster" {}
 `)
+}
+
+func TestRecordsInPostgresAreRefusedWithTheWayOut(t *testing.T) {
+	_, err := parse(Source{Path: "a.hcl", Dev: true}, []byte(`idempotency "postgres" {}`))
+	for _, want := range []string{`"cluster"`, "switch stores with release 0.3.0", "wait out the old ttl"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
 }
 
 func TestPrecedence(t *testing.T) {

@@ -127,7 +127,7 @@ func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl
 			c.Idempotency.Badger = &badger.IdempotencyOptions{}
 		} else {
 			missing("Missing idempotency block",
-				`Configure the store for idempotency keys: idempotency "cluster" {}, "redis", "postgres" or "badger".`)
+				`Configure the store for idempotency keys: idempotency "cluster" {}, "redis" or "badger".`)
 		}
 	}
 }
@@ -141,13 +141,8 @@ func (d *decoder) finish(c *Config, address postgresAddress) {
 		}
 		c.Metadata.Postgres.URL = url
 	}
-	for kind, store := range c.Idempotency.Blocks() {
+	for _, store := range c.Idempotency.Blocks() {
 		c.Gate.RecordsCount = c.Gate.RecordsCount || store.Cluster
-		if p := store.Postgres; p != nil && p.URL.Empty() && c.Metadata.Postgres == nil {
-			for _, b := range d.opened[kind] {
-				d.report(b.at, "Missing url", kind+".url may be omitted only if metadata is in postgres, too.")
-			}
-		}
 	}
 	if c.DataDir != "" {
 		*c = *c.InDataDir(c.DataDir)

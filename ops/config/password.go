@@ -30,9 +30,6 @@ func (c *Config) checkPasswordFiles() {
 		check(p.Pool.PasswordFile)
 	}
 	for _, store := range c.Idempotency.Blocks() {
-		if store.Postgres != nil {
-			check(store.Postgres.Pool.PasswordFile)
-		}
 		if store.Redis != nil {
 			check(store.Redis.PasswordFile)
 		}

@@ -18,9 +18,8 @@ idempotency "redis" { password_file = "/missing/redis" }
 	}
 	const both = "{\n password = \"a\"\n password_file = \"b\"\n}"
 	for text, want := range map[string]string{
-		`metadata "postgres" ` + both:                    "Password given twice",
-		`idempotency "redis" ` + both:                    "Password given twice",
-		`idempotency "postgres" { password_file = "b" }`: "Password file without url",
+		`metadata "postgres" ` + both: "Password given twice",
+		`idempotency "redis" ` + both: "Password given twice",
 	} {
 		_, err := parse(Source{Path: "a.hcl", Dev: true}, []byte(text))
 		if err == nil || !strings.Contains(err.Error(), want) {

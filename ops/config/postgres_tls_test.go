@@ -1,8 +1,6 @@
 package config
 
 import (
-	"os"
-	"path/filepath"
 	"reflect"
 	"testing"
 
@@ -10,24 +8,13 @@ import (
 )
 
 func TestFilesOfPostgresAreListed(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "coordinator.hcl")
-	if err := os.WriteFile(file, []byte(`
-node_id = "auto"
-metadata "postgres" {
-  url = "postgres://user@db/metadata"
-  tls { ca_file = "/ca.pem" }
-}
-idempotency "postgres" {
-  url = "postgres://user@db/idempotency?sslcert=/client.pem&sslkey=/key.pem"
-}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c, err := Load(Source{Path: file, Env: func(string) (string, bool) { return "", false }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := []certs.Files{{CA: "/ca.pem"}, {Cert: "/client.pem", Key: "/key.pem"}}
-	if got := c.PostgresTLS(); !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v", got)
+	for setting, want := range map[string]certs.Files{
+		`tls { ca_file = "/ca.pem" }`:                            {CA: "/ca.pem"},
+		`url = "postgres://u@db/d?sslcert=/c.pem&sslkey=/k.pem"`: {Cert: "/c.pem", Key: "/k.pem"},
+	} {
+		c := mustParse(t, Source{Dev: true}, "metadata \"postgres\" {\n"+setting+"\n}")
+		if got := c.Metadata.Postgres.TLS(); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %+v", setting, got)
+		}
 	}
 }

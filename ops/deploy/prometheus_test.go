@@ -40,7 +40,6 @@ func pages() string {
 	up := []health.Dependency{{Name: "metadata", State: "up"}}
 	s.Health("coordinator", func() bool { return true }, func() []health.Dependency { return up })
 	s.Pool("metadata", func() coord.PoolStats { return coord.PoolStats{} })
-	s.Pool("idempotency", func() coord.PoolStats { return coord.PoolStats{} })
 	s.Migrations(func() (coord.MigrationState, bool) { return coord.MigrationState{}, true })
 	rejected := new(rejections.Counter)
 	rejected.AddUnknownCommand("hset", true)

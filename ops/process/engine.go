@@ -34,7 +34,6 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	options := c.cfg.Engine
 	options.Identity, options.NodeID = k.stores.Identity, c.cfg.NodeID
 	options.Metadata, options.Hints = k.stores.Metadata, k.stores.Metadata
-	options.Migrate = k.stores.Migrate
 	if k.stores.Watched != nil {
 		options.Idempotency = k.stores.Watched
 	}

@@ -89,8 +89,8 @@ func openGuard(cfg *config.Config, log hclog.Logger) (_ *guard, err error) {
 			g.DialRedis[kind] = c.DialTLS
 		}
 	}
-	for _, t := range cfg.PostgresTLS() {
-		g.certificates = append(g.certificates, t)
+	if p := cfg.Metadata.Postgres; p != nil {
+		g.certificates = append(g.certificates, p.TLS())
 	}
 	if t := cfg.Tracing; t != nil && !t.Insecure {
 		if g.Traces, err = g.client("tracing.tls", t.TLS); err != nil {

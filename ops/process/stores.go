@@ -44,12 +44,6 @@ func chooseIdempotency(
 		o.Badger = new(*b)
 		o.Badger.TTL, o.Badger.Sync, o.Badger.Warn = ttl, true, warn
 	}
-	if p := store.Postgres; p != nil {
-		o.PostgresIdempotency = &postgres.IdempotencyOptions{TTL: ttl, Warn: warn}
-		if !p.URL.Empty() {
-			o.IdempotencyDatabase = p.Options()
-		}
-	}
 	if r := store.Redis; r != nil {
 		o.Redis = new(*r)
 		o.Redis.TTL, o.Redis.Dial, o.Redis.Warn = ttl, dial, warn
@@ -67,8 +61,6 @@ func products(cfg *config.Config) map[string]string {
 		delete(names, "idempotency")
 	case cfg.Idempotency.Redis != nil:
 		names["idempotency"] = "Redis"
-	case cfg.Idempotency.Postgres != nil:
-		names["idempotency"] = "Postgres"
 	}
 	return names
 }
@@ -100,10 +92,7 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		page.Pool("metadata", store.PoolStats)
 	}
-	switch records := s.Idempotency.(type) {
-	case *postgres.Idempotency:
-		page.Pool("idempotency", records.PoolStats)
-	case *redis.Store:
+	if records, ok := s.Idempotency.(*redis.Store); ok {
 		page.Collect(func(w *metrics.Writer) {
 			stats := records.Stats()
 			w.Counter("coordinator_idempotency_steps_total", "Steps taken on idempotency records.", stats.Steps)

@@ -21,19 +21,19 @@ func Failed(ctx context.Context, doing string, err error, rejected func(error) b
 		errors.Is(err, coord.ErrClusterVersion):
 		return fmt.Errorf("%s: %w", doing, err)
 	}
-	return Unavailable(ctx, coord.ErrMetadataUnavailable, doing, err)
+	return Unavailable(ctx, doing, err)
 }
 
-// Unavailable wraps err in the sentinel error kind, such as coord.ErrMetadataUnavailable. The result wraps a
-// context error if and only if ctx has ended.
-func Unavailable(ctx context.Context, kind error, doing string, err error) error {
+// Unavailable wraps err in coord.ErrMetadataUnavailable.
+// The result wraps a context error if and only if ctx has ended.
+func Unavailable(ctx context.Context, doing string, err error) error {
 	switch cause := ctx.Err(); {
 	case cause != nil && !errors.Is(err, cause):
 		err = fmt.Errorf("%w: %w", cause, err)
 	case cause == nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)):
 		err = fmt.Errorf("timed out waiting for a response: %v", err) // The store's own timeout has expired.
 	}
-	return fmt.Errorf("%w: %s: %w", kind, doing, err)
+	return fmt.Errorf("%w: %s: %w", coord.ErrMetadataUnavailable, doing, err)
 }
 
 // IsResponse reports whether an error is already meant for the caller, rather than a raw failure of the database.

@@ -67,6 +67,9 @@ func (s *Selector) checkOverlap(ctx context.Context, t *coord.Topology, next coo
 		return fmt.Errorf("%w: %s is still consulted for %v; wait, %s",
 			coord.ErrMigrationConflict, old.Previous.Place, old.Remaining, orDiscard)
 	}
+	if removed(old.Current) {
+		return fmt.Errorf("%w: %s", coord.ErrMigrationConflict, removedAdvice(old.Current))
+	}
 	if err := s.options.Previous.identify(ctx, t); err != nil || s.options.Previous.is(old.Current) {
 		return err
 	}

@@ -82,6 +82,12 @@ func (s *Selector) find(ctx context.Context, t *coord.Topology) (current, previo
 
 // mismatch returns the error for a configuration that lacks a store that the topology names.
 func (s *Selector) mismatch(names *coord.IdempotencyStores) error {
+	for _, name := range []coord.StoreName{names.Current, names.Previous} {
+		if removed(name) {
+			return fmt.Errorf("%w: %s", coord.ErrOtherIdempotencyStore, removedAdvice(name))
+		}
+	}
+
 	want, have := names.Current.Place, s.options.Store.place
 	if names.Previous.ID != "" {
 		want += " and, as previous_idempotency, " + names.Previous.Place

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -87,4 +88,13 @@ func (s *Store) note(record coord.IdempotencyRecord, err error) error {
 	}
 	s.id.Store(new(hex.EncodeToString(record.Attempt[:])))
 	return nil
+}
+
+// removed reports whether a store is of a kind that release 0.3.0 can open, and this build cannot.
+func removed(name coord.StoreName) bool { return strings.HasPrefix(name.Place, "Postgres at ") }
+
+func removedAdvice(name coord.StoreName) string {
+	return "the cluster has idempotency records in " + name.Place + ", which this build cannot read;" +
+		" switch stores with release 0.3.0 first, and wait out the old ttl," +
+		" or give up those records with: coordinator idempotency switch -discard-records"
 }

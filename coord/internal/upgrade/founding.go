@@ -27,7 +27,7 @@ func FinishFounding(ctx context.Context, c *cluster.Cluster, fill Fill) {
 // Found calls FinishFounding after each change of the topology, and periodically, until ctx ends.
 // The first retries come quickly, because the connection to a node that was just identified is still being established.
 func Found(ctx context.Context, c *cluster.Cluster, fill Fill) {
-	pause := backoff.Backoff{First: 10 * time.Millisecond, Limit: migrateRetry}
+	pause := backoff.Backoff{First: 10 * time.Millisecond, Limit: 5 * time.Second}
 	for {
 		v := c.View()
 		var retry <-chan time.Time

@@ -1,6 +1,6 @@
 # A trial on one small machine, without Redis. All replicas fail with that machine.
 stores:
-  idempotency: postgres
+  idempotency: cluster
 coordinator:
   minReplicas: 1
   maxReplicas: 1

@@ -28,15 +28,13 @@ secret: ""
 env: {}
 
 stores:
-  # Where idempotency records are kept: cluster (the storage nodes), redis, or postgres (the database
-  # of the metadata). Empty: cluster with combined, else redis.
+  # Where idempotency records are kept: cluster (the storage nodes) or redis.
+  # Empty: cluster with combined, else redis.
   idempotency: ""
   # Keys of the Secret above, with the authorities that sign the certificates of the stores.
   # Without them, Redis has no TLS, and Postgres only if it offers it, without verification.
   postgresCA: ""
   redisCA: ""
-  # Has no effect since release 0.3.0: DATABASE_HOST may be a pooler in transaction mode.
-  postgresSessionURL: ""
 
 # The contents of the block auth of the configuration. These keys accept the tokens of `coordinator token`;
 # those of release 0.1.0 name the key "dev". You can use the keys of your identity provider instead.

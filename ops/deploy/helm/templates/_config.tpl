@@ -40,10 +40,6 @@ metadata "postgres" {
   host     = "postgres"
   database = "pairdb_metadata"
   user     = "coordinator"
-  {{- with .Values.stores.postgresSessionURL }}
-
-  session_url = {{ quote . }}
-  {{- end }}
 
   # Per coordinator. The database must allow this number, plus one, for each
   # replica that the HorizontalPodAutoscaler may start.

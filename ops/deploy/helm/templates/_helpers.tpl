@@ -33,6 +33,9 @@ labels:
 {{- end }}
 
 {{- define "pairdb.idempotency" -}}
+{{- if eq (toString .Values.stores.idempotency) "postgres" }}
+{{- fail "stores.idempotency: postgres was removed; switch to cluster or redis with release 0.3.0 first, and wait out the old ttl" }}
+{{- end -}}
 {{ .Values.stores.idempotency | default (empty .Values.combined | ternary "redis" "cluster") }}
 {{- end }}
 

@@ -105,26 +105,26 @@ func TestConfigurationRestartsCoordinators(t *testing.T) {
 
 func TestInvalidValuesAreRejected(t *testing.T) {
 	for values, want := range map[string]string{
-		"storage: {replica: 5}":                                      "at '/storage': additional properties 'replica' not allowed",
-		"storage: {replicas: 0}":                                     "at '/storage/replicas': minimum: got 0, want 1",
-		"storage: {replicas: three}":                                 "at '/storage/replicas': got string, want integer",
-		"storage: {size: 50GB}":                                      "at '/storage/size': '50GB' does not match pattern",
-		"backup: {url: /backups}":                                    "at '/backup/url'",
-		"backup: {keep: 1d12h}":                                      "at '/backup/keep'",
-		"storage: {replicas: null}":                                  "'replicas'",
-		"stores: {postgresSessionURL: 'postgres://u:password@db/d'}": "postgresSessionURL",
-		"stores: {postgresCA: ca.pem}":                               "rename the key",
-		"backup: {keep: 0d}":                                         "at '/backup/keep'",
-		"backup: {keep: a month}":                                    "at '/backup/keep'",
-		"backup: {recipients: [AGE-SECRET-KEY-1]}":                   "at '/backup/recipients/0'",
-		"pods: {nodeselector: {}}":                                   "additional properties 'nodeselector' not allowed",
-		"coordinator: {minReplicas: 11}":                             "greater than coordinator.maxReplicas",
-		"monitoring: {alerts: true}":                                 "need monitoring.serviceMonitor",
-		"env: {database-host: x}":                                    "'database-host' does not match pattern",
-		"tls: {issuerRef: {kind: Issuer}}":                           "at '/tls/issuerRef': properties 'name' required, if 'kind' exists",
-		"tls: {secrets: {server: Upper Case}}":                       "at '/tls/secrets/server': 'Upper Case' does not match pattern",
-		"networkPolicy: {egressPorts: [0]}":                          "at '/networkPolicy/egressPorts/0': minimum: got 0, want 1",
-		"monitoring: {alerts: 'yes'}":                                "at '/monitoring/alerts': got string, want boolean",
+		"storage: {replica: 5}":                    "at '/storage': additional properties 'replica' not allowed",
+		"storage: {replicas: 0}":                   "at '/storage/replicas': minimum: got 0, want 1",
+		"storage: {replicas: three}":               "at '/storage/replicas': got string, want integer",
+		"storage: {size: 50GB}":                    "at '/storage/size': '50GB' does not match pattern",
+		"backup: {url: /backups}":                  "at '/backup/url'",
+		"backup: {keep: 1d12h}":                    "at '/backup/keep'",
+		"storage: {replicas: null}":                "'replicas'",
+		"stores: {idempotency: postgres}":          "with release 0.3.0 first",
+		"stores: {postgresCA: ca.pem}":             "rename the key",
+		"backup: {keep: 0d}":                       "at '/backup/keep'",
+		"backup: {keep: a month}":                  "at '/backup/keep'",
+		"backup: {recipients: [AGE-SECRET-KEY-1]}": "at '/backup/recipients/0'",
+		"pods: {nodeselector: {}}":                 "additional properties 'nodeselector' not allowed",
+		"coordinator: {minReplicas: 11}":           "greater than coordinator.maxReplicas",
+		"monitoring: {alerts: true}":               "need monitoring.serviceMonitor",
+		"env: {database-host: x}":                  "'database-host' does not match pattern",
+		"tls: {issuerRef: {kind: Issuer}}":         "at '/tls/issuerRef': properties 'name' required, if 'kind' exists",
+		"tls: {secrets: {server: Upper Case}}":     "at '/tls/secrets/server': 'Upper Case' does not match pattern",
+		"networkPolicy: {egressPorts: [0]}":        "at '/networkPolicy/egressPorts/0': minimum: got 0, want 1",
+		"monitoring: {alerts: 'yes'}":              "at '/monitoring/alerts': got string, want boolean",
 	} {
 		if _, err := manifests(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", values, err, want)
@@ -165,9 +165,8 @@ func TestProgramAcceptsEveryConfiguration(t *testing.T) {
 	trial, err := os.ReadFile(chart + "/values-trial.yaml")
 	check(t, err)
 	for values, want := range map[string]string{
-		string(trial):                        `idempotency "postgres"`,
-		"stores: {postgresCA: postgres.pem}": "/postgres.pem",
-		"stores: {postgresSessionURL: 'postgres://u@db:5433/d', postgresCA: postgres.pem}": `session_url = "postgres://u@db:5433/d"`,
+		string(trial):                          `idempotency "cluster"`,
+		"stores: {postgresCA: postgres.pem}":   "/postgres.pem",
 		"stores: {redisCA: redis.pem}":         "/redis.pem",
 		"service: {redis: false, http: false}": "}\n\nstorage {",
 		`auth: 'jwt { jwks_file = "jwks" }'`:   "jwks_file",

@@ -2,8 +2,35 @@
 
 package formats
 
-import "testing"
+import (
+	"path/filepath"
+	"strings"
+	"testing"
 
-func TestClusterWithPostgres(t *testing.T) { testCluster(t, withPostgres) }
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
 
 func TestClusterWithPostgresAndRedis(t *testing.T) { testCluster(t, withRedis) }
+
+// The operator has changed the configuration, but has not switched stores with release 0.3.0.
+func TestRecordsInPostgresAreNotGivenUpSilently(t *testing.T) {
+	t.Parallel()
+	s := emptyStores(t, withPostgres, unpack(t, filepath.Join(releases, "0.3.0", withPostgres+".zip")))
+	s.load(t)
+	coordinator := s.startCluster(t)
+	client := coordinator.Dial()
+
+	const advice = "switch stores with release 0.3.0 first"
+	_, err := client.IncrementKeyValue(t.Context(), incrementOnce())
+	if harness.ReasonOf(err) != "IDEMPOTENCY_UNAVAILABLE" {
+		t.Errorf("a repeated increment: %v", err)
+	}
+	harness.Eventually(t, harness.StartTimeout, coordinator.Logged(advice))
+	if _, said, code := coordinator.Command("idempotency", "switch"); code == 0 || !strings.Contains(said, advice) {
+		t.Errorf("a switch: exit code %d: %s", code, said)
+	}
+	wantEntries(t, client, atCrash)
+
+	run(t, coordinator, "idempotency", "switch", "-discard-records")
+	must(client.IncrementKeyValue(t.Context(), incrementOnce()))(t)
+}

@@ -29,15 +29,8 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		s := emptyStores(t, kind, unpack(t, filepath.Join(release, kind+".zip")))
 		s.load(t)
 		wantHint(t, s)
-		coordinator := s.startCoordinator(t)
+		coordinator := s.startCluster(t)
 		client := coordinator.Dial()
-		for _, id := range nodeIDs() {
-			register(t, client, id, harness.StartStorage(t, id, s.path(id), "-sync=false").GRPC)
-		}
-		harness.Eventually(t, harness.StartTimeout, func() error {
-			_, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: hinted, Consistency: "all"})
-			return err
-		})
 		was := readJSON[observed](t, s.path(observedFile))
 		if versions := wantEntries(t, client, atCrash); !maps.Equal(versions, was.Versions) {
 			t.Errorf("the versions are %v, and were %v", versions, was.Versions)
@@ -63,6 +56,21 @@ func testCluster(t *testing.T, kind string, except ...string) {
 			wantNewChain(t, coordinator, release)
 		}
 	}, except...)
+}
+
+// startCluster starts a coordinator and the storage nodes, and waits until all nodes serve.
+func (s *stores) startCluster(t *testing.T) *harness.Process {
+	coordinator := s.startCoordinator(t)
+	client := coordinator.Dial()
+	for _, id := range nodeIDs() {
+		register(t, client, id, harness.StartStorage(t, id, s.path(id), "-sync=false").GRPC)
+	}
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		read := &pb.ReadKeyValueRequest{TenantId: tenant, Key: hinted, Consistency: "all"}
+		_, err := client.ReadKeyValue(t.Context(), read)
+		return err
+	})
+	return coordinator
 }
 
 // register adds a node, or tells the cluster its new address.

@@ -18,7 +18,7 @@ import (
 // save writes the files of the servers. Idempotency records lose their expiry.
 func (s *stores) save(t *testing.T) {
 	if s.database != "" {
-		s.execute(t, "UPDATE idempotency_records SET ends = '2200-01-01'; UPDATE identities SET host = 'host'; UPDATE leases SET ends = '2000-01-01'")
+		s.execute(t, "UPDATE identities SET host = 'host'; UPDATE leases SET ends = '2000-01-01'")
 		dump := must(exec.Command("pg_dump", "--inserts", "--no-owner", "--no-privileges", "--no-comments", s.database).Output())(t)
 		// Commands of psql and settings differ between versions of Postgres.
 		check(t, os.WriteFile(s.path(postgresFile), regexp.MustCompile(`(?m)^(\\|SET |--).*\n`).ReplaceAll(dump, nil), 0o644))

@@ -36,7 +36,7 @@ func TestFreeze(t *testing.T) {
 	t.Cleanup(func() { os.RemoveAll(recordingDir) })
 	out := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(out, descriptorsFile), must(proto.Marshal(compile(t, sources(t))))(t), 0o644))
-	for _, kind := range []string{withBadger, withCluster, withPostgres, withRedis} {
+	for _, kind := range []string{withBadger, withCluster, withRedis} {
 		dir := filepath.Join(recordingDir, kind)
 		check(t, os.Mkdir(dir, 0o700))
 		s, backups := emptyStores(t, kind, dir), t.TempDir()

@@ -21,7 +21,7 @@ import (
 const (
 	withBadger   = "badger"
 	withCluster  = "cluster"
-	withPostgres = "postgres"
+	withPostgres = "postgres" // Only releases up to 0.3.0 have this store.
 	withRedis    = "redis"
 )
 
@@ -55,15 +55,13 @@ func emptyStores(t *testing.T, kind, dir string) *stores {
 func (s *stores) path(name string) string { return filepath.Join(s.dir, name) }
 
 func (s *stores) startCoordinator(t *testing.T) *harness.Process {
-	metadata, idempotency := fmt.Sprintf(`"postgres" { url = %q }`, s.database), `"postgres" {}`
+	metadata, idempotency := fmt.Sprintf(`"postgres" { url = %q }`, s.database), `"cluster" {}`
 	if s.database == "" {
 		metadata = fmt.Sprintf(`"sqlite" { path = %q }`, s.path(sqliteFile))
 	}
 	switch s.kind {
 	case withBadger:
 		idempotency = fmt.Sprintf(`"badger" { path = %q }`, s.path(badgerDir))
-	case withCluster:
-		idempotency = `"cluster" {}`
 	case withRedis:
 		idempotency = fmt.Sprintf(`"redis" { address = %q }`, s.redis.Addr())
 	}

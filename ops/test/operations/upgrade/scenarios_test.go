@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -334,26 +333,6 @@ func TestTheVersionOutlastsTheMetadataStore(t *testing.T) {
 		c.Must(err)
 		c.wantValue("k", "v")
 		c.wantVersion(second)
-	})
-}
-
-func TestOtherStoresFollowTheVersion(t *testing.T) {
-	run(t, func(c mixed) {
-		var calls atomic.Int32
-		var migrated atomic.Uint32
-		c.AddCoordinator(func(o *engine.Options) {
-			o.Supports = newBuild
-			o.Migrate = func(_ context.Context, version coord.ClusterVersion) error {
-				if calls.Add(1)%2 == 1 {
-					return coord.ErrIdempotencyUnavailable
-				}
-				migrated.Store(uint32(version))
-				return nil
-			}
-		})
-		c.Until("the first version", func() bool { return coord.ClusterVersion(migrated.Load()) == first })
-		c.upgrade()
-		c.Until("the second version", func() bool { return coord.ClusterVersion(migrated.Load()) == second })
 	})
 }
 

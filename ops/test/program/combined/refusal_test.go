@@ -27,27 +27,16 @@ func awaitCommand(p *harness.Member, want string, args ...string) {
 
 func TestStoresRefuseAMember(t *testing.T) {
 	t.Parallel()
-	for _, records := range []string{"redis", "postgres"} {
-		t.Run(records, func(t *testing.T) {
-			t.Parallel()
-			storesRefuseAMember(t, records)
-		})
-	}
-}
-
-func storesRefuseAMember(t *testing.T, records string) {
 	const rejected = "password authentication failed"
-	c, dir := harness.NewCluster(t, harness.Shape{Idempotency: records}), t.TempDir()
+	c, dir := harness.NewCluster(t, harness.Shape{Idempotency: "redis"}), t.TempDir()
 	machines, a := c.Nodes, c.Nodes[0]
 	login := url.UserPassword(postgrestest.User, postgrestest.Password).String()
 	database := fmt.Sprintf("url = %q", strings.Replace(c.Database, login, postgrestest.User, 1))
-	address, password, reason := database, postgrestest.Password, rejected
-	if records == "redis" {
-		address, password, reason = fmt.Sprintf("address = %q", c.Redis.Addr()), harness.RedisPassword, "WRONGPASS"
-	}
+	address := fmt.Sprintf("address = %q", c.Redis.Addr())
+	const password = harness.RedisPassword
 	const block = "%s %q {\n %s\n password_file = %q\n}\n"
 	config := fmt.Sprintf(block, "metadata", "postgres", database, filepath.Join(dir, "metadata")) +
-		fmt.Sprintf(block, "idempotency", records, address, filepath.Join(dir, "records"))
+		fmt.Sprintf(block, "idempotency", "redis", address, filepath.Join(dir, "records"))
 	for _, m := range machines {
 		m.Config = config
 	}
@@ -64,12 +53,8 @@ func storesRefuseAMember(t *testing.T, records string) {
 		t.Errorf("validate without the files: exit %d: %s", code, warnings)
 	}
 
-	t.Log("A process that belongs to no cluster exits if either of its Postgres databases refuses.")
-	if records == "postgres" {
-		setPasswords(postgrestest.Password, "wrong")
-	} else {
-		setPasswords("wrong", password)
-	}
+	t.Log("A process that belongs to no cluster exits if Postgres refuses.")
+	setPasswords("wrong", password)
 	wantRefusal(t, rejected, a)
 	setPasswords(postgrestest.Password, password)
 	start(machines...)
@@ -90,7 +75,7 @@ func storesRefuseAMember(t *testing.T, records string) {
 	a.AwaitServing()
 	awaitCommand(a, "apples", "get", "-tenant", "shop", "cart")
 	harness.Eventually(t, harness.StartTimeout, a.Logged("write to the idempotency store"))
-	for _, want := range []string{rejected, reason} {
+	for _, want := range []string{rejected, "WRONGPASS"} {
 		harness.Eventually(t, harness.StartTimeout, a.Logged(want))
 		a.AwaitReadiness(harness.StartTimeout, http.StatusOK, want)
 		awaitCommand(a, want, "status")

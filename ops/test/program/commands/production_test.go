@@ -21,7 +21,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// withRecordsIn is two coordinators, three storage nodes, Postgres, and an idempotency store outside the cluster.
+// withRecordsIn is two coordinators, three storage nodes, Postgres, and the given idempotency store.
 func withRecordsIn(store string) harness.Shape {
 	return harness.Shape{Coordinators: 2, Nodes: 3, Join: true, Idempotency: store, Pool: 2, Config: harness.QuickTimeouts}
 }
@@ -108,7 +108,7 @@ func keyedThroughBoth(t *testing.T, clients []pb.CoordinatorServiceClient, key s
 
 func TestOneKeyOneEffect(t *testing.T) {
 	t.Parallel()
-	for _, store := range []string{"redis", "postgres"} {
+	for _, store := range []string{"redis", "cluster"} {
 		t.Run(store, func(t *testing.T) {
 			p := harness.StartCluster(t, withRecordsIn(store))
 			clients := []pb.CoordinatorServiceClient{p.Coordinators[0].Dial(), p.Coordinators[1].Dial()}
@@ -200,14 +200,6 @@ func TestLostIdempotencyRecords(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		reports(t, p)
-	})
-	t.Run("Postgres", func(t *testing.T) {
-		t.Parallel()
-		server := postgrestest.Start(t)
-		database := server.Database(t)
-		p := begin(t, t.TempDir(), fmt.Sprintf(`idempotency "postgres" { url = %q }`, database))
-		server.Administer(t, database, "DELETE FROM idempotency_records")
 		reports(t, p)
 	})
 	t.Run("Badger, during a restart", func(t *testing.T) {

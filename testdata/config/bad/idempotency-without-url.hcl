@@ -1,2 +1,0 @@
-metadata "sqlite" {}
-idempotency "postgres" {} # ERROR: Missing url
