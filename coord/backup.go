@@ -24,7 +24,7 @@ type BackupRequest struct {
 type BackupStart struct {
 	Cluster string    // Cluster is the id of the cluster (see Topology.Cluster).
 	At      time.Time // The time At is the moment of the snapshot, or else the present time, by the cluster's clock.
-	// Snapshot is nil unless the request has asked for a snapshot and the cluster has ClusterVersion2.
+	// Snapshot is nil unless the request has asked for a snapshot.
 	Snapshot *Snapshot
 	Full     string // Full is why the backup cannot build on BackupRequest.Previous. Without a Snapshot, Full is always set.
 }

@@ -54,11 +54,8 @@ type BacklogStore interface {
 	DirtyRanges(ctx context.Context, node string) ([]uint16, error)
 	// MarkClean undoes MarkDirty for ranges that have been repaired on node.
 	MarkClean(ctx context.Context, node string, ranges []uint16) error
-	// Backlogs lists each node that has a backlog, sorted by node. Hints counts what releases up to 0.2.0 have stored.
-	// Bytes and Oldest are zero.
+	// Backlogs lists each node that has dirty ranges, sorted by node. Hints, Bytes and Oldest are zero.
 	Backlogs(ctx context.Context) ([]HintBacklog, error)
-	// ConvertHints replaces at most limit of those stored hints by dirty ranges.
-	ConvertHints(ctx context.Context, limit int) error
 }
 
 // DefaultHintLifetime is how long a hint is kept, counted from Hint.Since.

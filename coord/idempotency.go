@@ -93,7 +93,7 @@ type StoreName struct {
 	Place string `json:"place,omitempty"`
 }
 
-// IdempotencyStores names the stores that all coordinators must use. The value is zero before ClusterVersion2.
+// IdempotencyStores names the stores that all coordinators must use. It is zero until the first one has responded.
 type IdempotencyStores struct {
 	Current StoreName `json:"current"`
 	// Since is the epoch from which Current is the cluster's store.

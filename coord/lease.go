@@ -66,7 +66,7 @@ type LeaseResponse struct {
 }
 
 // AcquireLease returns the UpdateFunc that gives or renews a lease for holder, unless another holder has the lease.
-// A renewal with an empty value keeps the lease's value. Any other value needs ClusterVersion2.
+// A renewal with an empty value keeps the lease's value.
 func AcquireLease(holder, value string, ttl time.Duration) UpdateFunc {
 	return func(found State, _ time.Time) (Mutation, any) {
 		held, err := leaseOf(&found)
@@ -149,7 +149,7 @@ func (l *lease) left(found *State) time.Duration { return l.ttl - found.Age }
 // The first byte of an encoded lease is the format. The lifetime, the token and the holder follow.
 const (
 	leaseFormat = 1
-	// valuedLeaseFormat has the value's size and the value before the holder. Release 0.1.0 cannot read this format.
+	// valuedLeaseFormat has the value's size and the value before the holder.
 	valuedLeaseFormat = 2
 )
 

@@ -85,7 +85,7 @@ func TestUnknownLeaseFormats(t *testing.T) {
 	}
 }
 
-// Release 0.1.0 reads only format 1, which every lease without a value must therefore keep.
+// A lease without a value has format 1, as do the leases that release 0.1.0 has stored.
 func TestLeaseFormats(t *testing.T) {
 	for stored, l := range map[string]lease{"\x01\x02\x04h": {"h", "", 1, 2}, "\x02\x02\x04\x03abch": {"h", "abc", 1, 2}} {
 		if got, err := decodeLease([]byte(stored)); err != nil || got != l || string(l.encode()) != stored {

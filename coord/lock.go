@@ -115,8 +115,8 @@ func EndsByAge(key string, h *Head) bool {
 		h.HasValue() && h.Expires == 0 && !IsStampedKey(key)
 }
 
-// ScriptsKey returns the key that holds the Lua scripts whose SHA begins with a hexadecimal digit. Only a cluster with
-// ClusterVersion2 stores such keys. The key has the prefix of receipts, which release 0.1.0 has reserved, and is padded
+// ScriptsKey returns the key that holds the Lua scripts whose SHA begins with a hexadecimal digit.
+// The key has the prefix of receipts, which is reserved, and is padded
 // so that no idempotency key is long enough to collide. Other kinds of keys can use another word before the padding.
 func ScriptsKey(digit byte) string {
 	return ReceiptKey("scripts" + strings.Repeat(".", MaxIDBytes) + string(rune(digit)))

@@ -286,7 +286,7 @@ type Order uint8
 const (
 	// ByToken is the order of Position.Compare, in which replicas store keys.
 	ByToken Order = iota
-	// ByName is the ascending order of the keys' bytes, within one keyspace. ByName needs ClusterVersion2.
+	// ByName is the ascending order of the keys' bytes, within one keyspace.
 	ByName
 	// ByNameReversed is ByName from the end.
 	ByNameReversed

@@ -53,7 +53,7 @@ func StampOf(key string) Stamp {
 	return Stamp(stamp)
 }
 
-// Forgetter is the role of a storage node that drops stamped keys. It needs ClusterVersion3.
+// Forgetter is the role of a storage node that drops stamped keys.
 //
 // A node's horizon is a timestamp that never falls. A stamped key whose end the horizon has reached counts as promised
 // up to that end, so no round of Paxos with a ballot up to the end meets a node that has dropped the key.

@@ -18,16 +18,13 @@ type Topology struct {
 	// Cluster is the random id that the cluster gets with the first topology.
 	Cluster string `json:"cluster,omitempty"`
 	// Store is the random identity of the only metadata store that may order changes. A dump of that store has the
-	// same identity. Store is empty before cluster version 2, and changes only with the epoch.
+	// same identity. The first topology sets Store, which then changes only with the epoch.
 	Store string `json:"store,omitempty"`
 	// Version counts the changes of the document, and is 0 before the first change.
 	Version uint64 `json:"version"`
 	// Epoch rises when the replicas of any key change, or when an operator accepts an outdated copy of a disk. Every
 	// call on a replica carries the epoch. The epoch also encodes the ClusterVersion.
 	Epoch uint64 `json:"epoch"`
-	// FoundedFor is the newest cluster version of the coordinator that has founded the cluster. The cluster rises to that
-	// version without an operator. FoundedFor is 0 once a coordinator of release 0.1.0 has written the topology.
-	FoundedFor ClusterVersion `json:"founded_for,omitempty"`
 	// TenantsEpoch is the last epoch that changed a tenant's replication factor.
 	TenantsEpoch uint64        `json:"tenants_epoch,omitempty"`
 	Nodes        []StorageNode `json:"nodes,omitempty"` // Nodes are sorted by id.
@@ -225,5 +222,8 @@ type StorageNode struct {
 // Address returns HOST:PORT.
 func (n StorageNode) Address() string { return net.JoinHostPort(n.Host, strconv.Itoa(n.Port)) }
 
-// Founding reports whether the cluster is new, and has yet to rise to the version FoundedFor.
-func (t *Topology) Founding() bool { return t.FoundedFor > t.ClusterVersion() }
+// Founding reports whether a new cluster has yet to identify a member's disk, or to name its idempotency store.
+func (t *Topology) Founding() bool {
+	unidentified := func(n StorageNode) bool { return isMember(&n) && n.UUID == "" }
+	return t.Version > 0 && (t.Idempotency.Current.ID == "" || slices.ContainsFunc(t.Nodes, unidentified))
+}

@@ -15,15 +15,14 @@ type ClusterVersion uint32
 
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
-	OldestClusterVersion ClusterVersion = 1 // Release 0.1.0 has cluster version 1.
+	OldestClusterVersion ClusterVersion = ClusterVersion3
 	NewestClusterVersion ClusterVersion = ClusterVersion3
 )
 
-// ClusterVersion2 is the cluster version of release 0.2.0. In that version, storage nodes take snapshots,
-// and keep an index of the keys by name, and coordinators share Lua scripts.
+// ClusterVersion2 is the version with which a data directory begins its index of the keys by name.
 const ClusterVersion2 ClusterVersion = 2
 
-// ClusterVersion3 is the cluster version of release 0.3.0. In that version, idempotency keys may have a Stamp.
+// ClusterVersion3 is the cluster version of release 0.3.0.
 const ClusterVersion3 ClusterVersion = 3
 
 const epochsPerVersion = 1_000_000_000
@@ -62,7 +61,9 @@ func (s ClusterVersions) CheckEpoch(epoch uint64) error {
 		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; run the release to which the cluster was upgraded",
 			ErrClusterVersion, v, s)
 	case v < s.Oldest && epoch != 0:
-		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; first finish the upgrade to an earlier release",
+		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v;"+
+			" upgrade through release 0.3.0 (commit 95b4b380) first: run it on all processes, including this one,"+
+			" and then run: coordinator upgrade finish",
 			ErrClusterVersion, v, s)
 	}
 	return nil

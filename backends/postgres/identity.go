@@ -21,15 +21,12 @@ const IdentityLease = 15 * time.Second
 const (
 	// renewalInterval is the pause between two renewals of a lease, and the time for its release.
 	renewalInterval = 2 * time.Second
-	// announcementWait is how long a process without a lease counts as alive before its first announcement.
-	announcementWait = 10 * time.Second
 	// identityPoll is how often a coordinator retries a node id that another process holds.
 	identityPoll = 100 * time.Millisecond
 )
 
 // identities grants node ids by leases (Gray and Cheriton, 1989). The table identities counts the incarnations of an
 // id. The lease "node id/ID" has the holder "INCARNATION ADDRESS", and counts only for the newest incarnation.
-// Release 0.2.0 takes no lease, so its announcement stands in for one.
 type identities struct {
 	db            *database
 	host, address string
@@ -84,14 +81,13 @@ func (r *identities) free(h holder) bool { return !h.Alive || r.succeeds(h) }
 // choose returns the last holder of a node id. For coord.AutoNodeID, the id is that of this process's predecessor if
 // the predecessor has not released it, and otherwise the lowest free one.
 func (r *identities) choose(ctx context.Context, nodeID string) (holder, error) {
-	const query = `SELECT node_id, incarnation, process, host, coalesce(split_part(holder, ' ', 2), grpc_address, ''),
-			since, coalesce(l.ends > clock_timestamp(), c.ends > ` + nowNanoseconds + `,
-				since > clock_timestamp() - $1::interval)
-		FROM identities LEFT JOIN coordinators c USING (node_id, incarnation)
+	const query = `SELECT node_id, incarnation, process, host, coalesce(split_part(holder, ' ', 2), ''),
+			since, coalesce(l.ends > clock_timestamp(), false)
+		FROM identities
 		LEFT JOIN leases l ON name = 'node id/' || node_id AND holder LIKE incarnation || ' %'`
 	var all []holder
 	err := r.db.retrying(ctx, func(ctx context.Context) (err error) {
-		rows, _ := r.db.pool.Query(ctx, query, announcementWait) // CollectRows returns the error.
+		rows, _ := r.db.pool.Query(ctx, query) // CollectRows returns the error.
 		all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[holder])
 		return err
 	})
@@ -174,7 +170,7 @@ func (l *identityLease) keep(ctx context.Context) bool {
 	return true
 }
 
-// release ends the lease. Its row stays, so that the announcement of this incarnation is not mistaken for a lease.
+// release ends the lease. Its row stays, or release 0.3.0 would take the announcement for a lease.
 func (l *identityLease) release() {
 	const statement = `UPDATE leases SET ends = 'epoch', holder = split_part(holder, ' ', 1) || ' '
 		WHERE name = 'node id/' || $1 AND holder = $2`

@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"testing"
-	"time"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
@@ -59,31 +58,5 @@ func TestLeaseExposesAnOlderDatabase(t *testing.T) {
 	must(s.db.pool.Exec(t.Context(), "UPDATE leases SET ends = ends - $1::interval", renewalInterval))(t)
 	eventually(t, "the id is lost", func() bool { return isLost(held) })
 	_ = held.Release()
-	acquired(t, s, coord.AutoNodeID, "coordinator-1")
-}
-
-// Release 0.2.0 counts an incarnation and announces itself, but ignores leases.
-func TestAnnouncedIDIsTaken(t *testing.T) {
-	t.Parallel()
-	url := postgrestest.Shared(t).Database(t)
-	s := opened(t, Options{URL: url, Address: "a:1"})
-	held := acquired(t, s, coord.AutoNodeID, "coordinator-1")
-	must(s.db.pool.Exec(t.Context(), "UPDATE identities SET incarnation = 2"))(t)
-	old := coord.RunningCoordinator{Writer: coord.Writer{ID: "coordinator-1", Incarnation: 2}, GRPCAddress: "b:1"}
-	if err := s.Announce(t.Context(), old, time.Hour); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the id is lost", func() bool { return isLost(held) })
-	acquired(t, s, coord.AutoNodeID, "coordinator-2")
-	acquired(t, opened(t, Options{URL: url, Address: "b:1"}), coord.AutoNodeID, "coordinator-1")
-}
-
-func TestIDIsTakenBeforeItsFirstAnnouncement(t *testing.T) {
-	t.Parallel()
-	s := opened(t, Options{URL: postgrestest.Shared(t).Database(t)})
-	_ = acquired(t, s, coord.AutoNodeID, "coordinator-1").Release()
-	must(s.db.pool.Exec(t.Context(), "UPDATE identities SET incarnation = 2, since = clock_timestamp()"))(t)
-	acquired(t, s, coord.AutoNodeID, "coordinator-2")
-	must(s.db.pool.Exec(t.Context(), "UPDATE identities SET since = since - $1::interval", announcementWait))(t)
 	acquired(t, s, coord.AutoNodeID, "coordinator-1")
 }

@@ -30,7 +30,6 @@ func Backlogs(t *testing.T, a, b coord.BacklogStore) {
 	want("clean what is clean", a.MarkClean(ctx, "n1", []uint16{0, 8}))
 	want("mark", a.MarkDirty(ctx, "n1", []uint16{last, 8, 0, 7, 8}), 0, 7, 8, last)
 	want("mark again", b.MarkDirty(ctx, "n1", []uint16{7}), 0, 7, 8, last)
-	want("convert no hints", b.ConvertHints(ctx, 10), 0, 7, 8, last)
 	want("clean some", b.MarkClean(ctx, "n1", []uint16{8, last, 10}), 0, 7)
 	for _, change := range []error{a.MarkClean(ctx, "n1", []uint16{7, last + 1}), a.MarkDirty(ctx, "n1", []uint16{9, last + 1})} {
 		if change == nil || errors.Is(change, coord.ErrMetadataUnavailable) {

@@ -25,7 +25,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/repair"
 	"github.com/pairdb/coordinator/coord/internal/storename"
 	"github.com/pairdb/coordinator/coord/internal/txn"
-	"github.com/pairdb/coordinator/coord/internal/upgrade"
 	"github.com/pairdb/coordinator/coord/internal/watch"
 )
 
@@ -59,7 +58,8 @@ type Coordinator struct {
 type Disk = ownership.Disk
 
 // CheckStart returns nil if a process may take a node id, serve its disk, which may be nil, and call New. Only Metadata,
-// Connect and Discovery need to be set. The error wraps coord.ErrWrongCluster, or coord.ErrUnverified if it may pass.
+// Connect and Discovery need to be set. The error wraps coord.ErrWrongCluster or coord.ErrClusterVersion,
+// or coord.ErrUnverified if it may pass.
 func CheckStart(ctx context.Context, o Options, disk Disk) error {
 	return o.checker().MayStart(ctx, &o.LastTopology, disk)
 }
@@ -117,7 +117,6 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Members = rebalance.New(state, c.KV, state.Catalog(), rebalance.Options{
 		Checkpoints: o.Metadata,
 		CopyRate:    o.CopyRate, CleanupDelay: o.CleanupDelay,
-		Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
 	})
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
 		Receipts:       receipts,
@@ -146,7 +145,6 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })
-	c.background.Go(func() { upgrade.Found(running, state, c.Idempotency.NameFirst) })
 	return c, nil
 }
 

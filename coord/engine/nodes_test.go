@@ -210,11 +210,11 @@ func TestGenerationsAreRecordedBesideAHangingNode(t *testing.T) {
 	})
 }
 
-// A tenant's first backup and scripts need the newest version, also if a node of the configuration starts a little late.
-func TestNewClusterHasItsVersionWithTheFirstTenant(t *testing.T) {
+// A tenant's first writes need identified disks, also if a node of the configuration starts a little late.
+func TestNewClusterIsFoundedWithTheFirstTenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		// The late node is registered first, or the founding could end before, and the node would join by a migration.
+		// The late node is registered first, or it would join by a migration.
 		e, late := c.AddCoordinator(nil).Engine(), c.Nodes()[0]
 		late.Crash()
 		for _, n := range c.Nodes() {
@@ -225,8 +225,8 @@ func TestNewClusterHasItsVersionWithTheFirstTenant(t *testing.T) {
 		late.Start()
 		_, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 3)
 		c.Must(err)
-		if got := e.ClusterVersion(); got != coord.NewestClusterVersion {
-			t.Errorf("the cluster has version %d, want %d", got, coord.NewestClusterVersion)
+		if got := c.Topology(); got.Node(late.ID).UUID == "" || got.Idempotency.Current.ID == "" {
+			t.Errorf("the topology lacks a disk or the idempotency store: %+v", got)
 		}
 	})
 }

@@ -159,6 +159,7 @@ func (o *Options) checker() *ownership.Checker {
 	blocks := slices.Concat(o.Seeds, o.Embedded)
 	return &ownership.Checker{
 		Store: o.Metadata, Connect: o.Connect, Blocks: blocks, NodeID: func() string { return "" },
+		Supports: cmp.Or(o.Supports, coord.SupportedVersions()),
 	}
 }
 

@@ -100,5 +100,5 @@ func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
 // FinishUpgrade raises the cluster version to the newest that any process supports. The error is
 // coord.ErrUpgradeBlocked if a process lacks that version or does not respond, or while a migration has not ended.
 func (c *Coordinator) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {
-	return upgrade.Finish(ctx, c.Cluster, c.Idempotency.NameFirst)
+	return upgrade.Finish(ctx, c.Cluster)
 }

@@ -39,17 +39,13 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 	}
 	all, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListCoordinators, &pb.ListCoordinatorsRequest{})
 	var notes []string
-	if err != nil { // The metadata store may be down, or the coordinator's release may lack ListCoordinators.
+	if err != nil { // The metadata store may be down.
 		all = &pb.ListCoordinatorsResponse{
 			Coordinators: []*pb.CoordinatorInfo{
 				{NodeId: a.GetNodeId(), Version: a.GetVersion(), StartedAt: a.GetStartedAt()},
 			},
 		}
 		notes = append(notes, "There may be other coordinators: "+g.conn.endpoint.Describe(err).String())
-	}
-	if a.Verdict == nil {
-		a.Verdict = verdict.Judge(verdict.FactsOf(a)).Message()
-		notes = append(notes, "This coordinator is too old to send a verdict. The one above assumes three replicas, and misses stores and disks that refuse writes.")
 	}
 	text := ""
 	if !g.out.json { // Only the text needs the migrations.

@@ -34,7 +34,8 @@ func troubled() *server {
 			return &pb.ExplainResponse{Key: "k", TenantId: "t", ReplicationFactor: 3, Replicas: []*pb.ExplainedReplica{{NodeId: "storage-1",
 				Address: "storage-1.storage.pairdb.svc.cluster.local:50052", Standing: "preferred", LatencyUs: 12_345, P95Us: 123_456, UnavailableReason: reason}}}, nil
 		}
-		return &pb.GetStatusResponse{NodeId: "coordinator-1", Nodes: []*pb.NodeStatus{
+		verdict := &pb.Verdict{State: "degraded", Findings: []*pb.Finding{{What: "1 of 2 nodes is down: " + reason}}}
+		return &pb.GetStatusResponse{NodeId: "coordinator-1", Verdict: verdict, Nodes: []*pb.NodeStatus{
 			{Node: node, LatencyUs: 12_345, UnavailableReason: reason, Hints: 1996, OldestHintAt: 1767225600, DirtyRanges: 7, ClockOffsetMs: new(int64(90_000))},
 			{Node: &pb.StorageNodeInfo{NodeId: "n2", Host: "10.0.0.2", Port: 7000, Status: "active", KeysCount: 42}, Reachable: true, LatencyUs: 100},
 		}}, nil
@@ -58,28 +59,6 @@ func TestOutputFitsTheScreen(t *testing.T) {
 	for _, want := range []string{"1996 writes", "may lack writes in 7 ranges", "other coordinators: the metadata store does not respond", "storage-1.stor…:50052"} {
 		if !strings.Contains(human.OneLine(out), want) {
 			t.Errorf("status lacks %q:\n%s", want, out)
-		}
-	}
-}
-
-// A coordinator of release 0.1.0 sends no verdict.
-func TestStatusJudgesAnOlderCoordinator(t *testing.T) {
-	for down, want := range []struct {
-		begins string
-		code   int
-	}{{"OK: All is well.", 0}, {"DEGRADED: 1 of 3", 0}, {"FAILING: 2 of 3", 1}} {
-		status := new(pb.GetStatusResponse)
-		for i, id := range []string{"a", "b", "c"} {
-			status.Nodes = append(status.Nodes, &pb.NodeStatus{Node: &pb.StorageNodeInfo{NodeId: id, Status: "active", VirtualNodes: 8}, Reachable: i >= down})
-		}
-		addr := (&server{other: func(q any) (any, error) {
-			if _, also := q.(*pb.ListCoordinatorsRequest); also {
-				return new(pb.ListCoordinatorsResponse), nil
-			}
-			return status, nil
-		}}).start(t)
-		if o := run(t, addr, "", "status"); o.code != want.code || !strings.HasPrefix(o.out, want.begins) {
-			t.Errorf("%d nodes down: %+v", down, o)
 		}
 	}
 }

@@ -94,10 +94,10 @@ func (l *Lease) giveBack() bool {
 // await requests the lease, and returns the last request. With req.Wait, it goes on after errors that may pass.
 func (l *Lease) await(ctx context.Context, req *LeaseRequest) (leaseCall, *Error) {
 	since, home := time.Now(), l.client.next.Add(1)
-	for first, polls := true, !req.Wait; ; first = false {
+	for first := true; ; first = false {
 		request, began := l.call, time.Now()
 		request.value, request.since, request.home = req.Value, since, home
-		if l.client.acquisitions.waits.Add(1) <= maxLeaseWaits && !polls {
+		if l.client.acquisitions.waits.Add(1) <= maxLeaseWaits && req.Wait {
 			request.wait = min(max(l.call.ttl, minLeaseWait), maxLeaseWait)
 			if first && req.OnWait != nil {
 				request.wait = firstLeaseWait
@@ -105,10 +105,6 @@ func (l *Lease) await(ctx context.Context, req *LeaseRequest) (leaseCall, *Error
 		}
 		acquired, err := l.send(ctx, request)
 		l.client.acquisitions.waits.Add(-1)
-		if err != nil && err.Code == codes.InvalidArgument && request.wait > 0 {
-			polls = true // A coordinator of release 0.1.0 rejects the field wait_ms.
-			continue
-		}
 		if err == nil && req.Wait && momentOf(acquired.sent.Add(l.usable)).left() <= 0 {
 			err = timedOut(true, true, nil) // The response came so late that another holder may have the lease by now.
 		}

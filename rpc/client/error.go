@@ -46,7 +46,7 @@ var (
 	// On a busy key, that can happen to a conditional write, and to an increment without an automatic idempotency key.
 	// It also ends any call with an automatic key that arrives 90 s late by the cluster's clocks.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
-	// ErrUpgradeUnfinished means that a request needs release 0.2.0 on all processes, and "coordinator upgrade finish".
+	// ErrUpgradeUnfinished means that a request needs a newer release on all processes, and "coordinator upgrade finish".
 	ErrUpgradeUnfinished = errors.New("upgrade not finished")
 	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
 	ErrUnavailable = errors.New("coordinator unavailable")

@@ -74,8 +74,8 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 // List returns keys in the order of their bytes. An error ends the iteration. Keys that are written or deleted during
 // the iteration may be included or not. Options.Timeout applies to each page of keys.
 //
-// Until an upgrade from release 0.1.0 is complete, the order is undefined, and a request with Start, End, Reverse or
-// Limit fails, normally with ErrUpgradeUnfinished. So do After, Delimiter and Metadata at a coordinator before 0.3.0.
+// While storage nodes build their index by name, the order may be undefined. A request with Start, End, After,
+// Delimiter, Reverse or Limit then fails.
 func (c *Client) List(ctx context.Context, req ListRequest) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		if req.Atomic {
@@ -161,7 +161,7 @@ func (p *keysPage) fetch(ctx context.Context, c *Client) *Error {
 	needsOrder := r.Start != "" || r.End != "" || r.Reverse || r.Limit > 0
 	if needsOrder && !p.response.Ordered || r.Values && len(p.response.Values) != len(p.response.Keys) {
 		return &Error{Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED",
-			Message: "the cluster cannot list a range or values yet; an operator must complete the upgrade from release 0.1.0"}
+			Message: "the cluster cannot list a range or values yet; the storage nodes must first build their index"}
 	}
 	a := p.response
 	if a.After != r.After || a.Delimiter != r.Delimiter || r.Metadata && len(a.Metadata) != len(a.Keys) {

@@ -1974,7 +1974,7 @@ type AcquireLeaseRequest struct {
 	// requests, send the metadata pairdb-waited-ms (the time waited so far) and pairdb-waits-again ("true").
 	WaitMs int64 `protobuf:"varint,6,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
 	// Up to 1 KiB, no NUL: what readers of the lease see, such as the holder's address. A renewal without
-	// a value keeps the value. A value fails with UPGRADE_UNFINISHED until the upgrade from 0.1.0 is finished.
+	// a value keeps the value.
 	Value         string `protobuf:"bytes,7,opt,name=value,proto3" json:"value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2340,8 +2340,8 @@ type ListLeasesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Leases        []*HeldLease           `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`                                      // a page before the last one may also be empty
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"` // empty on the last page
-	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the upgrade from 0.1.0 is
-	// finished and the storage nodes have built their index. A client that has asked for a range must then fail.
+	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the storage nodes have
+	// built their index. A client that has asked for a range must then fail.
 	Ordered       bool `protobuf:"varint,3,opt,name=ordered,proto3" json:"ordered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3776,8 +3776,8 @@ type ListKeysResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keys          []string               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`                                          // a page before the last one may also be empty
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"` // empty on the last page
-	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the upgrade from 0.1.0 is
-	// finished and the storage nodes have built their index. A client that has asked for a range must then fail.
+	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the storage nodes have
+	// built their index. A client that has asked for a range must then fail.
 	Ordered  bool            `protobuf:"varint,3,opt,name=ordered,proto3" json:"ordered,omitempty"`
 	Values   []*ScannedValue `protobuf:"bytes,4,rep,name=values,proto3" json:"values,omitempty"`     // With include_values, each key has one entry. Large values make a page shorter.
 	Prefixes []string        `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"` // the folders that have a live key, each with its delimiter, in the listing's order
@@ -4086,8 +4086,8 @@ type ScanKeysResponse struct {
 	Keys        []string               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`                                  // each key is in one message only
 	ResumeToken string                 `protobuf:"bytes,2,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"` // continues after these keys; empty in the last message
 	Values      []*ScannedValue        `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"`                              // with include_values, in the order of the keys
-	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the upgrade from 0.1.0 is
-	// finished and the storage nodes have built their index. A client that has asked for a range must then fail.
+	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the storage nodes have
+	// built their index. A client that has asked for a range must then fail.
 	Ordered bool `protobuf:"varint,4,opt,name=ordered,proto3" json:"ordered,omitempty"`
 	// These four fields are as in ListKeysResponse.
 	Prefixes      []string       `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
@@ -5606,7 +5606,7 @@ type GetTenantLimitsResponse struct {
 	// Absent if too few storage nodes respond.
 	StoredBytes *int64 `protobuf:"varint,5,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"`
 	// The next three sizes are what the tenant keeps on disk besides stored_bytes, and are
-	// counted in the same way. Storage nodes of version 0.1.0 do not report them.
+	// counted in the same way.
 	LeaseAndReceiptBytes int64 `protobuf:"varint,6,opt,name=lease_and_receipt_bytes,json=leaseAndReceiptBytes,proto3" json:"lease_and_receipt_bytes,omitempty"`
 	TombstoneBytes       int64 `protobuf:"varint,7,opt,name=tombstone_bytes,json=tombstoneBytes,proto3" json:"tombstone_bytes,omitempty"` // The names of deleted and expired keys stay for the grace period.
 	TransientBytes       int64 `protobuf:"varint,8,opt,name=transient_bytes,json=transientBytes,proto3" json:"transient_bytes,omitempty"` // Expired values, transaction records and receipts of 0.1.0 count in no limit.
@@ -7751,7 +7751,7 @@ func (x *Finding) GetDo() string {
 
 type GetStatusResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Verdict     *Verdict               `protobuf:"bytes,16,opt,name=verdict,proto3" json:"verdict,omitempty"`            // absent from the response of release 0.1.0
+	Verdict     *Verdict               `protobuf:"bytes,16,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	NodeId      string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // of the coordinator that responds
 	Version     string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`             // of its software
 	Incarnation uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`    // increases with each start of the coordinator
@@ -9456,7 +9456,7 @@ type BeginBackupResponse struct {
 	// Without a snapshot, a reason is always given.
 	FullReason string `protobuf:"bytes,2,opt,name=full_reason,json=fullReason,proto3" json:"full_reason,omitempty"`
 	ClusterId  string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// The snapshot is opaque. It is empty if none was asked for, or if the upgrade to 0.2.0 is not finished.
+	// The snapshot is opaque. It is empty if none was asked for.
 	Snapshot      []byte `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	MomentMs      int64  `protobuf:"varint,5,opt,name=moment_ms,json=momentMs,proto3" json:"moment_ms,omitempty"` // The moment of the snapshot, or else the present time, is in Unix milliseconds by the cluster's clock.
 	unknownFields protoimpl.UnknownFields

@@ -108,7 +108,7 @@ type listLeasesOutput struct {
 	Body struct {
 		Leases        []leaseState `json:"leases"`
 		NextPageToken string       `json:"next_page_token,omitempty" doc:"absent on the last page"`
-		Ordered       bool         `json:"ordered" doc:"the names are in the order of bytes; false until the upgrade from 0.1.0 is complete"`
+		Ordered       bool         `json:"ordered" doc:"the names are in the order of bytes; false while the nodes build their index"`
 	}
 }
 

@@ -221,7 +221,7 @@ type listOutput struct {
 		Values        [][]byte `json:"values,omitempty" doc:"with include_values: in the order of keys"`
 		Types         []string `json:"types,omitempty" doc:"of the values: string, hash, set, zset or list; absent if all are strings. The value of a collection is its members as JSON."`
 		NextPageToken string   `json:"next_page_token,omitempty" doc:"absent on the last page"`
-		Ordered       bool     `json:"ordered" doc:"the keys are in the order of bytes; false until the upgrade from 0.1.0 is complete"`
+		Ordered       bool     `json:"ordered" doc:"the keys are in the order of bytes; false while the nodes build their index"`
 
 		Prefixes []string      `json:"prefixes,omitempty" doc:"with delimiter: the folders, each with its delimiter"`
 		Metadata []keyMetadata `json:"metadata,omitempty" doc:"with include_metadata: in the order of keys"`

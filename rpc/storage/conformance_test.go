@@ -35,6 +35,8 @@ func (s *served) stop(t *testing.T) {
 
 func servePebble(t *testing.T, options pebble.NodeOptions, client Options) *served {
 	t.Helper()
+	// The tests count epochs from 1.
+	options.Supports = coord.ClusterVersions{Oldest: 1, Newest: coord.NewestClusterVersion}
 	replica, err := pebble.OpenNode(options)
 	if err != nil {
 		t.Fatal(err)

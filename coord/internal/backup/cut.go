@@ -24,8 +24,8 @@ const (
 	maxCuts = 5
 )
 
-// BeginBackup makes the storage nodes take snapshots of one moment, if req asks for that and the cluster's version
-// permits it. Writes wait for about a round trip. The caller must pass the snapshot to EndBackup.
+// BeginBackup makes the storage nodes take snapshots of one moment, if req asks for that.
+// Writes wait for about a round trip. The caller must pass the snapshot to EndBackup.
 //
 // BeginBackup fails with a *coord.QuorumError only if no tenant could be exported. Otherwise the export of a tenant
 // with too few replicas fails, so that one tenant does not stop the backup of all.
@@ -39,19 +39,18 @@ func (s *Service) BeginBackup(ctx context.Context, req coord.BackupRequest) (coo
 		return coord.BackupStart{}, err
 	}
 	start := coord.BackupStart{Cluster: v.Topology.Cluster, At: s.cluster.Clock.Wall()}
-	switch {
-	case v.Topology.ClusterVersion() < coord.ClusterVersion2:
-		start.Full = "the upgrade of the cluster is not finished"
-	case !req.Snapshot:
+	if !req.Snapshot {
 		start.Full = "the client has not asked for a snapshot"
-	default:
-		c, err := s.cut(ctx, req.Previous)
-		if err != nil {
-			return coord.BackupStart{}, err
-		}
-		start.At, start.Snapshot = c.At, &c.Snapshot
-		c.Base, start.Full = c.base(req.Previous, s.options.TombstoneGrace)
+		return start, nil
 	}
+
+	c, err := s.cut(ctx, req.Previous)
+	if err != nil {
+		return coord.BackupStart{}, err
+	}
+	start.At = c.At
+	start.Snapshot = &c.Snapshot
+	c.Base, start.Full = c.base(req.Previous, s.options.TombstoneGrace)
 	return start, nil
 }
 

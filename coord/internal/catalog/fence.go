@@ -126,6 +126,7 @@ func (c *Catalog) fenceOff(ctx context.Context, reason string) error {
 }
 
 // otherStore reports whether two topologies of one cluster name different metadata stores.
+// A dump or a disk from cluster version 1 names none.
 func otherStore(a, b *coord.Topology) bool {
 	return a.Cluster == b.Cluster && a.Store != b.Store && a.Store != "" && b.Store != ""
 }

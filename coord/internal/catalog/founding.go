@@ -62,11 +62,9 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 	return false, err
 }
 
-// belongs reports whether a node holds a cluster that must not be replaced by a new one: a cluster with tenants, or
-// with a store that may still be in use.
-func (r reply) belongs() bool {
-	return r.topology != nil && (len(r.tenants) > 0 || r.topology.Store != "")
-}
+// belongs reports whether a node holds a cluster. Even one without tenants must not be replaced by a new one, because
+// its store may still be in use.
+func (r reply) belongs() bool { return r.topology != nil }
 
 // seek looks for a cluster that an empty metadata store may have lost, and adds that cluster's topology to k.
 func (c *Catalog) seek(ctx context.Context, p timeouts, k *comparison) error {
@@ -75,6 +73,12 @@ func (c *Catalog) seek(ctx context.Context, p timeouts, k *comparison) error {
 		return nil
 	}
 	t, err := c.leads.discover(ctx)
+	if err != nil {
+		// Another coordinator may be founding the cluster in this store, and may have reached only the first node.
+		if now, down := c.guard.Topology(ctx); down != nil || now.Version > 0 {
+			return down
+		}
+	}
 	if errors.Is(err, coord.ErrWrongCluster) {
 		return err
 	}

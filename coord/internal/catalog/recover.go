@@ -42,7 +42,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 		return coord.Recovery{}, fmt.Errorf(
 			"%w: the nodes belong to cluster %s, but the metadata store has tenants of cluster %s; use an empty store",
 			coord.ErrMigrationConflict, found.Cluster, old.Cluster)
-	case k.known.topology.Store != "" && k.known.topology.Store != stored.topology.Store:
+	case k.known.topology.Store != stored.topology.Store:
 		if err := c.takeOver(ctx, &k, &stored, epoch, plan); err != nil {
 			return coord.Recovery{}, err
 		}
@@ -139,7 +139,7 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 			coord.ErrInvalidRequest, newest.Epoch)
 	}
 	k.known.topology = *newest
-	return k, epoch, nil
+	return k, epoch, c.guard.supports.CheckEpoch(newest.Epoch)
 }
 
 func (c *copies) readNode(ctx context.Context, n coord.StorageNode, s scope) reply {

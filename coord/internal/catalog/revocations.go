@@ -30,13 +30,9 @@ func (v Revocations) Revoke(ctx context.Context, r coord.Revocation) (coord.Revo
 	return r, min(time.Unix(r.Before, 0).Sub(v.Now()), time.Second), err
 }
 
-// Admit fails if r would exceed coord.MaxRevocations, or if coordinators may run that would ignore r.
+// Admit fails if r would exceed coord.MaxRevocations.
 func (v Revocations) Admit(r coord.Revocation) error {
 	known := v.Catalog.memory.recall(everything)
-	if known.topology.ClusterVersion() < coord.ClusterVersion3 {
-		return fmt.Errorf("%w: revocations need cluster version %d; see: coordinator upgrade status",
-			coord.ErrUpgradeUnfinished, coord.ClusterVersion3)
-	}
 	count := 0
 	for _, other := range known.revocations() {
 		if known.tenants[other.Tenant].Deletions() == 0 {

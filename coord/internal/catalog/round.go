@@ -49,6 +49,11 @@ type copies struct {
 
 // exchange reads the topology and tenant records on each node of stored.topology, and sends what the node lacks.
 func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts) (*round, error) {
+	// Every epoch is offered here before it is used. So a cluster that is too old gets no write, even if it
+	// has appeared in the store after the start.
+	if err := c.guard.supports.CheckEpoch(stored.topology.Epoch); err != nil {
+		return nil, c.guard.note(err)
+	}
 	encoded, err := stored.topology.Encode()
 	if err != nil {
 		return nil, err
@@ -172,7 +177,7 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 		return coord.ErrFenced // The node must not get records that only a former store has.
 	}
 	// A former store may change tenants until the node has the new epoch, so the node's records are read again afterwards.
-	again := r.Stamp.Epoch < o.stamp.Epoch && o.state.topology.Store != "" && o.scope != onlyTopology
+	again := r.Stamp.Epoch < o.stamp.Epoch && o.scope != onlyTopology
 	var lacking []coord.TenantRecord
 	for id, record := range o.state.tenants {
 		if held := r.tenants[id]; held != record && !held.After(record) {

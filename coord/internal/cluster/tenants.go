@@ -86,8 +86,8 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 	}
 }
 
-// awaitFounding gives a new cluster the time to identify its nodes and to rise to its version. Otherwise the first
-// backups of a tenant would not be of one moment, and the first scripts would not be stored.
+// awaitFounding gives a new cluster the time to identify its disks and to name its idempotency store. Otherwise any
+// disk could take a tenant's first writes, and coordinators with different stores could both apply one request.
 func (t *Tenants) awaitFounding(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*learnInterval)
 	defer cancel()

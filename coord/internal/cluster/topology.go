@@ -136,7 +136,7 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 			return err
 		}
 		if now.Cluster == "" {
-			step.Next.FoundedFor = c.options.Supports.Newest
+			step.Next = topology.Founded(step.Next, c.options.Supports.Newest)
 		}
 		err = c.catalog.SetTopology(ctx, step)
 		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {

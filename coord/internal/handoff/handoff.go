@@ -3,7 +3,6 @@ package handoff
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,11 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-const (
-	firstReadTimeout = time.Second
-	// convertGroup limits how many stored hints of an earlier release are converted at a time.
-	convertGroup = 10_000
-)
+const firstReadTimeout = time.Second
 
 // Options configures a Handoff.
 type Options struct {
@@ -125,9 +120,6 @@ func (h *Handoff) exchange(ctx context.Context, timeout time.Duration) error {
 	}
 	h.stored.Store(&backlogs)
 	h.memory.forget(unstored)
-	if slices.ContainsFunc(backlogs, func(b coord.HintBacklog) bool { return b.Hints > 0 }) {
-		return h.store.ConvertHints(ctx, convertGroup)
-	}
 	return nil
 }
 

@@ -2,8 +2,6 @@ package horizon
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -24,8 +22,7 @@ const (
 type Collector struct {
 	cluster *cluster.Cluster
 	refusal error
-	// fenced is set once the nodes' epochs keep an older release, which would ignore a stamp, from serving a request.
-	fenced  atomic.Bool
+	polled  atomic.Bool  // polled is set once a node has responded in a pass, so that highest is known.
 	highest atomic.Int64 // highest is the highest coord.ForgetResponse.Highest of the last pass.
 
 	// The following fields are the result of the last pass.
@@ -43,35 +40,25 @@ func New(c *cluster.Cluster, refusal error) *Collector {
 func (k *Collector) Time() coord.Stamp {
 	now := k.cluster.Clock.Wall()
 	ahead := max(k.highest.Load(), k.cluster.HLC.Latest()) > now.Add(maxLead).UnixNano()
-	if ahead || !k.fenced.Load() || k.refusal != nil {
+	if ahead || !k.polled.Load() || k.refusal != nil {
 		return 0
 	}
 	return coord.Stamp(now.UnixMilli())
 }
 
-// Admit rejects a stamp that the cluster cannot honour, with coord.ErrUpgradeUnfinished or the refusal given to New.
-func (k *Collector) Admit(ctx context.Context, stamp coord.Stamp) error {
+// Admit rejects a stamp that the cluster cannot honour, with the refusal given to New.
+func (k *Collector) Admit(_ context.Context, stamp coord.Stamp) error {
 	if stamp == 0 {
 		return nil
 	}
-	if !supported(k.cluster.View()) {
-		// The client may have its time from a coordinator that has learned of the upgrade earlier.
-		k.cluster.Report(ctx, "look for a newer cluster version", k.cluster.CheckRing(ctx))
-	}
-	if supported(k.cluster.View()) {
-		return k.refusal
-	}
-	return fmt.Errorf("%w: a stamp needs cluster version %d; an operator must run: coordinator upgrade finish",
-		coord.ErrUpgradeUnfinished, coord.ClusterVersion3)
+	return k.refusal
 }
-
-func supported(v *cluster.View) bool { return v.Topology.ClusterVersion() >= coord.ClusterVersion3 }
 
 // Run makes a pass periodically, and for each new topology, until ctx ends.
 func (k *Collector) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		v := k.cluster.View()
-		if supported(v) {
+		if v.Topology.Version > 0 {
 			k.pass(ctx, v)
 		}
 		backoff.Wait(ctx, passEvery, v.Superseded())
@@ -83,7 +70,7 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	ctx, cancel := context.WithTimeout(ctx, passEvery)
 	defer cancel()
 	var raise int64
-	if median, known := k.cluster.Clock.MedianWall(); known && k.found && k.fenced.Load() {
+	if median, known := k.cluster.Clock.MedianWall(); known && k.found {
 		raise = median.UnixNano()
 	}
 	peers := v.AllPeers()
@@ -104,9 +91,6 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	var highest int64
 	for i, r := range responses {
 		highest = max(highest, r.Highest)
-		if r.Horizon > 0 {
-			k.fenced.Store(true) // Only a Collector that has seen the fence raises a horizon.
-		}
 		for _, keyspace := range r.Keyspaces {
 			k.found = true
 			if promises.suffice(ctx, keyspace) {
@@ -115,16 +99,5 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 		}
 	}
 	k.highest.Store(highest)
-	if !k.fenced.Load() {
-		k.fenced.Store(k.fences(v, responded))
-	}
-}
-
-// fences reports whether every quorum includes one of the peers.
-func (k *Collector) fences(v *cluster.View, peers []*cluster.Peer) bool {
-	members := slices.DeleteFunc(slices.Clone(v.Members), func(p *cluster.Peer) bool {
-		return !slices.Contains(peers, p)
-	})
-	factors := append(k.cluster.Catalog().KnownFactors(), min(coord.UsualReplicationFactor, len(v.Members)))
-	return !slices.ContainsFunc(factors, func(rf int) bool { return !v.Covers(rf, members) })
+	k.polled.Store(true)
 }

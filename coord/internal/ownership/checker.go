@@ -29,10 +29,11 @@ type Store interface {
 
 // Checker makes the checks of one process. It changes no node and no topology, and is safe for concurrent use.
 type Checker struct {
-	Store   Store
-	Connect func(coord.StorageNode) (coord.Replica, error)
-	Blocks  []coord.StorageNode // Blocks are the storage nodes of the configuration.
-	NodeID  func() string       // NodeID returns the coordinator's node id, which is empty before the start.
+	Store    Store
+	Connect  func(coord.StorageNode) (coord.Replica, error)
+	Supports coord.ClusterVersions
+	Blocks   []coord.StorageNode // Blocks are the storage nodes of the configuration.
+	NodeID   func() string       // NodeID returns the coordinator's node id, which is empty before the start.
 }
 
 // contact is the result of a visit to a node's address. Only the address is set if nothing has responded.

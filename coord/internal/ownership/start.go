@@ -26,6 +26,10 @@ func (c *Checker) MayStart(ctx context.Context, last *coord.Topology, disk Disk)
 	if err != nil {
 		stored = coord.Topology{} // The engine reports the error.
 	}
+	// The later checks write to the store, and a cluster with another version must stay as it is.
+	if err := c.Supports.CheckEpoch(stored.Epoch); err != nil {
+		return fmt.Errorf("open the metadata store: %w", err)
+	}
 	if last.Stamp().Foreign(stored.Stamp()) {
 		for _, at := range c.responding(ctx, last.Nodes) {
 			if at.Cluster == last.Cluster {

@@ -14,7 +14,6 @@ package rangescan
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -167,17 +166,11 @@ func (s *scan) firstPage() coord.ScanRequest {
 	return page
 }
 
-var errNoIndex = fmt.Errorf("%w: ranges need cluster version %d; an operator must run: coordinator upgrade finish",
-	coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
-
 // addPage extends the span with one view of the ring, and returns the position after which the scan continues.
 func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Position, error) {
 	view, tenant, err := s.Cluster.Tenants.Await(ctx, s.Tenant, time.Time{})
 	if err != nil {
 		return nil, err
-	}
-	if view.Topology.ClusterVersion() < coord.ClusterVersion2 {
-		return nil, errNoIndex
 	}
 	page.Epoch, page.Keyspace = view.Topology.Epoch, tenant.Keyspace
 	if s.Previous == nil {

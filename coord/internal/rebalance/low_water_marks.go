@@ -168,7 +168,7 @@ func (r nodeMarks) send(ctx context.Context, p *cluster.Peer, epoch uint64) (nod
 	node, generation := p.Replica, p.Disk.Generation()
 	marks, err := node.LowWaterMarks(ctx, epoch, generation, r.marks)
 	var held coord.ForgetResponse
-	if err == nil && coord.ClusterVersionOf(epoch) >= coord.ClusterVersion3 {
+	if err == nil {
 		held, err = node.Forget(ctx, coord.ForgetRequest{Epoch: epoch, Generation: generation, Raise: r.horizon})
 	}
 	return nodeMarks{marks, held.Horizon}, err

@@ -185,7 +185,6 @@ func (r *Rebalancer) addNode(
 	if err != nil {
 		return coord.Migration{}, err
 	}
-	r.options.Added(ctx)
 	r.notify()
 	return begun, nil
 }
@@ -238,7 +237,7 @@ func (r *Rebalancer) join(
 	needsCopy := func(rf int) bool { return rf <= members || members > 0 && members < protocol.Fence(rf, rf) }
 	direct = direct && !slices.ContainsFunc(factors, needsCopy) && n.CleanupEpoch == 0 &&
 		topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil
-	if direct && n.UUID == "" && t.Version > 0 && !t.Founding() { // The founding has checked all configured nodes.
+	if direct && n.UUID == "" && t.Version > 0 { // The catalog checks the nodes before it stores the first topology.
 		who, err := r.cluster.Identify(ctx, n)
 		direct = err == nil && topology.CheckDescription(t, n, who) == nil
 	}

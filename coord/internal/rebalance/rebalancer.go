@@ -20,10 +20,9 @@ type Metadata interface {
 
 // Options configures a Rebalancer.
 type Options struct {
-	Checkpoints  coord.Checkpoints     // Checkpoints keeps the progress of migrations.
-	Added        func(context.Context) // AddNode calls Added before returning a success.
-	CopyRate     int64                 // CopyRate limits how fast a migration copies data, in bytes per second.
-	CleanupDelay time.Duration         // CleanupDelay is how long a node keeps ranges that have moved away.
+	Checkpoints  coord.Checkpoints // Checkpoints keeps the progress of migrations.
+	CopyRate     int64             // CopyRate limits how fast a migration copies data, in bytes per second.
+	CleanupDelay time.Duration     // CleanupDelay is how long a node keeps ranges that have moved away.
 }
 
 // Rebalancer queues and runs topology changes. Rebalancer is safe for concurrent use, but

@@ -9,13 +9,10 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// NameFirst enters this coordinator's store into a topology that names none. The topology must be about to be stored
-// with a new epoch, which fences the coordinators that have other stores. NameFirst does nothing before cluster
-// version 2, or if the store does not respond. Run then tries again.
-func (s *Selector) NameFirst(ctx context.Context, next *coord.Topology) {
-	if !unnamed(next) {
-		return
-	}
+// nameFirst enters this coordinator's store into a topology that names none. The topology must be about to be stored
+// with a new epoch, which fences the coordinators that have other stores. nameFirst does nothing if the store
+// does not respond. Run then tries again.
+func (s *Selector) nameFirst(ctx context.Context, next *coord.Topology) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if name, err := s.first().name(ctx, next); err == nil {
@@ -24,7 +21,7 @@ func (s *Selector) NameFirst(ctx context.Context, next *coord.Topology) {
 }
 
 func unnamed(t *coord.Topology) bool {
-	return t.ClusterVersion() >= coord.ClusterVersion2 && t.Idempotency.Current.ID == ""
+	return t.Version > 0 && t.Idempotency.Current.ID == ""
 }
 
 // Switch makes Options.Store the cluster's store, and returns what the topology names afterwards. The store that the
@@ -32,11 +29,8 @@ func unnamed(t *coord.Topology) bool {
 // other stores are given up at once instead. Switch can be repeated after any error.
 func (s *Selector) Switch(ctx context.Context, discard bool) (names coord.IdempotencyStores, changed bool, err error) {
 	err = s.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		if t.Version == 0 || t.Founding() {
+		if t.Version == 0 {
 			return step, fmt.Errorf("%w: start all storage nodes first", coord.ErrNotFounded)
-		} else if t.ClusterVersion() < coord.ClusterVersion2 {
-			return step, fmt.Errorf("%w: the idempotency store can be changed after: coordinator upgrade finish",
-				coord.ErrUpgradeUnfinished)
 		}
 		name, err := s.options.Store.name(ctx, t)
 		if err != nil {

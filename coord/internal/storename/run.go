@@ -62,7 +62,7 @@ func (s *Selector) Rejection() error {
 // check identifies the configured stores, and returns the next result of Rejection.
 func (s *Selector) check(ctx context.Context, t *coord.Topology) error {
 	if t.Idempotency.Current.ID == "" {
-		return s.premature(t)
+		return nil
 	}
 	identify := func(store *Store) error {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -90,7 +90,7 @@ func (s *Selector) advance(ctx context.Context, seen coord.IdempotencyStores, wa
 		switch names := &next.Idempotency; {
 		case unnamed(t):
 			next.Epoch++
-			s.NameFirst(ctx, &next)
+			s.nameFirst(ctx, &next)
 		case *names != seen:
 		case names.Remaining > waited:
 			names.Remaining -= waited

@@ -40,18 +40,6 @@ func New(c *cluster.Cluster, options Options) *Selector {
 // first returns the store that is used while the topology names none.
 func (s *Selector) first() *Store { return cmp.Or(s.options.Previous, s.options.Store) }
 
-// premature rejects the cluster store in a cluster of release 0.1.0. That release lacks the store, so the cluster's
-// records are in another one, and nothing fences that store before cluster version 2.
-func (s *Selector) premature(t *coord.Topology) error {
-	if t.ClusterVersion() >= coord.ClusterVersion2 || t.Founding() ||
-		len(t.Nodes) == 0 || s.first().place != coord.ClusterStore {
-		return nil
-	}
-	return fmt.Errorf(
-		`%w: idempotency "cluster" needs cluster version 2; configure the former store as previous_idempotency`,
-		coord.ErrOtherIdempotencyStore)
-}
-
 // known returns the configured stores that the topology names, without I/O. previous is nil unless a change is under way.
 func (s *Selector) known(names *coord.IdempotencyStores) (current, previous *Store, ok bool) {
 	if names.Current.ID == "" {
@@ -71,7 +59,7 @@ func (s *Selector) known(names *coord.IdempotencyStores) (current, previous *Sto
 func (s *Selector) find(ctx context.Context, t *coord.Topology) (current, previous *Store, err error) {
 	current, previous, ok := s.known(&t.Idempotency)
 	if ok {
-		return current, previous, s.premature(t)
+		return current, previous, nil
 	}
 	err = cmp.Or(s.options.Store.identify(ctx, t), s.options.Previous.identify(ctx, t))
 	if current, previous, ok = s.known(&t.Idempotency); ok {

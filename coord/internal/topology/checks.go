@@ -32,6 +32,12 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 	if err := who.Supports.CheckEpoch(t.Epoch); err != nil {
 		return fmt.Errorf("%w: node %q: %w", coord.ErrMigrationConflict, n.ID, err)
 	}
+	if t.Version == 0 && who.Epoch > 0 {
+		// The store may be empty by mistake, and a new cluster would take the node from one that has no tenants yet.
+		return fmt.Errorf("%w: node %q has been part of a cluster, but the metadata store is empty;"+
+			" use an empty directory, or if the store was lost, run: coordinator recover %s",
+			coord.ErrNodeInUse, n.ID, n.Address())
+	}
 	// A foreign disk with a newer cluster version is refused, because the cluster would adopt the disk's epoch and
 	// so be upgraded unchecked. A disk of this cluster may be ahead, if the metadata store has gone back in time.
 	registered := t.Node(n.ID)

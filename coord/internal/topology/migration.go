@@ -16,9 +16,7 @@ func NextVersion(t *coord.Topology) coord.Topology {
 	n := *t
 	n.Version++
 	if n.Cluster == "" {
-		// A new cluster starts at the oldest cluster version. The metadata store may be empty because of data loss, and
-		// an epoch of a later cluster version would then upgrade the existing nodes without any check.
-		n.Cluster, n.Epoch = uuid.NewString(), max(n.Epoch, coord.OldestClusterVersion.FirstEpoch())
+		n.Cluster = uuid.NewString()
 	}
 	n.Nodes = slices.Clone(t.Nodes)
 	n.Gone = slices.Clone(t.Gone)

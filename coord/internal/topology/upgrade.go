@@ -7,6 +7,14 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
+// Founded returns the first topology of a cluster, at a cluster version and with a new identity for its metadata store.
+// One compare-and-set stores both, so no crash leaves a cluster that would accept another store.
+func Founded(first coord.Topology, version coord.ClusterVersion) coord.Topology {
+	first.Epoch += version.FirstEpoch()
+	first.Store = rand.Text()
+	return first
+}
+
 // Upgraded returns t at the first epoch of a higher cluster version, with the same ring. Upgraded fails with
 // ErrUpgradeBlocked while a migration has not ended, because a migration may add a node with an unknown build, and
 // has checkpoints in the older format. Upgraded also fails without nodes, because the store may have lost the data
@@ -23,8 +31,5 @@ func Upgraded(t *coord.Topology, to coord.ClusterVersion) (coord.Topology, error
 	}
 	next := NextVersion(t)
 	next.Epoch = max(next.Epoch, to.FirstEpoch())
-	if to >= coord.ClusterVersion2 && next.Store == "" {
-		next.Store = rand.Text()
-	}
 	return next, nil
 }

@@ -35,14 +35,11 @@ func Status(ctx context.Context, c *cluster.Cluster) (coord.Upgrade, error) {
 	return survey(ctx, c, &c.View().Topology)
 }
 
-// Fill completes the first topology of a cluster version.
-type Fill func(context.Context, *coord.Topology)
-
 // Finish raises the cluster version to the newest that any process supports, and reports whether the version has
 // changed. Finish fails with coord.ErrUpgradeBlocked, and changes nothing, if a process is older or does not
 // respond, or while a migration has not ended. After any other error the version may have been raised, and
-// Finish can be repeated. fill adds the fields of the new version to the topology before it is stored.
-func Finish(ctx context.Context, c *cluster.Cluster, fill Fill) (u coord.Upgrade, raised bool, err error) {
+// Finish can be repeated.
+func Finish(ctx context.Context, c *cluster.Cluster) (u coord.Upgrade, raised bool, err error) {
 	if err := c.Refresh(ctx); err != nil {
 		return u, false, err
 	}
@@ -56,9 +53,7 @@ func Finish(ctx context.Context, c *cluster.Cluster, fill Fill) (u coord.Upgrade
 		if err := blocked(u); err != nil {
 			return step, err
 		}
-		if step.Next, err = topology.Upgraded(t, u.Target); err == nil {
-			fill(ctx, &step.Next)
-		}
+		step.Next, err = topology.Upgraded(t, u.Target)
 		return step, err
 	})
 	if err != nil {

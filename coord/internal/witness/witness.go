@@ -27,7 +27,7 @@ const (
 	// QuestionName names the checkpoint that gets a random token with each question.
 	QuestionName = "isolation/question"
 	// MajorityName names the checkpoint that gets a random token from each coordinator that sees a new question and
-	// reaches a majority of the members. A coordinator of release 0.2.0 gives no other answer.
+	// reaches a majority of the members.
 	MajorityName = "isolation/report"
 	reportPrefix = "witness/"
 )

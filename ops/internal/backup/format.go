@@ -19,8 +19,7 @@
 //
 // A reader rejects files with unknown formats, kinds or fields, because the unknown data might be important.
 //
-// A backup of one moment has format 3. Every other backup has format 2, so that release 0.1.0 can restore the
-// backups that were made before the upgrade was finished.
+// A backup of one moment has format 3. Every other backup has format 2, as do all backups of release 0.1.0.
 package backup
 
 import (
@@ -129,7 +128,7 @@ type Contents struct {
 	DataLoss bool `json:"data_loss,omitempty"`
 	// Moment is the time of the snapshot, in Unix milliseconds by the cluster's clock, and 0 in format 2.
 	Moment int64 `json:"moment_ms,omitempty"`
-	// Mark is where release 0.1.0 continues a chain of format 2. Format 3 has End.Mark instead.
+	// Mark is unused, but the files of earlier releases have it. Format 3 has End.Mark instead.
 	Mark []byte `json:"mark,omitempty"`
 	// Previous is the backup that an incremental backup builds on, and nil for a full backup.
 	Previous *Previous `json:"previous,omitempty"`

@@ -31,16 +31,11 @@ func call[Request, Response any](
 	return response, err
 }
 
-// beginBackup calls BeginBackup. An empty request only asks for the cluster's id and time. The local clock stands in
-// for a coordinator of release 0.1.0, which sends no time.
+// beginBackup calls BeginBackup. An empty request only asks for the cluster's id and time.
 func beginBackup(
 	ctx context.Context, conn *remote.Conn, req *pb.BeginBackupRequest,
 ) (*pb.BeginBackupResponse, error) {
-	begun, err := call(ctx, conn, conn.BeginBackup, req)
-	if err == nil && begun.GetMomentMs() == 0 {
-		begun.MomentMs = time.Now().UnixMilli()
-	}
-	return begun, err
+	return call(ctx, conn, conn.BeginBackup, req)
 }
 
 // begin takes the snapshot, and decides whether the backup is incremental.
@@ -64,7 +59,6 @@ func (b *backupJob) begin(ctx context.Context) error {
 	if b.contents, b.snapshot = c, begun.GetSnapshot(); len(b.snapshot) > 0 {
 		c.Moment = begun.GetMomentMs()
 	} else if !c.DataLoss {
-		c.Mark = begun.GetMark()
 		b.reporter.Printf("warning: this backup is not of one moment, and may have only a part of a transaction, because the upgrade of the cluster is not finished; see: coordinator upgrade status")
 	}
 	if b.previous == nil {

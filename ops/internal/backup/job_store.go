@@ -143,7 +143,7 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	if c.Previous != nil {
 		m.Chain, m.Previous = s.last.Chain, s.last.Name
 	}
-	m.Base = &Base{ID: c.ID, CreatedAt: c.CreatedAt, Mark: c.Mark}
+	m.Base = &Base{ID: c.ID, CreatedAt: c.CreatedAt}
 	m.Time, m.Missing = s.now().Truncate(time.Millisecond), s.unread
 	if m.OneMoment = c.Moment != 0; m.OneMoment {
 		m.Time, m.Base.Mark = time.UnixMilli(c.Moment).UTC(), written.end.Mark

@@ -43,7 +43,6 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 	if err := r.stillThere(ctx, tenant); err != nil {
 		return err
 	}
-	// The limits are restored after the keys, because a coordinator of release 0.1.0 applies the limits to a restore.
 	r.limiting.Go(func() error {
 		if err := r.limits(ctx, id, limits); err != nil {
 			return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
@@ -194,13 +193,9 @@ func (r *restoreJob) importVersions(
 		TenantId: tenant, Versions: versions, AsNew: r.opts.AsNew,
 		Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
 	}
-	err = r.conn.Resume(ctx, remote.Transient, func() (progressed bool, err error) {
-		err = r.conn.Once(ctx, func(ctx context.Context) (err error) {
-			done, err = r.conn.ImportVersions(ctx, req)
-			return err
-		})
-		// A coordinator of release 0.1.0 applies the tenant's byte rate, which must only slow the restore down.
-		return remote.Reason(err) == "RATE_LIMIT_EXCEEDED", err
+	err = r.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
+		done, err = r.conn.ImportVersions(ctx, req)
+		return err
 	})
 	return done, err
 }

@@ -364,3 +364,11 @@ func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
 func upTo(r *rand.Rand, limit time.Duration) time.Duration {
 	return time.Duration(r.Int64N(int64(limit)))
 }
+
+// WithoutIndex returns config for a cluster whose nodes have not begun their index by name, as in cluster version 1.
+// It replaces Supports and Options.
+func WithoutIndex(config Config) Config {
+	config.Supports = coord.ClusterVersions{Oldest: 1, Newest: 1}
+	config.Options = func(o *engine.Options) { o.Supports = config.Supports }
+	return config
+}

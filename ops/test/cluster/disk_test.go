@@ -500,15 +500,20 @@ func TestOlderDiskOutlivesAllWitnesses(t *testing.T) {
 }
 
 // Two nodes cannot build their index after an upgrade, because their disks are full.
-var listingsAvoidIncompleteIndex = scenario{cluster.Config{Supports: coord.ClusterVersions{Oldest: 1, Newest: 1}}, func(c *cluster.Cluster) {
+var listingsAvoidIncompleteIndex = scenario{cluster.WithoutIndex(cluster.Config{}), func(c *cluster.Cluster) {
 	keys := c.Fill("k", 10, "v")
 	for _, n := range c.Nodes() {
-		n.Supports = coord.SupportedVersions()
+		n.Supports.Newest = coord.NewestClusterVersion
 		if n.Restart(); n.ID != "n3" {
 			n.SetFree(0.5)
 		}
 		time.Sleep(2 * time.Second) // A node measures its disk every second.
 	}
+	for _, co := range c.Coordinators {
+		co.Shutdown()
+	}
+	c.AddCoordinator(func(o *engine.Options) { o.Supports.Newest = coord.NewestClusterVersion })
+	time.Sleep(time.Second) // The coordinator connects to the nodes.
 	_, _, err := c.Engine().FinishUpgrade(c.Context())
 	c.Must(err)
 	list := func(start string, timeout time.Duration) (coord.KeysPage, error) {

@@ -170,10 +170,6 @@ type hintsLink struct {
 	store coord.BacklogStore
 }
 
-func (l hintsLink) ConvertHints(ctx context.Context, limit int) error {
-	return l.exec(ctx, func(ctx context.Context) error { return l.store.ConvertHints(ctx, limit) })
-}
-
 func (l hintsLink) MarkDirty(ctx context.Context, node string, ranges []uint16) error {
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.MarkDirty(ctx, node, ranges) })
 }

@@ -36,7 +36,7 @@ func (s *Service) BeginBackup(ctx context.Context, req *pb.BeginBackupRequest) (
 	if start.Snapshot != nil {
 		resp.Snapshot, err = encodeSnapshot(start.Snapshot)
 	} else {
-		// Clients of release 0.1.0 need a mark. No coordinator builds an incremental backup on it.
+		// The API promises a mark, although no coordinator builds an incremental backup on it.
 		resp.Mark, err = json.Marshal(textOfMark(&coord.BackupMark{At: start.At}))
 	}
 	return resp, err

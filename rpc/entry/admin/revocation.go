@@ -14,7 +14,7 @@ import (
 
 // Revocations keeps the revocations of access tokens for all coordinators.
 type Revocations interface {
-	// Admit fails if the list is full, or with coord.ErrUpgradeUnfinished.
+	// Admit fails if the list is full.
 	Admit(coord.Revocation) error
 	// Revoke stores a revocation, whatever Admit says. It chooses the field Before, and returns the time until then.
 	Revoke(context.Context, coord.Revocation) (coord.Revocation, time.Duration, error)

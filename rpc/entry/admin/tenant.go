@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -151,10 +150,6 @@ func (s *Service) DeleteTenant(ctx context.Context, req *pb.DeleteTenantRequest)
 		return resp, err
 	}
 	resp.Warnings = standingGrants(s.gate.Tokens(), r)
-	if errors.Is(e.Revocations.Admit(r), coord.ErrUpgradeUnfinished) {
-		resp.Warnings = append(resp.Warnings,
-			"coordinators of earlier releases accept the tenant's tokens; finish the upgrade")
-	}
 	<-cut
 	return resp, nil
 }

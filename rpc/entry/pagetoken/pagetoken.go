@@ -65,7 +65,7 @@ func ForKeys(r *coord.KeysRequest, next *coord.Cursor) string {
 // rangeOf returns the bytes before the key in a page token of a request's listing by name.
 func rangeOf(r *coord.KeysRequest, pastFolder bool) []byte {
 	text := fmt.Appendf(nil, "%q %q %q %q %t %t", r.Tenant, r.Prefix, r.Start, r.End, r.Reverse, r.Leases)
-	text = append(text, r.Delimiter...) // Without a delimiter, the token is that of release 0.2.0.
+	text = append(text, r.Delimiter...)
 	kind := byte(tokenName)
 	if pastFolder {
 		kind = tokenFolder

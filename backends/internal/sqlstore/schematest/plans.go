@@ -32,7 +32,7 @@ var sampleRows = map[string]string{
 	"tenant_generations": "id, 1",
 	"deleted_keyspaces":  "id",
 	"checkpoints":        "id, BLOB",
-	"hints":              "'n' || (i % 3), i, 't', id, 'c1', i, i, 1, 1, BLOB, BLOB",
+	"hints":              "", // No statement uses this table.
 
 	"backlogs": "", "coordinators": "", "identities": "", "topology": "", "pairdb_migrations": "", "pairdb_schema": "",
 }
@@ -154,7 +154,6 @@ func RunPlans(t *testing.T, d Database, rows int, metadata coord.Metadata, hints
 		t.Fatal(err)
 	}
 	Check(t, d, hints,
-		Call{"ConvertHints", page},
 		Call{"MarkDirty", "n1", []uint16{1}}, Call{"DirtyRanges", "n1"}, Call{"MarkClean", "n1", []uint16{1}},
 	)
 }

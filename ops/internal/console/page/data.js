@@ -89,13 +89,7 @@ async function readPage(question) {
   const below = grantsOf(at.tenant).map((g) => g.prefix).filter((p) => p.startsWith(question.prefix));
   if (!readable(question.prefix) && below.length) return { prefixes: [...new Set(below)].sort(), granted: true };
   const { tenant, show } = at;
-  try {
-    return await read(api(tenant, show ? 'leases' : 'keys', question));
-  } catch (error) {
-    if (!question.include_metadata || !error.message.includes('upgrade')) throw error;
-    const page = await read(api(tenant, 'keys', { ...question, delimiter: '', include_metadata: false }));
-    return { ...page, ordered: false };
-  }
+  return read(api(tenant, show ? 'leases' : 'keys', question));
 }
 
 // list shows the first page, or appends the page with a token.

@@ -20,13 +20,13 @@ import (
 // nginxFrame has only TLS and what keeps instances apart. Limits, buffers, timeouts and retries are the defaults.
 const nginxFrame = `daemon off; master_process off; pid pid; events {}
 http {
-access_log requests; client_body_temp_path temp; proxy_temp_path temp;
+access_log off; client_body_temp_path temp; proxy_temp_path temp;
 fastcgi_temp_path temp; uwsgi_temp_path temp; scgi_temp_path temp;
 ssl_certificate %s; ssl_certificate_key %s;
 %s}`
 
-// startNginx returns an address for each upstream, which is the content of such a block, and the access log's path.
-func startNginx(t *testing.T, c *harness.Cluster, upstreams ...string) (addresses []string, log string) {
+// startNginx returns an address for each upstream, which is the content of such a block.
+func startNginx(t *testing.T, c *harness.Cluster, upstreams ...string) (addresses []string) {
 	program, err := exec.LookPath("nginx")
 	if err != nil {
 		program, err = exec.LookPath("/usr/sbin/nginx")
@@ -49,7 +49,7 @@ func startNginx(t *testing.T, c *harness.Cluster, upstreams ...string) (addresse
 		_, err := os.Stat(filepath.Join(dir, "pid")) // nginx writes this file once it listens.
 		return err
 	})
-	return addresses, filepath.Join(dir, "requests")
+	return addresses
 }
 
 // overHTTP returns the drivers of the HTTP clients. Package proxies tests the Go client.
@@ -62,14 +62,14 @@ func (g *group) useNginx(t *testing.T) {
 	const upstream = "server %s max_fails=0; server %s max_fails=0 backup;" // The default pauses 10 s after a fault.
 	for _, s := range g.sessions {
 		a, b := s.links[0].Address, s.links[1].Address
-		s.addresses, _ = startNginx(t, g.cluster, fmt.Sprintf(upstream, a, b), fmt.Sprintf(upstream, b, a))
+		s.addresses = startNginx(t, g.cluster, fmt.Sprintf(upstream, a, b), fmt.Sprintf(upstream, b, a))
 		s.reconnect(t)
 	}
 }
 
 // The result of a gathered call passes nginx while another call of the request is blocked.
 func resultsStream(t *testing.T, c *harness.Cluster) {
-	front, _ := startNginx(t, c, "server "+c.Coordinators[0].HTTP+";")
+	front := startNginx(t, c, "server "+c.Coordinators[0].HTTP+";")
 	const calls = `{"calls":[{"op":"get","key":"warm","consistency":"all"},{"op":"unknown"}]}`
 	// The blocked call succeeds only if the other result arrives before its deadline, which a busy machine may miss.
 	harness.Eventually(t, timeout, func() error {

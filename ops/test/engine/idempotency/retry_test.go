@@ -1,7 +1,6 @@
 package idempotency
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -39,26 +38,5 @@ func TestHintOfLateRetryRevivesNothing(t *testing.T) {
 		if got := c.Get("k"); got != "" {
 			c.Errorf("the deleted key has the value %q", got)
 		}
-	})
-}
-
-// Release 0.1.0 has no cluster store, so a cluster of that release has its records elsewhere.
-func TestClusterStoreWaitsForTheUpgrade(t *testing.T) {
-	old, upgraded := coord.ClusterVersions{Oldest: 1, Newest: 1}, false
-	config := cluster.Config{Options: func(o *engine.Options) {
-		if o.Supports = old; upgraded {
-			o.Supports, o.Idempotency = coord.SupportedVersions(), nil
-		}
-	}}
-	cluster.Run(t, config, func(c *cluster.Cluster) {
-		s := &site{Cluster: c, t: t}
-		c.Must(s.add(0, "order"))
-		upgraded = true
-		c.Coordinators[1].Shutdown()
-		c.Coordinators[1].Start()
-		if err := s.add(1, "order"); !errors.Is(err, coord.ErrOtherIdempotencyStore) || c.Get("order") != "+" {
-			c.Errorf("the retry returns %v, and the value is %q", err, c.Get("order"))
-		}
-		c.Until("the status says why", func() bool { return s.status(1).IdempotencyRejection != nil })
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -211,31 +210,6 @@ var recordScenarios = []scenario{
 		expect(w, "receipts", w.receipts(), 0)
 		w.expectValues(values{coord.ScriptsKey('0'): "+"})
 	}},
-}
-
-// TestReceiptsBeforeTheUpgrade shows that receipts and records have the form of release 0.1.0 until the upgrade has
-// finished, and that this form still works and goes away afterwards.
-func TestReceiptsBeforeTheUpgrade(t *testing.T) {
-	t.Parallel()
-	old := coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: coord.OldestClusterVersion}
-	cluster.Run(t, cluster.Config{ClusterStore: true, Supports: old}, func(c *cluster.Cluster) {
-		w := &world{Cluster: c}
-		w.a, w.b = &side{w: w, Coordinator: c.Coordinators[0]}, &side{w: w, Coordinator: c.Coordinators[1]}
-		w.expectDuplicates("at first", false)
-		expect(w, "receipts without an expiry", w.receipts(), 0)
-		for _, n := range c.Nodes() {
-			n.Supports = coord.SupportedVersions()
-			n.Restart()
-		}
-		c.Eventually("the upgrade finishes", func() error { _, _, err := c.Engine().FinishUpgrade(c.Context()); return err })
-		w.expectDuplicates("after the upgrade", true)
-		c.Until("the receipts are gone", func() bool {
-			return !slices.ContainsFunc(c.Nodes()[0].Contents(), func(item coord.ScanItem) bool {
-				return strings.HasPrefix(item.Position.Key, coord.ReceiptKey(""))
-			})
-		})
-		w.expectDuplicates("after the TTL", false)
-	})
 }
 
 // keyedRequests send each kind of request with an idempotency key, and report whether the request was a duplicate.

@@ -1,7 +1,6 @@
 package formats
 
 import (
-	"errors"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -38,14 +37,8 @@ func TestEncryptedBackupsAreRestored(t *testing.T) {
 	})
 }
 
-// wantNewChain finishes the upgrade of the cluster that has written a release's backups, and backs the cluster up again.
+// wantNewChain backs up the upgraded cluster that has written a release's backups.
 func wantNewChain(t *testing.T, coordinator *harness.Process, release string) {
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		if _, stderr, code := coordinator.Command("upgrade", "finish"); code != 0 {
-			return errors.New(stderr)
-		}
-		return nil
-	})
 	bucket, file := unpack(t, filepath.Join(release, bucketArchive)), filepath.Join(t.TempDir(), "next")
 	since := []string{"backup", "-out", file, "-since", filepath.Join(release, incrementalBackup)}
 	if output := run(t, coordinator, since...); !strings.Contains(output, "making a full backup") || strings.Contains(output, "another cluster") {

@@ -12,6 +12,8 @@ import (
 
 func TestClusterWithPostgresAndRedis(t *testing.T) { testCluster(t, withRedis) }
 
+func TestOldClusterInPostgresIsRefusedAndUnchanged(t *testing.T) { testRefusal(t, withRedis) }
+
 // The operator has changed the configuration, but has not switched stores with release 0.3.0.
 func TestRecordsInPostgresAreNotGivenUpSilently(t *testing.T) {
 	t.Parallel()

@@ -28,7 +28,10 @@ func testCluster(t *testing.T, kind string, except ...string) {
 	eachRelease(t, func(t *testing.T, release string) {
 		s := emptyStores(t, kind, unpack(t, filepath.Join(release, kind+".zip")))
 		s.load(t)
-		wantHint(t, s)
+		s.upgrade(t)
+		if !slices.Contains(unsupportedReleases(), filepath.Base(release)) {
+			wantDirtyRange(t, s)
+		}
 		coordinator := s.startCluster(t)
 		client := coordinator.Dial()
 		was := readJSON[observed](t, s.path(observedFile))
@@ -86,16 +89,32 @@ func register(t *testing.T, client pb.CoordinatorServiceClient, id, address stri
 	}
 }
 
-// wantHint checks that the stored hint of a release becomes a dirty range.
-func wantHint(t *testing.T, s *stores) {
+// wantDirtyRange checks that the store knows where the last node has missed a write.
+func wantDirtyRange(t *testing.T, s *stores) {
 	metadata := s.openMetadata(t)
 	defer metadata.Close()
-	if err := metadata.ConvertHints(t.Context(), 1000); err != nil {
-		t.Fatal(err)
+	dirty := must(metadata.DirtyRanges(t.Context(), "storage-3"))(t)
+	if !slices.Contains(dirty, coord.RangeOf(ring.KeyToken(tenant, hinted))) {
+		t.Errorf("the dirty ranges are %v", dirty)
 	}
-	dirty, backlogs := must(metadata.DirtyRanges(t.Context(), "storage-3"))(t), must(metadata.Backlogs(t.Context()))(t)
-	if !slices.Contains(dirty, coord.RangeOf(ring.KeyToken(tenant, hinted))) || backlogs[0].Hints > 0 {
-		t.Errorf("the dirty ranges are %v, and the backlogs %+v", dirty, backlogs)
+}
+
+// Release 0.3.0 may not have converted all stored hints of 0.2.0 yet. It needs their count after a rollback.
+func TestStoredHintsAreLeftAlone(t *testing.T) {
+	t.Parallel()
+	s := emptyStores(t, withBadger, unpack(t, filepath.Join(releases, "0.2.0", withBadger+".zip")))
+	const counts = "SELECT node, hints, size FROM backlogs WHERE hints > 0"
+	before := s.querySQLite(t, counts)
+	metadata := s.openMetadata(t)
+	defer metadata.Close()
+
+	check(t, metadata.MarkDirty(t.Context(), "storage-3", []uint16{1}))
+	check(t, metadata.MarkClean(t.Context(), "storage-3", []uint16{1}))
+	if backlogs := must(metadata.Backlogs(t.Context()))(t); len(backlogs) > 0 {
+		t.Errorf("nothing would end the backlogs %+v", backlogs)
+	}
+	if after := s.querySQLite(t, counts); len(before) == 0 || !slices.Equal(after, before) {
+		t.Errorf("the counts were %v, and are %v", before, after)
 	}
 }
 
@@ -150,6 +169,7 @@ func TestDataDirectory(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
 		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
+		emptyStores(t, withBadger, dir).upgrade(t)
 		node := must(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
 		defer node.Close()
 		heads := headsOf(t, node)
@@ -188,17 +208,17 @@ func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
 		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
+		emptyStores(t, withBadger, dir).upgrade(t)
 		node := must(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
 		defer node.Close()
 		want := map[string][]string{}
 		for _, item := range must(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
 			want[item.Position.Keyspace] = append(want[item.Position.Keyspace], item.Position.Key)
 		}
-		epoch := max(must(node.Describe(t.Context()))(t).Epoch, coord.ClusterVersion2.FirstEpoch())
 		for keyspace, keys := range want {
 			var page coord.ScanPage
 			harness.Eventually(t, harness.StartTimeout, func() (err error) {
-				page, err = node.Scan(t.Context(), coord.ScanRequest{Epoch: epoch, Keyspace: keyspace, Order: coord.ByName, Limit: 1000})
+				page, err = node.Scan(t.Context(), coord.ScanRequest{Keyspace: keyspace, Order: coord.ByName, Limit: 1000})
 				return err
 			})
 			if slices.Sort(keys); !slices.EqualFunc(page.Items, keys, func(item coord.ScanItem, key string) bool { return item.Position.Key == key }) {

@@ -55,6 +55,10 @@ func emptyStores(t *testing.T, kind, dir string) *stores {
 func (s *stores) path(name string) string { return filepath.Join(s.dir, name) }
 
 func (s *stores) startCoordinator(t *testing.T) *harness.Process {
+	return harness.StartFromText(t, s.configuration(t))
+}
+
+func (s *stores) configuration(t *testing.T) string {
 	metadata, idempotency := fmt.Sprintf(`"postgres" { url = %q }`, s.database), `"cluster" {}`
 	if s.database == "" {
 		metadata = fmt.Sprintf(`"sqlite" { path = %q }`, s.path(sqliteFile))
@@ -65,7 +69,7 @@ func (s *stores) startCoordinator(t *testing.T) *harness.Process {
 	case withRedis:
 		idempotency = fmt.Sprintf(`"redis" { address = %q }`, s.redis.Addr())
 	}
-	return harness.StartFromText(t, fmt.Sprintf(`
+	return fmt.Sprintf(`
 node_id  = %q
 data_dir = %q
 server { listen = "127.0.0.1:0" }
@@ -75,7 +79,7 @@ consistency {
   write_timeout = "10s"
 }
 metadata %s
-idempotency %s`, coordinatorID, t.TempDir(), metadata, idempotency))
+idempotency %s`, coordinatorID, t.TempDir(), metadata, idempotency)
 }
 
 const coordinatorID = "coordinator-1"

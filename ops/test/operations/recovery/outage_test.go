@@ -92,10 +92,11 @@ func TestCoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
 
 // The first attempt stores the new cluster version, which no node receives.
 func TestRepeatedChangeWaitsForAMajority(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
-		co := w.found(func(o *engine.Options) { o.Supports = coord.ClusterVersions{Oldest: 1, Newest: 1} })
-		co.Shutdown()
-		e := w.start().Engine()
+	next := coord.SupportedVersions()
+	next.Newest++
+	run(t, cluster.Config{Supports: next}, func(w world) {
+		w.found().Shutdown()
+		e := w.start(func(o *engine.Options) { o.Supports = next }).Engine()
 		w.Eventually("the nodes are connected", func() error { return e.Cluster.Catalog().Replicate(w.Context(), "") })
 		for _, n := range w.Nodes() {
 			n.Intercept(deaf{n.Store()})

@@ -291,26 +291,6 @@ func TestRestoredDumpKeepsItsIdentity(t *testing.T) {
 	})
 }
 
-func TestStoresOfClusterVersion1(t *testing.T) {
-	run(t, cluster.Config{Supports: coord.ClusterVersions{Oldest: 1, Newest: 1}}, func(w world) {
-		c1 := w.found(w.seeds)
-		w.loseStore()
-		w.wantFenced(c1, "it is empty")
-		w.recover(c1)
-		w.wantOrders(c1, "shop")
-		if now := w.Topology(); now.Store != "" || now.ClusterVersion() != 1 {
-			t.Errorf("store %q at cluster version %d, want none at 1", now.Store, now.ClusterVersion())
-		}
-		mistyped, _ := w.emptyStore()
-		c2 := w.start(w.seeds, mistyped)
-		w.wantFenced(c2, "it is empty")
-		w.wantServes(c2, "shop")
-		c1.Crash()
-		w.recover(c2)
-		w.wantOrders(c2, "bank")
-	})
-}
-
 func foundingWaitsForAllConfiguredNodes(w world) {
 	w.Node("n2").Crash()
 	all := []*cluster.Coordinator{w.start(w.seeds), w.start(w.seeds), w.start(w.seeds)}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/auth"
@@ -92,24 +91,6 @@ func TestFullListRefusesOnlyFurtherNames(t *testing.T) {
 		c.Must(err)
 		if all, err := s.Engine().Revocations.List(c.Context()); err != nil || len(all) != coord.MaxRevocations+2 {
 			t.Errorf("the list has %d entries, %v", len(all), err)
-		}
-	})
-}
-
-func TestRevocationBeforeTheUpgradeIsFinished(t *testing.T) {
-	old := coord.ClusterVersions{Oldest: 1, Newest: coord.ClusterVersion2}
-	config := cluster.Config{Supports: old, Coordinators: 1, Options: func(o *engine.Options) { o.Supports = old }}
-	cluster.Run(t, config, func(c *cluster.Cluster) {
-		s := administer(c)
-		_, err := s.RevokeTokens(c.Context(), &pb.RevokeTokensRequest{Subject: "a"})
-		if !errors.Is(err, coord.ErrUpgradeUnfinished) {
-			t.Errorf("revoke: %v", err)
-		}
-		deleted, err := s.DeleteTenant(c.Context(), &pb.DeleteTenantRequest{TenantId: cluster.Tenant})
-		c.Must(err)
-		cut := c.Engine().Cluster.Revocations().Before("", cluster.Tenant)
-		if len(deleted.Warnings) != 1 || cut != time.Now().Unix() {
-			t.Errorf("after the deletion at %d: cut %d, warnings %q", time.Now().Unix(), cut, deleted.Warnings)
 		}
 	})
 }

@@ -36,7 +36,7 @@ const processes = 5
 const workers = 12
 
 // TestUpgrade replaces every process in a random order, goes back, replaces them again, and
-// finishes the upgrade. No operation fails, and the history is linearizable. After the finish,
+// finishes the upgrade. No operation fails, and the history is linearizable. At the end,
 // ordered listings have the keys that any mix of builds has stored, and a backup is one moment.
 func TestUpgrade(t *testing.T) {
 	from, to := *oldProgram, harness.Program()
@@ -100,9 +100,7 @@ func TestUpgrade(t *testing.T) {
 	if now := status(c).GetClusterVersion(); now != target {
 		t.Fatalf("the cluster has version %d, want %d", now, target)
 	}
-	finished := time.Now()
 	listed.check()
-	t.Logf("ordered listings work %v after the finish", time.Since(finished).Round(time.Millisecond))
 	roll("restarted", to, func(int) { listed.check() })
 	if target > before {
 		for _, m := range []*harness.Member{c.Coordinators[1], c.Nodes[2]} {
@@ -121,19 +119,20 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// TestUpgradeOfCombinedProcesses rolls deploy.md's cluster forward and back. The ids are automatic, so a process of
-// release 0.2.0, which knows no leases, takes the id of a running process.
+// TestUpgradeOfCombinedProcesses rolls deploy.md's cluster forward and back.
 func TestUpgradeOfCombinedProcesses(t *testing.T) {
-	from := cmp.Or(*oldProgram, harness.Program())
+	old := cmp.Or(*oldProgram, harness.Program())
+	t.Run("founded by the old build", func(t *testing.T) { rollCombined(t, old, harness.Program()) })
+	t.Run("founded by this build", func(t *testing.T) { rollCombined(t, harness.Program(), old) })
+}
+
+func rollCombined(t *testing.T, from, to string) {
 	c := harness.StartCluster(t, harness.Shape{Program: from})
 	l, all := harness.NewLoad(t), c.All().Client(client.Options{IdempotentWrites: true})
 	l.Run(workers, 10*time.Millisecond, l.Registers(all, 500), l.Increments(all), l.Transfers(all, 200))
 	members := slices.Clone(c.Nodes)
-	for _, program := range []string{harness.Program(), from, harness.Program(), from} {
+	for _, program := range []string{to, from} {
 		for _, m := range members {
-			if strings.Contains(m.Output(), "has taken a new node id") {
-				t.Logf("%s had lost its id", m.ID)
-			}
 			m.Stop()
 			m.Launcher = []string{program}
 			m.Start()

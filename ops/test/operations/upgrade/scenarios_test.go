@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -31,7 +32,7 @@ type mixed struct {
 func try(t *testing.T, scenario func(mixed)) error {
 	t.Parallel()
 	builds := map[string]coord.ClusterVersions{"c1": oldBuild, "c2": oldBuild}
-	config := cluster.Config{Seed: 1, Supports: oldBuild, Options: func(o *engine.Options) { o.Supports = builds[o.Identity.Writer.ID] }}
+	config := cluster.Config{Seed: 1, Supports: oldBuild, Options: func(o *engine.Options) { o.Supports = builds[cmp.Or(o.NodeID, o.Identity.Writer.ID)] }}
 	return cluster.Try(t, config, func(c *cluster.Cluster) { scenario(mixed{c, builds}) })
 }
 
@@ -92,7 +93,9 @@ func (c mixed) wantError(err, kind error, texts ...string) {
 func (c mixed) wantBlocked(texts ...string) {
 	_, err := c.finish()
 	c.wantError(err, coord.ErrUpgradeBlocked, texts...)
-	c.wantVersion(first)
+	if after := coord.ClusterVersionOf(c.Topology().Epoch); after > first {
+		c.Fatalf("a blocked finish has raised the version to %d", after)
+	}
 }
 
 func (c mixed) wantValue(key, want string) {
@@ -110,11 +113,16 @@ func (c mixed) availability(id string) error {
 
 // wantExit waits until a coordinator gives up because it is too old.
 func (c mixed) wantExit(co *cluster.Coordinator) {
+	c.wantError(c.awaitExit(co), coord.ErrClusterVersion)
+}
+
+// awaitExit returns why a coordinator gives up, or nil if it keeps running.
+func (c mixed) awaitExit(co *cluster.Coordinator) error {
 	select {
 	case err := <-co.Engine().Cluster.Failed():
-		c.wantError(err, coord.ErrClusterVersion)
+		return err
 	case <-time.After(time.Minute):
-		c.Fatalf("%s still runs", co.ID)
+		return nil
 	}
 }
 
@@ -336,32 +344,8 @@ func TestTheVersionOutlastsTheMetadataStore(t *testing.T) {
 	})
 }
 
-func TestListingsAreOrderedAfterTheFinish(t *testing.T) {
-	run(t, func(c mixed) {
-		keys := c.Fill("k", 10, "v")
-		c.install(newBuild, "c1", "c2", "n1", "n2", "n3")
-		// The second coordinator does not run the finish, so it hears of the new version only later.
-		list := func(req coord.KeysRequest) (coord.KeysPage, error) {
-			req.Tenant = cluster.Tenant
-			return c.Coordinators[1].Engine().Keys(c.Context(), req)
-		}
-		for _, req := range []coord.KeysRequest{{Start: "k"}, {End: "l"}, {Reverse: true}, {Start: "k", Leases: true}} {
-			_, err := list(req)
-			c.wantError(err, coord.ErrUpgradeUnfinished, "coordinator upgrade finish")
-		}
-		before, err := list(coord.KeysRequest{Limit: 4})
-		c.Must(err)
-
-		_, err = c.finish()
-		c.Must(err)
-		ranged, err := list(coord.KeysRequest{Start: "k3", End: "k6", Limit: 10})
-		if err != nil || !ranged.Ordered || !slices.Equal(ranged.Keys, keys[3:6]) {
-			c.Errorf("a range after the finish: %+v, %v", ranged, err)
-		}
-		rest, err := list(coord.KeysRequest{After: before.Next, Limit: 10})
-		c.Must(err)
-		if all := slices.Sorted(slices.Values(append(before.Keys, rest.Keys...))); before.Ordered || rest.Ordered || !slices.Equal(all, keys) {
-			c.Errorf("a listing from before the finish has the pages %+v and %+v", before, rest)
-		}
-	})
+func TestANewClusterHasTheNewestVersionOfItsFounder(t *testing.T) {
+	t.Parallel()
+	config := cluster.Config{Supports: newBuild, Options: func(o *engine.Options) { o.Supports = newBuild }}
+	cluster.Run(t, config, func(c *cluster.Cluster) { mixed{Cluster: c}.wantVersion(second) })
 }

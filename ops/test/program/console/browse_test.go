@@ -112,9 +112,9 @@ func TestKeyBrowser(t *testing.T) {
 	inspect(t, ctx, "leases")
 }
 
-// The browser works on the data of 0.1.0, says that the upgrade is unfinished, and shows errors.
-func TestKeyBrowserBeforeAnUpgrade(t *testing.T) {
-	archive, err := zip.OpenReader("../../../../testdata/releases/0.1.0/badger.zip")
+// The browser works on the data of 0.3.0, and shows errors.
+func TestKeyBrowserShowsErrors(t *testing.T) {
+	archive, err := zip.OpenReader("../../../../testdata/releases/0.3.0/badger.zip")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,11 +128,7 @@ func TestKeyBrowserBeforeAnUpgrade(t *testing.T) {
 	ctx := launch(t) // The function visit would fail on the responses with errors.
 	do(t, ctx, chromedp.EmulateViewport(1280, 1500), chromedp.Navigate("http://"+ops+"/#tenant=shop"))
 	says(t, ctx, "#keys tr", "plain")
-	says(t, ctx, "#unordered", "upgrade finish")
-	picture(t, ctx, "unordered")
-	do(t, ctx, click("#range summary"), click("#reverse input"))
-	says(t, ctx, "#browse-error", "coordinator upgrade finish")
-	waitFor(t, ctx, `!document.getElementById('keys').checkVisibility()`)
 	do(t, ctx, enter("tenant", "x"))
 	says(t, ctx, "#browse-error", "not found")
+	waitFor(t, ctx, `!document.getElementById('keys').checkVisibility()`)
 }

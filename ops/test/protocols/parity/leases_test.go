@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	goclient "github.com/pairdb/coordinator/rpc/client"
@@ -279,18 +278,6 @@ func TestLeaseWaiterNeedsAValidToken(t *testing.T) {
 	})
 }
 
-func TestLeaseValueNeedsTheUpgrade(t *testing.T) {
-	cluster.InVirtualTime(t, func(t *testing.T) {
-		old := coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: coord.OldestClusterVersion}
-		c := newCluster(t, cluster.Config{Supports: old, Options: func(o *engine.Options) { o.Supports = old }}, 1)
-		conn := dialGRPC(newSite(t, c, c.Engine(), settings{}))
-		_, err := goClient(t, conn).Lease(t.Context(), goclient.LeaseRequest{Name: leaseName, Value: "v", Wait: true})
-		if e, ok := err.(*goclient.Error); !ok || e.Reason != "UPGRADE_UNFINISHED" || e.Outcome != goclient.NotApplied {
-			t.Error(err)
-		}
-	})
-}
-
 func TestWatchOfKeysShowsNoLease(t *testing.T) {
 	withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
 		stream, err := a.stub.WatchKeys(t.Context(), &pb.WatchKeysRequest{TenantId: cluster.Tenant, Prefix: coord.LeaseKey(leaseName), FromNow: true})
@@ -345,24 +332,6 @@ func TestGoClientWaitsForALeaseAndFollowsIt(t *testing.T) {
 		expect("at third")
 		if expect(""); time.Since(last.at) > ttl+handOver {
 			t.Errorf("the expiry was reported after %v", time.Since(last.at))
-		}
-	})
-}
-
-// Release 0.1.0 rejects a write with a field that it does not know.
-func TestGoClientPollsAnOldCoordinatorForALease(t *testing.T) {
-	withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
-		a.take("first", 3*time.Second)
-		rejected := 0
-		conn := dialGRPC(a.site, grpc.WithUnaryInterceptor(func(ctx context.Context, method string, request, response any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
-			if r, ok := request.(*pb.AcquireLeaseRequest); ok && r.WaitMs != 0 {
-				rejected++
-				return status.Error(codes.InvalidArgument, "field 6 of AcquireLeaseRequest is unknown")
-			}
-			return a.conn.Invoke(ctx, method, request, response)
-		}))
-		if _, err := goClient(t, conn).Lease(t.Context(), goclient.LeaseRequest{Name: leaseName, Wait: true}); err != nil || rejected != 1 {
-			t.Errorf("after %d rejections: %v", rejected, err)
 		}
 	})
 }

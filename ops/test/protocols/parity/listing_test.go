@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -62,14 +61,14 @@ func (c *httpClient) page(r *pb.ListKeysRequest) (page listedPage, _ result) {
 	return page, failed
 }
 
-// withListers runs a test for gRPC and for HTTP, each with a cluster of a version.
-func withListers(t *testing.T, version coord.ClusterVersion, test func(*site, lister)) {
+// withListers runs a test for gRPC and for HTTP, each with a cluster of its own.
+func withListers(t *testing.T, config cluster.Config, test func(*site, lister)) {
 	t.Parallel()
+	config.Latency = 100 * time.Microsecond
 	for name, connect := range map[string]func(*site, string) client{"grpc": connectGRPC, "http": connectHTTP} {
-		t.Run(fmt.Sprint(name, version), func(t *testing.T) {
+		t.Run(name, func(t *testing.T) {
 			cluster.InVirtualTime(t, func(t *testing.T) {
-				supports := coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: version}
-				c := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond, Supports: supports, Options: func(o *engine.Options) { o.Supports = supports }}, 1)
+				c := newCluster(t, config, 1)
 				s := newSite(t, c, c.Engine(), settings{})
 				test(s, connect(s, "").(lister))
 			})
@@ -91,7 +90,7 @@ func pagesOf(s *site, c lister, r *pb.ListKeysRequest) (pages []listedPage) {
 }
 
 func TestListRanges(t *testing.T) {
-	withListers(t, coord.ClusterVersion2, func(s *site, c lister) {
+	withListers(t, cluster.Config{}, func(s *site, c lister) {
 		for _, key := range strings.Fields("b/3 é a b/1 b/10 c b/2 b/25 B") {
 			s.Put(key, "v")
 		}
@@ -131,7 +130,7 @@ func TestListRanges(t *testing.T) {
 }
 
 func TestListFoldersAndAfter(t *testing.T) {
-	withListers(t, coord.ClusterVersion2, func(s *site, c lister) {
+	withListers(t, cluster.Config{}, func(s *site, c lister) {
 		for _, key := range strings.Fields("a b/ b/1 b/2/x c d/1 e f/1 gone/1") {
 			s.Put(key, "v")
 		}
@@ -193,9 +192,11 @@ func TestScanFoldersWithMetadata(t *testing.T) {
 
 // In a listing by token, the nodes report no sizes.
 func TestListedMetadataIsThatOfARead(t *testing.T) {
-	for _, version := range []coord.ClusterVersion{coord.OldestClusterVersion, coord.ClusterVersion2} {
-		t.Run(fmt.Sprint(version), func(t *testing.T) {
-			withListers(t, version, func(s *site, c lister) {
+	for name, config := range map[string]cluster.Config{
+		"by name": {}, "by token": cluster.WithoutIndex(cluster.Config{}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withListers(t, config, func(s *site, c lister) {
 				redis, reader := connectRedis(s, "").(*redisClient), connectGRPC(s, "").(*grpcClient)
 				redis.expect("HSET hash f v -> 1")
 				redis.expect("INCR counter -> 1")
@@ -220,13 +221,13 @@ func TestListedMetadataIsThatOfARead(t *testing.T) {
 	}
 }
 
-func TestRangesNeedAFinishedUpgrade(t *testing.T) {
-	withListers(t, coord.OldestClusterVersion, func(s *site, c lister) {
+func TestRangesNeedTheIndex(t *testing.T) {
+	withListers(t, cluster.WithoutIndex(cluster.Config{}), func(s *site, c lister) {
 		s.Put("k", "v")
 		for _, r := range []*pb.ListKeysRequest{
 			{Start: "a"}, {End: "z"}, {Reverse: true}, {After: "a"}, {Delimiter: "/"},
 		} {
-			if _, failed := c.page(r); failed.reason != "UPGRADE_UNFINISHED" {
+			if _, failed := c.page(r); failed.reason != "QUORUM_NOT_REACHED" {
 				s.t.Errorf("%v: %+v", r, failed)
 			}
 		}
@@ -269,20 +270,20 @@ func checkValues(s *site, c lister, reverse bool) {
 }
 
 func TestListValues(t *testing.T) {
-	withListers(t, coord.ClusterVersion2, func(s *site, c lister) {
+	withListers(t, cluster.Config{}, func(s *site, c lister) {
 		_, reverse := c.(*grpcClient)
 		checkValues(s, c, reverse)
 	})
 }
 
-func TestListValuesBeforeTheUpgrade(t *testing.T) {
-	withListers(t, coord.OldestClusterVersion, func(s *site, c lister) { checkValues(s, c, false) })
+func TestListValuesWithoutTheIndex(t *testing.T) {
+	withListers(t, cluster.WithoutIndex(cluster.Config{}), func(s *site, c lister) { checkValues(s, c, false) })
 }
 
 // Each read counts against the tenant's rate, so a listing fails here if short values are read, or if a rejected read
 // fails its page.
 func TestListValuesAtALowRate(t *testing.T) {
-	withListers(t, coord.ClusterVersion2, func(s *site, c lister) {
+	withListers(t, cluster.Config{}, func(s *site, c lister) {
 		s.Fill("short", 20, "v")
 		long := s.Fill("long", 20, strings.Repeat("v", coord.ShortValueBytes+1))
 		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(6))})

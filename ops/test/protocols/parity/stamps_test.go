@@ -65,21 +65,17 @@ func offeredTime(s *site) int64 {
 
 func TestStamps(t *testing.T) {
 	for name, tc := range map[string]struct {
-		newest  coord.ClusterVersion
 		level   coord.Level
 		offered bool
-		reason  string
 	}{
-		"usual":              {coord.ClusterVersion3, coord.Quorum, true, ""},
-		"default level one":  {coord.ClusterVersion3, coord.One, false, ""},
-		"before the upgrade": {coord.ClusterVersion2, coord.Quorum, false, "UPGRADE_UNFINISHED"},
+		"usual":             {coord.Quorum, true},
+		"default level one": {coord.One, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cluster.InVirtualTime(t, func(t *testing.T) {
-				supports := coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: tc.newest}
-				options := func(o *engine.Options) { o.Supports, o.DefaultLevel = supports, tc.level }
-				c := newCluster(t, cluster.Config{Stamps: true, Supports: supports, Options: options}, 1)
+				options := func(o *engine.Options) { o.DefaultLevel = tc.level }
+				c := newCluster(t, cluster.Config{Stamps: true, Options: options}, 1)
 				s := newSite(t, c, c.Engine(), settings{})
 				time.Sleep(time.Second)
 				if now := offeredTime(s); (now != 0) != tc.offered {
@@ -87,7 +83,7 @@ func TestStamps(t *testing.T) {
 				}
 				for id, send := range stampedCalls(s) {
 					now := time.Now().UnixMilli()
-					if r := send(id, now); r.reason != tc.reason {
+					if r := send(id, now); r.reason != "" {
 						t.Errorf("%s: %+v", id, r)
 					}
 					for _, r := range []result{send(id, -1), send(id, 1000*now), send("", now)} {
@@ -96,7 +92,7 @@ func TestStamps(t *testing.T) {
 						}
 					}
 					r := send(id, now-91_000)
-					if tc.reason == "" && (r.reason != "OUTCOME_UNKNOWN" || r.outcome != "in_doubt") {
+					if r.reason != "OUTCOME_UNKNOWN" || r.outcome != "in_doubt" {
 						t.Errorf("%s with a late stamp: %+v", id, r)
 					}
 				}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/redis"
 )
@@ -70,17 +69,6 @@ func TestStoredScriptsCountInTheQuota(t *testing.T) {
 		r.redis.expect("SCRIPT FLUSH -> OK")
 		time.Sleep(time.Minute)
 		r.redis.expectReply([]string{"SCRIPT", "LOAD", large}, sha(large))
-	})
-}
-
-func TestScriptsAreNotStoredBeforeTheUpgrade(t *testing.T) {
-	withRedis(t, settings{}, func(s *site, c *redisClient) {
-		old := wiring.Gate(s.Engine())
-		old.ClusterVersion = func() coord.ClusterVersion { return coord.ClusterVersion2 - 1 }
-		s.gate.Open(old)
-		one := sha("return(1)")
-		c.expect("SCRIPT LOAD return(1) -> "+one, "EVALSHA "+one+" 0 -> 1")
-		s.uncached().expect("EVALSHA " + one + " 0 -> NOSCRIPT")
 	})
 }
 

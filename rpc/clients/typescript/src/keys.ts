@@ -101,7 +101,6 @@ export async function* list(
   wanted: { values?: boolean; metadata?: boolean | undefined } = {},
 ): AsyncGenerator<Row, void> {
   const { prefix, start, end, reverse, limit = Infinity } = options;
-  // Release 0.2.0 refuses the parameters that it lacks, so they are sent only if set.
   const [after, delimiter] = [options.after || undefined, options.delimiter || undefined];
   const include = { include_values: wanted.values, include_metadata: wanted.metadata || undefined };
   let page_token: string | undefined;
