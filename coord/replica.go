@@ -342,10 +342,8 @@ type ScanRequest struct {
 	// The scan fails with ErrSnapshotLost if the node lacks the snapshot.
 	Snapshot SnapshotID
 	// A nonzero Since limits the scan to locked versions, and to versions that the node has stored after this moment.
-	// Coordinators of release 0.1.0 may set Unchanged, to get the older versions too, marked ScanItem.Unchanged.
-	Since     Moment
-	Unchanged bool
-	Limit     int // Limit is the maximum number of keys, from 1 to MaxScanPage.
+	Since Moment
+	Limit int // Limit is the maximum number of keys, from 1 to MaxScanPage.
 	// A nonzero MaxVisited ends the page once ScanPage.Visited has reached it. Nodes of release 0.3.0 ignore MaxVisited.
 	MaxVisited int
 	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes, except for unchanged versions.
@@ -399,11 +397,10 @@ type ScanItem struct {
 	Sized      bool
 	EndsFolder bool // EndsFolder is set if the node may have left out the further keys of this key's folder.
 
-	Position  Position
-	Head      Head
-	Value     []byte
-	Valued    bool // Valued is set if Value is included (see ScanRequest.ValueBytes).
-	Unchanged bool // Unchanged is set if the node has not stored the version after ScanRequest.Since.
+	Position Position
+	Head     Head
+	Value    []byte
+	Valued   bool // Valued is set if Value is included (see ScanRequest.ValueBytes).
 	// Dead is how long the node has held the record as a tombstone, an expired value or a lease that has run out.
 	// Only a scan with ScanRequest.DeadFor sets Dead.
 	Dead time.Duration

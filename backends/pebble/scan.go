@@ -254,11 +254,11 @@ func (b *pageBuilder) add(at *coord.Position, rec *record) {
 
 	// A locked key always counts as changed, because its transaction may have committed without unlocking it yet.
 	unchanged := !rec.stored.After(req.Since) && rec.head.Lock == nil
-	if unchanged && !req.Unchanged {
+	if unchanged {
 		return
 	}
 
-	item := coord.ScanItem{Position: *at, Head: rec.head, Unchanged: unchanged}
+	item := coord.ScanItem{Position: *at, Head: rec.head}
 	storedAt := b.clock.heldSince(rec.stored)
 	if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
 		// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
@@ -278,7 +278,7 @@ func (b *pageBuilder) add(at *coord.Position, rec *record) {
 		return
 	}
 
-	if req.ValueBytes > 0 && !unchanged {
+	if req.ValueBytes > 0 {
 		b.includeValue(&item, rec)
 	}
 	b.page.Items = append(b.page.Items, item)

@@ -165,15 +165,15 @@ func scanSince(c *replicaCase) {
 	for _, key := range []string{"same", "changed", "deleted"} {
 		c.apply("t", key, version(at, "c1", "old"))
 	}
-	scan := func(since coord.Moment, unchanged bool) (found map[string]bool, end coord.Moment) {
+	scan := func(since coord.Moment) (found map[string]bool, end coord.Moment) {
 		c.t.Helper()
-		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Since: since, Unchanged: unchanged, Limit: 100})
+		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Since: since, Limit: 100})
 		if err != nil || page.Next != nil {
 			c.t.Fatalf("scan: %+v, error %v", page, err)
 		}
 		found = map[string]bool{}
 		for _, item := range page.Items {
-			found[item.Position.Key] = !item.Unchanged
+			found[item.Position.Key] = true
 		}
 		return found, page.At
 	}
@@ -183,9 +183,9 @@ func scanSince(c *replicaCase) {
 			c.t.Errorf("%s: changed keys are %v, want %v", what, got, want)
 		}
 	}
-	found, mark := scan(coord.Moment{}, false)
+	found, mark := scan(coord.Moment{})
 	want("since ever", found, map[string]bool{"same": true, "changed": true, "deleted": true})
-	found, again := scan(mark, false)
+	found, again := scan(mark)
 	want("at once", found, map[string]bool{})
 	if again != mark {
 		c.t.Errorf("nothing was stored, but the moment is %+v after %+v", again, mark)
@@ -195,7 +195,7 @@ func scanSince(c *replicaCase) {
 	c.apply("t", "deleted", deletion(at+1, "c1"))
 	c.repair("late", version(1, "c1", "written long ago"))
 	changes := map[string]bool{"changed": true, "deleted": true, "late": true}
-	found, again = scan(mark, false)
+	found, again = scan(mark)
 	want("after changes", found, changes)
 	if !again.After(mark) {
 		c.t.Errorf("after changes the moment is %+v, want one after %+v", again, mark)
@@ -204,11 +204,11 @@ func scanSince(c *replicaCase) {
 		return
 	}
 	c.r = c.suite.Reopen(c.t, c.r)
-	found, _ = scan(mark, false)
+	found, _ = scan(mark)
 	want("after reopening", found, changes)
-	found, mark = scan(again, false)
+	found, mark = scan(again)
 	want("after reopening, since the changes", found, map[string]bool{})
 	c.apply("t", "new", version(at, "c1", "v"))
-	found, _ = scan(mark, true)
-	want("with unchanged keys", found, map[string]bool{"same": false, "changed": false, "deleted": false, "late": false, "new": true})
+	found, _ = scan(mark)
+	want("after a further write", found, map[string]bool{"new": true})
 }

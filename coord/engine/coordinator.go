@@ -95,7 +95,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		TombstoneGrace: o.TombstoneGrace, Events: o.Events, Nested: true, Conflict: c.HotKeys.Conflict,
 	}
 	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
-	steps, receipts := kv.New(state, hints, keys), receipt.Lifetime{TTL: o.IdempotencyTTL, Version: c.ClusterVersion}
+	steps, receipts := kv.New(state, hints, keys), receipt.Lifetime{TTL: o.IdempotencyTTL}
 	records := receipt.NewStore(steps, receipts)
 	c.Records = records
 	c.horizon = horizon.New(state, o.checkStamps())

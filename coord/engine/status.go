@@ -84,14 +84,6 @@ func (c *Coordinator) pollNodes(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// ClusterVersion returns the cluster version that this coordinator knows, without waiting, or 0 before the founding.
-func (c *Coordinator) ClusterVersion() coord.ClusterVersion {
-	if t := &c.Cluster.View().Topology; t.Version > 0 {
-		return t.ClusterVersion()
-	}
-	return 0
-}
-
 // Upgrade returns the cluster version, and the build of every process.
 func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
 	return upgrade.Status(ctx, c.Cluster)

@@ -38,9 +38,6 @@ type Engine struct {
 	Now func() time.Time
 	// StampTime returns the time from which clients derive their stamps, or 0 for none. It never waits, and may be nil.
 	StampTime func() coord.Stamp
-	// ClusterVersion returns the cluster version (0 before the founding), and never waits.
-	// A nil function stands for the oldest version.
-	ClusterVersion func() coord.ClusterVersion
 }
 
 // Transactions runs transactions, and the operations that must respect the locks of transactions.

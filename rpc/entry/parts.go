@@ -45,7 +45,7 @@ func (g *Gate) newLeaseService() *lease.Service {
 		Watch: func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 			return g.engine().Watch(ctx, r, send)
 		},
-		Update: g.updateInternal, ClusterVersion: g.clusterVersion, Resume: resume, NewHolder: RandomID,
+		Update: g.updateInternal, Resume: resume, NewHolder: RandomID,
 		Traffic: g.Traffic, Limiter: g.limiter, ReadTimeout: g.opts.ReadTimeout, WriteTimeout: g.opts.WriteTimeout,
 	})
 }
@@ -56,7 +56,7 @@ func (g *Gate) newScriptStore() *scriptstore.Store {
 			s := g.Checker.scopeOf(ctx, tenant)
 			return s.caller == nil || s.caller.principal.MayChange(tenant), s.permit(ofKeys, "", true)
 		},
-		Read: g.readInternal, Update: g.updateInternal, ClusterVersion: g.clusterVersion, Limiter: g.limiter,
+		Read: g.readInternal, Update: g.updateInternal, Limiter: g.limiter,
 	}
 }
 
@@ -66,13 +66,6 @@ func (g *Gate) TimeMs() int64 {
 		return int64(e.StampTime())
 	}
 	return 0
-}
-
-func (g *Gate) clusterVersion() coord.ClusterVersion {
-	if version := g.engine().ClusterVersion; version != nil {
-		return version()
-	}
-	return coord.OldestClusterVersion
 }
 
 // resume continues the request in ctx after a wait. Its latency excludes the wait, which says nothing of the cluster.

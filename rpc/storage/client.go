@@ -283,7 +283,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		Keyspace: req.Keyspace, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
 		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span),
 		DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
-		Since: momentMessage(req.Since), Unchanged: req.Unchanged,
+		Since:      momentMessage(req.Since),
 		ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
 		Brief: req.Brief, Delimiter: req.Delimiter, ForClient: req.ForClient, MaxVisited: uint32(req.MaxVisited),
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
@@ -310,7 +310,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		// Keys are copied, because a key outlives the page and must not keep the whole message in memory.
 		page.Items[i] = coord.ScanItem{
 			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
-			Head:     v.Head, Value: v.Value, Valued: m.Valued, Unchanged: m.Unchanged,
+			Head:     v.Head, Value: v.Value, Valued: m.Valued,
 			Dead: time.Duration(m.Dead), Lease: readLease(m.Lease), Decided: m.Decided,
 		}
 	}

@@ -303,7 +303,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		Keyspace: req.Keyspace, Prefix: req.Prefix, Brief: req.Brief, Delimiter: req.Delimiter,
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor),
 		ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
-		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes),
+		Since: readMoment(req.Since), ValueBytes: int(req.ValueBytes),
 		Snapshot: coord.SnapshotID(req.Snapshot), ForClient: req.ForClient, MaxVisited: int(req.MaxVisited),
 		Order: coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: coord.Since(req.Claim), ClaimFor: time.Duration(req.ClaimFor),
@@ -330,7 +330,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		item := &page.Items[i]
 		m := &storagepb.ScanItem{
 			Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, item.Value),
-			Unchanged: item.Unchanged, Valued: item.Valued, Decided: item.Decided,
+			Valued: item.Valued, Decided: item.Decided,
 		}
 		m.Dead, m.Lease = int64(item.Dead), leaseMessage(item.Lease)
 		size += m.SizeVT()

@@ -47,7 +47,7 @@ func (k *Collector) Time() coord.Stamp {
 }
 
 // Admit rejects a stamp that the cluster cannot honour, with the refusal given to New.
-func (k *Collector) Admit(_ context.Context, stamp coord.Stamp) error {
+func (k *Collector) Admit(stamp coord.Stamp) error {
 	if stamp == 0 {
 		return nil
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -59,11 +58,6 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 // acceptsAnyOrder reports whether a request neither continues a listing nor depends on the order of names.
 func acceptsAnyOrder(req *coord.KeysRequest) bool { return req.After == nil && !req.Ranged() }
 
-var errNoIndex = fmt.Errorf(
-	"%w: after, delimiter, start, end and reverse need cluster version %d; "+
-		"an operator must run: coordinator upgrade finish",
-	coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
-
 // Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
 // keys, not the nodes. A page that is not full continues with further scans, until maxVisited names were visited or
 // skipTime has passed since the first scan.
@@ -94,15 +88,6 @@ func (x *Executor) keys(
 
 	scan := l.firstScan()
 	l.page.Ordered = scan.Order != coord.ByToken
-	if l.page.Ordered && v.Topology.ClusterVersion() < coord.ClusterVersion2 {
-		// Nodes have no index of names before that version. On ErrIndexIncomplete, Keys lists by token instead.
-		if members.CanFallBack {
-			return coord.KeysPage{}, coord.ErrIndexIncomplete
-		}
-		// Another coordinator may just have finished the upgrade. The nodes then reject the epoch of this empty scan.
-		_, err := members.Page(ctx, coord.ScanRequest{Epoch: scan.Epoch, Keyspace: scan.Keyspace, Limit: 1})
-		return coord.KeysPage{}, cmp.Or(err, errNoIndex)
-	}
 	if !req.Leases && req.End == req.Prefix+"\x01" { // No key contains NUL, so only the prefix itself is in the range.
 		members.OnlyReplicasOf(tenant, req.Prefix)
 	}

@@ -10,11 +10,9 @@ import (
 // Lifetime says how long receipts and records are kept. A receipt has no expiry time, and ends when a storage node has
 // held the receipt for TTL (see coord.EndsByAge). Package gc then removes the receipt.
 //
-// Release 0.1.0 would never remove such a receipt. A receipt from before coord.ClusterVersion2 therefore has an expiry
-// time, and ends like any other value.
+// An upgraded cluster may still have receipts of cluster version 1, which expire like any other value.
 type Lifetime struct {
-	TTL     time.Duration
-	Version func() coord.ClusterVersion // Version returns the cluster version, without waiting.
+	TTL time.Duration
 }
 
 // Of returns the lifetime for a request. No age ends a stamped key, but only package horizon.
@@ -26,12 +24,8 @@ func (l Lifetime) Of(stamp coord.Stamp) Lifetime {
 }
 
 // Set returns the change that stores a receipt.
-func (l Lifetime) Set(value []byte, now time.Time) coord.Mutation {
-	set := coord.Mutation{Kind: coord.MutationSet, Value: value, Type: coord.ReceiptType}
-	if l.Version() < coord.ClusterVersion2 {
-		set.Expires = now.Add(l.TTL).UnixNano()
-	}
-	return set
+func Set(value []byte) coord.Mutation {
+	return coord.Mutation{Kind: coord.MutationSet, Value: value, Type: coord.ReceiptType}
 }
 
 // Holds reports whether a key has a receipt that has not ended. A read shows no age, so a receipt that was read holds.

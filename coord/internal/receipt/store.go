@@ -167,7 +167,7 @@ func (s *Store) changeIn(
 	result, err := s.keys.Update(inKeyspace(ctx, request), coord.UpdateRequest{
 		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(request), NeedsValue: true, Fence: request.Stamp.End(),
 		Joins: round,
-		Update: func(found coord.State, now time.Time) (coord.Mutation, any) {
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			var record coord.IdempotencyRecord
 			holds := lifetime.Holds(&found)
 			if holds {
@@ -182,7 +182,7 @@ func (s *Store) changeIn(
 			case !changed:
 				return coord.Mutation{}, record
 			}
-			set := lifetime.Set(idempotency.Append(nil, &record), now)
+			set := Set(idempotency.Append(nil, &record))
 			set.Auxiliary = holds || record.Version.Tombstone // Full disks must not stop a deletion, or the end of a request.
 			return set, record
 		}})

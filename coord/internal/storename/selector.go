@@ -20,7 +20,7 @@ type Options struct {
 	Overlap time.Duration
 	// Stamped is the store on the storage nodes. It decides all requests with a stamp that AdmitStamp accepts.
 	Stamped    coord.Idempotency
-	AdmitStamp func(context.Context, coord.Stamp) error
+	AdmitStamp func(coord.Stamp) error
 	// Prepare announces an assignment to the store on the storage nodes, and does not block.
 	Prepare func(coord.IdempotentRequest, coord.AttemptID)
 }
@@ -100,7 +100,7 @@ func (s *Selector) Reserve(
 ) (coord.IdempotencyRecord, coord.Idempotency, error) {
 	reserved := coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}
 	if key.Stamp != 0 {
-		err := s.options.AdmitStamp(ctx, key.Stamp)
+		err := s.options.AdmitStamp(key.Stamp)
 		if err == nil && blind {
 			s.options.Prepare(key, attempt)
 		} else if err == nil {

@@ -223,7 +223,7 @@ func (d *decision) run(o *outcome) {
 	}
 	if tx.receipt != "" {
 		// The receipt is a part of the same commit. If it were written later, a retry in between would run again.
-		changes[tx.receipt], o.err = tx.encodeReceipt(response, d.g.m.options.Receipts, d.now)
+		changes[tx.receipt], o.err = tx.encodeReceipt(response)
 		if o.err != nil {
 			return
 		}
@@ -360,13 +360,13 @@ func (d *decision) addsData() bool {
 // followed by the response.
 
 // encodeReceipt returns the change that stores the response under the member's idempotency key.
-func (tx *member) encodeReceipt(response any, lifetime receipt.Lifetime, now time.Time) (coord.Mutation, error) {
+func (tx *member) encodeReceipt(response any) (coord.Mutation, error) {
 	encoded := tx.Encode(response)
 	if len(encoded) > coord.MaxReceiptBytes {
 		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key",
 			coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
 	}
-	return lifetime.Set(append(bytes.Clone(tx.Fingerprint[:]), encoded...), now), nil
+	return receipt.Set(append(bytes.Clone(tx.Fingerprint[:]), encoded...)), nil
 }
 
 // decodeReceipt decodes the response that an earlier request with the same idempotency key has stored.

@@ -32,7 +32,7 @@ type Store interface {
 // Options configures a Manager. All fields are required.
 type Options struct {
 	// AdmitStamp rejects a stamp that the cluster cannot honour.
-	AdmitStamp func(context.Context, coord.Stamp) error
+	AdmitStamp func(coord.Stamp) error
 
 	// The following fields mean the same as in engine.Options.
 	DefaultLevel              coord.Level

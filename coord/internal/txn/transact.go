@@ -53,7 +53,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 
 // run puts a member into its tenant's queue, and waits until the member has ended.
 func (m *Manager) run(ctx context.Context, tx *member) error {
-	if err := cmp.Or(tx.declare(), m.options.AdmitStamp(ctx, tx.Stamp)); err != nil {
+	if err := cmp.Or(tx.declare(), m.options.AdmitStamp(tx.Stamp)); err != nil {
 		return err
 	}
 	keyspace, err := m.options.Keyspace(ctx, tx.Tenant)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -76,14 +75,6 @@ func (r *Request) checkAcquire() error {
 func (s *Service) Acquire(ctx context.Context, r *Request) (Lease, error) {
 	if err := cmp.Or(r.checkAcquire(), s.opts.Permit(ctx, r.Tenant, r.Name, true)); err != nil {
 		return Lease{}, err
-	}
-	if r.Value != "" && s.opts.ClusterVersion() < coord.ClusterVersion2 {
-		err := coord.ErrNotFounded
-		if s.opts.ClusterVersion() != 0 {
-			err = fmt.Errorf("%w: the value of a lease needs cluster version %d; "+
-				"an operator must run: coordinator upgrade finish", coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
-		}
-		return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
 	}
 	holder, ttl := cmp.Or(r.Holder, s.opts.NewHolder()), cmp.Or(time.Duration(r.TTLms)*time.Millisecond, defaultTTL)
 	attempt := func(ctx context.Context) (Lease, error) {

@@ -25,8 +25,6 @@ type Options struct {
 	// StartUpdate and Watch call the engine without limits, for the reads that all waiters of a lease share.
 	StartUpdate func(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
 	Watch       func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
-	// ClusterVersion returns 0 before the cluster is founded.
-	ClusterVersion func() coord.ClusterVersion
 	// Resume is called after each wait of a request, and fails if the caller has lost its access meanwhile.
 	Resume func(context.Context) error
 	// NewHolder returns a unique name for a holder.

@@ -15,8 +15,7 @@ import (
 // register stores one lease. Its watch reports nothing, so waiters rely on the lease's end.
 type register struct {
 	Traffic
-	version coord.ClusterVersion
-	denied  error
+	denied error
 
 	mu      sync.Mutex
 	state   coord.State
@@ -52,10 +51,9 @@ func (e *register) service() *Service {
 			<-ctx.Done()
 			return ctx.Err()
 		},
-		ClusterVersion: func() coord.ClusterVersion { return e.version },
-		Resume:         func(context.Context) error { return e.denied },
-		NewHolder:      func() string { return "new" },
-		Traffic:        e, Limiter: limit.New(limit.Options{}), ReadTimeout: time.Second, WriteTimeout: time.Second,
+		Resume:    func(context.Context) error { return e.denied },
+		NewHolder: func() string { return "new" },
+		Traffic:   e, Limiter: limit.New(limit.Options{}), ReadTimeout: time.Second, WriteTimeout: time.Second,
 	})
 }
 
@@ -130,12 +128,11 @@ func TestWaiterGetsTheLeaseAtItsEnd(t *testing.T) {
 }
 
 func TestRejectedRequestsStoreNothing(t *testing.T) {
-	e := register{version: coord.OldestClusterVersion, denied: errors.New("the token has expired")}
+	e := register{denied: errors.New("the token has expired")}
 	for r, want := range map[Request]error{
 		{TTLms: 1}:                         coord.ErrInvalidRequest,
 		{Token: 1}:                         coord.ErrInvalidRequest,
 		{Holder: "a", Token: 1, WaitMs: 1}: coord.ErrInvalidRequest,
-		{Value: "v"}:                       coord.ErrUpgradeUnfinished,
 		{WaitMs: 1}:                        e.denied,
 	} {
 		_, _ = acquire(t, e.service(), r, want)

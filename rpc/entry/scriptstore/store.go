@@ -1,7 +1,7 @@
 // Package scriptstore keeps a tenant's Lua scripts in internal keys, so that all coordinators know the scripts.
 //
 // There is one bounded bucket for each first digit of a SHA (see coord.ScriptsKey). So the space is bounded without
-// lifetimes, and SCRIPT FLUSH needs no listing. Nothing is stored before coord.ClusterVersion2.
+// lifetimes, and SCRIPT FLUSH needs no listing.
 package scriptstore
 
 import (
@@ -25,8 +25,7 @@ type Store struct {
 	// MayWrite reports whether the caller may write some of the tenant's keys, and fails unless it may write all.
 	MayWrite func(ctx context.Context, tenant string) (some bool, all error)
 
-	ClusterVersion func() coord.ClusterVersion
-	Limiter        *limit.Limiter
+	Limiter *limit.Limiter
 }
 
 // Bucket returns the scripts whose SHA begins with digit, the oldest first.
@@ -61,9 +60,6 @@ func (s *Store) Clear(ctx context.Context, tenant string, digit byte) error {
 
 // change atomically replaces a bucket with the result of the pure function edit, which adds at most adds bytes.
 func (s *Store) change(ctx context.Context, tenant string, digit byte, adds int, edit func([]byte) []byte) error {
-	if s.ClusterVersion() < coord.ClusterVersion2 {
-		return nil
-	}
 	key := coord.ScriptsKey(digit)
 	s.Limiter.Prepare(tenant, limit.Need{limit.Records: int64(coord.HeadBytes + len(key) + adds)})
 	_, err := s.Update(ctx, coord.UpdateRequest{

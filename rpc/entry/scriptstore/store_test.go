@@ -11,7 +11,8 @@ import (
 )
 
 func TestStoreWritesOnlyChanges(t *testing.T) {
-	keys, writes, version := map[string]coord.State{}, 0, coord.OldestClusterVersion
+	keys := map[string]coord.State{}
+	writes := 0
 	s := Store{
 		MayWrite: func(context.Context, string) (bool, error) { return true, nil },
 		Read: func(_ context.Context, _, key string) ([]byte, error) {
@@ -27,8 +28,7 @@ func TestStoreWritesOnlyChanges(t *testing.T) {
 			}
 			return coord.UpdateResult{}, nil
 		},
-		ClusterVersion: func() coord.ClusterVersion { return version },
-		Limiter:        limit.New(limit.Options{}),
+		Limiter: limit.New(limit.Options{}),
 	}
 	ctx, script := t.Context(), Script{FromLoad, []byte("return 1")}
 	expect := func(changeErr error, wantScripts, wantWrites int) {
@@ -38,8 +38,6 @@ func TestStoreWritesOnlyChanges(t *testing.T) {
 			t.Errorf("%d scripts after %d writes, want %d after %d: %v", len(all), writes, wantScripts, wantWrites, err)
 		}
 	}
-	expect(s.Add(ctx, "t", 'a', script), 0, 0)
-	version = coord.ClusterVersion2
 	expect(s.Add(ctx, "t", 'a', script), 1, 1)
 	expect(s.Add(ctx, "t", 'a', script), 1, 1)
 	expect(s.Clear(ctx, "t", 'b'), 1, 1)

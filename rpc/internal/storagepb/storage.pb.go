@@ -1254,7 +1254,7 @@ func (x *SizesRequest) GetKeyspaces() []string {
 type SizesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         []int64                `protobuf:"varint,1,rep,packed,name=bytes,proto3" json:"bytes,omitempty"` // of keys and values in each keyspace, without tombstones, expired values and leases
-	Overheads     []*Overhead            `protobuf:"bytes,2,rep,name=overheads,proto3" json:"overheads,omitempty"` // Each keyspace has one entry. Version 0.1.0 sends none.
+	Overheads     []*Overhead            `protobuf:"bytes,2,rep,name=overheads,proto3" json:"overheads,omitempty"` // Each keyspace has one entry.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1547,7 +1547,7 @@ type ScanRequest struct {
 	DeadFor    int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"`           // nanoseconds; if not 0, only versions that have been dead for that long, leases that have run out, locks and idle transaction records
 	Generation uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                    // as in Operation
 	Since      *Moment                `protobuf:"bytes,9,opt,name=since,proto3" json:"since,omitempty"`                               // if set, only versions that the node has stored after it
-	Unchanged  bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`                     // with since: include other versions too, and mark them
+	Unchanged  bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`                     // unused
 	ValueBytes uint32                 `protobuf:"varint,11,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"` // if not 0, include short values, and end the page when they have this size
 	Snapshot   uint64                 `protobuf:"fixed64,12,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                      // A scan with a snapshot reads from that snapshot.
 	// The order is a coord.Order, and the next three fields are those of coord.ScanRequest. The status FAILED_PRECONDITION
@@ -2053,7 +2053,7 @@ type ScanItem struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Position      *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
 	Head          *Version               `protobuf:"bytes,2,opt,name=head,proto3" json:"head,omitempty"`            // without its value, unless valued is set
-	Unchanged     bool                   `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // not stored after since
+	Unchanged     bool                   `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // unused
 	Dead          int64                  `protobuf:"varint,4,opt,name=dead,proto3" json:"dead,omitempty"`           // with dead_for: nanoseconds for which the node has held it as a dead record
 	Lease         *Lease                 `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`          // if it is a lease that was not released
 	Valued        bool                   `protobuf:"varint,6,opt,name=valued,proto3" json:"valued,omitempty"`
