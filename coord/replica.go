@@ -346,7 +346,7 @@ type ScanRequest struct {
 	Limit int // Limit is the maximum number of keys, from 1 to MaxScanPage.
 	// A nonzero MaxVisited ends the page once ScanPage.Visited has reached it. Nodes of release 0.3.0 ignore MaxVisited.
 	MaxVisited int
-	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes, except for unchanged versions.
+	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes.
 	// The page ends once the included values add up to ValueBytes.
 	ValueBytes int
 	// A nonzero Claim makes a scan by name claim its range up to the end of the page, for the time ClaimFor, as the

@@ -88,7 +88,8 @@ func (a postgresAddress) plain() (secret.Value, error) {
 
 // leavePostgres is the advice for a configuration that has its idempotency records in Postgres.
 const leavePostgres = `Postgres no longer keeps idempotency records; use idempotency "cluster" or "redis".` +
-	` An existing cluster must first switch stores with release 0.3.0 (coordinator idempotency switch),` +
+	` An existing cluster must first switch stores with release 0.3.0` +
+	` (commit 95b4b380; coordinator idempotency switch),` +
 	` and wait out the old ttl. Then remove this block.`
 
 // backend decodes a block whose label selects one of the known stores.

@@ -158,7 +158,7 @@ async def _list(
     async def parse(response: Response) -> tuple[list[T], str | None]:
         page = response.json()
         if not page["ordered"] and (query["start"] or query["end"] or query["reverse"] or limit):
-            raise error_for("UPGRADE_UNFINISHED", "listings have no order until `coordinator upgrade finish`")
+            raise error_for("UPGRADE_UNFINISHED", "listings have no order until the storage nodes have their index")
         return [item(*row) for row in _rows(query, page)], page.get("next_page_token")
 
     left, token = math.inf if limit is None else limit, None
