@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // A later release may have changed only the topology, and no table.
@@ -20,27 +21,21 @@ func TestAnOldBuildOpensNoFurtherStore(t *testing.T) {
 		"unreadable": `{"format":100,"version":1,"epoch":99000000000,"nodes":{}}`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			must := func(err error) {
-				t.Helper()
-				if err != nil {
-					t.Fatal(err)
-				}
-			}
 			o := Options{
 				SQLite: &sqlite.Options{Path: filepath.Join(t.TempDir(), "m.db")}, Badger: &badger.IdempotencyOptions{Dir: t.TempDir()},
-				NodeID: "c1", Opening: func(string, func(context.Context) error) {}, Waiting: func(_ string, err error) { must(err) },
+				NodeID: "c1", Opening: func(string, func(context.Context) error) {}, Waiting: func(_ string, err error) { must.Succeed(t, err) },
 			}
 			store, err := sqlite.Open(t.Context(), *o.SQLite)
-			must(err)
-			must(store.Close())
+			must.Succeed(t, err)
+			must.Succeed(t, store.Close())
 			db, err := sql.Open("sqlite", o.SQLite.Path)
-			must(err)
+			must.Succeed(t, err)
 			_, err = db.ExecContext(t.Context(), "UPDATE topology SET version = 1, epoch = 99000000000, document = $1", []byte(document))
-			must(errors.Join(err, db.Close()))
+			must.Succeed(t, errors.Join(err, db.Close()))
 
 			var stores Stores
 			err = stores.Open(t.Context(), o)
-			must(stores.Close())
+			must.Succeed(t, stores.Close())
 			if !errors.Is(err, coord.ErrClusterVersion) || errors.Is(err, coord.ErrMetadataUnavailable) {
 				t.Errorf("got %v, want ErrClusterVersion alone, so that nobody retries", err)
 			}

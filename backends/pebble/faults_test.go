@@ -20,6 +20,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
@@ -53,7 +54,7 @@ func TestPowerLossKeepsSyncedWrites(t *testing.T) {
 				}
 			})
 		}
-		eventually(t, "there are writes", func() bool {
+		must.Eventually(t, "there are writes", func() bool {
 			mu.Lock()
 			defer mu.Unlock()
 			return len(acknowledged) > 50+10*round

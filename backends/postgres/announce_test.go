@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // After an outage, all coordinators renew their expired announcements at once.
@@ -24,6 +25,6 @@ func TestExpiredAnnouncementsAreRenewedWithoutDeadlock(t *testing.T) {
 			})
 		}
 		all.Wait()
-		eventually(t, "the announcements expire", func() bool { return len(must(s.Coordinators(t.Context()))(t)) == 0 })
+		must.Eventually(t, "the announcements expire", func() bool { return len(must.Value(s.Coordinators(t.Context()))(t)) == 0 })
 	}
 }

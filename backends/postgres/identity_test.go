@@ -6,6 +6,7 @@ import (
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/conformance"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func isLost(i coord.Identity) bool {
@@ -19,7 +20,7 @@ func isLost(i coord.Identity) bool {
 
 func acquired(t *testing.T, s *Store, id, want string) coord.Identity {
 	t.Helper()
-	identity := must(s.AcquireIdentity(t.Context(), id))(t)
+	identity := must.Value(s.AcquireIdentity(t.Context(), id))(t)
 	if identity.Writer.ID != want {
 		t.Fatalf("acquired %s, want %s", identity.Writer.ID, want)
 	}
@@ -36,7 +37,7 @@ func TestIDOfADeadProcess(t *testing.T) {
 		closed(t, dying)
 	}
 	conformance.WantTaken(t, elsewhere, "coordinator-1")
-	must(elsewhere.db.pool.Exec(t.Context(), "UPDATE leases SET ends = ends - $1::interval", IdentityLease))(t)
+	must.Value(elsewhere.db.pool.Exec(t.Context(), "UPDATE leases SET ends = ends - $1::interval", IdentityLease))(t)
 	acquired(t, elsewhere, coord.AutoNodeID, "coordinator-1")
 }
 
@@ -46,7 +47,7 @@ func TestTwinsDeposeEachOtherOnce(t *testing.T) {
 	first, twin := opened(t, opts), opened(t, opts)
 	held := acquired(t, first, "c1", "c1")
 	acquired(t, twin, "c1", "c1")
-	eventually(t, "the id is lost", func() bool { return isLost(held) })
+	must.Eventually(t, "the id is lost", func() bool { return isLost(held) })
 	_ = held.Release()
 	conformance.WantTaken(t, first, "c1")
 }
@@ -55,8 +56,8 @@ func TestLeaseExposesAnOlderDatabase(t *testing.T) {
 	t.Parallel()
 	s := opened(t, Options{URL: postgrestest.Shared(t).Database(t)})
 	held := acquired(t, s, "c1", "c1")
-	must(s.db.pool.Exec(t.Context(), "UPDATE leases SET ends = ends - $1::interval", renewalInterval))(t)
-	eventually(t, "the id is lost", func() bool { return isLost(held) })
+	must.Value(s.db.pool.Exec(t.Context(), "UPDATE leases SET ends = ends - $1::interval", renewalInterval))(t)
+	must.Eventually(t, "the id is lost", func() bool { return isLost(held) })
 	_ = held.Release()
 	acquired(t, s, coord.AutoNodeID, "coordinator-1")
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // awaitPings waits until the stores respond. Until then, every failure must be an outage.
@@ -34,7 +35,7 @@ func TestOpensBeforeTheServer(t *testing.T) {
 	t.Parallel()
 	server := postgrestest.Start(t)
 	address := server.Database(t)
-	u := must(url.Parse(address))(t)
+	u := must.Value(url.Parse(address))(t)
 	u.User = url.UserPassword(postgrestest.User, "wrong")
 	wrong := Options{URL: u.String(), OpenWait: time.Minute}
 	if _, err := Open(t.Context(), wrong); err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
@@ -49,8 +50,8 @@ func TestOpensBeforeTheServer(t *testing.T) {
 
 	server.Start(t)
 	awaitPings(t, s)
-	held := must(s.AcquireIdentity(t.Context(), "c1"))(t)
-	must(s.CreateTenant(t.Context(), "t", 1, 0))(t)
+	held := must.Value(s.AcquireIdentity(t.Context(), "c1"))(t)
+	must.Value(s.CreateTenant(t.Context(), "t", 1, 0))(t)
 	for end := time.Now().Add(time.Minute); !strings.Contains(refused.Ping(t.Context()).Error(), "password authentication failed"); {
 		if !backoff.Sleep(t.Context(), 20*time.Millisecond) || time.Now().After(end) {
 			t.Fatalf("a wrong password is reported as %v", refused.Ping(t.Context()))
@@ -60,13 +61,13 @@ func TestOpensBeforeTheServer(t *testing.T) {
 	// The database is replaced by an empty one.
 	server.Empty(t, address)
 	awaitPings(t, s)
-	eventually(t, "the node id of the former database is lost", func() bool { return isLost(held) })
-	must(s.CreateTenant(t.Context(), "t", 1, 0))(t)
+	must.Eventually(t, "the node id of the former database is lost", func() bool { return isLost(held) })
+	must.Value(s.CreateTenant(t.Context(), "t", 1, 0))(t)
 }
 
 func TestOpensWithoutAUsableServer(t *testing.T) {
 	t.Parallel()
-	silent := must(net.Listen("tcp", "127.0.0.1:0"))(t)
+	silent := must.Value(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer silent.Close()
 	server := postgrestest.Shared(t)
 	readOnly := server.Database(t) + "&default_transaction_read_only=on"

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // changed returns a URL after a change.
@@ -77,20 +78,20 @@ func TestThirtyStartTogether(t *testing.T) {
 	if stores[0] == nil {
 		return
 	}
-	if tenants := must(stores[0].Tenants(t.Context(), "", 100))(t); len(tenants) != 4 {
+	if tenants := must.Value(stores[0].Tenants(t.Context(), "", 100))(t); len(tenants) != 4 {
 		t.Errorf("they made %d tenants, want 4", len(tenants))
 	}
 }
 
 func TestOpenWaitsForAnotherThatCreatesTables(t *testing.T) {
 	address := postgrestest.Shared(t).Database(t)
-	conn := must(pgx.Connect(t.Context(), address))(t)
+	conn := must.Value(pgx.Connect(t.Context(), address))(t)
 	defer hangUp(conn)
 	var namespace string
 	if err := conn.QueryRow(t.Context(), "SELECT current_schema()::regnamespace::oid::text").Scan(&namespace); err != nil {
 		t.Fatal(err)
 	}
-	must(conn.Exec(t.Context(), "SELECT pg_advisory_lock($1)", lockKey("schema", namespace)))(t)
+	must.Value(conn.Exec(t.Context(), "SELECT pg_advisory_lock($1)", lockKey("schema", namespace)))(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	if _, err := Open(ctx, Options{URL: address, LockTimeout: time.Millisecond}); !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
@@ -106,14 +107,14 @@ func TestSchemasAreApart(t *testing.T) {
 	var stores []*Store
 	for _, schema := range []string{"one", "two"} {
 		s := opened(t, Options{URL: changed(t, address, func(u *url.URL) { u.RawQuery += "&search_path=" + schema })})
-		identity := must(s.AcquireIdentity(t.Context(), coord.AutoNodeID))(t)
+		identity := must.Value(s.AcquireIdentity(t.Context(), coord.AutoNodeID))(t)
 		if want := (coord.Writer{ID: "coordinator-1", Incarnation: 1}); identity.Writer != want {
 			t.Errorf("in schema %s the first id is %+v, want %+v", schema, identity.Writer, want)
 		}
 		stores = append(stores, s)
 	}
 	for _, s := range stores {
-		must(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+		must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
 	}
 }
 
@@ -224,7 +225,7 @@ func TestServerDownAtStart(t *testing.T) {
 		t.Errorf("open while the server is down: got %v, want ErrMetadataUnavailable", err)
 	}
 	server.Start(t)
-	must(opened(t, Options{URL: address}).CreateTenant(t.Context(), "shop", 3, 0))(t)
+	must.Value(opened(t, Options{URL: address}).CreateTenant(t.Context(), "shop", 3, 0))(t)
 }
 
 func TestSettings(t *testing.T) {
@@ -247,11 +248,11 @@ func TestHeldLock(t *testing.T) {
 	address := postgrestest.Shared(t).Database(t)
 	s := opened(t, Options{URL: address, LockTimeout: 50 * time.Millisecond})
 	patient := opened(t, Options{URL: address})
-	must(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
-	conn := must(pgx.Connect(t.Context(), address))(t)
+	must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+	conn := must.Value(pgx.Connect(t.Context(), address))(t)
 	defer hangUp(conn)
-	tx := must(conn.Begin(t.Context()))(t)
-	must(tx.Exec(t.Context(), "SELECT * FROM tenants FOR UPDATE"))(t)
+	tx := must.Value(conn.Begin(t.Context()))(t)
+	must.Value(tx.Exec(t.Context(), "SELECT * FROM tenants FOR UPDATE"))(t)
 	if err := s.DeleteTenant(t.Context(), "shop"); !errors.Is(err, coord.ErrMetadataUnavailable) {
 		t.Errorf("got %v, want ErrMetadataUnavailable", err)
 	}
@@ -260,7 +261,7 @@ func TestHeldLock(t *testing.T) {
 	if err := patient.DeleteTenant(ctx, "shop"); !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want ErrMetadataUnavailable and the deadline", err)
 	}
-	must(s.Tenant(t.Context(), "shop"))(t)
+	must.Value(s.Tenant(t.Context(), "shop"))(t)
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -274,11 +275,11 @@ func TestPoolStats(t *testing.T) {
 	if err := s.Ping(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "one idle connection of one", func() bool {
+	must.Eventually(t, "one idle connection of one", func() bool {
 		p := s.PoolStats()
 		return p.Idle == 1 && p.Acquired == 0 && p.Max == 1
 	})
-	conn := must(s.db.pool.Acquire(t.Context()))(t)
+	conn := must.Value(s.db.pool.Acquire(t.Context()))(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	if err := s.Ping(ctx); !errors.Is(err, context.DeadlineExceeded) {
@@ -288,7 +289,7 @@ func TestPoolStats(t *testing.T) {
 		t.Errorf("with one connection in use, and one call that waited for it: %+v", p)
 	}
 	hold := time.Millisecond
-	eventually(t, "a call that waited is counted", func() bool {
+	must.Eventually(t, "a call that waited is counted", func() bool {
 		served := make(chan error, 1)
 		go func() { served <- s.Ping(context.Background()) }()
 		time.Sleep(hold) // if the call does not wait yet, the next attempt holds the connection for longer
@@ -299,7 +300,7 @@ func TestPoolStats(t *testing.T) {
 		if s.PoolStats().Waits > 0 {
 			return true
 		}
-		conn, hold = must(s.db.pool.Acquire(t.Context()))(t), 2*hold
+		conn, hold = must.Value(s.db.pool.Acquire(t.Context()))(t), 2*hold
 		return false
 	})
 }
@@ -315,12 +316,12 @@ func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 			t.Errorf("tenant %q: got %v, want a plain error", id, err)
 		}
 	}
-	must(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+	must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
 	err = s.SetTopology(t.Context(), coord.TopologyStep{Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop"}})
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("resize to replication factor 0: got %v, want a plain error", err)
 	}
-	if topology := must(s.Topology(t.Context()))(t); topology.Version != 0 {
+	if topology := must.Value(s.Topology(t.Context()))(t); topology.Version != 0 {
 		t.Errorf("after a refused step: %+v", topology)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/conformance"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // After a restart of the server, an open store works again by itself.
@@ -24,8 +25,8 @@ func TestServerRestarts(t *testing.T) {
 	address := server.Database(t)
 	s := opened(t, Options{URL: address})
 	ctx := t.Context()
-	must(s.CreateTenant(ctx, "shop", 3, 0))(t)
-	held := must(s.AcquireIdentity(ctx, "c1"))(t)
+	must.Value(s.CreateTenant(ctx, "shop", 3, 0))(t)
+	held := must.Value(s.AcquireIdentity(ctx, "c1"))(t)
 	version := uint64(0)
 	for what, end := range map[string]func(testing.TB){"killed": server.Kill, "stopped": server.Stop} {
 		end(t)
@@ -54,14 +55,14 @@ func TestServerRestarts(t *testing.T) {
 		}
 		server.Start(t)
 		awaitPings(t, s)
-		must(s.Tenant(ctx, "shop"))(t)
+		must.Value(s.Tenant(ctx, "shop"))(t)
 		other := opened(t, Options{URL: address})
-		must(other.CreateTenant(ctx, what, 3, 0))(t)
+		must.Value(other.CreateTenant(ctx, what, 3, 0))(t)
 		version++
 		if err := other.SetTopology(ctx, coord.TopologyStep{Next: coord.Topology{Version: version, Epoch: version}}); err != nil {
 			t.Error(err)
 		}
-		eventually(t, "the lease is renewed", func() (renewed bool) {
+		must.Eventually(t, "the lease is renewed", func() (renewed bool) {
 			const query = "SELECT ends > pg_postmaster_start_time() + $1::interval FROM leases WHERE name = 'node id/c1'"
 			return other.db.pool.QueryRow(ctx, query, IdentityLease).Scan(&renewed) == nil && renewed
 		})

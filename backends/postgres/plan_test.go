@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore/schematest"
 	"github.com/pairdb/coordinator/backends/postgrestest"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestStatementsReadFewRows(t *testing.T) { testPlans(t, 10_000) }
@@ -29,12 +30,12 @@ func testPlans(t *testing.T, rows int) {
 			"idempotency_records": "", // No statement uses this table.
 		},
 	}
-	must(s.db.pool.Exec(t.Context(), "ALTER TABLE tenants DISABLE TRIGGER announce"))(t)
+	must.Value(s.db.pool.Exec(t.Context(), "ALTER TABLE tenants DISABLE TRIGGER announce"))(t)
 	d.Fill(t, rows)
-	must(s.db.pool.Exec(t.Context(), "ANALYZE"))(t)
+	must.Value(s.db.pool.Exec(t.Context(), "ANALYZE"))(t)
 	for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
 		t.Run(mode, func(t *testing.T) {
-			must(s.db.pool.Exec(t.Context(), "SET plan_cache_mode = "+mode))(t)
+			must.Value(s.db.pool.Exec(t.Context(), "SET plan_cache_mode = "+mode))(t)
 			schematest.RunPlans(t, d, rows, s, s)
 		})
 	}

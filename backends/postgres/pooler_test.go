@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/backends/internal/sqlstore/schematest"
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const ignored = "ignore_startup_parameters = statement_timeout,lock_timeout,idle_in_transaction_session_timeout," +
@@ -22,7 +23,7 @@ func TestSecondStartThroughLenientPooler(t *testing.T) {
 	address := server.Database(t)
 	pooled := server.Pooler(t, address, ignored, "default_pool_size = 1")
 	for range 2 {
-		must(opened(t, Options{URL: pooled}).Topology(t.Context()))(t)
+		must.Value(opened(t, Options{URL: pooled}).Topology(t.Context()))(t)
 	}
 }
 
@@ -35,7 +36,7 @@ func TestPoolerForQueries(t *testing.T) {
 	for range 3 {
 		stores = append(stores, opened(t, Options{URL: pooled}))
 	}
-	held := must(stores[0].AcquireIdentity(t.Context(), coord.AutoNodeID))(t)
+	held := must.Value(stores[0].AcquireIdentity(t.Context(), coord.AutoNodeID))(t)
 	if held.Writer.ID != "coordinator-1" {
 		t.Errorf("acquired %+v", held.Writer)
 	}
@@ -64,15 +65,15 @@ func TestPoolerForQueries(t *testing.T) {
 		})
 	}
 	group.Wait()
-	if topology := must(stores[1].Topology(t.Context()))(t); topology.Version != 60 || len(topology.Nodes) != 60 {
+	if topology := must.Value(stores[1].Topology(t.Context()))(t); topology.Version != 60 || len(topology.Nodes) != 60 {
 		t.Errorf("after 60 nodes were added: version %d, %d nodes", topology.Version, len(topology.Nodes))
 	}
-	backlogs := must(stores[2].Backlogs(t.Context()))(t)
+	backlogs := must.Value(stores[2].Backlogs(t.Context()))(t)
 	if len(backlogs) != 3 || backlogs[0].DirtyRanges != 20 {
 		t.Errorf("after 60 ranges: %+v", backlogs)
 	}
-	must(stores[1].CreateTenant(t.Context(), "shop", 3, 0))(t)
-	if !must(stores[0].AcquireLease(t.Context(), "l", "c1", time.Minute))(t) || must(stores[1].AcquireLease(t.Context(), "l", "c2", time.Minute))(t) {
+	must.Value(stores[1].CreateTenant(t.Context(), "shop", 3, 0))(t)
+	if !must.Value(stores[0].AcquireLease(t.Context(), "l", "c1", time.Minute))(t) || must.Value(stores[1].AcquireLease(t.Context(), "l", "c2", time.Minute))(t) {
 		t.Error("a lease is not the first one's alone")
 	}
 }

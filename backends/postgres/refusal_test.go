@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestEveryRefusalIsAnOutage(t *testing.T) {
@@ -36,7 +37,7 @@ func TestEveryRefusalIsAnOutage(t *testing.T) {
 			server.Administer(t, elsewhere, names.Replace(disconnect))
 			starting := opened(t, options)
 			for _, store := range []*Store{running, starting} {
-				eventually(t, "an outage with its reason", func() bool {
+				must.Eventually(t, "an outage with its reason", func() bool {
 					err := store.Ping(t.Context())
 					return errors.Is(err, coord.ErrMetadataUnavailable) && strings.Contains(err.Error(), c.reason)
 				})

@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/backends/internal/sqlstore/schematest"
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func builds(t *testing.T, opts Options) schematest.Build {
@@ -38,5 +39,5 @@ func TestInterruptedMigration(t *testing.T) {
 		t.Fatalf("got %v, want ErrMetadataUnavailable", err)
 	}
 	opts.later[0].Script = create
-	must(opened(t, opts).db.pool.Exec(t.Context(), "SELECT name FROM owners"))(t)
+	must.Value(opened(t, opts).db.pool.Exec(t.Context(), "SELECT name FROM owners"))(t)
 }

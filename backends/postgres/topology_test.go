@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // gate is an open transaction.
@@ -18,10 +19,10 @@ type gate struct{ tx pgx.Tx }
 // hold runs statements in a transaction and leaves it open.
 func hold(t *testing.T, address, statements string) *gate {
 	t.Helper()
-	conn := must(pgx.Connect(t.Context(), address))(t)
+	conn := must.Value(pgx.Connect(t.Context(), address))(t)
 	t.Cleanup(func() { hangUp(conn) })
-	tx := must(conn.Begin(t.Context()))(t)
-	must(tx.Exec(t.Context(), statements))(t)
+	tx := must.Value(conn.Begin(t.Context()))(t)
+	must.Value(tx.Exec(t.Context(), statements))(t)
 	return &gate{tx}
 }
 
@@ -61,7 +62,7 @@ func TestTenantsAndTopologyTakeTurns(t *testing.T) {
 	setup := func(t *testing.T) (*Store, string) {
 		address := postgrestest.Shared(t).Database(t)
 		s := opened(t, Options{URL: address})
-		must(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+		must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
 		return s, address
 	}
 	first := coord.Topology{Version: 1, Epoch: 1}

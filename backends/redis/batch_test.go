@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/backends/redistest"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // Concurrent calls share pipelines, so the server reads far less often than it runs
@@ -15,12 +16,12 @@ func TestConcurrentStepsShareRoundTrips(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))
-	must(t, s.assign(t.Context(), 0))
+	must.Succeed(t, s.assign(t.Context(), 0))
 	reads := func() int {
 		response, err := server.Do(t.Context(), "INFO", "stats")
-		must(t, err)
+		must.Succeed(t, err)
 		n, err := strconv.Atoi(parseInfo(response.(string))["total_reads_processed"])
-		must(t, err)
+		must.Succeed(t, err)
 		return n
 	}
 	before, readsBefore := s.Stats(), reads()
@@ -56,10 +57,10 @@ func TestLoneStepIsOneRoundTrip(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))
-	must(t, s.assign(t.Context(), 0))
+	must.Succeed(t, s.assign(t.Context(), 0))
 	before := s.Stats().RoundTrips
 	for n := range 10 {
-		must(t, s.assign(t.Context(), 1+n))
+		must.Succeed(t, s.assign(t.Context(), 1+n))
 	}
 	if trips := s.Stats().RoundTrips - before; trips != 20 {
 		t.Errorf("10 reserves and assignments took %d round trips, want 20", trips)
@@ -75,12 +76,12 @@ func TestMemoryOfARecord(t *testing.T) {
 	s := open(t, opts)
 	used := func() int {
 		response, err := server.Do(t.Context(), "INFO", "memory")
-		must(t, err)
+		must.Succeed(t, err)
 		n, err := strconv.Atoi(parseInfo(response.(string))["used_memory"])
-		must(t, err)
+		must.Succeed(t, err)
 		return n
 	}
-	must(t, s.assign(t.Context(), 0))
+	must.Succeed(t, s.assign(t.Context(), 0))
 	before := used()
 	const records, callers = 10_000, 50
 	var group sync.WaitGroup
@@ -104,7 +105,7 @@ cursor = page[1]
 for _, key in ipairs(page[2]) do sum = sum + redis.call('MEMORY', 'USAGE', key) end
 until cursor == '0'
 return {sum, redis.call('DBSIZE')}`, 0)
-	must(t, err)
+	must.Succeed(t, err)
 	pair := response.([]any)
 	total, keys := int(pair[0].(int64)), int(pair[1].(int64))
 	if keys != records+1 {

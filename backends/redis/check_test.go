@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/backends/redistest"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestCheckNamesWhatPutsRecordsAtRisk(t *testing.T) {
@@ -15,12 +16,12 @@ func TestCheckNamesWhatPutsRecordsAtRisk(t *testing.T) {
 	set := func(name, value string) {
 		t.Helper()
 		_, err := primary.Do(t.Context(), "CONFIG", "SET", name, value)
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	want := func(s *Store, words ...string) {
 		t.Helper()
 		risks, err := s.Check(t.Context())
-		must(t, err)
+		must.Succeed(t, err)
 		if len(risks) != len(words) {
 			t.Errorf("got %q, want one on each of %q", risks, words)
 			return
@@ -55,9 +56,9 @@ func TestCheckNamesWhatPutsRecordsAtRisk(t *testing.T) {
 	set("min-replicas-to-write", "1")
 	want(s, "set wait_replicas = 1")
 	_, err := primary.Do(t.Context(), "ACL", "SETUSER", "default", "-config")
-	must(t, err)
+	must.Succeed(t, err)
 	want(s, "appendfsync cannot be checked", "set wait_replicas = 1")
-	must(t, primary.Kill())
+	must.Succeed(t, primary.Kill())
 	if _, err := s.Check(t.Context()); err == nil {
 		t.Error("a check of a dead server succeeds")
 	}
@@ -68,7 +69,7 @@ func TestCheckOfAClusterNamesTheNode(t *testing.T) {
 	servers := redistest.StartCluster(t, 1)
 	s := open(t, Options{Addresses: []string{servers[0].Addr()}, Cluster: true})
 	risks, err := s.Check(t.Context())
-	must(t, err)
+	must.Succeed(t, err)
 	if len(risks) != 1 || !strings.Contains(risks[0], servers[0].Addr()) || !strings.Contains(risks[0], "appendonly") {
 		t.Errorf("got %q", risks)
 	}
@@ -82,7 +83,7 @@ func TestWarnReportsThatItCannotCheck(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{AppendOnly: true})
 	_, err := server.Do(t.Context(), "ACL", "SETUSER", "default", "-info")
-	must(t, err)
+	must.Succeed(t, err)
 	opts := on(server)
 	warned := make(chan string, 10)
 	opts.Warn = func(message string) { warned <- message }
@@ -112,7 +113,7 @@ func TestWarnReportsWhatCheckFinds(t *testing.T) {
 	case <-time.After(5 * time.Second):
 		t.Error("nothing was warned of")
 	}
-	must(t, s.Close())
+	must.Succeed(t, s.Close())
 	if len(warned) > 0 {
 		t.Errorf("also warned of %q", <-warned)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // recoveryTimeout bounds how long tests wait for a store to recover.
@@ -43,8 +44,8 @@ func TestServerRestarts(t *testing.T) {
 	opts := on(server)
 	opts.Timeout = recoveryTimeout
 	s := open(t, opts)
-	must(t, s.assign(t.Context(), 1))
-	must(t, server.Kill())
+	must.Succeed(t, s.assign(t.Context(), 1))
+	must.Succeed(t, server.Kill())
 
 	var group sync.WaitGroup
 	for n := range 64 {
@@ -57,12 +58,12 @@ func TestServerRestarts(t *testing.T) {
 	if err := s.Ping(t.Context()); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("ping: %v, want the reason at once", err)
 	}
-	must(t, server.Restart())
+	must.Succeed(t, server.Restart())
 	group.Wait()
 
 	opts.Timeout = 2 * time.Second
 	hasty := open(t, opts)
-	must(t, server.Kill())
+	must.Succeed(t, server.Kill())
 	refused(t, func() error {
 		err := hasty.assign(t.Context(), 2)
 		if !errors.Is(err, syscall.ECONNREFUSED) {
@@ -70,11 +71,11 @@ func TestServerRestarts(t *testing.T) {
 		}
 		return err
 	})
-	must(t, server.Restart())
+	must.Succeed(t, server.Restart())
 	recovers(t, hasty, 2)
-	must(t, s.Ping(t.Context()))
+	must.Succeed(t, s.Ping(t.Context()))
 	record, err := s.reserve(t.Context(), 1)
-	if must(t, err); record.State != coord.RecordAssigned {
+	if must.Succeed(t, err); record.State != coord.RecordAssigned {
 		t.Errorf("the record of before the crash is in state %d, want assigned", record.State)
 	}
 }
@@ -82,7 +83,7 @@ func TestServerRestarts(t *testing.T) {
 func TestCallThatEndsWhileItWaitsHasTheReason(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
-	must(t, server.Stop())
+	must.Succeed(t, server.Stop())
 	opts := on(server)
 	opts.Timeout = recoveryTimeout
 	s := open(t, opts)
@@ -96,16 +97,16 @@ func TestCallThatEndsWhileItWaitsHasTheReason(t *testing.T) {
 	if err := s.assign(ctx, 1); !errors.Is(err, context.Canceled) || !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("got %v, want the context's error and the reason", err)
 	}
-	must(t, server.Restart())
+	must.Succeed(t, server.Restart())
 }
 
 func TestOpenNeedsNoServer(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
-	must(t, server.Stop())
+	must.Succeed(t, server.Stop())
 	s := open(t, on(server))
 	refused(t, func() error { return s.assign(t.Context(), 1) })
-	must(t, server.Restart())
+	must.Succeed(t, server.Restart())
 	recovers(t, s, 1)
 }
 
@@ -113,8 +114,8 @@ func TestPausedServerIsGivenUpInTime(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))
-	must(t, s.assign(t.Context(), 1))
-	must(t, server.Pause())
+	must.Succeed(t, s.assign(t.Context(), 1))
+	must.Succeed(t, server.Pause())
 
 	var group sync.WaitGroup
 	for n := range 16 {
@@ -137,7 +138,7 @@ func TestPausedServerIsGivenUpInTime(t *testing.T) {
 		})
 	})
 	group.Wait()
-	must(t, server.Resume())
+	must.Succeed(t, server.Resume())
 	recovers(t, s, 3)
 }
 
@@ -147,8 +148,8 @@ func TestFullQueueRejectsAtOnce(t *testing.T) {
 	opts := on(server)
 	opts.MaxQueued = 4
 	s := open(t, opts)
-	must(t, s.assign(t.Context(), 1))
-	must(t, server.Pause())
+	must.Succeed(t, s.assign(t.Context(), 1))
+	must.Succeed(t, server.Pause())
 	var group sync.WaitGroup
 	failures := make([]error, 64)
 	for n := range failures {
@@ -163,7 +164,7 @@ func TestFullQueueRejectsAtOnce(t *testing.T) {
 	if err := errors.Join(failures...); !errors.Is(err, errTooManySteps) {
 		t.Errorf("no step was refused for a full queue: %v", err)
 	}
-	must(t, server.Resume())
+	must.Succeed(t, server.Resume())
 	recovers(t, s, 2)
 }
 
@@ -174,10 +175,10 @@ func TestForgottenScriptsAreSentAgain(t *testing.T) {
 	s := open(t, on(server))
 	for n := range 3 {
 		_, err := server.Do(t.Context(), "SCRIPT", "FLUSH")
-		must(t, err)
-		must(t, s.assign(t.Context(), n))
-		must(t, s.Complete(t.Context(), idempotentRequest(n), head(n), coord.Quorum))
-		must(t, s.Release(t.Context(), idempotentRequest(n), attempt(n)))
+		must.Succeed(t, err)
+		must.Succeed(t, s.assign(t.Context(), n))
+		must.Succeed(t, s.Complete(t.Context(), idempotentRequest(n), head(n), coord.Quorum))
+		must.Succeed(t, s.Release(t.Context(), idempotentRequest(n), attempt(n)))
 	}
 	if retries := s.Stats().Retries; retries != 0 {
 		t.Errorf("%d retries were spent on it, want none", retries)
@@ -188,17 +189,17 @@ func TestServerThatRejectsWrites(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))
-	must(t, s.assign(t.Context(), 1))
+	must.Succeed(t, s.assign(t.Context(), 1))
 	for _, rejection := range []struct{ name, set, to, back string }{
 		{"no memory is left", "maxmemory", "1", "0"},
 		{"too few replicas", "min-replicas-to-write", "1", "0"},
 	} {
 		_, err := server.Do(t.Context(), "CONFIG", "SET", rejection.set, rejection.to)
-		must(t, err)
+		must.Succeed(t, err)
 		t.Log(rejection.name)
 		refused(t, func() error { _, err := s.reserve(t.Context(), 2); return err })
 		_, err = server.Do(t.Context(), "CONFIG", "SET", rejection.set, rejection.back)
-		must(t, err)
+		must.Succeed(t, err)
 		recovers(t, s, 2)
 	}
 }
@@ -210,7 +211,7 @@ func TestReplicaIsUnavailable(t *testing.T) {
 	s := open(t, on(replica))
 	refused(t, func() error { return s.assign(t.Context(), 1) })
 	_, err := replica.Do(t.Context(), "REPLICAOF", "NO", "ONE")
-	must(t, err)
+	must.Succeed(t, err)
 	recovers(t, s, 1)
 }
 
@@ -223,14 +224,14 @@ func TestAssignVersionWaitsForReplicas(t *testing.T) {
 	opts := on(primary)
 	opts.WaitReplicas = 1
 	s := open(t, opts)
-	must(t, s.assign(t.Context(), 1))
+	must.Succeed(t, s.assign(t.Context(), 1))
 	reserved, err := s.reserve(t.Context(), 2)
-	must(t, err)
+	must.Succeed(t, err)
 	if reserved.Attempt != attempt(2) {
 		t.Fatalf("the record is of attempt %x", reserved.Attempt)
 	}
 
-	must(t, replica.Pause())
+	must.Succeed(t, replica.Pause())
 	refused(t, func() error {
 		_, err := s.AssignVersion(t.Context(), idempotentRequest(2), coord.Fingerprint{}, attempt(2), head(2), nil)
 		if !errors.Is(err, errReplicas) {
@@ -244,19 +245,19 @@ func TestAssignVersionWaitsForReplicas(t *testing.T) {
 		_, err := other.Reserve(t.Context(), idempotentRequest(2), fingerprint(2), attempt(3), time.Minute)
 		return err
 	})
-	must(t, replica.Resume())
+	must.Succeed(t, replica.Resume())
 	record, err := s.AssignVersion(t.Context(), idempotentRequest(2), coord.Fingerprint{}, attempt(2), head(2), nil)
-	if must(t, err); record.State != coord.RecordAssigned {
+	if must.Succeed(t, err); record.State != coord.RecordAssigned {
 		t.Errorf("the record is in state %d, want assigned", record.State)
 	}
-	must(t, primary.Kill())
+	must.Succeed(t, primary.Kill())
 	_, err = replica.Do(t.Context(), "REPLICAOF", "NO", "ONE")
-	must(t, err)
+	must.Succeed(t, err)
 	opts = s.opts
 	opts.Addresses, opts.WaitReplicas = []string{replica.Addr()}, 0
 	after := open(t, opts)
 	record, err = after.Reserve(t.Context(), idempotentRequest(2), fingerprint(2), attempt(4), time.Minute)
-	if must(t, err); record.State != coord.RecordAssigned || record.Attempt != attempt(2) {
+	if must.Succeed(t, err); record.State != coord.RecordAssigned || record.Attempt != attempt(2) {
 		t.Errorf("after the failover the record is in state %d of attempt %x", record.State, record.Attempt)
 	}
 }
@@ -269,7 +270,7 @@ func TestSentinelFailover(t *testing.T) {
 	opts := on(sentinel)
 	opts.MasterName, opts.WaitReplicas = "records", 1
 	s := open(t, opts)
-	must(t, s.assign(t.Context(), 1))
+	must.Succeed(t, s.assign(t.Context(), 1))
 	// The Sentinel learns the replica from the primary when it polls it next.
 	known := ""
 	for deadline := time.Now().Add(30 * time.Second); !strings.Contains(known, "slaves=1"); {
@@ -277,11 +278,11 @@ func TestSentinelFailover(t *testing.T) {
 			t.Fatalf("the Sentinel does not learn of the replica: %s", known)
 		}
 		response, err := sentinel.Do(t.Context(), "INFO", "sentinel")
-		must(t, err)
+		must.Succeed(t, err)
 		known = fmt.Sprint(response)
 		time.Sleep(50 * time.Millisecond)
 	}
-	must(t, primary.Kill())
+	must.Succeed(t, primary.Kill())
 	refused(t, func() error { return s.assign(t.Context(), 2) })
 	deadline := time.Now().Add(15 * time.Second)
 	for {
@@ -302,12 +303,12 @@ func TestClusterNodeDown(t *testing.T) {
 	// By default the whole cluster rejects commands while some slots are unavailable.
 	for _, server := range servers {
 		_, err := server.Do(t.Context(), "CONFIG", "SET", "cluster-require-full-coverage", "no")
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	s := open(t, Options{Addresses: []string{servers[0].Addr()}, Cluster: true})
 	var first, second []int // records by node
 	for n := range 40 {
-		must(t, s.assign(t.Context(), n))
+		must.Succeed(t, s.assign(t.Context(), n))
 		key := idempotentRequest(n)
 		if slot(redisKey(s.opts.KeyPrefix, &key)) < slots/2 {
 			first = append(first, n)
@@ -315,7 +316,7 @@ func TestClusterNodeDown(t *testing.T) {
 			second = append(second, n)
 		}
 	}
-	must(t, servers[1].Pause())
+	must.Succeed(t, servers[1].Pause())
 	var group sync.WaitGroup
 	for _, n := range second[:4] {
 		group.Go(func() {
@@ -328,7 +329,7 @@ func TestClusterNodeDown(t *testing.T) {
 		}
 	}
 	group.Wait()
-	must(t, servers[1].Resume())
+	must.Succeed(t, servers[1].Resume())
 	deadline := time.Now().Add(recoveryTimeout)
 	for _, n := range second {
 		for {
@@ -349,7 +350,7 @@ func TestClusterSlotsMove(t *testing.T) {
 	t.Parallel()
 	servers := redistest.StartCluster(t, 2)
 	s := open(t, Options{Addresses: []string{servers[0].Addr(), servers[1].Addr()}})
-	must(t, s.assign(t.Context(), 1))
+	must.Succeed(t, s.assign(t.Context(), 1))
 	key := idempotentRequest(1)
 	name := redisKey(s.opts.KeyPrefix, &key)
 	from, to := servers[0], servers[1]
@@ -358,19 +359,19 @@ func TestClusterSlotsMove(t *testing.T) {
 	}
 	id := func(server *redistest.Server) any {
 		response, err := server.Do(t.Context(), "CLUSTER", "MYID")
-		must(t, err)
+		must.Succeed(t, err)
 		return response
 	}
 	fromID, toID := id(from), id(to)
 	do := func(server *redistest.Server, args ...any) {
 		t.Helper()
 		_, err := server.Do(t.Context(), args...)
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	find := func(when string) {
 		t.Helper()
 		record, err := s.Reserve(t.Context(), idempotentRequest(1), fingerprint(9), attempt(9), time.Minute)
-		if must(t, err); record.State != coord.RecordAssigned {
+		if must.Succeed(t, err); record.State != coord.RecordAssigned {
 			t.Errorf("%s the record is in state %d, want assigned", when, record.State)
 		}
 	}
@@ -403,7 +404,7 @@ func TestPasswordIsInNoError(t *testing.T) {
 			t.Errorf("the error does not name the server: %v", err)
 		}
 	}
-	must(t, server.Kill())
+	must.Succeed(t, server.Kill())
 	s := open(t, Options{Addresses: []string{server.Addr()}, Password: secret.New(password)})
 	texts = append(texts, fmt.Sprint(s.assign(t.Context(), 1), s.Ping(t.Context())))
 	for _, text := range texts {

@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/conformance"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -33,18 +34,11 @@ func open(t testing.TB, opts Options) *Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { must(t, s.Close()) })
+	t.Cleanup(func() { must.Succeed(t, s.Close()) })
 	return s
 }
 
 func on(server *redistest.Server) Options { return Options{Addresses: []string{server.Addr()}} }
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func attempt(n int) coord.AttemptID       { return coord.AttemptID{byte(n), byte(n >> 8), 1} }
 func fingerprint(n int) coord.Fingerprint { return coord.Fingerprint{byte(n), byte(n >> 8), 2} }
@@ -91,9 +85,9 @@ func advance(t *testing.T, opts Options, d time.Duration) {
 	}
 	client := open(t, opts).client
 	if cluster, ok := client.(*driver.ClusterClient); ok {
-		must(t, cluster.ForEachMaster(t.Context(), shorten))
+		must.Succeed(t, cluster.ForEachMaster(t.Context(), shorten))
 	} else {
-		must(t, shorten(t.Context(), client.(*driver.Client)))
+		must.Succeed(t, shorten(t.Context(), client.(*driver.Client)))
 	}
 }
 
@@ -109,7 +103,7 @@ func suite(opts Options) conformance.IdempotencySuite {
 			return open(t, store.(*Store).opts)
 		},
 		Reopen: func(t *testing.T, store coord.Idempotency) coord.Idempotency {
-			must(t, store.Close())
+			must.Succeed(t, store.Close())
 			return open(t, store.(*Store).opts)
 		},
 	}
@@ -127,10 +121,10 @@ func TestTLSPasswordAndDatabase(t *testing.T) {
 	opts.Dial = (&tls.Dialer{Config: server.ClientTLS()}).DialContext
 	opts.Password, opts.DB = secret.New("open sesame"), 3
 	s := open(t, opts)
-	must(t, s.assign(t.Context(), 1))
-	must(t, s.Ping(t.Context()))
+	must.Succeed(t, s.assign(t.Context(), 1))
+	must.Succeed(t, s.Ping(t.Context()))
 	response, err := server.Do(t.Context(), "INFO", "keyspace")
-	if must(t, err); !strings.Contains(response.(string), "db3:keys=1") {
+	if must.Succeed(t, err); !strings.Contains(response.(string), "db3:keys=1") {
 		t.Errorf("the record is not in database 3: %q", response)
 	}
 	opts.Dial = nil
@@ -182,8 +176,8 @@ func TestInvalidArgumentsAreRejected(t *testing.T) {
 
 func TestClosedStoreRejects(t *testing.T) {
 	s := open(t, on(redistest.Start(t, redistest.Options{})))
-	must(t, s.assign(t.Context(), 1))
-	must(t, s.Close())
+	must.Succeed(t, s.assign(t.Context(), 1))
+	must.Succeed(t, s.Close())
 	if _, err := s.reserve(t.Context(), 2); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Errorf("after Close: %v", err)
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -19,28 +21,21 @@ func mustDo(t *testing.T, s *Server, args ...any) any {
 	return answer
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestServerComesBackOnItsPortWithItsData(t *testing.T) {
 	s := Start(t, Options{AppendOnly: true, Password: "se cret"})
 	address := s.Addr()
 	mustDo(t, s, "SET", "k", "v")
-	must(t, s.Kill())
+	must.Succeed(t, s.Kill())
 	if _, err := s.Do(t.Context(), "PING"); err == nil {
 		t.Fatal("a killed server answers")
 	}
-	must(t, s.Restart())
+	must.Succeed(t, s.Restart())
 	if got := mustDo(t, s, "GET", "k"); got != "v" || s.Addr() != address {
 		t.Fatalf("after the restart, %s has %v; want %s with v", s.Addr(), got, address)
 	}
-	must(t, s.Stop())
-	must(t, s.Stop())
-	must(t, s.Restart())
+	must.Succeed(t, s.Stop())
+	must.Succeed(t, s.Stop())
+	must.Succeed(t, s.Restart())
 	if got := mustDo(t, s, "GET", "k"); got != "v" {
 		t.Fatalf("after the stop, it has %v", got)
 	}
@@ -48,7 +43,7 @@ func TestServerComesBackOnItsPortWithItsData(t *testing.T) {
 
 func TestServerIsSilentWhilePaused(t *testing.T) {
 	s := Start(t, Options{})
-	must(t, s.Pause())
+	must.Succeed(t, s.Pause())
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	answered := make(chan error, 1)
@@ -61,7 +56,7 @@ func TestServerIsSilentWhilePaused(t *testing.T) {
 		t.Fatalf("a paused server answers (%v)", err)
 	case <-ctx.Done():
 	}
-	must(t, s.Resume())
+	must.Succeed(t, s.Resume())
 	if err := <-answered; err != nil {
 		t.Fatal(err)
 	}

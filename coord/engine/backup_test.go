@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // exported returns everything that an engine exports for the tenant, by key.
@@ -111,7 +112,7 @@ func TestExportAndImportKeepVersions(t *testing.T) {
 		}
 		sameVersions(t, exported(t, target), want)
 		for key, v := range want { // its replicas hold it, and no other node does
-			eventually(t, "three nodes hold "+key, func() bool {
+			must.Eventually(t, "three nodes hold "+key, func() bool {
 				holders := 0
 				for _, n := range to.Nodes() {
 					if sameHead(held(t, n, key), v.Head) {
@@ -216,7 +217,7 @@ func TestImportNeedsAQuorum(t *testing.T) {
 		}
 		for key := range versions {
 			for _, n := range c.Nodes() {
-				eventually(t, n.ID+" holds "+key, func() bool { return sameHead(held(t, n, key), versions["k"].Head) })
+				must.Eventually(t, n.ID+" holds "+key, func() bool { return sameHead(held(t, n, key), versions["k"].Head) })
 			}
 		}
 	})
@@ -377,7 +378,7 @@ func TestTransferThroughAnOutdatedCoordinator(t *testing.T) {
 		if _, err := e.Members.AddNode(t.Context(), c.Node("n2").Registration()); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the node is a member again", func() bool {
+		must.Eventually(t, "the node is a member again", func() bool {
 			nodes, err := e.Nodes(t.Context())
 			return err == nil && len(nodes) == 4 && !slices.ContainsFunc(nodes, func(n coord.NodeState) bool { return n.Status != coord.NodeActive })
 		})

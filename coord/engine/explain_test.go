@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -97,7 +98,7 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 			}
 		}
 		write("old")
-		eventually(t, "all replicas to hold the first version", func() bool {
+		must.Eventually(t, "all replicas to hold the first version", func() bool {
 			for _, copy := range inspect() {
 				if string(copy.Version.Value) != "old" {
 					return false

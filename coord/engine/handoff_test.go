@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -27,13 +28,13 @@ func backlogOf(t testing.TB, e *engine.Coordinator, node string) coord.HintBackl
 // every engine.
 func awaitNoBacklog(t testing.TB, c *cluster.Cluster, engines ...*engine.Coordinator) {
 	t.Helper()
-	eventually(t, "no hints left", func() bool {
+	must.Eventually(t, "no hints left", func() bool {
 		backlogs, err := c.Metadata.Backlogs(t.Context())
 		return err == nil && len(backlogs) == 0
 	})
 	for _, e := range engines {
 		for _, n := range c.Nodes() {
-			eventually(t, "no hints left for "+n.ID+" in Status", func() bool { return backlogOf(t, e, n.ID) == coord.HintBacklog{} })
+			must.Eventually(t, "no hints left for "+n.ID+" in Status", func() bool { return backlogOf(t, e, n.ID) == coord.HintBacklog{} })
 		}
 	}
 }
@@ -61,7 +62,7 @@ func TestMissedWritesAreReplayed(t *testing.T) {
 		remove(t, e, "deleted", coord.Quorum)
 		remove(t, e, "never written", coord.Quorum)
 
-		eventually(t, "a hint for each key, by Status", func() bool { return backlogOf(t, e, "n2").Hints == keys+2 })
+		must.Eventually(t, "a hint for each key, by Status", func() bool { return backlogOf(t, e, "n2").Hints == keys+2 })
 		current := func(key string) coord.Head { return held(t, c.Node("n1"), key) }
 		if d := backlogOf(t, e, "n2"); d.Bytes < 100*keys || d.Oldest.Before(began) || d.Oldest.After(time.Now()) {
 			t.Errorf("got the backlog %+v, want a size, and a time since %v", d, began)
@@ -135,7 +136,7 @@ func TestWhatIsNotHinted(t *testing.T) {
 		// replayed.
 		hinted := func(node string, keys ...string) {
 			t.Helper()
-			eventually(t, "hints for "+node, func() bool { return int(backlogOf(t, e, node).Hints) == len(keys) })
+			must.Eventually(t, "hints for "+node, func() bool { return int(backlogOf(t, e, node).Hints) == len(keys) })
 		}
 		hinted("n1")
 		hinted("n2", "one took it")
@@ -167,7 +168,7 @@ func TestHintsOfADeletedTenant(t *testing.T) {
 		if err := e.Tenants.DeleteTenant(t.Context(), "gone"); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == 11 })
+		must.Eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == 11 })
 		away.SetReach(cluster.Up)
 		awaitNoBacklog(t, c, e)
 		page, err := away.Store().Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "gone", Limit: 100})
@@ -188,7 +189,7 @@ func TestExpiredHints(t *testing.T) {
 		for i := range 20 {
 			put(t, e, fmt.Sprint(i), "v", coord.Quorum)
 		}
-		eventually(t, "dirty ranges instead of hints", func() bool {
+		must.Eventually(t, "dirty ranges instead of hints", func() bool {
 			d := backlogOf(t, e, "n2")
 			return d.Hints == 0 && d.DirtyRanges > 0
 		})

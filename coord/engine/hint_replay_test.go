@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestTwoCoordinatorsReplay(t *testing.T) {
@@ -24,7 +25,7 @@ func TestTwoCoordinatorsReplay(t *testing.T) {
 			put(t, engines[i%2], "shared", fmt.Sprint(i), coord.Quorum)
 		}
 		for _, e := range engines {
-			eventually(t, "the backlog in the Status of both", func() bool { return backlogOf(t, e, "n2").Hints == 21 })
+			must.Eventually(t, "the backlog in the Status of both", func() bool { return backlogOf(t, e, "n2").Hints == 21 })
 		}
 		c.Node("n2").SetReach(cluster.Up)
 		awaitNoBacklog(t, c, engines...)
@@ -126,13 +127,13 @@ func TestHintsWaitForAnOwner(t *testing.T) {
 		})
 		c.Node("n2").SetReach(cluster.Rejected)
 		put(t, e, "k", "v", coord.Quorum)
-		eventually(t, "the hint kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == 1 })
+		must.Eventually(t, "the hint kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == 1 })
 		var nodes []coord.StorageNode
 		forceTopology(t, c, func(topology *coord.Topology) { nodes, topology.Nodes = topology.Nodes, nil })
 		if err := e.Cluster.Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "a replay with nobody to replay to", func() bool { return failures.Load() > 0 })
+		must.Eventually(t, "a replay with nobody to replay to", func() bool { return failures.Load() > 0 })
 		c.Node("n2").SetReach(cluster.Up)
 		if e.Counters().HintsInMemory == 0 {
 			t.Error("the hint was dropped while no node owned its key")
@@ -159,17 +160,17 @@ func TestHintsExpireWhileReplayed(t *testing.T) {
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "v", coord.Quorum)
 		}
-		eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
+		must.Eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
 		away.delay.Store(int64(200 * time.Millisecond))
 		c.Node("n2").SetReach(cluster.Up)
-		eventually(t, "a replay in progress", func() bool { return away.total.Load() > 0 })
+		must.Eventually(t, "a replay in progress", func() bool { return away.total.Load() > 0 })
 		c.SetSkew(coord.DefaultHintLifetime)
 		sent := away.total.Load()
-		eventually(t, "dirty ranges instead of hints", func() bool {
+		must.Eventually(t, "dirty ranges instead of hints", func() bool {
 			d := backlogOf(t, e, "n2")
 			return d.Hints == 0 && d.DirtyRanges > 0
 		})
-		eventually(t, "the end of what was sent", func() bool { return away.out.Load() == 0 })
+		must.Eventually(t, "the end of what was sent", func() bool { return away.out.Load() == 0 })
 		if late := away.total.Load() - sent; late > 1 || sent >= keys-1 {
 			t.Errorf("%d of %d hints were sent, then their lifetime passed, and %d more were sent", sent, keys, late)
 		}
@@ -187,11 +188,11 @@ func TestReplayWindow(t *testing.T) {
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "v", coord.One)
 		}
-		eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
+		must.Eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
 		const slow = 100 * time.Millisecond
 		away.delay.Store(int64(slow))
 		c.Node("n2").SetReach(cluster.Up)
-		eventually(t, "a few hints replayed", func() bool { return away.total.Load() >= 6 })
+		must.Eventually(t, "a few hints replayed", func() bool { return away.total.Load() >= 6 })
 		if peak := away.peak.Load(); peak != 1 {
 			t.Errorf("%d hints were out at once at a node that takes %v for each", peak, slow)
 		}
@@ -214,7 +215,7 @@ func TestReplayBesideNewHints(t *testing.T) {
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "v", coord.Quorum)
 		}
-		eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
+		must.Eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
 		c.Node("n3").SetReach(cluster.Rejected)
 		ctx, stop := context.WithCancel(t.Context())
 		stopped := make(chan struct{})
@@ -229,7 +230,7 @@ func TestReplayBesideNewHints(t *testing.T) {
 			}
 		}()
 		c.Node("n2").SetReach(cluster.Up)
-		eventually(t, "the first node's hints replayed", func() bool { return backlogOf(t, e, "n2").Hints == 0 })
+		must.Eventually(t, "the first node's hints replayed", func() bool { return backlogOf(t, e, "n2").Hints == 0 })
 		stop()
 		<-stopped
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -39,7 +40,7 @@ func TestDirtyRangesReachTheStore(t *testing.T) {
 		put(t, e, "k", "v", coord.Quorum)
 		time.Sleep(20 * time.Second)
 		route.Set(cluster.Up)
-		eventually(t, "the range is stored after an outage", stored)
+		must.Eventually(t, "the range is stored after an outage", stored)
 
 		// A repair that began before the write may have marked the range as clean.
 		time.Sleep(time.Second)
@@ -85,7 +86,7 @@ func TestRangeIsDirtyUntilCompared(t *testing.T) {
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "v", coord.Quorum)
 		}
-		eventually(t, "dirty ranges instead of hints", func() bool {
+		must.Eventually(t, "dirty ranges instead of hints", func() bool {
 			d := backlogOf(t, e, "n2")
 			return d.Hints == 0 && d.DirtyRanges > 0
 		})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestRunningCoordinators(t *testing.T) {
@@ -28,7 +29,7 @@ func TestRunningCoordinators(t *testing.T) {
 			}
 			return strings.Join(ids, " ")
 		}
-		eventually(t, "both are listed", func() bool { return listed() == "c1 c2" })
+		must.Eventually(t, "both are listed", func() bool { return listed() == "c1 c2" })
 		if err := other.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -46,7 +47,7 @@ func TestNodeIDIsLost(t *testing.T) {
 		lost := make(chan struct{})
 		e := start(c, func(o *engine.Options) { o.Identity.Lost = lost })
 		close(lost)
-		eventually(t, "a new incarnation", func() bool { return e.Status(t.Context()).Incarnation == 2 })
+		must.Eventually(t, "a new incarnation", func() bool { return e.Status(t.Context()).Incarnation == 2 })
 		put(t, e, "k", "v", coord.Quorum)
 
 		fixed, renamed := startWithStolenID(t, false)
@@ -121,6 +122,6 @@ func TestProvisionalIdentity(t *testing.T) {
 		}
 		c.Must(b.Close(t.Context()))
 		c.Must(blocker.Release())
-		eventually(t, "a regular identity", func() bool { return write(a).Writer.ID == "wanted" })
+		must.Eventually(t, "a regular identity", func() bool { return write(a).Writer.ID == "wanted" })
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -68,7 +69,7 @@ func (b *backups) add(t testing.TB, e *engine.Coordinator) []string {
 // awaitEqualNodes waits until all nodes hold the same versions.
 func awaitEqualNodes(t testing.TB, c *cluster.Cluster) {
 	t.Helper()
-	eventually(t, "all nodes hold the same", func() bool {
+	must.Eventually(t, "all nodes hold the same", func() bool {
 		var first []coord.SpanChecksums
 		for _, n := range c.Nodes() {
 			sums, err := n.Store().Checksums(t.Context(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
@@ -176,7 +177,7 @@ func TestBackupsThatMustBeFull(t *testing.T) {
 		// A jump of the clocks is noticed a few milliseconds later.
 		reason := func(want string) {
 			t.Helper()
-			eventually(t, fmt.Sprintf("a backup must be full because %q", want), func() bool {
+			must.Eventually(t, fmt.Sprintf("a backup must be full because %q", want), func() bool {
 				start, err := e.Backups.BeginBackup(t.Context(), coord.BackupRequest{Snapshot: true, Previous: b.mark})
 				if err == nil {
 					_, err = e.Backups.EndBackup(t.Context(), start.Snapshot, nil)

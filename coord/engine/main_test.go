@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -77,7 +78,7 @@ func completed(t testing.TB, e *engine.Coordinator, m coord.Migration) {
 	if m.ID == "" {
 		t.Fatal("no migration was begun")
 	}
-	eventually(t, fmt.Sprintf("migration %s of %s%s completes", m.Kind, m.Node, m.Tenant), func() bool {
+	must.Eventually(t, fmt.Sprintf("migration %s of %s%s completes", m.Kind, m.Node, m.Tenant), func() bool {
 		now, err := e.Members.Migration(t.Context(), m.ID)
 		if err != nil || now.Status != coord.MigrationCompleted && !now.EndedAt.IsZero() {
 			t.Fatalf("migration %s of %s%s: %s %s, %v", m.Kind, m.Node, m.Tenant, now.Status, now.Error, err)
@@ -86,17 +87,6 @@ func completed(t testing.TB, e *engine.Coordinator, m coord.Migration) {
 	})
 	if err := e.Cluster.Refresh(t.Context()); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// eventually waits for a result of the engine's background work. It polls more
-// often than Cluster.Until, so that it sees states that last only milliseconds.
-func eventually(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	for began := time.Now(); !done(); time.Sleep(time.Millisecond + time.Since(began)/20) {
-		if time.Since(began) > time.Minute {
-			t.Fatalf("not within a minute: %s", what)
-		}
 	}
 }
 

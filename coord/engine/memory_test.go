@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/internal/race"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -78,18 +79,12 @@ func (*memory) Close() error { return nil }
 // startOnMemory starts an engine in real time. The harness would add allocations and latency.
 func startOnMemory(tb testing.TB) *engine.Coordinator {
 	tb.Helper()
-	must := func(err error) {
-		tb.Helper()
-		if err != nil {
-			tb.Fatal(err)
-		}
-	}
 	ctx := tb.Context()
 	metadata, err := sqlite.Open(ctx, sqlite.Options{Path: filepath.Join(tb.TempDir(), "m.db")})
-	must(err)
-	tb.Cleanup(func() { must(metadata.Close()) })
+	must.Succeed(t, err)
+	tb.Cleanup(func() { must.Succeed(t, metadata.Close()) })
 	identity, err := metadata.AcquireIdentity(ctx, "c1")
-	must(err)
+	must.Succeed(t, err)
 	nodes := map[string]*memory{}
 	for _, id := range []string{"n1", "n2", "n3"} {
 		nodes[id] = &memory{id: id, data: map[string]coord.Version{}}
@@ -99,14 +94,14 @@ func startOnMemory(tb testing.TB) *engine.Coordinator {
 		IdempotencyPlaces: engine.IdempotencyPlaces{IdempotencyPlace: coord.ClusterStore},
 		Connect:           func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
 	})
-	must(err)
-	tb.Cleanup(func() { must(e.Close(context.Background())) })
+	must.Succeed(t, err)
+	tb.Cleanup(func() { must.Succeed(t, e.Close(context.Background())) })
 	for id := range nodes {
 		_, err = e.Members.AddNode(ctx, coord.StorageNode{ID: id, Host: id, Port: 1, VirtualNodes: 32})
-		must(err)
+		must.Succeed(t, err)
 	}
 	_, err = e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
-	must(err)
+	must.Succeed(t, err)
 	return e
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // renamed is a storage node that claims the id of another.
@@ -90,7 +91,7 @@ func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 		begun, release := beginForced(t, c, e, "n5")
 		c.Node("n4").SetReach(cluster.Rejected)
 		release()
-		eventually(t, "the removal waits for replicas", func() bool {
+		must.Eventually(t, "the removal waits for replicas", func() bool {
 			now, err := e.Members.Migration(t.Context(), begun.ID)
 			if err != nil || !now.EndedAt.IsZero() {
 				t.Fatalf("forced removal with too few left: %s, waiting for %q, %v", now.Status, now.Waiting, err)
@@ -203,7 +204,7 @@ func TestGenerationsAreRecordedBesideAHangingNode(t *testing.T) {
 		n1 := c.Node("n1")
 		n1.Intercept(hangingAdvance{n1.Store()})
 		start(c, nil)
-		eventually(t, "the generations are recorded", func() bool {
+		must.Eventually(t, "the generations are recorded", func() bool {
 			topology, err := c.Metadata.Topology(t.Context())
 			return err == nil && len(topology.Nodes) == 3 && topology.Nodes[1].Generation > 0 && topology.Nodes[2].Generation > 0
 		})

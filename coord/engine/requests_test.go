@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // waiter receives one response and counts how often it was called.
@@ -128,7 +129,7 @@ func TestDeadlineOfARequest(t *testing.T) {
 		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "sent", Value: []byte("late"), Level: coord.One, Deadline: time.Now().Add(time.Second)}, w)
 		late("started write that was sent", w.wait(t), coord.InDoubt)
 		release()
-		eventually(t, "the write that was sent takes effect", func() bool {
+		must.Eventually(t, "the write that was sent takes effect", func() bool {
 			value, err := get(t, e, "sent", coord.Quorum)
 			return err == nil && value == "late"
 		})

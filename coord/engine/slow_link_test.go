@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const largeBytes = 16 * coord.ShortValueBytes
@@ -139,7 +140,7 @@ func TestHintIsReplayedOnASlowLink(t *testing.T) {
 		put(t, e, "k", strings.Repeat("v", 1<<20), coord.Quorum)
 		n.Intercept(slowLink{n.Store(), &transfers{takes: 3500 * time.Millisecond}})
 		n.SetReach(cluster.Up)
-		eventually(t, "the hint is replayed", func() bool { return e.Counters().HintsReplayed > 0 })
+		must.Eventually(t, "the hint is replayed", func() bool { return e.Counters().HintsReplayed > 0 })
 	})
 }
 

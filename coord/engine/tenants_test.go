@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestTenants(t *testing.T) {
@@ -101,7 +102,7 @@ func TestTenantLimits(t *testing.T) {
 		operations := int64(7)
 		for _, want := range []coord.TenantLimits{{}, {OperationsPerSecond: 7}} {
 			put(t, e, "k", "v", coord.Quorum)
-			eventually(t, fmt.Sprintf("the limits are %+v", want), func() bool {
+			must.Eventually(t, fmt.Sprintf("the limits are %+v", want), func() bool {
 				got, known := e.Tenants.KnownTenant(cluster.Tenant)
 				return known && got.Limits == want
 			})
@@ -141,7 +142,7 @@ func TestStoredSizes(t *testing.T) {
 		}
 		wantSizes := func(what string, want ...int64) {
 			t.Helper()
-			eventually(t, what, func() bool { // the last replica may still write, or count its keys
+			must.Eventually(t, what, func() bool { // the last replica may still write, or count its keys
 				got, err := e.Cluster.StoredSizes(t.Context(), tenants)
 				if err != nil && !errors.Is(err, coord.ErrNoQuorum) {
 					t.Fatal(err)
@@ -192,7 +193,7 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 			n.Intercept(n.Store())
 		}
 		completed(t, e, removal)
-		eventually(t, "the resize ends", func() bool {
+		must.Eventually(t, "the resize ends", func() bool {
 			now, err := e.Members.Migration(t.Context(), resize.ID)
 			if err != nil {
 				t.Fatal(err)
@@ -257,7 +258,7 @@ func TestRemovalOvertakenByACreation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the removal ends", func() bool {
+		must.Eventually(t, "the removal ends", func() bool {
 			now, err := e.Members.Migration(t.Context(), begun.ID)
 			if err != nil {
 				t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // outline returns the steps of a trace without times. Steps that may happen at
@@ -105,7 +106,7 @@ func TestTraceWithANodeDownAndThenBehind(t *testing.T) {
 		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("new"), Level: coord.Quorum, Trace: trace}); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the hint", func() bool { return count(outline(t, trace), "hint n2") == 1 })
+		must.Eventually(t, "the hint", func() bool { return count(outline(t, trace), "hint n2") == 1 })
 		if lines := outline(t, trace); lines[0] != "skip n2 failed" || count(lines, "send send") != 2 {
 			t.Errorf("a write with a node down:\n%s", strings.Join(lines, "\n"))
 		}

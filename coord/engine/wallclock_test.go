@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // A coordinator whose clock is wrong writes and reads like the others: its
@@ -50,10 +51,10 @@ func TestWrongClockIsCorrected(t *testing.T) {
 				if n := s.Nodes[0]; !n.ClockKnown || n.ClockOffset.Abs() > time.Second {
 					t.Errorf("the clock of %s is ahead by %v, but it is right", n.ID, n.ClockOffset)
 				}
-				eventually(t, "a report of the correction", func() bool { return (time.Duration(reported.Load()) + wrong).Abs() < time.Second })
+				must.Eventually(t, "a report of the correction", func() bool { return (time.Duration(reported.Load()) + wrong).Abs() < time.Second })
 				c.SetSkew(time.Minute)
 				for name, reader := range map[string]*engine.Coordinator{"wrong": e, "right": right} {
-					eventually(t, "the end of the value through the coordinator with the "+name+" clock", func() bool {
+					must.Eventually(t, "the end of the value through the coordinator with the "+name+" clock", func() bool {
 						_, err := get(t, reader, "brief", coord.Quorum)
 						return errors.Is(err, coord.ErrKeyNotFound)
 					})
@@ -73,7 +74,7 @@ func TestMostStorageNodesAreBehind(t *testing.T) {
 		behind("n1")
 		behind("n2")
 		key := 0
-		eventually(t, "writes are accepted", func() bool {
+		must.Eventually(t, "writes are accepted", func() bool {
 			key++
 			_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(key), Value: []byte("v")})
 			return err == nil

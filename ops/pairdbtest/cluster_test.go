@@ -16,16 +16,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/pairdb/coordinator/ops/pairdbtest"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // wantValue reads a key. The empty string stands for an absent one.
 func wantValue(t *testing.T, c *client.Client, key, want string) {
@@ -57,7 +51,7 @@ func TestTenantsAreIsolated(t *testing.T) {
 			t.Parallel()
 			tenant := db.NewTenant()
 			wantValue(t, tenant.Client, "k", "")
-			must(t, tenant.Client.Put(t.Context(), "k", []byte(tenant.ID)))
+			must.Succeed(t, tenant.Client.Put(t.Context(), "k", []byte(tenant.ID)))
 			wantValue(t, tenant.Client, "k", tenant.ID)
 			wantValue(t, db.Client, "k", "")
 		})
@@ -69,7 +63,7 @@ func TestStoppedNodes(t *testing.T) {
 	db := pairdbtest.Start(t)
 	once := db.Dial(client.Options{MaxAttempts: 1})
 	db.StopNode("storage-1")
-	must(t, once.Put(t.Context(), "k", []byte("missed")))
+	must.Succeed(t, once.Put(t.Context(), "k", []byte("missed")))
 	_, err := once.Write(t.Context(), client.WriteRequest{Key: "all", Level: client.All})
 	wantOutcome(t, "a write to all replicas", err, client.NotApplied)
 	db.StopNode("storage-2")
@@ -92,8 +86,8 @@ func TestLostResponses(t *testing.T) {
 		t.Errorf("a condition that does not hold: %v", err)
 	}
 	lease, err := once.Lease(ctx, client.LeaseRequest{Name: "l"})
-	must(t, err)
-	must(t, lease.Release())
+	must.Succeed(t, err)
+	must.Succeed(t, lease.Release())
 
 	wantOutcome(t, "Put", once.Put(ctx, "k", []byte("1")), client.InDoubt)
 	_, err = once.Increment(ctx, client.IncrementRequest{Key: "k", Delta: 1})
@@ -103,21 +97,21 @@ func TestLostResponses(t *testing.T) {
 	}
 	wantValue(t, once, "k", "3")
 	response, err := http.Post("http://"+db.HTTP+"/v1/key-value", "application/json", strings.NewReader(`{"tenant_id":"default","key":"k","value":"4"}`))
-	must(t, err)
-	must(t, response.Body.Close())
+	must.Succeed(t, err)
+	must.Succeed(t, response.Body.Close())
 	if response.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("POST: %s", response.Status)
 	}
 	wantValue(t, once, "k", "4")
 	wantOutcome(t, "Delete", once.Delete(ctx, "k"), client.InDoubt)
 	wantValue(t, once, "k", "")
-	must(t, once.Put(ctx, "k", []byte("10")))
+	must.Succeed(t, once.Put(ctx, "k", []byte("10")))
 
 	db.LoseResponses(3)
 	if n, err := db.Client.Increment(ctx, client.IncrementRequest{Key: "k", Delta: 1, IdempotencyKey: "i"}); n != 11 || err != nil {
 		t.Errorf("an increment with retries returns %d, %v; want 11", n, err)
 	}
-	must(t, once.Put(ctx, "k", nil))
+	must.Succeed(t, once.Put(ctx, "k", nil))
 }
 
 func TestAdvance(t *testing.T) {
@@ -126,9 +120,9 @@ func TestAdvance(t *testing.T) {
 	increment := client.IncrementRequest{Key: "n", Delta: 1, IdempotencyKey: "i"}
 	for round := range 20 {
 		_, err := db.Client.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("v"), TTL: 2 * time.Hour})
-		must(t, err)
+		must.Succeed(t, err)
 		_, err = db.Client.Lease(ctx, client.LeaseRequest{Name: "l", TTL: 2 * time.Hour})
-		must(t, err)
+		must.Succeed(t, err)
 		for range 2 {
 			if n, err := db.Client.Increment(ctx, increment); n != int64(round+1) || err != nil {
 				t.Fatalf("on day %d the number is %d, %v", round+1, n, err)
@@ -153,7 +147,7 @@ func TestAdvanceEndsALeaseForItsFollowers(t *testing.T) {
 	request := &pb.AcquireLeaseRequest{TenantId: "default", Name: "l", Holder: "h", TtlMs: time.Hour.Milliseconds()}
 	// The second value reaches the follower only through the coordinator's observer, which then counts on an hour.
 	for h, err := range db.Client.FollowLease(ctx, "", "l") {
-		switch must(t, err); {
+		switch must.Succeed(t, err); {
 		case h.Value == "vv":
 			db.Advance(time.Hour)
 		case h.Value != request.Value:
@@ -161,7 +155,7 @@ func TestAdvanceEndsALeaseForItsFollowers(t *testing.T) {
 		default:
 			request.Value += "v"
 			_, err = pb.NewCoordinatorServiceClient(db.Client.Conn()).AcquireLease(ctx, request)
-			must(t, err)
+			must.Succeed(t, err)
 		}
 	}
 }
@@ -173,7 +167,7 @@ func TestAdvanceDisturbsNothing(t *testing.T) {
 	next, stop := iter.Pull2(db.Client.Watch(ctx, client.WatchRequest{FromNow: true, Prefix: "last"}))
 	defer stop()
 	_, err, _ := next()
-	must(t, err)
+	must.Succeed(t, err)
 	once := db.Dial(client.Options{MaxAttempts: 1, Level: client.All})
 	var writers sync.WaitGroup
 	for w := range 8 {
@@ -188,7 +182,7 @@ func TestAdvanceDisturbsNothing(t *testing.T) {
 		})
 	}
 	writers.Wait()
-	must(t, once.Put(ctx, "last", nil))
+	must.Succeed(t, once.Put(ctx, "last", nil))
 	for update, err, _ := next(); len(update.Changes) == 0 || update.Resync; update, err, _ = next() {
 		if err != nil || update.Resync {
 			t.Fatalf("the watch returns %+v, %v", update, err)
@@ -202,17 +196,17 @@ func TestWatchersSeeExpiry(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	written, err := db.Client.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("v"), TTL: time.Hour})
-	must(t, err)
+	must.Succeed(t, err)
 	cache := db.Client.Cache(client.CacheOptions{})
 	defer cache.Close()
 	next, stop := iter.Pull2(db.Client.Watch(ctx, client.WatchRequest{FromNow: true}))
 	defer stop()
 	update, err, _ := next()
-	must(t, err)
+	must.Succeed(t, err)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+db.HTTP+"/v1/tenants/default/watch?from_now=true", nil)
-	must(t, err)
+	must.Succeed(t, err)
 	response, err := http.DefaultClient.Do(request)
-	must(t, err)
+	must.Succeed(t, err)
 	defer response.Body.Close()
 	events := bufio.NewScanner(response.Body)
 	for events.Scan() && !strings.HasPrefix(events.Text(), "id:") {
@@ -224,7 +218,7 @@ func TestWatchersSeeExpiry(t *testing.T) {
 	db.Advance(time.Hour + time.Second)
 	for len(update.Changes) == 0 {
 		update, err, _ = next()
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	if c := update.Changes[0]; !c.Deleted || !c.Expired || c.Version != written.Version {
 		t.Errorf("the Go client gets %+v", c)
@@ -249,14 +243,14 @@ func TestReset(t *testing.T) {
 	once, r, tenant := db.Dial(client.Options{MaxAttempts: 1, Level: client.All}), redisClient(t, db), db.NewTenant()
 	increment := client.IncrementRequest{Key: "n", Delta: 1, IdempotencyKey: "i"}
 	_, err := once.Increment(ctx, increment)
-	must(t, err)
-	must(t, r.Set(ctx, "k", "v", 0).Err())
+	must.Succeed(t, err)
+	must.Succeed(t, r.Set(ctx, "k", "v", 0).Err())
 	next, stop := iter.Pull2(db.Client.Watch(ctx, client.WatchRequest{FromNow: true}))
 	defer stop()
 	_, err, _ = next()
-	must(t, err)
+	must.Succeed(t, err)
 	_, err = pb.NewCoordinatorServiceClient(once.Conn()).SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{TenantId: "default", OperationsPerSecond: new(int64(1))})
-	must(t, err)
+	must.Succeed(t, err)
 	db.Advance(1000 * time.Hour)
 	db.StopNode("storage-2")
 	db.LoseResponses(10)
@@ -273,7 +267,7 @@ func TestReset(t *testing.T) {
 		t.Errorf("the same idempotency key returns %d, %v", n, err)
 	}
 	_, err = once.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("new"), ExpiresAt: time.Now().Add(time.Hour)})
-	must(t, err)
+	must.Succeed(t, err)
 	wantValue(t, once, "k", "new")
 	if update, err, _ := next(); err != nil || !update.Reset {
 		t.Errorf("the watch continues with %+v, %v; want a resync", update, err)
@@ -313,16 +307,16 @@ func TestConnectionsMayBeLeftOpen(t *testing.T) {
 		}
 	})
 	db := pairdbtest.Start(t)
-	must(t, db.Client.Put(t.Context(), "k", make([]byte, 256<<10)))
+	must.Succeed(t, db.Client.Put(t.Context(), "k", make([]byte, 256<<10)))
 	for address, sent := range map[string]string{
 		db.Ops: "", db.GRPC: "", db.Redis: strings.Repeat("GET k\r\n", 64),
 		db.HTTP: "PUT /v1/tenants/default/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\nv",
 	} {
 		conn, err := net.Dial("tcp", address)
-		must(t, err)
+		must.Succeed(t, err)
 		conns = append(conns, conn)
 		_, err = conn.Write([]byte(sent))
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	wantValue(t, db.Client, "other", "")
 }

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/pairdb/coordinator/ops/pairdbtest"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
@@ -36,7 +37,7 @@ func TestManyClustersAreSmallAndLeaveNothing(t *testing.T) {
 		for range clusters {
 			db := pairdbtest.Start(t)
 			db.Reset()
-			must(t, db.Client.Put(t.Context(), "k", []byte("v")))
+			must.Succeed(t, db.Client.Put(t.Context(), "k", []byte("v")))
 		}
 		each := (memoryInUse() - before) / clusters
 		if t.Logf("%d clusters of %d KiB each", clusters, each>>10); each > most {
@@ -60,7 +61,7 @@ func (q *quiet) Cleanup(f func()) { q.cleanUp = f }
 func BenchmarkStartWriteStop(b *testing.B) {
 	for b.Loop() {
 		q := &quiet{TB: b}
-		must(b, pairdbtest.Start(q).Client.Put(b.Context(), "k", nil))
+		must.Succeed(b, pairdbtest.Start(q).Client.Put(b.Context(), "k", nil))
 		q.cleanUp()
 	}
 }

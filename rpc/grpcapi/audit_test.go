@@ -20,6 +20,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -224,7 +225,7 @@ func TestResponseStreamsAreReported(t *testing.T) {
 		"RepairReplicas admin  Unauthenticated UNAUTHENTICATED",
 		"ScanKeys read shop OK ", "ScanKeys read bank PermissionDenied FORBIDDEN",
 	}
-	eventually(t, "all are reported", func() bool {
+	must.Eventually(t, "all are reported", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(observed) >= len(wantSeen) && len(audited) >= len(want)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/batch"
@@ -231,5 +232,5 @@ func TestBatchOfAClientThatGoesAway(t *testing.T) {
 	if _, err := pb.NewCoordinatorServiceClient(conn).BatchRead(ctx, &pb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}}); err == nil {
 		t.Error("the batch succeeded")
 	}
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
+	must.Eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -197,7 +198,7 @@ func TestIdleConnections(t *testing.T) {
 	v := startVictim(t, entry.Options{}, Options{MaxConnections: n + 10})
 	before := heap()
 	v.idlers(n)
-	eventually(t, "all are connected", func() bool { return v.server.Connections() >= n })
+	must.Eventually(t, "all are connected", func() bool { return v.server.Connections() >= n })
 	v.isServed("with idle connections")
 	grown := heap() - before
 	t.Logf("%d idle connections, %d MiB, %d bytes each; another client waits %v", n, grown>>20, grown/int64(n), v.slowest(20))
@@ -211,7 +212,7 @@ func TestIdleConnections(t *testing.T) {
 		}
 		defer conn.Close()
 	}
-	eventually(t, "some are refused", func() bool { return v.server.connections.Rejected() > 0 })
+	must.Eventually(t, "some are refused", func() bool { return v.server.connections.Rejected() > 0 })
 	v.isServed("beyond the limit")
 }
 
@@ -300,7 +301,7 @@ func TestRapidResets(t *testing.T) {
 	}
 	v.isServed("after resets")
 	t.Logf("after the resets: %d MiB of heap; another client waits %v", (heap()-before)>>20, v.slowest(20))
-	eventually(t, "what they cost is given back", func() bool { return heap()-before < 8<<20 })
+	must.Eventually(t, "what they cost is given back", func() bool { return heap()-before < 8<<20 })
 }
 
 // Endless headers are cut off early, and not kept in memory.
@@ -330,7 +331,7 @@ func TestHugeHeaders(t *testing.T) {
 		conn.Close()
 		<-ended
 	}
-	eventually(t, "what they cost is given back", func() bool { return heap()-before < 8<<20 })
+	must.Eventually(t, "what they cost is given back", func() bool { return heap()-before < 8<<20 })
 }
 
 // Responses count until their client reads them or leaves. Further reads are rejected.
@@ -354,14 +355,14 @@ func TestResponsesThatNobodyReads(t *testing.T) {
 			}
 			break
 		}
-		eventually(t, "the response is counted", func() bool { return limiter.Bytes() > int64(waiting)*largeValue1M+largeValue1M/4 })
+		must.Eventually(t, "the response is counted", func() bool { return limiter.Bytes() > int64(waiting)*largeValue1M+largeValue1M/4 })
 	}
 	if waiting != most/4/largeValue1M {
 		t.Errorf("%d responses of 1 MiB wait, want a quarter of %d MiB", waiting, most>>20)
 	}
 	v.isServed("while nobody reads")
 	conn.Close()
-	eventually(t, "what waited is given back", func() bool { return limiter.Bytes() == 0 })
+	must.Eventually(t, "what waited is given back", func() bool { return limiter.Bytes() == 0 })
 }
 
 // A request for which there is no room is rejected while it arrives. Its connection stays open.
@@ -395,5 +396,5 @@ func TestUploadsWithoutRoom(t *testing.T) {
 	if err := write(); err != nil {
 		t.Errorf("with room: %v", err)
 	}
-	eventually(t, "nothing is held", func() bool { return gate.Limiter().Bytes() == 0 })
+	must.Eventually(t, "nothing is held", func() bool { return gate.Limiter().Bytes() == 0 })
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
@@ -154,7 +155,7 @@ func TestOverload(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	eventually(t, "all have left", func() bool { return server.service.gate.Limiter().InFlight() == 0 })
+	must.Eventually(t, "all have left", func() bool { return server.service.gate.Limiter().InFlight() == 0 })
 }
 
 func TestSetTenantLimits(t *testing.T) {

@@ -310,16 +310,6 @@ func (f failure) want(t testing.TB, code codes.Code, reason, outcome string) {
 	}
 }
 
-// eventually waits until ok returns true.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(10 * time.Second); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within 10 s: %s", what)
-		}
-	}
-}
-
 var errUnexpected = errors.New("the storage engine spoke in tongues")
 
 func (s *script) CheckMove(context.Context, coord.StorageNode) error { return nil }

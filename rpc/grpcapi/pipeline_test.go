@@ -23,6 +23,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -236,7 +237,7 @@ func TestPipelineRespondsInAnyOrder(t *testing.T) {
 	for i := range 10 {
 		p.send(&pb.PipelineOperation{Id: uint64(i), Kind: kindRead, TenantId: "t", Key: fmt.Sprint("k", i)})
 	}
-	eventually(t, "all reads are in flight", func() bool { return engine.waits() == 10 })
+	must.Eventually(t, "all reads are in flight", func() bool { return engine.waits() == 10 })
 	if server.service.gate.Traffic.InFlight() != 10 {
 		t.Errorf("%d requests are in flight, want 10", server.service.gate.Traffic.InFlight())
 	}
@@ -246,7 +247,7 @@ func TestPipelineRespondsInAnyOrder(t *testing.T) {
 			t.Errorf("got the answer %v, want that of %d", a, i)
 		}
 	}
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
+	must.Eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 }
 
 // The status of a failed operation does not depend on the way in which it was sent.
@@ -383,7 +384,7 @@ func TestAMessageThatCannotBeTakenEndsTheStream(t *testing.T) {
 			if err := p.stream.SendMsg(grpcRaw(t, raw)); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
+			must.Eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
 			engine.answer("k", "v")
 			if a := p.next(); string(a.Value) != "v" {
 				t.Errorf("answered %v", a)
@@ -439,7 +440,7 @@ func TestStopDrainsPipelines(t *testing.T) {
 	ctx := testContext(t)
 	busy, idle := openPipe(t, ctx, conn), openPipe(t, ctx, conn)
 	busy.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "k"})
-	eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 && server.service.gate.Traffic.Streams() == 2 })
+	must.Eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 && server.service.gate.Traffic.Streams() == 2 })
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Stop(ctx) }()
 	failureOf(t, idle.end()).want(t, codes.Unavailable, "SHUTTING_DOWN", "")
@@ -467,7 +468,7 @@ func TestStopCutsPipelinesOff(t *testing.T) {
 	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	p := openPipe(t, testContext(t), conn)
 	p.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "k"})
-	eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
+	must.Eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
 	if err := server.Stop(ctx); err == nil || !strings.Contains(err.Error(), "1 requests were cut off") {
@@ -477,7 +478,7 @@ func TestStopCutsPipelinesOff(t *testing.T) {
 		t.Errorf("the stream ended with %v", err)
 	}
 	engine.answer("k", "too late")
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
+	must.Eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 }
 
 // A stream that has reached its age limit accepts nothing more, answers what it has
@@ -488,7 +489,7 @@ func TestPipelinesEndGracefullyWithAge(t *testing.T) {
 	p := openPipe(t, testContext(t), conn)
 	const slow = 1
 	p.send(&pb.PipelineOperation{Id: slow, Kind: kindRead, TenantId: "t", Key: "k"})
-	eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
+	must.Eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
 	// The result is the same whether the read ends before or after the age limit.
 	defer time.AfterFunc(100*time.Millisecond, func() { engine.answer("k", "v") }).Stop()
 	answered := false
@@ -521,13 +522,13 @@ func TestAClientThatGoesAway(t *testing.T) {
 	for i := range 100 {
 		p.send(&pb.PipelineOperation{Id: uint64(i), Kind: kindRead, TenantId: "t", Key: fmt.Sprint(i)})
 	}
-	eventually(t, "all reads are in flight", func() bool { return engine.waits() == 100 })
+	must.Eventually(t, "all reads are in flight", func() bool { return engine.waits() == 100 })
 	cancel()
-	eventually(t, "the stream has ended", func() bool { return server.service.gate.Traffic.Streams() == 0 })
+	must.Eventually(t, "the stream has ended", func() bool { return server.service.gate.Traffic.Streams() == 0 })
 	for i := range 100 {
 		engine.answer(fmt.Sprint(i), "v")
 	}
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
+	must.Eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 }
 
 func TestPipelinedValuesOf10MiBOverTCP(t *testing.T) {

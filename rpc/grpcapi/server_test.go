@@ -28,6 +28,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -611,7 +612,7 @@ func TestStopDrains(t *testing.T) {
 	if s, err := watch.Recv(); err != nil || s.Status != grpc_health_v1.HealthCheckResponse_NOT_SERVING {
 		t.Errorf("health during the stop: %v, %v", s, err)
 	}
-	eventually(t, "new requests are turned away", func() bool {
+	must.Eventually(t, "new requests are turned away", func() bool {
 		select {
 		case <-server.service.gate.Traffic.Draining():
 			return true
@@ -680,7 +681,7 @@ func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
 	}
 	first, second := open(), open()
 	defer second.Close()
-	eventually(t, "two connections are open", func() bool { return server.Connections() == 2 })
+	must.Eventually(t, "two connections are open", func() bool { return server.Connections() == 2 })
 	third := open()
 	third.SetReadDeadline(time.Now().Add(10 * time.Second))
 	if n, err := io.ReadAll(third); err != nil && !errors.Is(err, net.ErrClosed) && !strings.Contains(err.Error(), "reset") || len(n) > 0 {
@@ -691,7 +692,7 @@ func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
 		t.Errorf("%d connections were refused, want 1", server.connections.Rejected())
 	}
 	first.Close()
-	eventually(t, "the closed connection is not counted", func() bool { return server.Connections() == 1 })
+	must.Eventually(t, "the closed connection is not counted", func() bool { return server.Connections() == 1 })
 }
 
 // TestKeepalivePings sends pings like a client without streams. The server accepts them,

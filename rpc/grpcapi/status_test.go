@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -121,7 +122,7 @@ func TestTrailers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the stream is open", func() bool { return server.service.gate.Traffic.Streams() == 1 })
+	must.Eventually(t, "the stream is open", func() bool { return server.service.gate.Traffic.Streams() == 1 })
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Stop(ctx) }()
 	_, err = pipeline.Recv()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -129,7 +130,7 @@ func TestPipelinedOperationsAreTraced(t *testing.T) {
 		ops = append(ops, read(id, true))
 	}
 	p.send(append(ops, read(asking, false))...)
-	eventually(t, "all are in flight", func() bool { return engine.waits() == asking+1 })
+	must.Eventually(t, "all are in flight", func() bool { return engine.waits() == asking+1 })
 	for id := range asking + 1 {
 		engine.answer(fmt.Sprint(id), "v")
 	}
@@ -139,7 +140,7 @@ func TestPipelinedOperationsAreTraced(t *testing.T) {
 		}
 	}
 	p.send(read(500, true))
-	eventually(t, "it is in flight", func() bool { return engine.waits() == 1 })
+	must.Eventually(t, "it is in flight", func() bool { return engine.waits() == 1 })
 	engine.answer("500", "v")
 	if a := p.next(); a.Trace == nil {
 		t.Error("a trace that is done still takes the place of another")
@@ -147,7 +148,7 @@ func TestPipelinedOperationsAreTraced(t *testing.T) {
 	failing := read(501, true)
 	failing.TenantId = ""
 	p.send(failing, read(502, true))
-	eventually(t, "it is in flight", func() bool { return engine.waits() == 1 })
+	must.Eventually(t, "it is in flight", func() bool { return engine.waits() == 1 })
 	engine.answer("502", "v")
 	if got := p.take(2); got[501].Trace != nil || got[501].Status == nil || got[502].Trace == nil {
 		t.Errorf("one that is refused and one that is not: %v", got)

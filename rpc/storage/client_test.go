@@ -19,6 +19,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
@@ -95,7 +96,7 @@ func TestUnconnectedNodeRejectsAtOnce(t *testing.T) {
 	done := make(ended, 1)
 	client.Do(readCall("k", time.Hour, done))
 	wantKind(t, done.wait(t).Err, true, true)
-	eventually(t, "the client reports why", func() bool {
+	must.Eventually(t, "the client reports why", func() bool {
 		err := client.Unavailable()
 		return err != nil && strings.Contains(err.Error(), "connection refused") && strings.Contains(err.Error(), "storage-1")
 	})
@@ -117,23 +118,23 @@ func TestReturnedNodeIsUsedSoon(t *testing.T) {
 	for i := range 10 {
 		client.Do(applyCall(fmt.Sprint(i), version(int64(i+1), []byte("v")), done))
 	}
-	eventually(t, "the calls have arrived", func() bool { return replica.waits() == 10 })
+	must.Eventually(t, "the calls have arrived", func() bool { return replica.waits() == 10 })
 	client.Do(readCall("3", 10*time.Second, done))
-	eventually(t, "the read has arrived", func() bool { return replica.waits() == 11 })
+	must.Eventually(t, "the read has arrived", func() bool { return replica.waits() == 11 })
 	node.kill()
 	for range 11 {
 		call := done.wait(t)
 		wantKind(t, call.Err, call.Kind == coord.CallRead, true) // a read has no effect
 	}
 	replica.release()
-	eventually(t, "the client notices", func() bool { return client.Unavailable() != nil })
+	must.Eventually(t, "the client notices", func() bool { return client.Unavailable() != nil })
 	node.start()
-	eventually(t, "the node is used again", func() bool { return client.Unavailable() == nil })
+	must.Eventually(t, "the node is used again", func() bool { return client.Unavailable() == nil })
 	client.Do(readCall("3", 10*time.Second, done))
 	if c := done.wait(t); c.Err != nil || string(c.Held.Value) != "v" {
 		t.Errorf("read %q, %v", c.Held.Value, c.Err)
 	}
-	eventually(t, "large values are carried again", func() bool { return client.large.unavailable() == nil })
+	must.Eventually(t, "large values are carried again", func() bool { return client.large.unavailable() == nil })
 }
 
 func TestFullQueueRejectsAtOnce(t *testing.T) {
@@ -173,9 +174,9 @@ func TestFewLargeValuesAreInFlight(t *testing.T) {
 	for i := range calls {
 		client.Do(applyCall(fmt.Sprint(i), version(1, make([]byte, largeValue+1)), done))
 	}
-	eventually(t, "two calls have arrived", func() bool { return replica.waits() == 2 })
+	must.Eventually(t, "two calls have arrived", func() bool { return replica.waits() == 2 })
 	client.Do(readCall("small", 10*time.Second, done))
-	eventually(t, "a small operation has arrived", func() bool { return replica.waits() == 3 })
+	must.Eventually(t, "a small operation has arrived", func() bool { return replica.waits() == 3 })
 	for range calls + 1 {
 		if n := replica.waits(); n > 3 {
 			t.Errorf("%d calls are in flight, want at most two with large values", n)
@@ -223,7 +224,7 @@ func TestDeadlinesAreSwept(t *testing.T) {
 		// Its late response must not meet the call that now has its place.
 		next := applyCall("other", version(7, []byte("v")), done)
 		client.Do(next)
-		eventually(t, "the next call waits too", func() bool { return replica.waits() == 2 })
+		must.Eventually(t, "the next call waits too", func() bool { return replica.waits() == 2 })
 		replica.release()
 		if c := done.wait(t); c != next || c.Err != nil || c.Held.Timestamp != 7 {
 			t.Errorf("got %+v, want the answer to the apply", c)
@@ -248,14 +249,14 @@ func TestCallsOnASilentNodeAreRejectedUntilItResponds(t *testing.T) {
 			replica.hold()
 			client.Do(readCall("k", 20*time.Millisecond, done))
 			wantKind(t, done.wait(t).Err, false, true)
-			eventually(t, "the node counts as hung", func() bool {
+			must.Eventually(t, "the node counts as hung", func() bool {
 				err := client.Unavailable()
 				return err != nil && strings.Contains(err.Error(), "silent")
 			})
 			client.Do(readCall("k", time.Minute, done))
 			wantKind(t, done.wait(t).Err, true, true)
 			wakes()
-			eventually(t, "the node is used again", func() bool { return client.Unavailable() == nil })
+			must.Eventually(t, "the node is used again", func() bool { return client.Unavailable() == nil })
 			client.Do(readCall("k", 10*time.Second, done))
 			if err := done.wait(t).Err; err != nil {
 				t.Error(err)
@@ -452,7 +453,7 @@ func TestCloseFinishesCallsInFlight(t *testing.T) {
 		done := make(ended, 10)
 		replica.hold()
 		client.Do(readCall("k", time.Hour, done))
-		eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
+		must.Eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
 		if err := client.Close(); err != nil {
 			t.Error(err)
 		}
@@ -475,13 +476,13 @@ func TestStopFinishesCallsInFlight(t *testing.T) {
 		done := make(ended, 10)
 		replica.hold()
 		client.Do(applyCall("k", version(1, nil), done))
-		eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
+		must.Eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
 		stopped := make(chan struct{})
 		go func() {
 			node.server.Stop(testContext(t))
 			close(stopped)
 		}()
-		eventually(t, "the server stops", node.server.isStopping)
+		must.Eventually(t, "the server stops", node.server.isStopping)
 		client.Do(readCall("k", 10*time.Second, done))
 		wantKind(t, done.wait(t).Err, true, true)
 		replica.release()
@@ -513,7 +514,7 @@ func TestStopLeavesNothingInDoubt(t *testing.T) {
 				}
 			})
 		}
-		eventually(t, "writes are answered", func() bool { return answered.Load() > 1000 })
+		must.Eventually(t, "writes are answered", func() bool { return answered.Load() > 1000 })
 		node.server.Stop(testContext(t))
 		writers.Wait()
 	})
@@ -532,7 +533,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer first.Close()
-	eventually(t, "one connection is open", func() bool { return server.Connections() == 1 })
+	must.Eventually(t, "one connection is open", func() bool { return server.Connections() == 1 })
 	conn := dial(t, lis.Addr().String())
 	_, err = storagepb.NewStorageServiceClient(conn).Describe(testContext(t), &storagepb.DescribeRequest{})
 	if status.Code(err) != codes.Unavailable || server.connections.Rejected() == 0 {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
@@ -36,11 +37,11 @@ func TestIncarnationAndClockAreReported(t *testing.T) {
 	wantHeartbeat(t, client, 7, 2*time.Hour)
 
 	node.kill()
-	eventually(t, "the node is down", func() bool { return client.Unavailable() != nil })
+	must.Eventually(t, "the node is down", func() bool { return client.Unavailable() != nil })
 	wantHeartbeat(t, client, 7, 2*time.Hour)
 	replica.at(8, time.Minute)
 	node.start()
-	eventually(t, "the node is back", func() bool { return client.Unavailable() == nil })
+	must.Eventually(t, "the node is back", func() bool { return client.Unavailable() == nil })
 	wantHeartbeat(t, client, 8, time.Minute)
 }
 
@@ -54,7 +55,7 @@ func TestIdleNodeReportsItsClock(t *testing.T) {
 	client := startNode(t, replica).connect(Options{})
 	wantHeartbeat(t, client, 1, time.Second)
 	replica.at(1, time.Minute)
-	eventually(t, "the clock is reported", func() bool { return client.Heartbeat().Clock == time.Minute })
+	must.Eventually(t, "the clock is reported", func() bool { return client.Heartbeat().Clock == time.Minute })
 }
 
 func TestCallsCarryTheNodeClock(t *testing.T) {

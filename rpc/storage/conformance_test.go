@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/conformance"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // served is a client that closes the node behind it too.
@@ -143,7 +144,7 @@ func TestSizesTellLeasesAndStampedKeysApart(t *testing.T) {
 		LeasesAndReceipts: held, Leases: held, Tombstones: released, EndedLeases: released,
 		Transient: stamped, Stamped: stamped,
 	}
-	eventually(t, fmt.Sprintf("the sizes are %+v", want), func() bool {
+	must.Eventually(t, fmt.Sprintf("the sizes are %+v", want), func() bool {
 		sizes, err := s.Sizes(t.Context(), []string{"t"})
 		return err == nil && sizes[0] == want
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // buggyReplica panics for the key "bug", and in every query of sizes.
@@ -33,7 +34,7 @@ func TestNodeSurvivesAPanicOfItsReplica(t *testing.T) {
 	if !errors.Is(err, coord.ErrReplicaUnavailable) || errors.Is(err, coord.ErrReplicaRejected) {
 		t.Errorf("the write that panics got %v, want an error that leaves it in doubt", err)
 	}
-	eventually(t, "the node serves again", func() bool {
+	must.Eventually(t, "the node serves again", func() bool {
 		client.Do(readCall("k", time.Minute, done))
 		return done.wait(t).Err == nil
 	})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 type starter func(testing.TB, coord.Replica) *storageNode
@@ -26,7 +27,7 @@ func onBothStreams(t *testing.T, test func(*testing.T, starter)) {
 func TestOwnNodeNeedsNoSocket(t *testing.T) {
 	node := startOwnNode(t, newMemoryReplica())
 	client, done := node.connect(Options{}), make(ended, 1)
-	eventually(t, "the connections are closed", func() bool { return node.server.Connections() == 0 })
+	must.Eventually(t, "the connections are closed", func() bool { return node.server.Connections() == 0 })
 	for _, size := range []int{1, 10_000, 2 << 20} {
 		value := bytes.Repeat([]byte{'v'}, size)
 		client.Do(applyCall("k", version(int64(size), value), done))
@@ -58,7 +59,7 @@ func TestOwnNodeIsUsedOnlyAtItsAddressAndWithItsDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	eventually(t, "a replaced disk is refused", func() bool {
+	must.Eventually(t, "a replaced disk is refused", func() bool {
 		return strings.Contains(fmt.Sprint(client.Unavailable()), "want lost-disk")
 	})
 }
@@ -71,7 +72,7 @@ func TestStopWithoutTimeLeavesWritesInDoubt(t *testing.T) {
 		replica.hold()
 		defer replica.release()
 		client.Do(applyCall("k", version(1, nil), done))
-		eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
+		must.Eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
 		node.kill()
 		wantKind(t, done.wait(t).Err, false, true)
 	})

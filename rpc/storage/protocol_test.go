@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
@@ -61,7 +62,7 @@ func TestAClientReportsWhyItDoesNotUseANode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, want, func() bool {
+		must.Eventually(t, want, func() bool {
 			err := client.Unavailable()
 			return err != nil && strings.Contains(err.Error(), want)
 		})
@@ -81,7 +82,7 @@ func TestANodeThatNeverSaysHelloIsNotUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	eventually(t, "the client reports why", func() bool {
+	must.Eventually(t, "the client reports why", func() bool {
 		err := client.Unavailable()
 		return err != nil && strings.Contains(err.Error(), "did not respond within")
 	})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -312,7 +313,7 @@ func (n *storageNode) connect(opts Options) *Client {
 		n.t.Fatal(err)
 	}
 	n.t.Cleanup(func() { c.Close() })
-	eventually(n.t, "connected", func() bool { return c.Unavailable() == nil && c.large.unavailable() == nil })
+	must.Eventually(n.t, "connected", func() bool { return c.Unavailable() == nil && c.large.unavailable() == nil })
 	return c
 }
 

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // selfSigned is a certificate for 127.0.0.1, and who trusts it.
@@ -62,7 +63,7 @@ func TestStorageOverTLS(t *testing.T) {
 	}
 
 	client := connect(&tls.Config{RootCAs: pool, Certificates: []tls.Certificate{certificate}})
-	eventually(t, "connected", func() bool { return client.Unavailable() == nil && client.large.unavailable() == nil })
+	must.Eventually(t, "connected", func() bool { return client.Unavailable() == nil && client.large.unavailable() == nil })
 	done := make(ended, 1)
 	for _, size := range []int{100, largeValue + 1} {
 		client.Do(applyCall("k", version(int64(size), make([]byte, size)), done))
@@ -86,7 +87,7 @@ func TestStorageOverTLS(t *testing.T) {
 		"certificate required": {RootCAs: pool},
 	} {
 		stranger := connect(config)
-		eventually(t, want, func() bool {
+		must.Eventually(t, want, func() bool {
 			err := stranger.Unavailable()
 			return err != nil && strings.Contains(err.Error(), want)
 		})

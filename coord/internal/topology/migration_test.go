@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -32,16 +33,6 @@ func ringIDs(t *testing.T, r *ring.Ring, err error) []string {
 		ids = append(ids, n.ID)
 	}
 	return ids
-}
-
-func must[T any](value T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
 }
 
 // Each migration has two epochs. In the first, both rings count.
@@ -74,7 +65,7 @@ func TestMigrationSteps(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			start := topologyOf("a", "b", "c")
 			c.m.ID = "m"
-			queued := must(Queue(&start, c.m))(t)
+			queued := must.Value(Queue(&start, c.m))(t)
 			if queued.Epoch != start.Epoch || queued.Version != start.Version+1 {
 				t.Errorf("waiting has epoch %d and version %d, want %d and %d", queued.Epoch, queued.Version, start.Epoch, start.Version+1)
 			}
@@ -84,7 +75,7 @@ func TestMigrationSteps(t *testing.T) {
 			if _, err := Cancel(&queued, "m", now); errors.Is(err, coord.ErrMigrationConflict) != c.m.Force {
 				t.Errorf("cancel while it waits: %v", err)
 			}
-			joint := must(Begin(&queued, "m", now))(t)
+			joint := must.Value(Begin(&queued, "m", now))(t)
 			if joint.Epoch != start.Epoch+1 || joint.Current() == nil || joint.Current().Joint != joint.Epoch {
 				t.Errorf("in progress: epoch %d, %+v", joint.Epoch, joint.Current())
 			}
@@ -150,7 +141,7 @@ func uncleaned(t *coord.Topology) (ids []string) {
 // more.
 func TestUncleanedNodesWait(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	grown := must(func() (coord.Topology, error) {
+	grown := must.Value(func() (coord.Topology, error) {
 		start := topologyOf("a", "b", "c")
 		q, err := Queue(&start, coord.Migration{ID: "1", Kind: coord.MigrationAdd, Node: "d", Joining: &coord.StorageNode{ID: "d", VirtualNodes: 8}})
 		if err != nil {
@@ -162,7 +153,7 @@ func TestUncleanedNodesWait(t *testing.T) {
 		q, _, err = Finish(&q, now)
 		return q, err
 	}())(t)
-	queued := must(Queue(&grown, coord.Migration{ID: "2", Kind: coord.MigrationRemove, Node: "d"}))(t)
+	queued := must.Value(Queue(&grown, coord.Migration{ID: "2", Kind: coord.MigrationRemove, Node: "d"}))(t)
 	if nodes := NodesToClean(&queued, queued.Migration("2")); !slices.Equal(nodes, []string{"a", "b", "c"}) {
 		t.Errorf("to be cleaned up: %v", nodes)
 	}
@@ -170,7 +161,7 @@ func TestUncleanedNodesWait(t *testing.T) {
 		t.Errorf("cleaned at an older epoch: %v", err)
 	}
 	for _, id := range []string{"a", "b", "c"} {
-		queued = must(WithCleaned(&queued, id, queued.Epoch))(t)
+		queued = must.Value(WithCleaned(&queued, id, queued.Epoch))(t)
 	}
 	if nodes := NodesToClean(&queued, queued.Migration("2")); len(nodes) > 0 {
 		t.Errorf("still to be cleaned up: %v", nodes)
@@ -183,7 +174,7 @@ func TestQueueBounds(t *testing.T) {
 		return coord.Migration{ID: fmt.Sprint(i), Kind: coord.MigrationResize, Tenant: fmt.Sprint("t", i), From: 1, To: 2}
 	}
 	for i := range maxWaitingMigrations {
-		q = must(Queue(&q, resize(i)))(t)
+		q = must.Value(Queue(&q, resize(i)))(t)
 	}
 	if _, err := Queue(&q, resize(maxWaitingMigrations)); !errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("one too many: %v", err)
@@ -192,11 +183,11 @@ func TestQueueBounds(t *testing.T) {
 		t.Errorf("another of the same tenant: %v", err)
 	}
 	for i := range maxWaitingMigrations {
-		q = must(Cancel(&q, fmt.Sprint(i), time.Unix(int64(i+1), 0)))(t)
+		q = must.Value(Cancel(&q, fmt.Sprint(i), time.Unix(int64(i+1), 0)))(t)
 	}
 	for i := range 50 {
-		q = must(Queue(&q, resize(1000+i)))(t)
-		q = must(Cancel(&q, fmt.Sprint(1000+i), time.Unix(5000, 0)))(t)
+		q = must.Value(Queue(&q, resize(1000+i)))(t)
+		q = must.Value(Cancel(&q, fmt.Sprint(1000+i), time.Unix(5000, 0)))(t)
 	}
 	if len(q.Migrations) != keptMigrations || q.Migrations[len(q.Migrations)-1].ID != "1049" || q.Migration("0") != nil {
 		t.Errorf("%d ended migrations are remembered, the last is %s", len(q.Migrations), q.Migrations[len(q.Migrations)-1].ID)

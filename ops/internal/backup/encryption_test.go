@@ -13,6 +13,8 @@ import (
 	"filippo.io/age"
 	"filippo.io/age/armor"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestErrorsDoNotQuoteSecretKeys(t *testing.T) {
@@ -33,20 +35,14 @@ func TestErrorsDoNotQuoteSecretKeys(t *testing.T) {
 }
 
 func TestSSHKeysAndArmor(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	public, private, err := ed25519.GenerateKey(nil)
-	must(err)
+	must.Succeed(t, err)
 	key, err := ssh.NewPublicKey(public)
-	must(err)
+	must.Succeed(t, err)
 	block, err := ssh.MarshalPrivateKey(private, "")
-	must(err)
+	must.Succeed(t, err)
 	path := filepath.Join(t.TempDir(), "id_ed25519")
-	must(os.WriteFile(path, pem.EncodeToMemory(block), 0o600))
+	must.Succeed(t, os.WriteFile(path, pem.EncodeToMemory(block), 0o600))
 	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
 	keys := publicKeys([]string{line + " me@host\n", line + " Doe, Jane," + line})
 	if len(keys) != 1 {
@@ -59,18 +55,18 @@ func TestSSHKeysAndArmor(t *testing.T) {
 		t.Error("a mistyped key counts as a comment")
 	}
 	identities, err := readIdentities(path)
-	must(err)
+	must.Succeed(t, err)
 	var binary, text bytes.Buffer
 	armored := armor.NewWriter(&text)
 	w, err := encrypt(io.MultiWriter(&binary, armored), keys)
-	must(err)
+	must.Succeed(t, err)
 	_, err = io.WriteString(w, "backup")
-	must(err)
-	must(w.Close())
-	must(armored.Close())
+	must.Succeed(t, err)
+	must.Succeed(t, w.Close())
+	must.Succeed(t, armored.Close())
 	for _, file := range []io.Reader{&binary, &text} {
 		p, err := decrypt(file, identities)
-		must(err)
+		must.Succeed(t, err)
 		if got, err := io.ReadAll(p); err != nil || string(got) != "backup" {
 			t.Errorf("decrypted %q, %v", got, err)
 		}

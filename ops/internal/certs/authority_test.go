@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
@@ -36,7 +37,7 @@ func (s site) try(names, role string, ttl time.Duration) (Issued, error) {
 
 func (s site) issue(names, role string) Files {
 	s.Helper()
-	c := must(s.try(names, role, Year))(s.T)
+	c := must.Value(s.try(names, role, Year))(s.T)
 	base := filepath.Join(c.Dir, c.Role)
 	return Files{Cert: base + ".pem", Key: base + "-key.pem", CA: filepath.Join(c.Dir, "ca.pem")}
 }
@@ -46,19 +47,19 @@ func (s site) files() map[string]string {
 	all := map[string]string{}
 	err := fs.WalkDir(os.DirFS(s.root), ".", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && path != "." {
-			all[path] = must(d.Info())(s.T).Mode().String()
+			all[path] = must.Value(d.Info())(s.T).Mode().String()
 			if !d.IsDir() {
-				all[path] += string(must(os.ReadFile(filepath.Join(s.root, path)))(s.T))
+				all[path] += string(must.Value(os.ReadFile(filepath.Join(s.root, path)))(s.T))
 			}
 		}
 		return err
 	})
-	return must(all, err)(s.T)
+	return must.Value(all, err)(s.T)
 }
 
 func leaf(t *testing.T, f Files) *x509.Certificate {
 	pair, _, err := readPair(f.Cert, f.Key)
-	return must(pair, err)(t).Leaf
+	return must.Value(pair, err)(t).Leaf
 }
 
 func TestHostsGetNoKeyOfTheAuthority(t *testing.T) {
@@ -86,9 +87,9 @@ func TestHostsGetNoKeyOfTheAuthority(t *testing.T) {
 func TestOnlyHostsReachStorageNodes(t *testing.T) {
 	s := newSite(t)
 	first := s.issue("a", "")
-	coordinator := echo(t, must(NewServer(first))(t))
+	coordinator := echo(t, must.Value(NewServer(first))(t))
 	first.Names = []string{CoordinatorName}
-	node := echo(t, must(NewServer(first))(t))
+	node := echo(t, must.Value(NewServer(first))(t))
 	s.issue("app", ClientRole)
 	application := s.issue(CoordinatorName, ClientRole)
 	for name, c := range map[string]struct {
@@ -101,7 +102,7 @@ func TestOnlyHostsReachStorageNodes(t *testing.T) {
 		"an application named coordinator": {application, false},
 		"an application after its renewal": {s.issue("app", ""), false},
 	} {
-		client := must(NewClient(c.files))(t)
+		client := must.Value(NewClient(c.files))(t)
 		if _, err := connect(t, client, node); (err == nil) != c.may {
 			t.Errorf("%s at a storage node: %v", name, err)
 		}
@@ -109,7 +110,7 @@ func TestOnlyHostsReachStorageNodes(t *testing.T) {
 			t.Errorf("%s at a coordinator: %v", name, err)
 		}
 	}
-	if _, err := connect(t, must(NewClient(first))(t), echo(t, must(NewServer(application))(t))); err == nil {
+	if _, err := connect(t, must.Value(NewClient(first))(t), echo(t, must.Value(NewServer(application))(t))); err == nil {
 		t.Error("an application can pose as a server")
 	}
 }
@@ -118,9 +119,9 @@ func TestRenewalReplacesOneFile(t *testing.T) {
 	s := newSite(t)
 	a := s.issue("a,10.0.0.1,a.example.net", "")
 	s.issue("b", "")
-	server := must(NewServer(a))(t)
+	server := must.Value(NewServer(a))(t)
 	before := s.files()
-	if c := must(s.try("a,alias", "", 2*Year))(t); !c.Renewed {
+	if c := must.Value(s.try("a,alias", "", 2*Year))(t); !c.Renewed {
 		t.Errorf("%+v", c)
 	}
 	for path, text := range s.files() {
@@ -144,7 +145,7 @@ func TestMistakesChangeNothing(t *testing.T) {
 	s.issue("node", StorageRole)
 	other.issue("b", "")
 	trial := filepath.Join(s.root, "trial")
-	must(WriteDev(trial, nil))(t)
+	must.Value(WriteDev(trial, nil))(t)
 	before := s.files()
 	for _, c := range []struct{ authority, hosts, names, role, want string }{
 		{s.authority + "-typo", s.hosts, "b", "", "ca-key.pem is missing"},
@@ -174,7 +175,7 @@ func TestConcurrentCallsShareOneAuthority(t *testing.T) {
 		wg.Go(func() { authorities[i], _ = OpenAuthority(s.authority, s.hosts) })
 	}
 	wg.Wait()
-	kept := must(OpenAuthority(s.authority, s.hosts))(t)
+	kept := must.Value(OpenAuthority(s.authority, s.hosts))(t)
 	for _, a := range authorities {
 		if a != nil && (!a.key.Equal(kept.key) || !a.cert.Equal(kept.cert)) {
 			t.Error("an authority was replaced")
@@ -196,10 +197,10 @@ func TestAuthorityExpires(t *testing.T) {
 		if _, err := s.try("a", "", Year); err == nil || !strings.Contains(err.Error(), "delete only this file") {
 			t.Errorf("an expired authority: %v", err)
 		}
-		must(0, os.Remove(filepath.Join(s.authority, "ca.pem")))(t)
+		must.Value(0, os.Remove(filepath.Join(s.authority, "ca.pem")))(t)
 		renewed := s.issue("a", "")
 		roots, _, err := readPool(renewed.CA)
-		must(leaf(t, renewed).Verify(x509.VerifyOptions{Roots: must(roots, err)(t)}))(t)
+		must.Value(leaf(t, renewed).Verify(x509.VerifyOptions{Roots: must.Value(roots, err)(t)}))(t)
 	})
 }
 

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func makeDev(t *testing.T) Dev {
@@ -23,20 +25,10 @@ func makeDev(t *testing.T) Dev {
 	return d
 }
 
-func must[T any](v T, err error) func(t *testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
-
 // echo starts a server that sends all input back, and returns its address.
 func echo(t *testing.T, c *Credentials) string {
 	t.Helper()
-	lis := must(net.Listen("tcp", "127.0.0.1:0"))(t)
+	lis := must.Value(net.Listen("tcp", "127.0.0.1:0"))(t)
 	t.Cleanup(func() { lis.Close() })
 	go func() {
 		for {
@@ -64,7 +56,7 @@ func echo(t *testing.T, c *Credentials) string {
 // client's certificate is visible only when the client reads.
 func connect(t *testing.T, c *Credentials, address string) (net.Conn, error) {
 	t.Helper()
-	raw := must(net.Dial("tcp", address))(t)
+	raw := must.Value(net.Dial("tcp", address))(t)
 	t.Cleanup(func() { raw.Close() })
 	raw.SetDeadline(time.Now().Add(10 * time.Second))
 	conn, _, err := c.ClientHandshake(context.Background(), address, raw)
@@ -84,8 +76,8 @@ func ping(conn net.Conn) error {
 
 func TestWhoMayConnect(t *testing.T) {
 	ours, others := makeDev(t), makeDev(t)
-	storage := must(NewServer(Files{Cert: ours.StorageCert, Key: ours.StorageKey, CA: ours.CA, Names: []string{CoordinatorName}}))(t)
-	anyone := must(NewServer(Files{Cert: ours.ServerCert, Key: ours.ServerKey}))(t)
+	storage := must.Value(NewServer(Files{Cert: ours.StorageCert, Key: ours.StorageKey, CA: ours.CA, Names: []string{CoordinatorName}}))(t)
+	anyone := must.Value(NewServer(Files{Cert: ours.ServerCert, Key: ours.ServerKey}))(t)
 	atStorage, atAnyone := echo(t, storage), echo(t, anyone)
 	for name, c := range map[string]struct {
 		address string
@@ -102,7 +94,7 @@ func TestWhoMayConnect(t *testing.T) {
 		"a server that is not trusted":    {atAnyone, Files{CA: others.CA}, "signed by unknown authority"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := connect(t, must(NewClient(c.client))(t), c.address)
+			_, err := connect(t, must.Value(NewClient(c.client))(t), c.address)
 			if c.fault == "" && err != nil || c.fault != "" && (err == nil || !strings.Contains(err.Error(), c.fault)) {
 				t.Errorf("got %v, want %q", err, c.fault)
 			}
@@ -112,7 +104,7 @@ func TestWhoMayConnect(t *testing.T) {
 
 func TestOldProtocolIsRejected(t *testing.T) {
 	d := makeDev(t)
-	address := echo(t, must(NewServer(Files{Cert: d.ServerCert, Key: d.ServerKey}))(t))
+	address := echo(t, must.Value(NewServer(Files{Cert: d.ServerCert, Key: d.ServerKey}))(t))
 	for version, ok := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
 		conn, err := tls.Dial("tcp", address, &tls.Config{
 			InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: version, NextProtos: []string{"h2"},
@@ -128,7 +120,7 @@ func TestOldProtocolIsRejected(t *testing.T) {
 
 func copyFile(t *testing.T, to, from string) {
 	t.Helper()
-	text := must(os.ReadFile(from))(t)
+	text := must.Value(os.ReadFile(from))(t)
 	// Atomic, so that no reader sees an incomplete file.
 	if err := errors.Join(os.WriteFile(to+".new", text, 0o600), os.Rename(to+".new", to)); err != nil {
 		t.Fatal(err)
@@ -144,10 +136,10 @@ func TestReload(t *testing.T) {
 	copyFile(t, files.Cert, before.ServerCert)
 	copyFile(t, files.Key, before.ServerKey)
 	copyFile(t, files.CA, before.CA)
-	server := must(NewServer(files))(t)
+	server := must.Value(NewServer(files))(t)
 	address := echo(t, server)
-	oldClient := must(NewClient(Files{CA: before.CA, Cert: before.ClientCert, Key: before.ClientKey}))(t)
-	newClient := must(NewClient(Files{CA: after.CA, Cert: after.ClientCert, Key: after.ClientKey}))(t)
+	oldClient := must.Value(NewClient(Files{CA: before.CA, Cert: before.ClientCert, Key: before.ClientKey}))(t)
+	newClient := must.Value(NewClient(Files{CA: after.CA, Cert: after.ClientCert, Key: after.ClientKey}))(t)
 
 	loaded, failed := make(chan string, 8), make(chan error, 8)
 	w := &Watcher{
@@ -255,15 +247,15 @@ func TestFaults(t *testing.T) {
 			t.Errorf("%s: %v, want %q", name, err, c.fault)
 		}
 	}
-	if info := must(os.Stat(d.ServerKey))(t); info.Mode().Perm() != 0o600 {
+	if info := must.Value(os.Stat(d.ServerKey))(t); info.Mode().Perm() != 0o600 {
 		t.Errorf("a key's mode is %v", info.Mode())
 	}
 }
 
 func TestDialTLS(t *testing.T) {
 	d := makeDev(t)
-	lis := must(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
-		Certificates: []tls.Certificate{must(tls.LoadX509KeyPair(d.ServerCert, d.ServerKey))(t)},
+	lis := must.Value(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
+		Certificates: []tls.Certificate{must.Value(tls.LoadX509KeyPair(d.ServerCert, d.ServerKey))(t)},
 	}))(t)
 	defer lis.Close()
 	go func() {
@@ -275,7 +267,7 @@ func TestDialTLS(t *testing.T) {
 			go func() { io.Copy(conn, conn); conn.Close() }()
 		}
 	}()
-	conn, err := must(NewClient(Files{CA: d.CA}))(t).DialTLS(context.Background(), "tcp", lis.Addr().String())
+	conn, err := must.Value(NewClient(Files{CA: d.CA}))(t).DialTLS(context.Background(), "tcp", lis.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -283,7 +275,7 @@ func TestDialTLS(t *testing.T) {
 	if err := ping(conn); err != nil {
 		t.Error(err)
 	}
-	_, err = must(NewClient(Files{CA: makeDev(t).CA}))(t).DialTLS(context.Background(), "tcp", lis.Addr().String())
+	_, err = must.Value(NewClient(Files{CA: makeDev(t).CA}))(t).DialTLS(context.Background(), "tcp", lis.Addr().String())
 	if unknown := (x509.UnknownAuthorityError{}); !errors.As(err, &unknown) {
 		t.Errorf("a server of another authority: %v", err)
 	}
@@ -292,8 +284,8 @@ func TestDialTLS(t *testing.T) {
 // A second time, nothing is overwritten, and the error says why in one line.
 func TestDevCertificatesExist(t *testing.T) {
 	dir := t.TempDir()
-	d := must(WriteDev(dir, []string{"*.storage.svc", "10.0.0.1"}))(t)
-	before := must(os.ReadFile(d.CA))(t)
+	d := must.Value(WriteDev(dir, []string{"*.storage.svc", "10.0.0.1"}))(t)
+	before := must.Value(os.ReadFile(d.CA))(t)
 	again := func(want string, hosts ...string) error {
 		t.Helper()
 		_, err := WriteDev(dir, hosts)
@@ -312,7 +304,7 @@ func TestDevCertificatesExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	again("lack storage-key.pem, client.pem; delete them")
-	if string(must(os.ReadFile(d.CA))(t)) != string(before) {
+	if string(must.Value(os.ReadFile(d.CA))(t)) != string(before) {
 		t.Error("the authority was replaced")
 	}
 }

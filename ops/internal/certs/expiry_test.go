@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestFileExpiresWithItsNextCertificate(t *testing.T) {
@@ -17,7 +19,7 @@ func TestFileExpiresWithItsNextCertificate(t *testing.T) {
 	var text []byte
 	for _, last := range []int{2040, 2020, 2030} {
 		cert := &x509.Certificate{NotBefore: year(2010), NotAfter: year(last)}
-		der := must(x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key))(t)
+		der := must.Value(x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key))(t)
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}
 	file := filepath.Join(t.TempDir(), "all.pem")
@@ -43,7 +45,7 @@ func TestFileExpiresWithItsNextCertificate(t *testing.T) {
 // A renewal that the process cannot use must not end the warning.
 func TestExpiryIsThatOfTheCertificateInUse(t *testing.T) {
 	d := makeDev(t)
-	c := must(NewServer(Files{Cert: d.ServerCert, Key: d.ServerKey, CA: d.CA}))(t)
+	c := must.Value(NewServer(Files{Cert: d.ServerCert, Key: d.ServerKey, CA: d.CA}))(t)
 	before := c.Expiries(time.Now())
 	if err := os.WriteFile(d.ServerCert, nil, 0o600); err != nil {
 		t.Fatal(err)

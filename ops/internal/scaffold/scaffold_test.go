@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/scaffold"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const (
@@ -23,17 +24,10 @@ const (
 	password = ` s3cret "'\ ${NODES} %@/#ü `
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // enter changes to an empty directory whose name needs quoting in HCL and in a shell, and sets the password.
 func enter(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), `ada's "${TOKEN}" %{x}`)
-	must(t, os.Mkdir(dir, 0o755))
+	must.Succeed(t, os.Mkdir(dir, 0o755))
 	t.Chdir(dir)
 	t.Setenv("DATABASE_PASSWORD", password)
 	return dir
@@ -53,7 +47,7 @@ func expectInit(t *testing.T, code int, text, url string, hosts ...string) {
 // tree returns the contents of everything below a directory, by path.
 func tree(t *testing.T, dir string) map[string]string {
 	all, root := map[string]string{}, os.DirFS(dir)
-	must(t, fs.WalkDir(root, ".", func(path string, _ fs.DirEntry, err error) error {
+	must.Succeed(t, fs.WalkDir(root, ".", func(path string, _ fs.DirEntry, err error) error {
 		text, _ := fs.ReadFile(root, path) // A directory has no text.
 		all[path] = string(text)
 		return err
@@ -66,7 +60,7 @@ func load(t *testing.T, host, node string) *config.Config {
 	t.Helper()
 	path := filepath.Join("hosts", host, "pairdb.hcl")
 	c, err := config.Load(config.Source{Path: path, Flags: config.Flags{StorageNode: node}})
-	must(t, err)
+	must.Succeed(t, err)
 	if len(c.Warnings) > 0 || c.OwnNode.Host != host {
 		t.Errorf("%s runs the node at %s, with the warnings %q", host, c.OwnNode.Host, c.Warnings)
 	}
@@ -89,11 +83,11 @@ func TestFolderOfAHost(t *testing.T) {
 				t.Fatalf("%s listens on %q with %v, want all interfaces and TLS", host, address, files)
 			}
 			pair, err := tls.LoadX509KeyPair(files.Cert, files.Key)
-			must(t, err)
-			must(t, pair.Leaf.VerifyHostname(host))
+			must.Succeed(t, err)
+			must.Succeed(t, pair.Leaf.VerifyHostname(host))
 		}
 		stored, err := secret.ReadFile(c.Metadata.Postgres.Pool.PasswordFile)
-		must(t, err)
+		must.Succeed(t, err)
 		if stored.Reveal() != password || c.Metadata.Postgres.URL.Reveal() != url {
 			t.Errorf("%s logs in to %q with %q", host, c.Metadata.Postgres.URL.Reveal(), stored.Reveal())
 		}
@@ -146,7 +140,7 @@ func TestEnvironment(t *testing.T) {
 	dir := enter(t)
 	expectInit(t, cli.ExitDone, ". ./pairdb.env", postgres, "a", "2001:db8::2")
 	out, err := exec.Command("sh", "-ec", ". ./pairdb.env; env").Output()
-	must(t, err)
+	must.Succeed(t, err)
 	for _, want := range []string{
 		"COORDINATOR_ADDR=a:50051,[2001:db8::2]:50051\n",
 		"COORDINATOR_HTTP_ADDR=https://a:50080,https://[2001:db8::2]:50080\n",
@@ -168,7 +162,7 @@ func TestOnlyTheOwnerReadsSecrets(t *testing.T) {
 	files := tree(t, ".")
 	for path, text := range files {
 		info, err := os.Stat(path)
-		must(t, err)
+		must.Succeed(t, err)
 		for _, hidden := range []string{"s3cret", "PRIVATE KEY", files["admin.token"]} {
 			if strings.Contains(text, hidden) && info.Mode() != 0o600 {
 				t.Errorf("%s has the mode %v", path, info.Mode())
@@ -187,7 +181,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 		if !maps.Equal(before, tree(t, ".")) {
 			t.Errorf("files have changed although %s exists", name)
 		}
-		must(t, os.RemoveAll(name))
+		must.Succeed(t, os.RemoveAll(name))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // startNode starts a stopped node again, and waits until both coordinators reach the node.
@@ -30,7 +31,7 @@ func metric(t *testing.T, c *harness.Cluster, name, label string) (sum int) {
 		for line := range strings.Lines(page) {
 			if strings.HasPrefix(line, name+"{") && strings.Contains(line, strconv.Quote(label)) {
 				value, err := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndex(line, " "):]), 64)
-				must(t, err)
+				must.Succeed(t, err)
 				sum += int(value)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -48,10 +49,10 @@ func incrementsUnderFaults(t *testing.T, g *group) {
 	watches := map[*session]*watch{}
 	for _, s := range g.sessions {
 		for len(s.counters) < counters {
-			must(t, s.addCounter(t))
+			must.Succeed(t, s.addCounter(t))
 		}
 		s.fillAllowance(t)
-		must(t, s.issueToken(time.Now().Add(tokenLifetime)))
+		must.Succeed(t, s.issueToken(time.Now().Add(tokenLifetime)))
 		s.reconnect(t)
 		n.tallies[s], watches[s] = &tally{}, s.watch(counter)
 	}
@@ -78,7 +79,7 @@ func incrementsUnderFaults(t *testing.T, g *group) {
 	n.await("enough increments", func(s *session) bool { return s.succeeded() >= *increments && time.Since(began) > tokenLifetime })
 	working.Stop()
 	g.each(t, func(t *testing.T, s *session) {
-		must(t, watches[s].await(t, counter, s.checkCounters(t)))
+		must.Succeed(t, watches[s].await(t, counter, s.checkCounters(t)))
 		seen := n.tallies[s]
 		t.Logf("%d increments succeeded in %d rounds of faults and %.0f s; connections broke at %d responses; not applied: %d at the rate limit, %d at the quota; in doubt: %d at a limit",
 			len(s.numbers), rounds, time.Since(began).Seconds(), seen.lost.Load(), seen.limited.Load(), seen.overQuota.Load(), seen.abandoned.Load())
@@ -210,6 +211,6 @@ func (s *session) fillAllowance(t *testing.T) {
 		_, err := s.observer.Commit(t.Context(), client.TransactRequest{Tenant: s.tenant, Then: []client.Step{
 			{Kind: client.StepWrite, Key: "large", Value: make([]byte, 50<<10)}, {Kind: client.StepRead, Key: "large"},
 		}})
-		must(t, err)
+		must.Succeed(t, err)
 	}
 }

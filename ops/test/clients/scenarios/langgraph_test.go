@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // The recipe's checkpointer passes the type check, and LangGraph's validation suite.
@@ -18,14 +19,14 @@ func TestLangGraphCheckpointer(t *testing.T) {
 	tools := filepath.Join(drivers.TypeScriptPackage(t), "node_modules/.bin")
 	drivers.PackagePath(t, "../../ops/docs/recipes")
 	modules, err := filepath.Abs("testdata/langgraph/node_modules")
-	must(t, err)
+	must.Succeed(t, err)
 	_, err = os.Stat(modules)
 	drivers.Need(t, `"npm ci" in testdata/langgraph`, err)
-	must(t, drivers.Run(exec.Command(filepath.Join(tools, "tsc"), "-p", "testdata/langgraph")))
+	must.Succeed(t, drivers.Run(exec.Command(filepath.Join(tools, "tsc"), "-p", "testdata/langgraph")))
 
 	dir := t.TempDir()
-	must(t, os.Symlink(modules, filepath.Join(dir, "node_modules")))
-	must(t, drivers.Run(exec.Command(filepath.Join(tools, "esbuild"), "testdata/langgraph/checkpointer.test.mjs",
+	must.Succeed(t, os.Symlink(modules, filepath.Join(dir, "node_modules")))
+	must.Succeed(t, drivers.Run(exec.Command(filepath.Join(tools, "esbuild"), "testdata/langgraph/checkpointer.test.mjs",
 		"--bundle", "--platform=node", "--format=esm", "--target=node20", "--external:@langchain/*",
 		"--outfile="+filepath.Join(dir, "checkpointer.test.mjs"))))
 	suite := exec.CommandContext(t.Context(), filepath.Join(modules, ".bin/vitest"),
@@ -33,5 +34,5 @@ func TestLangGraphCheckpointer(t *testing.T) {
 	suite.Dir = dir
 	suite.Env = append(os.Environ(), "PAIRDB_COORDINATOR="+harness.Program())
 	suite.Stdout, suite.Stderr = t.Output(), t.Output()
-	must(t, suite.Run())
+	must.Succeed(t, suite.Run())
 }

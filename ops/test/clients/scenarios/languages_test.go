@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // driver is one client.
@@ -73,5 +74,5 @@ func check(t *testing.T, dir string, environment ...string) {
 	cmd := exec.CommandContext(t.Context(), "./check.sh")
 	cmd.Dir = dir
 	cmd.Env = append(append(os.Environ(), "PAIRDB_COORDINATOR="+harness.Program()), environment...)
-	must(t, drivers.Run(cmd))
+	must.Succeed(t, drivers.Run(cmd))
 }

@@ -22,10 +22,3 @@ func TestMain(m *testing.M) {
 	}
 	os.Exit(harness.Main(m))
 }
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

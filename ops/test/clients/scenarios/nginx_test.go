@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // nginxFrame has only TLS and what keeps instances apart. Limits, buffers, timeouts and retries are the defaults.
@@ -40,10 +41,10 @@ func startNginx(t *testing.T, c *harness.Cluster, upstreams ...string) (addresse
 	}
 	dir := t.TempDir()
 	config := fmt.Appendf(nil, nginxFrame, c.PEM("host"), c.PEM("host-key"), &servers)
-	must(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), config, 0o600))
+	must.Succeed(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), config, 0o600))
 	cmd := exec.CommandContext(t.Context(), program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
 	cmd.Stderr = t.Output()
-	must(t, cmd.Start())
+	must.Succeed(t, cmd.Start())
 	t.Cleanup(func() { cmd.Wait() })
 	harness.Eventually(t, timeout, func() error {
 		_, err := os.Stat(filepath.Join(dir, "pid")) // nginx writes this file once it listens.
@@ -75,10 +76,10 @@ func resultsStream(t *testing.T, c *harness.Cluster) {
 	harness.Eventually(t, timeout, func() error {
 		url := "https://" + front[0] + "/v1/tenants/default/batch/calls"
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(calls))
-		must(t, err)
+		must.Succeed(t, err)
 		c.Nodes[0].Pause()
 		response, err := c.HTTPS(request)
-		must(t, err)
+		must.Succeed(t, err)
 		defer response.Body.Close()
 		lines := bufio.NewScanner(response.Body)
 		lines.Scan()

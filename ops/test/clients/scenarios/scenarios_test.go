@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -67,7 +68,7 @@ func playAll(t *testing.T, c *harness.Cluster, clients []*driver, proxied bool) 
 func lostResponse(t *testing.T, s *session) {
 	lose := func(key string, write func() drivers.Reply) {
 		before, err := s.read(t, key)
-		must(t, err)
+		must.Succeed(t, err)
 		var mu sync.Mutex
 		var lost atomic.Bool
 		s.beforeResponses(func() {
@@ -78,7 +79,7 @@ func lostResponse(t *testing.T, s *session) {
 			}
 		})
 		defer s.beforeResponses(nil)
-		if must(t, write().Err()); !lost.Load() {
+		if must.Succeed(t, write().Err()); !lost.Load() {
 			t.Fatalf("no response for %s was lost", key)
 		}
 	}
@@ -125,7 +126,7 @@ func stampedKeys(t *testing.T, s *session) {
 
 // A client and its watch outlive their token if a new token is available. Otherwise the caller learns why not.
 func expiredToken(t *testing.T, s *session) {
-	must(t, s.issueToken(time.Now().Add(-time.Minute)))
+	must.Succeed(t, s.issueToken(time.Now().Add(-time.Minute)))
 	s.reconnect(t)
 	harness.Eventually(t, timeout, func() error {
 		switch r := s.increment(); {
@@ -136,23 +137,23 @@ func expiredToken(t *testing.T, s *session) {
 		}
 		return nil
 	})
-	must(t, s.issueToken(time.Now().Add(time.Hour)))
-	must(t, s.increment().Err())
+	must.Succeed(t, s.issueToken(time.Now().Add(time.Hour)))
+	must.Succeed(t, s.increment().Err())
 
 	// A busy machine needs a longer lifetime to begin the watch and to replace the token in time.
 	for lifetime := 3 * time.Second; ; lifetime *= 2 {
 		expiry := time.Now().Add(lifetime).Truncate(time.Second)
-		must(t, s.issueToken(expiry))
+		must.Succeed(t, s.issueToken(expiry))
 		s.reconnect(t)
 		w := s.watch(counter)
 		err := w.await(t, counter, s.checkCounters(t))
-		if must(t, s.issueToken(time.Now().Add(time.Hour))); time.Now().After(expiry) {
+		if must.Succeed(t, s.issueToken(time.Now().Add(time.Hour))); time.Now().After(expiry) {
 			continue
 		}
-		must(t, err)
+		must.Succeed(t, err)
 		time.Sleep(time.Until(expiry))
 		s.incrementAtOnce(t)
-		must(t, w.await(t, counter, s.checkCounters(t)))
+		must.Succeed(t, w.await(t, counter, s.checkCounters(t)))
 		return
 	}
 }
@@ -186,7 +187,7 @@ func fullQuota(t *testing.T, s *session) {
 		began := time.Now()
 		r := create()
 		if r.Reason != "QUOTA_EXCEEDED" {
-			must(t, r.Err())
+			must.Succeed(t, r.Err())
 		}
 		if time.Since(began) > timeout/2 {
 			t.Fatal("the client has retried until its deadline")
@@ -210,21 +211,21 @@ func lostLease(t *testing.T, s *session) {
 	began := time.Now()
 	replies := s.start(drivers.Request{Op: "lease", Key: "leader", Millis: ttl.Milliseconds()}, 2)
 	acquired := next(replies)
-	must(t, acquired.Err())
+	must.Succeed(t, acquired.Err())
 	token, err := strconv.ParseInt(acquired.Value, 10, 64)
-	must(t, err)
+	must.Succeed(t, err)
 	if !s.do(t, drivers.Request{Op: "held"}).Held && time.Since(began) < ttl/2 {
 		t.Fatal("the new lease is not held")
 	}
 	s.links[0].Silence(func() {
 		s.links[1].Silence(func() {
 			rival, err := s.observer.Lease(t.Context(), client.LeaseRequest{Tenant: s.tenant, Name: "leader", Wait: true})
-			must(t, err)
+			must.Succeed(t, err)
 			defer rival.Release()
 			if held := s.do(t, drivers.Request{Op: "held"}).Held; held || rival.Token() <= token {
 				t.Errorf("the next holder has the token %d; the first has %d, and holds the lease: %t", rival.Token(), token, held)
 			}
-			must(t, next(replies).Err())
+			must.Succeed(t, next(replies).Err())
 		})
 	})
 	s.incrementAtOnce(t)
@@ -296,7 +297,7 @@ func watchAcrossRestart(t *testing.T, g *group) {
 			r.Value = []byte(value)
 		}
 		_, err := g.observer.Write(t.Context(), r)
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	watches := map[*session]*watch{}
 	for _, s := range g.sessions {
@@ -306,9 +307,9 @@ func watchAcrossRestart(t *testing.T, g *group) {
 	}
 	g.each(t, func(t *testing.T, s *session) {
 		// A change after the existing keys shows that the watch has a position at which to resume.
-		must(t, watches[s].await(t, "config/removed", "old"))
+		must.Succeed(t, watches[s].await(t, "config/removed", "old"))
 		write(t, s, "config/changed", "newer")
-		must(t, watches[s].await(t, "config/changed", "newer"))
+		must.Succeed(t, watches[s].await(t, "config/changed", "newer"))
 	})
 	g.cluster.Coordinators[0].Terminate()
 	g.cluster.Coordinators[1].Kill()
@@ -326,7 +327,7 @@ func watchAcrossRestart(t *testing.T, g *group) {
 		s.links[0].Mend()
 		s.links[1].Mend()
 		for key, value := range changes {
-			must(t, watches[s].await(t, key, value))
+			must.Succeed(t, watches[s].await(t, key, value))
 		}
 	})
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -79,7 +80,7 @@ func newGroup(t *testing.T, c *harness.Cluster, clients []*driver, scenario stri
 			}
 			return s.addCounter(t)
 		})
-		must(t, s.issueToken(time.Now().Add(time.Hour)))
+		must.Succeed(t, s.issueToken(time.Now().Add(time.Hour)))
 		s.connect(t)
 		t.Cleanup(func() { s.do(t, drivers.Request{Op: "close"}) })
 		g.sessions = append(g.sessions, s)
@@ -186,7 +187,7 @@ func (s *session) incrementAtOnce(t *testing.T) {
 		all.Go(func() { errs[i] = s.increment().Err() })
 	}
 	all.Wait()
-	must(t, errors.Join(errs...))
+	must.Succeed(t, errors.Join(errs...))
 }
 
 // read returns the value of a key as the observer sees it, or the empty string.
@@ -206,9 +207,9 @@ func (s *session) checkCounters(t *testing.T) string {
 	counts := make([]int64, len(s.counters))
 	for i, key := range s.counters {
 		value, err := s.read(t, key)
-		must(t, err)
+		must.Succeed(t, err)
 		last, err := strconv.ParseInt(value, 10, 64)
-		must(t, err)
+		must.Succeed(t, err)
 		counts[i] = last - initial - int64(i)*spacing
 		applied += counts[i]
 	}

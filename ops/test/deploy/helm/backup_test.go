@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // recipient is a public key of age.
@@ -21,7 +22,7 @@ const recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8
 func (n *namespace) startBucket() (values string) {
 	need(n.t, "rclone", "rclone")
 	dir, address := n.t.TempDir(), harness.FreeAddress(n.t)
-	check(n.t, os.Mkdir(filepath.Join(dir, "backups"), 0o700))
+	must.Succeed(n.t, os.Mkdir(filepath.Join(dir, "backups"), 0o700))
 	harness.StartProgram(n.t, "rclone", func(_ *harness.Process, line string) bool { return strings.Contains(line, address) },
 		"serve", "s3", dir, "--addr", address, "--auth-key", "nightly,secret", "--config", "")
 	n.createSecret("s3", map[string]string{"AWS_ACCESS_KEY_ID": "nightly", "AWS_SECRET_ACCESS_KEY": "secret"})
@@ -34,7 +35,7 @@ func (r *running) backUp() {
 		ObjectMeta: metav1.ObjectMeta{Name: "first-backup"},
 		Spec:       fetch[batchv1.CronJob](r.namespace, "batch:cronjobs/db-backup").Spec.JobTemplate.Spec,
 	})
-	check(r.t, err)
+	must.Succeed(r.t, err)
 	r.create(r.t, r.path("batch:jobs"), string(job))
 	if out, err := r.finish(r.pods("db", "backup", 1)[0]); err != nil {
 		r.t.Fatalf("%v\n%s", err, out)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const combined = "combined: true\n"
@@ -66,7 +67,7 @@ func TestProgramAcceptsCombinedConfigurations(t *testing.T) {
 		"storage: {replicas: 5}":       `address = "db-storage-4.db-storage.pairdb.svc:7000"`,
 	} {
 		text, file := get[*corev1.ConfigMap](t, render(t, combined+values), "ConfigMap/coordinator").Data["coordinator.hcl"], filepath.Join(t.TempDir(), "c.hcl")
-		check(t, os.WriteFile(file, []byte(text), 0o600))
+		must.Succeed(t, os.WriteFile(file, []byte(text), 0o600))
 		if _, said, code := harness.RunCommand(t, nil, "validate", "-storage-node", "db-storage-2", file); code != 0 || !strings.Contains(text, want) {
 			t.Errorf("%s: %s\n%s", values, said, text)
 		}
@@ -88,11 +89,11 @@ func testCombined(n *namespace) {
 	}
 	read := func(name string) string {
 		text, err := os.ReadFile(filepath.Join(dir, name))
-		check(t, err)
+		must.Succeed(t, err)
 		return string(text)
 	}
 	database, err := url.Parse(postgrestest.Start(t).Database(t))
-	check(t, err)
+	must.Succeed(t, err)
 	password, _ := database.User.Password()
 	n.createSecret("db", map[string]string{"token.pem": read("authority/token.pem"), "admin.token": read("admin.token"), "DATABASE_PASSWORD": password})
 	for _, name := range []string{"server", "storage"} { // as cert-manager would
@@ -102,7 +103,7 @@ func testCombined(n *namespace) {
 	r.values = combined + fmt.Sprintf("env: {DATABASE_HOST: %q, DATABASE_PORT: %s, DATABASE_NAME: %q, DATABASE_USER: %q}\nextraConfig: %q\nstorage: {args: [-memory=1GiB]}",
 		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), harness.QuickMaintenance)
 	grow := func(count int) {
-		check(t, n.upgrade("db", r.values, "--set", fmt.Sprint("storage.replicas=", count)))
+		must.Succeed(t, n.upgrade("db", r.values, "--set", fmt.Sprint("storage.replicas=", count)))
 		pods, first := n.pods("db", "storage", count), len(r.storage)
 		for _, pod := range pods {
 			r.address(pod, 7000)

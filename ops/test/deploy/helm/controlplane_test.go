@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // patience limits every wait. It allows for a machine that also runs other tests.
@@ -56,12 +57,12 @@ func startAPIServer(t *testing.T) *controlPlane {
 	c := &controlPlane{url: "https://" + address, token: rand.Text(), kubeconfig: filepath.Join(dir, "kubeconfig")}
 
 	ca, err := os.ReadFile(cert("ca"))
-	check(t, err)
+	must.Succeed(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
 	c.client = &http.Client{Timeout: patience, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}
-	check(t, os.WriteFile(filepath.Join(dir, "tokens"), []byte(c.token+",admin,admin,system:masters\n"), 0o600))
-	check(t, os.WriteFile(c.kubeconfig, fmt.Appendf(nil, `
+	must.Succeed(t, os.WriteFile(filepath.Join(dir, "tokens"), []byte(c.token+",admin,admin,system:masters\n"), 0o600))
+	must.Succeed(t, os.WriteFile(c.kubeconfig, fmt.Appendf(nil, `
 apiVersion: v1
 kind: Config
 clusters: [{name: test, cluster: {server: %q, certificate-authority: %q}}]
@@ -106,10 +107,10 @@ func (c *controlPlane) define(t *testing.T) {
 			t.Fatalf("download %s: %v\n%s", module, err, out)
 		}
 		var found struct{ Dir string }
-		check(t, json.Unmarshal(out, &found))
+		must.Succeed(t, json.Unmarshal(out, &found))
 		for _, file := range files {
 			text, err := os.ReadFile(filepath.Join(found.Dir, file))
-			check(t, err)
+			must.Succeed(t, err)
 			c.create(t, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", string(text))
 			group, plural, _ := strings.Cut(strings.TrimSuffix(filepath.Base(file), ".yaml"), "_")
 			c.await(t, "/apis/"+group+"/v1/"+plural)
@@ -144,7 +145,7 @@ func (c *controlPlane) call(method, path, body string, into any) error {
 
 func (c *controlPlane) create(t *testing.T, path, object string) {
 	t.Helper()
-	check(t, c.call(http.MethodPost, path, object, nil))
+	must.Succeed(t, c.call(http.MethodPost, path, object, nil))
 }
 
 // await waits until something exists.

@@ -10,6 +10,8 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestOnKubernetes(t *testing.T) {
@@ -49,8 +51,8 @@ networkPolicy: {storageEgressPorts: [4317], clients: [{ipBlock: {cidr: 10.0.0.0/
 func testTwoReleases(n *namespace) {
 	t := n.t
 	long := strings.Repeat("n", 53) // the most that Helm allows
-	check(t, n.upgrade("a", ""))
-	check(t, n.upgrade(long, everything))
+	must.Succeed(t, n.upgrade("a", ""))
+	must.Succeed(t, n.upgrade(long, everything))
 	for _, release := range []string{"a", long} {
 		n.pods(release, "coordinator", 2)
 		n.pods(release, "storage", 3)
@@ -64,12 +66,12 @@ func testTwoReleases(n *namespace) {
 	}
 
 	// No hook waits for a coordinator, and the number that the autoscaler has chosen stays.
-	check(t, n.upgrade("a", everything, "--set", "image=pairdb-coordinator:next,storage.replicas=4"))
+	must.Succeed(t, n.upgrade("a", everything, "--set", "image=pairdb-coordinator:next,storage.replicas=4"))
 	n.pods("a", "storage", 4)
 	if d := fetch[appsv1.Deployment](n, "apps:deployments/a-coordinator"); *d.Spec.Replicas != 2 || d.Spec.Template.Spec.Containers[0].Image != "pairdb-coordinator:next" {
 		t.Errorf("after the upgrade: %+v", d.Spec)
 	}
-	check(t, n.helm("", "uninstall", "a"))
+	must.Succeed(t, n.helm("", "uninstall", "a"))
 	n.pods("a", "storage", 0)
 	n.pods(long, "storage", 3)
 	if claims := fetch[corev1.PersistentVolumeClaimList](n, "persistentvolumeclaims").Items; len(claims) != 4+3 || claims[0].DeletionTimestamp != nil {
@@ -95,7 +97,7 @@ spec: {storageClassName: local, capacity: {storage: 4Gi}, accessModes: [ReadWrit
 			append(args, "--values", chart+"/values-trial.yaml")...)
 	}
 	scheduled := func(pod corev1.Pod) bool { return pod.Spec.NodeName == "laptop" && pod.DeletionTimestamp == nil }
-	check(t, upgrade())
+	must.Succeed(t, upgrade())
 	n.pods("trial", "coordinator", 1, scheduled)
 	before := n.pods("trial", "storage", 3, scheduled)
 
@@ -103,16 +105,16 @@ spec: {storageClassName: local, capacity: {storage: 4Gi}, accessModes: [ReadWrit
 		t.Fatalf("got %v", err)
 	}
 	for _, claim := range fetch[corev1.PersistentVolumeClaimList](n, "persistentvolumeclaims?labelSelector=app.kubernetes.io/instance=trial").Items {
-		check(t, n.call(http.MethodPatch, n.path("persistentvolumeclaims/"+claim.Name), `{"spec": {"resources": {"requests": {"storage": "8Gi"}}}}`, nil))
+		must.Succeed(t, n.call(http.MethodPatch, n.path("persistentvolumeclaims/"+claim.Name), `{"spec": {"resources": {"requests": {"storage": "8Gi"}}}}`, nil))
 	}
-	check(t, n.call(http.MethodDelete, n.path("apps:statefulsets/trial-storage?propagationPolicy=Orphan"), "", nil))
+	must.Succeed(t, n.call(http.MethodDelete, n.path("apps:statefulsets/trial-storage?propagationPolicy=Orphan"), "", nil))
 	eventually(t, func() error {
 		if len(fetch[appsv1.StatefulSetList](n, "apps:statefulsets").Items) > 0 {
 			return errors.New("the StatefulSet still exists")
 		}
 		return nil
 	})
-	check(t, upgrade("--set", "storage.size=8Gi"))
+	must.Succeed(t, upgrade("--set", "storage.size=8Gi"))
 	after := n.pods("trial", "storage", 3, scheduled, func(pod corev1.Pod) bool { return len(pod.OwnerReferences) == 1 })
 	if !slices.EqualFunc(before, after, func(a, b corev1.Pod) bool { return a.UID == b.UID }) {
 		t.Error("the pods were replaced")

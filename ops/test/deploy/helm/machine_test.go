@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // machine stands in for a kubelet and the network. It runs a pod as a process, with a
@@ -51,7 +52,7 @@ func (m *machine) command(pod corev1.Pod) []string {
 	local := strings.NewReplacer(pairs...)
 	for _, volume := range pod.Spec.Volumes {
 		for name, text := range m.files(volume) {
-			check(m.t, os.WriteFile(filepath.Join(dirs[volume.Name], name), []byte(local.Replace(text)), 0o600))
+			must.Succeed(m.t, os.WriteFile(filepath.Join(dirs[volume.Name], name), []byte(local.Replace(text)), 0o600))
 		}
 	}
 	// The rest of a pod's file system is read-only.
@@ -168,7 +169,7 @@ func (m *machine) finish(pod corev1.Pod) (output string, err error) {
 	if err != nil {
 		phase = corev1.PodFailed
 	}
-	check(m.t, m.call(http.MethodPatch, m.path("pods/"+pod.Name+"/status"), fmt.Sprintf(`{"status": {"phase": %q}}`, phase), nil))
+	must.Succeed(m.t, m.call(http.MethodPatch, m.path("pods/"+pod.Name+"/status"), fmt.Sprintf(`{"status": {"phase": %q}}`, phase), nil))
 	return string(out), err
 }
 

@@ -41,10 +41,3 @@ func helm(t *testing.T, stdin string, args ...string) (string, error) {
 	}
 	return string(out), nil
 }
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

@@ -16,6 +16,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/yaml"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const allMonitoring = "monitoring: {serviceMonitor: true, alerts: true, dashboard: true, labels: {release: prometheus}}"
@@ -46,7 +48,7 @@ func TestAlertsWatchOnlyTheirRelease(t *testing.T) {
 	matcher := fmt.Sprintf("%s=%q", label.TargetLabel, *label.Replacement)
 	got := get[*monitoringv1.PrometheusRule](t, all, "PrometheusRule/monitoring").Spec
 	rules, err := json.Marshal(got)
-	check(t, err)
+	must.Succeed(t, err)
 
 	// In these queries, an underscore outside of quotes belongs to a metric or a function.
 	unrestricted := regexp.MustCompile(`\b(up|\w+_\w+)($|[^\w({])|\{[^*]`)
@@ -63,9 +65,9 @@ func TestAlertsWatchOnlyTheirRelease(t *testing.T) {
 		}
 	}
 	text, err := os.ReadFile(chart + "/prometheus/alerts.yml")
-	check(t, err)
+	must.Succeed(t, err)
 	var want monitoringv1.PrometheusRuleSpec
-	check(t, yaml.UnmarshalStrict(text, &want))
+	must.Succeed(t, yaml.UnmarshalStrict(text, &want))
 	if len(want.Groups) == 0 || !reflect.DeepEqual(got, want) {
 		t.Errorf("the alerts differ from prometheus/alerts.yml: %+v", got)
 	}
@@ -80,7 +82,7 @@ func TestAlertsWatchOnlyTheirRelease(t *testing.T) {
 
 func TestDashboardShowsOnlyItsRelease(t *testing.T) {
 	original, err := os.ReadFile(chart + "/grafana/dashboard.json")
-	check(t, err)
+	must.Succeed(t, err)
 	dashboard := get[*corev1.ConfigMap](t, render(t, allMonitoring), "ConfigMap/dashboard")
 	if len(dashboard.Data) != 1 || dashboard.Labels["grafana_dashboard"] != "1" {
 		t.Fatalf("got %+v", dashboard.ObjectMeta)

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // namespace is as strict as those of platform teams: it has a ResourceQuota, and enforces
@@ -51,7 +53,7 @@ func (n *namespace) path(resource string) string {
 
 func fetch[T any](n *namespace, resource string) (object T) {
 	n.t.Helper()
-	check(n.t, n.call(http.MethodGet, n.path(resource), "", &object))
+	must.Succeed(n.t, n.call(http.MethodGet, n.path(resource), "", &object))
 	return object
 }
 

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // running is the release db, whose pods run as processes.
@@ -60,12 +61,12 @@ func startRelease(n *namespace) *running {
 	t := n.t
 	stores, cert := harness.StartStores(t, harness.Shape{Idempotency: "redis"}), harness.MakeCerts(t)
 	database, err := url.Parse(stores.Database)
-	check(t, err)
+	must.Succeed(t, err)
 	password, _ := database.User.Password()
 	redisHost, redisPort := harness.SplitAddress(t, stores.Redis.Addr())
 	read := func(name string) string {
 		text, err := os.ReadFile(cert(name))
-		check(t, err)
+		must.Succeed(t, err)
 		return string(text)
 	}
 	token := func(args ...string) string {
@@ -76,7 +77,7 @@ func startRelease(n *namespace) *running {
 		return out
 	}
 	admin, file := token("-role", "admin", "-tenant", "*", "-ttl", "240h"), filepath.Join(t.TempDir(), "admin.token")
-	check(t, os.WriteFile(file, []byte(admin), 0o600))
+	must.Succeed(t, os.WriteFile(file, []byte(admin), 0o600))
 	n.createSecret("db", map[string]string{
 		"token.pem": read("token"), "storage.token": token("-role", "storage", "-ttl", "480h"),
 		"backup.token": token("-role", "backup"), "monitor.token": token("-role", "monitor"),
@@ -93,7 +94,7 @@ coordinator: {minReplicas: 1}
 storage: {replicas: 4, args: [-sync=false, -memory=256MiB]}`,
 		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), redisHost, redisPort, harness.QuickMaintenance)}
 	r.values += n.startBucket()
-	check(t, n.upgrade("db", r.values))
+	must.Succeed(t, n.upgrade("db", r.values))
 	coordinator, nodes := n.pods("db", "coordinator", 1)[0], n.pods("db", "storage", 4)
 	r.coordinator = r.serve(coordinator)
 	if r.coordinator.Redis == "" || r.coordinator.HTTP == "" || strings.Contains(r.coordinator.Output(), "has no effect") {
@@ -113,7 +114,7 @@ storage: {replicas: 4, args: [-sync=false, -memory=256MiB]}`,
 
 func (n *namespace) createSecret(name string, data map[string]string) {
 	text, err := json.Marshal(corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: name}, StringData: data})
-	check(n.t, err)
+	must.Succeed(n.t, err)
 	n.create(n.t, n.path("secrets"), string(text))
 }
 

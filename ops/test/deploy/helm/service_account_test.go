@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const publishKeys = `
@@ -40,7 +41,7 @@ func TestTokensOfServiceAccounts(t *testing.T) {
 	dir, address, settings := t.TempDir(), harness.FreeAddress(t), fmt.Sprintf(trustKubernetes, c.url, c.cert("ca"))
 	as := func(account, audience string) harness.Endpoint {
 		var issued struct{ Status struct{ Token string } }
-		check(t, c.call(http.MethodPost, accounts+"/"+account+"/token", "spec: {audiences: ["+audience+"]}", &issued))
+		must.Succeed(t, c.call(http.MethodPost, accounts+"/"+account+"/token", "spec: {audiences: ["+audience+"]}", &issued))
 		return harness.Endpoint{T: t, GRPC: address, Token: issued.Status.Token}
 	}
 	p := harness.StartConfiguredAt(t, "c1", dir, address, settings)

@@ -16,6 +16,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestChartPassesLint(t *testing.T) {
@@ -140,7 +141,7 @@ func TestReleaseNamesThatNoServiceCanHave(t *testing.T) {
 		}
 	}
 	_, err := helm(t, "", "template", "db.prod", chart, "--set", "fullnameOverride=db")
-	check(t, err)
+	must.Succeed(t, err)
 }
 
 func TestSettingsOfPodsReachAllPods(t *testing.T) {
@@ -163,7 +164,7 @@ func TestSettingsOfPodsReachAllPods(t *testing.T) {
 
 func TestProgramAcceptsEveryConfiguration(t *testing.T) {
 	trial, err := os.ReadFile(chart + "/values-trial.yaml")
-	check(t, err)
+	must.Succeed(t, err)
 	for values, want := range map[string]string{
 		string(trial):                          `idempotency "cluster"`,
 		"stores: {postgresCA: postgres.pem}":   "/postgres.pem",
@@ -172,7 +173,7 @@ func TestProgramAcceptsEveryConfiguration(t *testing.T) {
 		`auth: 'jwt { jwks_file = "jwks" }'`:   "jwks_file",
 	} {
 		text, file := get[*corev1.ConfigMap](t, render(t, values), "ConfigMap/coordinator").Data["coordinator.hcl"], filepath.Join(t.TempDir(), "c.hcl")
-		check(t, os.WriteFile(file, []byte(text), 0o600))
+		must.Succeed(t, os.WriteFile(file, []byte(text), 0o600))
 		if _, said, code := harness.RunCommand(t, nil, "validate", file); code != 0 || !strings.Contains(text, want) {
 			t.Errorf("%s: %s\n%s", values, said, text)
 		}

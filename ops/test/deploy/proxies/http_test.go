@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // Each proxy passes keys unchanged, and holds back no event of a watch.
@@ -30,7 +31,7 @@ func TestHTTPBehindProxies(t *testing.T) {
 			send := func(method, path, body string) (io.Reader, error) {
 				address := "https://" + proxy.address + "/v1/tenants/default/" + path
 				request, err := http.NewRequestWithContext(ctx, method, address, strings.NewReader(body))
-				must(t, err)
+				must.Succeed(t, err)
 				response, err := c.HTTPS(request)
 				if err != nil {
 					return nil, err
@@ -48,7 +49,7 @@ func TestHTTPBehindProxies(t *testing.T) {
 			})
 			key := p.name + "/a//../50% b?c%2F#;"
 			_, err := send(http.MethodPut, "keys/"+url.PathEscape(key), "value")
-			must(t, err)
+			must.Succeed(t, err)
 			lines := bufio.NewScanner(events)
 			for lines.Scan() {
 				if strings.Contains(lines.Text(), `"`+key+`"`) {

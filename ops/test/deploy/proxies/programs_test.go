@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const page = "../../../docs/operations/proxies.md"
@@ -74,7 +75,7 @@ type proxy struct {
 // snippetUnder returns the first snippet after a heading of the page.
 func snippetUnder(t *testing.T, heading string) string {
 	text, err := os.ReadFile(page)
-	must(t, err)
+	must.Succeed(t, err)
 	section := regexp.MustCompile("(?s)\n## " + heading + "\n.*?```[a-z]+\n(.*?)```").FindSubmatch(text)
 	if section == nil {
 		t.Fatalf("%s has no snippet for %s", page, heading)
@@ -94,12 +95,12 @@ func (p program) start(t *testing.T, snippet string, cert func(string) string, c
 		x.args = strings.TrimPrefix(first, "# "+p.name)
 	}
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	must(t, err)
+	must.Succeed(t, err)
 	x.cmd = exec.Command(p.find(t), strings.Fields(x.localize(x.args, coordinator))...)
 	x.cmd.Env = []string{"HOME=" + x.dir}
 	x.cmd.Stdout, x.cmd.Stderr = log, log
 	x.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // for its workers
-	must(t, x.cmd.Start())
+	must.Succeed(t, x.cmd.Start())
 	t.Cleanup(func() {
 		syscall.Kill(-x.cmd.Process.Pid, syscall.SIGKILL)
 		x.cmd.Wait()
@@ -123,7 +124,7 @@ func (x *proxy) localize(text, coordinator string) string {
 
 func (x *proxy) configure(coordinator string) {
 	text := filepath.Join(x.t.TempDir(), x.file)
-	must(x.t, os.WriteFile(text, []byte(x.localize(fmt.Sprintf(x.frame, x.snippet), coordinator)), 0o600))
+	must.Succeed(x.t, os.WriteFile(text, []byte(x.localize(fmt.Sprintf(x.frame, x.snippet), coordinator)), 0o600))
 	harness.CopyFile(x.t, text, filepath.Join(x.dir, x.file))
 }
 
@@ -136,7 +137,7 @@ func (x *proxy) reconfigure(coordinator string, request func() error) {
 	link.Only(func(net.Addr) bool { used.Store(true); return true })
 	x.configure(link.Address)
 	if x.reload != 0 {
-		must(x.t, x.cmd.Process.Signal(x.reload))
+		must.Succeed(x.t, x.cmd.Process.Signal(x.reload))
 	}
 	harness.Eventually(x.t, patience, func() error {
 		if err := request(); err != nil || used.Load() {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -27,13 +28,6 @@ var (
 const patience = time.Minute
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // No write fails behind a proxy while its limits apply, the only coordinator restarts, and the
 // proxy reloads. A watch and a lease last through all of it.
@@ -57,7 +51,7 @@ func behind(t *testing.T, p program, duration time.Duration) {
 	dial := func() *client.Client { return front.Client(client.Options{Timeout: patience}) }
 	busy, slow, idle := dial(), dial(), dial()
 	lease, err := slow.Lease(t.Context(), client.LeaseRequest{Name: "leader", TTL: 30 * time.Second})
-	must(t, err)
+	must.Succeed(t, err)
 	watched := watch(t, dial(), "idle/")
 
 	// Each key is written once, without an idempotency key, so that the client cannot hide a doubt.
@@ -76,27 +70,27 @@ func behind(t *testing.T, p program, duration time.Duration) {
 		return err
 	}, "transaction", 10, 50*time.Millisecond)
 
-	must(t, l.Write(idle.Put, "idle/first", 10))
+	must.Succeed(t, l.Write(idle.Put, "idle/first", 10))
 	harness.Pause(t.Context(), duration/2)
-	must(t, l.Write(idle.Put, "idle/second", 10))
+	must.Succeed(t, l.Write(idle.Put, "idle/second", 10))
 	for i := range *restarts {
 		c.Coordinators[0].Stop()
 		if i == 0 {
 			front.Expect(1, "outcome not_applied", "put", "never", "written")
 		}
 		c.Coordinators[0].Start()
-		must(t, l.Write(idle.Put, fmt.Sprint("idle/restarted/", i), 10))
+		must.Succeed(t, l.Write(idle.Put, fmt.Sprint("idle/restarted/", i), 10))
 		harness.Pause(t.Context(), duration/time.Duration(4**restarts))
 	}
 	reading := client.TransactRequest{Then: []client.Step{{Kind: client.StepRead, Key: "idle/first"}}} // an RPC of its own
 	proxy.reconfigure(c.GRPC, func() error { _, err := busy.Commit(t.Context(), reading); return err })
 	harness.Pause(t.Context(), duration/4)
-	must(t, l.Write(idle.Put, "idle/last", 10))
+	must.Succeed(t, l.Write(idle.Put, "idle/last", 10))
 	l.Check(busy)
 
 	watched("idle/first", "idle/second", "idle/restarted/0", "idle/last")
-	must(t, lease.Err())
-	must(t, lease.Release())
+	must.Succeed(t, lease.Err())
+	must.Succeed(t, lease.Release())
 
 	backup := filepath.Join(t.TempDir(), "backup")
 	front.Expect(0, "", "backup", "-out", backup)
@@ -143,7 +137,7 @@ func checkHugeValue(proxy *proxy, coordinator string, c *client.Client) {
 		proxy.snippet = before + "client_max_body_size" + after
 		proxy.reconfigure(coordinator, func() error { return c.Put(t.Context(), "huge", value) })
 	}
-	must(t, c.Put(t.Context(), "huge", value))
+	must.Succeed(t, c.Put(t.Context(), "huge", value))
 	if got, err := c.Get(t.Context(), "huge"); err != nil || len(got) != len(value) {
 		t.Errorf("read %d of %d bytes: %v", len(got), len(value), err)
 	}

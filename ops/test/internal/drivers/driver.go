@@ -9,6 +9,8 @@ import (
 	"os/exec"
 	"sync"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // Request is a line on a driver's standard input. A driver runs all requests concurrently, and ends with its input.
@@ -85,11 +87,11 @@ type Driver struct {
 // Start starts a driver, which runs until the test ends.
 func Start(t *testing.T, name string, cmd *exec.Cmd) *Driver {
 	input, err := cmd.StdinPipe()
-	must(t, err)
+	must.Succeed(t, err)
 	output, err := cmd.StdoutPipe()
-	must(t, err)
+	must.Succeed(t, err)
 	cmd.Stderr = t.Output()
-	must(t, cmd.Start())
+	must.Succeed(t, cmd.Start())
 	d := &Driver{Name: name, input: json.NewEncoder(input), waiting: map[int]func(Reply) bool{}}
 	var reading sync.WaitGroup
 	reading.Go(func() {

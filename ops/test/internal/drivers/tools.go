@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // PythonCommand returns the command of the Python driver. The mode is "blocking", "asyncio" or "gunicorn".
@@ -20,7 +22,7 @@ func PythonCommand(t *testing.T, python, mode string) *exec.Cmd {
 // Bundle writes the TypeScript driver and its client into one file in dir, and returns the file's path.
 func Bundle(t *testing.T, dir string) string {
 	client, bundle := TypeScriptPackage(t), filepath.Join(dir, "driver.mjs")
-	must(t, Run(exec.Command(filepath.Join(client, "node_modules/.bin/esbuild"), source(t, "driver.mjs"),
+	must.Succeed(t, Run(exec.Command(filepath.Join(client, "node_modules/.bin/esbuild"), source(t, "driver.mjs"),
 		"--bundle", "--platform=node", "--format=esm", "--target=node20", "--outfile="+bundle,
 		"--alias:pairdb="+filepath.Join(client, "src/index.ts"))))
 	return bundle
@@ -29,7 +31,7 @@ func Bundle(t *testing.T, dir string) string {
 func source(t *testing.T, name string) string {
 	path := filepath.Join("../../internal/drivers/testdata", name)
 	_, err := os.Stat(path) // "go test" then discards cached results when a driver changes.
-	must(t, err)
+	must.Succeed(t, err)
 	return path
 }
 
@@ -54,9 +56,9 @@ func TypeScriptPackage(t *testing.T) string {
 // PackagePath returns the absolute path of a directory below rpc/clients.
 func PackagePath(t *testing.T, name string) string {
 	dir, err := filepath.Abs(filepath.Join("../../../../rpc/clients", name))
-	must(t, err)
+	must.Succeed(t, err)
 	// Reading the files makes "go test" discard its cached results when a client changes.
-	must(t, filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
+	must.Succeed(t, filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -85,12 +87,5 @@ func Need(t *testing.T, what string, err error) {
 		t.Fatalf("needs %s: %v", what, err)
 	} else if err != nil {
 		t.Skipf("needs %s: %v", what, err)
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -114,7 +115,7 @@ func (c *Cluster) PEM(name string) string { return filepath.Join(c.dir, "host", 
 func (c *Cluster) Sign(tenant string, ttl time.Duration, roles ...string) string {
 	claims := certs.Token{KeyID: certs.TokenKeyID, Subject: tenant, Tenants: []string{tenant}, Roles: roles, TTL: ttl}
 	token, _, err := certs.Sign(c.authority(), claims)
-	must(c.T, err)
+	must.Succeed(c.T, err)
 	return token
 }
 

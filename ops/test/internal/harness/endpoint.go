@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -49,14 +50,14 @@ func (e Endpoint) Connect(options ...grpc.DialOption) *grpc.ClientConn {
 	transport := insecure.NewCredentials()
 	if e.CA != "" {
 		tls, err := credentials.NewClientTLSFromFile(e.CA, "")
-		must(e.T, err)
+		must.Succeed(e.T, err)
 		transport = tls
 	}
 	if e.Token != "" {
 		options = append(options, grpc.WithPerRPCCredentials(bearer(e.Token)))
 	}
 	conn, err := grpc.NewClient(e.GRPC, append(options, grpc.WithTransportCredentials(transport))...)
-	must(e.T, err)
+	must.Succeed(e.T, err)
 	e.T.Cleanup(func() { conn.Close() })
 	return conn
 }
@@ -72,7 +73,7 @@ func (e Endpoint) Client(options client.Options) *client.Client {
 	e.T.Helper()
 	options.CA, options.Token = e.CA, e.Token
 	c, err := client.Dial(e.GRPC, options)
-	must(e.T, err)
+	must.Succeed(e.T, err)
 	e.T.Cleanup(func() { c.Close() })
 	return c
 }

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // MakeCerts creates certificates with the command line, and returns a function that names
@@ -31,13 +33,6 @@ func CopyFile(t *testing.T, from, to string) {
 // writeFile returns the path of a new temporary file.
 func writeFile(t *testing.T, name, text string) string {
 	path := filepath.Join(t.TempDir(), name)
-	must(t, os.WriteFile(path, []byte(text), 0o600))
+	must.Succeed(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -5,12 +5,14 @@ import (
 	"crypto/x509"
 	"net/http"
 	"os"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // TLS returns the settings of a client that trusts the endpoint's authority.
 func (e Endpoint) TLS() *tls.Config {
 	authority, err := os.ReadFile(e.CA)
-	must(e.T, err)
+	must.Succeed(e.T, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(authority)
 	return &tls.Config{RootCAs: roots}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
@@ -163,11 +164,11 @@ func (m *Member) dialNode() *storage.Client {
 	c, options := m.cluster, storage.Options{Address: m.NodeAddress}
 	if !c.shape.NoTLS {
 		tls, err := certs.NewClient(certs.Files{CA: c.CA, Cert: c.PEM("host"), Key: c.PEM("host-key")})
-		must(c.T, err)
+		must.Succeed(c.T, err)
 		options.TLS = tls
 	}
 	node, err := storage.Dial(options)
-	must(c.T, err)
+	must.Succeed(c.T, err)
 	return node
 }
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -170,9 +171,9 @@ func (e Endpoint) Total() (total int64) {
 	found := false
 	accounts := client.ListRequest{Prefix: Account, Values: true}
 	for entry, err := range e.Client(client.Options{}).List(e.T.Context(), accounts) {
-		must(e.T, err)
+		must.Succeed(e.T, err)
 		balance, err := strconv.ParseInt(string(entry.Value), 10, 64)
-		must(e.T, err)
+		must.Succeed(e.T, err)
 		total += balance
 		found = true
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const lastBackup = "coordinator_last_backup_timestamp_seconds"
@@ -49,16 +50,16 @@ func TestNightlyBackups(t *testing.T) {
 	intact := s.get(middle)
 	damaged := bytes.Clone(intact)
 	damaged[len(damaged)-20] ^= 1
-	must(t, s.put(middle, damaged))
+	must.Succeed(t, s.put(middle, damaged))
 	earlier := "use -at " + all[0].Time.Format(time.RFC3339Nano)
 	target.fails(earlier, "restore", location, "-identity", identity)
-	must(t, s.client.RemoveObject(t.Context(), bucket, middle, minio.RemoveObjectOptions{}))
+	must.Succeed(t, s.client.RemoveObject(t.Context(), bucket, middle, minio.RemoveObjectOptions{}))
 	target.fails(earlier, "restore", location, "-identity", identity)
 	target.fails("TENANT_NOT_FOUND", "get", "-tenant", "shop", "weekday") // nothing has changed so far
 	source.run(nightly...)
 	s.expect(location, "full broken broken full")
 
-	must(t, s.put(middle, intact))
+	must.Succeed(t, s.put(middle, intact))
 	for i, day := range []string{"sunday", "monday", "tuesday"} {
 		target.run("restore", location, "-identity", spareIdentity, "-identity", wrongIdentity, "-at", all[i].Time.Add(time.Nanosecond).Format(time.RFC3339Nano))
 		if got := strings.TrimSpace(target.run("get", "-tenant", "shop", "weekday")); got != day {
@@ -72,7 +73,7 @@ func TestNightlyBackups(t *testing.T) {
 	target.run("restore", location, "-identity", identity, "-cluster", all[0].Cluster)
 	target.run("restore", location, "-identity", identity, "-as-new", "-all-tenants", "-plan")
 	source.run("backup", "-out", location, "-tenant", "shop")
-	must(t, s.put("night ly/notes.json", []byte("{}")))
+	must.Succeed(t, s.put("night ly/notes.json", []byte("{}")))
 	source.run("backup", "-out", location, "-keep", "1ns")
 	left := s.expect(location, "full full full")
 	s.get("night ly/notes.json")
@@ -89,7 +90,7 @@ func TestBackupsAtOnce(t *testing.T) {
 	for range 3 {
 		commands.Go(source.command("backup", "-out", location, "-keep", "1h").Run)
 	}
-	must(t, commands.Wait())
+	must.Succeed(t, commands.Wait())
 	for _, e := range source.expect(location, "full incremental incremental incremental") {
 		source.run("restore", "-check", location, "-at", e.Time.Format(time.RFC3339Nano))
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // recorded returns the server's response to a request, after it has sent its header.
@@ -40,7 +41,7 @@ func TestFailedUploads(t *testing.T) {
 	good := s.expect(location, "full")[0].Name
 	client := dev.Dial()
 	for i := range 18 { // more than one part
-		must(t, harness.Write(t, client, fmt.Sprint(i), strings.Repeat("v", 1<<20), "quorum"))
+		must.Succeed(t, harness.Write(t, client, fmt.Sprint(i), strings.Repeat("v", 1<<20), "quorum"))
 	}
 	ruthless := []string{"backup", "-out", location, "-keep", "1ns"}
 
@@ -68,10 +69,10 @@ func TestFailedUploads(t *testing.T) {
 
 	// The next backup removes old leftovers, and survives broken connections.
 	const old = "p/20010101T000000Z-aaaaaaaaaaaa.backup"
-	must(t, s.put(old, []byte("no manifest")))
+	must.Succeed(t, s.put(old, []byte("no manifest")))
 	for _, key := range []string{old, "p/another program's"} {
 		_, err := s.client.NewMultipartUpload(t.Context(), bucket, key, minio.PutObjectOptions{})
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	var partLost, completionLost, downloadBroken atomic.Bool
 	s.intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -96,7 +97,7 @@ func TestFailedUploads(t *testing.T) {
 		t.Errorf("the object without a manifest: %v", err)
 	}
 	page, err := s.client.ListMultipartUploads(t.Context(), bucket, "p/", "", "", "/", 100)
-	must(t, err)
+	must.Succeed(t, err)
 	uploads := map[string]bool{}
 	for _, u := range page.Uploads {
 		uploads[u.Key] = true
@@ -121,12 +122,12 @@ func TestS3Environment(t *testing.T) {
 
 	keyless, file := s.with("AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY="), filepath.Join(t.TempDir(), "file")
 	keyless.fails("none found", list...)
-	must(t, os.WriteFile(file, fmt.Appendf(nil, "[job]\naws_access_key_id = %s\naws_secret_access_key = %s\n", accessKey, secretKey), 0o600))
+	must.Succeed(t, os.WriteFile(file, fmt.Appendf(nil, "[job]\naws_access_key_id = %s\naws_secret_access_key = %s\n", accessKey, secretKey), 0o600))
 	keyless.with("AWS_SHARED_CREDENTIALS_FILE="+file, "AWS_PROFILE=job").run(list...)
 	keyless.with("AWS_SHARED_CREDENTIALS_FILE="+file, "AWS_PROFILE=absent").fails("shared credentials file", list...)
 
 	// Neither server has a security token service.
-	must(t, os.WriteFile(file, []byte("token-of-the-pod"), 0o600))
+	must.Succeed(t, os.WriteFile(file, []byte("token-of-the-pod"), 0o600))
 	sts := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.FormValue("WebIdentityToken") != "token-of-the-pod" || r.FormValue("RoleArn") != "role" {
 			w.WriteHeader(http.StatusForbidden)

@@ -18,16 +18,10 @@ import (
 
 	"github.com/pairdb/coordinator/ops/internal/backup"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // shell runs commands with an environment of their own.
 type shell struct {
@@ -76,7 +70,7 @@ func (s shell) fails(message string, args ...string) {
 func (s shell) expect(location, kinds string) []backup.Entry {
 	s.Helper()
 	var list struct{ Backups []backup.Entry }
-	must(s.T, json.Unmarshal([]byte(s.run("backup", "list", location, "-json")), &list))
+	must.Succeed(s.T, json.Unmarshal([]byte(s.run("backup", "list", location, "-json")), &list))
 	var found []string
 	for _, e := range list.Backups {
 		if e.Problem != "" {
@@ -93,8 +87,8 @@ func (s shell) expect(location, kinds string) []backup.Entry {
 // newKey returns a public key, and the file with its secret one.
 func newKey(t *testing.T) (recipient, identityFile string) {
 	identity, err := age.GenerateX25519Identity()
-	must(t, err)
+	must.Succeed(t, err)
 	identityFile = filepath.Join(t.TempDir(), "key.txt")
-	must(t, os.WriteFile(identityFile, []byte(identity.String()+"\n"), 0o600))
+	must.Succeed(t, os.WriteFile(identityFile, []byte(identity.String()+"\n"), 0o600))
 	return identity.Recipient().String(), identityFile
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -74,14 +75,14 @@ func (s shell) backUpWithout(node *harness.Member) string {
 	cmd := s.command("backup", "-out", "-")
 	cmd.Stderr = &stderr
 	pipe, err := cmd.StdoutPipe()
-	must(s.T, err)
-	must(s.T, cmd.Start())
+	must.Succeed(s.T, err)
+	must.Succeed(s.T, cmd.Start())
 	out := bufio.NewReader(pipe)
 	if _, err := out.Peek(1); err == nil { // The first byte follows the snapshot.
 		node.Kill()
 	}
 	file, err := io.ReadAll(out)
-	must(s.T, err)
+	must.Succeed(s.T, err)
 	if err := cmd.Wait(); err != nil {
 		s.Fatalf("backup: %v\n%s", err, &stderr)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 var serverProgram = flag.String("s3", "rclone", "the S3 server: rclone, or weed for SeaweedFS")
@@ -66,19 +67,19 @@ func startServer(t *testing.T) *server {
 	proxy.StartTLS()
 	t.Cleanup(proxy.Close)
 	ca := filepath.Join(t.TempDir(), "ca.pem")
-	must(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: proxy.Certificate().Raw}), 0o600))
+	must.Succeed(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: proxy.Certificate().Raw}), 0o600))
 	s.shell = shell{t, []string{"AWS_ENDPOINT_URL=" + proxy.URL, "AWS_CA_BUNDLE=" + ca, "AWS_ACCESS_KEY_ID=" + accessKey, "AWS_SECRET_ACCESS_KEY=" + secretKey}}
 
 	var err error
 	s.client, err = minio.NewCore(s.address, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: "us-east-1", MaxRetries: 1})
-	must(t, err)
+	must.Succeed(t, err)
 	s.start()
 	return s
 }
 
 func seaweedArguments(t *testing.T, dir, address string) []string {
 	config := filepath.Join(dir, "s3.json")
-	must(t, os.WriteFile(config, fmt.Appendf(nil,
+	must.Succeed(t, os.WriteFile(config, fmt.Appendf(nil,
 		`{"identities": [{"name": "test", "credentials": [{"accessKey": %q, "secretKey": %q}], "actions": ["Admin"]}]}`, accessKey, secretKey), 0o600))
 	_, port := harness.SplitAddress(t, address)
 	args := []string{"server", "-ip=127.0.0.1", "-dir=" + dir, "-volume.max=100", "-master.volumeSizeLimitMB=256", "-s3", "-s3.config=" + config, "-s3.port.iceberg=0", fmt.Sprint("-s3.port=", port)}
@@ -93,7 +94,7 @@ func seaweedArguments(t *testing.T, dir, address string) []string {
 func (s *server) start() {
 	cmd := exec.CommandContext(s.Context(), *serverProgram, s.args...)
 	cmd.Dir = s.TempDir()
-	must(s.T, cmd.Start())
+	must.Succeed(s.T, cmd.Start())
 	s.process = cmd
 	s.Cleanup(func() { cmd.Wait() })
 	harness.Eventually(s.T, 3*harness.StartTimeout, func() error {
@@ -109,10 +110,10 @@ func (s *server) put(key string, data []byte) error {
 
 func (s *server) get(key string) []byte {
 	body, _, _, err := s.client.GetObject(s.Context(), bucket, key, minio.GetObjectOptions{})
-	must(s.T, err)
+	must.Succeed(s.T, err)
 	defer body.Close()
 	data, err := io.ReadAll(body)
-	must(s.T, err)
+	must.Succeed(s.T, err)
 	return data
 }
 
@@ -142,12 +143,12 @@ func (s *server) killMidway(cmd *exec.Cmd) {
 		stall(r)
 	})
 	defer s.intercept(nil)
-	must(s.T, cmd.Start())
+	must.Succeed(s.T, cmd.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	select {
 	case <-reached:
-		must(s.T, cmd.Process.Kill())
+		must.Succeed(s.T, cmd.Process.Kill())
 		<-ended
 	case err := <-ended:
 		s.Fatalf("the backup has ended before its upload: %v", err)

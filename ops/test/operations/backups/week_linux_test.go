@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -89,20 +90,20 @@ func TestTwentyBackupsHaveTheRightTotal(t *testing.T) { testTotals(t, 20) }
 func change(s shell, client pb.CoordinatorServiceClient, day int) {
 	load := s.command("load", "-")
 	in, err := load.StdinPipe()
-	must(s.T, err)
-	must(s.T, load.Start())
+	must.Succeed(s.T, err)
+	must.Succeed(s.T, load.Start())
 	lines := bufio.NewWriter(in)
 	for key := range keysOn(day) {
 		switch value := valueOn(key, day); {
 		case day > 0 && value == valueOn(key, day-1):
 		case value == "":
 			_, err := client.DeleteKeyValue(s.Context(), &pb.DeleteKeyValueRequest{TenantId: "default", Key: strconv.Itoa(key)})
-			must(s.T, err)
+			must.Succeed(s.T, err)
 		default:
 			fmt.Fprintf(lines, `{"key":"%d","value":"%s"}`+"\n", key, value)
 		}
 	}
-	must(s.T, errors.Join(lines.Flush(), in.Close(), load.Wait()))
+	must.Succeed(s.T, errors.Join(lines.Flush(), in.Close(), load.Wait()))
 }
 
 // measure runs a command, and checks its peak resident memory.
@@ -124,21 +125,21 @@ func measure(t *testing.T, cmd *exec.Cmd) {
 func compare(s shell, day int) {
 	dump := s.command("dump")
 	out, err := dump.StdoutPipe()
-	must(s.T, err)
-	must(s.T, dump.Start())
+	must.Succeed(s.T, err)
+	must.Succeed(s.T, dump.Start())
 	found := make([]bool, keysOn(day))
 	for lines := json.NewDecoder(out); lines.More(); {
 		var record struct {
 			Key   int `json:",string"`
 			Value string
 		}
-		must(s.T, lines.Decode(&record))
+		must.Succeed(s.T, lines.Decode(&record))
 		if want := valueOn(record.Key, day); want == "" || record.Value != want {
 			s.Fatalf("key %d is %q, want %q", record.Key, record.Value, want)
 		}
 		found[record.Key] = true
 	}
-	must(s.T, dump.Wait())
+	must.Succeed(s.T, dump.Wait())
 	for key := range found {
 		if !found[key] && valueOn(key, day) != "" {
 			s.Fatalf("key %d is missing", key)

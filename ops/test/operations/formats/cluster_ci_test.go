@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestClusterWithPostgresAndRedis(t *testing.T) { testCluster(t, withRedis) }
@@ -34,5 +35,5 @@ func TestRecordsInPostgresAreNotGivenUpSilently(t *testing.T) {
 	wantEntries(t, client, atCrash)
 
 	run(t, coordinator, "idempotency", "switch", "-discard-records")
-	must(client.IncrementKeyValue(t.Context(), incrementOnce()))(t)
+	must.Value(client.IncrementKeyValue(t.Context(), incrementOnce()))(t)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -38,13 +39,13 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		if versions := wantEntries(t, client, atCrash); !maps.Equal(versions, was.Versions) {
 			t.Errorf("the versions are %v, and were %v", versions, was.Versions)
 		}
-		if got := must(client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: locked}))(t); string(got.Value) != "committed" {
+		if got := must.Value(client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: locked}))(t); string(got.Value) != "committed" {
 			t.Errorf("the key of the transaction is %v", got)
 		}
-		if got := must(client.WriteKeyValue(t.Context(), writeOnce()))(t); !got.IsDuplicate {
+		if got := must.Value(client.WriteKeyValue(t.Context(), writeOnce()))(t); !got.IsDuplicate {
 			t.Errorf("a repeated write returns %v", got)
 		}
-		if got := must(client.IncrementKeyValue(t.Context(), incrementOnce()))(t); !got.IsDuplicate || got.Value != 42 {
+		if got := must.Value(client.IncrementKeyValue(t.Context(), incrementOnce()))(t); !got.IsDuplicate || got.Value != 42 {
 			t.Errorf("a repeated increment returns %v", got)
 		}
 		wantTokens(t, client, was)
@@ -52,7 +53,7 @@ func testCluster(t *testing.T, kind string, except ...string) {
 			wantRevocations(t, client, was)
 		}
 		if filepath.Base(release) != firstRelease {
-			if got := must(client.Transact(t.Context(), transactOnce()))(t); !got.IsDuplicate || string(got.Results[1].Value) != "5" {
+			if got := must.Value(client.Transact(t.Context(), transactOnce()))(t); !got.IsDuplicate || string(got.Results[1].Value) != "5" {
 				t.Errorf("a repeated transaction returns %v", got)
 			}
 		} else if kind == withBadger {
@@ -93,7 +94,7 @@ func register(t *testing.T, client pb.CoordinatorServiceClient, id, address stri
 func wantDirtyRange(t *testing.T, s *stores) {
 	metadata := s.openMetadata(t)
 	defer metadata.Close()
-	dirty := must(metadata.DirtyRanges(t.Context(), "storage-3"))(t)
+	dirty := must.Value(metadata.DirtyRanges(t.Context(), "storage-3"))(t)
 	if !slices.Contains(dirty, coord.RangeOf(ring.KeyToken(tenant, hinted))) {
 		t.Errorf("the dirty ranges are %v", dirty)
 	}
@@ -108,9 +109,9 @@ func TestStoredHintsAreLeftAlone(t *testing.T) {
 	metadata := s.openMetadata(t)
 	defer metadata.Close()
 
-	check(t, metadata.MarkDirty(t.Context(), "storage-3", []uint16{1}))
-	check(t, metadata.MarkClean(t.Context(), "storage-3", []uint16{1}))
-	if backlogs := must(metadata.Backlogs(t.Context()))(t); len(backlogs) > 0 {
+	must.Succeed(t, metadata.MarkDirty(t.Context(), "storage-3", []uint16{1}))
+	must.Succeed(t, metadata.MarkClean(t.Context(), "storage-3", []uint16{1}))
+	if backlogs := must.Value(metadata.Backlogs(t.Context()))(t); len(backlogs) > 0 {
 		t.Errorf("nothing would end the backlogs %+v", backlogs)
 	}
 	if after := s.querySQLite(t, counts); len(before) == 0 || !slices.Equal(after, before) {
@@ -121,21 +122,21 @@ func TestStoredHintsAreLeftAlone(t *testing.T) {
 // wantTokens checks that clients can continue with the tokens that they have.
 func wantTokens(t *testing.T, client pb.CoordinatorServiceClient, was observed) {
 	renewal := &pb.AcquireLeaseRequest{TenantId: tenant, Name: lease, Holder: "worker", FencingToken: was.FencingToken}
-	if got := must(client.AcquireLease(t.Context(), renewal))(t); got.FencingToken != was.FencingToken {
+	if got := must.Value(client.AcquireLease(t.Context(), renewal))(t); got.FencingToken != was.FencingToken {
 		t.Errorf("the renewal of the lease returns %v", got)
 	}
-	if got := must(client.ListKeys(t.Context(), &pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageToken: was.PageToken}))(t); len(got.Keys) != 1 {
+	if got := must.Value(client.ListKeys(t.Context(), &pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageToken: was.PageToken}))(t); len(got.Keys) != 1 {
 		t.Errorf("the second page is %v", got)
 	}
-	watch := must(client.WatchKeys(t.Context(), &pb.WatchKeysRequest{TenantId: tenant, ResumeToken: was.ResumeToken}))(t)
+	watch := must.Value(client.WatchKeys(t.Context(), &pb.WatchKeysRequest{TenantId: tenant, ResumeToken: was.ResumeToken}))(t)
 	for added := false; !added; {
-		added = slices.ContainsFunc(must(watch.Recv())(t).Changes, func(c *pb.KeyChange) bool { return c.Key == "added" })
+		added = slices.ContainsFunc(must.Value(watch.Recv())(t).Changes, func(c *pb.KeyChange) bool { return c.Key == "added" })
 	}
 }
 
 // wantRevocations checks the revocation of a subject, and the one that the deletion of the tenant has made.
 func wantRevocations(t *testing.T, client pb.CoordinatorServiceClient, was observed) {
-	got := must(client.ListRevocations(t.Context(), &pb.ListRevocationsRequest{}))(t).Revocations
+	got := must.Value(client.ListRevocations(t.Context(), &pb.ListRevocationsRequest{}))(t).Revocations
 	if len(got) != 2 || got[0].Subject != revokedSubject || got[1].TenantId != tenant {
 		t.Fatalf("the revocations are %v", got)
 	}
@@ -156,7 +157,7 @@ func wantStampedKeys(t *testing.T, node coord.Replica, was observed) {
 		t.Errorf("the node has %d stamped keys, want a record and a receipt", stamped)
 	}
 	harness.Eventually(t, harness.StartTimeout, func() error { // The node finds the keyspaces in the background.
-		got := must(node.Forget(t.Context(), coord.ForgetRequest{}))(t)
+		got := must.Value(node.Forget(t.Context(), coord.ForgetRequest{}))(t)
 		if got.Horizon < was.Horizon || len(got.Keyspaces) != 1 {
 			return fmt.Errorf("got %+v, want one keyspace and the horizon %d", got, was.Horizon)
 		}
@@ -170,7 +171,7 @@ func TestDataDirectory(t *testing.T) {
 	eachRelease(t, func(t *testing.T, release string) {
 		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
 		emptyStores(t, withBadger, dir).upgrade(t)
-		node := must(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
+		node := must.Value(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
 		defer node.Close()
 		heads := headsOf(t, node)
 		lock := heads[locked].Lock
@@ -198,7 +199,7 @@ func (c caller) Done(call *coord.Call) { c <- call }
 // headsOf returns what a node holds, by key.
 func headsOf(t *testing.T, node coord.Replica) map[string]coord.Head {
 	heads := map[string]coord.Head{}
-	for _, item := range must(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
+	for _, item := range must.Value(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
 		heads[item.Position.Key] = item.Head
 	}
 	return heads
@@ -209,10 +210,10 @@ func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
 	eachRelease(t, func(t *testing.T, release string) {
 		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
 		emptyStores(t, withBadger, dir).upgrade(t)
-		node := must(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
+		node := must.Value(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
 		defer node.Close()
 		want := map[string][]string{}
-		for _, item := range must(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
+		for _, item := range must.Value(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
 			want[item.Position.Keyspace] = append(want[item.Position.Keyspace], item.Position.Key)
 		}
 		for keyspace, keys := range want {

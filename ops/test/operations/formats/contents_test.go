@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -62,7 +63,7 @@ func entries(t *testing.T) []entry {
 }
 
 func collected(t *testing.T, key string, kind coord.ValueType, members string) entry {
-	return entry{key: key, value: string(must(collection.FromJSON(kind, []byte(members)))(t)), kind: kind.String()}
+	return entry{key: key, value: string(must.Value(collection.FromJSON(kind, []byte(members)))(t)), kind: kind.String()}
 }
 
 // Keys that other requests than plain writes have made.
@@ -131,7 +132,7 @@ func wantEntries(t *testing.T, client pb.CoordinatorServiceClient, last stage) (
 			versions[fmt.Sprintf("%q", key)] = got.Version
 		}
 	}
-	if limits := must(client.GetTenantLimits(t.Context(), &pb.GetTenantLimitsRequest{TenantId: tenant}))(t); limits.GetSet().GetStoredBytes() != tenantBytes {
+	if limits := must.Value(client.GetTenantLimits(t.Context(), &pb.GetTenantLimitsRequest{TenantId: tenant}))(t); limits.GetSet().GetStoredBytes() != tenantBytes {
 		t.Errorf("the limits are %v", limits)
 	}
 	return versions

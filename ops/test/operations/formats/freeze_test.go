@@ -20,6 +20,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
@@ -32,13 +33,13 @@ func TestFreeze(t *testing.T) {
 	}
 	// The frozen topology contains Badger's absolute path, so TMPDIR must not name a user or a machine.
 	recordingDir := filepath.Join(os.TempDir(), "pairdb")
-	check(t, os.Mkdir(recordingDir, 0o700))
+	must.Succeed(t, os.Mkdir(recordingDir, 0o700))
 	t.Cleanup(func() { os.RemoveAll(recordingDir) })
 	out := t.TempDir()
-	check(t, os.WriteFile(filepath.Join(out, descriptorsFile), must(proto.Marshal(compile(t, sources(t))))(t), 0o644))
+	must.Succeed(t, os.WriteFile(filepath.Join(out, descriptorsFile), must.Value(proto.Marshal(compile(t, sources(t))))(t), 0o644))
 	for _, kind := range []string{withBadger, withCluster, withRedis} {
 		dir := filepath.Join(recordingDir, kind)
-		check(t, os.Mkdir(dir, 0o700))
+		must.Succeed(t, os.Mkdir(dir, 0o700))
 		s, backups := emptyStores(t, kind, dir), t.TempDir()
 		if kind == withBadger {
 			backups = out
@@ -47,7 +48,7 @@ func TestFreeze(t *testing.T) {
 		s.save(t)
 		pack(t, s.dir, filepath.Join(out, kind+".zip"))
 	}
-	check(t, os.CopyFS(release, os.DirFS(out)))
+	must.Succeed(t, os.CopyFS(release, os.DirFS(out)))
 }
 
 // recording is a cluster whose files are to be frozen.
@@ -73,7 +74,7 @@ func (r *recording) record(backups string) {
 	r.write(inFullBackup)
 	r.writeOthers()
 	revocation := &pb.RevokeTokensRequest{Subject: revokedSubject}
-	r.observed.RevokedBefore = must(r.client.RevokeTokens(r.Context(), revocation))(r.T).IssuedBefore
+	r.observed.RevokedBefore = must.Value(r.client.RevokeTokens(r.Context(), revocation))(r.T).IssuedBefore
 
 	// A restart moves all that from the logs to tables.
 	for _, p := range append([]*harness.Process{r.coordinator}, r.nodes...) {
@@ -112,11 +113,11 @@ func (r *recording) start() {
 }
 
 func (r *recording) createTenant() (keyspace string) {
-	must(r.client.CreateTenant(r.Context(), &pb.CreateTenantRequest{TenantId: tenant}))(r.T)
-	must(r.client.DeleteTenant(r.Context(), &pb.DeleteTenantRequest{TenantId: tenant}))(r.T)
-	must(r.client.CreateTenant(r.Context(), &pb.CreateTenantRequest{TenantId: tenant}))(r.T)
-	must(r.client.SetTenantLimits(r.Context(), &pb.SetTenantLimitsRequest{TenantId: tenant, StoredBytes: proto.Int64(tenantBytes)}))(r.T)
-	return must(r.client.GetTenant(r.Context(), &pb.GetTenantRequest{TenantId: tenant}))(r.T).Keyspace
+	must.Value(r.client.CreateTenant(r.Context(), &pb.CreateTenantRequest{TenantId: tenant}))(r.T)
+	must.Value(r.client.DeleteTenant(r.Context(), &pb.DeleteTenantRequest{TenantId: tenant}))(r.T)
+	must.Value(r.client.CreateTenant(r.Context(), &pb.CreateTenantRequest{TenantId: tenant}))(r.T)
+	must.Value(r.client.SetTenantLimits(r.Context(), &pb.SetTenantLimitsRequest{TenantId: tenant, StoredBytes: proto.Int64(tenantBytes)}))(r.T)
+	return must.Value(r.client.GetTenant(r.Context(), &pb.GetTenantRequest{TenantId: tenant}))(r.T).Keyspace
 }
 
 func (r *recording) write(now stage) {
@@ -124,9 +125,9 @@ func (r *recording) write(now stage) {
 		switch {
 		case e.stage != now:
 		case e.value == "":
-			must(r.client.DeleteKeyValue(r.Context(), &pb.DeleteKeyValueRequest{TenantId: tenant, Key: e.key}))(r.T)
+			must.Value(r.client.DeleteKeyValue(r.Context(), &pb.DeleteKeyValueRequest{TenantId: tenant, Key: e.key}))(r.T)
 		default:
-			must(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
+			must.Value(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
 				TenantId: tenant, Key: e.key, Value: []byte(e.value), Type: e.kind, ExpiresAtMs: e.expires, Raw: true,
 			}))(r.T)
 		}
@@ -134,26 +135,26 @@ func (r *recording) write(now stage) {
 }
 
 func (r *recording) writeOthers() {
-	must(r.client.WriteKeyValue(r.Context(), writeOnce()))(r.T)
-	must(r.client.IncrementKeyValue(r.Context(), incrementOnce()))(r.T)
-	must(r.client.Transact(r.Context(), transactOnce()))(r.T)
-	must(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{TenantId: tenant, Key: expired, Value: []byte("gone"), TtlSeconds: 1}))(r.T)
+	must.Value(r.client.WriteKeyValue(r.Context(), writeOnce()))(r.T)
+	must.Value(r.client.IncrementKeyValue(r.Context(), incrementOnce()))(r.T)
+	must.Value(r.client.Transact(r.Context(), transactOnce()))(r.T)
+	must.Value(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{TenantId: tenant, Key: expired, Value: []byte("gone"), TtlSeconds: 1}))(r.T)
 }
 
 // writeStamped leaves a stamped record and a stamped receipt, and waits for the horizon that they cause.
 func (r *recording) writeStamped() {
 	r.observed.Stamp = time.Now().UnixMilli()
-	must(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
+	must.Value(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
 		TenantId: tenant, Key: "stamped", Value: []byte("1"), IdempotencyKey: "write-2", StampMs: r.observed.Stamp,
 	}))(r.T)
-	must(r.client.Transact(r.Context(), &pb.TransactRequest{
+	must.Value(r.client.Transact(r.Context(), &pb.TransactRequest{
 		TenantId: tenant, IdempotencyKey: "transaction-2", StampMs: r.observed.Stamp,
 		Then: []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: "stamped", Delta: 1}},
 	}))(r.T)
-	node := must(storage.Dial(storage.Options{Address: r.nodes[0].GRPC}))(r.T)
+	node := must.Value(storage.Dial(storage.Options{Address: r.nodes[0].GRPC}))(r.T)
 	defer node.Close()
 	harness.Eventually(r.T, harness.StartTimeout, func() error {
-		r.observed.Horizon = must(node.Forget(r.Context(), coord.ForgetRequest{}))(r.T).Horizon
+		r.observed.Horizon = must.Value(node.Forget(r.Context(), coord.ForgetRequest{}))(r.T).Horizon
 		if r.observed.Horizon == 0 {
 			return errors.New("the node has no horizon")
 		}
@@ -163,7 +164,7 @@ func (r *recording) writeStamped() {
 
 // backUp writes full backups before a change, and incremental ones after it.
 func (r *recording) backUp(out string, change func()) {
-	full, bucket, identity := filepath.Join(out, fullBackup), r.TempDir(), must(age.GenerateX25519Identity())(r.T)
+	full, bucket, identity := filepath.Join(out, fullBackup), r.TempDir(), must.Value(age.GenerateX25519Identity())(r.T)
 	toBucket := []string{"backup", "-out", bucket + "/", "-recipient", identity.Recipient().String()}
 	run(r.T, r.coordinator, "backup", "-out", full)
 	run(r.T, r.coordinator, toBucket...)
@@ -180,13 +181,13 @@ func (r *recording) backUp(out string, change func()) {
 func (r *recording) takeTokens() {
 	// A lease ends by the running time of the nodes, so the date does not matter.
 	request := &pb.AcquireLeaseRequest{TenantId: tenant, Name: lease, Holder: "worker", TtlMs: (24 * time.Hour).Milliseconds()}
-	r.observed.FencingToken = must(r.client.AcquireLease(r.Context(), request))(r.T).FencingToken
+	r.observed.FencingToken = must.Value(r.client.AcquireLease(r.Context(), request))(r.T).FencingToken
 	for page := new(pb.ListKeysResponse); len(page.Keys) == 0; r.observed.PageToken = page.NextPageToken {
-		page = must(r.client.ListKeys(r.Context(), &pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageSize: 1, PageToken: r.observed.PageToken}))(r.T)
+		page = must.Value(r.client.ListKeys(r.Context(), &pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageSize: 1, PageToken: r.observed.PageToken}))(r.T)
 	}
-	watch := must(r.client.WatchKeys(r.Context(), &pb.WatchKeysRequest{TenantId: tenant, FromNow: true}))(r.T)
+	watch := must.Value(r.client.WatchKeys(r.Context(), &pb.WatchKeysRequest{TenantId: tenant, FromNow: true}))(r.T)
 	for r.observed.ResumeToken == "" {
-		r.observed.ResumeToken = must(watch.Recv())(r.T).ResumeToken
+		r.observed.ResumeToken = must.Value(watch.Recv())(r.T).ResumeToken
 	}
 }
 
@@ -194,7 +195,7 @@ func (r *recording) awaitHint() {
 	metadata := r.stores.openMetadata(r.T)
 	defer metadata.Close()
 	harness.Eventually(r.T, harness.StartTimeout, func() error {
-		if len(must(metadata.Backlogs(r.Context()))(r.T)) == 0 {
+		if len(must.Value(metadata.Backlogs(r.Context()))(r.T)) == 0 {
 			return errors.New("no hint is stored")
 		}
 		return nil
@@ -206,13 +207,13 @@ func (r *recording) crashInTransaction() {
 	for _, link := range r.links {
 		link.Slow(100 * time.Millisecond)
 	}
-	must(r.client.Transact(r.Context(), &pb.TransactRequest{TenantId: tenant, Then: []*pb.Step{
+	must.Value(r.client.Transact(r.Context(), &pb.TransactRequest{TenantId: tenant, Then: []*pb.Step{
 		{Kind: pb.Step_KIND_WRITE, Key: locked, Value: []byte("committed")},
 		{Kind: pb.Step_KIND_DELETE, Key: "other"},
 	}}))(r.T)
 	r.coordinator.Kill()
 	for _, p := range r.nodes[:2] {
-		node := must(storage.Dial(storage.Options{Address: p.GRPC}))(r.T)
+		node := must.Value(storage.Dial(storage.Options{Address: p.GRPC}))(r.T)
 		if headsOf(r.T, node)[locked].Lock == nil {
 			r.Fatal("the coordinator has unlocked the key before it was killed; try again")
 		}
@@ -226,21 +227,21 @@ func pack(t *testing.T, dir, path string) {
 	var archive bytes.Buffer
 	w := zip.NewWriter(&archive)
 	transient := regexp.MustCompile(`(\.lock|-shm|LOCK|BALLAST)$`)
-	private := []string{filepath.Dir(t.TempDir()), must(os.UserHomeDir())(t) + "/"}
-	if host := must(os.Hostname())(t); len(host) > 4 { // a shorter name occurs by chance
+	private := []string{filepath.Dir(t.TempDir()), must.Value(os.UserHomeDir())(t) + "/"}
+	if host := must.Value(os.Hostname())(t); len(host) > 4 { // a shorter name occurs by chance
 		private = append(private, host)
 	}
-	check(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+	must.Succeed(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || transient.MatchString(name) {
 			return err
 		}
-		content := must(os.ReadFile(filepath.Join(dir, name)))(t)
+		content := must.Value(os.ReadFile(filepath.Join(dir, name)))(t)
 		if slices.ContainsFunc(private, func(s string) bool { return bytes.Contains(content, []byte(s)) }) {
 			t.Fatalf("%s contains one of %q", name, private)
 		}
-		_, err = must(w.Create(name))(t).Write(content)
+		_, err = must.Value(w.Create(name))(t).Write(content)
 		return err
 	}))
-	check(t, w.Close())
-	check(t, os.WriteFile(path, archive.Bytes(), 0o644))
+	must.Succeed(t, w.Close())
+	must.Succeed(t, os.WriteFile(path, archive.Bytes(), 0o644))
 }

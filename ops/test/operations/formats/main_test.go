@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const releases = "../../../../testdata/releases"
@@ -36,28 +37,13 @@ func eachRelease(t *testing.T, test func(t *testing.T, release string), except .
 
 // unpack returns a temporary directory with the files of an archive.
 func unpack(t *testing.T, path string) string {
-	archive, dir := must(zip.OpenReader(path))(t), t.TempDir()
+	archive, dir := must.Value(zip.OpenReader(path))(t), t.TempDir()
 	defer archive.Close()
-	check(t, os.CopyFS(dir, archive))
+	must.Succeed(t, os.CopyFS(dir, archive))
 	return dir
 }
 
 func readJSON[T any](t *testing.T, path string) (value T) {
-	check(t, json.Unmarshal(must(os.ReadFile(path))(t), &value))
+	must.Succeed(t, json.Unmarshal(must.Value(os.ReadFile(path))(t), &value))
 	return value
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func must[T any](value T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		check(t, err)
-		return value
-	}
 }

@@ -16,6 +16,8 @@ import (
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const descriptorsFile = "descriptors.binpb"
@@ -24,7 +26,7 @@ func TestProtoFilesAreCompatible(t *testing.T) {
 	current := compile(t, sources(t))
 	eachRelease(t, func(t *testing.T, release string) {
 		var frozen descriptorpb.FileDescriptorSet
-		check(t, proto.Unmarshal(must(os.ReadFile(filepath.Join(release, descriptorsFile)))(t), &frozen))
+		must.Succeed(t, proto.Unmarshal(must.Value(os.ReadFile(filepath.Join(release, descriptorsFile)))(t), &frozen))
 		for _, change := range breakingChanges(t, &frozen, current) {
 			t.Error(change)
 		}
@@ -75,9 +77,9 @@ func TestBreakingChangesAreFound(t *testing.T) {
 // sources returns the text of all .proto files by name.
 func sources(t *testing.T) map[string]string {
 	root, files := os.DirFS("../../../../rpc"), map[string]string{}
-	check(t, fs.WalkDir(root, ".", func(name string, _ fs.DirEntry, err error) error {
+	must.Succeed(t, fs.WalkDir(root, ".", func(name string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(name, ".proto") {
-			files[name] = string(must(fs.ReadFile(root, name))(t))
+			files[name] = string(must.Value(fs.ReadFile(root, name))(t))
 		}
 		return err
 	}))
@@ -92,7 +94,7 @@ func compile(t *testing.T, files map[string]string) *descriptorpb.FileDescriptor
 		return nil, fs.ErrNotExist
 	}}}
 	set := new(descriptorpb.FileDescriptorSet)
-	for _, file := range must(compiler.Compile(t.Context(), slices.Sorted(maps.Keys(files))...))(t) {
+	for _, file := range must.Value(compiler.Compile(t.Context(), slices.Sorted(maps.Keys(files))...))(t) {
 		set.File = append(set.File, protodesc.ToFileDescriptorProto(file))
 	}
 	return set
@@ -117,7 +119,7 @@ type signatures map[string]string
 
 func signaturesOf(t *testing.T, set *descriptorpb.FileDescriptorSet) signatures {
 	s := signatures{}
-	must(protodesc.NewFiles(set))(t).RangeFiles(func(file protoreflect.FileDescriptor) bool {
+	must.Value(protodesc.NewFiles(set))(t).RangeFiles(func(file protoreflect.FileDescriptor) bool {
 		s[file.Path()] = "Go package " + file.Options().(*descriptorpb.FileOptions).GetGoPackage()
 		addAll(s, file.Messages())
 		addAll(s, file.Enums())

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // unsupportedReleases have a cluster version below 3.
@@ -32,7 +33,7 @@ func testRefusal(t *testing.T, kind string) {
 			before := s.contents(t)
 
 			config := filepath.Join(t.TempDir(), "coordinator.hcl")
-			check(t, os.WriteFile(config, []byte(s.configuration(t)), 0o600))
+			must.Succeed(t, os.WriteFile(config, []byte(s.configuration(t)), 0o600))
 			const free = "127.0.0.1:0"
 			for _, args := range [][]string{
 				{"-config", config},
@@ -60,14 +61,14 @@ func (onlyErrors) Infof(string, ...any) {}
 // The files themselves may differ, because opening a database replays its log.
 func (s *stores) contents(t *testing.T) (all []string) {
 	for _, id := range nodeIDs() {
-		db := must(lsm.Open(s.path(id), &lsm.Options{ReadOnly: true, Logger: onlyErrors{lsm.DefaultLogger}}))(t)
+		db := must.Value(lsm.Open(s.path(id), &lsm.Options{ReadOnly: true, Logger: onlyErrors{lsm.DefaultLogger}}))(t)
 		all = append(all, db.FormatMajorVersion().String())
-		entries := must(db.NewIter(nil))(t)
+		entries := must.Value(db.NewIter(nil))(t)
 		for entries.First(); entries.Valid(); entries.Next() {
 			all = append(all, string(entries.Key()), string(entries.Value()))
 		}
-		check(t, entries.Close())
-		check(t, db.Close())
+		must.Succeed(t, entries.Close())
+		must.Succeed(t, db.Close())
 	}
 
 	query := s.querySQLite
@@ -84,29 +85,29 @@ func (s *stores) contents(t *testing.T) (all []string) {
 }
 
 func (s *stores) querySQLite(t *testing.T, query string) (found []string) {
-	db := must(sql.Open("sqlite", s.path(sqliteFile)))(t)
+	db := must.Value(sql.Open("sqlite", s.path(sqliteFile)))(t)
 	defer db.Close()
-	rows := must(db.QueryContext(t.Context(), query))(t)
+	rows := must.Value(db.QueryContext(t.Context(), query))(t)
 	defer rows.Close()
 
-	values := make([]any, len(must(rows.Columns())(t)))
+	values := make([]any, len(must.Value(rows.Columns())(t)))
 	var places []any
 	for i := range values {
 		places = append(places, &values[i])
 	}
 	for rows.Next() {
-		check(t, rows.Scan(places...))
+		must.Succeed(t, rows.Scan(places...))
 		found = append(found, fmt.Sprint(values...))
 	}
-	check(t, rows.Err())
+	must.Succeed(t, rows.Err())
 	return found
 }
 
 func (s *stores) queryPostgres(t *testing.T, query string) []string {
-	conn := must(pgx.Connect(t.Context(), s.database))(t)
+	conn := must.Value(pgx.Connect(t.Context(), s.database))(t)
 	defer conn.Close(t.Context())
-	rows := must(conn.Query(t.Context(), query))(t)
-	return must(pgx.CollectRows(rows, func(row pgx.CollectableRow) (string, error) {
+	rows := must.Value(conn.Query(t.Context(), query))(t)
+	return must.Value(pgx.CollectRows(rows, func(row pgx.CollectableRow) (string, error) {
 		values, err := row.Values()
 		return fmt.Sprint(values...), err
 	}))(t)
@@ -117,22 +118,22 @@ func (s *stores) queryPostgres(t *testing.T, query string) []string {
 func (s *stores) upgrade(t *testing.T) {
 	metadata := s.openMetadata(t)
 	defer metadata.Close()
-	next := must(metadata.Topology(t.Context()))(t)
+	next := must.Value(metadata.Topology(t.Context()))(t)
 	if next.ClusterVersion() >= coord.ClusterVersion3 {
 		return
 	}
 	next.Version++
 	next.Epoch = coord.ClusterVersion3.FirstEpoch()
 	next.Store = cmp.Or(next.Store, "upgraded")
-	check(t, metadata.SetTopology(t.Context(), coord.TopologyStep{Next: next}))
+	must.Succeed(t, metadata.SetTopology(t.Context(), coord.TopologyStep{Next: next}))
 
-	offer := coord.CatalogRequest{Stamp: next.Stamp(), Topology: must(next.Encode())(t)}
+	offer := coord.CatalogRequest{Stamp: next.Stamp(), Topology: must.Value(next.Encode())(t)}
 	for _, id := range nodeIDs() {
-		node := must(pebble.OpenNode(pebble.NodeOptions{
+		node := must.Value(pebble.OpenNode(pebble.NodeOptions{
 			ID: id, Dir: s.path(id), MinFreeBytes: 1,
 			Supports: coord.ClusterVersions{Oldest: 1, Newest: coord.ClusterVersion3},
 		}))(t)
-		must(node.Catalog(t.Context(), offer))(t)
-		check(t, node.Close())
+		must.Value(node.Catalog(t.Context(), offer))(t)
+		must.Succeed(t, node.Close())
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // Each release has the archive of a cluster for each kind of idempotency store that it supports. Those
@@ -86,25 +87,25 @@ const coordinatorID = "coordinator-1"
 
 func (s *stores) openMetadata(t *testing.T) backends.Metadata {
 	if s.database == "" {
-		return must(sqlite.Open(t.Context(), sqlite.Options{Path: s.path(sqliteFile)}))(t)
+		return must.Value(sqlite.Open(t.Context(), sqlite.Options{Path: s.path(sqliteFile)}))(t)
 	}
-	return must(postgres.Open(t.Context(), postgres.Options{URL: s.database}))(t)
+	return must.Value(postgres.Open(t.Context(), postgres.Options{URL: s.database}))(t)
 }
 
 func (s *stores) execute(t *testing.T, statements string) {
-	conn := must(pgx.Connect(t.Context(), s.database))(t)
+	conn := must.Value(pgx.Connect(t.Context(), s.database))(t)
 	defer conn.Close(t.Context())
-	must(conn.Exec(t.Context(), statements))(t)
+	must.Value(conn.Exec(t.Context(), statements))(t)
 }
 
 // load fills the servers from their files.
 func (s *stores) load(t *testing.T) {
 	if s.database != "" {
-		s.execute(t, string(must(os.ReadFile(s.path(postgresFile)))(t)))
+		s.execute(t, string(must.Value(os.ReadFile(s.path(postgresFile)))(t)))
 	}
 	if s.redis != nil {
 		for _, record := range readJSON[[]redisRecord](t, s.path(redisFile)) {
-			must(s.redis.Do(t.Context(), "SET", record.Key, record.Value))(t)
+			must.Value(s.redis.Do(t.Context(), "SET", record.Key, record.Value))(t)
 		}
 	}
 }

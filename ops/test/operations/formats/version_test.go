@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // programVersion returns what `coordinator version` says.
@@ -32,7 +33,7 @@ func TestVersionsAgree(t *testing.T) {
 		{"rpc/clients/typescript/package.json", `"version": "(.*)"`},
 		{"rpc/clients/typescript/package-lock.json", `"name": "pairdb",\s+"version": "(.*)"`},
 	} {
-		text := string(must(os.ReadFile("../../../../" + place.file))(t))
+		text := string(must.Value(os.ReadFile("../../../../" + place.file))(t))
 		matches := regexp.MustCompile(place.pattern).FindAllStringSubmatch(text, -1)
 		if len(matches) == 0 {
 			t.Errorf("%s lacks %s", place.file, place.pattern)

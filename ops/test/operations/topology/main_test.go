@@ -15,13 +15,6 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 const valueBytes = 100
 
 func bulkKey(i int) string { return fmt.Sprint("bulk-", i) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -31,7 +32,7 @@ func TestZoneIsCutOff(t *testing.T) {
 	c.Start()
 	client := c.Dial()
 	resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
-	must(t, err)
+	must.Succeed(t, err)
 	for _, n := range resp.GetNodes() {
 		if n.GetZone() == "" || n.GetPlacedZone() != n.GetZone() {
 			t.Fatalf("%v", n)
@@ -42,7 +43,7 @@ func TestZoneIsCutOff(t *testing.T) {
 		var took []time.Duration
 		for i := range 50 {
 			began := time.Now()
-			must(t, operation(i))
+			must.Succeed(t, operation(i))
 			took = append(took, time.Since(began))
 		}
 		slices.Sort(took)
@@ -68,10 +69,10 @@ func TestZoneIsCutOff(t *testing.T) {
 	// What was missed is delivered. Then a comparison of all replicas finds nothing to repair.
 	c.AwaitCaughtUp(30 * time.Second)
 	repair, err := client.RepairReplicas(t.Context(), &pb.RepairReplicasRequest{})
-	must(t, err)
+	must.Succeed(t, err)
 	var last *pb.RepairReplicasResponse
 	for m, err := repair.Recv(); err != io.EOF; m, err = repair.Recv() {
-		must(t, err)
+		must.Succeed(t, err)
 		last = m
 	}
 	if !last.GetDone() || last.GetKeysRepaired() > 0 || last.GetCompared() == 0 {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -220,6 +221,6 @@ func status(c *harness.Cluster) *pb.GetUpgradeStatusResponse {
 	conn := c.Coordinators[0].Connect()
 	defer conn.Close()
 	s, err := pb.NewCoordinatorServiceClient(conn).GetUpgradeStatus(c.T.Context(), &pb.GetUpgradeStatusRequest{})
-	must(c.T, err)
+	must.Succeed(c.T, err)
 	return s
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -36,7 +37,7 @@ func store(t *testing.T, through harness.Endpoint) {
 func checkStored(t *testing.T, c *client.Client, reverse bool) {
 	n, began := 0, time.Now()
 	for e, err := range c.List(t.Context(), client.ListRequest{Start: "stored/", End: "stored0", Reverse: reverse, Values: true}) {
-		must(t, err)
+		must.Succeed(t, err)
 		i := n
 		if reverse {
 			i = *storedKeys - 1 - n
@@ -79,10 +80,10 @@ type listing struct {
 func (l *listing) add() {
 	for range 10 {
 		key := fmt.Sprint("listed/", rand.Uint64())
-		must(l.t, l.client.Put(l.t.Context(), key, []byte(key)))
+		must.Succeed(l.t, l.client.Put(l.t.Context(), key, []byte(key)))
 		l.live = append(l.live, key)
 	}
-	must(l.t, l.client.Delete(l.t.Context(), l.live[0]))
+	must.Succeed(l.t, l.client.Delete(l.t.Context(), l.live[0]))
 	l.live = l.live[1:]
 }
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // successorEdits turn this tree into a release with one more cluster version. From that version
@@ -35,29 +36,22 @@ func buildSuccessor(t *testing.T) string {
 	dir, overlay := t.TempDir(), map[string]string{}
 	for _, edit := range successorEdits {
 		source, err := filepath.Abs(filepath.Join("../../../..", edit.file))
-		must(t, err)
+		must.Succeed(t, err)
 		from, edited := overlay[source]
 		if !edited {
 			from, overlay[source] = source, filepath.Join(dir, strings.ReplaceAll(edit.file, "/", "_"))
 		}
 		text, err := os.ReadFile(from)
-		must(t, err)
+		must.Succeed(t, err)
 		if n := strings.Count(string(text), edit.old); n != 1 {
 			t.Fatalf("%s contains %q %d times, want once", edit.file, edit.old, n)
 		}
-		must(t, os.WriteFile(overlay[source], []byte(strings.Replace(string(text), edit.old, edit.new, 1)), 0o600))
+		must.Succeed(t, os.WriteFile(overlay[source], []byte(strings.Replace(string(text), edit.old, edit.new, 1)), 0o600))
 	}
 	text, err := json.Marshal(map[string]any{"Replace": overlay})
-	must(t, err)
+	must.Succeed(t, err)
 	file, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "coordinator")
-	must(t, os.WriteFile(file, text, 0o600))
-	must(t, harness.Build(program, "-overlay", file))
+	must.Succeed(t, os.WriteFile(file, text, 0o600))
+	must.Succeed(t, harness.Build(program, "-overlay", file))
 	return program
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // Under a service name, probes and scrapes work without a setting. Everything else needs one, or a token.
@@ -23,12 +24,12 @@ func TestHostNames(t *testing.T) {
 	_, auth, _ = strings.Cut(auth, "in the configuration:\n")
 	status := func(address, path string) int {
 		_, port, err := net.SplitHostPort(address)
-		must(t, err)
+		must.Succeed(t, err)
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1:"+port+path, nil)
-		must(t, err)
+		must.Succeed(t, err)
 		request.Host = "pairdb.shop.svc:" + port
 		response, err := http.DefaultClient.Do(request)
-		must(t, err)
+		must.Succeed(t, err)
 		defer response.Body.Close()
 		return response.StatusCode
 	}
@@ -79,7 +80,7 @@ func TestConsoleStreamsEndWithTheirToken(t *testing.T) {
 	token, auth, _ := harness.RunCommand(t, nil, "token", "-dev", dir, "-role", "admin")
 	_, auth, _ = strings.Cut(auth, "in the configuration:\n")
 	p := harness.StartConfigured(t, "coordinator-1", t.TempDir(), "storage { embedded = 3 }\n"+auth)
-	must(t, os.WriteFile(dir+"/admin", []byte(token), 0o600))
+	must.Succeed(t, os.WriteFile(dir+"/admin", []byte(token), 0o600))
 	p.Run("tenant", "create", "shop", "-token-file", dir+"/admin")
 	ctx, cancel := context.WithTimeout(t.Context(), harness.StartTimeout)
 	defer cancel()
@@ -87,11 +88,11 @@ func TestConsoleStreamsEndWithTheirToken(t *testing.T) {
 	for path, body := range map[string]string{"GET /console/events": "", "POST /console/changes": `{"tenant":"shop","key":"k"}`} {
 		method, path, _ := strings.Cut(path, " ")
 		request, err := http.NewRequestWithContext(ctx, method, "http://"+p.Ops+path, strings.NewReader(body))
-		must(t, err)
+		must.Succeed(t, err)
 		request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(token))
 		request.Header.Set("Content-Type", "application/json")
 		response, err := http.DefaultClient.Do(request)
-		must(t, err)
+		must.Succeed(t, err)
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
 			t.Fatalf("%s: %s", path, response.Status)
@@ -100,8 +101,8 @@ func TestConsoleStreamsEndWithTheirToken(t *testing.T) {
 	}
 	// The same check notices an expired token and a key that was replaced.
 	harness.RunCommand(t, nil, "token", "-dev", other, "-role", "admin")
-	must(t, os.Rename(other+"/token.pem", dir+"/token.pem"))
-	must(t, p.Cmd.Process.Signal(syscall.SIGHUP))
+	must.Succeed(t, os.Rename(other+"/token.pem", dir+"/token.pem"))
+	must.Succeed(t, p.Cmd.Process.Signal(syscall.SIGHUP))
 	if _, err := io.Copy(io.Discard, io.MultiReader(streams...)); err != nil {
 		t.Errorf("the streams have not ended: %v", err)
 	}

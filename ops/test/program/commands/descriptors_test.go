@@ -11,6 +11,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // connect opens idle HTTP/2 connections. The server may close some of them.
@@ -73,7 +74,7 @@ func TestBurstOfConnectionsLeavesDescriptors(t *testing.T) {
 	node.Pause()
 	defer connect(t, node.GRPC, 100)()
 	last, err := net.Dial("tcp", node.GRPC)
-	must(t, err)
+	must.Succeed(t, err)
 	defer last.Close()
 	node.Resume()
 	_, _ = last.Read(make([]byte, 1)) // returns when the node has reached the last connection

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -113,7 +114,7 @@ func TestDevRecoversItsMetadata(t *testing.T) {
 	p.Command("tenant", "create", "shop")
 	p.Command("put", "-tenant", "shop", "k", "v")
 	p.Terminate()
-	must(t, os.Remove(filepath.Join(dir, "metadata.db")))
+	must.Succeed(t, os.Remove(filepath.Join(dir, "metadata.db")))
 	if out, errs, _ := harness.StartDev(t, "-data", dir).Command("get", "-tenant", "shop", "k"); out != "v" {
 		t.Errorf("got %q, %s", out, errs)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // httpCall is a request with what the answer must contain.
@@ -24,15 +25,15 @@ func (c *httpCall) send(t *testing.T, url string) http.Header {
 	t.Helper()
 	method, path, _ := strings.Cut(c.line, " ")
 	request, err := http.NewRequestWithContext(t.Context(), method, url+path, strings.NewReader(c.body))
-	must(t, err)
+	must.Succeed(t, err)
 	if name, value, ok := strings.Cut(c.header, ": "); ok {
 		request.Header.Set(name, value)
 	}
 	answer, err := http.DefaultClient.Do(request)
-	must(t, err)
+	must.Succeed(t, err)
 	defer answer.Body.Close()
 	body, err := io.ReadAll(answer.Body)
-	must(t, err)
+	must.Succeed(t, err)
 	name, value, _ := strings.Cut(c.answers, ": ")
 	got := answer.Header.Get(name)
 	if answer.StatusCode != c.status || !strings.Contains(string(body), c.says) || c.answers != "" && (got == "" || value != "*" && got != value) {
@@ -145,7 +146,7 @@ auth {
 	}
 	var document struct{ OpenAPI string }
 	answer, err := http.Get(url + "/openapi.json")
-	must(t, err)
+	must.Succeed(t, err)
 	defer answer.Body.Close()
 	if err := json.NewDecoder(answer.Body).Decode(&document); err != nil || document.OpenAPI == "" {
 		t.Errorf("the OpenAPI document: %v", err)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestLoadRefusesFieldsThatItWouldDrop(t *testing.T) {
@@ -97,7 +98,7 @@ func TestNodeWithAnotherWeightReportsItsNewAddress(t *testing.T) {
 	node.Terminate()
 	moved := harness.StartStorage(t, "n1", node.Dir, "-join", coordinator.GRPC, "-virtual-nodes", "9")
 	harness.Eventually(t, harness.StartTimeout, moved.Logged("joined"))
-	must(t, moved.Logged("-virtual-nodes has no effect")())
+	must.Succeed(t, moved.Logged("-virtual-nodes has no effect")())
 	coordinator.Expect(0, moved.GRPC, "node", "list")
 }
 

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -58,7 +59,7 @@ func (u *leaseUser) Write(b []byte) (int, error) {
 func (u *leaseUser) start(terminal *os.File, args ...string) {
 	u.dir, u.exited = u.TempDir(), make(chan struct{})
 	for name, script := range leaseScripts {
-		must(u.T, os.WriteFile(filepath.Join(u.dir, name), []byte(script), 0o600))
+		must.Succeed(u.T, os.WriteFile(filepath.Join(u.dir, name), []byte(script), 0o600))
 	}
 	u.cmd = exec.Command(args[0], args[1:]...)
 	u.cmd.Dir, u.cmd.WaitDelay = u.dir, time.Second
@@ -69,7 +70,7 @@ func (u *leaseUser) start(terminal *os.File, args ...string) {
 	if terminal != nil {
 		u.cmd.Stdin, u.cmd.Stdout, u.cmd.Stderr = terminal, terminal, terminal
 	}
-	must(u.T, u.cmd.Start())
+	must.Succeed(u.T, u.cmd.Start())
 	go func() {
 		defer close(u.exited)
 		_ = u.cmd.Wait() // exit checks the code
@@ -108,7 +109,7 @@ func (u *leaseUser) shell(line string) {
 
 func (u *leaseUser) press(keys string) {
 	_, err := io.WriteString(u.keyboard, keys)
-	must(u.T, err)
+	must.Succeed(u.T, err)
 }
 
 // expect waits for output after that which was expected last, and returns the last submatch.
@@ -133,7 +134,7 @@ func (u *leaseUser) expect(pattern string) (found string) {
 func (u *leaseUser) started() int {
 	u.Helper()
 	pid, err := strconv.Atoi(u.expect(`started (\d+)\.`))
-	must(u.T, err)
+	must.Succeed(u.T, err)
 	return pid
 }
 
@@ -167,8 +168,10 @@ func (u *leaseUser) exit(want int) {
 	}
 }
 
-func (u *leaseUser) signal(s syscall.Signal) { must(u.T, u.cmd.Process.Signal(s)) }
-func (u *leaseUser) finish()                 { must(u.T, os.WriteFile(filepath.Join(u.dir, "finish"), nil, 0o600)) }
+func (u *leaseUser) signal(s syscall.Signal) { must.Succeed(u.T, u.cmd.Process.Signal(s)) }
+func (u *leaseUser) finish() {
+	must.Succeed(u.T, os.WriteFile(filepath.Join(u.dir, "finish"), nil, 0o600))
+}
 
 // awaitState waits until a process has a state of proc(5). One that is gone has the state Z.
 func (u *leaseUser) awaitState(pid int, state string) {
@@ -185,7 +188,7 @@ func (u *leaseUser) awaitState(pid int, state string) {
 // lease returns the lease of the test, or nil if nobody holds it.
 func (u *leaseUser) lease() *pb.HeldLease {
 	list, err := u.dev.Dial().ListLeases(u.Context(), &pb.ListLeasesRequest{TenantId: "default", Prefix: u.Name()})
-	must(u.T, err)
+	must.Succeed(u.T, err)
 	for _, l := range list.Leases {
 		if l.Name == u.Name() {
 			return l
@@ -228,7 +231,7 @@ func TestLeaseRunSupervises(t *testing.T) {
 		"stop of a job that is stopped": func(u *leaseUser) {
 			u.run("$RUN $NAME -- sh slow")
 			job := u.started()
-			must(u.T, syscall.Kill(job, syscall.SIGSTOP))
+			must.Succeed(u.T, syscall.Kill(job, syscall.SIGSTOP))
 			u.awaitState(job, "T")
 			u.signal(syscall.SIGTERM)
 			u.expect("stopping")
@@ -265,7 +268,7 @@ func TestLeaseRunSupervises(t *testing.T) {
 			u.run("nohup $RUN $NAME -- sh slow")
 			job := u.started()
 			u.signal(syscall.SIGHUP)
-			must(u.T, unix.Kill(job, unix.SIGHUP))
+			must.Succeed(u.T, unix.Kill(job, unix.SIGHUP))
 			u.signal(syscall.SIGTERM)
 			u.finish()
 			u.exit(3)

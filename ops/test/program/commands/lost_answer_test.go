@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -36,10 +37,10 @@ func dialLossy(t *testing.T, address string, opts client.Options) *lossyClient {
 			s, err := open(ctx, desc, conn, method, opts...)
 			return &lossyStream{ClientStream: s, client: c}, err
 		}))
-	must(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { conn.Close() })
 	c.Client, err = client.New([]*grpc.ClientConn{conn}, opts)
-	must(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
 }
@@ -97,7 +98,7 @@ func TestResponseIsLost(t *testing.T) {
 		t.Run(name+"/change without a key", func(t *testing.T) {
 			c := dialLossy(t, p.GRPC, client.Options{})
 			version, err := c.Create(t.Context(), t.Name(), []byte("old"))
-			must(t, err)
+			must.Succeed(t, err)
 			c.lose.Store(true)
 			_, err = c.PutIf(t.Context(), t.Name(), []byte("new"+padding), version)
 			var failed *client.Error
@@ -112,7 +113,7 @@ func TestResponseIsLost(t *testing.T) {
 				c := dialLossy(t, p.GRPC, keyed)
 				_, err := c.Write(t.Context(), client.WriteRequest{Key: t.Name(), IdempotencyKey: idempotencyKey, Update: func(old []byte) ([]byte, error) {
 					if old == nil {
-						must(t, c.Put(t.Context(), t.Name(), []byte("a")))
+						must.Succeed(t, c.Put(t.Context(), t.Name(), []byte("a")))
 					}
 					c.lose.Store(true)
 					return append(old, "b"+padding...), nil

@@ -10,13 +10,6 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // separate is the shape of most tests here: coordinators and three storage nodes that fail one by one, and embedded
 // stores.
 func separate(coordinators int, config string, nodeFlags ...string) harness.Shape {

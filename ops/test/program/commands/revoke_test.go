@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -38,7 +39,7 @@ func TestRevocation(t *testing.T) {
 	as := func(token certs.Token) harness.Endpoint {
 		token.TTL = time.Hour
 		text, _, err := certs.Sign(dir, token)
-		must(t, err)
+		must.Succeed(t, err)
 		return harness.Endpoint{T: t, GRPC: address, Token: text}
 	}
 	admin := as(certs.Token{Tenants: []string{"*"}, Roles: []string{"admin"}})
@@ -96,18 +97,18 @@ func openConnections(p *harness.Process, e harness.Endpoint) (expectEnded func()
 	})
 
 	watch, err := api.WatchKeys(ctx, &pb.WatchKeysRequest{TenantId: "shop", Prefix: "idle"})
-	must(t, err)
+	must.Succeed(t, err)
 	_, err = watch.Recv()
-	must(t, err)
+	must.Succeed(t, err)
 
 	request, err := http.NewRequestWithContext(ctx, "GET", "http://"+p.HTTP+"/v1/tenants/shop/watch?prefix=idle", nil)
-	must(t, err)
+	must.Succeed(t, err)
 	request.Header.Set("Authorization", "Bearer "+e.Token)
 	events, err := http.DefaultClient.Do(request)
-	must(t, err)
+	must.Succeed(t, err)
 
 	redis, err := net.Dial("tcp", p.Redis)
-	must(t, err)
+	must.Succeed(t, err)
 	context.AfterFunc(ctx, func() { redis.Close() })
 	ask := func(command string) string {
 		fmt.Fprint(redis, command, "\r\n")
@@ -119,14 +120,14 @@ func openConnections(p *harness.Process, e harness.Endpoint) (expectEnded func()
 	}
 
 	pipeline, err := api.Pipeline(ctx)
-	must(t, err)
+	must.Succeed(t, err)
 	read := func() (*pb.PipelineResponse, error) {
 		op := &pb.PipelineOperation{Id: 1, Kind: pb.PipelineOperation_KIND_READ, TenantId: "shop", Key: "k"}
 		_ = pipeline.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{op}}) // Recv reports the failure.
 		return pipeline.Recv()
 	}
 	_, err = read()
-	must(t, err)
+	must.Succeed(t, err)
 
 	return func() {
 		if err := <-acquired; harness.ReasonOf(err) != "UNAUTHENTICATED" {

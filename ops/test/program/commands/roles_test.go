@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -26,7 +27,7 @@ func TestRoles(t *testing.T) {
 		if code != 0 {
 			t.Fatal(stderr)
 		}
-		must(t, os.WriteFile(cluster.Path(name), []byte(stdout), 0o600))
+		must.Succeed(t, os.WriteFile(cluster.Path(name), []byte(stdout), 0o600))
 		return cluster.Path(name)
 	}
 	admin, shop := token("admin", "-role", "admin", "-tenant", "*"), token("shop", "-tenant", "shop")
@@ -91,10 +92,10 @@ func TestRoles(t *testing.T) {
 	run(shop, 1, "a trace needs", "get", "k", "-tenant", "shop", "-trace")
 	run(admin, 0, "storage-", "get", "k", "-tenant", "shop", "-trace")
 	text, err := os.ReadFile(shop)
-	must(t, err)
+	must.Succeed(t, err)
 	pipeline, err := c.Dial().Pipeline(metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer "+strings.TrimSpace(string(text))))
-	must(t, err)
-	must(t, pipeline.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{{Id: 1, Kind: pb.PipelineOperation_KIND_READ, TenantId: "shop", Key: "k", Trace: true}}}))
+	must.Succeed(t, err)
+	must.Succeed(t, pipeline.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{{Id: 1, Kind: pb.PipelineOperation_KIND_READ, TenantId: "shop", Key: "k", Trace: true}}}))
 	if got, err := pipeline.Recv(); err != nil || !strings.Contains(fmt.Sprint(got), "FORBIDDEN") || strings.Contains(fmt.Sprint(got), "storage-") {
 		t.Errorf("a trace in a pipeline: %v, %v", got, err)
 	}

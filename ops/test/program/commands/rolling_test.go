@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/resolver/manual"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -52,7 +53,7 @@ func startLoad(t *testing.T, p *harness.Cluster) *harness.Load {
 	conn := p.Via("all:///").Connect(grpc.WithResolvers(all), grpc.WithAuthority("localhost"),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`))
 	c, err := client.New([]*grpc.ClientConn{conn}, client.Options{})
-	must(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { c.Close() })
 	l := harness.NewLoad(t)
 	l.Run(8, 0, l.OwnKeys(c))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -55,11 +56,11 @@ func (r *round) connect() {
 	r.golang = caller{operations: r.client, language: "Go"}
 
 	tokenFile := c.Path("default.token")
-	must(t, os.WriteFile(tokenFile, []byte(token), 0o600))
+	must.Succeed(t, os.WriteFile(tokenFile, []byte(token), 0o600))
 	start := func(language string, cmd *exec.Cmd) caller {
 		d := driven{drivers.Start(t, language, cmd), t}
 		_, err := d.call(drivers.Request{Op: "connect", Addresses: http, CA: c.CA, TokenFile: tokenFile})
-		must(t, err)
+		must.Succeed(t, err)
 		return caller{operations: d, language: language, addsKeys: true}
 	}
 	r.python = start("Python", drivers.PythonCommand(t, drivers.Python(t, "PAIRDB_TEST_PYTHON"), "blocking"))

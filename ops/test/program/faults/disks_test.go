@@ -19,6 +19,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/internal/table"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -54,11 +55,11 @@ func fillDisk(s *server, hold func()) {
 	}
 	harness.Eventually(s.t, 10*time.Second, func() error { // it fails if more has been written since
 		var usage syscall.Statfs_t
-		must(s.t, syscall.Statfs(disk, &usage))
+		must.Succeed(s.t, syscall.Statfs(disk, &usage))
 		return resize((usage.Blocks-usage.Bfree)*uint64(usage.Bsize) + 1<<20)
 	})
 	hold()
-	must(s.t, resize(diskBytes))
+	must.Succeed(s.t, resize(diskBytes))
 }
 
 // restoreOldDisk replaces the data of a storage node with an earlier copy, and waits until it
@@ -66,7 +67,7 @@ func fillDisk(s *server, hold func()) {
 func restoreOldDisk(s *server, hold func()) {
 	before := s.await(func(coord.NodeDescription) error { return nil })
 	old := s.t.TempDir()
-	s.offline(true, func() { must(s.t, os.CopyFS(old, os.DirFS(s.Dir))) })
+	s.offline(true, func() { must.Succeed(s.t, os.CopyFS(old, os.DirFS(s.Dir))) })
 	s.unharmed(func() {
 		s.await(func(now coord.NodeDescription) error {
 			// A generation that only one coordinator knows could be lost with it.
@@ -79,8 +80,8 @@ func restoreOldDisk(s *server, hold func()) {
 		hold()
 	})
 	s.offline(false, func() {
-		must(s.t, os.RemoveAll(s.Dir))
-		must(s.t, os.CopyFS(s.Dir, os.DirFS(old)))
+		must.Succeed(s.t, os.RemoveAll(s.Dir))
+		must.Succeed(s.t, os.CopyFS(s.Dir, os.DirFS(old)))
 	})
 	s.await(func(now coord.NodeDescription) error {
 		if now.UUID == before.UUID {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -167,10 +168,10 @@ func buildSkewed(t *testing.T) (program string) {
 		return program
 	}
 	root, err := exec.Command("go", "env", "GOROOT").Output()
-	must(t, err)
+	must.Succeed(t, err)
 	source := filepath.Join(strings.TrimSpace(string(root)), "src", "time", "time.go")
 	text, err := os.ReadFile(source)
-	must(t, err)
+	must.Succeed(t, err)
 	const now = "func Now() Time {\n\tsec, nsec, mono := runtimeNow()\n"
 	before, after, found := strings.Cut(string(text), now)
 	if !found {
@@ -178,10 +179,10 @@ func buildSkewed(t *testing.T) (program string) {
 	}
 	changed, overlay := filepath.Join(t.TempDir(), "time.go"), filepath.Join(t.TempDir(), "overlay.json")
 	replace, err := json.Marshal(map[string]map[string]string{"Replace": {source: changed}})
-	must(t, err)
-	must(t, os.WriteFile(changed, []byte(before+now+"\tsec += 2 * 60 * 60\n"+after), 0o600))
-	must(t, os.WriteFile(overlay, replace, 0o600))
-	must(t, harness.Build(program, "-overlay", overlay))
+	must.Succeed(t, err)
+	must.Succeed(t, os.WriteFile(changed, []byte(before+now+"\tsec += 2 * 60 * 60\n"+after), 0o600))
+	must.Succeed(t, os.WriteFile(overlay, replace, 0o600))
+	must.Succeed(t, harness.Build(program, "-overlay", overlay))
 	return program
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -167,7 +168,7 @@ func (r *round) startServers() {
 	c.Database = strings.Replace(c.Database, postgres, link, 1)
 	if c.Redis != nil {
 		c.RedisAddress = addStore("redis", roleRedis, c.RedisAddress,
-			func() { must(t, c.Redis.Kill()) }, func() { must(t, c.Redis.Restart()) })
+			func() { must.Succeed(t, c.Redis.Kill()) }, func() { must.Succeed(t, c.Redis.Restart()) })
 	}
 
 	add := func(m *harness.Member, role role) *server {
@@ -196,8 +197,8 @@ func (r *round) startServers() {
 		disk := m.Dir
 		m.Dir = filepath.Join(disk, "data")
 		if uses("full") {
-			must(t, mountDisk(disk))
-			t.Cleanup(func() { must(t, runTool("umount", "-l", disk)) })
+			must.Succeed(t, mountDisk(disk))
+			t.Cleanup(func() { must.Succeed(t, runTool("umount", "-l", disk)) })
 		}
 		if uses("frozen") {
 			m.Disk = new(harness.Disk)

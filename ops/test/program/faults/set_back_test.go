@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -36,7 +37,7 @@ func TestClocksAreSetBack(t *testing.T) {
 		if got, err := c.Get(t.Context(), "counter"); err != nil || string(got) != want {
 			t.Fatalf("run %d: the counter is %q, %v; want %s", run, got, err, want)
 		}
-		must(t, c.Close())
+		must.Succeed(t, c.Close())
 		p.Kill()
 	}
 }

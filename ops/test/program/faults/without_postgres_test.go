@@ -17,6 +17,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -127,16 +128,16 @@ func sharesLeasesAndWatches(t *testing.T, one, other *harness.Member) {
 	defer cancel()
 	a, b := dial(one, "default"), dial(other, "default")
 	held, err := a.Lease(ctx, client.LeaseRequest{Name: "leader"})
-	must(t, err)
+	must.Succeed(t, err)
 	if _, err := b.Lease(ctx, client.LeaseRequest{Name: "leader"}); !errors.Is(err, client.ErrLeaseHeld) {
 		t.Errorf("a second holder gets %v", err)
 	}
-	must(t, held.Release())
+	must.Succeed(t, held.Release())
 	for update, err := range b.Watch(ctx, client.WatchRequest{Prefix: "watched", FromNow: true}) {
-		if must(t, err); len(update.Changes) > 0 {
+		if must.Succeed(t, err); len(update.Changes) > 0 {
 			return
 		}
-		must(t, a.Put(ctx, "watched", nil))
+		must.Succeed(t, a.Put(ctx, "watched", nil))
 	}
 }
 
@@ -146,9 +147,9 @@ func serves(t *testing.T, tenant string, members ...*harness.Member) {
 	for _, m := range members {
 		c := dial(m, tenant)
 		key := fmt.Sprint("probe-", time.Now().UnixNano())
-		must(t, c.Put(t.Context(), key, []byte("1")))
+		must.Succeed(t, c.Put(t.Context(), key, []byte("1")))
 		_, err := c.Commit(t.Context(), client.TransactRequest{IdempotencyKey: key, Then: []client.Step{{Kind: client.StepIncrement, Key: key, Delta: 1}}})
-		must(t, err)
+		must.Succeed(t, err)
 		if got, err := c.Get(t.Context(), key); err != nil || string(got) != "2" {
 			t.Fatalf("%s reads %q, %v", m.ID, got, err)
 		}

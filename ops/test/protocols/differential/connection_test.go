@@ -18,6 +18,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/ops/pairdbtest"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // reply is a reply as it was sent.
@@ -51,7 +52,7 @@ type connection struct {
 
 func dial(t *testing.T, address string) *connection {
 	conn, err := net.Dial("tcp", address)
-	must(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { conn.Close() })
 	return &connection{conn, bufio.NewReader(conn)}
 }
@@ -65,14 +66,14 @@ func (c *connection) send(t *testing.T, commands []command) {
 			b = fmt.Appendf(b, "$%d\r\n%s\r\n", len(argument), argument)
 		}
 	}
-	must(t, c.conn.SetDeadline(time.Now().Add(2*time.Minute)))
+	must.Succeed(t, c.conn.SetDeadline(time.Now().Add(2*time.Minute)))
 	_, err := c.conn.Write(b)
-	must(t, err)
+	must.Succeed(t, err)
 }
 
 func (c *connection) read(t *testing.T) reply {
 	line, err := c.in.ReadString('\n')
-	must(t, err)
+	must.Succeed(t, err)
 	r := reply{kind: line[0], text: strings.TrimSuffix(line[1:], "\r\n")}
 	switch n, _ := strconv.Atoi(r.text); {
 	case line == "$-1\r\n":
@@ -82,7 +83,7 @@ func (c *connection) read(t *testing.T) reply {
 	case r.kind == '$' || r.kind == '=':
 		data := make([]byte, n+2)
 		_, err := io.ReadFull(c.in, data)
-		must(t, err)
+		must.Succeed(t, err)
 		r.text = string(data[:n])
 	case r.kind == '*' || r.kind == '~' || r.kind == '%':
 		if r.kind == '%' {
@@ -188,11 +189,4 @@ func related(earlier []command, c command) []command {
 		return !slices.Contains([]string{"SELECT", "WATCH", "MULTI", "EXEC", "DISCARD"}, e.args[0]) && len(c.args) > 1 && !slices.Contains(e.args, c.args[1])
 	})
 	return found[max(0, len(found)-8):]
-}
-
-func must(t *testing.T, err error) {
-	if err != nil {
-		t.Helper()
-		t.Fatal(err)
-	}
 }

@@ -9,12 +9,13 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/pairdbtest"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // TestDocumentedDifferences sends the commands in the table of ops/docs/redis.md, and checks the last reply of each row.
 func TestDocumentedDifferences(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/redis.md")
-	must(t, err)
+	must.Succeed(t, err)
 	_, table, _ := strings.Cut(string(page), "| you send | the response |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	rows := regexp.MustCompile("(?m)^\\| (`[^|]*) \\| `([^`]*)`").FindAllStringSubmatch(table, -1)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 var scriptCount = flag.Int("redis.scripts", 400, "how many random scripts TestScriptsLikeRedis sends, half of them in each protocol")
@@ -16,7 +18,7 @@ var scriptCount = flag.Int("redis.scripts", 400, "how many random scripts TestSc
 func TestProbesLikeRedis(t *testing.T) {
 	controls := strings.NewReplacer("⏎", "\n", "␍", "\r", "␌", "\f", "␋", "\v")
 	probes, err := os.ReadFile("testdata/probes.lua")
-	must(t, err)
+	must.Succeed(t, err)
 	inBothProtocols(t, func(t *testing.T, p *pair) {
 		for line := range strings.Lines(string(probes)) {
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "--") {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -43,7 +44,7 @@ limits { max_held_bytes = %d }`, maxHeldBytes)
 	admin, ctx := cluster.Dial(), t.Context()
 	for _, tenant := range []string{"good", "bad"} {
 		_, err := admin.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: tenant})
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	value := make([]byte, largeBytes)
 	rand.Read(value)
@@ -63,10 +64,10 @@ func (c *target) token(tenant string, roles ...string) string {
 // resident returns a size in bytes from the status of the process.
 func (c *target) resident(field string) (bytes int) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.Cmd.Process.Pid))
-	must(c.T, err)
+	must.Succeed(c.T, err)
 	_, rest, _ := strings.Cut(string(status), field+":")
 	_, err = fmt.Sscan(rest, &bytes)
-	must(c.T, err)
+	must.Succeed(c.T, err)
 	return bytes << 10
 }
 
@@ -83,9 +84,9 @@ func (c *target) newCustomer(t *testing.T) *customer {
 	good := &customer{target: c, kept: map[string]client{}}
 	for name, p := range protocols {
 		kept, end, err := p.connect(c.addresses[name], c.token("good"))
-		must(t, err)
+		must.Succeed(t, err)
 		good.kept[name], good.closers = kept, append(good.closers, end)
-		must(t, good.use(t.Context(), kept, 1)) // before the time for its token has passed
+		must.Succeed(t, good.use(t.Context(), kept, 1)) // before the time for its token has passed
 	}
 	good.requests, good.slowest = 0, 0
 	return good
@@ -138,11 +139,4 @@ func (g *customer) use(ctx context.Context, c client, size int) error {
 	}
 	g.requests, g.slowest = g.requests+2, max(g.slowest, written.Sub(began), time.Since(written))
 	return nil
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

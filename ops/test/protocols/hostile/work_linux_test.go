@@ -14,6 +14,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -68,13 +69,13 @@ func TestCostlyRequests(t *testing.T) {
 	for i := range members {
 		members[i] = i
 	}
-	must(t, r.SAdd(ctx, "set", members...).Err())
-	must(t, r.HSet(ctx, "hash", "field", uploaded[:720_000]).Err())
-	must(t, r.Set(ctx, "receipt", uploaded[:60_000], 0).Err())
+	must.Succeed(t, r.SAdd(ctx, "set", members...).Err())
+	must.Succeed(t, r.HSet(ctx, "hash", "field", uploaded[:720_000]).Err())
+	must.Succeed(t, r.Set(ctx, "receipt", uploaded[:60_000], 0).Err())
 	_, err := service.SetTenantLimits(withToken(t.Context(), target.token("*", "admin")), &pb.SetTenantLimitsRequest{
 		TenantId: "bad", OperationsPerSecond: new(int64(500)), BytesPerSecond: new(int64(10 << 20)), StoredBytes: new(int64(64 << 20)),
 	})
-	must(t, err)
+	must.Succeed(t, err)
 	good := target.newCustomer(t)
 	defer good.close()
 	requests := costlyRequests(r, service)

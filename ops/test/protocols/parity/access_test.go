@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -70,7 +71,7 @@ func granting(grants ...string) (claims certs.Token) {
 func (s *site) sign(claims certs.Token) string {
 	claims.TTL = time.Hour
 	token, _, err := certs.Sign(s.keys, claims)
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	return token
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/lease"
@@ -93,7 +94,7 @@ func TestFirstRequestAfterANewByteRateIsCharged(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withRedis(t, settings{}, func(s *site, c *redisClient) {
 				_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{BytesPerSecond: new(int64(slowRate))})
-				must(t, err)
+				must.Succeed(t, err)
 				c.expect(first)
 				c.expectReply([]string{"GET", "other"}, "RATE_LIMIT_EXCEEDED")
 			})
@@ -126,21 +127,21 @@ func TestATenantThatWaitsDoesNotDelayItsStream(t *testing.T) {
 		l := s.gate.Limiter()
 		for range 8 {
 			pass, err := l.Enter(cluster.Tenant, 0, time.Now().Add(time.Minute))
-			must(t, err)
-			must(t, l.AwaitSlot(&pass, 0))
+			must.Succeed(t, err)
+			must.Succeed(t, l.AwaitSlot(&pass, 0))
 			defer l.Leave(pass, 0, nil)
 		}
 		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.Pipeline(s.Context())
-		must(t, err)
+		must.Succeed(t, err)
 		var request pb.PipelineRequest
 		for id, tenant := range []string{"other", cluster.Tenant, "other"} {
 			request.Operations = append(request.Operations, &pb.PipelineOperation{Id: uint64(id), Kind: pb.PipelineOperation_KIND_READ, TenantId: tenant, Key: "k"})
 		}
-		must(t, stream.Send(&request))
+		must.Succeed(t, stream.Send(&request))
 		var order []uint64
 		for len(order) < 3 {
 			response, err := stream.Recv()
-			must(t, err)
+			must.Succeed(t, err)
 			for _, answer := range response.Answers {
 				order = append(order, answer.Id)
 			}
@@ -158,7 +159,7 @@ func TestAPausedWatchSendsHeartbeats(t *testing.T) {
 		ctx, cancel := context.WithTimeout(s.Context(), 40*time.Second)
 		defer cancel()
 		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant, IncludeValues: true})
-		must(t, err)
+		must.Succeed(t, err)
 		for _, want := range []int{1, 0, 0} {
 			if update, err := stream.Recv(); err != nil || len(update.Changes) != want {
 				t.Fatalf("%d changes, %v; want %d", len(update.GetChanges()), err, want)
@@ -168,7 +169,7 @@ func TestAPausedWatchSendsHeartbeats(t *testing.T) {
 		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(coord.NoLimit))})
 		for changes := 0; changes == 0; {
 			update, err := stream.Recv()
-			must(t, err)
+			must.Succeed(t, err)
 			changes = len(update.Changes)
 		}
 	})
@@ -181,7 +182,7 @@ func TestWhatGoesOnInDebt(t *testing.T) {
 		s.store(coord.TypeString, []byte(largeText), "large")
 		request := &lease.Request{Tenant: cluster.Tenant, Name: "lease", Holder: "holder"}
 		held, err := s.gate.Leases.Acquire(s.Context(), request)
-		must(t, err)
+		must.Succeed(t, err)
 
 		// The first stage of the script causes the debt.
 		redis.expectReply(eval("redis.call('get', KEYS[1]) return redis.call('keys', 'l*')", "large"), "[large]")
@@ -190,7 +191,7 @@ func TestWhatGoesOnInDebt(t *testing.T) {
 		redis.expect("GET other -> ERR RATE_LIMIT_EXCEEDED")
 		request.Token = held.Token
 		_, err = s.gate.Leases.Acquire(s.Context(), request)
-		must(t, err)
+		must.Succeed(t, err)
 
 		for _, r := range grpc.costliest() {
 			if got := r.send([]string{"large"}, "")[0]; got.reason != "RATE_LIMIT_EXCEEDED" && (strings.HasPrefix(r.name, "Import") || strings.HasPrefix(r.name, "Watch")) {
@@ -209,7 +210,7 @@ func TestWatchesKeepToTheByteRate(t *testing.T) {
 		var received, last [watches]int
 		for i := range watches {
 			stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant, IncludeValues: true})
-			must(t, err)
+			must.Succeed(t, err)
 			all.Go(func() {
 				for update, err := stream.Recv(); err == nil; update, err = stream.Recv() {
 					for _, change := range update.Changes {

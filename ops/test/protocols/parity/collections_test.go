@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // The members are longer than coord.ShortValueBytes, so each command has to fetch the value.
@@ -37,10 +38,10 @@ func TestEventsShowCollections(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		c.expect("HSET h f v -> 1")
 		response, err := connectHTTP(s, "").(*httpClient).open(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/watch?include_values=true", "")
-		must(s.t, err)
+		must.Succeed(s.t, err)
 		defer response.Body.Close()
 		event, err := bufio.NewReader(response.Body).ReadString(']')
-		must(s.t, err)
+		must.Succeed(s.t, err)
 		if !strings.Contains(event, `"type":"hash"`) || !strings.Contains(event, base64.StdEncoding.EncodeToString([]byte(`{"f":"v"}`))) {
 			s.t.Errorf("got %s", event)
 		}

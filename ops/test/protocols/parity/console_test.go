@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
@@ -46,7 +47,7 @@ func (s *site) consoleRequests(token string) (all []request) {
 		all = append(all, request{name: name, send: func(keys []string, _ string) []result {
 			filled := strings.NewReplacer("{tenant}", cluster.Tenant, "{key...}", keys[0]).Replace(path)
 			response, err := c.open(method, filled, "")
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			response.Body.Close()
 			return []result{{reason: reasons[response.StatusCode], message: response.Status}}
 		}})

@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -90,7 +91,7 @@ func (s *scale) total() cost {
 	tenant, _ := s.Engine().Tenants.KnownTenant(cluster.Tenant)
 	for _, n := range s.Nodes() {
 		sizes, err := n.Store().Sizes(s.Context(), []string{tenant.Keyspace})
-		must(s.t, err)
+		must.Succeed(s.t, err)
 		c.kept += sizes[0].Live + sizes[0].LeasesAndReceipts + sizes[0].Tombstones + sizes[0].Transient
 	}
 	return c
@@ -113,7 +114,7 @@ func (s *scale) store(kind coord.ValueType, value []byte, keys ...string) {
 				return coord.Mutation{Kind: coord.MutationSet, Type: kind, Value: value, Expires: expires}, nil
 			},
 		})
-		must(s.t, err)
+		must.Succeed(s.t, err)
 	}
 }
 
@@ -134,7 +135,7 @@ func largeOf(t *testing.T, kind coord.ValueType) []byte {
 		brackets = "{%s}"
 	}
 	value, err := collection.FromJSON(kind, fmt.Appendf(nil, brackets, strings.Join(items, ",")))
-	must(t, err)
+	must.Succeed(t, err)
 	return value
 }
 
@@ -203,7 +204,7 @@ func TestRestoreIgnoresTheByteRate(t *testing.T) {
 					TenantId: cluster.Tenant, AsNew: asNew,
 					Versions: []*pb.StoredVersion{{Key: "k", Head: headcodec.AppendHead(nil, &head), Value: fmt.Append(nil, largeText, i)}},
 				})
-				must(s.t, err)
+				must.Succeed(s.t, err)
 			})
 			if got.charged != 0 || got.written < largeBytes {
 				s.t.Errorf("import %d: %+v", i, got)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
@@ -45,12 +46,12 @@ func (c *httpClient) gather(calls ...string) []callResult {
 	t, began := c.site.t, time.Now()
 	t.Helper()
 	response, err := c.open(http.MethodPost, gatherPath, gatherBody(calls...))
-	must(t, err)
+	must.Succeed(t, err)
 	defer response.Body.Close()
 	results, lines := make([]callResult, len(calls)), json.NewDecoder(response.Body)
 	for range calls {
 		var r callResult
-		must(t, lines.Decode(&r))
+		must.Succeed(t, lines.Decode(&r))
 		r.took = time.Since(began)
 		results[r.Index] = r
 	}
@@ -92,7 +93,7 @@ func TestAttemptsOfACallMayTakeEitherRoute(t *testing.T) {
 		} {
 			headers := append(strings.Fields(row.header), "Idempotency-Key", fmt.Sprint(i))
 			first, _, _ := c.do(row.method, tenantPath+row.path, row.body, headers...)
-			must(s.t, first.err())
+			must.Succeed(s.t, first.err())
 			again := c.gather(fmt.Sprintf(`{%s,"idempotency_key":"%d"}`, row.call, i))[0]
 			if !again.Duplicate && !again.Transaction.Duplicate {
 				s.t.Errorf("%s: %+v", row.call, again)

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -227,10 +228,10 @@ func TestCursorsNameNoForeignKey(t *testing.T) {
 			page, err := c.stub.ListKeys(c.ctx, &pb.ListKeysRequest{
 				TenantId: cluster.Tenant, Prefix: "in/", PageToken: pagetoken.ForKeys(request, after),
 			})
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			listed = append(listed, page.Keys...)
 			after, err = pagetoken.ParseKeys(request, page.NextPageToken)
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			reveals := func(key string) bool {
 				return after != nil && (after.Key == key || after.Token == ring.KeyToken(cluster.Tenant, key))
 			}
@@ -262,10 +263,10 @@ func TestForeignResumeTokenKeepsThePrefix(t *testing.T) {
 			defer cancel()
 			r.TenantId = cluster.Tenant
 			stream, err := c.stub.WatchKeys(ctx, r)
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			for {
 				update, err := stream.Recv()
-				must(s.t, err)
+				must.Succeed(s.t, err)
 				if done(update) {
 					return update
 				}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
@@ -40,7 +41,7 @@ func dialGRPC(s *site, options ...grpc.DialOption) *grpc.ClientConn {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return s.listeners[rejections.GRPC].DialContext(ctx)
 		}))...)
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	s.t.Cleanup(func() { conn.Close() })
 	return conn
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -81,7 +82,7 @@ type httpFailure struct{ Reason, Outcome, Message string }
 // batchResults returns the result of each operation in the response to a batch.
 func (c *httpClient) batchResults(text string) (all []result) {
 	var response struct{ Results []struct{ Error httpFailure } }
-	must(c.site.t, json.Unmarshal([]byte(text), &response))
+	must.Succeed(c.site.t, json.Unmarshal([]byte(text), &response))
 	for _, r := range response.Results {
 		all = append(all, result{r.Error.Reason, r.Error.Outcome, r.Error.Message})
 	}
@@ -126,7 +127,7 @@ func (c *httpClient) requests() (all []request) {
 	var description struct {
 		Paths map[string]map[string]struct{ OperationID string }
 	}
-	must(c.site.t, json.Unmarshal([]byte(text), &description))
+	must.Succeed(c.site.t, json.Unmarshal([]byte(text), &description))
 	for _, path := range slices.Sorted(maps.Keys(description.Paths)) {
 		if path == "/health" || path == "/ready" {
 			continue

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const timeoutHeader = "PairDB-Timeout-Ms"
@@ -51,7 +52,7 @@ func TestHTTPTimeoutGivesACertainOutcome(t *testing.T) {
 	withHTTPClient(t, func(s *site, c *httpClient) {
 		const tenant = "/v1/tenants/" + cluster.Tenant
 		r, _, _ := c.do(http.MethodPost, tenant+"/leases/?name=l", `{"holder":"a"}`)
-		must(s.t, r.err())
+		must.Succeed(s.t, r.err())
 		r, _, _ = c.do(http.MethodPost, tenant+"/leases/?name=l", `{"holder":"b","wait_ms":60000}`, timeoutHeader, "100")
 		if r.reason != "DEADLINE_EXCEEDED" || r.outcome != "not_applied" {
 			s.t.Errorf("a wait for a lease: %+v", r)
@@ -67,7 +68,7 @@ func TestHTTPTimeoutGivesACertainOutcome(t *testing.T) {
 			s.t.Errorf("a transaction that the rate does not permit in time: %+v", r)
 		}
 		r, _, _ = c.do(http.MethodPost, tenant+"/transactions", body)
-		must(s.t, r.err())
+		must.Succeed(s.t, r.err())
 	})
 }
 
@@ -76,7 +77,7 @@ func TestHTTPStreamsIgnoreTheTimeout(t *testing.T) {
 		for _, path := range []string{"/watch", "/leases/?name=l&follow=true"} {
 			began := time.Now()
 			response, err := c.open(http.MethodGet, "/v1/tenants/"+cluster.Tenant+path, "", timeoutHeader, "100")
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			_, err = io.Copy(io.Discard, response.Body)
 			if response.Body.Close(); time.Since(began) < c.client.Timeout {
 				s.t.Errorf("%s has ended after %v of virtual time: %v", path, time.Since(began), err)

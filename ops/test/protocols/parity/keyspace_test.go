@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
@@ -39,7 +40,7 @@ func TestFlushKeepsWhatIsNotItsOwn(t *testing.T) {
 	audit := func(a *entry.Admin) { audited = append(audited, a.Method.Name+" "+a.Target+" "+a.Outcome()) }
 	withRedis(t, settings{Options: entry.Options{Audit: audit}}, func(s *site, c *redisClient) {
 		_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
-		must(s.t, err)
+		must.Succeed(s.t, err)
 		other := dialRedis(s)
 		other.expect("AUTH other p -> OK", "SET k v -> OK")
 		lease := request{}
@@ -123,9 +124,9 @@ func TestQuotaAndDeletionCoverAllDatabases(t *testing.T) {
 		c.expect("SELECT 0 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED", "SELECT 1 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED")
 
 		_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
-		must(s.t, err)
+		must.Succeed(s.t, err)
 		c.expect("AUTH other p -> OK", "SELECT 15 -> OK", "HSET h f v -> 1")
-		must(s.t, s.Engine().Tenants.DeleteTenant(s.Context(), "other"))
+		must.Succeed(s.t, s.Engine().Tenants.DeleteTenant(s.Context(), "other"))
 		s.Eventually("the name is free", func() error {
 			_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
 			return err

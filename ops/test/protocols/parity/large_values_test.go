@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -83,7 +84,7 @@ func TestRemovedValueIsReturnedFirstAndAgainInAReplay(t *testing.T) {
 		body := then("{'kind': 'KIND_READ', 'key': 'settings'}", readJob, readJob, deleteJob)
 		for _, duplicate := range []bool{false, true} {
 			response, r := s.send(body, "pop")
-			must(s.t, r.err())
+			must.Succeed(s.t, r.err())
 			settings, first, second := response.Results[0], response.Results[1], response.Results[2]
 			if !settings.ValueOmitted || string(first.Value) != job || !second.ValueOmitted {
 				s.t.Errorf("got values of %d, %d and %d bytes, want only the second",
@@ -103,7 +104,7 @@ func TestFirstValuesOfARangeGetTheRoom(t *testing.T) {
 		job := strings.Repeat("J", 10<<10)
 		s.Put("job/0", job)
 		response, r := s.send(then(readJobs, deleteJob), "pop")
-		must(s.t, r.err())
+		must.Succeed(s.t, r.err())
 		if first := response.Results[0].Entries[0]; string(first.Value) != job {
 			s.t.Errorf("%s has %d bytes, want %d", first.Key, len(first.Value), len(job))
 		}
@@ -116,7 +117,7 @@ func TestRemovedValueAtTheEndOfARangeGetsTheRoom(t *testing.T) {
 		job := strings.Repeat("j", 1000)
 		s.Fill("job/", 100, job)
 		response, r := s.send(then(readJobs, "{CLEAR {'prefix': 'job/', 'reverse': true, 'limit': 1}}"), "pop")
-		must(s.t, r.err())
+		must.Succeed(s.t, r.err())
 		if last := response.Results[0].Entries[99]; string(last.Value) != job {
 			s.t.Errorf("%s has %d bytes, want %d", last.Key, len(last.Value), len(job))
 		}

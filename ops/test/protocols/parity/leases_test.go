@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	goclient "github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -92,7 +93,7 @@ func (s *leaseSite) wait(ctx context.Context, holder string, ttl time.Duration) 
 func (s *leaseSite) granted(done <-chan grant) grant {
 	s.t.Helper()
 	g := <-done
-	must(s.t, g.err)
+	must.Succeed(s.t, g.err)
 	return g
 }
 
@@ -104,19 +105,19 @@ func (s *leaseSite) take(holder string, ttl time.Duration) grant {
 func (s *leaseSite) release(g grant) {
 	s.t.Helper()
 	_, err := s.stub.ReleaseLease(s.ctx, &pb.ReleaseLeaseRequest{TenantId: cluster.Tenant, Name: leaseName, FencingToken: g.FencingToken})
-	must(s.t, err)
+	must.Succeed(s.t, err)
 }
 
 func (s *leaseSite) holder() string {
 	s.t.Helper()
 	a, err := s.stub.GetLease(s.ctx, &pb.GetLeaseRequest{TenantId: cluster.Tenant, Name: leaseName})
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	return a.GetLease().GetHolder()
 }
 
 func goClient(t *testing.T, conns ...*grpc.ClientConn) *goclient.Client {
 	c, err := goclient.New(conns, goclient.Options{Tenant: cluster.Tenant})
-	must(t, err)
+	must.Succeed(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
 }
@@ -186,7 +187,7 @@ func TestCutOffCoordinatorSendsLeaseWaitersAndFollowersAway(t *testing.T) {
 		ctx, cancel := context.WithTimeout(b.ctx, time.Minute)
 		defer cancel()
 		stream, err := b.stub.WatchLease(ctx, &pb.GetLeaseRequest{TenantId: cluster.Tenant, Name: leaseName})
-		must(t, err)
+		must.Succeed(t, err)
 		time.Sleep(time.Second)
 		for _, id := range []string{"n1", "n2"} {
 			b.Coordinators[1].Route(b.Node(id)).Set(cluster.Silent)
@@ -254,7 +255,7 @@ func TestLeaseWaitersAreBoundedAndEndAtADrain(t *testing.T) {
 		}
 		a.release(held) // The waiters leave room for the holder.
 		a.granted(line[0])
-		must(t, a.gate.Traffic.Drain(a.ctx))
+		must.Succeed(t, a.gate.Traffic.Drain(a.ctx))
 		ends := map[string]int{}
 		for _, done := range line[1:] {
 			r := grpcResult((<-done).err)
@@ -281,10 +282,10 @@ func TestLeaseWaiterNeedsAValidToken(t *testing.T) {
 func TestWatchOfKeysShowsNoLease(t *testing.T) {
 	withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
 		stream, err := a.stub.WatchKeys(t.Context(), &pb.WatchKeysRequest{TenantId: cluster.Tenant, Prefix: coord.LeaseKey(leaseName), FromNow: true})
-		must(t, err)
+		must.Succeed(t, err)
 		for range 2 {
 			m, err := stream.Recv()
-			if must(t, err); len(m.Changes) > 0 {
+			if must.Succeed(t, err); len(m.Changes) > 0 {
 				t.Fatal(m)
 			}
 			a.take("a", time.Hour)
@@ -320,13 +321,13 @@ func TestGoClientWaitsForALeaseAndFollowsIt(t *testing.T) {
 		time.AfterFunc(wait, func() { a.release(held) })
 		b.updates.Store(0)
 		lease, err := c.Lease(ctx, goclient.LeaseRequest{Name: leaseName, TTL: ttl, Value: "second", Wait: true})
-		if must(t, err); time.Since(began) > wait+handOver || b.updates.Load() > 2 {
+		if must.Succeed(t, err); time.Since(began) > wait+handOver || b.updates.Load() > 2 {
 			t.Errorf("the lease took %v and %d operations", time.Since(began), b.updates.Load())
 		}
 		time.Sleep(3 * ttl)
-		must(t, lease.Err())
+		must.Succeed(t, lease.Err())
 		expect("second")
-		must(t, lease.Release())
+		must.Succeed(t, lease.Release())
 		expect("")
 		last := a.take("third", ttl)
 		expect("at third")
@@ -352,7 +353,7 @@ func TestLeasesOverHTTP(t *testing.T) {
 		do(http.MethodGet, path, "", `"held":false`)
 		held := a.take("first", time.Hour)
 		stream, err := c.open(http.MethodGet, path+"?follow=true", "")
-		must(t, err)
+		must.Succeed(t, err)
 		defer stream.Body.Close()
 		events := bufio.NewScanner(stream.Body)
 		awaitEvent := func(text string) {

@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -29,16 +30,16 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 					c := newCluster(t, cluster.Config{}, 1)
 					e, ctx := c.Engine(), t.Context()
 					gate, err := entry.New(entry.Options{Engine: wiring.Gate(e)})
-					must(t, err)
+					must.Succeed(t, err)
 					write := func() error {
 						time.Sleep(time.Second)
 						_, err := gate.Write(ctx, &entry.KeyRequest{Tenant: tenant, Key: "k", Value: make([]byte, 100_000)})
 						return err
 					}
 					_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
-					must(t, err)
+					must.Succeed(t, err)
 					_, err = e.Tenants.SetTenantLimits(ctx, tenant, limited.change)
-					must(t, err)
+					must.Succeed(t, err)
 					if err := errors.Join(write(), write(), write()); !errors.Is(err, limited.want) {
 						t.Fatalf("with the limit: %v, want %v", err, limited.want)
 					}
@@ -49,10 +50,10 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 					case "deleted":
 						err, want = e.Tenants.DeleteTenant(ctx, tenant), coord.ErrTenantNotFound
 					default:
-						must(t, e.Tenants.DeleteTenant(ctx, tenant))
+						must.Succeed(t, e.Tenants.DeleteTenant(ctx, tenant))
 						_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
 					}
-					must(t, err)
+					must.Succeed(t, err)
 					if err := write(); !errors.Is(err, want) {
 						t.Errorf("got %v, want %v", err, want)
 					}

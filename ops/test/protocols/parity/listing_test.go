@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -56,7 +57,7 @@ func (c *httpClient) page(r *pb.ListKeysRequest) (page listedPage, _ result) {
 	}
 	failed, body, _ := c.do(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/keys?"+query.Encode(), "")
 	if failed.reason == "" {
-		must(c.site.t, json.Unmarshal([]byte(body), &page))
+		must.Succeed(c.site.t, json.Unmarshal([]byte(body), &page))
 	}
 	return page, failed
 }
@@ -175,15 +176,15 @@ func TestScanFoldersWithMetadata(t *testing.T) {
 			TenantId: cluster.Tenant, Delimiter: "/", After: "a", IncludeMetadata: true, AnyOrder: true,
 		}
 		stream, err := c.stub.ScanKeys(c.ctx, r)
-		must(t, err)
+		must.Succeed(t, err)
 		a, err := stream.Recv()
-		must(t, err)
+		must.Succeed(t, err)
 		if fmt.Sprint(a.Keys, a.Prefixes, a.Delimiter, a.After) != "[c] [b/]/a" || a.Metadata[0].Size != 2 {
 			t.Errorf("got %v", a)
 		}
 		r.Raw = true
 		stream, err = c.stub.ScanKeys(c.ctx, r)
-		must(t, err)
+		must.Succeed(t, err)
 		if _, err := stream.Recv(); grpcResult(err).reason != "INVALID_REQUEST" {
 			t.Errorf("with raw: %v", err)
 		}
@@ -210,7 +211,7 @@ func TestListedMetadataIsThatOfARead(t *testing.T) {
 					for i, m := range page.Metadata {
 						req := &pb.ReadKeyValueRequest{TenantId: cluster.Tenant, Key: page.Keys[i]}
 						a, err := reader.stub.ReadKeyValue(reader.ctx, req)
-						must(s.t, err)
+						must.Succeed(s.t, err)
 						if m.Version != a.Version || int(m.Size) != len(a.Value) || m.ExpiresAtMs != a.ExpiresAtMs {
 							s.t.Errorf("listed %v, read %v", m, a)
 						}
@@ -242,7 +243,7 @@ func checkValues(s *site, c lister, reverse bool) {
 	want := map[string]string{"hash": `{"f":"v"}`, "empty": ""}
 	connectRedis(s, "").(*redisClient).expect("HSET hash f v -> 1")
 	_, err := s.Engine().KV.Write(s.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "empty", Level: coord.All})
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	for i, size := range []int{1, 5000, 2 << 20, 10, 5000, 3<<20 + 1, 1 << 20, 5000, 5000, 5000, 20} {
 		key := fmt.Sprintf("k%02d", i)
 		want[key] = strings.Repeat(string(rune('a'+i)), size)
@@ -336,14 +337,14 @@ func TestWhatUsesTheIndex(t *testing.T) {
 		c.expect("MSET a1 v a3 v a2 v b v -> OK", "SELECT 2 -> OK", "MSET a4 v c v -> OK", "SELECT 0 -> OK")
 		g := connectGRPC(s, "").(*grpcClient)
 		_, err := g.stub.ListLeases(g.ctx, &pb.ListLeasesRequest{TenantId: cluster.Tenant})
-		must(s.t, err)
+		must.Succeed(s.t, err)
 		check("ListLeases", true)
 		watching, stop := context.WithCancel(g.ctx)
 		watch, err := g.stub.WatchKeys(watching, &pb.WatchKeysRequest{TenantId: cluster.Tenant, Prefix: "a"})
-		must(s.t, err)
+		must.Succeed(s.t, err)
 		for listed := 0; listed < 3; {
 			update, err := watch.Recv()
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			listed += len(update.Changes)
 		}
 		stop()
@@ -351,9 +352,9 @@ func TestWhatUsesTheIndex(t *testing.T) {
 		for _, r := range []*pb.ScanKeysRequest{{}, {AnyOrder: true}, {AnyOrder: true, Start: "a"}} {
 			r.TenantId = cluster.Tenant
 			stream, err := g.stub.ScanKeys(g.ctx, r)
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			page, err := stream.Recv()
-			if must(s.t, err); len(page.Keys) != 4 || page.Ordered != (!r.AnyOrder || r.Start != "") {
+			if must.Succeed(s.t, err); len(page.Keys) != 4 || page.Ordered != (!r.AnyOrder || r.Start != "") {
 				s.t.Errorf("%v: %v", r, page)
 			}
 			check(r.String(), page.Ordered)

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -90,7 +91,7 @@ func TestCommandThatTheRateNeverPermits(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		// The limit applies to the first request, although the change has removed the tenant from the cache.
 		_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{OperationsPerSecond: new(int64(2))})
-		must(s.t, err)
+		must.Succeed(s.t, err)
 		time.Sleep(time.Second)
 		c.expect("MGET"+strings.Repeat(" k", 21)+" -> ERR RATE_LIMIT_EXCEEDED: rate limit exceeded: the request has 21 operations, want at most 20", "GET k -> <nil>")
 	})
@@ -142,7 +143,7 @@ func TestCursorsFitIntoAFloat(t *testing.T) {
 		for cursor := "0"; len(found) == 0 || cursor != "0"; {
 			page := c.do("SCAN", cursor, "COUNT", "3").([]any)
 			rounded, err := strconv.ParseFloat(page[0].(string), 64)
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			cursor = strconv.FormatFloat(rounded, 'f', 0, 64)
 			for _, key := range page[1].([]any) {
 				found = append(found, key.(string))
@@ -187,7 +188,7 @@ func TestRepeatableErrors(t *testing.T) {
 		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(2))})
 		fmt.Fprint(c.conn, "MSET a 1 b 1 c 1 d 1 e 1\r\n")
 		synctest.Wait()
-		must(t, s.gate.Traffic.Drain(context.Background()))
+		must.Succeed(t, s.gate.Traffic.Drain(context.Background()))
 		if reply := c.reply(); reply != "OK" {
 			t.Errorf("MSET during a shutdown: %v", reply)
 		}

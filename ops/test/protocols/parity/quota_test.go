@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -69,7 +70,7 @@ func (r renter) acquire(name string, token int64) (*pb.AcquireLeaseResponse, err
 func (r renter) usage() *pb.GetTenantLimitsResponse {
 	time.Sleep(3 * time.Second)
 	limits, err := r.api.GetTenantLimits(r.Context(), &pb.GetTenantLimitsRequest{TenantId: cluster.Tenant})
-	must(r.t, err)
+	must.Succeed(r.t, err)
 	return limits
 }
 
@@ -97,9 +98,9 @@ func TestAWriteThatNeedsNoSpacePasses(t *testing.T) {
 			r.limit(coord.LimitsChange{StoredBytes: &limit})
 			for _, p := range protocols {
 				c := p.connect(r.site, "")
-				must(t, c.Put([]string{"k"}, []string{value})[0])
+				must.Succeed(t, c.Put([]string{"k"}, []string{value})[0])
 				_, err := c.Swap("k", value)
-				must(t, err)
+				must.Succeed(t, err)
 			}
 			r.want("a transaction", r.transact("", &pb.Step{Kind: pb.Step_KIND_WRITE, Key: "k", Value: []byte(value)}), "")
 			r.want("another key", r.write("other", len(value), ""), full)
@@ -151,7 +152,7 @@ func TestLeasesAndReceiptsAreBounded(t *testing.T) {
 	withQuota(t, func(r renter) {
 		r.want("a write", r.write("k", 60_000, ""), "")
 		held, err := r.acquire("held", 0)
-		must(t, err)
+		must.Succeed(t, err)
 		steps := []*pb.Step{deletion("absent"), {Kind: pb.Step_KIND_READ, Key: "k"}}
 		r.fill(4, func(i int) error { return r.transact(fmt.Sprint(i), steps...) })
 		for _, name := range []func(int) string{longName, func(i int) string { return fmt.Sprint(i) }} {
@@ -318,7 +319,7 @@ func TestReceiptsOfAnOlderVersionDoNotCount(t *testing.T) {
 				return coord.Mutation{Kind: coord.MutationSet, Value: make([]byte, 2*allowance), Expires: now.Add(time.Hour).UnixNano()}, nil
 			},
 		})
-		must(t, err)
+		must.Succeed(t, err)
 		if got := r.usage().TransientBytes; got < 2*allowance {
 			t.Errorf("%d transient bytes are shown, want the receipt's %d", got, 2*allowance)
 		}
@@ -372,9 +373,9 @@ func TestAStoredRejectionIsMarked(t *testing.T) {
 			}
 			response, err := web.open("POST", "/v1/tenants/"+cluster.Tenant+"/transactions", `{"then": [{"kind": "KIND_INCREMENT", "key": "k", "delta": -1, "min": 0}]}`,
 				"Content-Type", "application/json", "Idempotency-Key", "once")
-			must(t, err)
+			must.Succeed(t, err)
 			body, err := io.ReadAll(response.Body)
-			must(t, err)
+			must.Succeed(t, err)
 			response.Body.Close()
 			if !strings.Contains(string(body), "OUT_OF_BOUNDS") || strings.Contains(string(body), `"is_duplicate":true`) != want {
 				t.Errorf("HTTP: %s, want is_duplicate %t", body, want)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -33,7 +34,7 @@ func withRanges(t *testing.T, overHTTP bool, test func(*rangeSite)) {
 			body = short.Replace(fmt.Sprintf("{'tenant_id': %q, %s}", cluster.Tenant, body))
 			if !overHTTP {
 				req := new(pb.TransactRequest)
-				must(t, protojson.Unmarshal([]byte(body), req))
+				must.Succeed(t, protojson.Unmarshal([]byte(body), req))
 				req.IdempotencyKey = id
 				response, err := rpc.Transact(s.Context(), req)
 				return response, grpcResult(err)
@@ -45,7 +46,7 @@ func withRanges(t *testing.T, overHTTP bool, test func(*rangeSite)) {
 			r, text, _ := web.do(http.MethodPost, "/v1/tenants/"+cluster.Tenant+"/transactions", body, headers...)
 			response := new(pb.TransactResponse)
 			if r.reason == "" {
-				must(t, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(text), response))
+				must.Succeed(t, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(text), response))
 			}
 			return response, r
 		}})

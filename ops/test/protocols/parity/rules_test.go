@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -143,7 +144,7 @@ var rules = []struct {
 		}
 		go fmt.Fprintf(conn, "POST /v1/key-value HTTP/1.1\r\nHost: localhost\r\nOrigin: https://example.com\r\nSec-Fetch-Site: cross-site\r\n"+
 			"Content-Type: text/plain\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
-		must(t.t, conn.SetReadDeadline(time.Now().Add(time.Second)))
+		must.Succeed(t.t, conn.SetReadDeadline(time.Now().Add(time.Second)))
 		if response, err := io.ReadAll(conn); err != nil || len(t.changed(keys)) > 0 {
 			t.t.Errorf("the key has changed, or the connection stays open: %q, %v", response, err)
 		}
@@ -163,7 +164,7 @@ var rules = []struct {
 	{name: "the connection limit rejects visibly", settings: settings{maxConnections: 2}, check: func(t *trial) {
 		for range 2 {
 			_, err := t.connect(t.site, "").Get("k")
-			must(t.t, err)
+			must.Succeed(t.t, err)
 		}
 		began := time.Now()
 		if _, err := t.connect(t.site, "").Get("k"); err == nil || time.Since(began) > 5*time.Second {
@@ -177,7 +178,7 @@ var rules = []struct {
 		var last io.Reader
 		for range 20 {
 			conn := t.dial(t.name)
-			must(t.t, conn.SetReadDeadline(time.Now().Add(20*time.Second)))
+			must.Succeed(t.t, conn.SetReadDeadline(time.Now().Add(20*time.Second)))
 			last = conn
 			synctest.Wait()
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -69,10 +70,10 @@ func watchUntilListed(g *grpcClient, prefix string) (keys int) {
 	ctx, stop := context.WithCancel(g.ctx)
 	defer stop()
 	watch, err := g.stub.WatchKeys(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant, Prefix: prefix})
-	must(g.site.t, err)
+	must.Succeed(g.site.t, err)
 	for {
 		update, err := watch.Recv()
-		must(g.site.t, err)
+		must.Succeed(g.site.t, err)
 		keys += len(update.Changes)
 		if !update.Resync {
 			return keys
@@ -84,13 +85,13 @@ func watchUntilListed(g *grpcClient, prefix string) (keys int) {
 func streamKeys(g *grpcClient, r *pb.ScanKeysRequest) (keys int) {
 	r.TenantId = cluster.Tenant
 	stream, err := g.stub.ScanKeys(g.ctx, r)
-	must(g.site.t, err)
+	must.Succeed(g.site.t, err)
 	for {
 		page, err := stream.Recv()
 		if err == io.EOF {
 			return keys
 		}
-		must(g.site.t, err)
+		must.Succeed(g.site.t, err)
 		keys += len(page.Keys)
 	}
 }
@@ -109,12 +110,12 @@ func TestEveryScanIsChargedForTheNamesThatItVisits(t *testing.T) {
 		list := func(c lister, r *pb.ListKeysRequest) func() { return func() { pagesOf(s, c, r) } }
 		listLeases := func() {
 			failed, _, _ := h.do(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/leases", "")
-			must(s.t, failed.err())
+			must.Succeed(s.t, failed.err())
 		}
 		readRange := func() {
 			step := &pb.Step{Kind: pb.Step_KIND_READ_RANGE, Range: &pb.KeyRange{Prefix: "dead/"}}
 			_, err := g.stub.Transact(g.ctx, &pb.TransactRequest{TenantId: cluster.Tenant, Then: []*pb.Step{step}})
-			must(s.t, err)
+			must.Succeed(s.t, err)
 		}
 		for _, request := range []struct {
 			name  string

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/redis"
 )
@@ -89,7 +90,7 @@ func TestScriptIsATransactionOnlyIfItMustBe(t *testing.T) {
 func (s *site) connectWith(options redis.Options) (*redis.Server, *redisClient) {
 	options.Gate = s.gate
 	server, err := redis.New(options)
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	listener := bufconn.Listen(socketBytes)
 	s.listeners[rejections.Redis] = listener
 	go func() { _ = server.Serve(closable{listener}) }() // it ends when the gate drains

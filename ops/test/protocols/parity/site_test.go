@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
@@ -47,7 +48,7 @@ var protocols = []protocol{
 
 func TestEveryProtocolIsListed(t *testing.T) {
 	dirs, err := os.ReadDir("../../../../rpc")
-	must(t, err)
+	must.Succeed(t, err)
 	var found, listed []string
 	for _, dir := range dirs {
 		p, err := build.ImportDir(filepath.Join("../../../../rpc", dir.Name()), 0)
@@ -197,20 +198,20 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 		s.verifier, err = auth.New(auth.Options{Keys: []auth.Key{
 			{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: filepath.Join(s.keys, "token.pem")},
 		}})
-		must(t, err)
+		must.Succeed(t, err)
 	}
 	if e != nil {
 		set.Engine = wiring.Gate(e)
 	}
 	set.Auth, set.Starting = s.verifier, func() string { return "starting" }
 	s.gate, err = entry.New(set.Options)
-	must(t, err)
+	must.Succeed(t, err)
 	service := admin.New(s.gate, func() *admin.Engine { return wiring.Admin(e, set.Engine) })
 	var serving sync.WaitGroup
 	var servers []server
 	for _, p := range protocols {
 		server, err := p.server(s.gate, service, set.maxConnections)
-		must(t, err)
+		must.Succeed(t, err)
 		if h, ok := server.(interface{ Handler() http.Handler }); ok {
 			s.api = h.Handler()
 		}
@@ -240,21 +241,21 @@ func (s *site) token(ttl time.Duration, tenant string, roles ...string) string {
 		claims.Tenants = []string{tenant}
 	}
 	token, _, err := certs.Sign(s.keys, claims)
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	return token
 }
 
 // replaceKey revokes all tokens.
 func (s *site) replaceKey() {
-	must(s.t, os.RemoveAll(s.keys))
+	must.Succeed(s.t, os.RemoveAll(s.keys))
 	s.token(time.Hour, cluster.Tenant)
-	must(s.t, s.verifier.Reload())
+	must.Succeed(s.t, s.verifier.Reload())
 }
 
 // limit sets the limits of the tenant, and waits until they are in force.
 func (s *site) limit(change coord.LimitsChange) {
 	_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, change)
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	s.Refresh()
 	s.Get("warm")
 	time.Sleep(time.Second)
@@ -273,14 +274,7 @@ func (s *site) exhaust() {
 
 func (s *site) dial(p rejections.Protocol) net.Conn {
 	conn, err := s.listeners[p].Dial()
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	s.t.Cleanup(func() { conn.Close() })
 	return conn
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

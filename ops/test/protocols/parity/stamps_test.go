@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -45,7 +46,7 @@ func stampedCalls(s *site) map[string]func(id string, stamp int64) result {
 		"batch": func(id string, stamp int64) result {
 			items := []*pb.BatchWriteItem{{Key: "k", IdempotencyKey: id, StampMs: stamp}}
 			response, err := rpc.BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: tenant, Items: items})
-			must(s.t, err)
+			must.Succeed(s.t, err)
 			return statusResult(response.Results[0].Status)
 		},
 		"PUT":    route(http.MethodPut, "/keys/k", "v"),
@@ -57,7 +58,7 @@ func stampedCalls(s *site) map[string]func(id string, stamp int64) result {
 // offeredTime returns the time in a response, or 0.
 func offeredTime(s *site) int64 {
 	response, err := connectHTTP(s, "").(*httpClient).open(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/keys", "")
-	must(s.t, err)
+	must.Succeed(s.t, err)
 	response.Body.Close()
 	now, _ := strconv.ParseInt(response.Header.Get("PairDB-Time-Ms"), 10, 64)
 	return now

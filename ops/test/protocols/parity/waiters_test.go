@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	goclient "github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -44,7 +45,7 @@ func TestLeaseWaiterKeepsItsPlace(t *testing.T) {
 			defer cancel()
 			request := goclient.LeaseRequest{Name: leaseName, TTL: 5 * time.Second, Wait: true}
 			_, err := goClient(t, a.distant()).Lease(ctx, request)
-			must(t, err)
+			must.Succeed(t, err)
 		})
 	}
 }
@@ -98,7 +99,7 @@ func TestWatchesOverHTTPBlockNoFreeLease(t *testing.T) {
 		c := connectHTTP(a.site, "").(*httpClient)
 		for status := http.StatusOK; status == http.StatusOK; {
 			response, err := c.open(http.MethodGet, tenantPath+"/watch", "")
-			must(t, err)
+			must.Succeed(t, err)
 			defer response.Body.Close()
 			status = response.StatusCode
 		}
@@ -118,7 +119,7 @@ func TestWatchesOfTheGoClientBlockNoLease(t *testing.T) {
 		c, err := goclient.Dial("passthrough:///localhost", goclient.Options{
 			Tenant: cluster.Tenant, Connections: 1, DialOptions: []grpc.DialOption{dialer},
 		})
-		must(t, err)
+		must.Succeed(t, err)
 		defer c.Close()
 		for range 1024 { // A connection has so many streams.
 			begun := make(chan error, 10)
@@ -126,9 +127,9 @@ func TestWatchesOfTheGoClientBlockNoLease(t *testing.T) {
 				begun <- err
 				return true
 			})
-			must(t, <-begun)
+			must.Succeed(t, <-begun)
 		}
 		_, err = c.Lease(t.Context(), goclient.LeaseRequest{Name: leaseName})
-		must(t, err)
+		must.Succeed(t, err)
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -133,7 +134,7 @@ func TestValuesOfTransactionsCountAsMemory(t *testing.T) {
 		other := limit.Reservation{Account: s.gate.Limiter().Account(cluster.Tenant)}
 		other.Hold(1)
 		defer other.Hold(-1)
-		must(t, other.Grow(1<<20))
+		must.Succeed(t, other.Grow(1<<20))
 		c.expect("RENAME a b -> ERR OVERLOADED")
 		other.Release()
 		c.expect("RENAME a b -> OK")

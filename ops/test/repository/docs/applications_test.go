@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // waitingTest is a further test. It prints "at" and an address of its cluster, and waits for input that never comes.
@@ -28,14 +29,14 @@ func TestWaiting(t *testing.T) { fmt.Println("at", pairdbtest.Start(t).GRPC); os
 func TestFixturesForApplications(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile(filepath.FromSlash("../../../docs/testing-applications.md"))
-	must(t, err)
+	must.Succeed(t, err)
 	code := regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindSubmatch(page)
 	if code == nil {
 		t.Fatal("the page has no Go code")
 	}
 	dir, temporary := t.TempDir(), t.TempDir()
 	program, shop, waiting := filepath.Join(dir, "shop.test"), filepath.Join(dir, "shop_test.go"), filepath.Join(dir, "waiting_test.go")
-	must(t, errors.Join(os.WriteFile(shop, code[1], 0o600), os.WriteFile(waiting, []byte(waitingTest), 0o600)))
+	must.Succeed(t, errors.Join(os.WriteFile(shop, code[1], 0o600), os.WriteFile(waiting, []byte(waitingTest), 0o600)))
 	if out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-c", "-o", program, shop, waiting).CombinedOutput(); err != nil {
 		t.Fatalf("compile the tests: %v\n%s", err, out)
 	}
@@ -60,15 +61,15 @@ func killWhileWaiting(t *testing.T, runner *exec.Cmd) {
 	stdout, err2 := runner.StdoutPipe()
 	// Its children inherit standard error, so that ends with the last of them.
 	stderr, err3 := runner.StderrPipe()
-	must(t, errors.Join(err1, err2, err3, runner.Start()))
+	must.Succeed(t, errors.Join(err1, err2, err3, runner.Start()))
 	address := ""
 	for lines := bufio.NewScanner(stdout); address == "" && lines.Scan(); {
 		_, _ = fmt.Sscanf(lines.Text(), "at %s", &address)
 	}
 	conn, err := net.Dial("tcp", address)
-	must(t, err)
-	must(t, errors.Join(conn.Close(), runner.Process.Kill()))
-	must(t, stderr.(*os.File).SetReadDeadline(time.Now().Add(harness.StartTimeout)))
+	must.Succeed(t, err)
+	must.Succeed(t, errors.Join(conn.Close(), runner.Process.Kill()))
+	must.Succeed(t, stderr.(*os.File).SetReadDeadline(time.Now().Add(harness.StartTimeout)))
 	if _, err := io.Copy(t.Output(), stderr); err != nil {
 		t.Errorf("a process is left: %v", err)
 	}

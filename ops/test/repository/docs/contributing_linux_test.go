@@ -7,13 +7,15 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestHelpListsEveryTarget(t *testing.T) {
 	makefile, err := os.ReadFile("../../../../Makefile")
-	must(t, err)
+	must.Succeed(t, err)
 	help, err := exec.Command("make", "-C", "../../../..", "help").Output()
-	must(t, err)
+	must.Succeed(t, err)
 	for _, target := range regexp.MustCompile(`(?m)^([a-z][a-z0-9-]*):`).FindAllStringSubmatch(string(makefile), -1) {
 		if !strings.Contains("\n"+string(help), "\n"+target[1]+" ") {
 			t.Errorf("make help lacks %s; describe the target after ##", target[1])
@@ -33,11 +35,11 @@ func TestScriptsSayInOneLineWhatToInstall(t *testing.T) {
 		bin := t.TempDir()
 		for _, name := range []string{"bash", "dirname"} {
 			path, err := exec.LookPath(name)
-			must(t, err)
-			must(t, os.Symlink(path, filepath.Join(bin, name)))
+			must.Succeed(t, err)
+			must.Succeed(t, os.Symlink(path, filepath.Join(bin, name)))
 		}
 		for name, body := range map[string]string{"id": "echo " + c.uid, "apt-get": "exit 1", "cmp": "exit 1"} {
-			must(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+body+"\n"), 0o700))
+			must.Succeed(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+body+"\n"), 0o700))
 		}
 		cmd := exec.Command("bash", strings.Fields(c.command)...)
 		cmd.Env = []string{"PATH=" + bin, "HOME=" + t.TempDir()}

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // deploySection returns the lines of code under a heading of deploy.md.
@@ -48,7 +49,7 @@ func deploy(t *testing.T, commands ...[]string) string {
 	need(t, "psql", "--version")
 	need(t, cmp.Or(os.Getenv("PAIRDB_TEST_PYTHON"), "python3"), "-c", "import aiohttp")
 	clone, err := filepath.Abs("../../../..")
-	must(t, err)
+	must.Succeed(t, err)
 	postgres := postgrestest.Start(t).Address()
 	host, port := harness.SplitAddress(t, postgres)
 	_, ops := harness.SplitAddress(t, harness.FreeAddress(t)) // Prometheus may have 9090 on all addresses.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 const exports = "../../../../testdata/exports"
@@ -22,7 +23,7 @@ func convert(t *testing.T, export, name string) (output string, dump []string, e
 	dev := harness.StartDev(t)
 	dev.Run("tenant", "create", "shop")
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, name), []byte(readText(t, filepath.Join(exports, export))), 0o600))
+	must.Succeed(t, os.WriteFile(filepath.Join(dir, name), []byte(readText(t, filepath.Join(exports, export))), 0o600))
 
 	script := "export COORDINATOR_ADDR=" + dev.GRPC + "\n"
 	for paragraph := range strings.SplitSeq(readText(t, "../../../docs/operations/import.md"), "\n\n") {

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // TestLinks checks the links between the pages of the documentation, with their headings.
@@ -14,10 +16,10 @@ func TestLinks(t *testing.T) {
 	var pages []string
 	for _, dir := range []string{".", ".github", "rpc/clients/*"} {
 		found, err := filepath.Glob(filepath.Join(root, dir, "*.md"))
-		must(t, err)
+		must.Succeed(t, err)
 		pages = append(pages, found...)
 	}
-	must(t, filepath.WalkDir(filepath.Join(root, "ops/docs"), func(path string, _ os.DirEntry, err error) error {
+	must.Succeed(t, filepath.WalkDir(filepath.Join(root, "ops/docs"), func(path string, _ os.DirEntry, err error) error {
 		if filepath.Ext(path) == ".md" {
 			pages = append(pages, path)
 		}
@@ -27,7 +29,7 @@ func TestLinks(t *testing.T) {
 	notInAnchor := regexp.MustCompile(`[^a-z0-9 _-]`)
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
-		must(t, err)
+		must.Succeed(t, err)
 		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
 			path, anchor, _ := strings.Cut(m[1], "#")
 			if strings.Contains(path, "://") {

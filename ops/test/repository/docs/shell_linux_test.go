@@ -12,12 +12,13 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func readText(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	must(t, err)
+	must.Succeed(t, err)
 	return string(text)
 }
 
@@ -28,7 +29,7 @@ func need(t *testing.T, program string, args ...string) {
 	if err != nil && os.Getenv("CI") != "true" {
 		t.Skipf("%s %q: %v", program, args, err)
 	}
-	must(t, err)
+	must.Succeed(t, err)
 }
 
 // shell is a running script. Everything that the script starts ends with the test.
@@ -41,7 +42,7 @@ type shell struct {
 // startShell starts a script in dir, with the program under test on the PATH.
 func startShell(t *testing.T, dir, script string) *shell {
 	output, err := os.Create(filepath.Join(t.TempDir(), "output"))
-	must(t, err)
+	must.Succeed(t, err)
 	defer output.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
@@ -49,7 +50,7 @@ func startShell(t *testing.T, dir, script string) *shell {
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, output, output // Wait would wait for servers to close a pipe.
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(harness.Program())+":"+os.Getenv("PATH"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	must(t, cmd.Start())
+	must.Succeed(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // Servers are in the process group of the shell.
 		_ = cmd.Wait()                                      // The test may have waited already.

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 // learner follows the tutorial, on free ports.
@@ -29,7 +30,7 @@ func TestTutorial(t *testing.T) {
 	need(t, "curl", "--version")
 	need(t, "redis-cli", "--version")
 	l := &learner{t: t, dir: t.TempDir()}
-	must(t, os.Symlink(harness.Program(), filepath.Join(l.dir, "coordinator")))
+	must.Succeed(t, os.Symlink(harness.Program(), filepath.Join(l.dir, "coordinator")))
 	var prose string
 	for paragraph := range strings.SplitSeq(readText(t, "../../../docs/tutorial.md"), "\n\n") {
 		code, isCode := strings.CutPrefix(strings.ReplaceAll(paragraph, "\n    ", "\n"), "    ")
@@ -41,7 +42,7 @@ func TestTutorial(t *testing.T) {
 		case code == "make dev":
 			l.makeDev()
 		case file != nil:
-			must(t, os.WriteFile(filepath.Join(l.dir, file[1]), []byte(code), 0o600))
+			must.Succeed(t, os.WriteFile(filepath.Join(l.dir, file[1]), []byte(code), 0o600))
 		case strings.HasSuffix(prose, "The watch prints:"):
 			l.await(l.watch, "…"+code)
 		case strings.HasPrefix(code, "$ "):
@@ -60,7 +61,7 @@ func TestTutorial(t *testing.T) {
 
 func (l *learner) makeDev() {
 	plan, err := exec.Command("make", "-n", "-C", "../../../..", "dev").Output()
-	must(l.t, err)
+	must.Succeed(l.t, err)
 	expectMatches(l.t, string(plan), `(?s)first build takes a few minutes.* -o coordinator .*^\./coordinator -dev$`)
 	l.dev = harness.StartDev(l.t)
 	harness.Eventually(l.t, harness.StartTimeout, l.dev.Logged("Try:"))
@@ -89,7 +90,7 @@ func (l *learner) follow(prose string) {
 // press sends the request of a button in the console.
 func (l *learner) press(node, action string) {
 	response, err := http.Post("http://"+l.dev.Ops+"/dev/nodes/"+node+"/"+action, "", nil)
-	must(l.t, err)
+	must.Succeed(l.t, err)
 	response.Body.Close()
 	if response.StatusCode != http.StatusNoContent {
 		l.t.Fatalf("%s %s: %s", action, node, response.Status)
@@ -119,8 +120,8 @@ func (l *learner) run(command, want string) {
 		return
 	case strings.Contains(command, " -wait "):
 		l.await(s, "waiting…")
-		must(l.t, os.WriteFile(filepath.Join(l.dir, "finished"), nil, 0o600))
-		must(l.t, l.job.Wait())
+		must.Succeed(l.t, os.WriteFile(filepath.Join(l.dir, "finished"), nil, 0o600))
+		must.Succeed(l.t, l.job.Wait())
 	}
 	if err := s.Wait(); (err != nil) != strings.HasPrefix(want, "error:") {
 		l.t.Errorf("%s ended with %v", command, err)
