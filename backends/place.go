@@ -14,7 +14,8 @@ import (
 // Place returns where the idempotency store is (see coord.StoreName). A path or a loopback address means another
 // store on each machine, so the place then includes the machine's name, unless SQLite confines the cluster to one machine.
 func (o *Options) Place() string {
-	place, address := coord.ClusterStore, ""
+	place := coord.ClusterStore
+	address := ""
 	switch {
 	case o.Badger != nil:
 		address, _ = filepath.Abs(o.Badger.Dir) // A path that cannot be resolved cannot be opened either.

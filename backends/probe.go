@@ -40,7 +40,8 @@ func (p *writeProbe) run(ctx context.Context, write func(context.Context) error)
 		err := write(bounded)
 		cancel()
 		p.mu.Lock()
-		p.began, p.failure = time.Time{}, err
+		p.began = time.Time{}
+		p.failure = err
 		p.mu.Unlock()
 		if err != nil && ctx.Err() == nil && p.failed != nil {
 			p.failed("write to the "+p.store+" store", err)
@@ -83,7 +84,8 @@ func writeRecords(store coord.Idempotency, nodeID string) func(context.Context) 
 	const candidates = 256 // This many keys are enough to hit each of a store's few dozen shards.
 	keys := map[int]coord.IdempotentRequest{}
 	for i := range candidates {
-		key, shard := coord.IdempotentRequest{Key: "probe/" + nodeID, IdempotencyKey: strconv.Itoa(i)}, 0
+		key := coord.IdempotentRequest{Key: "probe/" + nodeID, IdempotencyKey: strconv.Itoa(i)}
+		shard := 0
 		if sharded, ok := store.(interface {
 			Shard(coord.IdempotentRequest) int
 		}); ok {
@@ -91,7 +93,8 @@ func writeRecords(store coord.Idempotency, nodeID string) func(context.Context) 
 		}
 		keys[shard] = key
 	}
-	attempt, version := coord.AttemptID{1}, coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "probe"}}
+	attempt := coord.AttemptID{1}
+	version := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "probe"}}
 	return func(ctx context.Context) error {
 		for _, key := range keys {
 			if _, err := store.Reserve(ctx, key, coord.Fingerprint{}, attempt, probeTimeout); err != nil {

@@ -123,7 +123,8 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		return fmt.Errorf("open the metadata store: %w", err)
 	}
 	s.mu.Lock()
-	s.open.metadata, s.open.failure = s.Metadata, nil
+	s.open.metadata = s.Metadata
+	s.open.failure = nil
 	s.mu.Unlock()
 	if o.Admit != nil {
 		if err := o.Admit(s.Metadata); err != nil {
@@ -193,7 +194,7 @@ func (o *Options) identify(ctx context.Context, store Metadata) (coord.Identity,
 		defer cancel()
 		identity, err = store.AcquireIdentity(longer, o.NodeID)
 	}
-	if err == nil || o.Postgres != nil && errors.Is(err, coord.ErrMetadataUnavailable) && ctx.Err() == nil {
+	if err == nil || (o.Postgres != nil && errors.Is(err, coord.ErrMetadataUnavailable) && ctx.Err() == nil) {
 		return identity, nil
 	}
 	return identity, fmt.Errorf("take node id %q (-node-id): %w", o.NodeID, err)
@@ -215,11 +216,13 @@ func (s *Stores) startProbes(o *Options) {
 	s.stopProbes = stop
 	id := s.name(o)
 	if o.SQLite == nil || !o.InMemory {
-		s.metadataWrites.store, s.metadataWrites.failed = "metadata", o.Failed
+		s.metadataWrites.store = "metadata"
+		s.metadataWrites.failed = o.Failed
 		s.probes.Go(func() { s.metadataWrites.run(ctx, writeCheckpoint(s.Metadata, id)) })
 	}
 	if o.Badger == nil && s.Idempotency != nil {
-		s.idempotencyWrites.store, s.idempotencyWrites.failed = "idempotency", o.Failed
+		s.idempotencyWrites.store = "idempotency"
+		s.idempotencyWrites.failed = o.Failed
 		s.probes.Go(func() { s.idempotencyWrites.run(ctx, writeRecords(s.Idempotency, id)) })
 	}
 }
@@ -273,7 +276,8 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 	switch {
 	case o.Badger != nil:
 		options := *o.Badger
-		options.Wall, options.InMemory = o.Wall, o.InMemory
+		options.Wall = o.Wall
+		options.InMemory = o.InMemory
 		if !o.InMemory {
 			options.Checkpoints = metadata
 		}
@@ -288,7 +292,8 @@ var errNotOpen = errors.New("not open yet")
 
 func (s *Stores) pingMetadata(ctx context.Context) error {
 	s.mu.Lock()
-	store, failure := s.open.metadata, s.open.failure
+	store := s.open.metadata
+	failure := s.open.failure
 	s.mu.Unlock()
 	if store == nil {
 		return cmp.Or(failure, errNotOpen)
@@ -298,7 +303,8 @@ func (s *Stores) pingMetadata(ctx context.Context) error {
 
 func (s *Stores) pingIdempotency(ctx context.Context) error {
 	s.mu.Lock()
-	store, failure := s.open.idempotency, s.open.failure
+	store := s.open.idempotency
+	failure := s.open.failure
 	s.mu.Unlock()
 	if store == nil {
 		return cmp.Or(failure, errNotOpen)

@@ -41,7 +41,8 @@ func (b *Budget) Spend(bytes int) error {
 	if b == nil {
 		return nil
 	}
-	switch b.spent += bytes; {
+	b.spent += bytes
+	switch {
 	case b.err != nil, b.spent <= CheapBytes:
 	case b.spent > MaxWorkBytes:
 		b.err = fmt.Errorf("%w: want at most %d bytes of values that its steps read and write in turn",

@@ -49,8 +49,10 @@ func randomNaive(rng *rand.Rand) naive {
 func TestClockAgainstMaps(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 20_000 {
-		n, m := randomNaive(rng), randomNaive(rng)
-		c, d := n.clock(), m.clock()
+		n := randomNaive(rng)
+		m := randomNaive(rng)
+		c := n.clock()
+		d := m.clock()
 		if got, want := c.Compare(d), n.compare(m); got != want {
 			t.Fatalf("%v compared with %v is %v, want %v", c, d, got, want)
 		}

@@ -78,7 +78,8 @@ func AcquireLease(holder, value string, ttl time.Duration) UpdateFunc {
 			if held.holder != holder {
 				return Mutation{}, LeaseResponse{Left: left, Holder: held.holder}
 			}
-			next.token, next.value = held.token, cmp.Or(value, held.value)
+			next.token = held.token
+			next.value = cmp.Or(value, held.value)
 		}
 		return Mutation{Kind: MutationSet, Value: next.encode()}, LeaseResponse{Token: next.token}
 	}
@@ -165,7 +166,7 @@ func (l *lease) encode() []byte {
 var errLeaseFormat = errors.New("stored lease: unknown format")
 
 func decodeLease(b []byte) (l lease, err error) {
-	if len(b) == 0 || b[0] != leaseFormat && b[0] != valuedLeaseFormat {
+	if len(b) == 0 || (b[0] != leaseFormat && b[0] != valuedLeaseFormat) {
 		return lease{}, errLeaseFormat
 	}
 	ttl, n := binary.Varint(b[1:])
@@ -182,7 +183,8 @@ func decodeLease(b []byte) (l lease, err error) {
 		if k <= 0 || size > uint64(len(rest)-k) {
 			return lease{}, errLeaseFormat
 		}
-		l.value, rest = string(rest[k:k+int(size)]), rest[k+int(size):]
+		l.value = string(rest[k : k+int(size)])
+		rest = rest[k+int(size):]
 	}
 	return lease{string(rest), l.value, time.Duration(ttl), token}, nil
 }

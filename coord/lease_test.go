@@ -19,7 +19,8 @@ func (l *leases) run(update UpdateFunc, after time.Duration) (token int64, respo
 	}
 	change := ChangeID{Timestamp: l.state.Change.Timestamp + 100, Writer: 1}
 	l.state = State{Exists: next.Kind == MutationSet, Value: next.Value, Change: change}
-	if token = response.Token; token == 0 {
+	token = response.Token
+	if token == 0 {
 		token = change.Timestamp
 	}
 	return token, response
@@ -35,7 +36,8 @@ func TestLease(t *testing.T) {
 			t.Fatalf("%s: token %d, %+v; want token %d, or %v left for %q", what, got, response, token, left, holder)
 		}
 	}
-	a, b := AcquireLease("a", "", ttl), AcquireLease("b", "", ttl)
+	a := AcquireLease("a", "", ttl)
+	b := AcquireLease("b", "", ttl)
 	expect("a acquires", a, 0, 100, "", 0)
 	expect("b is too early", b, ttl-1, 0, "a", 1)
 	expect("a renews in time", a, 0, 100, "", 0)
@@ -64,7 +66,8 @@ func TestRenewalBeginsNoLease(t *testing.T) {
 			t.Fatalf("%s: token %d, %+v; want token %d, %+v", what, got, response, token, want)
 		}
 	}
-	renew, ended := RenewLease("a", "", 100, ttl), LeaseResponse{Ended: true}
+	renew := RenewLease("a", "", 100, ttl)
+	ended := LeaseResponse{Ended: true}
 	expect("there is no lease", renew, 0, 0, ended)
 	expect("a acquires", AcquireLease("a", "", ttl), 0, 100, LeaseResponse{})
 	expect("in time", renew, ttl-1, 100, LeaseResponse{Token: 100})

@@ -53,7 +53,7 @@ type Priority struct {
 
 // Older returns the Priority whose request began first, ignoring a zero Priority.
 func (c Priority) Older(d Priority) Priority {
-	if c.Since == 0 || d.Since != 0 && d.Since < c.Since {
+	if c.Since == 0 || (d.Since != 0 && d.Since < c.Since) {
 		return d
 	}
 	return c

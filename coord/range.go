@@ -84,7 +84,8 @@ func (d *Draft) Range(r *RangeAccess) (entries []*Entry, changed bool) {
 	}
 	nextOwn := func() *Entry {
 		name := own[0]
-		own, changed = own[1:], true
+		own = own[1:]
+		changed = true
 		return &Entry{Key: name, State: d.keys[name].state}
 	}
 	for e := range d.view.Scan(r) {

@@ -369,7 +369,7 @@ type Moment struct {
 
 // After reports whether m is later than o, a moment of the same node.
 func (m Moment) After(o Moment) bool {
-	return m.Incarnation > o.Incarnation || m.Incarnation == o.Incarnation && m.Clock > o.Clock
+	return m.Incarnation > o.Incarnation || (m.Incarnation == o.Incarnation && m.Clock > o.Clock)
 }
 
 // MaxScanPage is the maximum number of keys in one page of a scan.

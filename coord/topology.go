@@ -128,7 +128,7 @@ func (t *Topology) Migration(id string) *Migration {
 func (t *Topology) Rebuilding(id string) bool {
 	return slices.ContainsFunc(t.Migrations, func(m Migration) bool {
 		unfinished := m.Status == MigrationPending || m.Status == MigrationInProgress
-		return unfinished && (m.Kind == MigrationReplace && m.Node == id || m.Damaged[id] != nil)
+		return unfinished && ((m.Kind == MigrationReplace && m.Node == id) || m.Damaged[id] != nil)
 	})
 }
 

@@ -95,7 +95,8 @@ func (t *Trace) Steps() (steps []TraceStep, left int, winner Head) {
 		if s.Kind != TraceReply || s.Err != nil || !t.settled {
 			continue
 		}
-		if s.Relation = s.Held.Clock.Compare(t.winner.Clock); s.Relation == After {
+		s.Relation = s.Held.Clock.Compare(t.winner.Clock)
+		if s.Relation == After {
 			// A losing version's vector clock can seem later than the winner's if the winner's was pruned. Report a conflict.
 			s.Relation = Concurrent
 		}
@@ -132,5 +133,6 @@ func (t *Trace) Record(s TraceStep) {
 func (t *Trace) Settle(winner Head) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.settled, t.winner = true, winner
+	t.settled = true
+	t.winner = winner
 }

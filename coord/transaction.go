@@ -157,7 +157,8 @@ func (d *Draft) Apply(name string, m Mutation) {
 		return
 	}
 	k := d.key(name)
-	k.state, k.change = State{}, m
+	k.state = State{}
+	k.change = m
 	if m.Expires == 0 || m.Expires > d.Now.UnixNano() {
 		k.state = m.State()
 	}

@@ -90,7 +90,8 @@ func (h *Head) Expired(now time.Time) bool {
 // TakeValue gives v the value of another copy of the same version. The Stripped flag is copied too, so that a
 // value whose expired bytes were dropped does not pass for an empty value.
 func (v *Version) TakeValue(from *Version) {
-	v.Value, v.Stripped = from.Value, from.Stripped
+	v.Value = from.Value
+	v.Stripped = from.Stripped
 }
 
 // Compare orders versions totally, by (timestamp, writer). The higher version wins on every replica, in any order

@@ -27,7 +27,8 @@ func Ranges(r *Ring, rf int, next *Ring, nextRF int) []Range {
 	ranges := make([]Range, 0, len(bounds))
 	first := Token(0)
 	for _, last := range bounds {
-		old, new := r.Replicas(nil, last, rf), next.Replicas(nil, last, nextRF)
+		old := r.Replicas(nil, last, rf)
+		new := next.Replicas(nil, last, nextRF)
 		if n := len(ranges); n > 0 && slices.Equal(ranges[n-1].Old, old) && slices.Equal(ranges[n-1].New, new) {
 			ranges[n-1].Last = last
 		} else {

@@ -73,7 +73,8 @@ func TestRangesMoveNoMoreThanTheyMust(t *testing.T) {
 	four := namedRing(t, DefaultVirtualNodes, "a", "b", "c", "d")
 	moved := 0.0
 	for _, r := range Ranges(three, 3, four, 3) {
-		old, next := names(three, r.Old), names(four, r.New)
+		old := names(three, r.Old)
+		next := names(four, r.New)
 		for _, id := range next {
 			if !slices.Contains(old, id) {
 				if id != "d" {
@@ -100,7 +101,8 @@ func names(r *Ring, at []uint32) []string {
 func TestSpan(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
-		a, b := Token(random.Uint64()), Token(random.Uint64())
+		a := Token(random.Uint64())
+		b := Token(random.Uint64())
 		s := Span{min(a, b), max(a, b)}
 		token := Token(random.Uint64())
 		if s.Contains(token) != (s.First <= token && token <= s.Last) || !s.Contains(s.First) || !s.Contains(s.Last) {

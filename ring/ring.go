@@ -126,7 +126,8 @@ func (r *Ring) Replicas(dst []uint32, token Token, rf int) []uint32 {
 	if want <= 0 {
 		return dst
 	}
-	chosen, start := len(dst), r.successor(token)
+	chosen := len(dst)
+	start := r.successor(token)
 	dst = r.choose(dst, chosen, start, min(want, r.zones), true)
 	return r.choose(dst, chosen, start, want, false)
 }
@@ -139,7 +140,7 @@ func (r *Ring) choose(dst []uint32, chosen, vnode, want int, apart bool) []uint3
 			vnode = 0
 		}
 		n := r.vnodes[vnode].node
-		conflicts := func(c uint32) bool { return c == n || apart && r.zone[c] == r.zone[n] }
+		conflicts := func(c uint32) bool { return c == n || (apart && r.zone[c] == r.zone[n]) }
 		if !slices.ContainsFunc(dst[chosen:], conflicts) {
 			dst = append(dst, n)
 		}

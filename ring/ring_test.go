@@ -120,7 +120,8 @@ func TestZones(t *testing.T) {
 		slices.Sort(distinct)
 		distinct = slices.Compact(distinct)
 		for i := range 500 {
-			token, rf := KeyToken("t", fmt.Sprint(i)), 1+i%6
+			token := KeyToken("t", fmt.Sprint(i))
+			rf := 1 + i%6
 			all := plain.Replicas(nil, token, len(zones))
 			var want []uint32
 			for _, n := range all {
@@ -342,12 +343,14 @@ func TestReplicasAppends(t *testing.T) {
 // others; taking it out again is the way back.
 func TestOneMoreNode(t *testing.T) {
 	nodes := []Node{named("a", 20), named("b", 40), named("c", 20), named("d", 10)}
-	small, large := mustNew(t, nodes...), mustNew(t, append(nodes, named("bb", 20))...)
+	small := mustNew(t, nodes...)
+	large := mustNew(t, append(nodes, named("bb", 20))...)
 	moved := 0
 	const keys, rf = 2000, 3
 	for i := range keys {
 		token := KeyToken("t", strconv.Itoa(i))
-		before, after := ids(small, token, rf), ids(large, token, rf)
+		before := ids(small, token, rf)
+		after := ids(large, token, rf)
 		if at := slices.Index(after, "bb"); at >= 0 {
 			moved++
 			after = slices.Delete(after, at, at+1)
@@ -386,7 +389,8 @@ func TestNoAllocations(t *testing.T) {
 	r := mustNew(t, named("a", 150), named("b", 150), named("c", 150), named("d", 150))
 	dst := make([]uint32, 0, 3)
 	for _, size := range []int{0, 20, 100, 192, 1024} {
-		tenant, key := strings.Repeat("t", size/4), strings.Repeat("k", size)
+		tenant := strings.Repeat("t", size/4)
+		key := strings.Repeat("k", size)
 		if n := testing.AllocsPerRun(100, func() { dst = r.Replicas(dst[:0], KeyToken(tenant, key), 3) }); n != 0 {
 			t.Errorf("placing a key of %d bytes allocates %v times", size, n)
 		}

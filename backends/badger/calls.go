@@ -74,7 +74,8 @@ func (c *Idempotency) send(call *recordCall) error {
 
 // run applies the queued changes of idempotency records, in batches, until the store is closed.
 func (c *Idempotency) run() {
-	check, raise := time.NewTicker(diskCheckEvery), time.NewTicker(raiseEvery)
+	check := time.NewTicker(diskCheckEvery)
+	raise := time.NewTicker(raiseEvery)
 	defer check.Stop()
 	defer raise.Stop()
 	for {
@@ -112,7 +113,8 @@ func (c *Idempotency) handle(batch []*recordCall) {
 		txn := c.db.NewTransaction(true)
 		changed := false
 		for _, call := range batch {
-			if call.err = call.ctx.Err(); call.err == nil {
+			call.err = call.ctx.Err()
+			if call.err == nil {
 				var changes bool
 				changes, call.err = c.apply(txn, call)
 				changed = changed || changes

@@ -28,7 +28,9 @@ func (c *checkpoints) SaveCheckpoint(_ context.Context, name string, data []byte
 }
 
 func TestOlderCopyIsRejected(t *testing.T) {
-	clock, known, dir := newWall(), new(checkpoints), t.TempDir()
+	clock := newWall()
+	known := new(checkpoints)
+	dir := t.TempDir()
 	opts := IdempotencyOptions{Dir: filepath.Join(dir, "records"), TTL: time.Hour, Wall: clock.now, Checkpoints: known}
 	open := func(opts IdempotencyOptions) *Idempotency { t.Helper(); return openTestIdempotency(t, opts) }
 	closed := func(c *Idempotency) {
@@ -55,7 +57,9 @@ func TestOlderCopyIsRejected(t *testing.T) {
 	closed(c)
 
 	accepting := opts
-	accepting.Dir, accepting.AcceptOlder, accepting.Checkpoints = filepath.Join(dir, "accepted"), true, new(checkpoints)
+	accepting.Dir = filepath.Join(dir, "accepted")
+	accepting.AcceptOlder = true
+	accepting.Checkpoints = new(checkpoints)
 	known.saved.Range(func(name, data any) bool { accepting.Checkpoints.(*checkpoints).saved.Store(name, data); return true })
 	if err := os.CopyFS(accepting.Dir, os.DirFS(copied)); err != nil {
 		t.Fatal(err)

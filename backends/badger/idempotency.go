@@ -64,7 +64,10 @@ func (c *Idempotency) AssignVersion(
 	}
 	return c.do(ctx, "assign version in", &key, func(r *storedRecord, now time.Time) {
 		if r.State == coord.RecordReserved && r.Attempt == attempt {
-			r.State, r.Version, r.Response, r.ends = coord.RecordAssigned, version, response, now.Add(c.opts.TTL)
+			r.State = coord.RecordAssigned
+			r.Version = version
+			r.Response = response
+			r.ends = now.Add(c.opts.TTL)
 		}
 	})
 }
@@ -78,7 +81,8 @@ func (c *Idempotency) Complete(
 	}
 	_, err := c.do(ctx, "complete", &key, func(r *storedRecord, _ time.Time) {
 		if r.State >= coord.RecordAssigned && r.Level < level && r.Version.Compare(&version) == 0 {
-			r.State, r.Level = coord.RecordDone, level
+			r.State = coord.RecordDone
+			r.Level = level
 		}
 	})
 	return err

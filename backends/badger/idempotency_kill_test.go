@@ -55,7 +55,8 @@ func TestIdempotencyRecordsSurviveKill(t *testing.T) {
 	}
 	assigned := 0
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		if assigned++; assigned == 1000 {
+		assigned++
+		if assigned == 1000 {
 			if err := cmd.Process.Kill(); err != nil {
 				t.Fatal(err)
 			}

@@ -131,7 +131,8 @@ func awaitPing(t *testing.T, c *Idempotency, works bool) {
 func TestIdempotencyDiskFullAtStartAndEnd(t *testing.T) {
 	var free atomic.Uint64
 	free.Store(20 << 20)
-	dir, warnings := t.TempDir(), make(chan string, 100)
+	dir := t.TempDir()
+	warnings := make(chan string, 100)
 	o := IdempotencyOptions{Dir: dir, Warn: func(m string) { warnings <- m }, Space: func(string) (uint64, error) {
 		return free.Load(), nil
 	}}

@@ -66,11 +66,12 @@ func newIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 		calls:    make(chan *recordCall, maxWaitingCalls),
 		ended:    make(chan error, 1),
 	}
-	if opts.Dir == "" && !opts.InMemory || opts.TTL < 0 {
+	if (opts.Dir == "" && !opts.InMemory) || opts.TTL < 0 {
 		return c, errors.New("want a data directory, and a TTL that is not negative")
 	}
 	if opts.InMemory {
-		c.maxBatch, c.disk.probe = maxCallBatch/inMemoryDivisor, c.memorySpace
+		c.maxBatch = maxCallBatch / inMemoryDivisor
+		c.disk.probe = c.memorySpace
 		return c, nil
 	}
 	return c, os.MkdirAll(opts.Dir, 0o700)
@@ -150,7 +151,8 @@ func (c *Idempotency) open() error {
 	if err != nil {
 		return err
 	}
-	c.db, c.broken = db, false
+	c.db = db
+	c.broken = false
 	return nil
 }
 

@@ -30,7 +30,9 @@ func TestAllocations(t *testing.T) {
 	}
 	const most = 20
 	done := make(finished, 1)
-	call.Kind, call.Intent, call.Caller = coord.CallApply, coord.IntentRepair, done
+	call.Kind = coord.CallApply
+	call.Intent = coord.IntentRepair
+	call.Caller = done
 	call.Version = testVersion(1, []byte("value"))
 	allocs := testing.AllocsPerRun(1000, func() {
 		call.Version.Timestamp++

@@ -16,7 +16,8 @@ func (s slots) Done(c *coord.Call) { s <- c }
 
 // benchmarkDo sends calls to a node with the given number of keys, 64 at a time.
 func benchmarkDo(b *testing.B, opts NodeOptions, total int, prepare func(call *coord.Call, i int)) {
-	opts.Dir, opts.MemoryBytes = b.TempDir(), 512*mib
+	opts.Dir = b.TempDir()
+	opts.MemoryBytes = 512 * mib
 	n := openTestNode(b, opts)
 	keys := make([]string, total)
 	tokens := make([]ring.Token, total)
@@ -66,7 +67,8 @@ func BenchmarkApply(b *testing.B) {
 				value := make([]byte, size)
 				clock := coord.Clock{{ID: "c1", Counter: 1, Updated: 1}}
 				benchmarkDo(b, NodeOptions{}, keys, func(call *coord.Call, i int) {
-					call.Kind, call.Intent = coord.CallApply, coord.IntentWrite
+					call.Kind = coord.CallApply
+					call.Intent = coord.IntentWrite
 					call.Version = coord.Version{Head: coord.Head{
 						Timestamp: int64(i + 2), Writer: coord.Writer{ID: "c1", Incarnation: 1}, Clock: clock,
 					}, Value: value}

@@ -449,7 +449,8 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 
 	// A transaction that unlocks the key no longer waits for it. Its claim would only hold up later transactions.
 	// Unlocks are Paxos proposals. If a plain write replaces the lock instead, the transaction must lock the key again.
-	oldLock, newLock := current.head.Lock, call.Version.Lock
+	oldLock := current.head.Lock
+	newLock := call.Version.Lock
 	unlocks := oldLock != nil && (newLock == nil || newLock.Since != oldLock.Since)
 	if unlocks && call.Intent == coord.IntentPropose {
 		c.node.claims.End(&current.key, oldLock.Since)

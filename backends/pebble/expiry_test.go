@@ -58,10 +58,13 @@ func expiringVersion(timestamp, expires int64, size int) coord.Version {
 // TestExpiriesFollowModel mixes writes, drops, strips, restarts and jumps of the clock.
 func TestExpiriesFollowModel(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		w, random, model := openWallNode(t), rand.New(rand.NewPCG(1, 2)), map[string]coord.Version{}
+		w := openWallNode(t)
+		random := rand.New(rand.NewPCG(1, 2))
+		model := map[string]coord.Version{}
 		someTime := func() int64 { return 1000 + random.Int64N(20) }
 		for step := range int64(300) {
-			key, v := fmt.Sprint("k", random.IntN(8)), expiringVersion(step+1, someTime(), random.IntN(2*inlineBytes))
+			key := fmt.Sprint("k", random.IntN(8))
+			v := expiringVersion(step+1, someTime(), random.IntN(2*inlineBytes))
 			switch kind := random.IntN(20); {
 			case kind < 12:
 				if kind == 0 {
@@ -83,7 +86,8 @@ func TestExpiriesFollowModel(t *testing.T) {
 				w.strip(before)
 				for key, v := range model {
 					if v.Expires != 0 && v.Expires < before && v.Expires <= w.wall.Load() {
-						v.Stripped, v.Value = true, nil
+						v.Stripped = true
+						v.Value = nil
 						model[key] = v
 					}
 				}
@@ -125,7 +129,8 @@ func TestManyValuesExpireAtOnce(t *testing.T) {
 
 func TestStrippedBytesAreReclaimedAfterRestart(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		w, random := openWallNode(t), rand.NewChaCha8([32]byte{})
+		w := openWallNode(t)
+		random := rand.NewChaCha8([32]byte{})
 		for i := range 6 {
 			v := expiringVersion(1, 100, 1<<20)
 			_, _ = random.Read(v.Value) // it never fails
@@ -156,7 +161,8 @@ func TestOldMessagesAreRejected(t *testing.T) {
 	clock.advance(time.Hour)
 	n := openTestNode(t, NodeOptions{Clock: clock.read})
 	reported := n.Heartbeat()
-	incarnation, heartbeat := reported.Incarnation, reported.Clock
+	incarnation := reported.Incarnation
+	heartbeat := reported.Clock
 	if heartbeat != time.Hour || incarnation == 0 {
 		t.Fatalf("heard incarnation %d and clock %v, want one and 1h", incarnation, heartbeat)
 	}
@@ -169,7 +175,8 @@ func TestOldMessagesAreRejected(t *testing.T) {
 	}
 	clock.advance(coord.MessageLifetime + 1)
 	for _, call := range messages() {
-		if do(n, call); !errors.Is(call.Err, coord.ErrReplicaRejected) || !strings.Contains(call.Err.Error(), "old") {
+		do(n, call)
+		if !errors.Is(call.Err, coord.ErrReplicaRejected) || !strings.Contains(call.Err.Error(), "old") {
 			t.Errorf("%s with a message that is too old: error %v", call.Kind, call.Err)
 		}
 	}
@@ -180,13 +187,15 @@ func TestOldMessagesAreRejected(t *testing.T) {
 	}
 	heartbeat = clock.read() - coord.MessageLifetime + time.Microsecond // the commits before took some nanoseconds
 	for _, call := range messages() {
-		if do(n, call); call.Err != nil {
+		do(n, call)
+		if call.Err != nil {
 			t.Errorf("%s with the oldest accepted message: %v", call.Kind, call.Err)
 		}
 	}
 	n = reopen(t, n)
 	for _, call := range messages() {
-		if do(n, call); !errors.Is(call.Err, coord.ErrReplicaRejected) || !strings.Contains(call.Err.Error(), "incarnation") {
+		do(n, call)
+		if !errors.Is(call.Err, coord.ErrReplicaRejected) || !strings.Contains(call.Err.Error(), "incarnation") {
 			t.Errorf("%s with a message to the incarnation before: error %v", call.Kind, call.Err)
 		}
 	}
@@ -210,7 +219,8 @@ func TestDeadFor(t *testing.T) {
 		for _, item := range page.Items {
 			got = append(got, item.Position.Key)
 		}
-		if slices.Sort(got); !slices.Equal(got, keys) {
+		slices.Sort(got)
+		if !slices.Equal(got, keys) {
 			t.Errorf("dead for %v: %q, want %q", age, got, keys)
 		}
 	}

@@ -57,7 +57,8 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			disk := vfs.NewMem()
 			n := openTestNode(t, NodeOptions{FS: disk, Sync: true, MemoryBytes: MinMemoryBytes, ScrubPeriod: period})
 			check := func(_ any, err error) {
-				if t.Helper(); err != nil {
+				t.Helper()
+				if err != nil {
 					t.Fatalf("damage at byte %d: %v", at, err)
 				}
 			}
@@ -104,21 +105,23 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, n.Probe())
 			after := storedState(t, n)
 			for name, was := range before {
-				if now, kept := after[name]; !kept || now != was && name != layout.KeyCountKey && name != layout.RunningKey && name != layout.DeletedKey {
+				if now, kept := after[name]; !kept || (now != was && name != layout.KeyCountKey && name != layout.RunningKey && name != layout.DeletedKey) {
 					t.Errorf("damage at byte %d: state %q is %q, was %q", at, name, now, was)
 				}
 			}
 
 			n = reopen(t, n)
-			left, live := int64(0), int64(0)
+			left := int64(0)
+			live := int64(0)
 			for i := range keys {
 				token := ring.KeyToken("t", key(i))
 				lost := slices.ContainsFunc(who.Damaged, func(s ring.Span) bool { return s.Contains(token) })
-				if call := read(n, key(i)); call.Err != nil || call.Held.Exists() == lost || !lost && !slices.Equal(call.Held.Value, value(i)) {
+				if call := read(n, key(i)); call.Err != nil || call.Held.Exists() == lost || (!lost && !slices.Equal(call.Held.Value, value(i))) {
 					t.Fatalf("damage at byte %d, key %d, lost %t: got %s, error %v", at, i, lost, &call.Held.Head, call.Err)
 				}
 				if !lost {
-					left, live = left+1, live+int64(i%2*(len(key(i))+len(value(i))))
+					left = left + 1
+					live = live + int64(i%2*(len(key(i))+len(value(i))))
 					if entry, err := layout.Get(n.db, layout.AppendIndexKey(nil, &coord.Position{Token: token, Keyspace: "t", Key: key(i)})); entry == nil {
 						t.Fatalf("damage at byte %d: key %d is not in the index, error %v", at, i, err)
 					}
@@ -137,7 +140,8 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, n.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
 		})
 	}
-	if slices.Sort(shares); shares[0] != 0 || shares[len(shares)/2] > 0.2 || shares[len(shares)-1] != 1 {
+	slices.Sort(shares)
+	if shares[0] != 0 || shares[len(shares)/2] > 0.2 || shares[len(shares)-1] != 1 {
 		t.Errorf("lost shares of the tokens: %.2f, want none for the index, few for most blocks, and all for the end of the table", shares)
 	}
 }

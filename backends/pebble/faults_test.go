@@ -91,7 +91,7 @@ func (f *faults) MaybeError(op errorfs.Op) error {
 	if f.off.Load() || op.Kind == errorfs.OpGetDiskUsage || op.Kind.ReadOrWrite() != f.kind {
 		return nil
 	}
-	if n := f.seen.Add(1); n == f.at || f.after && n > f.at {
+	if n := f.seen.Add(1); n == f.at || (f.after && n > f.at) {
 		return f.err
 	}
 	return nil
@@ -243,7 +243,8 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 		})}
 		var warnings atomic.Int64
 		n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(vfs.NewMem(), &full), Warn: func(m string) {
-			if warnings.Add(1); !strings.Contains(m, "no space left") || strings.Contains(m, "\n") {
+			warnings.Add(1)
+			if !strings.Contains(m, "no space left") || strings.Contains(m, "\n") {
 				t.Errorf("warning %q", m)
 			}
 		}})
@@ -390,7 +391,8 @@ func TestDamagedFiles(t *testing.T) {
 						}
 						continue
 					}
-					if named++; named%50 == 1 {
+					named++
+					if named%50 == 1 {
 						t.Log(call.Err)
 					}
 					if !errors.Is(call.Err, coord.ErrCorrupt) || !errors.Is(call.Err, coord.ErrReplicaUnavailable) ||

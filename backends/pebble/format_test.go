@@ -31,7 +31,8 @@ var update = flag.Bool("update", false, "write the golden files")
 func TestFormats(t *testing.T) {
 	version := testVersion(1_700_000_000_000_000_000, nil)
 	version.Clock = coord.Clock{{ID: "c1", Counter: 7, Updated: version.Timestamp}, {ID: "c2", Counter: 300, Updated: version.Timestamp - 5}}
-	expires, tombstone := version.Head, version.Head
+	expires := version.Head
+	tombstone := version.Head
 	expires.Expires = version.Timestamp + int64(time.Hour)
 	tombstone.Tombstone = true
 	stripped := expires
@@ -217,7 +218,8 @@ func scanToEnd(t *testing.T, n *Node, req coord.ScanRequest) (found []coord.Posi
 		for _, item := range page.Items {
 			found = append(found, item.Position)
 		}
-		if req.After = page.Next; page.Next == nil {
+		req.After = page.Next
+		if page.Next == nil {
 			return found, pages
 		}
 	}
@@ -254,7 +256,8 @@ func TestWorkOfAScan(t *testing.T) {
 
 // Many keys share a token here, and names of keyspaces begin with each other.
 func TestScansOfKeyspacesMissNothing(t *testing.T) {
-	n, random := openTestNode(t, NodeOptions{}), rand.New(rand.NewPCG(1, 2))
+	n := openTestNode(t, NodeOptions{})
+	random := rand.New(rand.NewPCG(1, 2))
 	token := func() ring.Token { return ring.Token(random.IntN(40) - 20) } // at both ends of the ring
 	keyspaces := []string{"a", "a\x01", "aa", "b", "c"}
 	var all []coord.Position
@@ -269,7 +272,8 @@ func TestScansOfKeyspacesMissNothing(t *testing.T) {
 	mutate(t, n, coord.CallApply, all[300:600])
 	held := slices.SortedFunc(slices.Values(all[300:]), coord.Position.Compare)
 	for range 300 {
-		a, b := token(), token()
+		a := token()
+		b := token()
 		req := coord.ScanRequest{Span: ring.Span{First: min(a, b), Last: max(a, b)}, Keyspace: keyspaces[random.IntN(len(keyspaces))], Limit: 1 + random.IntN(50)}
 		want := slices.DeleteFunc(slices.Clone(held), func(p coord.Position) bool {
 			return p.Keyspace != req.Keyspace || p.Token < req.Span.First || p.Token > req.Span.Last

@@ -33,7 +33,8 @@ func runChild(role string) error {
 	}
 	for i := int64(1); ; i++ {
 		for _, call := range step(i) {
-			if do(n, call); call.Err != nil {
+			do(n, call)
+			if call.Err != nil {
 				return call.Err
 			}
 		}
@@ -88,7 +89,8 @@ func killChild(t *testing.T, role, dir string, sync bool, after int64) (acknowle
 		t.Fatal(err)
 	}
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		if acknowledged++; acknowledged == after {
+		acknowledged++
+		if acknowledged == after {
 			if err := cmd.Process.Kill(); err != nil {
 				t.Fatal(err)
 			}
@@ -129,7 +131,8 @@ func TestKillKeepsAcknowledgedWrites(t *testing.T) {
 }
 
 func TestKillKeepsEpochsAndLowWaterMarks(t *testing.T) {
-	dir, began := t.TempDir(), uint64(time.Now().UnixMilli())
+	dir := t.TempDir()
+	began := uint64(time.Now().UnixMilli())
 	acknowledged := killChild(t, "reaper", dir, false, 500)
 	n := openTestNode(t, NodeOptions{Dir: dir, Wall: func() time.Time { return time.Unix(0, 0) }})
 	d, err := n.Describe(t.Context())

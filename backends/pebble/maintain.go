@@ -139,7 +139,8 @@ func (n *Node) reclaim() {
 		if deleted == 0 || n.db.Metrics().Snapshots.Count > 0 { // A snapshot would keep the deleted values.
 			continue
 		}
-		start, end := []byte{layout.Expiry}, []byte{layout.Value + 1}
+		start := []byte{layout.Expiry}
+		end := []byte{layout.Value + 1}
 		err := compaction.InSteps(n.background, n.db.DB, start, end, n.space.Free()/4, n.calls.barrier)
 		if n.Unavailable() != nil || errors.Is(err, errQueueFull) {
 			continue // The count of deleted bytes stays, so that the node compacts later, or after a restart.

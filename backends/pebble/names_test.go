@@ -63,7 +63,8 @@ func TestNoNameIndexBeforeVersion2(t *testing.T) {
 }
 
 func TestNameIndexChangesOnlyWithCreationAndRemoval(t *testing.T) {
-	n, entry := openIndexedNode(t), []byte("nt\x00k")
+	n := openIndexedNode(t)
+	entry := []byte("nt\x00k")
 	wantEntry := func(when string, want []byte) {
 		t.Helper()
 		if got, err := layout.Get(n.db, entry); err != nil || !slices.Equal(got, want) {
@@ -146,7 +147,8 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 			wantIncomplete("after a power loss")
 			setFree(2 * reserve)
 			before := nameEntries(t, n)
-			if step(); nameEntries(t, n) < before+keys/3 {
+			step()
+			if nameEntries(t, n) < before+keys/3 {
 				t.Errorf("the build was not resumed: a step led from %d to %d entries", before, nameEntries(t, n))
 			}
 			want := keys - 10
@@ -192,7 +194,9 @@ func TestWorkOfAScanByName(t *testing.T) {
 	mustApply(t, n, "z", testVersion(1, nil))
 	for _, order := range []coord.Order{coord.ByName, coord.ByNameReversed} {
 		for _, req := range []coord.ScanRequest{{Skip: []string{"k"}}, {Prefix: "k999", End: "k9991"}, {Start: "k9999"}, {End: "k1"}} {
-			req.Keyspace, req.Order, req.Limit = "t", order, 10
+			req.Keyspace = "t"
+			req.Order = order
+			req.Limit = 10
 			if found, pages := scanToEnd(t, n, req); len(found) != 2 || pages != 1 {
 				t.Errorf("%+v: %d keys in %d pages, want 2 in 1", req, len(found), pages)
 			}

@@ -85,7 +85,8 @@ func TestReclaimOnHangingDisk(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
-				disk, hang := testDisk(900*mib), newHang()
+				disk := testDisk(900 * mib)
+				hang := newHang()
 				hang.suffix = tc.file
 				n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(disk, hang), MemoryBytes: MinMemoryBytes})
 				mustApply(t, n, "small", testVersion(1, nil))

@@ -53,7 +53,8 @@ func TestQueueLength(t *testing.T) {
 // TestMemTablesDiffer checks that replicas, which get the same writes, do not all flush at
 // the same moment.
 func TestMemTablesDiffer(t *testing.T) {
-	m, sizes := divideMemory(DefaultMemoryBytes), map[uint64]bool{}
+	m := divideMemory(DefaultMemoryBytes)
+	sizes := map[uint64]bool{}
 	for range 20 {
 		size := m.randomMemTable()
 		if size > m.memTable || size < m.memTable/2 {
@@ -67,15 +68,20 @@ func TestMemTablesDiffer(t *testing.T) {
 }
 
 func TestLargeCallJoinsSmallOnes(t *testing.T) {
-	q, large := newQueue(10, 1<<10), &coord.Call{Version: coord.Version{Value: make([]byte, 1<<20)}}
-	if small, first, second := q.push(&coord.Call{}), q.push(large), q.push(large); small != nil || first != nil || !errors.Is(second, errQueueFull) {
+	q := newQueue(10, 1<<10)
+	large := &coord.Call{Version: coord.Version{Value: make([]byte, 1<<20)}}
+	small := q.push(&coord.Call{})
+	first := q.push(large)
+	second := q.push(large)
+	if small != nil || first != nil || !errors.Is(second, errQueueFull) {
 		t.Errorf("got %v, %v and %v; want only the last one rejected", small, first, second)
 	}
 }
 
 func TestSmallCallsJoinALargeOne(t *testing.T) {
 	const limit, small = 400 * callOverhead, 100
-	q, large := newQueue(1000, limit), &coord.Call{Version: coord.Version{Value: make([]byte, limit)}}
+	q := newQueue(1000, limit)
+	large := &coord.Call{Version: coord.Version{Value: make([]byte, limit)}}
 	for range 2 {
 		if q.push(large) != nil || !errors.Is(q.push(large), errQueueFull) {
 			t.Fatal("want room for exactly one large call")

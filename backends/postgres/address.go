@@ -23,7 +23,8 @@ var errAddress = errors.New("the url is not a Postgres url: want postgres://USER
 // parseAddress parses a connection URL. The error never contains the password.
 func parseAddress(address string) (*pgxpool.Config, error) {
 	if _, rest, isURL := strings.Cut(address, "://"); isURL {
-		authority, end := rest, strings.IndexAny(rest, "/?#")
+		authority := rest
+		end := strings.IndexAny(rest, "/?#")
 		if end >= 0 {
 			authority = rest[:end]
 		}

@@ -20,7 +20,8 @@ func (s settings) renewCredentials(config *pgx.ConnConfig) error {
 		return nil
 	}
 	if now, err := pgx.ParseConfig(config.ConnString()); err == nil {
-		config.TLSConfig, config.Fallbacks = now.TLSConfig, now.Fallbacks
+		config.TLSConfig = now.TLSConfig
+		config.Fallbacks = now.Fallbacks
 	}
 	return nil
 }

@@ -108,14 +108,15 @@ func (d *database) retrying(ctx context.Context, f func(context.Context) error) 
 // retryWhileUnreachable retries f for at most retryWindow, and for at most half of the time that ctx has left,
 // so that the caller gets the real error instead of a timeout.
 func retryWhileUnreachable(ctx context.Context, f func(context.Context) error) error {
-	began, longest := time.Now(), retryWindow
+	began := time.Now()
+	longest := retryWindow
 	if deadline, ok := ctx.Deadline(); ok {
 		longest = min(longest, time.Until(deadline)/2)
 	}
 	for failures := 1; ; failures++ {
 		err := f(ctx)
 		pause := backoff.Ceiling(failures, retryMin, longest-time.Since(began))
-		if !isBroken(err) && !isAbsent(err) || pause <= 0 || !backoff.Sleep(ctx, pause) {
+		if (!isBroken(err) && !isAbsent(err)) || pause <= 0 || !backoff.Sleep(ctx, pause) {
 			return err
 		}
 	}

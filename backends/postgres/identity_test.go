@@ -44,7 +44,8 @@ func TestIDOfADeadProcess(t *testing.T) {
 func TestTwinsDeposeEachOtherOnce(t *testing.T) {
 	t.Parallel()
 	opts := Options{URL: postgrestest.Shared(t).Database(t), Address: "a:1"}
-	first, twin := opened(t, opts), opened(t, opts)
+	first := opened(t, opts)
+	twin := opened(t, opts)
 	held := acquired(t, first, "c1", "c1")
 	acquired(t, twin, "c1", "c1")
 	must.Eventually(t, "the id is lost", func() bool { return isLost(held) })

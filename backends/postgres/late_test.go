@@ -43,7 +43,8 @@ func TestOpensBeforeTheServer(t *testing.T) {
 	}
 
 	server.Stop(t)
-	s, refused := opened(t, Options{URL: address, OpenWait: time.Minute}), opened(t, wrong)
+	s := opened(t, Options{URL: address, OpenWait: time.Minute})
+	refused := opened(t, wrong)
 	if _, err := s.AcquireIdentity(t.Context(), "c1"); !errors.Is(err, coord.ErrMetadataUnavailable) || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("without a server: %v", err)
 	}

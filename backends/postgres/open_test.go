@@ -34,15 +34,18 @@ func changed(t *testing.T, address string, change func(*url.URL)) string {
 func TestThirtyStartTogether(t *testing.T) {
 	address := postgrestest.Shared(t).Database(t)
 	const coordinators = 30
-	stores, held := make([]*Store, coordinators), make([]coord.Identity, coordinators)
+	stores := make([]*Store, coordinators)
+	held := make([]coord.Identity, coordinators)
 	errs := make([]error, coordinators)
 	var group sync.WaitGroup
 	for i := range coordinators {
 		group.Go(func() {
-			if stores[i], errs[i] = Open(t.Context(), Options{URL: address, MaxConnections: 2, MinConnections: 2}); errs[i] != nil {
+			stores[i], errs[i] = Open(t.Context(), Options{URL: address, MaxConnections: 2, MinConnections: 2})
+			if errs[i] != nil {
 				return
 			}
-			if held[i], errs[i] = stores[i].AcquireIdentity(t.Context(), coord.AutoNodeID); errs[i] != nil {
+			held[i], errs[i] = stores[i].AcquireIdentity(t.Context(), coord.AutoNodeID)
+			if errs[i] != nil {
 				return
 			}
 			// Two calls at a time need both connections.
@@ -300,7 +303,8 @@ func TestPoolStats(t *testing.T) {
 		if s.PoolStats().Waits > 0 {
 			return true
 		}
-		conn, hold = must.Value(s.db.pool.Acquire(t.Context()))(t), 2*hold
+		conn = must.Value(s.db.pool.Acquire(t.Context()))(t)
+		hold = 2 * hold
 		return false
 	})
 }

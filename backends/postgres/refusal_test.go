@@ -16,7 +16,8 @@ import (
 func TestEveryRefusalIsAnOutage(t *testing.T) {
 	t.Parallel()
 	server := postgrestest.Start(t)
-	address, elsewhere := server.Database(t), server.Database(t)
+	address := server.Database(t)
+	elsewhere := server.Database(t)
 	names := strings.NewReplacer("$db", databaseName(t, address), "$user", postgrestest.User)
 	const disconnect = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '$user'"
 	options := Options{URL: address, OpenWait: time.Minute, Refused: func(error) {}}

@@ -93,7 +93,9 @@ func account() (*syscall.Credential, error) {
 func run(credential *syscall.Credential, dir, name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
 	var out bytes.Buffer
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &out
+	cmd.Dir = dir
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: credential}
 	if err := cmd.Run(); err != nil {

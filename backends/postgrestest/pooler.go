@@ -51,7 +51,9 @@ func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) s
 	if err != nil {
 		tb.Fatal(err)
 	}
-	users, config, output := filepath.Join(dir, "users"), filepath.Join(dir, "ini"), filepath.Join(dir, "log")
+	users := filepath.Join(dir, "users")
+	config := filepath.Join(dir, "ini")
+	output := filepath.Join(dir, "log")
 	lines := append([]string{
 		"[databases]", fmt.Sprintf("* = host=127.0.0.1 port=%d", s.port),
 		"[pgbouncer]", "listen_addr = 127.0.0.1", fmt.Sprintf("listen_port = %d", port), "unix_socket_dir =",
@@ -73,7 +75,8 @@ func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) s
 	}
 	defer log.Close()
 	cmd := exec.Command(binary, config)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: s.credential, Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		tb.Fatal(err)

@@ -186,7 +186,9 @@ func (s *Server) launch(deadline time.Time) error {
 		args = append(args, "-c", setting)
 	}
 	cmd := exec.Command(filepath.Join(s.bin, "postgres"), args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, log, log
+	cmd.Dir = s.dir
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: s.credential, Setpgid: true}
 	if err := cmd.Start(); err != nil {
@@ -377,7 +379,8 @@ func (s *Server) Database(tb testing.TB) string {
 	s.mu.Lock()
 	name := ""
 	if n := len(s.free); n > 0 {
-		name, s.free = s.free[n-1], s.free[:n-1]
+		name = s.free[n-1]
+		s.free = s.free[:n-1]
 	} else {
 		s.databases++
 	}

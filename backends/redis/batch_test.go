@@ -24,7 +24,8 @@ func TestConcurrentStepsShareRoundTrips(t *testing.T) {
 		must.Succeed(t, err)
 		return n
 	}
-	before, readsBefore := s.Stats(), reads()
+	before := s.Stats()
+	readsBefore := reads()
 	var group sync.WaitGroup
 	const callers, each = 64, 50
 	for caller := range callers {
@@ -39,7 +40,9 @@ func TestConcurrentStepsShareRoundTrips(t *testing.T) {
 	}
 	group.Wait()
 	after := s.Stats()
-	steps, trips, read := after.Steps-before.Steps, after.RoundTrips-before.RoundTrips, reads()-readsBefore
+	steps := after.Steps - before.Steps
+	trips := after.RoundTrips - before.RoundTrips
+	read := reads() - readsBefore
 	t.Logf("%d steps in %d round trips; the server read %d times", steps, trips, read)
 	if steps != 2*callers*each {
 		t.Errorf("%d steps were counted, want %d", steps, 2*callers*each)
@@ -107,7 +110,8 @@ until cursor == '0'
 return {sum, redis.call('DBSIZE')}`, 0)
 	must.Succeed(t, err)
 	pair := response.([]any)
-	total, keys := int(pair[0].(int64)), int(pair[1].(int64))
+	total = int(pair[0].(int64))
+	keys := int(pair[1].(int64))
 	if keys != records+1 {
 		t.Fatalf("the server has %d keys, want %d", keys, records+1)
 	}

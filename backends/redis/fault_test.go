@@ -75,7 +75,8 @@ func TestServerRestarts(t *testing.T) {
 	recovers(t, hasty, 2)
 	must.Succeed(t, s.Ping(t.Context()))
 	record, err := s.reserve(t.Context(), 1)
-	if must.Succeed(t, err); record.State != coord.RecordAssigned {
+	must.Succeed(t, err)
+	if record.State != coord.RecordAssigned {
 		t.Errorf("the record of before the crash is in state %d, want assigned", record.State)
 	}
 }
@@ -247,17 +248,20 @@ func TestAssignVersionWaitsForReplicas(t *testing.T) {
 	})
 	must.Succeed(t, replica.Resume())
 	record, err := s.AssignVersion(t.Context(), idempotentRequest(2), coord.Fingerprint{}, attempt(2), head(2), nil)
-	if must.Succeed(t, err); record.State != coord.RecordAssigned {
+	must.Succeed(t, err)
+	if record.State != coord.RecordAssigned {
 		t.Errorf("the record is in state %d, want assigned", record.State)
 	}
 	must.Succeed(t, primary.Kill())
 	_, err = replica.Do(t.Context(), "REPLICAOF", "NO", "ONE")
 	must.Succeed(t, err)
 	opts = s.opts
-	opts.Addresses, opts.WaitReplicas = []string{replica.Addr()}, 0
+	opts.Addresses = []string{replica.Addr()}
+	opts.WaitReplicas = 0
 	after := open(t, opts)
 	record, err = after.Reserve(t.Context(), idempotentRequest(2), fingerprint(2), attempt(4), time.Minute)
-	if must.Succeed(t, err); record.State != coord.RecordAssigned || record.Attempt != attempt(2) {
+	must.Succeed(t, err)
+	if record.State != coord.RecordAssigned || record.Attempt != attempt(2) {
 		t.Errorf("after the failover the record is in state %d of attempt %x", record.State, record.Attempt)
 	}
 }
@@ -268,7 +272,8 @@ func TestSentinelFailover(t *testing.T) {
 	redistest.Start(t, redistest.Options{ReplicaOf: primary})
 	sentinel := redistest.StartSentinel(t, "records", primary)
 	opts := on(sentinel)
-	opts.MasterName, opts.WaitReplicas = "records", 1
+	opts.MasterName = "records"
+	opts.WaitReplicas = 1
 	s := open(t, opts)
 	must.Succeed(t, s.assign(t.Context(), 1))
 	// The Sentinel learns the replica from the primary when it polls it next.
@@ -362,7 +367,8 @@ func TestClusterSlotsMove(t *testing.T) {
 		must.Succeed(t, err)
 		return response
 	}
-	fromID, toID := id(from), id(to)
+	fromID := id(from)
+	toID := id(to)
 	do := func(server *redistest.Server, args ...any) {
 		t.Helper()
 		_, err := server.Do(t.Context(), args...)
@@ -371,7 +377,8 @@ func TestClusterSlotsMove(t *testing.T) {
 	find := func(when string) {
 		t.Helper()
 		record, err := s.Reserve(t.Context(), idempotentRequest(1), fingerprint(9), attempt(9), time.Minute)
-		if must.Succeed(t, err); record.State != coord.RecordAssigned {
+		must.Succeed(t, err)
+		if record.State != coord.RecordAssigned {
 			t.Errorf("%s the record is in state %d, want assigned", when, record.State)
 		}
 	}
@@ -393,7 +400,8 @@ func TestPasswordIsInNoError(t *testing.T) {
 	for _, given := range []string{password, wrong, ""} {
 		secret := secret.New(given)
 		opts := on(server)
-		opts.Password, opts.SentinelPassword = secret, secret
+		opts.Password = secret
+		opts.SentinelPassword = secret
 		s := open(t, opts)
 		err := s.assign(t.Context(), 1)
 		if (err == nil) != (given == password) {

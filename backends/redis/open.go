@@ -144,9 +144,11 @@ func Open(opts Options) (*Store, error) {
 		client: newClient(&opts),
 		shares: shares{calls: map[share]int{}},
 	}
-	queues, senders := 1, singleSenders
+	queues := 1
+	senders := singleSenders
 	if opts.cluster() {
-		queues, senders = clusterQueues, 1
+		queues = clusterQueues
+		senders = 1
 	}
 	for range queues {
 		queue := make(chan *step, max(opts.MaxQueued/queues, 1))
@@ -187,7 +189,8 @@ func newClient(o *Options) driver.UniversalClient {
 	switch {
 	case o.cluster():
 		options := shared.Cluster()
-		options.MinRetryBackoff, options.MaxRetryBackoff = -1, -1
+		options.MinRetryBackoff = -1
+		options.MaxRetryBackoff = -1
 		return driver.NewClusterClient(options)
 	case o.MasterName != "":
 		return driver.NewFailoverClient(shared.Failover())

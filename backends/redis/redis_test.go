@@ -119,12 +119,14 @@ func TestTLSPasswordAndDatabase(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{TLS: true, Password: "open sesame"})
 	opts := on(server)
 	opts.Dial = (&tls.Dialer{Config: server.ClientTLS()}).DialContext
-	opts.Password, opts.DB = secret.New("open sesame"), 3
+	opts.Password = secret.New("open sesame")
+	opts.DB = 3
 	s := open(t, opts)
 	must.Succeed(t, s.assign(t.Context(), 1))
 	must.Succeed(t, s.Ping(t.Context()))
 	response, err := server.Do(t.Context(), "INFO", "keyspace")
-	if must.Succeed(t, err); !strings.Contains(response.(string), "db3:keys=1") {
+	must.Succeed(t, err)
+	if !strings.Contains(response.(string), "db3:keys=1") {
 		t.Errorf("the record is not in database 3: %q", response)
 	}
 	opts.Dial = nil
@@ -143,7 +145,9 @@ func TestConformanceThroughASentinelWithAReplica(t *testing.T) {
 	redistest.Start(t, redistest.Options{Password: "p", ReplicaOf: primary})
 	sentinel := redistest.StartSentinel(t, "records", primary)
 	opts := on(sentinel)
-	opts.MasterName, opts.Password, opts.WaitReplicas = "records", secret.New("p"), 1
+	opts.MasterName = "records"
+	opts.Password = secret.New("p")
+	opts.WaitReplicas = 1
 	conformance.Idempotency(t, suite(opts))
 }
 

@@ -32,7 +32,8 @@ func (s *shares) take(of share) bool {
 func (s *shares) release(of share) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.calls[of]--; s.calls[of] == 0 {
+	s.calls[of]--
+	if s.calls[of] == 0 {
 		delete(s.calls, of)
 	}
 }

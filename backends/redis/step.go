@@ -151,7 +151,8 @@ func (s *Store) sendBatch(batch []*step) {
 	for len(waiting) > 0 {
 		s.roundTrip(ctx, waiting)
 		var pause bool
-		if waiting, pause = s.settle(waiting); pause && !backoff.Sleep(ctx, retry.Next()) {
+		waiting, pause = s.settle(waiting)
+		if pause && !backoff.Sleep(ctx, retry.Next()) {
 			for _, st := range waiting {
 				close(st.done)
 			}
@@ -201,9 +202,11 @@ func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 	pipe := s.client.Pipeline()
 	decides := false
 	for _, st := range steps {
-		st.args[0], st.args[1] = "evalsha", st.script.digest
+		st.args[0] = "evalsha"
+		st.args[1] = st.script.digest
 		if st.whole {
-			st.args[0], st.args[1] = "eval", st.script.source
+			st.args[0] = "eval"
+			st.args[1] = st.script.source
 		}
 		st.cmd = pipe.Do(ctx, st.args...)
 		decides = decides || st.script.decides
@@ -244,7 +247,7 @@ func (s *Store) replicated(wait *driver.Cmd) error {
 // isAbsent reports whether a call has had no effect, because the server cannot be reached or is still loading data.
 func isAbsent(err error) bool {
 	var dial *net.OpError
-	return errors.As(err, &dial) && dial.Op == "dial" || driver.HasErrorPrefix(err, "LOADING")
+	return (errors.As(err, &dial) && dial.Op == "dial") || driver.HasErrorPrefix(err, "LOADING")
 }
 
 // retryable reports whether another attempt may succeed soon. A timeout leaves no time for another attempt.

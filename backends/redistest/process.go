@@ -41,7 +41,8 @@ func startProcess(binary string, args []string, dir string) (*process, error) {
 	p := &process{cmd: exec.Command(binary, args...), done: make(chan struct{})}
 	p.cmd.Dir = dir
 	p.cmd.Env = append(os.Environ(), "LC_ALL=C")
-	p.cmd.Stdout, p.cmd.Stderr = p, p
+	p.cmd.Stdout = p
+	p.cmd.Stderr = p
 	p.cmd.SysProcAttr = attributes()
 	started := make(chan error)
 	go func() {

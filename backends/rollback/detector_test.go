@@ -87,7 +87,8 @@ func (f *fixture) start() {
 
 func (f *fixture) assign(key string) (complete func()) {
 	f.attempts++
-	request, version := coord.IdempotentRequest{Key: key, IdempotencyKey: "\xff"}, coord.Head{Timestamp: int64(f.attempts)}
+	request := coord.IdempotentRequest{Key: key, IdempotencyKey: "\xff"}
+	version := coord.Head{Timestamp: int64(f.attempts)}
 	if _, err := f.AssignVersion(f.t.Context(), request, coord.Fingerprint{}, coord.AttemptID{1, byte(f.attempts), byte(f.attempts >> 8)}, version, nil); err != nil {
 		f.t.Fatal(err)
 	}

@@ -91,7 +91,7 @@ func (all *samples) add(s sample) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	other, taken := all.last[at]
-	if taken && !s.confirmed.Before(other.confirmed) || !taken && len(all.last) < maxSamples {
+	if (taken && !s.confirmed.Before(other.confirmed)) || (!taken && len(all.last) < maxSamples) {
 		all.last[at] = s
 	}
 }

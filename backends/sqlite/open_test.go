@@ -66,7 +66,8 @@ func TestOpenRelativePath(t *testing.T) {
 
 // Processes that open the file by different names contend for the same node ids.
 func TestOpenBySymbolicLink(t *testing.T) {
-	real, links := filepath.Join(t.TempDir(), "m.db"), t.TempDir()
+	real := filepath.Join(t.TempDir(), "m.db")
+	links := t.TempDir()
 	s := opened(t, Options{Path: real})
 	identity, err := s.AcquireIdentity(t.Context(), "c1")
 	if err != nil {

@@ -74,7 +74,8 @@ func start(t *testing.T, path, nodeID string) *process {
 	if err := p.Start(); err != nil {
 		t.Fatal(err)
 	}
-	p.in, p.out = in, bufio.NewReader(out)
+	p.in = in
+	p.out = bufio.NewReader(out)
 	t.Cleanup(func() {
 		if p.ProcessState == nil {
 			_ = p.Process.Kill()

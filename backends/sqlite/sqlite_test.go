@@ -66,7 +66,8 @@ func TestUpdatedAtNeverDecreases(t *testing.T) {
 		t.Fatal(err)
 	}
 	changed, err := s.SetTenantLimits(t.Context(), "shop", coord.LimitsChange{})
-	if later = later.Add(time.Second); err != nil || !changed.UpdatedAt.Equal(later) {
+	later = later.Add(time.Second)
+	if err != nil || !changed.UpdatedAt.Equal(later) {
 		t.Errorf("updated at %v, %v; want %v", changed.UpdatedAt, err, later)
 	}
 	if err := s.SetTopology(t.Context(), coord.TopologyStep{
@@ -101,7 +102,8 @@ func TestIDsMayHoldAnyByte(t *testing.T) {
 // TestBusy holds the write lock as another process would.
 func TestBusy(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "m.db")
-	holder, s := opened(t, Options{Path: path}), opened(t, Options{Path: path, BusyTimeout: 50 * time.Millisecond})
+	holder := opened(t, Options{Path: path})
+	s := opened(t, Options{Path: path, BusyTimeout: 50 * time.Millisecond})
 	patient := opened(t, Options{Path: path, BusyTimeout: time.Hour})
 	if _, err := s.CreateTenant(t.Context(), "shop", 3, 0); err != nil {
 		t.Fatal(err)
@@ -241,7 +243,8 @@ func TestCorruptTopology(t *testing.T) {
 
 func TestBacklogConformance(t *testing.T) {
 	opts := Options{Path: filepath.Join(t.TempDir(), "metadata.db")}
-	a, b := mustOpen(t, opts), mustOpen(t, opts)
+	a := mustOpen(t, opts)
+	b := mustOpen(t, opts)
 	defer a.Close()
 	defer b.Close()
 	conformance.Backlogs(t, a, b)

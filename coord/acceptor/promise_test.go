@@ -15,7 +15,8 @@ func TestPromises(t *testing.T) {
 	at := func(s int64, id string) coord.Ballot {
 		return coord.Ballot{Timestamp: wall.UnixNano() + s, Writer: coord.Writer{ID: id, Incarnation: 1}}
 	}
-	key, other := &coord.Position{Token: 1, Keyspace: "t", Key: "k"}, &coord.Position{Token: 2, Keyspace: "t", Key: "other"}
+	key := &coord.Position{Token: 1, Keyspace: "t", Key: "k"}
+	other := &coord.Position{Token: 2, Keyspace: "t", Key: "other"}
 	prepare := func(p *Promises, k *coord.Position, b coord.Ballot, held *coord.Head, mark int64, now time.Duration) *coord.PreemptedError {
 		t.Helper()
 		_, err := p.Prepare(k, b, coord.IntentWrite, false, held, mark, now, 10*time.Millisecond)

@@ -21,7 +21,8 @@ func TestDelaysGrowAndVary(t *testing.T) {
 	for range 100 {
 		for _, ceiling := range []time.Duration{time.Second, 2 * time.Second, 4 * time.Second, 4 * time.Second} {
 			d := b.Next()
-			if seen[d] = true; d < ceiling/2 || d > ceiling {
+			seen[d] = true
+			if d < ceiling/2 || d > ceiling {
 				t.Fatalf("got a delay of %v, want %v to %v", d, ceiling/2, ceiling)
 			}
 		}

@@ -11,7 +11,8 @@ import (
 // Backlogs checks the dirty ranges of a coord.BacklogStore, given two handles of one empty store.
 func Backlogs(t *testing.T, a, b coord.BacklogStore) {
 	const last = 1<<coord.RangeBits - 1
-	ctx, stores := t.Context(), []coord.BacklogStore{a, b}
+	ctx := t.Context()
+	stores := []coord.BacklogStore{a, b}
 	want := func(what string, err error, ranges ...uint16) {
 		t.Helper()
 		backlogs := []coord.HintBacklog{{Node: "n1", DirtyRanges: len(ranges)}, {Node: "n2", DirtyRanges: 1}}

@@ -132,7 +132,8 @@ func tenantRecords(t *testing.T, m *metadataTest) {
 			t.Fatal(err)
 		}
 	}
-	a, c := mustCreate(t, m, h, "a", 3), mustCreate(t, m, h, "c", 2)
+	a := mustCreate(t, m, h, "a", 3)
+	c := mustCreate(t, m, h, "c", 2)
 	deleted := coord.TenantRecord{ID: "B", Deleted: true}
 	wantRecords(t, m, h, "", 10, deleted, a.Record(), c.Record())
 	wantRecords(t, m, h, "B", 2, deleted, a.Record())

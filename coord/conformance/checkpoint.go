@@ -32,7 +32,8 @@ func wantCheckpoint(t *testing.T, m *metadataTest, what, name string, want []byt
 }
 
 func saveCheckpoints(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	all := make([]byte, 256)
 	for i := range all {
 		all[i] = byte(i)
@@ -60,7 +61,8 @@ func saveCheckpoints(t *testing.T, m *metadataTest) {
 }
 
 func checkpointBound(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	most := bytes.Repeat([]byte{0xff}, coord.MaxCheckpoint)
 	save(t, m, a, "c", most)
 	wantCheckpoint(t, m, "as large as may be", "c", most, a, b)

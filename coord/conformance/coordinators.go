@@ -31,15 +31,18 @@ func wantCoordinators(t *testing.T, m *metadataTest, what string, h coord.Metada
 }
 
 func announceCoordinators(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	wantCoordinators(t, m, "of a new store", a)
-	first, second := running("c1", 1), running("c2", 7)
+	first := running("c1", 1)
+	second := running("c2", 7)
 	announce(m.ctx, t, b, second, time.Hour)
 	announce(m.ctx, t, a, first, time.Hour)
 	wantCoordinators(t, m, "of two handles", a, first, second)
 
 	restarted := running("c1", 2)
-	restarted.Version, restarted.Supports = "v1.3.0", coord.ClusterVersions{Oldest: 2, Newest: 3}
+	restarted.Version = "v1.3.0"
+	restarted.Supports = coord.ClusterVersions{Oldest: 2, Newest: 3}
 	announce(m.ctx, t, b, restarted, time.Hour)
 	announce(m.ctx, t, a, first, time.Hour)
 	announce(m.ctx, t, a, first, 0)
@@ -50,8 +53,10 @@ func announceCoordinators(t *testing.T, m *metadataTest) {
 }
 
 func deadCoordinator(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
-	dying, alive := running("c1", 1), running("c2", 1)
+	a := m.open(t)
+	b := m.open(t)
+	dying := running("c1", 1)
+	alive := running("c2", 1)
 	announce(m.ctx, t, a, alive, time.Hour)
 	announce(m.ctx, t, a, dying, 300*time.Millisecond)
 	for {

@@ -195,12 +195,14 @@ func reserved(attempt int) coord.IdempotencyRecord {
 
 func assignedRecord(attempt int, version coord.Head) coord.IdempotencyRecord {
 	record := reserved(attempt)
-	record.State, record.Version = coord.RecordAssigned, version
+	record.State = coord.RecordAssigned
+	record.Version = version
 	return record
 }
 
 func doneRecord(attempt int, version coord.Head, level coord.Level) coord.IdempotencyRecord {
 	record := assignedRecord(attempt, version)
-	record.State, record.Level = coord.RecordDone, level
+	record.State = coord.RecordDone
+	record.Level = level
 	return record
 }

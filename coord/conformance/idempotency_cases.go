@@ -324,7 +324,7 @@ func concurrentAssignments(c *recordCase) {
 		return c.store.AssignVersion(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), version, responseOf(&version))
 	})
 	final := c.reserve(999)
-	if final.State != coord.RecordAssigned || final.Attempt != attemptID(1) && !c.suite.NoReservations {
+	if final.State != coord.RecordAssigned || (final.Attempt != attemptID(1) && !c.suite.NoReservations) {
 		c.t.Fatalf("got record %s, want an assignment of an attempt that was allowed to assign", recordText(final))
 	}
 	for _, record := range records {

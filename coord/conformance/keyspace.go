@@ -24,7 +24,8 @@ func wantKeyspaces(t *testing.T, m *metadataTest, what string, want []string, ha
 // tenantKeyspaces checks that no two tenants ever have the same keyspace, and
 // that deleted ones are listed until they are forgotten.
 func tenantKeyspaces(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	wantKeyspaces(t, m, "new store", nil, a, b)
 	const generations = 12
 	var want []string

@@ -24,9 +24,11 @@ func releaseLease(t *testing.T, m *metadataTest, h coord.Metadata, name, holder 
 }
 
 func leaseOwner(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	for i, name := range []string{"leader", "LEADER", "leader ", "", "%", strings.Repeat("l", 256), "\u65e5\u672c"} {
-		owner, other := "c"+strconv.Itoa(i), "C"+strconv.Itoa(i)
+		owner := "c" + strconv.Itoa(i)
+		other := "C" + strconv.Itoa(i)
 		wantLease(t, m, a, name, owner, time.Hour, true)
 		for _, h := range []coord.Metadata{a, b} {
 			wantLease(t, m, h, name, other, time.Hour, false)
@@ -43,7 +45,8 @@ func leaseOwner(t *testing.T, m *metadataTest) {
 }
 
 func leaseRelease(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	releaseLease(t, m, a, "leader", "c1") // no effect
 	wantLease(t, m, a, "leader", "c1", time.Hour, true)
 	wantLease(t, m, a, "other", "c1", time.Hour, true)
@@ -57,7 +60,8 @@ func leaseRelease(t *testing.T, m *metadataTest) {
 }
 
 func leaseEndsByItself(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	const ttl = 300 * time.Millisecond
 	began := time.Now()
 	wantLease(t, m, a, "leader", "c1", ttl, true)
@@ -90,7 +94,8 @@ func awaitLease(t *testing.T, m *metadataTest, h coord.Metadata, name, holder st
 // leaseRenewed checks that the last renewal counts, whether it is longer or
 // shorter.
 func leaseRenewed(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	wantLease(t, m, a, "longer", "c1", 50*time.Millisecond, true)
 	wantLease(t, m, a, "longer", "c1", time.Hour, true)
 	wantLease(t, m, a, "shorter", "c1", time.Hour, true)

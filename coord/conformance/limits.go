@@ -9,7 +9,8 @@ import (
 // tenantLimits checks that a change sets only the limits that it names, that
 // every handle sees it, and that watchers are notified.
 func tenantLimits(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	created := mustCreate(t, m, a, "shop", 3)
 	mustCreate(t, m, a, "other", 3)
 	if created.Limits != (coord.TenantLimits{}) {

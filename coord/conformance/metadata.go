@@ -305,7 +305,8 @@ func endedContext(t *testing.T, m *metadataTest) {
 }
 
 func pingAndClose(t *testing.T, m *metadataTest) {
-	h, other := m.openStore(t), m.open(t)
+	h := m.openStore(t)
+	other := m.open(t)
 	if err := h.Ping(m.ctx); err != nil {
 		t.Errorf("ping: %v", err)
 	}
@@ -329,7 +330,8 @@ func reopen(t *testing.T, m *metadataTest) {
 		t.Fatal(err)
 	}
 	topology := step(t, m, h, func(s *coord.TopologyStep) {
-		s.Next.Nodes, s.Next.Gone = []coord.StorageNode{member("x")}, []string{"y"}
+		s.Next.Nodes = []coord.StorageNode{member("x")}
+		s.Next.Gone = []string{"y"}
 	})
 	shop := mustCreate(t, m, h, "shop", 5)
 	save(t, m, h, "migration", []byte("half way"))

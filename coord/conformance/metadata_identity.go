@@ -70,7 +70,8 @@ func incarnations(t *testing.T, m *metadataTest) {
 }
 
 func identityTaken(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	held := acquire(t, m, a, "c1")
 	host, err := os.Hostname()
 	if err != nil {
@@ -97,7 +98,8 @@ func identityTaken(t *testing.T, m *metadataTest) {
 }
 
 func identityWaits(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	held := acquire(t, m, a, "c1")
 	other := acquire(t, m, b, "c2") // another id is free at once
 	var released, acquired time.Time
@@ -192,7 +194,8 @@ func acquireAuto(t *testing.T, m *metadataTest, h coord.Metadata, want coord.Wri
 }
 
 func autoIdentity(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	named := acquire(t, m, a, "coordinator-2")
 	one := acquireAuto(t, m, a, coord.Writer{ID: "coordinator-1", Incarnation: 1})
 	three := acquireAuto(t, m, a, coord.Writer{ID: "coordinator-3", Incarnation: 1})

@@ -12,7 +12,8 @@ import (
 )
 
 func createTenant(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	before := time.Now().Truncate(time.Second)
 	tenant := mustCreate(t, m, a, "shop", 5)
 	if tenant.ID != "shop" || tenant.ReplicationFactor != 5 || tenant.Keyspace != "shop" {
@@ -84,7 +85,8 @@ func tenantNotFound(t *testing.T, m *metadataTest) {
 }
 
 func deleteTenant(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	mustCreate(t, m, a, "shop", 5)
 	other := mustCreate(t, m, a, "other", 3)
 	if err := b.DeleteTenant(m.ctx, "shop"); err != nil {

@@ -185,7 +185,8 @@ func version(timestamp int64, writer string, value string) coord.Version {
 
 func deletion(timestamp int64, writer string) coord.Version {
 	v := version(timestamp, writer, "")
-	v.Tombstone, v.Value = true, nil
+	v.Tombstone = true
+	v.Value = nil
 	return v
 }
 
@@ -245,10 +246,14 @@ func malformedRejected(c *replicaCase) {
 	held := version(now(), "c1", "held")
 	c.apply("t", "k", held)
 	for name, spoil := range map[string]func(*coord.Version){
-		"no timestamp":    func(v *coord.Version) { v.Timestamp = 0 },
-		"unknown type":    func(v *coord.Version) { v.Type = coord.TypeList + 1 },
-		"typed tombstone": func(v *coord.Version) { v.Type, v.Tombstone, v.Value = coord.TypeSet, true, nil },
-		"no writer":       func(v *coord.Version) { v.Writer.ID = "" },
+		"no timestamp": func(v *coord.Version) { v.Timestamp = 0 },
+		"unknown type": func(v *coord.Version) { v.Type = coord.TypeList + 1 },
+		"typed tombstone": func(v *coord.Version) {
+			v.Type = coord.TypeSet
+			v.Tombstone = true
+			v.Value = nil
+		},
+		"no writer": func(v *coord.Version) { v.Writer.ID = "" },
 		"unsorted clock": func(v *coord.Version) {
 			v.Clock = coord.Clock{{ID: "b", Counter: 1, Updated: 1}, {ID: "a", Counter: 1, Updated: 1}}
 		},
@@ -383,7 +388,9 @@ func reopenKeeps(c *replicaCase) {
 		c.t.Fatal(err)
 	}
 	want := c.fill("t", "key", 100)
-	small, large, gone := version(now(), "c1", "small"), version(now(), "c1", ""), deletion(now(), "c1")
+	small := version(now(), "c1", "small")
+	large := version(now(), "c1", "")
+	gone := deletion(now(), "c1")
 	large.Value = noise(1 << 20)
 	c.apply("t", "small", small)
 	c.apply("t", "large", large)

@@ -80,7 +80,8 @@ func changesReported(c *replicaCase) {
 
 func repairsNotReported(c *replicaCase) {
 	c.open()
-	from, at := c.end("t"), now()
+	from := c.end("t")
+	at := now()
 	for i, intent := range []coord.Intent{coord.IntentRepair, coord.IntentPropose, coord.IntentWrite} {
 		if call := c.send(intent, fmt.Sprint(intent), version(at+int64(i), "c1", "value")); call.Err != nil {
 			c.t.Fatal(call.Err)
@@ -91,7 +92,8 @@ func repairsNotReported(c *replicaCase) {
 
 func changesApart(c *replicaCase) {
 	c.open()
-	t, u := c.end("t"), c.end("tt")
+	t := c.end("t")
+	u := c.end("tt")
 	c.apply("t", "a", version(now(), "c1", "value"))
 	c.apply("tt", "b", version(now(), "c1", "value"))
 	c.apply("ttt", "c", version(now(), "c1", "value"))

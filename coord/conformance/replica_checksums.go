@@ -35,7 +35,8 @@ func scanSpan(c *replicaCase) {
 				for _, item := range page.Items {
 					got = append(got, item.Position)
 				}
-				if req.After = page.Next; req.After == nil {
+				req.After = page.Next
+				if req.After == nil {
 					break
 				}
 			}
@@ -68,8 +69,10 @@ func scanDead(c *replicaCase) {
 	at := now()
 	c.apply("t", "alive", version(at, "c1", "value"))
 	c.apply("t", "gone", deletion(at, "c1"))
-	later, over := version(at, "c1", "later"), version(at-int64(time.Hour), "c1", "over")
-	later.Expires, over.Expires = at+int64(time.Hour), at-int64(time.Minute)
+	later := version(at, "c1", "later")
+	over := version(at-int64(time.Hour), "c1", "over")
+	later.Expires = at + int64(time.Hour)
+	over.Expires = at - int64(time.Minute)
 	c.apply("t", "later", later)
 	c.apply("t", "over", over)
 	if got := c.dead(time.Hour); len(got) != 0 {
@@ -175,7 +178,8 @@ func checksumsEqual(c *replicaCase) {
 			if !forwards {
 				i = 49 - i
 			}
-			key, at := fmt.Sprint("k", i), int64(1_700_000_000_000_000_000+i)
+			key := fmt.Sprint("k", i)
+			at := int64(1_700_000_000_000_000_000 + i)
 			if forwards {
 				c.apply("t", key, version(at-5, "c1", "replaced"))
 			}
@@ -187,7 +191,8 @@ func checksumsEqual(c *replicaCase) {
 		}
 		return got[0]
 	}
-	one, other := checksums(true), checksums(false)
+	one := checksums(true)
+	other := checksums(false)
 	if !slices.Equal(one, other) || len(one) != 1 || one[0].Keys != 50 {
 		c.t.Errorf("got %+v and %+v, want the same of 50 keys", one, other)
 	}

@@ -69,7 +69,8 @@ func olderDisk(c *replicaCase) {
 	for _, known := range []uint64{0, 2, 3} {
 		for _, call := range callsAt(0) {
 			call.Generation = known
-			if c.do(call); call.Err != nil {
+			c.do(call)
+			if call.Err != nil {
 				c.t.Errorf("%s with known generation %d: %v", call.Kind, known, call.Err)
 			}
 		}

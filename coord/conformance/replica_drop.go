@@ -97,7 +97,8 @@ func dropMark(c *replicaCase) {
 	c.open()
 	at := now()
 	c.markOf("t", "k", 0)
-	first, second := deletion(at, "c1"), deletion(at-100, "c1")
+	first := deletion(at, "c1")
+	second := deletion(at-100, "c1")
 	c.apply("t", "k", first)
 	c.markOf("t", "k", 0)
 	c.drop("t", "k", first.Head)
@@ -204,7 +205,8 @@ func marksRaised(c *replicaCase) {
 	other := coord.LowWaterMark{Range: own.Range ^ 1, Timestamp: 7}
 	c.marks([]coord.LowWaterMark{{Range: own.Range, Timestamp: own.Timestamp - 1}, other}, own, other)
 	c.markOf("t", "k", own.Timestamp)
-	own.Timestamp, other.Timestamp = own.Timestamp+5, 8
+	own.Timestamp = own.Timestamp + 5
+	other.Timestamp = 8
 	c.marks([]coord.LowWaterMark{own, other}, own, other)
 	c.markOf("t", "k", own.Timestamp)
 	// Raise the low-water marks of all ranges.
@@ -245,7 +247,8 @@ func expiryKept(c *replicaCase) {
 	for i, size := range []int{0, 10, 5 << 10, 100_000} {
 		key := fmt.Sprint("k", i)
 		v := version(at, "c1", "")
-		v.Expires, v.Value = at+int64(time.Hour)+int64(i), noise(size)
+		v.Expires = at + int64(time.Hour) + int64(i)
+		v.Value = noise(size)
 		c.wantHeld(c.apply("t", key, v), v)
 		c.holds("t", key, v)
 		forever := version(at+1, "c1", "")
@@ -257,11 +260,23 @@ func expiryKept(c *replicaCase) {
 func expiryMalformed(c *replicaCase) {
 	c.open()
 	for name, spoil := range map[string]func(*coord.Version){
-		"stripped, with a value": func(v *coord.Version) { v.Expires, v.Stripped, v.Value = v.Timestamp+1, true, []byte("v") },
-		"stripped, without one":  func(v *coord.Version) { v.Expires, v.Stripped, v.Value = 0, true, nil },
-		"negative":               func(v *coord.Version) { v.Expires = -1 },
-		"before it was written":  func(v *coord.Version) { v.Expires = v.Timestamp },
-		"of a tombstone":         func(v *coord.Version) { v.Expires, v.Tombstone, v.Value = v.Timestamp+1, true, nil },
+		"stripped, with a value": func(v *coord.Version) {
+			v.Expires = v.Timestamp + 1
+			v.Stripped = true
+			v.Value = []byte("v")
+		},
+		"stripped, without one": func(v *coord.Version) {
+			v.Expires = 0
+			v.Stripped = true
+			v.Value = nil
+		},
+		"negative":              func(v *coord.Version) { v.Expires = -1 },
+		"before it was written": func(v *coord.Version) { v.Expires = v.Timestamp },
+		"of a tombstone": func(v *coord.Version) {
+			v.Expires = v.Timestamp + 1
+			v.Tombstone = true
+			v.Value = nil
+		},
 	} {
 		v := version(now(), "c1", name)
 		spoil(&v)

@@ -39,10 +39,11 @@ func (c *replicaCase) scanNames(req coord.ScanRequest) (items []coord.ScanItem) 
 			time.Sleep(time.Millisecond)
 			continue
 		}
-		if err != nil || len(page.Items) > req.Limit || page.Next != nil && len(page.Items) < req.Limit {
+		if err != nil || len(page.Items) > req.Limit || (page.Next != nil && len(page.Items) < req.Limit) {
 			c.t.Fatalf("scan %+v: %d items, continues at %v, error %v", req, len(page.Items), page.Next, err)
 		}
-		if items = append(items, page.Items...); page.Next == nil {
+		items = append(items, page.Items...)
+		if page.Next == nil {
 			return items
 		}
 		if req.After != nil && req.Order.Compare(*page.Next, *req.After) <= 0 {
@@ -82,13 +83,16 @@ func scanRanges(c *replicaCase) {
 	for range 300 {
 		req := byName("t")
 		req.Order += coord.Order(random.IntN(2))
-		req.Prefix, req.Start, req.End, req.Limit = name(0, random.IntN(3)), name(0, random.IntN(4)), name(0, random.IntN(4)), 1+random.IntN(8)
+		req.Prefix = name(0, random.IntN(3))
+		req.Start = name(0, random.IntN(4))
+		req.End = name(0, random.IntN(4))
+		req.Limit = 1 + random.IntN(8)
 		for range random.IntN(3) {
 			req.Skip = append(req.Skip, name(1, 2))
 		}
 		want := slices.DeleteFunc(slices.Clone(all), func(p coord.Position) bool {
 			begins := func(prefix string) bool { return strings.HasPrefix(p.Key, prefix) }
-			return !begins(req.Prefix) || p.Key < req.Start || req.End != "" && p.Key >= req.End || slices.ContainsFunc(req.Skip, begins)
+			return !begins(req.Prefix) || p.Key < req.Start || (req.End != "" && p.Key >= req.End) || slices.ContainsFunc(req.Skip, begins)
 		})
 		slices.SortFunc(want, req.Order.Compare)
 		if got, want := positionsOf(c.scanNames(req)), slices.Compact(want); !slices.Equal(got, want) {
@@ -133,7 +137,8 @@ func scanNamedVersions(c *replicaCase) {
 		items := c.scanNames(req)
 		for _, item := range items {
 			key := item.Position.Key
-			want, valued := held[key], bytes > 0 && key != "long"
+			want := held[key]
+			valued := bytes > 0 && key != "long"
 			if !valued {
 				want.Value = nil
 			}
@@ -172,7 +177,10 @@ func scanBrief(c *replicaCase) {
 		c.apply("t", key, version(now(), key, strings.Repeat("v", size)))
 	}
 	req := byName("t")
-	req.Prefix, req.Delimiter, req.Brief, req.ValueBytes = "p/", "/", true, 1<<20
+	req.Prefix = "p/"
+	req.Delimiter = "/"
+	req.Brief = true
+	req.ValueBytes = 1 << 20
 	var got []string
 	for _, item := range c.scanNames(req) {
 		at := item.Position

@@ -90,7 +90,7 @@ func prepareReturns(c *replicaCase) {
 			if call.Err != nil {
 				c.t.Fatal(call.Err)
 			}
-			if short := size <= coord.ShortValueBytes; !sameHead(call.Held.Head, v.Head) || call.Valued != short || call.Valued && string(call.Held.Value) != string(v.Value) {
+			if short := size <= coord.ShortValueBytes; !sameHead(call.Held.Head, v.Head) || call.Valued != short || (call.Valued && string(call.Held.Value) != string(v.Value)) {
 				c.t.Errorf("%d bytes: got %s, %d bytes, valued %t", size, &call.Held.Head, len(call.Held.Value), call.Valued)
 			}
 		}
@@ -101,7 +101,8 @@ func prepareSeesApplies(c *replicaCase) {
 	c.open()
 	for range 200 {
 		v := version(now(), "c1", "value")
-		applied, prepared := make(responses, 1), make(responses, 1)
+		applied := make(responses, 1)
+		prepared := make(responses, 1)
 		deadline := time.Now().Add(responseTimeout)
 		c.r.Do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: v, Deadline: deadline, Caller: applied})
 		c.r.Do(&coord.Call{Kind: coord.CallPrepare, Keyspace: "t", Key: "k", Version: version(now(), "c2", ""), Deadline: deadline, Caller: prepared})
@@ -271,7 +272,8 @@ func promiseFarAhead(c *replicaCase) {
 func expiresBeforeTimestamp(c *replicaCase) {
 	c.open()
 	v := version(now()+int64(time.Hour), "c1", "value")
-	v.Expires, v.History = now(), v.Repeated()
+	v.Expires = now()
+	v.History = v.Repeated()
 	for _, v := range []coord.Version{v, version(v.Timestamp-1, "c2", "overtaken")} {
 		if call := c.send(coord.IntentPropose, "k", v); call.Err != nil {
 			c.t.Fatal(call.Err)

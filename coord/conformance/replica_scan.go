@@ -85,7 +85,8 @@ func scanOrder(c *replicaCase) {
 
 func scanTenantAndPrefix(c *replicaCase) {
 	c.open()
-	red, blue := c.fill("t", "red", 50), c.fill("t", "blue", 50)
+	red := c.fill("t", "red", 50)
+	blue := c.fill("t", "blue", 50)
 	other := c.fill("tt", "red", 50)
 	c.wantPositions(c.scan("t", "red", 1000), red)
 	c.wantPositions(c.scan("t", "blue", 7), blue)
@@ -130,7 +131,8 @@ func scanValues(c *replicaCase) {
 			c.t.Fatalf("scan: %d items, error %v", len(page.Items), err)
 		}
 		for _, item := range page.Items {
-			key, want := item.Position.Key, ""
+			key := item.Position.Key
+			want := ""
 			if item.Valued {
 				want = values[key]
 			}

@@ -80,10 +80,12 @@ func holdDelaysWrites(c *replicaCase) {
 	var last coord.NodeMark
 	for id := coord.SnapshotID(1); id <= 2; id++ {
 		mark, err := c.hold(id, coord.MaxHoldTime)
-		if c.wantError("hold", err, nil); !mark.At.After(last.At) {
+		c.wantError("hold", err, nil)
+		if !mark.At.After(last.At) {
 			c.t.Errorf("snapshot %d has the moment %+v, want one after %+v", id, mark.At, last.At)
 		}
-		next, done := version(now(), "c1", "v"), make(responses, 1)
+		next := version(now(), "c1", "v")
+		done := make(responses, 1)
 		c.r.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Token: ring.KeyToken("t", "k"),
 			Deadline: time.Now().Add(responseTimeout), Version: next, Caller: done,
@@ -98,7 +100,8 @@ func holdDelaysWrites(c *replicaCase) {
 		c.wantError("release", err, nil)
 		c.wantError("write", (<-done).Err, nil)
 		c.wantInSnapshot(id, "k", held)
-		held, last = next, mark
+		held = next
+		last = mark
 	}
 }
 
@@ -135,7 +138,8 @@ func holdRejected(c *replicaCase) {
 
 func snapshotKeeps(c *replicaCase) {
 	c.open()
-	old, at := map[string]coord.Version{}, now()
+	old := map[string]coord.Version{}
+	at := now()
 	for key, size := range map[string]int{"short": 10, "long": 5 << 10, "large": 1 << 20} {
 		v := version(at, "c1", "")
 		v.Value = noise(size)
@@ -164,7 +168,7 @@ func snapshotKeeps(c *replicaCase) {
 		}
 		for _, item := range page.Items {
 			key := item.Position.Key
-			if !sameHead(item.Head, old[key].Head) || key == "short" && !item.Valued || item.Valued && !bytes.Equal(item.Value, old[key].Value) {
+			if !sameHead(item.Head, old[key].Head) || (key == "short" && !item.Valued) || (item.Valued && !bytes.Equal(item.Value, old[key].Value)) {
 				c.t.Errorf("scan: %q has %s with %d bytes", key, &item.Head, len(item.Value))
 			}
 		}
@@ -177,7 +181,8 @@ func snapshotKeeps(c *replicaCase) {
 func snapshotSince(c *replicaCase) {
 	c.open()
 	locked := version(now(), "c1", "v")
-	locked.History, locked.Lock = locked.Repeated(), &coord.Lock{ID: coord.TransactionID{1}, Record: "c1/0", Since: 1}
+	locked.History = locked.Repeated()
+	locked.Lock = &coord.Lock{ID: coord.TransactionID{1}, Record: "c1/0", Since: 1}
 	c.apply("t", "locked", locked)
 	c.apply("t", "same", version(now(), "c1", "v"))
 	base := c.mark(1, coord.NodeMark{}, coord.LineageUnknown)
@@ -191,7 +196,8 @@ func snapshotSince(c *replicaCase) {
 	for _, item := range page.Items {
 		keys = append(keys, item.Position.Key)
 	}
-	if slices.Sort(keys); err != nil || !slices.Equal(keys, []string{"changed", "deleted", "locked"}) {
+	slices.Sort(keys)
+	if err != nil || !slices.Equal(keys, []string{"changed", "deleted", "locked"}) {
 		c.t.Errorf("scan: got %q, error %v", keys, err)
 	}
 	c.r = c.suite.Reopen(c.t, c.r)

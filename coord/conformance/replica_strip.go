@@ -11,18 +11,21 @@ import (
 // expiredAgo returns a version that was written a day ago.
 func expiredAgo(ago time.Duration, size int) coord.Version {
 	v := version(now()-int64(24*time.Hour), "c1", "")
-	v.Expires, v.Value = now()-int64(ago), noise(size)
+	v.Expires = now() - int64(ago)
+	v.Value = noise(size)
 	return v
 }
 
 func stripped(v coord.Version) coord.Version {
-	v.Stripped, v.Value = true, nil
+	v.Stripped = true
+	v.Value = nil
 	return v
 }
 
 func (c *replicaCase) scanned(req coord.ScanRequest) coord.ScanPage {
 	c.t.Helper()
-	req.Span, req.Limit = ring.Everything(), 100
+	req.Span = ring.Everything()
+	req.Limit = 100
 	page, err := c.r.Scan(c.t.Context(), req)
 	if err != nil {
 		c.t.Fatal(err)
@@ -32,7 +35,10 @@ func (c *replicaCase) scanned(req coord.ScanRequest) coord.ScanPage {
 
 func stripExpired(c *replicaCase) {
 	c.open()
-	short, long, recent, live := expiredAgo(time.Hour, 10), expiredAgo(time.Hour, 100_000), expiredAgo(time.Second, 10), expiredAgo(-time.Hour, 10)
+	short := expiredAgo(time.Hour, 10)
+	long := expiredAgo(time.Hour, 100_000)
+	recent := expiredAgo(time.Second, 10)
+	live := expiredAgo(-time.Hour, 10)
 	for key, v := range map[string]coord.Version{"short": short, "long": long, "recent": recent, "live": live} {
 		c.apply("t", key, v)
 	}
@@ -48,7 +54,8 @@ func stripExpired(c *replicaCase) {
 			c.t.Fatalf("strip: more %t, error %v", more, err)
 		}
 	}
-	whole, at := checksums(), c.scanned(coord.ScanRequest{}).At
+	whole := checksums()
+	at := c.scanned(coord.ScanRequest{}).At
 	strip(-time.Minute)
 	c.holds("t", "short", stripped(short))
 	c.holds("t", "long", stripped(long))
@@ -78,7 +85,8 @@ func strippedKeepsWhole(c *replicaCase) {
 	c.holds("t", "k", v)
 
 	again := v
-	again.History, again.Timestamp = v.Repeated(), now()
+	again.History = v.Repeated()
+	again.Timestamp = now()
 	repair(again)
 	c.holds("t", "k", again)
 

@@ -98,7 +98,8 @@ func epochOfCalls(c *replicaCase) {
 			c.t.Fatalf("after a call at epoch %d the replica knows %d", at, d.Epoch)
 		}
 		for _, call := range callsAt(at) {
-			if c.do(call); call.Err != nil {
+			c.do(call)
+			if call.Err != nil {
 				c.t.Errorf("%s at the known epoch: %v", call.Kind, call.Err)
 			}
 		}
@@ -146,7 +147,8 @@ func epochUnknown(c *replicaCase) {
 	c.open()
 	c.adopt(7, "seven")
 	for _, call := range callsAt(0) {
-		if c.do(call); call.Err != nil {
+		c.do(call)
+		if call.Err != nil {
 			c.t.Errorf("%s without an epoch: %v", call.Kind, call.Err)
 		}
 	}
@@ -234,7 +236,8 @@ func otherIncarnation(c *replicaCase) {
 	}
 	incarnation, clock = c.heard()
 	for _, call := range mutations() {
-		if c.do(call); call.Err != nil {
+		c.do(call)
+		if call.Err != nil {
 			c.t.Errorf("%s of this incarnation: %v", call.Kind, call.Err)
 		}
 	}

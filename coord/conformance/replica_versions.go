@@ -31,7 +31,8 @@ func applyReadHead(c *replicaCase) {
 func keepGreater(c *replicaCase) {
 	c.open()
 	at := now()
-	lesser, greater := version(at, "c1", "lesser"), version(at+1, "c1", "greater")
+	lesser := version(at, "c1", "lesser")
+	greater := version(at+1, "c1", "greater")
 	c.wantHeld(c.apply("t", "up", lesser), lesser)
 	c.wantHeld(c.apply("t", "up", greater), greater)
 	c.holds("t", "up", greater)
@@ -43,7 +44,9 @@ func keepGreater(c *replicaCase) {
 func orderByWriter(c *replicaCase) {
 	c.open()
 	at := now()
-	a, b, older := version(at, "a", "a"), version(at, "b", "b"), version(at, "b", "older incarnation")
+	a := version(at, "a", "a")
+	b := version(at, "b", "b")
+	older := version(at, "b", "older incarnation")
 	b.Writer.Incarnation = 2
 	c.apply("t", "k", a)
 	c.wantHeld(c.apply("t", "k", b), b)
@@ -64,7 +67,9 @@ func equalRepeat(c *replicaCase) {
 func tombstone(c *replicaCase) {
 	c.open()
 	at := now()
-	value, gone, back := version(at, "c1", "value"), deletion(at+1, "c1"), version(at+2, "c1", "back")
+	value := version(at, "c1", "value")
+	gone := deletion(at+1, "c1")
+	back := version(at+2, "c1", "back")
 	c.apply("t", "k", value)
 	c.wantHeld(c.apply("t", "k", gone), gone)
 	c.holds("t", "k", gone)
@@ -175,7 +180,8 @@ func givenIsKept(c *replicaCase) {
 	c.open()
 	for _, size := range []int{1, 100, 4 << 10, 300 << 10} {
 		key := fmt.Sprint("k", size)
-		v, want := version(now(), "c1", strings.Repeat("v", size)), version(0, "c1", strings.Repeat("v", size))
+		v := version(now(), "c1", strings.Repeat("v", size))
+		want := version(0, "c1", strings.Repeat("v", size))
 		want.Head = v.Head
 		want.Clock = slices.Clone(v.Clock)
 		c.apply("t", key, v)

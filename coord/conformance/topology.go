@@ -13,7 +13,8 @@ import (
 )
 
 func emptyTopology(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	wantTopology(t, m, "new store", coord.Topology{}, a, b)
 	for _, version := range []uint64{0, 2, 3, math.MaxUint64} {
 		err := a.SetTopology(m.ctx, coord.TopologyStep{Next: coord.Topology{Version: version, Epoch: 1}})
@@ -29,10 +30,12 @@ func emptyTopology(t *testing.T, m *metadataTest) {
 
 // topologyDocument checks that any topology is returned as it was set.
 func topologyDocument(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	at := time.Date(2026, 2, 3, 4, 5, 6, 789, time.UTC)
 	first := step(t, m, a, func(s *coord.TopologyStep) {
-		s.Next.Epoch, s.Next.TenantsEpoch = math.MaxInt64, 7
+		s.Next.Epoch = math.MaxInt64
+		s.Next.TenantsEpoch = 7
 		for i, id := range sortedOddIDs(t) {
 			s.Next.Nodes = append(s.Next.Nodes, coord.StorageNode{
 				ID: id, UUID: strings.Repeat("u", i), Host: "h" + id, Port: 1 + i, VirtualNodes: 1 + i*100, CleanupEpoch: uint64(i),
@@ -69,7 +72,8 @@ func topologyDocument(t *testing.T, m *metadataTest) {
 }
 
 func outdatedVersion(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	step(t, m, a, nil)
 	want := step(t, m, b, func(s *coord.TopologyStep) { s.Next.Nodes = []coord.StorageNode{member("x")} })
 	shop := mustCreate(t, m, a, "shop", 3)

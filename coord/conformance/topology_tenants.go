@@ -11,7 +11,8 @@ import (
 )
 
 func leastReplicas(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	try := func(least int) error {
 		next := mustTopology(t, m, b)
 		next.Version++
@@ -64,7 +65,8 @@ func leastReplicasConcurrently(t *testing.T, m *metadataTest) {
 	handles := []coord.Metadata{m.open(t), m.open(t)}
 	const creators = 4
 	for round := range uint64(15) {
-		before, created := 0, make([]coord.Tenant, creators)
+		before := 0
+		created := make([]coord.Tenant, creators)
 		errs := concurrently(1+creators, func(i int) (err error) {
 			if i < creators {
 				created[i], err = handles[i%2].CreateTenant(m.ctx, fmt.Sprintf("t%d", i), 2, 0)
@@ -100,7 +102,8 @@ func leastReplicasConcurrently(t *testing.T, m *metadataTest) {
 }
 
 func mostReplicas(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	try := func(most int) error {
 		next := mustTopology(t, m, b)
 		next.Version++
@@ -129,7 +132,8 @@ func mostReplicas(t *testing.T, m *metadataTest) {
 }
 
 func createAtEpoch(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	step(t, m, a, func(s *coord.TopologyStep) { s.Next.Epoch = 5 })
 	for _, epoch := range []uint64{1, 4, 6, math.MaxUint64} {
 		_, err := b.CreateTenant(m.ctx, "shop", 3, epoch)
@@ -186,7 +190,8 @@ func removalAgainstCreation(t *testing.T, m *metadataTest) {
 // resizeFollower resizes a tenant that was deleted and created again in the
 // meantime. The new tenant must keep its replication factor.
 func resizeFollower(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	first := mustCreate(t, m, a, "shop", 3)
 	if err := a.DeleteTenant(m.ctx, "shop"); err != nil {
 		t.Fatal(err)
@@ -209,7 +214,8 @@ func resizeFollower(t *testing.T, m *metadataTest) {
 }
 
 func resizeTenant(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	step(t, m, a, nil)
 	shop := mustCreate(t, m, a, "shop", 3)
 	other := mustCreate(t, m, a, "other", 3)
@@ -225,7 +231,10 @@ func resizeTenant(t *testing.T, m *metadataTest) {
 		if got.UpdatedAt.Before(shop.UpdatedAt) || got.UpdatedAt.After(time.Now()) || got.UpdatedAt.Nanosecond() != 0 {
 			t.Errorf("resized to %d: updated at %v, want a whole second between %v and now", to, got.UpdatedAt, shop.UpdatedAt)
 		}
-		shop.ReplicationFactor, shop.Since, shop.AsOf, shop.UpdatedAt = to, next.Epoch, next.Epoch, got.UpdatedAt
+		shop.ReplicationFactor = to
+		shop.Since = next.Epoch
+		shop.AsOf = next.Epoch
+		shop.UpdatedAt = got.UpdatedAt
 		other.AsOf = next.Epoch
 		wantTenant(t, m, shop, a, b)
 		wantTenant(t, m, other, a, b)
@@ -233,7 +242,8 @@ func resizeTenant(t *testing.T, m *metadataTest) {
 }
 
 func resizeGoneTenant(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	shop := mustCreate(t, m, a, "shop", 3)
 	if err := a.DeleteTenant(m.ctx, "shop"); err != nil {
 		t.Fatal(err)
@@ -248,7 +258,8 @@ func resizeGoneTenant(t *testing.T, m *metadataTest) {
 }
 
 func tenantEpochs(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	first := mustCreate(t, m, a, "first", 3)
 	step(t, m, a, func(s *coord.TopologyStep) { s.Next.Epoch = 5 })
 	second := mustCreate(t, m, b, "second", 3)
@@ -259,7 +270,8 @@ func tenantEpochs(t *testing.T, m *metadataTest) {
 	wantTenant(t, m, first, a, b)
 	wantTenant(t, m, second, a, b)
 	step(t, m, b, func(s *coord.TopologyStep) { s.Next.Epoch = 9 })
-	first.AsOf, second.AsOf = 9, 9
+	first.AsOf = 9
+	second.AsOf = 9
 	wantTenant(t, m, first, a, b)
 	wantTenant(t, m, second, a, b)
 	for i, h := range []coord.Metadata{a, b} {
@@ -271,7 +283,8 @@ func tenantEpochs(t *testing.T, m *metadataTest) {
 }
 
 func replicationFactors(t *testing.T, m *metadataTest) {
-	a, b := m.open(t), m.open(t)
+	a := m.open(t)
+	b := m.open(t)
 	want := func(want ...int) {
 		t.Helper()
 		for _, h := range []coord.Metadata{a, b} {

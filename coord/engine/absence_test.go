@@ -71,7 +71,8 @@ func TestObservationsNoticeChanges(t *testing.T) {
 		}
 		putFor(t, e, "live", time.Second)
 		holds := observe(t, e, "live")
-		if time.Sleep(time.Second); holds() {
+		time.Sleep(time.Second)
+		if holds() {
 			t.Error("the observation of a value holds after its expiry")
 		}
 	})
@@ -82,7 +83,9 @@ func TestObservationsOutlastMaintenance(t *testing.T) {
 		c := newCluster(t, 3)
 		const grace = 10 * time.Minute
 		e := start(c, func(o *engine.Options) {
-			o.HintLifetime, o.IdempotencyTTL, o.TombstoneGrace = time.Minute, time.Minute, grace
+			o.HintLifetime = time.Minute
+			o.IdempotencyTTL = time.Minute
+			o.TombstoneGrace = grace
 		})
 		collected := func(key string) bool {
 			for _, n := range c.Nodes() {
@@ -235,7 +238,7 @@ func TestOnlyLongValuesAreMissingInUpdates(t *testing.T) {
 			r, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
 				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) { return coord.Mutation{}, found.Value }})
 			value, _ := r.Response.([]byte)
-			if short := size <= coord.ShortValueBytes; err != nil || short != (value != nil) || short && len(value) != size {
+			if short := size <= coord.ShortValueBytes; err != nil || short != (value != nil) || (short && len(value) != size) {
 				t.Errorf("%d bytes: the function gets %d, nil: %t, error %v", size, len(value), value == nil, err)
 			}
 		}

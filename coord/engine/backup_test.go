@@ -91,7 +91,8 @@ func fill(t testing.TB, e *engine.Coordinator) {
 
 func TestExportAndImportKeepVersions(t *testing.T) {
 	run(t, func(t *testing.T) {
-		from, to := newCluster(t, 3), newCluster(t, 4)
+		from := newCluster(t, 3)
+		to := newCluster(t, 4)
 		source := start(from, nil)
 		fill(t, source)
 		want := exported(t, source)
@@ -169,7 +170,8 @@ func TestImportKeepsHigherVersions(t *testing.T) {
 // in a new guise. It was restored all the same.
 func TestImportAfterAPromise(t *testing.T) {
 	run(t, func(t *testing.T) {
-		source, target := start(newCluster(t, 3), nil), start(newCluster(t, 3), nil)
+		source := start(newCluster(t, 3), nil)
+		target := start(newCluster(t, 3), nil)
 		put(t, source, "k", "v", coord.All)
 		old := exported(t, source)
 		reject := func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
@@ -192,7 +194,8 @@ func TestImportNeedsAQuorum(t *testing.T) {
 		put(t, e, "k", "v", coord.All)
 		versions := exported(t, e)
 		versions["other"] = versions["k"]
-		a, b := c.Node("n1"), c.Node("n2")
+		a := c.Node("n1")
+		b := c.Node("n2")
 		a.SetReach(cluster.Rejected)
 		if r := imported(t, e, versions); r.Written != 1 || r.Kept != 1 {
 			t.Errorf("with a node down: %+v, want one written and one kept", r)
@@ -231,7 +234,8 @@ func TestImportReplicatesAHigherVersion(t *testing.T) {
 		e := start(c, nil)
 		put(t, e, "k", "old", coord.All)
 		old := exported(t, e)
-		a, b := c.Node("n1"), c.Node("n2")
+		a := c.Node("n1")
+		b := c.Node("n2")
 		a.SetReach(cluster.Rejected)
 		b.SetReach(cluster.Rejected)
 		put(t, e, "k", "new", coord.One)
@@ -276,7 +280,8 @@ func TestExportResumes(t *testing.T) {
 				for _, v := range p.Versions {
 					got[v.Key] = v.Version
 				}
-				req.Keyspace, req.After = p.Keyspace, p.After
+				req.Keyspace = p.Keyspace
+				req.After = p.After
 				done = p.After == nil
 				return errEnough
 			})

@@ -13,7 +13,8 @@ import (
 // another amount, and then corrects the clocks.
 func setBack(t *testing.T, c *cluster.Cluster, nodes int, keys ...string) {
 	for i := range nodes {
-		g, ahead := c.Node(fmt.Sprint("n", i+1)), time.Duration(i+1)*time.Hour
+		g := c.Node(fmt.Sprint("n", i+1))
+		ahead := time.Duration(i+1) * time.Hour
 		g.SetSkew(ahead)
 		for _, key := range keys {
 			mustAsk(t, g, coord.Call{Kind: coord.CallPrepare, Key: key, Version: versionAt(time.Now().Add(ahead).UnixNano(), "")})

@@ -95,12 +95,14 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		TombstoneGrace: o.TombstoneGrace, Events: o.Events, Nested: true, Conflict: c.HotKeys.Conflict,
 	}
 	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
-	steps, receipts := kv.New(state, hints, keys), receipt.Lifetime{TTL: o.IdempotencyTTL}
+	steps := kv.New(state, hints, keys)
+	receipts := receipt.Lifetime{TTL: o.IdempotencyTTL}
 	records := receipt.NewStore(steps, receipts)
 	c.Records = records
 	c.horizon = horizon.New(state, o.checkStamps())
 	c.Idempotency = storename.New(state, o.stores(records, c.horizon))
-	keys.Reserve, keys.Nested = c.Idempotency.Reserve, false
+	keys.Reserve = c.Idempotency.Reserve
+	keys.Nested = false
 	c.KV = kv.New(state, hints, keys)
 	scanner := rangescan.Scanner{Cluster: state, Keys: c.KV}
 	placeholders := gc.NewPlaceholders(state, o.TombstoneGrace)

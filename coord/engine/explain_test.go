@@ -111,9 +111,11 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 		c.Node("n2").SetReach(cluster.Up)
 		for range 2 { // the second result is the same, because nothing was repaired
 			for node, copy := range inspect() {
-				want, relation := "new", coord.Equal
+				want := "new"
+				relation := coord.Equal
 				if node == "n2" {
-					want, relation = "old", coord.Before
+					want = "old"
+					relation = coord.Before
 				}
 				if copy.Err != nil || string(copy.Version.Value) != want || copy.Relation != relation || copy.Highest != (relation == coord.Equal) {
 					t.Errorf("%s holds %s %q, relation %v, highest %t, error %v", node, copy.Version.String(), copy.Version.Value, copy.Relation, copy.Highest, copy.Err)

@@ -23,7 +23,8 @@ func storeOn(t *testing.T, key string, v coord.Version, nodes ...*cluster.Node) 
 
 func deletionAt(timestamp int64) coord.Version {
 	v := versionAt(timestamp, "")
-	v.Tombstone, v.Value = true, nil
+	v.Tombstone = true
+	v.Value = nil
 	return v
 }
 
@@ -41,7 +42,8 @@ func testFolders(t *testing.T, old int) {
 		for _, n := range c.Nodes()[:old] {
 			store := n.Store()
 			n.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-				r.Brief, r.Delimiter = false, ""
+				r.Brief = false
+				r.Delimiter = ""
 				return store.Scan(ctx, r)
 			}})
 		}
@@ -52,10 +54,12 @@ func testFolders(t *testing.T, old int) {
 			}
 			return s
 		}
-		live, at := map[string]bool{}, time.Now().Add(-time.Second).UnixNano()
+		live := map[string]bool{}
+		at := time.Now().Add(-time.Second).UnixNano()
 		for range 150 {
 			at += 10
-			key, expired := name(1+random.IntN(4)), versionAt(at+1, "v")
+			key := name(1 + random.IntN(4))
+			expired := versionAt(at+1, "v")
 			expired.Expires = at + 2
 			last := []coord.Version{versionAt(at+1, key), deletionAt(at + 1), expired}[random.IntN(3)]
 			storeOn(t, key, []coord.Version{versionAt(at, ""), deletionAt(at)}[random.IntN(2)], c.Nodes()...)
@@ -80,7 +84,7 @@ func testFolders(t *testing.T, old int) {
 			for more := true; more; more = req.After != nil {
 				page := listPage(t, e, req)
 				names := slices.Concat(page.Keys, page.Prefixes)
-				if len(names) > req.Limit || page.Next != nil && len(names) < req.Limit {
+				if len(names) > req.Limit || (page.Next != nil && len(names) < req.Limit) {
 					t.Fatalf("%+v: the page has %q", req, names)
 				}
 				for i, key := range page.Keys {
@@ -88,11 +92,13 @@ func testFolders(t *testing.T, old int) {
 						t.Errorf("%d old nodes: %s has the size %d", old, key, size)
 					}
 				}
-				got, req.After = append(got, names...), page.Next
+				got = append(got, names...)
+				req.After = page.Next
 			}
 			slices.Sort(got)
 			slices.Sort(want)
-			if want = slices.Compact(want); !slices.Equal(got, want) {
+			want = slices.Compact(want)
+			if !slices.Equal(got, want) {
 				t.Fatalf("%d old nodes, %+v: got %q, want %q", old, req, got, want)
 			}
 		}

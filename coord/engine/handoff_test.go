@@ -77,7 +77,8 @@ func TestMissedWritesAreReplayed(t *testing.T) {
 		awaitNoBacklog(t, c, e)
 		for i := range keys {
 			key := fmt.Sprint("key-", i)
-			want, got := current(key), held(t, away, key)
+			want := current(key)
+			got := held(t, away, key)
 			if !got.Exists() || got.Compare(&want) != 0 {
 				t.Errorf("%s: the node that was away holds %v, another %v", key, &got, &want)
 			}
@@ -204,7 +205,8 @@ func TestHintsAreReplayedWithoutTheStore(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
 		cluster.InVirtualTime(t, func(t *testing.T) {
 			c := newCluster(t, 3)
-			e, away := startHinted(c, nil), c.Node("n2")
+			e := startHinted(c, nil)
+			away := c.Node("n2")
 			put(t, e, "first", "v", coord.All)
 			c.Coordinators[0].Metadata.Set(reach)
 			time.Sleep(time.Minute) // The maintenance lease ends, and with it anti-entropy.

@@ -34,7 +34,8 @@ func TestTwoCoordinatorsReplay(t *testing.T) {
 				t.Errorf("the node lacks key %d", i)
 			}
 		}
-		a, b := held(t, c.Node("n1"), "shared"), held(t, c.Node("n2"), "shared")
+		a := held(t, c.Node("n1"), "shared")
+		b := held(t, c.Node("n2"), "shared")
 		if a.Compare(&b) != 0 {
 			t.Errorf("the shared key is %v on one node and %v on the one that was away", &a, &b)
 		}
@@ -129,7 +130,10 @@ func TestHintsWaitForAnOwner(t *testing.T) {
 		put(t, e, "k", "v", coord.Quorum)
 		must.Eventually(t, "the hint kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == 1 })
 		var nodes []coord.StorageNode
-		forceTopology(t, c, func(topology *coord.Topology) { nodes, topology.Nodes = topology.Nodes, nil })
+		forceTopology(t, c, func(topology *coord.Topology) {
+			nodes = topology.Nodes
+			topology.Nodes = nil
+		})
 		if err := e.Cluster.Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}

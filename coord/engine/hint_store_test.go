@@ -29,7 +29,8 @@ func (s *observedStore) MarkClean(ctx context.Context, node string, ranges []uin
 func TestDirtyRangesReachTheStore(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		e, route := startHinted(c, nil), c.Coordinators[0].Metadata
+		e := startHinted(c, nil)
+		route := c.Coordinators[0].Metadata
 		ranges := []uint16{coord.RangeOf(ring.KeyToken(cluster.Tenant, "k"))}
 		stored := func() bool {
 			dirty, err := c.Metadata.DirtyRanges(t.Context(), "n2")
@@ -81,7 +82,10 @@ func TestRangeIsDirtyUntilCompared(t *testing.T) {
 				}
 			}
 		}
-		e := start(c, func(o *engine.Options) { o.Hints, o.HintLifetime = hints, time.Millisecond })
+		e := start(c, func(o *engine.Options) {
+			o.Hints = hints
+			o.HintLifetime = time.Millisecond
+		})
 		away.SetReach(cluster.Rejected)
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "v", coord.Quorum)

@@ -13,7 +13,11 @@ import (
 func TestRunningCoordinators(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		e := start(c, func(o *engine.Options) { o.Version, o.GRPCAddress, o.OpsAddress = "v1", "a:1", "a:2" })
+		e := start(c, func(o *engine.Options) {
+			o.Version = "v1"
+			o.GRPCAddress = "a:1"
+			o.OpsAddress = "a:2"
+		})
 		other := start(c, nil)
 		listed := func() string {
 			running, err := e.Cluster.Coordinators(t.Context())
@@ -74,7 +78,8 @@ func TestNodeIDIsLost(t *testing.T) {
 func startWithStolenID(t *testing.T, auto bool) (_ *engine.Coordinator, renamed chan string) {
 	t.Helper()
 	c := newCluster(t, 3)
-	lost, renamed := make(chan struct{}), make(chan string, 1)
+	lost := make(chan struct{})
+	renamed = make(chan string, 1)
 	e := start(c, func(o *engine.Options) {
 		if err := o.Identity.Release(); err != nil {
 			t.Fatal(err)
@@ -84,7 +89,8 @@ func startWithStolenID(t *testing.T, auto bool) (_ *engine.Coordinator, renamed 
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { stolen.Release() })
-		if o.Identity.Lost = lost; auto {
+		o.Identity.Lost = lost
+		if auto {
 			o.NodeID = coord.AutoNodeID
 		}
 		o.Events.Renamed = func(id string) { renamed <- id }
@@ -102,14 +108,17 @@ func TestProvisionalIdentity(t *testing.T) {
 		c.Must(err)
 		provisional := func(o *engine.Options) {
 			c.Must(o.Identity.Release())
-			o.Identity, o.NodeID = coord.Identity{}, "wanted"
+			o.Identity = coord.Identity{}
+			o.NodeID = "wanted"
 		}
-		a, b := start(c, provisional), start(c, provisional)
+		a := start(c, provisional)
+		b := start(c, provisional)
 		write := func(e *engine.Coordinator) coord.Head {
 			put(t, e, "k", "v", coord.All)
 			return held(t, c.Node("n1"), "k")
 		}
-		first, second := write(a), write(b)
+		first := write(a)
+		second := write(b)
 		if first.Writer == second.Writer || len(second.Clock) != 1 || a.Cluster.Identity.Name() == b.Cluster.Identity.Name() {
 			t.Errorf("versions %v and %v, names %s and %s", &first, &second, a.Cluster.Identity.Name(), b.Cluster.Identity.Name())
 		}

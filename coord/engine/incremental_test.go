@@ -38,7 +38,8 @@ func (b *backups) begin(t testing.TB, e *engine.Coordinator) *coord.Snapshot {
 // export adds the backup of a snapshot, and returns its keys.
 func (b *backups) export(t testing.TB, e *engine.Coordinator, snapshot *coord.Snapshot) []string {
 	t.Helper()
-	found, missing := map[string]coord.Version{}, []string(nil)
+	found := map[string]coord.Version{}
+	missing := []string(nil)
 	err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Snapshot: snapshot, Since: b.mark}, func(p coord.ExportPage) error {
 		for _, v := range p.Versions {
 			found[v.Key] = v.Version
@@ -135,7 +136,8 @@ func TestIncrementalExportsMissNothing(t *testing.T) {
 			req := coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("k", random.IntN(200)), Value: []byte("v"), Level: coord.One}
 			switch random.IntN(5) {
 			case 0:
-				req.Delete, req.Value = true, nil
+				req.Delete = true
+				req.Value = nil
 			case 1:
 				req.TTL = time.Millisecond
 			}

@@ -139,7 +139,7 @@ func TestPagePositionsHideOtherTenants(t *testing.T) {
 				if next != *end {
 					t.Errorf("its own %+v is reported as %+v", *end, next)
 				}
-			case next.Key != "" || next.Token != end.Token || next.Keyspace != "" && next.Keyspace != cluster.Tenant+"\x00":
+			case next.Key != "" || next.Token != end.Token || (next.Keyspace != "" && next.Keyspace != cluster.Tenant+"\x00"):
 				t.Errorf("%+v is reported as %+v", *end, next)
 			case next.Compare(coord.Position{Token: 5, Keyspace: cluster.Tenant}) != end.Compare(coord.Position{Token: 5, Keyspace: cluster.Tenant}):
 				t.Errorf("%+v is reported as %+v, on the other side of the tenant", *end, next)
@@ -192,7 +192,7 @@ func TestListingOfManyNodes(t *testing.T) {
 		var failing atomic.Bool
 		var from atomic.Pointer[coord.Cursor] // from is the start of the current page.
 		cost := countScans(c, func(r coord.ScanRequest) bool {
-			if r.After == nil || from.Load() != nil && *r.After == from.Load().Position {
+			if r.After == nil || (from.Load() != nil && *r.After == from.Load().Position) {
 				return false
 			}
 			return continued.Add(1)%4 == 0 && failing.Load()
@@ -281,7 +281,8 @@ func TestPageIsFullDespiteASilentNode(t *testing.T) {
 func TestOtherKindsOfKeysCostAListingNothing(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		cost, e := countScans(c, nil), start(c, nil)
+		cost := countScans(c, nil)
+		e := start(c, nil)
 		others := []string{coord.LeaseKey(""), coord.ReceiptKey(""), coord.RecordKey(""), keyname.Prefix(1, ""), keyname.Prefix(15, "")}
 		for _, prefix := range others {
 			applyToAll(t, c, coord.CallApply, prefix, 20)
@@ -335,9 +336,13 @@ func testQueue(t *testing.T, deletions int) {
 		const prefix, limit = "queue/", 10
 		c := cluster.New(t, cluster.Config{
 			Nodes: 1, ReplicationFactor: 1, MemoryBytes: 512 << 20, ScrubPeriod: 1000 * time.Hour, Latency: 100 * time.Microsecond,
-			Options: func(o *engine.Options) { o.TombstoneGrace, o.RepairInterval = 0, 0 },
+			Options: func(o *engine.Options) {
+				o.TombstoneGrace = 0
+				o.RepairInterval = 0
+			},
 		})
-		e, n := start(c, nil), c.Node("n1")
+		e := start(c, nil)
+		n := c.Node("n1")
 		var want []string
 		for i := range 2 * limit {
 			want = append(want, queueKey(prefix, deletions+i))
@@ -347,7 +352,8 @@ func testQueue(t *testing.T, deletions int) {
 		wantConstantCost := func(when string) {
 			n.Restart() // The restart moves everything to tables, whose reads are counted.
 			time.Sleep(time.Minute)
-			cost, before := countScans(c, nil), blocks()
+			cost := countScans(c, nil)
+			before := blocks()
 			page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Start: queueKey(prefix, deletions-1), Limit: limit})
 			calls, keys := cost.take()
 			t.Logf("%s: %d calls fetch %d keys from %d blocks", when, calls, keys, blocks()-before)
@@ -368,7 +374,8 @@ func testQueue(t *testing.T, deletions int) {
 func TestListedValuesAreBounded(t *testing.T) {
 	run(t, func(t *testing.T) {
 		const keys, most = 400, 512<<10 + coord.ShortValueBytes
-		e, value := start(newCluster(t, 3), nil), strings.Repeat("v", coord.ShortValueBytes)
+		e := start(newCluster(t, 3), nil)
+		value := strings.Repeat("v", coord.ShortValueBytes)
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), value, coord.All)
 		}
@@ -379,7 +386,8 @@ func TestListedValuesAreBounded(t *testing.T) {
 				t.Fatalf("a page has values of %d bytes, want at most %d: %v", bytes, most, err)
 			}
 			values += len(page.Values)
-			if request.After = page.Next; page.Next == nil {
+			request.After = page.Next
+			if page.Next == nil {
 				break
 			}
 		}
@@ -430,7 +438,8 @@ func TestListingSettlesUnfinishedWrites(t *testing.T) {
 					next := versionAt(time.Now().Add(time.Second).UnixNano(), string(lease.Value))
 					if i%2 == 0 {
 						put(t, e, key, string(lease.Value), coord.All)
-						next.Tombstone, next.Value = true, nil
+						next.Tombstone = true
+						next.Value = nil
 					} else {
 						want = append(want, coord.LeaseName(key))
 					}

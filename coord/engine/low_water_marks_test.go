@@ -161,7 +161,7 @@ func TestNodesAddedAfterALossGetTheRemainingData(t *testing.T) {
 		c.Node("n1").SetReach(cluster.Rejected)
 		for i := range 20 {
 			key := fmt.Sprint("k", i)
-			if v, err := get(t, e, key, coord.Quorum); errors.Is(err, coord.ErrKeyNotFound) || err == nil && v != "value" {
+			if v, err := get(t, e, key, coord.Quorum); errors.Is(err, coord.ErrKeyNotFound) || (err == nil && v != "value") {
 				t.Fatalf("%s is %q, %v; want what was acknowledged, or that nobody can tell", key, v, err)
 			}
 		}

@@ -26,7 +26,10 @@ func run(t *testing.T, test func(*testing.T)) {
 // lifetimes, so that nothing expires or is collected during a test.
 func newCluster(t *testing.T, nodes int) *cluster.Cluster {
 	return cluster.New(t, cluster.Config{Nodes: nodes, VirtualNodes: 32, Latency: 100 * time.Microsecond, Options: func(o *engine.Options) {
-		o.HintLifetime, o.TombstoneGrace, o.RepairInterval, o.CleanupDelay = 0, 0, 0, 0
+		o.HintLifetime = 0
+		o.TombstoneGrace = 0
+		o.RepairInterval = 0
+		o.CleanupDelay = 0
 		o.ReplayInterval = 20 * time.Millisecond
 	}})
 }
@@ -43,7 +46,8 @@ func startHinted(c *cluster.Cluster, change func(*engine.Options)) *engine.Coord
 // start is startHinted without hints, so that a replica that misses a write stays stale.
 func start(c *cluster.Cluster, change func(*engine.Options)) *engine.Coordinator {
 	return startHinted(c, func(o *engine.Options) {
-		if o.Hints = nil; change != nil {
+		o.Hints = nil
+		if change != nil {
 			change(o)
 		}
 	})
@@ -80,7 +84,7 @@ func completed(t testing.TB, e *engine.Coordinator, m coord.Migration) {
 	}
 	must.Eventually(t, fmt.Sprintf("migration %s of %s%s completes", m.Kind, m.Node, m.Tenant), func() bool {
 		now, err := e.Members.Migration(t.Context(), m.ID)
-		if err != nil || now.Status != coord.MigrationCompleted && !now.EndedAt.IsZero() {
+		if err != nil || (now.Status != coord.MigrationCompleted && !now.EndedAt.IsZero()) {
 			t.Fatalf("migration %s of %s%s: %s %s, %v", m.Kind, m.Node, m.Tenant, now.Status, now.Error, err)
 		}
 		return now.Status == coord.MigrationCompleted

@@ -204,16 +204,19 @@ func TestAllocationBudgetOfStartedOperations(t *testing.T) {
 	e := startOnMemory(t)
 	put(t, e, "k", "v", coord.Quorum)
 	w := newWaiter()
-	value, due := []byte("value"), time.Now().Add(time.Hour)
+	value := []byte("value")
+	due := time.Now().Add(time.Hour)
 	writes := testing.AllocsPerRun(2000, func() {
 		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Deadline: due}, w)
-		if <-w.notified; w.err != nil {
+		<-w.notified
+		if w.err != nil {
 			t.Fatal(w.err)
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
 		e.Transactions.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
-		if <-w.notified; w.err != nil {
+		<-w.notified
+		if w.err != nil {
 			t.Fatal(w.err)
 		}
 	})

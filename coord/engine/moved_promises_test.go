@@ -112,7 +112,7 @@ func TestPromisesHoldAcrossRingChanges(t *testing.T) {
 					t.Fatal(err)
 				}
 				r.cluster.Node("n2").SetReach(cluster.Up)
-				if after, err := get(t, r.coordinator, r.key, coord.All); err != nil || before == "plain" && after != before {
+				if after, err := get(t, r.coordinator, r.key, coord.All); err != nil || (before == "plain" && after != before) {
 					t.Errorf("read %q, and then %q, %v", before, after, err)
 				}
 			})

@@ -54,7 +54,8 @@ func TestNodes(t *testing.T) {
 		put(t, e, "k", "v", coord.All)
 		completed(t, e, c.Add(c.NewNode()))
 		// A new disk under a known id must not vote until its data is rebuilt.
-		wiped, lost := c.NewNode(), c.Node("n2")
+		wiped := c.NewNode()
+		lost := c.Node("n2")
 		wiped.Intercept(renamed{wiped.Store(), lost.ID})
 		other := lost.Registration()
 		other.Host = wiped.ID
@@ -216,7 +217,8 @@ func TestNewClusterIsFoundedWithTheFirstTenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		// The late node is registered first, or it would join by a migration.
-		e, late := c.AddCoordinator(nil).Engine(), c.Nodes()[0]
+		e := c.AddCoordinator(nil).Engine()
+		late := c.Nodes()[0]
 		late.Crash()
 		for _, n := range c.Nodes() {
 			_, err := e.Members.RegisterNode(t.Context(), n.Registration())

@@ -141,7 +141,8 @@ func (o *Options) checkStamps() error {
 func (o *Options) stores(onNodes *receipt.Store, stamps *horizon.Collector) storename.Options {
 	at := func(store coord.Idempotency, place string) *storename.Store {
 		if store == nil {
-			store, place = onNodes, coord.ClusterStore
+			store = onNodes
+			place = coord.ClusterStore
 		}
 		return storename.NewStore(store, place)
 	}
@@ -165,7 +166,8 @@ func (o *Options) checker() *ownership.Checker {
 
 func (o *Options) complete() error {
 	var missing []error
-	if o.NodeID = cmp.Or(o.NodeID, o.Identity.Writer.ID); o.NodeID == "" {
+	o.NodeID = cmp.Or(o.NodeID, o.Identity.Writer.ID)
+	if o.NodeID == "" {
 		missing = append(missing, errors.New("no Identity or NodeID"))
 	}
 	if o.Metadata == nil {

@@ -27,7 +27,8 @@ func TestPlanOfALoss(t *testing.T) {
 			ranges := 0
 			fromLost := false
 			for _, m := range plan.Moves {
-				keys, ranges = keys+m.Keys, ranges+m.Ranges
+				keys = keys + m.Keys
+				ranges = ranges + m.Ranges
 				fromLost = fromLost || m.From == "n2"
 			}
 			// There are more ranges than keys, and at most one for each virtual

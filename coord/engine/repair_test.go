@@ -21,7 +21,8 @@ func TestRepairWithPartialChecksums(t *testing.T) {
 			}})
 		}
 		e := start(c, nil)
-		loser, lost := c.Node("n3"), map[string]coord.Head{}
+		loser := c.Node("n3")
+		lost := map[string]coord.Head{}
 		for i := range 100 {
 			key := fmt.Sprint(i)
 			put(t, e, key, "value", coord.All)

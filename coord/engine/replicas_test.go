@@ -27,8 +27,10 @@ func held(t testing.TB, n *cluster.Node, key string) coord.Head {
 func ask(t testing.TB, n *cluster.Node, call coord.Call) coord.Call {
 	t.Helper()
 	done := make(finishedCall, 1)
-	call.Keyspace, call.Token = cluster.Tenant, ring.KeyToken(cluster.Tenant, call.Key)
-	call.Deadline, call.Caller = time.Now().Add(10*time.Second), done
+	call.Keyspace = cluster.Tenant
+	call.Token = ring.KeyToken(cluster.Tenant, call.Key)
+	call.Deadline = time.Now().Add(10 * time.Second)
+	call.Caller = done
 	n.Store().Do(&call)
 	return *<-done
 }

@@ -28,13 +28,15 @@ func newWaiter() *waiter { return &waiter{notified: make(chan struct{}, 1)} }
 
 func (w *waiter) Written(r coord.WriteResult, err error) {
 	w.times.Add(1)
-	w.written, w.err = r, err
+	w.written = r
+	w.err = err
 	w.notified <- struct{}{}
 }
 
 func (w *waiter) Found(r coord.ReadResult, err error) {
 	w.times.Add(1)
-	w.found, w.err = r, err
+	w.found = r
+	w.err = err
 	w.notified <- struct{}{}
 }
 
@@ -158,7 +160,8 @@ func TestStartDoesNotWaitForATenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		let := make(chan struct{})
 		e := start(newCluster(t, 3), func(o *engine.Options) { o.Metadata = slowTenants{o.Metadata, let} })
-		late, done := newWaiter(), newWaiter()
+		late := newWaiter()
+		done := newWaiter()
 		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(20 * time.Millisecond)}, late)
 		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v")}, done)
 		if err := late.wait(t); !errors.Is(err, coord.ErrDeadlineExceeded) || outcome(err) != coord.NotApplied {

@@ -43,7 +43,8 @@ func TestBackupsAreRestoredInTheOrderOfTheirChanges(t *testing.T) {
 // The new ballot does not make the value newer than a change in the cluster that it came from.
 func TestBackupOfARestoredClusterIsNotNewer(t *testing.T) {
 	run(t, func(t *testing.T) {
-		source, spare := start(newCluster(t, 3), nil), newCluster(t, 3)
+		source := start(newCluster(t, 3), nil)
+		spare := newCluster(t, 3)
 		target := start(spare, nil)
 		put(t, source, "k", "old", coord.All)
 		old := exported(t, source)
@@ -68,7 +69,8 @@ func TestPreemptedWriteIsNewerThanTheBackupOfTheUpdate(t *testing.T) {
 			return plain
 		}, c.Nodes()...)
 		patient := func(o *engine.Options) { o.WriteTimeout = time.Minute }
-		writer, updater := start(c, patient), start(c, nil)
+		writer := start(c, patient)
+		updater := start(c, nil)
 		written := make(chan error, 1)
 		go func() {
 			_, err := writer.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("written"), Level: coord.All})
@@ -102,10 +104,13 @@ func TestPreemptedWriteIsNewerThanTheBackupOfTheUpdate(t *testing.T) {
 func TestRestoreBreaksTiesByTheFirstWriter(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
-		winner, loser := versionAt(1, "winner"), versionAt(1, "loser")
-		winner.Writer.ID, loser.Writer.ID = "b", "a"
+		winner := versionAt(1, "winner")
+		loser := versionAt(1, "loser")
+		winner.Writer.ID = "b"
+		loser.Writer.ID = "a"
 		loser.History = loser.Repeated()
-		loser.Timestamp, loser.Writer.ID = 2, "c"
+		loser.Timestamp = 2
+		loser.Writer.ID = "c"
 		restoreAndRead(t, e, map[string]coord.Version{"k": winner}, coord.ImportResult{Written: 1}, "winner")
 		restoreAndRead(t, e, map[string]coord.Version{"k": loser}, coord.ImportResult{Kept: 1, Newer: 1}, "winner")
 	})

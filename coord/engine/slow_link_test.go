@@ -29,7 +29,8 @@ type transfers struct {
 
 func (l slowLink) Do(call *coord.Call) {
 	l.carry(call.Version.Value, &l.sent)
-	caller, done := call.Caller, make(finishedCall, 1)
+	caller := call.Caller
+	done := make(finishedCall, 1)
 	call.Caller = done
 	l.Replica.Do(call)
 	<-done
@@ -135,7 +136,8 @@ func TestCompetingClientsOnSlowLinks(t *testing.T) {
 func TestHintIsReplayedOnASlowLink(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		e, n := startHinted(c, nil), c.Node("n3")
+		e := startHinted(c, nil)
+		n := c.Node("n3")
 		n.SetReach(cluster.Rejected)
 		put(t, e, "k", strings.Repeat("v", 1<<20), coord.Quorum)
 		n.Intercept(slowLink{n.Store(), &transfers{takes: 3500 * time.Millisecond}})

@@ -12,7 +12,8 @@ import (
 // Counters returns the engine's totals, without I/O.
 func (c *Coordinator) Counters() coord.Counters {
 	cached, evicted := c.Tenants.Stats()
-	hints, watches := c.handoff.Stats(), c.Watches.Stats()
+	hints := c.handoff.Stats()
+	watches := c.Watches.Stats()
 	pause, lost := c.Backups.Stats()
 	return coord.Counters{
 		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
@@ -26,11 +27,13 @@ func (c *Coordinator) Counters() coord.Counters {
 
 // Status returns the state of this coordinator without asking other processes.
 func (c *Coordinator) Status(context.Context) coord.Status {
-	v, self := c.Cluster.View(), c.Cluster.Identity.Self()
+	v := c.Cluster.View()
+	self := c.Cluster.Identity.Self()
 	maintenance := coord.MaintenanceStats{LeaseHolder: c.lease.held(), Repairs: c.Repairs.Stats()}
 	c.Members.FillStats(&maintenance)
 	c.collector.FillStats(&maintenance)
-	nodes, target := c.Cluster.NodeStates(v, c.handoff.Backlogs()), self.Supports.Newest
+	nodes := c.Cluster.NodeStates(v, c.handoff.Backlogs())
+	target := self.Supports.Newest
 	for i := range nodes {
 		target = max(target, nodes[i].Supports.Newest)
 	}
@@ -61,7 +64,8 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 // Outages returns which keys are unavailable if the nodes have the given states: the keys that lack a quorum, or that
 // lack any replica if the default consistency level is All. Outages does no I/O.
 func (c *Coordinator) Outages(nodes []coord.NodeState) []coord.Outage {
-	v, factors := c.Cluster.View(), c.Cluster.Catalog().KnownFactors()
+	v := c.Cluster.View()
+	factors := c.Cluster.Catalog().KnownFactors()
 	if len(factors) == 0 && v.Ring.Len() > 0 {
 		factors = []int{min(coord.UsualReplicationFactor, v.Ring.Len())}
 	}

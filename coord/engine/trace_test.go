@@ -87,7 +87,7 @@ func TestTraceOfAWriteAndARead(t *testing.T) {
 		}
 		steps, _, _ := trace.Steps()
 		for i, s := range steps {
-			if s.At < 0 || i > 0 && s.Kind == coord.TraceResponse && s.At < steps[0].At {
+			if s.At < 0 || (i > 0 && s.Kind == coord.TraceResponse && s.At < steps[0].At) {
 				t.Errorf("step %d at %v", i, s.At)
 			}
 		}

@@ -97,7 +97,8 @@ func TestCombinedProcessKeepsItsCorrection(t *testing.T) {
 				const ttl, margin = 2 * time.Second, 50 * time.Millisecond
 				c := cluster.New(t, cluster.Config{Combined: true, Latency: 100 * time.Microsecond})
 				c.Node("n1").SetSkew(skew)
-				wrong, right := start(c, nil), start(c, nil)
+				wrong := start(c, nil)
+				right := start(c, nil)
 				putUntil(t, right, "lock", time.Now().Add(ttl))
 				c.Node("n3").Crash()
 				time.Sleep(ttl - margin)

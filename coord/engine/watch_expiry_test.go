@@ -62,7 +62,8 @@ func TestWatchSendsExpiry(t *testing.T) {
 			t.Run(fmt.Sprint(name, ", from now ", fromNow), func(t *testing.T) {
 				run(t, func(t *testing.T) {
 					c := newCluster(t, 3)
-					e, expires := start(c, nil), time.Now().Add(7*time.Second)
+					e := start(c, nil)
+					expires := time.Now().Add(7 * time.Second)
 					for _, key := range []string{"k", "renewed"} {
 						putUntil(t, e, key, expires)
 					}
@@ -102,7 +103,8 @@ func TestResumedWatchSendsExpiry(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T) {
 				c := newCluster(t, 3)
-				first, second := start(c, nil), start(c, nil)
+				first := start(c, nil)
+				second := start(c, nil)
 				putUntil(t, first, "k", time.Now().Add(2*time.Second))
 				w := watch(t, first, coord.WatchRequest{FromNow: true})
 				w.next()
@@ -124,7 +126,8 @@ func TestWatchOfSlowerCoordinatorSendsExpiry(t *testing.T) {
 		c := cluster.New(t, cluster.Config{Nodes: 2, ReplicationFactor: 2, Combined: true})
 		c.Node("n1").SetSkew(950 * time.Millisecond)
 		c.Node("n2").SetSkew(-950 * time.Millisecond)
-		fast, slow := start(c, nil), start(c, nil)
+		fast := start(c, nil)
+		slow := start(c, nil)
 		putUntil(t, fast, "k", time.Now().Add(5*time.Second))
 		first := watch(t, fast, coord.WatchRequest{})
 		defer first.end()
@@ -155,7 +158,8 @@ func TestWatchSendsManyExpiries(t *testing.T) {
 		quietWatches(t, e, "lasting", "other")
 		steps := e.Watches.Stats().Steps
 		time.Sleep(time.Until(expires) + 3*time.Second)
-		if steps = e.Watches.Stats().Steps - steps; steps != 0 {
+		steps = e.Watches.Stats().Steps - steps
+		if steps != 0 {
 			t.Errorf("the watches of other keys took %d steps", steps)
 		}
 		w = watch(t, e, coord.WatchRequest{Token: w.token, Prefix: "k"})

@@ -88,7 +88,8 @@ func (w *watcher) end() {
 func TestWatch(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		first, second := start(c, nil), start(c, nil)
+		first := start(c, nil)
+		second := start(c, nil)
 		put(t, first, "a", "1", coord.Quorum)
 		put(t, first, "b", "1", coord.Quorum)
 		w := watch(t, first, coord.WatchRequest{})
@@ -341,10 +342,12 @@ func TestWatchPassesOtherKeys(t *testing.T) {
 		w.sees(map[string]string{"own": "1"})
 		c.Node("n3").ResumeDisk()
 		time.Sleep(time.Second)
-		steps, token := e.Watches.Stats().Steps, w.token
+		steps := e.Watches.Stats().Steps
+		token := w.token
 		behind.Store(0)
 		c.Fill("other", 4500, "v")
-		if steps = e.Watches.Stats().Steps - steps; steps != 0 {
+		steps = e.Watches.Stats().Steps - steps
+		if steps != 0 {
 			t.Errorf("the watch took %d steps for other keys", steps)
 		}
 		if u := w.next(); len(u.Keys) != 0 || len(u.Token) < len(token) || bytes.Equal(u.Token, token) {
@@ -372,7 +375,8 @@ func TestChangeWakesEachOfItsWatchesOnce(t *testing.T) {
 			}
 			time.Sleep(20 * time.Millisecond) // All replicas report the change.
 		}
-		if steps = e.Watches.Stats().Steps - steps; steps > uint64(changes*len(watchers)*11/10) {
+		steps = e.Watches.Stats().Steps - steps
+		if steps > uint64(changes*len(watchers)*11/10) {
 			t.Errorf("%d watches took %d steps for %d changes", len(watchers), steps, changes)
 		}
 	})

@@ -17,9 +17,11 @@ func zonesOf(t *testing.T, e *engine.Coordinator) (recorded, placed map[string]s
 	if err != nil {
 		t.Fatal(err)
 	}
-	recorded, placed = map[string]string{}, map[string]string{}
+	recorded = map[string]string{}
+	placed = map[string]string{}
 	for _, n := range nodes {
-		recorded[n.ID], placed[n.ID] = n.Zone, n.PlacedZone
+		recorded[n.ID] = n.Zone
+		placed[n.ID] = n.PlacedZone
 	}
 	return recorded, placed
 }
@@ -29,7 +31,10 @@ func zonesOf(t *testing.T, e *engine.Coordinator) (recorded, placed map[string]s
 func TestClusterAdoptsZones(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 6)
-		e := start(c, func(o *engine.Options) { o.Zone, o.CleanupDelay = "b", time.Millisecond })
+		e := start(c, func(o *engine.Options) {
+			o.Zone = "b"
+			o.CleanupDelay = time.Millisecond
+		})
 		const keys = 50
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "value", coord.All)
@@ -67,7 +72,8 @@ func TestClusterAdoptsZones(t *testing.T) {
 			t.Errorf("twice: %v", err)
 		}
 		completed(t, e, m)
-		if recorded, placed = zonesOf(t, e); fmt.Sprint(recorded) != fmt.Sprint(placed) {
+		recorded, placed = zonesOf(t, e)
+		if fmt.Sprint(recorded) != fmt.Sprint(placed) {
 			t.Errorf("recorded %v, placed %v", recorded, placed)
 		}
 		for i := range keys {
@@ -95,7 +101,8 @@ func TestClusterAdoptsZones(t *testing.T) {
 			for after := (*coord.Cursor)(nil); ; {
 				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, After: after, Limit: 7})
 				keys = append(keys, page.Keys...)
-				if after = page.Next; err != nil || after == nil {
+				after = page.Next
+				if err != nil || after == nil {
 					return keys, err
 				}
 			}
@@ -165,7 +172,8 @@ func TestZoneWithoutNodesIsReported(t *testing.T) {
 		reports := make(chan []string, 10)
 		c := newCluster(t, 4)
 		start(c, func(o *engine.Options) {
-			o.Zone, o.Events.ZoneEmpty = "b", func(others []string) { reports <- others }
+			o.Zone = "b"
+			o.Events.ZoneEmpty = func(others []string) { reports <- others }
 		})
 		for i, zone := range []string{"a", "a", "b", "c"} {
 			n := c.Nodes()[i]

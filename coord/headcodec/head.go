@@ -116,12 +116,14 @@ func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte
 	if len(b) < 2 {
 		return coord.Head{}, nil, fmt.Errorf("decode version: %w: %d bytes", coord.ErrCorrupt, len(b))
 	}
-	if h.Type = coord.ValueType(b[1] >> typeShift); b[0] != headFormat || !h.Type.Known() {
+	h.Type = coord.ValueType(b[1] >> typeShift)
+	if b[0] != headFormat || !h.Type.Known() {
 		return coord.Head{}, nil, fmt.Errorf("decode version: %w: format %d, flags %#x; this release knows format %d",
 			coord.ErrCorrupt, b[0], b[1], headFormat)
 	}
 	d := decoder{rest: b[2:], intern: intern}
-	if h.Tombstone = b[1]&flagTombstone != 0; h.Tombstone && h.Type != coord.TypeString {
+	h.Tombstone = b[1]&flagTombstone != 0
+	if h.Tombstone && h.Type != coord.TypeString {
 		d.fail("tombstone with a type")
 	}
 	h.Timestamp = d.int63("timestamp")
@@ -147,7 +149,8 @@ func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte
 		h.History = d.history(h.Timestamp)
 	}
 	if b[1]&flagExpires != 0 && h.History != nil {
-		if h.Expires = d.int63("expiry"); h.Expires == 0 || h.Tombstone {
+		h.Expires = d.int63("expiry")
+		if h.Expires == 0 || h.Tombstone {
 			d.fail("expiry")
 		}
 	} else if b[1]&flagExpires != 0 {
@@ -157,7 +160,8 @@ func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte
 		}
 		h.Expires = h.Timestamp + ttl
 	}
-	if h.Stripped = b[1]&flagStripped != 0; h.Stripped && h.Expires == 0 {
+	h.Stripped = b[1]&flagStripped != 0
+	if h.Stripped && h.Expires == 0 {
 		d.fail("stripped without an expiry")
 	}
 	if b[1]&flagLock != 0 {
@@ -223,7 +227,8 @@ func (d *decoder) history(timestamp int64) *coord.History {
 	h := new(coord.History)
 	part := d.uvarint("part")
 	h.Part = uint32(part)
-	if h.Plain.Timestamp = d.int63("plain write"); h.Plain.Timestamp != 0 {
+	h.Plain.Timestamp = d.int63("plain write")
+	if h.Plain.Timestamp != 0 {
 		h.Plain.Writer = coord.Writer{
 			ID: d.id("writer of the plain write"), Incarnation: d.uvarint("incarnation of the plain write"),
 		}
@@ -241,7 +246,8 @@ func (d *decoder) history(timestamp int64) *coord.History {
 			d.fail("update")
 			return nil
 		}
-		e.Writer, d.rest = binary.BigEndian.Uint32(d.rest), d.rest[4:]
+		e.Writer = binary.BigEndian.Uint32(d.rest)
+		d.rest = d.rest[4:]
 		h.Updates = append(h.Updates, e)
 	}
 	return h
@@ -266,7 +272,8 @@ func (d *decoder) lock() *coord.Lock {
 		d.fail("lock")
 		return nil
 	}
-	l.Record, d.rest = string(d.rest[:size]), d.rest[size:]
+	l.Record = string(d.rest[:size])
+	d.rest = d.rest[size:]
 	return l
 }
 

@@ -122,7 +122,8 @@ func Decode(b []byte) (coord.IdempotencyRecord, error) {
 	copy(c.Attempt[:], b[18:])
 	rest := b[fixed:]
 	if stage := b[1]; stage >= StageAssigned {
-		c.State, c.Level = coord.RecordAssigned, coord.Level(stage-StageAssigned)
+		c.State = coord.RecordAssigned
+		c.Level = coord.Level(stage - StageAssigned)
 		if c.Level != coord.LevelDefault {
 			c.State = coord.RecordDone
 		}

@@ -50,7 +50,8 @@ func Stored(db int, key string) string {
 // Parse is the inverse of Stored. The result ok is false for a string that Stored never returns.
 func Parse(stored string) (db int, key string, ok bool) {
 	key = stored
-	if db = Database(stored); db > 0 {
+	db = Database(stored)
+	if db > 0 {
 		key = stored[len(databaseMark)+1:]
 	}
 	if plain, escaped, found := strings.Cut(key, escapeMark); found {
@@ -89,7 +90,7 @@ func plainBytes(key string) int {
 		case 0:
 			return i
 		case MarkByte:
-			if i == 0 && (coord.IsInternalKey(key) || strings.HasPrefix(key, databaseMark)) ||
+			if (i == 0 && (coord.IsInternalKey(key) || strings.HasPrefix(key, databaseMark))) ||
 				strings.HasPrefix(key[i:], escapeMark) {
 				return i
 			}

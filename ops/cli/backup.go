@@ -300,7 +300,8 @@ restore was interrupted, run the command again to continue it.`,
 			case g.at != "" && g.restoring.At.UnmarshalText([]byte(g.at)) != nil, g.at != "" && g.restoring.At.IsZero():
 				return wrongUsage("-at %q is not a time with a zone, such as 2026-03-01T04:00:00Z", g.at)
 			}
-			g.restoring.Stdin, g.restoring.Timeout = g.out.stdin, g.conn.endpoint.Timeout
+			g.restoring.Stdin = g.out.stdin
+			g.restoring.Timeout = g.conn.endpoint.Timeout
 			if g.check {
 				return g.checkBackups(ctx, args(cmd))
 			}
@@ -352,7 +353,8 @@ func (g *backupCommands) restore(ctx context.Context, cmd *cli.Command, conn *re
 	}
 	replace := ""
 	if !opts.AsNew {
-		opts.AsNew, opts.Plan = true, true
+		opts.AsNew = true
+		opts.Plan = true
 		replace = opts.CommandLine(args(cmd))
 	}
 	err = g.out.object(result, g.formatRestore(result, replace))
@@ -375,7 +377,8 @@ func (t *texts) Get() any { return []string(*t) }
 // formatRestore describes the result of a restore. replace is a command line that previews the same restore
 // with -as-new (overwriting later changes), and is empty if this restore had that flag.
 func (g *backupCommands) formatRestore(r *backup.RestoreResult, replace string) string {
-	done, newer := "written", "kept because they are newer"
+	done := "written"
+	newer := "kept because they are newer"
 	if r.Plan {
 		done = "would be written"
 	}
@@ -424,11 +427,13 @@ func (g *backupCommands) formatCheck(c backup.CheckResult) string {
 	}
 	state := "complete"
 	if c.DataLoss {
-		state, what = "undamaged", what+"\nit was "+remote.DataLoss
+		state = "undamaged"
+		what = what + "\nit was " + remote.DataLoss
 	}
 	for _, t := range c.Totals {
 		if t.Missing != "" {
-			state, what = "undamaged", what+fmt.Sprintf("\nit lacks tenant %q, which could not be read", t.ID)
+			state = "undamaged"
+			what = what + fmt.Sprintf("\nit lacks tenant %q, which could not be read", t.ID)
 		}
 	}
 	text := fmt.Sprintf("%s is %s: %s of %s, %s\nbacked up at %s by coordinator %s from %s%s\n\n",

@@ -144,7 +144,8 @@ func TestRestoreSelectsKeys(t *testing.T) {
 	for _, v := range r.imports[0].GetVersions() {
 		keys = append(keys, v.GetKey())
 	}
-	if slices.Sort(keys); !slices.Equal(keys, []string{"a,b1", "c4"}) || !r.imports[0].GetOnlyAbsent() {
+	slices.Sort(keys)
+	if !slices.Equal(keys, []string{"a,b1", "c4"}) || !r.imports[0].GetOnlyAbsent() {
 		t.Errorf("restored %q, only absent ones: %t", keys, r.imports[0].GetOnlyAbsent())
 	}
 	if o := run(t, addr, "", "restore", "-deleted", "a"); o.code != ExitUsage || !strings.Contains(o.stderr, "-deleted needs -as-new") {
@@ -359,7 +360,8 @@ type snapshots struct {
 
 func (s *snapshots) start(t *testing.T) string {
 	server := (&origin{cluster: "c1"}).server()
-	other, export := server.other, server.export
+	other := server.other
+	export := server.export
 	server.other = func(request any) (any, error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -368,7 +370,8 @@ func (s *snapshots) start(t *testing.T) string {
 			if s.absent || !q.GetSnapshot() {
 				return &pb.BeginBackupResponse{ClusterId: "c1", Mark: []byte("m")}, nil
 			}
-			if s.busy--; s.busy >= 0 {
+			s.busy--
+			if s.busy >= 0 {
 				return nil, failure(codes.ResourceExhausted, "OVERLOADED", "not_applied", "4 backups are in progress")
 			}
 			s.begun++
@@ -388,7 +391,8 @@ func (s *snapshots) start(t *testing.T) string {
 		m, err := export(q)
 		if q.GetResumeToken() == "" {
 			m.Versions[0].Key = fmt.Sprintf("%s%d", q.GetTenantId(), s.begun)
-			m.Versions[0].Undecided, m.MissingNodes = !s.absent, []string{"n1"}
+			m.Versions[0].Undecided = !s.absent
+			m.MissingNodes = []string{"n1"}
 			m.Verdicts = []*pb.TransactionVerdict{{TransactionId: []byte(q.GetTenantId()), Committed: true}}
 		} else {
 			s.resumed = q
@@ -545,7 +549,7 @@ func TestBackupWithoutASnapshot(t *testing.T) {
 	}
 	for _, f := range files {
 		data, err := os.ReadFile("dir/" + f.Name())
-		if err != nil || !bytes.HasPrefix(data, []byte("PairDBbk\x02")) && !bytes.HasPrefix(data, []byte(`{"format":1,`)) {
+		if err != nil || (!bytes.HasPrefix(data, []byte("PairDBbk\x02")) && !bytes.HasPrefix(data, []byte(`{"format":1,`))) {
 			t.Errorf("%s begins with %.12q: %v", f.Name(), data, err)
 		}
 	}
@@ -567,7 +571,8 @@ func TestBackupFailsForATenantThatIsCreatedAgain(t *testing.T) {
 	for _, after := range []string{"BeginBackupRequest", "GetStatusRequest"} {
 		t.Chdir(t.TempDir())
 		server := (&origin{cluster: "c1"}).server()
-		other, export := server.other, server.export
+		other := server.other
+		export := server.export
 		var again atomic.Bool
 		tenant := func(id string) *pb.GetTenantResponse {
 			if id == "shop" && again.Load() {

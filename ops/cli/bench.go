@@ -90,7 +90,8 @@ func (g *benchCommand) run(ctx context.Context, _ *cli.Command) error {
 	if err := g.check(); err != nil {
 		return err
 	}
-	g.load.Tenant, g.load.Consistency = g.conn.tenant, g.conn.consistency
+	g.load.Tenant = g.conn.tenant
+	g.load.Consistency = g.conn.consistency
 	if !g.out.json {
 		g.load.OnInterval = func(l loadgen.Interval) { printInterval(g.out.stdout, l) }
 	}

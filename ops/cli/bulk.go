@@ -50,7 +50,8 @@ the others have. It needs the admin role if tokens are required.`,
 				Usage: "write to `FILE` instead of standard output",
 			}),
 		Action: g.conn.connected(func(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
-			g.dumping.Tenant, g.dumping.Consistency = g.conn.tenant, g.conn.consistency
+			g.dumping.Tenant = g.conn.tenant
+			g.dumping.Consistency = g.conn.consistency
 			if g.dumping.AcceptDataLoss && g.dumping.Consistency != "" {
 				return wrongUsage("-accept-data-loss reads from all replicas that respond: leave out -consistency")
 			}
@@ -165,14 +166,16 @@ import was interrupted, run the command again to continue it.`,
 			stringFlag(&g.redis.Cert, "source-cert", "PEM `FILE`: client certificate for Redis; needs -source-key"),
 			stringFlag(&g.redis.Key, "source-key", "PEM `FILE`: private key of -source-cert")),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
-			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency
+			g.importing.Tenant = g.conn.tenant
+			g.importing.Consistency = g.conn.consistency
 			if (g.redis.Cert == "") != (g.redis.Key == "") {
 				return wrongUsage("-source-cert and -source-key need each other")
 			}
 			if cmd.IsSet("db") {
 				g.redis.DB = new(cmd.Int("db"))
 			}
-			g.redis.Location, g.redis.Password = args(cmd)[0], os.Getenv("REDIS_PASSWORD")
+			g.redis.Location = args(cmd)[0]
+			g.redis.Password = os.Getenv("REDIS_PASSWORD")
 			return g.imported(bulk.ImportRedis(ctx, conn, g.redis, g.importing, g.out))
 		}),
 	}
@@ -199,7 +202,8 @@ interrupted, run the command again to continue it.`,
 			}},
 			stringFlag(&g.pairDB.Postgres, "tenants-from", "`URL` of the earlier PairDB's Postgres database")),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
-			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency
+			g.importing.Tenant = g.conn.tenant
+			g.importing.Consistency = g.conn.consistency
 			g.pairDB.Dirs = args(cmd)
 			return g.imported(bulk.ImportPairDB(ctx, conn, g.pairDB, g.importing, g.out))
 		}),

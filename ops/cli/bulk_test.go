@@ -50,7 +50,8 @@ func rdbFile(t *testing.T, keys ...string) string {
 
 func TestImportKeepsExistingKeys(t *testing.T) {
 	s := newStore("a", "mine")
-	addr, file := withTenants(s.server()).start(t), rdbFile(t, "a", "b")
+	addr := withTenants(s.server()).start(t)
+	file := rdbFile(t, "a", "b")
 	run(t, addr, "", "import", "redis", file).expect(t, 0, "1 key written, 1 kept because they existed already\n", "")
 	if string(s.values["a"]) != "mine" || string(s.values["b"]) != "b" {
 		t.Errorf("%q", s.values)
@@ -77,7 +78,8 @@ func TestInterruptedImportContinues(t *testing.T) {
 		}
 		return write(ctx, q)
 	}
-	addr, file := srv.start(t), rdbFile(t, keys...)
+	addr := srv.start(t)
+	file := rdbFile(t, keys...)
 	var out, stderr bytes.Buffer
 	code := Run(ctx, []string{"import", "redis", "-addr", addr, "-concurrency", "8", file}, Env{Stdout: &out, Stderr: &stderr})
 	if code != 1 || stderr.String() != "error: interrupted\n" || !strings.Contains(out.String(), " written, 0 kept") {
@@ -115,7 +117,8 @@ error: not everything was imported: 0 damaged, 1 not written
 
 func TestImportOfAPart(t *testing.T) {
 	s := newStore()
-	addr, base := withTenants(s.server()).start(t), filepath.Join(t.TempDir(), "appendonly.aof.2.base.rdb")
+	addr := withTenants(s.server()).start(t)
+	base := filepath.Join(t.TempDir(), "appendonly.aof.2.base.rdb")
 	if err := os.Rename(rdbFile(t, "a"), base); err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +214,8 @@ func TestDumpAndLoadKeepTheExpiry(t *testing.T) {
 {"key":"b","value":"2"}
 `
 	srv := newStore().server()
-	read, write := srv.read, srv.write
+	read := srv.read
+	write := srv.write
 	var written sync.Map
 	srv.write = func(ctx context.Context, q *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
 		if (q.GetExpiresAtMs() == 0) != (q.GetConsistency() == "one") {

@@ -79,14 +79,16 @@ func Run(ctx context.Context, words []string, env Env) int {
 
 // root returns the tree of all commands.
 func (in *invocation) root() *cli.Command {
-	conn, out := in.conn, in.out
+	conn := in.conn
+	out := in.out
 	cluster := &clusterCommands{conn: conn, out: out}
 	tenants := &tenantCommands{conn: conn, out: out}
 	nodes := &nodeCommands{conn: conn, out: out}
 	keys := &keyCommands{conn: conn, out: out}
 	leases := &leaseCommands{conn: conn, out: out}
 	bench := &benchCommand{conn: conn, out: out}
-	files, backups := &bulkCommands{conn: conn, out: out}, &backupCommands{conn: conn, out: out}
+	files := &bulkCommands{conn: conn, out: out}
+	backups := &backupCommands{conn: conn, out: out}
 	processes := &processCommands{env: in.env, out: out}
 	health := &healthCommand{out: out}
 	revoke := &revokeCommand{conn: conn, out: out}
@@ -106,7 +108,8 @@ func (in *invocation) root() *cli.Command {
 		category("Tools", credentials.initCommand(), bench.command(), credentials.certsCommand(),
 			credentials.tokenCommand(), revoke.command(), processes.versionCommand()),
 	)
-	root.Writer, root.ErrWriter = out.stdout, out.stderr
+	root.Writer = out.stdout
+	root.ErrWriter = out.stderr
 	root.ArgValidator = in.accept
 	root.OnUsageError = func(_ context.Context, c *cli.Command, err error, _ bool) error {
 		in.command = c
@@ -121,7 +124,9 @@ func (in *invocation) root() *cli.Command {
 	root.ExitErrHandler = func(context.Context, *cli.Command, error) {} // Run reports errors itself.
 	root.EnableShellCompletion = true
 	root.ConfigureShellCompletionCommand = func(c *cli.Command) {
-		c.Hidden, c.Category, c.Usage = false, "Tools", "Print a script that completes command lines in a shell"
+		c.Hidden = false
+		c.Category = "Tools"
+		c.Usage = "Print a script that completes command lines in a shell"
 	}
 	_ = root.Walk(func(c *cli.Command) error {
 		c.ShellComplete = conn.complete
@@ -237,7 +242,7 @@ func (in *invocation) rejectEmptyFlags(c *cli.Command) error {
 		})
 		switch value := f.Get().(type) {
 		case string:
-			empty = empty || f.IsSet() && value == ""
+			empty = empty || (f.IsSet() && value == "")
 		case []string:
 			empty = empty || slices.Contains(value, "")
 		}

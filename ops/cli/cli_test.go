@@ -131,7 +131,8 @@ func (s *server) respond(ctx context.Context, op *pb.PipelineOperation) *pb.Pipe
 	if op.GetKind() == pb.PipelineOperation_KIND_READ {
 		var r *pb.ReadKeyValueResponse
 		r, err = s.read(ctx, &pb.ReadKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey(), Consistency: op.GetConsistency()})
-		a.Value, a.ExpiresAtMs = r.GetValue(), r.GetExpiresAtMs()
+		a.Value = r.GetValue()
+		a.ExpiresAtMs = r.GetExpiresAtMs()
 	} else if op.GetKind() == pb.PipelineOperation_KIND_DELETE {
 		_, err = s.delete(&pb.DeleteKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey()})
 	} else {
@@ -144,7 +145,8 @@ func (s *server) respond(ctx context.Context, op *pb.PipelineOperation) *pb.Pipe
 		a.Status = &pb.OperationStatus{Code: int32(told.Code()), Message: told.Message()}
 		for _, d := range told.Details() {
 			if info, ok := d.(*errdetails.ErrorInfo); ok {
-				a.Status.Reason, a.Status.Outcome = info.GetReason(), info.GetMetadata()["outcome"]
+				a.Status.Reason = info.GetReason()
+				a.Status.Outcome = info.GetMetadata()["outcome"]
 			}
 		}
 	}
@@ -440,7 +442,7 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 				args := slices.Concat(path, given, slices.Repeat([]string{"x"}, least))
 				err := parse(args...)
 				rejected := errors.As(err, new(*usageError)) && strings.Contains(err.Error(), mention)
-				if allowed := slices.Contains(harmless, strings.Join(append(slices.Clone(path), name), " ")); allowed && err != nil || !allowed && !rejected {
+				if allowed := slices.Contains(harmless, strings.Join(append(slices.Clone(path), name), " ")); (allowed && err != nil) || (!allowed && !rejected) {
 					t.Errorf("%q, %s is empty: %v", args, mention, err)
 				}
 			}
@@ -459,7 +461,8 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 			visit(append(slices.Clone(path), next.Name), next)
 		}
 	}
-	if visit(nil, newInvocation(nil, Env{}).root()); flags < 100 {
+	visit(nil, newInvocation(nil, Env{}).root())
+	if flags < 100 {
 		t.Errorf("only %d flags were found", flags)
 	}
 	for _, args := range []string{"put k v -ttl 0", "incr k -ttl 0s"} {
@@ -485,7 +488,7 @@ func TestHelpEverywhere(t *testing.T) {
 				t.Errorf("%q: %+v", args, o)
 			}
 			for text := range strings.Lines(o.out) {
-				if len(text) > 81 || strings.Contains(text, " --") && !strings.Contains(text, "-- ") {
+				if len(text) > 81 || (strings.Contains(text, " --") && !strings.Contains(text, "-- ")) {
 					t.Errorf("%q: a long line, or a flag with two dashes: %s", args, text)
 				}
 			}

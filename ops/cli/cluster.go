@@ -109,7 +109,8 @@ func (g *clusterCommands) transitionNotes(ctx context.Context, nodes []*pb.Stora
 		return []string{"The migrations are unknown: " + g.conn.endpoint.Describe(err).String()}
 	}
 	for _, m := range a.GetMigrations() {
-		word, p := moving[m.GetNodeId()], m.GetProgress()
+		word := moving[m.GetNodeId()]
+		p := m.GetProgress()
 		subject := fmt.Sprintf("Node %s is %s: %s", m.GetNodeId(), word, m.GetMigrationId())
 		switch {
 		case word == "":

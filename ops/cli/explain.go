@@ -68,7 +68,8 @@ func (g *keyCommands) formatExplanation(a *pb.ExplainResponse) string {
 	}
 	text += "\n"
 	for _, l := range a.GetLevels() {
-		met, asked := "can be met", ""
+		met := "can be met"
+		asked := ""
 		if !l.GetMet() {
 			met = "cannot be met now"
 		}
@@ -140,7 +141,7 @@ func askedLevel(a *pb.ExplainResponse) *pb.ExplainedLevel {
 func firstNodes(a *pb.ExplainResponse, n int, read bool) string {
 	var names []string
 	for _, r := range a.GetReplicas() {
-		if (r.GetUnavailableReason() == "" || read && r.GetServesReads()) && len(names) < n {
+		if (r.GetUnavailableReason() == "" || (read && r.GetServesReads())) && len(names) < n {
 			names = append(names, r.GetNodeId())
 		}
 	}

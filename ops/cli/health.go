@@ -52,7 +52,7 @@ $COORDINATOR_ADDR does not apply.`,
 				return wrongUsage("-timeout must be positive")
 			}
 			endpoint, err := url.Parse(g.base)
-			if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" {
+			if err != nil || (endpoint.Scheme != "http" && endpoint.Scheme != "https") || endpoint.Host == "" {
 				return wrongUsage("-ops %q is not a URL such as %s", g.base, defaultOps)
 			}
 			path := "health/ready"

@@ -40,7 +40,8 @@ func printHelp(w io.Writer, _ string, data any) {
 	}
 	group := ""
 	line := func(of, heading, name, text string, width uint) {
-		if of = cmp.Or(of, heading); of != group {
+		of = cmp.Or(of, heading)
+		if of != group {
 			group = of
 			fmt.Fprintf(t, "\n%s:\n", group)
 		}
@@ -94,7 +95,8 @@ func (c *connection) candidates(ctx context.Context, cmd *cli.Command, typed str
 	if c.endpoint.Addr == "" { // The command calls no coordinator.
 		return nil
 	}
-	c.endpoint.Timeout, c.endpoint.Warnings = completionTimeout, io.Discard
+	c.endpoint.Timeout = completionTimeout
+	c.endpoint.Warnings = io.Discard
 	switch wanted {
 	case "tenant":
 		a, _ := call(ctx, c, pb.CoordinatorServiceClient.ListTenants, &pb.ListTenantsRequest{PageSize: 1000})
@@ -112,7 +114,8 @@ func (c *connection) candidates(ctx context.Context, cmd *cli.Command, typed str
 
 // complete prints the shell completions of a command line. Flags get as many dashes as the user has typed.
 func (c *connection) complete(ctx context.Context, cmd *cli.Command) {
-	root, typed := cmd.Root(), ""
+	root := cmd.Root()
+	typed := ""
 	if n := cmd.NArg(); n > 0 {
 		typed = cmd.Args().Get(n - 1)
 	}

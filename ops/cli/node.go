@@ -55,7 +55,9 @@ func (g *nodeCommands) addCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			g.add.NodeId, g.add.Host, g.add.Port = args(cmd)[0], host, port
+			g.add.NodeId = args(cmd)[0]
+			g.add.Host = host
+			g.add.Port = port
 			if g.plan {
 				return g.showPlan(ctx, &pb.PlanNodeChangeRequest{Add: &g.add})
 			}
@@ -179,7 +181,8 @@ func (g *nodeCommands) list(ctx context.Context, _ *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	rows, zones := [][]string{nodeHeader()}, false
+	rows := [][]string{nodeHeader()}
+	zones := false
 	for _, n := range a.GetNodes() {
 		rows = append(rows, nodeRow(n))
 		zones = zones || n.GetZone() != "" || n.GetPlacedZone() != ""
@@ -200,9 +203,11 @@ func nodeHeader() []string { return []string{"NODE", "ADDRESS", "STATUS", "VNODE
 var transitions = map[string]string{string(coord.NodeInactive): "joining", string(coord.NodeDraining): "leaving"}
 
 func nodeRow(n *pb.StorageNodeInfo) []string {
-	keys, disk := strconv.FormatInt(n.GetKeysCount(), 10), percent(n.GetDiskUsagePercent())
+	keys := strconv.FormatInt(n.GetKeysCount(), 10)
+	disk := percent(n.GetDiskUsagePercent())
 	if n.GetKeysCount() == 0 && n.GetDiskUsagePercent() == 0 { // The coordinator has no heartbeat from the node yet.
-		keys, disk = "-", "-"
+		keys = "-"
+		disk = "-"
 	}
 	return []string{
 		n.GetNodeId(), net.JoinHostPort(n.GetHost(), strconv.Itoa(int(n.GetPort()))),
@@ -251,7 +256,7 @@ func zoneNotes(nodes []*pb.StorageNodeInfo) (notes []string) {
 		if n.GetZone() == "" {
 			without = append(without, n.GetNodeId())
 		}
-		waits = waits || n.GetStatus() != "inactive" && n.GetZone() != n.GetPlacedZone()
+		waits = waits || (n.GetStatus() != "inactive" && n.GetZone() != n.GetPlacedZone())
 	}
 	switch {
 	case len(without) == len(nodes) && !waits:

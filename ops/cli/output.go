@@ -33,7 +33,8 @@ func (t *terminal) message(m proto.Message, text string, more ...proto.Message) 
 			return fmt.Errorf("print the response as JSON: %w", err)
 		}
 		if raw != nil {
-			raw[len(raw)-1], object = ',', object[1:]
+			raw[len(raw)-1] = ','
+			object = object[1:]
 		}
 		raw = append(raw, object...)
 	}

@@ -153,7 +153,8 @@ func TestAbsentStorageNode(t *testing.T) {
 
 // Commands prefer the first coordinator, and those with streams skip one that is down, too.
 func TestOrderOfAddresses(t *testing.T) {
-	first, second := newStore("k", "first").server().start(t), newStore("k", "second").server().start(t)
+	first := newStore("k", "first").server().start(t)
+	second := newStore("k", "second").server().start(t)
 	run(t, first+","+second, "", "get", "k").expect(t, 0, "first", "")
 	run(t, "127.0.0.1:1,"+second+","+first, "", "get", "k").expect(t, 0, "second", "")
 	if o := run(t, "127.0.0.1:1,"+second, "", "dump"); o.code != 0 || !strings.Contains(o.out, `"k"`) {

@@ -16,7 +16,8 @@ import (
 
 // TestTaggedReleaseHasAllPackages needs pip or Hatchling, npm, Helm and the network.
 func TestTaggedReleaseHasAllPackages(t *testing.T) {
-	dist, version := t.TempDir(), process.Version()
+	dist := t.TempDir()
+	version := process.Version()
 	if out, err := makeRelease(t, dist, "TAG=v"+version).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

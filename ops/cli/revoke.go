@@ -33,7 +33,7 @@ issued after the command has returned work. A revocation cannot be undone.`,
 
 func (g *revokeCommand) run(ctx context.Context, _ *cli.Command) error {
 	name := g.subject + g.tenant
-	if g.listOnly == (name != "") || g.subject != "" && g.tenant != "" {
+	if g.listOnly == (name != "") || (g.subject != "" && g.tenant != "") {
 		return wrongUsage("give exactly one of -subject, -tenant and -list")
 	}
 	if g.listOnly {

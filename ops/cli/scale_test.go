@@ -28,11 +28,13 @@ func (s *shrinking) respond(q any) (any, error) {
 		}
 		return all, nil
 	case *pb.RemoveStorageNodeRequest:
-		s.asked, s.listed = append(s.asked, q.NodeId), 0
+		s.asked = append(s.asked, q.NodeId)
+		s.listed = 0
 		s.migrations = append(s.migrations, &pb.GetMigrationStatusResponse{MigrationId: "m-" + q.NodeId, NodeId: q.NodeId, Status: "in_progress"})
 		return &pb.RemoveStorageNodeResponse{NodeId: q.NodeId, MigrationId: "m-" + q.NodeId}, nil
 	case *pb.ListMigrationsRequest:
-		if s.listed++; s.listed == 2 {
+		s.listed++
+		if s.listed == 2 {
 			for _, m := range s.migrations {
 				if m.Status == "in_progress" {
 					m.Status = s.ending

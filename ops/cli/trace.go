@@ -64,12 +64,15 @@ func drawTrace(w io.Writer, t *pb.Trace) error {
 	}
 	var b strings.Builder
 	fmt.Fprintln(&b, head)
-	node, what := 4, 4
+	node := 4
+	what := 4
 	for _, r := range rows {
-		node, what = max(node, len(r.Node)), max(what, len(r.What))
+		node = max(node, len(r.Node))
+		what = max(what, len(r.What))
 	}
 	for _, r := range rows {
-		line, note := fmt.Sprintf("%-*s  %-*s  %s", node, r.Node, what, r.What, bar(r, end)), "  "+r.Note
+		line := fmt.Sprintf("%-*s  %-*s  %s", node, r.Node, what, r.What, bar(r, end))
+		note := "  " + r.Note
 		if utf8.RuneCountInString(line+note) > human.ScreenWidth {
 			note = "\n" + wordwrap.WrapString(r.Note, human.ScreenWidth-4)
 			note = strings.ReplaceAll(note, "\n", "\n    ")
@@ -91,7 +94,8 @@ func bar(r timeline.Row, end int64) string {
 		}
 		return int(at * (chartWidth - 1) / end)
 	}
-	from, to := column(r.From), column(r.To)
+	from := column(r.From)
+	to := column(r.To)
 	line := []byte(strings.Repeat(" ", chartWidth))
 	for i := from; i <= to; i++ {
 		line[i] = '='

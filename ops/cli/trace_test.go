@@ -30,7 +30,10 @@ func step(at int64, kind, node, what string, change func(*pb.TraceStep)) *pb.Tra
 }
 
 func holds(version, relation string) func(*pb.TraceStep) {
-	return func(s *pb.TraceStep) { s.Version, s.Relation = version, relation }
+	return func(s *pb.TraceStep) {
+		s.Version = version
+		s.Relation = relation
+	}
 }
 
 func fails(with string) func(*pb.TraceStep) { return func(s *pb.TraceStep) { s.Error = with } }
@@ -173,7 +176,11 @@ func explained(level string, down ...string) *pb.ExplainResponse {
 		r := &pb.ExplainedReplica{NodeId: id, Address: "10.0.0." + id[8:] + ":7000", Place: int32(i + 1), Standing: "preferred", LatencyUs: 310, P95Us: 820}
 		for _, gone := range down {
 			if gone == id {
-				r.Standing, r.UnavailableReason, r.LatencyUs, r.P95Us, r.Hints = "down", "connection refused", 0, 0, 12
+				r.Standing = "down"
+				r.UnavailableReason = "connection refused"
+				r.LatencyUs = 0
+				r.P95Us = 0
+				r.Hints = 12
 			}
 		}
 		if r.UnavailableReason == "" {
@@ -194,10 +201,14 @@ func TestExplain(t *testing.T) {
 	slow := explained("quorum") // the node that hedges were made for is asked last
 	slow.Replicas[0], slow.Replicas[2] = slow.Replicas[2], slow.Replicas[0]
 	r := slow.Replicas[2]
-	r.Standing, r.LatencyUs, r.P95Us, r.Outstanding = "slow", 48_000, 95_000, 3
+	r.Standing = "slow"
+	r.LatencyUs = 48_000
+	r.P95Us = 95_000
+	r.Outstanding = 3
 	few := explained("quorum")
 	few.Replicas = few.Replicas[:1]
-	few.Levels[1].Met, few.Levels[2].Met = false, false
+	few.Levels[1].Met = false
+	few.Levels[2].Met = false
 	for name, answer := range map[string]*pb.ExplainResponse{
 		"explain-well.txt": explained("quorum"),
 		"explain-one.txt":  explained("one"),

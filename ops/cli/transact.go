@@ -84,21 +84,28 @@ func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
 func formatSteps(steps []*pb.Step, results []*pb.StepResult) string {
 	var b strings.Builder
 	for i, r := range results[:min(len(results), len(steps))] {
-		verb, subject, value := "read", human.Word(steps[i].GetKey()), showValue(r.Value, r.Type, r.ValueOmitted)
+		verb := "read"
+		subject := human.Word(steps[i].GetKey())
+		value := showValue(r.Value, r.Type, r.ValueOmitted)
 		if r.GetAbsent() {
 			value = " (not found)"
 		}
 		switch steps[i].GetKind() {
 		case pb.Step_KIND_WRITE:
-			verb, value = "stored", ""
+			verb = "stored"
+			value = ""
 		case pb.Step_KIND_DELETE:
-			verb, value = "deleted", ""
+			verb = "deleted"
+			value = ""
 		case pb.Step_KIND_INCREMENT:
 			verb = "incremented"
 		case pb.Step_KIND_READ_RANGE:
-			subject, value = human.Count(int64(len(r.Entries)), "key"), ""
+			subject = human.Count(int64(len(r.Entries)), "key")
+			value = ""
 		case pb.Step_KIND_DELETE_RANGE:
-			verb, subject, value = "deleted", human.Count(int64(r.Deleted), "key"), ""
+			verb = "deleted"
+			subject = human.Count(int64(r.Deleted), "key")
+			value = ""
 			if r.Deleted > 0 {
 				value = ", up to " + human.Word(r.LastKey)
 			}
@@ -127,14 +134,16 @@ func showValue(value []byte, collection string, omitted bool) string {
 
 // readTransaction parses the file at path, or stdin if the path is "-".
 func readTransaction(ctx context.Context, path string, stdin io.Reader) (*pb.TransactRequest, error) {
-	name, source := "standard input", stdin
+	name := "standard input"
+	source := stdin
 	if path != "-" {
 		file, err := os.Open(path)
 		if err != nil {
 			return nil, err
 		}
 		defer file.Close()
-		name, source = path, file
+		name = path
+		source = file
 	}
 	text, err := io.ReadAll(io.LimitReader(ctxio.Reader(ctx, source), maxTransactionFile+1))
 	if err != nil {
@@ -169,7 +178,7 @@ func expandShortForms(in []byte) ([]byte, error) {
 		}
 		name, _ := token.(string)
 		nameEnd := int(tokens.InputOffset())
-		if name != "text" && name != "kind" || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) ||
+		if (name != "text" && name != "kind") || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) ||
 			!bytes.HasPrefix(bytes.TrimSpace(in[nameEnd:]), []byte(":")) {
 			continue
 		}
@@ -179,14 +188,17 @@ func expandShortForms(in []byte) ([]byte, error) {
 		}
 		var text wrapperspb.StringValue // Unlike package json, protojson rejects invalid Unicode instead of replacing it.
 		err = protojson.Unmarshal(raw, &text)
-		nameStart, end := nameEnd-len(name)-2, int(tokens.InputOffset())
-		field, value := name, "KIND_"+strings.ToUpper(text.GetValue())
+		nameStart := nameEnd - len(name) - 2
+		end := int(tokens.InputOffset())
+		field := name
+		value := "KIND_" + strings.ToUpper(text.GetValue())
 		switch {
 		case name == "text" && err != nil:
 			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`,
 				1+bytes.Count(in[:nameEnd], []byte("\n")))
 		case name == "text":
-			field, value = "value", base64.StdEncoding.EncodeToString([]byte(text.GetValue()))
+			field = "value"
+			value = base64.StdEncoding.EncodeToString([]byte(text.GetValue()))
 		case pb.Step_Kind_value[value] == 0:
 			continue
 		}

@@ -40,7 +40,8 @@ coordinator knows only its own requests, so name all of them in -addr.`,
 }
 
 func (g *usageCommands) top(ctx context.Context, _ *cli.Command) error {
-	all, one := &pb.ListHotKeysResponse{}, *g.conn
+	all := &pb.ListHotKeysResponse{}
+	one := *g.conn
 	var failures error
 	for one.endpoint.Addr = range strings.SplitSeq(g.conn.endpoint.Addr, ",") {
 		a, err := call(ctx, &one, pb.CoordinatorServiceClient.ListHotKeys,

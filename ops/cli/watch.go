@@ -35,7 +35,8 @@ func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
 		return err
 	}
 	defer c.Close()
-	out, listing := bufio.NewWriter(g.out.stdout), true
+	out := bufio.NewWriter(g.out.stdout)
+	listing := true
 	for u, err := range c.Watch(ctx, g.watchRequest) {
 		if ctx.Err() != nil {
 			return nil // An interrupt is the normal end of a watch.
@@ -65,7 +66,7 @@ func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync 
 	if g.out.json {
 		m := &pb.KeyChange{
 			Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted,
-			Expired: k.Expired, ValueOmitted: k.Omitted || !values && !k.Deleted,
+			Expired: k.Expired, ValueOmitted: k.Omitted || (!values && !k.Deleted),
 		}
 		if !k.UpdatedAt.IsZero() {
 			m.UpdatedAt = k.UpdatedAt.UnixMilli()
@@ -80,7 +81,8 @@ func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync 
 		_, err = fmt.Fprintf(w, "%s,\"resync\":%t}\n", object[:len(object)-1], resync)
 		return err
 	}
-	what, value := "stored", ""
+	what := "stored"
+	value := ""
 	switch {
 	case k.Expired:
 		what = "expired"

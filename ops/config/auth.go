@@ -32,7 +32,7 @@ func checkKeysURL(text string) error {
 	if err != nil || u.Hostname() == "" || u.User != nil {
 		return errors.New("want https://HOST/PATH")
 	}
-	if u.Scheme == "https" || u.Scheme == "http" && IsLoopback(net.JoinHostPort(u.Hostname(), "0")) {
+	if u.Scheme == "https" || (u.Scheme == "http" && IsLoopback(net.JoinHostPort(u.Hostname(), "0"))) {
 		return nil
 	}
 	return errors.New("want https, or http at a loopback address")

@@ -70,7 +70,8 @@ func (a postgresAddress) plain() (secret.Value, error) {
 		q := u.Query()
 		q.Set("host", a.host)
 		q.Set("port", strconv.Itoa(a.port))
-		u.Host, u.RawQuery = "", q.Encode()
+		u.Host = ""
+		u.RawQuery = q.Encode()
 	} else {
 		u.Host = net.JoinHostPort(a.host, strconv.Itoa(a.port))
 	}
@@ -195,10 +196,12 @@ func (b *block) postgresURL(dst *secret.Value, name string) {
 func (i *Idempotency) decode(b *block, ttl *time.Duration) {
 	const maxTTL = 30 * 24 * time.Hour
 	b.idempotencyStore("idempotency", i, func(b *block) { b.duration(ttl, "ttl", time.Second, maxTTL) })
-	previous, previousTTL := Idempotency{}, coord.DefaultIdempotencyTTL
+	previous := Idempotency{}
+	previousTTL := coord.DefaultIdempotencyTTL
 	b.idempotencyStore("previous_idempotency", &previous, func(b *block) {
 		b.duration(&previousTTL, "ttl", time.Second, maxTTL)
-		i.Previous, *ttl = &previous, max(*ttl, previousTTL)
+		i.Previous = &previous
+		*ttl = max(*ttl, previousTTL)
 	})
 }
 
@@ -240,9 +243,13 @@ func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block
 // redisAddress decodes the address, which can be given as HOST:PORT, as separate
 // parts, or as a list.
 func (b *block) redisAddress(dst *redis.Options) {
-	host, port := "localhost", 6379
+	host := "localhost"
+	port := 6379
 	dst.Addresses = []string{net.JoinHostPort(host, strconv.Itoa(port))}
-	address, addresses, hostAttr, portAttr := b.attr("address"), b.attr("addresses"), b.attr("host"), b.attr("port")
+	address := b.attr("address")
+	addresses := b.attr("addresses")
+	hostAttr := b.attr("host")
+	portAttr := b.attr("port")
 	b.text(&dst.MasterName, "master_name", checkID)
 	b.boolean(&dst.Cluster, "cluster")
 	if dst.Cluster && dst.MasterName != "" {

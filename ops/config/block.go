@@ -59,7 +59,8 @@ func (b *block) blocks(kind string, label ...string) (found []*block) {
 		}
 		nested := &block{decoder: b.decoder, path: b.qualify(kind), body: raw.Body, at: raw.DefRange()}
 		if len(label) > 0 {
-			nested.label, nested.labelAt = raw.Labels[0], raw.LabelRanges[0]
+			nested.label = raw.Labels[0]
+			nested.labelAt = raw.LabelRanges[0]
 		}
 		found = append(found, nested)
 	}

@@ -149,7 +149,8 @@ func defaults(dev bool) *Config {
 	c.Engine.SetDefaults()
 	if dev {
 		c.DataDir = ""
-		c.Redis.Listen, c.HTTP.Listen = DevRedis, DevHTTP
+		c.Redis.Listen = DevRedis
+		c.HTTP.Listen = DevHTTP
 		c.EmbeddedNodes = 3
 		c.Logging.Format = "text"
 	}

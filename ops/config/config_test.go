@@ -185,7 +185,8 @@ func TestFaultLinesHideSecrets(t *testing.T) {
 
 func TestGoodFiles(t *testing.T) {
 	solo := defaults(false)
-	solo.NodeID, solo.DataDir = "solo", "/data"
+	solo.NodeID = "solo"
+	solo.DataDir = "/data"
 	solo.Metadata.SQLite = &sqlite.Options{Path: "/data/metadata.db"}
 	solo.Idempotency = Idempotency{Badger: &badger.IdempotencyOptions{Dir: "/data/idempotency"}}
 	solo.Engine.IdempotencyTTL = time.Hour
@@ -316,7 +317,8 @@ func declared(body *hclsyntax.Body) []*block {
 	for {
 		top := &block{decoder: &decoder{opened: map[string][]*block{}}, body: body}
 		top.file(defaults(false))
-		all, complete := []*block{top}, true
+		all := []*block{top}
+		complete := true
 		for _, found := range top.opened {
 			all = append(all, found...)
 		}

@@ -105,7 +105,8 @@ func (b *block) serverTLS(dst **certs.Files) {
 
 // pair reports a mistake if a block has only one of the attributes cert_file and key_file.
 func (b *block) pair() {
-	cert, key := b.attr("cert_file"), b.attr("key_file")
+	cert := b.attr("cert_file")
+	key := b.attr("key_file")
 	switch {
 	case cert != nil && key == nil:
 		b.report(cert.Range, "Certificate without key", fmt.Sprintf("%s.cert_file needs %s.key_file.", b.path, b.path))

@@ -148,8 +148,8 @@ func (d *decoder) finish(c *Config, address postgresAddress) {
 		*c = *c.InDataDir(c.DataDir)
 	}
 	if sameListener(c.Server.Listen, c.Metrics.Listen) {
-		summary, detail := "Address used twice",
-			fmt.Sprintf("server.listen and metrics.listen are both %q.", c.Metrics.Listen)
+		summary := "Address used twice"
+		detail := fmt.Sprintf("server.listen and metrics.listen are both %q.", c.Metrics.Listen)
 		for _, m := range d.opened["metrics"] {
 			if listen := m.attr("listen"); listen != nil {
 				d.report(listen.Expr.Range(), summary, detail)

@@ -60,7 +60,8 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 	n := &OwnNode{StorageNode: c.StorageNodes[at], Memory: f.Memory}
 	// A name is not resolved. On its own machine, a name often means a loopback address, and the name of a new pod
 	// may not exist yet.
-	if n.Listen = n.Address(); net.ParseIP(n.Host) == nil && !IsLoopback(n.Listen) {
+	n.Listen = n.Address()
+	if net.ParseIP(n.Host) == nil && !IsLoopback(n.Listen) {
 		n.Listen = ":" + strconv.Itoa(n.Port)
 	}
 	if t := c.StorageTLS; t != nil {

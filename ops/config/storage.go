@@ -54,7 +54,7 @@ func (s *StorageProcess) Check() error {
 	if s.ID == "" || s.Listen == "" || s.DataDir == "" {
 		return errors.New("-id, -listen and -data are required")
 	}
-	if (s.TLS.Cert == "") != (s.TLS.Key == "") || s.TLS.CA != "" && s.TLS.Cert == "" {
+	if (s.TLS.Cert == "") != (s.TLS.Key == "") || (s.TLS.CA != "" && s.TLS.Cert == "") {
 		return errors.New("-tls-cert and -tls-key need each other, and -tls-client-ca needs both")
 	}
 	if s.WatchLog < 1 {

@@ -141,10 +141,11 @@ func (t *Tracing) SetEndpoint(value string) error {
 		return nil
 	}
 	u, err := url.Parse(value)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.User != nil ||
-		u.Path != "" && u.Path != "/" || checkAddress(u.Host) != nil {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.User != nil ||
+		(u.Path != "" && u.Path != "/") || checkAddress(u.Host) != nil {
 		return errors.New(`want https://HOST:PORT, http://HOST:PORT (without TLS) or HOST:PORT`)
 	}
-	t.Exporter.Endpoint, t.Insecure = u.Host, u.Scheme == "http"
+	t.Exporter.Endpoint = u.Host
+	t.Insecure = u.Scheme == "http"
 	return nil
 }

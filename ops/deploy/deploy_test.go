@@ -58,7 +58,8 @@ func TestCertificatesOfPods(t *testing.T) {
 func TestCertificatesOfUnits(t *testing.T) {
 	units, _ := filepath.Glob("systemd/*.service")
 	for _, unit := range units {
-		role, dir := certs.HostRole, t.TempDir()
+		role := certs.HostRole
+		dir := t.TempDir()
 		if strings.Contains(unit, "storage") {
 			role = certs.StorageRole
 		}

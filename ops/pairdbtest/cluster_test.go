@@ -25,7 +25,7 @@ import (
 func wantValue(t *testing.T, c *client.Client, key, want string) {
 	t.Helper()
 	got, err := c.Get(t.Context(), key)
-	if string(got) != want || err != nil && !errors.Is(err, client.ErrKeyNotFound) {
+	if string(got) != want || (err != nil && !errors.Is(err, client.ErrKeyNotFound)) {
 		t.Fatalf("%s is %q, %v; want %q", key, got, err, want)
 	}
 }
@@ -76,8 +76,10 @@ func TestStoppedNodes(t *testing.T) {
 
 func TestLostResponses(t *testing.T) {
 	t.Parallel()
-	db, ctx := pairdbtest.Start(t), t.Context()
-	once, r := db.Dial(client.Options{MaxAttempts: 1}), redisClient(t, db)
+	db := pairdbtest.Start(t)
+	ctx := t.Context()
+	once := db.Dial(client.Options{MaxAttempts: 1})
+	r := redisClient(t, db)
 	db.LoseResponses(5)
 
 	// None of these counts.
@@ -116,7 +118,8 @@ func TestLostResponses(t *testing.T) {
 
 func TestAdvance(t *testing.T) {
 	t.Parallel()
-	db, ctx := pairdbtest.Start(t), t.Context()
+	db := pairdbtest.Start(t)
+	ctx := t.Context()
 	increment := client.IncrementRequest{Key: "n", Delta: 1, IdempotencyKey: "i"}
 	for round := range 20 {
 		_, err := db.Client.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("v"), TTL: 2 * time.Hour})
@@ -147,7 +150,8 @@ func TestAdvanceEndsALeaseForItsFollowers(t *testing.T) {
 	request := &pb.AcquireLeaseRequest{TenantId: "default", Name: "l", Holder: "h", TtlMs: time.Hour.Milliseconds()}
 	// The second value reaches the follower only through the coordinator's observer, which then counts on an hour.
 	for h, err := range db.Client.FollowLease(ctx, "", "l") {
-		switch must.Succeed(t, err); {
+		must.Succeed(t, err)
+		switch {
 		case h.Value == "vv":
 			db.Advance(time.Hour)
 		case h.Value != request.Value:
@@ -163,7 +167,8 @@ func TestAdvanceEndsALeaseForItsFollowers(t *testing.T) {
 // Calls in flight must not look old, and watches must not lose their place.
 func TestAdvanceDisturbsNothing(t *testing.T) {
 	t.Parallel()
-	db, ctx := pairdbtest.Start(t), t.Context()
+	db := pairdbtest.Start(t)
+	ctx := t.Context()
 	next, stop := iter.Pull2(db.Client.Watch(ctx, client.WatchRequest{FromNow: true, Prefix: "last"}))
 	defer stop()
 	_, err, _ := next()
@@ -239,8 +244,11 @@ func TestWatchersSeeExpiry(t *testing.T) {
 
 func TestReset(t *testing.T) {
 	t.Parallel()
-	db, ctx := pairdbtest.Start(t), t.Context()
-	once, r, tenant := db.Dial(client.Options{MaxAttempts: 1, Level: client.All}), redisClient(t, db), db.NewTenant()
+	db := pairdbtest.Start(t)
+	ctx := t.Context()
+	once := db.Dial(client.Options{MaxAttempts: 1, Level: client.All})
+	r := redisClient(t, db)
+	tenant := db.NewTenant()
 	increment := client.IncrementRequest{Key: "n", Delta: 1, IdempotencyKey: "i"}
 	_, err := once.Increment(ctx, increment)
 	must.Succeed(t, err)
@@ -291,7 +299,8 @@ func TestWrongArgumentsFailTheTest(t *testing.T) {
 		"only move forward":               func() { db.Advance(-time.Second) },
 		"want 0 or more":                  func() { db.LoseResponses(-1) },
 	} {
-		if call(); !strings.Contains(test.reason, want) {
+		call()
+		if !strings.Contains(test.reason, want) {
 			t.Errorf("the test fails with %q, want %q in it", test.reason, want)
 		}
 	}

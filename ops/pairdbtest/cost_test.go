@@ -40,7 +40,8 @@ func TestManyClustersAreSmallAndLeaveNothing(t *testing.T) {
 			must.Succeed(t, db.Client.Put(t.Context(), "k", []byte("v")))
 		}
 		each := (memoryInUse() - before) / clusters
-		if t.Logf("%d clusters of %d KiB each", clusters, each>>10); each > most {
+		t.Logf("%d clusters of %d KiB each", clusters, each>>10)
+		if each > most {
 			t.Errorf("a cluster uses %d bytes, want at most %d", each, most)
 		}
 		if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {

@@ -398,7 +398,8 @@ func call(ctx context.Context, conn *grpc.ClientConn, method protoreflect.Method
 func TestAccessMatrix(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
-	trusted, untrusted := newCA(t), newCA(t)
+	trusted := newCA(t)
+	untrusted := newCA(t)
 	server := trusted.issue(t, "server", time.Hour)
 	serverKey, err := x509.MarshalPKCS8PrivateKey(server.PrivateKey)
 	if err != nil {
@@ -511,8 +512,8 @@ func TestAccessMatrix(t *testing.T) {
 					code, reason := call(ctx, conn, method, "/"+service+"/"+name)
 					cancel()
 					reached := e.reached.Load() != before
-					allowed := rule.storage && token.storage || rule.admin && token.admin ||
-						rule.tenant && (token.tenants == ours || token.tenants == "*")
+					allowed := (rule.storage && token.storage) || (rule.admin && token.admin) ||
+						(rule.tenant && (token.tenants == ours || token.tenants == "*"))
 					switch {
 					case !kind.good:
 						if code != codes.Unavailable || reason != "" || reached {

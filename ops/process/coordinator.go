@@ -135,7 +135,8 @@ func (c *coordinator) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.clients, c.operators = clients.Addr(), operators.Addr()
+	c.clients = clients.Addr()
+	c.operators = operators.Addr()
 	c.addresses = Addresses{
 		GRPC: addressOf(clients), HTTP: addressOf(others.http),
 		Redis: addressOf(others.redis), Ops: addressOf(operators),
@@ -285,7 +286,8 @@ func (c *coordinator) opsOptions() opsserver.Options {
 		o.Ready = c.health.ServeReadyWith(c.node.health)
 	}
 	if c.cfg.Metrics.Enabled {
-		o.Metrics, o.MetricsPath = c.metrics, c.cfg.Metrics.Path
+		o.Metrics = c.metrics
+		o.MetricsPath = c.cfg.Metrics.Path
 	}
 	return o
 }
@@ -317,12 +319,16 @@ func (c *coordinator) serveClients(l net.Listener, connections int) (*grpcapi.Se
 // requestOptions returns the options of entry.Gate, which admits the requests of all protocols.
 func (c *coordinator) requestOptions() entry.Options {
 	o := c.cfg.Gate
-	o.DefaultLevel, o.MaxTenants = c.cfg.Engine.DefaultLevel, c.cfg.Engine.TenantCacheSize
+	o.DefaultLevel = c.cfg.Engine.DefaultLevel
+	o.MaxTenants = c.cfg.Engine.TenantCacheSize
 	o.Starting = func() string { _, reason := c.health.Ready(); return reason }
-	o.Auth, o.Audit = c.guard.Tokens, c.audit
+	o.Auth = c.guard.Tokens
+	o.Audit = c.audit
 	o.Collections = &c.collections
 	o.Panicked = c.reportPanic
-	o.Rejections, o.Warn, o.Observe = &c.rejections, c.log.Warn, c.requests.observe
+	o.Rejections = &c.rejections
+	o.Warn = c.log.Warn
+	o.Observe = c.requests.observe
 	if c.traces != nil {
 		o.Tracing = c.traces
 	}

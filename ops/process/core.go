@@ -46,7 +46,9 @@ func (c *coordinator) openStores(
 ) error {
 	k.onClose("stores", k.stores.Close)
 	options := storeOptions(k.cfg, c.guard, c.health, c.log)
-	options.Opening, options.Wall, options.InMemory = opening, k.wall, c.inMemory
+	options.Opening = opening
+	options.Wall = k.wall
+	options.InMemory = c.inMemory
 	k.discovery = c.discovery(k)
 	options.Admit = func(store coord.Metadata) error { return c.admit(ctx, k, store) }
 	if options.Postgres != nil {
@@ -100,7 +102,8 @@ func (c *coordinator) closeCore() error {
 func (c *coordinator) replaceCore(cfg *config.Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), cfg.ShutdownTimeout)
 	defer cancel()
-	old, k := c.core.Load(), c.newCore(cfg)
+	old := c.core.Load()
+	k := c.newCore(cfg)
 	pings := map[string]func(context.Context) error{}
 	err := c.openStores(ctx, k, func(store string, ping func(context.Context) error) { pings[store] = ping })
 	if err == nil {

@@ -54,7 +54,8 @@ func (k *core) createDevTenant(ctx context.Context) error {
 
 // disposable reports whether a dev-mode configuration names no directory, store or storage node that outlives the process.
 func disposable(cfg *config.Config) bool {
-	metadata, records := cfg.Metadata.SQLite, cfg.Idempotency.Badger
+	metadata := cfg.Metadata.SQLite
+	records := cfg.Idempotency.Badger
 	return cfg.DataDir == "" && len(cfg.StorageNodes) == 0 && metadata != nil &&
 		metadata.Path == "" && records != nil && records.Dir == ""
 }

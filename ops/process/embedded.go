@@ -122,7 +122,10 @@ func (e embedded) connect(n coord.StorageNode, remote storage.Options) (coord.Re
 	if node := e[n.ID]; node != nil {
 		return node, nil
 	}
-	remote.Address, remote.NodeID, remote.UUID, remote.Synced = n.Address(), n.ID, n.UUID, n.Synced
+	remote.Address = n.Address()
+	remote.NodeID = n.ID
+	remote.UUID = n.UUID
+	remote.Synced = n.Synced
 	return storage.Dial(remote)
 }
 

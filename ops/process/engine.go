@@ -32,21 +32,28 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 		return err
 	}
 	options := c.cfg.Engine
-	options.Identity, options.NodeID = k.stores.Identity, c.cfg.NodeID
-	options.Metadata, options.Hints = k.stores.Metadata, k.stores.Metadata
+	options.Identity = k.stores.Identity
+	options.NodeID = c.cfg.NodeID
+	options.Metadata = k.stores.Metadata
+	options.Hints = k.stores.Metadata
 	if k.stores.Watched != nil {
 		options.Idempotency = k.stores.Watched
 	}
 	stores := storeOptions(k.cfg, c.guard, c.health, c.log)
 	options.IdempotencyPlace = stores.Place()
 	if stores.Previous != nil {
-		options.PreviousIdempotency, options.PreviousPlace = k.stores.Previous, stores.Previous.Place()
+		options.PreviousIdempotency = k.stores.Previous
+		options.PreviousPlace = stores.Previous.Place()
 	}
 	options.RemoteStore = k.cfg.Metadata.Postgres != nil
 	options.Tokens = c.guard.Tokens != nil
-	options.Connect, options.Discovery = c.connector(k), k.discovery
-	options.Version, options.GRPCAddress, options.OpsAddress = Version(), clients, operators
-	options.Wall, options.Events = k.wall, c.engineEvents(c.server)
+	options.Connect = c.connector(k)
+	options.Discovery = k.discovery
+	options.Version = Version()
+	options.GRPCAddress = clients
+	options.OpsAddress = operators
+	options.Wall = k.wall
+	options.Events = c.engineEvents(c.server)
 	what := "open the metadata store"
 	if len(options.Seeds)+len(options.LastTopology.Nodes) > 0 {
 		what = "reach the metadata store or a majority of the storage nodes"
@@ -118,7 +125,8 @@ func (c *coordinator) discovery(k *core) engine.Discovery {
 			"error", err)
 	})
 	k.onClose("last topology", file.Close)
-	d.LastTopology, d.KeepTopology = last, file.Keep
+	d.LastTopology = last
+	d.KeepTopology = file.Keep
 	return d
 }
 
@@ -223,7 +231,8 @@ func (c *coordinator) engineEvents(server *grpcapi.Server) coord.Events {
 			c.log.Info("this coordinator is no longer known to be isolated, and is ready again")
 		}
 	}
-	countFailure, logFailure := e.Background, logging.Background(c.log)
+	countFailure := e.Background
+	logFailure := logging.Background(c.log)
 	e.Background = func(what string, err error) {
 		if what == panics.Work {
 			c.reportPanic(err)

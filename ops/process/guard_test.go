@@ -43,7 +43,8 @@ func TestAuthorizeAdmin(t *testing.T) {
 	tokens := makeTokens(t, key, revoked)
 	admin := tokens[slices.IndexFunc(tokens, func(k tokenKind) bool { return k.admin })]
 	for role, want := range map[string]int{auth.MonitorRole: 200, auth.AdminRole: 503} {
-		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)
+		w := httptest.NewRecorder()
+		r := httptest.NewRequest("GET", "/", nil)
 		r.Header.Set("Authorization", admin.header[0])
 		web.Operators(gate, role, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
 		if w.Code != want {
@@ -65,7 +66,8 @@ func TestAuthorizeAdmin(t *testing.T) {
 		} else if k.good {
 			want = http.StatusForbidden
 		}
-		w, served := httptest.NewRecorder(), false
+		w := httptest.NewRecorder()
+		served := false
 		web.Operators(gate, auth.AdminRole, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
 		if w.Code != want || served != k.admin {
 			t.Errorf("%s: %d %s, served: %v; want %d", k.name, w.Code, w.Body, served, want)
@@ -74,7 +76,8 @@ func TestAuthorizeAdmin(t *testing.T) {
 }
 
 func TestDataViewIsNoWayAroundClientCertificates(t *testing.T) {
-	plain, mutual := new(certs.Files), &certs.Files{CA: "ca.pem"}
+	plain := new(certs.Files)
+	mutual := &certs.Files{CA: "ca.pem"}
 	for _, c := range []struct {
 		listen      string
 		server, ops *certs.Files
@@ -87,7 +90,9 @@ func TestDataViewIsNoWayAroundClientCertificates(t *testing.T) {
 		{"127.0.0.1:9090", mutual, nil, 200},
 	} {
 		var cfg config.Config
-		cfg.Server.TLS, cfg.Metrics.TLS, cfg.Metrics.Listen = c.server, c.ops, c.listen
+		cfg.Server.TLS = c.server
+		cfg.Metrics.TLS = c.ops
+		cfg.Metrics.Listen = c.listen
 		api := consoleAPI(&cfg, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 		w := httptest.NewRecorder()
 		api.ServeHTTP(w, httptest.NewRequest("GET", "/", nil))

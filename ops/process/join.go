@@ -25,7 +25,8 @@ const joinTimeout, joinRetryMin, joinRetryMax = 10 * time.Second, 20 * time.Mill
 // An error is logged if it differs from the previous error. The success is logged with the given fields.
 func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) {
 	s.background(func(ctx context.Context) {
-		retry, last := backoff.Backoff{First: joinRetryMin, Limit: joinRetryMax}, ""
+		retry := backoff.Backoff{First: joinRetryMin, Limit: joinRetryMax}
+		last := ""
 		for err := attempt(ctx); err != nil; err = attempt(ctx) {
 			// The text is compared, because the error of -join has crossed the network.
 			if strings.Contains(err.Error(), coord.ErrWrongCluster.Error()) {

@@ -19,7 +19,8 @@ import (
 
 func TestRemovedNodeDoesNotLogThatItJoined(t *testing.T) {
 	var log strings.Builder
-	s, tried := newScope(hclog.New(&hclog.LoggerOptions{Output: &log}), func(error) {}), make(chan struct{})
+	s := newScope(hclog.New(&hclog.LoggerOptions{Output: &log}), func(error) {})
+	tried := make(chan struct{})
 	s.keepJoining(func(context.Context) error { close(tried); return coord.ErrNodeRemoved })
 	<-tried
 	if err := s.close(nil); err != nil || strings.Contains(log.String(), "joined") || strings.Contains(log.String(), "trying again") {

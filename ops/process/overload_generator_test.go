@@ -116,7 +116,8 @@ func generate(address string, in io.Reader, out io.Writer) error {
 		defer conn.Close()
 		c.stubs = append(c.stubs, coordinatorpb.NewCoordinatorServiceClient(conn))
 	}
-	orders, answers := gob.NewDecoder(in), gob.NewEncoder(out)
+	orders := gob.NewDecoder(in)
+	answers := gob.NewEncoder(out)
 	for {
 		var l load
 		if err := orders.Decode(&l); errors.Is(err, io.EOF) {

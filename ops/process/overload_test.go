@@ -201,7 +201,8 @@ func startLoadTest(t *testing.T) *loadTest {
 // alone.
 func TestOverloadAndFairness(t *testing.T) {
 	l := startLoadTest(t)
-	clients, neighbours := startGenerator(t, l.address), startGenerator(t, l.address)
+	clients := startGenerator(t, l.address)
+	neighbours := startGenerator(t, l.address)
 	d := *overloadFor
 	const least, factor, floor = 0.8, 2.0, 5 * time.Millisecond
 	peak := succeeded(clients.run(load{Tenant: "good", Workers: 64, For: d}), d)

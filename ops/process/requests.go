@@ -20,7 +20,8 @@ type requestLog struct {
 }
 
 func (l *requestLog) observe(c *entry.Call) {
-	code, operation := c.Code, c.Method.Operation
+	code := c.Code
+	operation := c.Method.Operation
 	l.metrics.Request(c.Method.Name, code, c.Took)
 	if operation == entry.OperationAdmin {
 		operation = c.Method.Name

@@ -39,14 +39,19 @@ func storeOptions(cfg *config.Config, protection *guard, state *health.Health, l
 func chooseIdempotency(
 	o *backends.Options, store *config.Idempotency, dial func(context.Context, string, string) (net.Conn, error),
 ) {
-	ttl, warn := o.IdempotencyTTL, o.Lost
+	ttl := o.IdempotencyTTL
+	warn := o.Lost
 	if b := store.Badger; b != nil {
 		o.Badger = new(*b)
-		o.Badger.TTL, o.Badger.Sync, o.Badger.Warn = ttl, true, warn
+		o.Badger.TTL = ttl
+		o.Badger.Sync = true
+		o.Badger.Warn = warn
 	}
 	if r := store.Redis; r != nil {
 		o.Redis = new(*r)
-		o.Redis.TTL, o.Redis.Dial, o.Redis.Warn = ttl, dial, warn
+		o.Redis.TTL = ttl
+		o.Redis.Dial = dial
+		o.Redis.Warn = warn
 	}
 }
 

@@ -100,7 +100,8 @@ func within(t *testing.T) context.Context {
 // Postgres requires TLS with certificates on both sides. New connections use
 // the new files after a change.
 func TestPostgresOverTLS(t *testing.T) {
-	trusted, untrusted := newCA(t), newCA(t)
+	trusted := newCA(t)
+	untrusted := newCA(t)
 	files := identities{t, t.TempDir()}
 	serverTLS := func(a *ca) postgrestest.TLS {
 		cert, key, ca := files.write("server-", a, "db").pem(t)
@@ -199,7 +200,8 @@ func awaited(t *testing.T, what string, try func() error) {
 
 // The same for Redis, whose files this package reloads.
 func TestRedisOverTLS(t *testing.T) {
-	trusted, untrusted := newCA(t), newCA(t)
+	trusted := newCA(t)
+	untrusted := newCA(t)
 	files := identities{t, t.TempDir()}
 	served := files.write("server-", trusted, "redis")
 	good := files.write("good-", trusted, "coordinator")

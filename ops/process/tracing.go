@@ -23,7 +23,11 @@ func (p *process) trace(
 		return nil, nil
 	}
 	o := t.Exporter
-	o.Service, o.Instance, o.Version, o.TLS, o.Headers = "pairdb-"+kind, id, Version(), tls, map[string]string{}
+	o.Service = "pairdb-" + kind
+	o.Instance = id
+	o.Version = Version()
+	o.TLS = tls
+	o.Headers = map[string]string{}
 	o.Warn = func(message string, err error) { p.log.Warn(message, "endpoint", o.Endpoint, "error", err) }
 	for name, value := range t.Headers {
 		o.Headers[name] = value.Reveal()

@@ -58,7 +58,8 @@ func (i *issuing) expect(lifetimes ...time.Duration) {
 
 func TestOldTokenIsListedWhileItIsUsed(t *testing.T) {
 	i := newIssuing(t)
-	old, renewed := i.token(2*day), i.token(9*day)
+	old := i.token(2 * day)
+	renewed := i.token(9 * day)
 	connection := i.present(old)
 	for range 3 {
 		i.now = i.now.Add(inUse - time.Second)

@@ -41,7 +41,7 @@ func (v *Verifier) lossOf(p *Principal) loss {
 			l.tenants = append(l.tenants, g.Tenant)
 		}
 	}
-	l.all = p.issued < r.Before(p.Subject, "") || len(l.tenants) > 0 && len(l.tenants) == len(p.grants)
+	l.all = p.issued < r.Before(p.Subject, "") || (len(l.tenants) > 0 && len(l.tenants) == len(p.grants))
 	p.loss.Store(l)
 	return *l
 }
@@ -69,7 +69,7 @@ func (v *Verifier) SubjectsFor(subject, tenant string) (found []string) {
 		return nil
 	}
 	for name, rights := range v.opts.Subjects {
-		if name == subject || tenant != "" && rights.May(tenant) {
+		if name == subject || (tenant != "" && rights.May(tenant)) {
 			found = append(found, name)
 		}
 	}

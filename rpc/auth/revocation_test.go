@@ -35,7 +35,8 @@ func TestWhatARevocationEnds(t *testing.T) {
 		"grants":           {grants("acme:read:a", "acme:write:b"), ErrRevoked, true},
 		"more than in all": {grants("*:read:", "acme:write:"), nil, true},
 	} {
-		v, list := verifier(t, nil), cuts{}
+		v := verifier(t, nil)
+		list := cuts{}
 		v.Obey(list)
 		token := sign(t, "HS256", kid("HS256"), c.claims, secret)
 		p, err := v.Verify(token)
@@ -61,8 +62,10 @@ func TestProviderBesideOwnKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o, skipped := verifier(t, nil).opts, ""
-	o.Refresh, o.Subjects = func() {}, map[string]Rights{"someone": rights}
+	o := verifier(t, nil).opts
+	skipped := ""
+	o.Refresh = func() {}
+	o.Subjects = map[string]Rights{"someone": rights}
 	o.Skipped = func(why error) { skipped += why.Error() }
 	key := signers["EdDSA"]
 	o.JWKSFile = writeSet(t, jose.JSONWebKey{Key: public(key), KeyID: "x", Use: "enc"})
@@ -94,7 +97,7 @@ func TestProviderBesideOwnKeys(t *testing.T) {
 		"theirs, with our name": {"ES256", claims(), ErrSignature, false},
 	} {
 		p, err := v.Verify(sign(t, "EdDSA", kid(c.key), c.claims, key))
-		if !errors.Is(err, c.want) || err == nil && p.May("shop") != c.shop {
+		if !errors.Is(err, c.want) || (err == nil && p.May("shop") != c.shop) {
 			t.Errorf("%s: got %v, want %v, and access %t", name, err, c.want, c.shop)
 		}
 	}

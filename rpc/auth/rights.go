@@ -38,7 +38,7 @@ type Grant struct {
 
 func parseGrant(text string) (Grant, error) {
 	parts := strings.SplitN(text, ":", 3)
-	if len(parts) < 3 || parts[1] != "read" && parts[1] != "write" {
+	if len(parts) < 3 || (parts[1] != "read" && parts[1] != "write") {
 		return Grant{}, errors.New("want TENANT:read:PREFIX or TENANT:write:PREFIX")
 	}
 	g := Grant{Tenant: parts[0], Write: parts[1] == "write", Prefix: parts[2]}

@@ -7,7 +7,8 @@ import (
 )
 
 func TestInvalidGrants(t *testing.T) {
-	v, good := verifier(t, nil), []string{"acme:read:a"}
+	v := verifier(t, nil)
+	good := []string{"acme:read:a"}
 	cases := [][]any{
 		{"grants", good, "tenant_id", "acme"}, {"grants", good, "tenant_id", []string{}},
 		{"grants", []string{}, "tenant_id", "acme"}, {"grants", json.RawMessage("null"), "tenant_id", "acme"},

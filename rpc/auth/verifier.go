@@ -78,7 +78,8 @@ type state struct {
 
 // New returns a verifier with the keys in the files that o names.
 func New(o Options) (*Verifier, error) {
-	o.TenantClaim, o.RolesClaim = cmp.Or(o.TenantClaim, DefaultTenantClaim), cmp.Or(o.RolesClaim, DefaultRolesClaim)
+	o.TenantClaim = cmp.Or(o.TenantClaim, DefaultTenantClaim)
+	o.RolesClaim = cmp.Or(o.RolesClaim, DefaultRolesClaim)
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -271,7 +272,9 @@ func (v *Verifier) read(p *Principal, claims jwt.MapClaims) error {
 	if err != nil {
 		return err
 	}
-	p.term, p.longLived, p.until = term, term.longLived(v.opts.Now()), term.Expires.Add(v.opts.Leeway)
+	p.term = term
+	p.longLived = term.longLived(v.opts.Now())
+	p.until = term.Expires.Add(v.opts.Leeway)
 	if begins, err := claims.GetNotBefore(); err != nil {
 		return ErrClaims
 	} else if begins != nil {
@@ -307,7 +310,7 @@ func (v *Verifier) rightsOf(claims jwt.MapClaims) (Rights, error) {
 	}
 	_, isList := claim.([]any)
 	rights, err := NewRights(tenants, grants, roles)
-	if err != nil || restricted && !isList {
+	if err != nil || (restricted && !isList) {
 		return Rights{}, ErrGrants
 	}
 	return rights, nil

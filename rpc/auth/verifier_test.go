@@ -200,7 +200,7 @@ func TestWhatAPrincipalMay(t *testing.T) {
 		if p.Has(AdminRole) {
 			got += "x"
 		}
-		if got != c.may || p.May("") != strings.Contains(c.may, "b") && c.tenants == "*" || p.Subject != "someone" || p.KeyID != "HS256" {
+		if got != c.may || (p.May("") != strings.Contains(c.may, "b") && c.tenants == "*") || p.Subject != "someone" || p.KeyID != "HS256" {
 			t.Errorf("%s: may reach %q, subject %q, key %q; want %q", name, got, p.Subject, p.KeyID, c.may)
 		}
 	}

@@ -93,10 +93,14 @@ func (l *Lease) giveBack() bool {
 
 // await requests the lease, and returns the last request. With req.Wait, it goes on after errors that may pass.
 func (l *Lease) await(ctx context.Context, req *LeaseRequest) (leaseCall, *Error) {
-	since, home := time.Now(), l.client.next.Add(1)
+	since := time.Now()
+	home := l.client.next.Add(1)
 	for first := true; ; first = false {
-		request, began := l.call, time.Now()
-		request.value, request.since, request.home = req.Value, since, home
+		request := l.call
+		began := time.Now()
+		request.value = req.Value
+		request.since = since
+		request.home = home
 		if l.client.acquisitions.waits.Add(1) <= maxLeaseWaits && req.Wait {
 			request.wait = min(max(l.call.ttl, minLeaseWait), maxLeaseWait)
 			if first && req.OnWait != nil {
@@ -108,7 +112,7 @@ func (l *Lease) await(ctx context.Context, req *LeaseRequest) (leaseCall, *Error
 		if err == nil && req.Wait && momentOf(acquired.sent.Add(l.usable)).left() <= 0 {
 			err = timedOut(true, true, nil) // The response came so late that another holder may have the lease by now.
 		}
-		l.doubted = l.doubted || err != nil && err.Outcome == InDoubt
+		l.doubted = l.doubted || (err != nil && err.Outcome == InDoubt)
 		if err == nil || !req.Wait || ctx.Err() != nil || !worthWaiting(err) {
 			return acquired, err
 		}

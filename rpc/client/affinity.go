@@ -72,7 +72,8 @@ func (a *affinity) remember(tenant string, keys []string, token string) {
 		r := e.Value.(*report)
 		r.until = until
 		if r.token != token {
-			r.token, r.conns = token, nil
+			r.token = token
+			r.conns = nil
 		}
 	}
 	for len(a.byKey) > maxFollowed {
@@ -100,7 +101,8 @@ func (a *affinity) route(tenant string, keys []string, conns *[]*conn) []*conn {
 		return nil
 	}
 	if lowest.conns != conns {
-		lowest.conns, lowest.ranked = conns, slices.Clone(*conns)
+		lowest.conns = conns
+		lowest.ranked = slices.Clone(*conns)
 		slices.SortStableFunc(lowest.ranked, func(x, y *conn) int {
 			return bytes.Compare(score(lowest.token, y.cc.Target()), score(lowest.token, x.cc.Target()))
 		})
@@ -116,7 +118,8 @@ func score(token, target string) []byte {
 		host = target
 	}
 	name := token + "\n" + strings.ToLower(host)
-	ofHost, ofPort := sha256.Sum256([]byte(name)), sha256.Sum256([]byte(name+":"+port))
+	ofHost := sha256.Sum256([]byte(name))
+	ofPort := sha256.Sum256([]byte(name + ":" + port))
 	return append(ofHost[:], ofPort[:]...)
 }
 

@@ -64,7 +64,7 @@ func (s *avoidance) leaves(p probe, began, now time.Time, repeatable bool) bool 
 		return false
 	}
 	waited := min(now.Sub(began), now.Sub(*quiet))
-	return waited >= abandonAfter || repeatable && waited >= repeatAfter
+	return waited >= abandonAfter || (repeatable && waited >= repeatAfter)
 }
 
 // guard returns a context for a unary RPC. The context ends with the cause errAvoided when the RPC should stop

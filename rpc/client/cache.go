@@ -65,7 +65,8 @@ func (e *cached) weight() int { return cachedWeight + len(e.key) + len(e.value) 
 // Cache returns a Cache, which fills in the background. The caller must close the Cache.
 func (c *Client) Cache(opts CacheOptions) *Cache {
 	opts.Tenant = cmp.Or(opts.Tenant, c.opts.Tenant)
-	opts.MaxAge, opts.MaxBytes = cmp.Or(opts.MaxAge, 30*time.Second), cmp.Or(opts.MaxBytes, 64<<20)
+	opts.MaxAge = cmp.Or(opts.MaxAge, 30*time.Second)
+	opts.MaxBytes = cmp.Or(opts.MaxBytes, 64<<20)
 	cache := &Cache{client: c, opts: opts, entries: map[string]*list.Element{}, reads: map[string]*cached{}}
 	ctx, cancel := context.WithCancel(c.ctx)
 	cache.cancel = cancel
@@ -106,7 +107,9 @@ func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 		return value, nil
 	}
 	found, err := c.client.Read(ctx, ReadRequest{Key: key, Tenant: c.opts.Tenant, Level: Quorum})
-	read.value, read.expires, read.version = found.Value, found.ExpiresAt, changeOf(found.Version)
+	read.value = found.Value
+	read.expires = found.ExpiresAt
+	read.version = changeOf(found.Version)
 	read.absent = errors.Is(err, ErrKeyNotFound)
 	c.learn(read)
 	return found.Value, err
@@ -149,7 +152,8 @@ func (c *Cache) learn(read *cached) {
 		known := at.Value.(*cached)
 		read.written = known.written
 		if read.absent {
-			read.version, read.unversioned = known.version, known.unversioned
+			read.version = known.version
+			read.unversioned = known.unversioned
 		}
 	} else if read.absent {
 		return
@@ -283,5 +287,5 @@ func changeOf(version string) coord.ChangeID {
 
 // older reports whether change a of a key precedes change b.
 func older(a, b coord.ChangeID) bool {
-	return a.Timestamp < b.Timestamp || a.Timestamp == b.Timestamp && a.Part < b.Part
+	return a.Timestamp < b.Timestamp || (a.Timestamp == b.Timestamp && a.Part < b.Part)
 }

@@ -58,7 +58,10 @@ func newCall() any { return &call{done: make(chan struct{}, 1)} }
 
 func (c *Client) take(kind coordinatorpb.PipelineOperation_Kind, tenant, key string, level Level) *call {
 	call := c.calls.Get().(*call)
-	call.kind, call.tenant, call.key, call.level = kind, tenant, key, level
+	call.kind = kind
+	call.tenant = tenant
+	call.key = key
+	call.level = level
 	return call
 }
 
@@ -105,7 +108,7 @@ func (c *call) repeatable() bool {
 	// A transaction needs an idempotency key even if it compares versions: a retry would fail the
 	// comparisons, and the caller would take that failure for the result.
 	_, transaction := c.unary.(*commitCall)
-	return c.idempotencyKey != "" || version || c.unary != nil && !transaction
+	return c.idempotencyKey != "" || version || (c.unary != nil && !transaction)
 }
 
 // movable reports whether the operation can safely be repeated at another coordinator after it was sent.

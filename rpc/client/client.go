@@ -72,7 +72,8 @@ func newClient(opts Options) *Client {
 	c.conns.Store(new([]*conn))
 	c.caches.Store(new([]*Cache))
 	c.budget.credit.Store(maxCredit)
-	c.monitor.conns, c.monitor.suspects = &c.conns, make(chan probe, 1)
+	c.monitor.conns = &c.conns
+	c.monitor.suspects = make(chan probe, 1)
 	c.background.Go(func() { c.monitor.run(c.ctx) })
 	return c
 }
@@ -196,9 +197,13 @@ func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, erro
 	if !req.Delete {
 		call.value = req.Value
 	}
-	call.idempotencyKey, call.full = req.IdempotencyKey, true
-	call.ttl, call.keepTTL, call.condition = req.TTL, req.KeepTTL, condition
-	call.raw, call.valueType = req.Raw, req.Type
+	call.idempotencyKey = req.IdempotencyKey
+	call.full = true
+	call.ttl = req.TTL
+	call.keepTTL = req.KeepTTL
+	call.condition = condition
+	call.raw = req.Raw
+	call.valueType = req.Type
 	if !req.ExpiresAt.IsZero() {
 		call.expiresAt = req.ExpiresAt.UnixMilli()
 	}
@@ -232,7 +237,8 @@ type ReadResult struct {
 func (c *Client) Read(ctx context.Context, req ReadRequest) (ReadResult, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, cmp.Or(req.Tenant, c.opts.Tenant),
 		req.Key, cmp.Or(req.Level, c.opts.Level))
-	call.full, call.raw = true, req.Raw
+	call.full = true
+	call.raw = req.Raw
 	defer c.release(call)
 	err := c.do(ctx, call)
 	return call.found, asError(err)
@@ -259,7 +265,8 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	}
 	_, transaction := call.unary.(*commitCall)
 	if call.mutates() && (call.unary == nil || transaction) && c.opts.addsKey(ctx, call.idempotencyKey) {
-		call.idempotencyKey, call.stampMs = newIdempotencyKey(), c.clock.stamp(call)
+		call.idempotencyKey = newIdempotencyKey()
+		call.stampMs = c.clock.stamp(call)
 	}
 	var caches []*Cache
 	if call.mutates() && call.unary == nil {

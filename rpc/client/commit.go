@@ -146,13 +146,15 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 	}
 	rpc.keys = req.firstKeys()
 	call := c.take(kind, rpc.request.TenantId, key, "")
-	call.unary, call.idempotencyKey = &rpc, rpc.request.IdempotencyKey
+	call.unary = &rpc
+	call.idempotencyKey = rpc.request.IdempotencyKey
 	failed = c.do(ctx, call)
 	c.release(call)
 	if failed != nil {
 		return TransactResult{}, failed
 	}
-	result, ran := TransactResult{Matched: rpc.response.Matched, Duplicate: rpc.response.IsDuplicate}, req.Otherwise
+	result := TransactResult{Matched: rpc.response.Matched, Duplicate: rpc.response.IsDuplicate}
+	ran := req.Otherwise
 	if result.Matched {
 		ran = req.Then
 	}
@@ -180,7 +182,8 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 			return "", invalid(true,
 				fmt.Sprintf("Compare[%d] is empty, want a result of IfAbsent, IfEmpty, IfLease or the like", i))
 		}
-		m.Compare, key = append(m.Compare, c.message), c.message.Key
+		m.Compare = append(m.Compare, c.message)
+		key = c.message.Key
 	}
 	messages := func(name string, steps []Step) (all []*coordinatorpb.Step) {
 		for i, s := range steps {
@@ -195,14 +198,16 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 			if !s.ExpiresAt.IsZero() {
 				step.ExpiresAtMs = s.ExpiresAt.UnixMilli()
 			}
-			if s.TTL < 0 || !s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0 { // The coordinator could mistake a negative TTL, or an expiry up to 1970, for "never expires".
+			if s.TTL < 0 || (!s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0) { // The coordinator could mistake a negative TTL, or an expiry up to 1970, for "never expires".
 				failed = invalid(true, fmt.Sprintf("%s[%d] has a negative TTL, or expires before 1970", name, i))
 			}
-			all, key = append(all, step), s.Key
+			all = append(all, step)
+			key = s.Key
 		}
 		return all
 	}
-	m.Then, m.Otherwise = messages("Then", r.Then), messages("Otherwise", r.Otherwise)
+	m.Then = messages("Then", r.Then)
+	m.Otherwise = messages("Otherwise", r.Otherwise)
 	if size := m.SizeVT(); size > coord.MaxValueBytes { // gRPC would reject the message and leave the outcome in doubt.
 		return "", invalid(true,
 			fmt.Sprintf("the transaction is too large: it has %d bytes, want at most %d, and values of at most %d",
@@ -239,7 +244,8 @@ type commitCall struct {
 func (r *commitCall) send(
 	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
 ) (err error) {
-	r.request.IdempotencyKey, r.request.StampMs = c.idempotencyKey, c.stampMs
+	r.request.IdempotencyKey = c.idempotencyKey
+	r.request.StampMs = c.stampMs
 	r.response, err = stub.Transact(ctx, r.request, options...)
 	c.advice = advice{r.response.GetFollow(), err == nil, r.response.GetTimeMs()}
 	return err

@@ -64,9 +64,12 @@ func notAString(key, collection string) *Error {
 func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
-	change, keepTTL, idempotencyKey := req.Update, req.KeepTTL, req.IdempotencyKey
+	change := req.Update
+	keepTTL := req.KeepTTL
+	idempotencyKey := req.IdempotencyKey
 	req.Update = nil
-	call, keys := c.queues.contend(ctx, cmp.Or(req.Tenant, c.opts.Tenant)), []string{req.Key}
+	call := c.queues.contend(ctx, cmp.Or(req.Tenant, c.opts.Tenant))
+	keys := []string{req.Key}
 	defer func() { call.leave() }()
 	read := ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level, Raw: req.Raw}
 	for round := 1; ; round++ {
@@ -82,11 +85,14 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 			return WriteResult{}, notAString(req.Key, current.Type)
 		}
 		value, err := change(current.Value)
-		if err != nil || value == nil && absent {
+		if err != nil || (value == nil && absent) {
 			return WriteResult{}, err
 		}
-		req.Value, req.Delete, req.KeepTTL = value, value == nil, keepTTL && value != nil
-		req.IfAbsent, req.IfVersion = absent, current.Version
+		req.Value = value
+		req.Delete = value == nil
+		req.KeepTTL = keepTTL && value != nil
+		req.IfAbsent = absent
+		req.IfVersion = current.Version
 		if idempotencyKey != "" && round > 1 { // Each retry after a conflict needs its own idempotency key, or it would get the stored rejection.
 			req.IdempotencyKey = fmt.Sprintf("%x-%d", sha256.Sum256([]byte(idempotencyKey)), round)
 		}
@@ -149,7 +155,9 @@ type IncrementRequest struct {
 // With an automatic key, the increment runs as a transaction, whose outcome is certain even on a busy key.
 func (c *Client) Increment(ctx context.Context, req IncrementRequest) (int64, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_INCREMENT, cmp.Or(req.Tenant, c.opts.Tenant), req.Key, "")
-	call.increment, call.ttl, call.idempotencyKey = &req, req.TTL, req.IdempotencyKey
+	call.increment = &req
+	call.ttl = req.TTL
+	call.idempotencyKey = req.IdempotencyKey
 	defer c.release(call)
 	if c.opts.addsKey(ctx, req.IdempotencyKey) && call.check() == nil {
 		return c.commitIncrement(ctx, &req)

@@ -173,7 +173,8 @@ func (cn *conn) fail(e *Error, broken *pipeline) {
 	down := lost(false, false, fmt.Sprintf("no stream to the coordinator at %s: %s", cn.cc.Target(), reason))
 	down.Reason = e.Reason
 	if !e.temporary() {
-		down.Code, down.kind = e.Code, nil
+		down.Code = e.Code
+		down.kind = nil
 	}
 	cn.down.Store(down)
 	cn.abandon(nil, down.unsentBy)

@@ -114,7 +114,8 @@ func (c *contender) acquire(ctx context.Context, key probe) (release func()) {
 			q.took = c.took
 			<-q.turn
 		}
-		if q.users--; q.users == 0 {
+		q.users--
+		if q.users == 0 {
 			delete(c.byKey, key)
 		}
 	}
@@ -134,7 +135,9 @@ func (c *contender) commit(ctx context.Context, send func() error) error {
 	err := send()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.rounds, c.took = c.rounds+1, max(min(time.Since(began), maxTurn), c.took*7/8) // A rejection is quicker than a commit.
+	// A rejection is quicker than a commit.
+	c.rounds = c.rounds + 1
+	c.took = max(min(time.Since(began), maxTurn), c.took*7/8)
 	return err
 }
 

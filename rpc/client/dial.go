@@ -144,11 +144,12 @@ func parseTarget(text string) (t target, ok bool) {
 		if parsed.Scheme != "dns" {
 			return t, true
 		}
-		t.dns, address = parsed, strings.TrimPrefix(parsed.Path, "/")
+		t.dns = parsed
+		address = strings.TrimPrefix(parsed.Path, "/")
 	}
 	host, port, err := net.SplitHostPort(address)
 	number, portErr := strconv.ParseUint(port, 10, 16)
-	if err != nil || portErr != nil || number == 0 || t.dns != nil && host == "" {
+	if err != nil || portErr != nil || number == 0 || (t.dns != nil && host == "") {
 		return t, false
 	}
 	ip, _ := netip.ParseAddr(host)

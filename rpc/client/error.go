@@ -160,7 +160,7 @@ func (e *Error) Error() string {
 
 // Is reports whether target is the kind of the error.
 func (e *Error) Is(target error) bool {
-	return target == e.kind || e.Reason != "" && target == kinds[e.Reason]
+	return target == e.kind || (e.Reason != "" && target == kinds[e.Reason])
 }
 
 // Unwrap returns the error of a context that ended, here or in the coordinator, or nil.
@@ -234,9 +234,13 @@ func callError(err error, mutation bool) *Error {
 		switch d := d.(type) {
 		case *errdetails.ErrorInfo:
 			if d.Domain == errorDomain {
-				e.Reason, e.Outcome, e.RequestID = d.Reason, outcomeOf(d.Metadata["outcome"]), d.Metadata["request_id"]
-				e.Holder, e.Duplicate = d.Metadata["holder"], d.Metadata["is_duplicate"] == "true"
-				e.lateStamp, e.follow = d.Metadata["late_stamp"] == "true", d.Metadata["follow"]
+				e.Reason = d.Reason
+				e.Outcome = outcomeOf(d.Metadata["outcome"])
+				e.RequestID = d.Metadata["request_id"]
+				e.Holder = d.Metadata["holder"]
+				e.Duplicate = d.Metadata["is_duplicate"] == "true"
+				e.lateStamp = d.Metadata["late_stamp"] == "true"
+				e.follow = d.Metadata["follow"]
 				if step, err := strconv.Atoi(d.Metadata["step"]); err == nil {
 					e.Step = &step
 				}
@@ -320,7 +324,9 @@ func timedOut(mutation, sent bool, cause error) *Error {
 		Outcome: unanswered(mutation, sent), kind: ErrDeadlineExceeded, cause: cause,
 	}
 	if errors.Is(cause, context.Canceled) {
-		e.Code, e.Message, e.kind = codes.Canceled, "canceled by the caller", nil
+		e.Code = codes.Canceled
+		e.Message = "canceled by the caller"
+		e.kind = nil
 	}
 	return e
 }
@@ -336,6 +342,7 @@ func invalid(mutation bool, text string) *Error {
 // closed returns the error of an operation that Close has ended.
 func closed(mutation, sent bool) *Error {
 	e := lost(mutation, sent, "the client was closed")
-	e.Code, e.kind = codes.Canceled, ErrClosed
+	e.Code = codes.Canceled
+	e.kind = ErrClosed
 	return e
 }

@@ -88,7 +88,9 @@ func (k *clusterClock) observe(c *call, err *Error) (refresh bool) {
 		// A failure counts too, because a stamp avoids a full allowance of records, and a store that is down.
 		refresh = c.idempotencyKey != "" && (err == nil || err.Reason != "") && now.After(k.refreshAt)
 	case c.advice.timeMs == 0 || max(now.Sub(c.began), wall.Sub(c.began)) <= maxReadingDelay:
-		k.readingMs, k.readAt, k.readAtWall = c.advice.timeMs, now, wall
+		k.readingMs = c.advice.timeMs
+		k.readAt = now
+		k.readAtWall = wall
 	}
 	if refresh || c.advice.timed {
 		k.refreshAt = now.Add(refreshInterval)

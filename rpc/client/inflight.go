@@ -100,7 +100,8 @@ func (f *inFlight) abandon(p *pipeline, why func(*call) *Error) {
 func (f *inFlight) encode(p *pipeline, m *outgoing, to *codec.Encoded) (some bool, err error) {
 	f.encoding.Lock()
 	defer f.encoding.Unlock()
-	if some = f.gather(p, m); some {
+	some = f.gather(p, m)
+	if some {
 		err = to.Encode(&m.message)
 		m.clear()
 	}

@@ -97,7 +97,8 @@ func (c *Client) List(ctx context.Context, req ListRequest) iter.Seq2[Entry, err
 				return
 			}
 			for _, e := range page.entries() {
-				if page.listed++; !yield(e, nil) || page.listed == req.Limit {
+				page.listed++
+				if !yield(e, nil) || page.listed == req.Limit {
 					return
 				}
 			}
@@ -125,11 +126,15 @@ func (p *keysPage) entries() []Entry {
 		e.Key = key
 		if p.request.Values {
 			v := p.response.Values[i]
-			e.Value, e.Type, e.ExpiresAt = append([]byte{}, v.Value...), v.Type, timeOf(v.ExpiresAtMs)
+			e.Value = append([]byte{}, v.Value...)
+			e.Type = v.Type
+			e.ExpiresAt = timeOf(v.ExpiresAtMs)
 		}
 		if p.request.Metadata {
 			m := p.response.Metadata[i]
-			e.Version, e.Size, e.ExpiresAt = m.Version, int(m.Size), timeOf(m.ExpiresAtMs)
+			e.Version = m.Version
+			e.Size = int(m.Size)
+			e.ExpiresAt = timeOf(m.ExpiresAtMs)
 		}
 	}
 	if len(p.response.Prefixes) == 0 {
@@ -159,12 +164,12 @@ func (p *keysPage) fetch(ctx context.Context, c *Client) *Error {
 		return err
 	}
 	needsOrder := r.Start != "" || r.End != "" || r.Reverse || r.Limit > 0
-	if needsOrder && !p.response.Ordered || r.Values && len(p.response.Values) != len(p.response.Keys) {
+	if (needsOrder && !p.response.Ordered) || (r.Values && len(p.response.Values) != len(p.response.Keys)) {
 		return &Error{Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED",
 			Message: "the cluster cannot list a range or values yet; the storage nodes must first build their index"}
 	}
 	a := p.response
-	if a.After != r.After || a.Delimiter != r.Delimiter || r.Metadata && len(a.Metadata) != len(a.Keys) {
+	if a.After != r.After || a.Delimiter != r.Delimiter || (r.Metadata && len(a.Metadata) != len(a.Keys)) {
 		return &Error{Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED",
 			Message: "after, delimiter and metadata need coordinators of release 0.3.0 or later"}
 	}

@@ -88,7 +88,8 @@ func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 	if req.UntilRelease {
 		ctx = context.WithoutCancel(ctx)
 	}
-	l.call.token, l.end = acquired.token, momentOf(acquired.sent.Add(l.usable))
+	l.call.token = acquired.token
+	l.end = momentOf(acquired.sent.Add(l.usable))
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
 	go l.keep(acquired.sent)
 	return l, nil
@@ -157,7 +158,8 @@ func (l *Lease) keep(began time.Time) {
 			l.cancel(fmt.Errorf("%w: it had ended before its renewal", ErrLeaseLost))
 		case err == nil:
 			l.mu.Lock()
-			l.end, l.failure = momentOf(renewed.sent.Add(l.usable)), nil
+			l.end = momentOf(renewed.sent.Add(l.usable))
+			l.failure = nil
 			l.mu.Unlock()
 			next.Reset(time.Until(renewed.sent.Add(l.usable / 3)))
 		case errors.Is(err, ErrLeaseHeld), errors.Is(err, ErrConditionNotMet):
@@ -195,7 +197,9 @@ func (m moment) left() time.Duration { return min(time.Until(m.monotonic), time.
 // send sends a request for the lease, with retries.
 func (l *Lease) send(ctx context.Context, request leaseCall) (leaseCall, *Error) {
 	call := l.client.take(coordinatorpb.PipelineOperation_KIND_UNSPECIFIED, l.tenant, l.name, "")
-	call.unary, call.wait, call.home = &request, request.wait, request.home
+	call.unary = &request
+	call.wait = request.wait
+	call.home = request.home
 	err := l.client.do(ctx, call)
 	l.client.release(call)
 	return request, err
@@ -234,7 +238,8 @@ func (r *leaseCall) send(
 	}, options...)
 	c.wait = max(c.wait-time.Since(r.sent), 0) // A retry waits only for the rest of the time.
 	if err == nil {
-		r.token, r.sent = a.FencingToken, r.sent.Add(time.Duration(a.WaitedMs)*time.Millisecond)
+		r.token = a.FencingToken
+		r.sent = r.sent.Add(time.Duration(a.WaitedMs) * time.Millisecond)
 	}
 	return err
 }
@@ -289,7 +294,7 @@ func (c *Client) FollowLease(ctx context.Context, tenant, name string) iter.Seq2
 		err := w.run(ctx, c, request.TenantId, func(m *coordinatorpb.GetLeaseResponse, _ bool) bool {
 			before := last
 			last = holderOf(m)
-			return last.Token == before.Token && last.Value == before.Value || yield(last, nil)
+			return (last.Token == before.Token && last.Value == before.Value) || yield(last, nil)
 		})
 		if err != nil {
 			yield(LeaseHolder{}, err)

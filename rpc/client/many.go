@@ -75,7 +75,7 @@ func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err err
 			return page.listed, &whole
 		}
 		page.listed += len(page.response.Keys)
-		if page.response.NextPageToken == "" || r.Limit > 0 && page.listed >= r.Limit {
+		if page.response.NextPageToken == "" || (r.Limit > 0 && page.listed >= r.Limit) {
 			return page.listed, nil
 		}
 	}

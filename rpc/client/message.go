@@ -45,7 +45,10 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 		ExpiresAtMs:    c.expiresAt,
 	}
 	if by := c.increment; by != nil {
-		op.Delta, op.Min, op.Max, op.Initial = by.Delta, by.Min, by.Max, by.Initial
+		op.Delta = by.Delta
+		op.Min = by.Min
+		op.Max = by.Max
+		op.Initial = by.Initial
 	}
 	m.message.Operations = m.operations[:n+1]
 }
@@ -104,7 +107,8 @@ func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known 
 				Version:   strings.Clone(a.Version),
 			}
 		} else {
-			c.found.Clock, c.found.UpdatedAt = clock, time.UnixMilli(a.UpdatedAt)
+			c.found.Clock = clock
+			c.found.UpdatedAt = time.UnixMilli(a.UpdatedAt)
 			c.found.Version = strings.Clone(a.Version)
 			c.found.Type = strings.Clone(a.Type)
 			c.found.ExpiresAt = timeOf(a.ExpiresAtMs)

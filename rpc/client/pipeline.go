@@ -52,7 +52,8 @@ func (p *pipeline) aged(now time.Time) bool { return now.Sub(p.opened) >= pipeli
 // Every call fits into a new stream, because a value above inlineBytes gets its own RPC.
 func (p *pipeline) admit(c *call) bool {
 	bytes := p.bytes + c.encodedBytes()
-	if p.spent = p.spent || bytes > pipelineBytes; p.spent {
+	p.spent = p.spent || bytes > pipelineBytes
+	if p.spent {
 		return false
 	}
 	p.bytes = bytes

@@ -53,7 +53,8 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 	defer responding.Wait()
 	for began, bytes := time.Now(), 0; ; {
 		m, err := stream.Recv()
-		if bytes += prefixBytes + m.SizeVT(); bytes > 1<<20 || time.Since(began) >= 30*time.Second {
+		bytes += prefixBytes + m.SizeVT()
+		if bytes > 1<<20 || time.Since(began) >= 30*time.Second {
 			s.t.Errorf("a stream has carried %d bytes in %v", bytes, time.Since(began))
 		}
 		if errors.Is(err, io.EOF) {
@@ -80,7 +81,9 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 // withStrict runs a test with a client that does not retry.
 func withStrict(t *testing.T, test func(*testing.T, *strict, *Client)) {
 	virtualtime.Test(t, func(t *testing.T) {
-		s, l, g := &strict{t: t}, bufconn.Listen(1<<20), grpc.NewServer(grpc.StaticStreamWindowSize(64<<10))
+		s := &strict{t: t}
+		l := bufconn.Listen(1 << 20)
+		g := grpc.NewServer(grpc.StaticStreamWindowSize(64 << 10))
 		pb.RegisterCoordinatorServiceServer(g, s)
 		go g.Serve(l)
 		defer g.Stop()

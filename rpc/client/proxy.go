@@ -149,7 +149,8 @@ func (e *Error) interpretProxy(mutation bool) {
 	case code == http.StatusRequestEntityTooLarge:
 		*e = *invalid(mutation, text)
 	case code >= http.StatusInternalServerError, code == http.StatusRequestTimeout:
-		e.Code, e.Message = codes.Unavailable, text
+		e.Code = codes.Unavailable
+		e.Message = text
 	case responded:
 		e.Message = text
 	case e.Code != codes.DeadlineExceeded && broken(e.Message):

@@ -80,7 +80,8 @@ func (tx *Tx) List(r Range) ([]Entry, error) {
 		} else if err != nil {
 			return nil, err
 		}
-		e.Value, e.Size = bytes.Clone(e.Value), len(e.Value)
+		e.Size = len(e.Value)
+		e.Value = bytes.Clone(e.Value)
 		entries = append(entries, e)
 		if len(entries) == r.Limit {
 			break

@@ -36,7 +36,8 @@ type failover struct {
 var sizeLimits = []grpc.CallOption{grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)}
 
 func (f *failover) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
-	p, reads := probeOf(request), onlyReads(method)
+	p := probeOf(request)
+	reads := onlyReads(method)
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
 		guarded, done := cn.avoidance.guard(ctx, p, true, 0)
 		defer done()

@@ -81,7 +81,8 @@ func refusesArgument(err error) bool {
 func (tx *Tx) run(f func(*Tx) error) (mixed bool, rejection error) {
 	suspect := true
 	defer func() {
-		if mixed = suspect && tx.outdated(); mixed {
+		mixed = suspect && tx.outdated()
+		if mixed {
 			_ = recover()
 		}
 	}()
@@ -200,7 +201,8 @@ func (tx *Tx) write(s Step) {
 	if old, _ := tx.known(s.Key); old.Type != "" && tx.failure == nil {
 		tx.failure = notAString(s.Key, old.Type)
 	}
-	s.Kind, s.Value = StepWrite, append([]byte{}, s.Value...)
+	s.Kind = StepWrite
+	s.Value = append([]byte{}, s.Value...)
 	tx.changed[s.Key] = Entry{Key: s.Key, Value: s.Value}
 	tx.request.Then = append(tx.request.Then, s)
 }

@@ -81,7 +81,8 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 				Resync: m.Resync, Reset: m.Resync && (first || !update.Resync),
 			}
 			// An update has no resume token while all existing keys are being sent, so an interrupted listing begins again.
-			request.ResumeToken, request.FromNow = update.Token, false
+			request.ResumeToken = update.Token
+			request.FromNow = false
 			return yield(update, nil)
 		})
 		if err != nil {
@@ -125,7 +126,8 @@ func (w *watchCall[R, M]) run(
 	redial := stream.NewRedial(reopenMin, reopenMax)
 	for begun := false; ; {
 		call := c.take(coordinatorpb.PipelineOperation_KIND_READ, tenant, "", "")
-		call.unary, call.overflows = w, overflows
+		call.unary = w
+		call.overflows = overflows
 		err := c.do(ctx, call)
 		c.release(call)
 		opened := time.Now()

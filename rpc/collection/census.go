@@ -46,7 +46,7 @@ type Census struct {
 // Observe records the member count of a key that changes from the state found to next. The result warn asks the caller
 // to log entry as a large collection: at most once a minute, and once an hour per key. A change of a string takes no lock.
 func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mutation) (entry Large, warn bool) {
-	if next.Kind == coord.MutationNone || found.Type == coord.TypeString && next.Type == coord.TypeString {
+	if next.Kind == coord.MutationNone || (found.Type == coord.TypeString && next.Type == coord.TypeString) {
 		return Large{}, false
 	}
 	if next.Type != coord.TypeString && len(next.Value) > 0 {
@@ -63,12 +63,16 @@ func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mut
 	if entry.Members < LargeMembers {
 		return Large{}, false
 	}
-	if warn = time.Since(c.warned) >= warnInterval && time.Since(entry.logged) >= largeLifetime; warn {
-		c.warned, entry.logged = entry.written, entry.written
+	warn = time.Since(c.warned) >= warnInterval && time.Since(entry.logged) >= largeLifetime
+	if warn {
+		c.warned = entry.written
+		entry.logged = entry.written
 	}
-	entry.Tenant, entry.stored = strings.Clone(tenant), strings.Clone(key)
+	entry.Tenant = strings.Clone(tenant)
+	entry.stored = strings.Clone(key)
 	database, name, _ := keyname.Parse(entry.stored)
-	entry.Database, entry.Key = database, keyname.Stored(0, name)
+	entry.Database = database
+	entry.Key = keyname.Stored(0, name)
 	c.large = append(c.large, entry)
 	c.prune()
 	return entry, warn
@@ -76,7 +80,8 @@ func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mut
 
 func (c *Census) prune() {
 	slices.SortStableFunc(c.large, func(a, b Large) int { return cmp.Compare(b.Members, a.Members) })
-	kept, ofTenant := c.large[:0], map[string]int{}
+	kept := c.large[:0]
+	ofTenant := map[string]int{}
 	for _, l := range c.large {
 		if time.Since(l.written) < largeLifetime && len(kept) < maxLarge && ofTenant[l.Tenant] < maxLargeOfTenant {
 			kept = append(kept, l)

@@ -98,7 +98,8 @@ func FuzzCollection(f *testing.F) {
 	f.Fuzz(func(t *testing.T, number uint8, stored []byte) {
 		kind := coord.ValueType(number % 6)
 		if built, err := collection.FromJSON(kind, stored); err == nil {
-			if stored = built; collection.Validate(kind, stored, 0) != nil {
+			stored = built
+			if collection.Validate(kind, stored, 0) != nil {
 				t.Fatalf("FromJSON made the invalid %s %q", kind, stored)
 			}
 		}

@@ -113,7 +113,8 @@ func decode(t coord.ValueType, data []byte, maxMembers int) ([]Member, error) {
 		return nil, fmt.Errorf("%w: the %s has %d, and redis.max_members is %d",
 			ErrTooManyMembers, t, count, maxMembers)
 	}
-	members, rest := make([]Member, count, count+1), data[1+n:]
+	members := make([]Member, count, count+1)
+	rest := data[1+n:]
 	for i := range members {
 		var ok bool
 		if rest, ok = members[i].decode(t, rest); !ok {

@@ -27,13 +27,21 @@ func ToJSON(t coord.ValueType, data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	open, before, between, after, end := "[", "", "", "", "]"
+	open := "["
+	before := ""
+	between := ""
+	after := ""
+	end := "]"
 	switch {
 	case !paired(t):
 	case slices.ContainsFunc(members, func(m Member) bool { return !utf8.Valid(m.Name) }):
-		before, between, after = "[", ",", "]"
+		before = "["
+		between = ","
+		after = "]"
 	default:
-		open, between, end = "{", ":", "}"
+		open = "{"
+		between = ":"
+		end = "}"
 	}
 	out := append(make([]byte, 0, len(data)+8*len(members)), open...)
 	for i, m := range members {

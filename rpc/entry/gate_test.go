@@ -59,8 +59,10 @@ func TestOperations(t *testing.T) {
 		t.Fatal(err)
 	}
 	read := func(key string, maxValue int) (*Operation, *origin) {
-		o, from := new(Operation), new(origin)
-		o.Source, o.Began = from, time.Now()
+		o := new(Operation)
+		from := new(origin)
+		o.Source = from
+		o.Began = time.Now()
 		g.StartRead(t.Context(), o, &KeyRequest{Tenant: "t", Key: key}, maxValue, "", from)
 		if from.ended != 1 {
 			t.Fatalf("Ended was called %d times, want once", from.ended)
@@ -85,7 +87,8 @@ func TestOperations(t *testing.T) {
 	if o, _ := read("", 0); o.Failure == nil || o.Failure.Reason != "INVALID_REQUEST" {
 		t.Errorf("without a key: %+v", o.Failure)
 	}
-	engine.value, engine.err = nil, errors.New("unexpected")
+	engine.value = nil
+	engine.err = errors.New("unexpected")
 	if o, _ := read("k", 0); o.Failure == nil || o.Failure.Code != Internal || o.Failure.RequestID != "request-1" {
 		t.Errorf("after an internal error: %+v", o.Failure)
 	}

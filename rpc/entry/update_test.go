@@ -43,8 +43,10 @@ func ifVersion(id coord.ChangeID) Condition {
 }
 
 func TestConditions(t *testing.T) {
-	absent, present := Condition{Kind: ConditionAbsent}, Condition{Kind: ConditionPresent}
-	same, other := ifVersion(someID), ifVersion(otherID)
+	absent := Condition{Kind: ConditionAbsent}
+	present := Condition{Kind: ConditionPresent}
+	same := ifVersion(someID)
+	other := ifVersion(otherID)
 	for _, c := range []struct {
 		name  string
 		need  Condition
@@ -74,7 +76,7 @@ func TestConditions(t *testing.T) {
 				if !c.holds {
 					want = coord.MutationNone
 				}
-				if next.Kind != want || (kind == nil) != c.holds || !c.holds && kind != errConditionNotMet {
+				if next.Kind != want || (kind == nil) != c.holds || (!c.holds && kind != errConditionNotMet) {
 					t.Errorf("delete %v: update %d, error %v, want update %d", write.Delete, next.Kind, kind, want)
 				}
 				if next.Kind == coord.MutationSet && (string(next.Value) != "new" || next.Expires != updateTime.Add(time.Minute).UnixNano()) {
@@ -141,7 +143,9 @@ func TestFingerprintsAreThoseOfEarlierReleases(t *testing.T) {
 		"5f438e8fe831b7a8bdcb76e92d1029de": {Expiry: AfterSeconds(60)},
 	} {
 		checker := Checker{opts: new(Options)}
-		r.Tenant, r.Key, r.IdempotencyKey = "t", "k", "once"
+		r.Tenant = "t"
+		r.Key = "k"
+		r.IdempotencyKey = "once"
 		update, err := checker.conditional(&r, updateTime)
 		if !r.conditional() {
 			update, err = checker.increment(&r, &Increment{Delta: 1}, updateTime)

@@ -283,17 +283,27 @@ func badRequests() []badRequest {
 	}
 	add("only if absent", "DeleteKeyValue", invalid, func(m proto.Message) { m.(*coordinatorpb.DeleteKeyValueRequest).Condition = absent })
 	for name, change := range map[string]func(*coordinatorpb.WriteKeyValueRequest){
-		"condition at one": func(m *coordinatorpb.WriteKeyValueRequest) { m.Condition, m.Consistency = absent, "one" },
-		"two lifetimes":    func(m *coordinatorpb.WriteKeyValueRequest) { m.KeepTtl, m.TtlSeconds = true, 1 },
-		"two expiries":     func(m *coordinatorpb.WriteKeyValueRequest) { m.ExpiresAtMs, m.TtlSeconds = 1, 1 },
-		"negative expiry":  func(m *coordinatorpb.WriteKeyValueRequest) { m.ExpiresAtMs = -1 },
-		"expiry in 2263":   func(m *coordinatorpb.WriteKeyValueRequest) { m.ExpiresAtMs = math.MaxInt64/1_000_000 + 1 },
+		"condition at one": func(m *coordinatorpb.WriteKeyValueRequest) {
+			m.Condition = absent
+			m.Consistency = "one"
+		},
+		"two lifetimes": func(m *coordinatorpb.WriteKeyValueRequest) {
+			m.KeepTtl = true
+			m.TtlSeconds = 1
+		},
+		"two expiries": func(m *coordinatorpb.WriteKeyValueRequest) {
+			m.ExpiresAtMs = 1
+			m.TtlSeconds = 1
+		},
+		"negative expiry": func(m *coordinatorpb.WriteKeyValueRequest) { m.ExpiresAtMs = -1 },
+		"expiry in 2263":  func(m *coordinatorpb.WriteKeyValueRequest) { m.ExpiresAtMs = math.MaxInt64/1_000_000 + 1 },
 	} {
 		add(name, "WriteKeyValue", invalid, func(m proto.Message) { change(m.(*coordinatorpb.WriteKeyValueRequest)) })
 	}
 	add("bounds", "IncrementKeyValue", invalid, func(m proto.Message) {
 		r := m.(*coordinatorpb.IncrementKeyValueRequest)
-		r.Min, r.Max = new(int64(1)), new(int64(0))
+		r.Min = new(int64(1))
+		r.Max = new(int64(0))
 	})
 	add("condition", "Pipeline/increment", invalid, func(m proto.Message) { m.(*coordinatorpb.PipelineRequest).Operations[0].Condition = absent })
 	for _, ttl := range []int64{-1, 99, 24*60*60*1000 + 1, math.MaxInt64} {

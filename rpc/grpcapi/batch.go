@@ -27,12 +27,16 @@ func (s *service) BatchWrite(
 	resp := &coordinatorpb.BatchWriteResponse{Results: make([]*coordinatorpb.BatchWriteResult, len(req.Items))}
 	current := 0
 	for i, item := range req.Items {
-		o, result := &operations[i], new(coordinatorpb.BatchWriteResult)
-		if result.Status = operationStatus(o.Failure); result.Status == nil {
+		o := &operations[i]
+		result := new(coordinatorpb.BatchWriteResult)
+		result.Status = operationStatus(o.Failure)
+		if result.Status == nil {
 			result.Response = writeResponse(item.Key, item.IdempotencyKey, &o.Write)
 		} else if c := result.Status.Current; c != nil {
-			if current += len(c.Value); current > maxBatchCurrent {
-				c.Value, c.ValueOmitted = nil, true
+			current += len(c.Value)
+			if current > maxBatchCurrent {
+				c.Value = nil
+				c.ValueOmitted = true
 			}
 		}
 		resp.Results[i] = result
@@ -57,8 +61,10 @@ func (s *service) BatchRead(
 		if i >= len(operations) {
 			continue
 		}
-		o, result := &operations[i], new(coordinatorpb.BatchReadResult)
-		if result.Status = operationStatus(o.Failure); result.Status == nil {
+		o := &operations[i]
+		result := new(coordinatorpb.BatchReadResult)
+		result.Status = operationStatus(o.Failure)
+		if result.Status == nil {
 			result.Response = readResponse(key, &o.Read)
 		}
 		if more := sizeInBatch(result) - sizeInBatch(full); more <= room {

@@ -28,7 +28,7 @@ func TestBatches(t *testing.T) {
 			if r.Key == "fails" {
 				return coord.WriteResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 			}
-			if r.Tenant != "acme" || r.Level != coord.All || r.Delete != (r.Key == "gone") || !r.Delete && string(r.Value) != "value of "+r.Key ||
+			if r.Tenant != "acme" || r.Level != coord.All || r.Delete != (r.Key == "gone") || (!r.Delete && string(r.Value) != "value of "+r.Key) ||
 				time.Until(r.Deadline) > 10*time.Second {
 				return coord.WriteResult{}, fmt.Errorf("asked for %+v", r)
 			}
@@ -44,7 +44,8 @@ func TestBatches(t *testing.T) {
 			return coord.ReadResult{Value: []byte("value of " + r.Key), Clock: clockOf("c1"), UpdatedAt: time.UnixMilli(5)}, nil
 		},
 	})})
-	client, ctx := pb.NewCoordinatorServiceClient(conn), testContext(t)
+	client := pb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
 	req := &pb.BatchWriteRequest{TenantId: "acme", Consistency: "all", Items: []*pb.BatchWriteItem{
 		{Key: "a", Value: []byte("value of a"), IdempotencyKey: "i"},
 		{Key: "gone", Delete: true},
@@ -72,7 +73,7 @@ func TestBatches(t *testing.T) {
 		}
 		if a := r.Response; a != nil && (!a.Success || a.Key != item.Key || a.ReplicaCount != 3 || a.Consistency != "all" ||
 			a.IsDuplicate != (i == 0) || len(a.VectorClock.Entries) != 1 ||
-			item.IdempotencyKey != "" && a.IdempotencyKey != item.IdempotencyKey || item.IdempotencyKey == "" && len(a.IdempotencyKey) != 32) {
+			(item.IdempotencyKey != "" && a.IdempotencyKey != item.IdempotencyKey) || (item.IdempotencyKey == "" && len(a.IdempotencyKey) != 32)) {
 			t.Errorf("item %d: %v", i, a)
 		}
 	}
@@ -98,7 +99,8 @@ func TestBatches(t *testing.T) {
 }
 
 func TestInvalidBatches(t *testing.T) {
-	client, ctx := startClient(t, &script{}), testContext(t)
+	client := startClient(t, &script{})
+	ctx := testContext(t)
 	items := func(n, size int) (all []*pb.BatchWriteItem) {
 		for i := range n {
 			all = append(all, &pb.BatchWriteItem{Key: fmt.Sprint(i), Value: make([]byte, size)})
@@ -156,8 +158,8 @@ func TestBatchReadOfLargeValues(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, r := range resp.Results {
-			if ok := i < c.found; ok != (r.Status == nil) || ok && len(r.Response.Value) != len(value) ||
-				!ok && (r.Status.Reason != "OVERLOADED" || r.Status.RetryDelayMs == 0) {
+			if ok := i < c.found; ok != (r.Status == nil) || (ok && len(r.Response.Value) != len(value)) ||
+				(!ok && (r.Status.Reason != "OVERLOADED" || r.Status.RetryDelayMs == 0)) {
 				t.Errorf("limit %d, key %d: %d bytes, %v", c.limit, i, len(r.GetResponse().GetValue()), r.Status)
 			}
 		}
@@ -190,7 +192,8 @@ func TestBatchReadWithDefaultLimits(t *testing.T) {
 		keys = append(keys, strings.Repeat("k", i)+strconv.Itoa(size))
 	}
 	keys[0] = strconv.Itoa(5 << 20)
-	client, ctx := pb.NewCoordinatorServiceClient(conn), testContext(t)
+	client := pb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
 	for rounds := 0; len(keys) > 0; rounds++ {
 		resp, err := client.BatchRead(ctx, &pb.BatchReadRequest{TenantId: "t", Keys: keys})
 		if err != nil {
@@ -217,7 +220,8 @@ func TestBatchReadWithDefaultLimits(t *testing.T) {
 }
 
 func TestBatchOfAClientThatGoesAway(t *testing.T) {
-	entered, leave := make(chan struct{}, 1), make(chan struct{})
+	entered := make(chan struct{}, 1)
+	leave := make(chan struct{})
 	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 		entered <- struct{}{}
 		<-leave

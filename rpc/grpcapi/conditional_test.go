@@ -63,7 +63,8 @@ func currentIn(t *testing.T, err error) *coordinatorpb.CurrentValue {
 }
 
 func TestConditionalWrites(t *testing.T) {
-	client, ctx := startClient(t, updating()), testContext(t)
+	client := startClient(t, updating())
+	ctx := testContext(t)
 	write := &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: []byte("one"), Condition: ifAbsent()}
 	first, err := client.WriteKeyValue(ctx, write)
 	if err != nil || first.Version == "" || first.Consistency != "quorum" || first.ReplicaCount != 2 {
@@ -93,14 +94,16 @@ func TestConditionalWrites(t *testing.T) {
 
 // Batches and the pipeline give the same responses as single RPCs.
 func TestConditionsOfBatchesAndPipelines(t *testing.T) {
-	client, ctx := startClient(t, updating()), testContext(t)
+	client := startClient(t, updating())
+	ctx := testContext(t)
 	batch, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{
 		{Key: "k", Value: []byte("5"), Condition: ifAbsent()}, {Key: "other", Delete: true, Condition: ifVersion("1-1")},
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	created, rejected := batch.Results[0], batch.Results[1].Status
+	created := batch.Results[0]
+	rejected := batch.Results[1].Status
 	if created.Response.GetVersion() == "" || rejected.GetReason() != "CONDITION_NOT_MET" || !rejected.GetCurrent().GetAbsent() {
 		t.Fatalf("%v", batch)
 	}
@@ -110,7 +113,8 @@ func TestConditionsOfBatchesAndPipelines(t *testing.T) {
 	}
 	ask := func(op *coordinatorpb.PipelineOperation) *coordinatorpb.PipelineAnswer {
 		t.Helper()
-		op.TenantId, op.Key = "t", "k"
+		op.TenantId = "t"
+		op.Key = "k"
 		if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{op}}); err != nil {
 			t.Fatal(err)
 		}
@@ -157,7 +161,8 @@ func TestLargeRejectionsOfABatch(t *testing.T) {
 }
 
 func TestIncrementKeyValue(t *testing.T) {
-	client, ctx := startClient(t, updating()), testContext(t)
+	client := startClient(t, updating())
+	ctx := testContext(t)
 	r := &coordinatorpb.IncrementKeyValueRequest{TenantId: "t", Key: "stock", Delta: -2, Initial: 3, Min: new(int64(0))}
 	if a, err := client.IncrementKeyValue(ctx, r); err != nil || a.Value != 1 || a.Version == "" || a.Key != "stock" {
 		t.Fatalf("%v, %v", a, err)
@@ -175,7 +180,8 @@ func TestIncrementKeyValue(t *testing.T) {
 }
 
 func TestLeases(t *testing.T) {
-	client, ctx := startClient(t, updating()), testContext(t)
+	client := startClient(t, updating())
+	ctx := testContext(t)
 	a, err := client.AcquireLease(ctx, &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "leader", Holder: "a", TtlMs: 60_000})
 	if err != nil || a.FencingToken <= 0 || a.TtlMs != 60_000 {
 		t.Fatalf("%v, %v", a, err)
@@ -217,7 +223,8 @@ func TestChangesWithUnknownFieldsAreRejected(t *testing.T) {
 	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 		return coord.ReadResult{}, nil
 	}})})
-	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
+	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
 	rejected := func(what string, err error) {
 		t.Helper()
 		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "field 999") {
@@ -262,7 +269,8 @@ func TestPipelinedFieldsAreNotIgnored(t *testing.T) {
 		"an increment with a value":  {Kind: increment, Value: []byte("1")},
 		"a read with a condition":    {Kind: read, Condition: ifAbsent()},
 	} {
-		op.TenantId, op.Key = "t", "k"
+		op.TenantId = "t"
+		op.Key = "k"
 		p.send(op)
 		if a := p.next(); a.Status.GetReason() != "INVALID_REQUEST" {
 			t.Errorf("%s: %v", name, a)

@@ -75,7 +75,9 @@ func TestClientThatLeaves(t *testing.T) {
 		{"the deadline of a listing has passed", scan, false, nil, entry.DeadlineExceeded},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			endless, reached, once = c.endless, make(chan struct{}), new(sync.Once)
+			endless = c.endless
+			reached = make(chan struct{})
+			once = new(sync.Once)
 			_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Observe: func(c *entry.Call) { codes <- c.Code }})
 			ctx, cancel := context.WithCancel(t.Context())
 			if c.leave == nil {

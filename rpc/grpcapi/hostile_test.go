@@ -261,7 +261,8 @@ func TestSlowReaders(t *testing.T) {
 			errs <- err
 		}()
 	}
-	peak, wait := int64(0), time.Duration(0)
+	peak := int64(0)
+	wait := time.Duration(0)
 	for done := 0; done < readers; {
 		select {
 		case err := <-errs:
@@ -270,7 +271,8 @@ func TestSlowReaders(t *testing.T) {
 				t.Error(err)
 			}
 		default:
-			peak, wait = max(peak, v.server.service.gate.Limiter().Bytes()), max(wait, v.slowest(1))
+			peak = max(peak, v.server.service.gate.Limiter().Bytes())
+			wait = max(wait, v.slowest(1))
 		}
 	}
 	t.Logf("%d slow readers: %d MiB wait, %d MiB of heap; another client waits %v", readers, peak>>20, (heap()-before)>>20, wait)
@@ -369,7 +371,8 @@ func TestResponsesThatNobodyReads(t *testing.T) {
 func TestUploadsWithoutRoom(t *testing.T) {
 	const most = 32 << 20
 	v := startVictim(t, entry.Options{MaxHeldBytes: most}, Options{})
-	gate, value := v.server.service.gate, make([]byte, 4<<20)
+	gate := v.server.service.gate
+	value := make([]byte, 4<<20)
 	write := func() error {
 		_, err := v.client.WriteKeyValue(t.Context(), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: value})
 		return err

@@ -100,7 +100,8 @@ const clockEntries = 2
 
 // set fills the message from c. The result is valid until the next set.
 func (m *clock) set(c coord.Clock) *coordinatorpb.VectorClock {
-	entries, pointers := m.entries[:], m.pointers[:]
+	entries := m.entries[:]
+	pointers := m.pointers[:]
 	if len(c) > clockEntries {
 		entries = make([]coordinatorpb.VectorClockEntry, len(c))
 		pointers = make([]*coordinatorpb.VectorClockEntry, len(c))
@@ -134,7 +135,10 @@ func (s *service) ListKeys(
 	ctx context.Context, req *coordinatorpb.ListKeysRequest,
 ) (*coordinatorpb.ListKeysResponse, error) {
 	r := rangeOf(req, req.PageToken)
-	r.Values, r.Metadata, r.Delimiter, r.After = req.IncludeValues, req.IncludeMetadata, req.Delimiter, req.After
+	r.Values = req.IncludeValues
+	r.Metadata = req.IncludeMetadata
+	r.Delimiter = req.Delimiter
+	r.After = req.After
 	page, next, err := s.gate.Listings.Page(ctx, r, req.PageSize)
 	if err != nil {
 		return nil, err
@@ -150,7 +154,10 @@ func (s *service) ScanKeys(
 	req *coordinatorpb.ScanKeysRequest, stream grpc.ServerStreamingServer[coordinatorpb.ScanKeysResponse],
 ) error {
 	r := listing.ScanRequest{Range: rangeOf(req, req.ResumeToken), Raw: req.Raw, AnyOrder: req.AnyOrder}
-	r.Values, r.Metadata, r.Delimiter, r.After = req.IncludeValues, req.IncludeMetadata, req.Delimiter, req.After
+	r.Values = req.IncludeValues
+	r.Metadata = req.IncludeMetadata
+	r.Delimiter = req.Delimiter
+	r.After = req.After
 	return s.gate.Listings.Scan(stream.Context(), r, func(page coord.KeysPage, next string) error {
 		return stream.Send(&coordinatorpb.ScanKeysResponse{
 			Keys: page.Keys, Values: valuesOf(&page), ResumeToken: next, Ordered: page.Ordered,

@@ -126,7 +126,8 @@ func TestQuotaExceeded(t *testing.T) {
 }
 
 func TestOverload(t *testing.T) {
-	entered, leave := make(chan struct{}), make(chan struct{})
+	entered := make(chan struct{})
+	leave := make(chan struct{})
 	engine := &script{write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
 		entered <- struct{}{}
 		<-leave
@@ -234,7 +235,8 @@ func unaryCall(tb testing.TB, name string, request codec.Message) func() {
 	if _, err := request.MarshalToSizedBufferVT(raw); err != nil {
 		tb.Fatal(err)
 	}
-	data, fast := mem.BufferSlice{mem.SliceBuffer(raw)}, codec.New()
+	data := mem.BufferSlice{mem.SliceBuffer(raw)}
+	fast := codec.New()
 	handle := handlerOf(tb, server, name)
 	decode := func(m any) error { return fast.Unmarshal(data, m) }
 	encode := func(m any) {
@@ -308,7 +310,8 @@ func TestLargeTransactionIsRefusedUnread(t *testing.T) {
 		return coord.WriteResult{Level: coord.Quorum}, nil
 	}}
 	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10}})
-	client, ctx := pb.NewCoordinatorServiceClient(conn), testContext(t)
+	client := pb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
 	invalid := newer(&pb.Step{Kind: pb.Step_KIND_READ, Key: "k"})
 	large := &pb.TransactRequest{TenantId: "shop", Then: slices.Repeat([]*pb.Step{invalid}, 1000)}
 	if _, err := client.Transact(ctx, large); status.Code(err) != codes.InvalidArgument {

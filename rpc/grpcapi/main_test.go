@@ -210,7 +210,8 @@ func newServer(t testing.TB, requests entry.Options, opts ...Options) *Server {
 		t.Fatal(err)
 	}
 	o := append(opts, Options{})[0]
-	o.Gate, o.Admin = gate, fakeengine.Admin(gate, requests.Engine)
+	o.Gate = gate
+	o.Admin = fakeengine.Admin(gate, requests.Engine)
 	server, err := New(o)
 	if err != nil {
 		t.Fatal(err)
@@ -294,7 +295,10 @@ func failureOf(t testing.TB, err error) failure {
 	for _, d := range st.Details() {
 		switch d := d.(type) {
 		case *errdetails.ErrorInfo:
-			f.reason, f.domain, f.outcome, f.metadata = d.Reason, d.Domain, d.Metadata["outcome"], d.Metadata
+			f.reason = d.Reason
+			f.domain = d.Domain
+			f.outcome = d.Metadata["outcome"]
+			f.metadata = d.Metadata
 		case *errdetails.RetryInfo:
 			f.retryIn = d.RetryDelay.AsDuration()
 		}

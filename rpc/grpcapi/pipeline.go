@@ -146,7 +146,8 @@ func (p *pipeline) receive() error {
 			return nil
 		}
 		now := time.Now()
-		mean, bytes := int(p.meanValue.Load()), 0
+		mean := int(p.meanValue.Load())
+		bytes := 0
 		for _, op := range message.Operations {
 			bytes += expectedBytes(op, mean)
 		}
@@ -156,8 +157,12 @@ func (p *pipeline) receive() error {
 		rejected := p.service.gate.Traffic.Enter(len(message.Operations))
 		for _, op := range message.Operations {
 			o := p.service.pipelined.Get().(*pipelined)
-			o.pipeline, o.id, o.expected = p, op.Id, expectedBytes(op, mean)
-			o.Caller, o.Source, o.Began = p.caller, o, now
+			o.pipeline = p
+			o.id = op.Id
+			o.expected = expectedBytes(op, mean)
+			o.Caller = p.caller
+			o.Source = o
+			o.Began = now
 			o.start(op, &in, cmp.Or(rejected, checkOperation(op, message)))
 		}
 		message.ResetVT()
@@ -221,12 +226,14 @@ type pipelined struct {
 
 // start starts the operation that op describes. If rejected is not nil, the operation fails with it.
 func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound, rejected error) {
-	p, gate := o.pipeline, o.pipeline.service.gate
+	p := o.pipeline
+	gate := o.pipeline.service.gate
 	defer panics.Handle(o.abort)
 	r := copyRequest(op, in)
 	if op.Trace {
 		if p.traces.Add(1) <= maxPipelineTraces {
-			o.traced, r.Trace = true, new(coord.Trace)
+			o.traced = true
+			r.Trace = new(coord.Trace)
 		} else {
 			p.traces.Add(-1)
 		}
@@ -239,10 +246,12 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	case coordinatorpb.PipelineOperation_KIND_INCREMENT:
 		o.Method = entry.IncrementKey
 	default:
-		o.Method, rejected = entry.WriteKey, check.Invalid("kind is %d, want write, delete, read or increment", op.Kind)
+		o.Method = entry.WriteKey
+		rejected = check.Invalid("kind is %d, want write, delete, read or increment", op.Kind)
 	}
 	p.tenant = cmp.Or(p.tenant, r.Tenant)
-	switch p.mixed = p.mixed || r.Tenant != p.tenant; {
+	p.mixed = p.mixed || r.Tenant != p.tenant
+	switch {
 	case rejected != nil:
 		gate.Reject(&o.Operation, &r, rejected, o)
 	case p.mixed && gate.Limiter().MayWait(r.Tenant):
@@ -272,7 +281,8 @@ func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyReque
 	case entry.ReadKey:
 		maxValue := int(op.MaxValueBytes)
 		if maxValue == 0 {
-			maxValue, o.TooLarge = defaultResponse-responseOverhead, errPipelinedValue
+			maxValue = defaultResponse - responseOverhead
+			o.TooLarge = errPipelinedValue
 		}
 		gate.StartRead(ctx, &o.Operation, r, maxValue, op.Traceparent, o)
 	case entry.IncrementKey:
@@ -330,7 +340,8 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 		Timeout:     time.Duration(op.TimeoutMs) * time.Millisecond,
 		Delete:      op.Kind == coordinatorpb.PipelineOperation_KIND_DELETE,
 	}
-	idempotencyKey, value := op.IdempotencyKey, op.Value
+	idempotencyKey := op.IdempotencyKey
+	value := op.Value
 	op.Value = nil
 	if op.Kind == coordinatorpb.PipelineOperation_KIND_READ {
 		idempotencyKey = ""
@@ -340,9 +351,11 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 		value = nil
 	case len(value) > stream.AliasBytes:
 		in.Detach()
-		r.Value, value = value[:len(value):len(value)], nil
+		r.Value = value[:len(value):len(value)]
+		value = nil
 	case len(value) > detachAbove:
-		r.Value, value = append(make([]byte, 0, len(value)), value...), nil
+		r.Value = append(make([]byte, 0, len(value)), value...)
+		value = nil
 	}
 	names := len(op.TenantId) + len(op.Key) + len(idempotencyKey)
 	all := make([]byte, 0, names+len(value))
@@ -351,8 +364,10 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 		r.Value = all[names:len(all):len(all)]
 	}
 	text := unsafe.String(unsafe.SliceData(all), names) // The string may share the buffer, because nobody modifies the copied names or the value.
-	r.Tenant, text = text[:len(op.TenantId)], text[len(op.TenantId):]
-	r.Key, r.IdempotencyKey = text[:len(op.Key)], text[len(op.Key):]
+	r.Tenant = text[:len(op.TenantId)]
+	text = text[len(op.TenantId):]
+	r.Key = text[:len(op.Key)]
+	r.IdempotencyKey = text[len(op.Key):]
 	return r
 }
 
@@ -364,7 +379,8 @@ func (o *pipelined) Peer() string { return source{o.pipeline.stream.Context()}.P
 
 // Ended queues the finished operation's response for sending on the stream.
 func (o *pipelined) Ended() {
-	p, found := o.pipeline, len(o.Read.Value)
+	p := o.pipeline
+	found := len(o.Read.Value)
 	if o.Failure != nil && o.Failure.Current != nil {
 		found = len(o.Failure.Current.Value)
 	}
@@ -380,7 +396,10 @@ func (o *pipelined) Ended() {
 }
 
 // reject replaces the response by an overload error, because too many response bytes are queued.
-func (o *pipelined) reject() { o.Read, o.Failure = coord.ReadResult{}, noRoom }
+func (o *pipelined) reject() {
+	o.Read = coord.ReadResult{}
+	o.Failure = noRoom
+}
 
 // responses is a reusable stream message that carries one batch of responses.
 type responses struct {
@@ -416,7 +435,8 @@ func (a *response) fill(o *pipelined) {
 	switch {
 	case o.Failure != nil:
 	case o.Method == entry.ReadKey:
-		a.Value, a.Type = o.Read.Value, entry.TypeName(o.Read.Type)
+		a.Value = o.Read.Value
+		a.Type = entry.TypeName(o.Read.Type)
 		a.ValueOmitted = o.Omitted
 		a.VectorClock = a.clock.set(o.Read.Clock)
 		a.UpdatedAt = o.Read.UpdatedAt.UnixMilli()
@@ -435,7 +455,11 @@ func (a *response) fill(o *pipelined) {
 }
 
 // clear drops the response's value, status and trace, which the reused buffer would otherwise keep in memory.
-func (a *response) clear() { a.Value, a.Status, a.Trace = nil, nil, nil }
+func (a *response) clear() {
+	a.Value = nil
+	a.Status = nil
+	a.Trace = nil
+}
 
 // Protocol implements entry.Source.
 func (*pipelined) Protocol() rejections.Protocol { return rejections.GRPC }

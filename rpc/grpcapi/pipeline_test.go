@@ -195,7 +195,9 @@ func TestPipelineRespondsLikeTheRPCs(t *testing.T) {
 				&pb.PipelineOperation{Id: 4, Kind: kindWrite, TenantId: "acme", Key: "empty"},
 			)
 			answers := p.take(6)
-			w, d, r := answers[7], answers[3], answers[9]
+			w := answers[7]
+			d := answers[3]
+			r := answers[9]
 			if w.Status != nil || w.ReplicaCount != 2 || w.Consistency != "quorum" || w.IsDuplicate || len(w.VectorClock.Entries) != 3 ||
 				w.VectorClock.Entries[2].CoordinatorNodeId != "c3" {
 				t.Errorf("write answered %v", w)
@@ -275,7 +277,8 @@ func TestOneStatusForEachError(t *testing.T) {
 				t.Errorf("%s: got %v, want a request id in it", what, got)
 			}
 			want = proto.CloneOf(want)
-			want.Message, want.RequestId = got.GetMessage(), got.GetRequestId()
+			want.Message = got.GetMessage()
+			want.RequestId = got.GetRequestId()
 		}
 		if !proto.Equal(got, want) {
 			t.Errorf("%s: %v\nwant %v", what, got, want)
@@ -425,7 +428,8 @@ func TestPipelinedDeadlines(t *testing.T) {
 		{&pb.PipelineOperation{Kind: kindRead, TimeoutMs: 5000}, 5 * time.Second},
 		{&pb.PipelineOperation{Kind: kindDelete, TimeoutMs: 1 << 31}, 20 * time.Second},
 	} {
-		c.op.TenantId, c.op.Key = "t", "k"
+		c.op.TenantId = "t"
+		c.op.Key = "k"
 		p.send(c.op)
 		if got := <-left; got > c.want || got < c.want-4*time.Second {
 			t.Errorf("%v: %v are left, want %v", c.op, got, c.want)
@@ -438,7 +442,8 @@ func TestStopDrainsPipelines(t *testing.T) {
 	engine := &held{}
 	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	ctx := testContext(t)
-	busy, idle := openPipe(t, ctx, conn), openPipe(t, ctx, conn)
+	busy := openPipe(t, ctx, conn)
+	idle := openPipe(t, ctx, conn)
 	busy.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "k"})
 	must.Eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 && server.service.gate.Traffic.Streams() == 2 })
 	stopped := make(chan error, 1)
@@ -506,7 +511,7 @@ func TestPipelinesEndGracefullyWithAge(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, a := range m.Answers {
-			answered = answered || a.Id == slow && string(a.Value) == "v"
+			answered = answered || (a.Id == slow && string(a.Value) == "v")
 		}
 	}
 	if !answered {
@@ -635,7 +640,7 @@ func TestAClientThatDoesNotReadHoldsBoundedMemory(t *testing.T) {
 				over := make(chan error, 1)
 				go func() { over <- p.run() }()
 				synctest.Wait()
-				if n := stream.received.Load(); n > 201 || name == "reads" && n > most/size+20 {
+				if n := stream.received.Load(); n > 201 || (name == "reads" && n > most/size+20) {
 					t.Errorf("%d operations were taken while no answer left", n)
 				}
 				if _, bytes := p.flow.InFlight(); bytes > 2*most {
@@ -783,7 +788,8 @@ func FuzzPipelineRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
-		want, got := map[uint64]int{}, map[uint64]int{}
+		want := map[uint64]int{}
+		got := map[uint64]int{}
 		for _, op := range decoded.Operations {
 			want[op.Id]++
 		}
@@ -820,7 +826,9 @@ type recorder struct {
 
 func (r *recorder) StartWrite(ctx context.Context, q coord.WriteRequest, w coord.Waiter) {
 	r.writes = append(r.writes, q)
-	q.Tenant, q.Key, q.IdempotencyKey = strings.Clone(q.Tenant), strings.Clone(q.Key), strings.Clone(q.IdempotencyKey)
+	q.Tenant = strings.Clone(q.Tenant)
+	q.Key = strings.Clone(q.Key)
+	q.IdempotencyKey = strings.Clone(q.IdempotencyKey)
 	q.Value = slices.Clone(q.Value)
 	r.copies = append(r.copies, q)
 	r.instant.StartWrite(ctx, q, w)

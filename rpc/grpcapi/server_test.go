@@ -243,7 +243,8 @@ func TestListKeys(t *testing.T) {
 }
 
 func TestTenants(t *testing.T) {
-	created, updated := time.Unix(1_700_000_000, 0), time.Unix(1_700_000_100, 0)
+	created := time.Unix(1_700_000_000, 0)
+	updated := time.Unix(1_700_000_100, 0)
 	acme := coord.Tenant{ID: "acme", ReplicationFactor: 3, CreatedAt: created, UpdatedAt: updated}
 	all := []coord.Tenant{acme, {ID: "beta", ReplicationFactor: 1}, {ID: "gamma", ReplicationFactor: 1}}
 	client := startClient(t, &script{
@@ -291,7 +292,8 @@ func TestTenants(t *testing.T) {
 		for _, m := range l.Tenants {
 			ids = append(ids, m.TenantId)
 		}
-		if token = l.NextPageToken; token == "" {
+		token = l.NextPageToken
+		if token == "" {
 			if pages != 1 {
 				t.Errorf("%d pages came before the last, want 1", pages)
 			}
@@ -323,7 +325,8 @@ func TestNodesAndStatus(t *testing.T) {
 		status: coord.Status{NodeID: "c1", Incarnation: 4, Epoch: 2, StartedAt: time.Unix(1_700_000_000, 0), InFlight: 3,
 			Nodes: []coord.NodeState{state}},
 	})}, Options{Version: "v1.2.3"})
-	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
+	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
 	a, err := client.AddStorageNode(ctx, &coordinatorpb.AddStorageNodeRequest{NodeId: "s1", Host: "::1", Port: 7})
 	if err != nil || !a.Success || a.NodeId != "s1" || a.MigrationId != "m8" {
 		t.Errorf("add: %v, %v", a, err)
@@ -366,7 +369,8 @@ func TestMigrations(t *testing.T) {
 		},
 		cancel: func(id string) error { return fmt.Errorf("%w: %s has ended", coord.ErrMigrationConflict, id) },
 	}
-	client, ctx := startClient(t, engine), testContext(t)
+	client := startClient(t, engine)
+	ctx := testContext(t)
 	_, err := client.GetMigrationStatus(ctx, &coordinatorpb.GetMigrationStatusRequest{MigrationId: "m3"})
 	failureOf(t, err).want(t, codes.NotFound, "MIGRATION_NOT_FOUND", "")
 	_, err = client.CancelMigration(ctx, &coordinatorpb.CancelMigrationRequest{MigrationId: "m1"})
@@ -404,7 +408,8 @@ func TestPlanAndRepair(t *testing.T) {
 			return nil
 		},
 	}
-	client, ctx := startClient(t, engine), testContext(t)
+	client := startClient(t, engine)
+	ctx := testContext(t)
 	p, err := client.PlanNodeChange(ctx, &coordinatorpb.PlanNodeChangeRequest{Add: &coordinatorpb.AddStorageNodeRequest{NodeId: "s4", Host: "h", Port: 1}})
 	if err != nil || p.Ranges != 3 || p.Keys != 30 || p.Bytes != 300 || len(p.Moves) != 1 || p.Nodes[0].ShareAfter != 0.25 || asked.Add == nil || asked.Add.ID != "s4" {
 		t.Errorf("plan: %v, %v, asked %+v", p, err, asked)
@@ -465,7 +470,8 @@ func TestScanKeys(t *testing.T) {
 		}
 		return pages[2], nil
 	}}
-	client, ctx := startClient(t, engine), testContext(t)
+	client := startClient(t, engine)
+	ctx := testContext(t)
 	scan := func(token string) (keys []string, tokens []string) {
 		stream, err := client.ScanKeys(ctx, &coordinatorpb.ScanKeysRequest{TenantId: "acme", ResumeToken: token})
 		if err != nil {
@@ -479,7 +485,8 @@ func TestScanKeys(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			keys, tokens = append(keys, m.Keys...), append(tokens, m.ResumeToken)
+			keys = append(keys, m.Keys...)
+			tokens = append(tokens, m.ResumeToken)
 		}
 	}
 	keys, tokens := scan("")
@@ -581,7 +588,8 @@ func TestTimeoutsBoundTheWholeRequest(t *testing.T) {
 }
 
 func TestStopDrains(t *testing.T) {
-	entered, leave := make(chan struct{}), make(chan struct{})
+	entered := make(chan struct{})
+	leave := make(chan struct{})
 	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 			close(entered)
@@ -589,7 +597,8 @@ func TestStopDrains(t *testing.T) {
 			return coord.ReadResult{Value: []byte("v")}, nil
 		},
 	})})
-	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
+	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
 	watch, err := grpc_health_v1.NewHealthClient(conn).Watch(ctx, &grpc_health_v1.HealthCheckRequest{})
 	if err != nil {
 		t.Fatal(err)
@@ -632,7 +641,8 @@ func TestStopDrains(t *testing.T) {
 }
 
 func TestStopIsBounded(t *testing.T) {
-	entered, leave := make(chan struct{}), make(chan struct{})
+	entered := make(chan struct{})
+	leave := make(chan struct{})
 	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 			close(entered)
@@ -652,7 +662,8 @@ func TestStopIsBounded(t *testing.T) {
 
 func TestStopClosesSilentConnections(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		server, lis := newServer(t, entry.Options{Engine: fakeengine.Parts(&script{})}, Options{}), bufconn.Listen(1<<10)
+		server := newServer(t, entry.Options{Engine: fakeengine.Parts(&script{})}, Options{})
+		lis := bufconn.Listen(1 << 10)
 		go server.Serve(lis)
 		silent, err := lis.Dial()
 		if err != nil {
@@ -679,12 +690,13 @@ func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
 		}
 		return c
 	}
-	first, second := open(), open()
+	first := open()
+	second := open()
 	defer second.Close()
 	must.Eventually(t, "two connections are open", func() bool { return server.Connections() == 2 })
 	third := open()
 	third.SetReadDeadline(time.Now().Add(10 * time.Second))
-	if n, err := io.ReadAll(third); err != nil && !errors.Is(err, net.ErrClosed) && !strings.Contains(err.Error(), "reset") || len(n) > 0 {
+	if n, err := io.ReadAll(third); (err != nil && !errors.Is(err, net.ErrClosed) && !strings.Contains(err.Error(), "reset")) || len(n) > 0 {
 		t.Errorf("the third connection read %q, %v; want it closed", n, err)
 	}
 	third.Close()
@@ -760,7 +772,8 @@ func TestCallsAreObserved(t *testing.T) {
 			mu.Unlock()
 		},
 	})
-	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
+	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
 	client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"})
 	client.DeleteKeyValue(ctx, &coordinatorpb.DeleteKeyValueRequest{TenantId: "t"})
 	conn.Invoke(ctx, "/proto.CoordinatorService/ListMigrations", &coordinatorpb.ListMigrationsRequest{}, &coordinatorpb.ListMigrationsResponse{})

@@ -94,7 +94,8 @@ func TestTrailers(t *testing.T) {
 		},
 		keys: func(coord.KeysRequest) (coord.KeysPage, error) { return coord.KeysPage{}, coord.ErrOverloaded },
 	})})
-	client, ctx := pb.NewCoordinatorServiceClient(conn), testContext(t)
+	client := pb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
 	var trailer metadata.MD
 	check := func(what string, err error, reason, outcome string) {
 		t.Helper()
@@ -190,7 +191,8 @@ func TestInternalErrorsStayInside(t *testing.T) {
 // Until there is an engine, every RPC fails at once with the reason.
 func TestServerWithoutEngine(t *testing.T) {
 	server, conn := start(t, entry.Options{Starting: func() string { return "the store is away" }})
-	health, ctx := grpc_health_v1.NewHealthClient(conn), testContext(t)
+	health := grpc_health_v1.NewHealthClient(conn)
+	ctx := testContext(t)
 	serving := func(want grpc_health_v1.HealthCheckResponse_ServingStatus) {
 		t.Helper()
 		for _, name := range []string{"", "pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {

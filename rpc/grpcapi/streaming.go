@@ -15,7 +15,8 @@ import (
 func (s *Server) streaming(stream grpc.ServerStream, fullMethod string, handle grpc.StreamHandler) error {
 	ctx := stream.Context()
 	r := &streamingRequest{ServerStream: stream}
-	r.Method, r.Source = entry.MethodNamed(path.Base(fullMethod)), source{ctx}
+	r.Method = entry.MethodNamed(path.Base(fullMethod))
+	r.Source = source{ctx}
 	failure := s.service.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(ctx context.Context) error {
 		r.ctx = ctx
 		err := handle(s.service, r)

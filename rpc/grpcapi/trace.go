@@ -49,7 +49,8 @@ func sendTrace(ctx context.Context, t *coord.Trace) {
 func limitTrace(m *coordinatorpb.Trace) *coordinatorpb.Trace {
 	for proto.Size(m) > maxTraceBytes && len(m.Steps) > 0 {
 		last := len(m.Steps) - 1
-		m.Steps, m.LeftOut = m.Steps[:last], m.LeftOut+1
+		m.Steps = m.Steps[:last]
+		m.LeftOut = m.LeftOut + 1
 	}
 	return m
 }

@@ -35,7 +35,8 @@ func TestTraceTravelsInTheTrailer(t *testing.T) {
 			return coord.ReadResult{}, coord.ErrKeyNotFound
 		},
 	}
-	client, ctx := startClient(t, engine), testContext(t)
+	client := startClient(t, engine)
+	ctx := testContext(t)
 	asking := metadata.AppendToOutgoingContext(ctx, "pairdb-trace", "1")
 	calls := map[string]func(context.Context, ...grpc.CallOption) error{
 		"write": func(ctx context.Context, o ...grpc.CallOption) error {
@@ -96,7 +97,8 @@ func TestExplain(t *testing.T) {
 			Levels: []coord.ExplainedLevel{{Level: coord.One, Need: 1, Met: true}, {Level: coord.All, Need: 3}},
 		}, nil
 	}}
-	client, ctx := startClient(t, engine), testContext(t)
+	client := startClient(t, engine)
+	ctx := testContext(t)
 	got, err := client.Explain(ctx, &pb.ExplainRequest{TenantId: "shop", Key: "cart", Consistency: "all"})
 	want := &pb.ExplainResponse{
 		TenantId: "shop", Key: "cart", Epoch: 7, Token: 1 << 63, ReplicationFactor: 3, Consistency: "all", HedgeAfterUs: 2000,

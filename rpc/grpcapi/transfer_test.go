@@ -306,7 +306,8 @@ func TestImportOfAbsentKeys(t *testing.T) {
 				t.Errorf("only_absent %t, plan %t: %v", req.OnlyAbsent, req.Plan, resp)
 			}
 			if req.Plan {
-				if slices.Sort(resp.ChangedKeys); len(written) > 0 || !slices.Equal(resp.ChangedKeys, slices.Sorted(maps.Keys(test.want))) {
+				slices.Sort(resp.ChangedKeys)
+				if len(written) > 0 || !slices.Equal(resp.ChangedKeys, slices.Sorted(maps.Keys(test.want))) {
 					t.Errorf("only_absent %t: planned %q, wrote %q", req.OnlyAbsent, resp.ChangedKeys, written)
 				}
 			} else if !maps.Equal(written, test.want) {

@@ -22,7 +22,8 @@ func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodH
 		srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor,
 	) (response any, err error) {
 		r := &unaryRequest{source: source{ctx}, decode: decode}
-		r.Method, r.Source = m, &r.source
+		r.Method = m
+		r.Source = &r.source
 		failure := s.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(ctx context.Context) (err error) {
 			if err := r.Caller.MayTrace(); err != nil && wantsTrace(ctx) {
 				return err

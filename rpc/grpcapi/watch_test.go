@@ -13,8 +13,11 @@ import (
 
 func TestWatchKeys(t *testing.T) {
 	now := time.Unix(1000, 0)
-	alive, gone, absent := keyVersion("alive", 3), keyVersion("gone", 3), coord.KeyVersion{Key: "absent"}
-	alive.Version.Expires, gone.Version.Expires = now.Add(time.Hour).UnixNano(), now.UnixNano()
+	alive := keyVersion("alive", 3)
+	gone := keyVersion("gone", 3)
+	absent := coord.KeyVersion{Key: "absent"}
+	alive.Version.Expires = now.Add(time.Hour).UnixNano()
+	gone.Version.Expires = now.UnixNano()
 	gone.Version.Stripped = true
 	large := keyVersion("large", 3<<20)
 	large.Version.Expires = 0

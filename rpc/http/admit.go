@@ -42,11 +42,13 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	x := &exchange{ResponseWriter: w, arrived: time.Now(), body: r.Body, sender: a.gate.Account(caller)}
-	x.tenant, x.timeMs = x.sender, a.gate.TimeMs
+	x.tenant = x.sender
+	x.timeMs = a.gate.TimeMs
 	counted := r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 	counted.Body = x
 	defer x.release()
-	switch a.next.ServeHTTP(x, counted); {
+	a.next.ServeHTTP(x, counted)
+	switch {
 	case x.full:
 		x.release()
 		a.gate.Rejections().Add(rejections.HTTP, rejections.Overloaded)

@@ -98,7 +98,8 @@ func (s *service) serve(
 func (s *service) serveCall(
 	ctx context.Context, in input, rpc string, handle func(context.Context, *entry.Call) error,
 ) error {
-	r, a := in.headers(), in.about()
+	r := in.headers()
+	a := in.about()
 	call := entry.Call{
 		Method: entry.MethodNamed(rpc), Source: source{ctx, r},
 		Tenant: convert.Shorten(a.tenant, coord.MaxTenantBytes), Key: convert.Shorten(a.key, coord.MaxKeyBytes),

@@ -59,29 +59,40 @@ func (f *failure) write(w http.ResponseWriter) {
 // rejection converts an entry.Failure to an HTTP response. The error codes of PairDB's former HTTP gateway are kept
 // for compatibility. Any other error code is the error reason of the gRPC API, such as QUOTA_EXCEEDED.
 func rejection(f *entry.Failure, requestID string) *failure {
-	status, code := http.StatusInternalServerError, "INTERNAL_ERROR"
+	status := http.StatusInternalServerError
+	code := "INTERNAL_ERROR"
 	switch f.Code {
 	case entry.InvalidArgument:
-		status, code = http.StatusBadRequest, "INVALID_REQUEST"
+		status = http.StatusBadRequest
+		code = "INVALID_REQUEST"
 	case entry.Unauthenticated:
-		status, code = http.StatusUnauthorized, "UNAUTHORIZED"
+		status = http.StatusUnauthorized
+		code = "UNAUTHORIZED"
 	case entry.PermissionDenied:
-		status, code = http.StatusForbidden, f.Reason
+		status = http.StatusForbidden
+		code = f.Reason
 	case entry.NotFound:
-		status, code = http.StatusNotFound, f.Reason
+		status = http.StatusNotFound
+		code = f.Reason
 	case entry.AlreadyExists, entry.Aborted, entry.Unknown: // Proxies would retry OUTCOME_UNKNOWN if the status were 5xx.
-		status, code = http.StatusConflict, f.Reason
+		status = http.StatusConflict
+		code = f.Reason
 	case entry.FailedPrecondition:
-		status, code = http.StatusPreconditionFailed, f.Reason
+		status = http.StatusPreconditionFailed
+		code = f.Reason
 	case entry.ResourceExhausted:
-		status, code = http.StatusTooManyRequests, "RATE_LIMITED"
+		status = http.StatusTooManyRequests
+		code = "RATE_LIMITED"
 		if f.Reason == "QUOTA_EXCEEDED" {
-			status, code = http.StatusInsufficientStorage, f.Reason
+			status = http.StatusInsufficientStorage
+			code = f.Reason
 		}
 	case entry.Unavailable:
-		status, code = http.StatusServiceUnavailable, "SERVICE_UNAVAILABLE"
+		status = http.StatusServiceUnavailable
+		code = "SERVICE_UNAVAILABLE"
 	case entry.DeadlineExceeded, entry.Canceled:
-		status, code = http.StatusGatewayTimeout, "TIMEOUT"
+		status = http.StatusGatewayTimeout
+		code = "TIMEOUT"
 	}
 	headers := http.Header{}
 	if f.RetryAfter > 0 {
@@ -123,7 +134,8 @@ func malformed(status int, message string, errs []error) *failure {
 		f.Message += "; " + seeDescription
 	}
 	if status >= http.StatusInternalServerError {
-		f.Reason, f.ErrorCode = "INTERNAL", "INTERNAL_ERROR"
+		f.Reason = "INTERNAL"
+		f.ErrorCode = "INTERNAL_ERROR"
 	}
 	return f
 }

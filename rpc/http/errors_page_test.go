@@ -16,14 +16,16 @@ func TestErrorCodesAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	files, _ := filepath.Glob("*.go") // The pattern is valid.
-	assignment, codes := regexp.MustCompile(`(?:code|ErrorCode) ?(?::?=|:) (?:http\.\w+, )?"([A-Z_]+)"`), 0
+	assignment := regexp.MustCompile(`(?:code|ErrorCode) ?(?::?=|:) (?:http\.\w+, )?"([A-Z_]+)"`)
+	codes := 0
 	for _, name := range files {
 		source, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, match := range assignment.FindAllStringSubmatch(string(source), -1) {
-			if codes++; !strings.Contains(string(page), "| `"+match[1]+"` |") {
+			codes++
+			if !strings.Contains(string(page), "| `"+match[1]+"` |") {
 				t.Errorf("errors.md lacks the code %s of %s", match[1], name)
 			}
 		}

@@ -34,14 +34,15 @@ func parseETags(header, text string, weak bool) (*entry.Versions, error) {
 		tag, opened := strings.CutPrefix(tag, `"`)
 		version, after, closed := strings.Cut(tag, `"`)
 		after = strings.TrimLeft(after, " \t")
-		if !opened || !closed || version == "" || after != "" && after[0] != ',' {
+		if !opened || !closed || version == "" || (after != "" && after[0] != ',') {
 			return nil, check.Invalid(`%s is %.80q, want * or a list of ETags: versions in quotes, none of them empty`,
 				header, text)
 		}
 		if weak || !isWeak {
 			versions.List = append(versions.List, version)
 		}
-		if rest = strings.TrimLeft(after, separators); rest == "" {
+		rest = strings.TrimLeft(after, separators)
+		if rest == "" {
 			return versions, nil
 		}
 	}

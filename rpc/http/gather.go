@@ -76,13 +76,16 @@ func (g *gathering) run(ctx context.Context) error {
 	}
 	g.exchange = exchangeOf(ctx)
 	g.ended = make(chan *gathered, len(calls))
-	request, now := entry.CallOf(ctx), time.Now()
+	request := entry.CallOf(ctx)
+	now := time.Now()
 	for i, c := range calls {
 		o := &gathered{gathering: g, index: i}
-		o.Source, o.Caller, o.Began = request.Source, request.Caller, now
+		o.Source = request.Source
+		o.Caller = request.Caller
+		o.Began = now
 		// A small transaction never waits in start, and is decoded here so that a request decodes one at a time.
 		// A large one waits for the tenant's turn.
-		if len(c.Transaction) > coord.CheapBytes || c.Transaction == nil && g.gate.Limiter().MayWait(g.in.Tenant) {
+		if len(c.Transaction) > coord.CheapBytes || (c.Transaction == nil && g.gate.Limiter().MayWait(g.in.Tenant)) {
 			go o.startOrReject(ctx, c)
 		} else {
 			o.startOrReject(ctx, c)
@@ -150,11 +153,13 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 	}
 	if o.Method == entry.Transact {
 		single := transactInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs}
-		single.Tenant, single.RawBody = g.in.Tenant, c.Transaction
+		single.Tenant = g.in.Tenant
+		single.RawBody = c.Transaction
 		if o.program, err = single.prepare(ctx, g.gate); err != nil {
 			return err
 		}
-		o.program.Timeout, o.program.Traceparent = o.timeout(ctx, c), c.Traceparent
+		o.program.Timeout = o.timeout(ctx, c)
+		o.program.Traceparent = c.Traceparent
 		g.gate.StartTransaction(ctx, &o.Operation, &o.program.Transaction, o)
 		return nil
 	}
@@ -199,16 +204,20 @@ func (o *gathered) result() (r *callResult) {
 	switch {
 	case o.Failure != nil:
 		r.Error = rejection(o.Failure, o.RequestID())
-		r.Status, r.Version = r.Error.status, r.Error.headers.Get(versionHeader)
+		r.Status = r.Error.status
+		r.Version = r.Error.headers.Get(versionHeader)
 	case o.program != nil:
 		r.Transaction = new(transactBody(o.program.Response()))
 	case o.Omitted:
 		r.ValueOmitted = true
 	case o.Method == entry.ReadKey:
-		r.Value, r.Type = notNull(o.Read.Value), entry.TypeName(o.Read.Type)
-		r.Version, r.ExpiresAtMs = o.Read.Change.String(), entry.Milliseconds(o.Read.Expires)
+		r.Value = notNull(o.Read.Value)
+		r.Type = entry.TypeName(o.Read.Type)
+		r.Version = o.Read.Change.String()
+		r.ExpiresAtMs = entry.Milliseconds(o.Read.Expires)
 	default:
-		r.Version, r.IsDuplicate = o.Write.Change.String(), o.Write.Duplicate
+		r.Version = o.Write.Change.String()
+		r.IsDuplicate = o.Write.Duplicate
 	}
 	return r
 }

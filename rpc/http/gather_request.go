@@ -89,16 +89,20 @@ func (in *gatherInput) calls() ([]*gatheredCall, error) {
 func (c *gatheredCall) method() (*entry.Method, error) {
 	stores := c.Value != nil || c.TTLMs != nil || c.KeepTTL || c.ExpiresAtMs != 0
 	changes := stores || c.IfMatch != "" || c.IfNoneMatch != ""
-	method, valid := entry.WriteKey, false
+	method := entry.WriteKey
+	valid := false
 	switch c.Op {
 	case "get":
-		method, valid = entry.ReadKey, !changes
+		method = entry.ReadKey
+		valid = !changes
 	case "put":
 		valid = c.Value != nil
 	case "delete":
-		method, valid = entry.DeleteKey, !stores
+		method = entry.DeleteKey
+		valid = !stores
 	case "transact":
-		method, valid = entry.Transact, !changes && c.Key == "" && c.Consistency == ""
+		method = entry.Transact
+		valid = !changes && c.Key == "" && c.Consistency == ""
 	}
 	if !valid || (c.Transaction != nil) != (method == entry.Transact) {
 		return method, check.Invalid("op %.20q is unknown, lacks a field, or has a field of another op", c.Op)
@@ -120,6 +124,7 @@ func (c *gatheredCall) keyRequest(tenant string) (*entry.KeyRequest, error) {
 		r.Expiry = entry.Expiry{Kind: entry.ExpiryAfter, Time: time.Duration(*c.TTLMs) * time.Millisecond}
 	}
 	r.Expiry = r.Expiry.Or(c.KeepTTL, c.ExpiresAtMs)
-	r.Value, r.Delete = c.Value, c.Op == "delete"
+	r.Value = c.Value
+	r.Delete = c.Op == "delete"
 	return r, err
 }

@@ -52,7 +52,8 @@ func checkExtraFields(data []byte) error {
 		return err
 	}
 
-	extra, hasValue := "", false
+	extra := ""
+	hasValue := false
 	for name, value := range fields {
 		lower := strings.ToLower(name)
 		hasValue = hasValue || lower == "value"

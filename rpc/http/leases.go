@@ -118,7 +118,9 @@ func (s *service) leases(api huma.API) {
 		served(s, "AcquireLease", func(ctx context.Context, in *acquireLeaseInput, out *acquireLeaseOutput) error {
 			body := cmp.Or(in.Body, &acquisition{})
 			r := body.request(&in.LeaseInput)
-			r.WaitMs, r.WaitedMs, r.WaitsAgain = body.WaitMs, in.WaitedMs, in.WaitsAgain
+			r.WaitMs = body.WaitMs
+			r.WaitedMs = in.WaitedMs
+			r.WaitsAgain = in.WaitsAgain
 			return s.acquireLease(ctx, r, out)
 		}))
 	huma.Register(api, route("renew-lease", http.MethodPut, leasePath, "Renew a lease", 0),
@@ -150,7 +152,8 @@ func parseFencingToken(text string) (int64, error) {
 // acquireLease acquires a lease, or renews it if r has a token.
 func (s *service) acquireLease(ctx context.Context, r *lease.Request, out *acquireLeaseOutput) error {
 	if conn := admission.From(ctx); r.WaitMs > 0 { // Waiters must leave connections for the holder's renewals.
-		if r.NoRoom = conn.BeginStream(); r.NoRoom == nil {
+		r.NoRoom = conn.BeginStream()
+		if r.NoRoom == nil {
 			defer conn.EndStream()
 		}
 	}

@@ -41,7 +41,10 @@ type nodeChange struct {
 }
 
 func (o *nodeChange) fill(node, migration, message string) {
-	o.Body.Status, o.Body.NodeID, o.Body.MigrationID, o.Body.Message = "success", node, migration, message
+	o.Body.Status = "success"
+	o.Body.NodeID = node
+	o.Body.MigrationID = migration
+	o.Body.Message = message
 }
 
 type node struct {
@@ -107,7 +110,8 @@ func (s *service) nodes(api huma.API) {
 	huma.Register(api, route("list-storage-nodes", http.MethodGet, nodesPath, "List the storage nodes", 0),
 		served(s, "ListStorageNodes", func(ctx context.Context, in *Request, out *nodesOutput) error {
 			nodes, err := s.admin.Engine().Status.Nodes(ctx)
-			out.Body.Status, out.Body.Nodes = "success", make([]node, len(nodes))
+			out.Body.Status = "success"
+			out.Body.Nodes = make([]node, len(nodes))
 			for i, n := range nodes {
 				out.Body.Nodes[i] = node{
 					n.ID, n.Host, n.Port, string(n.Status), n.VirtualNodes, n.Keys,
@@ -126,7 +130,9 @@ func (s *service) nodes(api huma.API) {
 			b.Type = m.Kind.Type()
 			b.NodeID = m.Node
 			b.MigrationStatus = string(m.Status)
-			b.Progress.KeysMigrated, b.Progress.TotalKeys, b.Progress.Percentage = m.Keys, m.Total, 100*m.Part
+			b.Progress.KeysMigrated = m.Keys
+			b.Progress.TotalKeys = m.Total
+			b.Progress.Percentage = 100 * m.Part
 			if !m.StartedAt.IsZero() {
 				b.StartedAt = m.StartedAt.Unix()
 			}

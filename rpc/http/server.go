@@ -95,7 +95,9 @@ func New(opts Options) (*Server, error) {
 	opts.EventTimeout = cmp.Or(opts.EventTimeout, time.Minute)
 	mux := newRouter()
 	config := huma.DefaultConfig("PairDB", opts.Version)
-	config.DocsPath, config.SchemasPath, config.CreateHooks = "", "", nil
+	config.DocsPath = ""
+	config.SchemasPath = ""
+	config.CreateHooks = nil
 	config.RejectUnknownQueryParameters = true // An unencoded '?' in a key would otherwise address another key.
 	// Forms and plain text are decoded as JSON, because some clients, like curl, send JSON with those content types.
 	format := huma.Format{Marshal: huma.DefaultJSONFormat.Marshal, Unmarshal: unmarshal}

@@ -146,6 +146,7 @@ func (in *transactInput) compile(gate *entry.Gate) (*steps.Program, error) {
 		return nil, check.Invalid("stamp_ms differs from the header PairDB-Stamp-Ms")
 	}
 	req.StampMs = cmp.Or(in.StampMs, req.StampMs)
-	req.TenantId, req.IdempotencyKey = in.Tenant, cmp.Or(in.IdempotencyKey, req.IdempotencyKey)
+	req.TenantId = in.Tenant
+	req.IdempotencyKey = cmp.Or(in.IdempotencyKey, req.IdempotencyKey)
 	return steps.Compile(gate, req)
 }

@@ -43,7 +43,10 @@ type Version struct {
 
 const versionHeader = "PairDB-Version"
 
-func (v *Version) set(version string) { v.ETag, v.Version = quote(version), version }
+func (v *Version) set(version string) {
+	v.ETag = quote(version)
+	v.Version = version
+}
 
 type getOutput struct {
 	Version
@@ -116,7 +119,8 @@ func (s *service) values(api huma.API) {
 	for _, read := range []*huma.Operation{described.Get, described.Head} {
 		read.Responses["304"] = &huma.Response{Description: "The value has a version of If-None-Match"}
 	}
-	described.Head.Responses["200"].Content, described.Head.Responses["default"].Content = nil, nil
+	described.Head.Responses["200"].Content = nil
+	described.Head.Responses["default"].Content = nil
 }
 
 func (s *service) get(ctx context.Context, in *Address, out *getOutput) error {
@@ -132,9 +136,11 @@ func (s *service) get(ctx context.Context, in *Address, out *getOutput) error {
 	}
 	version := found.Change.String()
 	out.set(version)
-	out.ContentType, out.CacheControl = "application/octet-stream", noCache
+	out.ContentType = "application/octet-stream"
+	out.CacheControl = noCache
 	out.ExpiresAtMs = optional(entry.Milliseconds(found.Expires))
-	if out.Type = entry.TypeName(found.Type); out.Type != "" {
+	out.Type = entry.TypeName(found.Type)
+	if out.Type != "" {
 		out.ContentType = "application/json"
 	}
 	switch {
@@ -143,7 +149,9 @@ func (s *service) get(ctx context.Context, in *Address, out *getOutput) error {
 	case condition.NoneOf != nil && condition.NoneOf.Contains(version):
 		out.Status = http.StatusNotModified
 	default:
-		out.Status, out.Body, out.ContentLength = http.StatusOK, found.Value, strconv.Itoa(len(found.Value))
+		out.Status = http.StatusOK
+		out.Body = found.Value
+		out.ContentLength = strconv.Itoa(len(found.Value))
 	}
 	return nil
 }
@@ -238,7 +246,9 @@ func (s *service) list(ctx context.Context, in *listInput, out *listOutput) erro
 	if err != nil {
 		return err
 	}
-	out.Body.Keys, out.Body.NextPageToken, out.Body.Ordered = append([]string{}, page.Keys...), next, page.Ordered
+	out.Body.Keys = append([]string{}, page.Keys...)
+	out.Body.NextPageToken = next
+	out.Body.Ordered = page.Ordered
 	out.Body.Prefixes = page.Prefixes
 	for _, m := range page.Metadata {
 		out.Body.Metadata = append(out.Body.Metadata, keyMetadata{

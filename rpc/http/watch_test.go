@@ -226,7 +226,8 @@ func TestWatchOfSilentClient(t *testing.T) {
 // TestSilentClientDelaysNoStop stops a server while a client reads nothing, and another one has
 // asked only for headers.
 func TestSilentClientDelaysNoStop(t *testing.T) {
-	large, sent := coord.KeyVersion{Key: strings.Repeat("k", 1<<20)}, make(chan struct{}, 1000)
+	large := coord.KeyVersion{Key: strings.Repeat("k", 1<<20)}
+	sent := make(chan struct{}, 1000)
 	w := serveWatch(t, time.Hour, 0, func(ctx context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) (err error) {
 		for err == nil {
 			sent <- struct{}{}

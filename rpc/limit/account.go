@@ -60,7 +60,8 @@ func (a Account) MayGrow(held, more int) bool {
 	if all <= int64(held) {
 		return true
 	}
-	free, own := a.limiter.opts.MaxBytes/2-all, a.tenant.waiting.Load()
+	free := a.limiter.opts.MaxBytes/2 - all
+	own := a.tenant.waiting.Load()
 	if held+more > Large {
 		return own+int64(more) <= free
 	}
@@ -99,7 +100,8 @@ func (r *Reservation) Grow(bytes int) error {
 		return nil
 	}
 	if bytes > Large && !r.overdrawn && !r.MayGrow(r.held, bytes-r.held) {
-		if r.overdrawn = r.limiter.overdrawn.CompareAndSwap(false, true); !r.overdrawn {
+		r.overdrawn = r.limiter.overdrawn.CompareAndSwap(false, true)
+		if !r.overdrawn {
 			r.tenant.dropped.Store(int64(bytes))
 			return ErrNoMemory
 		}
@@ -115,5 +117,6 @@ func (r *Reservation) Release() {
 	if r.overdrawn {
 		r.limiter.overdrawn.Store(false)
 	}
-	r.held, r.overdrawn = 0, false
+	r.held = 0
+	r.overdrawn = false
 }

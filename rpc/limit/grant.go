@@ -68,7 +68,8 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 	l.inFlight.Add(g.width - 1)
 	if t.operations != nil {
 		now = time.Now()
-		g.tokens, g.rate = 1+t.operations.TokensAt(now), float64(t.operations.Limit())
+		g.tokens = 1 + t.operations.TokensAt(now)
+		g.rate = float64(t.operations.Limit())
 		spend(t.operations, d.Operations-1, now)
 	}
 	return g, nil

@@ -371,7 +371,8 @@ func (l *Limiter) confirmed(t *tenant, id string, check func() error) error {
 
 // reload refreshes a tenant's limits, unless the last reload is recent. The result is false if reload did nothing.
 func (l *Limiter) reload(t *tenant, id string) bool {
-	now, due := l.now(), t.reloadAt.Load()
+	now := l.now()
+	due := t.reloadAt.Load()
 	if now < due || t == l.overflow || l.opts.Reload == nil ||
 		!t.reloadAt.CompareAndSwap(due, now+int64(reloadInterval)) {
 		return false
@@ -382,7 +383,8 @@ func (l *Limiter) reload(t *tenant, id string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if errors.Is(err, coord.ErrTenantNotFound) {
-		t.own, t.quota.stored = coord.TenantLimits{}, Need{}
+		t.own = coord.TenantLimits{}
+		t.quota.stored = Need{}
 	}
 	l.lookUp(t, id, now)
 	return true
@@ -393,11 +395,13 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	// A tenant that has dropped out of the tenant cache keeps its previous limits, until a request loads the tenant again.
 	wait := refreshSoon
 	if own, known := l.opts.Of(id); known && t != l.overflow {
-		t.own, wait = own, refresh
+		t.own = own
+		wait = refresh
 	}
 	t.uncached.Store(wait == refreshSoon)
 	before := t.limits
-	t.limits, t.lookedUp = l.InForce(t.own), now-int64(refresh-wait)
+	t.limits = l.InForce(t.own)
+	t.lookedUp = now - int64(refresh-wait)
 	if t == l.overflow || l.opts.Stored == nil {
 		t.limits.StoredBytes = coord.NoLimit // Tenants that share one set of limits get no quota, which needs each tenant's size.
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 func TestRates(t *testing.T) {
-	r, now := newRate(10), time.Now()
+	r := newRate(10)
+	now := time.Now()
 	for i := range 10 {
 		if !r.AllowN(now, 1) {
 			t.Fatalf("operation %d of the first second is refused", i)
@@ -121,7 +122,8 @@ func TestTenantLimits(t *testing.T) {
 // Changed limits apply soon. They stay in force while the tenant is not cached.
 func TestLimitsChange(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		limits, known := coord.TenantLimits{}, true
+		limits := coord.TenantLimits{}
+		known := true
 		l := New(Options{Of: func(string) (coord.TenantLimits, bool) { return limits, known }})
 		burst := func() (admitted int) {
 			for range 50 {
@@ -145,7 +147,8 @@ func TestLimitsChange(t *testing.T) {
 		known = false
 		time.Sleep(2 * time.Second)
 		want("while the tenant is not at hand", 2)
-		known, limits.OperationsPerSecond = true, coord.NoLimit
+		known = true
+		limits.OperationsPerSecond = coord.NoLimit
 		time.Sleep(refresh + time.Millisecond)
 		want("when the limit was lifted", 50)
 	})
@@ -315,7 +318,8 @@ func TestWindow(t *testing.T) {
 // waits for too long.
 func TestQueuesAreAllowed(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		l, b := New(Options{}), new(backend)
+		l := New(Options{})
+		b := new(backend)
 		var clients sync.WaitGroup
 		for range 2000 { // each waits for 2 s
 			clients.Go(func() {

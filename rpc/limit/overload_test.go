@@ -54,7 +54,8 @@ func offer(l *Limiter, b *backend, tenant string, perSecond int, d time.Duration
 	var mu sync.Mutex
 	var wait sync.WaitGroup
 	var took []time.Duration
-	good, shed := 0, 0
+	good := 0
+	shed := 0
 	random := rand.New(rand.NewPCG(1, 2))
 	for start := time.Now(); time.Since(start) < d; {
 		pass, err := l.Enter(tenant, 0, soon())
@@ -88,7 +89,8 @@ func offer(l *Limiter, b *backend, tenant string, perSecond int, d time.Duration
 // again.
 func TestOverload(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		l, b := New(Options{}), new(backend)
+		l := New(Options{})
+		b := new(backend)
 		normal := offer(l, b, "t", 500, 10*time.Second)
 		flood := offer(l, b, "t", 10_000, 30*time.Second)
 		t.Logf("normal %+v, flood %+v", normal, flood)
@@ -130,7 +132,8 @@ func TestFairness(t *testing.T) {
 // If tenants have no limits of their own, the busiest tenant is rejected first.
 func TestNoisiestIsShedFirst(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		l, b := New(Options{}), new(backend)
+		l := New(Options{})
+		b := new(backend)
 		var noise sync.WaitGroup
 		noise.Go(func() { offer(l, b, "noisy", 10_000, 20*time.Second) })
 		time.Sleep(5 * time.Second)
@@ -205,7 +208,8 @@ func TestWaitingForAQuorumIsNoOverload(t *testing.T) {
 // Operations that fail immediately do not hide the queue of the others.
 func TestQuickFailuresHideNoQueue(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		l, b := New(Options{}), new(backend)
+		l := New(Options{})
+		b := new(backend)
 		stop := make(chan struct{})
 		var failing sync.WaitGroup
 		failing.Go(func() {

@@ -107,18 +107,24 @@ func (q *quota) lacks(quota int64, need Need) int {
 // quotaRejection returns the error that tells a client which part of the quota is full. It leaves out the usage, which
 // depends on keys that the client may not see.
 func quotaRejection(quota int64, resource int) error {
-	what, advice := "scripts and receipts for idempotency keys", "wait for receipts to expire"
+	what := "scripts and receipts for idempotency keys"
+	advice := "wait for receipts to expire"
 	switch resource {
 	case Data:
-		what, advice = "keys and values", "delete keys"
+		what = "keys and values"
+		advice = "delete keys"
 	case Names:
-		what, advice = "tombstones, leases and receipts", "wait for tombstones to be collected"
+		what = "tombstones, leases and receipts"
+		advice = "wait for tombstones to be collected"
 	case Leases:
-		what, advice = "leases", "release leases"
+		what = "leases"
+		advice = "release leases"
 	case LeaseNames:
-		what, advice = "leases and their tombstones", "wait for tombstones to be collected"
+		what = "leases and their tombstones"
+		advice = "wait for tombstones to be collected"
 	case Stamped:
-		what, advice = "records for automatic idempotency keys", "wait two minutes"
+		what = "records for automatic idempotency keys"
+		advice = "wait two minutes"
 	}
 	return reject(ErrQuota, 0, "the tenant may store %d bytes of %s; %s or raise the limit",
 		bounds(quota)[resource], what, advice)
@@ -145,7 +151,8 @@ func (q *quota) record(u coord.Usage, before Need, above bool) {
 		}
 		q.stored[r] = size
 	}
-	q.covered, q.known = before, true
+	q.covered = before
+	q.known = true
 }
 
 // HasQuota reports whether the tenant of an accepted operation has a storage quota. HasQuota may wait briefly to load
@@ -168,7 +175,8 @@ func (l *Limiter) Store(id string, need Need) error {
 	defer t.mu.Unlock()
 	if full := l.charge(t, id, need, now); full >= 0 {
 		l.limited.Add(1)
-		t.quota.refused, t.quota.refusedAt = need, now
+		t.quota.refused = need
+		t.quota.refusedAt = now
 		return quotaRejection(t.limits.StoredBytes, full)
 	}
 	return nil
@@ -218,13 +226,14 @@ func (l *Limiter) Prepare(id string, need Need) {
 	t := l.tenant(id, now)
 	q := &t.quota
 	t.mu.Lock()
-	if most := t.limits.StoredBytes; most == coord.NoLimit || q.known && q.lacks(most, need) < 0 {
+	if most := t.limits.StoredBytes; most == coord.NoLimit || (q.known && q.lacks(most, need) < 0) {
 		t.mu.Unlock()
 		return
 	}
 	due := now >= q.freshUntil
 	if due {
-		q.freshUntil, q.measured = now+int64(quotaSoon), make(chan struct{})
+		q.freshUntil = now + int64(quotaSoon)
+		q.measured = make(chan struct{})
 	}
 	measured := q.measured
 	t.mu.Unlock()
@@ -266,14 +275,16 @@ func (l *Limiter) measureAll() {
 	var tenants []*tenant
 	l.tenants.Range(func(id, value any) bool {
 		if t := value.(*tenant); t.hasQuota.Load() {
-			ids, tenants = append(ids, id.(string)), append(tenants, t)
+			ids = append(ids, id.(string))
+			tenants = append(tenants, t)
 		}
 		return true
 	})
 	for len(ids) > 0 && ctx.Err() == nil {
 		n := min(len(ids), coord.MaxSizes)
 		l.measure(ctx, ids[:n], tenants[:n])
-		ids, tenants = ids[n:], tenants[n:]
+		ids = ids[n:]
+		tenants = tenants[n:]
 	}
 }
 
@@ -353,7 +364,8 @@ func (l *Limiter) FullPart(of *coord.Tenant, u coord.Usage) int {
 		}
 		t.mu.Unlock()
 	}
-	stored, most := parts(u), bounds(l.InForce(of.Limits).StoredBytes)
+	stored := parts(u)
+	most := bounds(l.InForce(of.Limits).StoredBytes)
 	for _, r := range rejecting() {
 		if free := most[r] - stored[r]; free <= most[r]/fullWithin || free < refused[r] {
 			return r

@@ -30,7 +30,8 @@ func TestTenantsTakeTurns(t *testing.T) {
 			t.Errorf("a tenant has waited behind the backlog of other tenants: %v", err)
 		}
 		err := l.Compute(t.Context(), "a", time.Now().Add(4*time.Second), 1, func() { t.Error("work has overtaken the tenant's backlog") })
-		if running.Wait(); !errors.Is(err, ErrOverloaded) || l.Bytes() != 0 || len(l.turns) != 0 {
+		running.Wait()
+		if !errors.Is(err, ErrOverloaded) || l.Bytes() != 0 || len(l.turns) != 0 {
 			t.Errorf("got %v, and %d bytes and %d turns are held", err, l.Bytes(), len(l.turns))
 		}
 	})
@@ -39,7 +40,8 @@ func TestTenantsTakeTurns(t *testing.T) {
 func TestOneReservationMayExceedTheShare(t *testing.T) {
 	l := New(Options{MaxBytes: 1 << 20})
 	l.Account("a").Hold(1)
-	first, second := Reservation{Account: l.Account("a")}, Reservation{Account: l.Account("a")}
+	first := Reservation{Account: l.Account("a")}
+	second := Reservation{Account: l.Account("a")}
 	if err := errors.Join(first.Grow(1<<20), first.Grow(2<<20), second.Grow(Large)); err != nil || l.Bytes() != 1+2<<20+Large {
 		t.Errorf("got %v with %d bytes", err, l.Bytes())
 	}
@@ -48,7 +50,8 @@ func TestOneReservationMayExceedTheShare(t *testing.T) {
 	}
 	first.Release()
 	err := second.Grow(1 << 20)
-	if second.Release(); err != nil || l.Bytes() != 1 {
+	second.Release()
+	if err != nil || l.Bytes() != 1 {
 		t.Errorf("after the release: %v with %d bytes", err, l.Bytes())
 	}
 }

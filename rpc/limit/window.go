@@ -66,7 +66,10 @@ func (w *window) note(used, inFlight, now int64) {
 
 // adjust ends an interval, and sets how many operations may be in flight in the next interval.
 func (w *window) adjust() {
-	done, late, peak, least := w.done.Swap(0), w.late.Swap(0), w.peak.Swap(0), w.least.Swap(whole)
+	done := w.done.Swap(0)
+	late := w.late.Swap(0)
+	peak := w.peak.Swap(0)
+	least := w.least.Swap(whole)
 	if done < minSample {
 		if late < minSample {
 			return

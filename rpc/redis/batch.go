@@ -70,7 +70,7 @@ func (r *round) Ended() {
 
 func (r *round) has(key string) bool {
 	_, found := r.keys[key]
-	return found || len(r.steps) > 0 && r.steps[len(r.steps)-1].Key == key
+	return found || (len(r.steps) > 0 && r.steps[len(r.steps)-1].Key == key)
 }
 
 func (r *round) add(s runningStep, otherKeys []string) {
@@ -121,7 +121,8 @@ func (e *executor) advance(jobs []job) (done int) {
 // startSteps starts those operations of command j that can run alongside the operations in flight. The result says
 // whether later commands may start operations too.
 func (e *executor) startSteps(j *job) bool {
-	r, next := &e.round, &j.Steps[j.started]
+	r := &e.round
+	next := &j.Steps[j.started]
 	otherKeys, alone := next.Conflicts()
 	switch {
 	case len(r.steps) >= r.limit, alone && len(r.steps) > 0, slices.ContainsFunc(otherKeys, r.has):
@@ -129,15 +130,18 @@ func (e *executor) startSteps(j *job) bool {
 	case r.has(next.Key):
 		return len(j.Steps) == 1
 	case j.Guard != nil && j.Guard() != nil:
-		j.Reply, j.done = *j.Guard(), true
+		j.Reply = *j.Guard()
+		j.done = true
 		return true
 	case j.group == nil && len(j.Steps) == 1:
 		e.startNext(j, otherKeys)
 		return !alone
 	case j.group == nil:
 		var failure *entry.Failure
-		if j.group, failure = e.admit(j.Steps); failure != nil {
-			j.Reply, j.done = rejection(failure), true
+		j.group, failure = e.admit(j.Steps)
+		if failure != nil {
+			j.Reply = rejection(failure)
+			j.done = true
 			return true
 		}
 		if fits, err := j.group.Reserve(e.tenant); err != nil {
@@ -154,7 +158,7 @@ func (e *executor) startSteps(j *job) bool {
 	}
 	for range j.group.Width() {
 		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) ||
-			len(r.steps) > 0 && time.Until(j.group.Due()) > 0 {
+			(len(r.steps) > 0 && time.Until(j.group.Due()) > 0) {
 			break
 		}
 		e.startNext(j, otherKeys)
@@ -167,7 +171,8 @@ func (e *executor) startSteps(j *job) bool {
 
 // admit validates the operations of one command, and checks them against the tenant's limits as one request.
 func (e *executor) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
-	group, readOnly := e.gate.NewGroup(e.caller, e.tenant), true
+	group := e.gate.NewGroup(e.caller, e.tenant)
+	readOnly := true
 	for _, s := range steps {
 		r := e.request(s.Key, s.Op.(command.KeyOp))
 		_, reads := s.Op.(*command.Read)
@@ -186,7 +191,9 @@ func (e *executor) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
 
 func (e *executor) request(key string, op command.KeyOp) entry.KeyRequest {
 	r := op.Request()
-	r.Tenant, r.Key, r.Raw = e.tenant, key, true
+	r.Tenant = e.tenant
+	r.Key = key
+	r.Raw = true
 	return r
 }
 
@@ -195,7 +202,10 @@ func (e *executor) startNext(j *job, otherKeys []string) {
 	s := &j.Steps[j.started]
 	j.started++
 	o := e.operations.Get().(*entry.Operation)
-	o.Caller, o.Source, o.Began, o.Group = e.caller, e, time.Now(), j.group
+	o.Caller = e.caller
+	o.Source = e
+	o.Began = time.Now()
+	o.Group = j.group
 	e.round.add(runningStep{s, j, o}, otherKeys)
 	_ = e.gate.Traffic.Enter(1) // A shutdown waits for the commands that were already accepted.
 	e.start(o, s.Key, s.Op, j.cost)
@@ -215,7 +225,9 @@ func (e *executor) start(o *entry.Operation, key string, op command.Op, cost int
 			return op.Apply(&found, now)
 		}, "", &e.round)
 	case *command.Transaction:
-		op.Tenant, op.Raw, op.Cost = e.tenant, true, cost
+		op.Tenant = e.tenant
+		op.Raw = true
+		op.Cost = cost
 		e.gate.StartTransaction(e.ctx, o, (*entry.Transaction)(op), &e.round)
 	case *command.MultiKey:
 		e.start(o, key, op.Transaction(), cost)
@@ -226,7 +238,9 @@ func (e *executor) start(o *entry.Operation, key string, op command.Op, cost int
 
 // finishRound passes the results of the concurrent operations that have just ended to their commands.
 func (e *executor) finishRound() {
-	r, bytes, built := &e.round, 0, 0
+	r := &e.round
+	bytes := 0
+	built := 0
 	for _, s := range r.steps {
 		reply := e.replyTo(s)
 		size := reply.Size()
@@ -235,7 +249,8 @@ func (e *executor) finishRound() {
 			if more := size - len(s.operation.Read.Value); e.memory.HasRoom(built + more) {
 				built += more
 			} else {
-				reply, size = rejection(e.fail(limit.ErrNoMemory, true)), 0
+				reply = rejection(e.fail(limit.ErrNoMemory, true))
+				size = 0
 			}
 		}
 		// The tenant's byte rate limit has counted only the stored value, so a much larger reply is charged the difference.
@@ -312,9 +327,11 @@ func (s runningStep) reply() resp.Reply {
 
 // costly reports whether the operation is a read whose reply takes much work to compute.
 func (s runningStep) costly() bool {
-	op, cost := s.Op, s.job.cost
+	op := s.Op
+	cost := s.job.cost
 	if script, ok := op.(*command.Script); ok {
-		op, cost = script.Op, cost+script.Cost
+		op = script.Op
+		cost = cost + script.Cost
 	}
 	if found := &s.operation.Read; found.Type != coord.TypeString {
 		cost += len(found.Value)
@@ -340,7 +357,8 @@ func (s runningStep) deliver(reply resp.Reply) {
 	j := s.job
 	if script, ok := s.Op.(*command.Script); ok {
 		if next := script.Ended(reply, s.failed()); next != nil {
-			*s.Step, j.started = *next, 0
+			*s.Step = *next
+			j.started = 0
 			return
 		}
 	}

@@ -62,7 +62,8 @@ func (m *censuses) get(tenant string) (last census, valid bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r, found := m.recent[tenant]
-	if valid = time.Now().Before(r.until); found && !valid {
+	valid = time.Now().Before(r.until)
+	if found && !valid {
 		m.recent[tenant] = recentCensus{r.census, time.Now().Add(censusLifetime)}
 	}
 	return r.census, valid
@@ -92,12 +93,14 @@ func (s *session) countKeys(fresh bool) census {
 		return last
 	}
 	var counted census
-	pages, began := 0, time.Now()
+	pages := 0
+	began := time.Now()
 	failed := s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")},
 		censusTimeout, func(ctx context.Context) error {
 			return s.eachPage(ctx, coord.AllDatabases, "", false, func(page *coord.KeysPage) (bool, error) {
 				counted.add(page)
-				if pages++; pages == 1 && page.Next == nil {
+				pages++
+				if pages == 1 && page.Next == nil {
 					known.forget(s.tenant)
 				} else {
 					known.put(s.tenant, counted)

@@ -144,7 +144,8 @@ func (c *connection) flush() {
 	}
 	out := c.server.writers.Get().(*bufio.Writer)
 	out.Reset(c.socket)
-	jobs, err := c.batch, error(nil)
+	jobs := c.batch
+	err := error(nil)
 	for len(jobs) > 0 && err == nil {
 		done := jobs[:c.executor.advance(jobs)]
 		for i := range done {
@@ -163,9 +164,12 @@ func (c *connection) flush() {
 	c.ending = out.Flush() != nil || c.ending
 	out.Reset(nil)
 	c.server.writers.Put(out)
-	c.batch, c.bytes = c.batch[:0], 0
+	c.batch = c.batch[:0]
+	c.bytes = 0
 	if r := &c.executor.round; max(cap(c.batch), cap(r.steps)) > idleBatch {
-		c.batch, r.steps, r.keys = nil, nil, nil
+		c.batch = nil
+		r.steps = nil
+		r.keys = nil
 	}
 }
 
@@ -187,25 +191,29 @@ func (c *connection) take(args [][]byte) {
 	}
 	queued := c.transaction.bytes
 	t, accepted := c.parse(cmd, args, overhead)
-	size, overhead = size+t.Memory, overhead+t.Memory
+	size = size + t.Memory
+	overhead = overhead + t.Memory
 	size += t.Retains
 	switch x := &c.transaction; {
 	case !accepted && cmd != nil && cmd.Name == "exec":
 		c.discard()
 	case !accepted:
-		x.broken = x.broken || x.open || cmd != nil && cmd.Name == "watch"
+		x.broken = x.broken || x.open || (cmd != nil && cmd.Name == "watch")
 	case x.open && !cmd.Is(command.Immediate):
-		x.flushes = x.flushes || t.Serial != nil && cmd.Is(command.Write)
+		x.flushes = x.flushes || (t.Serial != nil && cmd.Is(command.Write))
 		t = c.queue(t, size)
 	}
 	// The Reader has already counted the arguments against the memory limit, so only the rest of a large command is
 	// counted here. For EXEC, the rest includes the commands that were queued since MULTI.
-	j, more := newJob(t), t.Reply.Size()+max(queued-c.transaction.bytes, 0)
-	if size += more; size > smallCommand {
+	j := newJob(t)
+	more := t.Reply.Size() + max(queued-c.transaction.bytes, 0)
+	size += more
+	if size > smallCommand {
 		c.executor.hold(&j, overhead+more)
 	}
 	j.cost = (size - t.Retains - len(args)*(argumentBytes-argumentCost)) / max(len(t.Steps), 1)
-	c.batch, c.bytes = append(c.batch, j), c.bytes+size
+	c.batch = append(c.batch, j)
+	c.bytes = c.bytes + size
 	if t.Serial != nil && cmd.Name == "exec" {
 		c.flush() // EXEC runs before more is parsed, because a SELECT inside MULTI counts only if EXEC succeeds.
 	}
@@ -216,7 +224,10 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	reject := func(err error) command.Task {
 		return command.Replied(rejection(c.session.fail(err, !cmd.Is(command.Write))))
 	}
-	defer panics.Handle(func(fault error) { t, accepted = command.Replied(c.session.internalError(fault)), false })
+	defer panics.Handle(func(fault error) {
+		t = command.Replied(c.session.internalError(fault))
+		accepted = false
+	})
 	switch {
 	case cmd == nil:
 		name := resp.Printable(args[0])

@@ -120,8 +120,10 @@ func (d *duplex) Read(b []byte) (int, error) {
 	}
 	n := copy(b, d.chunks[0])
 	d.hold(-n)
-	if d.chunks[0] = d.chunks[0][n:]; len(d.chunks[0]) == 0 {
-		d.chunks[0], d.chunks = nil, d.chunks[1:]
+	d.chunks[0] = d.chunks[0][n:]
+	if len(d.chunks[0]) == 0 {
+		d.chunks[0] = nil
+		d.chunks = d.chunks[1:]
 		d.hold(-chunkOverhead)
 	}
 	return n, nil
@@ -132,7 +134,8 @@ func (d *duplex) release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.hold(-d.held)
-	d.chunks, d.closed = nil, true
+	d.chunks = nil
+	d.closed = true
 }
 
 func (d *duplex) hold(bytes int) {

@@ -32,7 +32,8 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 		})
 	}
 	all := len(args) == 1 || named("all") || named("default") || named("everything")
-	s, loading := c.server, resp.Boolean(c.session.loading())
+	s := c.server
+	loading := resp.Boolean(c.session.loading())
 	uptime := int(time.Since(s.started).Seconds())
 	sections := slices.DeleteFunc([]infoSection{
 		{"Server", []string{"redis_version:" + redisVersion, "redis_mode:standalone",
@@ -53,7 +54,7 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 		{"Keyspace", nil},
 	}, func(s infoSection) bool { return !all && !named(s.title) })
 	fresh := named("keyspace")
-	if !all && !fresh || c.session.closed != nil || c.session.noTenant || c.noDatabase {
+	if (!all && !fresh) || c.session.closed != nil || c.session.noTenant || c.noDatabase {
 		return command.Replied(formatInfo(sections))
 	}
 	// The count may come from a cache, which the gate does not see. Clients send a plain INFO when they connect.
@@ -64,7 +65,8 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 		return command.Replied(formatInfo(sections[:len(sections)-1]))
 	}
 	return command.Task{Serial: func(command.Keyspace) resp.Reply {
-		counted, keyspace := c.session.countKeys(fresh), &sections[len(sections)-1]
+		counted := c.session.countKeys(fresh)
+		keyspace := &sections[len(sections)-1]
 		for db, n := range counted.databases {
 			if n.keys > 0 {
 				keyspace.lines = append(keyspace.lines, fmt.Sprintf("db%d:keys=%d,expires=%d,avg_ttl=0",

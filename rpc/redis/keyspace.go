@@ -70,7 +70,9 @@ func (s *session) Walk(db int, prefix string, visit func(key string) (kept int, 
 	return s.serveCall(&entry.Call{Method: entry.MethodNamed("ScanKeys")},
 		walkTimeout, func(ctx context.Context) error {
 			return s.eachPage(ctx, db, prefix, prefix != "", func(page *coord.KeysPage) (bool, error) {
-				bytes, kept, more := 0, 0, true
+				bytes := 0
+				kept := 0
+				more := true
 				err := s.gate.Compute(ctx, s.tenant, time.Now(), func() {
 					for i := 0; more && i < len(page.Keys); i++ {
 						kept, more = visit(page.Keys[i])
@@ -140,7 +142,8 @@ func (s *session) Flush(db int) resp.Reply {
 		err := s.eachPage(ctx, db, "", db != coord.AllDatabases, func(page *coord.KeysPage) (bool, error) {
 			return true, s.deleteKeys(ctx, page.Keys, &changed)
 		})
-		switch call.NoEffect = !changed.Load(); {
+		call.NoEffect = !changed.Load()
+		switch {
 		case err == nil:
 			return nil
 		case call.NoEffect:
@@ -167,7 +170,7 @@ func (s *session) deleteKeys(ctx context.Context, keys []string, changed *atomic
 			return retryLimited(ctx, func() error {
 				_, err := s.gate.Write(ctx, &entry.KeyRequest{Tenant: s.tenant, Key: key, Delete: true, Raw: true})
 				failed, ok := errors.AsType[*coord.WriteError](err)
-				if err == nil || ok && failed.Outcome == coord.InDoubt {
+				if err == nil || (ok && failed.Outcome == coord.InDoubt) {
 					changed.Store(true)
 				}
 				return err

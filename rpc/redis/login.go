@@ -26,7 +26,10 @@ func parseQuit(c *connection, _ [][]byte) command.Task {
 
 func parseReset(c *connection, _ [][]byte) command.Task {
 	c.discard()
-	c.resp3, c.name, c.session.tenant, c.session.noTenant = false, "", defaultTenant, false
+	c.resp3 = false
+	c.name = ""
+	c.session.tenant = defaultTenant
+	c.session.noTenant = false
 	c.Select(0)
 	caller, err := c.session.gate.Authenticate(noToken)
 	c.session.caller = caller
@@ -35,11 +38,13 @@ func parseReset(c *connection, _ [][]byte) command.Task {
 }
 
 func parseAuth(c *connection, args [][]byte) command.Task {
-	user, password := []byte(nil), args[1]
+	user := []byte(nil)
+	password := args[1]
 	switch len(args) {
 	case 2:
 	case 3:
-		user, password = args[1], args[2]
+		user = args[1]
+		password = args[2]
 	default:
 		return command.BadArguments(command.SyntaxError)
 	}
@@ -73,7 +78,10 @@ func (c *connection) authenticate(user, password string) resp.Reply {
 	if !c.acquire(caller, tenant) {
 		return resp.Error(tooManyClients)
 	}
-	c.session.tenant, c.session.caller, c.denied, c.session.noTenant = tenant, caller, nil, false
+	c.session.tenant = tenant
+	c.session.caller = caller
+	c.denied = nil
+	c.session.noTenant = false
 	return resp.OK()
 }
 
@@ -81,13 +89,18 @@ func (c *connection) authenticate(user, password string) resp.Reply {
 var noToken = entry.Token{Want: "AUTH with a token as the password"}
 
 func parseHello(c *connection, args [][]byte) command.Task {
-	version, name, user, password, auth := int64(2), c.name, "", "", false
+	version := int64(2)
+	name := c.name
+	user := ""
+	password := ""
+	auth := false
 	if c.resp3 {
 		version = 3
 	}
 	if len(args) > 1 {
 		var valid bool
-		if version, valid = entry.ParseNumber(args[1]); !valid {
+		version, valid = entry.ParseNumber(args[1])
+		if !valid {
 			return command.BadArguments("ERR Protocol version is not an integer or out of range")
 		}
 		if version != 2 && version != 3 {
@@ -97,10 +110,13 @@ func parseHello(c *connection, args [][]byte) command.Task {
 	for i := 2; i < len(args); i++ {
 		switch option := strings.ToUpper(string(args[i])); {
 		case option == "AUTH" && i+2 < len(args):
-			user, password, auth = string(args[i+1]), string(args[i+2]), true
+			user = string(args[i+1])
+			password = string(args[i+2])
+			auth = true
 			i += 2
 		case option == "SETNAME" && i+1 < len(args):
-			if name = string(args[i+1]); !validName(name) {
+			name = string(args[i+1])
+			if !validName(name) {
 				return command.BadArguments(invalidName)
 			}
 			i++
@@ -117,7 +133,8 @@ func parseHello(c *connection, args [][]byte) command.Task {
 		c.count(rejections.Unauthenticated)
 		return command.Replied(resp.Error("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"))
 	}
-	c.resp3, c.name = version == 3, name
+	c.resp3 = version == 3
+	c.name = name
 	return command.Replied(resp.Map(
 		resp.String("server"), resp.String("redis"), resp.String("version"), resp.String(redisVersion),
 		resp.String("proto"), resp.Integer(version), resp.String("id"), resp.Integer(c.id),

@@ -68,7 +68,8 @@ func describeFamily(f command.Family) string {
 		if c.Differs == "" || slices.Contains(notes, c.Differs) {
 			continue
 		}
-		if notes = append(notes, c.Differs); len(notes) == 1 {
+		notes = append(notes, c.Differs)
+		if len(notes) == 1 {
 			text += "\n| Command | Difference |\n|---|---|\n"
 		}
 		text += fmt.Sprintf("| %s | %s |\n", names(func(other *command.Command) bool { return other.Differs == c.Differs }), c.Differs)

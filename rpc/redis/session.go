@@ -60,7 +60,9 @@ func (s *session) internalError(fault error) resp.Reply { return rejection(s.fai
 func (s *session) serveCall(call *entry.Call, timeout time.Duration, handle func(context.Context) error) *resp.Reply {
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
-	call.Source, call.Tenant, call.Caller = s, s.tenant, s.caller
+	call.Source = s
+	call.Tenant = s.tenant
+	call.Caller = s.caller
 	failure := s.gate.Serve(ctx, call, entry.Token{}, func(ctx context.Context) error {
 		if err := call.Allow(); err != nil {
 			return err

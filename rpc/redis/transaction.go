@@ -48,7 +48,8 @@ type transaction struct {
 
 // grow counts more bytes of memory for the open WATCH or MULTI. Beyond a limit, grow fails, and so will EXEC.
 func (c *connection) grow(bytes int) *entry.Failure {
-	x, err := &c.transaction, error(nil)
+	x := &c.transaction
+	err := error(nil)
 	switch {
 	case x.bytes+bytes > maxTransactionBytes:
 		err = errTransactionSize
@@ -60,7 +61,9 @@ func (c *connection) grow(bytes int) *entry.Failure {
 		return nil
 	}
 	dropped := c.discard()
-	x.open, x.before, x.broken = dropped.open, dropped.before, true
+	x.open = dropped.open
+	x.before = dropped.before
+	x.broken = true
 	return c.session.fail(err, false)
 }
 
@@ -90,7 +93,8 @@ func parseMulti(c *connection, _ [][]byte) command.Task {
 	if c.transaction.open {
 		return command.BadArguments("ERR MULTI calls can not be nested")
 	}
-	c.transaction.open, c.transaction.before = true, c.selection
+	c.transaction.open = true
+	c.transaction.before = c.selection
 	return command.Replied(resp.OK())
 }
 
@@ -197,14 +201,16 @@ func (x *transaction) run(keys *command.Draft) resp.Reply {
 		if x.request != nil && !x.request.Affords(x.bytes+replied+keys.Handled) {
 			return resp.Reply{}
 		}
-		if replies[i] = x.tasks[i].RunOn(keys); replies[i].IsRefusal() {
+		replies[i] = x.tasks[i].RunOn(keys)
+		if replies[i].IsRefusal() {
 			return replies[i]
 		}
 		if keys.Allocated > maxBlockMemory {
 			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("%v: want at most %d bytes of memory for collections%s",
 				coord.ErrTransactionLimit, maxBlockMemory, pipelineAdvice))
 		}
-		if replied += replies[i].Size(); replied > maxBlockReplyBytes {
+		replied += replies[i].Size()
+		if replied > maxBlockReplyBytes {
 			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("%v: want at most %d bytes of replies%s",
 				coord.ErrTransactionLimit, maxBlockReplyBytes, pipelineAdvice))
 		}
@@ -215,7 +221,8 @@ func (x *transaction) run(keys *command.Draft) resp.Reply {
 // execSerially runs a MULTI block. If the block succeeds, the block's last SELECT takes effect, and then the
 // commands that list or flush keys run, such as KEYS and FLUSHDB.
 func (c *connection) execSerially(t command.Task, x *transaction, after selection) resp.Reply {
-	jobs, tasks := []job{newJob(t)}, x.tasks
+	jobs := []job{newJob(t)}
+	tasks := x.tasks
 	jobs[0].cost = x.bytes
 	defer c.executor.drop(jobs)
 	c.executor.advance(jobs)
@@ -230,7 +237,8 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 		}
 		replies[i] = tasks[i].Serial(c.session)
 		c.executor.hold(&jobs[0], replies[i].Size())
-		if bytes += replies[i].Size(); bytes > maxBlockReplyBytes {
+		bytes += replies[i].Size()
+		if bytes > maxBlockReplyBytes {
 			replies[i] = rejection(c.session.fail(errBlockReplies, true))
 		}
 		if replies[i].IsError() {

@@ -31,7 +31,8 @@ func TestStorageAllocationBudget(t *testing.T) {
 		l := testLink()
 		m := new(batch)
 		held := version(2, make([]byte, 100))
-		answers, received := new(replies), storagepb.ExchangeResponseFromVTPool()
+		answers := new(replies)
+		received := storagepb.ExchangeResponseFromVTPool()
 		shared := new(stream.Strings)
 		var out, in []byte
 		var found []*coord.Call

@@ -53,7 +53,8 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 		op.Version = b.versions[n].set(&call.Version.Head, nil)
 	}
 	if op.Version != nil {
-		op.NodeIncarnation, op.NodeClock = call.Incarnation, uint64(call.NodeClock)
+		op.NodeIncarnation = call.Incarnation
+		op.NodeClock = uint64(call.NodeClock)
 	}
 	b.message.Operations = b.operations[:n+1]
 }

@@ -13,7 +13,8 @@ import (
 // briefMessage encodes the first items of a brief scan, until they exceed scanPageBytes.
 func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb.BriefItems {
 	const usualHeadBytes, maxFixedBytes = 32, 20
-	n, size := len(items), 0
+	n := len(items)
+	size := 0
 	m := &storagepb.BriefItems{
 		Keys: make([]string, 0, n), Tokens: make([]uint64, 0, n), Heads: make([]byte, 0, n*usualHeadBytes),
 		Sizes: make([]int32, 0, n), EndsFolder: make([]bool, 0, n), Decided: make([]bool, 0, n),
@@ -50,7 +51,8 @@ func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanIte
 		}
 		return writer
 	}
-	items, heads := make([]coord.ScanItem, n), m.Heads
+	items := make([]coord.ScanItem, n)
+	heads := m.Heads
 	var names strings.Builder
 	size := n * len(req.Prefix)
 	for _, key := range m.Keys {
@@ -67,10 +69,13 @@ func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanIte
 		names.WriteString(req.Prefix)
 		names.WriteString(m.Keys[i])
 		item.Position = coord.Position{Token: ring.Token(m.Tokens[i]), Keyspace: req.Keyspace, Key: names.String()[at:]}
-		item.Size, item.Sized, item.EndsFolder = m.Sizes[i], true, m.EndsFolder[i]
+		item.Size = m.Sizes[i]
+		item.Sized = true
+		item.EndsFolder = m.EndsFolder[i]
 		item.Decided = i < len(m.Decided) && m.Decided[i]
 		if i < len(m.Values) && len(m.Values[i]) == int(item.Size) {
-			item.Value, item.Valued = m.Values[i], true
+			item.Value = m.Values[i]
+			item.Valued = true
 		}
 	}
 	return items, nil

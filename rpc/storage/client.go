@@ -320,7 +320,8 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		}
 	}
 	if page.Next != nil {
-		page.Next.Keyspace, page.Next.Key = strings.Clone(page.Next.Keyspace), strings.Clone(page.Next.Key)
+		page.Next.Keyspace = strings.Clone(page.Next.Keyspace)
+		page.Next.Key = strings.Clone(page.Next.Key)
 	}
 	return page, nil
 }

@@ -348,7 +348,10 @@ func TestMalformedOperationsAreRejected(t *testing.T) {
 		func(o *storagepb.Operation) { o.Version.WriterId = "" },
 		func(o *storagepb.Operation) { o.Version.Clock = append(o.Version.Clock, o.Version.Clock[0]) },
 		func(o *storagepb.Operation) { o.Version.Clock[0].Updated = 2 },
-		func(o *storagepb.Operation) { o.Version.Tombstone, o.Version.Value = true, []byte("v") },
+		func(o *storagepb.Operation) {
+			o.Version.Tombstone = true
+			o.Version.Value = []byte("v")
+		},
 	}
 	batch := new(storagepb.ExchangeRequest)
 	for i, spoil := range spoils {
@@ -419,7 +422,8 @@ func TestScanPagesAreCut(t *testing.T) {
 	}
 	client := startNode(t, replica).connect(Options{})
 	var after *coord.Position
-	seen, pages := 0, 0
+	seen := 0
+	pages := 0
 	for {
 		page, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", After: after, Limit: coord.MaxScanPage})
 		if err != nil {
@@ -432,7 +436,8 @@ func TestScanPagesAreCut(t *testing.T) {
 			p := item.Position
 			after = &p
 		}
-		seen, pages = seen+len(page.Items), pages+1
+		seen = seen + len(page.Items)
+		pages = pages + 1
 		if page.Next == nil {
 			break
 		}

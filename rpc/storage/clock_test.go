@@ -12,7 +12,8 @@ import (
 func (r *memoryReplica) at(incarnation uint64, clock time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.incarnation, r.clock = incarnation, clock
+	r.incarnation = incarnation
+	r.clock = clock
 }
 
 func wantHeartbeat(t *testing.T, client *Client, incarnation uint64, clock time.Duration) {
@@ -62,9 +63,13 @@ func TestCallsCarryTheNodeClock(t *testing.T) {
 	replica := newMemoryReplica()
 	client := startNode(t, replica).connect(Options{})
 	done := make(ended, 1)
-	apply, drop := applyCall("k", version(1, nil), done), applyCall("k", version(1, nil), done)
-	apply.Incarnation, apply.NodeClock = 3, time.Hour
-	drop.Kind, drop.Incarnation, drop.NodeClock = coord.CallDrop, 4, 2*time.Hour
+	apply := applyCall("k", version(1, nil), done)
+	drop := applyCall("k", version(1, nil), done)
+	apply.Incarnation = 3
+	apply.NodeClock = time.Hour
+	drop.Kind = coord.CallDrop
+	drop.Incarnation = 4
+	drop.NodeClock = 2 * time.Hour
 	for _, call := range []*coord.Call{apply, drop} {
 		client.Do(call)
 		if done.wait(t).Err != nil {

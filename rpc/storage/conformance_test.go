@@ -90,7 +90,10 @@ func TestNodeIsToldOfItsLastSyncedCommit(t *testing.T) {
 			}
 			do := func(call coord.Call) error {
 				done := make(ended, 1)
-				call.Keyspace, call.Key, call.Generation, call.Caller = "t", "k", who.Generation, done
+				call.Keyspace = "t"
+				call.Key = "k"
+				call.Generation = who.Generation
+				call.Caller = done
 				s.Do(&call)
 				return done.wait(t).Err
 			}
@@ -98,7 +101,8 @@ func TestNodeIsToldOfItsLastSyncedCommit(t *testing.T) {
 			if err := do(coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Version: written}); err != nil {
 				t.Fatal(err)
 			}
-			if s.stop(t); lose {
+			s.stop(t)
+			if lose {
 				options.Dir = before
 			}
 			s = servePebble(t, options, Options{Synced: s.Heartbeat().Synced})
@@ -131,14 +135,16 @@ func TestSizesTellLeasesAndStampedKeysApart(t *testing.T) {
 	store := func(key string, tombstone bool) int64 {
 		done := make(ended, 1)
 		call := applyCall(key, version(1, nil), done)
-		call.Keyspace, call.Version.Tombstone = "t", tombstone
+		call.Keyspace = "t"
+		call.Version.Tombstone = tombstone
 		s.Do(call)
 		if err := done.wait(t).Err; err != nil {
 			t.Fatal(err)
 		}
 		return int64(coord.HeadBytes + len(key))
 	}
-	held, released := store(coord.LeaseKey("held"), false), store(coord.LeaseKey("released"), true)
+	held := store(coord.LeaseKey("held"), false)
+	released := store(coord.LeaseKey("released"), true)
 	stamped := store(coord.Stamp(1).Key("a"), false) + store(coord.Stamp(1).Key("b"), true)
 	want := coord.Usage{
 		LeasesAndReceipts: held, Leases: held, Tombstones: released, EndedLeases: released,

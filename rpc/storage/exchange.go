@@ -88,8 +88,11 @@ func (s *Server) respondToHello(
 // addHeartbeat puts the replica's clocks and state into a message.
 func (s *Server) addHeartbeat(m *storagepb.ExchangeResponse) {
 	now := s.opts.Replica.Heartbeat()
-	m.Incarnation, m.Clock, m.Wall = now.Incarnation, uint64(now.Clock), now.Wall.UnixNano()
-	m.Synced, m.Ailing = now.Synced, now.Degraded
+	m.Incarnation = now.Incarnation
+	m.Clock = uint64(now.Clock)
+	m.Wall = now.Wall.UnixNano()
+	m.Synced = now.Synced
+	m.Ailing = now.Degraded
 }
 
 func newExchange(server *Server, coordinator messageStream) *exchange {
@@ -179,7 +182,9 @@ func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strin
 	stopping := x.server.isStopping()
 	for _, op := range operations {
 		t := x.server.tasks.Get().(*task)
-		t.exchange, t.id, t.bytes = x, op.Id, operationBytes(op)
+		t.exchange = x
+		t.id = op.Id
+		t.bytes = operationBytes(op)
 		t.call.Caller = t
 		refers, err := t.read(op, shared, now)
 		aliased = aliased || refers
@@ -288,7 +293,8 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	c.Keyspace = shared.Copy(op.Keyspace)
 	c.Key = strings.Clone(op.Key)
 	c.Token = ring.Token(op.Token)
-	c.Epoch, c.Generation = op.Epoch, op.Generation
+	c.Epoch = op.Epoch
+	c.Generation = op.Generation
 	c.Trace = coord.TraceContext{High: op.TraceHigh, Low: op.TraceLow, Span: op.TraceSpan}
 	if c.Trace.Span != 0 {
 		t.began = now
@@ -306,8 +312,10 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	if op.Version == nil {
 		return false, fmt.Errorf("%w: no version to %s", coord.ErrReplicaRejected, c.Kind)
 	}
-	c.Incarnation, c.NodeClock = op.NodeIncarnation, time.Duration(op.NodeClock)
-	c.Repeats, c.Reserve = op.Repeats, coord.Reserve(min(op.Reserve, math.MaxUint8))
+	c.Incarnation = op.NodeIncarnation
+	c.NodeClock = time.Duration(op.NodeClock)
+	c.Repeats = op.Repeats
+	c.Reserve = coord.Reserve(min(op.Reserve, math.MaxUint8))
 	if c.Kind == coord.CallApply || op.Intent != storagepb.Intent_INTENT_UNSPECIFIED {
 		if op.Intent < storagepb.Intent_INTENT_WRITE || op.Intent > storagepb.Intent_INTENT_PROPOSE {
 			return false, fmt.Errorf("%w: intent %d is unknown", coord.ErrReplicaRejected, op.Intent)
@@ -336,12 +344,17 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	if t.err != nil {
 		m.Epoch = epochOf(t.err)
 		if preempted := preemptionOf(t.err); preempted != nil {
-			m.Above, m.Busy = preempted.Above, preempted.Busy
+			m.Above = preempted.Above
+			m.Busy = preempted.Busy
 		}
 		return
 	}
-	m.Floor, m.Valued, m.Age, m.Undecided = t.call.LowWaterMark, t.call.Valued, int64(t.call.Age), t.call.Undecided
-	m.Claim, m.Exclusive = int64(t.call.OldestPriority.Since), t.call.OldestPriority.Exclusive
+	m.Floor = t.call.LowWaterMark
+	m.Valued = t.call.Valued
+	m.Age = int64(t.call.Age)
+	m.Undecided = t.call.Undecided
+	m.Claim = int64(t.call.OldestPriority.Since)
+	m.Exclusive = t.call.OldestPriority.Exclusive
 	held := &t.call.Held
 	switch {
 	case !held.Exists():

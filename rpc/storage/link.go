@@ -107,8 +107,8 @@ func (l *link) enqueue(call *coord.Call) error {
 		return *down
 	}
 	calls := l.table.Len()
-	if calls >= l.limits.calls || calls > 0 && l.table.Bytes()+bytes > l.limits.bytes ||
-		l.limits.large && l.exceedsShare(call, bytes) {
+	if calls >= l.limits.calls || (calls > 0 && l.table.Bytes()+bytes > l.limits.bytes) ||
+		(l.limits.large && l.exceedsShare(call, bytes)) {
 		l.mu.Unlock()
 		return l.full
 	}

@@ -145,7 +145,8 @@ func (l *link) disconnected(cause error) {
 		}
 	}
 	l.outstanding = 0
-	l.hung, l.sending = false, false
+	l.hung = false
+	l.sending = false
 	down := notSent("%s: not connected: %v", l.opts.name(), cause)
 	if l.closed {
 		down = notSent("%s: the client is closed", l.opts.name())
@@ -283,7 +284,8 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 	call.OldestPriority = coord.Priority{Since: coord.Since(r.Claim), Exclusive: r.Exclusive}
 	if err == nil && r.Held != nil {
 		var fault error
-		if aliased, fault = readVersion(&call.Held, r.Held, shared); fault != nil {
+		aliased, fault = readVersion(&call.Held, r.Held, shared)
+		if fault != nil {
 			err = malformed("%s: response: %v", l.opts.name(), fault)
 		}
 		r.Held.Value = nil

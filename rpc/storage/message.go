@@ -28,13 +28,13 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 			len(m.Clock), coord.MaxClockEntries)
 	case m.Tombstone && len(m.Value) > 0:
 		return false, corrupt("tombstone has a value of %d bytes, want none", len(m.Value))
-	case m.Expires != 0 && (m.Expires <= m.Timestamp && len(m.History) == 0 || m.Tombstone):
+	case m.Expires != 0 && ((m.Expires <= m.Timestamp && len(m.History) == 0) || m.Tombstone):
 		return false, corrupt("version expires at %d, written at %d, tombstone %t",
 			m.Expires, m.Timestamp, m.Tombstone)
 	case m.Stripped && (m.Expires == 0 || len(m.Value) > 0):
 		return false, corrupt("stripped version expires at %d and has %d bytes, want an expiry and no value",
 			m.Expires, len(m.Value))
-	case m.Type > math.MaxUint8 || !coord.ValueType(m.Type).Known() || m.Tombstone && m.Type != 0:
+	case m.Type > math.MaxUint8 || !coord.ValueType(m.Type).Known() || (m.Tombstone && m.Type != 0):
 		return false, corrupt("version has type %d, tombstone %t", m.Type, m.Tombstone)
 	case len(m.Lock) > 0 && len(m.History) == 0:
 		return false, corrupt("version has a lock but no history")
@@ -53,7 +53,7 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 	if len(m.Clock) > 0 {
 		v.Clock = make(coord.Clock, len(m.Clock))
 		for i, e := range m.Clock {
-			if e.Id == "" || len(e.Id) > coord.MaxIDBytes || i > 0 && m.Clock[i-1].Id >= e.Id ||
+			if e.Id == "" || len(e.Id) > coord.MaxIDBytes || (i > 0 && m.Clock[i-1].Id >= e.Id) ||
 				e.Counter < 0 || e.Updated > m.Timestamp {
 				return false, corrupt("clock entry %d is out of order or range", i)
 			}
@@ -73,7 +73,8 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 	}
 	switch {
 	case len(m.Value) > stream.AliasBytes:
-		v.Value, aliased = m.Value[:len(m.Value):len(m.Value)], true
+		v.Value = m.Value[:len(m.Value):len(m.Value)]
+		aliased = true
 	case len(m.Value) > 0:
 		v.Value = bytes.Clone(m.Value)
 	}
@@ -95,7 +96,9 @@ func (o *versionMessage) set(h *coord.Head, value []byte) *storagepb.Version {
 	}
 	for i := range h.Clock {
 		e := o.entries[i]
-		e.Id, e.Counter, e.Updated = h.Clock[i].ID, h.Clock[i].Counter, h.Clock[i].Updated
+		e.Id = h.Clock[i].ID
+		e.Counter = h.Clock[i].Counter
+		e.Updated = h.Clock[i].Updated
 	}
 	o.version = storagepb.Version{
 		Timestamp:         h.Timestamp,
@@ -212,7 +215,9 @@ func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsRespo
 				index[s.Keyspace] = at
 				resp.Keyspaces = append(resp.Keyspaces, s.Keyspace)
 			}
-			m.Keyspace[j], m.Keys[j], m.Checksum[j] = at, s.Keys, s.Checksum
+			m.Keyspace[j] = at
+			m.Keys[j] = s.Keys
+			m.Checksum[j] = s.Checksum
 		}
 		resp.Checksums[i] = m
 	}

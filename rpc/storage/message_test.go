@@ -129,7 +129,7 @@ func FuzzOperation(f *testing.F) {
 		if _, err := task.read(op, new(stream.Strings), time.Now()); err != nil {
 			return
 		}
-		if c := &task.call; len(c.Key) > coord.MaxKeyBytes || c.Kind == coord.CallApply && c.Version.Timestamp <= 0 {
+		if c := &task.call; len(c.Key) > coord.MaxKeyBytes || (c.Kind == coord.CallApply && c.Version.Timestamp <= 0) {
 			t.Errorf("accepted %+v", c)
 		}
 	})

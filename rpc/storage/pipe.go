@@ -63,7 +63,8 @@ func (p *pipe) RecvMsg(message any) error {
 // openPipe serves a new stream until ctx ends or the server stops, and returns the coordinator's end.
 func (s *Server) openPipe(ctx context.Context) *pipe {
 	ctx, end := context.WithCancelCause(ctx)
-	requests, replies := make(chan mem.BufferSlice, pipeMessages), make(chan mem.BufferSlice, pipeMessages)
+	requests := make(chan mem.BufferSlice, pipeMessages)
+	replies := make(chan mem.BufferSlice, pipeMessages)
 	go func() {
 		s.pipes.RLock()
 		defer s.pipes.RUnlock()

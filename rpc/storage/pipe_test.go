@@ -26,7 +26,8 @@ func onBothStreams(t *testing.T, test func(*testing.T, starter)) {
 
 func TestOwnNodeNeedsNoSocket(t *testing.T) {
 	node := startOwnNode(t, newMemoryReplica())
-	client, done := node.connect(Options{}), make(ended, 1)
+	client := node.connect(Options{})
+	done := make(ended, 1)
 	must.Eventually(t, "the connections are closed", func() bool { return node.server.Connections() == 0 })
 	for _, size := range []int{1, 10_000, 2 << 20} {
 		value := bytes.Repeat([]byte{'v'}, size)
@@ -46,7 +47,8 @@ func TestOwnNodeNeedsNoSocket(t *testing.T) {
 
 func TestOwnNodeIsUsedOnlyAtItsAddressAndWithItsDisk(t *testing.T) {
 	own := startNode(t, newMemoryReplica())
-	clone, stranger := newMemoryReplica(), newMemoryReplica()
+	clone := newMemoryReplica()
+	stranger := newMemoryReplica()
 	clone.incarnation++
 	stranger.uuid = "another-disk"
 	for _, other := range []*memoryReplica{clone, stranger} {
@@ -68,7 +70,8 @@ func TestStopWithoutTimeLeavesWritesInDoubt(t *testing.T) {
 	onBothStreams(t, func(t *testing.T, start starter) {
 		replica := newMemoryReplica()
 		node := start(t, replica)
-		client, done := node.connect(Options{}), make(ended, 1)
+		client := node.connect(Options{})
+		done := make(ended, 1)
 		replica.hold()
 		defer replica.release()
 		client.Do(applyCall("k", version(1, nil), done))

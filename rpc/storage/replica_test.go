@@ -58,7 +58,8 @@ func (r *memoryReplica) hold() {
 func (r *memoryReplica) release() {
 	r.mu.Lock()
 	waiting := r.waiting
-	r.waiting, r.holding = nil, false
+	r.waiting = nil
+	r.holding = false
 	r.mu.Unlock()
 	for _, c := range waiting {
 		r.Do(c)
@@ -86,7 +87,8 @@ func (r *memoryReplica) releaseOne() {
 func (r *memoryReplica) forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.waiting, r.holding = nil, false
+	r.waiting = nil
+	r.holding = false
 }
 
 func (r *memoryReplica) waits() int {
@@ -125,13 +127,15 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 	}
 	switch c.Kind {
 	case coord.CallDrop:
-		r.callIncarnation, r.callHeartbeat = c.Incarnation, c.NodeClock
+		r.callIncarnation = c.Incarnation
+		r.callHeartbeat = c.NodeClock
 		if held.Head.Compare(&c.Version.Head) == 0 {
 			held = coord.Version{}
 			delete(r.held, at)
 		}
 	case coord.CallApply:
-		r.callIncarnation, r.callHeartbeat = c.Incarnation, c.NodeClock
+		r.callIncarnation = c.Incarnation
+		r.callHeartbeat = c.NodeClock
 		store, err := acceptor.Admit(&held.Head, r.mark, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), coord.DefaultMaxClockOffset)
 		if err != nil {
 			return err
@@ -142,7 +146,8 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 			r.held[at] = held
 		}
 	}
-	c.Held, c.LowWaterMark = held, r.mark
+	c.Held = held
+	c.LowWaterMark = r.mark
 	if c.Kind != coord.CallRead {
 		c.Held.Value = nil
 	}
@@ -213,7 +218,8 @@ func (r *memoryReplica) LowWaterMarks(_ context.Context, epoch, _ uint64, raise 
 	if epoch < r.epoch {
 		return nil, &coord.StaleRingError{Epoch: r.epoch}
 	}
-	r.epoch, r.marks = epoch, append(r.marks, raise...)
+	r.epoch = epoch
+	r.marks = append(r.marks, raise...)
 	return slices.Clone(r.marks), nil
 }
 
@@ -283,7 +289,8 @@ func (n *storageNode) start() {
 		n.t.Fatal(err)
 	}
 	n.served = make(chan error, 1)
-	server, served := n.server, n.served
+	server := n.server
+	served := n.served
 	go func() { served <- server.Serve(lis) }()
 }
 

@@ -332,7 +332,8 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 			Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, item.Value),
 			Valued: item.Valued, Decided: item.Decided,
 		}
-		m.Dead, m.Lease = int64(item.Dead), leaseMessage(item.Lease)
+		m.Dead = int64(item.Dead)
+		m.Lease = leaseMessage(item.Lease)
 		size += m.SizeVT()
 		if i > 0 && size > scanPageBytes {
 			resp.Next = resp.Items[i-1].Position

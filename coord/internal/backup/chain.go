@@ -94,7 +94,8 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 		switch mark := nodeMark(previous, p); {
 		case c.errs[i] != nil || mark.Snapshot == 0:
 		case c.lineage[i] == coord.LineageIntact:
-			base.Nodes[p.Node.ID], confirmed = mark.At, append(confirmed, p)
+			base.Nodes[p.Node.ID] = mark.At
+			confirmed = append(confirmed, p)
 		case c.lineage[i] == coord.LineageCollected:
 			// The other nodes cannot stand in: this may be the only one that knew that a backup needs a placeholder.
 			return nil, fmt.Sprintf(

@@ -170,7 +170,8 @@ func (c *cut) narrow(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return cluster.AbandonError(ctx)
 	}
-	err, nodes := c.check(), cluster.Succeeded(c.asked, c.errs)
+	err := c.check()
+	nodes := cluster.Succeeded(c.asked, c.errs)
 	c.factors = slices.DeleteFunc(slices.Clone(c.factors), func(rf int) bool { return !c.view.Covers(rf, nodes) })
 	if len(c.factors) > 0 {
 		return nil
@@ -185,7 +186,8 @@ func (c *cut) narrow(ctx context.Context) error {
 func (c *cut) take(
 	ctx context.Context, limit time.Duration, previous *coord.BackupMark, wall func() time.Time,
 ) []*cluster.Peer {
-	t, id := &c.view.Topology, coord.SnapshotID(1+rand.Uint64N(math.MaxUint64))
+	t := &c.view.Topology
+	id := coord.SnapshotID(1 + rand.Uint64N(math.MaxUint64))
 	nodes := cluster.Succeeded(c.asked, c.errs)
 	began := time.Now()
 	holding, cancel := context.WithTimeout(ctx, limit/2)
@@ -206,8 +208,10 @@ func (c *cut) take(
 	c.lineage = make([]coord.Lineage, len(c.asked))
 	for n, p := range nodes {
 		i := slices.Index(c.asked, p)
-		if c.errs[i] = cmp.Or(holdErrs[n], releaseErrs[n]); c.errs[i] == nil {
-			mark.Nodes[p.Node.ID], c.lineage[i] = moments[n], lineage[n]
+		c.errs[i] = cmp.Or(holdErrs[n], releaseErrs[n])
+		if c.errs[i] == nil {
+			mark.Nodes[p.Node.ID] = moments[n]
+			c.lineage[i] = lineage[n]
 		}
 	}
 	c.Snapshot = coord.Snapshot{BackupMark: mark, Cluster: t.Cluster, Ring: c.view.Ring.Nodes()}

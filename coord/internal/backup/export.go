@@ -105,7 +105,8 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 				return err
 			}
 		}
-		if x.After = page.After; x.After == nil {
+		x.After = page.After
+		if x.After == nil {
 			return nil
 		}
 	}

@@ -63,7 +63,8 @@ func (h *highest) call(v *cluster.View, p *cluster.Peer, kind coord.CallKind, ke
 // values returns the highest version of each key, with the value. errs[i] is nil or a *coord.QuorumError, which names
 // all nodes that hold that version of window[i]. A newer ring causes a *coord.StaleRingError instead.
 func (h *highest) values(v *cluster.View, window []cluster.FoundKey) (all []coord.KeyVersion, errs []error) {
-	all, errs = make([]coord.KeyVersion, len(window)), make([]error, len(window))
+	all = make([]coord.KeyVersion, len(window))
+	errs = make([]error, len(window))
 	var reads panics.Group
 	for i := range window {
 		k := &window[i]
@@ -79,7 +80,8 @@ func (h *highest) values(v *cluster.View, window []cluster.FoundKey) (all []coor
 func (h *highest) value(v *cluster.View, k *cluster.FoundKey) (coord.Version, error) {
 	quorum := &coord.QuorumError{Phase: "read", Level: coord.One, Need: 1}
 	for _, p := range k.Holders {
-		call, calls := h.call(v, p, coord.CallRead, &k.Position), new(cluster.CallGroup)
+		call := h.call(v, p, coord.CallRead, &k.Position)
+		calls := new(cluster.CallGroup)
 		calls.Start(p.Replica, call)
 		calls.Wait()
 		if call.Err == nil || errors.As(call.Err, new(*coord.StaleRingError)) {

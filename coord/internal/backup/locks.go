@@ -44,7 +44,8 @@ func (j *judge) resolve(k *coord.KeyVersion, copies func(key string) ([]coord.Ve
 		return err
 	}
 	// The change keeps the lock's ballot, so every later version of the key is higher, whatever the real outcome was.
-	locked, writer := k.Version.Head, k.Version.Writer
+	locked := k.Version.Head
+	writer := k.Version.Writer
 	k.Undecided = true
 	k.Version = coord.Version{Head: coord.Head{
 		Timestamp: locked.Timestamp, Writer: writer, Tombstone: change.Kind == coord.MutationDelete,
@@ -53,7 +54,9 @@ func (j *judge) resolve(k *coord.KeyVersion, copies func(key string) ([]coord.Ve
 	}}
 	if !k.Version.Tombstone {
 		// The value is copied, so that a page does not keep whole records in memory.
-		k.Version.Value, k.Version.Type, k.Version.Expires = slices.Clone(change.Value), change.Type, change.Expires
+		k.Version.Value = slices.Clone(change.Value)
+		k.Version.Type = change.Type
+		k.Version.Expires = change.Expires
 	}
 	return nil
 }
@@ -63,7 +66,7 @@ func (j *judge) changes(
 	lock *coord.Lock, copies func(key string) ([]coord.Version, error),
 ) (map[string]coord.Mutation, error) {
 	committed, judged := j.verdicts[lock.ID]
-	if changes := j.commits[lock.ID]; changes != nil || judged && !committed {
+	if changes := j.commits[lock.ID]; changes != nil || (judged && !committed) {
 		return changes, nil
 	}
 	records, err := copies(coord.RecordKey(lock.Record))
@@ -78,7 +81,8 @@ func (j *judge) changes(
 			return nil, fmt.Errorf("transaction %v: %w", lock.ID, err)
 		}
 		if !judged {
-			j.verdicts[lock.ID], j.unsent[lock.ID] = changes != nil, changes != nil
+			j.verdicts[lock.ID] = changes != nil
+			j.unsent[lock.ID] = changes != nil
 		}
 		if changes != nil {
 			j.keep(lock.ID, changes, len(records[i].Value))
@@ -92,7 +96,8 @@ func (j *judge) changes(
 }
 
 func (j *judge) keep(id coord.TransactionID, changes map[string]coord.Mutation, bytes int) {
-	if j.bytes += bytes; j.bytes > maxCommitBytes {
+	j.bytes += bytes
+	if j.bytes > maxCommitBytes {
 		clear(j.commits)
 		j.bytes = bytes
 	}

@@ -25,11 +25,13 @@ func (s *salvage) list(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
 ) ([]cluster.FoundKey, *coord.Position, error) {
 	peers := cluster.Union(slices.Clone(v.Members), v.NextMembers)
-	pages, errs := make([]coord.ScanPage, len(peers)), make([]error, len(peers))
+	pages := make([]coord.ScanPage, len(peers))
+	errs := make([]error, len(peers))
 	var all panics.Group
 	for i, p := range peers {
 		all.Go(func() {
-			if pages[i], errs[i] = s.scan(ctx, p, req); errors.Is(errs[i], coord.ErrCorrupt) {
+			pages[i], errs[i] = s.scan(ctx, p, req)
+			if errors.Is(errs[i], coord.ErrCorrupt) {
 				s.fail(p.Node.ID, errs[i])
 				pages[i], errs[i] = s.scanAroundDamage(ctx, p, req)
 			}
@@ -81,7 +83,7 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 			break
 		}
 		restarting := errors.Is(err, coord.ErrReplicaUnavailable) && !errors.Is(err, coord.ErrCorrupt)
-		if !restarting || before != nil && !errors.Is(before, coord.ErrCorrupt) || time.Now().After(ends) {
+		if !restarting || (before != nil && !errors.Is(before, coord.ErrCorrupt)) || time.Now().After(ends) {
 			return page, err
 		}
 		backoff.Sleep(ctx, protocol.PollMax)
@@ -104,7 +106,8 @@ func (s *salvage) scanAroundDamage(
 		if page, err = s.scan(ctx, p, req); !errors.Is(err, coord.ErrCorrupt) {
 			break
 		}
-		page, err = coord.ScanPage{}, nil
+		page = coord.ScanPage{}
+		err = nil
 	}
 	if page.Next == nil && req.Span.Last < end {
 		page.Next = &coord.Position{Token: req.Span.Last + 1} // The next page begins just after the span that was scanned or skipped.

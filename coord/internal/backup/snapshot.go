@@ -40,7 +40,8 @@ func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder) (*snapsho
 	r := &snapshotReader{cut: req.Snapshot, judge: newJudge(decode, req.Verdicts), excluded: map[string]error{}}
 	r.snapshot = r.cut.Snapshot
 	if req.Since != nil {
-		if r.base = r.cut.Base; r.base == nil || r.base.Snapshot != req.Since.Snapshot {
+		r.base = r.cut.Base
+		if r.base == nil || r.base.Snapshot != req.Since.Snapshot {
 			return nil, fmt.Errorf("%w: since must be the previous_mark for which BeginBackup has returned the snapshot and no full_reason",
 				coord.ErrInvalidRequest)
 		}
@@ -81,7 +82,8 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 	// Each key has rf replicas, so rf - 1 members need not send values. Members that have failed are the first of these.
 	healthy := slices.DeleteFunc(slices.Clone(nodes), func(p *cluster.Peer) bool { return r.failure(p.Node.ID) != nil })
 	headsOnly := healthy[:min(max(rf-1-len(r.view.Members)+len(healthy), 0), max(len(healthy)-1, 0))]
-	req.Snapshot, req.ValueBytes = r.snapshot, exportBytes
+	req.Snapshot = r.snapshot
+	req.ValueBytes = exportBytes
 	scan := cluster.MemberScan{
 		View: r.view, ReplicationFactor: rf, Nodes: nodes, SilentAfter: cluster.BackgroundTimeout,
 	}
@@ -126,7 +128,8 @@ func (r *snapshotReader) usable(rf int) ([]*cluster.Peer, error) {
 	} {
 		for i, p := range members {
 			if errs[i] == nil {
-				if errs[i] = step.reason(p); errs[i] != nil {
+				errs[i] = step.reason(p)
+				if errs[i] != nil {
 					r.fail(p.Node.ID, errs[i])
 				}
 			}
@@ -260,6 +263,7 @@ func (r *snapshotReader) complete(page *coord.ExportPage) {
 	r.highest.complete(page)
 	clear(r.excluded)
 	if len(page.Versions) > 0 { // Only a page with versions is sure to be sent.
-		page.Verdicts, r.unsent = r.unsent, coord.Verdicts{}
+		page.Verdicts = r.unsent
+		r.unsent = coord.Verdicts{}
 	}
 }

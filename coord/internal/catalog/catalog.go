@@ -67,7 +67,8 @@ func New(options Options) *Catalog {
 		fence: &fence{Metadata: guard}, guard: guard, copies: &copies{options.Call, guard}, options: options,
 		wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1),
 	}
-	c.leads.copies, c.leads.ownership = c.copies, options.Ownership
+	c.leads.copies = c.copies
+	c.leads.ownership = options.Ownership
 	c.memory.changed = options.Changed
 	c.memory.seen = state{tenants: map[string]coord.TenantRecord{}}
 	c.memory.replicated = map[string]bool{}
@@ -101,7 +102,7 @@ func (c *Catalog) Run(ctx context.Context) {
 		}
 		// Outages of nodes and of the store are not reported here, because other tasks notice an outage first.
 		if errors.Is(err, coord.ErrDiverged) ||
-			!errors.Is(err, coord.ErrNoQuorum) && !errors.Is(err, coord.ErrMetadataUnavailable) {
+			(!errors.Is(err, coord.ErrNoQuorum) && !errors.Is(err, coord.ErrMetadataUnavailable)) {
 			c.options.Report(ctx, "compare the metadata store with the storage nodes", err)
 		}
 		if !backoff.Wait(ctx, pause, c.wake) {
@@ -192,20 +193,23 @@ func (m *memory) recall(s scope) state {
 
 // note remembers what the metadata store held in r, an exchange in which no storage node had anything newer.
 func (m *memory) note(r *round) {
-	stamp, replicated := r.stored.topology.Stamp(), r.majority(&r.stored.topology, false) == nil
+	stamp := r.stored.topology.Stamp()
+	replicated := r.majority(&r.stored.topology, false) == nil
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if seen := m.seen.topology.Stamp(); !seen.After(stamp) {
-		m.seen.topology, m.offered = r.stored.topology, stamp
+		m.seen.topology = r.stored.topology
+		m.offered = stamp
 	}
 	for id, record := range r.stored.tenants {
 		if seen := m.seen.tenants[id]; !seen.After(record) {
-			m.put(record, replicated || seen == record && m.replicated[id])
+			m.put(record, replicated || (seen == record && m.replicated[id]))
 		}
 	}
 	if r.scope.all {
 		// A comparison that reached no node confirms nothing: the metadata store may have lost its list of nodes.
-		m.complete, m.unrecorded = m.complete || replicated && len(r.replies) > 0, r.unrecorded()
+		m.complete = m.complete || (replicated && len(r.replies) > 0)
+		m.unrecorded = r.unrecorded()
 	}
 	m.diverged = nil
 }
@@ -213,7 +217,8 @@ func (m *memory) note(r *round) {
 // put is the only way by which a tenant's record changes. The caller holds m.mu.
 func (m *memory) put(r coord.TenantRecord, replicated bool) {
 	old := m.seen.tenants[r.ID]
-	m.seen.tenants[r.ID], m.replicated[r.ID] = r, replicated
+	m.seen.tenants[r.ID] = r
+	m.replicated[r.ID] = replicated
 	if old == r {
 		return
 	}

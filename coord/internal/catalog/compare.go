@@ -75,7 +75,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 				return nil, err
 			}
 			if epoch, disputed := k.absorb(last); disputed {
-				err, last = c.arbitrate(ctx, k, last, epoch), nil
+				err = c.arbitrate(ctx, k, last, epoch)
+				last = nil
 			} else if !k.known.ahead(&stored) {
 				return c.accept(last), nil
 			}
@@ -201,7 +202,8 @@ func newestOf(candidates []*coord.Topology) (newest *coord.Topology, conflict bo
 	stamps := make([]coord.TopologyStamp, len(candidates))
 	at := 0
 	for i, t := range candidates {
-		if stamps[i] = t.Stamp(); stamps[i].After(stamps[at]) {
+		stamps[i] = t.Stamp()
+		if stamps[i].After(stamps[at]) {
 			at = i
 		}
 	}
@@ -218,7 +220,8 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 	for _, r := range k.reached {
 		// A node that has moved tells only the metadata store its new address, so the address that just worked is kept.
 		if n := next.Node(r.NodeID); n != nil && n.UUID == r.UUID {
-			n.Host, n.Port = r.node.Host, r.node.Port
+			n.Host = r.node.Host
+			n.Port = r.node.Port
 		}
 	}
 	for _, m := range next.Migrations {

@@ -18,8 +18,10 @@ const startWait = 2 * time.Second
 // by the last topology, which may be zero, and reads the topology from a majority of the members. The error then
 // wraps coord.ErrMetadataUnavailable, unless this build does not support the cluster's version.
 func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
-	c.leads.seeds, c.leads.last = seeds, last
-	bounded, cancel := ctx, func() {}
+	c.leads.seeds = seeds
+	c.leads.last = last
+	bounded := ctx
+	cancel := func() {}
 	if c.leads.any() {
 		bounded, cancel = context.WithTimeout(ctx, startWait)
 	}
@@ -50,7 +52,8 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 
 // discover returns the newest topology among last and the copies on the seeds. The result only says whom to ask next.
 func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
-	seeds, last := l.seeds, l.last
+	seeds := l.seeds
+	last := l.last
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	cutoff := time.AfterFunc(decisive.majority, cancel)
@@ -70,7 +73,9 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 		// The cluster is beyond doubt, so another machine with a wrong disk must not stop this coordinator.
 		replies = slices.DeleteFunc(replies, func(r reply) bool { return r.Stamp.Cluster != last.Cluster })
 	}
-	candidates, cluster, source := []*coord.Topology{&last}, last.Cluster, "the last topology in data_dir"
+	candidates := []*coord.Topology{&last}
+	cluster := last.Cluster
+	source := "the last topology in data_dir"
 	for _, r := range replies {
 		if r.topology == nil {
 			continue
@@ -80,7 +85,9 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 				"storage node %s belongs to cluster %s, but %s to cluster %s; check the storage_node blocks",
 				r.node.ID, r.topology.Cluster, source, cluster)
 		}
-		candidates, cluster, source = append(candidates, r.topology), r.topology.Cluster, "storage node "+r.node.ID
+		candidates = append(candidates, r.topology)
+		cluster = r.topology.Cluster
+		source = "storage node " + r.node.ID
 	}
 	newest, conflict := newestOf(candidates)
 	if conflict {
@@ -89,7 +96,7 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 	// One mistyped address must not lead a new coordinator into another cluster while the right seeds are down.
 	strangers := slices.DeleteFunc(replies, func(r reply) bool {
 		n := newest.Node(r.node.ID)
-		return r.topology != nil || n != nil && n.Address() == r.node.Address() || n == nil && newest.Known(r.node.ID)
+		return r.topology != nil || (n != nil && n.Address() == r.node.Address()) || (n == nil && newest.Known(r.node.ID))
 	})
 	if last.Version == 0 && 2*len(strangers) > len(seeds) {
 		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology",

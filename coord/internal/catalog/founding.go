@@ -49,7 +49,8 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 	var advice string
 	for i, r := range replies {
 		if r.err != nil {
-			silent, err = append(silent, r.node.ID+" at "+r.node.Address()), r.err
+			silent = append(silent, r.node.ID+" at "+r.node.Address())
+			err = r.err
 			if i >= len(l.seeds) {
 				advice = "; if the former cluster is gone for good, delete topology.json in data_dir and restart"
 			}

@@ -23,7 +23,8 @@ func (r Reader) CatchUp(ctx context.Context) error {
 // topologies and writes back what it has read, until a majority of the newest topology's members holds the result.
 // Missing nodes are asked again for p.majority, because a node may be restarting. The result is the last exchange, and never nil.
 func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, error) {
-	known, giveUp := c.memory.recall(s), time.Now().Add(p.majority)
+	known := c.memory.recall(s)
+	giveUp := time.Now().Add(p.majority)
 	if known.topology.Members() == 0 {
 		return new(round), fmt.Errorf("%w, and no storage node is known", coord.ErrMetadataUnavailable)
 	}

@@ -83,7 +83,8 @@ func resized(r coord.TenantRecord, m *coord.Migration) coord.TenantRecord {
 	if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted &&
 		m.Tenant == r.ID && r.Since <= m.Joint &&
 		r.Covers(m.Keyspace) && !r.Deletes(m.Keyspace) {
-		r.ReplicationFactor, r.Since = m.To, m.Joint+1
+		r.ReplicationFactor = m.To
+		r.Since = m.Joint + 1
 	}
 	return r
 }

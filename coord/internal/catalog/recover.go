@@ -29,7 +29,8 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	if err != nil {
 		return coord.Recovery{}, err
 	}
-	found, old := k.known.topology.Stamp(), stored.topology.Stamp()
+	found := k.known.topology.Stamp()
+	old := stored.topology.Stamp()
 	newest := &k.known.topology
 	if old.After(found) {
 		newest = &stored.topology
@@ -79,7 +80,8 @@ func (l *leads) completeMove(from, to *coord.Topology, named []coord.StorageNode
 	}
 	for _, s := range l.seeds {
 		if n := to.Node(s.ID); n != nil {
-			n.Host, n.Port = s.Host, s.Port
+			n.Host = s.Host
+			n.Port = s.Port
 		}
 	}
 }
@@ -117,10 +119,11 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 	}
 	tenants := slices.ContainsFunc(k.reached, func(r reply) bool { return len(r.tenants) > 0 })
 	for _, r := range k.reached {
-		if !r.belongs() || tenants && len(r.tenants) == 0 {
+		if !r.belongs() || (tenants && len(r.tenants) == 0) {
 			continue // The node's disk may be new, and may have joined the empty store.
 		}
-		if topologies = append(topologies, r.topology); r.Stamp.Cluster != topologies[0].Cluster {
+		topologies = append(topologies, r.topology)
+		if r.Stamp.Cluster != topologies[0].Cluster {
 			return k, 0, fmt.Errorf(
 				"%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",
 				coord.ErrInvalidRequest, r.node.Address(), r.Stamp.Cluster, topologies[0].Cluster)
@@ -145,7 +148,8 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 func (c *copies) readNode(ctx context.Context, n coord.StorageNode, s scope) reply {
 	ctx, cancel := context.WithTimeout(ctx, decisive.majority)
 	defer cancel()
-	r, o := reply{node: n}, offer{copies: c, scope: s, state: new(state)}
+	r := reply{node: n}
+	o := offer{copies: c, scope: s, state: new(state)}
 	r.err = o.read(ctx, &r)
 	return r
 }

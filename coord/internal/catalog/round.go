@@ -91,7 +91,8 @@ func succeeded(r *reply) bool { return r.err == nil }
 // block a recovery or a bootstrap. Members that were never reached are then left out, and one reply is enough if an
 // operator has accepted the loss of data.
 func electorate(t *coord.Topology, forRing bool) (voters map[string]bool, need int) {
-	voters, need = map[string]bool{}, coord.Majority(t.Members())
+	voters = map[string]bool{}
+	need = coord.Majority(t.Members())
 	for _, n := range t.Nodes {
 		if n.Status != coord.NodeInactive && (n.UUID != "" || !forRing) {
 			voters[n.ID] = true
@@ -223,7 +224,9 @@ func (o *offer) read(ctx context.Context, r *reply) (err error) {
 
 // send makes one call to r.node, and puts the response into r. The call fails if the node is in another cluster.
 func (o *offer) send(ctx context.Context, r *reply, req coord.CatalogRequest) error {
-	req.NodeID, req.UUID, req.Stamp = r.node.ID, r.node.UUID, o.stamp
+	req.NodeID = r.node.ID
+	req.UUID = r.node.UUID
+	req.Stamp = o.stamp
 	resp, err := o.copies.call(ctx, r.node, req)
 	if err != nil {
 		return err

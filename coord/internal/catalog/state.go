@@ -79,7 +79,8 @@ func (s scope) list(ctx context.Context, page lister) (map[string]coord.TenantRe
 	for from := ""; ; {
 		next, err := page(ctx, from, coord.MaxCatalogPage)
 		for _, r := range next {
-			records[r.ID], from = r, r.ID
+			records[r.ID] = r
+			from = r.ID
 		}
 		if err != nil || len(next) < coord.MaxCatalogPage {
 			return records, err

@@ -104,7 +104,7 @@ func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 	defer m.mu.Unlock()
 	r = m.seen.tenants[id]
 	replicated, used := m.replicated[id]
-	return r, replicated || !used && r.ID == "" && m.complete
+	return r, replicated || (!used && r.ID == "" && m.complete)
 }
 
 // KnownDeleted reports whether the deletion of a keyspace's tenant is remembered, without I/O.

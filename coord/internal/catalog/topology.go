@@ -73,9 +73,11 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	queues := needsMajority && topology.Unfinished(&step.Next, func(m *coord.Migration) bool {
 		return seen.Migration(m.ID) == nil && !topology.Rebuilds(m)
 	}) != nil
-	s, p := onlyTopology, brief
+	s := onlyTopology
+	p := brief
 	if step.Next.Epoch != seen.Epoch {
-		s, p = everything, decisive
+		s = everything
+		p = decisive
 	} else if queues {
 		p = decisive
 	}
@@ -136,16 +138,16 @@ func exempt(now, next *coord.Topology) bool {
 	acceptsLoss := func(m *coord.Migration) bool { return m.AcceptLoss }
 	return topology.Unfinished(now, acceptsLoss) != nil || topology.Unfinished(next, func(m *coord.Migration) bool {
 		old := now.Migration(m.ID)
-		return m.AcceptLoss || m.Kind == coord.MigrationReplace && m.Joining != nil &&
-			(old == nil || old.Joining == nil || *old.Joining != *m.Joining)
+		return m.AcceptLoss || (m.Kind == coord.MigrationReplace && m.Joining != nil &&
+			(old == nil || old.Joining == nil || *old.Joining != *m.Joining))
 	}) != nil || slices.ContainsFunc(next.Nodes, func(n coord.StorageNode) bool {
 		old := now.Node(n.ID)
 		dropped := now.WaitingReplacement(n.ID) != nil && topology.Unfinished(next, topology.Of(n.ID)) == nil
 		if dropped && now.Epoch == next.Epoch {
 			return true // Dropping a replacement needs no more nodes than queueing it did.
 		}
-		return old == nil && n.UUID == "" ||
-			old != nil && now.Epoch == next.Epoch && (old.UUID != n.UUID || old.Address() != n.Address())
+		return (old == nil && n.UUID == "") ||
+			(old != nil && now.Epoch == next.Epoch && (old.UUID != n.UUID || old.Address() != n.Address()))
 	})
 }
 

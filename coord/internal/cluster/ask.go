@@ -16,10 +16,12 @@ import (
 // AskEach calls ask concurrently for all peers that are not known to be unavailable. The results are in the order
 // of peers. AskEach waits for every call. Work that can do without some responses uses AskEnough.
 func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (responses []T, errs []error) {
-	responses, errs = make([]T, len(peers)), make([]error, len(peers))
+	responses = make([]T, len(peers))
+	errs = make([]error, len(peers))
 	var all panics.Group
 	for i, p := range peers {
-		if errs[i] = p.Unavailable(); errs[i] == nil {
+		errs[i] = p.Unavailable()
+		if errs[i] == nil {
 			all.Go(func() { responses[i], errs[i] = ask(p) })
 		}
 	}
@@ -44,13 +46,15 @@ func AskEnough[T any](
 	ctx context.Context, peers []*Peer, enough Enough, silentAfter time.Duration,
 	ask func(context.Context, *Peer) (T, error),
 ) (responses []T, errs []error) {
-	responses, errs = make([]T, len(peers)), make([]error, len(peers))
+	responses = make([]T, len(peers))
+	errs = make([]error, len(peers))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	finished := make(chan int, len(peers))
 	var pending, responded []*Peer
 	start := func(i int, p *Peer) {
-		if errs[i] = p.Unavailable(); errs[i] == nil {
+		errs[i] = p.Unavailable()
+		if errs[i] == nil {
 			pending = append(pending, p)
 			go func() {
 				defer func() { finished <- i }()
@@ -62,7 +66,9 @@ func AskEnough[T any](
 	for i, p := range peers {
 		start(i, p)
 	}
-	began, stale, cancelled := time.Now(), false, false
+	began := time.Now()
+	stale := false
+	cancelled := false
 	timer := time.NewTimer(silentAfter)
 	defer timer.Stop()
 	for len(pending) > 0 {

@@ -41,7 +41,8 @@ func (v *View) Checksums(
 func (v *View) firstChecksums(
 	ctx context.Context, replicaRanges []ReplicaRange, keyspace string, failed map[*Peer]bool,
 ) []map[*Peer]coord.SpanChecksums {
-	checksums, held := make([]map[*Peer]coord.SpanChecksums, len(replicaRanges)), map[*Peer][]int{}
+	checksums := make([]map[*Peer]coord.SpanChecksums, len(replicaRanges))
+	held := map[*Peer][]int{}
 	for i := range replicaRanges {
 		checksums[i] = map[*Peer]coord.SpanChecksums{}
 		for _, replica := range replicaRanges[i].Replicas {

@@ -44,7 +44,8 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 				err = ErrSilent
 			}
 			if err != nil {
-				s.Unavailable, s.Foreign = err, false
+				s.Unavailable = err
+				s.Foreign = false
 				return
 			}
 			responded()
@@ -127,7 +128,8 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 		}
 		s.Rebuilding = v.Topology.Rebuilding(n.ID)
 		if m := v.Topology.WaitingReplacement(n.ID); m != nil {
-			s.EmptyDiskAt, s.Rebuilding = m.Joining.Address(), s.Unavailable != nil
+			s.EmptyDiskAt = m.Joining.Address()
+			s.Rebuilding = s.Unavailable != nil
 		}
 		if s.Unavailable == nil {
 			s.Unavailable = p.frozen(now)
@@ -138,15 +140,19 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 }
 
 func addDescription(s *coord.NodeState, who *coord.NodeDescription, t *coord.Topology) {
-	s.Version, s.Supports, s.DiskFull = who.Version, who.Supports, who.DiskFull
-	if s.Foreign = s.Unavailable == nil && who.Cluster != "" && who.Cluster != t.Cluster; s.Foreign {
+	s.Version = who.Version
+	s.Supports = who.Supports
+	s.DiskFull = who.DiskFull
+	s.Foreign = s.Unavailable == nil && who.Cluster != "" && who.Cluster != t.Cluster
+	if s.Foreign {
 		s.Unavailable = topology.ForeignNodeError(s.StorageNode, who.Cluster)
 	}
 	if s.Unavailable == nil {
 		s.Unavailable = who.Supports.CheckEpoch(t.Epoch)
 	}
 	s.Keys = max(who.Keys-who.InternalKeys, 0)
-	s.DiskUsedFraction, s.DamagedShare = who.DiskUsedFraction, ring.Share(who.Damaged)
+	s.DiskUsedFraction = who.DiskUsedFraction
+	s.DamagedShare = ring.Share(who.Damaged)
 	if s.Unavailable == nil && who.Stalled > 0 {
 		s.Unavailable = coord.StalledError(who.Stalled)
 	}

@@ -167,7 +167,8 @@ func (k *Identity) renew(ctx context.Context) {
 func (k *Identity) hold(identity coord.Identity, writer coord.Writer, taken error) {
 	k.mu.Lock()
 	was := k.held.Writer.ID
-	k.held, k.taken = identity, taken
+	k.held = identity
+	k.taken = taken
 	k.mu.Unlock()
 	k.hlc.Reincarnate(writer)
 	if f := k.options.Events.Renamed; f != nil && writer.ID != was {

@@ -11,7 +11,8 @@ import (
 
 func TestDrainWaitsForExtendedOperations(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		inFlight, began := InFlight{idle: make(chan struct{}, 1)}, time.Now()
+		inFlight := InFlight{idle: make(chan struct{}, 1)}
+		began := time.Now()
 		if err := inFlight.Begin(); err != nil {
 			t.Fatal(err)
 		}

@@ -92,7 +92,9 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	shareOf := func(all int) int { return min(2*all*s.ReplicationFactor/max(len(s.Nodes), 1)+1, all) }
 	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req
-		req.After, req.Limit, req.ValueBytes = after, limit, shareOf(req.ValueBytes)
+		req.After = after
+		req.Limit = limit
+		req.ValueBytes = shareOf(req.ValueBytes)
 		req.MaxVisited = shareOf(req.MaxVisited)
 		page, err := s.Ask(p, ctx, req)
 		work.add(&page)
@@ -143,16 +145,18 @@ func extendScans(
 	scan func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error),
 ) {
 	for asked < limit {
-		end, more := nthPosition(order, responses, limit), min(3*asked, limit-asked)
+		end := nthPosition(order, responses, limit)
+		more := min(3*asked, limit-asked)
 		var peers []*Peer
 		short := map[*Peer]*coord.ScanPage{}
 		for i := range responses {
 			page := &responses[i].Page
 			// A node that sent fewer keys than requested has reached its limit of work for one scan, and is not asked for more.
-			if page.Next == nil || len(page.Items) < asked || end != nil && order.Compare(*page.Next, *end) >= 0 {
+			if page.Next == nil || len(page.Items) < asked || (end != nil && order.Compare(*page.Next, *end) >= 0) {
 				continue
 			}
-			peers, short[responses[i].Peer] = append(peers, responses[i].Peer), page
+			peers = append(peers, responses[i].Peer)
+			short[responses[i].Peer] = page
 		}
 		if len(peers) == 0 {
 			return
@@ -163,7 +167,8 @@ func extendScans(
 			})
 		for i, p := range peers {
 			if page := short[p]; errs[i] == nil {
-				page.Items, page.Next = append(page.Items, rest[i].Items...), rest[i].Next
+				page.Items = append(page.Items, rest[i].Items...)
+				page.Next = rest[i].Next
 			}
 		}
 		asked += more
@@ -179,7 +184,8 @@ func nthPosition(order coord.Order, responses []ScanResponse, n int) *coord.Posi
 		}
 	}
 	slices.SortFunc(all, order.Compare)
-	if all = slices.Compact(all); len(all) < n {
+	all = slices.Compact(all)
+	if len(all) < n {
 		return nil
 	}
 	return &all[n-1]

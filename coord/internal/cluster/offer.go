@@ -58,7 +58,9 @@ func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 			!slices.ContainsFunc(offers[i].To, func(p *Peer) bool { return !usable[p] })
 		count += len(offers[i].To)
 	}
-	calls, out, deadline := make([]coord.Call, 0, count), new(CallGroup), time.Now().Add(timeout)
+	calls := make([]coord.Call, 0, count)
+	out := new(CallGroup)
+	deadline := time.Now().Add(timeout)
 	for i := range offers {
 		if offer := &offers[i]; offer.Accepted {
 			for _, p := range offer.To {
@@ -85,7 +87,8 @@ func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 				p.Repairs.Note(timeout)
 			}
 			holds := call.Err == nil && call.Held.Compare(&offer.Version.Head) == 0
-			offer.Accepted, offer.Stored = offer.Accepted && holds, offer.Stored || holds && call.Age == 0
+			offer.Accepted = offer.Accepted && holds
+			offer.Stored = offer.Stored || (holds && call.Age == 0)
 		}
 		calls = calls[len(offer.To):]
 	}

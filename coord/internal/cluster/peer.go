@@ -151,7 +151,7 @@ func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) 
 	}
 	// The peers are sorted by insertion, which is stable, and fast for so few.
 	for i := 1; i < len(peers); i++ {
-		for j := i; j > 0 && (class[j] < class[j-1] || class[j] == class[j-1] && peers[j].inProcess()); j-- {
+		for j := i; j > 0 && (class[j] < class[j-1] || (class[j] == class[j-1] && peers[j].inProcess())); j-- {
 			class[j], class[j-1] = class[j-1], class[j]
 			peers[j], peers[j-1] = peers[j-1], peers[j]
 			down[j], down[j-1] = down[j-1], down[j]
@@ -168,7 +168,8 @@ func (p *Peer) inProcess() bool {
 // Revisit refreshes, for each peer of an operation, the availability (in targets) and the uptime (in clocks).
 func Revisit(peers []*Peer, targets []protocol.Target, clocks []NodeClock) {
 	for i, p := range peers {
-		targets[i].Down, clocks[i] = p.Unavailable(), p.NodeClock()
+		targets[i].Down = p.Unavailable()
+		clocks[i] = p.NodeClock()
 	}
 }
 
@@ -197,7 +198,8 @@ func BestMeans(peers []*Peer) Means {
 // Standing returns the class by which Rank sorts p. best is the BestMeans of the key's peers, and down is the
 // result of p.Unavailable.
 func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, down error) coord.Standing {
-	far, usual := p.far.Load(), best.all
+	far := p.far.Load()
+	usual := best.all
 	if far {
 		usual = best.far
 	}
@@ -257,4 +259,7 @@ const changesTimeout = 5 * time.Second
 const ChangesPage = 1000
 
 // Stamp dates a call that changes data, so that the node can reject the call if it arrives too late.
-func (c NodeClock) Stamp(call *coord.Call) { call.Incarnation, call.NodeClock = c.Incarnation, c.Clock }
+func (c NodeClock) Stamp(call *coord.Call) {
+	call.Incarnation = c.Incarnation
+	call.NodeClock = c.Clock
+}

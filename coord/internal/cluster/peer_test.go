@@ -69,7 +69,10 @@ func TestRankPrefersThoseThatRespond(t *testing.T) {
 		return &Peer{Node: coord.StorageNode{ID: id}, Replica: idleReplica{down: down}}
 	}
 	dead := newPeer("dead", coord.ErrReplicaUnavailable)
-	silent, slow, first, second := newPeer("silent", nil), newPeer("slow", nil), newPeer("first", nil), newPeer("second", nil)
+	silent := newPeer("silent", nil)
+	slow := newPeer("slow", nil)
+	first := newPeer("first", nil)
+	second := newPeer("second", nil)
 	now := protocol.Instant(time.Hour)
 	silent.Sending(now - protocol.Instant(2*protocol.SilentAfter))
 	for range 50 {
@@ -92,7 +95,8 @@ func TestRankPrefersThoseThatRespond(t *testing.T) {
 	}
 	first.Behind.Store(true)
 	peers = []*Peer{first, second}
-	if Rank(peers, now, coord.One, down[:]); peers[0] != second {
+	Rank(peers, now, coord.One, down[:])
+	if peers[0] != second {
 		t.Error("a node that has pending hints is asked first at level one")
 	}
 	if h := HedgeAfter(peers, 2); h < hedgeMin || h > 10*time.Millisecond {
@@ -117,7 +121,8 @@ func TestP95Estimate(t *testing.T) {
 
 // The first response of a new connection is slow. A few more show how fast the node is.
 func TestFirstResponseIsSoonForgotten(t *testing.T) {
-	fresh, usual := &Peer{Replica: idleReplica{}}, &Peer{Replica: idleReplica{}}
+	fresh := &Peer{Replica: idleReplica{}}
+	usual := &Peer{Replica: idleReplica{}}
 	now := protocol.Instant(time.Hour)
 	for i := range 6 {
 		for _, p := range []*Peer{fresh, usual} {
@@ -139,7 +144,8 @@ type ownReplica struct{ idleReplica }
 func (ownReplica) InProcess() bool { return true }
 
 func TestRankPrefersTheOwnNodeWhileItIsHealthy(t *testing.T) {
-	own, other := &Peer{Replica: ownReplica{}}, &Peer{Replica: idleReplica{}}
+	own := &Peer{Replica: ownReplica{}}
+	other := &Peer{Replica: idleReplica{}}
 	now := protocol.Instant(time.Hour)
 	other.Mean.Store(int64(5 * time.Millisecond))
 	first := func(mean time.Duration) bool {

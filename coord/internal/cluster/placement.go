@@ -27,7 +27,10 @@ type Placement struct {
 // Place fills p with the replicas of a token, for a tenant with the given keyspace and replication factor.
 func (v *View) Place(p *Placement, keyspace string, token ring.Token, rf int) {
 	p.rf = [2]int{rf, rf}
-	p.currentCount, p.PendingCount, p.lost, p.acceptLoss = 0, 0, false, false
+	p.currentCount = 0
+	p.PendingCount = 0
+	p.lost = false
+	p.acceptLoss = false
 	for _, n := range v.Ring.Replicas(p.indexes[:0], token, min(rf, coord.MaxReplicationFactor)) {
 		p.current[p.currentCount] = v.Members[n]
 		p.currentCount++
@@ -53,9 +56,11 @@ func (v *View) Place(p *Placement, keyspace string, token ring.Token, rf int) {
 
 // placeNext finds the future replicas of a key, if the migration moves the key.
 func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, token ring.Token, rf int) {
-	next, members := v.Next, v.NextMembers
+	next := v.Next
+	members := v.NextMembers
 	if next == nil {
-		next, members = v.Ring, v.Members
+		next = v.Ring
+		members = v.Members
 	}
 	if m.Kind == coord.MigrationResize {
 		if m.Keyspace != keyspace {
@@ -124,7 +129,8 @@ func (p *Placement) Sets(targets []*Peer) (sets [2]protocol.ReplicaSet) {
 			next = next.With(i)
 		}
 	}
-	sets[0], sets[1] = protocol.NewReplicaSet(old, p.rf[0]), protocol.NewReplicaSet(next, p.rf[1])
+	sets[0] = protocol.NewReplicaSet(old, p.rf[0])
+	sets[1] = protocol.NewReplicaSet(next, p.rf[1])
 	if p.lost {
 		sets[0] = sets[0].Survivors(p.currentCount, p.rf[0])
 		if p.acceptLoss {

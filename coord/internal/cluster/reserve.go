@@ -75,7 +75,7 @@ func (r *reserve) count(page coord.ScanPage, err error) {
 	if r.differs {
 		return
 	}
-	r.differs = err != nil || r.agreed > 0 && !slices.EqualFunc(page.Items, r.page.Items, sameVersion)
+	r.differs = err != nil || (r.agreed > 0 && !slices.EqualFunc(page.Items, r.page.Items, sameVersion))
 	r.page = page
 	r.agreed++
 	if r.differs || r.agreed == len(r.majority) {

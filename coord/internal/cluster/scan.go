@@ -65,7 +65,8 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 // MergeInOrder merges the responses to one scan, up to the last position that all responses cover.
 // The scan continues after next, or is complete if next is nil.
 func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey, next *coord.Position) {
-	at, longest := make([]int, len(responses)), 0
+	at := make([]int, len(responses))
+	longest := 0
 	for i := range responses {
 		longest = max(longest, len(responses[i].Page.Items))
 		if n := responses[i].Page.Next; n != nil && (next == nil || order.Compare(*n, *next) < 0) {
@@ -84,7 +85,7 @@ func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey
 				}
 			}
 		}
-		if least == nil || next != nil && order.Compare(*least, *next) > 0 {
+		if least == nil || (next != nil && order.Compare(*least, *next) > 0) {
 			return found, next
 		}
 		if len(holders) == 0 {
@@ -109,12 +110,15 @@ func (k *FoundKey) Add(item *coord.ScanItem, p *Peer) {
 	if order > 0 {
 		k.Holders = k.Holders[:0]
 	}
-	if order > 0 || order == 0 && item.Sized && !item.Head.Stripped {
-		k.Size, k.Sized = item.Size, item.Sized
+	if order > 0 || (order == 0 && item.Sized && !item.Head.Stripped) {
+		k.Size = item.Size
+		k.Sized = item.Sized
 	}
 	k.EndsFolder = k.EndsFolder || item.EndsFolder
-	if order > 0 || order == 0 && item.Valued && (!k.Valued || item.Head.Stripped) {
-		k.Newest, k.Value, k.Valued = item.Head, item.Value, item.Valued
+	if order > 0 || (order == 0 && item.Valued && (!k.Valued || item.Head.Stripped)) {
+		k.Newest = item.Head
+		k.Value = item.Value
+		k.Valued = item.Valued
 	}
 	if order >= 0 {
 		k.Decided = item.Decided && (k.Decided || len(k.Holders) == 0)

@@ -170,7 +170,8 @@ func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err err
 	ctx, cancel := context.WithTimeout(ctx, tenantLoadTimeout)
 	defer cancel()
 	defer context.AfterFunc(t.life, cancel)()
-	changes, began := t.changes.Load(), t.clock.Now()
+	changes := t.changes.Load()
+	began := t.clock.Now()
 	tenant, err := t.catalog.Reader().UsableTenant(ctx, id)
 	if v := t.view.Load(); err != nil {
 		err = cmp.Or(v.MetadataLost(), v.CheckNodes(), err)

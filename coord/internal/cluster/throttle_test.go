@@ -17,7 +17,8 @@ func TestThrottleIsAtMostOneSecondAhead(t *testing.T) {
 	} {
 		virtualtime.Test(t, func(t *testing.T) {
 			const values = 30
-			throttle, began := NewThrottle(c.rate), time.Now()
+			throttle := NewThrottle(c.rate)
+			began := time.Now()
 			for range values {
 				if err := Spend(t.Context(), throttle, c.size); err != nil {
 					t.Fatal(err)

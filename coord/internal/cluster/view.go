@@ -52,7 +52,8 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	default:
 	}
 	old := c.View()
-	stamp, was := t.Stamp(), old.Topology.Stamp()
+	stamp := t.Stamp()
+	was := old.Topology.Stamp()
 	if old.Peers != nil && !stamp.After(was) && !(stamp.Foreign(was) && t.Version > was.Version) {
 		return nil
 	}
@@ -140,7 +141,8 @@ func (c *Cluster) checkZone(before, after *coord.Topology) {
 	names := func(t *coord.Topology) []string {
 		return slices.Compact(slices.Sorted(maps.Values(topology.RecordedZones(t))))
 	}
-	own, report := c.options.Zone, c.options.Events.ZoneEmpty
+	own := c.options.Zone
+	report := c.options.Events.ZoneEmpty
 	if own == "" || report == nil {
 		return
 	}

@@ -34,7 +34,8 @@ var (
 
 // Fault returns why a peer has no vote for a token in reads and in writes. A nil error means that the peer votes.
 func (s Votes) Fault(p *Peer, token ring.Token) (reads, writes error) {
-	if reads, writes = s.failure(p, token); reads == nil && topology.LostAt(s.view.Migration, p.Node.ID, token) {
+	reads, writes = s.failure(p, token)
+	if reads == nil && topology.LostAt(s.view.Migration, p.Node.ID, token) {
 		return errRebuilding, errRebuilding
 	}
 	return reads, writes
@@ -83,11 +84,14 @@ func (s Votes) Outages(factors []int, level coord.Level) (outages []coord.Outage
 		if healthy && rf <= v.Ring.Len() {
 			continue
 		}
-		keyspace, next := "", rf
+		keyspace := ""
+		next := rf
 		if m := v.Migration; m != nil && m.Kind == coord.MigrationResize && m.From == rf {
-			keyspace, next = m.Keyspace, m.To
+			keyspace = m.Keyspace
+			next = m.To
 		}
-		outage, first := coord.Outage{Factor: rf, Level: level}, ring.Token(0)
+		outage := coord.Outage{Factor: rf, Level: level}
+		first := ring.Token(0)
 		for _, last := range v.borders(rf, next) {
 			share := ring.Span{First: first, Last: last}.Share()
 			reads, writes := s.Meet(keyspace, last, rf, level)

@@ -116,7 +116,8 @@ func (c *Clock) CheckAll(wall time.Time, at protocol.Instant) error {
 
 // correct clamps own, the local wall clock just after the instant now, to the nodes' clocks (see CorrectClock).
 func (c *Clock) correct(own time.Time, now protocol.Instant) int64 {
-	n, local := c.nodes.Load(), own.UnixNano()
+	n := c.nodes.Load()
+	local := own.UnixNano()
 	if n == nil || CorrectClock(local, n.low+int64(now), n.high+int64(now), n.tolerance) == local {
 		return local
 	}
@@ -148,7 +149,8 @@ func (c *Clock) WallAt(now protocol.Instant) time.Time {
 // MedianWall returns a time that the clocks of a majority of the storage nodes have reached, so that one fast
 // clock cannot advance the result. known is false unless a majority of the nodes is reachable.
 func (c *Clock) MedianWall() (median time.Time, known bool) {
-	members, now := c.members(), time.Now()
+	members := c.members()
+	now := time.Now()
 	walls := wallsAt(members, now)
 	low, _ := Middle(walls, len(members))
 	switch {
@@ -172,7 +174,8 @@ func wallsAt(members []*Peer, at time.Time) []int64 {
 }
 
 func (c *Clock) compare(now protocol.Instant) {
-	members, own := c.members(), c.localWall()
+	members := c.members()
+	own := c.localWall()
 	walls := wallsAt(members, c.TimeOf(now))
 	for i := range walls {
 		walls[i] -= int64(now)
@@ -186,7 +189,8 @@ func (c *Clock) compare(now protocol.Instant) {
 		return
 	}
 	majority := coord.Majority(len(members))
-	earliest, latest := walls[len(walls)-majority], walls[majority-1]
+	earliest := walls[len(walls)-majority]
+	latest := walls[majority-1]
 	if last := c.nodes.Load(); last != nil {
 		low = min(max(last.low, earliest), latest)
 		high = min(max(last.high, earliest), latest)

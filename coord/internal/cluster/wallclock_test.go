@@ -65,7 +65,8 @@ func TestClockToleratesTheRoundTrip(t *testing.T) {
 
 func TestOnlyAMajorityOfAllMembersEndsACorrection(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		same, other := &Peer{Replica: skewedReplica{}}, &Peer{Replica: skewedReplica{ahead: -time.Minute}}
+		same := &Peer{Replica: skewedReplica{}}
+		other := &Peer{Replica: skewedReplica{ahead: -time.Minute}}
 		down := &Peer{Replica: idleReplica{}}
 		var members []*Peer
 		clock := newClock(time.Now, func() []*Peer { return members })

@@ -124,7 +124,8 @@ func (k *Collector) purgeNode(ctx context.Context, v *cluster.View, peer *cluste
 		if err := v.DropAll(ctx, peer, page.Items); err != nil {
 			return err
 		}
-		if req.After = page.Next; req.After == nil {
+		req.After = page.Next
+		if req.After == nil {
 			return nil
 		}
 	}

@@ -73,7 +73,8 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			return ctx.Err()
 		}
 		found, next := cluster.MergeScans(responses)
-		drops, removed := map[*cluster.Peer][]coord.ScanItem{}, map[coord.Position]bool{}
+		drops := map[*cluster.Peer][]coord.ScanItem{}
+		removed := map[coord.Position]bool{}
 		mayDrop := v.Migration == nil && !k.cluster.StoreDown()
 		var ended []coord.Position
 		var abandoned []cluster.FoundKey
@@ -86,14 +87,14 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			if tenant == nil || tenant.Unrecorded {
 				continue
 			}
-			if key.Newest.Lock != nil || coord.IsRecordKey(key.Key) && !key.Newest.Tombstone {
+			if key.Newest.Lock != nil || (coord.IsRecordKey(key.Key) && !key.Newest.Tombstone) {
 				abandoned = append(abandoned, *key)
 				continue
 			}
 			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)
 			droppable := mayDrop && len(natural) == tenant.ReplicationFactor && collectable(key, natural)
-			if coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone ||
-				!droppable && coord.EndsByAge(key.Key, &key.Newest) {
+			if (coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone) ||
+				(!droppable && coord.EndsByAge(key.Key, &key.Newest)) {
 				if cluster.Common(natural, key.Holders) >= coord.Majority(tenant.ReplicationFactor) {
 					ended = append(ended, key.Position)
 				}
@@ -121,7 +122,8 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		}
 		k.cluster.Report(ctx, "delete ended leases and receipts", k.deleteEnded(ctx, ended))
 		k.cluster.Report(ctx, "end abandoned transactions", k.sweeper.Sweep(ctx, abandoned))
-		if after = next; after == nil {
+		after = next
+		if after == nil {
 			return nil
 		}
 	}

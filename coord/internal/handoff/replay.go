@@ -40,7 +40,8 @@ func (h *Handoff) startReplays(ctx context.Context) {
 // responses are fast and halves when responses are slow, so that a recovered node is not overloaded.
 func (h *Handoff) replay(ctx context.Context, node string) error {
 	for window := 1; ctx.Err() == nil; {
-		hints, started := h.memory.next(node, window, maxReplayBytes), time.Now()
+		hints := h.memory.next(node, window, maxReplayBytes)
+		started := time.Now()
 		settled, err := h.deliver(ctx, hints)
 		h.memory.settle(node, settled)
 		if err != nil || len(hints) == 0 {
@@ -69,7 +70,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 		hint := &hints[i]
 		id := coord.TenantOfKeyspace(hint.Keyspace)
 		tenant, err := h.cluster.Tenants.Cached(ctx, id, v.Topology.TenantsEpoch)
-		if errors.Is(err, coord.ErrTenantNotFound) || err == nil && tenant.Keyspace != hint.Keyspace {
+		if errors.Is(err, coord.ErrTenantNotFound) || (err == nil && tenant.Keyspace != hint.Keyspace) {
 			continue // The tenant was deleted, so the hint can be dropped.
 		}
 		if err == nil && !v.Serves(tenant) {
@@ -96,7 +97,9 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 				intent = coord.IntentRepair
 			}
 			call := new(v.Call(p, coord.CallApply, position(hint)))
-			call.Intent, call.Version, call.Deadline = intent, hint.Version, deadline
+			call.Intent = intent
+			call.Version = hint.Version
+			call.Deadline = deadline
 			p.NodeClock().Stamp(call)
 			owners[i] = append(owners[i], call)
 			// This process may have been paused since reading the hint, and a tombstone that replaced the hint's

@@ -86,7 +86,9 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	if len(responded) == 0 {
 		return
 	}
-	k.found, k.promised, k.droppable = false, raise, map[*cluster.Peer][]string{}
+	k.found = false
+	k.promised = raise
+	k.droppable = map[*cluster.Peer][]string{}
 	promises := quorums{view: v, tenants: k.cluster.Tenants, peers: responded, known: map[[2]int]bool{}}
 	var highest int64
 	for i, r := range responses {

@@ -76,7 +76,8 @@ func (t *Tracker) Conflict(tenant, key string, remote bool) {
 	id := hash(tenant, key)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s, now := t.keys[id], time.Since(t.began)
+	s := t.keys[id]
+	now := time.Since(t.began)
 	if s == nil || now > s.windowEnd+hotTime {
 		s = t.add(id)
 	}
@@ -84,7 +85,9 @@ func (t *Tracker) Conflict(tenant, key string, remote bool) {
 		if !s.remote || now >= s.windowEnd+window {
 			s.disputes = 0
 		}
-		s.windowEnd, s.conflicts, s.remote = now+window, 0, false
+		s.windowEnd = now + window
+		s.conflicts = 0
+		s.remote = false
 	}
 	s.conflicts++
 	if remote && !s.remote {
@@ -158,7 +161,7 @@ func (t *Tracker) find(s *state, now time.Duration) (root *state, found label) {
 
 // or returns other if it is still valid, and has a lower rank or renews l.
 func (l label) or(other label, now time.Duration) label {
-	if now < other.until && (other.rank < l.rank || other.rank == l.rank && other.until > l.until) {
+	if now < other.until && (other.rank < l.rank || (other.rank == l.rank && other.until > l.until)) {
 		return other
 	}
 	return l

@@ -42,12 +42,14 @@ func TestOnlyFrequentConflictsMakeAKeyHot(t *testing.T) {
 
 func TestLinkedKeysShareATokenUntilTheLinksEnd(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		keys, trackers := strings.Split("0123456789", ""), []*Tracker{New(), New(), New()}
+		keys := strings.Split("0123456789", "")
+		trackers := []*Tracker{New(), New(), New()}
 		random := rand.New(rand.NewPCG(1, 1))
 		tokensAfter := func(among int, partner func(int) int) int {
 			for range 3000 {
 				time.Sleep(2 * time.Millisecond)
-				tr, i := trackers[random.IntN(3)], random.IntN(among)
+				tr := trackers[random.IntN(3)]
+				i := random.IntN(among)
 				tr.heat(keys[i], keys[partner(i)])
 				tr.Follow("t", keys[i], keys[partner(i)])
 			}
@@ -70,8 +72,10 @@ func TestLinkedKeysShareATokenUntilTheLinksEnd(t *testing.T) {
 
 func TestCoordinatorsThatShareOnlyOneKeyAgreeOnIt(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		a, b := New(), New()
-		left, right := strings.Split("0123456789x", ""), strings.Split("abcdefghijx", "")
+		a := New()
+		b := New()
+		left := strings.Split("0123456789x", "")
+		right := strings.Split("abcdefghijx", "")
 		for i := 1; i <= disputedWindows; i++ {
 			a.heat(left...)
 			b.heat(right...)
@@ -87,7 +91,8 @@ func TestCoordinatorsThatShareOnlyOneKeyAgreeOnIt(t *testing.T) {
 
 func TestOneLinkJoinsWholeComponents(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		tr, keys := New(), strings.Split("0123456789", "")
+		tr := New()
+		keys := strings.Split("0123456789", "")
 		tr.heat(keys...)
 		tr.Follow("t", keys[:5]...)
 		tr.Follow("t", keys[5:]...)
@@ -115,7 +120,8 @@ func TestMemoryIsBounded(t *testing.T) {
 
 func TestTokensDoNotIdentifyKeys(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		tr, tokens := New(), map[string]bool{}
+		tr := New()
+		tokens := map[string]bool{}
 		for i := range 5000 {
 			tr.heat(fmt.Sprint(i))
 			tokens[tr.Follow("t", fmt.Sprint(i))] = true

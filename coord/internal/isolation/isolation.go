@@ -74,11 +74,13 @@ func (d *Detector) Run(ctx context.Context) {
 func (d *Detector) step(ctx context.Context) {
 	if d.asking {
 		if report, ok := d.load(ctx, reportName); ok && report != nil && !bytes.Equal(report, d.report) {
-			d.report, d.reported = report, time.Now()
+			d.report = report
+			d.reported = time.Now()
 		}
 	}
 	if d.heardMajority() || d.probeMajority(ctx) {
-		d.asking, d.reported = false, time.Time{}
+		d.asking = false
+		d.reported = time.Time{}
 		d.set(false)
 		d.respond(ctx)
 		return
@@ -131,7 +133,8 @@ func (d *Detector) set(isolated bool) {
 
 // heardMajority reports whether a majority has recently sent heartbeats, or there are no members.
 func (d *Detector) heardMajority() bool {
-	members, heard := d.cluster.View().Members, 0
+	members := d.cluster.View().Members
+	heard := 0
 	for _, p := range members {
 		if p.Replica.Unavailable() == nil && time.Since(p.Replica.Heartbeat().At) < heartbeatLifetime {
 			heard++

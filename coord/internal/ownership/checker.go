@@ -66,7 +66,8 @@ func (c *Checker) visit(ctx context.Context, n coord.StorageNode) contact {
 	for who.ID == n.ID && replica.Heartbeat().Incarnation == 0 && ctx.Err() == nil {
 		backoff.Sleep(ctx, heartbeatPoll)
 	}
-	found.NodeDescription, found.incarnation = who, replica.Heartbeat().Incarnation
+	found.NodeDescription = who
+	found.incarnation = replica.Heartbeat().Incarnation
 	return found
 }
 

@@ -16,7 +16,8 @@ var ErrOtherDisk = fmt.Errorf("%w: another disk responds", coord.ErrUnverified)
 // MayMove returns nil if the process at the address of to is the only one with the disk that t registers for to.ID.
 // MayMove needs the metadata store for a success, but not for every refusal.
 func (c *Checker) MayMove(ctx context.Context, t *coord.Topology, to coord.StorageNode) error {
-	from, at := t.Node(to.ID), c.visit(ctx, to)
+	from := t.Node(to.ID)
+	at := c.visit(ctx, to)
 	if from != nil && at.incarnation != 0 && !at.has(from.UUID) {
 		return fmt.Errorf("%w for storage node %s at %s", ErrOtherDisk, to.ID, to.Address())
 	}

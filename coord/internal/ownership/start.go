@@ -67,7 +67,8 @@ func (c *Checker) read(ctx context.Context, disk Disk) (own coord.StorageNode, h
 			own = b
 		}
 	}
-	own.UUID, own.Generation = who.UUID, who.Generation
+	own.UUID = who.UUID
+	own.Generation = who.Generation
 	catalog, err := disk.Catalog(ctx, coord.CatalogRequest{Limit: 1})
 	if err != nil || len(catalog.Topology) == 0 {
 		return own, held, err

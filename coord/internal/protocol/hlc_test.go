@@ -126,7 +126,8 @@ func BenchmarkIssue(b *testing.B) {
 	for _, keys := range []int{1, 10_000, 1_000_000} {
 		b.Run(fmt.Sprint(keys), func(b *testing.B) {
 			s := newTestHLC(time.Now)
-			names, tokens := make([]string, keys), make([]ring.Token, keys)
+			names := make([]string, keys)
+			tokens := make([]ring.Token, keys)
 			for i := range names {
 				names[i] = fmt.Sprintf("key-%07d", i)
 				tokens[i] = ring.KeyToken("default", names[i])

@@ -35,7 +35,8 @@ func TestTallyAgainstCounting(t *testing.T) {
 		}
 		want := won
 		for _, g := range y.groups {
-			yes, left := 0, 0
+			yes := 0
+			left := 0
 			for i := range targets {
 				if vote, voted := votes[i]; g.voters.has(i) && vote {
 					yes++

@@ -72,7 +72,7 @@ type Span struct {
 
 // Confirms reports whether an earlier scan has covered all names of s, and found the same version of each.
 func (s *Span) Confirms(earlier *Span) bool {
-	if earlier == nil || s.Whole && !earlier.Whole {
+	if earlier == nil || (s.Whole && !earlier.Whole) {
 		return false
 	}
 	return slices.EqualFunc(s.written(), earlier.written(), func(a, b *coord.Entry) bool {
@@ -109,7 +109,8 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 	for s.live < s.Limit && !s.span.Whole {
 		next, err := s.addPage(ctx, page)
 		if stale, ok := errors.AsType[*coord.StaleRingError](err); ok {
-			next, err = page.After, x.Cluster.LearnRing(ctx, stale.Epoch)
+			next = page.After
+			err = x.Cluster.LearnRing(ctx, stale.Epoch)
 		}
 		if err != nil {
 			return nil, err
@@ -172,7 +173,8 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 	if err != nil {
 		return nil, err
 	}
-	page.Epoch, page.Keyspace = view.Topology.Epoch, tenant.Keyspace
+	page.Epoch = view.Topology.Epoch
+	page.Keyspace = tenant.Keyspace
 	if s.Previous == nil {
 		page.ValueBytes = min(max(int(s.room.Load()), 0), cluster.ScanValueBytes)
 	}
@@ -184,7 +186,8 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 	}
 	found, next := cluster.MergeInOrder(page.Order, responses)
 	if n := s.needed(found); n < len(found) {
-		found, next = found[:n], &found[n-1].Position
+		next = &found[n-1].Position
+		found = found[:n]
 	}
 	entries, err := s.settle(ctx, found, func(k *cluster.FoundKey) bool {
 		// A version on a minority may vanish again, and the extension of an expired value may be under way.
@@ -210,18 +213,24 @@ func (s *scan) needed(found []cluster.FoundKey) (n int) {
 func (s *scan) settle(
 	ctx context.Context, found []cluster.FoundKey, certain func(*cluster.FoundKey) bool,
 ) ([]coord.Entry, error) {
-	entries, scanned := make([]coord.Entry, len(found)), 0
+	entries := make([]coord.Entry, len(found))
+	scanned := 0
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(readWindow)
 	for i := range found {
-		k, e := &found[i], &entries[i]
+		k := &found[i]
+		e := &entries[i]
 		scanned += len(k.Key) + len(k.Value)
-		e.Key, e.Change, e.Lock = k.Key, k.Newest.Change(), k.Newest.Lock
+		e.Key = k.Key
+		e.Change = k.Newest.Change()
+		e.Lock = k.Newest.Lock
 		if k.Newest.Live(s.At) {
-			e.Exists, e.Type, e.Expires = true, k.Newest.Type, k.Newest.Expires
+			e.Exists = true
+			e.Type = k.Newest.Type
+			e.Expires = k.Newest.Expires
 			e.Size = int(k.Size)
 		}
-		if !certain(k) || e.Exists && !s.fill(e, k) {
+		if !certain(k) || (e.Exists && !s.fill(e, k)) {
 			fetch := s.fits(e.Size)
 			if fetch {
 				// Concurrent reads would otherwise all fetch a value, and take the room in the order of their arrival.
@@ -249,9 +258,11 @@ func (s *scan) fits(size int) bool { return s.room.Load() >= int64(max(size, 1))
 
 // keep stores a value in an entry, if the value was fetched and there is room.
 func (s *scan) keep(e *coord.Entry, value []byte, fetched bool) {
-	e.Value, e.Omitted = nil, true
+	e.Value = nil
+	e.Omitted = true
 	if fetched && s.room.Add(-int64(len(value))) >= 0 {
-		e.Value, e.Omitted = value, false
+		e.Value = value
+		e.Omitted = false
 	}
 }
 
@@ -266,16 +277,19 @@ func (s *scan) read(ctx context.Context, e *coord.Entry, fetch bool) error {
 	e.State = result.State(err == nil)
 	growth := int64(len(result.Value) - e.Size) // The key may have changed since the nodes listed it.
 	if !fetch || (growth > 0 && s.room.Add(-growth) < 0) {
-		e.Value, e.Omitted = nil, true
+		e.Value = nil
+		e.Omitted = true
 		return nil
 	}
-	e.Value, e.Omitted = result.Value, false
+	e.Value = result.Value
+	e.Omitted = false
 	return nil
 }
 
 // extend appends entries to the span, up to the limit. last is set if the range has no further names.
 func (s *scan) extend(entries []coord.Entry, last bool) error {
-	names, bytes := 0, 0
+	names := 0
+	bytes := 0
 	for ; names < len(entries) && s.live < s.Limit; names++ {
 		e := &entries[names]
 		s.span.Entries = append(s.span.Entries, e)

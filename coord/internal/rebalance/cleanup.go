@@ -51,7 +51,7 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 			if tenant != nil {
 				v.Place(&where, tenant.Keyspace, item.Position.Token, tenant.ReplicationFactor)
 			}
-			if tenant == nil || !tenant.Unrecorded && !slices.Contains(where.Peers(), p) {
+			if tenant == nil || (!tenant.Unrecorded && !slices.Contains(where.Peers(), p)) {
 				drops = append(drops, item)
 			}
 		}

@@ -137,7 +137,7 @@ func (r *Rebalancer) discard(ctx context.Context, v *cluster.View) error {
 // then count as lost, which needs other replicas as sources, or consent to data loss.
 func (r *Rebalancer) includeDamage(ctx context.Context, v *cluster.View, failure error) error {
 	m := v.Migration
-	if !topology.Rebuilds(m) || !m.AcceptLoss && !m.Partial || !blamesDamage(failure) {
+	if !topology.Rebuilds(m) || (!m.AcceptLoss && !m.Partial) || !blamesDamage(failure) {
 		return nil
 	}
 	intact := v.Intact(ctx)
@@ -147,7 +147,7 @@ func (r *Rebalancer) includeDamage(ctx context.Context, v *cluster.View, failure
 			continue
 		}
 		if m.AcceptLoss ||
-			id == m.Node && r.supplied(ctx, v, topology.WithDamage(&v.Topology, id, damaged), intact) == nil {
+			(id == m.Node && r.supplied(ctx, v, topology.WithDamage(&v.Topology, id, damaged), intact) == nil) {
 			return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) {
 				return topology.WithDamage(t, id, damaged), nil
 			})
@@ -176,7 +176,8 @@ func splitAtDamage(span ring.Span, m *coord.Migration) (parts []ring.Span) {
 	slices.Sort(starts)
 	for _, start := range starts {
 		if span.First < start && start <= span.Last {
-			parts, span.First = append(parts, ring.Span{First: span.First, Last: start - 1}), start
+			parts = append(parts, ring.Span{First: span.First, Last: start - 1})
+			span.First = start
 		}
 	}
 	return append(parts, span)

@@ -165,7 +165,8 @@ func (cp *streaming) raiseMarks(
 }
 
 func (r nodeMarks) send(ctx context.Context, p *cluster.Peer, epoch uint64) (nodeMarks, error) {
-	node, generation := p.Replica, p.Disk.Generation()
+	node := p.Replica
+	generation := p.Disk.Generation()
 	marks, err := node.LowWaterMarks(ctx, epoch, generation, r.marks)
 	var held coord.ForgetResponse
 	if err == nil {

@@ -222,7 +222,7 @@ func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord
 			return fmt.Sprintf("replication factor %d, but there are only %d active nodes", m.To, members), nil
 		}
 		tenant, err := r.metadata.Tenant(ctx, m.Tenant)
-		if errors.Is(err, coord.ErrTenantNotFound) || err == nil && m.Keyspace != tenant.Keyspace {
+		if errors.Is(err, coord.ErrTenantNotFound) || (err == nil && m.Keyspace != tenant.Keyspace) {
 			return fmt.Sprintf("tenant %q was deleted", m.Tenant), nil
 		}
 		if err != nil {

@@ -28,7 +28,8 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 	// A start must not wait for a majority. Without one, the node cannot become a member at once, so a migration is queued.
 	for _, direct := range []bool{true, false} {
 		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
-			if registered = t.Node(n.ID) != nil; registered || t.Known(n.ID) {
+			registered = t.Node(n.ID) != nil
+			if registered || t.Known(n.ID) {
 				return coord.TopologyStep{}, cluster.ErrUnchanged
 			}
 			if err := r.cluster.Ownership.MayAdd(ctx, t); err != nil {
@@ -151,7 +152,10 @@ func (r *Rebalancer) addNode(
 				vacated = known.Address()
 			}
 			same := *known
-			same.UUID, same.Host, same.Port, same.Zone = who.UUID, n.Host, n.Port, cmp.Or(n.Zone, known.Zone)
+			same.UUID = who.UUID
+			same.Host = n.Host
+			same.Port = n.Port
+			same.Zone = cmp.Or(n.Zone, known.Zone)
 			if same == *known {
 				return coord.TopologyStep{}, registered
 			}
@@ -234,7 +238,7 @@ func (r *Rebalancer) join(
 		return coord.TopologyStep{}, coord.Migration{}, err
 	}
 	members := t.Members()
-	needsCopy := func(rf int) bool { return rf <= members || members > 0 && members < protocol.Fence(rf, rf) }
+	needsCopy := func(rf int) bool { return rf <= members || (members > 0 && members < protocol.Fence(rf, rf)) }
 	direct = direct && !slices.ContainsFunc(factors, needsCopy) && n.CleanupEpoch == 0 &&
 		topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil
 	if direct && n.UUID == "" && t.Version > 0 { // The catalog checks the nodes before it stores the first topology.
@@ -291,7 +295,8 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 			return coord.TopologyStep{}, err
 		}
 		begun = r.newMigration(coord.MigrationRemove, id)
-		begun.Force, begun.AcceptLoss = how.Force, how.AcceptLoss
+		begun.Force = how.Force
+		begun.AcceptLoss = how.AcceptLoss
 		step.Next, err = r.queueRemoval(t, begun, factors)
 		return step, err
 	})
@@ -308,7 +313,9 @@ func (r *Rebalancer) queueRemoval(
 	t *coord.Topology, m coord.Migration, factors []int,
 ) (next coord.Topology, err error) {
 	if len(factors) > 0 {
-		left, most, least := t.Members()-1, slices.Max(factors), factors[0]
+		left := t.Members() - 1
+		most := slices.Max(factors)
+		least := factors[0]
 		switch {
 		case left < most && !m.Force:
 			return next, fmt.Errorf("%w: %d nodes would be left, but a tenant has replication factor %d",

@@ -86,7 +86,8 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 // queueOlder returns t with a pending migration that wipes a node's outdated copy of its disk and rebuilds the data
 // under a new UUID. If the node has a pending migration to join or leave, queueOlder only marks that one as failed.
 func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid string) (coord.Topology, error) {
-	n, older := t.Node(m.Node), p.Disk.Older.Load()
+	n := t.Node(m.Node)
+	older := p.Disk.Older.Load()
 	other := topology.Unfinished(t, topology.Of(m.Node))
 	switch {
 	case older == nil || n == nil || n.UUID != p.Node.UUID:
@@ -99,8 +100,12 @@ func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid stri
 		return *t, cluster.ErrUnchanged
 	}
 	joining := *n
-	joining.UUID, joining.Generation, joining.Zone = uuid, 0, "" // The node gets a new disk identity. An empty zone means no change.
-	m.Joining, m.Older = &joining, older.Known
+	// The node gets a new disk identity. An empty zone means no change.
+	joining.UUID = uuid
+	joining.Generation = 0
+	joining.Zone = ""
+	m.Joining = &joining
+	m.Older = older.Known
 	return topology.Queue(t, m)
 }
 

@@ -66,13 +66,18 @@ func (r *Rebalancer) plannedTopology(
 		if t.Node(req.Add.ID) != nil {
 			return coord.Topology{}, fmt.Errorf("%w: %q is already a member", coord.ErrNodeInUse, req.Add.ID)
 		}
-		m.Kind, m.Node, m.Joining = coord.MigrationAdd, req.Add.ID, req.Add
+		m.Kind = coord.MigrationAdd
+		m.Node = req.Add.ID
+		m.Joining = req.Add
 		queued, err = topology.Queue(t, m)
 	default:
 		if t.Node(req.Remove) == nil {
 			return coord.Topology{}, fmt.Errorf("%w: %q", coord.ErrNodeNotFound, req.Remove)
 		}
-		m.Kind, m.Node, m.Force, m.AcceptLoss = coord.MigrationRemove, req.Remove, req.How.Force, req.How.AcceptLoss
+		m.Kind = coord.MigrationRemove
+		m.Node = req.Remove
+		m.Force = req.How.Force
+		m.AcceptLoss = req.How.AcceptLoss
 		queued, err = r.queueRemoval(t, m, factors)
 	}
 	if err != nil {

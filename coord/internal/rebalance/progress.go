@@ -118,7 +118,8 @@ func (r *Rebalancer) stateOf(ctx context.Context, m *coord.Migration) (coord.Mig
 	}
 	switch m.Status {
 	case coord.MigrationCompleted:
-		s.Part, s.Total = 1, s.Keys
+		s.Part = 1
+		s.Total = s.Keys
 	case coord.MigrationInProgress:
 		if elapsed := r.now().Sub(m.StartedAt); s.Part > 0 && elapsed > 0 {
 			s.Ends = m.StartedAt.Add(time.Duration(float64(elapsed) / s.Part))

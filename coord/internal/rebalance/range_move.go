@@ -27,9 +27,11 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	if m == nil || len(factors) == 0 || len(v.Members) == 0 {
 		return nil
 	}
-	next, members := v.Next, v.NextMembers
+	next := v.Next
+	members := v.NextMembers
 	if next == nil {
-		next, members = v.Ring, v.Members
+		next = v.Ring
+		members = v.Members
 	}
 	if len(members) == 0 {
 		return nil
@@ -58,7 +60,8 @@ func (s *rangeMove) lost(p *cluster.Peer) bool {
 
 // moves reports whether the keys of a tenant with rf replicas move.
 func (s *rangeMove) moves(rf int) bool {
-	old, new := cluster.First(s.old, rf), cluster.First(s.new, rf)
+	old := cluster.First(s.old, rf)
+	new := cluster.First(s.new, rf)
 	return len(old) != len(new) || cluster.Common(old, new) < len(old) || slices.ContainsFunc(old, s.lost)
 }
 
@@ -77,12 +80,15 @@ func (s *rangeMove) asked() []*cluster.Peer {
 // migration's epoch. A scanned node rejects older epochs from then on. So the responses contain every write that
 // was acknowledged at an older epoch, and no further write can be acknowledged at an older epoch.
 func (s *rangeMove) fenced(responded func(*cluster.Peer) bool) error {
-	m, factors := s.m, s.factors
+	m := s.m
+	factors := s.factors
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.From}
 	}
 	for _, rf := range factors {
-		old, have, left := cluster.First(s.old, rf), 0, 0
+		old := cluster.First(s.old, rf)
+		have := 0
+		left := 0
 		for _, p := range old {
 			if !s.lost(p) {
 				left++
@@ -92,7 +98,7 @@ func (s *rangeMove) fenced(responded func(*cluster.Peer) bool) error {
 		if m.AcceptLoss {
 			need = min(need, 1)
 		}
-		if m.AcceptLoss || len(m.AlsoLost) > 0 || m.Kind == coord.MigrationReplace && m.Older == 0 && !m.Partial {
+		if m.AcceptLoss || len(m.AlsoLost) > 0 || (m.Kind == coord.MigrationReplace && m.Older == 0 && !m.Partial) {
 			need = min(need, left) // The copy needs no more old replicas than have survived, even if that is none.
 		}
 		for _, p := range old {

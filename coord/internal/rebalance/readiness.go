@@ -20,7 +20,7 @@ type readiness struct {
 // check returns what a pending migration waits for, or nil if the migration may begin in v.
 func (r readiness) check(ctx context.Context, v *cluster.View, m *coord.Migration) error {
 	t := &v.Topology
-	if m.Older != 0 || m.Force || m.Node != "" && t.Node(m.Node) == nil {
+	if m.Older != 0 || m.Force || (m.Node != "" && t.Node(m.Node) == nil) {
 		return nil // Rebalancer.wipe, queueRemoval and impossible check these migrations.
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
@@ -157,7 +157,8 @@ func (r readiness) drop(ctx context.Context, m *coord.Migration) error {
 // sameDisks reports whether what readiness has found out about a migration in one topology also holds in another.
 func sameDisks(checked, now *coord.Topology, migration string) bool {
 	same := func(a, b coord.StorageNode) bool { return a.UUID == b.UUID && a.Address() == b.Address() }
-	was, is := checked.Migration(migration).Joining, now.Migration(migration).Joining
+	was := checked.Migration(migration).Joining
+	is := now.Migration(migration).Joining
 	return checked.Epoch == now.Epoch && slices.EqualFunc(checked.Nodes, now.Nodes, same) &&
 		(is == nil || same(*was, *is))
 }

@@ -62,7 +62,8 @@ func (r *Rebalancer) Run(ctx context.Context) {
 
 // FillStats sets the fields of s that describe migrations.
 func (r *Rebalancer) FillStats(s *coord.MaintenanceStats) {
-	s.KeysCopied, s.BytesCopied = r.keys.Load(), r.bytes.Load()
+	s.KeysCopied = r.keys.Load()
+	s.BytesCopied = r.bytes.Load()
 }
 
 // now returns the cluster's time in the form that the topology stores.

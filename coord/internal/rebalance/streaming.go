@@ -110,7 +110,8 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 	if err == nil && m.Keyspace != tenant.Keyspace {
 		return errTenantGone // The tenant was deleted, and a new tenant has taken the same id.
 	}
-	cp.keyspace, cp.factors = tenant.Keyspace, []int{m.From}
+	cp.keyspace = tenant.Keyspace
+	cp.factors = []int{m.From}
 	return err
 }
 
@@ -142,7 +143,8 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		}
 		var where cluster.Placement
 		cp.v.Place(&where, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
-		pending, key := where.Pending[:where.PendingCount], kv.Key{Tenant: tenant, Name: k.Key}
+		pending := where.Pending[:where.PendingCount]
+		key := kv.Key{Tenant: tenant, Name: k.Key}
 		cp.noteOwed(owed, k, &where)
 		switch {
 		case !k.Lacking(pending):
@@ -162,7 +164,8 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		offerer.Send(offers[from:to], protocol.MaintenanceStragglerWait)
 		for i := from; i < to; i++ {
 			if offers[i].Accepted {
-				copied, bytes = copied+1, bytes+int64(len(offers[i].Version.Value))
+				copied = copied + 1
+				bytes = bytes + int64(len(offers[i].Version.Value))
 			} else {
 				keys = append(keys, offered[i])
 			}
@@ -216,7 +219,8 @@ func (cp *streaming) inWindows(
 	copyKeys func(from, to int) (copied int, bytes int64, err error),
 ) error {
 	for from := 0; from < keys; {
-		to, started := min(from+scale*cp.window, keys), time.Now()
+		to := min(from+scale*cp.window, keys)
+		started := time.Now()
 		copied, bytes, err := copyKeys(from, to)
 		if err != nil {
 			return err

@@ -55,7 +55,8 @@ func targets(v *cluster.View, moves []rangeMove, factors []int) (all []*cluster.
 // rebuiltLater reports whether a rebuild of a node's data waits for the end of the migration in progress.
 // If the migration waited for that node, neither would ever end.
 func rebuiltLater(v *cluster.View, p *cluster.Peer) bool {
-	t, id := &v.Topology, p.Node.ID
+	t := &v.Topology
+	id := p.Node.ID
 	return topology.RemovedByForce(t, id) || t.WaitingReplacement(id) != nil ||
 		p.Disk.Fault() != nil || p.Damaged() != nil
 }

@@ -114,14 +114,15 @@ func (s *Store) AssignVersion(
 func (s *Store) Complete(
 	ctx context.Context, request coord.IdempotentRequest, version coord.Head, level coord.Level,
 ) error {
-	if err := idempotency.CheckLevel(level); err != nil || level == coord.Quorum && !version.Conditional() {
+	if err := idempotency.CheckLevel(level); err != nil || (level == coord.Quorum && !version.Conditional()) {
 		return err
 	}
 	_, err := s.change(ctx, &request, func(record *coord.IdempotencyRecord) bool {
 		if record.State == 0 || record.Version.Compare(&version) != 0 || record.Level >= level {
 			return false
 		}
-		record.State, record.Level = coord.RecordDone, level
+		record.State = coord.RecordDone
+		record.Level = level
 		return true
 	})
 	return err

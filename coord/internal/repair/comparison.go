@@ -133,7 +133,8 @@ func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *c
 				return err
 			}
 		}
-		if req.After = next; req.After == nil {
+		req.After = next
+		if req.After == nil {
 			return nil
 		}
 	}
@@ -181,7 +182,8 @@ func (p *comparison) repairKeys(
 		}
 		for _, replica := range replicas {
 			if (k.Transfer.Stale || !k.Transfer.Complete) && !slices.Contains(stale[i].Holders, replica) {
-				p.silent[replica], missed = true, true
+				p.silent[replica] = true
+				missed = true
 			}
 		}
 	}

@@ -347,7 +347,9 @@ func (c *simClient) prepareWrite(r *simRequest) {
 	}
 	if len(c.recent) > 0 && r.kind == requestPut && s.chance(s.swarm.reuse) {
 		other := c.recent[s.IntN(len(c.recent))]
-		r.key, r.idempotencyKey, r.group = other.key, other.idempotencyKey, other.group
+		r.key = other.key
+		r.idempotencyKey = other.idempotencyKey
+		r.group = other.group
 		r.group.mixed = true
 	} else {
 		r.idempotencyKey = "k" + strconv.Itoa(r.id)

@@ -82,7 +82,8 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		s.swarm.zones = 3
 	}
 	if direct != nil {
-		s.swarm.leases, s.swarm.zones = false, 0
+		s.swarm.leases = false
+		s.swarm.zones = 0
 		direct(&s.swarm, s.dice)
 	}
 	w := &s.swarm
@@ -111,7 +112,8 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		k.token = ring.KeyToken(k.tenant, k.key)
 		k.position = coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
 		if i == 0 && w.leases {
-			k.leased, k.holds = true, make([]simHold, w.clients)
+			k.leased = true
+			k.holds = make([]simHold, w.clients)
 		}
 		s.keys = append(s.keys, k)
 	}
@@ -184,7 +186,8 @@ func (s *sim) run() {
 		if !s.step() {
 			s.violate(nil, "engine", "nothing is left to happen, but %d clients wait", len(s.clients)-s.idle)
 		}
-		if s.figures.events++; s.figures.events > maxSimEvents {
+		s.figures.events++
+		if s.figures.events > maxSimEvents {
 			s.violate(nil, "engine", "the run does not end")
 		}
 	}

@@ -65,7 +65,8 @@ func (s *sim) readAll() {
 		}
 		for _, level := range levels {
 			s.mustSucceed(k, s.coordinators[i%len(s.coordinators)], "a read after healing", func(r *simRequest) {
-				r.kind, r.level = requestGet, level
+				r.kind = requestGet
+				r.level = level
 			})
 		}
 	}
@@ -79,12 +80,14 @@ func (s *sim) checkLive() {
 				continue
 			}
 			s.mustSucceed(k, c, "a write after healing", func(r *simRequest) {
-				r.kind, r.level = requestPut, coord.Quorum
+				r.kind = requestPut
+				r.level = coord.Quorum
 				r.value = []byte("healed by " + c.id)
 			})
 			if s.swarm.updates > 0 && !k.leased {
 				s.mustSucceed(k, c, "a conditional write after healing", func(r *simRequest) {
-					r.kind, r.level = requestUpdate, coord.Quorum
+					r.kind = requestUpdate
+					r.level = coord.Quorum
 					r.value = []byte("changed by " + c.id)
 				})
 			}

@@ -55,9 +55,11 @@ func (c *simCoordinator) start() {
 	c.env = protocol.NewEnvironment(c.hlc, protocol.MaxHedges)
 	c.queue = kv.Queue{}
 	c.issued = make([]int64, len(s.keys))
-	c.links, c.peers = nil, nil
+	c.links = nil
+	c.peers = nil
 	c.connect()
-	c.waiting, c.following = nil, false
+	c.waiting = nil
+	c.following = false
 	c.deaf = s.chance(s.swarm.deaf)
 	// A process starts once metadata has responded.
 	c.view = nil
@@ -119,7 +121,8 @@ func (c *simCoordinator) crash() {
 		t.request.cutOff()
 	}
 	for _, a := range slices.Clone(c.running) {
-		op, wasLeft := a.op, a.left || a.responded
+		op := a.op
+		wasLeft := a.left || a.responded
 		a.recycle()
 		if !wasLeft {
 			op.cutOff()
@@ -185,7 +188,10 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 		a = &simAttempt{s: s}
 	}
 	s.attempts++
-	a.c, a.op, a.key, a.level = c, op, op.key, level
+	a.c = c
+	a.op = op
+	a.key = op.key
+	a.level = level
 	a.serial = s.attempts
 	a.index = len(c.running)
 	c.running = append(c.running, a)
@@ -219,7 +225,8 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	default:
 		req := coord.WriteRequest{Value: op.value, Delete: op.kind == requestDelete, TTL: op.ttl, IdempotencyKey: idempotencyKey}
 		a.write.Prepare(c.env, a.deadline, &req, attempt)
-		if a.group = op.group; idempotencyKey == "" {
+		a.group = op.group
+		if idempotencyKey == "" {
 			a.group = new(effect)
 		}
 	}
@@ -239,7 +246,8 @@ func (c *simCoordinator) backgroundRead(k *simKey, mode protocol.ReadMode, done 
 
 // place chooses and ranks the replicas as operation.place does.
 func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
-	s, k := a.s, a.key
+	s := a.s
+	k := a.key
 	var down [protocol.MaxTargets]error
 	p := &s.placement
 	v.Place(p, t.Keyspace, k.token, t.ReplicationFactor)
@@ -440,13 +448,15 @@ func (a *simAttempt) abandon() {
 	}
 	// The client has left, so nobody receives this response.
 	if a.fx.Respond {
-		a.fx.Respond, a.responded = false, true
+		a.fx.Respond = false
+		a.responded = true
 	}
 	a.dispatch()
 }
 
 func (a *simAttempt) recycle() {
-	c, last := a.c, len(a.c.running)-1
+	c := a.c
+	last := len(a.c.running) - 1
 	c.running[last].index = a.index
 	c.running[a.index] = c.running[last]
 	c.running = c.running[:last]

@@ -66,7 +66,8 @@ func (s *sim) changeTopology() {
 func (s *sim) factorRange() (least, most int) {
 	least = coord.MaxReplicationFactor
 	for _, t := range s.metadata.tenants {
-		least, most = min(least, t.ReplicationFactor), max(most, t.ReplicationFactor)
+		least = min(least, t.ReplicationFactor)
+		most = max(most, t.ReplicationFactor)
 	}
 	return least, most
 }
@@ -84,7 +85,8 @@ func (s *sim) addMember(leastFactor int) {
 			return
 		}
 		id := "n" + strconv.Itoa(len(s.nodes)+1)
-		if r = s.addNode(id, id); leastFactor > len(t.Nodes) {
+		r = s.addNode(id, id)
+		if leastFactor > len(t.Nodes) {
 			s.setTopology(topology.WithMember(t, r.registration()), nil)
 			return
 		}
@@ -125,7 +127,8 @@ func (s *sim) moveZones() {
 // it, because the tombstone of an old copy may have been collected.
 func (s *sim) beginChange(m coord.Migration) {
 	before := s.metadata.topology.Epoch
-	m.ID, m.CreatedAt = "m"+strconv.FormatUint(before, 10), worldEpoch
+	m.ID = "m" + strconv.FormatUint(before, 10)
+	m.CreatedAt = worldEpoch
 	t := s.metadata.topology
 	t.Migrations = nil // all have ended
 	queued := s.must(topology.Queue(&t, m))
@@ -180,7 +183,8 @@ func (s *sim) handOver(k *simKey, c *simCoordinator) {
 	case !c.ready(k):
 		c.load(k.tenantIndex, func(error) {})
 	case k.fenced == epoch || s.fence(k, epoch):
-		k.fenced, k.copyingUntil = epoch, s.now.Add(s.swarm.timeout)
+		k.fenced = epoch
+		k.copyingUntil = s.now.Add(s.swarm.timeout)
 		c.backgroundRead(k, protocol.ModeCopy, func(err error) {
 			k.copyingUntil = 0
 			if err == nil || errors.Is(err, coord.ErrKeyNotFound) {
@@ -194,7 +198,8 @@ func (s *sim) handOver(k *simKey, c *simCoordinator) {
 // false if too few are available.
 func (s *sim) fence(k *simKey, epoch uint64) bool {
 	p := s.natural(k)
-	fence, quorum := s.someOf(p.current, p.of-p.rf[0]/2), s.someOf(p.pending, simNeed(coord.Quorum, p.rf[1]))
+	fence := s.someOf(p.current, p.of-p.rf[0]/2)
+	quorum := s.someOf(p.pending, simNeed(coord.Quorum, p.rf[1]))
 	if fence == nil || quorum == nil {
 		return false
 	}

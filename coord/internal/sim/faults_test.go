@@ -94,7 +94,8 @@ func (s *sim) jump() time.Duration {
 // mayFail reports whether another node may fail. Unless the swarm is brutal, a
 // majority of the smallest replica set must stay up.
 func (s *sim) mayFail(n *simReplica) bool {
-	failed, rf := 0, len(s.nodes)
+	failed := 0
+	rf := len(s.nodes)
 	for _, m := range s.nodes {
 		if m.failing() && s.isMember(m) {
 			failed++
@@ -169,7 +170,8 @@ func (s *sim) partition() {
 	until := s.until(5*time.Millisecond, 2*time.Second)
 	c := s.coordinators[s.IntN(len(s.coordinators))]
 	n := s.nodes[s.IntN(len(s.nodes))]
-	out, back := true, true
+	out := true
+	back := true
 	if s.chance(0.5) {
 		out = s.chance(0.5)
 		back = !out
@@ -208,20 +210,26 @@ func (s *sim) partition() {
 func (s *sim) heal() {
 	s.noteFault("all is healed")
 	s.healed = true
-	s.storeDownUntil, s.metadata.downUntil = 0, 0
+	s.storeDownUntil = 0
+	s.metadata.downUntil = 0
 	for _, n := range s.nodes {
-		n.pausedUntil, n.fullUntil = 0, 0
+		n.pausedUntil = 0
+		n.fullUntil = 0
 		if !n.up && !n.dead {
 			n.start()
 		}
 		n.clock = simClock{skew: s.around(10 * time.Millisecond)}
 	}
 	for _, c := range s.coordinators {
-		c.pausedUntil, c.cutStore = 0, 0
+		c.pausedUntil = 0
+		c.cutStore = 0
 		c.clock = simClock{skew: s.around(10*time.Millisecond) + c.wrong}
 		s.revive(c)
 		for _, l := range c.links {
-			l.downUntil, l.cutOut, l.cutBack, l.heartbeat = 0, 0, 0, cluster.NodeClock{}
+			l.downUntil = 0
+			l.cutOut = 0
+			l.cutBack = 0
+			l.heartbeat = cluster.NodeClock{}
 		}
 	}
 }

@@ -46,7 +46,7 @@ func (s *sim) observe(r *simRequest) {
 func (s *sim) history(k *simKey) []porcupine.Operation {
 	var ops []porcupine.Operation
 	for _, r := range s.requests {
-		if r.key != k || r.late || r.level == coord.One && r.kind == requestGet {
+		if r.key != k || r.late || (r.level == coord.One && r.kind == requestGet) {
 			continue
 		}
 		op := porcupine.Operation{ClientId: 0, Input: boxedReads, Output: boxed[0], Call: r.called, Return: r.returned}
@@ -55,7 +55,7 @@ func (s *sim) history(k *simKey) []porcupine.Operation {
 			if !r.describeUpdate(&op) {
 				continue
 			}
-		case r.kind == requestGet && (!r.ok || r.saw != nil && (r.saw.request == nil || r.saw.request.late)):
+		case r.kind == requestGet && (!r.ok || (r.saw != nil && (r.saw.request == nil || r.saw.request.late))):
 			continue
 		case r.kind == requestGet:
 			if r.saw != nil {
@@ -64,7 +64,8 @@ func (s *sim) history(k *simKey) []porcupine.Operation {
 		case r.ok && r.level != coord.One:
 			op.Input = boxed[r.id]
 		case (r.ok || r.inDoubt) && r.observed != 0:
-			op.Input, op.Return = boxed[r.id], r.observed
+			op.Input = boxed[r.id]
+			op.Return = r.observed
 		default:
 			continue
 		}
@@ -76,9 +77,11 @@ func (s *sim) history(k *simKey) []porcupine.Operation {
 // describeUpdate fills in a conditional request, or reports false if it tells nothing. One that
 // changed nothing is a read.
 func (r *simRequest) describeUpdate(op *porcupine.Operation) bool {
-	saw, late := int32(0), false
+	saw := int32(0)
+	late := false
 	if r.based != nil && r.based.request != nil {
-		saw, late = int32(r.based.request.id), r.based.request.late
+		saw = int32(r.based.request.id)
+		late = r.based.request.late
 	}
 	switch {
 	case r.ok && !r.changed:
@@ -89,7 +92,8 @@ func (r *simRequest) describeUpdate(op *porcupine.Operation) bool {
 	case !r.ok:
 		op.Return = r.observed
 	}
-	if op.Input = any(updateInput{saw, int32(r.id)}); late {
+	op.Input = any(updateInput{saw, int32(r.id)})
+	if late {
 		op.Input = boxed[r.id]
 	}
 	return true

@@ -51,7 +51,7 @@ func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease t
 	c := s.get(k)
 	switch m.step {
 	case protocol.StepReserve:
-		if c.State == 0 || s.onNodes && m.blind {
+		if c.State == 0 || (s.onNodes && m.blind) {
 			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.fingerprint, Attempt: m.attempt}
 			if !s.onNodes {
 				s.records[k] = simRecord{c, s.world.now.Add(lease)}
@@ -62,7 +62,9 @@ func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease t
 			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.fingerprint, Attempt: m.attempt}
 		}
 		if c.State == coord.RecordReserved && c.Attempt == m.attempt {
-			c.State, c.Version, c.Response = coord.RecordAssigned, m.version, m.response
+			c.State = coord.RecordAssigned
+			c.Version = m.version
+			c.Response = m.response
 			s.records[k] = simRecord{c, s.world.now.Add(s.ttl)}
 		}
 	case protocol.StepComplete:
@@ -70,7 +72,8 @@ func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease t
 			break
 		}
 		if c.State >= coord.RecordAssigned && c.Version.Compare(&m.version) == 0 && (c.State == coord.RecordAssigned || c.Level < m.level) {
-			c.State, c.Level = coord.RecordDone, m.level
+			c.State = coord.RecordDone
+			c.Level = m.level
 			s.records[k] = simRecord{c, s.records[k].ends}
 		}
 	case protocol.StepRetract:

@@ -19,10 +19,14 @@ type simHold struct {
 
 // prepareLease makes a request one for the lease that is stored under its key.
 func (c *simClient) prepareLease(r *simRequest) {
-	s, hold := c.s, &r.key.holds[c.id]
-	r.kind, r.level, r.asked = requestLease, coord.Quorum, s.now
+	s := c.s
+	hold := &r.key.holds[c.id]
+	r.kind = requestLease
+	r.level = coord.Quorum
+	r.asked = s.now
 	if hold.token != 0 && s.chance(0.2) {
-		r.kind, r.token = requestRelease, hold.token
+		r.kind = requestRelease
+		r.token = hold.token
 		*hold = simHold{}
 		return
 	}
@@ -44,7 +48,8 @@ func (r *simRequest) lease(found coord.State, now time.Time) (coord.Mutation, an
 // checkLease checks that no two clients have the lease at the same time, as they count, and
 // that fencing tokens increase.
 func (r *simRequest) checkLease(seen *updateResponse, change coord.ChangeID) {
-	s, k := r.s, r.key
+	s := r.s
+	k := r.key
 	if r.kind != requestLease || !seen.changed {
 		return
 	}
@@ -53,7 +58,7 @@ func (r *simRequest) checkLease(seen *updateResponse, change coord.ChangeID) {
 		hold.token = change.Timestamp
 	}
 	own := &k.holds[r.client.id]
-	if hold.token < r.token || hold.token == r.token && own.token != r.token {
+	if hold.token < r.token || (hold.token == r.token && own.token != r.token) {
 		s.violate(k, "leases", "client %d has the lease with the fencing token %d, but %d was known before it asked", r.client.id, hold.token, r.token)
 	}
 	if hold.until <= s.now {

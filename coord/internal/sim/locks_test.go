@@ -17,7 +17,10 @@ func TestLocks(t *testing.T) {
 	t.Log(chunk)
 }
 
-func locks(w *swarm, d dice) { w.updates, w.locks = d.pick(0.3, 0.7), d.pick(0.2, 0.6) }
+func locks(w *swarm, d dice) {
+	w.updates = d.pick(0.3, 0.7)
+	w.locks = d.pick(0.2, 0.6)
+}
 
 // relock is the part of an UpdateFunc that concerns locks. It locks a key that is free, and otherwise
 // unlocks it, together with the request's change unless that is rejected.

@@ -42,7 +42,8 @@ func (s *sim) setTopology(next coord.Topology, resize *coord.Resize) {
 	m.topology = next
 	if resize != nil {
 		t := &m.tenants[s.tenantIndex(resize.Tenant)]
-		t.ReplicationFactor, t.Since = resize.ReplicationFactor, next.Epoch
+		t.ReplicationFactor = resize.ReplicationFactor
+		t.Since = next.Epoch
 	}
 	if int(m.topology.Epoch) == len(s.epochs) {
 		s.newEpoch()
@@ -130,7 +131,7 @@ func (s *sim) replicasAt(k *simKey, epoch uint64) *simPlaces {
 			p.pending = append(p.pending, e.nextMembers[n])
 		}
 		lost := ""
-		if m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force {
+		if m.Kind == coord.MigrationReplace || (m.Kind == coord.MigrationRemove && m.Force) {
 			lost = m.Node
 		}
 		p.current = slices.DeleteFunc(p.current, func(n *simReplica) bool {
@@ -163,7 +164,8 @@ func (p *simPlaces) has(n *simReplica) bool {
 
 // needs returns how many old and how many new replicas a level needs.
 func (p *simPlaces) needs(level coord.Level) (old, new int) {
-	old, new = simNeed(level, p.rf[0]), simNeed(level, p.rf[1])
+	old = simNeed(level, p.rf[0])
+	new = simNeed(level, p.rf[1])
 	if p.lost {
 		// One of these holds everything that a majority of all replicas held.
 		old = p.of - p.rf[0]/2
@@ -211,7 +213,8 @@ var errSimMetadata = fmt.Errorf("%w: it failed", coord.ErrMetadataUnavailable)
 // Then receives the result some time later. If the response is lost, the step
 // may still have been taken. A process that has ended receives nothing.
 func (c *simCoordinator) ask(do func() error, then func(error)) {
-	s, process := c.s, c.process
+	s := c.s
+	process := c.process
 	var back func(error)
 	back = func(err error) {
 		switch {

@@ -17,8 +17,11 @@ type lateDelivery struct {
 
 // noteMissed checks a version that a replica has missed, and delivers it late.
 func (a *simAttempt) noteMissed(target int, hint *coord.Hint) {
-	s, k, version := a.s, a.key, &hint.Version
-	record, intent := k.records[identityOf(&version.Head)], coord.IntentPropose
+	s := a.s
+	k := a.key
+	version := &hint.Version
+	record := k.records[identityOf(&version.Head)]
+	intent := coord.IntentPropose
 	if record == nil || record.forbidden {
 		s.violate(k, "outcome", "attempt %d hints %s, which is not applied", a.serial, s.name(&version.Head))
 		return
@@ -47,7 +50,9 @@ func (d *lateDelivery) schedule() {
 
 func (d *lateDelivery) happen() {
 	call := &d.call
-	s, c, n := call.s, call.c, call.n
+	s := call.s
+	c := call.c
+	n := call.n
 	switch {
 	case d.expires <= s.now:
 		s.figures.expiredHints++

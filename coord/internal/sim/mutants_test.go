@@ -112,12 +112,19 @@ var directions = map[string]func(*swarm, dice){
 
 // updates makes most operations conditional, on few keys, while messages are lost and delayed.
 func updates(w *swarm, d dice) {
-	w.updates, w.keys, w.tenants = d.pick(0.5, 0.8), 2, []int{3}
-	w.idempotent, w.churn, w.collect = 0, 0, 0
+	w.updates = d.pick(0.5, 0.8)
+	w.keys = 2
+	w.tenants = []int{3}
+	w.idempotent = 0
+	w.churn = 0
+	w.collect = 0
 	w.levels = [4]float64{coord.Quorum: 1}
-	w.coordinators, w.clients = 3, 6
-	w.on[faultLoss], w.chance[faultLoss] = true, d.pick(0.01, 0.05, 0.1)
-	w.on[faultDelay], w.chance[faultDelay] = true, 0.05
+	w.coordinators = 3
+	w.clients = 6
+	w.on[faultLoss] = true
+	w.chance[faultLoss] = d.pick(0.01, 0.05, 0.1)
+	w.on[faultDelay] = true
+	w.chance[faultDelay] = 0.05
 	w.timeout = d.spread(100*time.Millisecond, time.Second)
 	w.sync[1] = d.spread(20*time.Microsecond, 20*time.Millisecond)
 }
@@ -125,29 +132,41 @@ func updates(w *swarm, d dice) {
 // leases makes clients compete for a lease through coordinators whose clocks disagree.
 func leases(w *swarm, d dice) {
 	updates(w, d)
-	w.leases, w.keys, w.skew = true, 1, 2*time.Second
+	w.leases = true
+	w.keys = 1
+	w.skew = 2 * time.Second
 }
 
 // expiringLeases lets leases expire while ballots are ahead of all clocks, because
 // nodes restart. Coordinators then count up from the same timestamps.
 func expiringLeases(w *swarm, d dice) {
 	leases(w, d)
-	w.on, w.chance, w.every = [faultKinds]bool{}, [faultKinds]float64{}, [faultKinds]time.Duration{}
-	w.on[faultNodeCrash], w.every[faultNodeCrash] = true, 500*time.Millisecond
-	w.clients, w.reads, w.think, w.sticky, w.skew = 3, 0, 6*simLeaseTTL, true, 0
+	w.on = [faultKinds]bool{}
+	w.chance = [faultKinds]float64{}
+	w.every = [faultKinds]time.Duration{}
+	w.on[faultNodeCrash] = true
+	w.every[faultNodeCrash] = 500 * time.Millisecond
+	w.clients = 3
+	w.reads = 0
+	w.think = 6 * simLeaseTTL
+	w.sticky = true
+	w.skew = 0
 }
 
 // updatesWithChanges changes the ring while conditional and plain writes compete.
 func updatesWithChanges(w *swarm, d dice) {
 	changes(w, d)
-	w.updates, w.keys = 0.5, 4
-	w.on[faultDelay], w.chance[faultDelay] = true, 0.1
+	w.updates = 0.5
+	w.keys = 4
+	w.on[faultDelay] = true
+	w.chance[faultDelay] = 0.1
 }
 
 // updatesWithCollection collects deletions while conditional operations create the keys again.
 func updatesWithCollection(w *swarm, d dice) {
 	laggards(w, d)
-	w.updates, w.deletes = 0.5, 0.8
+	w.updates = 0.5
+	w.deletes = 0.8
 	if d.chance(0.5) {
 		w.churn = 0
 	}
@@ -165,10 +184,16 @@ func expiries(w *swarm, d dice) {
 	if d.chance(0.7) { // otherwise the ring may change
 		updates(w, d)
 	}
-	w.updates, w.ttls, w.longestTTL, w.reads = 0.9, 1, 40*time.Millisecond, d.pick(0, 0.5)
-	w.skew, w.wrong, w.drift = 0, 0, 0
+	w.updates = 0.9
+	w.ttls = 1
+	w.longestTTL = 40 * time.Millisecond
+	w.reads = d.pick(0, 0.5)
+	w.skew = 0
+	w.wrong = 0
+	w.drift = 0
 	for _, k := range []faultKind{faultNodeClock, faultCoordinatorClock} {
-		w.on[k], w.every[k] = false, 0
+		w.on[k] = false
+		w.every[k] = 0
 	}
 }
 
@@ -176,29 +201,36 @@ func expiries(w *swarm, d dice) {
 // them elsewhere. Few operations follow on each key that would replace them.
 func preemptedWrites(w *swarm, d dice) {
 	updates(w, d)
-	w.updates, w.reads, w.keys = 0.5, 0.1, 48
-	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 30*time.Millisecond
-	w.on[faultDelay], w.chance[faultDelay] = true, 0.3
+	w.updates = 0.5
+	w.reads = 0.1
+	w.keys = 48
+	w.on[faultCoordinatorCrash] = true
+	w.every[faultCoordinatorCrash] = 30 * time.Millisecond
+	w.on[faultDelay] = true
+	w.chance[faultDelay] = 0.3
 }
 
 // updatesWithRestarts restarts storage nodes in quick succession.
 func updatesWithRestarts(w *swarm, d dice) {
 	updates(w, d)
-	w.on[faultNodeCrash], w.every[faultNodeCrash] = true, 20*time.Millisecond
+	w.on[faultNodeCrash] = true
+	w.every[faultNodeCrash] = 20 * time.Millisecond
 	w.brutal = true
 }
 
 // batchedUpdates makes all clients change one key through one coordinator.
 func batchedUpdates(w *swarm, d dice) {
 	updates(w, d)
-	w.coordinators, w.keys = 1, 1
+	w.coordinators = 1
+	w.keys = 1
 }
 
 // brokenClocks keeps versions that are far ahead on a minority: clocks jump,
 // and coordinators die with hints in memory.
 func brokenClocks(w *swarm, d dice) {
 	for _, k := range []faultKind{faultNodeClock, faultCoordinatorClock, faultCoordinatorCrash} {
-		w.on[k], w.every[k] = true, 100*time.Millisecond
+		w.on[k] = true
+		w.every[k] = 100 * time.Millisecond
 	}
 	w.levels = [4]float64{coord.One: 0.3, coord.Quorum: 1}
 	w.tenants = []int{3}
@@ -210,12 +242,17 @@ func changes(w *swarm, d dice) {
 	w.enableChurn(d)
 	w.churn = d.spread(50*time.Millisecond, 200*time.Millisecond)
 	w.changes = [changeKinds]float64{changeAdd: 1, changeRemove: 1, changeResize: 1, changeCancel: 0.3}
-	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
-	w.on[faultPartition], w.every[faultPartition] = true, 100*time.Millisecond
-	w.on[faultCoordinatorPause], w.every[faultCoordinatorPause] = true, 300*time.Millisecond
+	w.on[faultLoss] = true
+	w.chance[faultLoss] = 0.05
+	w.on[faultPartition] = true
+	w.every[faultPartition] = 100 * time.Millisecond
+	w.on[faultCoordinatorPause] = true
+	w.every[faultCoordinatorPause] = 300 * time.Millisecond
 	w.timeout = d.spread(50*time.Millisecond, 200*time.Millisecond)
 	w.levels = [4]float64{coord.Quorum: 1}
-	w.tenants, w.keys, w.idempotent = []int{3}, 2, 0
+	w.tenants = []int{3}
+	w.keys = 2
+	w.idempotent = 0
 	w.deaf = d.pick(0, 0.3)
 }
 
@@ -224,10 +261,15 @@ func changes(w *swarm, d dice) {
 func collections(w *swarm, d dice) {
 	w.enableCollection(d)
 	w.churn = 0
-	w.keys, w.tenants, w.idempotent, w.drift = 3, []int{3}, 0, 0
+	w.keys = 3
+	w.tenants = []int{3}
+	w.idempotent = 0
+	w.drift = 0
 	w.levels = [4]float64{coord.Quorum: 1}
-	w.on[faultLateDuplicate], w.chance[faultLateDuplicate] = true, 0.05
-	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
+	w.on[faultLateDuplicate] = true
+	w.chance[faultLateDuplicate] = 0.05
+	w.on[faultLoss] = true
+	w.chance[faultLoss] = 0.05
 	w.skew = 2 * time.Second
 }
 
@@ -236,18 +278,28 @@ func collections(w *swarm, d dice) {
 // coordinators die with hints in memory, so that unfinished work stays
 // unfinished.
 func resizes(w *swarm, d dice) {
-	w.on, w.chance, w.every = [faultKinds]bool{}, [faultKinds]float64{}, [faultKinds]time.Duration{}
-	w.on[faultLoss], w.chance[faultLoss] = true, 0.15
-	w.on[faultDuplicate], w.chance[faultDuplicate] = true, 0.05
-	w.on[faultDiskFull], w.every[faultDiskFull] = true, 300*time.Millisecond
-	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 200*time.Millisecond
+	w.on = [faultKinds]bool{}
+	w.chance = [faultKinds]float64{}
+	w.every = [faultKinds]time.Duration{}
+	w.on[faultLoss] = true
+	w.chance[faultLoss] = 0.15
+	w.on[faultDuplicate] = true
+	w.chance[faultDuplicate] = 0.05
+	w.on[faultDiskFull] = true
+	w.every[faultDiskFull] = 300 * time.Millisecond
+	w.on[faultCoordinatorCrash] = true
+	w.every[faultCoordinatorCrash] = 200 * time.Millisecond
 	w.enableChurn(d)
 	w.churn = 40 * time.Millisecond
 	w.changes = [changeKinds]float64{changeResize: 1}
-	w.deaf, w.gossip = 0, 5*time.Millisecond
+	w.deaf = 0
+	w.gossip = 5 * time.Millisecond
 	w.timeout = d.spread(50*time.Millisecond, 100*time.Millisecond)
 	w.levels = [4]float64{coord.Quorum: 1}
-	w.tenants, w.keys, w.idempotent, w.reads = []int{1}, 2, 0, 0.6
+	w.tenants = []int{1}
+	w.keys = 2
+	w.idempotent = 0
+	w.reads = 0.6
 	w.nodes = max(w.nodes, 5)
 	w.shuffle = true
 }
@@ -262,12 +314,19 @@ func returns(w *swarm, d dice) {
 	w.hintLifetime = 150 * time.Millisecond
 	w.recordLifetime = 200 * time.Millisecond
 	w.grace = 400 * time.Millisecond
-	w.collect, w.ttls, w.drift = 30*time.Millisecond, 0, 0
+	w.collect = 30 * time.Millisecond
+	w.ttls = 0
+	w.drift = 0
 	w.churn = d.spread(100*time.Millisecond, 400*time.Millisecond)
 	w.changes = [changeKinds]float64{changeAdd: 1, changeRemove: 1}
 	w.think = 300 * time.Millisecond
-	w.clients, w.deaf = 4, 0
-	w.tenants, w.keys, w.idempotent, w.reads, w.deletes = []int{3}, 12, 0, 0.3, 0.5
+	w.clients = 4
+	w.deaf = 0
+	w.tenants = []int{3}
+	w.keys = 12
+	w.idempotent = 0
+	w.reads = 0.3
+	w.deletes = 0.5
 	w.levels = [4]float64{coord.Quorum: 1}
 }
 
@@ -275,11 +334,17 @@ func returns(w *swarm, d dice) {
 // were collected long ago, while ranges move between nodes.
 func laggards(w *swarm, d dice) {
 	returns(w, d)
-	w.on, w.chance, w.every = [faultKinds]bool{}, [faultKinds]float64{}, [faultKinds]time.Duration{}
+	w.on = [faultKinds]bool{}
+	w.chance = [faultKinds]float64{}
+	w.every = [faultKinds]time.Duration{}
 	// A restarted coordinator has not seen the timestamps of others.
-	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 100*time.Millisecond
-	w.skew, w.coordinators = 4*time.Second, 4
-	w.churn, w.collect, w.keys = 50*time.Millisecond, 5*time.Millisecond, 24
+	w.on[faultCoordinatorCrash] = true
+	w.every[faultCoordinatorCrash] = 100 * time.Millisecond
+	w.skew = 4 * time.Second
+	w.coordinators = 4
+	w.churn = 50 * time.Millisecond
+	w.collect = 5 * time.Millisecond
+	w.keys = 24
 }
 
 // losses makes nodes die for good while other replicas of their keys miss
@@ -292,17 +357,25 @@ func losses(w *swarm, d dice) {
 // restarts makes coordinators forget which versions they have issued, without
 // seeing them again.
 func restarts(w *swarm, d dice) {
-	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 50*time.Millisecond
-	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
+	w.on[faultCoordinatorCrash] = true
+	w.every[faultCoordinatorCrash] = 50 * time.Millisecond
+	w.on[faultLoss] = true
+	w.chance[faultLoss] = 0.05
 	w.levels = [4]float64{coord.One: 1, coord.Quorum: 1}
 }
 
 // lateAssignments delays the assignment of versions until the reservation has ended, and makes clients
 // reuse idempotency keys that they believe to be free.
 func lateAssignments(w *swarm, d dice) {
-	w.on[faultStoreDelay], w.chance[faultStoreDelay] = true, 0.3
-	w.on[faultStoreDuplicate], w.chance[faultStoreDuplicate] = true, 0.3
-	w.idempotent, w.reuse, w.retry, w.replay, w.reads = 1, 0.5, 0.2, 0, 0
+	w.on[faultStoreDelay] = true
+	w.chance[faultStoreDelay] = 0.3
+	w.on[faultStoreDuplicate] = true
+	w.chance[faultStoreDuplicate] = 0.3
+	w.idempotent = 1
+	w.reuse = 0.5
+	w.retry = 0.2
+	w.replay = 0
+	w.reads = 0
 	w.timeout = 3 * time.Second
 	w.think = 500 * time.Millisecond
 }
@@ -358,7 +431,8 @@ func TestPlantedBugs(t *testing.T) {
 		if !strings.Contains(p.what, *simBug) {
 			continue
 		}
-		direct, seed := directions[p.direct], recorded[p.what]
+		direct := directions[p.direct]
+		seed := recorded[p.what]
 		if seed == 0 && !*recordSeeds {
 			t.Logf("no seed is known to find %q", p.what)
 			continue

@@ -185,8 +185,9 @@ func (l *simLink) Heartbeat() coord.Heartbeat {
 
 // observe records a reading of the node's own clock.
 func (l *simLink) observe(h cluster.NodeClock) {
-	if h.Incarnation > l.heartbeat.Incarnation || h.Incarnation == l.heartbeat.Incarnation && h.Clock > l.heartbeat.Clock {
-		l.heartbeat, l.heartbeatAt = h, l.s.now
+	if h.Incarnation > l.heartbeat.Incarnation || (h.Incarnation == l.heartbeat.Incarnation && h.Clock > l.heartbeat.Clock) {
+		l.heartbeat = h
+		l.heartbeatAt = l.s.now
 		if h.Incarnation == l.n.incarnation {
 			// Here responses can be delayed for longer than the lifetime of a
 			// message. A real connection gives up on a silent node long before

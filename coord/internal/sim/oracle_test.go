@@ -82,7 +82,7 @@ func (v *violation) Error() string {
 }
 
 func (s *sim) violate(k *simKey, predicate, format string, args ...any) {
-	if s.violation != nil || s.predicate != "" && predicate != s.predicate {
+	if s.violation != nil || (s.predicate != "" && predicate != s.predicate) {
 		return
 	}
 	s.violation = &violation{predicate, k, fmt.Sprintf(format, args...), s.now}
@@ -113,7 +113,9 @@ func (s *sim) noteVersion(a *simAttempt) {
 }
 
 func (s *sim) checkIssued(a *simAttempt) {
-	k, c, h := a.key, a.c, &a.write.Snapshot().Version.Head
+	k := a.key
+	c := a.c
+	h := &a.write.Snapshot().Version.Head
 	if s.traced(k) {
 		s.note(k, "attempt %d issued %s %s", a.serial, s.name(h), h.Clock)
 	}
@@ -145,7 +147,8 @@ func (s *sim) checkIssued(a *simAttempt) {
 		return
 	}
 	if a.level == coord.One {
-		a.op.late, r.follows = true, k.collected
+		a.op.late = true
+		r.follows = k.collected
 	} else {
 		s.violate(k, "P3", "attempt %d at %s issued %s, but before it began a quorum held %s", a.serial, a.level, s.name(h), s.name(&a.committed))
 	}
@@ -153,7 +156,8 @@ func (s *sim) checkIssued(a *simAttempt) {
 
 // sending checks a version before it is sent, and returns its record.
 func (s *sim) sending(a *simAttempt, p protocol.Phase, v *coord.Version, n *simReplica) *record {
-	k, r := a.key, a.record
+	k := a.key
+	r := a.record
 	if a.reading || a.update != nil || r == nil || compareIdentity(&r.version.Head, &v.Head) != 0 {
 		r = k.records[identityOf(&v.Head)]
 	}
@@ -203,7 +207,8 @@ func (s *sim) storing(n *simReplica, k *simKey, held *simHeld, v coord.Version, 
 	case r.group != nil && r.group.applied != nil && r.group.applied != r.first():
 		s.violate(k, "P8", "%s stores %s of a request that took effect as %s already", n.id, s.name(&v.Head), s.name(&r.group.applied.version.Head))
 	}
-	r.applied, r.first().applied = true, true
+	r.applied = true
+	r.first().applied = true
 	if r.group != nil {
 		r.group.applied = r.first()
 	}
@@ -241,7 +246,7 @@ func (s *sim) checkResponse(a *simAttempt) {
 		s.violate(k, "P8", "attempt %d succeeds as %s, which has %s instead of %q", a.serial, s.name(&v.Head), describeContent(v), a.op.value)
 	}
 	s.checkHeld(a, &v.Head)
-	if first := a.group.responded; first != nil && first != r || !slices.Equal(result.Clock, v.Clock) {
+	if first := a.group.responded; (first != nil && first != r) || !slices.Equal(result.Clock, v.Clock) {
 		s.violate(k, "P8", "attempt %d responds %s with %s, but the first response was another", a.serial, s.name(&v.Head), result.Clock)
 	}
 	a.group.responded = r
@@ -268,7 +273,8 @@ func (s *sim) checkHeld(a *simAttempt, h *coord.Head) {
 		}
 		return n
 	}
-	old, next := count(places.current), count(places.pending)
+	old := count(places.current)
+	next := count(places.pending)
 	needOld, needNext := places.needs(a.level)
 	if a.write.Snapshot().FromRecord {
 		return // an earlier attempt may have been acknowledged at another epoch
@@ -321,7 +327,8 @@ func (s *sim) checkOutcome(a *simAttempt, outcome coord.Outcome) {
 }
 
 func (s *sim) checkRead(a *simAttempt) {
-	k, r := a.key, a.read.Snapshot()
+	k := a.key
+	r := a.read.Snapshot()
 	result, err := a.read.Response()
 	best := &r.Version.Head
 	if s.traced(k) {
@@ -336,7 +343,7 @@ func (s *sim) checkRead(a *simAttempt) {
 		switch {
 		case a.record == nil:
 			s.violate(k, "P9", "attempt %d responds with %s, which nobody wrote to this key", a.serial, s.name(best))
-		case best.Tombstone != a.record.version.Tombstone, (err == nil) == (best.Tombstone || best.Expires != 0 && r.Wall.UnixNano() >= best.Expires),
+		case best.Tombstone != a.record.version.Tombstone, (err == nil) == (best.Tombstone || (best.Expires != 0 && r.Wall.UnixNano() >= best.Expires)),
 			err == nil && !bytes.Equal(result.Value, a.record.version.Value):
 			s.violate(k, "P9", "attempt %d responds %q, %v for %s, which was written with %s",
 				a.serial, result.Value, err, s.name(best), describeContent(&a.record.version))

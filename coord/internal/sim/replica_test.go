@@ -93,7 +93,8 @@ func (n *simReplica) knows(epoch uint64) error {
 
 func (n *simReplica) adoptEpoch(epoch uint64) {
 	if epoch > n.epoch {
-		n.epoch, n.promised = epoch, n.promises.Stored()
+		n.epoch = epoch
+		n.promised = n.promises.Stored()
 	}
 }
 
@@ -125,7 +126,8 @@ func (n *simReplica) arrive(call *simCall) {
 	held := &n.data[call.key.index].version
 	switch {
 	case call.kind == coord.CallRead || call.kind == coord.CallHead:
-		if call.err = n.knows(call.epoch); call.err == nil {
+		call.err = n.knows(call.epoch)
+		if call.err == nil {
 			call.held = *held
 			call.lowWaterMark, call.undecided = n.promises.Report(&call.key.position, &held.Head, n.lowWaterMark(call.key))
 			if call.kind == coord.CallHead {
@@ -167,14 +169,16 @@ func (n *simReplica) commit(call *simCall) {
 // prepare promises a ballot. It gets its response after everything that came before it for the same
 // key.
 func (n *simReplica) prepare(call *simCall) {
-	s, k := n.s, call.key
+	s := n.s
+	k := call.key
 	for _, earlier := range n.syncing {
 		if earlier.key == k && earlier.kind != coord.CallPrepare && !earlier.settled {
 			n.apply(earlier)
 			earlier.settled = true
 		}
 	}
-	if call.err = n.knows(call.epoch); call.err == nil {
+	call.err = n.knows(call.epoch)
+	if call.err == nil {
 		call.err = n.fresh(call)
 	}
 	held := &n.data[k.index].version
@@ -191,7 +195,9 @@ func (n *simReplica) prepare(call *simCall) {
 	}
 	n.cover(k, cover)
 	call.age = n.elapsed() - n.data[k.index].changed
-	call.held, call.lowWaterMark, call.valued = *held, n.lowWaterMark(k), !s.chance(0.1)
+	call.held = *held
+	call.lowWaterMark = n.lowWaterMark(k)
+	call.valued = !s.chance(0.1)
 	if !call.valued {
 		call.held.Value = nil
 	}
@@ -228,7 +234,8 @@ func (n *simReplica) apply(call *simCall) {
 		}
 		return
 	}
-	wall, promised := time.Unix(0, n.clock.read(s.now)), n.promises.Of(&call.key.position)
+	wall := time.Unix(0, n.clock.read(s.now))
+	promised := n.promises.Of(&call.key.position)
 	store, err := acceptor.Admit(&held.version.Head, n.lowWaterMark(call.key), promised, &call.version.Head, call.intent, wall, coord.DefaultMaxClockOffset)
 	if err != nil {
 		call.err = err
@@ -246,7 +253,9 @@ func (n *simReplica) apply(call *simCall) {
 		if held.version.Change() != call.version.Change() {
 			held.changed = n.elapsed()
 		}
-		held.version, held.record, held.since = call.version, call.record, s.now
+		held.version = call.version
+		held.record = call.record
+		held.since = s.now
 	}
 	call.held = coord.Version{Head: held.version.Head}
 }

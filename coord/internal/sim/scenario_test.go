@@ -305,7 +305,9 @@ func (s *scenario) waitFor(inner, done *bool) {
 // operation starts a put, get or delete, and returns a flag that is set when
 // it has responded.
 func (s *scenario) operation(t *testing.T, words []string) *bool {
-	kind, c, key := words[0], s.coordinator(words[1]), words[2]
+	kind := words[0]
+	c := s.coordinator(words[1])
+	key := words[2]
 	options := map[string]string{"level": "quorum", "timeout": "1s", "id": "", "hedge": "1h", "leave": "", "hedges": "100"}
 	var value string
 	for _, word := range words[3:] {

@@ -32,7 +32,8 @@ type simStep struct {
 
 // takeStep sends a step to the store.
 func (a *simAttempt) takeStep(step protocol.StoreStep) {
-	s, args := a.s, a.machine.(protocol.Recorder).RecordArguments()
+	s := a.s
+	args := a.machine.(protocol.Recorder).RecordArguments()
 	a.step++
 	m := &simStep{
 		s: s, attempt: a, gen: a.gen, serial: a.serial, c: a.c, process: a.c.process, key: a.key, number: a.step, deadline: a.deadline,

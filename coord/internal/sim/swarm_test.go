@@ -181,7 +181,9 @@ func newSwarm(d dice, operations int) swarm {
 	w.sync[0] = 10 * time.Microsecond
 	w.sync[1] = d.spread(20*time.Microsecond, 4*time.Millisecond)
 
-	w.messageLifetime, w.hintLifetime, w.recordLifetime = coord.MessageLifetime, coord.DefaultHintLifetime, coord.DefaultIdempotencyTTL
+	w.messageLifetime = coord.MessageLifetime
+	w.hintLifetime = coord.DefaultHintLifetime
+	w.recordLifetime = coord.DefaultIdempotencyTTL
 	if d.chance(0.5) {
 		w.enableChurn(d)
 	}

@@ -11,14 +11,16 @@ import (
 // all replicas have held the version for the grace period. Package gc
 // establishes this, and ops/test/cluster tests it.
 func (s *sim) forgetTombstone() {
-	c, k := s.coordinators[s.IntN(len(s.coordinators))], s.keys[s.IntN(len(s.keys))]
+	c := s.coordinators[s.IntN(len(s.coordinators))]
+	k := s.keys[s.IntN(len(s.keys))]
 	if s.metadata.topology.Current() != nil {
 		return
 	}
 	p := s.natural(k)
 	dead := p.current[0].data[k.index].record
 	for _, n := range p.current {
-		held, wall := &n.data[k.index], n.clock.read(s.now)
+		held := &n.data[k.index]
+		wall := n.clock.read(s.now)
 		if held.record != dead {
 			if c.up && c.pausedUntil <= s.now && c.ready(k) {
 				c.backgroundRead(k, protocol.ModeRepair, func(error) {})

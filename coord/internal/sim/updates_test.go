@@ -64,7 +64,8 @@ func (r *simRequest) update(found coord.State, now time.Time) (coord.Mutation, a
 // encodeResponse and decodeResponse convert the response of a simulated update, without the value.
 func encodeResponse(response any) []byte {
 	seen := response.(updateResponse)
-	change, flags := seen.found.Change, byte(0)
+	change := seen.found.Change
+	flags := byte(0)
 	if seen.changed {
 		flags |= 1
 	}
@@ -101,7 +102,8 @@ func (c *simClient) prepareUpdate(r *simRequest) {
 			r.ttl = s.ttl()
 		}
 	}
-	if r.locking = s.swarm.locks > 0 && s.chance(s.swarm.locks); !r.locking && s.chance(s.swarm.idempotent) {
+	r.locking = s.swarm.locks > 0 && s.chance(s.swarm.locks)
+	if !r.locking && s.chance(s.swarm.idempotent) {
 		r.idempotencyKey = "k" + strconv.Itoa(r.id)
 		r.group = &effect{since: s.now}
 		r.fingerprint = coord.Fingerprint{byte(r.id), byte(r.id >> 8), 1}
@@ -113,7 +115,8 @@ func (c *simClient) prepareUpdate(r *simRequest) {
 
 // beginUpdate adds a request to the queue of its key, as StartUpdate does.
 func (c *simCoordinator) beginUpdate(r *simRequest) {
-	s, process := c.s, c.process
+	s := c.s
+	process := c.process
 	t := &protocol.UpdateRequest{Request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.update, Level: r.level, Locking: r.locking, NeedsValue: r.id%2 == 0 || r.key.leased,
 		IdempotencyKey: r.idempotencyKey, Fingerprint: r.fingerprint, Encode: encodeResponse, Decode: decodeResponse}}
 	t.Callback = func(result coord.UpdateResult, err error) {
@@ -171,7 +174,10 @@ func (a *simAttempt) requestOf(t *protocol.UpdateRequest) *simRequest {
 
 // finishedUpdate passes the results to the clients, and starts the next update of the key.
 func (a *simAttempt) finishedUpdate() {
-	s, c, k, e := a.s, a.c, a.key, a.update
+	s := a.s
+	c := a.c
+	k := a.key
+	e := a.update
 	updates, results, err := e.Response()
 	state := e.Snapshot()
 	result := &state.Version.Head
@@ -209,9 +215,11 @@ func (c *simCoordinator) nextUpdate(k *simKey) {
 
 // updateEnded processes the response to a conditional request.
 func (r *simRequest) updateEnded(result coord.UpdateResult, err error) {
-	s, k := r.s, r.key
+	s := r.s
+	k := r.key
 	if result.Blocked { // a replica may have stored an earlier proposal, which has lost
-		r.err, r.forbidden = coord.ErrContention, r.idempotencyKey == ""
+		r.err = coord.ErrContention
+		r.forbidden = r.idempotencyKey == ""
 		r.attemptFailed(coord.NotApplied, false)
 		return
 	}
@@ -242,8 +250,10 @@ func (r *simRequest) updateEnded(result coord.UpdateResult, err error) {
 	if r.responded && (r.changed != seen.changed || r.based != k.origin(seen.found.Change)) {
 		s.violate(k, "P8", "request #%d gets another response than before", r.id)
 	}
-	r.responded, r.changed = true, seen.changed
-	if r.based = k.origin(seen.found.Change); r.based != nil && r.based.request != nil {
+	r.responded = true
+	r.changed = seen.changed
+	r.based = k.origin(seen.found.Change)
+	if r.based != nil && r.based.request != nil {
 		if want := r.based.request.value; seen.found.Exists && !k.leased && len(seen.found.Value) > 0 && string(seen.found.Value) != string(want) {
 			s.violate(k, "P9", "request #%d found %q, but request #%d wrote %q", r.id, seen.found.Value, r.based.request.id, want)
 		}
@@ -271,7 +281,8 @@ func (k *simKey) origin(id coord.ChangeID) *simChange {
 
 // proposed registers a version that a conditional operation sends for the first time.
 func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
-	k, id := a.key, v.Change()
+	k := a.key
+	id := v.Change()
 	r := &record{version: *v, attempt: a.serial}
 	k.records[identityOf(&v.Head)] = r
 	k.newest = max(k.newest, v.Timestamp)
@@ -297,7 +308,8 @@ func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
 	change := k.changes[id]
 	switch {
 	case change != nil:
-		r.request, r.group = change.request, change.record.group
+		r.request = change.request
+		r.group = change.record.group
 		if r != change.record {
 			r.origin = change.record
 			if first := &change.record.version; first.Tombstone != v.Tombstone || first.Expires != v.Expires || string(first.Value) != string(v.Value) {

@@ -12,8 +12,9 @@ import (
 // notifyOfTopology simulates metadata's notification of a new topology. It may
 // come late or never. Then replicas report the newer ring.
 func (c *simCoordinator) notifyOfTopology() {
-	s, process := c.s, c.process
-	if c.deaf && !s.healed || s.chance(0.1) {
+	s := c.s
+	process := c.process
+	if (c.deaf && !s.healed) || s.chance(0.1) {
 		return
 	}
 	s.after(s.spread(time.Millisecond, s.swarm.gossip), func() {
@@ -148,7 +149,8 @@ func (c *simCoordinator) resumeWaiting() {
 
 // resume continues with a newer ring, as operation.resume does.
 func (a *simAttempt) resume() {
-	s, c := a.s, a.c
+	s := a.s
+	c := a.c
 	if a.hasResponded() {
 		return
 	}

@@ -27,7 +27,7 @@ type event struct {
 }
 
 func (e *event) before(f *event) bool {
-	return e.at < f.at || e.at == f.at && e.serial < f.serial
+	return e.at < f.at || (e.at == f.at && e.serial < f.serial)
 }
 
 // happening is a scheduled event. It can be scheduled only once at a time.

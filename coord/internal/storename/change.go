@@ -37,14 +37,17 @@ func (s *Selector) Switch(ctx context.Context, discard bool) (names coord.Idempo
 			return step, err
 		}
 		old := t.Idempotency
-		if names, changed = old, name.ID != old.Current.ID || discard && old.Previous.ID != ""; !changed {
+		names = old
+		changed = name.ID != old.Current.ID || (discard && old.Previous.ID != "")
+		if !changed {
 			return step, cluster.ErrRepeated
 		}
 		step.Next = topology.NextVersion(t)
 		step.Next.Epoch++
 		names = coord.IdempotencyStores{Current: name, Since: step.Next.Epoch}
 		if !discard {
-			names.Previous, names.Remaining = old.Current, s.options.Overlap
+			names.Previous = old.Current
+			names.Remaining = s.options.Overlap
 			err = s.checkOverlap(ctx, t, name)
 		}
 		step.Next.Idempotency = names

@@ -28,7 +28,8 @@ func (s *Selector) Run(ctx context.Context) {
 	for {
 		v := s.cluster.View()
 		if v.Topology.Idempotency != seen {
-			seen, seenAt = v.Topology.Idempotency, time.Now()
+			seen = v.Topology.Idempotency
+			seenAt = time.Now()
 		}
 		err := s.check(ctx, &v.Topology)
 		if fmt.Sprint(err) != fmt.Sprint(s.Rejection()) {
@@ -38,7 +39,7 @@ func (s *Selector) Run(ctx context.Context) {
 		// Only this process's monotonic clock measures the overlap, so no wall clock can shorten the overlap.
 		waited := time.Since(seenAt)
 		if unnamed(&v.Topology) ||
-			seen.Previous.ID != "" && waited >= min(seen.Remaining, s.options.Overlap/overlapSteps) {
+			(seen.Previous.ID != "" && waited >= min(seen.Remaining, s.options.Overlap/overlapSteps)) {
 			if err := s.advance(ctx, seen, waited); !errors.Is(err, coord.ErrMetadataUnavailable) &&
 				!errors.Is(err, coord.ErrNoQuorum) {
 				s.cluster.Report(ctx, "record the idempotency store", err)
@@ -69,7 +70,8 @@ func (s *Selector) check(ctx context.Context, t *coord.Topology) error {
 		defer cancel()
 		return store.identify(ctx, t)
 	}
-	storeErr, previousErr := identify(s.options.Store), identify(s.options.Previous)
+	storeErr := identify(s.options.Store)
+	previousErr := identify(s.options.Previous)
 	current, previous, ok := s.known(&t.Idempotency)
 	switch {
 	case previousErr != nil && (!ok || previous != nil || current == s.options.Previous):
@@ -95,7 +97,8 @@ func (s *Selector) advance(ctx context.Context, seen coord.IdempotencyStores, wa
 		case names.Remaining > waited:
 			names.Remaining -= waited
 		default:
-			names.Previous, names.Remaining = coord.StoreName{}, 0
+			names.Previous = coord.StoreName{}
+			names.Remaining = 0
 		}
 		if next.Idempotency == t.Idempotency {
 			return coord.TopologyStep{}, cluster.ErrUnchanged

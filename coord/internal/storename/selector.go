@@ -76,7 +76,8 @@ func (s *Selector) mismatch(names *coord.IdempotencyStores) error {
 		}
 	}
 
-	want, have := names.Current.Place, s.options.Store.place
+	want := names.Current.Place
+	have := s.options.Store.place
 	if names.Previous.ID != "" {
 		want += " and, as previous_idempotency, " + names.Previous.Place
 	}

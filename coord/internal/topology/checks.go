@@ -41,7 +41,7 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 	// A foreign disk with a newer cluster version is refused, because the cluster would adopt the disk's epoch and
 	// so be upgraded unchecked. A disk of this cluster may be ahead, if the metadata store has gone back in time.
 	registered := t.Node(n.ID)
-	own := who.Cluster != "" || registered != nil && registered.UUID == who.UUID
+	own := who.Cluster != "" || (registered != nil && registered.UUID == who.UUID)
 	if v := coord.ClusterVersionOf(who.Epoch); v > t.ClusterVersion() && !own {
 		return fmt.Errorf("%w: the data directory of node %q has cluster version %d, and the cluster has version %d; use an empty directory",
 			coord.ErrNodeInUse, n.ID, v, t.ClusterVersion())

@@ -29,14 +29,17 @@ func LostAt(m *coord.Migration, id string, token ring.Token) bool {
 
 // LostAnywhere reports whether LostAt is true for any token.
 func LostAnywhere(m *coord.Migration, id string) bool {
-	return Lost(m, id) || m != nil && m.Damaged[id] != nil
+	return Lost(m, id) || (m != nil && m.Damaged[id] != nil)
 }
 
 // BeginHealing returns t with m begun as a rebuild of the token spans in which m.Node has corrupt data. Such a rebuild
 // never waits in the queue, so as not to hold up other migrations.
 func BeginHealing(t *coord.Topology, m coord.Migration, damaged []ring.Span, now time.Time) (coord.Topology, error) {
-	m.Kind, m.Partial, m.Joining = coord.MigrationReplace, true, new(*t.Node(m.Node))
-	m.Damaged, m.Discarding = map[string][]ring.Span{m.Node: damaged}, true
+	m.Kind = coord.MigrationReplace
+	m.Partial = true
+	m.Joining = new(*t.Node(m.Node))
+	m.Damaged = map[string][]ring.Span{m.Node: damaged}
+	m.Discarding = true
 	queued, err := Queue(t, m)
 	if err != nil {
 		return coord.Topology{}, err
@@ -52,7 +55,8 @@ func WithDamage(t *coord.Topology, id string, damaged []ring.Span) coord.Topolog
 	all := map[string][]ring.Span{}
 	maps.Copy(all, m.Damaged)
 	all[id] = ring.Union(slices.Concat(all[id], damaged), coord.MaxDamagedSpans)
-	m.Damaged, m.Discarding = all, true
+	m.Damaged = all
+	m.Discarding = true
 	restart(&next)
 	return next
 }

@@ -11,20 +11,24 @@ import (
 
 // Rebuilds reports whether a migration rebuilds the data of a lost node.
 func Rebuilds(m *coord.Migration) bool {
-	return m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force
+	return m.Kind == coord.MigrationReplace || (m.Kind == coord.MigrationRemove && m.Force)
 }
 
 // Lost reports whether a migration, which may be nil, treats all data of a node as lost.
 // Such a node has no vote among the replicas before the change.
 func Lost(m *coord.Migration, id string) bool {
-	return m != nil && Rebuilds(m) && (m.Node == id && !m.Partial || slices.Contains(m.AlsoLost, id))
+	return m != nil && Rebuilds(m) && ((m.Node == id && !m.Partial) || slices.Contains(m.AlsoLost, id))
 }
 
 // installDisk gives a member the data directory, address and zone of its replacement, the argument joining.
 func installDisk(t *coord.Topology, joining *coord.StorageNode) {
 	n := t.Node(joining.ID)
-	n.UUID, n.Host, n.Port, n.CleanupEpoch = joining.UUID, joining.Host, joining.Port, 0
-	n.Generation, n.Zone = 0, cmp.Or(joining.Zone, n.Zone)
+	n.UUID = joining.UUID
+	n.Host = joining.Host
+	n.Port = joining.Port
+	n.CleanupEpoch = 0
+	n.Generation = 0
+	n.Zone = cmp.Or(joining.Zone, n.Zone)
 }
 
 // restart gives the migration in progress a new epoch, so that no phase of an operation counts responses by two
@@ -46,7 +50,9 @@ func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topolog
 	if m.Joining.UUID != joining.UUID {
 		m.Older = 0 // The replacement disk is empty, so there is no outdated disk copy to wipe.
 		if m.Partial {
-			m.Partial, m.AcceptLoss = false, false // Any consent to data loss covered only the old disk's corrupt token spans.
+			// Any consent to data loss covered only the old disk's corrupt token spans.
+			m.Partial = false
+			m.AcceptLoss = false
 		}
 	}
 	m.Joining = &joining
@@ -76,7 +82,7 @@ func WithJoiningDisk(t *coord.Topology, joining coord.StorageNode) coord.Topolog
 func AcceptLostDisks(t *coord.Topology, id string, now time.Time) (next coord.Topology, err error) {
 	own := Replacement(t, id)
 	switch current := t.Current(); {
-	case own == nil || own.Older != 0 && own != current:
+	case own == nil || (own.Older != 0 && own != current):
 		return next, fmt.Errorf("%w: no rebuild of an empty disk of node %q is waiting", coord.ErrMigrationConflict, id)
 	case current == nil:
 		if next, err = Begin(t, own.ID, now); err != nil {

@@ -48,7 +48,8 @@ func dropNode(t *coord.Topology, id string) {
 // then only gains replicas. Quorum sizes depend on the replication factor, so old and new quorums still intersect.
 func WithMember(t *coord.Topology, n coord.StorageNode) coord.Topology {
 	next := NextVersion(t)
-	n.Status, n.PlacedZone = coord.NodeActive, zoneOfJoining(t, &n)
+	n.Status = coord.NodeActive
+	n.PlacedZone = zoneOfJoining(t, &n)
 	setNode(&next, n)
 	next.Epoch++
 	return next
@@ -73,7 +74,9 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 		return coord.Topology{}, fmt.Errorf("%w: migration %s is not pending", coord.ErrMigrationConflict, id)
 	}
 	next.Epoch++
-	m.Status, m.Joint, m.StartedAt = coord.MigrationInProgress, next.Epoch, now
+	m.Status = coord.MigrationInProgress
+	m.Joint = next.Epoch
+	m.StartedAt = now
 	switch n := next.Node(m.Node); m.Kind {
 	case coord.MigrationAdd:
 		n.PlacedZone = zoneOfJoining(t, n)
@@ -118,7 +121,9 @@ func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, er
 	}
 	for _, id := range m.AlsoLost {
 		other := Replacement(&next, id)
-		other.Status, other.StartedAt, other.EndedAt = coord.MigrationCompleted, m.StartedAt, now
+		other.Status = coord.MigrationCompleted
+		other.StartedAt = m.StartedAt
+		other.EndedAt = now
 	}
 	forgetEndedMigrations(&next)
 	return next, resize, nil
@@ -170,7 +175,8 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 func AcceptLoss(t *coord.Topology, id string) coord.Topology {
 	next := NextVersion(t)
 	m := next.Migration(id)
-	m.Force, m.AcceptLoss = true, true
+	m.Force = true
+	m.AcceptLoss = true
 	if m.Status == coord.MigrationInProgress {
 		restart(&next)
 	}
@@ -186,7 +192,9 @@ func Withdraw(
 	if m == nil || m.Status != coord.MigrationPending {
 		return coord.Topology{}, fmt.Errorf("%w: migration %s is not pending", coord.ErrMigrationConflict, id)
 	}
-	m.Status, m.Error, m.EndedAt = status, reason, now
+	m.Status = status
+	m.Error = reason
+	m.EndedAt = now
 	if m.Kind == coord.MigrationAdd {
 		dropNode(&next, m.Node)
 	}
@@ -201,7 +209,9 @@ func WithLostDisk(t *coord.Topology, id string) (coord.Topology, error) {
 		return coord.Topology{}, fmt.Errorf("%w: node %q is not removed by force", coord.ErrMigrationConflict, id)
 	}
 	n := *t.Node(id)
-	n.UUID, n.CleanupEpoch, n.Generation = uuid.NewString(), 0, 0
+	n.UUID = uuid.NewString()
+	n.CleanupEpoch = 0
+	n.Generation = 0
 	return WithNode(t, n), nil
 }
 
@@ -215,7 +225,8 @@ func endMigration(
 			coord.ErrMigrationConflict)
 	}
 	next.Epoch++
-	m.Status, m.EndedAt = status, now
+	m.Status = status
+	m.EndedAt = now
 	ended := *m
 	m.Zones = nil // An ended migration need not keep the zones, which each StorageNode has.
 	m.Damaged = nil

@@ -93,7 +93,7 @@ func TestMigrationSteps(t *testing.T) {
 			if got := memberIDs(t, &done); !slices.Equal(got, c.after) {
 				t.Errorf("afterwards the members are %v, want %v", got, c.after)
 			}
-			if (resize != nil) != (c.m.Kind == coord.MigrationResize) || resize != nil && (resize.ReplicationFactor != c.m.To || done.TenantsEpoch != done.Epoch) {
+			if (resize != nil) != (c.m.Kind == coord.MigrationResize) || (resize != nil && (resize.ReplicationFactor != c.m.To || done.TenantsEpoch != done.Epoch)) {
 				t.Errorf("finished: resize %+v, tenants' epoch %d of %d", resize, done.TenantsEpoch, done.Epoch)
 			}
 			if got := uncleaned(&done); !slices.Equal(got, c.uncleaned) {
@@ -202,7 +202,10 @@ func TestNodeThatReturnsIsANewMember(t *testing.T) {
 	gone := NextVersion(&updated)
 	dropNode(&gone, "a")
 	after := WithMember(&gone, n)
-	if first, same, second := before.Node("a").Joined, updated.Node("a").Joined, after.Node("a").Joined; first == 0 || same != first || second <= first {
+	first := before.Node("a").Joined
+	same := updated.Node("a").Joined
+	second := after.Node("a").Joined
+	if first == 0 || same != first || second <= first {
 		t.Errorf("joined with version %d, then %d, and %d after its return", first, same, second)
 	}
 }

@@ -57,8 +57,8 @@ func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 		if Yields(t, u, m.Force) {
 			return false
 		}
-		return m.Node != "" && u.Node == m.Node || m.Tenant != "" && u.Tenant == m.Tenant ||
-			m.Kind == coord.MigrationZones && u.Kind == m.Kind
+		return (m.Node != "" && u.Node == m.Node) || (m.Tenant != "" && u.Tenant == m.Tenant) ||
+			(m.Kind == coord.MigrationZones && u.Kind == m.Kind)
 	})
 	if other != nil {
 		return coord.Topology{}, fmt.Errorf("%w: migration %s of the same %s has not ended",
@@ -70,7 +70,8 @@ func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 	}
 	next := NextVersion(t)
 	if replacement := next.WaitingReplacement(m.Node); replacement != nil {
-		replacement.Status, replacement.EndedAt = coord.MigrationCancelled, m.CreatedAt
+		replacement.Status = coord.MigrationCancelled
+		replacement.EndedAt = m.CreatedAt
 	}
 	if m.Kind == coord.MigrationAdd {
 		n := *m.Joining

@@ -18,9 +18,11 @@ func Resized(t *coord.Topology, tenant coord.Tenant) (_ coord.Tenant, ok bool) {
 			return coord.Tenant{}, false
 		}
 		m := &t.Migrations[at]
-		tenant.AsOf, ok = m.Joint+1, m.Kind == coord.MigrationResize
+		tenant.AsOf = m.Joint + 1
+		ok = m.Kind == coord.MigrationResize
 		if ok && m.Status == coord.MigrationCompleted && m.Keyspace == tenant.Keyspace {
-			tenant.ReplicationFactor, tenant.Since = m.To, tenant.AsOf
+			tenant.ReplicationFactor = m.To
+			tenant.Since = tenant.AsOf
 		}
 	}
 	return tenant, ok && tenant.AsOf == t.TenantsEpoch

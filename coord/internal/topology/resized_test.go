@@ -32,7 +32,7 @@ func TestResized(t *testing.T) {
 	} {
 		topology := coord.Topology{TenantsEpoch: c.tenantsEpoch, Migrations: c.migrations}
 		got, ok := Resized(&topology, coord.Tenant{ID: "t", Keyspace: "t", ReplicationFactor: 3, AsOf: 10})
-		if ok != (c.want != 0) || ok && got.ReplicationFactor != c.want {
+		if ok != (c.want != 0) || (ok && got.ReplicationFactor != c.want) {
 			t.Errorf("%s: got factor %d, %t, want %d", name, got.ReplicationFactor, ok, c.want)
 		}
 	}

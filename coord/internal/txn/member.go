@@ -144,7 +144,7 @@ func (tx *member) add(name string, writable bool) error {
 // foreseen reports whether the request has declared a key, or expects the key.
 func (tx *member) foreseen(name string) bool {
 	_, known := tx.keys[name]
-	return known || tx.Expected != nil && tx.Expected(name)
+	return known || (tx.Expected != nil && tx.Expected(name))
 }
 
 // discover adds the keys that a run of the member's function has missed, and enforces the limit of undeclared keys.

@@ -47,7 +47,8 @@ func Finish(ctx context.Context, c *cluster.Cluster) (u coord.Upgrade, raised bo
 		if u, err = survey(ctx, c, t); err != nil {
 			return step, err
 		}
-		if raised = u.Target > u.Current; !raised {
+		raised = u.Target > u.Current
+		if !raised {
 			return step, cluster.ErrRepeated
 		}
 		if err := blocked(u); err != nil {

@@ -38,7 +38,9 @@ func (w *window) after(position uint64) []coord.KeyChange {
 func (w *window) dropThrough(position uint64) {
 	for len(w.news) > minWindow && w.news[0].At <= position {
 		// Reslicing avoids a copy for each change. A later append frees the dropped changes, unless the keys fall quiet.
-		if w.begin, w.news = w.news[0].At, w.news[1:]; len(w.news) == minWindow {
+		w.begin = w.news[0].At
+		w.news = w.news[1:]
+		if len(w.news) == minWindow {
 			w.news = slices.Clone(w.news)
 		}
 	}
@@ -53,7 +55,8 @@ type audiences struct {
 // add enters a watch into the audience of its prefix. The windows of a new audience begin at the ends of the tails.
 func (s *audiences) add(w *watch, tails map[uint64]*tail) {
 	prefix := w.req.Prefix
-	if w.audience = s.byPrefix[prefix]; w.audience == nil {
+	w.audience = s.byPrefix[prefix]
+	if w.audience == nil {
 		w.audience = &audience{watches: map[*watch]struct{}{}, windows: map[*tail]*window{}}
 		for _, t := range tails {
 			w.audience.windows[t] = &window{begin: t.end}
@@ -71,7 +74,8 @@ func (s *audiences) remove(w *watch) {
 		return
 	}
 	delete(s.byPrefix, prefix)
-	if s.lengths[len(prefix)]--; s.lengths[len(prefix)] == 0 {
+	s.lengths[len(prefix)]--
+	if s.lengths[len(prefix)] == 0 {
 		delete(s.lengths, len(prefix))
 	}
 }

@@ -75,7 +75,8 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer, quorum in
 	if v.Topology.Version < f.version {
 		return // The caller's topology is older than the one whose change logs are already being fetched.
 	}
-	f.version, f.quorum = v.Topology.Version, quorum
+	f.version = v.Topology.Version
+	f.quorum = quorum
 	for id, t := range f.tails {
 		if peers[id] != t.peer {
 			t.stop()
@@ -131,7 +132,8 @@ func (f *feed) current(a *audience, logs map[uint64]*followedLog, quorum int) bo
 	defer f.mu.Unlock()
 	missing := 0
 	for id, t := range f.tails {
-		l, w := logs[id], a.windows[t]
+		l := logs[id]
+		w := a.windows[t]
 		if l == nil || t.begin == 0 || l.at < w.begin || len(w.after(l.at)) > 0 ||
 			time.Since(t.respondedAt) > coord.WatchLag {
 			missing++

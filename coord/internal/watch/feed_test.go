@@ -10,9 +10,12 @@ import (
 
 // A read that has not found a reported version covers only reports from before it began.
 func TestReadCoversNothingLater(t *testing.T) {
-	first, second, third := coord.Ballot{Timestamp: 1}, coord.Ballot{Timestamp: 2}, coord.Ballot{Timestamp: 3}
+	first := coord.Ballot{Timestamp: 1}
+	second := coord.Ballot{Timestamp: 2}
+	third := coord.Ballot{Timestamp: 3}
 	began := time.Now()
-	before, after := began.Add(-time.Second), began.Add(time.Second)
+	before := began.Add(-time.Second)
+	after := began.Add(time.Second)
 	type report struct {
 		version coord.Ballot
 		at      time.Time

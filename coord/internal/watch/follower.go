@@ -140,7 +140,8 @@ func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 	pending := f.pending[key]
 	switch order := least.Compare(pending.least); {
 	case order > 0:
-		pending.least, pending.reports = least, 1
+		pending.least = least
+		pending.reports = 1
 	case order == 0:
 		pending.reports++
 	}
@@ -163,7 +164,8 @@ func (f *follower) found(key string, version *coord.Head, now time.Time) (send b
 		}
 	}
 	if len(f.sent[0]) >= maxSent || f.sent[0] == nil {
-		f.sent[0], f.sent[1] = map[string]coord.Head{}, f.sent[0]
+		f.sent[1] = f.sent[0]
+		f.sent[0] = map[string]coord.Head{}
 	}
 	f.sent[0][key] = *version
 	delete(f.sent[1], key)
@@ -194,7 +196,7 @@ func (f *follower) settle(keyspace string) {
 	}
 	var oldest *lockedKey
 	for _, l := range f.locked {
-		if oldest == nil || l.token == nil || oldest.token != nil && l.found.Before(oldest.found) {
+		if oldest == nil || l.token == nil || (oldest.token != nil && l.found.Before(oldest.found)) {
 			oldest = l
 		}
 	}

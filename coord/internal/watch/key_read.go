@@ -30,7 +30,7 @@ type keyRead struct {
 // lower version may reach the replicas after the read, and is then reported again.
 func (l *keyRead) covers(pending pendingKey) bool {
 	return l.Version.Ballot().Compare(pending.least) >= 0 ||
-		l.Complete && l.began.After(pending.reported)
+		(l.Complete && l.began.After(pending.reported))
 }
 
 // overtaken reports whether a value that a read has found live has since reached its expiry by the coordinator's clock.
@@ -55,7 +55,9 @@ func (f *feed) newest(
 	if l != nil && !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) &&
 		l.covers(pending) && !overtaken(&l.Version.Head, f.hub.wall) {
 		defer f.mu.Unlock()
-		w.lastKey, w.lastVersion, w.repeats = key, l.Version.Head, 0
+		w.lastKey = key
+		w.lastVersion = l.Version.Head
+		w.repeats = 0
 		return l.Version, l.encoding, true
 	}
 	// Only the end of a read frees a key's entry, so a key gets none while no read can begin: the watch may leave.
@@ -64,7 +66,8 @@ func (f *feed) newest(
 	}
 	begun := l != nil && l.begin(pending.least, pending.reports >= w.quorum || pending.least == coord.Ballot{})
 	if (l == nil || !l.running) && f.reading >= maxReading && !w.queued {
-		w.queued, f.queue = true, append(f.queue, w)
+		w.queued = true
+		f.queue = append(f.queue, w)
 	}
 	f.mu.Unlock()
 	if begun {
@@ -89,24 +92,30 @@ func (l *keyRead) begin(least coord.Ballot, committed bool) bool {
 	if l.running {
 		return false
 	}
-	f, now := l.feed, time.Now()
+	f := l.feed
+	now := time.Now()
 	if overtaken(&l.Version.Head, f.hub.wall) {
 		l.tries = 0
 	}
 	if l.least.Compare(least) < 0 {
-		l.least, l.tries, l.wanted = least, 0, now
+		l.least = least
+		l.tries = 0
+		l.wanted = now
 		if !committed {
 			time.AfterFunc(l.pause(), l.wake)
 		}
 	}
 	// A new watch accepts any version, and so does not wait for a version that only other watches miss.
 	backsOff := l.tries > 0 && l.missed(least) && now.Sub(l.began) < l.pause()
-	if f.reading >= maxReading || !committed && now.Sub(l.wanted) < l.pause() || backsOff {
+	if f.reading >= maxReading || (!committed && now.Sub(l.wanted) < l.pause()) || backsOff {
 		return false
 	}
 	f.forget(l)
 	f.reading++
-	l.running, l.began, l.err, l.Transfer = true, now, nil, protocol.Transfer{Awaited: true}
+	l.running = true
+	l.began = now
+	l.err = nil
+	l.Transfer = protocol.Transfer{Awaited: true}
 	return true
 }
 
@@ -123,7 +132,8 @@ func (l *keyRead) wake() {
 
 // start begins to read a changed key. If the first read missed the reported version, further reads ask all replicas.
 func (l *keyRead) start() {
-	f, mode := l.feed, protocol.ModeRead
+	f := l.feed
+	mode := protocol.ModeRead
 	if l.tries > 0 {
 		mode = protocol.ModeRepair
 	}
@@ -146,16 +156,18 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 		l.err = err
 	}
 	if l.err == nil && l.Version.Expired(result.Now) {
-		l.Version.Stripped, l.Version.Value = true, nil
+		l.Version.Stripped = true
+		l.Version.Value = nil
 	}
-	l.running, l.encoding = false, nil
+	l.running = false
+	l.encoding = nil
 	if l.Version.Type != coord.TypeString {
 		l.encoding = new(coord.Encoding)
 	}
 	f.reading--
 	f.finished = append(f.finished, l)
 	f.bytes += len(l.Version.Value)
-	for len(f.finished) > maxReads || f.bytes > maxReadBytes && len(f.finished) > 1 {
+	for len(f.finished) > maxReads || (f.bytes > maxReadBytes && len(f.finished) > 1) {
 		oldest := f.finished[0]
 		f.forget(oldest)
 		delete(f.reads, oldest.key)
@@ -176,7 +188,8 @@ func (f *feed) wakeQueued() {
 	for first := true; len(f.queue) > 0 && (first || f.reading == 0); first = false {
 		f.queue[0].queued = false
 		f.queue[0].signal()
-		f.queue[0], f.queue = nil, f.queue[1:]
+		f.queue[0] = nil
+		f.queue = f.queue[1:]
 	}
 }
 

@@ -19,7 +19,8 @@ type announced struct {
 // Each replica reports a change, but a watch can send nothing before the key has been read. So the feed starts the
 // read, and the end of the read wakes the watches. The caller holds mu.
 func (f *feed) report(c *coord.KeyChange) bool {
-	l, awaited := f.reads[c.Key], false
+	l := f.reads[c.Key]
+	awaited := false
 	if l != nil && l.running {
 		return false
 	}
@@ -47,7 +48,8 @@ func (f *feed) report(c *coord.KeyChange) bool {
 	}
 	switch order := c.Version.Compare(a.version); {
 	case order > 0:
-		a.version, a.reports = c.Version, 1
+		a.version = c.Version
+		a.reports = 1
 	case order == 0:
 		a.reports++
 	}

@@ -80,7 +80,9 @@ func (t *tail) store(ctx context.Context, page *coord.ChangesPage, responded, fi
 
 // reset makes the tail begin at the end of the node's change log. The caller holds feed.mu.
 func (t *tail) reset(page *coord.ChangesPage) {
-	t.window, t.end, t.epoch = window{begin: page.Next}, page.Next, page.Epoch
+	t.window = window{begin: page.Next}
+	t.end = page.Next
+	t.epoch = page.Epoch
 	for _, a := range t.feed.audiences.byPrefix {
 		a.windows[t] = &window{begin: page.Next}
 	}
@@ -94,7 +96,8 @@ func (t *tail) add(page *coord.ChangesPage) (due []string) {
 		t.epoch = page.Epoch
 		f.audiences.wakeAll()
 	}
-	t.news, t.end = append(t.news, page.Changes...), page.Next
+	t.news = append(t.news, page.Changes...)
+	t.end = page.Next
 	for i := range page.Changes {
 		c := &page.Changes[i]
 		for a := range f.audiences.of(c.Key) {

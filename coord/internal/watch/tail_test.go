@@ -7,7 +7,8 @@ import (
 )
 
 func TestFullTailIsNotCopiedForEachChange(t *testing.T) {
-	full, page := &tail{feed: new(feed)}, &coord.ChangesPage{Changes: make([]coord.KeyChange, 1)}
+	full := &tail{feed: new(feed)}
+	page := &coord.ChangesPage{Changes: make([]coord.KeyChange, 1)}
 	add := func() {
 		page.Changes[0].At++
 		full.add(page)

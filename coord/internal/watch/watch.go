@@ -81,15 +81,19 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 	if w.follower == nil {
 		w.restart(req.Token == nil && req.FromNow)
 	}
-	w.follower.wall, w.feed = h.wall, h.join(w)
+	w.follower.wall = h.wall
+	w.feed = h.join(w)
 	defer h.leave(w)
 	return w.run(ctx)
 }
 
 // restart forgets the positions in the nodes' change logs. The watch then sends all existing keys, unless fromNow is set.
 func (w *watch) restart(fromNow bool) {
-	w.follower, w.view = &follower{wall: w.hub.wall}, nil
-	w.listing, w.after, w.listed = !fromNow, nil, false
+	w.follower = &follower{wall: w.hub.wall}
+	w.view = nil
+	w.listing = !fromNow
+	w.after = nil
+	w.listed = false
 }
 
 // resync restarts a watch that has missed changes, so that all existing keys are sent again. If the watch is still
@@ -206,7 +210,8 @@ func (w *watch) follow(ctx context.Context) error {
 			func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
 				return p.Changes(ctx, w.keyspace, 0, 0)
 			})
-		ends, newest := map[uint64]coord.ChangesPage{}, v.Topology.Epoch
+		ends := map[uint64]coord.ChangesPage{}
+		newest := v.Topology.Epoch
 		for i, p := range fresh {
 			if errs[i] == nil {
 				ends[diskKey(p.Node.UUID)] = pages[i]
@@ -237,7 +242,9 @@ func (w *watch) follow(ctx context.Context) error {
 			w.follower.settle(w.keyspace)
 		}
 		w.quorum = ring.quorum
-		w.view, w.incomplete, w.checked = v, len(w.follower.logs) < len(peers), time.Now()
+		w.view = v
+		w.incomplete = len(w.follower.logs) < len(peers)
+		w.checked = time.Now()
 		w.feed.follow(v, peers, ring.quorum)
 		return nil
 	}
@@ -331,7 +338,8 @@ func (w *watch) list(ctx context.Context) error {
 	for _, key := range page.Keys {
 		w.follower.markPending(key, coord.Ballot{}, time.Now())
 	}
-	w.after, w.listed = page.Next, page.Next == nil
+	w.after = page.Next
+	w.listed = page.Next == nil
 	return nil
 }
 
@@ -367,11 +375,13 @@ func (w *watch) update() error {
 		if found.Stripped {
 			w.hub.expiries.Add(1)
 		}
-		if size += len(key) + len(found.Value); size >= updateBytes {
+		size += len(key) + len(found.Value)
+		if size >= updateBytes {
 			if err := w.emit(keys); err != nil {
 				return err
 			}
-			keys, size = nil, 0
+			keys = nil
+			size = 0
 		}
 	}
 	f.settle(w.keyspace)
@@ -381,7 +391,9 @@ func (w *watch) update() error {
 		if err := w.emit(keys); err != nil {
 			return err
 		}
-		keys, w.listing, w.due = nil, false, true
+		keys = nil
+		w.listing = false
+		w.due = true
 	}
 	if len(keys) > 0 {
 		if err := w.emit(keys); err != nil {

@@ -141,11 +141,13 @@ func (in *inquiry) poll(ctx context.Context, patient bool) (done bool, err error
 			in.answer.ReachedBy = id
 			return true, nil
 		}
-		in.first[id], done = now, false
+		in.first[id] = now
+		done = false
 	}
 	token, err := in.changed(ctx, MajorityName)
 	if token != nil {
-		in.answer.Majority, in.answer.Witnessed = true, true
+		in.answer.Majority = true
+		in.answer.Witnessed = true
 	}
 	return done, err
 }

@@ -13,7 +13,8 @@ func TestSystemdAcceptsAllUnits(t *testing.T) {
 		t.Skip("systemd-analyze is not installed")
 	}
 	units, _ := filepath.Glob("pairdb*")
-	dir, args := t.TempDir(), []string{"verify"}
+	dir := t.TempDir()
+	args := []string{"verify"}
 	for _, name := range units {
 		text, err := os.ReadFile(name)
 		if err != nil {

@@ -278,7 +278,7 @@ func FuzzVersions(f *testing.F) {
 			return
 		}
 		for _, one := range v.Versions {
-			if h, _, err := headcodec.DecodeHead(one.Head, nil); err != nil || one.Key == "" || len(one.Key) > coord.MaxKeyBytes || len(one.Value) > coord.MaxValueBytes || h.Tombstone && len(one.Value) > 0 {
+			if h, _, err := headcodec.DecodeHead(one.Head, nil); err != nil || one.Key == "" || len(one.Key) > coord.MaxKeyBytes || len(one.Value) > coord.MaxValueBytes || (h.Tombstone && len(one.Value) > 0) {
 				t.Errorf("%+v is taken for a version: %v", one, err)
 			}
 		}

@@ -70,7 +70,8 @@ func (c *Chain) Next() (part []*Version, err error) {
 			return part, err
 		}
 		v := f.rest[0]
-		if size += weight(v); size > partBytes && len(part) > 0 {
+		size += weight(v)
+		if size > partBytes && len(part) > 0 {
 			break
 		}
 		part = append(part, v)
@@ -140,7 +141,9 @@ func (f *cursor) seek(id string) error {
 			return err
 		}
 		if block.Kind == KindTenant {
-			f.tenant, f.ended, f.rest = block.Tenant, false, nil
+			f.tenant = block.Tenant
+			f.ended = false
+			f.rest = nil
 		}
 	}
 	return nil
@@ -153,7 +156,8 @@ func (f *cursor) fill() error {
 		if err != nil {
 			return err
 		}
-		if f.ended = block.Kind == KindTenantEnd; !f.ended {
+		f.ended = block.Kind == KindTenantEnd
+		if !f.ended {
 			f.continueWith(block.Versions.Versions)
 		}
 	}

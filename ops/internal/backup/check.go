@@ -139,11 +139,13 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 		path = standardInput
 	}
 	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
-	tenant, refused := "", map[string]error{}
+	tenant := ""
+	refused := map[string]error{}
 	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
 		switch b.Kind {
 		case KindTenant:
-			tenant, selected = b.Tenant.ID, 0
+			tenant = b.Tenant.ID
+			selected = 0
 		case KindVersions:
 			versions := r.selected(b.Versions.Versions)
 			selected += int64(len(versions))
@@ -160,7 +162,8 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 	if err != nil {
 		return nil, err
 	}
-	b.again, b.refused = again, refused
+	b.again = again
+	b.refused = refused
 	return b, nil
 }
 
@@ -186,7 +189,7 @@ func belongTogether(files []*backupFile) error {
 			return fmt.Errorf("%s and %s are the same backup: name only one of them", files[at].path, b.path)
 		}
 		previous := b.contents.Previous
-		if previous == nil && i == 0 || previous != nil && i > 0 && previous.ID == files[i-1].contents.ID {
+		if (previous == nil && i == 0) || (previous != nil && i > 0 && previous.ID == files[i-1].contents.ID) {
 			if b.contents.format() != files[0].contents.format() {
 				return fmt.Errorf("%s has format %d, and cannot continue a backup of format %d",
 					b.path, b.contents.format(), files[0].contents.format())

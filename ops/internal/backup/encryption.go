@@ -38,7 +38,8 @@ func publicKeys(lists []string) (keys []string) {
 				continue
 			}
 			words := strings.Fields(key)
-			if inComment = len(words) > 2 && strings.HasPrefix(key, "ssh-") && !strings.Contains(key, "\n"); inComment {
+			inComment = len(words) > 2 && strings.HasPrefix(key, "ssh-") && !strings.Contains(key, "\n")
+			if inComment {
 				key = words[0] + " " + words[1] // The comment of an SSH key must neither show in a manifest nor begin a new chain.
 			}
 			keys = append(keys, key)
@@ -58,7 +59,8 @@ func encrypt(w io.Writer, keys []string) (io.WriteCloser, error) {
 	for _, key := range keys {
 		parsed, err := age.ParseRecipients(strings.NewReader(key))
 		if ssh, invalid := agessh.ParseRecipient(key); invalid == nil && !strings.Contains(key, "\n") {
-			parsed, err = []age.Recipient{ssh}, nil
+			parsed = []age.Recipient{ssh}
+			err = nil
 		}
 		if err != nil || len(parsed) != 1 {
 			return nil, errors.New("want one public key that begins with age1, as age-keygen -y prints it, or with ssh-ed25519 or ssh-rsa")

@@ -211,7 +211,8 @@ func (b *backupJob) result(path string) *Result {
 		r.Moment = time.UnixMilli(c.Moment).UTC()
 	}
 	if c.Previous != nil {
-		r.Incremental, r.Since = true, c.Previous.CreatedAt
+		r.Incremental = true
+		r.Since = c.Previous.CreatedAt
 	}
 	return r
 }

@@ -56,7 +56,9 @@ func (b *backupJob) begin(ctx context.Context) error {
 		ID: uuid.NewString(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant,
 		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss,
 	}
-	if b.contents, b.snapshot = c, begun.GetSnapshot(); len(b.snapshot) > 0 {
+	b.contents = c
+	b.snapshot = begun.GetSnapshot()
+	if len(b.snapshot) > 0 {
 		c.Moment = begun.GetMomentMs()
 	} else if !c.DataLoss {
 		b.reporter.Printf("warning: this backup is not of one moment, and may have only a part of a transaction, because the upgrade of the cluster is not finished; see: coordinator upgrade status")

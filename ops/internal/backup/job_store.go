@@ -108,17 +108,20 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing, cluster string
 		tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{},
 	}
 	if m.OneMoment {
-		s.previous.contents.Moment, s.previous.end.Mark = m.Time.UnixMilli(), m.Base.Mark
+		s.previous.contents.Moment = m.Time.UnixMilli()
+		s.previous.end.Mark = m.Base.Mark
 	}
 	for _, t := range m.Base.Tenants {
-		s.previous.settings[t.ID], s.previous.tenants[t.ID] = t, &TenantEnd{ID: t.ID}
+		s.previous.settings[t.ID] = t
+		s.previous.tenants[t.ID] = &TenantEnd{ID: t.ID}
 	}
 	return nil
 }
 
 // upload writes the data object of a backup to the store, and returns a manifest whose Place is not yet set.
 func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
-	m, stored := &Manifest{Name: newName(s.now()), Recipients: publicKeys(s.policy.Recipients)}, newDigest()
+	m := &Manifest{Name: newName(s.now()), Recipients: publicKeys(s.policy.Recipients)}
+	stored := newDigest()
 	var written *backupFile
 	err := s.store.Put(ctx, m.object(), func(object io.Writer) error {
 		w, err := encrypt(io.MultiWriter(object, stored), m.Recipients)
@@ -141,12 +144,16 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	m.SHA256 = stored.String()
 	m.Chain = m.Name
 	if c.Previous != nil {
-		m.Chain, m.Previous = s.last.Chain, s.last.Name
+		m.Chain = s.last.Chain
+		m.Previous = s.last.Name
 	}
 	m.Base = &Base{ID: c.ID, CreatedAt: c.CreatedAt}
-	m.Time, m.Missing = s.now().Truncate(time.Millisecond), s.unread
-	if m.OneMoment = c.Moment != 0; m.OneMoment {
-		m.Time, m.Base.Mark = time.UnixMilli(c.Moment).UTC(), written.end.Mark
+	m.Time = s.now().Truncate(time.Millisecond)
+	m.Missing = s.unread
+	m.OneMoment = c.Moment != 0
+	if m.OneMoment {
+		m.Time = time.UnixMilli(c.Moment).UTC()
+		m.Base.Mark = written.end.Mark
 	}
 	for _, id := range c.Tenants {
 		if written.has(id) {

@@ -63,7 +63,8 @@ func (b *backupJob) tenants(ctx context.Context) error {
 		failure := fmt.Errorf("back up tenant %q: %w", id, b.suggest(cause))
 		switch gone := status.Code(cause) == codes.NotFound; {
 		case cause == nil:
-			saved, err = true, b.file.TenantEnd(false)
+			saved = true
+			err = b.file.TenantEnd(false)
 		case gone && b.opts.Tenant != "":
 			return fmt.Errorf("tenant %q was deleted during its backup", id)
 		case gone:
@@ -73,7 +74,8 @@ func (b *backupJob) tenants(ctx context.Context) error {
 			return failure
 		default:
 			b.reporter.Printf("warning: %s", b.conn.Describe(failure))
-			first, b.unread = cmp.Or(first, failure), append(b.unread, id)
+			first = cmp.Or(first, failure)
+			b.unread = append(b.unread, id)
 			err = b.file.TenantMissing(b.conn.Describe(cause).String())
 		}
 		if err != nil {
@@ -112,7 +114,8 @@ func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err erro
 	}
 	// Only changes are exported, unless the tenant was created after the previous backup or is missing from that backup.
 	if p := b.previous; b.contents.Previous != nil {
-		if t.Whole = !t.same(p.settings[id]) || !p.has(id); !t.Whole {
+		t.Whole = !t.same(p.settings[id]) || !p.has(id)
+		if !t.Whole {
 			req.Since = p.end.Mark
 		}
 	}

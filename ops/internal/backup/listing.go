@@ -127,7 +127,8 @@ func (e *Entry) read(ctx context.Context, store Store) error {
 	case err != nil:
 		return err
 	default:
-		e.Manifest, e.Kind = *m, "full"
+		e.Manifest = *m
+		e.Kind = "full"
 		e.Base = nil
 		if e.Previous != "" {
 			e.Kind = "incremental"
@@ -139,7 +140,8 @@ func (e *Entry) read(ctx context.Context, store Store) error {
 // link connects e to the preceding backup, and sets Problem if e cannot be restored.
 func (e *Entry) link(previous *Entry, objects map[string]Object) {
 	data, exists := objects[e.object()]
-	e.previous, e.touched = previous, data.Modified.After(objects[e.Name+manifestSuffix].Modified)
+	e.previous = previous
+	e.touched = data.Modified.After(objects[e.Name+manifestSuffix].Modified)
 	switch {
 	case !exists:
 		e.Problem = e.object() + " is missing"

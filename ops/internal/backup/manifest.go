@@ -77,7 +77,8 @@ func (m *Manifest) place() Place {
 
 // compare orders backups, oldest first.
 func (m *Manifest) compare(other *Manifest) int {
-	a, b := m.place(), other.place()
+	a := m.place()
+	b := other.place()
 	return cmp.Or(a.After.Compare(b.After), cmp.Compare(a.Number, b.Number),
 		m.Time.Compare(other.Time), strings.Compare(m.Name, other.Name))
 }

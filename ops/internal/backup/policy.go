@@ -51,7 +51,7 @@ func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 		return "the recipients have changed"
 	case len(chain) >= maxChainLength:
 		return "the last chain has " + human.Count(int64(len(chain)), "backup")
-	case age > maxChainAge || p.Keep > 0 && age > p.Keep:
+	case age > maxChainAge || (p.Keep > 0 && age > p.Keep):
 		return "the last full backup is of " + chain[0].when()
 	}
 	return ""
@@ -75,7 +75,8 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	for _, id := range own.Missing {
 		keepLast(func(e *Entry) bool { return !slices.Contains(e.Missing, id) })
 	}
-	full, made := own.chain()[0], now
+	full := own.chain()[0]
+	made := now
 	for _, e := range slices.Backward(l.entries) {
 		if !e.Time.After(now) { // A backup that is dated in the future counts as made with its successor.
 			made = e.Time

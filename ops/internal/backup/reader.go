@@ -51,11 +51,13 @@ func NewReader(r io.Reader) (*Reader, error) {
 	case err != nil:
 		return nil, b.short(n, headerBytes, err)
 	}
-	body, sum := header[:headerBytes-4], binary.LittleEndian.Uint32(header[headerBytes-4:])
+	body := header[:headerBytes-4]
+	sum := binary.LittleEndian.Uint32(header[headerBytes-4:])
 	if want := crc32.Checksum(body, castagnoli); sum != want {
 		return nil, b.damaged(fmt.Sprintf("a header with the checksum %08x", sum), "%08x", want)
 	}
-	switch b.format = binary.LittleEndian.Uint32(header[len(magic):]); {
+	b.format = binary.LittleEndian.Uint32(header[len(magic):])
+	switch {
 	case b.format < formatQuorum:
 		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.format)
 	case b.format > formatMoment:
@@ -209,7 +211,8 @@ func (b *Reader) follow(x *Block) error {
 	}
 	switch x.Kind {
 	case KindContents:
-		if b.contents = x.Contents; b.contents.format() != b.format {
+		b.contents = x.Contents
+		if b.contents.format() != b.format {
 			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.format()),
 				"those of format %d", b.format)
 		}
@@ -227,7 +230,8 @@ func (b *Reader) follow(x *Block) error {
 		b.count(x.Versions)
 	case KindTenantEnd:
 		found := *x.TenantEnd
-		found.Gone, found.Missing = false, ""
+		found.Gone = false
+		found.Missing = ""
 		if found != b.tenant {
 			return b.damaged(fmt.Sprintf("the end of tenant %q with %d versions and %d bytes",
 				found.ID, found.Versions, found.Bytes),

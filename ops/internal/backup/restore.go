@@ -189,7 +189,8 @@ func Restore(
 	slices.SortFunc(r.result.Changes, func(a, b Change) int {
 		return cmp.Or(strings.Compare(a.Tenant, b.Tenant), strings.Compare(a.Key, b.Key))
 	})
-	r.result.Versions, r.result.Bytes = r.Records.Load(), r.Bytes.Load()
+	r.result.Versions = r.Records.Load()
+	r.result.Bytes = r.Bytes.Load()
 	return &r.result, nil
 }
 
@@ -263,7 +264,8 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 
 // interrupted adds to an error how many versions were restored before the error.
 func (r *restoreJob) interrupted(err error) error {
-	done, again := r.Records.Load(), ""
+	done := r.Records.Load()
+	again := ""
 	if done == 0 || r.opts.Plan {
 		return err
 	}

@@ -151,6 +151,7 @@ func excerpt(value []byte, from int) string {
 		if utf8.RuneCountInString(quoted) <= excerptWidth {
 			return quoted
 		}
-		text, after = text[:min(len(text)-1, excerptWidth)], "…"
+		text = text[:min(len(text)-1, excerptWidth)]
+		after = "…"
 	}
 }

@@ -78,10 +78,12 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	at := slices.Index(l.entries, chosen)
 	slices.Reverse(l.entries[:at])
 	r.others = slices.DeleteFunc(l.entries, func(e *Entry) bool { return e == chosen || e.Cluster != chosen.Cluster })
-	r.paths, r.manifests = nil, map[string]*Manifest{}
+	r.paths = nil
+	r.manifests = map[string]*Manifest{}
 	for _, e := range chosen.chain() {
 		path := r.store.Path(e.object())
-		r.paths, r.manifests[path] = append(r.paths, path), &e.Manifest
+		r.paths = append(r.paths, path)
+		r.manifests[path] = &e.Manifest
 	}
 	return nil
 }
@@ -121,9 +123,9 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 		at = at.Add(time.Second - 1)
 	}
 	matching := listing{entries: slices.DeleteFunc(slices.Clone(l.entries), func(e *Entry) bool {
-		return !at.IsZero() && e.Time.After(at) ||
-			e.readable() && (opts.Cluster != "" && e.Cluster != opts.Cluster ||
-				opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)
+		return (!at.IsZero() && e.Time.After(at)) ||
+			(e.readable() && ((opts.Cluster != "" && e.Cluster != opts.Cluster) ||
+				(opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)))
 	})}
 	// Unless a tenant was selected, a backup of all tenants is preferred even to a later backup of one tenant.
 	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {

@@ -64,7 +64,8 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 		if len(part) == 0 {
 			break
 		}
-		if part = r.selected(part); len(part) > 0 {
+		part = r.selected(part)
+		if len(part) > 0 {
 			imports.Go(func() error { return r.restore(of, id, exists, part) })
 		}
 	}
@@ -122,7 +123,8 @@ func (r *restoreJob) checkEmpty(ctx context.Context, id string) error {
 	})
 	for err == nil {
 		var page *pb.ExportVersionsResponse
-		if page, err = stream.Recv(); len(page.GetVersions()) > 0 {
+		page, err = stream.Recv()
+		if len(page.GetVersions()) > 0 {
 			return errors.New("the tenant is not empty; choose another name for -into, or add -create=false to merge into the tenant or to continue a restore")
 		}
 	}
@@ -154,7 +156,7 @@ func (r *restoreJob) limits(ctx context.Context, id string, l Limits) error {
 // stillThere fails if the tenant was deleted during the restore, even if the id was then reused.
 func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
 	now, err := call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
-	if err == nil && now.GetKeyspace() != t.GetKeyspace() || status.Code(err) == codes.NotFound {
+	if (err == nil && now.GetKeyspace() != t.GetKeyspace()) || status.Code(err) == codes.NotFound {
 		return fmt.Errorf("tenant %q was deleted during the restore", t.GetTenantId())
 	}
 	return err

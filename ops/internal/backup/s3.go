@@ -136,7 +136,8 @@ func (d *download) request() error {
 	}
 	body, info, _, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, opts)
 	if err == nil {
-		d.body, d.size = body, d.offset+info.Size
+		d.body = body
+		d.size = d.offset + info.Size
 	}
 	return err
 }
@@ -151,7 +152,8 @@ func (d *download) Read(p []byte) (n int, err error) {
 				return err
 			}
 		}
-		if n, err = d.body.Read(p); n > 0 { // An error that comes together with data is dropped, because the next Read returns the error again.
+		n, err = d.body.Read(p)
+		if n > 0 { // An error that comes together with data is dropped, because the next Read returns the error again.
 			return nil
 		}
 		if err != nil {

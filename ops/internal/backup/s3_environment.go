@@ -26,12 +26,13 @@ func openBucket(ctx context.Context, path string, timeout time.Duration) (Store,
 	if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, fmt.Errorf("want s3://BUCKET/PREFIX/: %w", err)
 	}
-	if prefix = strings.Trim(prefix, "/"); prefix != "" {
+	prefix = strings.Trim(prefix, "/")
+	if prefix != "" {
 		prefix += "/"
 	}
 	endpoint, err := url.Parse(cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"),
 		os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
-	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" ||
+	if err != nil || (endpoint.Scheme != "http" && endpoint.Scheme != "https") || endpoint.Host == "" ||
 		endpoint.User != nil || strings.Trim(endpoint.Path, "/") != "" {
 		return nil, errors.New(
 			"$AWS_ENDPOINT_URL_S3 or $AWS_ENDPOINT_URL is invalid: want https://HOST[:PORT] or http://HOST[:PORT]")
@@ -110,7 +111,8 @@ func findCredentials(cc *credentials.CredContext, region string) (*credentials.C
 		return try("role of the container", new(credentials.IAM))
 	case !strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"):
 		var none error
-		if creds, none = try("role of the instance", new(credentials.IAM)); none == nil {
+		creds, none = try("role of the instance", new(credentials.IAM))
+		if none == nil {
 			return creds, nil
 		}
 		err = fmt.Errorf("%w; %w", err, none)

@@ -75,12 +75,14 @@ func (u *upload) Write(p []byte) (written int, err error) {
 
 // checksums returns the buffer's MD5, which buckets with Object Lock need, and the SHA-256 for the signature.
 func (u *upload) checksums() (md5Base64, sha256Hex string) {
-	m, s := md5.Sum(u.buffer), sha256.Sum256(u.buffer)
+	m := md5.Sum(u.buffer)
+	s := sha256.Sum256(u.buffer)
 	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])
 }
 
 func (u *upload) sendPart() error {
-	b, key := u.bucket, u.bucket.prefix+u.name
+	b := u.bucket
+	key := u.bucket.prefix + u.name
 	opts := minio.PutObjectPartOptions{DisableContentSha256: true} // The library need not hash the data, because upload.checksums supplies the SHA-256.
 	opts.Md5Base64, opts.Sha256Hex = u.checksums()
 	return b.do(u.ctx, "write", u.name, func() (err error) {
@@ -95,7 +97,8 @@ func (u *upload) sendPart() error {
 		part, err := b.client.PutObjectPart(u.ctx, b.name, key, u.id, number,
 			bytes.NewReader(u.buffer), int64(len(u.buffer)), opts)
 		if err == nil {
-			u.parts, u.buffer = append(u.parts, minio.CompletePart{PartNumber: number, ETag: part.ETag}), u.buffer[:0]
+			u.parts = append(u.parts, minio.CompletePart{PartNumber: number, ETag: part.ETag})
+			u.buffer = u.buffer[:0]
 		}
 		return err
 	})
@@ -103,7 +106,8 @@ func (u *upload) sendPart() error {
 
 // complete uploads the buffered data, and makes the object appear in the bucket.
 func (u *upload) complete() error {
-	b, key := u.bucket, u.bucket.prefix+u.name
+	b := u.bucket
+	key := u.bucket.prefix + u.name
 	if u.id == "" {
 		m, s := u.checksums()
 		return b.do(u.ctx, "write", u.name, func() error {

@@ -36,7 +36,8 @@ type spool struct {
 }
 
 func (s *spool) Write(b []byte) (int, error) {
-	if s.room -= int64(len(b)); s.room < 0 {
+	s.room -= int64(len(b))
+	if s.room < 0 {
 		return 0, fmt.Errorf("standard input has more than %s; write it to a file and restore that",
 			human.Size(maxSpool))
 	}

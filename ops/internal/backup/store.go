@@ -52,7 +52,7 @@ func namesS3(path string) bool { return strings.HasPrefix(strings.ToLower(path),
 // for timeout, and is then retried for as long again.
 func OpenStore(ctx context.Context, location string, timeout time.Duration) (Store, error) {
 	switch scheme, rest, isURL := strings.Cut(location, "://"); {
-	case location == "" || isURL && scheme != "s3" || !isURL && namesS3(location):
+	case location == "" || (isURL && scheme != "s3") || (!isURL && namesS3(location)):
 		return nil, fmt.Errorf("%q is neither s3://BUCKET/PREFIX/ nor a directory", location)
 	case isURL:
 		return openBucket(ctx, rest, timeout)

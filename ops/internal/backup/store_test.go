@@ -38,12 +38,17 @@ func (h *history) must(err error) {
 func (h *history) add(m Manifest, previous *Manifest) *Manifest {
 	h.now = h.now.Add(day)
 	m.Name = h.now.Format(nameTime) + "-aaaaaaaaaaaa"
-	m.Time, m.Base, m.Size, m.Cluster = h.now, new(Base), 1, cmp.Or(m.Cluster, "a")
+	m.Time = h.now
+	m.Base = new(Base)
+	m.Size = 1
+	m.Cluster = cmp.Or(m.Cluster, "a")
 	if !h.released {
 		m.Place = h.list().next()
 	}
-	if m.Chain = m.Name; previous != nil {
-		m.Chain, m.Previous = previous.Chain, previous.Name
+	m.Chain = m.Name
+	if previous != nil {
+		m.Chain = previous.Chain
+		m.Previous = previous.Name
 	}
 	h.must(os.WriteFile(h.Path(m.object()), []byte{0}, 0o600))
 	h.must(writeManifest(h.Context(), h.directory, &m))
@@ -59,7 +64,8 @@ func (h *history) list() listing {
 // After every night, all backups of the period can be restored, and there are not many more.
 func TestRetention(t *testing.T) {
 	for keep, most := range map[time.Duration]int{time.Hour: 1, 3 * day: 7, 14 * day: 21} {
-		h, policy := newHistory(t), Policy{Keep: keep}
+		h := newHistory(t)
+		policy := Policy{Keep: keep}
 		var l listing
 		for night := 1; night <= 25; night++ {
 			var previous *Manifest
@@ -79,7 +85,8 @@ func TestRetention(t *testing.T) {
 }
 
 func TestBackupsAtOnceDoNotRemoveEachOther(t *testing.T) {
-	h, policy := newHistory(t), Policy{Keep: 1}
+	h := newHistory(t)
+	policy := Policy{Keep: 1}
 	first := h.add(Manifest{}, nil)
 	h.add(Manifest{}, nil) // its command has not seen the last one, and removes that chain
 	h.add(Manifest{}, first)
@@ -117,11 +124,15 @@ func TestWrongClocksAndOlderReleasesKeepTheOrder(t *testing.T) {
 	h.released = true
 	first := h.add(Manifest{}, nil)
 	h.released = false
-	ahead, behind, right := h.addAhead(1000*day), h.addAhead(-1000*day), h.add(Manifest{}, nil)
+	ahead := h.addAhead(1000 * day)
+	behind := h.addAhead(-1000 * day)
+	right := h.add(Manifest{}, nil)
 	h.released = true
-	rolledBack, stuck := h.add(Manifest{}, nil), h.addAhead(2000*day)
+	rolledBack := h.add(Manifest{}, nil)
+	stuck := h.addAhead(2000 * day)
 	h.released = false
-	again, last := h.add(Manifest{}, nil), h.add(Manifest{}, nil)
+	again := h.add(Manifest{}, nil)
+	last := h.add(Manifest{}, nil)
 	h.expectAfterPrune(Policy{}, first, ahead, behind, right, rolledBack, stuck, again, last)
 	for at, want := range map[time.Time]*Manifest{{}: last, first.Time: first, again.Time: again, ahead.Time: ahead, behind.Time: behind} {
 		if got, err := h.list().choose(&RestoreOptions{At: at}); err != nil || got.Name != want.Name {
@@ -136,7 +147,8 @@ func TestRetentionKeepsTheLastCompleteBackups(t *testing.T) {
 	h := newHistory(t)
 	lacking := func(ids ...string) *Manifest { return h.add(Manifest{Missing: ids}, nil) }
 	lacking()
-	complete, broken := lacking(), lacking()
+	complete := lacking()
+	broken := lacking()
 	h.must(os.Remove(h.Path(broken.object())))
 	lacking("b")
 	withA := lacking("b")
@@ -173,14 +185,16 @@ func TestImpossibleManifestsAreRejected(t *testing.T) {
 }
 
 func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
-	h, stored := newHistory(t), newDigest()
+	h := newHistory(t)
+	stored := newDigest()
 	m := h.add(Manifest{}, nil)
 	h.must(h.Put(t.Context(), m.object(), func(object io.Writer) error {
 		w, err := NewWriter(io.MultiWriter(object, stored), &Contents{ID: "b", Cluster: "a", Previous: &Previous{ID: "a"}})
 		h.must(err)
 		return w.End(nil)
 	}))
-	m.Size, m.SHA256 = stored.size, stored.String()
+	m.Size = stored.size
+	m.SHA256 = stored.String()
 	h.must(writeManifest(t.Context(), h.directory, m))
 	if _, err := Check(t.Context(), []string{string(h.directory)}, RestoreOptions{}, unreported{}); err == nil || !strings.Contains(err.Error(), "only what has changed") {
 		t.Errorf("got %v", err)
@@ -188,8 +202,10 @@ func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
 }
 
 func TestObjectsOutliveLostManifests(t *testing.T) {
-	h, policy := newHistory(t), Policy{Keep: 4 * day}
-	failed, full := h.add(Manifest{}, nil), h.add(Manifest{}, nil)
+	h := newHistory(t)
+	policy := Policy{Keep: 4 * day}
+	failed := h.add(Manifest{}, nil)
+	full := h.add(Manifest{}, nil)
 	second := h.add(Manifest{}, full)
 	third := h.add(Manifest{}, second)
 	h.now = h.now.Add(5 * day)
@@ -251,7 +267,7 @@ func TestReasonsForANewChain(t *testing.T) {
 	expect := func(want string, recipients ...string) {
 		t.Helper()
 		policy := Policy{Recipients: recipients}
-		if got := policy.newChainReason(h.list().last((*Entry).readable), h.now); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := policy.newChainReason(h.list().last((*Entry).readable), h.now); !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -274,7 +290,7 @@ func TestChoiceOfABackup(t *testing.T) {
 	expect := func(opts RestoreOptions, want *Manifest, problem string) {
 		t.Helper()
 		got, err := h.list().choose(&opts)
-		if want != nil && (err != nil || got.Name != want.Name) || want == nil && (err == nil || !strings.Contains(err.Error(), problem)) {
+		if (want != nil && (err != nil || got.Name != want.Name)) || (want == nil && (err == nil || !strings.Contains(err.Error(), problem))) {
 			t.Errorf("got %+v, %v; want %+v %s", got, err, want, problem)
 		}
 	}
@@ -318,7 +334,8 @@ func TestDamagedManifestsAreFound(t *testing.T) {
 	}
 	// One of a later release is neither used nor removed.
 	h.must(os.WriteFile(path, bytes.Replace(text, []byte(`"format":1`), []byte(`"format":3`), 1), 0o600))
-	own, policy := h.add(Manifest{}, nil), Policy{Keep: 1}
+	own := h.add(Manifest{}, nil)
+	policy := Policy{Keep: 1}
 	l := h.list()
 	if len(l.orphans) > 0 || len(policy.expired(l, &Entry{Manifest: *own}, time.Now().Add(day))) > 0 ||
 		l.last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 3") }) == nil {

@@ -38,7 +38,8 @@ func (l *ledger) count(block *Versions) {
 // end returns the End block that would follow the blocks so far.
 func (l *ledger) end(mark []byte) *End {
 	end := l.total
-	end.SHA256, end.Mark = hex.EncodeToString(l.sum.Sum(nil)), mark
+	end.SHA256 = hex.EncodeToString(l.sum.Sum(nil))
+	end.Mark = mark
 	return &end
 }
 

@@ -45,7 +45,8 @@ type builder struct {
 
 func (b *builder) fail(err error) {
 	if b.err == nil && err != nil {
-		b.err, b.members = err, nil
+		b.err = err
+		b.members = nil
 	}
 }
 
@@ -55,18 +56,21 @@ func (b *builder) add(element []byte) {
 	case b.err != nil:
 	case b.open && b.kind == coord.TypeSortedSet:
 		score, err := strconv.ParseFloat(string(element), 64)
-		b.members[len(b.members)-1].Score, b.open = score, false
+		b.members[len(b.members)-1].Score = score
+		b.open = false
 		if err != nil {
 			b.fail(fmt.Errorf("the score %.32q is not a number", element))
 		}
 		return
 	case b.open:
-		b.members[len(b.members)-1].Value, b.open = element, false
+		b.members[len(b.members)-1].Value = element
+		b.open = false
 	default:
 		b.members = append(b.members, collection.Member{Name: element})
 		b.open = b.kind == coord.TypeHash || b.kind == coord.TypeSortedSet
 	}
-	if b.bytes += len(element); b.bytes > coord.MaxValueBytes || len(b.members) > collection.MaxMembers {
+	b.bytes += len(element)
+	if b.bytes > coord.MaxValueBytes || len(b.members) > collection.MaxMembers {
 		b.fail(errTooLong)
 	}
 }

@@ -35,7 +35,8 @@ func (p *PairDB) readLog(ctx context.Context, f *os.File) error {
 		number++
 		p.Read.Add(int64(len(lines.Bytes())) + 1)
 		var v *version
-		if v, damage = decodeLogged(lines.Bytes()); damage != nil {
+		v, damage = decodeLogged(lines.Bytes())
+		if damage != nil {
 			continue
 		}
 		if err := cmp.Or(p.add(v), ctx.Err()); err != nil {

@@ -28,7 +28,8 @@ func Delete(
 	var deleted atomic.Int64
 	count := func() string { return "deleted " + human.Count(deleted.Load(), "key") }
 	defer reporter.Show(progress.Func(count))()
-	w, begun := newWriter(conn, deletePage), false
+	w := newWriter(conn, deletePage)
+	begun := false
 	for req := (&pb.ListKeysRequest{TenantId: each.Tenant, Prefix: prefix, PageSize: deletePage}); ; {
 		page := &pb.ListKeysResponse{Keys: keys}
 		err := conn.Retry(ctx, func(ctx context.Context) (err error) {
@@ -42,7 +43,9 @@ func Delete(
 			deletes.SetLimit(deletePage)
 			for _, key := range page.Keys {
 				request := each
-				request.Key, request.Delete, begun = key, true, true
+				request.Key = key
+				request.Delete = true
+				begun = true
 				deletes.Go(func() error {
 					err := w.write(ctx, request)
 					if err == nil {
@@ -58,7 +61,8 @@ func Delete(
 			err = &client.Error{Code: status.Code(err), Reason: p.Reason, Outcome: client.InDoubt,
 				Message: fmt.Sprintf("%s, then: %s; run the command again to continue", count(), p.Message)}
 		}
-		if req.PageToken = page.GetNextPageToken(); err != nil || req.PageToken == "" {
+		req.PageToken = page.GetNextPageToken()
+		if err != nil || req.PageToken == "" {
 			return deleted.Load(), err
 		}
 	}

@@ -154,7 +154,8 @@ func (d *dumper) read(ctx context.Context, key string) dumped {
 // withValue completes an entry with the type, value and expiry that the coordinator has sent.
 func withValue(e Entry, typeName string, value []byte, expires int64) dumped {
 	out := dumped{Entry: e}
-	out.Value, out.Expires = value, expires
+	out.Value = value
+	out.Expires = expires
 	if typeName != "" {
 		out.Type, out.err = collection.ParseType(typeName)
 	}

@@ -38,8 +38,10 @@ type feeder struct {
 // the entries of a key are handled in order. The caller must call finish, and finally stop.
 func (f *feeder) start(ctx context.Context, conn *remote.Conn, workers, queues int, handle func(*Entry)) {
 	f.ctx, f.stop = context.WithCancelCause(ctx)
-	f.writer, f.memory = newWriter(conn, workers), semaphore.NewWeighted(maxLoadBytes)
-	f.seed, f.Start = maphash.MakeSeed(), time.Now()
+	f.writer = newWriter(conn, workers)
+	f.memory = semaphore.NewWeighted(maxLoadBytes)
+	f.seed = maphash.MakeSeed()
+	f.Start = time.Now()
 	for range queues {
 		f.queues = append(f.queues, make(chan Entry, workers/queues*queuedRecords))
 	}

@@ -144,7 +144,8 @@ func (i *importJob) Skipped(kind, name string, n int64) {
 
 func (i *importJob) write(e *Entry) {
 	request := e.request(i.opts.Consistency)
-	request.Tenant, request.IfAbsent = cmp.Or(e.Tenant, i.opts.Tenant), !i.opts.Overwrite
+	request.Tenant = cmp.Or(e.Tenant, i.opts.Tenant)
+	request.IfAbsent = !i.opts.Overwrite
 	switch err := i.send(e, request); {
 	case err == nil:
 	case errors.Is(err, client.ErrConditionNotMet):

@@ -90,7 +90,8 @@ func (l *loader) read(input *lines) error {
 
 func (l *loader) write(e *Entry) {
 	request := e.request(l.opts.Consistency)
-	request.Tenant, request.IdempotencyKey = l.opts.Tenant, l.opts.IdempotencyKey
+	request.Tenant = l.opts.Tenant
+	request.IdempotencyKey = l.opts.IdempotencyKey
 	if err := l.send(e, request); err != nil && l.ctx.Err() == nil {
 		l.fail(e.line, errors.New(l.writer.conn.Describe(err).String()))
 	}

@@ -28,7 +28,8 @@ type Folder struct {
 func Measure(
 	ctx context.Context, conn *remote.Conn, out progress.Reporter, tenant, prefix, delimiter string,
 ) (Folder, error) {
-	total, tally := Folder{Prefix: prefix}, progress.Tally{Start: time.Now()}
+	total := Folder{Prefix: prefix}
+	tally := progress.Tally{Start: time.Now()}
 	defer out.Show(&tally)()
 	req := &pb.ListKeysRequest{TenantId: tenant, Prefix: prefix, PageSize: 1000, IncludeMetadata: true}
 	err := conn.Resume(ctx, client.Temporary, func() (progressed bool, _ error) {

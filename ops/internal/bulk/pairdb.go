@@ -50,7 +50,7 @@ func FindPairDB(dirs []string, to Sink) (*PairDB, error) {
 	for _, dir := range dirs {
 		before := len(p.files)
 		if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-			if err != nil || !isLog(path) && filepath.Ext(path) != ".sst" || !d.Type().IsRegular() {
+			if err != nil || (!isLog(path) && filepath.Ext(path) != ".sst") || !d.Type().IsRegular() {
 				return err
 			}
 			info, err := d.Info()

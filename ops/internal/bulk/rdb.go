@@ -53,7 +53,8 @@ func ReadRDB(r io.Reader, onlyDB *int, to RedisSink) error {
 	if err := f.header(); err != nil {
 		return err
 	}
-	database, expires := uint64(0), int64(0)
+	database := uint64(0)
+	expires := int64(0)
 	for f.err == nil {
 		switch op := f.byte(); op {
 		case rdbDatabase:
@@ -145,9 +146,11 @@ func (f *rdbFile) entry(kind byte, expires int64, database uint64, onlyDB *int, 
 			begin, kind, f.name)
 	}
 	key, problem := f.text(coord.MaxKeyBytes)
-	e, where := Entry{Key: string(key), Expires: expires}, fmt.Sprintf("key %q", key)
+	e := Entry{Key: string(key), Expires: expires}
+	where := fmt.Sprintf("key %q", key)
 	if problem != nil {
-		where, problem = fmt.Sprintf("the key at byte %d", begin), fmt.Errorf("key: %w", problem)
+		where = fmt.Sprintf("the key at byte %d", begin)
+		problem = fmt.Errorf("key: %w", problem)
 	}
 	var wanted bool
 	e.DB, wanted = targetDatabase(database, onlyDB)

@@ -38,9 +38,13 @@ func TestReadRDB(t *testing.T) {
 		"valkey-9.1.0.rdb": {expiringFields: 1, "stream": 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			file, f, want, warnings := readFile(t, "rdb", name), newFound(), sample(), 0
+			file := readFile(t, "rdb", name)
+			f := newFound()
+			want := sample()
+			warnings := 0
 			if strings.HasPrefix(name, "keydb") {
-				want[":a-set-with-member-expiry"], warnings = `set ["goes","stays"]`, 1
+				want[":a-set-with-member-expiry"] = `set ["goes","stays"]`
+				warnings = 1
 			}
 			if err := ReadRDB(bytes.NewReader(file), nil, f); err != nil || len(f.damaged) > 0 || len(f.warnings) != warnings {
 				t.Errorf("%v, damaged: %v, warnings: %q", err, f.damaged, f.warnings)

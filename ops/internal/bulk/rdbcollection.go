@@ -69,7 +69,7 @@ func (p *packed) addInteger(width uint64) { p.add(signed(p.unsigned(width), 8*wi
 
 // more reports whether another element follows before the terminator 0xff.
 func (p *packed) more() bool {
-	if len(p.rest) == 0 || p.rest[0] == 0xff && len(p.rest) > 1 {
+	if len(p.rest) == 0 || (p.rest[0] == 0xff && len(p.rest) > 1) {
 		p.fail(errPacked)
 	}
 	return p.err == nil && p.rest[0] != 0xff
@@ -79,8 +79,9 @@ func unpackNothing(p packed) { p.add(p.rest) }
 
 // unpackIntset reads a Redis intset: the width of the numbers, the count, and the numbers.
 func unpackIntset(p packed) {
-	width, count := p.unsigned(4), p.unsigned(4)
-	if width != 2 && width != 4 && width != 8 || width*count != uint64(len(p.rest)) {
+	width := p.unsigned(4)
+	count := p.unsigned(4)
+	if (width != 2 && width != 4 && width != 8) || width*count != uint64(len(p.rest)) {
 		p.fail(errPacked)
 	}
 	for p.err == nil && len(p.rest) > 0 {

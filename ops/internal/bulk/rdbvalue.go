@@ -189,7 +189,8 @@ func (f *rdbFile) text(most int) ([]byte, error) {
 	case 0, 1, 2:
 		return signed(f.unsigned(1<<n), 8<<n), nil
 	case 3:
-		packed, size := f.length(), f.length()
+		packed := f.length()
+		size := f.length()
 		content, err := f.bytes(packed, size, most)
 		if err != nil || f.err != nil {
 			return nil, err

@@ -44,9 +44,11 @@ type record struct {
 func encodeRecord(dst *bytes.Buffer, e Entry) (err error) {
 	r := record{Key: e.Key, DB: e.DB, Type: entry.TypeName(e.Type), Expires: e.Expires}
 	if e.Key == "" || !utf8.ValidString(e.Key) {
-		r.Key, r.KeyBase64 = "", new(base64.StdEncoding.EncodeToString([]byte(e.Key)))
+		r.Key = ""
+		r.KeyBase64 = new(base64.StdEncoding.EncodeToString([]byte(e.Key)))
 	}
-	encoder, begin := json.NewEncoder(dst), dst.Len()
+	encoder := json.NewEncoder(dst)
+	begin := dst.Len()
 	encoder.SetEscapeHTML(false)
 	if e.Type != coord.TypeString {
 		if r.Members, err = collection.ToJSON(e.Type, e.Value); err != nil {
@@ -61,7 +63,9 @@ func encodeRecord(dst *bytes.Buffer, e Entry) (err error) {
 		}
 		dst.Truncate(begin)
 	}
-	r.Value, r.Members, r.Base64 = nil, nil, new(base64.StdEncoding.EncodeToString(e.Value))
+	r.Value = nil
+	r.Members = nil
+	r.Base64 = new(base64.StdEncoding.EncodeToString(e.Value))
 	return encoder.Encode(r)
 }
 
@@ -144,7 +148,8 @@ func (l *lines) next() ([]byte, error) {
 	tooLong := false
 	for {
 		part, err := l.r.ReadSlice('\n')
-		if tooLong = tooLong || len(line)+len(part) > MaxLineBytes+1; tooLong {
+		tooLong = tooLong || len(line)+len(part) > MaxLineBytes+1
+		if tooLong {
 			line = nil
 		} else {
 			line = append(line, part...)

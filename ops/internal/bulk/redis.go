@@ -86,7 +86,8 @@ func (r *redisServer) countKeys(ctx context.Context) (map[int]int64, error) {
 
 // selectDatabase switches to a database, and returns false if the database is unwanted or unavailable.
 func (r *redisServer) selectDatabase(ctx context.Context, db int) (selected bool, err error) {
-	if r.target, selected = targetDatabase(uint64(db), r.only); !selected {
+	r.target, selected = targetDatabase(uint64(db), r.only)
+	if !selected {
 		return false, nil
 	}
 	switch err = r.client.Do(ctx, "select", db).Err(); {
@@ -111,7 +112,8 @@ func (r *redisServer) readDatabase(ctx context.Context) error {
 				return err
 			}
 		}
-		if cursor = next; cursor == 0 {
+		cursor = next
+		if cursor == 0 {
 			return nil
 		}
 	}

@@ -34,7 +34,8 @@ func readCluster(ctx context.Context, seed *redisServer, options driver.Options)
 	if err != nil {
 		return err
 	}
-	primaries, served := map[string]*redisServer{}, int64(0)
+	primaries := map[string]*redisServer{}
+	served := int64(0)
 	for _, r := range ranges {
 		served += r.last - r.first + 1
 		if o := r.options(options); primaries[o.Addr] == nil {

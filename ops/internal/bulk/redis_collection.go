@@ -56,7 +56,8 @@ func (r *redisServer) readCollections(ctx context.Context, all []redisCollection
 	}
 	_, err := r.fetch(ctx, len(all), func(p driver.Pipeliner, i int) {
 		count, _ := all[i].commands()
-		all[i].count, all[i].memory = p.Do(ctx, count...), p.MemoryUsage(ctx, all[i].key)
+		all[i].count = p.Do(ctx, count...)
+		all[i].memory = p.MemoryUsage(ctx, all[i].key)
 	})
 	if err != nil {
 		return err
@@ -70,11 +71,13 @@ func (r *redisServer) readCollections(ctx context.Context, all []redisCollection
 			continue
 		}
 		batch = append(batch, c)
-		if bytes += cmp.Or(c.memory.Val(), count*guessedMemberBytes); bytes > maxRedisMemory {
+		bytes += cmp.Or(c.memory.Val(), count*guessedMemberBytes)
+		if bytes > maxRedisMemory {
 			if err := r.readMembers(ctx, batch); err != nil {
 				return err
 			}
-			batch, bytes = nil, 0
+			batch = nil
+			bytes = 0
 		}
 	}
 	return r.readMembers(ctx, batch)
@@ -83,7 +86,8 @@ func (r *redisServer) readCollections(ctx context.Context, all []redisCollection
 func (r *redisServer) readMembers(ctx context.Context, batch []redisCollection) error {
 	now, err := r.fetch(ctx, len(batch), func(p driver.Pipeliner, i int) {
 		_, read := batch[i].commands()
-		batch[i].elements, batch[i].expires = p.Do(ctx, read...), r.askExpiry(ctx, p, batch[i].key)
+		batch[i].elements = p.Do(ctx, read...)
+		batch[i].expires = r.askExpiry(ctx, p, batch[i].key)
 	})
 	if err == nil && !r.lastingFields {
 		_, err = r.fetch(ctx, len(batch), func(p driver.Pipeliner, i int) { batch[i].askFields(ctx, p) })

@@ -98,7 +98,8 @@ func (s *RedisSource) options() (*driver.Options, error) {
 		options.DB = *s.DB
 	}
 	options.ReadTimeout = cmp.Or(options.ReadTimeout, redisTimeout)
-	options.Protocol, options.DisableIdentity = 2, true
+	options.Protocol = 2
+	options.DisableIdentity = true
 	options.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	if s.CA == "" && s.Cert == "" {
 		return options, nil
@@ -162,7 +163,9 @@ var errReconnected = errors.New("the connection broke; run the import again")
 // another process, which would accept the cursor of SCAN and skip keys.
 func newRedisServer(options driver.Options, to RedisSink) *redisServer {
 	var connected atomic.Bool
-	options.PoolSize, options.MinIdleConns, options.ConnMaxIdleTime = 1, 0, -1
+	options.PoolSize = 1
+	options.MinIdleConns = 0
+	options.ConnMaxIdleTime = -1
 	options.OnConnect = func(context.Context, *driver.Conn) error {
 		if connected.Swap(true) {
 			return errReconnected

@@ -73,7 +73,8 @@ func TestReadRedisReplica(t *testing.T) {
 	expectRejected(t, source, "import from the primary, 127.0.0.1:1")
 
 	f = newFound()
-	source.Partial, f.partial = true, true
+	source.Partial = true
+	f.partial = true
 	if err := ReadRedis(t.Context(), source, f); err != nil || len(f.entries) != 1 || len(f.warnings) != 1 {
 		t.Errorf("accepted: %d entries, warnings %q, error %v", len(f.entries), f.warnings, err)
 	}
@@ -145,7 +146,8 @@ func TestReadRedisWithTLS(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{Dir: dir, TLS: true})
 	do(t, server, "SET", "k", "v")
 	do(t, server, "CONFIG", "SET", "tls-auth-clients", "yes")
-	cert, key := filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")
+	cert := filepath.Join(dir, "server.crt")
+	key := filepath.Join(dir, "server.key")
 	once := fmt.Sprintf("rediss://%s?max_retries=-1", server.Addr())
 	expectRejected(t, RedisSource{Location: once, CA: key}, "contains no PEM certificate")
 	expectRejected(t, RedisSource{Location: once, CA: cert}, "connect to Redis")

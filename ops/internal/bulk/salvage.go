@@ -25,7 +25,9 @@ func (d *dumper) salvage(ctx context.Context) (missing remote.MissingNodes, err 
 			if !head.Live(time.Now()) || !strings.HasPrefix(e.Key, d.opts.Prefix) {
 				continue
 			}
-			e.Type, e.Value, e.Expires = head.Type, v.GetValue(), time.Unix(0, head.Expires).UnixMilli()
+			e.Type = head.Type
+			e.Value = v.GetValue()
+			e.Expires = time.Unix(0, head.Expires).UnixMilli()
 			if err := d.printEntry(e); err != nil {
 				return err
 			}

@@ -89,7 +89,8 @@ func decodeStored(text []byte) (*version, error) {
 	if !ok {
 		return nil, fmt.Errorf("its key %q has no tenant", stored.Key)
 	}
-	stored.Tenant, stored.Key = tenant, key
+	stored.Tenant = tenant
+	stored.Key = key
 	return &stored, nil
 }
 

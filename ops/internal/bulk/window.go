@@ -47,9 +47,11 @@ func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 	w.used += places
 	w.mu.Unlock()
 
-	attempts, succeeded := 0, w.succeeded.Load()
+	attempts := 0
+	succeeded := w.succeeded.Load()
 	err := w.conn.Resume(ctx, client.Temporary, func() (progressed bool, err error) {
-		if attempts++; attempts == 2 {
+		attempts++
+		if attempts == 2 {
 			w.resize(0, func(window int) int { return window / 2 })
 		}
 		err = w.conn.Once(ctx, func(ctx context.Context) error {
@@ -77,7 +79,8 @@ func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 func (w *writer) resize(free int, change func(window int) int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.used, w.window = w.used-free, min(max(change(w.window), firstWindow), w.most)
+	w.used = w.used - free
+	w.window = min(max(change(w.window), firstWindow), w.most)
 	for range min(w.window-w.used, free+1) {
 		w.freed.Signal()
 	}

@@ -122,7 +122,8 @@ func (a *Authority) Issue(out string, names []string, role string, ttl time.Dura
 	if err := validateNames(names); err != nil {
 		return Issued{}, err
 	}
-	holder, dir := names[0], filepath.Join(out, names[0])
+	holder := names[0]
+	dir := filepath.Join(out, names[0])
 	issued := Issued{Dir: dir, Role: cmp.Or(role, HostRole)}
 	for _, held := range []string{HostRole, StorageRole, ClientRole} {
 		if !exists(filepath.Join(dir, held+".pem")) {
@@ -135,21 +136,28 @@ func (a *Authority) Issue(out string, names []string, role string, ttl time.Dura
 		if err != nil {
 			return issued, fmt.Errorf("renew %s: %w; delete that directory to start again", dir, err)
 		}
-		issued.Role, issued.Renewed, names = held, true, slices.Concat(names, old.Leaf.DNSNames)
+		issued.Role = held
+		issued.Renewed = true
+		names = slices.Concat(names, old.Leaf.DNSNames)
 		for _, ip := range old.Leaf.IPAddresses {
 			names = append(names, ip.String())
 		}
 	}
-	usage, public := []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}, []string{caFile}
-	switch names = slices.Concat(names, loopback()); issued.Role {
+	usage := []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}
+	public := []string{caFile}
+	names = slices.Concat(names, loopback())
+	switch issued.Role {
 	case HostRole:
-		names, public = append(names, CoordinatorName), append(public, tokenFile)
+		names = append(names, CoordinatorName)
+		public = append(public, tokenFile)
 	case StorageRole:
 		if slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, CoordinatorName) }) {
 			return issued, fmt.Errorf("the name %q would give access to all storage nodes", CoordinatorName)
 		}
 	case ClientRole:
-		names, usage = nil, usage[:1] // Storage nodes accept a client by its names, so an application has none.
+		// Storage nodes accept a client by its names, so an application has none.
+		names = nil
+		usage = usage[:1]
 	}
 	var err error
 	if issued.Expires, err = a.sign(filepath.Join(dir, issued.Role), holder, names, ttl, usage...); err != nil {

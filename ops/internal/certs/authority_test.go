@@ -140,7 +140,8 @@ func TestRenewalReplacesOneFile(t *testing.T) {
 }
 
 func TestMistakesChangeNothing(t *testing.T) {
-	s, other := newSite(t), newSite(t)
+	s := newSite(t)
+	other := newSite(t)
 	s.issue("app", ClientRole)
 	s.issue("node", StorageRole)
 	other.issue("b", "")

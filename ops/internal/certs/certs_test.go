@@ -75,10 +75,12 @@ func ping(conn net.Conn) error {
 }
 
 func TestWhoMayConnect(t *testing.T) {
-	ours, others := makeDev(t), makeDev(t)
+	ours := makeDev(t)
+	others := makeDev(t)
 	storage := must.Value(NewServer(Files{Cert: ours.StorageCert, Key: ours.StorageKey, CA: ours.CA, Names: []string{CoordinatorName}}))(t)
 	anyone := must.Value(NewServer(Files{Cert: ours.ServerCert, Key: ours.ServerKey}))(t)
-	atStorage, atAnyone := echo(t, storage), echo(t, anyone)
+	atStorage := echo(t, storage)
+	atAnyone := echo(t, anyone)
 	for name, c := range map[string]struct {
 		address string
 		client  Files
@@ -95,7 +97,7 @@ func TestWhoMayConnect(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := connect(t, must.Value(NewClient(c.client))(t), c.address)
-			if c.fault == "" && err != nil || c.fault != "" && (err == nil || !strings.Contains(err.Error(), c.fault)) {
+			if (c.fault == "" && err != nil) || (c.fault != "" && (err == nil || !strings.Contains(err.Error(), c.fault))) {
 				t.Errorf("got %v, want %q", err, c.fault)
 			}
 		})
@@ -130,7 +132,8 @@ func copyFile(t *testing.T, to, from string) {
 // A watched server loads new certificates and authorities. It keeps the old
 // ones while the files are invalid, and keeps all connections.
 func TestReload(t *testing.T) {
-	before, after := makeDev(t), makeDev(t)
+	before := makeDev(t)
+	after := makeDev(t)
 	dir := t.TempDir()
 	files := Files{Cert: filepath.Join(dir, "cert"), Key: filepath.Join(dir, "key"), CA: filepath.Join(dir, "ca")}
 	copyFile(t, files.Cert, before.ServerCert)
@@ -141,7 +144,8 @@ func TestReload(t *testing.T) {
 	oldClient := must.Value(NewClient(Files{CA: before.CA, Cert: before.ClientCert, Key: before.ClientKey}))(t)
 	newClient := must.Value(NewClient(Files{CA: after.CA, Cert: after.ClientCert, Key: after.ClientKey}))(t)
 
-	loaded, failed := make(chan string, 8), make(chan error, 8)
+	loaded := make(chan string, 8)
+	failed := make(chan error, 8)
 	w := &Watcher{
 		Interval: 5 * time.Millisecond,
 		Loaded:   func(what string) { loaded <- what }, Failed: func(_ string, err error) { failed <- err },

@@ -98,7 +98,8 @@ func (c *Credentials) Reload() error {
 		}
 		files = append(files, parseContents(c.files.CA, text, true))
 		if c.server {
-			config.ClientCAs, config.ClientAuth = pool, tls.RequireAndVerifyClientCert
+			config.ClientCAs = pool
+			config.ClientAuth = tls.RequireAndVerifyClientCert
 		} else {
 			config.RootCAs = pool
 		}

@@ -49,7 +49,8 @@ func WriteDev(dir string, hosts []string) (Dev, error) {
 		err = ca.certify(files.CA, Year)
 	}
 	local := append(loopback(), hosts...)
-	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
+	server := x509.ExtKeyUsageServerAuth
+	client := x509.ExtKeyUsageClientAuth
 	sign := func(name string, hosts []string, usage ...x509.ExtKeyUsage) {
 		if err == nil {
 			_, err = ca.sign(filepath.Join(dir, name), name, hosts, Year, usage...)

@@ -93,7 +93,8 @@ func SaveToken(path, token string) error {
 
 // tokenKey returns the signing key in dir, and creates missing key files.
 func tokenKey(dir string) (ed25519.PrivateKey, error) {
-	private, public := filepath.Join(dir, tokenKeyFile), filepath.Join(dir, tokenFile)
+	private := filepath.Join(dir, tokenKeyFile)
+	public := filepath.Join(dir, tokenFile)
 	if exists(public) && !exists(private) {
 		return nil, fmt.Errorf("%s is missing, and %s would reject the tokens of a new key", private, public)
 	}

@@ -90,7 +90,8 @@ func (w *Watcher) reload(all bool) {
 		}
 		switch {
 		case err == nil:
-			f.seen, f.reason = now, ""
+			f.seen = now
+			f.reason = ""
 			if w.Loaded != nil {
 				w.Loaded(f.what)
 			}

@@ -25,7 +25,8 @@ func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine *E
 			}
 			events := 2
 			if !begun {
-				begun, events = true, 1
+				begun = true
+				events = 1
 			}
 			for range events {
 				if err := send("change", struct{}{}); err != nil {

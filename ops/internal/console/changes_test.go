@@ -15,7 +15,8 @@ import (
 func TestChangesOfAKey(t *testing.T) {
 	t.Parallel()
 	e := threeNodes()
-	changed, ended := make(chan string), make(chan coord.WatchRequest, 1)
+	changed := make(chan string)
+	ended := make(chan coord.WatchRequest, 1)
 	e.watch = func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 		defer func() { ended <- r }()
 		if r.Tenant != "shop" {

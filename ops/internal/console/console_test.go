@@ -192,7 +192,8 @@ func TestPageNeedsNothingFromElsewhere(t *testing.T) {
 
 func TestStreamReportsTheState(t *testing.T) {
 	t.Parallel()
-	o, e := options(), threeNodes()
+	o := options()
+	e := threeNodes()
 	o.Requests.Add(Request{At: time.Unix(1, 0), Operation: "read", Tenant: "shop", Key: "cart", Code: "Unavailable", Took: time.Second, Err: errors.New("no quorum")})
 	o.TenantLimits = coord.TenantLimits{OperationsPerSecond: 100, Concurrency: 5}
 	e.tenants = []coord.Tenant{{ID: "shop", ReplicationFactor: 3, Limits: coord.TenantLimits{Concurrency: coord.NoLimit}}}
@@ -354,7 +355,8 @@ func TestBadQuestionsAboutKeys(t *testing.T) {
 
 // Without authentication, keys and values are shown only with -dev.
 func TestKeysAreHiddenFromStrangers(t *testing.T) {
-	o, e := options(), threeNodes()
+	o := options()
+	e := threeNodes()
 	o.ShowKeys = false
 	o.Requests.Add(Request{Operation: "read", Tenant: "shop", Key: "secret-key", Code: "Unavailable", Err: errors.New("read secret-key: no quorum")})
 	base, c := serve(t, o, e)

@@ -25,7 +25,8 @@ func changes(before, after *sample) (events []event) {
 	add := func(s verdict.Severity, format string, args ...any) {
 		events = append(events, event{after.at.UnixMilli(), s, cut(fmt.Sprintf(format, args...), maxErrorBytes)})
 	}
-	was, is := new(verdict.Facts), &after.facts
+	was := new(verdict.Facts)
+	is := &after.facts
 	if before != nil {
 		was = &before.facts
 	}

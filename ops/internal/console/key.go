@@ -143,18 +143,21 @@ func showCopy(held *coord.Copy) shownCopy {
 		shown.Held = "absent"
 		return shown
 	}
-	shown.Held, shown.Size = "value", len(v.Value)
+	shown.Held = "value"
+	shown.Size = len(v.Value)
 	if v.Tombstone {
 		shown.Held = "deleted"
 	}
-	if shown.Type = entry.TypeName(v.Type); shown.Type == "" {
+	shown.Type = entry.TypeName(v.Type)
+	if shown.Type == "" {
 		shown.Value, shown.Binary = showValue(v.Value)
 	} else if members, err := collection.ToJSON(v.Type, v.Value); err == nil {
 		shown.Value = cut(string(members), maxShownBytes)
 	} else if !v.Stripped {
 		shown.Value = err.Error()
 	}
-	shown.Timestamp, shown.UpdatedAt = v.Timestamp, v.UpdatedAt().UTC().Format("2006-01-02T15:04:05.000000000Z")
+	shown.Timestamp = v.Timestamp
+	shown.UpdatedAt = v.UpdatedAt().UTC().Format("2006-01-02T15:04:05.000000000Z")
 	if v.Expires != 0 {
 		shown.ExpiresAt = time.Unix(0, v.Expires).UTC().Format(time.RFC3339)
 	}

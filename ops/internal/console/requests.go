@@ -71,7 +71,9 @@ func (q *Request) outcome() (name string, failed bool) {
 // Add remembers a request, and copies the request's strings.
 func (r *Requests) Add(q Request) {
 	outcome, failed := q.outcome()
-	tenant, at, took := cut(q.Tenant, maxKeyBytes), q.At.UnixMilli(), millis(q.Took)
+	tenant := cut(q.Tenant, maxKeyBytes)
+	at := q.At.UnixMilli()
+	took := millis(q.Took)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.seen++
@@ -97,7 +99,9 @@ func (r *Requests) Add(q Request) {
 	if took <= g.TookMillis {
 		return
 	}
-	g.TookMillis, g.Key, g.Error = took, cut(q.Key, maxKeyBytes), ""
+	g.TookMillis = took
+	g.Key = cut(q.Key, maxKeyBytes)
+	g.Error = ""
 	if q.Err != nil {
 		g.Error = cut(q.Err.Error(), maxErrorBytes)
 	}

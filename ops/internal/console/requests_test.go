@@ -12,7 +12,8 @@ import (
 )
 
 func TestSimilarRequestsAreOneGroup(t *testing.T) {
-	r, at := new(Requests), time.Unix(1000, 0)
+	r := new(Requests)
+	at := time.Unix(1000, 0)
 	add := func(after time.Duration, tenant, code, key string, took time.Duration, err error) {
 		r.Add(Request{At: at.Add(after), Operation: "read", Tenant: tenant, Code: code, Key: key, Took: took, Err: err})
 	}

@@ -54,12 +54,14 @@ func draw(s coord.Status) *shownRing {
 		end := 0.0
 		for node, share := range shown.Share {
 			end += share
-			shown.Ends, shown.Owner = append(shown.Ends, end), append(shown.Owner, node)
+			shown.Ends = append(shown.Ends, end)
+			shown.Owner = append(shown.Owner, node)
 		}
 		return shown
 	}
 	for _, p := range places {
-		shown.Ends, shown.Owner = append(shown.Ends, fraction(p.token)), append(shown.Owner, p.node)
+		shown.Ends = append(shown.Ends, fraction(p.token))
+		shown.Owner = append(shown.Owner, p.node)
 	}
 	return shown
 }

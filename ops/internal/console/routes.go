@@ -83,7 +83,8 @@ func (c *Console) sessionOf(r *http.Request) session {
 	caller := entry.CallOf(r.Context()).Caller
 	s := session{Status: caller.Has(auth.MonitorRole)}
 	if c.options.showsKeys() {
-		s.Replicas, s.Grants = caller.Has(auth.AdminRole), caller.Grants()
+		s.Replicas = caller.Has(auth.AdminRole)
+		s.Grants = caller.Grants()
 	}
 	return s
 }

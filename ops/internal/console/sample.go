@@ -41,7 +41,8 @@ type latencies struct {
 }
 
 func (s span) latencies(of func(*metrics.Snapshot) []uint64) latencies {
-	from, grown := of(&s.from.counted), slices.Clone(of(&s.to.counted))
+	from := of(&s.from.counted)
+	grown := slices.Clone(of(&s.to.counted))
 	total := uint64(0)
 	for i := range grown {
 		if i < len(from) {
@@ -65,7 +66,9 @@ func quantile(q float64, counts []uint64, bounds []float64) float64 {
 	for _, n := range counts {
 		total += n
 	}
-	rank, seen, low := q*float64(total), 0.0, 0.0
+	rank := q * float64(total)
+	seen := 0.0
+	low := 0.0
 	for i, n := range counts {
 		if i == len(bounds) {
 			break
@@ -73,7 +76,8 @@ func quantile(q float64, counts []uint64, bounds []float64) float64 {
 		if n > 0 && seen+float64(n) >= rank {
 			return short(low + (bounds[i]-low)*(rank-seen)/float64(n))
 		}
-		seen, low = seen+float64(n), bounds[i]
+		seen = seen + float64(n)
+		low = bounds[i]
 	}
 	if total == 0 {
 		return 0

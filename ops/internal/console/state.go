@@ -155,7 +155,8 @@ func (s *received) next(now time.Time) state {
 	c := s.console
 	recent := c.watcher.look(now)
 	e := describeState(recent, c.watcher.known(), &c.options)
-	e.Redis, e.HTTP = c.options.Redis, c.options.HTTP
+	e.Redis = c.options.Redis
+	e.HTTP = c.options.HTTP
 	if c.options.Collections != nil && s.showsKeys {
 		e.Collections = c.options.Collections.Large()
 	}
@@ -167,7 +168,9 @@ func (s *received) next(now time.Time) state {
 		s.requests, e.Requests = c.options.Requests.since(s.requests)
 		if !s.showsKeys {
 			for i := range e.Requests {
-				e.Requests[i].Key, e.Requests[i].Error = "", "" // The error may contain the key.
+				// The error may contain the key.
+				e.Requests[i].Key = ""
+				e.Requests[i].Error = ""
 			}
 		}
 	}
@@ -222,7 +225,9 @@ func describeState(s span, known catalogue, o *Options) state {
 	if !f.Running {
 		return e
 	}
-	e.NodeID, e.StartedMillis, e.InFlight = f.Status.NodeID, f.Status.StartedAt.UnixMilli(), f.Status.InFlight
+	e.NodeID = f.Status.NodeID
+	e.StartedMillis = f.Status.StartedAt.UnixMilli()
+	e.InFlight = f.Status.InFlight
 	for i := range f.Status.Nodes {
 		e.Nodes = append(e.Nodes, s.node(&f.Status.Nodes[i]))
 	}
@@ -252,7 +257,8 @@ func (s span) node(n *coord.NodeState) shownNode {
 	}
 	switch {
 	case n.Unavailable != nil:
-		shown.State, shown.Reason = "down", cut(n.Unavailable.Error(), maxErrorBytes)
+		shown.State = "down"
+		shown.Reason = cut(n.Unavailable.Error(), maxErrorBytes)
 	case n.Status == coord.NodeInactive:
 		shown.State = "joining"
 	case n.Status == coord.NodeDraining:
@@ -279,7 +285,8 @@ func (s span) tenants(known *catalogue, fallback coord.TenantLimits) []shownTena
 	rates := s.tenantRates()
 	var all []shownTenant
 	for i := range known.tenants {
-		t, stored := &known.tenants[i], coord.Usage{Live: -1}
+		t := &known.tenants[i]
+		stored := coord.Usage{Live: -1}
 		if known.stored != nil {
 			stored = known.stored[i]
 		}

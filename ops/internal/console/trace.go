@@ -45,7 +45,8 @@ func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Eng
 		a.Error = cut(err.Error(), maxErrorBytes)
 	}
 	m := c.options.TraceMessage(recorded)
-	a.Version, a.LeftOut = m.Version, m.LeftOut
+	a.Version = m.Version
+	a.LeftOut = m.LeftOut
 	a.Rows, a.EndMicros = timeline.Rows(m)
 	writeJSON(w, a)
 }

@@ -76,7 +76,8 @@ func (w *watcher) readCatalogue(open context.Context) {
 			ctx, cancel := context.WithTimeout(context.Background(), catalogueTimeout)
 			next := w.known()
 			if tenants, err := engine.Tenants(ctx, "", maxTenants); err == nil {
-				next.tenants, next.stored = tenants, nil
+				next.tenants = tenants
+				next.stored = nil
 				if sizes, err := engine.Cluster.StoredSizes(ctx, tenants); err == nil {
 					next.stored = sizes.Usage
 				}
@@ -136,7 +137,8 @@ func (w *watcher) add(s *sample) {
 }
 
 func (s span) point() point {
-	r, w := s.latencies(reads), s.latencies(writes)
+	r := s.latencies(reads)
+	w := s.latencies(writes)
 	return point{
 		float64(s.to.at.Unix()), r.PerSecond, w.PerSecond, s.rate(s.from.counted.Failed, s.to.counted.Failed),
 		r.P50, r.P99, w.P50, w.P99,
@@ -151,7 +153,8 @@ func (w *watcher) take(engine *Engine, now time.Time) *sample {
 		s.facts = o.Observer.Facts(nil, nil)
 		return s
 	}
-	s.facts, s.counters = o.Observer.Facts(engine.Status, nil), engine.Status.Counters()
+	s.facts = o.Observer.Facts(engine.Status, nil)
+	s.counters = engine.Status.Counters()
 	if n := len(w.samples); n > 0 {
 		s.ended = outcome(engine, w.samples[n-1].facts.Status.Migration, s.facts.Status.Migration)
 	}
@@ -160,7 +163,7 @@ func (w *watcher) take(engine *Engine, now time.Time) *sample {
 
 // outcome returns the final state of the migration that ran at the previous snapshot, or nil unless it has just ended.
 func outcome(engine *Engine, before, after *coord.MigrationState) *coord.MigrationState {
-	if before == nil || after != nil && after.ID == before.ID {
+	if before == nil || (after != nil && after.ID == before.ID) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), catalogueTimeout)

@@ -25,7 +25,8 @@ func newWatcher(o Options, e *engine) *watcher {
 
 // The charts have a past when a page is opened, and it is bounded.
 func TestHistoryIsKept(t *testing.T) {
-	o, e := options(), threeNodes()
+	o := options()
+	e := threeNodes()
 	e.status.Nodes[1].Unavailable = nil
 	w := newWatcher(o, e)
 	at := time.Unix(1_000_000, 0)
@@ -57,12 +58,14 @@ func TestEvents(t *testing.T) {
 	t.Parallel()
 	e := threeNodes()
 	e.status.Nodes[1].Unavailable = nil
-	o, down := options(), errors.New("no route to host")
+	o := options()
+	down := errors.New("no route to host")
 	var store error
 	o.Observer.Health.Check("idempotency", func(context.Context) error { return store })
 	o.Observer.Products = map[string]string{"idempotency": "Redis"}
 	w := newWatcher(o, e)
-	at, seen := time.Now(), 0
+	at := time.Now()
+	seen := 0
 	expect := func(severity verdict.Severity, texts ...string) {
 		t.Helper()
 		at = at.Add(interval)
@@ -86,10 +89,12 @@ func TestEvents(t *testing.T) {
 	}
 	expect(verdict.OK, "this coordinator is ready")
 	expect(verdict.OK)
-	e.status.Nodes[1].Unavailable, store = down, down
+	e.status.Nodes[1].Unavailable = down
+	store = down
 	expect(verdict.Failing, "Redis (idempotency store) does not respond: no route to host", "storage-2 is down: no route to host")
 	expect(verdict.Failing)
-	e.status.Nodes[1].Unavailable, store = nil, nil
+	e.status.Nodes[1].Unavailable = nil
+	store = nil
 	expect(verdict.OK, "Redis (idempotency store) works again", "storage-2 is back")
 	e.migration = coord.MigrationState{Migration: coord.Migration{ID: "m", Kind: coord.MigrationAdd, Node: "storage-4", Status: coord.MigrationInProgress}}
 	expect(verdict.Degraded, "topology change begun: storage-4 joins")
@@ -188,7 +193,8 @@ func TestFirstViewIsSmall(t *testing.T) {
 			t.Fatalf("%.50q, %v, want %q", line, err, begin)
 		}
 	}
-	if total += data.n; total > 100_000 {
+	total += data.n
+	if total > 100_000 {
 		t.Errorf("%d bytes, %d of them are data", total, data.n)
 	}
 	t.Logf("%d bytes, %d of them are data", total, data.n)

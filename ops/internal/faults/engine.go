@@ -12,8 +12,11 @@ import (
 
 // Engine returns a copy of e that can lose the responses of writes (see LoseResponses). Injector.Close ends its watches.
 func (f *Injector) Engine(e *entry.Engine) *entry.Engine {
-	wrapper, faulty := &engine{e.Transactions, e, f}, *e
-	faulty.StartWrite, faulty.Transactions, faulty.Watch = wrapper.StartWrite, wrapper, wrapper.Watch
+	wrapper := &engine{e.Transactions, e, f}
+	faulty := *e
+	faulty.StartWrite = wrapper.StartWrite
+	faulty.Transactions = wrapper
+	faulty.Watch = wrapper.Watch
 	return &faulty
 }
 

@@ -73,7 +73,8 @@ func Time(unix int64) string {
 func ParsePeriod(text string) (time.Duration, error) {
 	unit := time.Duration(1)
 	if days, ok := strings.CutSuffix(text, "d"); ok && strings.Trim(days, "0123456789") == "" {
-		text, unit = days+"h", 24
+		text = days + "h"
+		unit = 24
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d <= 0 || d > math.MaxInt64/unit {

@@ -122,7 +122,7 @@ func (f *Fetcher) Run(ctx context.Context) {
 
 func (f *Fetcher) update(ctx context.Context) error {
 	set, err := f.fetch(ctx)
-	if err != nil || f.set != nil && bytes.Equal(set, f.set) {
+	if err != nil || (f.set != nil && bytes.Equal(set, f.set)) {
 		return err
 	}
 	if err := f.opts.Use(set); err != nil {

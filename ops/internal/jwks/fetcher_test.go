@@ -76,7 +76,8 @@ func (w *world) restart(url string) {
 	warn := func(string, ...any) { w.warnings.Add(1) }
 	f = New(Options{URL: url, Transport: w, Dir: w.dir, Use: v.UsePublished, Warn: warn})
 	ctx, stop := context.WithCancel(w.Context())
-	w.verifier, w.stop = v, stop
+	w.verifier = v
+	w.stop = stop
 	go f.Run(ctx)
 }
 

@@ -86,7 +86,8 @@ func (f *File) drain() {
 	for {
 		f.mu.Lock()
 		t := f.next
-		f.next, f.writing = nil, t != nil
+		f.next = nil
+		f.writing = t != nil
 		f.mu.Unlock()
 		if t == nil {
 			return

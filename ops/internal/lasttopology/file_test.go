@@ -9,7 +9,8 @@ import (
 )
 
 func TestTheLastTopologyIsKept(t *testing.T) {
-	dir, warnings := filepath.Join(t.TempDir(), "new"), 0
+	dir := filepath.Join(t.TempDir(), "new")
+	warnings := 0
 	warn := func(error) { warnings++ }
 	owner := Owner{"db:5432/a", "127.0.0.1:1"}
 	f, last := Open(dir, owner, warn)
@@ -21,12 +22,14 @@ func TestTheLastTopologyIsKept(t *testing.T) {
 	}
 	f.Keep(coord.Topology{})
 	f.Close()
-	if _, last = Open(dir, owner, warn); last.Version != 100 || warnings != 0 {
+	_, last = Open(dir, owner, warn)
+	if last.Version != 100 || warnings != 0 {
 		t.Errorf("version %d and %d warnings, want version 100 and none", last.Version, warnings)
 	}
 
 	for other, want := range map[Owner]uint64{{owner.Store, "moved"}: 100, {"replaced", owner.Address}: 100, {"another", "cluster"}: 0} {
-		if _, last = Open(dir, other, warn); last.Version != want {
+		_, last = Open(dir, other, warn)
+		if last.Version != want {
 			t.Errorf("%v reads version %d, want %d", other, last.Version, want)
 		}
 	}
@@ -34,7 +37,8 @@ func TestTheLastTopologyIsKept(t *testing.T) {
 	if err := os.Truncate(f.path, 20); err != nil {
 		t.Fatal(err)
 	}
-	if _, last = Open(dir, owner, warn); last.Version != 0 || warnings != 2 {
+	_, last = Open(dir, owner, warn)
+	if last.Version != 0 || warnings != 2 {
 		t.Errorf("a damaged file gives version %d and %d warnings", last.Version, warnings)
 	}
 }

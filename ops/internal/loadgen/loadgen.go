@@ -187,7 +187,8 @@ func (g *generator) measure(ctx context.Context) *Report {
 	if g.Count > 0 {
 		end = start.Add(longest)
 	}
-	allWrites, allReads := newMeasured(), newMeasured()
+	allWrites := newMeasured()
+	allReads := newMeasured()
 	series := newSeries(g.Interval, g.Workers)
 	stopSeries := series.start(start, g.OnInterval)
 	var next atomic.Int64 // next counts the requests begun, if Count or Rate is set.
@@ -205,7 +206,8 @@ func (g *generator) measure(ctx context.Context) *Report {
 		workers.Go(func() {
 			conn := g.conns[w%len(g.conns)]
 			random := rand.New(rand.NewPCG(uint64(w), 7+g.Seed))
-			writes, reads := newMeasured(), newMeasured()
+			writes := newMeasured()
+			reads := newMeasured()
 			for ctx.Err() == nil {
 				begin := time.Now()
 				if g.Rate > 0 || g.Count > 0 {
@@ -221,7 +223,8 @@ func (g *generator) measure(ctx context.Context) *Report {
 					break
 				}
 				key := chooser.next(random)
-				to, err := &writes, error(nil)
+				to := &writes
+				err := error(nil)
 				if random.IntN(100) < g.ReadPercent {
 					to = &reads
 					err = g.read(ctx, conn, key)

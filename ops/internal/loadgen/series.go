@@ -81,7 +81,8 @@ func (s *series) start(began time.Time, report func(Interval)) (stop func() []In
 			report(l)
 		}
 	}
-	done, ended := make(chan struct{}), make(chan struct{})
+	done := make(chan struct{})
+	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		tick := time.NewTicker(s.interval)
@@ -116,7 +117,10 @@ func (s *series) take(at, over time.Duration) Interval {
 		p.errors = 0
 		p.mu.Unlock()
 	}
-	l.Count, l.OpsPerSecond = all.TotalCount(), float64(all.TotalCount())/over.Seconds()
-	l.P50Micros, l.P99Micros, l.MaxMicros = all.ValueAtQuantile(50), all.ValueAtQuantile(99), all.Max()
+	l.Count = all.TotalCount()
+	l.OpsPerSecond = float64(all.TotalCount()) / over.Seconds()
+	l.P50Micros = all.ValueAtQuantile(50)
+	l.P99Micros = all.ValueAtQuantile(99)
+	l.MaxMicros = all.Max()
 	return l
 }

@@ -8,7 +8,8 @@ import (
 
 func TestZipfianKeysFollowTheirLaw(t *testing.T) {
 	const n, draws = 1000, 500_000
-	z, random := newZipfKeys(n), rand.New(rand.NewPCG(1, 2))
+	z := newZipfKeys(n)
+	random := rand.New(rand.NewPCG(1, 2))
 	var counts [n]int
 	for range draws {
 		counts[z.next(random)]++

@@ -28,7 +28,8 @@ func startOps(t *testing.T, o Options) string {
 	}
 	if o.Live == nil {
 		h := health.New(nil)
-		o.Live, o.Ready = h.ServeLive, h.ServeReady
+		o.Live = h.ServeLive
+		o.Ready = h.ServeReady
 	}
 	s := New(o)
 	served := make(chan error, 1)
@@ -107,7 +108,8 @@ func TestProfilesAndNoMetrics(t *testing.T) {
 }
 
 func TestShutdownWaitsForRequestsAndThenCuts(t *testing.T) {
-	entered, release := make(chan struct{}), make(chan struct{})
+	entered := make(chan struct{})
+	release := make(chan struct{})
 	slow := func(w http.ResponseWriter, _ *http.Request) {
 		entered <- struct{}{}
 		<-release
@@ -153,7 +155,8 @@ func TestConnectionsAreBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	entered, release := make(chan struct{}), make(chan struct{})
+	entered := make(chan struct{})
+	release := make(chan struct{})
 	alive := func(http.ResponseWriter, *http.Request) {}
 	slow := func(http.ResponseWriter, *http.Request) {
 		close(entered)

@@ -60,9 +60,12 @@ func (e *Endpoint) Dial() (*Conn, error) {
 
 // Client returns a client. The endpoint overrides the timeout, connections and credentials in opts.
 func (e *Endpoint) Client(opts client.Options) (*client.Client, error) {
-	opts.Timeout, opts.Connections = e.Timeout, 1
+	opts.Timeout = e.Timeout
+	opts.Connections = 1
 	opts.DialOptions = append([]grpc.DialOption{grpc.WithUserAgent("coordinator-cli/" + e.Version)}, e.DialOptions...)
-	opts.CA, opts.Cert, opts.Key = e.CA, e.Cert, e.Key
+	opts.CA = e.CA
+	opts.Cert = e.Cert
+	opts.Key = e.Key
 	if e.SystemTLS && e.CA == "" && e.Cert == "" {
 		opts.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
 	}

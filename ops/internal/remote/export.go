@@ -47,7 +47,8 @@ func (c *Conn) exportOnce(
 			return progressed, err
 		}
 		req.Verdicts = append(req.Verdicts, m.GetVerdicts()...)
-		if req.ResumeToken = m.GetResumeToken(); req.ResumeToken == "" {
+		req.ResumeToken = m.GetResumeToken()
+		if req.ResumeToken == "" {
 			return progressed, nil
 		}
 	}

@@ -25,7 +25,8 @@ func (c *Conn) Tenants(ctx context.Context, sizes bool) (tenants []*pb.GetTenant
 			return nil, err
 		}
 		tenants = append(tenants, page.GetTenants()...)
-		if token = page.GetNextPageToken(); token == "" {
+		token = page.GetNextPageToken()
+		if token == "" {
 			return tenants, nil
 		}
 	}
@@ -48,7 +49,8 @@ func (c *Conn) Leases(ctx context.Context, tenant, prefix string) (leases []*pb.
 			return nil, err
 		}
 		leases = append(leases, page.GetLeases()...)
-		if token = page.GetNextPageToken(); token == "" {
+		token = page.GetNextPageToken()
+		if token == "" {
 			return leases, nil
 		}
 	}
@@ -85,13 +87,15 @@ func (c *Conn) scanOnce(
 		for i, key := range page.GetKeys() {
 			var value *pb.ScannedValue
 			if len(values) > 0 && int(values[0].GetIndex()) == i {
-				value, values = values[0], values[1:]
+				value = values[0]
+				values = values[1:]
 			}
 			if err := found(key, value); err != nil {
 				return progressed, err
 			}
 		}
-		if req.ResumeToken = page.GetResumeToken(); req.ResumeToken == "" {
+		req.ResumeToken = page.GetResumeToken()
+		if req.ResumeToken == "" {
 			return progressed, nil
 		}
 	}

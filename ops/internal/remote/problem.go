@@ -57,7 +57,8 @@ func (e *Endpoint) Describe(err error) Problem {
 	case s.Code() == codes.Unavailable:
 		p.Message = fmt.Sprintf("cannot reach the coordinator at %s: %s; %s", e.Addr, p.Message, e.question(p.Message))
 	case s.Code() == codes.Internal && strings.Contains(p.Message, "marshaling: string field contains invalid UTF-8"):
-		p.Message, p.Reason = "invalid request: a key, prefix or name is not valid UTF-8", "INVALID_REQUEST"
+		p.Message = "invalid request: a key, prefix or name is not valid UTF-8"
+		p.Reason = "INVALID_REQUEST"
 	case s.Code() == codes.DeadlineExceeded:
 		p.Message = fmt.Sprintf("no response from %s within %v (-timeout)", e.Addr, e.Timeout)
 		p.Outcome = cmp.Or(p.Outcome, "in_doubt")

@@ -30,7 +30,7 @@ type Cluster struct {
 // Check returns the first mistake in the description. The error quotes neither the URL nor the password.
 func (c Cluster) Check() error {
 	u, err := url.Parse(c.Postgres)
-	if err != nil || u.Opaque != "" || u.Scheme != "postgres" && u.Scheme != "postgresql" {
+	if err != nil || u.Opaque != "" || (u.Scheme != "postgres" && u.Scheme != "postgresql") {
 		return errors.New("-postgres must have the form postgres://USER@HOST:PORT/DATABASE, without a password")
 	}
 	_, hasPassword := u.User.Password()

@@ -46,7 +46,8 @@ func expectInit(t *testing.T, code int, text, url string, hosts ...string) {
 
 // tree returns the contents of everything below a directory, by path.
 func tree(t *testing.T, dir string) map[string]string {
-	all, root := map[string]string{}, os.DirFS(dir)
+	all := map[string]string{}
+	root := os.DirFS(dir)
 	must.Succeed(t, fs.WalkDir(root, ".", func(path string, _ fs.DirEntry, err error) error {
 		text, _ := fs.ReadFile(root, path) // A directory has no text.
 		all[path] = string(text)

@@ -41,7 +41,8 @@ func (c Cluster) NextSteps() string {
 
 func (c Cluster) configuration(host string) string {
 	// A host listens on all interfaces. On the host itself, its name may mean a loopback address, or that of a NAT.
-	listen, dataDir := ":", "/var/lib/pairdb"
+	listen := ":"
+	dataDir := "/var/lib/pairdb"
 	if isLoopback(host) { // The hosts of a trial share one machine, and need no privileges.
 		listen = net.JoinHostPort(host, "")
 		dataDir = filepath.Join(c.Dir, hostsDir, host, "data")

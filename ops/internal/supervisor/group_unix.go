@@ -72,7 +72,8 @@ func (g *group) start(command *exec.Cmd) error {
 	// The supervised command then gets the terminal only on first access.
 	g.interactive = isTerminal(command.Stdin) && isTerminal(command.Stdout)
 	if g.interactive && g.terminal.ours() {
-		command.SysProcAttr.Foreground, command.SysProcAttr.Ctty = true, g.terminal.fd
+		command.SysProcAttr.Foreground = true
+		command.SysProcAttr.Ctty = g.terminal.fd
 	}
 	err := command.Start()
 	if g.terminal != nil {

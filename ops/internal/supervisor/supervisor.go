@@ -92,7 +92,9 @@ func Run(ctx context.Context, job Job, acquire func() (Lease, error)) (Result, e
 		return Result{Lost: lost}, nil
 	}
 	command := exec.Command(job.Args[0], job.Args[1:]...)
-	command.Stdin, command.Stdout, command.Stderr = job.Stdin, job.Stdout, job.Stderr
+	command.Stdin = job.Stdin
+	command.Stdout = job.Stdout
+	command.Stderr = job.Stderr
 	command.Env = append(os.Environ(), TokenVariable+"="+strconv.FormatInt(lease.Token(), 10))
 	command.WaitDelay = time.Second // A process that has left the group may keep a pipe open.
 	result, err := supervise(command, lease, job.Grace, signals)

@@ -106,7 +106,8 @@ func (j *judgement) judgeDown(how Severity, means string) {
 	var waiting int64
 	for i := range j.Status.Nodes {
 		if n := &j.Status.Nodes[i]; n.Unavailable != nil && !n.Foreign && !isOlder(n) && !awaited(n) {
-			down, waiting = append(down, n.ID), waiting+n.Backlog.Hints
+			down = append(down, n.ID)
+			waiting = waiting + n.Backlog.Hints
 			reasons = append(reasons, fmt.Sprintf("Node %s is down: %s.", n.ID, n.Unavailable))
 		}
 	}

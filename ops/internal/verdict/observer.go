@@ -55,7 +55,8 @@ func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 	f.FullQuotas = o.Quotas.list()
 	if engine != nil {
 		f.Factors = engine.ReplicationFactors()
-		f.Running, f.Status = true, engine.Status(context.Background())
+		f.Running = true
+		f.Status = engine.Status(context.Background())
 		if nodes != nil {
 			f.Status.Nodes = nodes
 		}

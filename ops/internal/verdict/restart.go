@@ -58,7 +58,8 @@ func (j *judgement) judgeConnections() {
 			store := j.Store(health.Dependency{Name: p.Store})
 			j.add(Degraded, "New connections to "+store+" fail.", means, RestoreAccess, p.Err)
 		case p.Err != nil:
-			refusing, reason = append(refusing, p.Node), p.Err
+			refusing = append(refusing, p.Node)
+			reason = p.Err
 		case !p.Expires.IsZero() && p.Expires.Sub(j.Now) < certificateNotice:
 			ending = append(ending, p.Node)
 			if p.Expires.Before(first) {
@@ -83,9 +84,11 @@ func (f *Facts) responds(p Probe) bool {
 }
 
 func (j *judgement) judgeCertificate(c Certificate) {
-	what, remedy := "The certificate "+c.Name, RenewCertificate
+	what := "The certificate " + c.Name
+	remedy := RenewCertificate
 	if c.Authority {
-		what, remedy = "A certificate authority in "+c.Name, RenewAuthority
+		what = "A certificate authority in " + c.Name
+		remedy = RenewAuthority
 	}
 	when := c.Expires.UTC().Format("on 2006-01-02 at 15:04 UTC.")
 	switch left := c.Expires.Sub(j.Now); {
@@ -100,7 +103,8 @@ func (j *judgement) judgeCertificate(c Certificate) {
 
 // judgeSpares reports tenants that have fewer replicas than they chose.
 func (j *judgement) judgeSpares(how Severity, means string) {
-	nodes, factor := len(j.Status.Nodes), j.highestFactor()
+	nodes := len(j.Status.Nodes)
+	factor := j.highestFactor()
 	for i := range j.Status.Nodes {
 		if j.Status.Nodes[i].Status == coord.NodeInactive && j.Status.Migration == nil {
 			nodes--
@@ -110,7 +114,8 @@ func (j *judgement) judgeSpares(how Severity, means string) {
 		return
 	}
 	if nodes == 0 { // Before the first node has joined, there is no ring on which an outage could show.
-		how, means = Failing, "No key can be read or written."
+		how = Failing
+		means = "No key can be read or written."
 	}
 	if spare := nodes - coord.Majority(factor); how != Failing {
 		means = "All keys can be read and written, except at level all. "

@@ -163,7 +163,9 @@ func (j *judgement) judgeProcess() {
 	}
 	starting := j.starting()
 	for _, d := range j.Dependencies {
-		what, product, reason := j.Store(d)+" "+Trouble(d)+".", cmp.Or(j.Products[d.Name], "it"), d.Error
+		what := j.Store(d) + " " + Trouble(d) + "."
+		product := cmp.Or(j.Products[d.Name], "it")
+		reason := d.Error
 		switch {
 		case d.State == "up":
 		case starting && !strings.HasPrefix(j.Reason, "starting: cannot"): // No attempt to open the store has failed yet.

@@ -37,7 +37,10 @@ func stop(nodes ...int) func(*Facts) {
 }
 
 func storeDown(i int) func(*Facts) {
-	return func(f *Facts) { f.Dependencies[i].State, f.Dependencies[i].Error = "down", "no route to host `h`" }
+	return func(f *Facts) {
+		f.Dependencies[i].State = "down"
+		f.Dependencies[i].Error = "no route to host `h`"
+	}
 }
 
 func moving(kind coord.MigrationKind, node string) func(*Facts) {
@@ -51,7 +54,8 @@ func outage(f *Facts, factor int, reads, writes float64) {
 }
 
 func foreign(f *Facts) {
-	f.Status.Nodes[0].Foreign, f.Status.Nodes[0].Unavailable = true, errors.New("another cluster")
+	f.Status.Nodes[0].Foreign = true
+	f.Status.Nodes[0].Unavailable = errors.New("another cluster")
 }
 
 func factors(all ...int) func(*Facts) { return func(f *Facts) { f.Factors = all } }
@@ -133,8 +137,14 @@ func TestVerdict(t *testing.T) {
 		}), Degraded, []string{"storage-1 has no vote, because its disk is an older copy",
 			"All keys can be read", "rebuilt by itself"}},
 		{"filling disk", cluster(3, func(f *Facts) { f.Status.Nodes[0].DiskUsedFraction = 0.93 }), Degraded, []string{"The disk of storage-1 (93 %) is filling up."}},
-		{"isolated", cluster(3, func(f *Facts) { f.Ready, f.Reason = false, "isolated: no majority" }), Failing, []string{"cut off", "not ready"}},
-		{"draining", cluster(3, func(f *Facts) { f.Ready, f.Reason = false, "draining: the process is shutting down" }), Degraded, []string{"shutting down", "rejects new ones"}},
+		{"isolated", cluster(3, func(f *Facts) {
+			f.Ready = false
+			f.Reason = "isolated: no majority"
+		}), Failing, []string{"cut off", "not ready"}},
+		{"draining", cluster(3, func(f *Facts) {
+			f.Ready = false
+			f.Reason = "draining: the process is shutting down"
+		}), Degraded, []string{"shutting down", "rejects new ones"}},
 		{"starting", Facts{Reason: "starting: the ring is not loaded yet"}, Degraded, []string{"This coordinator is starting.", "Wait: the ring is not loaded yet"}},
 		{"cannot start", Facts{Reason: "starting: cannot open the metadata store yet", Dependencies: []health.Dependency{{Name: "metadata", State: "down", Error: "no route to host"}}},
 			Failing, []string{"cannot start, because the metadata store does not respond", "rejects all requests", "no route to host"}},

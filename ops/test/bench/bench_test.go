@@ -91,7 +91,8 @@ func hasLine(text string, words []string) bool {
 		found := true
 		for _, word := range words {
 			_, rest, ok := strings.Cut(line, word)
-			line, found = rest, found && ok
+			line = rest
+			found = found && ok
 		}
 		if found {
 			return true

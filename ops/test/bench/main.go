@@ -125,7 +125,9 @@ func parse(args []string) (*options, error) {
 		return nil
 	})
 	fs.BoolFunc("stores", "measure writes with an idempotency key, and compare the cluster store with Badger", func(string) error {
-		o.operations, o.binaries[0].name, o.binaries[0].clusterStore = keyedOperations, "cluster store", true
+		o.operations = keyedOperations
+		o.binaries[0].name = "cluster store"
+		o.binaries[0].clusterStore = true
 		return nil
 	})
 	fs.BoolVar(&o.sync, "sync", true, "storage nodes sync writes to disk")

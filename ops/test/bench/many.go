@@ -68,7 +68,8 @@ func runMany(ctx context.Context, args []string) error {
 func parseMany(args []string) (*manyOptions, error) {
 	o := &manyOptions{nodes: []int{3, 200}}
 	o.binaries = []build{{name: "this build"}}
-	o.load, o.connections = workload(64, 100), 4
+	o.load = workload(64, 100)
+	o.connections = 4
 	fs := flag.NewFlagSet("bench many", flag.ContinueOnError)
 	fs.StringVar(&o.binaries[0].path, "binary", "", "coordinator `PROGRAM` to measure; default: build this source")
 	fs.Func("nodes", "comma-separated `NUMBERS` of storage nodes, at least 3 (default 3,200)", func(text string) error {
@@ -120,9 +121,11 @@ func (o *manyOptions) measure(ctx context.Context, nodes int) (figures []figure,
 	}
 	fmt.Fprintln(os.Stderr, "bench: measuring")
 	for _, perNode := range []bool{false, true} {
-		l, name := o.load, "equal load"
+		l := o.load
+		name := "equal load"
 		if perNode {
-			l.Workers, name = l.Workers*nodes/storageNodes, "equal load per node"
+			l.Workers = l.Workers * nodes / storageNodes
+			name = "equal load per node"
 		}
 		for _, op := range operations[:2] {
 			var s sample
@@ -207,7 +210,8 @@ func (o *manyOptions) start(ctx context.Context, nodes int) (*manyCluster, error
 	if err != nil {
 		return c, err
 	}
-	c.storage, c.addresses = []*process{all}, strings.Split(all.address, ",")
+	c.storage = []*process{all}
+	c.addresses = strings.Split(all.address, ",")
 	config := filepath.Join(dir, "coordinator.hcl")
 	if err := writeConfig(config, dir, o.binaries[0]); err != nil {
 		return c, err
@@ -331,7 +335,8 @@ func (c *manyCluster) read() (s spent, err error) {
 	if err != nil {
 		return s, err
 	}
-	s.coordinator, s.storage = all-storage, storage
+	s.coordinator = all - storage
+	s.storage = storage
 	response, err := http.Get("http://" + c.ops + "/metrics")
 	if err != nil {
 		return s, fmt.Errorf("read metrics: %w", err)

@@ -33,7 +33,8 @@ func start(ctx context.Context, dir, name string, address func(line string) stri
 		return nil, err
 	}
 	defer out.Close()
-	p.cmd.Stdout, p.cmd.Stderr = out, out
+	p.cmd.Stdout = out
+	p.cmd.Stderr = out
 	p.cmd.SysProcAttr = dieWithParent()
 	if err := p.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
@@ -51,7 +52,8 @@ func start(ctx context.Context, dir, name string, address func(line string) stri
 			return nil, fmt.Errorf("start %s: %w", name, err)
 		}
 		for line := range strings.Lines(string(text)) {
-			if p.address = address(line); p.address != "" {
+			p.address = address(line)
+			if p.address != "" {
 				return p, nil
 			}
 		}

@@ -42,7 +42,8 @@ type sample struct {
 
 // fill writes every key once, and returns how many attempts the cluster has rejected.
 func (c *cluster) fill(ctx context.Context, load loadgen.Options, keys int) (rejected int64, err error) {
-	load.Keys, load.Workers = keys, fillWorkers
+	load.Keys = keys
+	load.Workers = fillWorkers
 	if rejected, err = loadgen.Fill(ctx, c.clients, load, quiet{}); err != nil {
 		return rejected, fmt.Errorf("write a key: %w", err)
 	}
@@ -51,7 +52,10 @@ func (c *cluster) fill(ctx context.Context, load loadgen.Options, keys int) (rej
 
 // sample measures what an operation costs the cluster.
 func (c *cluster) sample(ctx context.Context, load loadgen.Options, op operation, keys int, length time.Duration) (sample, error) {
-	load.Keys, load.Duration, load.ReadPercent, load.IfPresent = keys, length, op.readPercent, op.ifPresent
+	load.Keys = keys
+	load.Duration = length
+	load.ReadPercent = op.readPercent
+	load.IfPresent = op.ifPresent
 	load.Keyed = op.keyed
 	load.Seed = rand.Uint64() // the keys of an earlier round would be cached
 	cpu, storageCPU, err := c.cpuTime()

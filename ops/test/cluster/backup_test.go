@@ -19,7 +19,8 @@ import (
 
 func TestIncrementalBackupAndRestore(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
-		ctx, e := c.Context(), c.Engine()
+		ctx := c.Context()
+		e := c.Engine()
 		keys := c.Fill("k", 50, "v")
 		c.Converge()
 		full := takeBackup(c, nil)
@@ -103,7 +104,8 @@ func (d *delayedHold) HoldCommits(ctx context.Context, req coord.HoldRequest) (c
 	if d.delayed {
 		return d.Replica.HoldCommits(ctx, req)
 	}
-	if d.delayed = true; d.givenUp {
+	d.delayed = true
+	if d.givenUp {
 		<-ctx.Done()
 		d.pending = &req
 		return coord.Moment{}, coord.ErrReplicaUnavailable
@@ -140,7 +142,8 @@ func delayHold(delay holdDelay) func(*engine.Options) {
 // backupKeepsOrder writes a number to a key on n1, and then to a key on n2, whose snapshot is taken later.
 func backupKeepsOrder(delay holdDelay) scenario {
 	return scenario{cluster.Config{Nodes: 2, ReplicationFactor: 1, Latency: time.Millisecond, Options: delayHold(delay)}, func(c *cluster.Cluster) {
-		on, round := map[string]string{}, 0
+		on := map[string]string{}
+		round := 0
 		for _, key := range c.Fill("k", 20, "0") {
 			on[replicasOf(c, key)[0].ID] = key
 		}
@@ -153,7 +156,7 @@ func backupKeepsOrder(delay holdDelay) scenario {
 		values := takeBackup(c, nil).Values()
 		first, _ := strconv.Atoi(values[on["n1"]])
 		second, _ := strconv.Atoi(values[on["n2"]])
-		if first == 0 || first != second && first != second+1 {
+		if first == 0 || (first != second && first != second+1) {
 			c.Errorf("the backup has round %d of the first key, and round %d of the second", first, second)
 		}
 	}}
@@ -229,7 +232,10 @@ var backupUsesItsRing = scenario{cluster.Config{Latency: time.Millisecond, Optio
 func TestBackupUsesTheRingOfItsMoment(t *testing.T) { backupUsesItsRing.run(t) }
 
 var chainFindsLateVersions = scenario{cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1, n2, n3, now := c.Node("n1"), c.Node("n2"), c.Node("n3"), time.Now().UnixNano()
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
+	n3 := c.Node("n3")
+	now := time.Now().UnixNano()
 	giveVersion(c, "k", "new", now, n1, n2)
 	b := takeBackup(c, nil)
 	giveVersion(c, "k", "old", now-1, n3)
@@ -251,7 +257,8 @@ func TestChainFindsLateVersions(t *testing.T) { chainFindsLateVersions.run(t) }
 
 var restartsEndSnapshots = scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
 	c.Fill("k", 10, "v")
-	first, second := beginBackup(c, nil), beginBackup(c, nil)
+	first := beginBackup(c, nil)
+	second := beginBackup(c, nil)
 	c.Node("n1").Restart()
 	c.Must(first.Finish(c.Context(), c.Engine()))
 	expect(c, "keys after one restart", len(first.Values()), 10)
@@ -262,7 +269,8 @@ var restartsEndSnapshots = scenario{cluster.Config{Latency: time.Millisecond}, f
 func TestRestartsEndSnapshots(t *testing.T) { restartsEndSnapshots.run(t) }
 
 var healingEndsSnapshots = scenario{cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1, n3 := c.Node("n1"), c.Node("n3")
+	n1 := c.Node("n1")
+	n3 := c.Node("n3")
 	n1.Pad(40)
 	n3.SetReach(cluster.Rejected) // The healing waits for this node.
 	n1.Damage(middle)
@@ -277,7 +285,8 @@ func TestHealingEndsSnapshots(t *testing.T) { healingEndsSnapshots.run(t) }
 var chainEndsWhenAllGoesBack = scenario{cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
 	c.Put("kept", "v")
 	full := takeBackup(c, nil)
-	dump, disks := c.DumpMetadata(), map[*cluster.Node]cluster.Snapshot{}
+	dump := c.DumpMetadata()
+	disks := map[*cluster.Node]cluster.Snapshot{}
 	for _, n := range c.Nodes() {
 		disks[n] = n.CopyDisk()
 	}
@@ -361,7 +370,9 @@ func TestSalvageReadsTheLastDisk(t *testing.T) {
 		keys := c.Fill("k", 12, strings.Repeat("v", 200<<10)) // several pages
 		c.Put(keys[0], "")
 		c.Converge()
-		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
+		n3 := c.Node("n3")
 		check := func(when, wantMissing string) {
 			began := c.Now()
 			values, missing, err := salvage(c)
@@ -432,7 +443,8 @@ func (u unreadable) Do(call *coord.Call) {
 
 func TestSalvagePassesDamagedBlocks(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		keys, n3 := c.Fill("k", 40, "v"), c.Node("n3")
+		keys := c.Fill("k", 40, "v")
+		n3 := c.Node("n3")
 		c.Converge()
 		c.Node("n1").Crash()
 		c.Node("n2").Crash()
@@ -490,7 +502,8 @@ func TestExportIsOfOneCluster(t *testing.T) {
 
 func TestAllCoordinatorsKnowTheLastBackup(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		e, id := c.Engine(), c.Topology().Cluster
+		e := c.Engine()
+		id := c.Topology().Cluster
 		other := c.AddCoordinator(nil).Engine()
 		expectError(c, "backup of another cluster", e.Backups.Record(c.Context(), "other", 0), coord.ErrInvalidRequest)
 		expect(c, "last backup", e.Counters().LastBackup, 0)
@@ -513,8 +526,12 @@ func TestAllCoordinatorsKnowTheLastBackup(t *testing.T) {
 // The engine never looks into a value, so any bytes serve as a collection.
 func TestTypesAndDatabasesSurvive(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		ctx, e, n3 := c.Context(), c.Engine(), c.Node("n3")
-		hinted, repaired, joint := keyname.Stored(0, "\xff"), keyname.Stored(15, strings.Repeat("\xff", coord.MaxKeyBytes)), keyname.Stored(1, "k")
+		ctx := c.Context()
+		e := c.Engine()
+		n3 := c.Node("n3")
+		hinted := keyname.Stored(0, "\xff")
+		repaired := keyname.Stored(15, strings.Repeat("\xff", coord.MaxKeyBytes))
+		joint := keyname.Stored(1, "k")
 		want := map[string]coord.ValueType{hinted: coord.TypeHash, repaired: coord.TypeList, joint: coord.TypeHash, "replaced": coord.TypeString}
 		check := func(when string) {
 			c.Converge()

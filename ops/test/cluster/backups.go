@@ -54,7 +54,9 @@ func BeginBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (
 		next: coord.ExportRequest{Tenant: Tenant, Snapshot: start.Snapshot, Verdicts: coord.Verdicts{}},
 	}
 	if b.Incremental {
-		b.next.Since, b.Versions, b.Undecided = begin.Previous, maps.Clone(previous.Versions), maps.Clone(previous.Undecided)
+		b.next.Since = begin.Previous
+		b.Versions = maps.Clone(previous.Versions)
+		b.Undecided = maps.Clone(previous.Undecided)
 	}
 	return b, nil
 }
@@ -65,16 +67,20 @@ var errInterrupted = errors.New("the client interrupts the export")
 func (b *Backup) Export(ctx context.Context, e *engine.Coordinator, limit int) error {
 	err := e.Backups.Export(ctx, b.next, func(page coord.ExportPage) error {
 		maps.Copy(b.next.Verdicts, page.Verdicts)
-		b.missing, b.next.Keyspace = append(b.missing, page.Missing...), page.Keyspace
+		b.missing = append(b.missing, page.Missing...)
+		b.next.Keyspace = page.Keyspace
 		for _, k := range page.Versions {
-			b.Versions[k.Key], b.Undecided[k.Key] = k.Version, k.Undecided
+			b.Versions[k.Key] = k.Version
+			b.Undecided[k.Key] = k.Undecided
 			b.Exported++
-			if limit--; limit == 0 {
+			limit--
+			if limit == 0 {
 				b.next.After = &coord.Position{Token: ring.KeyToken(Tenant, k.Key), Keyspace: page.Keyspace, Key: k.Key}
 				return errInterrupted
 			}
 		}
-		b.next.After, b.Complete = page.After, page.After == nil
+		b.next.After = page.After
+		b.Complete = page.After == nil
 		return nil
 	})
 	if errors.Is(err, errInterrupted) {
@@ -185,7 +191,8 @@ var padding = strings.Repeat(" ", 2*coord.ShortValueBytes)
 // writeLargeValues starts a client whose keys only backups read.
 func (c *Cluster) writeLargeValues() {
 	c.Client(3*time.Second, func() {
-		key, id := fmt.Sprint("large/", c.Rand.IntN(2)), c.uniqueID()
+		key := fmt.Sprint("large/", c.Rand.IntN(2))
+		id := c.uniqueID()
 		o := c.writeRegister(key, padding+id)
 		o.written = id
 		c.clients.history.add(key, o)

@@ -35,7 +35,8 @@ var copyHonoursPromises = scenario{cluster.Config{Options: withoutHealing}, func
 	c.Put("k", "old")
 	c.Converge()
 	item := c.Node("n1").Contents()[0]
-	lonely, promised := item.Head, item.Head
+	lonely := item.Head
+	promised := item.Head
 	lonely.Timestamp++
 	promised.Timestamp += 2
 	callDirectly(c, c.Node("n1"), coord.CallApply, item.Position, coord.Version{Head: lonely, Value: []byte("new")})

@@ -124,7 +124,8 @@ func TestRecoverFillsAnEmptyStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		changeEverything(c)
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
-		e, n1 := c.Engine(), c.Node("n1")
+		e := c.Engine()
+		n1 := c.Node("n1")
 		_, err := e.Members.AddNode(c.Context(), n1.Registration())
 		expect(c, "joining names the way out", strings.Contains(fmt.Sprint(err), "coordinator recover n1:1"), true)
 		// A node from the configuration starts another cluster.
@@ -133,7 +134,8 @@ func TestRecoverFillsAnEmptyStore(t *testing.T) {
 		_, err = e.Tenants.CreateTenant(c.Context(), cluster.Tenant, 1)
 		expectError(c, "create a tenant on the nodes of another cluster", err, coord.ErrNoQuorum)
 
-		nodes, before := []coord.StorageNode{{Host: "n2", Port: 1}}, c.Topology().Version
+		nodes := []coord.StorageNode{{Host: "n2", Port: 1}}
+		before := c.Topology().Version
 		plan, err := e.Cluster.Recover(c.Context(), nodes, true)
 		c.Must(err)
 		expect(c, "plan", fmt.Sprint(plan.Needed, plan.Tenants, plan.Deletions, len(plan.Nodes)), "true 3 1 4")
@@ -161,7 +163,8 @@ func TestChangesWaitForAMajority(t *testing.T) {
 		})
 		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "shop", 1)
 		expectError(c, "create a tenant", err, coord.ErrNoQuorum)
-		n4, epoch := c.NewNode(), c.Topology().Epoch
+		n4 := c.NewNode()
+		epoch := c.Topology().Epoch
 		for range 2 { // A retry must not find the node registered.
 			_, err = c.Engine().Members.AddNode(c.Context(), n4.Registration())
 			expectError(c, "add a node", err, coord.ErrNoQuorum)
@@ -233,7 +236,8 @@ func TestUnrecordedKeyspaceIsKept(t *testing.T) { unrecordedKeyspaceIsKept.run(t
 // The store loses the only tenant while a migration waits, so the copy finds nothing to move.
 func TestCopyBeginsAgainAfterARestoration(t *testing.T) {
 	scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1, Coordinators: 1}, func(c *cluster.Cluster) {
-		keys, n2 := c.Fill("k", 30, "v"), c.NewNode()
+		keys := c.Fill("k", 30, "v")
+		n2 := c.NewNode()
 		n2.Intercept(rejectsWrites{n2.Store()})
 		m := c.Add(n2)
 		c.AwaitStatus(m, coord.MigrationInProgress)
@@ -300,7 +304,8 @@ func TestConcurrentChangesAreNoLoss(t *testing.T) {
 
 func TestRecoveryIncludesANodeThatJoinedTheEmptyStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		keys, n1 := c.Fill("k", 10, "v"), c.Node("n1")
+		keys := c.Fill("k", 10, "v")
+		n1 := c.Node("n1")
 		c.Converge()
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
 		n1.LoseDisk()
@@ -353,7 +358,9 @@ func restartWithoutStore(c *cluster.Cluster, reach cluster.Reach, seeds ...*clus
 // The only seed, n1, has missed every change, and so has the last topology of c2.
 func startsFromTheNodes(reach cluster.Reach, seeded bool) scenario {
 	return scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		c1, c2, n1 := c.Coordinators[0], c.Coordinators[1], c.Node("n1")
+		c1 := c.Coordinators[0]
+		c2 := c.Coordinators[1]
+		n1 := c.Node("n1")
 		createTenant(c, "deleted", 3)
 		c2.Shutdown()
 		n1.Crash()
@@ -399,7 +406,9 @@ func TestCoordinatorStartsFromTheNodes(t *testing.T) {
 
 // Only n3 responds, which has missed the tenant.
 var minorityProvesNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) {
-	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
+	n3 := c.Node("n3")
 	c.Coordinators[1].Metadata.Set(cluster.Rejected)
 	c.Coordinators[1].Route(n3).Set(cluster.Rejected)
 	n3.Crash()
@@ -441,7 +450,8 @@ func TestStartResolvesNoDisagreement(t *testing.T) {
 // Only c2 reaches the store. Each change must reach c1 long before its cached tenants expire.
 func TestCoordinatorWithoutStoreFollowsChanges(t *testing.T) {
 	scenario{cluster.Config{Options: func(o *engine.Options) { o.TenantTTL = time.Hour }}, func(c *cluster.Cluster) {
-		c1, e2 := c.Coordinators[0], c.Coordinators[1].Engine()
+		c1 := c.Coordinators[0]
+		e2 := c.Coordinators[1].Engine()
 		createTenant(c, "deleted", 3)
 		keys := c.Fill("k", 10, "v")
 		c1.Metadata.Set(cluster.Silent)
@@ -505,7 +515,9 @@ func TestChangeWithinAnEpochWaitsForAMajority(t *testing.T) {
 // n1 goes back to before writes that only n2 has. The coordinators know only what n1 and n3 tell them.
 func TestOlderDiskHasNoVoteAfterAStartFromTheNodes(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
+		n3 := c.Node("n3")
 		c.Fill("k", 3, "old")
 		snapshot := n1.Snapshot()
 		keys := missWrites(c, n3, 3, "new")

@@ -31,7 +31,8 @@ func TestLinearizable(t *testing.T) {
 		"swap without its condition": {[]operation{swap("a", "b", "", inDoubt), read("b")}, false},
 	} {
 		for i := range tc.sequence {
-			tc.sequence[i].called, tc.sequence[i].returned = time.Duration(2*i), time.Duration(2*i+1)
+			tc.sequence[i].called = time.Duration(2 * i)
+			tc.sequence[i].returned = time.Duration(2*i + 1)
 		}
 		if got := linearizable(tc.sequence); got != tc.want {
 			t.Errorf("%s: linearizable is %v, want %v", name, got, tc.want)

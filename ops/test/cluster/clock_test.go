@@ -14,7 +14,8 @@ import (
 func TestUnconfirmedClockDecidesNoExpiry(t *testing.T) {
 	for _, skew := range []time.Duration{30 * time.Second, -30 * time.Second} {
 		t.Run(skew.String(), scenario{cluster.Config{Combined: true}, func(c *cluster.Cluster) {
-			wrong, right := c.Coordinators[0], c.Coordinators[1]
+			wrong := c.Coordinators[0]
+			right := c.Coordinators[1]
 			lock := coord.WriteRequest{Tenant: cluster.Tenant, Key: "lock", Value: []byte("mine"), TTL: 25 * time.Second}
 			_, err := right.Engine().KV.Write(c.Context(), lock)
 			c.Must(err)
@@ -62,7 +63,8 @@ func TestUnconfirmedClockLeavesNoWriteInTheFuture(t *testing.T) {
 
 // timedRequests returns the kinds of requests that depend on the first coordinator's clock.
 func timedRequests(c *cluster.Cluster) map[string]func() error {
-	ctx, e := c.Context(), c.Coordinators[0].Engine()
+	ctx := c.Context()
+	e := c.Coordinators[0].Engine()
 	set := coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}
 	return map[string]func() error{
 		"a read": func() error {

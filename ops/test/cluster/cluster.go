@@ -150,7 +150,8 @@ func New(t *testing.T, config Config) *Cluster {
 	dir := t.TempDir()
 	c := newCluster(t.Context(), config, t.FailNow)
 	t.Cleanup(func() {
-		if c.close(); t.Failed() || len(c.failures) > 0 {
+		c.close()
+		if t.Failed() || len(c.failures) > 0 {
 			t.Error(c.report())
 		}
 	})

@@ -45,7 +45,8 @@ func (c *Cluster) Boot(s Setup) *Booted {
 	c.extras = append(c.extras, b.Kill)
 	go func() {
 		defer close(b.done)
-		if b.err = b.run(b.start.ctx); b.err != nil {
+		b.err = b.run(b.start.ctx)
+		if b.err != nil {
 			c.Logf("%s exits: %v", s.Coordinator.ID, b.err)
 			b.crash()
 		}
@@ -81,7 +82,8 @@ func (b *Booted) crash() {
 }
 
 func (b *Booted) prepare(o *engine.Options) {
-	o.NodeID, o.LastTopology = b.Coordinator.ID, b.Last
+	o.NodeID = b.Coordinator.ID
+	o.LastTopology = b.Last
 	for _, n := range b.Blocks {
 		o.Seeds = append(o.Seeds, n.Registration())
 	}

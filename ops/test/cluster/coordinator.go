@@ -130,7 +130,8 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 }
 
 func (co *Coordinator) start(store *sqlite.Store, prepare func(*engine.Options)) error {
-	c, p := co.cluster, newProcess()
+	c := co.cluster
+	p := newProcess()
 	c.Logf("%s starts", co.ID)
 	e, err := engine.New(c.ctx, co.configure(p, store, prepare))
 	if err != nil {
@@ -171,7 +172,8 @@ func (co *Coordinator) stop(how string, before func(*process)) {
 	p.kill()
 	p.calls.Wait()
 	stats := p.engine.Counters().Transactions
-	co.Commits, co.Grouped = co.Commits+stats.Commits, co.Grouped+stats.Grouped
+	co.Commits = co.Commits + stats.Commits
+	co.Grouped = co.Grouped + stats.Grouped
 }
 
 // SetSkew sets how far the coordinator's wall clock is ahead.

@@ -17,7 +17,9 @@ func TestEveryCoordinatorObeysAChangedTenant(t *testing.T) {
 		"a silent node": func(c *cluster.Cluster, _ *cluster.Coordinator) { c.Node("n1").SetReach(cluster.Silent) },
 	} {
 		t.Run(name, scenario{config, func(c *cluster.Cluster) {
-			ctx, here, there := c.Context(), c.Engine().Tenants, c.Coordinators[1].Engine().Tenants
+			ctx := c.Context()
+			here := c.Engine().Tenants
+			there := c.Coordinators[1].Engine().Tenants
 			hamper(c, c.Coordinators[1])
 			for limit := range int64(20) { // The changes meet every phase of the polls, and a periodic comparison.
 				_, err := here.SetTenantLimits(ctx, cluster.Tenant, coord.LimitsChange{Concurrency: &limit})
@@ -35,7 +37,8 @@ func TestEveryCoordinatorObeysAChangedTenant(t *testing.T) {
 
 func TestRecreatedTenantReplacesTheOldOneEverywhere(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		ctx, there := c.Context(), c.Coordinators[1].Engine().Tenants
+		ctx := c.Context()
+		there := c.Coordinators[1].Engine().Tenants
 		for range 3 {
 			c.Must(c.Engine().Cluster.Catalog().DeleteTenant(ctx, cluster.Tenant)) // Nobody waits for this deletion.
 			created, err := c.Engine().Tenants.CreateTenant(ctx, cluster.Tenant, 3)
@@ -49,7 +52,8 @@ func TestRecreatedTenantReplacesTheOldOneEverywhere(t *testing.T) {
 
 func TestCoordinatorThatMissedItsPollsTrustsNoTenant(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		ctx, co := c.Context(), c.Coordinators[1]
+		ctx := c.Context()
+		co := c.Coordinators[1]
 		_, err := co.Engine().Tenants.Cached(ctx, cluster.Tenant, 0)
 		c.Must(err)
 		co.Metadata.Set(cluster.Silent)

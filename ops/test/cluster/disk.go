@@ -35,7 +35,8 @@ type diskSize struct{ room, others int64 }
 // LimitDisk gives the disk a size until the node crashes, so that the free space follows the node's files. The
 // arguments are the bytes that are now free beyond the node's reserve, and the share of the disk that is now used.
 func (n *Node) LimitDisk(spare int64, used float64) {
-	free, own := 2*n.cluster.config.MemoryBytes+spare, n.DiskBytes()
+	free := 2*n.cluster.config.MemoryBytes + spare
+	own := n.DiskBytes()
 	n.running.Load().disk.size.Store(&diskSize{own + free, max(int64(float64(free)*used/(1-used))-own, 0)})
 }
 
@@ -135,7 +136,8 @@ func (n *Node) LoseLogEnd() {
 // Pad writes keys of the node, with values that cannot be compressed, so that records fill
 // several blocks of its next table. It returns the value of each key.
 func (n *Node) Pad(count int) map[string]string {
-	c, values := n.cluster, map[string]string{}
+	c := n.cluster
+	values := map[string]string{}
 	for i := 0; len(values) < count; i++ {
 		if i == 1000*count {
 			c.Fatalf("%s is a replica of only %d of %d keys", n.ID, len(values), i)

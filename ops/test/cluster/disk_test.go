@@ -27,7 +27,9 @@ func expectNoStaleRead(c *cluster.Cluster, keys []string) {
 }
 
 var rebuildWaitsForIntactReplica = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
+	n3 := c.Node("n3")
 	keys := missWrites(c, n3, 3, "v")
 	n2.Intercept(cluster.OnlyCatalog{Replica: n2.Store()})
 	n3.SetReach(cluster.Up)
@@ -55,7 +57,9 @@ var olderDiskIsRebuilt = olderDisk(func(c *cluster.Cluster, revert func(), _ []s
 // The story calls revert. No read may return the old values of the keys, and n1 must be rebuilt.
 func olderDisk(story func(c *cluster.Cluster, revert func(), keys []string)) scenario {
 	return scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
+		n3 := c.Node("n3")
 		c.Fill("k", 3, "old")
 		snapshot := n1.Snapshot()
 		keys := missWrites(c, n3, 3, "new")
@@ -85,10 +89,12 @@ func olderDisks(e *engine.Coordinator) (count int64) {
 
 func TestOlderMajorityNeedsOperator(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		n1, n2 := c.Node("n1"), c.Node("n2")
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
 		keys := c.Fill("k", 3, "v")
 		c.Converge()
-		s1, s2 := n1.Snapshot(), n2.Snapshot()
+		s1 := n1.Snapshot()
+		s2 := n2.Snapshot()
 		n1.Revert(s1)
 		n2.Revert(s2)
 		time.Sleep(5 * time.Second)
@@ -107,10 +113,12 @@ func TestOlderMajorityNeedsOperator(t *testing.T) {
 // that disk is compared, it must not count as a source for rebuilding the first.
 func TestUncomparedDiskIsNoSource(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
-		n1, n2 := c.Node("n1"), c.Node("n2")
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
 		c.Fill("k", 3, "v")
 		c.Converge()
-		s1, s2 := n1.Snapshot(), n2.Snapshot()
+		s1 := n1.Snapshot()
+		s2 := n2.Snapshot()
 		n2.Crash()
 		n1.Revert(s1)
 		c.Until("the disk of n1 is recognised", func() bool { return total(c, olderDisks) == 1 })
@@ -170,7 +178,8 @@ func TestStallCoversQueuedWrites(t *testing.T) {
 	config := cluster.Config{Nodes: 1, ReplicationFactor: 1, KeyCacheBytes: 2 << 10}
 	for name, story := range stories {
 		t.Run(name, scenario{config, func(c *cluster.Cluster) {
-			n, written := c.Node("n1"), make(chan struct{})
+			n := c.Node("n1")
+			written := make(chan struct{})
 			value := strings.Repeat("v", 8<<10)
 			c.Put("k", value)
 			story(c, n, func() {
@@ -204,8 +213,10 @@ func (r restartsWhenCleared) Wipe(ctx context.Context, below uint64, uuid string
 
 func TestClearedDiskIsRebuiltAfterARestart(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		n, cleared := c.Node("n1"), make(chan struct{})
-		snapshot, before := n.Snapshot(), c.Topology()
+		n := c.Node("n1")
+		cleared := make(chan struct{})
+		snapshot := n.Snapshot()
+		before := c.Topology()
 		n.Revert(snapshot)
 		n.Intercept(restartsWhenCleared{n.Store(), cleared})
 		<-cleared
@@ -225,10 +236,12 @@ func awaitWayOut(c *cluster.Cluster, m coord.Migration, command string) {
 var lostDisksAreRebuiltTogether = scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 	keys := c.Fill("k", 40, "v")
 	c.Converge()
-	n1, n2 := c.Node("n1"), c.Node("n2")
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
 	n1.LoseDisk()
 	n2.LoseDisk()
-	first, second := c.Add(n1), c.Add(n2)
+	first := c.Add(n1)
+	second := c.Add(n2)
 	expect(c, "the migration of a repeated addition", c.Add(n2).ID, second.ID)
 	awaitWayOut(c, first, "coordinator node add -accept-data-loss n1 n1:1")
 	_, err := c.Engine().Members.AcceptLostDisks(c.Context(), "n2")
@@ -261,7 +274,9 @@ func TestRebuildCanDoWithoutADeadSource(t *testing.T) {
 
 func TestDiskIsLostAgainDuringItsRebuild(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-		keys, n1, n2 := c.Fill("k", 20, "v"), c.Node("n1"), c.Node("n2")
+		keys := c.Fill("k", 20, "v")
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
 		n2.Intercept(cluster.OnlyCatalog{Replica: n2.Store()})
 		n1.LoseDisk()
 		m := c.Add(n1)
@@ -275,7 +290,9 @@ func TestDiskIsLostAgainDuringItsRebuild(t *testing.T) {
 }
 
 var shortLogHasNoVote = scenario{cluster.Config{Coordinators: 1, Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
+	n3 := c.Node("n3")
 	keys := missWrites(c, n3, 40, "v")
 	n2.SetReach(cluster.Rejected)
 	n3.SetReach(cluster.Up)
@@ -297,7 +314,9 @@ func TestShortLogHasNoVote(t *testing.T) { shortLogHasNoVote.run(t) }
 
 func TestShortLogsCanBeAccepted(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		keys, n1, n2 := c.Fill("k", 40, "v"), c.Node("n1"), c.Node("n2")
+		keys := c.Fill("k", 40, "v")
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
 		c.Converge()
 		n2.Crash()
 		n1.LoseLogEnd()
@@ -357,11 +376,14 @@ func (f failsAfterDiscard) DropDamaged(ctx context.Context, epoch uint64, spans 
 
 // Only n1 and n2 have the newest values, so a range that n1 has deleted must not outvote n2.
 var damageIsHealed = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
+	n3 := c.Node("n3")
 	n3.SetReach(cluster.Rejected)
 	values := map[string]string{}
 	for i := range 40 {
-		key, value := fmt.Sprint("k", i), ""
+		key := fmt.Sprint("k", i)
+		value := ""
 		for len(value) < 800 {
 			value += rand.Text()
 		}
@@ -371,7 +393,8 @@ var damageIsHealed = scenario{cluster.Config{Options: withoutHealing}, func(c *c
 	time.Sleep(6 * time.Second) // writes retry a replica until their timeout
 	before := c.Topology().Nodes[0]
 	n1.Damage(middle)
-	lost, discarded := unreadableKeys(c, n1, values), new(atomic.Bool)
+	lost := unreadableKeys(c, n1, values)
+	discarded := new(atomic.Bool)
 	n1.Intercept(failsAfterDiscard{n1.Store(), n2, discarded})
 	n3.SetReach(cluster.Up)
 	c.Until("n1 discards the damage", discarded.Load)
@@ -394,7 +417,8 @@ var damageIsHealed = scenario{cluster.Config{Options: withoutHealing}, func(c *c
 func TestDamageIsHealed(t *testing.T) { damageIsHealed.run(t) }
 
 var damageWaitsForSources = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1, n2 := c.Node("n1"), c.Node("n2")
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
 	values := n1.Pad(40)
 	n2.Intercept(cluster.OnlyCatalog{Replica: n2.Store()})
 	n1.Damage(middle)
@@ -450,7 +474,8 @@ func TestSameDamageOnTwoNodesNeedsConsent(t *testing.T) {
 func TestDamageDoesNotStopARebuildForGood(t *testing.T) {
 	for _, rf := range []int{2, 3} {
 		t.Run(fmt.Sprint("replication factor ", rf), scenario{cluster.Config{Nodes: rf, ReplicationFactor: rf}, func(c *cluster.Cluster) {
-			n1, n2 := c.Node("n1"), c.Node("n2")
+			n1 := c.Node("n1")
+			n2 := c.Node("n2")
 			values := n1.Pad(40)
 			n1.LoseDisk()
 			n2.Damage(middle)
@@ -504,7 +529,8 @@ var listingsAvoidIncompleteIndex = scenario{cluster.WithoutIndex(cluster.Config{
 	keys := c.Fill("k", 10, "v")
 	for _, n := range c.Nodes() {
 		n.Supports.Newest = coord.NewestClusterVersion
-		if n.Restart(); n.ID != "n3" {
+		n.Restart()
+		if n.ID != "n3" {
 			n.SetFree(0.5)
 		}
 		time.Sleep(2 * time.Second) // A node measures its disk every second.

@@ -110,7 +110,8 @@ func TestFormerOwnerDoesNotResurrectKeys(t *testing.T) { formerOwnerIsCleaned.ru
 
 func TestDeletedTenantIsPurged(t *testing.T) {
 	scenario{cluster.Config{Options: func(o *engine.Options) { o.TenantTTL = time.Second }}, func(c *cluster.Cluster) {
-		ctx, e := c.Context(), c.Engine()
+		ctx := c.Context()
+		e := c.Engine()
 		c.Fill("k", 20, "v")
 		c.Converge()
 		c.Node("n3").Crash()
@@ -209,7 +210,8 @@ func TestFastClockStripsNothing(t *testing.T) { fastClockStripsNothing.run(t) }
 var strippedIsNeverEmpty = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	value := make([]byte, 2<<10) // too long for the response to a prepare
 	for i := range 60 {
-		n, key := c.Nodes()[i%3], fmt.Sprint("k", i)
+		n := c.Nodes()[i%3]
+		key := fmt.Sprint("k", i)
 		c.Must(putFor(c, key, value, time.Hour-time.Duration(i)*time.Second*10))
 		expires := n.Head(key).Expires
 		n.SetSkew(time.Hour)
@@ -259,11 +261,14 @@ var (
 func TestCacheStaysSmall(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		const ttl, size = 10, 1000 // seconds, and bytes of a key with its value
-		live, highest, written := int64(*cacheRate*ttl*size), int64(0), 0
+		live := int64(*cacheRate * ttl * size)
+		highest := int64(0)
+		written := 0
 		for tick, began := time.Tick(time.Second), time.Now(); time.Since(began) < *cacheTime; <-tick {
 			var writes sync.WaitGroup
 			for range *cacheRate {
-				key, value := fmt.Sprintf("%010d", written), make([]byte, size-10)
+				key := fmt.Sprintf("%010d", written)
+				value := make([]byte, size-10)
 				written++
 				for i := range value {
 					value[i] = byte(c.Rand.Uint32())
@@ -304,7 +309,8 @@ func TestPagesSkipDeadRecords(t *testing.T) {
 func TestEndedLeasesAreCollected(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("key", "v")
-		ended, held := acquire(c, "ended", "a", 100*time.Millisecond), acquire(c, "held", "b", time.Hour)
+		ended := acquire(c, "ended", "a", 100*time.Millisecond)
+		held := acquire(c, "held", "b", time.Hour)
 		time.Sleep(time.Second)
 		page, err := c.Engine().Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Leases: true, Limit: 10})
 		c.Must(err)

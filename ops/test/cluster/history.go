@@ -70,11 +70,13 @@ func (h *history) checkBackup(moment time.Duration, values Values) error {
 	for key, all := range h.byKey {
 		var ops []operation
 		for _, o := range all {
-			if o.attempt = o.cutAt(moment); o.outcome != notApplied {
+			o.attempt = o.cutAt(moment)
+			if o.outcome != notApplied {
 				ops = append(ops, o)
 			}
 		}
-		if ops = append(ops, operation{attempt: backupAt(moment), kind: opRead, found: values[key]}); !linearizable(ops) {
+		ops = append(ops, operation{attempt: backupAt(moment), kind: opRead, found: values[key]})
+		if !linearizable(ops) {
 			return fmt.Errorf("key %s is not linearizable:%s", key, lines(ops))
 		}
 	}
@@ -111,7 +113,7 @@ func linearizable(ops []operation) bool {
 func stepRegister(state, input, _ any) (legal bool, next any) {
 	o := input.(operation)
 	legal = o.kind == opWrite || o.outcome == inDoubt || o.found == state
-	if o.kind == opWrite || o.kind == opSwap && o.expected == state {
+	if o.kind == opWrite || (o.kind == opSwap && o.expected == state) {
 		return legal, o.written
 	}
 	return legal, state

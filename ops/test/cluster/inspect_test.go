@@ -16,7 +16,9 @@ import (
 
 func TestInspectionShowsStaleAndUnavailableReplicas(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-		ctx, e, n3 := c.Context(), c.Engine(), c.Node("n3")
+		ctx := c.Context()
+		e := c.Engine()
+		n3 := c.Node("n3")
 		c.Put("k0", "old")
 		c.Converge()
 		missWrites(c, n3, 1, "new")
@@ -44,7 +46,8 @@ func TestInspectionShowsStaleAndUnavailableReplicas(t *testing.T) {
 
 func TestTenantSizesAndLimits(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		ctx, e := c.Context(), c.Engine()
+		ctx := c.Context()
+		e := c.Engine()
 		c.Fill("k", 10, "12345678")
 		c.Converge()
 		tenants, err := e.Tenants.Tenants(ctx, "", 10)
@@ -104,7 +107,8 @@ func TestPredictionsAgreeWithWrites(t *testing.T) {
 			keys := c.Fill("k", 20, "v")
 			test.fault(c)
 			time.Sleep(30 * time.Second)
-			e, failed := c.Engine(), 0.0
+			e := c.Engine()
+			failed := 0.0
 			outages := e.Outages(e.Status(c.Context()).Nodes)
 			for _, key := range keys {
 				predicted := explain(c, key)
@@ -143,7 +147,9 @@ func (d described) Describe(ctx context.Context) (coord.NodeDescription, error) 
 func TestFullAndDamagedDisksLackVotes(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
-		e, n1, n2 := c.Engine(), c.Node("n1"), c.Node("n2")
+		e := c.Engine()
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
 		c.Node("n3").Crash()
 		n1.Intercept(described{n1.Store(), func(who *coord.NodeDescription) { who.DiskFull = true }})
 		n2.Intercept(described{n2.Store(), func(who *coord.NodeDescription) { who.Damaged = []ring.Span{{First: 1 << 62, Last: 1<<63 - 1}} }})
@@ -167,7 +173,8 @@ func TestALostStoreDeniesNoTenant(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
-		ctx, e := c.Context(), c.Engine()
+		ctx := c.Context()
+		e := c.Engine()
 		time.Sleep(time.Second) // The catalog is compared while no node is registered.
 		_, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		expectError(c, "read without nodes", err, coord.ErrNoQuorum)

@@ -61,7 +61,8 @@ func (c *Cluster) updateLease(f coord.UpdateFunc) (token int64, a attempt) {
 		if response.Err != nil {
 			c.Errorf("lease: %v", response.Err)
 		} else if response.Left <= 0 {
-			if token = response.Token; token == 0 {
+			token = response.Token
+			if token == 0 {
 				token = result.Change.Timestamp
 			}
 		}

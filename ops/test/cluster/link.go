@@ -113,9 +113,12 @@ type finished chan struct{}
 func (f finished) Done(*coord.Call) { close(f) }
 
 func (l *link) Do(call *coord.Call) {
-	sent, done := *call, make(finished)
-	sent.Version.Value, sent.Version.Clock = bytes.Clone(call.Version.Value), slices.Clone(call.Version.Clock)
-	sent.Owned, sent.Caller = true, done
+	sent := *call
+	done := make(finished)
+	sent.Version.Value = bytes.Clone(call.Version.Value)
+	sent.Version.Clock = slices.Clone(call.Version.Clock)
+	sent.Owned = true
+	sent.Caller = done
 	l.route.cluster.network.workers.start(func() {
 		ctx := context.Background()
 		if !sent.Deadline.IsZero() {
@@ -129,7 +132,11 @@ func (l *link) Do(call *coord.Call) {
 			return &sent, sent.Err
 		})
 		if got != nil {
-			call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided = got.Held, got.Valued, got.Age, got.LowWaterMark, got.Undecided
+			call.Held = got.Held
+			call.Valued = got.Valued
+			call.Age = got.Age
+			call.LowWaterMark = got.LowWaterMark
+			call.Undecided = got.Undecided
 			call.OldestPriority = got.OldestPriority
 		}
 		call.Finish(err)

@@ -23,7 +23,8 @@ func Listings(keys int) Workload {
 		names := c.Fill(listedPrefix, keys, "listed")
 		exists := map[string]bool{}
 		for i, key := range names {
-			if exists[key] = i%4 > 0; !exists[key] {
+			exists[key] = i%4 > 0
+			if !exists[key] {
 				c.Put(key, "")
 			}
 		}
@@ -44,7 +45,8 @@ func Listings(keys int) Workload {
 			})
 			if p.outcome == succeeded {
 				pages = append(pages, p)
-				if req.After = p.Next; p.Next == nil {
+				req.After = p.Next
+				if p.Next == nil {
 					*req = c.randomListing(names)
 				}
 			}
@@ -72,13 +74,17 @@ func Listings(keys int) Workload {
 func (c *Cluster) randomListing(names []string) coord.KeysRequest {
 	req := coord.KeysRequest{Tenant: Tenant, Limit: 2 + c.Rand.IntN(6), Prefix: pick(c.Rand, []string{"", "", "", listedPrefix, registerPrefix})}
 	if c.Rand.IntN(8) == 0 {
-		req.After, req.Limit = new(coord.Cursor), 3*req.Limit
+		req.After = new(coord.Cursor)
+		req.Limit = 3 * req.Limit
 		return req
 	}
 	bound := func() string {
 		return pick(c.Rand, []string{"", "", pick(c.Rand, names), fmt.Sprint(registerPrefix, c.Rand.IntN(6))})
 	}
-	if req.Start, req.End, req.Reverse = bound(), bound(), c.Rand.IntN(2) == 0; req.End != "" && req.Start > req.End {
+	req.Start = bound()
+	req.End = bound()
+	req.Reverse = c.Rand.IntN(2) == 0
+	if req.End != "" && req.Start > req.End {
 		req.Start, req.End = req.End, req.Start
 	}
 	return req
@@ -96,9 +102,11 @@ const fillTime = 250 * time.Millisecond
 
 // check compares a page with the keys that certainly existed, or were certainly absent, while the page was made.
 func (p *listedPage) check(exists map[string]bool) error {
-	req, order := &p.request, coord.ByToken
+	req := &p.request
+	order := coord.ByToken
 	if p.Ordered {
-		if order = coord.ByName; req.Reverse {
+		order = coord.ByName
+		if req.Reverse {
 			order = coord.ByNameReversed
 		}
 	}
@@ -117,7 +125,7 @@ func (p *listedPage) check(exists map[string]bool) error {
 		return fmt.Errorf("the page has %d keys", len(p.Keys))
 	}
 	for i, key := range p.Keys {
-		if !covers(key) || i > 0 && order.Compare(position(p.Keys[i-1]), position(key)) >= 0 {
+		if !covers(key) || (i > 0 && order.Compare(position(p.Keys[i-1]), position(key)) >= 0) {
 			return fmt.Errorf("key %s is out of place", key)
 		}
 	}
@@ -174,7 +182,8 @@ func list(ctx context.Context, e *engine.Coordinator, tenant, prefix string) (ke
 			return nil, err
 		}
 		keys = append(keys, page.Keys...)
-		if req.After = page.Next; req.After == nil {
+		req.After = page.Next
+		if req.After == nil {
 			slices.Sort(keys)
 			return keys, nil
 		}

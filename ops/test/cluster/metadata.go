@@ -89,7 +89,8 @@ func selectRows(tx *sql.Tx, query string) (all [][]any, err error) {
 	defer rows.Close()
 	columns, err := rows.Columns()
 	for err == nil && rows.Next() {
-		row, places := make([]any, len(columns)), make([]any, len(columns))
+		row := make([]any, len(columns))
+		places := make([]any, len(columns))
 		for i := range row {
 			places[i] = &row[i]
 		}

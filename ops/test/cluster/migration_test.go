@@ -47,7 +47,9 @@ func startSlowCopy(c *cluster.Cluster, n *cluster.Node) coord.Migration {
 }
 
 var cancelledMigrationStartsAfresh = scenario{cluster.Config{Options: slowCopy}, func(c *cluster.Cluster) {
-	ctx, e, n4 := c.Context(), c.Engine(), c.NewNode()
+	ctx := c.Context()
+	e := c.Engine()
+	n4 := c.NewNode()
 	m := startSlowCopy(c, n4)
 	running, ok := c.LeaseHolder().Engine().Members.RunningMigration()
 	expect(c, "running migration", ok && running.ID == m.ID, true)
@@ -78,7 +80,8 @@ func TestMigrationSurvivesItsCoordinator(t *testing.T) {
 }
 
 var resizeReachesCachedTenants = scenario{cluster.Config{ReplicationFactor: 1, Options: withoutHealing}, func(c *cluster.Cluster) {
-	ctx, c2 := c.Context(), c.Coordinators[1].Engine()
+	ctx := c.Context()
+	c2 := c.Coordinators[1].Engine()
 	keys := c.Fill("k", 10, "old")
 	write := func() {
 		for _, key := range keys {
@@ -107,7 +110,8 @@ func TestResizeReachesCachedTenants(t *testing.T) { resizeReachesCachedTenants.r
 
 func TestZonesSurviveTheLossOfOne(t *testing.T) {
 	scenario{cluster.Config{Nodes: 6, Options: func(o *engine.Options) { o.Zone = "z0" }}, func(c *cluster.Cluster) {
-		ctx, e := c.Context(), c.Engine()
+		ctx := c.Context()
+		e := c.Engine()
 		keys := c.Fill("k", 60, "v")
 		for i, n := range c.Nodes() {
 			n.Zone = fmt.Sprint("z", i/2)
@@ -129,9 +133,11 @@ func TestZonesSurviveTheLossOfOne(t *testing.T) {
 
 func TestPlanChangesNothing(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
-		ctx, e := c.Context(), c.Engine()
+		ctx := c.Context()
+		e := c.Engine()
 		c.Fill("k", 100, "v")
-		epoch, joining := c.Topology().Epoch, c.NewNode().Registration()
+		epoch := c.Topology().Epoch
+		joining := c.NewNode().Registration()
 		add, err := e.Members.Plan(ctx, coord.PlanRequest{Add: &joining})
 		c.Must(err)
 		expect(c, "an addition moves keys", add.Keys > 0 && len(add.Moves) > 0, true)
@@ -167,7 +173,8 @@ func TestRegisteredNodeJoinsWhenItStarts(t *testing.T) {
 
 func TestRemovalThatLosesDataNeedsConsent(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		ctx, e := c.Context(), c.Engine()
+		ctx := c.Context()
+		e := c.Engine()
 		keys := c.Fill("k", 20, "v")
 		c.Converge()
 		_, err := e.Members.RemoveNode(ctx, "n1", coord.Removal{})
@@ -209,7 +216,9 @@ func TestRingIsLearnedFromNodesWithoutMetadata(t *testing.T) {
 
 func TestQueuedMigrationsAreCancelledOrFail(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
-		ctx, e, n4 := c.Context(), c.Engine(), c.Node("n4")
+		ctx := c.Context()
+		e := c.Engine()
+		n4 := c.Node("n4")
 		keys := c.Fill("k", 20, "v")
 		// The rebuild lacks its sources, so the other migrations queue behind it.
 		sources := []*cluster.Node{c.Node("n2"), c.Node("n3")}

@@ -43,7 +43,8 @@ func (r *Route) Set(reach Reach) {
 	if r.reach != reach {
 		r.cluster.Logf("%s -> %s is %s", r.from, r.to, reach)
 		close(r.changed)
-		r.reach, r.changed = reach, make(chan struct{})
+		r.reach = reach
+		r.changed = make(chan struct{})
 	}
 }
 
@@ -68,7 +69,7 @@ const (
 func (r *Route) carry(ctx context.Context, d direction) bool {
 	time.Sleep(r.cluster.network.latency() + time.Duration(r.distance.Load()))
 	reach, changed := r.state()
-	if reach == Silent || reach == OneWay && d == response {
+	if reach == Silent || (reach == OneWay && d == response) {
 		select {
 		case <-ctx.Done():
 		case <-changed:

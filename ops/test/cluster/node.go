@@ -223,7 +223,8 @@ func (n *Node) scan() (items []coord.ScanItem, err error) {
 	for {
 		page, err := n.Store().Scan(context.Background(), req)
 		items = append(items, page.Items...)
-		if req.After = page.Next; err != nil || req.After == nil {
+		req.After = page.Next
+		if err != nil || req.After == nil {
 			return items, err
 		}
 	}

@@ -118,7 +118,8 @@ func TestWritesContinueAfterAllClocksJumpBack(t *testing.T) {
 // Operations that wait for a ring which is out of reach must not pile up.
 func TestWaitForNewerRingIsBounded(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		outdated, request := c.Coordinators[1], coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
+		outdated := c.Coordinators[1]
+		request := coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
 		c.Put("k", "v")
 		_, err := outdated.Engine().Transactions.Read(c.Context(), request) // caches the tenant
 		c.Must(err)
@@ -179,7 +180,9 @@ var requests = map[string]request{
 		listed := 0
 		for req := (coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "k", Limit: 2}); ; {
 			page, err := e.Keys(ctx, req)
-			if listed, req.After = listed+len(page.Keys), page.Next; err == nil && req.After == nil && listed != len(keys) {
+			listed = listed + len(page.Keys)
+			req.After = page.Next
+			if err == nil && req.After == nil && listed != len(keys) {
 				err = fmt.Errorf("%d keys are listed, want %d", listed, len(keys))
 			}
 			if err != nil || req.After == nil {
@@ -256,7 +259,8 @@ var silences = map[string]silence{
 // silenceCostsLittle compares each kind of request with and without a silent peer.
 func silenceCostsLittle(s silence, migrating bool) scenario {
 	options := func(o *engine.Options) {
-		if withoutHealing(o); o.Identity.Writer.ID == "c1" { // the lease holder
+		withoutHealing(o)
+		if o.Identity.Writer.ID == "c1" { // the lease holder
 			o.CopyRate = 1
 		}
 	}
@@ -400,7 +404,8 @@ func TestMaintenanceDoesNotWaitForSilentNode(t *testing.T) {
 func TestRingChangesWhileMetadataStoreIsSilent(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		c.LeaseHolder()
-		co, keys := c.AddCoordinator(nil), c.Fill("k", 8, "v")
+		co := c.AddCoordinator(nil)
+		keys := c.Fill("k", 8, "v")
 		expectQuick(c, co, "first write", requests["write"], keys...)
 		co.Metadata.Set(cluster.Silent)
 		c.Await(c.Add(c.NewNode()))
@@ -429,7 +434,9 @@ func TestOlderDiskIsNoticedWhileMetadataStoreIsSilent(t *testing.T) {
 func TestOutdatedRingWithoutQuorumIsReplaced(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		c.LeaseHolder()
-		co, n1, n3 := c.AddCoordinator(nil), c.Node("n1"), c.Node("n3")
+		co := c.AddCoordinator(nil)
+		n1 := c.Node("n1")
+		n3 := c.Node("n3")
 		expectQuick(c, co, "first write", requests["write"], "k")
 		n3.Intercept(cluster.OnlyCatalog{Replica: n3.Store()})
 		n1.LoseDisk()

@@ -10,14 +10,16 @@ import (
 
 // startBeside sometimes starts a process of a staging cluster, which runs through the faults of a round.
 func (n *nemesis) startBeside() (undo func()) {
-	c, kind := n.c, n.slips.IntN(8)
+	c := n.c
+	kind := n.slips.IntN(8)
 	if kind > 2 {
 		return func() {}
 	}
 	host := fmt.Sprint("staging-", n.slips.Uint32())
 	setup := cluster.Setup{Coordinator: c.SpareCoordinator(host), Store: c.Metadata}
 	for _, member := range c.Members() {
-		id, disk := member.ID, cluster.EmptyDisk()
+		id := member.ID
+		disk := cluster.EmptyDisk()
 		switch kind {
 		case 0:
 			id = "staging-" + id
@@ -41,11 +43,14 @@ func (n *nemesis) startBeside() (undo func()) {
 
 // misconfigure sometimes restarts members with a mistake, and undoes it. No node may be replaced.
 func (n *nemesis) misconfigure() {
-	c, kind := n.c, n.slips.IntN(8)
+	c := n.c
+	kind := n.slips.IntN(8)
 	if kind > 1 {
 		return
 	}
-	before, members, co := c.Topology(), c.Members(), c.Coordinators[n.slips.IntN(len(c.Coordinators))]
+	before := c.Topology()
+	members := c.Members()
+	co := c.Coordinators[n.slips.IntN(len(c.Coordinators))]
 	setup := cluster.Setup{Coordinator: co, Store: c.Metadata, Blocks: members}
 	unmounted := map[*cluster.Node]cluster.Snapshot{}
 	co.Crash()

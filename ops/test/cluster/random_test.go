@@ -75,7 +75,8 @@ func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 			// The caches hold everything, most heads, or hardly anything.
 			cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
 			config := cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, ClusterStore: seed%2 == 0}
-			config.Combined, config.Stamps = seed%5 < 2, true
+			config.Combined = seed%5 < 2
+			config.Stamps = true
 			cluster.Run(t, config, randomFaults(seed, workloads))
 		})
 	}
@@ -95,7 +96,7 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 			return succeeded >= minSucceeded
 		}
 		// Some faults let hardly any request succeed.
-		for round := 0; round < rounds || round < 2*rounds && !enough(); round++ {
+		for round := 0; round < rounds || (round < 2*rounds && !enough()); round++ {
 			n.pause(time.Second)
 			n.misconfigure()
 			await := n.changeTopology()
@@ -142,7 +143,8 @@ func (n *nemesis) pause(about time.Duration) {
 
 func (n *nemesis) injectFault() {
 	c := n.c
-	node, co := oneOf(n, c.Members()...), oneOf(n, c.Coordinators...)
+	node := oneOf(n, c.Members()...)
+	co := oneOf(n, c.Coordinators...)
 	reach := oneOf(n, cluster.Rejected, cluster.Silent, cluster.OneWay)
 	skew := oneOf(n, -maxSkew, -time.Second, time.Second, maxSkew/3, maxSkew)
 	oneOf(n,
@@ -193,7 +195,8 @@ func (n *nemesis) restartInOutage() {
 func (n *nemesis) revertMetadata() {
 	c := n.c
 	n.reverted = c.Topology()
-	members, epoch := c.Members(), n.reverted.Epoch
+	members := c.Members()
+	epoch := n.reverted.Epoch
 	forget := n.rand.IntN(2) == 0
 	for _, co := range c.Coordinators {
 		if forget {

@@ -20,7 +20,8 @@ func OnRanges(written Values, veto func(Values) bool, ranges ...*coord.RangeAcce
 	req := Transaction(nil, slices.Sorted(maps.Keys(written)), nil)
 	req.Ranges = ranges
 	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
-		keys, found := coord.NewDraft(view, nil), Values{}
+		keys := coord.NewDraft(view, nil)
+		found := Values{}
 		for _, r := range ranges {
 			entries, _ := keys.Range(r)
 			for _, e := range entries {
@@ -48,7 +49,8 @@ func Ranges() Workload {
 			var fast sync.WaitGroup
 			fast.Go(func() {
 				for range 1 + c.Rand.IntN(3) {
-					key, value := pick(c.Rand, names), pick(c.Rand, []string{"", c.uniqueID(), c.uniqueID()})
+					key := pick(c.Rand, names)
+					value := pick(c.Rand, []string{"", c.uniqueID(), c.uniqueID()})
 					record(jointOperation{attempt: c.writeRegister(key, value).attempt, written: Values{key: value}})
 				}
 			})
@@ -76,13 +78,15 @@ func (c *Cluster) operateOnRanges(coordinator int, names []string) (o jointOpera
 	switch c.Rand.IntN(4) {
 	case 0:
 		// With another limit, a deletion in doubt could depend on a write that nobody has seen.
-		first.Deletes, first.Limit = true, pick(c.Rand, []int{1, len(names) + 1})
+		first.Deletes = true
+		first.Limit = pick(c.Rand, []int{1, len(names) + 1})
 		o.deleted = first
 	case 1:
 		o.written = Values{pick(c.Rand, names): c.uniqueID()}
 	}
 	listed, a := c.transact(coordinator, OnRanges(o.written, nil, ranges...))
-	o.attempt, o.found = a, maps.Clone(listed)
+	o.attempt = a
+	o.found = maps.Clone(listed)
 	for _, r := range ranges {
 		for _, name := range spanOf(r, names, listed) {
 			if a.outcome == succeeded {

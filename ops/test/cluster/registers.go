@@ -37,7 +37,8 @@ func Registers(clients, keys int) Workload {
 					o = c.swapRegister(key, known[key])
 				}
 				c.clients.history.add(key, o)
-				if known[key] = o.found; o.kind == opWrite {
+				known[key] = o.found
+				if o.kind == opWrite {
 					known[key] = o.written
 				}
 			})
@@ -100,7 +101,8 @@ func Sessions(sessions []Session, keys int) Workload {
 		names := numbered("shared/", keys)
 		for _, s := range sessions {
 			c.Client(150*time.Millisecond, func() {
-				key, called := pick(c.Rand, names), c.Now()
+				key := pick(c.Rand, names)
+				called := c.Now()
 				record := func(key string, o operation, err error) {
 					o.attempt = attempt{called, c.Now(), c.outcomeOf(err), fmt.Sprintf(" %T (%v)", s, err)}
 					c.clients.history.add(key, o)
@@ -116,7 +118,8 @@ func Sessions(sessions []Session, keys int) Workload {
 				default:
 					var keys, values []string
 					for _, i := range c.Rand.Perm(len(names))[:1+c.Rand.IntN(4)] {
-						keys, values = append(keys, names[i]), append(values, pick(c.Rand, []string{"", c.uniqueID(), c.uniqueID(), c.uniqueID(), c.uniqueID()}))
+						keys = append(keys, names[i])
+						values = append(values, pick(c.Rand, []string{"", c.uniqueID(), c.uniqueID(), c.uniqueID(), c.uniqueID()}))
 					}
 					for i, err := range s.Put(keys, values) {
 						record(keys[i], operation{kind: opWrite, written: values[i]}, err)
@@ -140,7 +143,8 @@ func Expiries(keys int) Workload {
 	return func(c *Cluster) func() {
 		names := numbered("expiring/", keys)
 		c.Client(600*time.Millisecond, func() {
-			key, id := pick(c.Rand, names), c.uniqueID()
+			key := pick(c.Rand, names)
+			id := c.uniqueID()
 			var o operation
 			switch c.Rand.IntN(4) {
 			case 0:

@@ -71,7 +71,8 @@ func (c *Cluster) VerifyLateAttempts(stepBack bool) {
 		if c.Coordinators[0].Call(c.ctx, send.(sender)) == nil {
 			c.Errorf("the request with the stamp %d has succeeded after its key was dropped", stamp)
 		}
-		if sent++; sent == attempts {
+		sent++
+		if sent == attempts {
 			break
 		}
 	}

@@ -41,7 +41,8 @@ func TestDeleteOutvotesStaleReplica(t *testing.T) { deleteOutvotesStaleReplica.r
 // A coordinator that has missed a topology change asks the former owner of a key.
 var formerOwnerRejectsOldRing = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
 	c.Put("k", "old")
-	outdated, request := c.Coordinators[1], coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
+	outdated := c.Coordinators[1]
+	request := coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
 	_, err := outdated.Engine().Transactions.Read(c.Context(), request) // caches the tenant
 	c.Must(err)
 	outdated.Metadata.Set(cluster.Rejected)
@@ -66,7 +67,9 @@ var lateMessageRevivesNothing = scenario{cluster.Config{}, func(c *cluster.Clust
 	n := c.Node("n1")
 	c.Put("k", "v")
 	c.Converge()
-	item, sent, done := n.Contents()[0], n.Store().Heartbeat(), make(received)
+	item := n.Contents()[0]
+	sent := n.Store().Heartbeat()
+	done := make(received)
 	c.Put("k", "")
 	awaitEmpty(c, c.Nodes()...)
 	n.Store().Do(&coord.Call{
@@ -82,7 +85,8 @@ func TestLateMessageRevivesNothing(t *testing.T) { lateMessageRevivesNothing.run
 
 // A write and the prepare of an update wait for the same commit.
 var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
-	e, n := c.Engine(), c.Node("n1")
+	e := c.Engine()
+	n := c.Node("n1")
 	for _, key := range c.Fill("k", 10, "old") {
 		var requests sync.WaitGroup
 		var errs [3]error
@@ -134,7 +138,8 @@ var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Op
 	write := func(e *engine.Coordinator, value string) (coord.WriteResult, error) {
 		return e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte(value), IdempotencyKey: "id"})
 	}
-	slow, failure := c.Coordinators[0].Engine(), make(chan error, 1)
+	slow := c.Coordinators[0].Engine()
+	failure := make(chan error, 1)
 	go func() {
 		_, err := write(slow, "a")
 		failure <- err

@@ -27,7 +27,8 @@ func Transaction(reads, writes []string, decide func(found Values) Values) coord
 	return coord.TransactionRequest{
 		Tenant: Tenant, Reads: reads, Writes: writes,
 		Run: func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
-			found, changes := Values{}, map[string]coord.Mutation{}
+			found := Values{}
+			changes := map[string]coord.Mutation{}
 			for _, key := range slices.Concat(reads, writes) {
 				state, ok := view.Get(key)
 				if !ok {
@@ -36,7 +37,8 @@ func Transaction(reads, writes []string, decide func(found Values) Values) coord
 				found[key] = string(state.Value)
 			}
 			for key, value := range decide(found) {
-				if changes[key] = (coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)}); value == "" {
+				changes[key] = (coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)})
+				if value == "" {
 					changes[key] = coord.Mutation{Kind: coord.MutationDelete}
 				}
 			}
@@ -109,10 +111,12 @@ func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found
 		req.IdempotencyKey = c.idempotencyKey(c.uniqueID())
 		req.Stamp = c.stamp(req.IdempotencyKey)
 	}
-	timeout, patience := transactionTimeout, time.Hour
+	timeout := transactionTimeout
+	patience := time.Hour
 	switch short := upTo(c.Rand, 30*time.Millisecond); c.Rand.IntN(32) {
 	case 1:
-		req.Reads, req.Writes = nil, req.Writes[:min(len(req.Writes), 1)]
+		req.Reads = nil
+		req.Writes = req.Writes[:min(len(req.Writes), 1)]
 	case 2:
 		req.LockLate = true
 	case 3:
@@ -155,7 +159,9 @@ func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found
 	}
 	a = send()
 	other := <-twin
-	if a.returned, a.path = c.Now(), a.path+other.path; a.outcome == notApplied || other.outcome == succeeded {
+	a.returned = c.Now()
+	a.path = a.path + other.path
+	if a.outcome == notApplied || other.outcome == succeeded {
 		a.outcome = other.outcome
 	}
 	return found, a
@@ -271,7 +277,8 @@ func jointly(prefix string, start func(c *Cluster, names []string, record func(j
 		c.checkBackups(func(moment time.Duration, values Values) error {
 			var cut []jointOperation
 			for _, o := range history {
-				if o.attempt = o.cutAt(moment); o.outcome != notApplied {
+				o.attempt = o.cutAt(moment)
+				if o.outcome != notApplied {
 					cut = append(cut, o)
 				}
 			}
@@ -279,7 +286,8 @@ func jointly(prefix string, start func(c *Cluster, names []string, record func(j
 			for _, key := range names {
 				read.found[key] = values[key]
 			}
-			if cut = append(cut, read); !serializable(names, cut) {
+			cut = append(cut, read)
+			if !serializable(names, cut) {
 				return fmt.Errorf("the history is not strictly serializable:%s", lines(cut))
 			}
 			return nil
@@ -288,7 +296,8 @@ func jointly(prefix string, start func(c *Cluster, names []string, record func(j
 			c.AwaitUnlocked()
 			for _, key := range names {
 				o := c.readRegister(key)
-				if record(jointOperation{attempt: o.attempt, found: Values{key: o.found}}); o.outcome != succeeded {
+				record(jointOperation{attempt: o.attempt, found: Values{key: o.found}})
+				if o.outcome != succeeded {
 					c.Errorf("the final read of key %s failed: %v", key, o)
 				}
 			}
@@ -311,7 +320,8 @@ func (c *Cluster) operateJointly(coordinator int, names []string, known Values, 
 		}
 		return c.uniqueID()
 	}
-	key, o := keys[0], jointOperation{written: Values{}}
+	key := keys[0]
+	o := jointOperation{written: Values{}}
 	writes := keys[:1+c.Rand.IntN(len(keys))]
 	switch n := c.Rand.IntN(19); {
 	case n == 18:
@@ -345,8 +355,10 @@ func (c *Cluster) operateJointly(coordinator int, names []string, known Values, 
 	}
 	o.found, o.attempt = c.transact(coordinator, withVersions(c, req, o.expected, versions))
 	for _, key := range req.Versions {
-		value, version := o.found[key], o.found[versionOf+key]
-		if delete(o.found, versionOf+key); value != "" {
+		value := o.found[key]
+		version := o.found[versionOf+key]
+		delete(o.found, versionOf+key)
+		if value != "" {
 			if earlier, _ := versions.LoadOrStore(value, version); earlier != version {
 				c.Errorf("the value %s of key %s has the versions %s and %s", value, key, earlier, version)
 			}
@@ -361,7 +373,8 @@ const versionOf = "version of "
 // withVersions makes a Transaction reveal its Versions. If the version of an expected value is known, comparing
 // the versions must give the same result as comparing the values.
 func withVersions(c *Cluster, req coord.TransactionRequest, expected Values, versions *sync.Map) coord.TransactionRequest {
-	run, compared := req.Run, Values{}
+	run := req.Run
+	compared := Values{}
 	for key, value := range expected {
 		if version, ok := versions.Load(value); ok {
 			compared[key] = version.(string)
@@ -400,9 +413,11 @@ func (v Values) contains(part Values) bool {
 func serializable(names []string, ops []jointOperation) bool {
 	seen := map[string]time.Duration{"": math.MaxInt64} // by when each value was found
 	for _, o := range ops {
-		values, at := o.found, o.returned
+		values := o.found
+		at := o.returned
 		if o.outcome != succeeded {
-			values, at = o.expected, math.MaxInt64
+			values = o.expected
+			at = math.MaxInt64
 		}
 		for _, value := range values {
 			if before, ok := seen[value]; value != "" && (!ok || at < before) {
@@ -412,14 +427,17 @@ func serializable(names []string, ops []jointOperation) bool {
 	}
 	var checked []porcupine.Operation
 	for _, o := range ops {
-		returned, matters := o.returned, o.outcome == succeeded
+		returned := o.returned
+		matters := o.outcome == succeeded
 		if o.outcome == inDoubt {
 			// It may take effect at any later time, but has done so once one of its values was found.
-			returned, o.found = math.MaxInt64, nil
+			returned = math.MaxInt64
+			o.found = nil
 			matters = o.deleted != nil
 			for _, value := range o.written {
 				if at, ok := seen[value]; ok {
-					returned, matters = max(min(returned, at), o.called), true
+					returned = max(min(returned, at), o.called)
+					matters = true
 				}
 			}
 		}
@@ -431,7 +449,9 @@ func serializable(names []string, ops []jointOperation) bool {
 	return porcupine.CheckOperations(porcupine.Model{
 		Init: func() any { return state{} },
 		Step: func(before, input, _ any) (bool, any) {
-			o, next, now := input.(jointOperation), before.(state), Values{}
+			o := input.(jointOperation)
+			next := before.(state)
+			now := Values{}
 			for i, name := range names {
 				now[name] = next[i]
 			}

@@ -19,7 +19,8 @@ func watchUntil(c *cluster.Cluster, token []byte, what string, enough func(coord
 	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 	defer cancel()
 	err := c.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token}, func(u coord.WatchUpdate) error {
-		if token = u.Token; enough(u) {
+		token = u.Token
+		if enough(u) {
 			return errEnough
 		}
 		return nil
@@ -119,7 +120,8 @@ var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: with
 	c.Put("k", "v")
 	c.Converge()
 	nodes := slices.DeleteFunc(c.Nodes(), func(n *cluster.Node) bool { head := n.Head("k"); return !head.Exists() })
-	lonely, item := nodes[0], nodes[0].Contents()[0]
+	lonely := nodes[0]
+	item := nodes[0].Contents()[0]
 	item.Head.Timestamp++
 	item.Head.Tombstone = true
 	callDirectly(c, lonely, coord.CallApply, item.Position, coord.Version{Head: item.Head})
@@ -149,7 +151,9 @@ func (n noProposals) Do(call *coord.Call) {
 
 // A renewal has reached only n3, which the watch cannot reach. Once the watch has sent the expiry, the renewal is void.
 var expiryOutlivesFailedRenewal = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
+	n3 := c.Node("n3")
 	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 20 * time.Second, Level: coord.All})
 	c.Must(err)
 	c.Coordinators[0].Route(n3).Set(cluster.Rejected)
@@ -180,7 +184,8 @@ func TestWatchSettlesRenewalBeforeExpiry(t *testing.T) { expiryOutlivesFailedRen
 // A node logs an expiry even if a migration or repair brings the value too late for the node's pass over its index.
 func TestLateCopyIsLoggedAsExpired(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-		n1, n3 := c.Node("n1"), c.Node("n3")
+		n1 := c.Node("n1")
+		n3 := c.Node("n3")
 		write := func(key string, ttl time.Duration) {
 			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl})
 			c.Must(err)
@@ -192,7 +197,8 @@ func TestLateCopyIsLoggedAsExpired(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		items := n1.Contents()
 		item := items[slices.IndexFunc(items, func(item coord.ScanItem) bool { return item.Position.Key == "k" })]
-		at, done := item.Position, make(received)
+		at := item.Position
+		done := make(received)
 		req := coord.ChangesRequest{Keyspace: at.Keyspace, Limit: 10}
 		end, err := n3.Store().Changes(c.Context(), req)
 		c.Must(err)

@@ -25,16 +25,19 @@ func (m *mirror) apply(u coord.WatchUpdate) (begins bool) {
 	defer m.mu.Unlock()
 	switch {
 	case u.Resync && m.resync == nil:
-		m.resync, begins = map[string]string{}, true
+		m.resync = map[string]string{}
+		begins = true
 	case !u.Resync && m.resync != nil:
-		m.values, m.resync = m.resync, nil
+		m.values = m.resync
+		m.resync = nil
 	}
 	into := m.values
 	if u.Resync {
 		into = m.resync
 	}
 	for _, k := range u.Keys {
-		if into[k.Key] = string(k.Version.Value); !k.Version.HasValue() {
+		into[k.Key] = string(k.Version.Value)
+		if !k.Version.HasValue() {
 			delete(into, k.Key)
 		}
 	}

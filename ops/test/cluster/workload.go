@@ -208,7 +208,8 @@ func (c *Cluster) update(key, id string, f func(found string) (coord.Mutation, s
 		if responded && result.Response != response {
 			c.Errorf("update %s of key %s got the response %q, and its retry %q", id, key, response, result.Response)
 		}
-		response, responded = result.Response.(string), true
+		response = result.Response.(string)
+		responded = true
 		return nil
 	}))
 	return response, a

@@ -112,7 +112,8 @@ func (s *Service) Export(
 
 // sendParts splits a page into parts of at most exportBytes and entry.MaxBatchItems versions. The first part has the verdicts.
 func sendParts(tenant string, page coord.ExportPage, send func(*pb.ExportVersionsResponse) error) error {
-	m, size := &pb.ExportVersionsResponse{MissingNodes: page.Missing}, 0
+	m := &pb.ExportVersionsResponse{MissingNodes: page.Missing}
+	size := 0
 	for id, committed := range page.Verdicts {
 		m.Verdicts = append(m.Verdicts, &pb.TransactionVerdict{TransactionId: id[:], Committed: committed})
 	}
@@ -126,7 +127,8 @@ func sendParts(tenant string, page coord.ExportPage, send func(*pb.ExportVersion
 			if err := send(m); err != nil {
 				return err
 			}
-			m, size = &pb.ExportVersionsResponse{MissingNodes: page.Missing}, 0
+			m = &pb.ExportVersionsResponse{MissingNodes: page.Missing}
+			size = 0
 		}
 		size += bytes
 		m.Versions = append(m.Versions, &pb.StoredVersion{

@@ -67,8 +67,10 @@ func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 	}
 	ways := map[string]func(g *entry.Gate, a *admin.Service, text string) error{
 		"update": func(g *entry.Gate, a *admin.Service, text string) error {
-			o, from := new(entry.Operation), new(origin)
-			o.Source, o.Began = from, time.Now()
+			o := new(entry.Operation)
+			from := new(origin)
+			o.Source = from
+			o.Began = time.Now()
 			g.StartUpdate(context.Background(), o, &entry.KeyRequest{Tenant: "t", Key: "k"}, func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationSet, Value: []byte(text)}, nil
 			}, "", from)

@@ -237,7 +237,8 @@ func (s *Service) PlanNodeChange(
 		if err != nil {
 			return nil, err
 		}
-		change.Remove, change.How = req.Remove.NodeId, how
+		change.Remove = req.Remove.NodeId
+		change.How = how
 	}
 	if given != 1 {
 		return nil, check.Invalid("want one of add, remove and zones")

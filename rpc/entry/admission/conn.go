@@ -62,7 +62,8 @@ func (c *Conn) acquire(holder string) (loser *Conn, ok bool) {
 		loser.leave()
 	}
 	c.leave()
-	c.placed, c.since = true, time.Now()
+	c.placed = true
+	c.since = time.Now()
 	p.holders.add(holder, c)
 	return loser, true
 }

@@ -174,7 +174,8 @@ func (g *groups) add(name string, c *Conn) {
 	if g.named == nil {
 		g.named = map[string]*group{}
 	}
-	if c.group = g.named[name]; c.group == nil {
+	c.group = g.named[name]
+	if c.group == nil {
 		c.group = &group{name: name}
 		g.named[name] = c.group
 	}
@@ -187,7 +188,8 @@ func (g *groups) remove(c *Conn) {
 	if c.group.Len() == 0 {
 		delete(g.named, c.group.name)
 	}
-	c.group, c.element = nil, nil
+	c.group = nil
+	c.element = nil
 	g.size--
 }
 
@@ -202,7 +204,7 @@ func (g *groups) sizeOf(name string) int {
 func (g *groups) largest() (largest *group) {
 	for _, next := range g.named {
 		if largest == nil || next.Len() > largest.Len() ||
-			next.Len() == largest.Len() && next.since().Before(largest.since()) {
+			(next.Len() == largest.Len() && next.since().Before(largest.since())) {
 			largest = next
 		}
 	}

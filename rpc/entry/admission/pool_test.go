@@ -58,7 +58,8 @@ func TestHoldersShareThePlaces(t *testing.T) {
 	if len(a) != 12 {
 		t.Fatalf("a single holder got %d places, want all 12", len(a))
 	}
-	b, c := claimAll(t, p, "b"), claimAll(t, p, "c")
+	b := claimAll(t, p, "b")
+	c := claimAll(t, p, "c")
 	if countOpen(a) != 4 || countOpen(b) != 4 || len(c) != 4 || p.Open() != 12 {
 		t.Errorf("three holders have %d, %d and %d of %d connections, want 4 each", countOpen(a), countOpen(b), len(c), p.Open())
 	}
@@ -74,7 +75,8 @@ func TestHoldersShareThePlaces(t *testing.T) {
 func TestUnauthenticatedConnectionsMakeRoom(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		p := New(Options{Places: 8})
-		placed, slow := connect(p, 1), connect(p, 1)
+		placed := connect(p, 1)
+		slow := connect(p, 1)
 		if err := placed.Acquire("a"); err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +91,8 @@ func TestUnauthenticatedConnectionsMakeRoom(t *testing.T) {
 			t.Error("other connections were closed than the oldest of the flooding host")
 		}
 		// A client of that host has some time, too.
-		near, closed := connect(p, 2), make(chan struct{})
+		near := connect(p, 2)
+		closed := make(chan struct{})
 		go func() {
 			defer close(closed)
 			for isOpen(near) {
@@ -97,7 +100,8 @@ func TestUnauthenticatedConnectionsMakeRoom(t *testing.T) {
 			}
 		}()
 		time.Sleep(minStay - 1)
-		if synctest.Wait(); !isOpen(near) {
+		synctest.Wait()
+		if !isOpen(near) {
 			t.Errorf("an unauthenticated connection was closed within %v", minStay)
 		}
 		<-closed
@@ -111,17 +115,21 @@ func TestUnauthenticatedConnectionsHaveLittleTime(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		counter := new(rejections.Counter)
 		p := New(Options{Places: 8, Timeout: time.Second, Protocol: rejections.Redis, Rejections: counter})
-		silent, placed, former := connect(p, 1), connect(p, 1), connect(p, 1)
+		silent := connect(p, 1)
+		placed := connect(p, 1)
+		former := connect(p, 1)
 		if err := errors.Join(placed.Acquire("a"), former.Acquire("a")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		former.Yield()
-		if synctest.Wait(); isOpen(silent) || !isOpen(former) {
+		synctest.Wait()
+		if isOpen(silent) || !isOpen(former) {
 			t.Error("want only the first unauthenticated connection closed")
 		}
 		time.Sleep(time.Second)
-		if synctest.Wait(); isOpen(former) || !isOpen(placed) || counter.Of(rejections.Redis, rejections.AuthenticationTimeout) != 2 {
+		synctest.Wait()
+		if isOpen(former) || !isOpen(placed) || counter.Of(rejections.Redis, rejections.AuthenticationTimeout) != 2 {
 			t.Errorf("want both unauthenticated connections closed and counted, got %v", counter.Counts())
 		}
 	})
@@ -141,7 +149,8 @@ func TestStreamsUseAShare(t *testing.T) {
 			all = append(all, c)
 		}
 	}
-	a, b := stream("a"), stream("b")
+	a := stream("a")
+	b := stream("b")
 	if len(a) != 60 || len(b) != 12 {
 		t.Errorf("two holders got %d and %d streams, want 60 and 12", len(a), len(b))
 	}

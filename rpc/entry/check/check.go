@@ -60,7 +60,7 @@ func Key(key string, raw bool) error {
 		return err
 	}
 	switch db, original, ok := keyname.Parse(key); {
-	case !ok || db != 0 && !raw:
+	case !ok || (db != 0 && !raw):
 		return Invalid("key has a mark that is reserved for escaped keys, want a name as a listing shows it")
 	case len(original) > coord.MaxKeyBytes:
 		return Invalid("key is %d bytes, want at most %d", len(original), coord.MaxKeyBytes)

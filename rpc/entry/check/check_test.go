@@ -91,7 +91,7 @@ func TestChecks(t *testing.T) {
 		}
 	}
 	for n, valid := range map[int32]bool{-1: false, 0: false, 1: true, 10: true, 11: false} {
-		if err := rf(n); (err == nil) != valid || err != nil && !errors.Is(err, coord.ErrInvalidReplicationFactor) {
+		if err := rf(n); (err == nil) != valid || (err != nil && !errors.Is(err, coord.ErrInvalidReplicationFactor)) {
 			t.Errorf("replication factor %d: got %v", n, err)
 		}
 	}

@@ -64,7 +64,7 @@ func (r *Request) checkAcquire() error {
 		return check.Invalid("fencing_token is %d, want 0, or that of the lease to renew", r.Token)
 	case r.Token > 0 && r.Holder == "":
 		return check.Invalid("holder is empty, want that of the lease to renew")
-	case r.WaitMs < 0 || r.WaitMs > maxWait.Milliseconds() || r.WaitMs > 0 && r.Token > 0:
+	case r.WaitMs < 0 || r.WaitMs > maxWait.Milliseconds() || (r.WaitMs > 0 && r.Token > 0):
 		return check.Invalid("wait_ms is %d, want 0 to %d, and 0 in a renewal", r.WaitMs, maxWait.Milliseconds())
 	}
 	return cmp.Or(checkNames(r.Tenant, r.Name, r.Holder), check.Text("value", r.Value, 0, coord.MaxLeaseValueBytes))
@@ -76,7 +76,8 @@ func (s *Service) Acquire(ctx context.Context, r *Request) (Lease, error) {
 	if err := cmp.Or(r.checkAcquire(), s.opts.Permit(ctx, r.Tenant, r.Name, true)); err != nil {
 		return Lease{}, err
 	}
-	holder, ttl := cmp.Or(r.Holder, s.opts.NewHolder()), cmp.Or(time.Duration(r.TTLms)*time.Millisecond, defaultTTL)
+	holder := cmp.Or(r.Holder, s.opts.NewHolder())
+	ttl := cmp.Or(time.Duration(r.TTLms)*time.Millisecond, defaultTTL)
 	attempt := func(ctx context.Context) (Lease, error) {
 		update := coord.RenewLease(holder, r.Value, r.Token, ttl)
 		if r.Token == 0 {
@@ -86,7 +87,8 @@ func (s *Service) Acquire(ctx context.Context, r *Request) (Lease, error) {
 			})
 		}
 		lease, err := s.update(ctx, r, update, r.Token > 0)
-		lease.Holder, lease.TTL = holder, ttl
+		lease.Holder = holder
+		lease.TTL = ttl
 		return lease, err
 	}
 	if r.WaitMs == 0 {

@@ -29,7 +29,8 @@ func (e *register) update(_ context.Context, r coord.UpdateRequest, _ bool) (coo
 	next, response := r.Update(e.state, time.Now())
 	if next.Kind != coord.MutationNone {
 		change := coord.ChangeID{Timestamp: e.state.Change.Timestamp + 1}
-		e.state, e.written = next.State(), time.Now()
+		e.state = next.State()
+		e.written = time.Now()
 		e.state.Change = change
 	}
 	err, _ := response.(error)
@@ -59,7 +60,8 @@ func (e *register) service() *Service {
 
 func acquire(t *testing.T, s *Service, r Request, want error) (Lease, error) {
 	t.Helper()
-	r.Tenant, r.Name = "t", "n"
+	r.Tenant = "t"
+	r.Name = "n"
 	l, err := s.Acquire(t.Context(), &r)
 	if !errors.Is(err, want) {
 		t.Fatalf("%+v: %v, want %v", r, err, want)

@@ -47,12 +47,12 @@ func Sight(found *coord.State) (Sighting, error) {
 
 // after reports whether s is a later state than other: a later change, or the end of the same change.
 func (s *Sighting) after(other *Sighting) bool {
-	return later(s.change, other.change) || s.change == other.change && s.Left == 0 && other.Left > 0
+	return later(s.change, other.change) || (s.change == other.change && s.Left == 0 && other.Left > 0)
 }
 
 // later orders two changes of a lease. Only the changes of one round of Paxos have the same timestamp.
 func later(a, b coord.ChangeID) bool {
-	return a.Timestamp > b.Timestamp || a.Timestamp == b.Timestamp && a.Part > b.Part
+	return a.Timestamp > b.Timestamp || (a.Timestamp == b.Timestamp && a.Part > b.Part)
 }
 
 // differs reports whether more than a renewal lies between two sightings.
@@ -117,7 +117,8 @@ func (r *room) leave() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.members--
-	if r.members--; r.members == 0 {
+	r.members--
+	if r.members == 0 {
 		r.end(nil)
 		if h.rooms[r.id] == r {
 			delete(h.rooms, r.id)
@@ -166,13 +167,15 @@ func (r *room) track(updates <-chan coord.WatchUpdate) error {
 		case <-expiry:
 		case <-time.After(silence):
 		case u = <-updates:
-			read, gap = gap, u.Resync
+			read = gap
+			gap = u.Resync
 		}
 		var next Sighting
 		var err error
 		switch {
 		case read:
-			if next, err = r.hub.source.Read(r.ctx, r.id); later(last.change, next.change) {
+			next, err = r.hub.source.Read(r.ctx, r.id)
+			if later(last.change, next.change) {
 				next.change = last.change // The lease's tombstone has been collected.
 			}
 		case len(u.Keys) > 0 && later(u.Keys[0].Version.Change(), last.change):
@@ -184,7 +187,9 @@ func (r *room) track(updates <-chan coord.WatchUpdate) error {
 		if err != nil {
 			return err
 		}
-		if last, expiry = next, nil; last.Left > 0 {
+		last = next
+		expiry = nil
+		if last.Left > 0 {
 			expiry = time.After(last.Left)
 		}
 		r.publish(last)
@@ -216,7 +221,8 @@ func (h *Hub) Follow(ctx context.Context, id ID, first Sighting, send func(coord
 	defer ticker.Stop()
 	for last, due := first, true; ; {
 		h.mu.Lock()
-		seen, changed := r.seen, r.changed
+		seen := r.seen
+		changed := r.changed
 		h.mu.Unlock()
 		if seen.after(&last) {
 			last, due = seen, due || seen.differs(&last)

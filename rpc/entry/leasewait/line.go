@@ -63,8 +63,10 @@ func (p *Place) Wait(ctx context.Context, end time.Time) (other coord.LeaseState
 	r := p.room
 	for {
 		r.hub.mu.Lock()
-		turn, pause := p.hasTurn(), time.Until(end)
-		p.sightings, other = r.sightings, coord.LeaseState{Holder: r.holder, Left: time.Until(r.taken)}
+		turn := p.hasTurn()
+		pause := time.Until(end)
+		p.sightings = r.sightings
+		other = coord.LeaseState{Holder: r.holder, Left: time.Until(r.taken)}
 		if !turn {
 			r.observe() // The observer starts only now, so that a free lease costs no watch.
 		}
@@ -124,7 +126,8 @@ func (p *Place) Leave() {
 // assume records who has the lease, and wakes the first waiter and a new holder's waiters. The caller holds mu.
 func (r *room) assume(holder string, until time.Time) {
 	all := holder != r.holder && holder != ""
-	r.holder, r.taken = holder, until
+	r.holder = holder
+	r.taken = until
 	for e := r.line.Front(); e != nil && (all || e.Prev() == nil); e = e.Next() {
 		if p := e.Value.(*Place); e.Prev() == nil || p.holder == holder {
 			p.wake.Notify()

@@ -58,7 +58,9 @@ func TestPagesEndEarlyAndSkipNoKey(t *testing.T) {
 		"ab|error|":    {errs: map[string]error{"c": coord.ErrNoQuorum}},
 	} {
 		virtualtime.Test(t, func(t *testing.T) {
-			l, r, got := e.lister(), Range{Tenant: "t", Values: true}, ""
+			l := e.lister()
+			r := Range{Tenant: "t", Values: true}
+			got := ""
 			for more := true; more; more = r.Token != "" {
 				page, next, err := l.Page(t.Context(), r, 0)
 				if err != nil {
@@ -81,12 +83,14 @@ func TestPagesEndEarlyAndSkipNoKey(t *testing.T) {
 }
 
 func TestScanResumesAfterAShutdown(t *testing.T) {
-	r, got := ScanRequest{Range: Range{Tenant: "t"}}, ""
+	r := ScanRequest{Range: Range{Tenant: "t"}}
+	got := ""
 	for _, want := range []error{coord.ErrShuttingDown, nil} {
 		var e tenant
 		err := e.lister().Scan(t.Context(), r, func(page coord.KeysPage, next string) error {
 			got += strings.Join(page.Keys, "")
-			r.Token, e.closed = next, coord.ErrShuttingDown
+			r.Token = next
+			e.closed = coord.ErrShuttingDown
 			return nil
 		})
 		if !errors.Is(err, want) {

@@ -33,7 +33,8 @@ func (l *Lister) showPage(ctx context.Context, tenant string, page *coord.KeysPa
 		shown := page.Values[:0]
 		for _, v := range page.Values {
 			var omitted bool
-			if v.Value, omitted = collection.Show(page.Types[v.Index], v.Value, 2*len(v.Value)+32); !omitted {
+			v.Value, omitted = collection.Show(page.Types[v.Index], v.Value, 2*len(v.Value)+32)
+			if !omitted {
 				shown = append(shown, v)
 			}
 		}
@@ -76,12 +77,14 @@ func (l *Lister) complete(ctx context.Context, r *coord.KeysRequest, listed coor
 	values := knownValues(r, &listed)
 	page := coord.KeysPage{Ordered: listed.Ordered, Next: listed.Next, Prefixes: listed.Prefixes}
 	late := time.Now().Add(time.Until(limit.Within(ctx, l.Timeout)) / 2)
-	room, largest, width := maxPageBytes, 1, 1
+	room := maxPageBytes
+	largest := 1
+	width := 1
 	for _, folder := range listed.Prefixes {
 		room -= len(folder)
 	}
 	for i, key := range listed.Keys {
-		if values[i] == nil && (i == 0 || room >= largest && time.Now().Before(late)) {
+		if values[i] == nil && (i == 0 || (room >= largest && time.Now().Before(late))) {
 			// A value's size is unknown before the read, so the number of concurrent reads begins at 1 and doubles.
 			release := l.readValues(ctx, r.Tenant, listed.Keys[i:], values[i:], min(width, room/largest))
 			defer release()
@@ -100,7 +103,8 @@ func (l *Lister) complete(ctx context.Context, r *coord.KeysRequest, listed coor
 		case v.err != nil:
 			return coord.KeysPage{}, fmt.Errorf("read the value of %q: %w", key, v.err)
 		}
-		room, largest = room-len(key)-len(v.Value), max(largest, len(v.Value))
+		room = room - len(key) - len(v.Value)
+		largest = max(largest, len(v.Value))
 		if r.Values {
 			value := coord.ListedValue{Index: len(page.Keys), Value: v.Value, Expires: v.Expires}
 			page.Values = append(page.Values, value)

@@ -124,11 +124,13 @@ func parsePosition(tenant string, raw []byte) (*coord.Position, error) {
 	if len(raw) < 1+ringTokenBytes {
 		return nil, errPageToken
 	}
-	kind, key := raw[0], string(raw[1+ringTokenBytes:])
+	kind := raw[0]
+	key := string(raw[1+ringTokenBytes:])
 	position := &coord.Position{Token: ring.Token(binary.BigEndian.Uint64(raw[1:]))}
 	switch {
 	case kind == tokenKey && check.Text("key", key, 0, keyname.MaxBytes) == nil:
-		position.Keyspace, position.Key = tenant, key
+		position.Keyspace = tenant
+		position.Key = key
 	case kind == tokenBeforeKey && key == "":
 	case kind == tokenBehindKey && key == "":
 		// A tenant's id contains no NUL, so this position lies between the tenant's keys and the next tenant's keys.

@@ -67,7 +67,8 @@ func (k *Keys) Add(tenant, key string, write bool, at time.Time) {
 	if key == "" || coord.IsInternalKey(key) {
 		return
 	}
-	s, number := k.shard(tenant), at.Unix()/windowSeconds
+	s := k.shard(tenant)
+	number := at.Unix() / windowSeconds
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w := &s.windows[number&1]

@@ -10,7 +10,8 @@ import (
 )
 
 func TestHotKeys(t *testing.T) {
-	k, began := Keys{Keyspace: func(tenant string) string { return tenant }}, time.Unix(3000, 0)
+	k := Keys{Keyspace: func(tenant string) string { return tenant }}
+	began := time.Unix(3000, 0)
 	for range 3 {
 		k.Add("shop", "a/1", false, began)
 	}
@@ -43,7 +44,8 @@ func TestHotKeys(t *testing.T) {
 }
 
 func TestBoundedSampleFindsALateHotKey(t *testing.T) {
-	k, now := Keys{Keyspace: func(tenant string) string { return tenant }}, time.Unix(3000, 0)
+	k := Keys{Keyspace: func(tenant string) string { return tenant }}
+	now := time.Unix(3000, 0)
 	for i := range 50_000 {
 		k.Add("shop", fmt.Sprint(i), false, now)
 	}

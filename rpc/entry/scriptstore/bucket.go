@@ -32,7 +32,8 @@ func decodeBucket(b []byte) (all []Script) {
 		if tag < 0 || size < 0 {
 			return all
 		}
-		all, b = append(all, Script{from, source}), b[tag+size:]
+		all = append(all, Script{from, source})
+		b = b[tag+size:]
 	}
 }
 

@@ -30,7 +30,8 @@ func TestStoreWritesOnlyChanges(t *testing.T) {
 		},
 		Limiter: limit.New(limit.Options{}),
 	}
-	ctx, script := t.Context(), Script{FromLoad, []byte("return 1")}
+	ctx := t.Context()
+	script := Script{FromLoad, []byte("return 1")}
 	expect := func(changeErr error, wantScripts, wantWrites int) {
 		t.Helper()
 		all, err := s.Bucket(ctx, "t", 'a')

@@ -106,6 +106,6 @@ func (p *Policy) knows(host string) bool {
 	host = strings.TrimSuffix(host, ".")
 	return slices.ContainsFunc(p.Hosts, func(allowed string) bool {
 		allowed = strings.ToLower(allowed)
-		return host == allowed || strings.HasPrefix(allowed, "*.") && strings.HasSuffix(host, allowed[1:])
+		return host == allowed || (strings.HasPrefix(allowed, "*.") && strings.HasSuffix(host, allowed[1:]))
 	})
 }

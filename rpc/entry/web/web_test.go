@@ -46,13 +46,15 @@ func TestGuard(t *testing.T) {
 	} {
 		for _, policy.Tokens = range []bool{false, true} {
 			method, path, _ := strings.Cut(c.request, " ")
-			r, w := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
+			r := httptest.NewRequest(method, path, nil)
+			w := httptest.NewRecorder()
 			r.Host = c.host
 			for header := range strings.SplitSeq(c.headers, "|") {
 				name, value, _ := strings.Cut(header, ": ")
 				r.Header.Set(name, value)
 			}
-			served, counter := false, new(rejections.Counter)
+			served := false
+			counter := new(rejections.Counter)
 			Guard{policy, rejections.Ops, counter, RejectOperator}.Protect(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
 			counted := counter.Of(rejections.Ops, rejections.CrossSite) == 1
 			if want := c.served || policy.Tokens; served != want || counted == want || (w.Code == http.StatusForbidden) == want {

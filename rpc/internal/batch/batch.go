@@ -183,7 +183,11 @@ func (b *batch) makeRoom(ctx context.Context, most int) error {
 // next returns the batch's next operation to start.
 func (b *batch) next() *Operation {
 	o := &b.operations[b.started]
-	o.batch, o.Source, o.Caller, o.Began, o.Group = b, b.call.Source, b.call.Caller, b.began, b.group
+	o.batch = b
+	o.Source = b.call.Source
+	o.Caller = b.call.Caller
+	o.Began = b.began
+	o.Group = b.group
 	b.started++
 	b.inFlight++
 	return o

@@ -114,9 +114,11 @@ func (c Codec) unmarshal(data mem.BufferSlice, v any, check func([]byte) error) 
 	case *Inbound:
 		m.Free()
 		m.buffer = data.MaterializeToBuffer(pool)
-		raw, message = m.buffer.ReadOnlyData(), m.Message
+		raw = m.buffer.ReadOnlyData()
+		message = m.Message
 	case Message:
-		raw, message = own(data), m
+		raw = own(data)
+		message = m
 	default:
 		return c.standard.Unmarshal(data, v)
 	}

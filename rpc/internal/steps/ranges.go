@@ -59,7 +59,8 @@ func (p *Program) compileRangeStep(m *pb.Step) (step, error) {
 	case deletes && r.Prefix+r.Start+r.End == "":
 		return nil, check.Invalid("the range to delete has all keys, want a prefix, a start or an end")
 	case deletes:
-		r.Deletes, r.Limit = true, min(r.Limit, coord.MaxTransactionKeys+1)
+		r.Deletes = true
+		r.Limit = min(r.Limit, coord.MaxTransactionKeys+1)
 	case m.IncludeValues:
 		p.withValues = append(p.withValues, r)
 	}

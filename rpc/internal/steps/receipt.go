@@ -19,7 +19,8 @@ const (
 
 // makeIdempotent makes a request with an idempotency key take effect at most once.
 func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
-	p.IdempotencyKey, p.Stamp = req.IdempotencyKey, coord.Stamp(req.StampMs)
+	p.IdempotencyKey = req.IdempotencyKey
+	p.Stamp = coord.Stamp(req.StampMs)
 	if p.IdempotencyKey == "" || !p.MayWrite() {
 		return nil
 	}
@@ -29,8 +30,11 @@ func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
 		return fmt.Errorf("fingerprint the request: %w", err)
 	}
 	sum := sha256.Sum256(content)
-	p.Fingerprint, p.Encode, p.Decode = coord.Fingerprint(sum[:16]), encode, decode
-	p.responseBytes, p.valueBytes = coord.MaxReceiptBytes, rememberedBytes
+	p.Fingerprint = coord.Fingerprint(sum[:16])
+	p.Encode = encode
+	p.Decode = decode
+	p.responseBytes = coord.MaxReceiptBytes
+	p.valueBytes = rememberedBytes
 	return nil
 }
 

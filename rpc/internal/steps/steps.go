@@ -36,7 +36,8 @@ func Cost(req *pb.TransactRequest) int {
 // Compile validates a request, and converts the request to a transaction.
 func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
 	p := &Program{gate: gate, responseBytes: responseBytes, valueBytes: responseBytes}
-	p.Tenant, p.Run = req.TenantId, p.run
+	p.Tenant = req.TenantId
+	p.Run = p.run
 	if err := check.Tenant(req.TenantId); err != nil {
 		return nil, err
 	}
@@ -96,7 +97,8 @@ func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, erro
 	response := &pb.TransactResponse{Success: true, Matched: true}
 	steps := p.then
 	if slices.ContainsFunc(p.compare, func(holds comparison) bool { return !holds(x) }) {
-		steps, response.Matched = p.otherwise, false
+		steps = p.otherwise
+		response.Matched = false
 	}
 	for i, step := range steps {
 		result := new(pb.StepResult)
@@ -134,7 +136,8 @@ func (x *execution) update(key string, update coord.UpdateFunc, result *pb.StepR
 	case error:
 		return outcome
 	case int64:
-		result.Value, result.ExpiresAtMs = strconv.AppendInt(nil, outcome, 10), entry.Milliseconds(change.Expires)
+		result.Value = strconv.AppendInt(nil, outcome, 10)
+		result.ExpiresAtMs = entry.Milliseconds(change.Expires)
 	}
 	x.keys.Apply(key, change)
 	return nil

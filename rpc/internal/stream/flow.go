@@ -55,7 +55,8 @@ type finished[T any] struct {
 
 // Init sets the limits, and must be called before all other methods.
 func (f *Flow[T]) Init(maxInFlight, maxBytes int) {
-	f.maxInFlight, f.maxBytes = maxInFlight, maxBytes
+	f.maxInFlight = maxInFlight
+	f.maxBytes = maxBytes
 	f.wake = make(Signal, 1)
 	f.room.L = &f.mu
 }
@@ -123,7 +124,8 @@ func (f *Flow[T]) Release(send func([]T) error) error {
 		return nil
 	}
 	items, bytes := f.take(f.items[:0])
-	f.sending, f.direct = true, true
+	f.sending = true
+	f.direct = true
 	f.mu.Unlock()
 
 	err := send(items)
@@ -131,7 +133,8 @@ func (f *Flow[T]) Release(send func([]T) error) error {
 	f.mu.Lock()
 	f.inFlight -= len(items)
 	f.bytes -= bytes
-	f.direct, f.sending = false, len(f.finished) > 0
+	f.direct = false
+	f.sending = len(f.finished) > 0
 	wake := f.sending || f.ending
 	f.mu.Unlock()
 	clear(items)
@@ -157,15 +160,20 @@ type Endings struct {
 // Serve sends replies until the stream breaks (ctx ends, or send fails), or until one of the channels in end has
 // fired and no operation is in flight.
 func (f *Flow[T]) Serve(ctx context.Context, end Endings, send func([]T) error) error {
-	ending, result := false, error(nil)
+	ending := false
+	result := error(nil)
 	var items []T
 	for {
 		select {
 		case <-f.wake:
 		case err := <-end.Received:
-			ending, result, end.Received = true, err, nil
+			ending = true
+			result = err
+			end.Received = nil
 		case <-end.Stopping:
-			ending, result, end.Stopping = true, end.Stopped, nil
+			ending = true
+			result = end.Stopped
+			end.Stopping = nil
 		case <-end.Expired:
 			f.Close()
 			ending = true

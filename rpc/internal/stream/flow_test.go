@@ -19,7 +19,8 @@ func TestReceiverSendsRepliesThatAreKnownAtOnce(t *testing.T) {
 		var f Flow[int]
 		f.Init(100, 1<<20)
 		var sent [][]int
-		sending, proceed := make(chan struct{}), make(chan struct{})
+		sending := make(chan struct{})
+		proceed := make(chan struct{})
 		send := func(items []int) error {
 			sent = append(sent, append([]int(nil), items...)) // the race detector sees two at once
 			if len(sent) == 1 {
@@ -28,7 +29,8 @@ func TestReceiverSendsRepliesThatAreKnownAtOnce(t *testing.T) {
 			}
 			return nil
 		}
-		read, served := make(chan error, 1), make(chan error, 1)
+		read := make(chan error, 1)
+		served := make(chan error, 1)
 		go func() { served <- f.Serve(context.Background(), Endings{Received: read}, send) }()
 
 		f.Admit(3, 3)
@@ -63,11 +65,14 @@ func TestServeWaitsForTheReceiver(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		var f Flow[int]
 		f.Init(100, 1<<20)
-		sending, proceed := make(chan struct{}), make(chan struct{})
-		stopping, served := make(chan struct{}), make(chan error, 1)
+		sending := make(chan struct{})
+		proceed := make(chan struct{})
+		stopping := make(chan struct{})
+		served := make(chan error, 1)
 		sent := 0
 		send := func([]int) error {
-			if sent++; sent == 1 {
+			sent++
+			if sent == 1 {
 				close(sending)
 				<-proceed
 			}

@@ -40,7 +40,8 @@ func TestRedialPauses(t *testing.T) {
 		ended, end := context.WithCancel(t.Context())
 		end()
 		began := time.Now()
-		if r.Pause(ended, 0); time.Since(began) != 0 {
+		r.Pause(ended, 0)
+		if time.Since(began) != 0 {
 			t.Error("it does not end with its context")
 		}
 	})

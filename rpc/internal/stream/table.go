@@ -36,7 +36,8 @@ func (t *Table[C]) Bytes() int { return t.bytes }
 func (t *Table[C]) Sum(match func(*C) bool) (calls, bytes int) {
 	for i := range t.slots {
 		if s := &t.slots[i]; s.call != nil && match(s.call) {
-			calls, bytes = calls+1, bytes+s.bytes
+			calls = calls + 1
+			bytes = bytes + s.bytes
 		}
 	}
 	return calls, bytes
@@ -49,7 +50,8 @@ func (t *Table[C]) Queued() bool { return len(t.queue) > 0 }
 func (t *Table[C]) Add(call *C, deadline time.Time, bytes int, urgent bool) (id uint64) {
 	var at uint32
 	if n := len(t.unused); n > 0 {
-		at, t.unused = t.unused[n-1], t.unused[:n-1]
+		at = t.unused[n-1]
+		t.unused = t.unused[:n-1]
 	} else {
 		at = uint32(len(t.slots))
 		t.slots = append(t.slots, slot[C]{})
@@ -70,7 +72,9 @@ func (t *Table[C]) Add(call *C, deadline time.Time, bytes int, urgent bool) (id 
 // the time until the call's deadline. If add returns false, that call and all later calls stay queued. A call whose
 // deadline has passed is never sent, and waits for TakeExpired.
 func (t *Table[C]) Gather(now time.Time, add func(id uint64, call *C, left time.Duration) bool) {
-	calls, bytes, used := 0, 0, 0
+	calls := 0
+	bytes := 0
+	used := 0
 	for _, id := range t.queue {
 		if s := t.find(id); s != nil {
 			if left := s.deadline.Sub(now); left > 0 {
@@ -79,7 +83,8 @@ func (t *Table[C]) Gather(now time.Time, add func(id uint64, call *C, left time.
 					break
 				}
 				s.sent = true
-				calls, bytes = calls+1, bytes+s.bytes
+				calls = calls + 1
+				bytes = bytes + s.bytes
 			}
 		}
 		used++

@@ -79,7 +79,8 @@ type Call []any
 // A call without arguments exempts a method that needs arguments.
 func Check[I any](t *testing.T, d Database, store I, calls ...Call) {
 	t.Helper()
-	methods, listed := reflect.TypeFor[I](), map[any]bool{"Close": true}
+	methods := reflect.TypeFor[I]()
+	listed := map[any]bool{"Close": true}
 	for _, call := range calls {
 		listed[call[0]] = true
 	}
@@ -128,8 +129,10 @@ func RunPlans(t *testing.T, d Database, rows int, metadata coord.Metadata, hints
 	if err != nil {
 		t.Fatal(err)
 	}
-	next, restored := stored, stored
-	next.Version, restored.Version = stored.Version+1, stored.Version+2
+	next := stored
+	restored := stored
+	next.Version = stored.Version + 1
+	restored.Version = stored.Version + 2
 	Check(t, d, metadata,
 		Call{"AcquireIdentity"}, // A coordinator acquires an id only at the start.
 		Call{"Announce", coord.RunningCoordinator{Writer: coord.Writer{ID: "c1"}}, time.Minute},

@@ -184,7 +184,8 @@ func (l *Log) Trim(b *layout.Batch) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	current, now := &l.periods[len(l.periods)-1], time.Since(l.opened)
+	current := &l.periods[len(l.periods)-1]
+	now := time.Since(l.opened)
 	if now-current.began < changePeriod && current.bytes < l.limit/changePeriods {
 		return
 	}
@@ -195,7 +196,8 @@ func (l *Log) Trim(b *layout.Batch) {
 	}
 	forgotten := uint64(0)
 	for len(l.periods) > 2 && (now-l.periods[1].began > coord.ChangeMemory || size > l.limit) {
-		forgotten, size = l.periods[0].last, size-l.periods[0].bytes
+		forgotten = l.periods[0].last
+		size = size - l.periods[0].bytes
 		l.periods = l.periods[1:]
 	}
 	for keyspace, k := range l.keyspaces {
@@ -300,10 +302,12 @@ func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.Cha
 	} else if req.After != since {
 		return page, forgotten
 	}
-	page.Next, page.Epoch = end, epoch
+	page.Next = end
+	page.Epoch = epoch
 	for ; more; more = it.Next() {
 		if len(page.Changes) == req.Limit {
-			page.Next, page.More = page.Changes[req.Limit-1].At, true
+			page.Next = page.Changes[req.Limit-1].At
+			page.More = true
 			break
 		}
 		change, err := decodeChange(it.Value())

@@ -32,7 +32,8 @@ func newTestLog(t *testing.T) *testLog {
 }
 
 func (l *testLog) check(err error) {
-	if l.t.Helper(); err != nil {
+	l.t.Helper()
+	if err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -50,7 +51,8 @@ func (l *testLog) commit(b *layout.Batch) error {
 			if bytes.Compare(start, l.deletedUpTo) < 0 {
 				l.t.Errorf("a deletion begins at %x, and an earlier one ended at %x", start, l.deletedUpTo)
 			}
-			l.deletions, l.deletedUpTo = l.deletions+1, bytes.Clone(end)
+			l.deletions = l.deletions + 1
+			l.deletedUpTo = bytes.Clone(end)
 		}
 	}
 	return errors.Join(b.Err, b.Commit(nil))
@@ -116,7 +118,8 @@ func TestRangeDeletionsDoNotOverlap(t *testing.T) {
 		l.check(l.Watch("t", l.commit))
 		for i := range 12 {
 			l.change("k", coord.ChangeMemory/2)
-			if l.Publish(); i == 5 {
+			l.Publish()
+			if i == 5 {
 				l.restart()
 			}
 		}

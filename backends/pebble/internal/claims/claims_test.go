@@ -49,7 +49,8 @@ func TestClaimsAreBounded(t *testing.T) {
 		}
 		full := len(table.byKey)
 		time.Sleep(2 * maxHold)
-		if table.Meet(&coord.Position{}, coord.Priority{}, 0); full != maxClaims || len(table.byKey) != 0 {
+		table.Meet(&coord.Position{}, coord.Priority{}, 0)
+		if full != maxClaims || len(table.byKey) != 0 {
 			t.Errorf("%d claims, and %d after their end", full, len(table.byKey))
 		}
 	})

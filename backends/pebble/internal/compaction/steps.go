@@ -37,7 +37,8 @@ func InSteps(ctx context.Context, db *pebble.DB, start, end []byte, stepBytes ui
 		if err := compact(start, last); err != nil {
 			return err
 		}
-		start, size = last, 0
+		start = last
+		size = 0
 	}
 	return compact(start, end)
 }

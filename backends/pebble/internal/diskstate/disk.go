@@ -51,13 +51,14 @@ func (s State) Raise(expected, minGeneration uint64, changed bool) (State, error
 		expected = max(expected, s.LostGeneration)
 	}
 	err := coord.CheckGeneration(s.Generation, expected)
-	if err != nil || s.Generation >= max(minGeneration, 1) && !changed {
+	if err != nil || (s.Generation >= max(minGeneration, 1) && !changed) {
 		return s, err
 	}
 	s.Generation = max(s.Generation+1, minGeneration)
 	if minGeneration > 0 {
 		s.Synced = max(s.Synced, s.first, s.missed)
-		s.resumed, s.LostGeneration = s.Synced, 0
+		s.resumed = s.Synced
+		s.LostGeneration = 0
 	}
 	return s, nil
 }
@@ -65,14 +66,17 @@ func (s State) Raise(expected, minGeneration uint64, changed bool) (State, error
 // Lose returns the state of a disk that has lost commits: Generation becomes 0, so the node rejects calls. The argument
 // former is the result of Disk.Suspend, but Generation may have been raised again since that call.
 func (s State) Lose(former uint64) State {
-	s.Generation, s.LostGeneration = 0, max(s.LostGeneration, former, s.Generation)
+	s.LostGeneration = max(s.LostGeneration, former, s.Generation)
+	s.Generation = 0
 	return s
 }
 
 // Wipe returns the state of an emptied directory. Generation becomes 0, so coordinators that still expect
 // the directory's former contents are rejected.
 func (s State) Wipe(uuid string) State {
-	s.UUID, s.Generation, s.LostGeneration = uuid, 0, 0
+	s.UUID = uuid
+	s.Generation = 0
+	s.LostGeneration = 0
 	return s
 }
 
@@ -187,7 +191,9 @@ func (d *Disk) Suspend(position uint64) (former uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s := *d.state.Load()
-	former, s.Generation, s.missed = s.Generation, 0, max(s.missed, position)
+	former = s.Generation
+	s.Generation = 0
+	s.missed = max(s.missed, position)
 	d.state.Store(&s)
 	return former
 }

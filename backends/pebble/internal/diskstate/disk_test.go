@@ -12,7 +12,8 @@ import (
 )
 
 func TestRaise(t *testing.T) {
-	healthy, lost := State{Generation: 5, Synced: 7, first: 100}, State{LostGeneration: 5, Synced: 7, resumed: 7, first: 100, missed: 200}
+	healthy := State{Generation: 5, Synced: 7, first: 100}
+	lost := State{LostGeneration: 5, Synced: 7, resumed: 7, first: 100, missed: 200}
 	for name, c := range map[string]struct {
 		from, want        State
 		expected, minimum uint64
@@ -58,7 +59,8 @@ func TestLacks(t *testing.T) {
 
 func TestStateSurvivesARestart(t *testing.T) {
 	check := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -69,7 +71,8 @@ func TestStateSurvivesARestart(t *testing.T) {
 	check(err)
 	stale := State{UUID: "b", Generation: 3, LostGeneration: 2}
 	d.Suspend(9)
-	if d.Set(stale); d.State().missed != 9 {
+	d.Set(stale)
+	if d.State().missed != 9 {
 		t.Errorf("Set forgot a lost position: %+v", d.State())
 	}
 	b := layout.NewBatch(db)

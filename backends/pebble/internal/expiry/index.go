@@ -159,11 +159,17 @@ func (x *Index) Update(b *layout.Batch, key *coord.Position, before, after *coor
 // Move advances, or sets back, the boundary between expired and live values, by a limited number of entries. Move
 // returns the position reached, and how the usage of each keyspace changes.
 func (x *Index) Move(from, to Position) (reached Position, growth map[string]coord.Usage, err error) {
-	lower, upper, sign := from, to, int64(-1)
-	first, next := (*pebble.Iterator).First, (*pebble.Iterator).Next
+	lower := from
+	upper := to
+	sign := int64(-1)
+	first := (*pebble.Iterator).First
+	next := (*pebble.Iterator).Next
 	if to.Compare(from) < 0 { // The clock was set back, so values that had expired count as live again.
-		lower, upper, sign = to, from, 1
-		first, next = (*pebble.Iterator).Last, (*pebble.Iterator).Prev
+		lower = to
+		upper = from
+		sign = 1
+		first = (*pebble.Iterator).Last
+		next = (*pebble.Iterator).Prev
 	}
 	it, err := layout.NewIter(x.db, lower.Append(nil), upper.Append(nil))
 	if err != nil {
@@ -209,7 +215,8 @@ func (x *Index) Visit(cursor *Position, end Position, visit func(Position) error
 	defer it.Close()
 	for valid, passed := it.First(), 0; valid; valid, passed = it.Next(), passed+1 {
 		p, err := decode(it.Key())
-		if more = err == nil && passed >= DrainedAtOnce; more {
+		more = err == nil && passed >= DrainedAtOnce
+		if more {
 			end = p
 			break
 		}

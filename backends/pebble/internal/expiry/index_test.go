@@ -27,7 +27,8 @@ func filledIndex(t *testing.T, entries int64) *Index {
 	}
 	b := layout.NewBatch(db)
 	for i := range entries {
-		key, replaced := &coord.Position{Keyspace: "t", Key: fmt.Sprintf("k%04d", i)}, &coord.Head{Timestamp: 1, Expires: 1}
+		key := &coord.Position{Keyspace: "t", Key: fmt.Sprintf("k%04d", i)}
+		replaced := &coord.Head{Timestamp: 1, Expires: 1}
 		x.Update(b, key, &coord.Head{}, replaced, 100)
 		x.Update(b, key, replaced, &coord.Head{Timestamp: 2, Expires: i + 1}, 1)
 	}
@@ -39,7 +40,9 @@ func filledIndex(t *testing.T, entries int64) *Index {
 
 func TestHorizonMovesBothWays(t *testing.T) {
 	const entries = MovedAtOnce + 10
-	x, horizon, live := filledIndex(t, entries), Position{}, int64(entries)*entryBytes
+	x := filledIndex(t, entries)
+	horizon := Position{}
+	live := int64(entries) * entryBytes
 	for _, c := range []struct{ to, steps, live int64 }{{entries + 1, 2, 0}, {1, 2, entries}, {4, 1, entries - 3}} {
 		steps := int64(0)
 		for to := (Position{At: c.to}); horizon != to; steps++ {
@@ -47,7 +50,8 @@ func TestHorizonMovesBothWays(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			horizon, live = reached, live+growth["t"].Live
+			horizon = reached
+			live = live + growth["t"].Live
 		}
 		if steps != c.steps || live != c.live*entryBytes {
 			t.Errorf("at %d: %d live bytes after %d steps, want %d after %d", c.to, live, steps, c.live*entryBytes, c.steps)
@@ -56,9 +60,12 @@ func TestHorizonMovesBothWays(t *testing.T) {
 }
 
 func TestDrainVisitsEachEntryOnce(t *testing.T) {
-	x, visited, unreadable := filledIndex(t, DrainedAtOnce+10), int64(0), errors.New("unreadable")
+	x := filledIndex(t, DrainedAtOnce+10)
+	visited := int64(0)
+	unreadable := errors.New("unreadable")
 	drop := func(p Position) error {
-		if visited++; p.At != visited {
+		visited++
+		if p.At != visited {
 			t.Fatalf("got %+v as entry %d", p, visited)
 		} else if visited == 2 {
 			return unreadable

@@ -66,7 +66,8 @@ func (t *Tree) clear() {
 	t.totals = Totals{}
 	t.leaves = make([][]leafEntry, 1<<t.bits)
 	t.sizes = make(map[string]*coord.Usage)
-	t.spare, t.entries = nil, 0
+	t.spare = nil
+	t.entries = 0
 }
 
 // KeyBytes estimates the disk space of a key with its metadata and a value of the given length.
@@ -244,7 +245,8 @@ func (t *Tree) Empty() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.clear()
-	t.snapshot, t.totals.Counted = nil, true
+	t.snapshot = nil
+	t.totals.Counted = true
 }
 
 // Complete ends a rebuild by adding the tree that Begin has returned, unless Begin or Empty has been called since.

@@ -55,13 +55,16 @@ func TestTreeAgainstNaive(t *testing.T) {
 	for _, maxEntries := range []int{1 << 20, 300, 8} {
 		t.Run(fmt.Sprint("entries ", maxEntries), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, uint64(maxEntries)))
-			live, all := New(12, maxEntries), naiveTree{}
+			live := New(12, maxEntries)
+			all := naiveTree{}
 			at := time.Duration(0)
 			apply := func() {
 				at++
-				keyspace, key := fmt.Sprint("s", rng.IntN(4)), fmt.Sprint("k", rng.IntN(1000))
+				keyspace := fmt.Sprint("s", rng.IntN(4))
+				key := fmt.Sprint("k", rng.IntN(1000))
 				p := coord.Position{Token: ring.KeyToken(keyspace, key), Keyspace: keyspace, Key: key}
-				before, after := all[p], head(int64(at))
+				before := all[p]
+				after := head(int64(at))
 				if before.Exists() && rng.IntN(3) == 0 {
 					after = coord.Head{}
 					delete(all, p)
@@ -73,7 +76,8 @@ func TestTreeAgainstNaive(t *testing.T) {
 			check := func() {
 				t.Helper()
 				for range 50 {
-					a, b := ring.Token(rng.Uint64()), ring.Token(rng.Uint64())
+					a := ring.Token(rng.Uint64())
+					b := ring.Token(rng.Uint64())
 					span := ring.Span{First: min(a, b), Last: max(a, b)}
 					if rng.IntN(4) == 0 {
 						span = ring.Everything()
@@ -83,7 +87,7 @@ func TestTreeAgainstNaive(t *testing.T) {
 					if want := all.checksums(span, keyspace); !slices.Equal(got, want) {
 						t.Fatalf("span %x, keyspace %q: got %+v, want %+v", span, keyspace, got, want)
 					}
-					if len(left) > 2 || span == ring.Everything() && len(left) > 0 {
+					if len(left) > 2 || (span == ring.Everything() && len(left) > 0) {
 						t.Fatalf("span %x: %x are left", span, left)
 					}
 				}

@@ -126,7 +126,8 @@ func above(prefix []byte) []byte {
 // bounds returns the entries that a scan has still to visit, from lower up to but not including upper.
 func bounds(req *coord.ScanRequest) (lower, upper []byte) {
 	entry := func(key string) []byte { return appendEntry(nil, req.Keyspace, key) }
-	lowers, uppers := [][]byte{entry(req.Prefix), entry(req.Start)}, [][]byte{above(entry(req.Prefix))}
+	lowers := [][]byte{entry(req.Prefix), entry(req.Start)}
+	uppers := [][]byte{above(entry(req.Prefix))}
 	if req.End != "" {
 		uppers = append(uppers, entry(req.End))
 	}
@@ -154,9 +155,13 @@ func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit func(coord.P
 		return err
 	}
 	defer it.Close()
-	first, next, pass := it.First, it.Next, func(prefix []byte) bool { return it.SeekGE(above(prefix)) }
+	first := it.First
+	next := it.Next
+	pass := func(prefix []byte) bool { return it.SeekGE(above(prefix)) }
 	if req.Order == coord.ByNameReversed {
-		first, next, pass = it.Last, it.Prev, it.SeekLT
+		first = it.Last
+		next = it.Prev
+		pass = it.SeekLT
 	}
 	for valid := first(); valid; {
 		key := string(it.Key()[len(req.Keyspace)+2:])

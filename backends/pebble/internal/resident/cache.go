@@ -44,8 +44,10 @@ const shardBytes = 256 << 10
 func New(bytes int64, rank func(key []byte) Rank) *Cache {
 	c := &Cache{seed: maphash.MakeSeed(), shards: make([]shard, bytes/shardBytes+1)}
 	for i := range c.shards {
-		c.shards[i].seed, c.shards[i].limit = c.seed, int(bytes/int64(len(c.shards)))
-		c.shards[i].ranker, c.shards[i].lacks = rank, everything()
+		c.shards[i].seed = c.seed
+		c.shards[i].limit = int(bytes / int64(len(c.shards)))
+		c.shards[i].ranker = rank
+		c.shards[i].lacks = everything()
 	}
 	return c
 }
@@ -107,8 +109,11 @@ func (c *Cache) each(f func(*shard)) {
 func (c *Cache) Reset(empty bool) {
 	c.each(func(s *shard) {
 		s.stamp++
-		s.cells, s.slots, s.keys = nil, nil, 0
-		s.load, s.lacks = 0, everything()
+		s.cells = nil
+		s.slots = nil
+		s.keys = 0
+		s.load = 0
+		s.lacks = everything()
 		if empty {
 			s.lacks = gap{}
 		}

@@ -9,7 +9,8 @@ import (
 
 func get(c *Cache, key string) (r Record, known bool, stamp Stamp) {
 	stamp = c.Get([]byte(key), func(found Record) {
-		r, known = Record{bytes.Clone(found.Head), bytes.Clone(found.Value)}, true
+		r = Record{bytes.Clone(found.Head), bytes.Clone(found.Value)}
+		known = true
 	})
 	return r, known, stamp
 }
@@ -21,8 +22,10 @@ func byLastDigit(key []byte) Rank { return max(Rank(key[len(key)-1])-'4', 0) }
 // exercise compares a cache with a map, through commits, late fills, and loads of outdated snapshots.
 func exercise(seed uint64) error {
 	random := rand.New(rand.NewPCG(seed, 0))
-	limit, keys := int64(1)<<(9+random.IntN(11)), 1<<random.IntN(12)
-	c, database := New(limit, byLastDigit), map[string]Record{}
+	limit := int64(1) << (9 + random.IntN(11))
+	keys := 1 << random.IntN(12)
+	c := New(limit, byLastDigit)
+	database := map[string]Record{}
 	var load Load
 	var snapshot []func()
 	var fills []func()
@@ -44,7 +47,8 @@ func exercise(seed uint64) error {
 			if random.IntN(2) == 0 {
 				c.Reset(false)
 			}
-			load, snapshot = c.BeginLoad(), nil
+			load = c.BeginLoad()
+			snapshot = nil
 			for key, r := range database {
 				snapshot = append(snapshot, func() { load.Add([]byte(key), r) })
 			}
@@ -63,7 +67,7 @@ func exercise(seed uint64) error {
 		default:
 			want := database[key]
 			got, known, stamp := get(c, key)
-			if known && (!bytes.Equal(got.Head, want.Head) || len(got.Value) > 0 && !bytes.Equal(got.Value, want.Value)) {
+			if known && (!bytes.Equal(got.Head, want.Head) || (len(got.Value) > 0 && !bytes.Equal(got.Value, want.Value))) {
 				return fmt.Errorf("step %d: %s has head %.40q, want %.40q", step, key, got.Head, want.Head)
 			}
 			if len(fills) < 4 {
@@ -98,10 +102,12 @@ func TestDegradesGradually(t *testing.T) {
 		for i := range tc.keys {
 			c.Commit(fmt.Append(nil, "key", i), record)
 		}
-		heads, values := 0, 0
+		heads := 0
+		values := 0
 		for i := range tc.keys {
 			r, _, _ := get(c, fmt.Sprint("key", i))
-			heads, values = heads+len(r.Head)/len(record.Head), values+len(r.Value)/len(record.Value)
+			heads = heads + len(r.Head)/len(record.Head)
+			values = values + len(r.Value)/len(record.Value)
 		}
 		if _, known, _ := get(c, "absent"); float64(heads) < tc.heads*float64(tc.keys) || float64(values) < tc.values*float64(tc.keys) || known != (tc.heads == 1) {
 			t.Errorf("%d keys: it has %d heads and %d values, and knows absent keys: %t", tc.keys, heads, values, known)
@@ -110,7 +116,8 @@ func TestDegradesGradually(t *testing.T) {
 }
 
 func TestKeepsWhatIsUsed(t *testing.T) {
-	c, record := New(1<<20, noGuests), Record{Head: make([]byte, 50), Value: make([]byte, 100)}
+	c := New(1<<20, noGuests)
+	record := Record{Head: make([]byte, 50), Value: make([]byte, 100)}
 	c.Commit([]byte("hot"), record)
 	for i := range 50_000 {
 		c.Commit(fmt.Append(nil, "key", i), record)

@@ -14,7 +14,8 @@ type Load struct {
 func (c *Cache) BeginLoad() Load {
 	l := Load{c, c.loads.Add(1)}
 	c.each(func(s *shard) {
-		s.load, s.evicted = l.id, gap{}
+		s.load = l.id
+		s.evicted = gap{}
 	})
 	return l
 }
@@ -36,7 +37,8 @@ func (l Load) Add(key []byte, r Record) {
 func (l Load) Finish() {
 	l.cache.each(func(s *shard) {
 		if s.load == l.id {
-			s.load, s.lacks = 0, s.evicted
+			s.load = 0
+			s.lacks = s.evicted
 		}
 	})
 }
@@ -71,7 +73,8 @@ func (s *shard) fits(bytes int64) bool { return bytes <= int64(s.limit)*3/4 }
 
 // measure returns the mean size of a head and the total size of the values, of the guests or of the other records.
 func (s *shard) measure(guests bool) (meanHead, values int64) {
-	heads, count := int64(smallHead), int64(1)
+	heads := int64(smallHead)
+	count := int64(1)
 	for c := range s.needed() {
 		if c.has(flagGuest) == guests && len(c.head()) > 0 {
 			head, value := c.sizes()

@@ -102,7 +102,7 @@ func (s *shard) put(key []byte, hash uint32, r Record) {
 		s.loseKey(key)
 		return
 	}
-	if len(s.cells)+size > cap(s.cells) || old == nil && s.keys >= len(s.slots)*7/8 {
+	if len(s.cells)+size > cap(s.cells) || (old == nil && s.keys >= len(s.slots)*7/8) {
 		s.repack(size)
 		at, _ = s.find(key, hash)
 	}
@@ -110,7 +110,8 @@ func (s *shard) put(key []byte, hash uint32, r Record) {
 		s.keys++
 	}
 	offset := len(s.cells)
-	s.cells, *at = s.cells[:offset+size], newSlot(offset, hash)
+	s.cells = s.cells[:offset+size]
+	*at = newSlot(offset, hash)
 	s.cells[offset] = 0
 	if s.rank(key) > 0 {
 		s.cells[offset] = flagGuest
@@ -126,12 +127,13 @@ func (s *shard) loseKey(key []byte) {
 
 // needed iterates over the encoded records that are not garbage. The loop body may overwrite the current record.
 func (s *shard) needed() iter.Seq[cell] {
-	cells, lacks := s.cells, s.lacks
+	cells := s.cells
+	lacks := s.lacks
 	return func(yield func(cell) bool) {
 		for len(cells) > 0 {
 			c := cell(cells)
 			cells = cells[c.size():]
-			garbage := c.has(flagReplaced) || len(c.head()) == 0 && !lacks.includes(s.rank(c.key()))
+			garbage := c.has(flagReplaced) || (len(c.head()) == 0 && !lacks.includes(s.rank(c.key())))
 			if !garbage && !yield(c) {
 				return
 			}
@@ -201,29 +203,37 @@ func (s *shard) repack(more int) {
 	}
 	clear(s.slots)
 	limit := s.limit - slotBytes*len(s.slots)
-	drop := held.surplus(limit-s.limit/8, !s.lacks.ordinary || s.load != 0 && !s.evicted.ordinary)
+	drop := held.surplus(limit-s.limit/8, !s.lacks.ordinary || (s.load != 0 && !s.evicted.ordinary))
 
 	all := held.total()
-	cells, packed := s.needed(), s.cells[:0]
+	cells := s.needed()
+	packed := s.cells[:0]
 	if want := min(all+all/2+4*more, limit); want > cap(packed) ||
 		want < cap(packed)/2 || limit < cap(packed)-s.limit/64 {
 		packed = make([]byte, 0, want)
 	}
-	s.cells, s.keys = packed, 0
+	s.cells = packed
+	s.keys = 0
 	for c := range cells {
 		head, value := c.sizes()
-		key, r, t := c.key(), Record{c.head(), c.value()}, temperature(c)
+		key := c.key()
+		r := Record{c.head(), c.value()}
+		t := temperature(c)
 		if drop.values[t] > 0 {
-			drop.values[t], r.Value, value = drop.values[t]-value, nil, 0
+			drop.values[t] = drop.values[t] - value
+			r.Value = nil
+			value = 0
 		}
 		if drop.heads[t] > 0 {
 			drop.heads[t] -= head
 			s.loseKey(key)
 			continue
 		}
-		hash, offset := uint32(maphash.Bytes(s.seed, key)), len(s.cells)
+		hash := uint32(maphash.Bytes(s.seed, key))
+		offset := len(s.cells)
 		at, _ := s.find(key, hash)
-		s.cells, *at = s.cells[:offset+head+value], newSlot(offset, hash)
+		s.cells = s.cells[:offset+head+value]
+		*at = newSlot(offset, hash)
 		s.cells[offset] = c[0] & flagGuest
 		cell(s.cells[offset:]).write(head+value, key, r)
 		s.keys++

@@ -127,9 +127,11 @@ func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) 
 // walk reads a table from one end, and returns the last readable key, or nil.
 func (s *Scrubber) walk(ctx context.Context, t table, forward bool) (reached []byte, err error) {
 	err = s.read(t, func(_ *sstable.Reader, it sstable.Iterator) error {
-		begin, step := it.SeekGE(t.keys.Start, 0), it.Next
+		begin := it.SeekGE(t.keys.Start, 0)
+		step := it.Next
 		if !forward {
-			begin, step = it.SeekLT(t.keys.End, 0), it.Prev
+			begin = it.SeekLT(t.keys.End, 0)
+			step = it.Prev
 		}
 		for kv := begin; kv != nil && ctx.Err() == nil; kv = step() {
 			if _, _, err := kv.Value(nil); err != nil {

@@ -55,7 +55,10 @@ var (
 // is the goroutine that commits. Hold takes over s, and closes s after an error.
 func (t *Table) Hold(s *Snapshot, limit time.Duration, stop <-chan struct{}, added func()) error {
 	began := time.Now()
-	s.released, s.holding, s.users, s.used = make(chan struct{}), true, 1, began
+	s.released = make(chan struct{})
+	s.holding = true
+	s.users = 1
+	s.used = began
 	if err := t.add(s); err != nil {
 		_ = s.Close() // Closing a snapshot only frees memory.
 		return err
@@ -131,7 +134,8 @@ func (t *Table) Read(id coord.SnapshotID, read func(*Snapshot) error) error {
 		t.mu.Unlock()
 		return errUnknown
 	}
-	s.users, s.used = s.users+1, time.Now()
+	s.users = s.users + 1
+	s.used = time.Now()
 	t.mu.Unlock()
 	defer func() {
 		t.mu.Lock()
@@ -142,7 +146,8 @@ func (t *Table) Read(id coord.SnapshotID, read func(*Snapshot) error) error {
 }
 
 func (s *Snapshot) leave() {
-	if s.users--; s.users == 0 {
+	s.users--
+	if s.users == 0 {
 		_ = s.Close() // Closing a snapshot only frees memory.
 	}
 }

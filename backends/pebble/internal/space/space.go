@@ -46,7 +46,8 @@ func (m *Monitor) Full() bool { return m.free.Load() < m.minFree }
 func (m *Monitor) Measure() error {
 	usage, err := m.fs.GetDiskUsage(m.dir)
 	if errors.Is(err, vfs.ErrUnsupported) {
-		usage, err = vfs.DiskUsage{AvailBytes: math.MaxUint64}, nil
+		usage = vfs.DiskUsage{AvailBytes: math.MaxUint64}
+		err = nil
 	}
 	if err != nil {
 		return fmt.Errorf("measure free disk space: %w", err)
@@ -82,7 +83,8 @@ func (m *Monitor) Check() error { return m.shortage(m.minFree) }
 //	an eighth               unlocks, and versions that a read needs
 //	enough for one commit   tombstones of existing keys, drops, and the prepares that deletions begin with
 func (m *Monitor) Admit(call *coord.Call, held *coord.Head) error {
-	v, keep := &call.Version, m.minFree
+	v := &call.Version
+	keep := m.minFree
 	deletes := call.Reserve == coord.ReserveForDeletion
 	switch empty := v.Tombstone || v.Stripped; {
 	case call.Kind != coord.CallApply, empty && (held == nil || held.Exists()):
@@ -125,7 +127,8 @@ func (m *Monitor) HasRoomForBallast() bool { return m.free.Load() >= m.minFree+b
 
 // UsedFraction returns the used share of the disk, from 0 to 1, ignoring blocks that the file system reserves.
 func (m *Monitor) UsedFraction() float64 {
-	free, used := float64(m.free.Load()), float64(m.used.Load())
+	free := float64(m.free.Load())
+	used := float64(m.used.Load())
 	if used == 0 {
 		return 0
 	}
@@ -200,7 +203,8 @@ func (m *Monitor) Wiped(fileBytes uint64) { m.Deleted.Add(max(int64(fileBytes), 
 // the case if the node was idle since the previous call and the deleted bytes amount to a quarter of the files.
 // A smaller share is enough on a tight disk, and any share on a full one, where no writes cause compactions.
 func (m *Monitor) Reclaimable(fileBytes func() uint64) int64 {
-	idle, deleted := m.recent.Swap(0) < reclaimLeast, m.Deleted.Load()
+	idle := m.recent.Swap(0) < reclaimLeast
+	deleted := m.Deleted.Load()
 	if free := m.Free(); free < m.minFree && deleted >= int64(min(m.minFree-free, reclaimLeast)) {
 		return deleted
 	}

@@ -14,7 +14,9 @@ const mib = 1 << 20
 func TestTheReserveIsGivenOutInSteps(t *testing.T) {
 	fs := vfs.NewMem()
 	m := NewMonitor(fs, "", 96*mib)
-	absent, value, locked := &coord.Head{}, &coord.Head{Timestamp: 1}, &coord.Head{Timestamp: 1, Lock: &coord.Lock{}}
+	absent := &coord.Head{}
+	value := &coord.Head{Timestamp: 1}
+	locked := &coord.Head{Timestamp: 1, Lock: &coord.Lock{}}
 	apply := func(why coord.Reserve, size int) *coord.Call {
 		return &coord.Call{Kind: coord.CallApply, Reserve: why, Version: coord.Version{Head: coord.Head{Tombstone: size == 0}, Value: make([]byte, size)}}
 	}
@@ -47,7 +49,8 @@ func TestTheReserveIsGivenOutInSteps(t *testing.T) {
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 100 * mib})
 	_ = m.Measure()
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 80 * mib})
-	if m.Write(20 * mib); m.Check() == nil {
+	m.Write(20 * mib)
+	if m.Check() == nil {
 		t.Error("a large write caused no measurement")
 	}
 }

@@ -46,7 +46,9 @@ func SetConfig(ctx context.Context, db *client.Client, config Config) error {
 // An invalid value is logged and skipped. An error ends the iteration.
 func FollowConfig(ctx context.Context, db *client.Client) iter.Seq2[Config, error] {
 	return func(yield func(Config, error) bool) {
-		text, last, first := "{}", "", true
+		text := "{}"
+		last := ""
+		first := true
 		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: configKey, Values: true}) {
 			if err != nil {
 				yield(Config{}, err)
@@ -64,7 +66,7 @@ func FollowConfig(ctx context.Context, db *client.Client) iter.Seq2[Config, erro
 					text = string(change.Value) // A value that is too large for a watch is empty here, and so is invalid.
 				}
 			}
-			if update.Resync || !first && text == last {
+			if update.Resync || (!first && text == last) {
 				continue
 			}
 			first, last = false, text

@@ -39,7 +39,8 @@ func Register(ctx context.Context, db *client.Client, service, address string, t
 func Discover(ctx context.Context, db *client.Client, service string) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
 		prefix := "service/" + service + "/"
-		live, first := map[string]bool{}, true
+		live := map[string]bool{}
+		first := true
 		var last []string
 		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: prefix}) {
 			if err != nil {
@@ -57,7 +58,7 @@ func Discover(ctx context.Context, db *client.Client, service string) iter.Seq2[
 				}
 			}
 			addresses := slices.Sorted(maps.Keys(live))
-			if update.Resync || !first && slices.Equal(addresses, last) { // The list is incomplete during a resync.
+			if update.Resync || (!first && slices.Equal(addresses, last)) { // The list is incomplete during a resync.
 				continue
 			}
 			first, last = false, addresses

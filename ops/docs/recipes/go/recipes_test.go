@@ -131,7 +131,8 @@ func TestOutbox(t *testing.T) {
 	var published []string
 	crash := errors.New("crash")
 	publish := func(id, event string) error {
-		switch published = append(published, id+"="+event); len(published) {
+		published = append(published, id+"="+event)
+		switch len(published) {
 		case 1:
 			return PlaceOrder(ctx, db, "3", "plum") // The later event has the lower name.
 		case 3:

@@ -63,7 +63,8 @@ func (h *Health) Require(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	c := &check{name: name, probe: probe, changed: h.changed}
-	h.checks, h.required = append(h.checks, c), append(h.required, c)
+	h.checks = append(h.checks, c)
+	h.required = append(h.required, c)
 }
 
 // Waiting records the startup step that has not succeeded yet, such as "open the metadata store".
@@ -164,11 +165,14 @@ func (h *Health) ServeReadyWith(second *Health) http.HandlerFunc {
 }
 
 func (h *Health) serveReady(w http.ResponseWriter, roles ...*Health) {
-	status, body := http.StatusOK, readiness{Status: "ready", Checks: []Dependency{}}
+	status := http.StatusOK
+	body := readiness{Status: "ready", Checks: []Dependency{}}
 	for _, role := range roles {
 		body.Checks = append(body.Checks, role.Dependencies()...)
 		if ready, reason := role.Ready(); !ready && status == http.StatusOK {
-			status, body.Status, body.Reason = http.StatusServiceUnavailable, "not_ready", reason
+			status = http.StatusServiceUnavailable
+			body.Status = "not_ready"
+			body.Reason = reason
 		}
 	}
 	if h.Verdict != nil {
@@ -181,7 +185,8 @@ func (h *Health) serveReady(w http.ResponseWriter, roles ...*Health) {
 // a second at most, and reuses recent results.
 func (h *Health) Dependencies() []Dependency {
 	h.mu.Lock()
-	checks, opened := h.checks, h.opened
+	checks := h.checks
+	opened := h.opened
 	h.mu.Unlock()
 	all := make([]Dependency, len(checks))
 	var probes sync.WaitGroup
@@ -223,10 +228,12 @@ func (c *check) result(opened bool) Dependency {
 			defer c.mu.Unlock()
 			return c.latest
 		}
-		c.running, c.since = make(chan struct{}), time.Now()
+		c.running = make(chan struct{})
+		c.since = time.Now()
 		go c.run(c.running, c.since, opened)
 	}
-	running, since := c.running, c.since
+	running := c.running
+	since := c.since
 	c.mu.Unlock()
 
 	select {
@@ -246,7 +253,8 @@ func (c *check) run(done chan struct{}, since time.Time, counts bool) {
 	err := c.probe(ctx)
 	r := Dependency{Name: c.name, State: "up", LatencyMillis: millis(time.Since(since))}
 	if err != nil {
-		r.State, r.Error = "down", err.Error()
+		r.State = "down"
+		r.Error = err.Error()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -254,9 +262,11 @@ func (c *check) run(done chan struct{}, since time.Time, counts bool) {
 		if c.changed != nil && c.failed != (err != nil) {
 			c.changed(c.name, err)
 		}
-		c.at, c.failed = time.Now(), err != nil
+		c.at = time.Now()
+		c.failed = err != nil
 	}
-	c.latest, c.running = r, nil
+	c.latest = r
+	c.running = nil
 	close(done)
 }
 

@@ -58,7 +58,7 @@ func TestNoLineCanBeForged(t *testing.T) {
 			if i > 0 && (format == "json" || !strings.HasPrefix(line, "  | ")) && line != "" && !strings.HasPrefix(line, "  ") {
 				t.Errorf("%s: there is another line: %q", format, line)
 			}
-			if strings.ContainsAny(line, "\r\x1b\x00") || strings.Contains(line, "\x9b") && format == "text" {
+			if strings.ContainsAny(line, "\r\x1b\x00") || (strings.Contains(line, "\x9b") && format == "text") {
 				t.Errorf("%s: a control character is written as it is: %q", format, line)
 			}
 		}

@@ -51,7 +51,7 @@ func (l *Requests) notable(fault bool, took time.Duration) bool { return fault |
 // Log logs a slow or failed request, and at level debug every request.
 func (l *Requests) Log(r Request) {
 	notable := l.notable(r.Fault, r.Took)
-	if !notable && !l.log.IsDebug() || notable && !l.admit() {
+	if (!notable && !l.log.IsDebug()) || (notable && !l.admit()) {
 		return
 	}
 	fields := []any{

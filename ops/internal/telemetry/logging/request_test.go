@@ -32,7 +32,7 @@ func TestRequestLines(t *testing.T) {
 			t.Errorf("%s, %+v: a line is due: %v", c.level, c.request, due)
 		}
 		requests.Log(c.request)
-		if got := out.String(); c.want == "" && got != "" || !strings.Contains(got, c.want) {
+		if got := out.String(); (c.want == "" && got != "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s, %+v: %q, want %q", c.level, c.request, got, c.want)
 		}
 	}

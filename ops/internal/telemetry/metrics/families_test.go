@@ -68,7 +68,10 @@ func TestPoolsAndMigrationsOnThePage(t *testing.T) {
 		return coord.PoolStats{Acquired: 1, Idle: 2, Max: 4, Waits: 5, Waited: 6 * time.Second, Cancelled: 7}
 	})
 	p.Migrations(func() (m coord.MigrationState, running bool) {
-		m.ID, m.Kind, m.Keys, m.Total = "m1", coord.MigrationAdd, 3, 10
+		m.ID = "m1"
+		m.Kind = coord.MigrationAdd
+		m.Keys = 3
+		m.Total = 10
 		return m, true
 	})
 	expect(t, scrape(t, &p), map[string]float64{

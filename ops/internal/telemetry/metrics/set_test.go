@@ -161,7 +161,8 @@ func TestLabelsAreBounded(t *testing.T) {
 	for i := range 10 * maxMethods {
 		s.Request(fmt.Sprintf("Invented%d", i), codes.Unimplemented, 0)
 	}
-	methods, calls := map[string]bool{}, 0.0
+	methods := map[string]bool{}
+	calls := 0.0
 	for name, value := range scrape(t, &s.Page) {
 		if method, ok := strings.CutPrefix(name, "coordinator_request_duration_seconds_count"); ok {
 			methods[method] = true

@@ -113,7 +113,8 @@ func (t *tenants) rotate() {
 	tracked := maps.Clone(*t.tracked.Load())
 	for _, tenant := range tracked {
 		n := tenant.requests()
-		tenant.recent, tenant.counted = n-tenant.counted, n
+		tenant.recent = n - tenant.counted
+		tenant.counted = n
 		if tenant.recent > 0 {
 			tenant.busyAt = now
 		}

@@ -80,7 +80,8 @@ func TestBusyTenantsGetPlaces(t *testing.T) {
 		}
 	}
 	request("late", 7)
-	if _, names = counted(); names["late"] != 7 {
+	_, names = counted()
+	if names["late"] != 7 {
 		t.Errorf("late counts %d since it has its place, want 7", names["late"])
 	}
 }

@@ -88,7 +88,8 @@ func endRow(rows []Row, begun map[string]int, key string, s *pb.TraceStep) {
 		return // An end event whose start is missing from the trace gets no row.
 	}
 	r := &rows[i]
-	r.To, r.Open = s.GetAtUs(), false
+	r.To = s.GetAtUs()
+	r.Open = false
 	took := micros(max(r.To-r.From, 1))
 	switch {
 	case s.GetError() != "":

@@ -65,7 +65,7 @@ func (q *queue) OnEnd(s sdktrace.ReadOnlySpan) {
 func (q *queue) lost(err error) {
 	now := time.Now().UnixNano()
 	last := q.warned.Load()
-	if q.warn == nil || last != 0 && now-last < int64(warnEvery) || !q.warned.CompareAndSwap(last, now) {
+	if q.warn == nil || (last != 0 && now-last < int64(warnEvery)) || !q.warned.CompareAndSwap(last, now) {
 		return
 	}
 	q.warn("trace spans were lost; the metrics count them", err)

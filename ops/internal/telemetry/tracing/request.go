@@ -54,7 +54,8 @@ func (t *Tracing) Failed(ctx context.Context, reason string) {
 func (t *Tracing) Operation(
 	ctx context.Context, parent, method, tenant, key string, level coord.Level,
 ) (*coord.Trace, func(entry.Code, string)) {
-	kind, outer := trace.SpanKindInternal, trace.SpanContextFromContext(ctx)
+	kind := trace.SpanKindInternal
+	outer := trace.SpanContextFromContext(ctx)
 	switch {
 	case parent != "":
 		kind = trace.SpanKindServer
@@ -125,7 +126,8 @@ func withParent(ctx context.Context, parent string) context.Context {
 // follow returns a coord.Trace that records an operation's events under the given parent span. The events become spans
 // only after the operation has ended, so the operation only pays for the recording.
 func (t *Tracing) follow(parent trace.SpanContext, tenant string) *coord.Trace {
-	id, span := parent.TraceID(), parent.SpanID()
+	id := parent.TraceID()
+	span := parent.SpanID()
 	tenant = strings.Clone(tenant) // tenant may point into a request's buffer.
 	return &coord.Trace{
 		Context: coord.TraceContext{
@@ -159,7 +161,8 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 		switch s.Kind {
 		case coord.TraceSend:
 			// The span of a replica call ends at the reply, or at the trace's last event if no reply was recorded.
-			end, reply := steps[len(steps)-1].At, (*coord.TraceStep)(nil)
+			end := steps[len(steps)-1].At
+			reply := (*coord.TraceStep)(nil)
 			for j := i + 1; j < len(steps) && reply == nil; j++ {
 				if steps[j].Kind == coord.TraceReply && steps[j].Span == s.Span {
 					reply = &steps[j]
@@ -171,7 +174,8 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 			}
 			var err error
 			if reply != nil {
-				end, err = reply.At, reply.Err
+				end = reply.At
+				err = reply.Err
 				if err == nil {
 					about = append(about, versionKey.String(reply.Held.String()),
 						relationKey.String(reply.Relation.String()))
@@ -179,10 +183,12 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 			}
 			span(preset(outer, s.Span), "replica "+s.What, trace.SpanKindClient, s.At, end, err, about...)
 		case coord.TraceRecord:
-			end, err := steps[len(steps)-1].At, error(nil)
+			end := steps[len(steps)-1].At
+			err := error(nil)
 			for _, later := range steps[i+1:] {
 				if later.Kind == coord.TraceRecorded && later.What == s.What {
-					end, err = later.At, later.Err
+					end = later.At
+					err = later.Err
 					break
 				}
 			}

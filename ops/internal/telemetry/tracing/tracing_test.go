@@ -24,7 +24,8 @@ const client = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-0"
 // Without a trace, the ratio decides.
 func TestOperationsAreSampled(t *testing.T) {
 	c := startCollector(t)
-	all, none := openAt(t, c.address, nil), openAt(t, c.address, func(o *Options) { o.SampleRatio = 0 })
+	all := openAt(t, c.address, nil)
+	none := openAt(t, c.address, func(o *Options) { o.SampleRatio = 0 })
 	defer closed(t, none)
 	stream := trace.ContextWithRemoteSpanContext(t.Context(), trace.NewSpanContext(trace.SpanContextConfig{
 		TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}, TraceFlags: trace.FlagsSampled,
@@ -64,7 +65,10 @@ func TestOperationsAreSampled(t *testing.T) {
 func TestKeysStayOut(t *testing.T) {
 	for _, keys := range []bool{false, true} {
 		c := startCollector(t)
-		tracing := openAt(t, c.address, func(o *Options) { o.Keys, o.Headers = keys, map[string]string{"x-api-key": "swordfish"} })
+		tracing := openAt(t, c.address, func(o *Options) {
+			o.Keys = keys
+			o.Headers = map[string]string{"x-api-key": "swordfish"}
+		})
 		_, end := tracing.Operation(t.Context(), "", "ReadKeyValue", "shop", "cart-of-alice", coord.One)
 		end(entry.OK, "")
 		closed(t, tracing)
@@ -91,7 +95,8 @@ func TestCollectorIsAwayOrStuck(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var warnings atomic.Int32
 			tracing := openAt(t, address, func(o *Options) {
-				o.QueueSize, o.Timeout = 10, 100*time.Millisecond
+				o.QueueSize = 10
+				o.Timeout = 100 * time.Millisecond
 				o.Warn = func(string, error) { warnings.Add(1) }
 			})
 			const spans = 1000

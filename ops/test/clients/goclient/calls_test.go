@@ -122,7 +122,9 @@ func (c *tableCall) run(ctx context.Context, db *client.Client, versions map[str
 	case "keys":
 		keys := []any{}
 		r := client.ListRequest{Prefix: c.Prefix, Start: c.Start, End: c.End, Reverse: c.Reverse, Limit: c.Limit}
-		r.After, r.Delimiter, r.Atomic = c.After, c.Delimiter, c.Atomic
+		r.After = c.After
+		r.Delimiter = c.Delimiter
+		r.Atomic = c.Atomic
 		for e, err := range db.List(ctx, r) {
 			if err != nil {
 				return nil, err

@@ -50,7 +50,8 @@ func (c *cacheTest) Watch(ctx context.Context, r coord.WatchRequest, send func(c
 func testCache(t *testing.T, run func(c *cacheTest)) {
 	virtualtime.Test(t, func(t *testing.T) {
 		c := &cacheTest{T: t, memory: newMemory()}
-		c.reader, c.writer = inMemory(t, c), inMemory(t, c)
+		c.reader = inMemory(t, c)
+		c.writer = inMemory(t, c)
 		run(c)
 	})
 }
@@ -78,7 +79,7 @@ func (c *cacheTest) sees(key, want string, read bool) {
 	c.Helper()
 	before := c.reads
 	value, err := c.cache.Get(c.Context(), key)
-	if want == "" && !errors.Is(err, client.ErrKeyNotFound) || want != "" && (err != nil || string(value) != want) || (c.reads > before) != read {
+	if (want == "" && !errors.Is(err, client.ErrKeyNotFound)) || (want != "" && (err != nil || string(value) != want)) || (c.reads > before) != read {
 		c.Errorf("%s is %.9q, %v after %d reads, want %.9q", key, value, err, c.reads-before, want)
 	}
 }
@@ -133,7 +134,8 @@ func TestCacheExpiry(t *testing.T) {
 // What does not fit is read. Keys that are used stay in memory.
 func TestCacheBound(t *testing.T) {
 	testCache(t, func(c *cacheTest) {
-		value, large := strings.Repeat("v", 1000), strings.Repeat("v", 10_000)
+		value := strings.Repeat("v", 1000)
+		large := strings.Repeat("v", 10_000)
 		c.cache = c.reader.Cache(client.CacheOptions{MaxBytes: 20_000})
 		defer c.cache.Close()
 		synctest.Wait()
@@ -233,7 +235,8 @@ func TestCacheChangedDuringRead(t *testing.T) {
 		}()
 		synctest.Wait()
 		deleted := c.versions([]string{"a"}, "")
-		deleted[0].Version.Timestamp, deleted[0].Version.Tombstone = 2, true
+		deleted[0].Version.Timestamp = 2
+		deleted[0].Version.Tombstone = true
 		c.updates <- coord.WatchUpdate{Keys: deleted}
 		c.updates <- coord.WatchUpdate{}
 		synctest.Wait()

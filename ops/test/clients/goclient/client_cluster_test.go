@@ -37,7 +37,8 @@ func TestWatchSurvivesRestarts(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	c, ctx := dial(t, addresses[0]+","+addresses[1], client.Options{Tenant: tenant}), testContext(t)
+	c := dial(t, addresses[0]+","+addresses[1], client.Options{Tenant: tenant})
+	ctx := testContext(t)
 	cache := c.Cache(client.CacheOptions{Prefix: "k"})
 	defer cache.Close()
 
@@ -56,7 +57,8 @@ func TestWatchSurvivesRestarts(t *testing.T) {
 		}
 		return nil
 	}
-	seen, begun := map[string]int{}, false
+	seen := map[string]int{}
+	begun := false
 	complete := func() bool {
 		for _, n := range seen {
 			if n < writes*restarts-keys {

@@ -15,7 +15,8 @@ func TestConditionalWrites(t *testing.T) {
 	for name, value := range map[string][]byte{"small": []byte("one"), "large": bytes.Repeat([]byte("one"), 100<<10)} {
 		t.Run(name, func(t *testing.T) {
 			address, _ := serve(t, newEngine(t), "", nil)
-			c, ctx := dial(t, address, client.Options{IdempotentWrites: true}), testContext(t)
+			c := dial(t, address, client.Options{IdempotentWrites: true})
+			ctx := testContext(t)
 			first, err := c.Create(ctx, "k", value)
 			if err != nil || first == "" {
 				t.Fatalf("%q, %v", first, err)
@@ -51,7 +52,8 @@ func TestConditionalWrites(t *testing.T) {
 
 func TestTTL(t *testing.T) {
 	address, _ := serve(t, newEngine(t), "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
+	c := dial(t, address, client.Options{})
+	ctx := testContext(t)
 	expires := func() time.Time {
 		found, err := c.Read(ctx, client.ReadRequest{Key: "k"})
 		if err != nil {
@@ -82,7 +84,8 @@ func TestTTL(t *testing.T) {
 
 func TestExpiresAt(t *testing.T) {
 	address, _ := serve(t, newEngine(t), "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
+	c := dial(t, address, client.Options{})
+	ctx := testContext(t)
 	want := time.UnixMilli(4102444800123)
 	for _, size := range []int{1, 300 << 10} { // in the stream, and as a unary RPC
 		if _, err := c.Write(ctx, client.WriteRequest{Key: "k", Value: make([]byte, size), ExpiresAt: want}); err != nil {
@@ -97,7 +100,8 @@ func TestExpiresAt(t *testing.T) {
 func TestUpdate(t *testing.T) {
 	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
+	c := dial(t, address, client.Options{})
+	ctx := testContext(t)
 	if err := c.Update(ctx, "k", func(old []byte) ([]byte, error) { return old, nil }); err != nil || e.updates != 0 {
 		t.Errorf("an absent key stays absent: %v after %d requests", err, e.updates)
 	}
@@ -151,10 +155,11 @@ func TestUpdateInDoubt(t *testing.T) {
 				}
 			}
 			address, _ := serve(t, e, "", nil)
-			c, ctx := dial(t, address, client.Options{}), testContext(t)
+			c := dial(t, address, client.Options{})
+			ctx := testContext(t)
 			err := c.Update(ctx, "k", func(old []byte) ([]byte, error) { return append(old, '1'), nil })
 			var failed *client.Error
-			if !applied && err != nil || applied && (!errors.As(err, &failed) || failed.Outcome != client.InDoubt) {
+			if (!applied && err != nil) || (applied && (!errors.As(err, &failed) || failed.Outcome != client.InDoubt)) {
 				t.Errorf("got %v", err)
 			}
 			if value, err := c.Get(ctx, "k"); string(value) != "11" || err != nil {

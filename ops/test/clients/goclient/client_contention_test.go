@@ -85,7 +85,8 @@ func TestContentionLeavesNoDoubt(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if holds(t, c, "hot", fmt.Sprint(succeeded.Load())); succeeded.Load() < 10 || failed.Load() == 0 {
+		holds(t, c, "hot", fmt.Sprint(succeeded.Load()))
+		if succeeded.Load() < 10 || failed.Load() == 0 {
 			t.Errorf("%d calls have succeeded and %d have failed, want progress and overload", succeeded.Load(), failed.Load())
 		}
 	})
@@ -97,12 +98,14 @@ func TestStuckFunctionLosesItsTurn(t *testing.T) {
 		runs := 0
 		err := c.Transact(t.Context(), func(tx *client.Tx) error {
 			err := addOne("hot")(tx)
-			if runs++; runs <= 2 { // The second run has the turn that the inner call waits for.
+			runs++
+			if runs <= 2 { // The second run has the turn that the inner call waits for.
 				err = c.Transact(t.Context(), addOne("hot"))
 			}
 			return err
 		})
-		if holds(t, c, "hot", "3"); err != nil {
+		holds(t, c, "hot", "3")
+		if err != nil {
 			t.Error(err)
 		}
 	})

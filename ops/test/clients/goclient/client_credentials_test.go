@@ -112,7 +112,8 @@ func certificate(t *testing.T) (cert, key []byte) {
 // A new certificate of the coordinator and the client is used without another Dial.
 func TestTLSFiles(t *testing.T) {
 	dir := t.TempDir()
-	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	cert := filepath.Join(dir, "cert.pem")
+	key := filepath.Join(dir, "key.pem")
 	dns := newNameServer(t, 1)
 	renew := func(address string) (at string, stop func(), trusting *tls.Config) {
 		t.Helper()
@@ -151,7 +152,8 @@ func TestTLSFiles(t *testing.T) {
 
 func TestFaultyCredentials(t *testing.T) {
 	dir := t.TempDir()
-	empty, text := filepath.Join(dir, "empty"), filepath.Join(dir, "text")
+	empty := filepath.Join(dir, "empty")
+	text := filepath.Join(dir, "text")
 	write(t, empty, nil)
 	write(t, text, bytes.Repeat([]byte("no PEM "), 3))
 	const remote = "10.0.0.1:50051"
@@ -180,7 +182,7 @@ func TestFaultyCredentials(t *testing.T) {
 		if err == nil {
 			err = conn.Close()
 		}
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("dial %s with %+v: %v, want %q", c.address, c.opts, err, c.want)
 		}
 	}

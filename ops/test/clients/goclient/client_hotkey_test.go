@@ -32,7 +32,8 @@ func withEngines(t *testing.T, test func(*testing.T, *pair, []*engine)) {
 func takeUpdates(engines []*engine) (counts []int) {
 	for _, e := range engines {
 		e.mu.Lock()
-		counts, e.updates = append(counts, e.updates), 0
+		counts = append(counts, e.updates)
+		e.updates = 0
 		e.mu.Unlock()
 	}
 	return counts
@@ -140,7 +141,8 @@ func TestAContendedKeyLeavesAFaultyCoordinator(t *testing.T) {
 func TestAnAutomaticKeyKeepsTheResultsOfIncrement(t *testing.T) {
 	t.Parallel()
 	withPair(t, func(t *testing.T, p *pair) {
-		c, ctx := p.client(client.Options{IdempotentWrites: true}), t.Context()
+		c := p.client(client.Options{IdempotentWrites: true})
+		ctx := t.Context()
 		sum, err := c.Increment(ctx, client.IncrementRequest{Key: "n", Delta: -2, Initial: 7, TTL: time.Hour})
 		found, _ := c.Read(ctx, client.ReadRequest{Key: "n"})
 		commits := uint64(0)

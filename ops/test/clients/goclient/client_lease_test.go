@@ -107,7 +107,7 @@ func TestLostLeaseSaysWhy(t *testing.T) {
 				}
 				e.failWith(nil)
 				taken := why == client.ErrLeaseHeld
-				if err := lease.Release(); taken && !errors.Is(err, why) || !taken && err != nil {
+				if err := lease.Release(); (taken && !errors.Is(err, why)) || (!taken && err != nil) {
 					t.Errorf("release: %v", err)
 				}
 				if held := dropLease(t, e, "n"); held != taken {
@@ -199,7 +199,8 @@ func TestLeaseSurvivesTheRateLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		other, admitted := coordinatorpb.NewCoordinatorServiceClient(c.Conn()), 0
+		other := coordinatorpb.NewCoordinatorServiceClient(c.Conn())
+		admitted := 0
 		for end := time.Now().Add(5 * ttl); time.Now().Before(end); time.Sleep(4 * time.Millisecond) {
 			_, err := other.AcquireLease(t.Context(), &coordinatorpb.AcquireLeaseRequest{TenantId: "default", Name: "other", Holder: "h"})
 			if status.Code(err) != codes.ResourceExhausted {

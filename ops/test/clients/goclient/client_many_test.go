@@ -22,10 +22,12 @@ func TestKeys(t *testing.T) {
 	}
 	e.put(t, "b", "v")
 	address, _ := serve(t, e, "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
+	c := dial(t, address, client.Options{})
+	ctx := testContext(t)
 	var asked int
 	e.before = func(_, _ bool, prefix string) error {
-		if asked++; asked == 2 {
+		asked++
+		if asked == 2 {
 			return coord.ErrNoQuorum // once
 		}
 		return nil
@@ -49,7 +51,8 @@ func TestKeys(t *testing.T) {
 	e.before = func(bool, bool, string) error { return coord.ErrTenantNotFound }
 	rounds := 0
 	for key, err := range c.Keys(ctx, "a") {
-		if rounds++; key != "" || !errors.Is(err, client.ErrTenantNotFound) {
+		rounds++
+		if key != "" || !errors.Is(err, client.ErrTenantNotFound) {
 			t.Errorf("got %q, %v", key, err)
 		}
 	}
@@ -62,11 +65,14 @@ func TestMany(t *testing.T) {
 	t.Parallel()
 	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
-	values, keys := map[string][]byte{}, []string{"absent", "k0", "k0"}
+	c := dial(t, address, client.Options{})
+	ctx := testContext(t)
+	values := map[string][]byte{}
+	keys := []string{"absent", "k0", "k0"}
 	for i := range 1000 {
 		key := fmt.Sprint("k", i)
-		values[key], keys = []byte(fmt.Sprint(i)), append(keys, key)
+		values[key] = []byte(fmt.Sprint(i))
+		keys = append(keys, key)
 	}
 	e.before = func(_, _ bool, key string) error {
 		if key == "k7" || key == "k8" {

@@ -45,7 +45,8 @@ type counted struct {
 
 func (e counted) parts() (*entry.Engine, *realengine.Coordinator) {
 	p := wiring.Gate(e.inner)
-	p.StartWrite, p.Transactions = e.StartWrite, e
+	p.StartWrite = e.StartWrite
+	p.Transactions = e
 	return p, e.inner
 }
 
@@ -89,7 +90,8 @@ func (p *pair) serve(name string, e served) {
 	p.Must(err)
 	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
 	p.Must(err)
-	lis, served := bufconn.Listen(1<<20), make(chan error, 1)
+	lis := bufconn.Listen(1 << 20)
+	served := make(chan error, 1)
 	p.listeners[name] = lis
 	go func() { served <- server.Serve(lis) }()
 	p.t.Cleanup(func() {
@@ -206,11 +208,13 @@ func inDoubt(err error) bool {
 
 func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
 	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
-		c, ctx := p.client(client.Options{}), t.Context()
+		c := p.client(client.Options{})
+		ctx := t.Context()
 		var succeeded atomic.Int64
 		var doubts [4]atomic.Int64
 		defer repeat(func(worker int) {
-			key, began := fmt.Sprint("k", worker), time.Now()
+			key := fmt.Sprint("k", worker)
+			began := time.Now()
 			var err error
 			if worker%2 == 0 {
 				err = c.Put(ctx, key, nil)
@@ -238,9 +242,12 @@ func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
 		p.heal()
 		time.Sleep(2 * time.Second)
 		// Workers in lockstep can meet the round robin so that c1 gets only reads, or only writes.
-		reads, writes := p.reads.Load(), p.writes.Load()
+		reads := p.reads.Load()
+		writes := p.writes.Load()
 		all := growth(&succeeded)
-		if reads, writes = p.reads.Load()-reads, p.writes.Load()-writes; reads+writes < all/4 {
+		reads = p.reads.Load() - reads
+		writes = p.writes.Load() - writes
+		if reads+writes < all/4 {
 			t.Errorf("c1 is not used again: it got %d reads and %d writes of %d operations", reads, writes, all)
 		}
 	})
@@ -302,7 +309,8 @@ func TestRPCsLeaveFaultyCoordinator(t *testing.T) {
 		stub := func() coordinatorpb.CoordinatorServiceClient {
 			return coordinatorpb.NewCoordinatorServiceClient(p.client(client.Options{}).Conn())
 		}
-		connected, read := stub(), &coordinatorpb.ReadKeyValueRequest{TenantId: cluster.Tenant, Key: "k"}
+		connected := stub()
+		read := &coordinatorpb.ReadKeyValueRequest{TenantId: cluster.Tenant, Key: "k"}
 		_, err := connected.ReadKeyValue(t.Context(), read)
 		p.Must(err)
 		inject()
@@ -369,7 +377,8 @@ func TestBusyKeyLeavesNoWriteInDoubt(t *testing.T) {
 	t.Parallel()
 	withPair(t, func(t *testing.T, p *pair) {
 		p.Put(busyKey, "v")
-		writer, reader := p.client(client.Options{}), p.client(client.Options{})
+		writer := p.client(client.Options{})
+		reader := p.client(client.Options{})
 		for range 2 { // Each coordinator gets one write and one read.
 			p.Must(writer.Put(t.Context(), busyKey, nil))
 			began := time.Now()
@@ -387,7 +396,8 @@ func TestBusyKeyLeavesNoWriteInDoubt(t *testing.T) {
 func TestRefusedProbeKeepsNoWriteWaiting(t *testing.T) {
 	t.Parallel()
 	withPair(t, func(t *testing.T, p *pair) {
-		c, key := p.client(client.Options{}), strings.Repeat("k", coord.MaxKeyBytes)
+		c := p.client(client.Options{})
+		key := strings.Repeat("k", coord.MaxKeyBytes)
 		p.Must(c.Put(t.Context(), key, nil))
 		p.cutOff(cluster.Silent)
 		began := time.Now()

@@ -26,7 +26,8 @@ import (
 func TestPutGetDelete(t *testing.T) {
 	t.Parallel()
 	address, _ := serve(t, newEngine(t), "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
+	c := dial(t, address, client.Options{})
+	ctx := testContext(t)
 	if _, err := c.Get(ctx, "k"); !errors.Is(err, client.ErrKeyNotFound) || status.Code(err) != codes.NotFound {
 		t.Errorf("get before put: %v", err)
 	}
@@ -71,7 +72,8 @@ func TestPutGetDelete(t *testing.T) {
 func TestTooLarge(t *testing.T) {
 	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
+	c := dial(t, address, client.Options{})
+	ctx := testContext(t)
 	long := strings.Repeat("x", 40<<20)
 	for name, req := range map[string]client.WriteRequest{
 		"value":             {Key: "k", Value: make([]byte, 10<<20+1)},
@@ -100,12 +102,14 @@ func TestManyAtOnce(t *testing.T) {
 	t.Parallel()
 	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
-	c, ctx := dial(t, address, client.Options{Connections: 3, MaxBytes: 100 << 10}), testContext(t)
+	c := dial(t, address, client.Options{Connections: 3, MaxBytes: 100 << 10})
+	ctx := testContext(t)
 	var all sync.WaitGroup
 	for g := range 50 {
 		all.Go(func() {
 			for i := range 40 {
-				key, value := fmt.Sprintf("k%d-%d", g, i), []byte(fmt.Sprintf("v%d-%d", g, i))
+				key := fmt.Sprintf("k%d-%d", g, i)
+				value := []byte(fmt.Sprintf("v%d-%d", g, i))
 				if err := c.Put(ctx, key, value); err != nil {
 					t.Errorf("put %s: %v", key, err)
 					return
@@ -166,7 +170,7 @@ func TestErrorsAndRetries(t *testing.T) {
 			check := func(what string, err error, want int, outcome string) {
 				t.Helper()
 				var failed *client.Error
-				if !errors.As(err, &failed) || c.kind != nil && !errors.Is(err, c.kind) || status.Code(err) != c.code ||
+				if !errors.As(err, &failed) || (c.kind != nil && !errors.Is(err, c.kind)) || status.Code(err) != c.code ||
 					failed.Attempts != want || tries != want || string(failed.Outcome) != outcome {
 					t.Errorf("%s: %+v after %d tries, want %d and outcome %q", what, err, tries, want, outcome)
 				}
@@ -209,7 +213,8 @@ func TestAWriteInDoubtTakesEffectOnce(t *testing.T) {
 	c := dial(t, address, client.Options{IdempotentWrites: true})
 	lost := 2
 	e.after = func(string) error {
-		if lost--; lost >= 0 {
+		lost--
+		if lost >= 0 {
 			return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 		}
 		return nil
@@ -232,7 +237,8 @@ func TestDoubtStays(t *testing.T) {
 	c := dial(t, address, client.Options{})
 	tries := 0
 	e.before = func(bool, bool, string) error {
-		if tries++; tries == 1 {
+		tries++
+		if tries == 1 {
 			return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 		}
 		return &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrTenantNotFound}
@@ -248,7 +254,8 @@ func TestRetryDelayIsHonoured(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		tries := 0
 		e.before = func(bool, bool, string) error {
-			if tries++; tries == 1 {
+			tries++
+			if tries == 1 {
 				return coord.ErrOverloaded
 			}
 			return nil
@@ -275,7 +282,8 @@ func TestRetriesHaveABudget(t *testing.T) {
 	t.Parallel()
 	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
+	c := dial(t, address, client.Options{})
+	ctx := testContext(t)
 	var tries atomic.Int64
 	e.before = func(bool, bool, string) error {
 		tries.Add(1)
@@ -430,7 +438,8 @@ func TestSeveralCoordinators(t *testing.T) {
 	e := newEngine(t)
 	first, stop := serve(t, e, "", nil)
 	second, _ := serve(t, e, "", nil)
-	c, ctx := dial(t, first+", "+second, client.Options{}), testContext(t)
+	c := dial(t, first+", "+second, client.Options{})
+	ctx := testContext(t)
 	for i := range 100 {
 		if i == 50 {
 			stop()
@@ -451,7 +460,8 @@ func TestRestartsAndAgeing(t *testing.T) {
 	e := newEngine(t)
 	age := func(o *grpcapi.Options) { o.MaxPipelineAge = 20 * time.Millisecond }
 	address, stop := serve(t, e, "", age)
-	c, ctx := dial(t, address, client.Options{IdempotentWrites: true, MaxAttempts: 100}), testContext(t)
+	c := dial(t, address, client.Options{IdempotentWrites: true, MaxAttempts: 100})
+	ctx := testContext(t)
 	var writes atomic.Int64
 	done := make(chan struct{})
 	var all sync.WaitGroup

@@ -27,13 +27,15 @@ func (p *parents) Request(context.Context, string, string, coord.Level) *coord.T
 
 // Operations are part of the caller's span.
 func TestTraceContext(t *testing.T) {
-	streamed, alone := &parents{seen: make(chan string, 1)}, &headers{name: "traceparent"}
+	streamed := &parents{seen: make(chan string, 1)}
+	alone := &headers{name: "traceparent"}
 	address, _ := serve(t, newEngine(t), "", func(o *grpcapi.Options) {
 		gate, _, err := newGate(newEngine(t), entry.Options{Tracing: streamed})
 		if err != nil {
 			t.Fatal(err)
 		}
-		o.Gate, o.Spans = gate, alone
+		o.Gate = gate
+		o.Spans = alone
 	})
 	c := dial(t, address, client.Options{})
 	const want = "00-01000000000000000000000000000000-0200000000000000-01"

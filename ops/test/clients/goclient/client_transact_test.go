@@ -35,7 +35,7 @@ func holds(t *testing.T, c *client.Client, pairs ...string) {
 	t.Helper()
 	for i := 0; i < len(pairs); i += 2 {
 		value, err := c.Get(t.Context(), pairs[i])
-		if string(value) != pairs[i+1] || err != nil && !errors.Is(err, client.ErrKeyNotFound) {
+		if string(value) != pairs[i+1] || (err != nil && !errors.Is(err, client.ErrKeyNotFound)) {
 			t.Errorf("%s is %q, %v, want %q", pairs[i], value, err, pairs[i+1])
 		}
 	}
@@ -60,7 +60,8 @@ func TestCommitChoosesABranch(t *testing.T) {
 				Compare: []client.Comparison{client.IfPresent("b"), test.comparison},
 				Then:    []client.Step{writeStep("ran", "true")}, Otherwise: []client.Step{writeStep("ran", "false")},
 			})
-			if holds(t, c, "ran", fmt.Sprint(test.holds)); result.Matched != test.holds {
+			holds(t, c, "ran", fmt.Sprint(test.holds))
+			if result.Matched != test.holds {
 				t.Errorf("comparison %d: %+v", i, result)
 			}
 		}
@@ -170,14 +171,16 @@ func TestTransactRunsAgain(t *testing.T) {
 		runs := 0
 		err := c.Transact(t.Context(), func(tx *client.Tx) error {
 			a, _ := tx.Get("a")
-			if runs++; runs == 1 {
+			runs++
+			if runs == 1 {
 				commit(t, c, client.TransactRequest{Then: []client.Step{writeStep("a", "0"), writeStep("b", "0")}})
 			}
 			b, _ := tx.Get("b")
 			tx.Put("c", a)
 			return fmt.Errorf("%s %s", a, b)
 		})
-		if holds(t, c, "c", ""); fmt.Sprint(err) != "0 0" {
+		holds(t, c, "c", "")
+		if fmt.Sprint(err) != "0 0" {
 			t.Errorf("%v, want the error of the second run", err)
 		}
 	})
@@ -194,7 +197,7 @@ func TestTransactInDoubt(t *testing.T) {
 			return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 		}
 		err := c.Transact(testContext(t), addOne("a", "b"))
-		if failed, _ := errors.AsType[*client.Error](err); idempotent && err != nil || !idempotent && (failed == nil || failed.Outcome != client.InDoubt) {
+		if failed, _ := errors.AsType[*client.Error](err); (idempotent && err != nil) || (!idempotent && (failed == nil || failed.Outcome != client.InDoubt)) {
 			t.Errorf("with an idempotency key: %v; %v", idempotent, err)
 		}
 		holds(t, c, "a", "1", "b", "1")
@@ -324,7 +327,8 @@ func TestTransactRunsAgainAfterAFailureOnMixedReads(t *testing.T) {
 			for _, mixed := range []bool{true, false} {
 				e.put(t, "head", "absent")
 				e.put(t, "next", "other")
-				runs, failed := 0, true
+				runs := 0
+				failed := true
 				func() {
 					defer func() { _ = recover() }()
 					failed = nil != c.Transact(t.Context(), func(tx *client.Tx) error {

@@ -114,7 +114,8 @@ func TestWatchEnds(t *testing.T) {
 	c := dial(t, address, client.Options{MaxAttempts: 2})
 	last := func(ctx context.Context, during func()) (end error) {
 		for _, err := range c.Watch(ctx, client.WatchRequest{}) {
-			if end = err; err == nil {
+			end = err
+			if err == nil {
 				during()
 			}
 		}
@@ -155,7 +156,8 @@ func TestSilentWatch(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if updates++; updates == 3 {
+			updates++
+			if updates == 3 {
 				break
 			}
 		}

@@ -147,7 +147,8 @@ func (e *engine) Keys(ctx context.Context, r coord.KeysRequest) (coord.KeysPage,
 		return &coord.Cursor{Order: p.Order, Position: coord.Position{Token: p.Token, Keyspace: keyspace, Key: p.Key}}
 	}
 	asked := r.Tenant
-	r.Tenant, r.After = e.tenant, rename(r.After, e.tenant)
+	r.Tenant = e.tenant
+	r.After = rename(r.After, e.tenant)
 	page, err := e.Coordinator.Keys(ctx, r)
 	page.Next = rename(page.Next, asked)
 	return page, err
@@ -202,7 +203,10 @@ func (e plain) parts() (*entry.Engine, *realengine.Coordinator) {
 
 func (e *engine) parts() (*entry.Engine, *realengine.Coordinator) {
 	p := wiring.Gate(e.Coordinator)
-	p.StartWrite, p.Transactions, p.Keys, p.Watch = e.StartWrite, e, e.Keys, e.Watch
+	p.StartWrite = e.StartWrite
+	p.Transactions = e
+	p.Keys = e.Keys
+	p.Watch = e.Watch
 	return p, e.Coordinator
 }
 

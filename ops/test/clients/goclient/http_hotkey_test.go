@@ -8,7 +8,8 @@ import (
 
 func TestHTTPReportsContention(t *testing.T) {
 	t.Parallel()
-	s, tracker := serveHTTP(t), coordinators[0].HotKeys
+	s := serveHTTP(t)
+	tracker := coordinators[0].HotKeys
 	const key, transactions = " /v1/tenants/TENANT/keys/hot", "POST /v1/tenants/TENANT/transactions"
 	const isJSON = "Content-Type: application/json"
 	defer repeat(func(int) {

@@ -89,7 +89,7 @@ func (s *httpServer) sendRaw(line, body string, headers []string, breakOff bool)
 		var e map[string]any
 		lacks := func(field string) bool { return e[field] == nil || e[field] == "" }
 		if err := json.Unmarshal(text, &e); err != nil || e["status"] != "error" || lacks("error_code") || lacks("reason") || lacks("message") || lacks("request_id") ||
-			method != http.MethodGet && line != httpBatchRead && e["outcome"] != "not_applied" {
+			(method != http.MethodGet && line != httpBatchRead && e["outcome"] != "not_applied") {
 			s.t.Errorf("%s %q: the error is incomplete: %s", line, headers, text)
 		}
 	}
@@ -213,7 +213,8 @@ func checkHTTPSafeguards(t *testing.T, form *strings.Replacer) {
 		{line: "PUT /v1/tenant/TENANT/keys/k", status: 404},
 	} {
 		response, _ := s.send(put, "old")
-		etag, want := response.Header.Get("ETag"), "old"
+		etag := response.Header.Get("ETag")
+		want := "old"
 		if c.absent {
 			s.send(remove, "")
 			want = "absent"

@@ -32,7 +32,8 @@ func (l *listings) parts() (*entry.Engine, *realengine.Coordinator) {
 	p.Keys = func(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.asked = append(l.asked, r); l.change != nil {
+		l.asked = append(l.asked, r)
+		if l.change != nil {
 			if err := l.change(len(l.asked), &r); err != nil {
 				return coord.KeysPage{}, err
 			}
@@ -46,13 +47,18 @@ func (l *listings) parts() (*entry.Engine, *realengine.Coordinator) {
 func (l *listings) reset(change func(int, *coord.KeysRequest) error) (asked []coord.KeysRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	asked, l.asked, l.change = l.asked, nil, change
+	asked = l.asked
+	l.asked = nil
+	l.change = change
 	return asked
 }
 
 // ignoreRange answers like a coordinator of release 0.1.0.
 func ignoreRange(_ int, r *coord.KeysRequest) error {
-	r.Start, r.End, r.Reverse, r.After = "", "", false, new(coord.Cursor)
+	r.Start = ""
+	r.End = ""
+	r.Reverse = false
+	r.After = new(coord.Cursor)
 	return nil
 }
 
@@ -69,7 +75,8 @@ func collect(ctx context.Context, c *client.Client, r client.ListRequest) (liste
 func TestList(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
 		l := &listings{engine: e}
-		c, ctx := inMemory(t, l), t.Context()
+		c := inMemory(t, l)
+		ctx := t.Context()
 		for i := range 130 {
 			e.put(t, fmt.Sprintf("k%03d", i), fmt.Sprint("=", i))
 		}
@@ -106,7 +113,8 @@ func TestList(t *testing.T) {
 
 		// More pages are rejected than the budget for retries permits.
 		l.reset(func(n int, r *coord.KeysRequest) error {
-			if r.Limit = 1; n%2 == 0 {
+			r.Limit = 1
+			if n%2 == 0 {
 				return coord.ErrOverloaded
 			}
 			return nil
@@ -118,7 +126,8 @@ func TestList(t *testing.T) {
 		// Behind a load balancer, any page may come from an older coordinator.
 		for _, r := range []client.ListRequest{{Start: "k"}, {End: "l"}, {Reverse: true}, {Limit: 9}} {
 			l.reset(func(n int, r *coord.KeysRequest) error {
-				if r.Limit = 2; n == 2 {
+				r.Limit = 2
+				if n == 2 {
 					return ignoreRange(n, r)
 				}
 				return nil
@@ -253,7 +262,8 @@ func TestKeysCommandWithFoldersAndMetadata(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	run, version := commandLine(t, e), read.Change.String()
+	run := commandLine(t, e)
+	version := read.Change.String()
 	const list = "keys -delimiter / -after a"
 	run(list, "", 0, "b/\nc\n", "")
 	run(list+" -metadata -values", "", 0, "b/\nc\t"+version+"\t2\tnever\tvv\n", "")
@@ -277,7 +287,8 @@ func TestDeletePrefixCommand(t *testing.T) {
 	run("delete p\xff", "", 1, "", "not valid UTF-8 (INVALID_REQUEST")
 	run("delete -prefix p/", "no\n", 1, "", `Delete all keys of tenant default that begin with "p/"?`)
 	l.reset(func(n int, r *coord.KeysRequest) error {
-		if r.Limit = 2; n == 2 {
+		r.Limit = 2
+		if n == 2 {
 			return coord.ErrTenantNotFound
 		}
 		return nil

@@ -48,7 +48,8 @@ func (e *memory) Write(_ context.Context, r coord.WriteRequest) (coord.WriteResu
 	if r.TTL > 0 {
 		state.Expires = time.Now().Add(r.TTL).UnixNano()
 	}
-	if e.states[r.Key] = state; r.Delete {
+	e.states[r.Key] = state
+	if r.Delete {
 		delete(e.states, r.Key)
 	}
 	return coord.WriteResult{Replicas: 2, Level: coord.Quorum, Change: state.Change}, nil
@@ -83,7 +84,8 @@ func (e *memory) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Wai
 // Watch sends the existing keys, and then what has changed after the token, a position in changed.
 func (e *memory) Watch(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 	e.mu.Lock()
-	at, existing := len(e.changed), slices.Sorted(maps.Keys(e.states))
+	at := len(e.changed)
+	existing := slices.Sorted(maps.Keys(e.states))
 	e.mu.Unlock()
 	if r.Token != nil {
 		at, _ = strconv.Atoi(string(r.Token))
@@ -94,7 +96,8 @@ func (e *memory) Watch(ctx context.Context, r coord.WatchRequest, send func(coor
 	}
 	for {
 		e.mu.Lock()
-		news, wake := slices.Clone(e.changed[at:]), e.wake
+		news := slices.Clone(e.changed[at:])
+		wake := e.wake
 		e.mu.Unlock()
 		at += len(news)
 		token := strconv.AppendInt(nil, int64(at), 10)
@@ -124,7 +127,9 @@ func (e *memory) versions(keys []string, prefix string) (all []coord.KeyVersion)
 		}
 		found, ok := e.states[key]
 		v := coord.Version{Value: found.Value}
-		v.Timestamp, v.Tombstone, v.Expires = found.Change.Timestamp, !ok, found.Expires
+		v.Timestamp = found.Change.Timestamp
+		v.Tombstone = !ok
+		v.Expires = found.Expires
 		if !ok {
 			v.Timestamp = e.counter
 		}

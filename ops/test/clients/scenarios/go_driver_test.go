@@ -43,7 +43,8 @@ func driveGoClient() {
 				result = drivers.Reply{Error: err.Error()}
 			}
 			if e, ok := errors.AsType[*client.Error](err); ok {
-				result.Reason, result.Outcome = e.Reason, string(e.Outcome)
+				result.Reason = e.Reason
+				result.Outcome = string(e.Outcome)
 			}
 			send(result)
 		}()
@@ -92,7 +93,8 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 		}
 		return drivers.Reply{Value: strings.Join(keys, " ")}, nil
 	case "commit":
-		keys, remove := client.Range{Prefix: r.Key}, []client.Step{{Kind: client.StepDelete, Key: r.Key}}
+		keys := client.Range{Prefix: r.Key}
+		remove := []client.Step{{Kind: client.StepDelete, Key: r.Key}}
 		_, err := db.Commit(ctx, map[string]client.TransactRequest{
 			"if empty": {Compare: []client.Comparison{client.IfEmpty(keys)}, Then: remove},
 			"if lease": {Compare: []client.Comparison{client.IfLease(r.Key, 1)}, Then: remove},

@@ -54,10 +54,12 @@ func incrementsUnderFaults(t *testing.T, g *group) {
 		s.fillAllowance(t)
 		must.Succeed(t, s.issueToken(time.Now().Add(tokenLifetime)))
 		s.reconnect(t)
-		n.tallies[s], watches[s] = &tally{}, s.watch(counter)
+		n.tallies[s] = &tally{}
+		watches[s] = s.watch(counter)
 	}
 	began := time.Now()
-	renewing, working := harness.NewLoad(t), harness.NewLoad(t)
+	renewing := harness.NewLoad(t)
+	working := harness.NewLoad(t)
 	defer renewing.Stop()
 	defer working.Stop()
 	for _, s := range g.sessions {
@@ -102,7 +104,7 @@ func (n *nemesis) increment(s *session) error {
 		n.tallies[s].overQuota.Add(1)
 	case r.Rejected("RATE_LIMIT_EXCEEDED") && s.driver.grpc: // The Go client has a retry budget.
 		n.tallies[s].limited.Add(1)
-	case r.Outcome == string(client.InDoubt) && (r.Reason == "QUOTA_EXCEEDED" || r.Reason == "RATE_LIMIT_EXCEEDED" && s.driver.grpc):
+	case r.Outcome == string(client.InDoubt) && (r.Reason == "QUOTA_EXCEEDED" || (r.Reason == "RATE_LIMIT_EXCEEDED" && s.driver.grpc)):
 		// The client has abandoned a slow attempt on a busy machine, and the retry met the limit (errors.md).
 		n.tallies[s].abandoned.Add(1)
 		s.unknown.Add(1)

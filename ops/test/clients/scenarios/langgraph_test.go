@@ -33,6 +33,7 @@ func TestLangGraphCheckpointer(t *testing.T) {
 		"run", "--globals", "--testTimeout=60000", "--hookTimeout=60000")
 	suite.Dir = dir
 	suite.Env = append(os.Environ(), "PAIRDB_COORDINATOR="+harness.Program())
-	suite.Stdout, suite.Stderr = t.Output(), t.Output()
+	suite.Stdout = t.Output()
+	suite.Stderr = t.Output()
 	must.Succeed(t, suite.Run())
 }

@@ -79,7 +79,8 @@ func lostResponse(t *testing.T, s *session) {
 			}
 		})
 		defer s.beforeResponses(nil)
-		if must.Succeed(t, write().Err()); !lost.Load() {
+		must.Succeed(t, write().Err())
+		if !lost.Load() {
 			t.Fatalf("no response for %s was lost", key)
 		}
 	}
@@ -147,7 +148,8 @@ func expiredToken(t *testing.T, s *session) {
 		s.reconnect(t)
 		w := s.watch(counter)
 		err := w.await(t, counter, s.checkCounters(t))
-		if must.Succeed(t, s.issueToken(time.Now().Add(time.Hour))); time.Now().After(expiry) {
+		must.Succeed(t, s.issueToken(time.Now().Add(time.Hour)))
+		if time.Now().After(expiry) {
 			continue
 		}
 		must.Succeed(t, err)
@@ -193,7 +195,8 @@ func fullQuota(t *testing.T, s *session) {
 			t.Fatal("the client has retried until its deadline")
 		}
 		// The quota may not be in force yet, and on a busy machine the client may have abandoned an earlier attempt.
-		if written++; !r.Rejected("QUOTA_EXCEEDED") {
+		written++
+		if !r.Rejected("QUOTA_EXCEEDED") {
 			return fmt.Errorf("write %d: %+v", written, r)
 		}
 		return nil

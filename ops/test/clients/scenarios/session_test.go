@@ -69,7 +69,8 @@ func newGroup(t *testing.T, c *harness.Cluster, clients []*driver, scenario stri
 		}
 		for i, p := range c.Coordinators {
 			s.links[i] = harness.StartLink(t)
-			if s.links[i].LeadTo(p.HTTP); d.grpc {
+			s.links[i].LeadTo(p.HTTP)
+			if d.grpc {
 				s.links[i].LeadTo(p.GRPC)
 			}
 		}
@@ -95,7 +96,8 @@ func (g *group) each(t *testing.T, step func(*testing.T, *session)) {
 	for _, s := range g.sessions {
 		all.Go(func() { t.Run(s.driver.Name, func(t *testing.T) { step(t, s) }) })
 	}
-	if all.Wait(); t.Failed() {
+	all.Wait()
+	if t.Failed() {
 		t.FailNow()
 	}
 }
@@ -266,7 +268,8 @@ func (s *session) watch(prefix string) *watch {
 		if r.Deleted {
 			r.Value = deleted
 		}
-		w.newest[r.Key], w.ended = r, r.Err()
+		w.newest[r.Key] = r
+		w.ended = r.Err()
 		return w.ended == nil
 	})
 	return w
@@ -278,7 +281,8 @@ func (w *watch) await(t *testing.T, key, value string) (ended error) {
 	harness.Eventually(t, timeout, func() error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if ended = w.ended; ended == nil && w.newest[key].Value != value {
+		ended = w.ended
+		if ended == nil && w.newest[key].Value != value {
 			return fmt.Errorf("the watch has %q for %s, want %q", w.newest[key].Value, key, value)
 		}
 		return nil

@@ -21,7 +21,8 @@ const recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8
 // startBucket starts an S3 server, and returns the values with which a release backs up to it.
 func (n *namespace) startBucket() (values string) {
 	need(n.t, "rclone", "rclone")
-	dir, address := n.t.TempDir(), harness.FreeAddress(n.t)
+	dir := n.t.TempDir()
+	address := harness.FreeAddress(n.t)
 	must.Succeed(n.t, os.Mkdir(filepath.Join(dir, "backups"), 0o700))
 	harness.StartProgram(n.t, "rclone", func(_ *harness.Process, line string) bool { return strings.Contains(line, address) },
 		"serve", "s3", dir, "--addr", address, "--auth-key", "nightly,secret", "--config", "")

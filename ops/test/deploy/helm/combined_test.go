@@ -66,7 +66,8 @@ func TestProgramAcceptsCombinedConfigurations(t *testing.T) {
 		"stores: {idempotency: redis}": `idempotency "redis"`,
 		"storage: {replicas: 5}":       `address = "db-storage-4.db-storage.pairdb.svc:7000"`,
 	} {
-		text, file := get[*corev1.ConfigMap](t, render(t, combined+values), "ConfigMap/coordinator").Data["coordinator.hcl"], filepath.Join(t.TempDir(), "c.hcl")
+		text := get[*corev1.ConfigMap](t, render(t, combined+values), "ConfigMap/coordinator").Data["coordinator.hcl"]
+		file := filepath.Join(t.TempDir(), "c.hcl")
 		must.Succeed(t, os.WriteFile(file, []byte(text), 0o600))
 		if _, said, code := harness.RunCommand(t, nil, "validate", "-storage-node", "db-storage-2", file); code != 0 || !strings.Contains(text, want) {
 			t.Errorf("%s: %s\n%s", values, said, text)
@@ -77,8 +78,10 @@ func TestProgramAcceptsCombinedConfigurations(t *testing.T) {
 // Combined pods found a cluster, and a fourth pod joins while the others keep running. The credentials are made as
 // kubernetes.md says, except that the Secret is one of 0.2.0, with admin.token for the Jobs.
 func testCombined(n *namespace) {
-	t, dir := n.t, n.t.TempDir()
-	authority, admin := filepath.Join(dir, "authority"), filepath.Join(dir, "admin.token")
+	t := n.t
+	dir := n.t.TempDir()
+	authority := filepath.Join(dir, "authority")
+	admin := filepath.Join(dir, "admin.token")
 	for _, args := range [][]string{
 		{"certs", "-authority", authority, "-out", dir, "pod"},
 		{"token", "-authority", authority, "-subject", "admin", "-role", "admin", "-tenant", "*", "-out", admin},
@@ -104,7 +107,8 @@ func testCombined(n *namespace) {
 		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), harness.QuickMaintenance)
 	grow := func(count int) {
 		must.Succeed(t, n.upgrade("db", r.values, "--set", fmt.Sprint("storage.replicas=", count)))
-		pods, first := n.pods("db", "storage", count), len(r.storage)
+		pods := n.pods("db", "storage", count)
+		first := len(r.storage)
 		for _, pod := range pods {
 			r.address(pod, 7000)
 		}

@@ -52,8 +52,11 @@ func start(t *testing.T, program string, args ...string) *harness.Process {
 func startAPIServer(t *testing.T) *controlPlane {
 	need(t, "etcd", "etcd")
 	need(t, "kube-apiserver", "kubernetes-server")
-	dir, cert := t.TempDir(), harness.MakeCerts(t)
-	etcd, peer, address := "http://"+harness.FreeAddress(t), "http://"+harness.FreeAddress(t), harness.FreeAddress(t)
+	dir := t.TempDir()
+	cert := harness.MakeCerts(t)
+	etcd := "http://" + harness.FreeAddress(t)
+	peer := "http://" + harness.FreeAddress(t)
+	address := harness.FreeAddress(t)
 	c := &controlPlane{url: "https://" + address, token: rand.Text(), kubeconfig: filepath.Join(dir, "kubeconfig")}
 
 	ca, err := os.ReadFile(cert("ca"))

@@ -34,7 +34,8 @@ func helm(t *testing.T, stdin string, args ...string) (string, error) {
 	need(t, "helm", "kubernetes-helm")
 	var errs strings.Builder
 	cmd := exec.CommandContext(t.Context(), "helm", args...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &errs
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Stderr = &errs
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("helm %s: %w\n%s%s", args[0], err, out, &errs)

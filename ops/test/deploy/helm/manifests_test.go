@@ -57,7 +57,7 @@ func testSelectors(t *testing.T, all objects) {
 	meets := func(what, app string, selector labels.Selector) {
 		t.Helper()
 		for other, pod := range pods {
-			if got := selector.Matches(labels.Set(pod.Labels)); got != (other == app || app == "jobs" && pod.Spec.RestartPolicy == corev1.RestartPolicyNever) {
+			if got := selector.Matches(labels.Set(pod.Labels)); got != (other == app || (app == "jobs" && pod.Spec.RestartPolicy == corev1.RestartPolicyNever)) {
 				t.Errorf("%s selects the pods of %s: %t", what, other, got)
 			}
 		}
@@ -116,7 +116,8 @@ func TestPodsAreConfinedBoundedAndProbed(t *testing.T) { inBothShapes(t, "", tes
 
 func testConfinement(t *testing.T, all objects) {
 	for app, pod := range templates(t, all) {
-		spec, c := pod.Spec, pod.Spec.Containers[0]
+		spec := pod.Spec
+		c := pod.Spec.Containers[0]
 		if all["ServiceAccount/"+strings.TrimPrefix(spec.ServiceAccountName, "db-")] == nil {
 			t.Errorf("%s: service account %q is missing", app, spec.ServiceAccountName)
 		}
@@ -174,7 +175,8 @@ func TestPodsGetTheirSecrets(t *testing.T) {
 				}
 			}
 		}
-		if slices.Sort(files); strings.Join(files, " ") != want[app] {
+		slices.Sort(files)
+		if strings.Join(files, " ") != want[app] {
 			t.Errorf("%s gets %q", app, files)
 		}
 	}

@@ -59,7 +59,8 @@ func testRealProgram(n *namespace) {
 
 func startRelease(n *namespace) *running {
 	t := n.t
-	stores, cert := harness.StartStores(t, harness.Shape{Idempotency: "redis"}), harness.MakeCerts(t)
+	stores := harness.StartStores(t, harness.Shape{Idempotency: "redis"})
+	cert := harness.MakeCerts(t)
 	database, err := url.Parse(stores.Database)
 	must.Succeed(t, err)
 	password, _ := database.User.Password()
@@ -76,7 +77,8 @@ func startRelease(n *namespace) *running {
 		}
 		return out
 	}
-	admin, file := token("-role", "admin", "-tenant", "*", "-ttl", "240h"), filepath.Join(t.TempDir(), "admin.token")
+	admin := token("-role", "admin", "-tenant", "*", "-ttl", "240h")
+	file := filepath.Join(t.TempDir(), "admin.token")
 	must.Succeed(t, os.WriteFile(file, []byte(admin), 0o600))
 	n.createSecret("db", map[string]string{
 		"token.pem": read("token"), "storage.token": token("-role", "storage", "-ttl", "480h"),
@@ -95,7 +97,8 @@ storage: {replicas: 4, args: [-sync=false, -memory=256MiB]}`,
 		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), redisHost, redisPort, harness.QuickMaintenance)}
 	r.values += n.startBucket()
 	must.Succeed(t, n.upgrade("db", r.values))
-	coordinator, nodes := n.pods("db", "coordinator", 1)[0], n.pods("db", "storage", 4)
+	coordinator := n.pods("db", "coordinator", 1)[0]
+	nodes := n.pods("db", "storage", 4)
 	r.coordinator = r.serve(coordinator)
 	if r.coordinator.Redis == "" || r.coordinator.HTTP == "" || strings.Contains(r.coordinator.Output(), "has no effect") {
 		t.Errorf("the coordinator says:\n%s", r.coordinator.Output())
@@ -140,11 +143,12 @@ func (r *running) expectCheck(helm func() error, passes bool) {
 	replicas := func() int32 {
 		return *fetch[appsv1.StatefulSet](r.namespace, "apps:statefulsets/db-storage").Spec.Replicas
 	}
-	before, nodes := replicas(), strings.Count(r.operate("node", "list"), " active ")
+	before := replicas()
+	nodes := strings.Count(r.operate("node", "list"), " active ")
 	done := make(chan error, 1)
 	go func() { done <- helm() }()
 	out, err := r.finish(r.pods("db", "scale-down-check", 1, func(pod corev1.Pod) bool { return pod.Status.Phase == corev1.PodPending })[0])
-	if (err == nil) != passes || !passes && !strings.Contains(out, "first run: coordinator node scale-down db-storage 3") {
+	if (err == nil) != passes || (!passes && !strings.Contains(out, "first run: coordinator node scale-down db-storage 3")) {
 		r.t.Errorf("the check: %v\n%s", err, out)
 	}
 	if err := <-done; (err == nil) != passes || (replicas() != before) != passes {

@@ -38,7 +38,9 @@ func TestTokensOfServiceAccounts(t *testing.T) {
 	for _, name := range []string{"operator", "backend", "stranger"} {
 		c.create(t, accounts, "metadata: {name: "+name+"}")
 	}
-	dir, address, settings := t.TempDir(), harness.FreeAddress(t), fmt.Sprintf(trustKubernetes, c.url, c.cert("ca"))
+	dir := t.TempDir()
+	address := harness.FreeAddress(t)
+	settings := fmt.Sprintf(trustKubernetes, c.url, c.cert("ca"))
 	as := func(account, audience string) harness.Endpoint {
 		var issued struct{ Status struct{ Token string } }
 		must.Succeed(t, c.call(http.MethodPost, accounts+"/"+account+"/token", "spec: {audiences: ["+audience+"]}", &issued))

@@ -61,7 +61,8 @@ coordinator: {minReplicas: 3, maxReplicas: 4, files: [jwks.json], resources: {li
 storage: {replicas: 7, size: 1Ti, storageClass: fast, requireZones: true, args: [-watch-log=128], resources: {limits: {memory: 5Gi}}}
 networkPolicy: {egressPorts: [6432]}
 `)
-	coordinator, storage := templates(t, all)["coordinator"].Spec.Containers[0], templates(t, all)["storage"].Spec.Containers[0]
+	coordinator := templates(t, all)["coordinator"].Spec.Containers[0]
+	storage := templates(t, all)["storage"].Spec.Containers[0]
 	nodes := get[*appsv1.StatefulSet](t, all, "StatefulSet/storage").Spec
 	scaling := get[*autoscalingv2.HorizontalPodAutoscaler](t, all, "HorizontalPodAutoscaler/coordinator").Spec
 	env := map[string]string{}
@@ -156,7 +157,7 @@ func TestSettingsOfPodsReachAllPods(t *testing.T) {
 			t.Errorf("got %swant %s", got, want)
 		}
 		if own := app == "storage"; (spec.NodeSelector["disk"] == "ssd") != own || (spec.Affinity != nil) != own ||
-			own && len(spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution) != 2 {
+			(own && len(spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution) != 2) {
 			t.Errorf("%s has %v and %v", app, spec.NodeSelector, spec.Affinity)
 		}
 	}
@@ -172,7 +173,8 @@ func TestProgramAcceptsEveryConfiguration(t *testing.T) {
 		"service: {redis: false, http: false}": "}\n\nstorage {",
 		`auth: 'jwt { jwks_file = "jwks" }'`:   "jwks_file",
 	} {
-		text, file := get[*corev1.ConfigMap](t, render(t, values), "ConfigMap/coordinator").Data["coordinator.hcl"], filepath.Join(t.TempDir(), "c.hcl")
+		text := get[*corev1.ConfigMap](t, render(t, values), "ConfigMap/coordinator").Data["coordinator.hcl"]
+		file := filepath.Join(t.TempDir(), "c.hcl")
 		must.Succeed(t, os.WriteFile(file, []byte(text), 0o600))
 		if _, said, code := harness.RunCommand(t, nil, "validate", file); code != 0 || !strings.Contains(text, want) {
 			t.Errorf("%s: %s\n%s", values, said, text)

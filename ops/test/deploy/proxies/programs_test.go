@@ -98,7 +98,8 @@ func (p program) start(t *testing.T, snippet string, cert func(string) string, c
 	must.Succeed(t, err)
 	x.cmd = exec.Command(p.find(t), strings.Fields(x.localize(x.args, coordinator))...)
 	x.cmd.Env = []string{"HOME=" + x.dir}
-	x.cmd.Stdout, x.cmd.Stderr = log, log
+	x.cmd.Stdout = log
+	x.cmd.Stderr = log
 	x.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // for its workers
 	must.Succeed(t, x.cmd.Start())
 	t.Cleanup(func() {

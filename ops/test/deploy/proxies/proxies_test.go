@@ -49,7 +49,9 @@ func behind(t *testing.T, p program, duration time.Duration) {
 	front.AwaitNodes(1, patience)
 	front.Expect(0, "created", "tenant", "create", "other", "-rf", "1")
 	dial := func() *client.Client { return front.Client(client.Options{Timeout: patience}) }
-	busy, slow, idle := dial(), dial(), dial()
+	busy := dial()
+	slow := dial()
+	idle := dial()
 	lease, err := slow.Lease(t.Context(), client.LeaseRequest{Name: "leader", TTL: 30 * time.Second})
 	must.Succeed(t, err)
 	watched := watch(t, dial(), "idle/")
@@ -127,7 +129,8 @@ func watch(t *testing.T, c *client.Client, prefix string) func(keys ...string) {
 
 // checkHugeValue writes a value above the limit of nginx, which the comment in its snippet raises.
 func checkHugeValue(proxy *proxy, coordinator string, c *client.Client) {
-	t, value := proxy.t, make([]byte, 3<<20)
+	t := proxy.t
+	value := make([]byte, 3<<20)
 	if before, after, limited := strings.Cut(proxy.snippet, "# client_max_body_size"); limited {
 		err := c.Put(t.Context(), "huge", value)
 		e, _ := errors.AsType[*client.Error](err)

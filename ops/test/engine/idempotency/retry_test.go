@@ -15,10 +15,13 @@ var writeOnce = coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []by
 func TestHintOfLateRetryRevivesNothing(t *testing.T) {
 	const ttl = 150 * time.Second
 	config := cluster.Config{Nodes: 3, ClusterStore: true, Options: func(o *engine.Options) {
-		o.IdempotencyTTL, o.HintLifetime, o.TombstoneGrace = ttl, ttl, 0
+		o.IdempotencyTTL = ttl
+		o.HintLifetime = ttl
+		o.TombstoneGrace = 0
 	}}
 	cluster.Run(t, config, func(c *cluster.Cluster) {
-		co, n := c.Coordinators[1], c.Nodes()[0]
+		co := c.Coordinators[1]
+		n := c.Nodes()[0]
 		_, err := co.Engine().KV.Write(c.Context(), writeOnce)
 		c.Must(err)
 		_, err = co.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Delete: true})

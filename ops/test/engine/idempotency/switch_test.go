@@ -41,9 +41,11 @@ func run(t *testing.T, blocks []string, scenario func(*site)) {
 		for i, places := range blocks {
 			s.blocks = append(s.blocks, strings.Fields(places))
 			s.AddCoordinator(func(o *engine.Options) {
-				o.Idempotency, o.IdempotencyPlace = s.store(s.blocks[i][0]), s.blocks[i][0]
+				o.Idempotency = s.store(s.blocks[i][0])
+				o.IdempotencyPlace = s.blocks[i][0]
 				for _, place := range s.blocks[i][1:] {
-					o.PreviousIdempotency, o.PreviousPlace = s.store(place), place
+					o.PreviousIdempotency = s.store(place)
+					o.PreviousPlace = place
 				}
 			})
 			if i == 0 {
@@ -274,7 +276,7 @@ func TestWriteInFlightAcrossSwitch(t *testing.T) {
 					}
 				}))
 				first, err := s.Coordinators[0].Engine().KV.Write(s.Context(), req)
-				if !errors.Is(err, test.want) || err == nil && (first.Change != retry.Change || !first.Duplicate) {
+				if !errors.Is(err, test.want) || (err == nil && (first.Change != retry.Change || !first.Duplicate)) {
 					s.Errorf("the write returns %+v, %v; its retry returned %+v", first, err, retry)
 				}
 			})
@@ -292,7 +294,8 @@ func TestRetriesUnderLoadAcrossSwitch(t *testing.T) {
 			var clients sync.WaitGroup
 			for n := range requests * len(s.Coordinators) {
 				clients.Go(func() {
-					id, through := n/len(s.Coordinators), n%len(s.Coordinators)
+					id := n / len(s.Coordinators)
+					through := n % len(s.Coordinators)
 					time.Sleep(time.Duration(id+s.Rand.IntN(10)) * time.Millisecond)
 					if err := s.add(through, fmt.Sprint(id)); err != nil && through != 2 {
 						s.Errorf("request %d through coordinator %d: %v", id, through, err)

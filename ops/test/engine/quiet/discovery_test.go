@@ -31,7 +31,8 @@ func (q *quietCluster) connect() (db *client.Client, disconnect func()) {
 	service := admin.New(gate, func() *admin.Engine { return wiring.Admin(q.Engine(), parts) })
 	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
 	q.Must(err)
-	listener, served := bufconn.Listen(64<<10), make(chan error, 1)
+	listener := bufconn.Listen(64 << 10)
+	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
 	db, err = client.Dial("passthrough:///c1", client.Options{

@@ -179,9 +179,12 @@ func TestQuietMonth(t *testing.T) {
 	}
 	config := cluster.Config{Coordinators: 1, Latency: time.Millisecond, ScrubPeriod: 7 * *quietDay, BadgerOnDisk: true}
 	config.Options = func(o *engine.Options) {
-		o.HintLifetime, o.TombstoneGrace = *quietDay, 0 // The default grace period follows the lifetime of hints.
+		// The default grace period follows the lifetime of hints.
+		o.HintLifetime = *quietDay
+		o.TombstoneGrace = 0
 		// Idle rounds take most of the test's time, and fewer rounds show the same growth.
-		o.ReplayInterval, o.RepairInterval = time.Minute, 5*time.Minute
+		o.ReplayInterval = time.Minute
+		o.RepairInterval = 5 * time.Minute
 	}
 	cluster.Run(t, config, func(c *cluster.Cluster) {
 		q := &quietCluster{Cluster: c}

@@ -60,7 +60,8 @@ func TestLossOfARegion(t *testing.T) {
 				w.openRecords()
 				for _, op := range operations {
 					w.setReach(cluster.Up)
-					r, lost := w.prepare(op), make(chan struct{})
+					r := w.prepare(op)
+					lost := make(chan struct{})
 					time.AfterFunc(time.Duration(w.Rand.Float64()*op.trips*float64(roundTrip)), func() {
 						w.setReach(reach)
 						close(lost)

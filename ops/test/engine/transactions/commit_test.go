@@ -36,7 +36,8 @@ func commitInDoubt(w *world, meanwhile func()) {
 
 var commitScenarios = []scenario{
 	{"the record is open before the first lock", finds(mutant.LocksFirst), func(w *world) {
-		opening, unlocking := w.a.hold(onRecord), w.b.hold(on("x", coord.CallPrepare))
+		opening := w.a.hold(onRecord)
+		unlocking := w.b.hold(on("x", coord.CallPrepare))
 		done := start(w, func() values {
 			return w.a.mustTransact(afterCheck(transfer(), func() {
 				unlocking.lift()

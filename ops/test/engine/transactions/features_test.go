@@ -136,7 +136,8 @@ var featureScenarios = []scenario{
 	{"an explanation shows a lock and its record", nil, func(w *world) {
 		describe := func(key string) string {
 			lock, err := w.b.Engine().Transactions.LockOf(w.Context(), cluster.Tenant, key)
-			if w.Must(err); lock == nil {
+			w.Must(err)
+			if lock == nil {
 				return "none"
 			}
 			return lock.Record + " " + lock.State

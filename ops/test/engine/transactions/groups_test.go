@@ -54,7 +54,8 @@ func (s *side) submit(ctx context.Context, reqs ...request) (await func() []repl
 
 // block makes a's transactions on x wait in the queue until release is called. No key is locked.
 func block(w *world) (release func()) {
-	req, released := locking("x"), make(chan struct{})
+	req := locking("x")
+	released := make(chan struct{})
 	req.LockLate = true
 	w.a.submit(w.Context(), afterCheck(req, func() { <-released }))
 	time.Sleep(moment / 10)
@@ -109,7 +110,8 @@ var groupScenarios = []scenario{
 		w.expectValues(values{"x": "6", "y": "14"})
 	}},
 	{"members with one idempotency key take effect once", nil, func(w *world) {
-		req, other := keyed(transfer(), "once"), keyed(transfer(), "once")
+		req := keyed(transfer(), "once")
+		other := keyed(transfer(), "once")
 		other.Fingerprint[0]++
 		replies := together(w, req, req, other, transfer())
 		w.expectX("10 10 9", replies[0], replies[1], replies[3])
@@ -140,7 +142,9 @@ var groupScenarios = []scenario{
 		w.expectX("new", late()...)
 	}},
 	{"a member that fails or panics changes nothing", finds(mutant.KeepsFailedChanges), func(w *world) {
-		failing, limited, expecting := transfer(), transfer(), cluster.Transaction(nil, []string{"x"}, func(values) values { return values{"z": "v"} })
+		failing := transfer()
+		limited := transfer()
+		expecting := cluster.Transaction(nil, []string{"x"}, func(values) values { return values{"z": "v"} })
 		failing.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 			changes, response, _ := transfer().Run(view)
 			return changes, response, errRefused
@@ -291,7 +295,8 @@ var groupScenarios = []scenario{
 	}},
 	{"members that lock late leave an unchanged key without a version", nil, func(w *world) {
 		late := transfer()
-		late.Writes, late.LockLate = append(late.Writes, "z"), true
+		late.Writes = append(late.Writes, "z")
+		late.LockLate = true
 		w.expectX("10 9 8 9", together(w, late, keyed(late, "1"), keyed(late, "2"), keyed(late, "1"))...)
 		w.expectValues(values{"x": "7", "y": "13"})
 		for _, n := range w.Nodes() {

@@ -26,7 +26,8 @@ func transfersPerClient(t *testing.T, coordinators, clients int) []int {
 		var all sync.WaitGroup
 		for i := range clients {
 			all.Go(func() {
-				e, random := c.Coordinators[i%coordinators].Engine(), rand.New(rand.NewPCG(1, uint64(i)))
+				e := c.Coordinators[i%coordinators].Engine()
+				random := rand.New(rand.NewPCG(1, uint64(i)))
 				for ; time.Now().Before(ends); done[i]++ {
 					pair := random.Perm(len(keys))
 					if _, err := e.Transactions.Transact(c.Context(), cluster.Transfer(keys[pair[0]], keys[pair[1]], 1)); err != nil {
@@ -55,9 +56,11 @@ func sum(numbers []int) (total int) {
 // of the clients, so a third of the throughput is the most that is possible.
 func TestHotKeysWithSeveralCoordinators(t *testing.T) {
 	t.Parallel()
-	one, three := transfersPerClient(t, 1, 63), transfersPerClient(t, 3, 63)
+	one := transfersPerClient(t, 1, 63)
+	three := transfersPerClient(t, 3, 63)
 	report := fmt.Sprintf("%d transfers with one coordinator, %d with three, from %d to %d for each client", sum(one), sum(three), slices.Min(three), slices.Max(three))
-	if t.Log(report); 5*sum(three) < sum(one) || 2*slices.Min(three) < slices.Max(three) {
+	t.Log(report)
+	if 5*sum(three) < sum(one) || 2*slices.Min(three) < slices.Max(three) {
 		t.Error(report)
 	}
 }
@@ -66,7 +69,8 @@ func TestHotKeysWithSeveralCoordinators(t *testing.T) {
 func TestSilentMajorityIsNoQuorum(t *testing.T) {
 	t.Parallel()
 	cluster.Run(t, cluster.Config{Seed: 1}, func(c *cluster.Cluster) {
-		keys, transactions := c.Fill("account", 2, "1"), c.Engine().Transactions
+		keys := c.Fill("account", 2, "1")
+		transactions := c.Engine().Transactions
 		_, err := transactions.Transact(c.Context(), cluster.Transfer(keys[0], keys[1], 1))
 		c.Must(err)
 		c.AwaitUnlocked()
@@ -81,10 +85,14 @@ func TestSilentMajorityIsNoQuorum(t *testing.T) {
 // A read that ends at the write timeout must not pass the coordinator's own deadline off as the client's.
 func TestReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
 	t.Parallel()
-	cluster.Run(t, cluster.Config{Seed: 1, Options: func(o *engine.Options) { o.WriteTimeout, o.ReadTimeout = time.Second, 2*time.Second }}, func(c *cluster.Cluster) {
+	cluster.Run(t, cluster.Config{Seed: 1, Options: func(o *engine.Options) {
+		o.WriteTimeout = time.Second
+		o.ReadTimeout = 2 * time.Second
+	}}, func(c *cluster.Cluster) {
 		keys := c.Fill("account", 2, "1")
 		req := cluster.Transfer(keys[0], keys[1], 1)
-		req.Reads, req.Writes = keys, nil
+		req.Reads = keys
+		req.Writes = nil
 		for range 20 {
 			c.Node("n2").SetReach(cluster.Silent)
 			c.Node("n3").SetReach(cluster.Silent)
@@ -103,7 +111,8 @@ func TestReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
 func TestWriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
 	t.Parallel()
 	const latency = 50 * time.Millisecond
-	succeeded, failed := 0, 0
+	succeeded := 0
+	failed := 0
 	for timeout := 4 * latency; timeout <= 24*latency; timeout += latency {
 		cluster.Run(t, cluster.Config{Seed: 1, Coordinators: 1, Latency: latency, Options: func(o *engine.Options) { o.WriteTimeout = timeout }}, func(c *cluster.Cluster) {
 			for i := range 4 {
@@ -132,7 +141,8 @@ func TestHotKeysBesideStalledDisk(t *testing.T) {
 	cluster.Run(t, cluster.Config{Seed: 1, Coordinators: 2, Latency: 2 * time.Millisecond}, func(c *cluster.Cluster) {
 		keys := c.Fill("account", 2, "1000000")
 		transfers := func() int {
-			done, ends := make([]int, len(c.Coordinators)), time.Now().Add(time.Second)
+			done := make([]int, len(c.Coordinators))
+			ends := time.Now().Add(time.Second)
 			var all sync.WaitGroup
 			for i, coordinator := range c.Coordinators {
 				e := coordinator.Engine().Transactions

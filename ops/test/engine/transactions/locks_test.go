@@ -92,8 +92,10 @@ var lockScenarios = []scenario{
 	{"an operation with an idempotency key does not remember a lock", nil, func(w *world) {
 		w.dieBeforeCommit(transfer())
 		req := appending("x")
-		req.IdempotencyKey, req.Deadline = "once", time.Now().Add(moment)
-		req.Encode, req.Decode = func(r any) []byte { return []byte(r.(string)) }, func(b []byte) (any, error) { return string(b), nil }
+		req.IdempotencyKey = "once"
+		req.Deadline = time.Now().Add(moment)
+		req.Encode = func(r any) []byte { return []byte(r.(string)) }
+		req.Decode = func(b []byte) (any, error) { return string(b), nil }
 		w.expectFailure("the first try", w.b.update(req), coord.ErrContention, coord.NotApplied)
 		req.Deadline = time.Time{}
 		for _, duplicate := range []bool{false, true} {
@@ -114,7 +116,8 @@ var lockScenarios = []scenario{
 	{"a write that has failed does not replace a later transaction", nil, func(w *world) {
 		placed, err := w.b.Engine().KV.Explain(w.Context(), cluster.Tenant, "x", coord.Quorum)
 		w.Must(err)
-		alone, sent := w.Node(placed.Replicas[0].Node.ID), 0
+		alone := w.Node(placed.Replicas[0].Node.ID)
+		sent := 0
 		w.b.reject(func(c *coord.Call) bool {
 			if c.Key == "x" && c.Kind == coord.CallApply {
 				sent++

@@ -44,7 +44,8 @@ var queueScenarios = []scenario{
 	{"a coordinator that stops finishes its queue, and keeps nothing", nil, func(w *world) {
 		unknown := transfer()
 		unknown.Tenant = "unknown"
-		release, manager := block(w), w.a.Engine().Transactions
+		release := block(w)
+		manager := w.a.Engine().Transactions
 		replies := w.a.submit(w.Context(), transfer(), transfer(), within(time.Millisecond, transfer()), unknown, unknown)
 		drained := start(w, func() error { return manager.Drain(w.Context()) })
 		time.Sleep(moment)

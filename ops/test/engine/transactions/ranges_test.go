@@ -249,7 +249,7 @@ func onMinority(w *world, change func() error) *cluster.Node {
 	time.Sleep(moment)
 	var applies atomic.Int64
 	w.b.reject(func(c *coord.Call) bool {
-		return c.Key == "d/1" && (applies.Load() > 0 || c.Kind == coord.CallApply && applies.Add(1) > 1)
+		return c.Key == "d/1" && (applies.Load() > 0 || (c.Kind == coord.CallApply && applies.Add(1) > 1))
 	})
 	_ = change()
 	time.Sleep(moment)

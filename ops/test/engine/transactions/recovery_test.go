@@ -84,7 +84,7 @@ var recoveryScenarios = []scenario{
 		w.Eventually("only x and y are left", func() error {
 			for _, n := range w.Nodes() {
 				for _, item := range n.Contents() {
-					if key := item.Position.Key; key != "x" && key != "y" || item.Head.Lock != nil {
+					if key := item.Position.Key; (key != "x" && key != "y") || item.Head.Lock != nil {
 						return fmt.Errorf("%s holds %q: %v", n.ID, key, &item.Head)
 					}
 				}

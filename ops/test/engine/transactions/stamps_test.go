@@ -162,7 +162,9 @@ var stampScenarios = []scenario{
 	{withStamps + "a node promises only at its epoch, and before it drops", finds(
 		mutant.AnyEpoch, mutant.DropsAboveHorizon,
 	), func(w *world) {
-		end, epoch, node := w.firstAttempts().End(), w.Topology().Epoch, w.Node("n1").Store()
+		end := w.firstAttempts().End()
+		epoch := w.Topology().Epoch
+		node := w.Node("n1").Store()
 		_, err := node.Forget(w.Context(), coord.ForgetRequest{Epoch: epoch - 1, Raise: end - 1})
 		expect(w, "an old epoch is rejected", errors.As(err, new(*coord.StaleRingError)), true)
 		held, err := node.Forget(w.Context(), coord.ForgetRequest{Epoch: epoch, Drop: end})
@@ -201,7 +203,8 @@ var stampScenarios = []scenario{
 	{withStamps + "a counter stays exact through kills, a migration, and clocks a minute apart", nil, func(w *world) {
 		w.Node("n1").SetSkew(30 * time.Second)
 		w.Node("n2").SetSkew(-30 * time.Second)
-		stamp, began := w.stamp(), time.Now()
+		stamp := w.stamp()
+		began := time.Now()
 		var calls atomic.Int64
 		for range 4 {
 			w.Client(time.Second, func() {
@@ -268,7 +271,8 @@ var stampedRequests = map[string]func(s *side, key string, stamp coord.Stamp) (d
 	},
 	"transaction that locks late": func(s *side, key string, stamp coord.Stamp) (bool, error) {
 		req := keyed(writing(values{key: "v"}), key)
-		req.Stamp, req.LockLate = stamp, true
+		req.Stamp = stamp
+		req.LockLate = true
 		result, err := s.Engine().Transactions.Transact(s.w.Context(), req)
 		return result.Duplicate, err
 	},
@@ -303,7 +307,8 @@ func (w *world) expectStampedDuplicates(stamp coord.Stamp) {
 
 func (w *world) expectLate(stamp coord.Stamp) {
 	limited := writeOnce("write")
-	limited.Stamp, limited.Rejection = stamp, errors.New("the quota is full")
+	limited.Stamp = stamp
+	limited.Rejection = errors.New("the quota is full")
 	_, err := w.b.Engine().KV.Write(w.Context(), limited)
 	w.expectFailure("a late write beyond a limit", err, coord.ErrLateStamp, coord.InDoubt)
 	for kind, send := range stampedRequests {

@@ -184,7 +184,8 @@ func (h holder) Done(call *coord.Call) {
 func (t *tap) stall(m match, nth int64) *rule {
 	return t.add(m, func(r *rule, _ *coord.Call, send func()) {
 		stop := r.calls.Load() == nth
-		if send(); stop {
+		send()
+		if stop {
 			<-r.lifted
 		}
 	})

@@ -60,7 +60,8 @@ type side struct {
 
 func (s *scenario) try(t *testing.T, seed uint64) error {
 	w := new(world)
-	w.a, w.b = &side{w: w}, &side{w: w}
+	w.a = &side{w: w}
+	w.b = &side{w: w}
 	config := cluster.Config{Seed: seed, Nodes: 4, Latency: 200 * time.Microsecond, Options: func(o *engine.Options) {
 		if tapped := map[string]*side{"c1": w.a, "c2": w.b}[o.Identity.Writer.ID]; tapped != nil {
 			tapped.install(o)
@@ -69,7 +70,9 @@ func (s *scenario) try(t *testing.T, seed uint64) error {
 	config.ClusterStore = strings.HasPrefix(s.name, withRecords)
 	config.Stamps = strings.HasPrefix(s.name, withStamps)
 	return cluster.Try(t, config, func(c *cluster.Cluster) {
-		w.Cluster, w.a.Coordinator, w.b.Coordinator = c, c.Coordinators[0], c.Coordinators[1]
+		w.Cluster = c
+		w.a.Coordinator = c.Coordinators[0]
+		w.b.Coordinator = c.Coordinators[1]
 		defer w.running.Wait()
 		defer w.a.heal()
 		defer w.b.heal()
@@ -177,7 +180,8 @@ func writing(changes values) coord.TransactionRequest {
 
 // afterCheck makes a transaction call f between its first check that passes and its commit.
 func afterCheck(req coord.TransactionRequest, f func()) coord.TransactionRequest {
-	run, once := req.Run, sync.OnceFunc(f)
+	run := req.Run
+	once := sync.OnceFunc(f)
 	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 		once()
 		return run(view)

@@ -123,7 +123,8 @@ func (d *Driver) Send(r Request, receive func(Reply) (more bool)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lastID++
-	r.ID, d.waiting[d.lastID] = d.lastID, receive
+	r.ID = d.lastID
+	d.waiting[d.lastID] = receive
 	if err := d.input.Encode(r); err != nil {
 		receive(Reply{Error: err.Error()})
 	}

@@ -21,7 +21,8 @@ func PythonCommand(t *testing.T, python, mode string) *exec.Cmd {
 
 // Bundle writes the TypeScript driver and its client into one file in dir, and returns the file's path.
 func Bundle(t *testing.T, dir string) string {
-	client, bundle := TypeScriptPackage(t), filepath.Join(dir, "driver.mjs")
+	client := TypeScriptPackage(t)
+	bundle := filepath.Join(dir, "driver.mjs")
 	must.Succeed(t, Run(exec.Command(filepath.Join(client, "node_modules/.bin/esbuild"), source(t, "driver.mjs"),
 		"--bundle", "--platform=node", "--format=esm", "--target=node20", "--outfile="+bundle,
 		"--alias:pairdb="+filepath.Join(client, "src/index.ts"))))

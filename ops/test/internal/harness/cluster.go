@@ -90,7 +90,8 @@ func NewCluster(t *testing.T, shape Shape) *Cluster {
 
 // Secure turns on TLS and tokens, for each member at its next start.
 func (c *Cluster) Secure() {
-	c.shape.NoTLS, c.shape.NoTokens = false, false
+	c.shape.NoTLS = false
+	c.shape.NoTokens = false
 	c.setCredentials()
 }
 
@@ -127,7 +128,8 @@ func (c *Cluster) newMember(id string) *Member {
 // AddCoordinator adds a coordinator without starting it. The id may be "auto".
 func (c *Cluster) AddCoordinator(id string) *Member {
 	m := c.newMember(id)
-	m.Address, m.Config = FreeAddress(c.T), c.shape.Config
+	m.Address = FreeAddress(c.T)
+	m.Config = c.shape.Config
 	if c.shape.HTTP {
 		m.HTTPListen = FreeAddress(c.T)
 	}
@@ -141,7 +143,8 @@ func (c *Cluster) AddCoordinator(id string) *Member {
 // AddNode adds a storage node without starting it.
 func (c *Cluster) AddNode(id string) *Member {
 	m := c.newMember(id)
-	m.NodeAddress, m.Flags = FreeAddress(c.T), slices.Clone(c.shape.NodeFlags)
+	m.NodeAddress = FreeAddress(c.T)
+	m.Flags = slices.Clone(c.shape.NodeFlags)
 	if c.shape.Join && len(c.Coordinators) > 0 {
 		m.Join = c.Coordinators[0].Address
 	}
@@ -161,7 +164,8 @@ func (c *Cluster) AddCombined(id string) *Member {
 // configuration names the members of the other.
 func (c *Cluster) Apart() *Cluster {
 	other := *c
-	other.Coordinators, other.Nodes = nil, nil
+	other.Coordinators = nil
+	other.Nodes = nil
 	return &other
 }
 

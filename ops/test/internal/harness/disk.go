@@ -28,7 +28,8 @@ func (d *Disk) Freeze(during func()) {
 
 // CheckDisks returns why this machine cannot start processes on a Disk, or nil.
 func CheckDisks() error {
-	cmd, done := exec.Command(Program(), "version"), make(chan struct{})
+	cmd := exec.Command(Program(), "version")
+	done := make(chan struct{})
 	defer close(done)
 	if err := new(Disk).start(cmd, done); err != nil {
 		return err

@@ -71,7 +71,8 @@ func (e Endpoint) Dial() pb.CoordinatorServiceClient {
 // Client returns a Go client.
 func (e Endpoint) Client(options client.Options) *client.Client {
 	e.T.Helper()
-	options.CA, options.Token = e.CA, e.Token
+	options.CA = e.CA
+	options.Token = e.Token
 	c, err := client.Dial(e.GRPC, options)
 	must.Succeed(e.T, err)
 	e.T.Cleanup(func() { c.Close() })
@@ -122,7 +123,9 @@ func runCommand(
 	var out, errs bytes.Buffer
 	cmd := exec.CommandContext(ctx, Program(), args...)
 	cmd.Env = append(os.Environ(), env...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs
+	cmd.Stdin = stdin
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	if err := cmd.Run(); err != nil && !errors.As(err, new(*exec.ExitError)) {
 		t.Fatal(err)
 	}

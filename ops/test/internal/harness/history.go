@@ -164,7 +164,8 @@ func firstViolation(operations []porcupine.Operation) string {
 			case op.Return <= end:
 				seen = append(seen, op)
 			case op.Call <= end && op.Input.(Register).Write: // it may have taken effect
-				op.Return, op.Output = InDoubt, Register{}
+				op.Return = InDoubt
+				op.Output = Register{}
 				seen = append(seen, op)
 			}
 		}

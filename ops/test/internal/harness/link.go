@@ -54,7 +54,8 @@ func StartLink(t *testing.T) *Link {
 func (l *Link) forward(client net.Conn) {
 	defer client.Close()
 	l.mu.Lock()
-	address, refuses := l.server, l.refuses
+	address := l.server
+	refuses := l.refuses
 	affected := refuses || l.only == nil || l.only(client.RemoteAddr())
 	if !refuses {
 		l.clients[client] = affected
@@ -86,7 +87,9 @@ func (l *Link) copy(to, from net.Conn, affected, responses bool) {
 	for {
 		n, err := from.Read(buffer)
 		l.mu.Lock()
-		delay, silence, inspect := l.delay, l.silence, l.inspect
+		delay := l.delay
+		silence := l.silence
+		inspect := l.inspect
 		l.mu.Unlock()
 		if affected {
 			time.Sleep(delay)

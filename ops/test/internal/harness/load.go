@@ -65,7 +65,8 @@ func NewLoad(t *testing.T) *Load {
 func (l *Load) Run(workers int, pause time.Duration, steps ...Step) {
 	for range workers {
 		ctx, stop := context.WithCancel(l.t.Context())
-		id, w := len(l.workers), &worker{stop: stop}
+		id := len(l.workers)
+		w := &worker{stop: stop}
 		l.workers = append(l.workers, w)
 		l.running.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {

@@ -122,7 +122,8 @@ func (m *Member) nodeArgs() []string {
 
 func (m *Member) configFile() string {
 	c := m.cluster
-	text, tls := m.Config+"\n", ""
+	text := m.Config + "\n"
+	tls := ""
 	if !strings.Contains(m.Config, `metadata "`) {
 		text += c.metadataBlock()
 	}
@@ -161,7 +162,8 @@ func set(name string, value any) string { return fmt.Sprintf("%s = %#v\n", name,
 
 // dialNode connects to the storage node as a coordinator would. The caller closes the client.
 func (m *Member) dialNode() *storage.Client {
-	c, options := m.cluster, storage.Options{Address: m.NodeAddress}
+	c := m.cluster
+	options := storage.Options{Address: m.NodeAddress}
 	if !c.shape.NoTLS {
 		tls, err := certs.NewClient(certs.Files{CA: c.CA, Cert: c.PEM("host"), Key: c.PEM("host-key")})
 		must.Succeed(c.T, err)

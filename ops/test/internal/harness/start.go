@@ -41,7 +41,10 @@ func ServingLine(p *Process, line string) bool {
 	if json.Unmarshal([]byte(line), &entry) != nil || entry.Message != "serving" {
 		return false
 	}
-	p.GRPC, p.Ops, p.Redis, p.HTTP = entry.GRPC, entry.Ops, entry.Redis, entry.HTTP
+	p.GRPC = entry.GRPC
+	p.Ops = entry.Ops
+	p.Redis = entry.Redis
+	p.HTTP = entry.HTTP
 	return true
 }
 

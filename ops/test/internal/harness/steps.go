@@ -70,7 +70,7 @@ func (l *Load) Read(c *client.Client, key string) error {
 	now := l.key(key)
 	number, _, _ := bytes.Cut(got, []byte(" "))
 	n, _ := strconv.Atoi(string(number)) // An absent key has the number 0.
-	if n < oldest || n > now.issued || err == nil && !bytes.Equal(got, valueOf(key, n, now.size)) {
+	if n < oldest || n > now.issued || (err == nil && !bytes.Equal(got, valueOf(key, n, now.size))) {
 		l.t.Errorf("%s holds %.20q (%d bytes), want one of the writes %d to %d", key, got, len(got), oldest, now.issued)
 	}
 	return nil
@@ -149,7 +149,8 @@ const Account = "account/"
 func (l *Load) Transfers(c *client.Client, accounts int) Step {
 	return l.counting("transfers/", func(counter, id string) (int64, error) {
 		random := rand.New(rand.NewChaCha8(sha256.Sum256([]byte(id)))) // A repetition must be the same request.
-		from, to := fmt.Sprint(Account, random.IntN(accounts)), fmt.Sprint(Account, random.IntN(accounts))
+		from := fmt.Sprint(Account, random.IntN(accounts))
+		to := fmt.Sprint(Account, random.IntN(accounts))
 		amount := 1 + random.Int64N(1_000_000)
 		result, err := c.Commit(l.t.Context(), client.TransactRequest{IdempotencyKey: id, Then: []client.Step{
 			{Kind: client.StepIncrement, Key: counter, Delta: 1},

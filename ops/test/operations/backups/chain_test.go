@@ -23,7 +23,8 @@ func TestNightlyBackups(t *testing.T) {
 	t.Parallel()
 	const location = "s3://" + bucket + "/night ly/"
 	s := startServer(t)
-	source, target := s.at(harness.StartDev(t)), s.at(harness.StartDev(t))
+	source := s.at(harness.StartDev(t))
+	target := s.at(harness.StartDev(t))
 	recipient, identity := newKey(t)
 	spare, spareIdentity := newKey(t)
 	_, wrongIdentity := newKey(t)
@@ -83,7 +84,8 @@ func TestNightlyBackups(t *testing.T) {
 
 func TestBackupsAtOnce(t *testing.T) {
 	t.Parallel()
-	source, location := shell{T: t}.at(harness.StartDev(t)), filepath.Join(t.TempDir(), "new")+"/"
+	source := shell{T: t}.at(harness.StartDev(t))
+	location := filepath.Join(t.TempDir(), "new") + "/"
 	source.run("put", "k", "v")
 	source.run("backup", "-out", location)
 	var commands errgroup.Group
@@ -98,7 +100,8 @@ func TestBackupsAtOnce(t *testing.T) {
 
 func TestChecksOfAChainAreSeparated(t *testing.T) {
 	t.Parallel()
-	location, dev := t.TempDir(), harness.StartDev(t)
+	location := t.TempDir()
+	dev := harness.StartDev(t)
 	if out, _, _ := dev.Command("backup", "list", location); !strings.HasPrefix(out, "There are no backups here.") {
 		t.Errorf("the empty list is %q", out)
 	}
@@ -112,7 +115,8 @@ func TestChecksOfAChainAreSeparated(t *testing.T) {
 
 func TestLastBackupMetric(t *testing.T) {
 	t.Parallel()
-	dir, location := t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	location := t.TempDir()
 	first := harness.StartDev(t, "-data", dir)
 	source := shell{T: t}.at(first)
 	source.run("backup", "-out", "-")

@@ -35,7 +35,8 @@ func readsBackup(r *http.Request) bool {
 func TestFailedUploads(t *testing.T) {
 	t.Parallel()
 	const location = "s3://" + bucket + "/p"
-	s, dev := startServer(t), harness.StartDev(t)
+	s := startServer(t)
+	dev := harness.StartDev(t)
 	source := s.at(dev)
 	source.run("backup", "-out", location)
 	good := s.expect(location, "full")[0].Name
@@ -120,7 +121,8 @@ func TestS3Environment(t *testing.T) {
 	s.with("AWS_SECRET_ACCESS_KEY=").fails("its secret is missing", list...)
 	s.fails("NoSuchBucket", "backup", "list", "s3://absent/")
 
-	keyless, file := s.with("AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY="), filepath.Join(t.TempDir(), "file")
+	keyless := s.with("AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY=")
+	file := filepath.Join(t.TempDir(), "file")
 	keyless.fails("none found", list...)
 	must.Succeed(t, os.WriteFile(file, fmt.Appendf(nil, "[job]\naws_access_key_id = %s\naws_secret_access_key = %s\n", accessKey, secretKey), 0o600))
 	keyless.with("AWS_SHARED_CREDENTIALS_FILE="+file, "AWS_PROFILE=job").run(list...)

@@ -31,7 +31,8 @@ func TestBackupsHaveTheRightTotal(t *testing.T) {
 // testTotals restores backups that were made under transfers. Each export loses a storage node.
 func testTotals(t *testing.T, backups int) {
 	c := startCluster(t)
-	source, api := shell{T: t}.at(c.Coordinators[0].Process), c.Dial()
+	source := shell{T: t}.at(c.Coordinators[0].Process)
+	api := c.Dial()
 	var lines strings.Builder
 	for i := range accounts {
 		fmt.Fprintf(&lines, `{"key":"%s%d","value":"%d"}`+"\n", harness.Account, i, balance)
@@ -92,7 +93,8 @@ func (s shell) backUpWithout(node *harness.Member) string {
 // A tenant that cannot be read neither stops the others, nor loses its earlier backups, nor counts as a success.
 func TestTenantThatCannotBeRead(t *testing.T) {
 	t.Parallel()
-	c, location := startCluster(t), t.TempDir()
+	c := startCluster(t)
+	location := t.TempDir()
 	source := shell{T: t}.at(c.Coordinators[0].Process)
 	source.run("tenant", "create", "cache", "-rf", "1")
 	source.run("put", "-tenant", "cache", "k", "cached")

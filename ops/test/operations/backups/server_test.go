@@ -51,7 +51,8 @@ func startServer(t *testing.T) *server {
 	} else if err != nil {
 		t.Skipf("NOT CHECKED: %v (conda-forge has rclone and seaweedfs)", err)
 	}
-	s, dir := &server{address: harness.FreeAddress(t)}, t.TempDir()
+	s := &server{address: harness.FreeAddress(t)}
+	dir := t.TempDir()
 	s.args = []string{"serve", "s3", dir, "--addr", s.address, "--auth-key", accessKey + "," + secretKey, "--config", ""}
 	if filepath.Base(*serverProgram) == "weed" {
 		s.args = seaweedArguments(t, dir, s.address)

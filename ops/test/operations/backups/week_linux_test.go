@@ -50,7 +50,8 @@ func keysOn(day int) int { return *weekKeys + day*(*weekKeys/100) }
 // Seven backups succeed. Before two of them, one is killed and one loses its server.
 func TestWeekOfBackups(t *testing.T) {
 	const location = "s3://" + bucket + "/week/"
-	s, dev := startServer(t), harness.StartDev(t)
+	s := startServer(t)
+	dev := harness.StartDev(t)
 	source := s.at(dev)
 	recipient, identity := newKey(t)
 	nightly := []string{"backup", "-out", location, "-recipient", recipient, "-keep", "30d"}

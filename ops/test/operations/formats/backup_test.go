@@ -31,7 +31,8 @@ func TestBackupsAreRestored(t *testing.T) {
 func TestEncryptedBackupsAreRestored(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
-		dev, bucket := harness.StartDev(t), unpack(t, filepath.Join(release, bucketArchive))
+		dev := harness.StartDev(t)
+		bucket := unpack(t, filepath.Join(release, bucketArchive))
 		run(t, dev, "restore", bucket+"/", "-identity", filepath.Join(bucket, identityFile))
 		wantEntries(t, dev.Dial(), inIncrementalBackup)
 	})
@@ -39,7 +40,8 @@ func TestEncryptedBackupsAreRestored(t *testing.T) {
 
 // wantNewChain backs up the upgraded cluster that has written a release's backups.
 func wantNewChain(t *testing.T, coordinator *harness.Process, release string) {
-	bucket, file := unpack(t, filepath.Join(release, bucketArchive)), filepath.Join(t.TempDir(), "next")
+	bucket := unpack(t, filepath.Join(release, bucketArchive))
+	file := filepath.Join(t.TempDir(), "next")
 	since := []string{"backup", "-out", file, "-since", filepath.Join(release, incrementalBackup)}
 	if output := run(t, coordinator, since...); !strings.Contains(output, "making a full backup") || strings.Contains(output, "another cluster") {
 		t.Errorf("the next file: %s", output)

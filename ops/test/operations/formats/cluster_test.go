@@ -184,7 +184,8 @@ func TestDataDirectory(t *testing.T) {
 		// The node has promised the ballot of the lock. After a crash, that holds for every key.
 		done := make(caller, 1)
 		call := &coord.Call{Kind: coord.CallPrepare, Intent: coord.IntentPropose, Keyspace: tenant, Key: "new", Token: ring.KeyToken(tenant, "new"), Caller: done}
-		call.Version.Timestamp, call.Version.Writer = heads[locked].Timestamp-1, heads[locked].Writer
+		call.Version.Timestamp = heads[locked].Timestamp - 1
+		call.Version.Writer = heads[locked].Writer
 		node.Do(call)
 		if err := (<-done).Err; !errors.As(err, new(*coord.PreemptedError)) {
 			t.Errorf("a ballot below the promise: got %v, want it preempted", err)
@@ -222,7 +223,8 @@ func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
 				page, err = node.Scan(t.Context(), coord.ScanRequest{Keyspace: keyspace, Order: coord.ByName, Limit: 1000})
 				return err
 			})
-			if slices.Sort(keys); !slices.EqualFunc(page.Items, keys, func(item coord.ScanItem, key string) bool { return item.Position.Key == key }) {
+			slices.Sort(keys)
+			if !slices.EqualFunc(page.Items, keys, func(item coord.ScanItem, key string) bool { return item.Position.Key == key }) {
 				t.Errorf("keyspace %q lists %v, want %q", keyspace, page.Items, keys)
 			}
 		}

@@ -40,7 +40,8 @@ func TestFreeze(t *testing.T) {
 	for _, kind := range []string{withBadger, withCluster, withRedis} {
 		dir := filepath.Join(recordingDir, kind)
 		must.Succeed(t, os.Mkdir(dir, 0o700))
-		s, backups := emptyStores(t, kind, dir), t.TempDir()
+		s := emptyStores(t, kind, dir)
+		backups := t.TempDir()
 		if kind == withBadger {
 			backups = out
 		}
@@ -164,7 +165,9 @@ func (r *recording) writeStamped() {
 
 // backUp writes full backups before a change, and incremental ones after it.
 func (r *recording) backUp(out string, change func()) {
-	full, bucket, identity := filepath.Join(out, fullBackup), r.TempDir(), must.Value(age.GenerateX25519Identity())(r.T)
+	full := filepath.Join(out, fullBackup)
+	bucket := r.TempDir()
+	identity := must.Value(age.GenerateX25519Identity())(r.T)
 	toBucket := []string{"backup", "-out", bucket + "/", "-recipient", identity.Recipient().String()}
 	run(r.T, r.coordinator, "backup", "-out", full)
 	run(r.T, r.coordinator, toBucket...)

@@ -37,7 +37,8 @@ func eachRelease(t *testing.T, test func(t *testing.T, release string), except .
 
 // unpack returns a temporary directory with the files of an archive.
 func unpack(t *testing.T, path string) string {
-	archive, dir := must.Value(zip.OpenReader(path))(t), t.TempDir()
+	archive := must.Value(zip.OpenReader(path))(t)
+	dir := t.TempDir()
 	defer archive.Close()
 	must.Succeed(t, os.CopyFS(dir, archive))
 	return dir

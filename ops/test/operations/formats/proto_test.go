@@ -67,7 +67,7 @@ func TestBreakingChangesAreFound(t *testing.T) {
 			}
 			files[edit.file] = strings.Replace(files[edit.file], edit.old, edit.new, 1)
 			found := strings.Join(breakingChanges(t, before, compile(t, files)), "\n")
-			if !strings.Contains(found, edit.want) || edit.want == "" && found != "" {
+			if !strings.Contains(found, edit.want) || (edit.want == "" && found != "") {
 				t.Errorf("found %q, want %q", found, edit.want)
 			}
 		})
@@ -76,7 +76,8 @@ func TestBreakingChangesAreFound(t *testing.T) {
 
 // sources returns the text of all .proto files by name.
 func sources(t *testing.T) map[string]string {
-	root, files := os.DirFS("../../../../rpc"), map[string]string{}
+	root := os.DirFS("../../../../rpc")
+	files := map[string]string{}
 	must.Succeed(t, fs.WalkDir(root, ".", func(name string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(name, ".proto") {
 			files[name] = string(must.Value(fs.ReadFile(root, name))(t))
@@ -103,7 +104,8 @@ func compile(t *testing.T, files map[string]string) *descriptorpb.FileDescriptor
 // breakingChanges lists what would break a peer, or a program that uses the generated code.
 // Only additions are compatible.
 func breakingChanges(t *testing.T, before, after *descriptorpb.FileDescriptorSet) (changes []string) {
-	was, is := signaturesOf(t, before), signaturesOf(t, after)
+	was := signaturesOf(t, before)
+	is := signaturesOf(t, after)
 	for _, name := range slices.Sorted(maps.Keys(was)) {
 		if now, kept := is[name]; !kept {
 			changes = append(changes, name+" was removed or renamed")

@@ -60,7 +60,8 @@ func (s *stores) startCoordinator(t *testing.T) *harness.Process {
 }
 
 func (s *stores) configuration(t *testing.T) string {
-	metadata, idempotency := fmt.Sprintf(`"postgres" { url = %q }`, s.database), `"cluster" {}`
+	metadata := fmt.Sprintf(`"postgres" { url = %q }`, s.database)
+	idempotency := `"cluster" {}`
 	if s.database == "" {
 		metadata = fmt.Sprintf(`"sqlite" { path = %q }`, s.path(sqliteFile))
 	}

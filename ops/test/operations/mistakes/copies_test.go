@@ -44,7 +44,8 @@ func TestRefusalsSayWhatDisagrees(t *testing.T) {
 
 func TestStoreThatRespondsLateAdmitsNoStranger(t *testing.T) {
 	run(t, func(s site) {
-		co, n := s.SpareCoordinator("s1"), s.SpareNode("s1", "s1", cluster.EmptyDisk())
+		co := s.SpareCoordinator("s1")
+		n := s.SpareNode("s1", "s1", cluster.EmptyDisk())
 		co.Metadata.Set(cluster.Rejected)
 		time.AfterFunc(settling, func() { co.Metadata.Set(cluster.Up) })
 		s.wantExit(cluster.Setup{Coordinator: co, Node: n, Store: s.Metadata, Blocks: []*cluster.Node{n}}, "name no member")
@@ -54,7 +55,8 @@ func TestStoreThatRespondsLateAdmitsNoStranger(t *testing.T) {
 
 func TestForeignStoreThatRespondsLateCountsAsDown(t *testing.T) {
 	run(t, func(s site) {
-		co, other := s.Coordinators[0], s.anotherCluster()[0]
+		co := s.Coordinators[0]
+		other := s.anotherCluster()[0]
 		s.stop(0)
 		co.Metadata.Set(cluster.Rejected)
 		s.Boot(cluster.Setup{Coordinator: co, Node: s.Nodes()[0], Store: other.Store, Blocks: s.Nodes()})
@@ -105,7 +107,8 @@ func TestCopyOfAStoppedMachineLeavesTheOthersAlone(t *testing.T) {
 func TestRecoverOnCopies(t *testing.T) {
 	run(t, func(s site) {
 		setup := s.spares("staging", copiedDisk, s.NewStore(s.EmptyDump()))[0]
-		co, copies := setup.Coordinator, setup.Blocks
+		co := setup.Coordinator
+		copies := setup.Blocks
 		for _, n := range copies {
 			n.Start()
 		}

@@ -245,7 +245,8 @@ func TestAdditionWaitsForItsTarget(t *testing.T) {
 			t.Run(state+"/"+remedy, func(t *testing.T) {
 				runFilled(t, cluster.Config{}, func(f filled) {
 					n := f.NewNode()
-					m, want := add(f, n), coord.MigrationCompleted
+					m := add(f, n)
+					want := coord.MigrationCompleted
 					n.Crash()
 					f.wantStatus("Node n4 is to join", "Start it at n4:1", "`coordinator node remove -force n4`")
 					switch remedy {

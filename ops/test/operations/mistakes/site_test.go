@@ -45,7 +45,8 @@ func emptyDisk(*cluster.Node) cluster.Snapshot { return cluster.EmptyDisk() }
 
 // spares returns the setups of three more machines with the same node ids, whose blocks name only each other.
 func (s site) spares(name string, disk func(*cluster.Node) cluster.Snapshot, store *sqlite.Store) []cluster.Setup {
-	setups, nodes := make([]cluster.Setup, 3), make([]*cluster.Node, 3)
+	setups := make([]cluster.Setup, 3)
+	nodes := make([]*cluster.Node, 3)
 	for i, n := range s.Nodes() {
 		host := fmt.Sprint(name, i+1)
 		nodes[i] = s.SpareNode(n.ID, host, disk(n))

@@ -86,7 +86,7 @@ func (t *trial) run() {
 	t.Verify()
 	for i, n := range t.Topology().Nodes {
 		was := t.before.Nodes[i]
-		if n.Address() != was.Address() || n.UUID != was.UUID && (i > 0 || !t.mayRebuild()) {
+		if n.Address() != was.Address() || (n.UUID != was.UUID && (i > 0 || !t.mayRebuild())) {
 			t.Errorf("node %+v has become %+v", was, n)
 		}
 	}
@@ -162,7 +162,7 @@ func (t *trial) undo() {
 		rebuilt = t.Topology().Nodes[0].UUID != t.before.Nodes[0].UUID
 	}
 	// Copies of all three stopped disks are a move, and have the only current data.
-	moved := t.disk == "own" || t.disk == "copy" && t.machines == 3
+	moved := t.disk == "own" || (t.disk == "copy" && t.machines == 3)
 	for i, b := range t.started {
 		if moved || rebuilt {
 			t.real[i] = b.Node.CopyDisk()

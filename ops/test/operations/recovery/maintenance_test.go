@@ -79,7 +79,9 @@ func TestMaintenanceWithoutTheStore(t *testing.T) {
 func TestRebuildWaitsForTheStoreAndRecordsDoNot(t *testing.T) {
 	run(t, cluster.Config{ClusterStore: true}, func(w world) {
 		w.found(w.seeds)
-		record, n2, n3 := w.leaveGarbage(), w.Node("n2"), w.Node("n3")
+		record := w.leaveGarbage()
+		n2 := w.Node("n2")
+		n3 := w.Node("n3")
 		w.Converge()
 		n2.Intercept(withoutScans{n2.Store()})
 		n3.LoseDisk()

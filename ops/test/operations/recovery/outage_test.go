@@ -124,9 +124,13 @@ func (c counted) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 
 func TestUnchangedTenantsAreNotComparedDuringAnOutage(t *testing.T) {
 	// Each round of anti-entropy or garbage collection reads all tenants once.
-	rareRounds := func(o *engine.Options) { o.RepairInterval, o.TombstoneGrace = time.Hour, 24*time.Hour }
+	rareRounds := func(o *engine.Options) {
+		o.RepairInterval = time.Hour
+		o.TombstoneGrace = 24 * time.Hour
+	}
 	run(t, cluster.Config{}, func(w world) {
-		co, n1 := w.found(rareRounds), w.Node("n1")
+		co := w.found(rareRounds)
+		n1 := w.Node("n1")
 		co.Metadata.Set(cluster.Rejected)
 		time.Sleep(10 * time.Second)
 		var calls atomic.Int64

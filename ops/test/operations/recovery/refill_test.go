@@ -44,7 +44,8 @@ func try(t *testing.T, scenario func(world)) error {
 
 func (w world) start(options ...option) *cluster.Coordinator {
 	return w.AddCoordinator(func(o *engine.Options) {
-		o.Seeds, o.LastTopology = nil, coord.Topology{}
+		o.Seeds = nil
+		o.LastTopology = coord.Topology{}
 		for _, set := range options {
 			set(o)
 		}
@@ -77,7 +78,10 @@ func (w world) emptyStore() (option, *sqlite.Store) {
 		}
 		w.Must(store.Close())
 	})
-	return func(o *engine.Options) { o.Metadata, o.Hints = store, store }, store
+	return func(o *engine.Options) {
+		o.Metadata = store
+		o.Hints = store
+	}, store
 }
 
 // together starts the coordinators at the same moment, after a fault that finds all of them down.
@@ -132,7 +136,8 @@ func (w world) recover(co *cluster.Coordinator) {
 }
 
 func emptyStoreWaitsForRecover(w world) {
-	c1, c2 := w.found(), w.start()
+	c1 := w.found()
+	c2 := w.start()
 	w.Node("n3").Crash()
 	for round := range 2 {
 		before := w.Topology()
@@ -280,7 +285,8 @@ func TestSilentClusterIsNotFoundedAgain(t *testing.T) {
 func TestRestoredDumpKeepsItsIdentity(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
-		dump, before := w.DumpMetadata(), w.Topology()
+		dump := w.DumpMetadata()
+		before := w.Topology()
 		w.Must(w.create(co, "shop"))
 		together(func() { w.RevertMetadata(dump) }, co)
 		w.wantServes(co, "shop")

@@ -15,7 +15,8 @@ import (
 func TestRepeatedCommandsWaitForAMajority(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found()
-		e, n4 := co.Engine(), w.NewNode()
+		e := co.Engine()
+		n4 := w.NewNode()
 		for _, n := range w.Nodes() {
 			n.Intercept(deaf{n.Store()})
 		}

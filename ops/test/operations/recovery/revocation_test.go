@@ -42,7 +42,9 @@ func TestRevocationOutlivesTheStore(t *testing.T) {
 			run(t, cluster.Config{}, func(w world) {
 				w.found(w.seeds)
 				w.start(w.seeds)
-				old, other, began := w.DumpMetadata(), w.Coordinators[1], time.Now().Unix()
+				old := w.DumpMetadata()
+				other := w.Coordinators[1]
+				began := time.Now().Unix()
 				other.Metadata.Set(cluster.Silent)
 				w.Node("n3").SetReach(cluster.Silent)
 				r, err := administer(w.Cluster).RevokeTokens(w.Context(), &pb.RevokeTokensRequest{Subject: subject})

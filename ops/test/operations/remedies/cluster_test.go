@@ -330,7 +330,9 @@ var clusterStories = []story[*site]{
 	{verdict.SwitchIdempotency, "the idempotency store is changed", func(s *site) {
 		s.useOtherIdempotencyStore()
 		s.configure = func(o *engine.Options) {
-			o.PreviousIdempotency, o.PreviousPlace, o.Idempotency = o.Idempotency, "badger", nil
+			o.PreviousIdempotency = o.Idempotency
+			o.PreviousPlace = "badger"
+			o.Idempotency = nil
 		}
 		s.restart(func() {})
 		s.obeys("idempotency switch")
@@ -414,7 +416,8 @@ func (s *site) registerAbsent() *cluster.Node {
 func (s *site) unmountTwo() (second, third cluster.Snapshot) {
 	s.n2.Crash()
 	s.n3.Crash()
-	second, third = s.n2.CopyDisk(), s.n3.CopyDisk()
+	second = s.n2.CopyDisk()
+	third = s.n3.CopyDisk()
 	for _, n := range []*cluster.Node{s.n2, s.n3} {
 		n.LoseDisk()
 		s.join(n)

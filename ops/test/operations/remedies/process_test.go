@@ -172,7 +172,8 @@ var processStories = []story[*machine]{
 		m.separate(open)
 		m.Config = "storage { embedded = 1 }"
 		m.found()
-		predecessor, ops := m.Process, harness.FreeAddress(m.t)
+		predecessor := m.Process
+		ops := harness.FreeAddress(m.t)
 		m.Address = harness.FreeAddress(m.t)
 		m.Flags = []string{"-ops-listen", ops}
 		m.StartUntil(nil)

@@ -61,7 +61,9 @@ func newSite(t *testing.T, remedy verdict.Remedy) *site {
 	s := &site{Cluster: cluster.New(t, cluster.Config{VirtualNodes: 16}), health: health.New(nil)}
 	s.operator = operator{t: t, remedy: remedy, command: s.cli}
 	s.eventually = func(check func() error) { s.Eventually("status", check) }
-	s.n1, s.n2, s.n3 = s.Node("n1"), s.Node("n2"), s.Node("n3")
+	s.n1 = s.Node("n1")
+	s.n2 = s.Node("n2")
+	s.n3 = s.Node("n3")
 	s.co = s.AddCoordinator(func(o *engine.Options) {
 		o.Events.Isolated = s.health.Isolated
 		if s.configure != nil {

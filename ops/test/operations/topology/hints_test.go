@@ -17,7 +17,8 @@ import (
 func TestHintBacklogIsReplayed(t *testing.T) {
 	t.Parallel()
 	cluster := startCluster(t, "")
-	c, dead := cluster.Coordinators[0], cluster.Nodes[2]
+	c := cluster.Coordinators[0]
+	dead := cluster.Nodes[2]
 	client := c.Dial()
 	dead.Kill()
 	const keys = 200

@@ -31,7 +31,9 @@ func fill(c *harness.Cluster, count, size int) *harness.Load {
 	for i := range keys {
 		keys[i] = bulkKey(i)
 	}
-	l, writer, began := harness.NewLoad(c.T), once(c.Endpoint, client.Quorum), time.Now()
+	l := harness.NewLoad(c.T)
+	writer := once(c.Endpoint, client.Quorum)
+	began := time.Now()
 	l.Each(keys, func(key string) error { return l.Write(writer.Put, key, size) })
 	c.T.Logf("%d keys written in %v", count, time.Since(began).Round(time.Millisecond))
 	return l

@@ -32,7 +32,8 @@ func TestReplacedDiskIsRebuilt(t *testing.T) {
 	old := c.Nodes[0]
 	old.Kill()
 	began := time.Now()
-	old.Dir, old.Join = t.TempDir(), c.GRPC
+	old.Dir = t.TempDir()
+	old.Join = c.GRPC
 	old.Start()
 	var id string
 	harness.Eventually(t, 30*time.Second, func() error {

@@ -22,7 +22,8 @@ func TestStorageNodesAreScaled(t *testing.T) {
 		c.AddNode(fmt.Sprint("storage-", i))
 	}
 	c.Start()
-	client, last := c.Dial(), c.Nodes[3]
+	client := c.Dial()
+	last := c.Nodes[3]
 	writeAll := func(value string) {
 		t.Helper()
 		for i := range 50 {

@@ -29,7 +29,8 @@ idempotency "badger" {
 `+harness.QuickTimeouts+strings.Replace(harness.QuickMaintenance, "repair_interval", "hint_lifetime = \"2s\"\n  repair_interval", 1))
 	api := c.Dial()
 	keys := *topologyKeys
-	load, direct := fill(c, keys, valueBytes+1<<10), once(c.Endpoint, client.Quorum)
+	load := fill(c, keys, valueBytes+1<<10)
+	direct := once(c.Endpoint, client.Quorum)
 	const brief = 500
 	for i := range brief {
 		if _, err := api.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: fmt.Sprint("brief-", i), Value: []byte("v"), TtlSeconds: 2}); err != nil {

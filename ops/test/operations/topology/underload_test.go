@@ -37,7 +37,8 @@ func mixed(l *harness.Load, c *client.Client, keys int) harness.Step {
 func TestTopologyUnderLoad(t *testing.T) {
 	keys := *topologyKeys
 	c := startWithSlowLeader(t, keys, harness.Shape{Coordinators: 2, Nodes: 3, Join: true, Embedded: true})
-	leader, survivor := c.Coordinators[0], c.Coordinators[1]
+	leader := c.Coordinators[0]
+	survivor := c.Coordinators[1]
 	l := fill(c, keys, valueBytes)
 
 	// The load uses the coordinators that run. Only requests in flight at the killed leader may fail.
@@ -62,8 +63,10 @@ func TestTopologyUnderLoad(t *testing.T) {
 	time.Sleep(rest)
 	before := l.Lap(99)
 
-	ids, rf := []string{"storage-1", "storage-2", "storage-3"}, 3
-	api, reader := leader.Dial(), once(survivor.Endpoint, client.All)
+	ids := []string{"storage-1", "storage-2", "storage-3"}
+	rf := 3
+	api := leader.Dial()
+	reader := once(survivor.Endpoint, client.All)
 	sent := func() (n float64) {
 		for _, m := range c.Coordinators {
 			if m != leader || !dead.Load() {
@@ -91,7 +94,8 @@ func TestTopologyUnderLoad(t *testing.T) {
 		if moved > 1.1*theory+float64(keys)/100 {
 			t.Errorf("%s: %.0f replicas were sent, in theory %.0f", what, moved, theory)
 		}
-		ids, rf = nextIDs, nextRF
+		ids = nextIDs
+		rf = nextRF
 		checkShares(t, api, ids, keys+sampledKeys, rf)
 		l.Each(l.Keys()[:keys/max(1, keys/10_000)], func(key string) error { return l.Read(reader, key) })
 	}
@@ -117,7 +121,8 @@ func TestTopologyUnderLoad(t *testing.T) {
 	dead.Store(true)
 	leader.Kill()
 	api = survivor.Dial()
-	killed, sentBySurvivor := time.Now(), sent()
+	killed := time.Now()
+	sentBySurvivor := sent()
 	harness.AwaitMigration(t, api, migration, "in_progress")
 	awaitLead(t, survivor.Process)
 	t.Logf("another coordinator leads %v after the leader was killed", time.Since(killed).Round(time.Millisecond))

@@ -22,7 +22,8 @@ func TestZoneIsCutOff(t *testing.T) {
 	})
 	links := map[string][]*harness.Link{}
 	for i, m := range c.Nodes {
-		zone, l := string("abc"[i%3]), m.AddLink()
+		zone := string("abc"[i%3])
+		l := m.AddLink()
 		links[zone] = append(links[zone], l)
 		m.Flags = append(m.Flags, "-zone", zone)
 		if zone != "a" {
@@ -53,7 +54,8 @@ func TestZoneIsCutOff(t *testing.T) {
 		median(func(i int) error { return harness.Write(t, client, fmt.Sprint(i), "v", "quorum") }),
 		median(func(i int) error { _, err := harness.Read(t, client, fmt.Sprint(i), "quorum"); return err }))
 
-	load, quorum := harness.NewLoad(t), once(c.Endpoint, "quorum")
+	load := harness.NewLoad(t)
+	quorum := once(c.Endpoint, "quorum")
 	load.Run(8, 0, load.OwnKeys(quorum))
 	load.Await(125, 20*time.Second)
 	for _, l := range links["b"] {

@@ -40,7 +40,8 @@ const workers = 12
 // finishes the upgrade. No operation fails, and the history is linearizable. At the end,
 // ordered listings have the keys that any mix of builds has stored, and a backup is one moment.
 func TestUpgrade(t *testing.T) {
-	from, to := *oldProgram, harness.Program()
+	from := *oldProgram
+	to := harness.Program()
 	if from == "" || *successor {
 		to = buildSuccessor(t)
 	}
@@ -62,7 +63,8 @@ func TestUpgrade(t *testing.T) {
 	before := status(c).GetClusterVersion()
 	store(t, c.Endpoint)
 	// Every retry must take effect once, whichever build has recorded the first attempt.
-	l, all := harness.NewLoad(t), c.All().Client(client.Options{IdempotentWrites: true})
+	l := harness.NewLoad(t)
+	all := c.All().Client(client.Options{IdempotentWrites: true})
 	registers := slices.Repeat([]harness.Step{l.Registers(all, 500)}, 8)
 	l.Run(workers, 0, append(registers, l.Increments(all), l.AutomaticIncrements(all), l.Transfers(all, 200))...)
 	listed := &listing{t: t, client: all}
@@ -129,7 +131,8 @@ func TestUpgradeOfCombinedProcesses(t *testing.T) {
 
 func rollCombined(t *testing.T, from, to string) {
 	c := harness.StartCluster(t, harness.Shape{Program: from})
-	l, all := harness.NewLoad(t), c.All().Client(client.Options{IdempotentWrites: true})
+	l := harness.NewLoad(t)
+	all := c.All().Client(client.Options{IdempotentWrites: true})
 	l.Run(workers, 10*time.Millisecond, l.Registers(all, 500), l.Increments(all), l.Transfers(all, 200))
 	members := slices.Clone(c.Nodes)
 	for _, program := range []string{to, from} {

@@ -252,7 +252,8 @@ func TestAWipedNodeIsRebuiltAfterTheFinish(t *testing.T) {
 	run(t, func(c mixed) {
 		c.Put("k", "v")
 		c.upgrade()
-		n3, topology := c.Node("n3"), c.Topology()
+		n3 := c.Node("n3")
+		topology := c.Topology()
 		n3.LoseDisk()
 		c.Add(n3)
 		c.AwaitRebuild(*topology.Node("n3"))
@@ -296,7 +297,8 @@ func TestAFinishThatDiesIsCompleted(t *testing.T) {
 		c.install(newBuild, "c1", "c2", "n1", "n2", "n3")
 		c.Coordinators[0].Crash()
 		next := c.Topology()
-		next.Version, next.Epoch = next.Version+1, second.FirstEpoch()
+		next.Version = next.Version + 1
+		next.Epoch = second.FirstEpoch()
 		c.Must(c.Metadata.SetTopology(c.Context(), coord.TopologyStep{Next: next}))
 		if raised, err := c.finish(); raised || err != nil {
 			c.Fatalf("the second finish: %v, %v", raised, err)
@@ -316,7 +318,8 @@ func TestTheVersionOutlastsTheMetadataStore(t *testing.T) {
 		dump := c.DumpMetadata()
 		c.upgrade()
 		c.Put("k", "v")
-		c1, c2 := c.Coordinators[0], c.Coordinators[1]
+		c1 := c.Coordinators[0]
+		c2 := c.Coordinators[1]
 		c1.Crash()
 		c2.Crash()
 		c.RevertMetadata(dump)

@@ -35,7 +35,8 @@ func store(t *testing.T, through harness.Endpoint) {
 
 // checkStored lists exactly the keys of store, in order and with their values.
 func checkStored(t *testing.T, c *client.Client, reverse bool) {
-	n, began := 0, time.Now()
+	n := 0
+	began := time.Now()
 	for e, err := range c.List(t.Context(), client.ListRequest{Start: "stored/", End: "stored0", Reverse: reverse, Values: true}) {
 		must.Succeed(t, err)
 		i := n
@@ -56,7 +57,8 @@ func checkStored(t *testing.T, c *client.Client, reverse bool) {
 // checkBackup restores a backup that was made during transfers into a new cluster. That cluster must have
 // all stored keys, and no part of a transfer without the other.
 func checkBackup(t *testing.T, l *harness.Load, through *harness.Member) {
-	file, before := filepath.Join(t.TempDir(), "backup"), l.Done.Load()
+	file := filepath.Join(t.TempDir(), "backup")
+	before := l.Done.Load()
 	t.Log(through.Run("backup", "-out", file))
 	t.Logf("%d operations ran during the backup", l.Done.Load()-before)
 	l.Stop()

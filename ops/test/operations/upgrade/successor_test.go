@@ -33,13 +33,15 @@ var successorEdits = []struct{ file, old, new string }{
 // buildSuccessor builds the program with successorEdits, and returns its path.
 func buildSuccessor(t *testing.T) string {
 	t.Helper()
-	dir, overlay := t.TempDir(), map[string]string{}
+	dir := t.TempDir()
+	overlay := map[string]string{}
 	for _, edit := range successorEdits {
 		source, err := filepath.Abs(filepath.Join("../../../..", edit.file))
 		must.Succeed(t, err)
 		from, edited := overlay[source]
 		if !edited {
-			from, overlay[source] = source, filepath.Join(dir, strings.ReplaceAll(edit.file, "/", "_"))
+			from = source
+			overlay[source] = filepath.Join(dir, strings.ReplaceAll(edit.file, "/", "_"))
 		}
 		text, err := os.ReadFile(from)
 		must.Succeed(t, err)
@@ -50,7 +52,8 @@ func buildSuccessor(t *testing.T) string {
 	}
 	text, err := json.Marshal(map[string]any{"Replace": overlay})
 	must.Succeed(t, err)
-	file, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "coordinator")
+	file := filepath.Join(dir, "overlay.json")
+	program := filepath.Join(dir, "coordinator")
 	must.Succeed(t, os.WriteFile(file, text, 0o600))
 	must.Succeed(t, harness.Build(program, "-overlay", file))
 	return program

@@ -36,7 +36,9 @@ func TestLifeOfACluster(t *testing.T) {
 	cluster := harness.NewCluster(t, harness.Shape{Config: harness.QuickMaintenance})
 	machines := cluster.Nodes
 	start(machines...)
-	a, b, c := machines[0], machines[1], machines[2]
+	a := machines[0]
+	b := machines[1]
+	c := machines[2]
 	a.Run("tenant", "create", "shop")
 	a.Run("put", "-tenant", "shop", "-idempotency-key", "first", "cart", "apples")
 	expectCart := func(p *harness.Member) {

@@ -15,7 +15,9 @@ import (
 func TestWorstMistakes(t *testing.T) {
 	t.Parallel()
 	live := harness.NewCluster(t, harness.Shape{Config: harness.QuickMaintenance})
-	machines, liveStore, emptyStore := live.Nodes, live.Database, live.Postgres.Database(t)
+	machines := live.Nodes
+	liveStore := live.Database
+	emptyStore := live.Postgres.Database(t)
 	start(machines...)
 	live.Run("tenant", "create", "shop")
 	live.Run("put", "-tenant", "shop", "order", "paid")
@@ -68,7 +70,8 @@ func TestWorstMistakes(t *testing.T) {
 		wantRefusal(t, tc.reason, m)
 	}
 	node := live.Apart().AddNode("storage-1")
-	node.Dir, node.Join = filepath.Join(copied, node.ID), machines[1].Address
+	node.Dir = filepath.Join(copied, node.ID)
+	node.Join = machines[1].Address
 	wantRefusal(t, "is a copy", node)
 	node.Dir = t.TempDir()
 	wantRefusal(t, "is held by", node)

@@ -16,7 +16,8 @@ func TestClusterBehindAPooler(t *testing.T) {
 	c := harness.NewCluster(t, harness.Shape{})
 	c.Database = c.Postgres.Pooler(t, c.Database, "pool_mode = transaction")
 	c.Start()
-	load, all := harness.NewLoad(t), c.All().Client(client.Options{IdempotentWrites: true})
+	load := harness.NewLoad(t)
+	all := c.All().Client(client.Options{IdempotentWrites: true})
 	load.Run(3, 20*time.Millisecond, load.OwnKeys(all), load.Increments(all))
 
 	t.Log("A killed process gets its id back, and catches up.")

@@ -28,8 +28,10 @@ func awaitCommand(p *harness.Member, want string, args ...string) {
 func TestStoresRefuseAMember(t *testing.T) {
 	t.Parallel()
 	const rejected = "password authentication failed"
-	c, dir := harness.NewCluster(t, harness.Shape{Idempotency: "redis"}), t.TempDir()
-	machines, a := c.Nodes, c.Nodes[0]
+	c := harness.NewCluster(t, harness.Shape{Idempotency: "redis"})
+	dir := t.TempDir()
+	machines := c.Nodes
+	a := c.Nodes[0]
 	login := url.UserPassword(postgrestest.User, postgrestest.Password).String()
 	database := fmt.Sprintf("url = %q", strings.Replace(c.Database, login, postgrestest.User, 1))
 	address := fmt.Sprintf("address = %q", c.Redis.Addr())

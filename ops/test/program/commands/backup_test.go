@@ -51,7 +51,8 @@ func fillForBackup(t *testing.T, client pb.CoordinatorServiceClient) {
 		}
 	}
 	for from := 0; from < backedUpKeys; from += 500 {
-		req, deletions := &pb.BatchWriteRequest{TenantId: "default"}, &pb.BatchWriteRequest{TenantId: "default"}
+		req := &pb.BatchWriteRequest{TenantId: "default"}
+		deletions := &pb.BatchWriteRequest{TenantId: "default"}
 		for i := from; i < from+500; i++ {
 			item := &pb.BatchWriteItem{Key: fmt.Sprintf("k%05d", i), Value: bytes.Repeat([]byte{byte(i), 0, 0xff, '\n'}, i%60)}
 			if i%20 == 3 {
@@ -104,7 +105,8 @@ func cutOff(t *testing.T, coordinator harness.Endpoint, enough func() bool, args
 	cmd := exec.Command(harness.Program(), append(args, "-addr", link.Address)...)
 	cmd.Env = append(os.Environ(), coordinator.Env()...)
 	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -276,7 +278,9 @@ func sameStored(t *testing.T, got, want map[string]*pb.StoredVersion) {
 	if len(got) != len(want) {
 		t.Errorf("%d keys, want %d", len(got), len(want))
 	}
-	wrong, deletions, ending := 0, 0, 0
+	wrong := 0
+	deletions := 0
+	ending := 0
 	for key, w := range want {
 		head, _, err := headcodec.DecodeHead(w.GetHead(), nil)
 		if err != nil {
@@ -299,7 +303,8 @@ func sameStored(t *testing.T, got, want map[string]*pb.StoredVersion) {
 			have.Stripped = head.Stripped
 		}
 		if !sameValue || !reflect.DeepEqual(have, head) {
-			if wrong++; wrong < 5 {
+			wrong++
+			if wrong < 5 {
 				t.Errorf("%s is %v, want %v", key, &have, &head)
 			}
 		}
@@ -358,8 +363,10 @@ func TestBackupAndDumpOfTheLastNode(t *testing.T) {
 // Each limit would refuse the keys of the backup, or need hours for them.
 func TestLimitsDoNotStopARestore(t *testing.T) {
 	t.Parallel()
-	source, target := harness.StartDev(t), harness.StartCluster(t, harness.Shape{Config: "limits { max_value_bytes = 10 }"})
-	file, value := filepath.Join(t.TempDir(), "slow.backup"), strings.Repeat("v", 50_000)
+	source := harness.StartDev(t)
+	target := harness.StartCluster(t, harness.Shape{Config: "limits { max_value_bytes = 10 }"})
+	file := filepath.Join(t.TempDir(), "slow.backup")
+	value := strings.Repeat("v", 50_000)
 	source.Run("tenant", "create", "slow")
 	for _, key := range []string{"a", "b", "c"} {
 		source.Run("put", "-tenant", "slow", key, value)

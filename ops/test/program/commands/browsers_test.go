@@ -76,7 +76,8 @@ metrics {
 
 func TestConsoleStreamsEndWithTheirToken(t *testing.T) {
 	t.Parallel()
-	dir, other := t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	other := t.TempDir()
 	token, auth, _ := harness.RunCommand(t, nil, "token", "-dev", dir, "-role", "admin")
 	_, auth, _ = strings.Cut(auth, "in the configuration:\n")
 	p := harness.StartConfigured(t, "coordinator-1", t.TempDir(), "storage { embedded = 3 }\n"+auth)

@@ -41,7 +41,8 @@ func TestBulkLoadIsNotRejected(t *testing.T) {
 // A load competes with itself for the tenant's rate, and must not give up on any record because of that.
 func TestLoadKeepsToTheTenantsRate(t *testing.T) {
 	t.Parallel()
-	p, file := harness.StartDev(t), filepath.Join(t.TempDir(), "lines")
+	p := harness.StartDev(t)
+	file := filepath.Join(t.TempDir(), "lines")
 	var lines []byte
 	for i := range 1500 {
 		lines = fmt.Appendf(lines, `{"key":"k%d","value":"v"}`+"\n", i)

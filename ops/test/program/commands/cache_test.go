@@ -73,7 +73,8 @@ func TestCacheStaysWithinQuota(t *testing.T) {
 			t.Fatal(err)
 		}
 		tables, all := filesSize(p.Dir)
-		counted, onDisk = max(counted, limits.GetStoredBytes()), max(onDisk, all)
+		counted = max(counted, limits.GetStoredBytes())
+		onDisk = max(onDisk, all)
 		if second%60 == 0 {
 			t.Logf("after %d s: %d bytes counted; three nodes have %d bytes of files, %d of them tables", second, limits.GetStoredBytes(), all, tables)
 		}

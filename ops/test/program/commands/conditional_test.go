@@ -74,7 +74,8 @@ func (p conditionalTests) transfer(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			done[i], slowest[i] = done[i]+1, max(slowest[i], time.Since(began))
+			done[i] = done[i] + 1
+			slowest[i] = max(slowest[i], time.Since(began))
 		}
 	})
 	if total := p.Total(); total != 0 {
@@ -106,7 +107,8 @@ func (p conditionalTests) transactAmongWriters(t *testing.T) {
 			default:
 				_, err = c.Increment(t.Context(), client.IncrementRequest{Key: key, Delta: 1})
 			}
-			if writes.Add(1); err != nil {
+			writes.Add(1)
+			if err != nil {
 				t.Errorf("client %d: %v", i, err)
 				ended.Store(true)
 			}
@@ -208,7 +210,8 @@ func (p conditionalTests) count(t *testing.T) {
 	// in doubt. That may happen once to each coordinator.
 	const maxDoubts = clients
 	var mu sync.Mutex
-	seen, doubts := map[int64]bool{}, 0
+	seen := map[int64]bool{}
+	doubts := 0
 	p.all(clients, func(_ int, c *client.Client) {
 		for range each {
 			n, err := c.Increment(t.Context(), client.IncrementRequest{Key: "counter", Delta: 1})
@@ -234,7 +237,8 @@ func (p conditionalTests) count(t *testing.T) {
 // A lease has one holder at a time, also if holders die, and their tokens increase.
 func (p conditionalTests) passLease(t *testing.T) {
 	var mu sync.Mutex
-	holders, last := 0, int64(0)
+	holders := 0
+	last := int64(0)
 	p.all(8, func(i int, c *client.Client) {
 		for round := range 2 {
 			ctx, die := context.WithCancel(t.Context())
@@ -245,7 +249,8 @@ func (p conditionalTests) passLease(t *testing.T) {
 				return
 			}
 			mu.Lock()
-			if holders++; holders != 1 || lease.Token() <= last {
+			holders++
+			if holders != 1 || lease.Token() <= last {
 				t.Errorf("client %d is one of %d holders, with token %d after %d", i, holders, lease.Token(), last)
 			}
 			last = lease.Token()
@@ -254,7 +259,8 @@ func (p conditionalTests) passLease(t *testing.T) {
 			mu.Lock()
 			holders--
 			mu.Unlock()
-			if die(); (i+round)%8 != 0 { // the others do not release it
+			die()
+			if (i+round)%8 != 0 { // the others do not release it
 				if err := lease.Release(); err != nil {
 					t.Errorf("client %d: %v", i, err)
 				}

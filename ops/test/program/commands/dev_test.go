@@ -137,7 +137,8 @@ func TestDevDrains(t *testing.T) {
 // loadUntil writes different keys from many clients, and ends the process after 3200 acknowledged writes.
 func loadUntil(t *testing.T, p *harness.Process, end func()) *harness.Load {
 	t.Helper()
-	api, load := p.Dial(), harness.NewLoad(t)
+	api := p.Dial()
+	load := harness.NewLoad(t)
 	put := func(ctx context.Context, key string, value []byte) error {
 		_, err := api.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: key, Value: value})
 		return err

@@ -36,7 +36,7 @@ func (c *httpCall) send(t *testing.T, url string) http.Header {
 	must.Succeed(t, err)
 	name, value, _ := strings.Cut(c.answers, ": ")
 	got := answer.Header.Get(name)
-	if answer.StatusCode != c.status || !strings.Contains(string(body), c.says) || c.answers != "" && (got == "" || value != "*" && got != value) {
+	if answer.StatusCode != c.status || !strings.Contains(string(body), c.says) || (c.answers != "" && (got == "" || (value != "*" && got != value))) {
 		t.Errorf("%s %s: %s, %v, %q; want %d with %q, and %s", c.line, c.header, answer.Status, answer.Header, body, c.status, c.says, c.answers)
 	}
 	return answer.Header
@@ -117,7 +117,8 @@ func TestHTTPNeedsTokens(t *testing.T) {
 		}
 		return "Authorization: Bearer " + strings.TrimSpace(stdout)
 	}
-	admin, shop := token("-role", "admin"), token("-tenant", "shop")
+	admin := token("-role", "admin")
+	shop := token("-tenant", "shop")
 	p := harness.StartConfigured(t, "coordinator-1", t.TempDir(), `
 storage {
   embedded = 3

@@ -15,7 +15,8 @@ import (
 
 func TestImportRedis(t *testing.T) {
 	t.Parallel()
-	dev, server := harness.StartDev(t), redistest.Start(t, redistest.Options{})
+	dev := harness.StartDev(t)
+	server := redistest.Start(t, redistest.Options{})
 	if _, err := server.Do(t.Context(), "SET", "with-expiry", "live", "PXAT", 4102444800124); err != nil {
 		t.Fatal(err)
 	}

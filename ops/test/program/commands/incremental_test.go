@@ -21,7 +21,8 @@ import (
 // A full backup and two incremental ones are restored together.
 func TestIncrementalBackups(t *testing.T) {
 	t.Parallel()
-	p, other := harness.StartDev(t), harness.StartDev(t)
+	p := harness.StartDev(t)
+	other := harness.StartDev(t)
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
 	on := func(p *harness.Process, stdin string, args ...string) string {
@@ -49,7 +50,8 @@ func TestIncrementalBackups(t *testing.T) {
 	has := func(p *harness.Process, want map[string]string) {
 		t.Helper()
 		keys := strings.Fields(on(p, "", "keys"))
-		if slices.Sort(keys); !slices.Equal(keys, slices.Sorted(maps.Keys(want))) {
+		slices.Sort(keys)
+		if !slices.Equal(keys, slices.Sorted(maps.Keys(want))) {
 			t.Errorf("the keys are %q, want %v", keys, want)
 		}
 		for key, value := range want {
@@ -64,7 +66,9 @@ func TestIncrementalBackups(t *testing.T) {
 	}
 	on(p, "", "tenant", "create", "gone")
 	on(p, "", "put", "-tenant", "gone", "k", "v")
-	full, second, third := file("full"), file("second"), file("third")
+	full := file("full")
+	second := file("second")
+	third := file("third")
 	says(on(p, "", "backup", "-out", full), "backed up 6 versions of 2 tenants")
 
 	on(p, "", "put", "changed", "2")

@@ -57,18 +57,23 @@ func (u *leaseUser) Write(b []byte) (int, error) {
 
 // start starts a session, on a terminal if that is not nil.
 func (u *leaseUser) start(terminal *os.File, args ...string) {
-	u.dir, u.exited = u.TempDir(), make(chan struct{})
+	u.dir = u.TempDir()
+	u.exited = make(chan struct{})
 	for name, script := range leaseScripts {
 		must.Succeed(u.T, os.WriteFile(filepath.Join(u.dir, name), []byte(script), 0o600))
 	}
 	u.cmd = exec.Command(args[0], args[1:]...)
-	u.cmd.Dir, u.cmd.WaitDelay = u.dir, time.Second
+	u.cmd.Dir = u.dir
+	u.cmd.WaitDelay = time.Second
 	u.cmd.Env = append(os.Environ(), "RUN="+harness.Program()+" lease run", "NAME="+u.Name(), "COORDINATOR_ADDR="+u.dev.GRPC,
 		"PS1=ready> ", "TERM=dumb", "HISTFILE=", "LC_ALL=C")
 	u.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: terminal != nil}
-	u.cmd.Stdout, u.cmd.Stderr = u, u
+	u.cmd.Stdout = u
+	u.cmd.Stderr = u
 	if terminal != nil {
-		u.cmd.Stdin, u.cmd.Stdout, u.cmd.Stderr = terminal, terminal, terminal
+		u.cmd.Stdin = terminal
+		u.cmd.Stdout = terminal
+		u.cmd.Stderr = terminal
 	}
 	must.Succeed(u.T, u.cmd.Start())
 	go func() {
@@ -124,7 +129,8 @@ func (u *leaseUser) expect(pattern string) (found string) {
 		if at == nil {
 			return fmt.Errorf("no %q in %q, after %q", pattern, rest, u.output[:u.seen])
 		}
-		found, u.seen = string(rest[at[len(at)-2]:at[len(at)-1]]), u.seen+at[1]
+		found = string(rest[at[len(at)-2]:at[len(at)-1]])
+		u.seen = u.seen + at[1]
 		return nil
 	})
 	return found
@@ -178,7 +184,7 @@ func (u *leaseUser) awaitState(pid int, state string) {
 	u.Helper()
 	harness.Eventually(u.T, harness.StartTimeout, func() error {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil && state == "Z" || strings.Contains(string(stat), ") "+state+" ") {
+		if (err != nil && state == "Z") || strings.Contains(string(stat), ") "+state+" ") {
 			return nil
 		}
 		return fmt.Errorf("process %d is %q, want the state %s", pid, stat, state)

@@ -47,7 +47,8 @@ func clientContinues(t *testing.T, p *harness.Cluster, fault func(during func())
 	})
 	rates := func(span time.Duration) (perSecond []int64) {
 		for range span / interval {
-			before, began := l.Done.Load(), time.Now()
+			before := l.Done.Load()
+			began := time.Now()
 			time.Sleep(interval)
 			perSecond = append(perSecond, int64(float64(l.Done.Load()-before)/time.Since(began).Seconds()))
 		}

@@ -74,7 +74,9 @@ func TestProductionEndToEnd(t *testing.T) {
 func keyedThroughBoth(t *testing.T, clients []pb.CoordinatorServiceClient, key string) {
 	t.Helper()
 	var mu sync.Mutex
-	clocks, first, unanswered := map[string]int{}, 0, 0
+	clocks := map[string]int{}
+	first := 0
+	unanswered := 0
 	var all sync.WaitGroup
 	for i := range 64 {
 		all.Go(func() {
@@ -101,7 +103,7 @@ func keyedThroughBoth(t *testing.T, clients []pb.CoordinatorServiceClient, key s
 	}
 	all.Wait()
 	// The answer to the effective request may be one of those that came too late.
-	if len(clocks) != 1 || first > 1 || first == 0 && unanswered == 0 {
+	if len(clocks) != 1 || first > 1 || (first == 0 && unanswered == 0) {
 		t.Errorf("64 requests with one idempotency key: versions %v, %d were the first, %d sent again", clocks, first, unanswered)
 	}
 }
@@ -304,7 +306,8 @@ func TestStartsBeforePostgres(t *testing.T) {
 	t.Parallel()
 	p := harness.NewCluster(t, harness.Shape{Coordinators: 1, Idempotency: "redis"})
 	p.Postgres.Stop(t)
-	c, ops := p.Coordinators[0], harness.FreeAddress(t)
+	c := p.Coordinators[0]
+	ops := harness.FreeAddress(t)
 	c.Flags = []string{"-ops-listen", ops}
 	c.StartUntil(func(_ *harness.Process, line string) bool { return strings.Contains(line, "cannot start yet") })
 	c.Ops = ops

@@ -60,7 +60,8 @@ func startPrometheus(t *testing.T, jobs map[string][]string) string {
 	var output strings.Builder
 	cmd := exec.Command(path, "--config.file="+filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path="+filepath.Join(dir, "data"),
 		"--web.listen-address="+address, "--log.level=warn")
-	cmd.Stdout, cmd.Stderr = &output, &output
+	cmd.Stdout = &output
+	cmd.Stderr = &output
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +77,8 @@ func startPrometheus(t *testing.T, jobs map[string][]string) string {
 
 // prometheusAPI calls Prometheus and decodes the data into answer.
 func prometheusAPI(t *testing.T, address, path string, answer any) error {
-	code, body := 0, ""
+	code := 0
+	body := ""
 	harness.Eventually(t, harness.StartTimeout, func() error {
 		conn, err := net.DialTimeout("tcp", address, time.Second)
 		if err != nil {

@@ -24,7 +24,7 @@ func TestRestartsCauseNoErrors(t *testing.T) {
 	for range clients {
 		l.Run(1, 0, l.OwnKeys(p.All().Client(client.Options{Timeout: patience})))
 	}
-	for round := 0; round == 0 || l.Done.Load() < *restartOperations && !t.Failed(); round++ {
+	for round := 0; round == 0 || (l.Done.Load() < *restartOperations && !t.Failed()); round++ {
 		for _, m := range slices.Concat(p.Nodes, p.Coordinators) {
 			m.Restart()
 		}

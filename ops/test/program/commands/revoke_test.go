@@ -35,7 +35,8 @@ auth {
 
 func TestRevocation(t *testing.T) {
 	t.Parallel()
-	dir, address := t.TempDir(), harness.FreeAddress(t)
+	dir := t.TempDir()
+	address := harness.FreeAddress(t)
 	as := func(token certs.Token) harness.Endpoint {
 		token.TTL = time.Hour
 		text, _, err := certs.Sign(dir, token)
@@ -80,7 +81,8 @@ func TestRevocation(t *testing.T) {
 
 // openConnections opens one connection of each kind to the tenant shop. The result checks that they have lost it.
 func openConnections(p *harness.Process, e harness.Endpoint) (expectEnded func()) {
-	t, api := e.T, e.Dial()
+	t := e.T
+	api := e.Dial()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second) // The wait for the lease would last longer.
 	t.Cleanup(cancel)
 
@@ -149,7 +151,7 @@ func openConnections(p *harness.Process, e harness.Endpoint) (expectEnded func()
 		}
 		first, _ := read() // Only a token with further tenants gets a response.
 		_, err := read()
-		if first != nil && !strings.Contains(first.String(), "revoked") || !errors.Is(err, io.EOF) {
+		if (first != nil && !strings.Contains(first.String(), "revoked")) || !errors.Is(err, io.EOF) {
 			t.Errorf("pipeline: %v, and then %v", first, err)
 		}
 	}

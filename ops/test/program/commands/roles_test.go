@@ -30,8 +30,10 @@ func TestRoles(t *testing.T) {
 		must.Succeed(t, os.WriteFile(cluster.Path(name), []byte(stdout), 0o600))
 		return cluster.Path(name)
 	}
-	admin, shop := token("admin", "-role", "admin", "-tenant", "*"), token("shop", "-tenant", "shop")
-	storage, first := token("storage", "-role", "storage"), token("first", "-role", "storage", "-node", "storage-1")
+	admin := token("admin", "-role", "admin", "-tenant", "*")
+	shop := token("shop", "-tenant", "shop")
+	storage := token("storage", "-role", "storage")
+	first := token("first", "-role", "storage", "-node", "storage-1")
 	run := func(token string, want int, contains string, args ...string) string {
 		t.Helper()
 		out, stderr, code := c.Command(append(args, "-token-file", token)...)
@@ -54,7 +56,9 @@ func TestRoles(t *testing.T) {
 	run(shop, 0, "", "put", "k", "v", "-tenant", "shop")
 
 	cart := token("cart", "-tenant", "shop", "-write", "a,b ", "-write", "c:", "-read", "")
-	backup, monitor, saved := token("backup", "-role", "backup"), token("monitor", "-role", "monitor"), t.TempDir()+"/"
+	backup := token("backup", "-role", "backup")
+	monitor := token("monitor", "-role", "monitor")
+	saved := t.TempDir() + "/"
 	run(cart, 0, "v", "get", "k", "-tenant", "shop")
 	run(cart, 0, "", "put", "a,b 1", "v", "-tenant", "shop")
 	run(cart, 0, "", "put", "c:1", "v", "-tenant", "shop")

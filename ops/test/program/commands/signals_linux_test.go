@@ -56,7 +56,8 @@ func TestReaderOfOutputEnds(t *testing.T) {
 			t.Fatal(err)
 		}
 		cmd := exec.Command(harness.Program(), args...)
-		cmd.Stdout, cmd.Stderr = write, write
+		cmd.Stdout = write
+		cmd.Stderr = write
 		limited(t, cmd)
 		write.Close()
 		awaitMessage(t, bufio.NewScanner(read), "serving")
@@ -128,7 +129,9 @@ func TestTerminalIsClosed(t *testing.T) {
 			defer read.Close()
 			cmd := exec.Command(harness.Program(), args...)
 			cmd.Env = append(os.Environ(), "TMPDIR="+temporary)
-			cmd.Stdin, cmd.Stdout, cmd.Stderr = terminal, terminal, write
+			cmd.Stdin = terminal
+			cmd.Stdout = terminal
+			cmd.Stderr = write
 			cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 			limited(t, cmd)
 			terminal.Close()

@@ -27,7 +27,8 @@ func TestKilledStorageNodesKeepWrites(t *testing.T) {
 func killStorageNodes(t *testing.T, synced bool, kills int) {
 	c := harness.StartCluster(t, separate(1, "consistency {\n write_timeout = \"1s\"\n read_timeout = \"2s\"\n}", fmt.Sprintf("-sync=%t", synced)))
 	c.Run("tenant", "create", "single", "-rf", "1")
-	l, single := harness.NewLoad(t), c.Client(client.Options{Tenant: "single", MaxAttempts: 1})
+	l := harness.NewLoad(t)
+	single := c.Client(client.Options{Tenant: "single", MaxAttempts: 1})
 	var write harness.Step = func(worker, n int) error { return l.Write(single.Put, fmt.Sprint(worker, "-", n%64), 10) }
 	random := rand.New(rand.NewPCG(1, uint64(kills)))
 	for range kills {

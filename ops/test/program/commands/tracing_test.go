@@ -202,7 +202,8 @@ tracing {
 					t.Errorf("a call from %d to %d in an RPC from %d", call.StartTimeUnixNano, call.EndTimeUnixNano, rpc.StartTimeUnixNano)
 				}
 			}
-			clocks, records := children(spans, rpc.SpanId, named("replica clocks")), children(spans, rpc.SpanId, named("record assign"))
+			clocks := children(spans, rpc.SpanId, named("replica clocks"))
+			records := children(spans, rpc.SpanId, named("record assign"))
 			if len(nodes) != 3 || len(clocks) < 2 || len(records) != 1 {
 				return fmt.Errorf("%d nodes have applied it below the coordinator's calls, %d were asked for clocks, %d versions were assigned", len(nodes), len(clocks), len(records))
 			}

@@ -40,9 +40,14 @@ func sendRedis(t *testing.T, p *harness.Process, tenant string, db int, commands
 
 func TestTypesAndDatabasesAreCopied(t *testing.T) {
 	t.Parallel()
-	dev, other, dir := harness.StartDev(t), harness.StartDev(t), t.TempDir()
-	full, incremental, dump := filepath.Join(dir, "full"), filepath.Join(dir, "incremental"), filepath.Join(dir, "dump")
-	longest, large := strings.Repeat("\xff", 1024), strings.Repeat("v", 300<<10)
+	dev := harness.StartDev(t)
+	other := harness.StartDev(t)
+	dir := t.TempDir()
+	full := filepath.Join(dir, "full")
+	incremental := filepath.Join(dir, "incremental")
+	dump := filepath.Join(dir, "dump")
+	longest := strings.Repeat("\xff", 1024)
+	large := strings.Repeat("v", 300<<10)
 	for _, db := range []int{0, 15} {
 		sendRedis(t, dev, "default", db,
 			[]any{"SET", "", db}, []any{"SET", "\x01lease\x02a", "v", "PXAT", int64(1) << 53}, []any{"HSET", longest, "f", db, "\xff", large},
@@ -95,7 +100,9 @@ func TestTypesAndDatabasesAreCopied(t *testing.T) {
 func TestOtherProtocolsShowCollections(t *testing.T) {
 	t.Parallel()
 	const members = `{"name":"Ada"}`
-	dev, ctx, key := harness.StartDev(t), t.Context(), keyname.Stored(0, "user:\x00")
+	dev := harness.StartDev(t)
+	ctx := t.Context()
+	key := keyname.Stored(0, "user:\x00")
 	sendRedis(t, dev, "default", 0, []any{"HSET", "user:\x00", "name", "Ada"})
 	sendRedis(t, dev, "default", 1, []any{"SET", "hidden", "v"})
 	c := dev.Client(client.Options{})
@@ -114,7 +121,8 @@ func TestOtherProtocolsShowCollections(t *testing.T) {
 			t.Fatalf("watch: %+v, %v", u, err)
 		}
 		if len(u.Changes) > 0 {
-			if shown("watch", u.Changes[0].Type, u.Changes[0].Value, nil); u.Changes[0].Version != found.Version {
+			shown("watch", u.Changes[0].Type, u.Changes[0].Value, nil)
+			if u.Changes[0].Version != found.Version {
 				found.Version = u.Changes[0].Version
 				break
 			}
@@ -159,7 +167,8 @@ func TestOtherProtocolsShowCollections(t *testing.T) {
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	if shown("HTTP", response.Header.Get("PairDB-Type"), body, err); response.Header.Get("Content-Type") != "application/json" {
+	shown("HTTP", response.Header.Get("PairDB-Type"), body, err)
+	if response.Header.Get("Content-Type") != "application/json" {
 		t.Errorf("HTTP: %v", response.Header)
 	}
 	for path, want := range map[string]string{

@@ -33,7 +33,7 @@ func TestRestoreUndoesAMistake(t *testing.T) {
 	}
 	has := func(key, want string) {
 		t.Helper()
-		if value, _, code := p.Command("get", key); code == 0 && value != want || code == 3 && want != "" {
+		if value, _, code := p.Command("get", key); (code == 0 && value != want) || (code == 3 && want != "") {
 			t.Errorf("%s is %q (exit %d), want %q", key, value, code, want)
 		}
 	}
@@ -98,7 +98,8 @@ func TestRestoreUndoesAMistake(t *testing.T) {
 
 func TestRestoreIntoAnotherTenant(t *testing.T) {
 	t.Parallel()
-	p, dir := harness.StartDev(t), t.TempDir()+"/"
+	p := harness.StartDev(t)
+	dir := t.TempDir() + "/"
 	for _, tenant := range []string{"shop", "live", "empty"} {
 		p.Run("tenant", "create", tenant)
 	}

@@ -22,9 +22,13 @@ metadata "sqlite" {}
 storage { embedded = 1 }
 idempotency "redis" { address = %q }
 `, t.TempDir(), redis.Addr()))
-	well, state, severity := "OK: All is well.", "ok", 0.0
+	well := "OK: All is well."
+	state := "ok"
+	severity := 0.0
 	if out, _, _ := c.Command("status"); strings.Contains(out, "is filling up") { // The disk of this machine may be nearly full.
-		well, state, severity = "DEGRADED: The disk", "degraded", 1
+		well = "DEGRADED: The disk"
+		state = "degraded"
+		severity = 1
 	}
 	for _, step := range []struct {
 		maxMemory, begins, state string
@@ -41,7 +45,8 @@ idempotency "redis" { address = %q }
 			out, _, code := c.Command("status")
 			asJSON, _, codeOfJSON := c.Command("status", "-json")
 			ready, page := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready")
-			verdict, up := harness.Metric(t, c, "coordinator_verdict"), harness.Metric(t, c, `coordinator_dependency_up{dependency="idempotency"}`)
+			verdict := harness.Metric(t, c, "coordinator_verdict")
+			up := harness.Metric(t, c, `coordinator_dependency_up{dependency="idempotency"}`)
 			if !strings.HasPrefix(out, step.begins) || code != step.code || codeOfJSON != code || !strings.Contains(asJSON, `"state": "`+step.state) ||
 				ready != 200 || !strings.Contains(page, `"verdict":{"state":"`+step.state) || verdict != step.verdict || up != step.up {
 				return fmt.Errorf("exit codes %d and %d, metrics %v and %v, health %d %s\n%s%s", code, codeOfJSON, verdict, up, ready, page, out, asJSON)

@@ -47,7 +47,9 @@ func listsOrders(t *testing.T, ctx context.Context, first, last int) {
 }
 
 func TestKeyBrowser(t *testing.T) {
-	grpc, ops, api := freeAddress(t), freeAddress(t), freeAddress(t)
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
+	api := freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops, "-redis-listen", "127.0.0.1:0", "-http-listen", api)
 	const markup = `<b id=markup>&amp;#`
 	keys := fmt.Sprintf(`{"key":%q,"value":%[1]q}
@@ -119,7 +121,9 @@ func TestKeyBrowserShowsErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer archive.Close()
-	dir, grpc, ops := t.TempDir(), freeAddress(t), freeAddress(t)
+	dir := t.TempDir()
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
 	if err := os.CopyFS(dir, archive); err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,8 @@ import (
 var binary string
 
 func TestMain(m *testing.M) {
-	if binary = os.Getenv("PAIRDB_TEST_PROGRAM"); binary != "" {
+	binary = os.Getenv("PAIRDB_TEST_PROGRAM")
+	if binary != "" {
 		os.Exit(m.Run())
 	}
 	dir, err := os.MkdirTemp("", "console-check-")
@@ -67,7 +68,8 @@ func start(t *testing.T, args ...string) *os.Process {
 	t.Helper()
 	cmd := exec.Command(binary, args...)
 	output := &strings.Builder{}
-	cmd.Stdout, cmd.Stderr = io.Discard, output
+	cmd.Stdout = io.Discard
+	cmd.Stderr = output
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -201,7 +203,7 @@ func scheme(name string) chromedp.Action {
 func picture(t *testing.T, ctx context.Context, name string) {
 	t.Helper()
 	dir := os.Getenv("CONSOLE_PICTURES")
-	if dir == "" || strings.HasSuffix(name, "-narrow") && os.Getenv("CONSOLE_NARROW") == "" {
+	if dir == "" || (strings.HasSuffix(name, "-narrow") && os.Getenv("CONSOLE_NARROW") == "") {
 		return
 	}
 	var shot []byte

@@ -34,7 +34,9 @@ func tabTo(t *testing.T, ctx context.Context, selector, keys string) {
 
 // People with different tokens use the console behind a path prefix, with the keyboard alone.
 func TestTokensAndEditsByKeyboard(t *testing.T) {
-	dir, grpc, ops := t.TempDir(), freeAddress(t), freeAddress(t)
+	dir := t.TempDir()
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
 	var settings strings.Builder
 	token := func(flags ...string) string {
 		settings.Reset()

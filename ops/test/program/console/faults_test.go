@@ -8,7 +8,9 @@ import (
 )
 
 func TestButtonStopsAndStartsANode(t *testing.T) {
-	grpc, ops, redis := freeAddress(t), freeAddress(t), freeAddress(t)
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
+	redis := freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops, "-redis-listen", redis, "-http-listen", "127.0.0.1:0")
 	ctx := browse(t, "http://"+ops+"/", 1280, 800, "light")
 	allIsWell(t, ctx)

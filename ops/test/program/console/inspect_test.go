@@ -30,7 +30,8 @@ var axe = sync.OnceValues(func() (string, error) {
 		}
 	}
 	install := exec.Command("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund")
-	install.Dir, install.Stderr = dir, os.Stderr
+	install.Dir = dir
+	install.Stderr = os.Stderr
 	if err := install.Run(); err != nil {
 		return "", err
 	}

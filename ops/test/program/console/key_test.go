@@ -12,7 +12,8 @@ import (
 
 // A key is read from three replicas, at different widths and in both colour schemes.
 func TestKeyOnThreeReplicas(t *testing.T) {
-	grpc, ops := freeAddress(t), freeAddress(t)
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops)
 	client(t, "put", "-addr", grpc, "cart", `<b id="markup">three items</b>`)
 	for _, look := range []struct {
@@ -73,7 +74,8 @@ func TestKeyOnThreeReplicas(t *testing.T) {
 
 // A shown key is updated when it changes, and so is the next one.
 func TestShownKeyIsUpdated(t *testing.T) {
-	grpc, ops := freeAddress(t), freeAddress(t)
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops)
 	client(t, "put", "-addr", grpc, "cart", "first")
 	ctx := browse(t, "http://"+ops+"/#diagnosis", 1400, 1000, "light")
@@ -94,7 +96,8 @@ func TestShownKeyIsUpdated(t *testing.T) {
 
 // Every listed key can be read and chosen, whatever its name and its type.
 func TestUnusualKeys(t *testing.T) {
-	grpc, ops := freeAddress(t), freeAddress(t)
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops)
 	file := filepath.Join(t.TempDir(), "keys.jsonl")
 	if err := os.WriteFile(file, []byte(`{"key_base64":"/w==","value":"not text"}

@@ -23,7 +23,8 @@ func TestLivePage(t *testing.T) {
 	if page == nil {
 		t.Fatal("the documentation has no web page")
 	}
-	grpc, api := freeAddress(t), freeAddress(t)
+	grpc := freeAddress(t)
+	api := freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-http-listen", api, "-ops-listen", "127.0.0.1:0", "-redis-listen", "127.0.0.1:0")
 	client(t, "put", "-addr", grpc, "greeting", "grüß dich")
 	site := http.NewServeMux()

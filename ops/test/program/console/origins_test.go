@@ -52,7 +52,10 @@ const attempts = `(async (addresses) => {
 
 // A page of another origin can neither read nor change anything of dev mode, through any port.
 func TestOtherOriginsReachNothing(t *testing.T) {
-	grpc, api, ops, redis := freeAddress(t), freeAddress(t), freeAddress(t), freeAddress(t)
+	grpc := freeAddress(t)
+	api := freeAddress(t)
+	ops := freeAddress(t)
+	redis := freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-http-listen", api, "-ops-listen", ops, "-redis-listen", redis)
 	const secret = "window.leaked = 42"
 	client(t, "put", "-addr", grpc, "secret", secret)
@@ -90,7 +93,8 @@ func TestOtherOriginsReachNothing(t *testing.T) {
 		run(page.SetBypassCSP(false))
 	}
 
-	keys, tenants := get(t, "http://"+api+"/v1/tenants/default/keys"), get(t, "http://"+api+"/v1/tenants/created")
+	keys := get(t, "http://"+api+"/v1/tenants/default/keys")
+	tenants := get(t, "http://"+api+"/v1/tenants/created")
 	if !strings.HasPrefix(keys, `{"keys":["secret"]`) || !strings.Contains(tenants, "TENANT_NOT_FOUND") {
 		t.Errorf("a page has changed something: %s %s", keys, tenants)
 	}

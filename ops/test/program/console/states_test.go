@@ -31,8 +31,11 @@ func allIsWell(t *testing.T, ctx context.Context) {
 
 // One page sees a production cluster from its first minute through its failures.
 func TestStatesOfACluster(t *testing.T) {
-	postgres, redis, dir := postgrestest.Start(t), redistest.Start(t, redistest.Options{}), t.TempDir()
-	grpc, ops := freeAddress(t), freeAddress(t)
+	postgres := postgrestest.Start(t)
+	redis := redistest.Start(t, redistest.Options{})
+	dir := t.TempDir()
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
 	file := filepath.Join(dir, "coordinator.hcl")
 	config := fmt.Sprintf(`
 node_id  = "coordinator-1"

@@ -41,7 +41,8 @@ func (r *round) caller(n int) caller {
 
 // connect gives all clients the coordinators' addresses, the authority and a token of the tenant "default".
 func (r *round) connect() {
-	t, c := r.t, r.cluster
+	t := r.t
+	c := r.cluster
 	token := c.Sign("default", 24*time.Hour)
 	var grpc, http []string
 	for _, s := range r.coordinators() {
@@ -49,7 +50,9 @@ func (r *round) connect() {
 		http = append(http, s.links[1].Address)
 		options := redis.Options{Addr: s.RedisListen, TLSConfig: c.TLS(), Username: "default", Password: token}
 		s.redis = r.connectRedis(options)
-		options.MaxRetries, options.DialerRetries, options.PoolSize = -1, 1, 2*burstSize
+		options.MaxRetries = -1
+		options.DialerRetries = 1
+		options.PoolSize = 2 * burstSize
 		s.redisOnce = r.connectRedis(options)
 	}
 	r.client = harness.Endpoint{T: t, GRPC: strings.Join(grpc, ","), CA: c.CA, Token: token}.Client(client.Options{})

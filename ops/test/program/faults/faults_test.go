@@ -102,7 +102,7 @@ func chooseFaults(t *testing.T, names string) (chosen []fault) {
 	t.Helper()
 	if names == "" || names == "all" {
 		for _, f := range allFaults {
-			if names == "" && (f.rebuilds || f.long && *faultsFor < roundTime) {
+			if names == "" && (f.rebuilds || (f.long && *faultsFor < roundTime)) {
 				continue
 			}
 			if f.lacks != nil {
@@ -133,8 +133,11 @@ func TestExcusedFailures(t *testing.T) {
 	began := time.Now()
 	at := func(s int) time.Time { return began.Add(time.Duration(s) * time.Second) }
 	failed := func(outcome client.Outcome) error { return &client.Error{Code: codes.Unavailable, Outcome: outcome} }
-	one, two := &server{role: roleStorage}, &server{role: roleStorage}
-	first, second, store := &server{role: roleCoordinator}, &server{role: roleCoordinator}, &server{role: roleRedis}
+	one := &server{role: roleStorage}
+	two := &server{role: roleStorage}
+	first := &server{role: roleCoordinator}
+	second := &server{role: roleCoordinator}
+	store := &server{role: roleRedis}
 	for name, c := range map[string]struct {
 		outages []*outage
 		failure failure // from the 10th to the 12th second
@@ -156,7 +159,8 @@ func TestExcusedFailures(t *testing.T) {
 		"coordinator, orderly":         {[]*outage{{server: first, from: at(9), fault: fault{orderly: true}}}, failure{write: true, err: failed(client.InDoubt)}, false},
 		"both coordinators":            {[]*outage{{server: first, from: at(9)}, {server: second, from: at(9)}}, failure{}, true},
 	} {
-		c.failure.from, c.failure.to = at(10), at(12)
+		c.failure.from = at(10)
+		c.failure.to = at(12)
 		if c.failure.err == nil {
 			c.failure.err = failed(client.NotApplied)
 		}

@@ -82,7 +82,7 @@ func (o *outage) String() string { return o.fault.name + ":" + o.server.name }
 
 // stops reports whether the server cannot do a job during the outage.
 func (o *outage) stops(job role) bool {
-	if o.fault.serving || o.fault.network && o.server.role == roleCombined && job == roleStorage {
+	if o.fault.serving || (o.fault.network && o.server.role == roleCombined && job == roleStorage) {
 		return false
 	}
 	return o.server.role.has(job) && o.fault.roles.has(job)
@@ -124,7 +124,8 @@ func (r *round) run(ctx context.Context) {
 	}
 	r.relay.renames = map[int]bool{}
 	for i := range r.coordinators() {
-		api, rng := r.api(i), rand.New(rand.NewPCG(uint64(i), r.seed))
+		api := r.api(i)
+		rng := rand.New(rand.NewPCG(uint64(i), r.seed))
 		r.load.Run(1, 10*pause, judgedLater(func(_, _ int) { r.passBaton(api, rng) }))
 	}
 	for i := range libraryClients {
@@ -164,7 +165,8 @@ func (r *round) disturb(ctx context.Context, lane int) {
 		f := r.faults[order[n%len(order)]]
 		candidates := r.having(f.roles)
 		s := candidates[rng.IntN(len(candidates))]
-		lasts, rest := time.Duration(rng.IntN(1500))*time.Millisecond, time.Duration(rng.IntN(1000))*time.Millisecond
+		lasts := time.Duration(rng.IntN(1500)) * time.Millisecond
+		rest := time.Duration(rng.IntN(1000)) * time.Millisecond
 		r.strike(ctx, f, s, lasts)
 		harness.Pause(ctx, rest)
 	}
@@ -251,12 +253,14 @@ func (r *round) mixed(ctx context.Context, c caller, rng *rand.Rand) harness.Ste
 		case kind < 12:
 			r.write(c, id, req)
 		case kind < 13:
-			req.Value, req.Delete = nil, true
+			req.Value = nil
+			req.Delete = true
 			r.write(c, id, req)
 		case kind < 16:
 			req.IdempotencyKey = value
 			if result, err := r.write(c, id, req); err == nil {
-				keyed, answer = req, result
+				keyed = req
+				answer = result
 			}
 		case kind < 18:
 			if keyed.Key == "" {
@@ -372,8 +376,9 @@ func (r *round) write(c caller, id int, req client.WriteRequest) (client.WriteRe
 func (r *round) count(c caller, f failure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	f.to, f.language = time.Now(), c.language
-	f.keyed = f.keyed || f.write && c.addsKeys
+	f.to = time.Now()
+	f.language = c.language
+	f.keyed = f.keyed || (f.write && c.addsKeys)
 	r.timed = append(r.timed, f)
 	if f.err != nil {
 		r.failures = append(r.failures, f)
@@ -385,7 +390,7 @@ func (r *round) count(c caller, f failure) {
 // with an idempotency key. No operation needs Postgres.
 func (r *round) excused(f failure) bool {
 	for _, o := range r.outages {
-		if o.fault.serving || o.from.After(f.to) || !o.to.IsZero() && o.to.Before(f.from) {
+		if o.fault.serving || o.from.After(f.to) || (!o.to.IsZero() && o.to.Before(f.from)) {
 			continue
 		}
 		if o.stops(roleRedis) && f.keyed && !f.transaction {
@@ -418,7 +423,8 @@ func (r *round) overtaken(f failure) bool {
 	if reason, outcome := harness.InfoOf(f.err); reason != want || outcome != string(client.InDoubt) {
 		return false
 	}
-	from, to := f.from.Sub(r.load.History.Began).Nanoseconds(), f.to.Sub(r.load.History.Began).Nanoseconds()
+	from := f.from.Sub(r.load.History.Began).Nanoseconds()
+	to := f.to.Sub(r.load.History.Began).Nanoseconds()
 	return slices.ContainsFunc(r.load.History.Operations[f.changed], func(op porcupine.Operation) bool {
 		in := op.Input.(harness.Register)
 		return in.Write && !in.Conditional && op.Call < to && op.Return > from && op.Return != harness.InDoubt
@@ -445,7 +451,8 @@ func (r *round) judge() {
 	if kinds := r.untried(); len(kinds) > 0 {
 		r.t.Errorf("these operations have never succeeded: %q", kinds)
 	}
-	keys, values := slices.Sorted(maps.Keys(r.load.History.Operations)), map[string]string{}
+	keys := slices.Sorted(maps.Keys(r.load.History.Operations))
+	values := map[string]string{}
 	for _, key := range keys {
 		harness.Eventually(r.t, harness.StartTimeout, func() error { return r.read(r.golang, faultClients, key) })
 		operations := r.load.History.Operations[key]

@@ -177,7 +177,8 @@ func buildSkewed(t *testing.T) (program string) {
 	if !found {
 		t.Fatalf("time.Now in %s is not as expected", source)
 	}
-	changed, overlay := filepath.Join(t.TempDir(), "time.go"), filepath.Join(t.TempDir(), "overlay.json")
+	changed := filepath.Join(t.TempDir(), "time.go")
+	overlay := filepath.Join(t.TempDir(), "overlay.json")
 	replace, err := json.Marshal(map[string]map[string]string{"Replace": {source: changed}})
 	must.Succeed(t, err)
 	must.Succeed(t, os.WriteFile(changed, []byte(before+now+"\tsec += 2 * 60 * 60\n"+after), 0o600))

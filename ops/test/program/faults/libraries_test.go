@@ -58,7 +58,8 @@ func (r *round) lock(ctx context.Context, redis *driver.Client, rng *rand.Rand) 
 	for _, i := range rng.Perm(lockKeys)[:1+rng.IntN(4)/3] {
 		keys = append(keys, fmt.Sprint("lock-", i))
 	}
-	me, began := &holder{keys: keys}, time.Now()
+	me := &holder{keys: keys}
+	began := time.Now()
 	lock, err := redislock.ObtainMulti(ctx, redis, keys, lockTime, nil)
 	r.libraries.count(err)
 	if err != nil {
@@ -127,7 +128,8 @@ func (r *round) request(ctx context.Context, redis *driver.Client, rng *rand.Ran
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.passed[user] += result.Allowed; result.Allowed > 0 && l.passed[user] > rateLimit {
+	l.passed[user] += result.Allowed
+	if result.Allowed > 0 && l.passed[user] > rateLimit {
 		r.t.Errorf("%d requests of user %d have passed at a limit of %d", l.passed[user], user, rateLimit)
 	}
 	if result.Allowed == 0 && user == len(l.passed)-1 {
@@ -143,7 +145,8 @@ func (l *libraries) short() bool {
 }
 
 func (r *round) judgeLibraries() {
-	l, passed := &r.libraries, 0
+	l := &r.libraries
+	passed := 0
 	for _, n := range l.passed {
 		passed += n
 	}

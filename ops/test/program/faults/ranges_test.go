@@ -36,8 +36,9 @@ func (r *round) passBaton(api pb.CoordinatorServiceClient, rng *rand.Rand) {
 	if err != nil {
 		return
 	}
-	batons, count := listed.Results[0], sumOf(listed.Results[0])
-	if len(batons.Entries) > 1 || count < earlier || len(listed.Results) > 1 && sumOf(listed.Results[1]) != 0 {
+	batons := listed.Results[0]
+	count := sumOf(listed.Results[0])
+	if len(batons.Entries) > 1 || count < earlier || (len(listed.Results) > 1 && sumOf(listed.Results[1]) != 0) {
 		r.t.Errorf("after rename %d, a listing shows %v", earlier, listed)
 	}
 	renamed, _ := api.Transact(ctx, &pb.TransactRequest{

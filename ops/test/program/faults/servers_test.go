@@ -159,7 +159,8 @@ func (r *round) startServers() {
 	}
 	addStore := func(name string, role role, address string, kill, start func()) (link string) {
 		s := &server{t: t, round: r, name: name, role: role, links: []*harness.Link{linkTo(address)}}
-		s.kill, s.start = kill, start
+		s.kill = kill
+		s.start = start
 		r.servers = append(r.servers, s)
 		return s.links[0].Address
 	}
@@ -173,7 +174,8 @@ func (r *round) startServers() {
 
 	add := func(m *harness.Member, role role) *server {
 		s := &server{Member: m, t: t, round: r, name: m.ID, role: role, links: []*harness.Link{m.AddLink()}}
-		s.kill, s.start = func() { s.Kill() }, func() { s.run() }
+		s.kill = func() { s.Kill() }
+		s.start = func() { s.run() }
 		if uses("clock") {
 			s.skewed = buildSkewed(t)
 		}

@@ -75,7 +75,8 @@ func (t *tally) add(r *round) {
 			continue
 		}
 		took := f.to.Sub(f.from)
-		if t.took = append(t.took, took); took > slowAfter {
+		t.took = append(t.took, took)
+		if took > slowAfter {
 			t.slow++
 			r.t.Logf("slow operation: %s", r.describe(f))
 		}
@@ -136,7 +137,8 @@ func (t *tally) table(faults []fault) string {
 	fmt.Fprintf(&text, "%d operations, %d failed, %d of them avoidable: all that they needed was available",
 		t.operations, t.failed, t.avoidable)
 	fmt.Fprintf(&text, "\n%d other failures were conditional writes that a plain write left in doubt", t.overtaken)
-	if slices.Sort(t.took); len(t.took) > 0 {
+	slices.Sort(t.took)
+	if len(t.took) > 0 {
 		percentile := func(p int) time.Duration { return t.took[(len(t.took)-1)*p/100].Round(time.Millisecond) }
 		fmt.Fprintf(&text, "\n%d operations had all that: median %v, 99th percentile %v, slowest %v; %d took more than %v",
 			len(t.took), percentile(50), percentile(99), percentile(100), t.slow, slowAfter)

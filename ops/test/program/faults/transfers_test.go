@@ -47,8 +47,11 @@ const burstLength, burstSize = 64, 16
 // bankThrough moves amounts between accounts through a client and Redis in one burst, and checks
 // that their total stays 0.
 func (r *round) bankThrough(ctx context.Context, c caller, s *server, rng *rand.Rand) {
-	order, amount := rng.Perm(accounts), 1+rng.Int64N(1000)
-	from, to, shared := order[0], order[1], fmt.Sprint(rng.Uint64())
+	order := rng.Perm(accounts)
+	amount := 1 + rng.Int64N(1000)
+	from := order[0]
+	to := order[1]
+	shared := fmt.Sprint(rng.Uint64())
 	r.mu.Lock()
 	earlier := r.bank.highest[from]
 	r.mu.Unlock()
@@ -62,13 +65,16 @@ func (r *round) bankThrough(ctx context.Context, c caller, s *server, rng *rand.
 	var running errgroup.Group
 	running.SetLimit(burstSize)
 	for i := 0; i < burstLength && ctx.Err() == nil; i++ {
-		kind, own, short := rng.IntN(40), fmt.Sprint(rng.Uint64()), time.Duration(rng.Int64N(int64(100*time.Millisecond)))
+		kind := rng.IntN(40)
+		own := fmt.Sprint(rng.Uint64())
+		short := time.Duration(rng.Int64N(int64(100 * time.Millisecond)))
 		t := transfer{from: from, to: to, amount: amount, id: own, earlier: earlier}
 		switch rng.IntN(6) {
 		case 0:
 			t.keyed = true
 		case 1:
-			t.keyed, t.id = true, shared
+			t.keyed = true
+			t.id = shared
 		}
 		running.Go(func() error {
 			switch began := time.Now(); {
@@ -115,7 +121,8 @@ func (r *round) commit(ctx context.Context, c caller, t transfer) error {
 		req.IdempotencyKey = t.id
 	}
 	result, err := c.Commit(ctx, req)
-	if r.transferred(err); err != nil {
+	r.transferred(err)
+	if err != nil {
 		return err
 	}
 	serial, _ := strconv.ParseInt(string(result.Results[0].Value), 10, 64)
@@ -176,7 +183,8 @@ func (r *round) checkTotal(count int, balance func(i int) string) {
 	var all []string
 	for i := range count {
 		n, _ := strconv.ParseInt(balance(i), 10, 64) // an absent account has nothing
-		total, all = total+n, append(all, balance(i))
+		total = total + n
+		all = append(all, balance(i))
 	}
 	if total != 0 || count != accounts {
 		r.t.Errorf("the accounts have the total %d: %q", total, all)
@@ -204,7 +212,8 @@ func (r *round) beforeDeath(s *server) (dead func()) {
 	return func() {
 		read := failure{what: "read of all accounts after a death", from: time.Now()}
 		cancel()
-		errs, locked := make([]error, accounts), make([]bool, accounts)
+		errs := make([]error, accounts)
+		locked := make([]bool, accounts)
 		for i := range accounts {
 			running.Go(func() {
 				ctx, cancel := context.WithTimeout(context.Background(), 2*slowAfter)
@@ -224,10 +233,12 @@ func (r *round) beforeDeath(s *server) (dead func()) {
 			})
 		}
 		running.Wait()
-		read.to, read.err = time.Now(), errors.Join(errs...)
+		read.to = time.Now()
+		read.err = errors.Join(errs...)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.bank.deaths = append(r.bank.deaths, death{read, r.coordinators()[survivor]}); slices.Contains(locked, true) {
+		r.bank.deaths = append(r.bank.deaths, death{read, r.coordinators()[survivor]})
+		if slices.Contains(locked, true) {
 			r.bank.locksLeft++
 		}
 	}
@@ -246,7 +257,8 @@ func (r *round) judgeBank() {
 			continue
 		}
 		judged++
-		if slowest = max(slowest, read.to.Sub(read.from)); read.to.Sub(read.from) > slowAfter && *faultsQuick {
+		slowest = max(slowest, read.to.Sub(read.from))
+		if read.to.Sub(read.from) > slowAfter && *faultsQuick {
 			r.t.Errorf("%s", r.describe(read.failure))
 		}
 	}

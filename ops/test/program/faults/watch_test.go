@@ -85,7 +85,8 @@ func (w *faultWatch) knows(values map[string]string, c *client.Client) error {
 		if err != nil && !errors.Is(err, client.ErrKeyNotFound) {
 			return err
 		}
-		if values[key] = string(value); got != values[key] {
+		values[key] = string(value)
+		if got != values[key] {
 			return fmt.Errorf("a client that watches was sent %q for %s last, and it holds %q; last error: %v", got, key, value, w.failed)
 		}
 	}

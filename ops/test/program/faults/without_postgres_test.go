@@ -24,7 +24,8 @@ import (
 // Three processes serve all tenants while Postgres is down, read-only or empty, whichever of them restart.
 func TestThreeProcessesWithoutPostgres(t *testing.T) {
 	c := harness.StartCluster(t, harness.Shape{})
-	postgres, database := c.Postgres, c.Database
+	postgres := c.Postgres
+	database := c.Database
 	began := time.Now()
 	step := func(name string) { t.Logf("%5.1f s: %s", time.Since(began).Seconds(), name) }
 
@@ -37,7 +38,8 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 
 	// The number is odd while no majority is up. Only a request that overlaps such a time may fail.
 	var blackouts atomic.Int64
-	l, all := harness.NewLoad(t), c.All().Client(client.Options{})
+	l := harness.NewLoad(t)
+	all := c.All().Client(client.Options{})
 	for _, request := range []harness.Step{l.Increments(all), l.Transfers(all, accounts)} {
 		l.Run(2, 5*time.Millisecond, func(worker, n int) error {
 			before := blackouts.Load()
@@ -126,7 +128,8 @@ func sharesLeasesAndWatches(t *testing.T, one, other *harness.Member) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), harness.StartTimeout)
 	defer cancel()
-	a, b := dial(one, "default"), dial(other, "default")
+	a := dial(one, "default")
+	b := dial(other, "default")
 	held, err := a.Lease(ctx, client.LeaseRequest{Name: "leader"})
 	must.Succeed(t, err)
 	if _, err := b.Lease(ctx, client.LeaseRequest{Name: "leader"}); !errors.Is(err, client.ErrLeaseHeld) {
@@ -134,7 +137,8 @@ func sharesLeasesAndWatches(t *testing.T, one, other *harness.Member) {
 	}
 	must.Succeed(t, held.Release())
 	for update, err := range b.Watch(ctx, client.WatchRequest{Prefix: "watched", FromNow: true}) {
-		if must.Succeed(t, err); len(update.Changes) > 0 {
+		must.Succeed(t, err)
+		if len(update.Changes) > 0 {
 			return
 		}
 		must.Succeed(t, a.Put(ctx, "watched", nil))

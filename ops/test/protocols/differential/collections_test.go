@@ -83,7 +83,7 @@ func (r *random) sampleOf(name, key, option string) command {
 	c := cmd(name, key, r.sampleCount()).with(r.some(1, option)...).with(r.rarely("x")...)
 	if c.args[2] == "100" {
 		return c.comparedBy(func(got, want reply) bool {
-			return unordered(1)(got, want) || want.items == nil && sameShape(got, want) // oneOf may cut the count off
+			return unordered(1)(got, want) || (want.items == nil && sameShape(got, want)) // oneOf may cut the count off
 		})
 	}
 	return c.comparedBy(sameShape)
@@ -152,7 +152,8 @@ func setCommand(r *random) command {
 }
 
 func listCommand(r *random) command {
-	key, end := r.keyOf("list"), func() string { return r.pick("LEFT", "RIGHT", "left", "right", "LEFT", "RIGHT", "up") }
+	key := r.keyOf("list")
+	end := func() string { return r.pick("LEFT", "RIGHT", "left", "right", "LEFT", "RIGHT", "up") }
 	item := func() string { return r.pick("a", "a", "b", r.member()) }
 	push := cmd(r.pick("LPUSH", "RPUSH", "LPUSH", "RPUSH", "LPUSHX", "RPUSHX"), key).with(r.several(5, func() []string { return []string{item()} })...)
 	return r.oneOf(key,
@@ -172,7 +173,8 @@ func TestFullCollectionsLikeRedis(t *testing.T) {
 		r := p.random()
 		var names, pairs []string
 		for _, n := range r.Perm(collection.LargeMembers) {
-			names, pairs = append(names, strconv.Itoa(n)), append(pairs, strconv.Itoa(r.IntN(500)), strconv.Itoa(n))
+			names = append(names, strconv.Itoa(n))
+			pairs = append(pairs, strconv.Itoa(r.IntN(500)), strconv.Itoa(n))
 		}
 		commands := []command{
 			cmd("HSET", "h").with(pairs...), cmd("SADD", "s").with(names...), cmd("ZADD", "z").with(pairs...), cmd("LPUSH", "l").with(names...),

@@ -41,7 +41,7 @@ func (c command) followedBy(next ...command) command {
 }
 
 func (c command) agrees(got, want reply) bool {
-	return equal(got, want) || c.same != nil && got.kind != '-' && want.kind != '-' && c.same(got, want)
+	return equal(got, want) || (c.same != nil && got.kind != '-' && want.kind != '-' && c.same(got, want))
 }
 
 // comparison reports whether our reply agrees with that of Redis.

@@ -89,7 +89,8 @@ func (c *connection) read(t *testing.T) reply {
 		if r.kind == '%' {
 			n *= 2
 		}
-		r.text, r.items = "", make([]reply, n)
+		r.text = ""
+		r.items = make([]reply, n)
 		for i := range r.items {
 			r.items[i] = c.read(t)
 		}
@@ -123,7 +124,8 @@ func inBothProtocols(t *testing.T, test func(t *testing.T, p *pair)) {
 
 // referenceBinary returns a redis-server that is new enough. Older ones lack commands, and print scores differently.
 func referenceBinary(t *testing.T) string {
-	binary, version := cmp.Or(os.Getenv("PAIRDB_TEST_REDIS"), "redis-server"), make([]int, 2)
+	binary := cmp.Or(os.Getenv("PAIRDB_TEST_REDIS"), "redis-server")
+	version := make([]int, 2)
 	out, err := exec.Command(binary, "--version").Output()
 	if err == nil {
 		_, err = fmt.Sscanf(string(out), "Redis server v=%d.%d", &version[0], &version[1])
@@ -157,15 +159,18 @@ func (p *pair) compare(t *testing.T, commands []command) (agree bool) {
 	agree = true
 	var queued []command
 	for i, c := range commands {
-		got, want := p.ours.read(t), p.redis.read(t)
+		got := p.ours.read(t)
+		want := p.redis.read(t)
 		switch name := strings.ToUpper(c.args[0]); {
 		case want.kind == '+' && want.text == "QUEUED":
-			queued, c.same = append(queued, c), equal
+			queued = append(queued, c)
+			c.same = equal
 		case name == "MULTI" && want.kind == '+':
 			queued = nil
 		case name == "EXEC" && want.kind == '*' && got.kind == '*' && len(got.items) == len(want.items):
 			for n := range want.items {
-				if c = queued[n]; !c.agrees(got.items[n], want.items[n]) {
+				c = queued[n]
+				if !c.agrees(got.items[n], want.items[n]) {
 					got, want = got.items[n], want.items[n]
 					break
 				}

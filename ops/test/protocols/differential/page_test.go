@@ -24,7 +24,8 @@ func TestDocumentedDifferences(t *testing.T) {
 	}
 	address := pairdbtest.Start(t).Redis
 	for _, row := range rows {
-		c, last := dial(t, address), reply{}
+		c := dial(t, address)
+		last := reply{}
 		for _, line := range regexp.MustCompile("`[^`]*`").FindAllString(row[1], -1) {
 			last = c.do(t, strings.Fields(strings.Trim(line, "`"))...)
 		}

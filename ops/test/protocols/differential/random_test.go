@@ -51,7 +51,8 @@ func TestLikeRedis(t *testing.T) {
 		r := p.random()
 		for sent, differences := 0, 0; sent < *commandCount/2 && differences < maxDifferences; {
 			commands := pipeline(r, generators)
-			if sent += len(commands); !p.compare(t, commands) {
+			sent += len(commands)
+			if !p.compare(t, commands) {
 				differences++
 			}
 		}

@@ -21,7 +21,8 @@ func TestProbesLikeRedis(t *testing.T) {
 	must.Succeed(t, err)
 	inBothProtocols(t, func(t *testing.T, p *pair) {
 		for line := range strings.Lines(string(probes)) {
-			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "--") {
+			line = strings.TrimSpace(line)
+			if line != "" && !strings.HasPrefix(line, "--") {
 				p.compare(t, []command{cmd("EVAL", controls.Replace(line), "2", "a", "b", "42", "text"), cmd("MGET", "a", "b"), cmd("DEL", "a", "b")})
 			}
 		}
@@ -49,7 +50,8 @@ func TestScriptCommandsLikeRedis(t *testing.T) {
 func TestMissingCommandsAbortScripts(t *testing.T) {
 	inBothProtocols(t, func(t *testing.T, p *pair) {
 		for _, about := range p.redis.do(t, "COMMAND").items {
-			name, flags := about.items[0].text, about.items[2].String()
+			name := about.items[0].text
+			flags := about.items[2].String()
 			if strings.Contains(flags, `"noscript"`) || !p.ours.do(t, "COMMAND", "INFO", name).items[0].isNull() {
 				continue
 			}
@@ -103,13 +105,14 @@ func TestScriptsLikeRedis(t *testing.T) {
 // TestCommandsInScriptsLikeRedis compares how a script sees the replies of commands, in both protocols.
 func TestCommandsInScriptsLikeRedis(t *testing.T) {
 	inBothProtocols(t, func(t *testing.T, p *pair) {
-		r, wrapper := p.random(), "redis.setresp("+p.protocol+") return redis.pcall(unpack(ARGV))"
+		r := p.random()
+		wrapper := "redis.setresp(" + p.protocol + ") return redis.pcall(unpack(ARGV))"
 		for sent, differences := 0, 0; sent < *commandCount/10 && differences < maxDifferences; sent += pipelineLength {
 			var commands []command
 			for len(commands) < pipelineLength {
 				// A map or a set becomes a table, whose order Redis does not keep.
 				commands = append(commands, cmd("EVAL", wrapper, "0").with(plainCommand(r).args...).comparedBy(func(got, want reply) bool {
-					return got.kind == '%' && unordered(2)(got, want) || got.kind == '~' && unordered(1)(got, want)
+					return (got.kind == '%' && unordered(2)(got, want)) || (got.kind == '~' && unordered(1)(got, want))
 				}))
 			}
 			if !p.compare(t, commands) {

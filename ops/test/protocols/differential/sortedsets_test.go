@@ -42,16 +42,24 @@ func (r *random) nameRange(reverse bool) []string {
 // rangeCommand returns a command with a range. Redis specifies ranges of names only for equal scores, which the key "names" has.
 func rangeCommand(r *random, key string) command {
 	reverse := r.oneIn(2)
-	by, suffix, ends := []string(nil), "", []string{r.index(), r.index()}
+	by := []string(nil)
+	suffix := ""
+	ends := []string{r.index(), r.index()}
 	switch r.IntN(3) {
 	case 0:
-		by, suffix, ends = []string{"BYSCORE"}, "BYSCORE", r.scoreRange(reverse)
+		by = []string{"BYSCORE"}
+		suffix = "BYSCORE"
+		ends = r.scoreRange(reverse)
 	case 1:
-		key, by, suffix, ends = "names", []string{"bylex"}, "BYLEX", r.nameRange(reverse)
+		key = "names"
+		by = []string{"bylex"}
+		suffix = "BYLEX"
+		ends = r.nameRange(reverse)
 	}
 	older := "ZRANGE" + suffix
 	if reverse {
-		older, by = "ZREVRANGE"+suffix, append(by, "REV")
+		older = "ZREVRANGE" + suffix
+		by = append(by, "REV")
 	}
 	options := slices.Concat(r.some(2, "WITHSCORES", "LIMIT "+r.index()+" "+r.index(), "LIMIT 1 -1"), r.rarely("REV", "BYSCORE", "LIMIT 1", "x"))
 	return r.oneOf(key,
@@ -64,7 +72,8 @@ func rangeCommand(r *random, key string) command {
 }
 
 func combiningCommand(r *random, key string) command {
-	keys, weights := r.keysOf("zset", "zset", "set"), "WEIGHTS"
+	keys := r.keysOf("zset", "zset", "set")
+	weights := "WEIGHTS"
 	for range keys {
 		weights += " " + r.pick("1", "2", "-1", "0", "0.5", "inf", "1", "2", "x")
 	}

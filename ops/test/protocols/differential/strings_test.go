@@ -53,7 +53,8 @@ func stringCommand(r *random) command {
 		return cmd("DELEX", key).with(r.some(2, "IFEQ 1", "IFEQ word", "IFEQ ", "IFNE 1", "IFNE word")...)
 	}
 	// Strings that others have changed may be too long for LCS.
-	a, b := r.keyOf("string"), r.keyOf("string")
+	a := r.keyOf("string")
+	b := r.keyOf("string")
 	return cmd("MSET", a, r.letters(), b, r.letters()).followedBy(
 		cmd("LCS", r.pick(a, a, a, "absent"), r.pick(b, b, a)).with(r.some(3, "LEN", "IDX", "IDX", "WITHMATCHLEN", "MINMATCHLEN "+r.integer())...))
 }

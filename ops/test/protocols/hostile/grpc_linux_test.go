@@ -88,7 +88,8 @@ func (p grpcProtocol) readEach(ctx context.Context, conn net.Conn, token string)
 }
 
 func (p grpcProtocol) readAll(ctx context.Context, conn net.Conn, token string) {
-	pipeline, batch := new(pb.PipelineRequest), &pb.BatchReadRequest{TenantId: "bad"}
+	pipeline := new(pb.PipelineRequest)
+	batch := &pb.BatchReadRequest{TenantId: "bad"}
 	for i := range manyReads {
 		batch.Keys = append(batch.Keys, largeKey(i))
 		pipeline.Operations = append(pipeline.Operations, &pb.PipelineOperation{Id: uint64(i), Kind: pb.PipelineOperation_KIND_READ, TenantId: "bad", Key: largeKey(i)})

@@ -151,7 +151,8 @@ type stalling struct {
 
 func (s *stalling) Write(b []byte) (int, error) {
 	n, err := s.Conn.Write(b[:min(len(b), s.left)])
-	if s.left -= n; err == nil && n < len(b) {
+	s.left -= n
+	if err == nil && n < len(b) {
 		<-s.ctx.Done()
 		err = s.ctx.Err()
 	}

@@ -41,7 +41,8 @@ limits { max_held_bytes = %d }`, maxHeldBytes)
 	p := cluster.Coordinators[0].Process
 	p.Token = "" // Each request brings the token of its tenant.
 	c := &target{p, cluster, map[string]string{"grpc": p.GRPC, "redis": p.Redis, "http": p.HTTP}}
-	admin, ctx := cluster.Dial(), t.Context()
+	admin := cluster.Dial()
+	ctx := t.Context()
 	for _, tenant := range []string{"good", "bad"} {
 		_, err := admin.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: tenant})
 		must.Succeed(t, err)
@@ -85,10 +86,12 @@ func (c *target) newCustomer(t *testing.T) *customer {
 	for name, p := range protocols {
 		kept, end, err := p.connect(c.addresses[name], c.token("good"))
 		must.Succeed(t, err)
-		good.kept[name], good.closers = kept, append(good.closers, end)
+		good.kept[name] = kept
+		good.closers = append(good.closers, end)
 		must.Succeed(t, good.use(t.Context(), kept, 1)) // before the time for its token has passed
 	}
-	good.requests, good.slowest = 0, 0
+	good.requests = 0
+	good.slowest = 0
 	return good
 }
 
@@ -137,6 +140,7 @@ func (g *customer) use(ctx context.Context, c client, size int) error {
 	if !bytes.Equal(found, value) {
 		return fmt.Errorf("read %d other bytes than the %d that were written", len(found), size)
 	}
-	g.requests, g.slowest = g.requests+2, max(g.slowest, written.Sub(began), time.Since(written))
+	g.requests = g.requests + 2
+	g.slowest = max(g.slowest, written.Sub(began), time.Since(written))
 	return nil
 }

@@ -62,7 +62,8 @@ func costlyRequests(r *redis.Client, g pb.CoordinatorServiceClient) []costly {
 // One tenant sends the costliest requests that the tenant's limits permit. The other tenant's reads stay fast.
 func TestCostlyRequests(t *testing.T) {
 	target := startTarget(t)
-	service, ctx := target.Dial(), withToken(t.Context(), target.token("bad"))
+	service := target.Dial()
+	ctx := withToken(t.Context(), target.token("bad"))
 	r := redis.NewClient(&redis.Options{Addr: target.Redis, Password: target.token("bad"), MaxRetries: -1, ReadTimeout: patience, PoolSize: workers})
 	defer r.Close()
 	members := make([]any, setMembers)

@@ -32,7 +32,9 @@ func TestAtomicCommandsFailAsAWhole(t *testing.T) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		cl := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond, ReplicationFactor: 1}, 1)
 		s := newSite(t, cl, cl.Engine(), settings{})
-		c, keys, down := connectRedis(s, "").(*redisClient), s.Fill("k", 20, "old"), s.Node("n1")
+		c := connectRedis(s, "").(*redisClient)
+		keys := s.Fill("k", 20, "old")
+		down := s.Node("n1")
 		lost := keys[slices.IndexFunc(keys, func(key string) bool { head := down.Head(key); return head.Exists() })]
 		kept := keys[slices.IndexFunc(keys, func(key string) bool { head := down.Head(key); return !head.Exists() })]
 		down.SetReach(cluster.Rejected)
@@ -90,7 +92,8 @@ func TestMuchWorkOnOneKeyIsATransaction(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		c.expect("SADD s "+strings.Repeat("v", 100<<10)+" -> 1", "SET n 0 -> OK")
 		scan := []string{"SSCAN", "s", "0", "MATCH", "x"}
-		count, add := []string{"SCARD", "s"}, func(member string) [][]string { return [][]string{{"SADD", "s", member}} }
+		count := []string{"SCARD", "s"}
+		add := func(member string) [][]string { return [][]string{{"SADD", "s", member}} }
 		for _, example := range []struct {
 			commands     [][]string
 			want         string
@@ -107,7 +110,8 @@ func TestMuchWorkOnOneKeyIsATransaction(t *testing.T) {
 			}
 		}
 		before := s.transactions()
-		if c.expect("SUNIONSTORE s s s -> 4"); s.transactions() != before+1 {
+		c.expect("SUNIONSTORE s s s -> 4")
+		if s.transactions() != before+1 {
 			s.t.Error("a command that repeats its key is no transaction")
 		}
 	})

@@ -178,7 +178,8 @@ func TestAPausedWatchSendsHeartbeats(t *testing.T) {
 func TestWhatGoesOnInDebt(t *testing.T) {
 	t.Parallel()
 	withScale(t, slowRate, func(s *scale) {
-		redis, grpc := connectRedis(s.site, "").(*redisClient), connectGRPC(s.site, "").(*grpcClient)
+		redis := connectRedis(s.site, "").(*redisClient)
+		grpc := connectGRPC(s.site, "").(*grpcClient)
 		s.store(coord.TypeString, []byte(largeText), "large")
 		request := &lease.Request{Tenant: cluster.Tenant, Name: "lease", Holder: "holder"}
 		held, err := s.gate.Leases.Acquire(s.Context(), request)
@@ -214,7 +215,8 @@ func TestWatchesKeepToTheByteRate(t *testing.T) {
 			all.Go(func() {
 				for update, err := stream.Recv(); err == nil; update, err = stream.Recv() {
 					for _, change := range update.Changes {
-						received[i], last[i] = received[i]+len(change.Value), len(change.Value)
+						received[i] = received[i] + len(change.Value)
+						last[i] = len(change.Value)
 					}
 				}
 			})

@@ -26,7 +26,8 @@ func (s *site) consoleRequests(token string) (all []request) {
 		Observer:  &verdict.Observer{Health: health.New(nil), Failed: func() uint64 { return 0 }},
 		Authorize: func(role string, next http.Handler) http.Handler { return web.Operators(s.gate, role, next) },
 	})
-	listener, server := bufconn.Listen(socketBytes), &http.Server{Handler: page, ConnContext: admission.Context}
+	listener := bufconn.Listen(socketBytes)
+	server := &http.Server{Handler: page, ConnContext: admission.Context}
 	pool := admission.New(admission.Options{Places: 100})
 	go func() { _ = server.Serve(pool.Listener(closable{listener})) }()
 	s.t.Cleanup(func() {

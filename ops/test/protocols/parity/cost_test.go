@@ -161,7 +161,8 @@ func TestCostIsBoundedByTheCharge(t *testing.T) {
 				requests := slices.DeleteFunc(c.requests(), func(r request) bool { return r.scope == ofCluster || r.name == "Explain" })
 				values := map[coord.ValueType][]byte{}
 				for _, r := range append(requests, c.costliest()...) {
-					kind, keys := typeFor(p.name, r.name), []string{"k", "k2"}
+					kind := typeFor(p.name, r.name)
+					keys := []string{"k", "k2"}
 					if values[kind] == nil {
 						values[kind] = largeOf(t, kind)
 					}
@@ -176,10 +177,10 @@ func TestCostIsBoundedByTheCharge(t *testing.T) {
 							var response result
 							got := s.weigh(func() { response = r.send(keys, value)[0] })
 							// An increment, for example, fails on a large value, but only after the fetch.
-							if response.reason != "" && (strings.HasSuffix(r.name, costliest) || strings.HasPrefix(response.message, "WRONGTYPE") || r.scope == ofKeys && got.fetched == 0) {
+							if response.reason != "" && (strings.HasSuffix(r.name, costliest) || strings.HasPrefix(response.message, "WRONGTYPE") || (r.scope == ofKeys && got.fetched == 0)) {
 								t.Errorf("%s: %+v", r.name, response)
 							}
-							if !got.movesLittle() || !got.allocatesLittle() && try == 4 {
+							if !got.movesLittle() || (!got.allocatesLittle() && try == 4) {
 								t.Errorf("%s costs more than it was charged: %+v", r.name, got)
 							} else if !got.allocatesLittle() {
 								continue
@@ -241,7 +242,8 @@ func (c *redisClient) costliest() (all []request) {
 			return redisResult(c.pipeline(pipeline...))
 		}))
 	}
-	n, keys := strconv.Itoa(repeats), strings.Repeat(" KEY", repeats)
+	n := strconv.Itoa(repeats)
+	keys := strings.Repeat(" KEY", repeats)
 	many := strconv.Itoa(-repeats * largeMembers)
 	for _, command := range []string{
 		"setrange KEY-absent 1000000 x", "copy KEY KEY-new REPLACE", "expire KEY 1000", "getex KEY PERSIST", "set KEY v GET",

@@ -43,12 +43,14 @@ func gatherBody(calls ...string) string { return `{"calls":[` + strings.Join(cal
 
 // gather returns the results in the order of the calls.
 func (c *httpClient) gather(calls ...string) []callResult {
-	t, began := c.site.t, time.Now()
+	t := c.site.t
+	began := time.Now()
 	t.Helper()
 	response, err := c.open(http.MethodPost, gatherPath, gatherBody(calls...))
 	must.Succeed(t, err)
 	defer response.Body.Close()
-	results, lines := make([]callResult, len(calls)), json.NewDecoder(response.Body)
+	results := make([]callResult, len(calls))
+	lines := json.NewDecoder(response.Body)
 	for range calls {
 		var r callResult
 		must.Succeed(t, lines.Decode(&r))
@@ -178,7 +180,8 @@ func (p *parents) Operation(
 
 func TestGatheredCallsContinueTheirOwnTraces(t *testing.T) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
-		c, seen := newCluster(t, cluster.Config{}, 1), new(parents)
+		c := newCluster(t, cluster.Config{}, 1)
+		seen := new(parents)
 		s := newSite(t, c, c.Engine(), settings{Options: entry.Options{Tracing: seen}})
 		connectHTTP(s, "").(*httpClient).gather(`{"op":"get","key":"k","traceparent":"a"}`,
 			`{"op":"delete","key":"k","traceparent":"b"}`,

@@ -148,7 +148,8 @@ func TestGrantsInTransactions(t *testing.T) {
 
 func TestGrantsHaveTheirOwnReceipts(t *testing.T) {
 	attack(t, func(s *site, token string) {
-		whole, renewed := s.sign(granting("write:")), s.sign(granting("write:more/", "write:in/"))
+		whole := s.sign(granting("write:"))
+		renewed := s.sign(granting("write:more/", "write:in/"))
 		for i, step := range []struct {
 			token, key, reason string
 			duplicate          bool
@@ -215,14 +216,16 @@ func TestCursorsNameNoForeignKey(t *testing.T) {
 		list := e.Keys
 		e.Keys = func(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 			prefix := r.Prefix
-			r.Prefix, r.Limit = "", 3
+			r.Prefix = ""
+			r.Limit = 3
 			page, err := list(ctx, r)
 			page.Keys = slices.DeleteFunc(page.Keys, func(key string) bool { return !strings.HasPrefix(key, prefix) })
 			return page, err
 		}
 		s.gate.Open(e)
 
-		c, request := connectGRPC(s, token).(*grpcClient), &coord.KeysRequest{Tenant: cluster.Tenant}
+		c := connectGRPC(s, token).(*grpcClient)
+		request := &coord.KeysRequest{Tenant: cluster.Tenant}
 		var listed, scanned []string
 		for after := new(coord.Cursor); after != nil; {
 			page, err := c.stub.ListKeys(c.ctx, &pb.ListKeysRequest{
@@ -319,7 +322,8 @@ func TestQuotaErrorHidesTheUsage(t *testing.T) {
 
 func TestGateRefusesOperationsWithoutACaller(t *testing.T) {
 	attack(t, func(s *site, _ string) {
-		ctx, key := s.Context(), &entry.KeyRequest{Tenant: cluster.Tenant, Key: "out/k"}
+		ctx := s.Context()
+		key := &entry.KeyRequest{Tenant: cluster.Tenant, Key: "out/k"}
 		errs := map[string]error{"scripts": s.gate.Scripts.Clear(ctx, cluster.Tenant, '0')}
 		_, errs["read"] = s.gate.Read(ctx, key)
 		_, errs["write"] = s.gate.Write(ctx, key)

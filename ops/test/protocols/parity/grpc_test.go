@@ -75,11 +75,12 @@ func (c *grpcClient) requests() (all []request) {
 	methods := (&pb.Condition{}).ProtoReflect().Descriptor().ParentFile().Services().Get(0).Methods()
 	for i := range methods.Len() {
 		m := methods.Get(i)
-		name, fields := string(m.Name()), m.Input().Fields()
+		name := string(m.Name())
+		fields := m.Input().Fields()
 		operation := entry.MethodNamed(name).Operation
 		r := request{
 			name: name, writes: operation == entry.OperationWrite || operation == entry.OperationDelete || name == "Pipeline" || name == "Transact",
-			stores:  fields.ByName("value") != nil && name != "AcquireLease" || fields.ByName("items") != nil || name == "Pipeline" || name == "Transact",
+			stores:  (fields.ByName("value") != nil && name != "AcquireLease") || fields.ByName("items") != nil || name == "Pipeline" || name == "Transact",
 			several: fields.ByName("items") != nil || fields.ByName("keys") != nil,
 			send:    func(keys []string, value string) []result { return c.call(m, keys, value) },
 		}
@@ -101,7 +102,8 @@ func (c *grpcClient) requests() (all []request) {
 func (c *grpcClient) call(m protoreflect.MethodDescriptor, keys []string, value string) []result {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
-	in, out := newMessage(m.Input()), newMessage(m.Output())
+	in := newMessage(m.Input())
+	out := newMessage(m.Output())
 	fill(in, keys, value)
 	stream, err := c.conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: m.IsStreamingClient(), ServerStreams: m.IsStreamingServer()},
 		fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name()))
@@ -136,7 +138,8 @@ func newMessage(d protoreflect.MessageDescriptor) protoreflect.Message {
 }
 
 func fill(m protoreflect.Message, keys []string, value string) {
-	text, fields := protoreflect.ValueOfString, m.Descriptor().Fields()
+	text := protoreflect.ValueOfString
+	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		switch f := fields.Get(i); f.Name() {
 		case "tenant_id":
@@ -182,7 +185,8 @@ func (c *grpcClient) emptySafeguards(key string) map[string]result {
 		_, err = c.stub.DeleteKeyValue(c.ctx, &pb.DeleteKeyValueRequest{TenantId: cluster.Tenant, Key: key, Condition: condition})
 		results["delete, "+name] = grpcResult(err)
 		batch, err := c.stub.BatchWrite(c.ctx, &pb.BatchWriteRequest{TenantId: cluster.Tenant, Items: []*pb.BatchWriteItem{{Key: key, Condition: condition}}})
-		if results["batch, "+name] = grpcResult(err); err == nil {
+		results["batch, "+name] = grpcResult(err)
+		if err == nil {
 			results["batch, "+name] = statusResult(batch.Results[0].Status)
 		}
 	}

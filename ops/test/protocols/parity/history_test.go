@@ -60,7 +60,8 @@ func shareKeys(t *testing.T, seed uint64) {
 		t.Errorf("invalid run: only %d requests succeeded", succeeded)
 	}
 	for _, p := range protocols {
-		overloaded, limited := sites[0].gate.Rejections().Of(p.name, rejections.Overloaded), sites[1].gate.Rejections().Of(p.name, "RATE_LIMIT_EXCEEDED")
+		overloaded := sites[0].gate.Rejections().Of(p.name, rejections.Overloaded)
+		limited := sites[1].gate.Rejections().Of(p.name, "RATE_LIMIT_EXCEEDED")
 		if overloaded == 0 || limited == 0 {
 			t.Errorf("invalid run: %s met overload %d times, and the tenant's limits %d times", p.name, overloaded, limited)
 		}

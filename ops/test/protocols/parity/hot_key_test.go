@@ -36,7 +36,8 @@ func TestRedisTransactionsOnAHotKeyShareCommits(t *testing.T) {
 				first.expect("SET hot 0 -> OK")
 				var all sync.WaitGroup
 				for i := range clients {
-					c, own := connectRedis(s, "").(*redisClient), fmt.Sprint("own", i)
+					c := connectRedis(s, "").(*redisClient)
+					own := fmt.Sprint("own", i)
 					all.Go(func() {
 						c.do("SET", own, "0")
 						for range each {

@@ -33,7 +33,8 @@ func TestHTTPTimeoutEndsEveryRequest(t *testing.T) {
 			if r.scope != ofKeys {
 				continue
 			}
-			began, want := time.Now(), ""
+			began := time.Now()
+			want := ""
 			if r.writes { // A batch does not wait for its operations after the deadline.
 				want = map[bool]string{false: "not_applied", true: "in_doubt"}[r.several]
 			}
@@ -64,7 +65,8 @@ func TestHTTPTimeoutGivesACertainOutcome(t *testing.T) {
 			steps = append(steps, `{"kind":"KIND_WRITE","key":"`+key+`"}`)
 		}
 		body := `{"then":[` + strings.Join(steps, ",") + `]}`
-		if r, _, _ = c.do(http.MethodPost, tenant+"/transactions", body, timeoutHeader, "100"); r.reason != "RATE_LIMIT_EXCEEDED" || r.outcome != "not_applied" {
+		r, _, _ = c.do(http.MethodPost, tenant+"/transactions", body, timeoutHeader, "100")
+		if r.reason != "RATE_LIMIT_EXCEEDED" || r.outcome != "not_applied" {
 			s.t.Errorf("a transaction that the rate does not permit in time: %+v", r)
 		}
 		r, _, _ = c.do(http.MethodPost, tenant+"/transactions", body)
@@ -79,7 +81,8 @@ func TestHTTPStreamsIgnoreTheTimeout(t *testing.T) {
 			response, err := c.open(http.MethodGet, "/v1/tenants/"+cluster.Tenant+path, "", timeoutHeader, "100")
 			must.Succeed(s.t, err)
 			_, err = io.Copy(io.Discard, response.Body)
-			if response.Body.Close(); time.Since(began) < c.client.Timeout {
+			response.Body.Close()
+			if time.Since(began) < c.client.Timeout {
 				s.t.Errorf("%s has ended after %v of virtual time: %v", path, time.Since(began), err)
 			}
 		}

@@ -85,7 +85,9 @@ func TestRemovedValueIsReturnedFirstAndAgainInAReplay(t *testing.T) {
 		for _, duplicate := range []bool{false, true} {
 			response, r := s.send(body, "pop")
 			must.Succeed(s.t, r.err())
-			settings, first, second := response.Results[0], response.Results[1], response.Results[2]
+			settings := response.Results[0]
+			first := response.Results[1]
+			second := response.Results[2]
 			if !settings.ValueOmitted || string(first.Value) != job || !second.ValueOmitted {
 				s.t.Errorf("got values of %d, %d and %d bytes, want only the second",
 					len(settings.Value), len(first.Value), len(second.Value))
@@ -146,7 +148,8 @@ func TestSharedRequestLosesNoValue(t *testing.T) {
 func TestRedisCommandsReturnTheLargeValuesThatTheyRemove(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		job := strings.Repeat("j", mebibyte)
-		set, push := []string{"SET", "k", job}, []string{"RPUSH", "k", job}
+		set := []string{"SET", "k", job}
+		push := []string{"RPUSH", "k", job}
 		for _, commands := range [][][]string{
 			{set, {"GETDEL", "k"}},
 			{set, {"GETSET", "k", "v"}},
@@ -205,7 +208,8 @@ func TestLimitsAreCheckedBeforeValuesAreRewritten(t *testing.T) {
 		s.store(coord.TypeString, make([]byte, mebibyte), keys...)
 		rpc := pb.NewCoordinatorServiceClient(dialGRPC(s.site))
 
-		all, few := &pb.KeyRange{Prefix: "job/"}, &pb.KeyRange{Prefix: "job/", Limit: 5}
+		all := &pb.KeyRange{Prefix: "job/"}
+		few := &pb.KeyRange{Prefix: "job/", Limit: 5}
 		read := func(r *pb.KeyRange) *pb.Step {
 			return &pb.Step{Kind: pb.Step_KIND_READ_RANGE, Range: r, IncludeValues: true}
 		}

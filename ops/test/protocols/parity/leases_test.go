@@ -62,10 +62,13 @@ func withLeaseSites(t *testing.T, set settings, test func(t *testing.T, a, b *le
 		for i := range sites {
 			parts := wiring.Gate(c.Coordinators[i].Engine())
 			s := &leaseSite{Transactions: parts.Transactions}
-			parts.Transactions, set.Engine = s, parts
+			parts.Transactions = s
+			set.Engine = parts
 			s.site = newSite(t, c, nil, set)
-			s.ctx, s.conn = c.Context(), dialGRPC(s.site)
-			s.stub, sites[i] = pb.NewCoordinatorServiceClient(s.conn), s
+			s.ctx = c.Context()
+			s.conn = dialGRPC(s.site)
+			s.stub = pb.NewCoordinatorServiceClient(s.conn)
+			sites[i] = s
 		}
 		test(t, sites[0], sites[1])
 	})
@@ -233,7 +236,8 @@ func TestLeaseWaiterThatHasLeftKeepsNothing(t *testing.T) {
 			var during string
 			b.answering.Store(new(func() {
 				leaveLate()
-				if during = a.holder(); retries {
+				during = a.holder()
+				if retries {
 					<-a.wait(a.ctx, "late", time.Hour)
 				}
 			}))
@@ -285,7 +289,8 @@ func TestWatchOfKeysShowsNoLease(t *testing.T) {
 		must.Succeed(t, err)
 		for range 2 {
 			m, err := stream.Recv()
-			if must.Succeed(t, err); len(m.Changes) > 0 {
+			must.Succeed(t, err)
+			if len(m.Changes) > 0 {
 				t.Fatal(m)
 			}
 			a.take("a", time.Hour)
@@ -297,7 +302,8 @@ func TestGoClientWaitsForALeaseAndFollowsIt(t *testing.T) {
 	withLeaseSites(t, settings{}, func(t *testing.T, a, b *leaseSite) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		c, seen := goClient(t, b.conn), make(chan goclient.LeaseHolder, 10)
+		c := goClient(t, b.conn)
+		seen := make(chan goclient.LeaseHolder, 10)
 		go func() {
 			for h := range c.FollowLease(ctx, "", leaseName) {
 				seen <- h
@@ -321,7 +327,8 @@ func TestGoClientWaitsForALeaseAndFollowsIt(t *testing.T) {
 		time.AfterFunc(wait, func() { a.release(held) })
 		b.updates.Store(0)
 		lease, err := c.Lease(ctx, goclient.LeaseRequest{Name: leaseName, TTL: ttl, Value: "second", Wait: true})
-		if must.Succeed(t, err); time.Since(began) > wait+handOver || b.updates.Load() > 2 {
+		must.Succeed(t, err)
+		if time.Since(began) > wait+handOver || b.updates.Load() > 2 {
 			t.Errorf("the lease took %v and %d operations", time.Since(began), b.updates.Load())
 		}
 		time.Sleep(3 * ttl)
@@ -331,7 +338,8 @@ func TestGoClientWaitsForALeaseAndFollowsIt(t *testing.T) {
 		expect("")
 		last := a.take("third", ttl)
 		expect("at third")
-		if expect(""); time.Since(last.at) > ttl+handOver {
+		expect("")
+		if time.Since(last.at) > ttl+handOver {
 			t.Errorf("the expiry was reported after %v", time.Since(last.at))
 		}
 	})
@@ -344,7 +352,7 @@ func TestLeasesOverHTTP(t *testing.T) {
 		do := func(method, path, body, want string, headers ...string) (response map[string]any) {
 			t.Helper()
 			r, text, _ := c.do(method, path, body, headers...)
-			if !strings.Contains(r.reason+text, want) || want == "" && r.reason != "" {
+			if !strings.Contains(r.reason+text, want) || (want == "" && r.reason != "") {
 				t.Fatalf("%s %s %s: %+v %s, want %s", method, path, body, r, text, want)
 			}
 			_ = json.Unmarshal([]byte(text), &response) // Some responses have no body.

@@ -16,7 +16,8 @@ import (
 // A tenant whose requests are all rejected must still get its new limits, with the first request after the change.
 func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 	const tenant = "limited"
-	low, none := int64(1000), int64(coord.NoLimit)
+	low := int64(1000)
+	none := int64(coord.NoLimit)
 	for name, limited := range map[string]struct {
 		change coord.LimitsChange
 		want   error
@@ -28,7 +29,8 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 			t.Run(name+" "+end, func(t *testing.T) {
 				cluster.InVirtualTime(t, func(t *testing.T) {
 					c := newCluster(t, cluster.Config{}, 1)
-					e, ctx := c.Engine(), t.Context()
+					e := c.Engine()
+					ctx := t.Context()
 					gate, err := entry.New(entry.Options{Engine: wiring.Gate(e)})
 					must.Succeed(t, err)
 					write := func() error {
@@ -48,7 +50,8 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 					case "raised":
 						_, err = e.Tenants.SetTenantLimits(ctx, tenant, coord.LimitsChange{StoredBytes: &none, BytesPerSecond: &none})
 					case "deleted":
-						err, want = e.Tenants.DeleteTenant(ctx, tenant), coord.ErrTenantNotFound
+						err = e.Tenants.DeleteTenant(ctx, tenant)
+						want = coord.ErrTenantNotFound
 					default:
 						must.Succeed(t, e.Tenants.DeleteTenant(ctx, tenant))
 						_, err = e.Tenants.CreateTenant(ctx, tenant, 3)

@@ -39,12 +39,14 @@ func (c *grpcClient) page(r *pb.ListKeysRequest) (listedPage, result) {
 	r.TenantId = cluster.Tenant
 	a, err := c.stub.ListKeys(c.ctx, r)
 	page := listedPage{Keys: a.GetKeys(), Next: a.GetNextPageToken(), Ordered: a.GetOrdered()}
-	page.Prefixes, page.Metadata = a.GetPrefixes(), a.GetMetadata()
+	page.Prefixes = a.GetPrefixes()
+	page.Metadata = a.GetMetadata()
 	for i, v := range a.GetValues() {
 		if int(v.Index) != i {
 			c.site.t.Errorf("value %d has the index %d", i, v.Index)
 		}
-		page.Values, page.Types = append(page.Values, append([]byte{}, v.Value...)), append(page.Types, v.Type)
+		page.Values = append(page.Values, append([]byte{}, v.Value...))
+		page.Types = append(page.Types, v.Type)
 	}
 	return page, grpcResult(err)
 }
@@ -84,7 +86,9 @@ func pagesOf(s *site, c lister, r *pb.ListKeysRequest) (pages []listedPage) {
 		if failed.reason != "" || len(pages) > 100 {
 			s.t.Fatalf("%v, page %d: %+v", r, len(pages), failed)
 		}
-		if pages, r.PageToken = append(pages, page), page.Next; page.Next == "" {
+		pages = append(pages, page)
+		r.PageToken = page.Next
+		if page.Next == "" {
 			return pages
 		}
 	}
@@ -107,7 +111,8 @@ func TestListRanges(t *testing.T) {
 		} {
 			var got [][]string
 			for _, page := range pagesOf(s, c, r) {
-				if got = append(got, page.Keys); !page.Ordered || page.Values != nil {
+				got = append(got, page.Keys)
+				if !page.Ordered || page.Values != nil {
 					s.t.Errorf("%v: %+v", r, page)
 				}
 			}
@@ -198,7 +203,8 @@ func TestListedMetadataIsThatOfARead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withListers(t, config, func(s *site, c lister) {
-				redis, reader := connectRedis(s, "").(*redisClient), connectGRPC(s, "").(*grpcClient)
+				redis := connectRedis(s, "").(*redisClient)
+				reader := connectGRPC(s, "").(*grpcClient)
 				redis.expect("HSET hash f v -> 1")
 				redis.expect("INCR counter -> 1")
 				redis.expect("EXPIRE counter 100 -> 1")
@@ -254,18 +260,20 @@ func checkValues(s *site, c lister, reverse bool) {
 	for _, page := range pages {
 		bytes := 0
 		for i, key := range page.Keys {
-			if bytes += len(page.Values[i]); page.Values[i] == nil || string(page.Values[i]) != want[key] || key == "hash" && page.Types[i] != "hash" {
+			bytes += len(page.Values[i])
+			if page.Values[i] == nil || string(page.Values[i]) != want[key] || (key == "hash" && page.Types[i] != "hash") {
 				s.t.Errorf("%s is %.20q, of the types %q", key, page.Values[i], page.Types)
 			}
 		}
-		if keys = append(keys, page.Keys...); bytes > 3<<20 && len(page.Keys) > 1 {
+		keys = append(keys, page.Keys...)
+		if bytes > 3<<20 && len(page.Keys) > 1 {
 			s.t.Errorf("the page %q has %d bytes", page.Keys, bytes)
 		}
 	}
 	if reverse {
 		slices.Reverse(keys)
 	}
-	if len(keys) != len(want) || pages[0].Ordered && !slices.IsSorted(keys) || len(slices.Compact(slices.Sorted(slices.Values(keys)))) != len(want) {
+	if len(keys) != len(want) || (pages[0].Ordered && !slices.IsSorted(keys)) || len(slices.Compact(slices.Sorted(slices.Values(keys)))) != len(want) {
 		s.t.Errorf("listed %q", keys)
 	}
 }
@@ -298,9 +306,11 @@ func TestListValuesAtALowRate(t *testing.T) {
 			if len(page.Keys) == 0 || len(page.Keys) == len(long) || len(page.Values) != len(page.Keys) {
 				s.t.Fatalf("after %q: %q, %+v", got, page.Keys, failed)
 			}
-			got, r.PageToken = append(got, page.Keys...), page.Next
+			got = append(got, page.Keys...)
+			r.PageToken = page.Next
 		}
-		if slices.Sort(long); !slices.Equal(got, long) {
+		slices.Sort(long)
+		if !slices.Equal(got, long) {
 			s.t.Errorf("listed %q", got)
 		}
 	})
@@ -354,7 +364,8 @@ func TestWhatUsesTheIndex(t *testing.T) {
 			stream, err := g.stub.ScanKeys(g.ctx, r)
 			must.Succeed(s.t, err)
 			page, err := stream.Recv()
-			if must.Succeed(s.t, err); len(page.Keys) != 4 || page.Ordered != (!r.AnyOrder || r.Start != "") {
+			must.Succeed(s.t, err)
+			if len(page.Keys) != 4 || page.Ordered != (!r.AnyOrder || r.Start != "") {
 				s.t.Errorf("%v: %v", r, page)
 			}
 			check(r.String(), page.Ordered)

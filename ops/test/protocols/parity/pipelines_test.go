@@ -139,7 +139,8 @@ func TestKeysAreRejectedAfterAFailedSelectOrAuth(t *testing.T) {
 
 func TestCursorsFitIntoAFloat(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
-		want, found := s.Fill("k", 60, "v"), []string{}
+		want := s.Fill("k", 60, "v")
+		found := []string{}
 		for cursor := "0"; len(found) == 0 || cursor != "0"; {
 			page := c.do("SCAN", cursor, "COUNT", "3").([]any)
 			rounded, err := strconv.ParseFloat(page[0].(string), 64)
@@ -149,7 +150,8 @@ func TestCursorsFitIntoAFloat(t *testing.T) {
 				found = append(found, key.(string))
 			}
 		}
-		if slices.Sort(want); !slices.Equal(slices.Sorted(slices.Values(found)), want) {
+		slices.Sort(want)
+		if !slices.Equal(slices.Sorted(slices.Values(found)), want) {
 			s.t.Errorf("found %d keys, want %d: %v", len(found), len(want), found)
 		}
 	})

@@ -43,7 +43,7 @@ func withQuotaAnd(t *testing.T, set settings, test func(renter)) {
 
 func (r renter) want(what string, err error, reason string) {
 	r.t.Helper()
-	if got := grpcResult(err); got.reason != reason || reason != "" && got.outcome != "not_applied" {
+	if got := grpcResult(err); got.reason != reason || (reason != "" && got.outcome != "not_applied") {
 		r.t.Fatalf("%s: %+v, want the reason %q", what, got, reason)
 	}
 }
@@ -299,7 +299,8 @@ func TestReceiptsOfDeletionsAreBounded(t *testing.T) {
 
 func TestMSetAtTheQuotaIsAllOrNothing(t *testing.T) {
 	withQuota(t, func(r renter) {
-		v, w := strings.Repeat("v", quota*4/10), strings.Repeat("w", quota*4/10)
+		v := strings.Repeat("v", quota*4/10)
+		w := strings.Repeat("w", quota*4/10)
 		r.redis.expect("MSET a "+v+" b "+v+" c "+v+" -> ERR "+full, "EXISTS a b c -> 0", "MSET a "+v+" b "+v+" -> OK")
 		r.redis.expect("SET b "+v+" -> OK", "MSET a "+w+" b "+w+" -> OK", "GET b -> w", "MSET a 1 c "+v+v+" -> ERR "+full, "GET a -> w")
 		many := []string{"MSET"}
@@ -365,7 +366,8 @@ func TestTombstonesAreBounded(t *testing.T) {
 
 func TestAStoredRejectionIsMarked(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
-		api, web := pb.NewCoordinatorServiceClient(connectGRPC(s, "").(*grpcClient).conn), connectHTTP(s, "").(*httpClient)
+		api := pb.NewCoordinatorServiceClient(connectGRPC(s, "").(*grpcClient).conn)
+		web := connectHTTP(s, "").(*httpClient)
 		for _, want := range []bool{false, true} {
 			_, err := api.IncrementKeyValue(s.Context(), &pb.IncrementKeyValueRequest{TenantId: cluster.Tenant, Key: "k", Delta: -1, Min: new(int64), IdempotencyKey: "once"})
 			if info := status.Convert(err).Details()[0].(*errdetails.ErrorInfo); info.Reason != "OUT_OF_BOUNDS" || (info.Metadata["is_duplicate"] == "true") != want {

@@ -27,7 +27,8 @@ func withRanges(t *testing.T, overHTTP bool, test func(*rangeSite)) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond}, 1)
 		s := newSite(t, c, c.Engine(), settings{})
-		rpc, web := pb.NewCoordinatorServiceClient(dialGRPC(s)), connectHTTP(s, "").(*httpClient)
+		rpc := pb.NewCoordinatorServiceClient(dialGRPC(s))
+		web := connectHTTP(s, "").(*httpClient)
 		short := strings.NewReplacer("'", `"`, "LIST", `"kind": "KIND_READ_RANGE", "range":`,
 			"CLEAR", `"kind": "KIND_DELETE_RANGE", "range":`, "PUT", `"kind": "KIND_WRITE", "value": "bmV3", "key":`)
 		test(&rangeSite{s, func(body, id string) (*pb.TransactResponse, result) {
@@ -136,7 +137,8 @@ func (s *rangeSite) seed(prefix string, count int, deleted bool) {
 		}
 	}
 	model.Head.Tombstone = deleted
-	calls, epoch := &seeding{t: s.t}, s.Topology().Epoch
+	calls := &seeding{t: s.t}
+	epoch := s.Topology().Epoch
 	for i := range count {
 		key := fmt.Sprintf("%s%05d", prefix, i)
 		for _, n := range s.Nodes() {

@@ -166,11 +166,14 @@ func expand(name, example string, keys []string, value string) []string {
 func (c *redisClient) requests() (all []request) {
 	for _, item := range c.do("COMMAND").([]any) {
 		description := item.([]any)
-		name, flags := description[0].(string), description[2].([]any)
-		example, writes := c.example(name), slices.Contains(flags, "write")
+		name := description[0].(string)
+		flags := description[2].([]any)
+		example := c.example(name)
+		writes := slices.Contains(flags, "write")
 		r := request{name: name, scope: ofSession, stores: strings.Contains(example, "VALUE"), several: strings.Contains(example, "...")}
-		if strings.Contains(example, "KEY") || !strings.HasPrefix(name, "eval") && (writes || slices.Contains(flags, "readonly")) {
-			r.scope, r.writes = ofKeys, writes || r.stores
+		if strings.Contains(example, "KEY") || (!strings.HasPrefix(name, "eval") && (writes || slices.Contains(flags, "readonly"))) {
+			r.scope = ofKeys
+			r.writes = writes || r.stores
 		}
 		r.send = func(keys []string, value string) []result {
 			return []result{redisResult(c.pipeline(expand(name, example, keys, value), []string{"DISCARD"}, []string{"UNWATCH"})[0])}
@@ -217,9 +220,11 @@ func (c *redisClient) Get(key string) (string, error) {
 
 // Put uses MSET, a transaction or a pipeline.
 func (c *redisClient) Put(keys, values []string) (errs []error) {
-	mset, commands := []string{"MSET"}, [][]string{}
+	mset := []string{"MSET"}
+	commands := [][]string{}
 	for i, key := range keys {
-		mset, commands = append(mset, key, values[i]), append(commands, []string{"SET", key, values[i]})
+		mset = append(mset, key, values[i])
+		commands = append(commands, []string{"SET", key, values[i]})
 		if values[i] == "" {
 			commands[i] = []string{"DEL", key}
 		}

@@ -57,7 +57,8 @@ func TestRefusalAbortsEverythingAndIsCounted(t *testing.T) {
 			for _, commands := range attempts {
 				before := s.gate.Rejections().Of(rejections.Redis, refused.reason)
 				replies := c.pipeline(commands...)
-				last, counted := fmt.Sprint(replies[len(replies)-1]), s.gate.Rejections().Of(rejections.Redis, refused.reason)-before
+				last := fmt.Sprint(replies[len(replies)-1])
+				counted := s.gate.Rejections().Of(rejections.Redis, refused.reason) - before
 				if !strings.HasPrefix(last, "E") || !strings.Contains(fmt.Sprint(replies), refused.text) || counted != 1 {
 					s.t.Errorf("%.200q: got %.300s, counted %d times as %s", commands, fmt.Sprint(replies), counted, refused.reason)
 				}
@@ -116,7 +117,8 @@ func TestCommandsOfABlockShareACollection(t *testing.T) {
 
 func TestLargestCollectionIsUsableAndReported(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
-		add, all := []string{"ZADD", "z"}, strconv.Itoa(collection.MaxMembers)
+		add := []string{"ZADD", "z"}
+		all := strconv.Itoa(collection.MaxMembers)
 		for i, name := range numbered("m", collection.MaxMembers) {
 			add = append(add, strconv.Itoa(i%100), name)
 		}

@@ -61,7 +61,8 @@ var rules = []struct {
 	}},
 	{name: "an error after a part has succeeded describes the whole", replicas: 1, check: func(t *trial) {
 		for _, r := range t.requests("", func(r request) bool { return r.several && r.writes }) {
-			keys, down := t.prepare(20), t.Node("n1")
+			keys := t.prepare(20)
+			down := t.Node("n1")
 			// The first key is on a node that stays up, because a transaction ends at a failure.
 			first := slices.IndexFunc(keys, func(key string) bool { head := down.Head(key); return !head.Exists() })
 			keys[0], keys[first] = keys[first], keys[0]
@@ -137,7 +138,8 @@ var rules = []struct {
 		t.rejects(requests, newValue, nil, "FORBIDDEN", "UNAUTHENTICATED")
 	}},
 	{name: "a web page of another origin is rejected", check: func(t *trial) {
-		keys, conn := t.prepare(1), t.dial(t.name)
+		keys := t.prepare(1)
+		conn := t.dial(t.name)
 		body := fmt.Sprintf(`{"tenant_id":%q,"key":%q,"value":"new"}`, cluster.Tenant, keys[0])
 		if t.name == rejections.Redis {
 			body = fmt.Sprintf("AUTH %s none\r\nDEL %s\r\n", cluster.Tenant, keys[0])
@@ -243,7 +245,7 @@ func (t *trial) checkOutcomes(r request, keys []string, results []result) {
 	changed := t.changed(keys)
 	for i, key := range keys {
 		result := results[min(i, len(results)-1)]
-		if is := slices.Contains(changed, key); is && result.outcome == "not_applied" || !is && result.reason == "" {
+		if is := slices.Contains(changed, key); (is && result.outcome == "not_applied") || (!is && result.reason == "") {
 			t.t.Errorf("%s: key %d has changed: %v, and the response is %+v", r.name, i, is, result)
 		}
 	}
@@ -269,7 +271,8 @@ func (t *trial) rejects(requests []request, value string, before func(), reasons
 				t.t.Errorf("%s: %+v, want one of %v", r.name, result, reasons)
 			}
 		}
-		if synctest.Wait(); counted() == count {
+		synctest.Wait()
+		if counted() == count {
 			t.t.Errorf("%s: no rejection was counted", r.name)
 		}
 	}

@@ -151,7 +151,8 @@ func TestScriptsInAPipeline(t *testing.T) {
 		began := time.Now()
 		c.pipeline(scripts[0])
 		one := time.Since(began)
-		if c.pipeline(scripts[1:]...); time.Since(began) > 5*one {
+		c.pipeline(scripts[1:]...)
+		if time.Since(began) > 5*one {
 			s.t.Errorf("one script takes %v of virtual time, and all take %v", one, time.Since(began))
 		}
 	})

@@ -59,7 +59,8 @@ func TestEveryProtocolIsListed(t *testing.T) {
 	for _, p := range protocols {
 		listed = append(listed, p.pkg)
 	}
-	if slices.Sort(listed); !slices.Equal(found, listed) {
+	slices.Sort(listed)
+	if !slices.Equal(found, listed) {
 		t.Errorf("the packages %v use the gate, and the rules apply to %v", found, listed)
 	}
 }
@@ -203,7 +204,8 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 	if e != nil {
 		set.Engine = wiring.Gate(e)
 	}
-	set.Auth, set.Starting = s.verifier, func() string { return "starting" }
+	set.Auth = s.verifier
+	set.Starting = func() string { return "starting" }
 	s.gate, err = entry.New(set.Options)
 	must.Succeed(t, err)
 	service := admin.New(s.gate, func() *admin.Engine { return wiring.Admin(e, set.Engine) })
@@ -216,7 +218,8 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 			s.api = h.Handler()
 		}
 		listener := bufconn.Listen(socketBytes)
-		s.listeners[p.name], servers = listener, append(servers, server)
+		s.listeners[p.name] = listener
+		servers = append(servers, server)
 		serving.Go(func() { _ = server.Serve(closable{listener}) })
 	}
 	t.Cleanup(func() {

@@ -17,7 +17,9 @@ import (
 // stampedCalls returns every way to send a stamp.
 func stampedCalls(s *site) map[string]func(id string, stamp int64) result {
 	const tenant, root = cluster.Tenant, "/v1/tenants/" + cluster.Tenant
-	ctx, rpc, web := s.Context(), pb.NewCoordinatorServiceClient(dialGRPC(s)), connectHTTP(s, "").(*httpClient)
+	ctx := s.Context()
+	rpc := pb.NewCoordinatorServiceClient(dialGRPC(s))
+	web := connectHTTP(s, "").(*httpClient)
 	of := func(_ any, err error) result { return grpcResult(err) }
 	route := func(method, path, body string) func(string, int64) result {
 		return func(id string, stamp int64) result {

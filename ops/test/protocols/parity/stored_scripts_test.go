@@ -23,7 +23,9 @@ func (s *site) uncached() *redisClient {
 func TestScriptsAreKnownToAllCoordinators(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, a *redisClient) {
 		other := newSite(s.t, s.Cluster, s.AddCoordinator(nil).Engine(), settings{})
-		one, two, empty := sha("return(1)"), sha("return(2)"), sha("")
+		one := sha("return(1)")
+		two := sha("return(2)")
+		empty := sha("")
 		a.expect("SCRIPT LOAD return(1) -> "+one, "EVAL return(2) 0 -> 2", "DBSIZE -> 0", "FLUSHALL -> OK")
 		a.do("SCRIPT", "LOAD", "")
 		time.Sleep(time.Minute)

@@ -52,7 +52,8 @@ func TestLeaseWaiterKeepsItsPlace(t *testing.T) {
 
 func TestLeaseGoesToWhoHasWaitedLongestAndIsStillThere(t *testing.T) {
 	withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
-		held, c := a.take("first", time.Hour), connectHTTP(a.site, "").(*httpClient)
+		held := a.take("first", time.Hour)
+		c := connectHTTP(a.site, "").(*httpClient)
 		a.wait(a.ctx, "newcomer", time.Hour)
 		c.do(http.MethodPost, leaseURL, `{"holder":"gone","wait_ms":100}`,
 			"PairDB-Waited-Ms", "9000", "PairDB-Waits-Again", "true")
@@ -68,7 +69,8 @@ func TestLeaseGoesToWhoHasWaitedLongestAndIsStillThere(t *testing.T) {
 func TestLeaseWaiterWhoGivesUpKeepsNothing(t *testing.T) {
 	for _, ending := range []error{context.Canceled, goclient.ErrClosed} {
 		withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
-			held, c := a.take("first", time.Hour), goClient(t, a.distant())
+			held := a.take("first", time.Hour)
+			c := goClient(t, a.distant())
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			time.AfterFunc(time.Second, func() {

@@ -80,16 +80,19 @@ func TestCostlyUpdatesLeaveTheSharedGoroutines(t *testing.T) {
 			cost, held     int
 			inline, inTurn bool
 		}{{"small", 0, 0, true, false}, {"small", 2 * coord.CheapBytes, 0, false, true}, {"medium", 0, 0, false, false}, {"large", 0, len(costlyValue), false, true}} {
-			o, done := &entry.Operation{Call: entry.Call{Began: time.Now()}}, make(ended)
+			o := &entry.Operation{Call: entry.Call{Began: time.Now()}}
+			done := make(ended)
 			s.gate.StartUpdate(context.Background(), o, &entry.KeyRequest{Tenant: cluster.Tenant, Key: c.key, Cost: c.cost}, func(coord.State, time.Time) (coord.Mutation, any) {
 				stack := string(debug.Stack())
-				inline, inTurn := strings.Contains(stack, ".Done("), strings.Contains(stack, ".Compute(")
+				inline := strings.Contains(stack, ".Done(")
+				inTurn := strings.Contains(stack, ".Compute(")
 				if held := s.gate.Limiter().Bytes(); inline != c.inline || inTurn != c.inTurn || held != int64(c.held) {
 					t.Errorf("%+v: the function holds %d bytes, and runs in\n%s", c, held, stack)
 				}
 				return coord.Mutation{}, "ran"
 			}, "", done)
-			if <-done; o.Response != "ran" {
+			<-done
+			if o.Response != "ran" {
 				t.Errorf("%+v: %v", c, o.Err)
 			}
 		}
@@ -108,8 +111,11 @@ func TestTransactionsHaveABudget(t *testing.T) {
 		}
 		for timeout, want := range map[time.Duration]error{time.Second: coord.ErrDeadlineExceeded, time.Minute: coord.ErrTransactionLimit} {
 			// Each transaction writes a key of its own, because one that has waited for another ends with contention.
-			slow, own := new(entry.Transaction), timeout.String()
-			slow.Tenant, slow.Reads, slow.Writes = cluster.Tenant, []string{"h"}, []string{own}
+			slow := new(entry.Transaction)
+			own := timeout.String()
+			slow.Tenant = cluster.Tenant
+			slow.Reads = []string{"h"}
+			slow.Writes = []string{own}
 			slow.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 				keys := coord.NewDraft(view, &slow.Budget)
 				keys.Apply(own, coord.Mutation{Kind: coord.MutationSet})

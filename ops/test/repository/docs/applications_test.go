@@ -34,15 +34,19 @@ func TestFixturesForApplications(t *testing.T) {
 	if code == nil {
 		t.Fatal("the page has no Go code")
 	}
-	dir, temporary := t.TempDir(), t.TempDir()
-	program, shop, waiting := filepath.Join(dir, "shop.test"), filepath.Join(dir, "shop_test.go"), filepath.Join(dir, "waiting_test.go")
+	dir := t.TempDir()
+	temporary := t.TempDir()
+	program := filepath.Join(dir, "shop.test")
+	shop := filepath.Join(dir, "shop_test.go")
+	waiting := filepath.Join(dir, "waiting_test.go")
 	must.Succeed(t, errors.Join(os.WriteFile(shop, code[1], 0o600), os.WriteFile(waiting, []byte(waitingTest), 0o600)))
 	if out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-c", "-o", program, shop, waiting).CombinedOutput(); err != nil {
 		t.Fatalf("compile the tests: %v\n%s", err, out)
 	}
 	command := func(args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), program, args...)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "TMPDIR="+temporary)
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "TMPDIR="+temporary)
 		return cmd
 	}
 	if out, err := command("-test.v", "-test.skip", "Waiting").CombinedOutput(); err != nil || strings.Count(string(out), "--- PASS") != 4 {

@@ -77,7 +77,10 @@ func TestErrorTable(t *testing.T) {
 		{"replication factor above nodes", "CreateTenant", &pb.CreateTenantRequest{TenantId: "t", ReplicationFactor: 4}, codes.InvalidArgument, "INVALID_REPLICATION_FACTOR", "", ""},
 		{"replication factor above nodes, change", "UpdateReplicationFactor", &pb.UpdateReplicationFactorRequest{TenantId: "default", NewReplicationFactor: 4}, codes.InvalidArgument, "INVALID_REPLICATION_FACTOR", "", ""},
 		{"negative lifetime", "WriteKeyValue", w(func(r *pb.WriteKeyValueRequest) { r.TtlSeconds = -1 }), codes.InvalidArgument, "INVALID_REQUEST", notApplied, "ttl_seconds"},
-		{"idempotency key, other value", "WriteKeyValue", w(func(r *pb.WriteKeyValueRequest) { r.Value, r.IdempotencyKey = []byte("w"), "once" }), codes.AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", notApplied, "idempotency"},
+		{"idempotency key, other value", "WriteKeyValue", w(func(r *pb.WriteKeyValueRequest) {
+			r.Value = []byte("w")
+			r.IdempotencyKey = "once"
+		}), codes.AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", notApplied, "idempotency"},
 		{"idempotency key, other operation", "DeleteKeyValue", &pb.DeleteKeyValueRequest{TenantId: "default", Key: "k", IdempotencyKey: "once"}, codes.AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", notApplied, "idempotency"},
 		{"unknown migration", "GetMigrationStatus", &pb.GetMigrationStatusRequest{MigrationId: "m"}, codes.NotFound, "MIGRATION_NOT_FOUND", "", "migration"},
 		{"cancel of an unknown migration", "CancelMigration", &pb.CancelMigrationRequest{MigrationId: "m"}, codes.NotFound, "MIGRATION_NOT_FOUND", "", "migration"},

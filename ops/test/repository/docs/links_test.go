@@ -25,7 +25,8 @@ func TestLinks(t *testing.T) {
 		}
 		return err
 	}))
-	link, heading := regexp.MustCompile(`\]\(([^)\s]*)\)`), regexp.MustCompile(`(?m)^#+ (.*)$`)
+	link := regexp.MustCompile(`\]\(([^)\s]*)\)`)
+	heading := regexp.MustCompile(`(?m)^#+ (.*)$`)
 	notInAnchor := regexp.MustCompile(`[^a-z0-9 _-]`)
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
@@ -40,7 +41,7 @@ func TestLinks(t *testing.T) {
 				target = filepath.Join(filepath.Dir(page), path)
 			}
 			content, err := os.ReadFile(target)
-			if info, statErr := os.Stat(target); statErr != nil || err != nil && !info.IsDir() {
+			if info, statErr := os.Stat(target); statErr != nil || (err != nil && !info.IsDir()) {
 				t.Errorf("%s links to %s, which does not exist", page, m[1])
 				continue
 			}

@@ -47,7 +47,10 @@ func startShell(t *testing.T, dir, script string) *shell {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, "bash", "-e", "-c", script)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, output, output // Wait would wait for servers to close a pipe.
+	// Wait would wait for servers to close a pipe.
+	cmd.Dir = dir
+	cmd.Stdout = output
+	cmd.Stderr = output
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(harness.Program())+":"+os.Getenv("PATH"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	must.Succeed(t, cmd.Start())

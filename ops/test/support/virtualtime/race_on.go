@@ -21,13 +21,15 @@ var limit struct {
 func limitProcessors() (restore func()) {
 	limit.Lock()
 	defer limit.Unlock()
-	if limit.holders++; limit.holders == 1 {
+	limit.holders++
+	if limit.holders == 1 {
 		limit.former = runtime.GOMAXPROCS(1)
 	}
 	return func() {
 		limit.Lock()
 		defer limit.Unlock()
-		if limit.holders--; limit.holders == 0 {
+		limit.holders--
+		if limit.holders == 0 {
 			runtime.GOMAXPROCS(limit.former)
 		}
 	}

@@ -148,7 +148,7 @@ func (c *Conn) Close() error {
 }
 
 func (c *Conn) mayGrow(held, more int) bool {
-	return c.bytes+more <= allowance || c.memory != nil && c.memory.MayGrow(held, more)
+	return c.bytes+more <= allowance || (c.memory != nil && c.memory.MayGrow(held, more))
 }
 
 func (c *Conn) add(bytes int) {

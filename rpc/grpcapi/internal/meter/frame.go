@@ -43,9 +43,11 @@ func (s *scanner) scan(p []byte, found func(frame)) {
 		s.payload -= skipped
 		copied := copy(s.header[s.filled:], p[skipped:])
 		p = p[skipped+copied:]
-		if s.filled += copied; s.filled == headerBytes {
+		s.filled += copied
+		if s.filled == headerBytes {
 			f := parseFrame(s.header[:])
-			s.filled, s.payload = 0, f.length
+			s.filled = 0
+			s.payload = f.length
 			found(f)
 		}
 	}

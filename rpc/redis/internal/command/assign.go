@@ -62,9 +62,11 @@ func (a assignment) op() Op {
 }
 
 func (a assignment) run(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-	stored, refused := resp.OK(), resp.Null()
+	stored := resp.OK()
+	refused := resp.Null()
 	if a.returnsOld {
-		stored, refused = value(found), value(found)
+		stored = value(found)
+		refused = value(found)
 	}
 	if !a.only.holds(found) {
 		return Keep(refused)

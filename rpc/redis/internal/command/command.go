@@ -55,7 +55,7 @@ func (c Command) Except(differs string) Command {
 func (c *Command) Is(flags Flags) bool { return c.Flags&flags != 0 }
 
 // Accepts reports whether n arguments, including the name, are a valid number.
-func (c *Command) Accepts(n int) bool { return n == c.Arity || c.Arity < 0 && n >= -c.Arity }
+func (c *Command) Accepts(n int) bool { return n == c.Arity || (c.Arity < 0 && n >= -c.Arity) }
 
 // Parse turns the command's name and arguments into the operations to run. Parse replaces each key in args with the
 // name under which the key is stored, which includes the database (see package keyname).

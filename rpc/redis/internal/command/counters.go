@@ -82,7 +82,7 @@ func parseIncrEX(_ Env, args [][]byte) Task {
 	saturate := options[3].name != ""
 	end := options[4]
 	onlyFirst := options[5].name != ""
-	if !valid || repeated || onlyFirst && end.name == "PERSIST" {
+	if !valid || repeated || (onlyFirst && end.name == "PERSIST") {
 		return BadArguments(SyntaxError)
 	}
 	parse := parseBoundedInteger
@@ -121,7 +121,8 @@ func parseOperands[N any](operands [3]choice, parse func([]byte) (N, bool), into
 			continue
 		}
 		var valid bool
-		if *into[i], valid = parse(operands[i].argument); !valid {
+		*into[i], valid = parse(operands[i].argument)
+		if !valid {
 			return name
 		}
 	}
@@ -129,7 +130,9 @@ func parseOperands[N any](operands [3]choice, parse func([]byte) (N, bool), into
 }
 
 func parseBoundedInteger(operands [3]choice, saturate bool) (boundedIncrement, string) {
-	by, lower, upper := int64(1), int64(math.MinInt64), int64(math.MaxInt64)
+	by := int64(1)
+	lower := int64(math.MinInt64)
+	upper := int64(math.MaxInt64)
 	switch invalid := parseOperands(operands, entry.ParseNumber, &by, &lower, &upper); {
 	case invalid != "":
 		return nil, "ERR " + invalid + " is not an integer or out of range"
@@ -159,7 +162,9 @@ func parseBoundedInteger(operands [3]choice, saturate bool) (boundedIncrement, s
 }
 
 func parseBoundedFloat(operands [3]choice, saturate bool) (boundedIncrement, string) {
-	by, lower, upper := LongDouble{}, largestLongDouble().negated(), largestLongDouble()
+	by := LongDouble{}
+	lower := largestLongDouble().negated()
+	upper := largestLongDouble()
 	switch invalid := parseOperands(operands, ParseLongDouble, &by, &lower, &upper); {
 	case by.IsInf():
 		return nil, "ERR BYFLOAT increment cannot be Infinity"
@@ -179,9 +184,11 @@ func parseBoundedFloat(operands [3]choice, saturate bool) (boundedIncrement, str
 		next, within := n.Add(by)
 		switch {
 		case next.compare(upper) > 0:
-			next, within = upper, false
+			next = upper
+			within = false
 		case next.compare(lower) < 0:
-			next, within = lower, false
+			next = lower
+			within = false
 		}
 		if !within && !saturate {
 			return nil, resp.Array(resp.Decimal(n.Text()), resp.Double(0))

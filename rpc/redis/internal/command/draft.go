@@ -85,9 +85,11 @@ func (d *Draft) spend(bytes int) (affordable bool) {
 
 // Get returns the state of a key. Once the request's work budget is used up, every key seems absent.
 func (d *Draft) Get(key string) coord.State {
-	found, work := d.Draft.Get(key), accessBytes
+	found := d.Draft.Get(key)
+	work := accessBytes
 	if found.Type == coord.TypeString {
-		work, d.reread = work+len(found.Value), d.reread+len(found.Value)
+		work = work + len(found.Value)
+		d.reread = d.reread + len(found.Value)
 	}
 	if !d.spend(work) {
 		return coord.State{}

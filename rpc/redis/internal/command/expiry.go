@@ -54,10 +54,11 @@ func expiring(name, unit string) Parser {
 		}
 		return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther,
 			Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-				until, next := found.Expires, life.End(found, now)
+				until := found.Expires
+				next := life.End(found, now)
 				later := next/int64(time.Millisecond) - until/int64(time.Millisecond)
-				if !found.Exists || nx && until != 0 || xx && until == 0 ||
-					gt && (until == 0 || later <= 0) || lt && until != 0 && later >= 0 {
+				if !found.Exists || (nx && until != 0) || (xx && until == 0) ||
+					(gt && (until == 0 || later <= 0)) || (lt && until != 0 && later >= 0) {
 					return Keep(resp.Integer(0))
 				}
 				return storeUntil(found.Value, next, now, resp.Integer(1))
@@ -129,7 +130,8 @@ func parseLifetime(option choice, command string) (l entry.Expiry, rejection str
 	case "KEEPTTL":
 		return entry.Expiry{Kind: entry.ExpiryKeep}, ""
 	}
-	if l, rejection = parseTimeIn(option.name, option.argument, command); rejection == "" && l.Time <= 0 {
+	l, rejection = parseTimeIn(option.name, option.argument, command)
+	if rejection == "" && l.Time <= 0 {
 		rejection = expiryError(command)
 	}
 	return l, rejection

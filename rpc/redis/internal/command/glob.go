@@ -19,7 +19,8 @@ type element struct {
 
 func (e *element) add(from, to byte) {
 	for word := from / 64; word <= to/64; word++ {
-		first, last := max(from, word*64)%64, min(to, word*64+63)%64
+		first := max(from, word*64) % 64
+		last := min(to, word*64+63) % 64
 		e.bytes[word] |= ^uint64(0) << first & (^uint64(0) >> (63 - last))
 	}
 }
@@ -30,7 +31,8 @@ func (e *element) has(c byte) bool { return e.bytes[c/64]>>(c%64)&1 != 0 }
 // Possible is false if the pattern needs more bytes than a key can have.
 func CompileGlob(pattern []byte) (g Glob, prefix []byte, possible bool) {
 	for needed := 0; len(pattern) > 0; {
-		c, e := pattern[0], element{}
+		c := pattern[0]
+		e := element{}
 		pattern = pattern[1:]
 		switch c {
 		case '*':
@@ -44,14 +46,16 @@ func CompileGlob(pattern []byte) (g Glob, prefix []byte, possible bool) {
 			e, pattern = compileClass(pattern)
 		default:
 			if c == '\\' && len(pattern) > 0 {
-				c, pattern = pattern[0], pattern[1:]
+				c = pattern[0]
+				pattern = pattern[1:]
 			}
 			e.add(c, c)
 			if len(prefix) == len(g) {
 				prefix = append(prefix, c)
 			}
 		}
-		if needed++; needed > coord.MaxKeyBytes {
+		needed++
+		if needed > coord.MaxKeyBytes {
 			return nil, nil, false
 		}
 		g = append(g, e)
@@ -63,12 +67,17 @@ func CompileGlob(pattern []byte) (g Glob, prefix []byte, possible bool) {
 func compileClass(pattern []byte) (e element, rest []byte) {
 	pattern, negated := bytes.CutPrefix(pattern, []byte("^"))
 	for len(pattern) > 0 && pattern[0] != ']' {
-		from, to, size := pattern[0], pattern[0], 1
+		from := pattern[0]
+		to := pattern[0]
+		size := 1
 		switch {
 		case from == '\\' && len(pattern) > 1:
-			from, to, size = pattern[1], pattern[1], 2
+			from = pattern[1]
+			to = pattern[1]
+			size = 2
 		case len(pattern) > 2 && pattern[1] == '-':
-			to, size = pattern[2], 3
+			to = pattern[2]
+			size = 3
 		}
 		e.add(min(from, to), max(from, to))
 		pattern = pattern[size:]
@@ -91,18 +100,23 @@ func (g Glob) Matches(key string) bool {
 // MatchesWithin is like Matches, for text that may be longer than a key. Each comparison decrements *steps,
 // and the match fails when *steps becomes negative.
 func (g Glob) MatchesWithin(key string, steps *int) bool {
-	star, resume := -1, 0
+	star := -1
+	resume := 0
 	for e, k := 0, 0; e < len(g) || k < len(key); {
-		switch *steps--; {
+		*steps--
+		switch {
 		case *steps < 0:
 			return false
 		case e < len(g) && g[e].star:
-			star, resume = e, k+1
+			star = e
+			resume = k + 1
 			e++
 		case e < len(g) && k < len(key) && g[e].has(key[k]):
-			e, k = e+1, k+1
+			e = e + 1
+			k = k + 1
 		case star >= 0 && resume <= len(key):
-			e, k = star, resume
+			e = star
+			k = resume
 		default:
 			return false
 		}

@@ -101,7 +101,9 @@ func rename(from, to string, onlyNew bool, ifAbsent resp.Reply) Task {
 const sameKeyError = "ERR source and destination objects are the same"
 
 func parseCopy(_ Env, args [][]byte) Task {
-	from, to, replace := string(args[1]), string(args[2]), false
+	from := string(args[1])
+	to := string(args[2])
+	replace := false
 	for i := 3; i < len(args); i++ {
 		switch option := strings.ToUpper(string(args[i])); {
 		case option == "REPLACE":
@@ -121,7 +123,7 @@ func parseCopy(_ Env, args [][]byte) Task {
 		return BadArguments(sameKeyError)
 	}
 	m := MultiKey{Reads: []string{from}, Writes: []string{to}, Run: func(keys *Draft) resp.Reply {
-		if !keys.Get(from).Exists || !replace && keys.Get(to).Exists {
+		if !keys.Get(from).Exists || (!replace && keys.Get(to).Exists) {
 			return resp.Integer(0)
 		}
 		keys.Copy(from, to)

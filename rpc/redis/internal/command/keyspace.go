@@ -78,7 +78,8 @@ func parseScan(env Env, args [][]byte) Task {
 			pattern = argument
 		case "COUNT":
 			var valid bool
-			if count, valid = entry.ParseNumber(argument); !valid {
+			count, valid = entry.ParseNumber(argument)
+			if !valid {
 				return BadArguments(NotIntegerError)
 			}
 			if count < 1 {

@@ -20,11 +20,12 @@ type lcsOptions struct {
 }
 
 func parseLCS(_ Env, args [][]byte) Task {
-	first, second := string(args[1]), string(args[2])
+	first := string(args[1])
+	second := string(args[2])
 	o, rejection := parseLCSOptions(args[3:])
 	m := MultiKey{Reads: []string{first, second}, Run: func(keys *Draft) resp.Reply {
 		switch a, b := keys.Get(first), keys.Get(second); {
-		case a.Exists && a.Type != coord.TypeString || b.Exists && b.Type != coord.TypeString:
+		case (a.Exists && a.Type != coord.TypeString) || (b.Exists && b.Type != coord.TypeString):
 			return resp.Error("ERR The specified keys must contain string values")
 		case rejection != "":
 			return resp.Error(rejection)
@@ -53,7 +54,8 @@ func parseLCSOptions(args [][]byte) (o lcsOptions, rejection string) {
 		case option == "MINMATCHLEN" && i+1 < len(args):
 			i++
 			var valid bool
-			if o.shortest, valid = entry.ParseNumber(args[i]); !valid {
+			o.shortest, valid = entry.ParseNumber(args[i])
+			if !valid {
 				return o, NotIntegerError
 			}
 		default:
@@ -103,7 +105,8 @@ func commonRuns(a, b []byte) (runs []commonRun) {
 	if len(a) == 0 || len(b) == 0 {
 		return nil
 	}
-	row, skipsA := make([]uint16, len(b)+1), make([]byte, len(a)*len(b)/8+1)
+	row := make([]uint16, len(b)+1)
+	skipsA := make([]byte, len(a)*len(b)/8+1)
 	for i := range a {
 		diagonal := uint16(0)
 		for j := range b {

@@ -52,9 +52,12 @@ func splitNumber(text string) (mantissa string, exponent int64, valid bool) {
 	if text != "" && (text[0] == '+' || text[0] == '-') {
 		text = text[1:]
 	}
-	digits, mark := "0123456789", "e"
+	digits := "0123456789"
+	mark := "e"
 	if rest, hexadecimal := strings.CutPrefix(text, "0x"); hexadecimal {
-		text, digits, mark = rest, digits+"abcdef", "p"
+		text = rest
+		digits = digits + "abcdef"
+		mark = "p"
 	}
 	mantissa, scale, scaled := strings.Cut(text, mark)
 	exponent, err := strconv.ParseInt(scale, 10, 64) // ParseInt clamps an exponent that is out of range.

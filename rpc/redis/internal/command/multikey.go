@@ -25,7 +25,8 @@ func (*MultiKey) Reply(o *entry.Operation) resp.Reply { return o.Response.(resp.
 // Transaction returns the transaction that calls m.Run.
 func (m *MultiKey) Transaction() *Transaction {
 	t := &Transaction{Bytes: m.Bytes}
-	t.Reads, t.Writes = m.Reads, m.Writes
+	t.Reads = m.Reads
+	t.Writes = m.Writes
 	t.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 		changes, reply := Atomically(view.Get, view.Now, &t.Budget, m.Run)
 		return changes, reply, nil
@@ -61,12 +62,15 @@ func (m *MultiKey) Declare(t *Task) {
 	for _, s := range t.Steps {
 		switch op := s.Op.(type) {
 		case *MultiKey:
-			m.Reads, m.Writes, m.Bytes = append(m.Reads, op.Reads...), append(m.Writes, op.Writes...), m.Bytes+op.Bytes
+			m.Reads = append(m.Reads, op.Reads...)
+			m.Writes = append(m.Writes, op.Writes...)
+			m.Bytes = m.Bytes + op.Bytes
 		case *Read:
 			m.Reads = append(m.Reads, s.Key)
 		case KeyOp:
 			r := op.Request()
-			m.Writes, m.Bytes = append(m.Writes, s.Key), m.Bytes+len(r.Value)+r.OtherBytes
+			m.Writes = append(m.Writes, s.Key)
+			m.Bytes = m.Bytes + len(r.Value) + r.OtherBytes
 		}
 	}
 }
@@ -86,7 +90,8 @@ func (t *Task) RunOn(keys *Draft) resp.Reply {
 	}
 	replies := make([]resp.Reply, len(t.Steps))
 	for i, s := range t.Steps {
-		if replies[i] = s.runOn(keys); replies[i].IsRefusal() {
+		replies[i] = s.runOn(keys)
+		if replies[i].IsRefusal() {
 			return replies[i]
 		}
 	}

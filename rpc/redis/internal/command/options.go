@@ -22,16 +22,18 @@ func parseChoices(args [][]byte, chosen []choice, syntax ...[]string) (repeated,
 				return len(name) == len(args[0]) && strings.EqualFold(name, string(args[0]))
 			})
 		})
-		if at < 0 || chosen[at].name != "" && chosen[at].name != next.name {
+		if at < 0 || (chosen[at].name != "" && chosen[at].name != next.name) {
 			return false, false
 		}
 		if hasArgument(next.name) {
-			if args = args[1:]; len(args) == 0 {
+			args = args[1:]
+			if len(args) == 0 {
 				return false, false
 			}
 			next.argument = args[0]
 		}
-		repeated, chosen[at] = repeated || chosen[at].name != "", next
+		repeated = repeated || chosen[at].name != ""
+		chosen[at] = next
 	}
 	return repeated, true
 }

@@ -105,7 +105,8 @@ func parseDelEX(env Env, args [][]byte) Task {
 	}
 	var option [1]choice
 	_, valid := parseChoices(args[2:], option[:], []string{"IFEQ", "IFNE"})
-	remove, digest := removeIf(conditionOf(env, option[0])), isDigestOption(args[2])
+	remove := removeIf(conditionOf(env, option[0]))
+	digest := isDigestOption(args[2])
 	return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther,
 		Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 			switch {
@@ -152,8 +153,9 @@ func parseGetRange(_ Env, args [][]byte) Task {
 			}
 			return i
 		}
-		from, to := index(first), min(index(last), size-1)
-		if from > to || first < 0 && first > last {
+		from := index(first)
+		to := min(index(last), size-1)
+		if from > to || (first < 0 && first > last) {
 			return Keep(resp.Bulk(nil))
 		}
 		return Keep(resp.Bulk(bytes.Clone(found.Value[from : to+1]))) // A subslice would keep the whole value in memory.

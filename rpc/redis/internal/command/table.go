@@ -70,7 +70,8 @@ func (t *Table) serverCommands() []Command {
 }
 
 func (t *Table) parseCommand(env Env, args [][]byte) Task {
-	sub, found := "INFO", []resp.Reply{}
+	sub := "INFO"
+	found := []resp.Reply{}
 	if len(args) > 1 {
 		sub = strings.ToUpper(string(args[1]))
 	}

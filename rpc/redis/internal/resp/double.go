@@ -26,7 +26,7 @@ func AppendDouble(b []byte, f float64) []byte {
 	exponent, _ := strconv.Atoi(string(power))
 	// last is the power of ten of the number's last significant digit, such as -2 for 1.25.
 	last := exponent - max(len(mantissa)-len("0."), 0)
-	if -7 < last && last < 8 || last < 0 && -4 < exponent && exponent < 4 {
+	if (-7 < last && last < 8) || (last < 0 && -4 < exponent && exponent < 4) {
 		return strconv.AppendFloat(b, f, 'f', -1, 64)
 	}
 	if f < 0 {

@@ -38,10 +38,10 @@ func isHTTP(line []byte) bool {
 	first, rest, _ := bytes.Cut(line, []byte(" "))
 	target, version, _ := bytes.Cut(rest, []byte(" "))
 	return bytes.EqualFold(first, []byte("host:")) || bytes.EqualFold(first, []byte("post")) ||
-		bytes.HasPrefix(target, []byte("/")) && bytes.HasPrefix(version, []byte("HTTP/1."))
+		(bytes.HasPrefix(target, []byte("/")) && bytes.HasPrefix(version, []byte("HTTP/1.")))
 }
 
-func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
+func isSpace(c byte) bool { return c == ' ' || (c >= '\t' && c <= '\r') }
 
 // firstWord returns the argument at the start of a line. A quote may open anywhere; the closing quote ends the argument.
 func firstWord(line []byte) (word, rest []byte, err error) {
@@ -58,7 +58,8 @@ func firstWord(line []byte) (word, rest []byte, err error) {
 // appendQuoted appends text up to the closing quote. Single quotes have only one escape, \'.
 func appendQuoted(word, text []byte, quote byte) (_, rest []byte, err error) {
 	for len(text) > 0 {
-		c, size := text[0], 1
+		c := text[0]
+		size := 1
 		switch {
 		case c == quote && len(text) > 1 && !isSpace(text[1]):
 			return nil, nil, errQuotes
@@ -67,7 +68,8 @@ func appendQuoted(word, text []byte, quote byte) (_, rest []byte, err error) {
 		case c == '\\' && len(text) > 1 && (quote == '"' || text[1] == quote):
 			c, size = unescape(text)
 		}
-		word, text = append(word, c), text[size:]
+		word = append(word, c)
+		text = text[size:]
 	}
 	return nil, nil, errQuotes
 }

@@ -155,7 +155,9 @@ func (r *Reader) Fill() error {
 	case len(r.buf) < cap(r.buf):
 	case r.start > cap(r.buf)/2 || rest == 0:
 		copy(r.buf, r.buf[r.start:])
-		r.at, r.start, r.buf = r.at-r.start, 0, r.buf[:rest]
+		r.at = r.at - r.start
+		r.start = 0
+		r.buf = r.buf[:rest]
 	default:
 		if err := r.move(2 * cap(r.buf)); err != nil {
 			return err
@@ -183,7 +185,10 @@ func (r *Reader) move(size int) error {
 	if r.missing == 0 {
 		r.spans = nil
 	}
-	r.at, r.start, r.buf, r.detached = r.at-r.start, 0, next, false
+	r.at = r.at - r.start
+	r.start = 0
+	r.buf = next
+	r.detached = false
 	return nil
 }
 

@@ -90,7 +90,8 @@ func TestReaderMemory(t *testing.T) {
 	if !errors.Is(err, ErrNoMemory) {
 		t.Errorf("error %v", err)
 	}
-	if r.Close(); memory.left != 300_000 {
+	r.Close()
+	if memory.left != 300_000 {
 		t.Errorf("%d bytes are still counted", 300_000-memory.left)
 	}
 }

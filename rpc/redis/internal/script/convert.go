@@ -72,7 +72,8 @@ type replier struct {
 
 // count adds the given number of bytes to the size of the reply, and charges the script's memory budget.
 func (r *replier) count(bytes int) {
-	if r.bytes += resp.ItemBytes + bytes; r.bytes > MaxReplyBytes {
+	r.bytes += resp.ItemBytes + bytes
+	if r.bytes > MaxReplyBytes {
 		lua.Abort(&lua.BoundError{Limit: MaxReplyBytes, Unit: "bytes in its reply"})
 	}
 	r.Allocate(3*resp.ItemBytes + bytes) // The factor 3 covers the copies that a growing array leaves behind.

@@ -30,7 +30,8 @@ func checkBounds(t *testing.T, source string, args ...string) {
 	account := lua.Account{Limit: budget}
 	before = allocated()
 	reply, err := s.Run(&Input{Keys: []string{"key"}, Args: args}, echo{}, &account)
-	spent, used := allocated()-before, account.Used
+	spent := allocated() - before
+	used := account.Used
 	if errors.Is(err, lua.ErrDefect) || used.Steps > budget.Steps || used.Bytes > budget.Bytes || reply.Size() > used.Bytes+256 ||
 		spent > used.Bytes+garbagePerStep*used.Steps+noise {
 		t.Fatalf("the run has paid for %+v, allocated %d bytes, and replied with %d: %v", used, spent, reply.Size(), err)

@@ -115,7 +115,8 @@ func errorReply(c lua.Call) []lua.Value {
 	c.Allocate(len(text))
 	code, message, found := strings.Cut(strings.TrimPrefix(lua.BeforeNUL(text), "-"), " ")
 	if !found {
-		code, message = "ERR", code
+		message = code
+		code = "ERR"
 	}
 	return c.Return(tagged(c.Machine, "err", code+" "+strings.Trim(message, "\r\n")))
 }

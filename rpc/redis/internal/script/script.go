@@ -76,7 +76,8 @@ func (r CompileError) Error() string { return string(r) }
 
 // readFlags parses a first line such as "#!lua flags=no-writes". The line numbers in rest are unchanged.
 func (s *Script) readFlags(source string) (rest string, err error) {
-	if s.HasFlags = strings.HasPrefix(source, "#!"); !s.HasFlags {
+	s.HasFlags = strings.HasPrefix(source, "#!")
+	if !s.HasFlags {
 		return source, nil
 	}
 	line, _, found := strings.Cut(source, "\n")
@@ -154,9 +155,11 @@ func list(m *lua.Machine, items []string) *lua.Table {
 
 // failure is the reply to an error that the script has not caught.
 func (s *Script) failure(m *lua.Machine, raised *lua.Error) resp.Reply {
-	code, v := "ERR ", raised.Value
+	code := "ERR "
+	v := raised.Value
 	if t, ok := v.(*lua.Table); ok {
-		code, v = "", m.Get(t, "err")
+		code = ""
+		v = m.Get(t, "err")
 	}
 	text, isText := m.ToString(v)
 	switch _, isBool := v.(bool); {

@@ -74,7 +74,8 @@ func (c *call) requireArity(condition bool) {
 
 // postpone clears and returns the error about an invalid argument, so that a command can report WRONGTYPE first.
 func (c *call) postpone() (rejection string) {
-	rejection, c.rejection = c.rejection, ""
+	rejection = c.rejection
+	c.rejection = ""
 	return rejection
 }
 
@@ -131,9 +132,11 @@ func (c *call) keys(from, to int) []string {
 // whose size counts against the tenant's limits. A parser may call own only once.
 func (c *call) own(from int) [][]byte {
 	c.sent = bytes.Join(c.args[from:], nil)
-	owned, rest := make([][]byte, len(c.args)-from), c.sent
+	owned := make([][]byte, len(c.args)-from)
+	rest := c.sent
 	for i, argument := range c.args[from:] {
-		owned[i], rest = rest[:len(argument):len(argument)], rest[len(argument):]
+		owned[i] = rest[:len(argument):len(argument)]
+		rest = rest[len(argument):]
 	}
 	return owned
 }
@@ -141,14 +144,16 @@ func (c *call) own(from int) [][]byte {
 // parseFloat reads a number as strtod of C does, except NaN. InRange is false if the number was
 // rounded to infinity or to 0.
 func parseFloat(argument []byte) (f float64, valid, inRange bool) {
-	text, exponent := strings.ToLower(string(argument)), "e"
+	text := strings.ToLower(string(argument))
+	exponent := "e"
 	if strings.Contains(text, "x") {
-		if exponent = "p"; !strings.Contains(text, exponent) {
+		exponent = "p"
+		if !strings.Contains(text, exponent) {
 			text += "p0" // Go requires an exponent in a hexadecimal number.
 		}
 	}
 	f, err := strconv.ParseFloat(text, 64)
-	if err != nil && !math.IsInf(f, 0) || math.IsNaN(f) ||
+	if (err != nil && !math.IsInf(f, 0)) || math.IsNaN(f) ||
 		bytes.ContainsFunc(argument, func(r rune) bool { return r == '_' || r > '~' }) {
 		return 0, false, false
 	}
@@ -165,7 +170,8 @@ func (c *call) score(i int, rejection string) float64 {
 
 // scoreLimit parses one end of a score range. Redis is more lenient here than for a score.
 func scoreLimit(text []byte) (f float64, valid bool) {
-	if text, _, _ = bytes.Cut(text, []byte{0}); len(text) == 0 {
+	text, _, _ = bytes.Cut(text, []byte{0})
+	if len(text) == 0 {
 		return 0, true
 	}
 	f, valid, _ = parseFloat(bytes.TrimLeft(text, " \t\n\v\f\r"))

@@ -58,7 +58,8 @@ func (d *database) do(line string) resp.Reply {
 		d.t.Fatalf("%.80q replies %s, and changes %v", line, text, changes)
 	}
 	for key, change := range changes {
-		if delete(d.keys, key); change.Kind == coord.MutationSet {
+		delete(d.keys, key)
+		if change.Kind == coord.MutationSet {
 			d.keys[key] = coord.State{Exists: true, Value: change.Value, Type: change.Type, Expires: change.Expires}
 			if err := collection.Validate(change.Type, change.Value, 0); err != nil {
 				d.t.Fatalf("%.80q: %v", line, err)
@@ -155,7 +156,8 @@ func TestWorkIsBounded(t *testing.T) {
 
 func TestRandomCommandsReachEveryMember(t *testing.T) {
 	for line, distinct := range map[string]int{"SRANDMEMBER s": 4, "SRANDMEMBER s 2": 12, "SRANDMEMBER s -2": 16, "SPOP s": 4, "SPOP s 2": 12} {
-		d, seen := newDatabase(t, 10), map[string]bool{}
+		d := newDatabase(t, 10)
+		seen := map[string]bool{}
 		for range 200 {
 			d.do("SADD s 1 2 3 4")
 			reply := d.do(line)

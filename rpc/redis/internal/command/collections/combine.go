@@ -87,11 +87,12 @@ func (c *combination) inputs(vs *values) []input {
 // members returns the union, intersection or difference of the input sets, in the order that the result's type requires.
 func (c *combination) members(vs *values) []member {
 	inputs := c.inputs(vs)
-	if c.operator == intersection || c.operator == union && vs.valueType == coord.TypeSortedSet {
+	if c.operator == intersection || (c.operator == union && vs.valueType == coord.TypeSortedSet) {
 		// The input sets are combined smallest first, as in Redis, because the order affects how sums of scores are rounded.
 		slices.SortStableFunc(inputs, func(a, b input) int { return cmp.Compare(len(a.members), len(b.members)) })
 	}
-	result, positions := value{keys: vs.keys, valueType: vs.valueType, dirty: true}, map[string]int{}
+	result := value{keys: vs.keys, valueType: vs.valueType, dirty: true}
+	positions := map[string]int{}
 	var repeats []int // repeats[i] counts the input sets that contain result.members[i], apart from the first such set.
 	for n, in := range inputs {
 		vs.keys.Charge(in.bytes)
@@ -114,7 +115,7 @@ func (c *combination) members(vs *values) []member {
 	}
 	var excluded []int
 	for i, n := range repeats {
-		if c.operator == intersection && n < len(inputs)-1 || c.operator == difference && n > 0 {
+		if (c.operator == intersection && n < len(inputs)-1) || (c.operator == difference && n > 0) {
 			excluded = append(excluded, i)
 		}
 	}
@@ -134,7 +135,8 @@ func (o operator) parseSets(c *call) command.Task {
 }
 
 func (o operator) parseSetsStore(c *call) command.Task {
-	to, sets := c.keys(1, 2), combination{operator: o, keys: c.keys(2, len(c.args))}
+	to := c.keys(1, 2)
+	sets := combination{operator: o, keys: c.keys(2, len(c.args))}
 	return c.multiKey(sets.keys, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], sets.members(vs)) })
 }
 
@@ -175,7 +177,8 @@ func combineSorted(o operator, out output) parser {
 		if c.rejection != "" {
 			return command.Task{}
 		}
-		to, sets := c.keys(1, from-1), combination{operator: o, keys: c.keys(from, from+int(n))}
+		to := c.keys(1, from-1)
+		sets := combination{operator: o, keys: c.keys(from, from+int(n))}
 		withScores, limit := c.combineOptions(from+int(n), &sets, out)
 		rejection := c.postpone()
 		return c.multiKey(sets.keys, to, func(vs *values) resp.Reply {

@@ -63,9 +63,12 @@ func popFirst(frontWord, backWord string, item part) parser {
 		if !c.require(n > 0 && n <= int64(len(c.args)-3), command.SyntaxError) {
 			return command.Task{}
 		}
-		i, most := 2+int(n), int64(1)
-		keys, from := c.keys(2, i), end(c.either(i, frontWord, backWord))
-		if i++; c.is(i, "count") && c.has(i+1) {
+		i := 2 + int(n)
+		most := int64(1)
+		keys := c.keys(2, i)
+		from := end(c.either(i, frontWord, backWord))
+		i++
+		if c.is(i, "count") && c.has(i+1) {
 			most = c.atLeast(i+1, 1, "ERR count should be greater than 0")
 			i += 2
 		}

@@ -69,15 +69,18 @@ func parseHGetDel(c *call) command.Task {
 	c.require(c.is(2, "fields"), "ERR Mandatory argument FIELDS is missing or not at the right position")
 	n := c.atLeast(3, 1, "ERR Number of fields must be a positive integer")
 	c.require(n == int64(len(c.args)-4), "ERR The `numfields` parameter must match the number of arguments")
-	fields, rejection := c.own(4), c.postpone()
+	fields := c.own(4)
+	rejection := c.postpone()
 	return c.shrink(func(v *value) resp.Reply {
 		if rejection != "" {
 			return resp.Error(rejection)
 		}
-		values, taken := make([]resp.Reply, len(fields)), map[int]bool{}
+		values := make([]resp.Reply, len(fields))
+		taken := map[int]bool{}
 		for i, field := range fields {
 			if at := v.position(field); at >= 0 && !taken[at] {
-				values[i], taken[at] = valueOf(&v.members[at]), true
+				values[i] = valueOf(&v.members[at])
+				taken[at] = true
 			}
 		}
 		v.remove(slices.Collect(maps.Keys(taken))...)
@@ -94,7 +97,8 @@ func (v *value) number(field []byte) []byte {
 }
 
 func parseHIncrBy(c *call) command.Task {
-	field, by := c.own(2)[0], c.integer(3)
+	field := c.own(2)[0]
+	by := c.integer(3)
 	return c.write(func(v *value) resp.Reply {
 		number, valid := entry.ParseNumber(v.number(field))
 		sum := number + by

@@ -66,7 +66,8 @@ func (p pushing) parse(c *call) command.Task {
 }
 
 func parseLInsert(c *call) command.Task {
-	before, items := c.either(2, "before", "after"), c.own(3)
+	before := c.either(2, "before", "after")
+	items := c.own(3)
 	return c.write(func(v *value) resp.Reply {
 		i := v.position(items[0])
 		switch {
@@ -105,7 +106,8 @@ func parseLIndex(c *call) command.Task {
 }
 
 func parseLSet(c *call) command.Task {
-	index, item := c.integer(2), c.own(3)[0]
+	index := c.integer(2)
+	item := c.own(3)[0]
 	rejection := c.postpone()
 	return c.write(func(v *value) resp.Reply {
 		old := v.item(index)
@@ -117,7 +119,8 @@ func parseLSet(c *call) command.Task {
 		case old == nil:
 			return resp.Error("ERR index out of range")
 		}
-		old.Name, v.changed = item, true
+		old.Name = item
+		v.changed = true
 		return resp.OK()
 	})
 }
@@ -191,14 +194,18 @@ func (v *value) indexesOf(item []byte, from end, most int64) (indexes []int) {
 }
 
 func parseLRem(c *call) command.Task {
-	n, item := c.signedCount(2), c.env.Own(c.args[3])
+	n := c.signedCount(2)
+	item := c.env.Own(c.args[3])
 	return c.shrink(func(v *value) resp.Reply {
 		return count(v.remove(v.indexesOf(item, n >= 0, max(n, -n))...))
 	})
 }
 
 func parseLPos(c *call) command.Task {
-	item, rank, most, examined := c.env.Own(c.args[2]), int64(1), int64(-1), int64(0)
+	item := c.env.Own(c.args[2])
+	rank := int64(1)
+	most := int64(-1)
+	examined := int64(0)
 	for i := 3; c.has(i) && c.require(c.has(i+1), command.SyntaxError); i += 2 {
 		switch {
 		case c.is(i, "rank"):
@@ -212,7 +219,8 @@ func parseLPos(c *call) command.Task {
 	}
 	from := end(rank > 0)
 	return c.read(func(v *value) resp.Reply {
-		indexes, found := v.indexesOf(item, from, 0), []resp.Reply{}
+		indexes := v.indexesOf(item, from, 0)
+		found := []resp.Reply{}
 		skipped := min(max(rank, -rank)-1, int64(len(indexes)))
 		for _, i := range indexes[skipped:] {
 			full := most > 0 && int64(len(found)) == most

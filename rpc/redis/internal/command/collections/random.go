@@ -17,7 +17,8 @@ const randomDiffers = "A negative count is at least -100,000."
 // choose returns the positions of count distinct random members, or of all members if the collection has fewer.
 // A negative count picks -count members, and permits repeats. The same seed gives the same result.
 func (v *value) choose(seed uint64, count int64) []int {
-	random, n := rand.New(rand.NewPCG(seed, 0)), len(v.members)
+	random := rand.New(rand.NewPCG(seed, 0))
+	n := len(v.members)
 	if n > 0 && (count < 0 || count == 1) {
 		positions := make([]int, max(count, -count))
 		for i := range positions {
@@ -56,7 +57,7 @@ func sample(option string, second part) parser {
 		paired := c.has(3)
 		c.require(!paired || option != "", command.SyntaxError)
 		n := c.signedCount(2)
-		c.require(!paired || c.is(3, option) && !c.has(4), command.SyntaxError)
+		c.require(!paired || (c.is(3, option) && !c.has(4)), command.SyntaxError)
 		c.require(!paired || max(n, -n) <= math.MaxInt64/2, "ERR value is out of range")
 		t := c.read(func(v *value) resp.Reply {
 			if n < -maxRepeats && len(v.members) > 0 {

@@ -31,7 +31,8 @@ func ranks(start, stop int64, n int) (from, to int) {
 	if stop < 0 {
 		stop += int64(n)
 	}
-	if stop = min(stop, int64(n)-1); start > stop {
+	stop = min(stop, int64(n)-1)
+	if start > stop {
 		return 0, 0
 	}
 	return int(start), int(stop) + 1
@@ -46,7 +47,7 @@ type bound struct {
 // admits reports whether a member lies on one side of the bound: 1 for above, -1 for below.
 func (b bound) admits(m *member, side int) bool {
 	order := b.compare(m)
-	return order == side || order == 0 && !b.exclusive
+	return order == side || (order == 0 && !b.exclusive)
 }
 
 func (c *call) scoreBound(i int) bound {
@@ -72,19 +73,23 @@ func (c *call) nameBound(i int) bound {
 // span parses the arguments i and i+1 as the ends of a range in a sorted set. If reverse is set, the greater end is first.
 func (c *call) span(i int, by measure, reverse bool) span {
 	if by == byRank {
-		start, stop := c.integer(i), c.integer(i+1)
+		start := c.integer(i)
+		stop := c.integer(i + 1)
 		return func(v *value) (from, to int) { return ranks(start, stop, len(v.members)) }
 	}
-	read, onward := c.scoreBound, 1
+	read := c.scoreBound
+	onward := 1
 	if by == byName {
 		read = c.nameBound
 	}
 	if reverse {
 		onward = -1
 	}
-	start, stop := read(i), read(i+1)
+	start := read(i)
+	stop := read(i + 1)
 	return func(v *value) (from, to int) {
-		n, at := len(v.members), func(i int) *member { return &v.members[v.countFrom(end(!reverse), i)] }
+		n := len(v.members)
+		at := func(i int) *member { return &v.members[v.countFrom(end(!reverse), i)] }
 		if n == 0 || !start.admits(at(n-1), onward) || !stop.admits(at(0), -onward) {
 			return 0, 0
 		}
@@ -142,7 +147,8 @@ func (q *query) read(c *call, at int, out output) {
 		case out == listed && c.is(i, "withscores"):
 			q.withScores = true
 		case c.is(i, "limit") && c.has(i+2):
-			q.offset, q.limit = c.integer(i+1), c.integer(i+2)
+			q.offset = c.integer(i + 1)
+			q.limit = c.integer(i + 2)
 			i += 2
 		case q.general && !q.reverse && c.is(i, "rev"):
 			q.reverse = true
@@ -167,7 +173,8 @@ func (q *query) pick(v *value) []member {
 	if q.offset < 0 || q.offset >= int64(to-from) {
 		return nil
 	}
-	if from += int(q.offset); q.limit >= 0 && q.limit < int64(to-from) {
+	from += int(q.offset)
+	if q.limit >= 0 && q.limit < int64(to-from) {
 		to = from + int(q.limit)
 	}
 	return v.slice(end(!q.reverse), from, to)
@@ -180,7 +187,9 @@ func (q query) parse(c *call) command.Task {
 }
 
 func parseZRangeStore(c *call) command.Task {
-	to, from, q := c.keys(1, 2), c.keys(2, 3), query{general: true}
+	to := c.keys(1, 2)
+	from := c.keys(2, 3)
+	q := query{general: true}
 	q.read(c, 3, stored)
 	return c.multiKey(from, to, func(vs *values) resp.Reply {
 		members := q.pick(vs.open(from[0]))

@@ -25,7 +25,8 @@ func scan(which ...part) parser {
 		if _, err := strconv.ParseUint(string(c.args[2]), 10, 64); err != nil {
 			return command.BadArguments("ERR invalid cursor")
 		}
-		text, shown := []byte("*"), which
+		text := []byte("*")
+		shown := which
 		for i := 3; c.has(i); i++ {
 			switch {
 			case c.is(i, "match") && c.has(i+1):

@@ -44,13 +44,15 @@ func parseSAdd(c *call) command.Task {
 }
 
 func parseSMove(c *call) command.Task {
-	keys, name := c.keys(1, 3), c.own(3)[0]
+	keys := c.keys(1, 3)
+	name := c.own(3)[0]
 	return c.multiKey(nil, keys, func(vs *values) resp.Reply {
 		from := vs.open(keys[0])
 		if len(from.members) == 0 {
 			return count(0)
 		}
-		to, i := vs.open(keys[1]), from.position(name)
+		to := vs.open(keys[1])
+		i := from.position(name)
 		if i >= 0 && from != to && !vs.failure.IsError() {
 			from.remove(i)
 			to.addNew(member{Name: name})

@@ -79,7 +79,7 @@ func (a *addition) read(c *call) int {
 		default:
 			c.require(c.has(i) && (len(c.args)-i)%2 == 0, command.SyntaxError)
 			c.require(!a.onlyNew || !a.onlyOld, "ERR XX and NX options at the same time are not compatible")
-			c.require(!(a.onlyNew && (a.onlyGreater || a.onlyLess) || a.onlyGreater && a.onlyLess),
+			c.require(!((a.onlyNew && (a.onlyGreater || a.onlyLess)) || (a.onlyGreater && a.onlyLess)),
 				"ERR GT, LT, and/or NX options at the same time are not compatible")
 			c.require(!a.increment || !c.has(i+2), "ERR INCR option supports a single increment-element pair")
 			return i
@@ -99,7 +99,9 @@ func (a addition) parse(c *call) command.Task {
 }
 
 func (a *addition) apply(v *value, members []member) resp.Reply {
-	changes, last := 0, (*member)(nil) // last is the latest member that options such as NX or GT did not skip.
+	// last is the latest member that options such as NX or GT did not skip.
+	changes := 0
+	last := (*member)(nil)
 	var moved []int
 	var added []member
 	pending := map[string]int{} // pending maps each new name to its index in added, so that the set is reordered only once.
@@ -120,14 +122,15 @@ func (a *addition) apply(v *value, members []member) resp.Reply {
 			continue
 		case math.IsNaN(m.Score):
 			return resp.Error("ERR resulting score is not a number (NaN)")
-		case old != nil && (a.onlyGreater && m.Score <= old.Score || a.onlyLess && m.Score >= old.Score):
+		case old != nil && ((a.onlyGreater && m.Score <= old.Score) || (a.onlyLess && m.Score >= old.Score)):
 			continue
 		case old != nil && m.Score == old.Score:
 		case again:
 			old.Score = m.Score + 0 // Adding 0 turns a score of -0 into 0.
 			changes++
 		default:
-			pending[string(m.Name)], added = len(added), append(added, member{Name: m.Name, Score: m.Score + 0})
+			pending[string(m.Name)] = len(added)
+			added = append(added, member{Name: m.Name, Score: m.Score + 0})
 			changes++
 			if at >= 0 {
 				moved = append(moved, at)
@@ -165,7 +168,8 @@ func (from end) parseZPop(c *call) command.Task {
 
 // parseRank is the parser of ZRANK and ZREVRANK.
 func (from end) parseRank(c *call) command.Task {
-	name, withScore := c.env.Own(c.args[2]), c.has(3)
+	name := c.env.Own(c.args[2])
+	withScore := c.has(3)
 	c.requireArity(!c.has(4))
 	c.require(!withScore || c.is(3, "withscore"), command.SyntaxError)
 	return c.read(func(v *value) resp.Reply {

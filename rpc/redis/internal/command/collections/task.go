@@ -64,7 +64,9 @@ type values struct {
 
 // onValues wraps run in a function that also enforces the limits on reply size and members, and stores changed collections.
 func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.Reply {
-	t, maxMembers, sent := c.valueType, c.env.MaxMembers(), len(c.sent)
+	t := c.valueType
+	maxMembers := c.env.MaxMembers()
+	sent := len(c.sent)
 	return func(keys *command.Draft) resp.Reply {
 		vs := values{keys: keys, valueType: t, byKey: map[string]*value{}}
 		reply := run(&vs)
@@ -92,7 +94,8 @@ func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.
 func (vs *values) open(key string) *value { return vs.openAs(vs.valueType, key) }
 
 func (vs *values) openAs(t coord.ValueType, key string) *value {
-	found, v := vs.keys.Get(key), vs.byKey[key]
+	found := vs.keys.Get(key)
+	v := vs.byKey[key]
 	switch {
 	case vs.failure.IsError():
 	case found.Exists && found.Type != t:
@@ -102,7 +105,8 @@ func (vs *values) openAs(t coord.ValueType, key string) *value {
 		vs.byKey[key] = v
 	}
 	if !vs.failure.IsError() {
-		if vs.work += v.bytes + v.found*memberBytes; vs.work <= maxWorkBytes {
+		vs.work += v.bytes + v.found*memberBytes
+		if vs.work <= maxWorkBytes {
 			return v
 		}
 		vs.failure = resp.Refusal(resp.WorkLimit,
@@ -116,7 +120,8 @@ func (vs *values) openAs(t coord.ValueType, key string) *value {
 func (vs *values) overwrite(key string, members []member) resp.Reply {
 	v := &value{keys: vs.keys, valueType: vs.valueType, members: members, changed: len(members) > 0 ||
 		vs.keys.Get(key).Exists}
-	v.bytes, vs.byKey[key] = collection.Size(v.valueType, members), v
+	v.bytes = collection.Size(v.valueType, members)
+	vs.byKey[key] = v
 	for i := range members {
 		members[i].Score += 0 // Adding 0 turns a score of -0 into 0.
 	}

@@ -49,7 +49,9 @@ func open(keys *command.Draft, t coord.ValueType, key string, found *coord.State
 		keys.Allocate(len(v.members) * memberBytes)
 		keys.Decoded[key] = v
 	}
-	v.expires, v.found, v.changed = found.Expires, len(v.members), false
+	v.expires = found.Expires
+	v.found = len(v.members)
+	v.changed = false
 	return v, failure
 }
 
@@ -91,7 +93,8 @@ func (v *value) ordered() []member {
 		return !isInteger(m.Name)
 	}) {
 		slices.SortFunc(v.members, compareIntegers)
-		v.scores, v.searches = nil, 0
+		v.scores = nil
+		v.searches = 0
 	}
 	return v.members
 }
@@ -109,7 +112,8 @@ func (v *value) find(name []byte) *member {
 
 // position returns the index of the member of a name, or -1.
 func (v *value) position(name []byte) int {
-	if v.searches++; v.searches <= linearSearches || v.valueType == coord.TypeList {
+	v.searches++
+	if v.searches <= linearSearches || v.valueType == coord.TypeList {
 		v.compare(name, len(v.members))
 		return slices.IndexFunc(v.members, func(m member) bool { return bytes.Equal(m.Name, name) })
 	}
@@ -154,7 +158,8 @@ func (v *value) addNew(m member) {
 // put adds m to a hash, or replaces the value of the field.
 func (v *value) put(m member) {
 	if old := v.find(m.Name); old != nil {
-		old.Value, v.changed = m.Value, true
+		old.Value = m.Value
+		v.changed = true
 	} else {
 		v.add(m)
 	}
@@ -168,14 +173,18 @@ func (v *value) merge(added []member) {
 	for k, m := range slices.Backward(added) {
 		at, _ := slices.BinarySearchFunc(v.members[:end], m, collection.Compare)
 		v.visit(hashing + copy(v.members[at+k+1:], v.members[at:end]))
-		v.members[at+k], end = m, at
+		v.members[at+k] = m
+		end = at
 		if v.scores != nil {
 			v.scores[string(m.Name)] = m.Score
 		}
 	}
 }
 
-func (v *value) replace(members []member) { v.members, v.changed = members, true }
+func (v *value) replace(members []member) {
+	v.members = members
+	v.changed = true
+}
 
 // cut removes the members in [from, to) by moving the shorter side.
 func (v *value) cut(from, to int) {

@@ -64,7 +64,8 @@ func (c *cache) put(tenant string, s *script.Script) {
 		return
 	}
 	t.byName[s.SHA] = t.recent.PushFront(s)
-	t.bytes, c.bytes = t.bytes+s.Size, c.bytes+s.Size
+	t.bytes = t.bytes + s.Size
+	c.bytes = c.bytes + s.Size
 	for t.bytes > c.tenantLimit {
 		c.evict(t)
 	}
@@ -89,7 +90,8 @@ func (c *cache) mayStore(tenant string) bool {
 func (c *cache) evict(t *tenantCache) {
 	s := t.recent.Remove(t.recent.Back()).(*script.Script)
 	delete(t.byName, s.SHA)
-	t.bytes, c.bytes = t.bytes-s.Size, c.bytes-s.Size
+	t.bytes = t.bytes - s.Size
+	c.bytes = c.bytes - s.Size
 	if len(t.byName) == 0 {
 		delete(c.tenants, t.name)
 	}

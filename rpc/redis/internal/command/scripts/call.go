@@ -34,7 +34,8 @@ func newCall(client Client, s *script.Script, args [][]byte, keys int, readOnly 
 	}
 	all := make([]string, len(args))
 	for i, argument := range args {
-		all[i], c.bytes = string(argument), c.bytes+len(argument)
+		all[i] = string(argument)
+		c.bytes = c.bytes + len(argument)
 	}
 	c.input = script.Input{Keys: all[:keys], Args: all[keys:], Seed: client.Seed()}
 	return c

@@ -72,7 +72,8 @@ func (r *Runner) Outcomes() map[string]uint64 {
 // Family returns the scripting commands.
 func (r *Runner) Family() command.Family {
 	eval := func(name string, flags command.Flags, differs string) command.Command {
-		bySHA, readOnly := strings.HasPrefix(name, "evalsha"), flags == command.ReadOnly
+		bySHA := strings.HasPrefix(name, "evalsha")
+		readOnly := flags == command.ReadOnly
 		return command.Command{Name: name, Arity: -3, Keys: command.Keys{Count: 2, Names: true},
 			Flags: flags | command.NoScript, Differs: differs,
 			Parser: r.parser(func(c Client, args [][]byte) command.Task {
@@ -131,7 +132,8 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 	var t command.Task
 	request := c.Block()
 	if request == nil {
-		request, call.listings = r.NewRequest(c), &listings{space: c.Session()}
+		request = r.NewRequest(c)
+		call.listings = &listings{space: c.Session()}
 		t = request.Task(request.add(call, c.Now()))
 	} else {
 		t = command.OnKey("", request.add(call, c.Now()))
@@ -152,11 +154,13 @@ func (r *Runner) noScript() command.Task {
 func (r *Runner) find(c Client, text []byte, bySHA bool) (s *script.Script, failed *resp.Reply, err error) {
 	if bySHA {
 		sha := strings.ToLower(string(text))
-		if s = r.cache.get(c.Tenant(), sha); s != nil {
+		s = r.cache.get(c.Tenant(), sha)
+		if s != nil {
 			return s, nil, nil
 		}
 		sources, failed := fetch(c.Session(), sha)
-		if text = sources[sha]; text == nil {
+		text = sources[sha]
+		if text == nil {
 			return nil, failed, nil
 		}
 	}
@@ -221,7 +225,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 		return r.exists(c, args[2:])
 	case sub == "flush":
 		mode := strings.ToLower(resp.Printable(args[len(args)-1]))
-		if len(args) > 3 || len(args) == 3 && mode != "sync" && mode != "async" {
+		if len(args) > 3 || (len(args) == 3 && mode != "sync" && mode != "async") {
 			return command.BadArguments("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 		}
 		if failed := c.Session().FlushScripts(storeTimeout); failed != nil {

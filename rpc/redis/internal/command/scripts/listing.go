@@ -57,7 +57,8 @@ type listing struct {
 
 // list replies to a script's KEYS or SCAN command. The reply omits the keys that the script has deleted.
 func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
-	l, wanted := h.listings, listing{db: h.db, args: args}
+	l := h.listings
+	wanted := listing{db: h.db, args: args}
 	if l == nil {
 		return resp.Refusal(resp.Unsupported, notAllowed+" within MULTI"), nil
 	}
@@ -71,7 +72,8 @@ func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
 		l.wanted = wanted
 		return resp.Reply{}, errUnlisted
 	}
-	found, changes := &l.fetched[at], h.keys.Changes()
+	found := &l.fetched[at]
+	changes := h.keys.Changes()
 	meter.Spend(keySteps * (len(found.keys) + len(changes)))
 	h.listed = true
 	keys := resp.Array(slices.DeleteFunc(slices.Clone(found.keys), func(key resp.Reply) bool {
@@ -97,7 +99,8 @@ func creates(changes map[string]coord.Mutation, before func(string) (coord.State
 // the client had passed them in the script's KEYS array.
 func (r *Request) fetchListing() error {
 	c := r.calls[0]
-	l, next := c.listings, c.listings.wanted
+	l := c.listings
+	next := c.listings.wanted
 	switch len(l.fetched) {
 	case 0:
 		l.deadline = time.Now().Add(maxListingTime)
@@ -118,7 +121,8 @@ func (r *Request) fetchListing() error {
 		return limit.ErrNoMemory
 	}
 	r.memory.Hold(bytes)
-	l.fetched, r.listed = append(l.fetched, next), r.listed+bytes
+	l.fetched = append(l.fetched, next)
+	r.listed = r.listed + bytes
 	for _, key := range next.keys[:min(len(next.keys), coord.MaxTransactionKeys)] {
 		r.names.add(next.db, []string{key.Text()})
 	}
@@ -127,7 +131,8 @@ func (r *Request) fetchListing() error {
 
 // fetch runs the listing's KEYS or SCAN command, whose arguments have already been validated.
 func (l *listing) fetch(c *call, deadline time.Time) error {
-	h, scans := c.newHost(time.Now()), strings.EqualFold(string(l.args[0]), "scan")
+	h := c.newHost(time.Now())
+	scans := strings.EqualFold(string(l.args[0]), "scan")
 	h.db = l.db
 	args := slices.Clone(l.args)
 	if scans {
@@ -143,7 +148,8 @@ func (l *listing) fetch(c *call, deadline time.Time) error {
 			l.keys = reply.Elements()
 			return nil
 		}
-		l.cursor, l.keys = reply.Elements()[0].Text(), append(l.keys, reply.Elements()[1].Elements()...)
+		l.cursor = reply.Elements()[0].Text()
+		l.keys = append(l.keys, reply.Elements()[1].Elements()...)
 		if l.cursor == "0" || len(l.keys) >= scanMatches {
 			return nil
 		}

@@ -66,7 +66,8 @@ func (r *Runner) NewRequest(client Client) *Request {
 
 // add adds the script c to the request. The returned operation runs c, and lists the keys of c's first command on keys.
 func (r *Request) add(c *call, now time.Time) *command.MultiKey {
-	r.calls, r.now = append(r.calls, c), now
+	r.calls = append(r.calls, c)
+	r.now = now
 	r.names.add(c.db, c.input.Keys)
 	var first command.MultiKey
 	// probe runs the script without data, up to the first command with keys.
@@ -85,7 +86,8 @@ func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	}
 	r.cheap = len(r.calls) == 1 && !c.script.Costly.Load()
 	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
-	first.Bytes, first.Run = c.bytes, func(keys *command.Draft) resp.Reply { return r.run.script(c, keys) }
+	first.Bytes = c.bytes
+	first.Run = func(keys *command.Draft) resp.Reply { return r.run.script(c, keys) }
 	return &first
 }
 
@@ -201,7 +203,9 @@ func (r *Request) execute(view coord.ReadView, budget lua.Budget) (map[string]co
 // the previous, unfinished attempt has asked for.
 func (r *Request) transaction() command.Step {
 	t := &command.Transaction{Bytes: r.block.Bytes, Continues: r.admitted}
-	t.Reads, t.Writes, t.Run = r.block.Reads, r.block.Writes, r.transact
+	t.Reads = r.block.Reads
+	t.Writes = r.block.Writes
+	t.Run = r.transact
 	r.budget = &t.Budget
 	t.Expected = func(key string) bool { return !r.names.lacks(key) }
 	if r.run != nil {
@@ -214,7 +218,8 @@ func (r *Request) transaction() command.Step {
 			}
 		}
 	}
-	alone, keys := r.alone || r.long, slices.Concat(t.Writes, t.Reads, r.names.stored)
+	alone := r.alone || r.long
+	keys := slices.Concat(t.Writes, t.Reads, r.names.stored)
 	s := command.Step{Op: &command.Script{
 		Op: t, Keys: keys, Alone: alone, Cost: r.cost(), Divisible: len(r.calls) == 0,
 		Ended: func(reply resp.Reply, failed bool) *command.Step {
@@ -225,7 +230,8 @@ func (r *Request) transaction() command.Step {
 			if alone { // The script's KEYS or SCAN is fetched only once earlier commands have ended, so that their keys are listed.
 				r.space.Continue(func() { r.calls[0].listings.err = r.fetchListing() })
 			}
-			r.alone, r.admitted = true, true
+			r.alone = true
+			r.admitted = true
 			return new(r.transaction())
 		},
 	}}

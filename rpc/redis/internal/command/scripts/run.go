@@ -23,10 +23,12 @@ func (n *names) add(db int, keys []string) {
 		if len(key) > coord.MaxKeyBytes {
 			continue
 		}
-		if key = keyname.Stored(db, key); !n.lacks(key) {
+		key = keyname.Stored(db, key)
+		if !n.lacks(key) {
 			continue
 		}
-		if n.stored = append(n.stored, key); n.set == nil && len(n.stored) > few {
+		n.stored = append(n.stored, key)
+		if n.set == nil && len(n.stored) > few {
 			n.set = map[string]struct{}{}
 		}
 		for n.set != nil && len(n.set) < len(n.stored) {
@@ -72,7 +74,7 @@ const maxGuessedKeys = coord.MaxTransactionKeys - 2*coord.MaxUndeclaredKeys
 // outside that array may stem from wrong values, and are ignored.
 func (r *run) fetch(key string) (coord.State, bool) {
 	if len(r.missing) > 0 &&
-		(r.names.lacks(key) || r.asked >= maxGuessedKeys && len(r.missing) >= coord.MaxUndeclaredKeys/2) {
+		(r.names.lacks(key) || (r.asked >= maxGuessedKeys && len(r.missing) >= coord.MaxUndeclaredKeys/2)) {
 		return coord.State{}, false
 	}
 	r.asked++
@@ -112,10 +114,12 @@ func (r *run) script(c *call, keys *command.Draft) resp.Reply {
 		r.cutShort = true
 		return resp.Status(unfinished)
 	case err == nil && h.listed && len(r.missing) == 0 && creates(keys.Changes(), r.get):
-		outcome, reply = Failed, failure(errListAndCreate)
+		outcome = Failed
+		reply = failure(errListAndCreate)
 	case err != nil:
 		r.cutShort = true
-		outcome, reply = outcomeOf(err), failure(err)
+		outcome = outcomeOf(err)
+		reply = failure(err)
 	case reply.IsError():
 		outcome = Failed
 	}

@@ -38,7 +38,9 @@ func fetch(from Store, sha string) (sources map[string][]byte, failed *resp.Repl
 
 // exists answers SCRIPT EXISTS. Each bucket is read at most once, and only for a script that is not cached.
 func (r *Runner) exists(c Client, names [][]byte) command.Task {
-	known, stored, read := make([]resp.Reply, len(names)), map[string]bool{}, map[byte]bool{}
+	known := make([]resp.Reply, len(names))
+	stored := map[string]bool{}
+	read := map[byte]bool{}
 	for i, name := range names {
 		sha := strings.ToLower(string(name))
 		cached := r.cache.get(c.Tenant(), sha) != nil

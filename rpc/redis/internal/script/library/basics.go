@@ -9,7 +9,8 @@ import (
 )
 
 func basics() fields {
-	pairsIterator, listIterator := lua.Native(next), lua.Native(nextInList)
+	pairsIterator := lua.Native(next)
+	listIterator := lua.Native(nextInList)
 	noGarbage := func(c lua.Call) []lua.Value { return c.Return(0.0) }
 	return functions{
 		"assert": assert, "error": raise, "pcall": pcall, "xpcall": xpcall,
@@ -85,7 +86,8 @@ func xpcall(c lua.Call) []lua.Value {
 		if _, ok := handler.(*lua.Function); !ok {
 			break
 		}
-		if raised = c.Protect(func() { v = c.CallOne(handler, v) }); raised == nil {
+		raised = c.Protect(func() { v = c.CallOne(handler, v) })
+		if raised == nil {
 			return c.Return(false, v)
 		}
 	}
@@ -106,7 +108,8 @@ func selectValues(c lua.Call) []lua.Value {
 
 func unpack(c lua.Call) []lua.Value {
 	t := c.Table(1)
-	first, last := c.IntOr(2, 1), c.IntOr(3, c.Len(t))
+	first := c.IntOr(2, 1)
+	last := c.IntOr(3, c.Len(t))
 	values := c.Results(max(last-first+1, 0), "too many results to unpack")
 	for i := range values {
 		values[i] = c.At(t, first+i)
@@ -204,7 +207,7 @@ func getMetatable(c lua.Call) []lua.Value {
 func setMetatable(c lua.Call) []lua.Value {
 	t := c.Table(1)
 	meta, isTable := c.Arg(2).(*lua.Table)
-	c.Check(isTable || len(c.Args) >= 2 && c.Args[1] == nil, 2, "nil or table expected")
+	c.Check(isTable || (len(c.Args) >= 2 && c.Args[1] == nil), 2, "nil or table expected")
 	if c.Metafield(t, "__metatable") != nil {
 		c.Fail("cannot change a protected metatable")
 	}

@@ -46,12 +46,14 @@ func bitLibrary() functions {
 func word(c lua.Call, n int) uint32 { return uint32(math.Float64bits(c.Number(n) + (1<<52 + 1<<51))) }
 
 func toHex(c lua.Call) []lua.Value {
-	text, digits := fmt.Sprintf("%08x", word(c, 1)), 8
+	text := fmt.Sprintf("%08x", word(c, 1))
+	digits := 8
 	if len(c.Args) > 1 {
 		digits = int(int32(word(c, 2)))
 	}
 	if digits < 0 {
-		text, digits = strings.ToUpper(text), -digits
+		text = strings.ToUpper(text)
+		digits = -digits
 	}
 	c.Spend(12)
 	return c.Return(text[8-min(digits, 8):])

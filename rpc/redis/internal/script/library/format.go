@@ -18,14 +18,16 @@ type directive struct {
 }
 
 func format(c lua.Call) []lua.Value {
-	template, out := c.String(1), c.NewBuffer()
+	template := c.String(1)
+	out := c.NewBuffer()
 	for n := 2; ; {
 		plain, rest, found := strings.Cut(template, "%")
 		out.Add(plain)
 		if !found {
 			return c.Return(out.String())
 		}
-		if template, found = strings.CutPrefix(rest, "%"); found {
+		template, found = strings.CutPrefix(rest, "%")
+		if found {
 			out.AddByte('%')
 			continue
 		}
@@ -42,22 +44,26 @@ func format(c lua.Call) []lua.Value {
 func (d *directive) parse(c lua.Call, s string) string {
 	const flags = "-+ #0"
 	rest := strings.TrimLeft(s[:min(len(s), len(flags)+1)], flags)
-	if d.flags = s[:min(len(s), len(flags)+1)-len(rest)]; len(d.flags) > len(flags) {
+	d.flags = s[:min(len(s), len(flags)+1)-len(rest)]
+	if len(d.flags) > len(flags) {
 		c.Fail("invalid format (repeated flags)")
 	}
 	s = s[len(d.flags):]
 	number := func() (n int) {
 		for i := 0; i < 2 && isDigit(byteAt(s, 0)); i++ {
-			n, s = 10*n+int(s[0]-'0'), s[1:]
+			n = 10*n + int(s[0]-'0')
+			s = s[1:]
 		}
 		return n
 	}
-	d.width, d.precision = number(), -1
+	d.width = number()
+	d.precision = -1
 	if byteAt(s, 0) == '.' {
 		s = s[1:]
 		d.precision = number()
 	}
-	if d.verb = byteAt(s, 0); isDigit(d.verb) {
+	d.verb = byteAt(s, 0)
+	if isDigit(d.verb) {
 		c.Fail("invalid format (width or precision too long)")
 	}
 	return s[min(1, len(s)):]
@@ -153,7 +159,9 @@ func (d *directive) unsigned(u uint64) string {
 }
 
 func (d *directive) float(f float64) string {
-	sign, magnitude, precision := d.sign(math.Signbit(f)), math.Abs(f), d.precision
+	sign := d.sign(math.Signbit(f))
+	magnitude := math.Abs(f)
+	precision := d.precision
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return d.inCase(d.pad(sign, lua.FormatNumber(magnitude, 1), false))
 	}

@@ -81,7 +81,8 @@ func newJSONLibrary(c lua.Call) []lua.Value {
 	const instanceBytes, instanceSteps = 8 << 10, 1000
 	c.Allocate(instanceBytes)
 	c.Spend(instanceSteps)
-	settings, instance := new(jsonSettings), c.NewTable()
+	settings := new(jsonSettings)
+	instance := c.NewTable()
 	for name, v := range c.Pairs(lua.Frozen(jsonLibrary(func(*lua.Machine) *jsonSettings { return settings }))) {
 		c.Set(instance, name, v)
 	}
@@ -147,7 +148,8 @@ func (e *jsonEncoder) value(v lua.Value, depth int) {
 }
 
 func (e *jsonEncoder) number(f float64) {
-	switch e.Spend(6); {
+	e.Spend(6)
+	switch {
 	case !math.IsNaN(f) && !math.IsInf(f, 0):
 	case e.encodeInvalid == false:
 		e.reject(f, "must not be NaN or Inf")

@@ -122,11 +122,17 @@ func (d *jsonDecoder) next() {
 	case first == '"':
 		d.text()
 	case strings.HasPrefix(rest, "true"):
-		d.kind, d.token, d.at = tokenBoolean, true, d.start+len("true")
+		d.kind = tokenBoolean
+		d.token = true
+		d.at = d.start + len("true")
 	case strings.HasPrefix(rest, "false"):
-		d.kind, d.token, d.at = tokenBoolean, false, d.start+len("false")
+		d.kind = tokenBoolean
+		d.token = false
+		d.at = d.start + len("false")
 	case strings.HasPrefix(rest, "null"):
-		d.kind, d.token, d.at = tokenNull, lua.Null{}, d.start+len("null")
+		d.kind = tokenNull
+		d.token = lua.Null{}
+		d.at = d.start + len("null")
 	default:
 		d.number(rest)
 	}
@@ -136,11 +142,13 @@ func (d *jsonDecoder) number(rest string) {
 	f, length := d.ScanNumber(rest)
 	digits := strings.TrimPrefix(rest, "-")
 	strict := isDigit(byteAt(digits, 0)) &&
-		(digits[0] != '0' || !isDigit(byteAt(digits, 1)) && byteAt(digits, 1)|0x20 != 'x')
+		(digits[0] != '0' || (!isDigit(byteAt(digits, 1)) && byteAt(digits, 1)|0x20 != 'x'))
 	switch plain := rest[0] == '-' || isDigit(rest[0]); {
 	case length > 0 && rest[0] != '.' && (strict || d.decodeInvalid == true):
-		d.kind, d.token, d.at = tokenNumber, f, d.start+length
-	case plain || rest[0] == '+' && d.decodeInvalid == true:
+		d.kind = tokenNumber
+		d.token = f
+		d.at = d.start + length
+	case plain || (rest[0] == '+' && d.decodeInvalid == true):
 		d.kind = "invalid number"
 	default:
 		d.kind = "invalid token"
@@ -155,24 +163,29 @@ func (d *jsonDecoder) text() {
 		for d.at < len(d.data) && d.data[d.at] != '"' && d.data[d.at] != '\\' && d.data[d.at] != 0 {
 			d.at++
 		}
-		plain, stop := d.data[from:d.at], byteAt(d.data, d.at)
+		plain := d.data[from:d.at]
+		stop := byteAt(d.data, d.at)
 		switch {
 		case stop == 0:
-			d.kind, d.start = "unexpected end of string", d.at
+			d.kind = "unexpected end of string"
+			d.start = d.at
 			return
 		case stop == '"':
 			if unescaped != nil {
 				unescaped.Add(plain)
 				plain = unescaped.String()
 			}
-			d.kind, d.token, d.at = tokenString, plain, d.at+1
+			d.kind = tokenString
+			d.token = plain
+			d.at = d.at + 1
 			return
 		case unescaped == nil:
 			unescaped = d.NewBuffer()
 		}
 		unescaped.Add(plain)
 		if problem := d.escape(unescaped); problem != "" {
-			d.kind, d.start = problem, d.at
+			d.kind = problem
+			d.start = d.at
 			return
 		}
 	}
@@ -197,9 +210,12 @@ func (d *jsonDecoder) escape(out *lua.Buffer) (problem string) {
 		}
 		return -1
 	}
-	r, length := unit(d.at), width
+	r := unit(d.at)
+	length := width
 	if utf16.IsSurrogate(r) {
-		if r, length = utf16.DecodeRune(r, unit(d.at+width)), 2*width; r == utf8.RuneError {
+		r = utf16.DecodeRune(r, unit(d.at+width))
+		length = 2 * width
+		if r == utf8.RuneError {
 			r = -1
 		}
 	}

@@ -32,7 +32,8 @@ func (f functions) with(others fields) fields {
 
 // Environment returns all libraries, and further global variables, which must be immutable (see lua.Frozen).
 func Environment(more map[string]lua.Value) *lua.Environment {
-	globals, text := basics(), lua.Frozen(stringLibrary().with(nil))
+	globals := basics()
+	text := lua.Frozen(stringLibrary().with(nil))
 	maps.Copy(globals, more)
 	maps.Copy(globals, fields{
 		"string":    text,

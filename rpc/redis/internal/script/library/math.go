@@ -51,7 +51,8 @@ func log10(x float64) float64 {
 }
 
 func fmod(c lua.Call) []lua.Value {
-	b, a := c.Number(2), c.Number(1)
+	b := c.Number(2)
+	a := c.Number(1)
 	_, high := math.Frexp(a)
 	_, low := math.Frexp(b)
 	c.Spend(2 * max(high-low, 0)) // The cost is that of a long division, which loops once for each bit.

@@ -87,7 +87,8 @@ func (p *packer) header(n int, short byte, limit int, long byte, width int) {
 		return
 	}
 	for n>>(8*width) != 0 {
-		long, width = long+1, 2*width
+		long = long + 1
+		width = 2 * width
 	}
 	p.fixed(long, width, uint64(n))
 }
@@ -103,9 +104,11 @@ func (p *packer) number(f float64) {
 	case n >= -32:
 		p.out.AddByte(byte(n))
 	default:
-		first, width := byte(packInt8), 1
+		first := byte(packInt8)
+		width := 1
 		for n>>(8*width-1) != -1 {
-			first, width = first+1, 2*width
+			first = first + 1
+			width = 2 * width
 		}
 		p.fixed(first, width, uint64(n))
 	}
@@ -136,7 +139,8 @@ func shape(m *lua.Machine, t *lua.Table) (count, highest int, isList bool) {
 	isList = true
 	for key := range m.Pairs(t) {
 		f, _ := key.(float64)
-		count, isList = count+1, isList && f >= 1 && f == math.Floor(f)
+		count = count + 1
+		isList = isList && f >= 1 && f == math.Floor(f)
 		highest = max(highest, int(min(max(f, 0), math.MaxInt32)))
 	}
 	return count, highest, isList
@@ -151,7 +155,9 @@ type unpacker struct {
 // are 0, all values are decoded. Otherwise the values are preceded by the next offset, or by -1 at the end of the input.
 func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 	const tooMany = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)"
-	data, found, all := c.String(1), results{Call: c, tooMany: tooMany}, limit == 0 && offset == 0
+	data := c.String(1)
+	found := results{Call: c, tooMany: tooMany}
+	all := limit == 0 && offset == 0
 	if offset < 0 || limit < 0 {
 		c.Fail("Invalid request to unpack with offset of %d and limit of %d.", offset, len(data))
 	} else if offset > len(data) {
@@ -174,7 +180,8 @@ func (u *unpacker) take(n uint64) (taken string) {
 	if n > uint64(len(u.data)) {
 		u.Fail("Missing bytes in input.")
 	}
-	taken, u.data = u.data[:n], u.data[n:]
+	taken = u.data[:n]
+	u.data = u.data[n:]
 	return taken
 }
 

@@ -40,7 +40,8 @@ func (m *matcher) cutAnchor() (anchored bool) {
 func (m *matcher) search(from int, anchored bool) (start, end int) {
 	for start = from; start <= len(m.subject) && (start == from || !anchored); start++ {
 		m.captures = m.captures[:0]
-		if end = m.try(start, 0); end != noMatch {
+		end = m.try(start, 0)
+		if end != noMatch {
 			return start, end
 		}
 	}
@@ -71,11 +72,13 @@ func (m *matcher) match(s, p int) int {
 			}
 			return s
 		case first == '%' && second == 'b':
-			s, p = m.balanced(s, p+2), p+4
+			s = m.balanced(s, p+2)
+			p = p + 4
 		case first == '%' && second == 'f':
 			s, p = m.frontier(s, p+2)
 		case first == '%' && isDigit(second):
-			s, p = m.again(s, int(second)-'1'), p+2
+			s = m.again(s, int(second)-'1')
+			p = p + 2
 		default:
 			class := m.class(p)
 			p += len(class)
@@ -178,9 +181,11 @@ func (m *matcher) balanced(s, p int) int {
 		return noMatch
 	}
 	for s, depth := s+1, 1; s < len(m.subject); s++ {
-		switch m.c.Spend(1); m.subject[s] {
+		m.c.Spend(1)
+		switch m.subject[s] {
 		case m.pattern[p+1]:
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return s + 1
 			}
 		case m.pattern[p]:
@@ -195,7 +200,8 @@ func (m *matcher) frontier(s, p int) (end, next int) {
 	if byteAt(m.pattern, p) != '[' {
 		m.c.Fail("missing '[' after '%%f' in pattern")
 	}
-	set, previous := m.class(p), byte(0)
+	set := m.class(p)
+	previous := byte(0)
 	if s > 0 {
 		previous = m.subject[s-1]
 	}
@@ -241,7 +247,8 @@ func (m *matcher) class(p int) string {
 	end := p + 1
 	switch m.pattern[p] {
 	case '%':
-		if end++; end > len(m.pattern) {
+		end++
+		if end > len(m.pattern) {
 			m.c.Fail("malformed pattern (ends with '%%')")
 		}
 	case '[':
@@ -266,7 +273,8 @@ func (m *matcher) has(s int, class string) bool {
 	if s >= len(m.subject) {
 		return false
 	}
-	switch m.c.Spend(1 + len(class)/4); class[0] {
+	m.c.Spend(1 + len(class)/4)
+	switch class[0] {
 	case '.':
 		return true
 	case '%':
@@ -281,11 +289,14 @@ func (m *matcher) has(s int, class string) bool {
 func inSet(b byte, set string) bool {
 	items, negated := strings.CutPrefix(set[1:], "^")
 	for len(items) > 1 {
-		found, width := b == items[0], 1
+		found := b == items[0]
+		width := 1
 		if items[0] == '%' {
-			found, width = inNamedClass(b, items[1]), 2
+			found = inNamedClass(b, items[1])
+			width = 2
 		} else if len(items) > 3 && items[1] == '-' {
-			found, width = items[0] <= b && b <= items[2], 3
+			found = items[0] <= b && b <= items[2]
+			width = 3
 		}
 		if found {
 			return !negated
@@ -297,7 +308,8 @@ func inSet(b byte, set string) bool {
 
 func inNamedClass(b, name byte) bool {
 	const lowerCase = 'a' - 'A'
-	letter, found := (b|lowerCase)-'a' < 26, false
+	letter := (b|lowerCase)-'a' < 26
+	found := false
 	switch name | lowerCase {
 	case 'a':
 		found = letter

@@ -49,7 +49,9 @@ func absolute(position int, s string) int {
 
 // between returns the bytes of s from position first to position last, both inclusive and counted from 1.
 func between(s string, first, last int) string {
-	if first, last = max(first, 1), min(last, len(s)); first > last {
+	first = max(first, 1)
+	last = min(last, len(s))
+	if first > last {
 		return ""
 	}
 	return s[first-1 : last]
@@ -82,7 +84,8 @@ func fromBytes(c lua.Call) []lua.Value {
 }
 
 func repeat(c lua.Call) []lua.Value {
-	s, n := c.String(1), max(c.Int(2), 0)
+	s := c.String(1)
+	n := max(c.Int(2), 0)
 	c.Allocate(len(s) * n)
 	return c.Return(strings.Repeat(s, n))
 }
@@ -116,7 +119,8 @@ func findPlain(c lua.Call, s, part string) int {
 }
 
 func searchArguments(c lua.Call) (s, pattern string, from int) {
-	s, pattern = c.String(1), c.String(2)
+	s = c.String(1)
+	pattern = c.String(2)
 	c.Spend(len(pattern) / 4)
 	return s, pattern, min(max(absolute(c.LongOr(3, 1), s)-1, 0), len(s))
 }
@@ -131,7 +135,9 @@ func match(c lua.Call) []lua.Value {
 }
 
 func gmatch(c lua.Call) []lua.Value {
-	s, pattern, from := c.String(1), c.String(2), 0
+	s := c.String(1)
+	pattern := c.String(2)
+	from := 0
 	return c.Return(c.NewNative(func(c lua.Call) []lua.Value {
 		m := newMatcher(c, s, pattern)
 		start, end := m.search(from, false)
@@ -144,18 +150,22 @@ func gmatch(c lua.Call) []lua.Value {
 }
 
 func gsub(c lua.Call) []lua.Value {
-	s, pattern := c.String(1), c.String(2)
-	limit, replacement := c.IntOr(4, len(s)+1), c.Arg(3)
+	s := c.String(1)
+	pattern := c.String(2)
+	limit := c.IntOr(4, len(s)+1)
+	replacement := c.Arg(3)
 	if text, ok := c.ToString(replacement); ok {
 		replacement = text
 	}
 	c.Check(slices.Contains([]string{"string", "table", "function"}, lua.TypeName(replacement)),
 		3, "string/function/table expected")
-	m, out := newMatcher(c, s, pattern), c.NewBuffer()
+	m := newMatcher(c, s, pattern)
+	out := c.NewBuffer()
 	if m.cutAnchor() {
 		limit = min(limit, 1)
 	}
-	copied, count := 0, 0
+	copied := 0
+	count := 0
 	for from := 0; count < limit; count++ {
 		start, end := m.search(from, strings.HasPrefix(pattern, "^"))
 		if start < 0 {
@@ -163,7 +173,8 @@ func gsub(c lua.Call) []lua.Value {
 		}
 		out.Add(s[copied:start])
 		m.replace(out, replacement, start, end)
-		copied, from = end, max(end, start+1)
+		copied = end
+		from = max(end, start+1)
 	}
 	out.Add(s[copied:])
 	return c.Return(out.String(), float64(count))

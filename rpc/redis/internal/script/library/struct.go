@@ -37,7 +37,9 @@ func (l *layout) next() bool {
 		return false
 	}
 	l.c.Spend(4)
-	l.option, l.format, l.size = l.format[0], l.format[1:], 0
+	l.option = l.format[0]
+	l.format = l.format[1:]
+	l.size = 0
 	switch l.option {
 	case 'b', 'B', 'x':
 		l.size = 1
@@ -51,13 +53,15 @@ func (l *layout) next() bool {
 		l.size = l.number(1)
 	case 'i', 'I':
 		const widest = 32
-		if l.size = l.number(4); l.size > widest {
+		l.size = l.number(4)
+		if l.size > widest {
 			l.c.Fail("integral size %d is larger than limit of %d", l.size, widest)
 		}
 	case '<', '>':
 		l.bigEndian = l.option == '>'
 	case '!':
-		if l.alignment = l.number(8); l.alignment == 0 || l.alignment&(l.alignment-1) != 0 {
+		l.alignment = l.number(8)
+		if l.alignment == 0 || l.alignment&(l.alignment-1) != 0 {
 			l.c.Fail("alignment %d is not a power of 2", l.alignment)
 		}
 	case ' ', 's':
@@ -73,7 +77,8 @@ func (l *layout) number(fallback int) (n int) {
 	}
 	for ; isDigit(byteAt(l.format, 0)); l.format = l.format[1:] {
 		l.c.Spend(1)
-		if n = 10*n + int(l.format[0]-'0'); n > math.MaxInt32 {
+		n = 10*n + int(l.format[0]-'0')
+		if n > math.MaxInt32 {
 			l.c.Fail("integral size overflow")
 		}
 	}
@@ -111,7 +116,9 @@ func (l *layout) get(data string) (bits uint64) {
 }
 
 func packStruct(c lua.Call) []lua.Value {
-	l, out, n := newLayout(c), c.NewBuffer(), 1
+	l := newLayout(c)
+	out := c.NewBuffer()
+	n := 1
 	c.Args = append(c.Args, nil) // The extra nil makes an error describe the first missing argument as nil, as in C Lua.
 	for l.next() {
 		for range l.padding(out.Len()) {
@@ -121,7 +128,8 @@ func packStruct(c lua.Call) []lua.Value {
 			l.put(out, 0)
 			continue
 		}
-		switch n++; l.option {
+		n++
+		switch l.option {
 		case 'f':
 			l.put(out, uint64(math.Float32bits(float32(c.Number(n)))))
 		case 'd':
@@ -145,7 +153,10 @@ func packStruct(c lua.Call) []lua.Value {
 
 func unpackStruct(c lua.Call) []lua.Value {
 	const tooShort, tooMany = "data string too short", "stack overflow (too many results)"
-	l, data, at, found := newLayout(c), c.String(2), c.LongOr(3, 1)-1, results{Call: c, tooMany: tooMany}
+	l := newLayout(c)
+	data := c.String(2)
+	at := c.LongOr(3, 1) - 1
+	found := results{Call: c, tooMany: tooMany}
 	c.Check(at != -1, 3, "offset must be 1 or greater")
 	for l.next() {
 		at += l.padding(at)
@@ -163,7 +174,8 @@ func unpackStruct(c lua.Call) []lua.Value {
 		case 's':
 			text := lua.BeforeNUL(data[at:])
 			c.Spend(len(text) / lua.BytesPerStep)
-			if l.size = len(text) + 1; at+l.size > len(data) {
+			l.size = len(text) + 1
+			if at+l.size > len(data) {
 				c.Fail("unfinished string in data")
 			}
 			found.add(text)

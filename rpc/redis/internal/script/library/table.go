@@ -16,7 +16,9 @@ func tableLibrary() functions {
 }
 
 func concat(c lua.Call) []lua.Value {
-	separator, t, out := c.StringOr(2, ""), c.Table(1), c.NewBuffer()
+	separator := c.StringOr(2, "")
+	t := c.Table(1)
+	out := c.NewBuffer()
 	for i, last := c.IntOr(3, 1), c.IntOr(4, c.Len(t)); i <= last; i++ {
 		text, ok := c.ToString(c.At(t, i))
 		if !ok {
@@ -72,7 +74,8 @@ func maxN(c lua.Call) []lua.Value {
 }
 
 func forEach(c lua.Call) []lua.Value {
-	t, f := c.Table(1), c.Function(2)
+	t := c.Table(1)
+	f := c.Function(2)
 	for key, v := range c.Pairs(t) {
 		if result := c.CallOne(f, key, v); result != nil {
 			return c.Return(result)
@@ -82,7 +85,8 @@ func forEach(c lua.Call) []lua.Value {
 }
 
 func forEachInList(c lua.Call) []lua.Value {
-	t, f := c.Table(1), c.Function(2)
+	t := c.Table(1)
+	f := c.Function(2)
 	for i := range c.Len(t) {
 		if result := c.CallOne(f, float64(i+1), c.At(t, i+1)); result != nil {
 			return c.Return(result)
@@ -116,7 +120,8 @@ func (s *sorter) before(a, b lua.Value) bool {
 }
 
 func (s *sorter) swap(i, j int) {
-	a, b := s.At(s.list, i), s.At(s.list, j)
+	a := s.At(s.list, i)
+	b := s.At(s.list, j)
 	s.SetAt(s.list, i, b)
 	s.SetAt(s.list, j, a)
 }

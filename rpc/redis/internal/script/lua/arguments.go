@@ -42,7 +42,8 @@ func (c Call) Check(condition bool, n int, problem string) {
 	if c.site != nil && c.site.kind != "" {
 		name = c.site.name
 		if c.site.kind == "method" {
-			if n--; n == 0 {
+			n--
+			if n == 0 {
 				c.Fail("calling '%s' on bad self (%s)", name, problem)
 			}
 		}

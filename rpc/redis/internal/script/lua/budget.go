@@ -60,7 +60,8 @@ type meter struct {
 
 // Spend charges units of work to the script's budget, and aborts the script if the budget is used up.
 func (m *meter) Spend(steps int) {
-	if m.fuel -= steps; m.fuel < 0 {
+	m.fuel -= steps
+	if m.fuel < 0 {
 		m.refuel()
 	}
 }

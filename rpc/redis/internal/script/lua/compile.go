@@ -24,9 +24,11 @@ func (m *Machine) Compile(name, source string) *Function {
 	chunk, err := parse.Parse(strings.NewReader(source), name)
 	c := &compiler{m: m, code: &code{source: name}}
 	if invalid, ok := errors.AsType[*parse.Error](err); ok {
-		line, near := invalid.Pos.Line, invalid.Token
+		line := invalid.Pos.Line
+		near := invalid.Token
 		if line == parse.EOF {
-			line, near = 1+strings.Count(source, "\n"), "<eof>"
+			line = 1 + strings.Count(source, "\n")
+			near = "<eof>"
 		}
 		if near == alias && alias != "" {
 			near = "goto"
@@ -48,7 +50,8 @@ func (m *Machine) payForParser(source string) {
 	const bufferBytes = 16 << 10
 	m.Allocate(bufferBytes + 12*len(source))
 	m.Spend(4 * len(source))
-	scanner, lexer := parse.NewScanner(strings.NewReader(source), ""), new(parse.Lexer)
+	scanner := parse.NewScanner(strings.NewReader(source), "")
+	lexer := new(parse.Lexer)
 	for {
 		if token, err := scanner.Scan(lexer); err != nil || token.Type == parse.EOF {
 			return // A syntax error is ignored here, because parsing the source reports it afterwards.
@@ -117,7 +120,8 @@ func (c *compiler) reject(line int, format string, args ...any) {
 // enter counts a node of the syntax tree, and checks the nesting. The caller must call leave afterwards.
 func (c *compiler) enter() {
 	c.steps++
-	if c.level++; c.above+c.level > MaxNesting {
+	c.level++
+	if c.above+c.level > MaxNesting {
 		Abort(&BoundError{MaxNesting, "levels of syntax"})
 	}
 	c.code.levels = max(c.code.levels, c.level+1)
@@ -130,7 +134,8 @@ func (c *compiler) leave() { c.level-- }
 func priced[Node, Code any](c *compiler, compile func(Node) Code, node Node) (compiled Code, steps int) {
 	before := c.steps
 	compiled = compile(node)
-	steps, c.steps = c.steps-before, before
+	steps = c.steps - before
+	c.steps = before
 	return compiled, steps
 }
 
@@ -165,14 +170,16 @@ func (c *compiler) resolve(name *ast.IdentExpr) (variable *local, index int) {
 	if variable == nil {
 		return nil, -1
 	}
-	if index = slices.Index(c.upvalues, upvalue{variable, from}); index >= 0 {
+	index = slices.Index(c.upvalues, upvalue{variable, from})
+	if index >= 0 {
 		return variable, index
 	}
 	if len(c.upvalues) == maxUpvalues {
 		c.reject(name.Line(), "function has more than %d upvalues", maxUpvalues)
 	}
 	c.m.Allocate(valueBytes)
-	variable.shared, c.upvalues = true, append(c.upvalues, upvalue{variable, from})
+	variable.shared = true
+	c.upvalues = append(c.upvalues, upvalue{variable, from})
 	return variable, len(c.upvalues) - 1
 }
 
@@ -181,7 +188,8 @@ func (c *compiler) function(f *ast.FunctionExpr, method bool) {
 	if method {
 		names = append([]string{"self"}, names...)
 	}
-	c.code.parameters, c.code.variadic = c.declare(f.Line(), names...), f.ParList.HasVargs
+	c.code.parameters = c.declare(f.Line(), names...)
+	c.code.variadic = f.ParList.HasVargs
 	var arg *local
 	if c.code.variadic && c.outer != nil {
 		arg = c.declare(f.Line(), "arg")[0]
@@ -211,7 +219,8 @@ func (c *compiler) function(f *ast.FunctionExpr, method bool) {
 func (c *compiler) closure(f *ast.FunctionExpr, method bool) expression {
 	inner := &compiler{m: c.m, outer: c, code: &code{source: c.code.source}, above: c.above + c.level}
 	inner.function(f, method)
-	code, upvalues := inner.code, inner.upvalues
+	code := inner.code
+	upvalues := inner.upvalues
 	c.steps += 4 + len(upvalues)
 	return func(m *Machine) Value {
 		m.Allocate(objectBytes + 8*len(upvalues))

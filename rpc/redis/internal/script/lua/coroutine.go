@@ -48,17 +48,20 @@ func (cs *Coroutines) Resume(c *Coroutine, args []Value) ([]Value, *Error) {
 	if c.status != "suspended" {
 		return nil, &Error{Value: "cannot resume " + c.status + " coroutine"}
 	}
-	m, resumer := cs.m, cs.m.thread
+	m := cs.m
+	resumer := cs.m.thread
 	m.Spend(errorSteps + len(args))
 	if c.next == nil {
 		c.next, c.stop = iter.Pull(func(yield func(struct{}) bool) {
-			c.yield, m.thread = yield, thread{coroutine: c, frame: frame{depth: resumer.depth}}
+			c.yield = yield
+			m.thread = thread{coroutine: c, frame: frame{depth: resumer.depth}}
 			c.cause = try(func() { c.values = m.Call(c.function, c.values...) })
 		})
 		cs.started = append(cs.started, c)
 	}
 	resumer.coroutine.become("normal")
-	c.status, c.values = "running", args
+	c.status = "running"
+	c.values = args
 	if _, alive := c.next(); !alive {
 		c.status = "dead"
 	}
@@ -81,14 +84,16 @@ func (c *Coroutine) become(status string) {
 // Yield suspends the current coroutine, and returns the arguments of the next Resume. Only Lua
 // functions may be on the coroutine's call stack.
 func (cs *Coroutines) Yield(values []Value) []Value {
-	m, own := cs.m, cs.m.thread
+	m := cs.m
+	own := cs.m.thread
 	c := own.coroutine
 	m.Spend(len(own.callers) + len(values))
 	if c == nil || own.site == nil ||
 		slices.ContainsFunc(own.callers[2:], func(f frame) bool { return f.site == nil }) {
 		m.failHere("attempt to yield across metamethod/C-call boundary")
 	}
-	c.status, c.values = "suspended", values
+	c.status = "suspended"
+	c.values = values
 	if !c.yield(struct{}{}) {
 		Abort(errStopped)
 	}

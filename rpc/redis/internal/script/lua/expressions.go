@@ -19,7 +19,9 @@ func (c *compiler) expression(e ast.Expr) expression {
 	case *ast.IdentExpr:
 		return c.variable(e)
 	case *ast.AttrGetExpr:
-		operands, s, line := c.operands(e.Object, e.Key), c.describe(e.Object), e.Line()
+		operands := c.operands(e.Object, e.Key)
+		s := c.describe(e.Object)
+		line := e.Line()
 		return func(m *Machine) Value {
 			object, key := operands.evaluate(m)
 			m.line = line
@@ -33,7 +35,9 @@ func (c *compiler) expression(e ast.Expr) expression {
 	case *ast.TableExpr:
 		return c.constructor(e)
 	case *ast.LogicalOpExpr:
-		left, right, decisive := c.expression(e.Lhs), c.expression(e.Rhs), e.Operator == "or"
+		left := c.expression(e.Lhs)
+		right := c.expression(e.Rhs)
+		decisive := e.Operator == "or"
 		return func(m *Machine) Value {
 			if v := left(m); IsTrue(v) == decisive {
 				return v
@@ -47,7 +51,10 @@ func (c *compiler) expression(e ast.Expr) expression {
 	case *ast.ArithmeticOpExpr:
 		return c.arithmetic(e)
 	case *ast.UnaryMinusOpExpr:
-		operand, op, s, line := c.expression(e.Expr), arithmeticOf("unary -"), c.describe(e.Expr), e.Line()
+		operand := c.expression(e.Expr)
+		op := arithmeticOf("unary -")
+		s := c.describe(e.Expr)
+		line := e.Line()
 		sites := [2]site{s, s}
 		return func(m *Machine) Value {
 			v := operand(m)
@@ -101,7 +108,8 @@ func (c *compiler) constant(e ast.Expr) (v Value, known bool) {
 func (c *compiler) variable(e *ast.IdentExpr) expression {
 	switch variable, index := c.resolve(e); {
 	case variable == nil:
-		name, line := Value(e.Value), e.Line()
+		name := Value(e.Value)
+		line := e.Line()
 		return func(m *Machine) Value {
 			m.line = line
 			return m.Globals.get(name)
@@ -154,7 +162,9 @@ func (o *operands) evaluate(m *Machine) (a, b Value) {
 }
 
 func (c *compiler) arithmetic(e *ast.ArithmeticOpExpr) expression {
-	operands, op, line := c.operands(e.Lhs, e.Rhs), arithmeticOf(e.Operator), e.Rhs.Line()
+	operands := c.operands(e.Lhs, e.Rhs)
+	op := arithmeticOf(e.Operator)
+	line := e.Rhs.Line()
 	sites := [2]site{c.describe(e.Lhs), c.describe(e.Rhs)}
 	c.steps += op.steps
 	return func(m *Machine) Value {
@@ -170,7 +180,9 @@ func (c *compiler) arithmetic(e *ast.ArithmeticOpExpr) expression {
 }
 
 func (c *compiler) comparison(e *ast.RelationalOpExpr) expression {
-	operands, operator, line := c.operands(e.Lhs, e.Rhs), e.Operator, e.Rhs.Line()
+	operands := c.operands(e.Lhs, e.Rhs)
+	operator := e.Operator
+	line := e.Rhs.Line()
 	return func(m *Machine) Value {
 		a, b := operands.evaluate(m)
 		m.line = line
@@ -194,11 +206,14 @@ func (c *compiler) concatenation(e *ast.StringConcatOpExpr) expression {
 	for rest := ast.Expr(e); rest != nil; {
 		part := rest
 		if chain, ok := rest.(*ast.StringConcatOpExpr); ok {
-			part, rest = chain.Lhs, chain.Rhs
+			part = chain.Lhs
+			rest = chain.Rhs
 		} else {
 			rest = nil
 		}
-		parts, sites, line = append(parts, c.expression(part)), append(sites, c.describe(part)), part.Line()
+		parts = append(parts, c.expression(part))
+		sites = append(sites, c.describe(part))
+		line = part.Line()
 	}
 	return func(m *Machine) Value {
 		at := len(m.stack)
@@ -211,7 +226,9 @@ func (c *compiler) concatenation(e *ast.StringConcatOpExpr) expression {
 }
 
 func (c *compiler) length(e *ast.UnaryLenOpExpr) expression {
-	operand, s, line := c.expression(e.Expr), c.describe(e.Expr), e.Line()
+	operand := c.expression(e.Expr)
+	s := c.describe(e.Expr)
+	line := e.Line()
 	return func(m *Machine) Value {
 		switch v := operand(m).(type) {
 		case string:
@@ -244,7 +261,8 @@ func (c *compiler) constructor(e *ast.TableExpr) expression {
 		}
 	}
 	return func(m *Machine) Value {
-		t, at := m.NewTable(), len(m.stack)
+		t := m.NewTable()
+		at := len(m.stack)
 		for _, f := range fields {
 			if f.key == nil {
 				m.push(f.value(m))

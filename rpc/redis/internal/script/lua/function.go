@@ -94,14 +94,17 @@ func (m *Machine) call(at int, s *site) (results []Value) {
 		results = m.execute(at)
 	}
 	last := len(m.callers) - 1
-	m.frame, m.callers, m.stack = m.callers[last], m.callers[:last], m.stack[:at]
+	m.frame = m.callers[last]
+	m.callers = m.callers[:last]
+	m.stack = m.stack[:at]
 	return results
 }
 
 // Descend charges the script's memory budget for levels of the Go stack. A recursive Go function calls Descend(1) on
 // entry and Descend(-1) on exit.
 func (m *Machine) Descend(levels int) {
-	if m.levels += levels; m.levels > m.deepest {
+	m.levels += levels
+	if m.levels > m.deepest {
 		m.Allocate((m.levels - m.deepest) * levelBytes)
 		m.deepest = m.levels
 	}
@@ -110,11 +113,14 @@ func (m *Machine) Descend(levels int) {
 // execute runs the Lua function of the current frame, and then any tail calls.
 func (m *Machine) execute(at int) []Value {
 	for {
-		code, given := m.function.code, len(m.stack)-at-1
+		code := m.function.code
+		given := len(m.stack) - at - 1
 		m.Descend(code.levels)
-		m.base, m.varargs = at+1, 0
+		m.base = at + 1
+		m.varargs = 0
 		if code.variadic {
-			m.base, m.varargs = len(m.stack), max(given-len(code.parameters), 0)
+			m.base = len(m.stack)
+			m.varargs = max(given-len(code.parameters), 0)
 		}
 		m.stack = grow(&m.meter, m.stack, code.slots, valueBytes)
 		args := m.stack[at+1:]
@@ -129,7 +135,8 @@ func (m *Machine) execute(at int) []Value {
 		case callsTail:
 			m.Descend(-code.levels)
 			m.stack = append(m.stack[:at], m.results...)
-			m.function, m.tail = m.stack[at].(*Function), true
+			m.function = m.stack[at].(*Function)
+			m.tail = true
 		default:
 			return nil
 		}

@@ -68,8 +68,10 @@ func Abort(err error) { panic(abortion{err}) }
 // an *Error, a *BoundError, an error passed to Abort, or wraps ErrDefect.
 func Run(env *Environment, account *Account, f func(m *Machine)) (err error) {
 	m := &Machine{env: env, meter: meter{Account: *account, began: time.Now()}}
-	m.stack, m.callers = make([]Value, 0, 24), make([]frame, 0, 3)
-	m.Globals.m, m.Coroutines.m = m, m
+	m.stack = make([]Value, 0, 24)
+	m.callers = make([]frame, 0, 3)
+	m.Globals.m = m
+	m.Coroutines.m = m
 	switch cause := try(func() { f(m) }).(type) {
 	case nil:
 	case *Error:
@@ -95,7 +97,9 @@ func try(f func()) (cause any) {
 
 // Protect calls f, and returns the error that a script has raised during the call, or nil.
 func (m *Machine) Protect(f func()) *Error {
-	frame, callers, top := m.frame, len(m.callers), len(m.stack)
+	frame := m.frame
+	callers := len(m.callers)
+	top := len(m.stack)
 	cause := try(f)
 	if cause == nil {
 		return nil
@@ -105,7 +109,9 @@ func (m *Machine) Protect(f func()) *Error {
 		panic(cause)
 	}
 	m.Spend(errorSteps + 8*(m.levels-frame.levels))
-	m.frame, m.callers, m.stack = frame, m.callers[:callers], m.stack[:top]
+	m.frame = frame
+	m.callers = m.callers[:callers]
+	m.stack = m.stack[:top]
 	return raised
 }
 
@@ -117,7 +123,8 @@ func (m *Machine) Raise(v Value) {
 	}
 	e := &Error{Value: v}
 	if f.isLua() {
-		e.Source, e.Line = f.function.code.source, f.line
+		e.Source = f.function.code.source
+		e.Line = f.line
 	}
 	panic(e)
 }

@@ -38,7 +38,8 @@ func (m *Machine) index(v, key Value, s *site) Value {
 		case *Function:
 			return m.CallOne(handler, v, key)
 		default:
-			v, s = handler, nil
+			v = handler
+			s = nil
 		}
 	}
 	m.failHere("loop in gettable")
@@ -60,7 +61,8 @@ func (m *Machine) assign(target, key, v Value, s *site) {
 			m.Call(handler, target, key, v)
 			return
 		}
-		target, s = handler, nil
+		target = handler
+		s = nil
 	}
 	m.failHere("loop in settable")
 }
@@ -135,7 +137,8 @@ func isText(v Value) bool {
 // concatenate joins the values of m.stack[at:] from right to left, and pops the values.
 func (m *Machine) concatenate(at int, sites []site) Value {
 	for end := len(m.stack); end-at > 1; end = len(m.stack) {
-		from, size := end, 0
+		from := end
+		size := 0
 		for from > at && isText(m.stack[from-1]) {
 			from--
 		}
@@ -148,7 +151,8 @@ func (m *Machine) concatenate(at int, sites []site) Value {
 			parts := make([]string, 0, 8)
 			for _, v := range m.stack[from:end] {
 				part, _ := m.ToString(v)
-				parts, size = append(parts, part), size+len(part)
+				parts = append(parts, part)
+				size = size + len(part)
 			}
 			m.Allocate(size)
 			m.Spend(2 * len(parts))
@@ -199,13 +203,13 @@ func (m *Machine) Less(a, b Value, orEqual bool) bool {
 	switch x := a.(type) {
 	case float64:
 		if y, ok := b.(float64); ok {
-			return x < y || orEqual && x == y
+			return x < y || (orEqual && x == y)
 		}
 	case string:
 		if y, ok := b.(string); ok {
 			m.Spend(1 + min(len(x), len(y))/BytesPerStep)
 			order := strings.Compare(x, y)
-			return order < 0 || orEqual && order == 0
+			return order < 0 || (orEqual && order == 0)
 		}
 	}
 	if TypeName(a) != TypeName(b) {

@@ -14,7 +14,8 @@ func (m *Machine) respell(source string) (respelled, alias string) {
 	var out strings.Builder
 	for rest := source; rest != ""; {
 		text := rest[:lexemeLength(rest)]
-		switch rest = rest[len(text):]; {
+		rest = rest[len(text):]
+		switch {
 		case text == "\f" || text == "\v", strings.HasPrefix(text, "--") && longBracket(text[2:]) == "":
 			text = " "
 		case text == "goto":
@@ -76,7 +77,8 @@ func longBracket(s string) string {
 func restoreGoto(tree any, alias string) {
 	for todo := []reflect.Value{reflect.ValueOf(tree)}; len(todo) > 0; {
 		v := todo[len(todo)-1]
-		switch todo = todo[:len(todo)-1]; v.Kind() {
+		todo = todo[:len(todo)-1]
+		switch v.Kind() {
 		case reflect.Pointer, reflect.Interface:
 			todo = append(todo, v.Elem())
 		case reflect.Slice:

@@ -58,7 +58,8 @@ func (c *compiler) statement(s ast.Stmt) statement {
 	case *ast.AssignStmt:
 		return c.assignment(s.Lhs, c.list(s.Rhs))
 	case *ast.FuncDefStmt:
-		target, method := s.Name.Func, s.Name.Func == nil
+		target := s.Name.Func
+		method := s.Name.Func == nil
 		if method {
 			target = &ast.AttrGetExpr{Object: s.Name.Receiver, Key: &ast.StringExpr{Value: s.Name.Method}}
 			target.SetLine(s.Line())
@@ -159,7 +160,8 @@ func (c *compiler) assignment(left []ast.Expr, right *list) statement {
 		targets[i] = c.target(e)
 	}
 	if len(targets) == 1 && len(right.fixed) == 1 && right.rest == nil {
-		t, value := targets[0], right.fixed[0]
+		t := targets[0]
+		value := right.fixed[0]
 		return func(m *Machine) flow {
 			object, key := t.locate(m)
 			t.store(m, object, key, value(m))
@@ -183,7 +185,9 @@ func (c *compiler) assignment(left []ast.Expr, right *list) statement {
 }
 
 func (c *compiler) choice(s *ast.IfStmt) statement {
-	condition, then, otherwise := c.expression(s.Condition), c.block(s.Then), c.block(s.Else)
+	condition := c.expression(s.Condition)
+	then := c.block(s.Then)
+	otherwise := c.block(s.Else)
 	return func(m *Machine) flow {
 		if IsTrue(condition(m)) {
 			return then(m)
@@ -266,7 +270,10 @@ func (c *compiler) repeatLoop(s *ast.RepeatStmt) statement {
 
 func (c *compiler) numericLoop(s *ast.NumberForStmt) statement {
 	defer c.closeScope(len(c.locals))
-	first, last, stride, line := c.expression(s.Init), c.expression(s.Limit), constant(1.0), s.Line()
+	first := c.expression(s.Init)
+	last := c.expression(s.Limit)
+	stride := constant(1.0)
+	line := s.Line()
 	if s.Step != nil {
 		stride = c.expression(s.Step)
 	}
@@ -281,10 +288,14 @@ func (c *compiler) numericLoop(s *ast.NumberForStmt) statement {
 		return f
 	}
 	return func(m *Machine) flow {
-		a, b, c := first(m), last(m), stride(m)
-		i, limit, step := number(m, a, "initial value"), number(m, b, "limit"), number(m, c, "step")
+		a := first(m)
+		b := last(m)
+		c := stride(m)
+		i := number(m, a, "initial value")
+		limit := number(m, b, "limit")
+		step := number(m, c, "step")
 		// Lua's C implementation subtracts the step and adds it again before the first iteration, which rounds fractions.
-		for i = i - step + step; step > 0 && i <= limit || !(step > 0) && limit <= i; i += step {
+		for i = i - step + step; (step > 0 && i <= limit) || (!(step > 0) && limit <= i); i += step {
 			m.Spend(2)
 			variable.declare(m, i)
 			if next := body(m); next != continues {
@@ -297,12 +308,16 @@ func (c *compiler) numericLoop(s *ast.NumberForStmt) statement {
 
 func (c *compiler) genericLoop(s *ast.GenericForStmt) statement {
 	defer c.closeScope(len(c.locals))
-	list, line, generator := c.list(s.Exprs), s.Line(), &site{"local", "(for generator)"}
+	list := c.list(s.Exprs)
+	line := s.Line()
+	generator := &site{"local", "(for generator)"}
 	variables := c.declare(line, s.Names...)
 	body := c.loopBody(s.Stmts)
 	return func(m *Machine) flow {
 		values := list.evaluate(m)
-		iterator, state, control := nth(values, 0), nth(values, 1), nth(values, 2)
+		iterator := nth(values, 0)
+		state := nth(values, 1)
+		control := nth(values, 2)
 		for {
 			m.Spend(2 + len(variables))
 			at := len(m.stack)
@@ -310,7 +325,8 @@ func (c *compiler) genericLoop(s *ast.GenericForStmt) statement {
 			m.line = line
 			m.callable(at, nil)
 			values = m.call(at, generator)
-			if control = nth(values, 0); control == nil {
+			control = nth(values, 0)
+			if control == nil {
 				return continues
 			}
 			for i, variable := range variables {

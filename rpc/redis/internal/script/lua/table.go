@@ -25,7 +25,8 @@ const fewEntries = 8
 func Frozen(fields map[string]Value) *Table {
 	t := &Table{frozen: true, index: map[Value]int{}}
 	for i, name := range slices.Sorted(maps.Keys(fields)) {
-		t.entries, t.index[name] = append(t.entries, entry{name, fields[name]}), i
+		t.entries = append(t.entries, entry{name, fields[name]})
+		t.index[name] = i
 	}
 	return t
 }
@@ -147,7 +148,8 @@ func (m *Machine) extend(t *Table, v Value) {
 		v = nil
 		if len(t.entries) > 0 {
 			if i := m.find(t, float64(len(t.list)+1)); i >= 0 {
-				v, t.entries[i].value = t.entries[i].value, nil
+				v = t.entries[i].value
+				t.entries[i].value = nil
 			}
 		}
 	}
@@ -254,7 +256,8 @@ func (m *Machine) fill(t *Table, items []Value) {
 	}
 	var following Value
 	if i := m.find(t, float64(len(items)+1)); i >= 0 {
-		following, t.entries[i].value = t.entries[i].value, nil
+		following = t.entries[i].value
+		t.entries[i].value = nil
 	}
 	m.Allocate(len(items) * valueBytes)
 	t.list = slices.Clone(items)

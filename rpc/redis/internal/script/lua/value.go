@@ -36,7 +36,7 @@ func TypeName(v Value) string {
 // IsTrue reports whether a value is neither nil nor false.
 func IsTrue(v Value) bool {
 	b, isBool := v.(bool)
-	return b || !isBool && v != nil
+	return b || (!isBool && v != nil)
 }
 
 // ToNumber converts a number or a numeric string.
@@ -105,7 +105,7 @@ func (m *Machine) ScanNumber(s string) (f float64, length int) {
 	const extremeSteps = 1500 // Exact rounding is slow with large exponents.
 	f, length = scanNumber(s)
 	m.Spend(6 + length)
-	if size := math.Abs(f); size > 1e30 || size < 1e-30 && strings.ContainsAny(s[:length], "123456789") {
+	if size := math.Abs(f); size > 1e30 || (size < 1e-30 && strings.ContainsAny(s[:length], "123456789")) {
 		m.Spend(extremeSteps)
 	}
 	return f, length
@@ -122,7 +122,7 @@ func scanNumber(s string) (f float64, length int) {
 	}
 	digits := func(hex bool) int {
 		from := at
-		for at < len(s) && (s[at]-'0' < 10 || hex && (s[at]|0x20)-'a' < 6) {
+		for at < len(s) && (s[at]-'0' < 10 || (hex && (s[at]|0x20)-'a' < 6)) {
 			at++
 		}
 		return at - from
@@ -139,9 +139,12 @@ func scanNumber(s string) (f float64, length int) {
 	case accept("nan"):
 		return math.Copysign(math.NaN(), sign), at
 	}
-	hex, exponent, missing := accept("0x"), "e", ""
+	hex := accept("0x")
+	exponent := "e"
+	missing := ""
 	if hex {
-		exponent, missing = "p", "p0"
+		exponent = "p"
+		missing = "p0"
 	}
 	n := digits(hex)
 	if accept(".") {
@@ -157,7 +160,8 @@ func scanNumber(s string) (f float64, length int) {
 	if accept(exponent) {
 		_ = accept("+") || accept("-")
 		if digits(false) > 0 {
-			end, missing = at, ""
+			end = at
+			missing = ""
 		}
 	}
 	f, _ = strconv.ParseFloat(s[:end]+missing, 64) // The syntax is valid, and an overflow gives infinity.
