@@ -10,7 +10,8 @@ import (
 	"syscall"
 
 	"github.com/mattn/go-isatty"
-	_ "golang.org/x/crypto/x509roots/fallback" // Some systems, such as the container image, have no certificate authorities.
+	// Some systems, such as the container image, have no certificate authorities.
+	_ "golang.org/x/crypto/x509roots/fallback"
 
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/config"

@@ -12,7 +12,8 @@ import (
 )
 
 // Place returns where the idempotency store is (see coord.StoreName). A path or a loopback address means another
-// store on each machine, so the place then includes the machine's name, unless SQLite confines the cluster to one machine.
+// store on each machine, so the place then includes the machine's name,
+// unless SQLite confines the cluster to one machine.
 func (o *Options) Place() string {
 	place := coord.ClusterStore
 	address := ""

@@ -107,7 +107,9 @@ func TestProbesOfPostgres(t *testing.T) {
 			return conn.QueryRow(t.Context(), "SELECT 1 WHERE "+condition).Scan(new(int))
 		}
 	}
-	for setting, value := range map[string]string{"default_transaction_read_only": "on", "synchronous_standby_names": "gone"} {
+	for setting, value := range map[string]string{
+		"default_transaction_read_only": "on", "synchronous_standby_names": "gone",
+	} {
 		server.Administer(t, url, "ALTER SYSTEM SET "+setting+" = '"+value+"'")
 		server.Administer(t, url, "SELECT pg_reload_conf()")
 		expectWrite(t, setting, write, false)
@@ -118,7 +120,8 @@ func TestProbesOfPostgres(t *testing.T) {
 			}
 			cancel()
 		}
-		expectWrite(t, "abandoned commits", query("NOT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')"), true)
+		expectWrite(t, "abandoned commits",
+			query("NOT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')"), true)
 		server.Administer(t, url, "ALTER SYSTEM RESET "+setting)
 		server.Administer(t, url, "SELECT pg_reload_conf()")
 		expectWrite(t, "after "+setting, write, true)

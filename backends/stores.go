@@ -77,8 +77,9 @@ type Stores struct {
 	Refusal error
 
 	metadataWrites, idempotencyWrites writeProbe
-	stopProbes                        context.CancelFunc // stopProbes ends the periodic test writes to the stores, and is nil until they have started.
-	probes                            sync.WaitGroup
+	// stopProbes ends the periodic test writes to the stores, and is nil until they have started.
+	stopProbes context.CancelFunc
+	probes     sync.WaitGroup
 
 	mu   sync.Mutex // mu guards open and stopProbes.
 	open struct {
@@ -90,7 +91,8 @@ type Stores struct {
 
 const (
 	// identityTimeout is how long Open waits for another process with the same node id,
-	// which may be a predecessor that is shutting down. With Postgres, Open outwaits the lease of a dead process instead.
+	// which may be a predecessor that is shutting down.
+	// With Postgres, Open outwaits the lease of a dead process instead.
 	identityTimeout = 10 * time.Second
 	// briefWait is how long each step of Open waits for Postgres, before going on without it.
 	briefWait = 3 * time.Second
@@ -100,7 +102,8 @@ const (
 )
 
 // Open opens the stores and takes the node id. Postgres and Redis connect in the background if they are unavailable.
-// Open waits for SQLite and Badger until ctx ends, and fails at once if waiting would not help. Close must be called even after a failure.
+// Open waits for SQLite and Badger until ctx ends, and fails at once if waiting would not help.
+// Close must be called even after a failure.
 func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	waiting := o.Waiting
 	o.Waiting = func(doing string, err error) {
@@ -110,7 +113,8 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		waiting(doing, err)
 	}
 	if o.Badger != nil && !o.InMemory {
-		// Badger's disk space is checked first, because opening SQLite on a full disk would be retried and hide the cause.
+		// Badger's disk space is checked first, because opening SQLite on a full disk would be retried and
+		// hide the cause.
 		if err := badger.CheckSpace(*o.Badger); err != nil {
 			return err
 		}

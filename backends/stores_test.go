@@ -22,15 +22,19 @@ func TestAnOldBuildOpensNoFurtherStore(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := Options{
-				SQLite: &sqlite.Options{Path: filepath.Join(t.TempDir(), "m.db")}, Badger: &badger.IdempotencyOptions{Dir: t.TempDir()},
-				NodeID: "c1", Opening: func(string, func(context.Context) error) {}, Waiting: func(_ string, err error) { must.Succeed(t, err) },
+				SQLite:  &sqlite.Options{Path: filepath.Join(t.TempDir(), "m.db")},
+				Badger:  &badger.IdempotencyOptions{Dir: t.TempDir()},
+				NodeID:  "c1",
+				Opening: func(string, func(context.Context) error) {},
+				Waiting: func(_ string, err error) { must.Succeed(t, err) },
 			}
 			store, err := sqlite.Open(t.Context(), *o.SQLite)
 			must.Succeed(t, err)
 			must.Succeed(t, store.Close())
 			db, err := sql.Open("sqlite", o.SQLite.Path)
 			must.Succeed(t, err)
-			_, err = db.ExecContext(t.Context(), "UPDATE topology SET version = 1, epoch = 99000000000, document = $1", []byte(document))
+			_, err = db.ExecContext(t.Context(), "UPDATE topology SET version = 1, epoch = 99000000000, document = $1",
+				[]byte(document))
 			must.Succeed(t, errors.Join(err, db.Close()))
 
 			var stores Stores

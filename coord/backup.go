@@ -26,7 +26,8 @@ type BackupStart struct {
 	At      time.Time // The time At is the moment of the snapshot, or else the present time, by the cluster's clock.
 	// Snapshot is nil unless the request has asked for a snapshot.
 	Snapshot *Snapshot
-	Full     string // Full is why the backup cannot build on BackupRequest.Previous. Without a Snapshot, Full is always set.
+	// Full is why the backup cannot build on BackupRequest.Previous. Without a Snapshot, Full is always set.
+	Full string
 }
 
 // BackupMark identifies the snapshots of one backup. An incremental backup has the changes since the previous mark.
@@ -37,7 +38,8 @@ type BackupMark struct {
 	Nodes    map[string]Moment // Nodes maps the id of each storage node that has taken part to its snapshot's moment.
 }
 
-// Snapshot describes the snapshots that the storage nodes have taken at one moment. Any coordinator can export a Snapshot.
+// Snapshot describes the snapshots that the storage nodes have taken at one moment.
+// Any coordinator can export a Snapshot.
 type Snapshot struct {
 	BackupMark
 	Cluster string
@@ -55,7 +57,8 @@ type ExportRequest struct {
 	Tenant string
 	// Snapshot is what the export reads. Without a Snapshot, the export reads each key at another time.
 	Snapshot *Snapshot
-	// Keyspace and After are copied from the last ExportPage to resume an interrupted export, and Verdicts from all pages.
+	// Keyspace and After are copied from the last ExportPage to resume an interrupted export,
+	// and Verdicts from all pages.
 	// The export fails with ErrTenantNotFound if the keyspace no longer belongs to the tenant.
 	Keyspace string
 	After    *Position
@@ -65,7 +68,8 @@ type ExportRequest struct {
 	Since *BackupMark
 	// Cluster is the expected cluster id, or empty. A cluster with another id fails with ErrInvalidRequest.
 	Cluster string
-	// AcceptLoss reads from whichever replicas respond, instead of from quorums. AcceptLoss excludes Snapshot and Since.
+	// AcceptLoss reads from whichever replicas respond, instead of from quorums.
+	// AcceptLoss excludes Snapshot and Since.
 	AcceptLoss bool
 }
 
@@ -75,7 +79,8 @@ type ExportPage struct {
 	Keyspace string
 	After    *Position
 	Verdicts Verdicts // Verdicts has the transactions that the export has judged since the previous page.
-	// Missing has the sorted ids of the nodes that an export of a Snapshot, or with AcceptLoss, has done without so far.
+	// Missing has the sorted ids of the nodes that an export of a Snapshot, or with AcceptLoss,
+	// has done without so far.
 	Missing []string
 }
 
@@ -83,5 +88,6 @@ type ExportPage struct {
 type ImportResult struct {
 	Written int64 // Written counts the imported versions that at least one replica lacked.
 	Kept    int64 // Kept counts the imported versions for which the replicas already held the same or a newer version.
-	Newer   int64 // Newer counts the imported versions for which the replicas held a newer version. Kept includes Newer.
+	// Newer counts the imported versions for which the replicas held a newer version. Kept includes Newer.
+	Newer int64
 }

@@ -155,11 +155,14 @@ type Restoration struct {
 
 // CatalogStats is the result of the comparisons of the metadata store with the storage nodes.
 type CatalogStats struct {
-	Restorations uint64   // Restorations counts this coordinator's repairs of the metadata store from the nodes.
-	Diverged     error    // Diverged is why the metadata store contradicts the storage nodes, or nil. An error blocks tenant and topology changes.
-	Fenced       error    // Fenced is why the metadata store is not the cluster's store, or nil. The store then counts as down.
-	NotFounded   error    // NotFounded names the configured nodes for which the first topology waits, or is nil.
-	Unrecorded   []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
+	Restorations uint64 // Restorations counts this coordinator's repairs of the metadata store from the nodes.
+	// Diverged is why the metadata store contradicts the storage nodes, or nil.
+	// An error blocks tenant and topology changes.
+	Diverged error
+	// Fenced is why the metadata store is not the cluster's store, or nil. The store then counts as down.
+	Fenced     error
+	NotFounded error    // NotFounded names the configured nodes for which the first topology waits, or is nil.
+	Unrecorded []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
 }
 
 // Recovery describes what the storage nodes know and the metadata store has lost.

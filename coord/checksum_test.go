@@ -14,8 +14,14 @@ func TestVersionChecksumIsStable(t *testing.T) {
 		want uint64
 	}{
 		{"", Head{Timestamp: 1, Writer: Writer{ID: "c", Incarnation: 1}}, 0x87444067b49c7c76},
-		{"key", Head{Timestamp: 1_700_000_000_000_000_000, Writer: Writer{ID: "coordinator-1", Incarnation: 7}}, 0x526e9932568929e2},
-		{"a key of more than eight bytes", Head{Timestamp: 1 << 62, Writer: Writer{ID: "coordinator-1", Incarnation: 1 << 60}}, 0xf68051819129e6b5},
+		{
+			"key", Head{Timestamp: 1_700_000_000_000_000_000, Writer: Writer{ID: "coordinator-1", Incarnation: 7}},
+			0x526e9932568929e2,
+		},
+		{
+			"a key of more than eight bytes",
+			Head{Timestamp: 1 << 62, Writer: Writer{ID: "coordinator-1", Incarnation: 1 << 60}}, 0xf68051819129e6b5,
+		},
 	} {
 		if got := VersionChecksum(c.key, &c.head); got != c.want {
 			t.Errorf("key %q, %s: sum %#x, want %#x", c.key, &c.head, got, c.want)
@@ -34,7 +40,9 @@ func TestVersionChecksumsDiffer(t *testing.T) {
 		for ts := range 20 {
 			for w := range 10 {
 				for inc := range 10 {
-					h := Head{Timestamp: int64(1 + ts), Writer: Writer{ID: fmt.Sprint("c", w), Incarnation: uint64(inc)}}
+					h := Head{
+						Timestamp: int64(1 + ts), Writer: Writer{ID: fmt.Sprint("c", w), Incarnation: uint64(inc)},
+					}
 					key := fmt.Sprint("key", k)
 					name := fmt.Sprintf("%s %s", key, &h)
 					sum := VersionChecksum(key, &h)
@@ -53,7 +61,8 @@ func TestVersionChecksumsDiffer(t *testing.T) {
 	}
 	a := VersionChecksum("ab", &Head{Timestamp: 1, Writer: Writer{ID: "c"}})
 	b := VersionChecksum("a", &Head{Timestamp: 1, Writer: Writer{ID: "bc"}})
-	if a == b || VersionChecksum("a\x00", &Head{Timestamp: 1, Writer: Writer{ID: "c"}}) == VersionChecksum("a", &Head{Timestamp: 1, Writer: Writer{ID: "c"}}) {
+	if a == b || VersionChecksum("a\x00", &Head{Timestamp: 1, Writer: Writer{ID: "c"}}) == VersionChecksum("a",
+		&Head{Timestamp: 1, Writer: Writer{ID: "c"}}) {
 		t.Error("keys and writers run into each other")
 	}
 	// Every bit of the timestamp affects about half of the hash's bits.

@@ -42,14 +42,16 @@ var (
 	ErrFenced = fmt.Errorf("%w: it is not the cluster's store", ErrMetadataUnavailable)
 	// ErrNotFounded means that the first topology waits for configured storage nodes.
 	ErrNotFounded = fmt.Errorf("%w: the cluster is not founded yet", ErrNoQuorum)
-	// ErrWrongCluster means that the disk, the metadata store and the configuration of a process do not belong together,
-	// or that the disk is a copy of one in use. The process must exit. A joining node recognises the error by this text.
+	// ErrWrongCluster means that the disk, the metadata store and the configuration of a process do not belong
+	// together, or that the disk is a copy of one in use. The process must exit.
+	// A joining node recognises the error by this text.
 	ErrWrongCluster = errors.New("refused, to protect a cluster")
 	// ErrUnverified means that too few processes respond to rule out ErrWrongCluster. A later attempt may succeed.
 	ErrUnverified = errors.New("the membership cannot be verified yet")
 	// ErrNodeRemoved means that a starting node was removed from the cluster, and only a command adds it again.
 	ErrNodeRemoved = errors.New("the storage node was removed")
-	// ErrUnconfirmed means that a command has found nothing to change, but no majority of the storage nodes confirms that.
+	// ErrUnconfirmed means that a command has found nothing to change,
+	// but no majority of the storage nodes confirms that.
 	ErrUnconfirmed = errors.New("nothing is left to change, but too few storage nodes confirm it")
 	// ErrClusterVersion means that a build does not support the version of the cluster.
 	ErrClusterVersion = errors.New("unsupported cluster version")
@@ -185,7 +187,8 @@ func CheckGeneration(disk, known uint64) error {
 }
 
 func (e *OlderDiskError) Error() string {
-	return fmt.Sprintf("%v: its disk is an older copy (generation %d, known is %d); it has no vote until it is rebuilt, or accepted with: coordinator node accept-older",
+	return fmt.Sprintf("%v: its disk is an older copy (generation %d, known is %d); "+
+		"it has no vote until it is rebuilt, or accepted with: coordinator node accept-older",
 		ErrReplicaRejected, e.Generation, e.Known)
 }
 

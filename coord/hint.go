@@ -14,7 +14,8 @@ type Hint struct {
 	Key      string
 	Token    ring.Token // Token is the hash of the tenant's id and Key.
 	Version  Version
-	// Committed is set if a quorum has accepted the version. A Paxos promise may make the replica reject any other hint.
+	// Committed is set if a quorum has accepted the version.
+	// A Paxos promise may make the replica reject any other hint.
 	Committed bool
 	// Since is when the missed write began. The hint's lifetime counts from then.
 	Since time.Time

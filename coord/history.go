@@ -117,8 +117,8 @@ func (h *Head) Fate(attempt *Head) Fate {
 	plain, updates := h.plain()
 	base, own := attempt.plain()
 	if len(own) == 0 {
-		// The attempt is an unconditional write with the ballot base, and plain is the last unconditional write that the
-		// stored version descends from. If plain is later, the attempt counts as applied and then overwritten.
+		// The attempt is an unconditional write with the ballot base, and plain is the last unconditional write that
+		// the stored version descends from. If plain is later, the attempt counts as applied and then overwritten.
 		if plain.Compare(base) >= 0 {
 			return FateApplied
 		}

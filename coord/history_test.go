@@ -23,18 +23,30 @@ func TestFate(t *testing.T) {
 		found, attempt *Head
 		want           Fate
 	}{
-		"the attempt itself":                     {change(plain(10), 20), change(plain(10), 20), FateApplied},
-		"proposed again by another":              {again(change(plain(10), 20), 30), change(plain(10), 20), FateApplied},
-		"followed by another change":             {change(change(plain(10), 20), 30), change(plain(10), 20), FateApplied},
-		"followed by 7 changes":                  {changes(change(plain(10), 20), 7), change(plain(10), 20), FateApplied},
-		"followed by 8 changes":                  {changes(change(plain(10), 20), 8), change(plain(10), 20), FateUnknown},
-		"the version before it":                  {plain(10), change(plain(10), 20), FateLost},
-		"the version before it, proposed again":  {again(plain(10), 30), change(plain(10), 20), FateLost},
-		"another change of that version":         {change(plain(10), 30), change(plain(10), 20), FateLost},
-		"7 other changes of that version":        {changes(plain(10), 7), change(plain(10), 15), FateLost},
-		"8 other changes of that version":        {changes(plain(10), 8), change(plain(10), 15), FateUnknown},
-		"other changes of a changed version":     {changes(change(plain(10), 20), 7), change(change(plain(10), 20), 25), FateLost},
-		"too many changes of a changed version":  {changes(change(plain(10), 20), 8), change(change(plain(10), 20), 25), FateUnknown},
+		"the attempt itself": {change(plain(10), 20), change(plain(10), 20), FateApplied},
+		"proposed again by another": {
+			again(change(plain(10), 20), 30), change(plain(10), 20), FateApplied,
+		},
+		"followed by another change": {
+			change(change(plain(10), 20), 30), change(plain(10), 20), FateApplied,
+		},
+		"followed by 7 changes": {
+			changes(change(plain(10), 20), 7), change(plain(10), 20), FateApplied,
+		},
+		"followed by 8 changes": {
+			changes(change(plain(10), 20), 8), change(plain(10), 20), FateUnknown,
+		},
+		"the version before it":                 {plain(10), change(plain(10), 20), FateLost},
+		"the version before it, proposed again": {again(plain(10), 30), change(plain(10), 20), FateLost},
+		"another change of that version":        {change(plain(10), 30), change(plain(10), 20), FateLost},
+		"7 other changes of that version":       {changes(plain(10), 7), change(plain(10), 15), FateLost},
+		"8 other changes of that version":       {changes(plain(10), 8), change(plain(10), 15), FateUnknown},
+		"other changes of a changed version": {
+			changes(change(plain(10), 20), 7), change(change(plain(10), 20), 25), FateLost,
+		},
+		"too many changes of a changed version": {
+			changes(change(plain(10), 20), 8), change(change(plain(10), 20), 25), FateUnknown,
+		},
 		"a plain write by others":                {plain(30), change(plain(10), 20), FateUnknown},
 		"still absent":                           {absent, change(absent, 20), FateLost},
 		"created by another":                     {change(absent, 30), change(absent, 20), FateLost},

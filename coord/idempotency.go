@@ -43,7 +43,8 @@ type IdempotencyRecord struct {
 	Attempt     AttemptID // Attempt is the try of the request that reserved this record, and chooses Version.
 	Version     Head      // Version is what the request writes, and is set in the states RecordAssigned and RecordDone.
 	Response    []byte    // Response is the result of a conditional operation, set from RecordAssigned on.
-	Level       Level     // Level is the consistency level that the write has met, and is set only in the state RecordDone.
+	// Level is the consistency level that the write has met, and is set only in the state RecordDone.
+	Level Level
 }
 
 // MaxResponseBytes limits the response that is stored for an idempotency key (IdempotencyRecord.Response).

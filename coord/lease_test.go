@@ -29,7 +29,9 @@ func (l *leases) run(update UpdateFunc, after time.Duration) (token int64, respo
 func TestLease(t *testing.T) {
 	const ttl = 10 * time.Second
 	l := new(leases)
-	expect := func(what string, update UpdateFunc, after time.Duration, token int64, holder string, left time.Duration) {
+	expect := func(
+		what string, update UpdateFunc, after time.Duration, token int64, holder string, left time.Duration,
+	) {
 		t.Helper()
 		got, response := l.run(update, after)
 		if response.Err != nil || response.Holder != holder || response.Left != left || got != token {
@@ -80,8 +82,11 @@ func TestRenewalBeginsNoLease(t *testing.T) {
 func TestUnknownLeaseFormats(t *testing.T) {
 	for _, stored := range []string{"", "\x02", "\x01", "\x01\x80", "\x01\x02", "\x01\x02\xff"} {
 		found := State{Exists: true, Value: []byte(stored)}
-		for name, update := range map[string]UpdateFunc{"acquire": AcquireLease("a", "", time.Minute), "release": ReleaseLease(1)} {
-			if next, response := update(found, time.Now()); next.Kind != MutationNone || response.(LeaseResponse).Err == nil {
+		for name, update := range map[string]UpdateFunc{
+			"acquire": AcquireLease("a", "", time.Minute), "release": ReleaseLease(1),
+		} {
+			next, response := update(found, time.Now())
+			if next.Kind != MutationNone || response.(LeaseResponse).Err == nil {
 				t.Errorf("%s accepts %q", name, stored)
 			}
 		}
@@ -90,7 +95,9 @@ func TestUnknownLeaseFormats(t *testing.T) {
 
 // A lease without a value has format 1, as do the leases that release 0.1.0 has stored.
 func TestLeaseFormats(t *testing.T) {
-	for stored, l := range map[string]lease{"\x01\x02\x04h": {"h", "", 1, 2}, "\x02\x02\x04\x03abch": {"h", "abc", 1, 2}} {
+	for stored, l := range map[string]lease{
+		"\x01\x02\x04h": {"h", "", 1, 2}, "\x02\x02\x04\x03abch": {"h", "abc", 1, 2},
+	} {
 		if got, err := decodeLease([]byte(stored)); err != nil || got != l || string(l.encode()) != stored {
 			t.Errorf("%q is %+v, %v; %+v is %q", stored, got, err, l, l.encode())
 		}

@@ -47,7 +47,8 @@ func NewSince(now time.Time) Since {
 type Priority struct {
 	Since Since
 	// Exclusive is set by a transaction, and holds back all writes that began later. Any other Priority holds back only
-	// transactions' locks, so that the conditional operations which have waited for a key can all run in one Paxos round.
+	// transactions' locks, so that the conditional operations which have waited for a key can all run in
+	// one Paxos round.
 	Exclusive bool
 }
 

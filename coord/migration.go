@@ -49,14 +49,17 @@ const (
 // operation needs both the old and the new replicas. After the second step, an operation needs only the new
 // replicas, or only the old replicas if the migration was cancelled.
 type Migration struct {
-	ID       string          `json:"id"`
-	Kind     MigrationKind   `json:"kind"`
-	Status   MigrationStatus `json:"status"`
-	Node     string          `json:"node,omitempty"`     // Node is the id of the node that is added, replaced or removed.
-	Tenant   string          `json:"tenant,omitempty"`   // Tenant is the id of the tenant whose replication factor changes.
-	Keyspace string          `json:"keyspace,omitempty"` // Keyspace tells Tenant from a later tenant with the same id.
-	From     int             `json:"from,omitempty"`     // A MigrationResize changes the tenant's replication factor From into To.
-	To       int             `json:"to,omitempty"`
+	ID     string          `json:"id"`
+	Kind   MigrationKind   `json:"kind"`
+	Status MigrationStatus `json:"status"`
+	// Node is the id of the node that is added, replaced or removed.
+	Node string `json:"node,omitempty"`
+	// Tenant is the id of the tenant whose replication factor changes.
+	Tenant   string `json:"tenant,omitempty"`
+	Keyspace string `json:"keyspace,omitempty"` // Keyspace tells Tenant from a later tenant with the same id.
+	// A MigrationResize changes the tenant's replication factor From into To.
+	From int `json:"from,omitempty"`
+	To   int `json:"to,omitempty"`
 	// Zones maps node ids to the new zones while a MigrationZones is in progress.
 	Zones map[string]string `json:"zones,omitempty"`
 	// Joining is the node to be added, or the new data directory and address of a replaced node.
@@ -75,9 +78,11 @@ type Migration struct {
 	Damaged map[string][]ring.Span `json:"damaged,omitempty"`
 	// Partial limits the rebuild of a node's disk to the corrupt token spans in Damaged. The node keeps its other keys.
 	Partial bool `json:"partial,omitempty"`
-	// Discarding is set while nodes may delete their corrupt token spans (Damaged), which are refilled in a later epoch.
+	// Discarding is set while nodes may delete their corrupt token spans (Damaged),
+	// which are refilled in a later epoch.
 	Discarding bool `json:"discarding,omitempty"`
-	// Joint is the epoch from which operations need both the old and the new replicas, or 0 before the migration begins.
+	// Joint is the epoch from which operations need both the old and the new replicas,
+	// or 0 before the migration begins.
 	Joint uint64 `json:"joint,omitempty"`
 	// Attempt changes when copying the data must begin again, for example because the metadata store lacked tenants.
 	Attempt   uint64    `json:"attempt,omitempty"`

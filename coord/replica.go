@@ -71,8 +71,9 @@ type Call struct {
 	// Hold is how long the replica rejects other ballots as busy after CallPrepare, or remembers a read's Priority.
 	Hold     time.Duration
 	Priority Priority // Priority lets a CallHead or CallRead claim the key, so that requests which began later wait.
-	Repeats  bool     // Repeats marks a CallPrepare whose proposer will not change the value, and at most proposes it again.
-	Owned    bool     // Owned lets the replica keep the slices of Version without copying.
+	// Repeats marks a CallPrepare whose proposer will not change the value, and at most proposes it again.
+	Repeats bool
+	Owned   bool // Owned lets the replica keep the slices of Version without copying.
 	// MaxValue lets a replica omit a value with more bytes from the response to CallRead. 0 means no limit.
 	MaxValue int
 	// Incarnation and NodeClock come from a Heartbeat that was received before the version was chosen. The node
@@ -257,7 +258,8 @@ type NodeDescription struct {
 	DiskFull         bool   // DiskFull is set while the node rejects writes for lack of space.
 	Generation       uint64 // Generation is the disk generation (see Replica.RaiseGeneration).
 	Epoch            uint64 // Epoch is the highest epoch that the node knows.
-	Cluster          string // Cluster is the id of the node's cluster, or empty on a node without keys and tenant records.
+	// Cluster is the id of the node's cluster, or empty on a node without keys and tenant records.
+	Cluster string
 	// Damaged are the sorted, disjoint spans of tokens that the node cannot read completely.
 	// Calls that need the damaged blocks fail with ErrCorrupt.
 	Damaged []ring.Span
@@ -316,11 +318,13 @@ type ScanRequest struct {
 	// ForClient marks a scan that serves a request of the keyspace's tenant. Such scans take turns by keyspace when the
 	// node is busy. All other scans are background work, which takes its turns together.
 	ForClient bool
-	// An Order other than ByToken needs a Keyspace, excludes Snapshot, Since and DeadFor, and ignores Span. The scan then
-	// costs only as much as its result, or fails with ErrIndexIncomplete. Start and End apply only to such a scan.
+	// An Order other than ByToken needs a Keyspace, excludes Snapshot, Since and DeadFor, and ignores Span.
+	// The scan then costs only as much as its result, or fails with ErrIndexIncomplete.
+	// Start and End apply only to such a scan.
 	// It leaves out placeholders (see IsPlaceholder).
-	Order      Order
-	Start, End string // Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
+	Order Order
+	// Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
+	Start, End string
 	// Skip has the prefixes of keys that are not listed. Nodes before release 0.3.0 ignore Skip in a scan by token.
 	Skip []string
 	// Brief asks a scan by name for what a listing of keys needs: the items have a Size, and may lack everything but
@@ -344,7 +348,8 @@ type ScanRequest struct {
 	// A nonzero Since limits the scan to locked versions, and to versions that the node has stored after this moment.
 	Since Moment
 	Limit int // Limit is the maximum number of keys, from 1 to MaxScanPage.
-	// A nonzero MaxVisited ends the page once ScanPage.Visited has reached it. Nodes of release 0.3.0 ignore MaxVisited.
+	// A nonzero MaxVisited ends the page once ScanPage.Visited has reached it.
+	// Nodes of release 0.3.0 ignore MaxVisited.
 	MaxVisited int
 	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes.
 	// The page ends once the included values add up to ValueBytes.

@@ -54,8 +54,8 @@ type WriteRequest struct {
 	// A non-empty IdempotencyKey makes the request take effect at most once, even across coordinators.
 	IdempotencyKey string
 	Stamp          Stamp // A nonzero Stamp makes IdempotencyKey short-lived. A late request fails with ErrLateStamp.
-	// A non-nil Rejection fails the write with this error, unless the write is a retry: an earlier request with the same
-	// IdempotencyKey has already chosen its version. Rejection needs an IdempotencyKey, and is not stored.
+	// A non-nil Rejection fails the write with this error, unless the write is a retry: an earlier request with the
+	// same IdempotencyKey has already chosen its version. Rejection needs an IdempotencyKey, and is not stored.
 	Rejection error
 	// Deadline is when the request fails with ErrDeadlineExceeded. The engine's own timeout and the context's
 	// deadline apply too, and are the only limits if Deadline is zero.
@@ -86,11 +86,12 @@ type ReadRequest struct {
 // ReadResult is the value of a key. The receiver owns Value. With ErrKeyNotFound, only Change, Now, Remembered,
 // Lock and Priority are set.
 type ReadResult struct {
-	Value     []byte
-	Type      ValueType
-	Clock     Clock
-	Change    ChangeID // Change identifies the key's last change. An absent key has that of its tombstone or expired value, if any.
-	Expires   int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
+	Value []byte
+	Type  ValueType
+	Clock Clock
+	// Change identifies the key's last change. An absent key has that of its tombstone or expired value, if any.
+	Change    ChangeID
+	Expires   int64 // Expires is in nanoseconds since 1970. 0 means no expiry.
 	UpdatedAt time.Time
 	Now       time.Time // Now is the coordinator's time against which the read checked expiry.
 	// Remembered is set for an absent key. Until this time, by this process's monotonic clock, a second read can tell
@@ -130,7 +131,8 @@ type KeysRequest struct {
 	Leases bool // Leases lists the held leases instead of keys.
 	// A nonzero MaxVisited ends the page after about that many names, listed or not. The page may be empty then.
 	MaxVisited int
-	// Undecided makes the listing include deleted or expired keys that are locked, or whose last version may be uncommitted.
+	// Undecided makes the listing include deleted or expired keys that are locked,
+	// or whose last version may be uncommitted.
 	Undecided bool
 	Values    bool // Values asks for small values along with the keys (see KeysPage.Values).
 	Metadata  bool // Metadata asks for KeysPage.Metadata.

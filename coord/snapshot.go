@@ -11,14 +11,16 @@ import (
 // A snapshot lives in the node's memory. A snapshot ends with CloseSnapshot, after SnapshotIdleTime without a read, at
 // a restart, when the disk is about to fill up, and before DropDamaged or Wipe deletes anything.
 type Snapshotter interface {
-	// HoldCommits takes a snapshot, and returns the snapshot's moment. The node then commits nothing until ReleaseCommits
-	// or the time limit. Reads go on. The error is ErrOverloaded if MaxSnapshots snapshots are being read.
+	// HoldCommits takes a snapshot, and returns the snapshot's moment. The node then commits nothing until
+	// ReleaseCommits or the time limit. Reads go on.
+	// The error is ErrOverloaded if MaxSnapshots snapshots are being read.
 	HoldCommits(context.Context, HoldRequest) (Moment, error)
 	// ReleaseCommits lets the node commit again. If the node was not holding its commits any more, the node closes the
 	// snapshot and returns ErrSnapshotLost. The result relates the snapshot to an earlier snapshot, the base.
 	ReleaseCommits(ctx context.Context, id SnapshotID, base NodeMark) (Lineage, error)
-	// CloseSnapshot ends a snapshot. If remember is set, the node durably records the mark as the possible base of later
-	// snapshots, or fails with ErrSnapshotLost if the snapshot has ended without that record. The call is idempotent.
+	// CloseSnapshot ends a snapshot. If remember is set, the node durably records the mark as the possible base of
+	// later snapshots, or fails with ErrSnapshotLost if the snapshot has ended without that record.
+	// The call is idempotent.
 	CloseSnapshot(ctx context.Context, mark NodeMark, remember bool) error
 }
 

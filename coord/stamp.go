@@ -9,7 +9,8 @@ import (
 )
 
 // Stamp is the cluster's time at which a client began a call, in milliseconds since 1970, or 0 for none. A Stamp makes
-// the call's idempotency key short-lived: the record or receipt is a stamped key, which may be dropped from Stamp.End on.
+// the call's idempotency key short-lived: the record or receipt is a stamped key,
+// which may be dropped from Stamp.End on.
 type Stamp int64
 
 const (

@@ -43,7 +43,8 @@ type NodeStats struct {
 type KeyCacheStats struct {
 	Bytes        int64
 	Hits, Misses uint64
-	Complete     float64 // Complete is the share of the key space, from 0 to 1, in which the cache has the metadata of every key.
+	// Complete is the share of the key space, from 0 to 1, in which the cache has the metadata of every key.
+	Complete float64
 }
 
 // PoolStats describes the use of a pool of database connections. Counters begin at 0 when the pool opens.

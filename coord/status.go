@@ -9,9 +9,11 @@ import (
 
 // Counters contains totals since the start, and current sizes, for metrics.
 type Counters struct {
-	HintsReplayed  uint64 // HintsReplayed counts the hints that were delivered, or dropped because their tenant or version is obsolete.
-	HintsGivenUp   uint64 // HintsGivenUp counts the hints dropped because a limit on hints was reached. Anti-entropy repairs those keys.
-	HintsInMemory  int64  // HintsInMemory is the size in bytes of the hints that are not stored yet.
+	// HintsReplayed counts the hints that were delivered, or dropped because their tenant or version is obsolete.
+	HintsReplayed uint64
+	// HintsGivenUp counts the hints dropped because a limit on hints was reached. Anti-entropy repairs those keys.
+	HintsGivenUp   uint64
+	HintsInMemory  int64 // HintsInMemory is the size in bytes of the hints that are not stored yet.
 	CachedTenants  int
 	EvictedTenants uint64 // EvictedTenants counts the tenants dropped from the full cache.
 	Watches        int64  // Watches is the number of open watches.
@@ -23,7 +25,8 @@ type Counters struct {
 	HotKeyRequests uint64        // HotKeyRequests counts the requests that were told which contended key to follow.
 	BackupPause    time.Duration // BackupPause is how long the last snapshot of this coordinator has made writes wait.
 	LostSnapshots  uint64        // LostSnapshots counts the exports that have failed with ErrSnapshotLost.
-	LastBackup     int64         // LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
+	// LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
+	LastBackup int64
 }
 
 // MaintenanceStats counts the maintenance work of this coordinator.
@@ -60,11 +63,13 @@ type NodeState struct {
 	ClockKnown       bool          // ClockKnown is set once the node has reported a wall clock time.
 	ClockOffset      time.Duration // ClockOffset is how far the node's wall clock is ahead of this coordinator's time.
 	Backlog          HintBacklog
-	DamagedShare     float64 // DamagedShare is the fraction of the token ring, from 0 to 1, whose data is corrupt on the node's disk.
-	Rebuilding       bool    // Rebuilding is set while other replicas refill all or part of the node's disk.
-	EmptyDiskAt      string  // EmptyDiskAt is the address of an empty disk that waits to replace the node's disk.
-	DiskFull         bool    // DiskFull is set while the node rejects writes for lack of space.
-	Foreign          bool    // Foreign is set if the node is Unavailable because the node holds the data of another cluster.
+	// DamagedShare is the fraction of the token ring, from 0 to 1, whose data is corrupt on the node's disk.
+	DamagedShare float64
+	Rebuilding   bool   // Rebuilding is set while other replicas refill all or part of the node's disk.
+	EmptyDiskAt  string // EmptyDiskAt is the address of an empty disk that waits to replace the node's disk.
+	DiskFull     bool   // DiskFull is set while the node rejects writes for lack of space.
+	// Foreign is set if the node is Unavailable because the node holds the data of another cluster.
+	Foreign bool
 }
 
 var errClockBehind = fmt.Errorf("%w: its clock is too far behind", ErrReplicaRejected)
@@ -137,7 +142,8 @@ type RepairRequest struct {
 
 // RepairProgress is the progress of a repair.
 type RepairProgress struct {
-	Spans, Compared, Differed int64 // Spans is the total of token spans. The others count the spans compared and found to differ.
+	// Spans is the total of token spans. The others count the spans compared and found to differ.
+	Spans, Compared, Differed int64
 	Keys, Bytes               int64 // Keys and Bytes count the repaired data.
 	// Skipped counts the spans that could not be compared completely, because a replica did not respond.
 	Skipped int64

@@ -48,9 +48,10 @@ const HeadBytes = 64
 type Usage struct {
 	Live              int64 // Live counts the names and values of the keys that clients can read.
 	LeasesAndReceipts int64
-	Tombstones        int64 // Tombstones counts the names of deleted and expired keys, and of absent keys that were locked.
-	// Transient counts expired values that have not been dropped yet, transaction records, and the transaction responses
-	// that release 0.1.0 has stored (see ReceiptType). Only its part Stamped has a limit.
+	// Tombstones counts the names of deleted and expired keys, and of absent keys that were locked.
+	Tombstones int64
+	// Transient counts expired values that have not been dropped yet, transaction records, and the transaction
+	// responses that release 0.1.0 has stored (see ReceiptType). Only its part Stamped has a limit.
 	Transient int64
 
 	// The following sizes are parts of those above. Nodes before release 0.3.0 report them as 0.

@@ -196,8 +196,9 @@ func CheckZone(s string) error {
 
 // StorageNode is a registered storage node.
 type StorageNode struct {
-	ID           string     `json:"id"`
-	UUID         string     `json:"uuid,omitempty"` // UUID identifies the data directory, and is empty before the first contact.
+	ID string `json:"id"`
+	// UUID identifies the data directory, and is empty before the first contact.
+	UUID         string     `json:"uuid,omitempty"`
 	Host         string     `json:"host"`
 	Port         int        `json:"port"`
 	VirtualNodes int        `json:"virtual_nodes"`

@@ -10,10 +10,14 @@ import (
 func TestTopologyEncoding(t *testing.T) {
 	want := Topology{
 		Version: 3, Epoch: 2,
-		Nodes: []StorageNode{{ID: "a", Host: "h", Port: 1, VirtualNodes: 8, Status: NodeActive}, {ID: "b", VirtualNodes: 1, Status: NodeDraining, CleanupEpoch: 1}},
-		Gone:  []string{"c"},
+		Nodes: []StorageNode{
+			{ID: "a", Host: "h", Port: 1, VirtualNodes: 8, Status: NodeActive},
+			{ID: "b", VirtualNodes: 1, Status: NodeDraining, CleanupEpoch: 1},
+		},
+		Gone: []string{"c"},
 		Migrations: []Migration{{
-			ID: "1", Kind: MigrationRemove, Status: MigrationPending, Node: "b", Force: true, AcceptLoss: true, CreatedAt: time.Unix(7, 0).UTC(),
+			ID: "1", Kind: MigrationRemove, Status: MigrationPending, Node: "b", Force: true, AcceptLoss: true,
+			CreatedAt: time.Unix(7, 0).UTC(),
 		}},
 	}
 	encoded, err := want.Encode()
@@ -28,7 +32,8 @@ func TestTopologyEncoding(t *testing.T) {
 			t.Errorf("decode %q: %v", bad, err)
 		}
 	}
-	if _, err := DecodeTopology([]byte(`{"format":100,"nodes":{},"epoch":99000000000}`)); !errors.Is(err, ErrClusterVersion) {
+	_, err = DecodeTopology([]byte(`{"format":100,"nodes":{},"epoch":99000000000}`))
+	if !errors.Is(err, ErrClusterVersion) {
 		t.Errorf("a document of a later release: %v", err)
 	}
 }

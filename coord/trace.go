@@ -72,7 +72,8 @@ type TraceStep struct {
 	Kind TraceKind
 	Node string // Node is the replica's id for TraceSkip, TraceSend, TraceReply and TraceHint.
 	// What names the phase of the operation: clocks, send, read, fetch or repair for a replica call; reserve, assign,
-	// complete, release or retract for an idempotency record; queue, open, collect, check, wait or commit for a transaction.
+	// complete, release or retract for an idempotency record; queue, open, collect, check,
+	// wait or commit for a transaction.
 	What  string
 	Hedge bool          // Hedge marks a send that was added because another replica is slow.
 	Took  time.Duration // Took is the duration of the replica call (TraceReply) or phase (TraceTransaction).
@@ -97,7 +98,8 @@ func (t *Trace) Steps() (steps []TraceStep, left int, winner Head) {
 		}
 		s.Relation = s.Held.Clock.Compare(t.winner.Clock)
 		if s.Relation == After {
-			// A losing version's vector clock can seem later than the winner's if the winner's was pruned. Report a conflict.
+			// A losing version's vector clock can seem later than the winner's if the winner's was pruned.
+			// Report a conflict.
 			s.Relation = Concurrent
 		}
 	}

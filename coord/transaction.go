@@ -96,8 +96,10 @@ type TransactionStats struct {
 	Commits  uint64 // Commits counts the commits in records. A commit contains a group of one or more transactions.
 	Grouped  uint64 // Grouped counts the commits of more than one transaction.
 	Attempts uint64
-	Aborts   uint64 // Aborts counts the transactions aborted because they held locks too long, or their commit was in doubt.
-	Waits    uint64 // Waits counts the requests that have waited for a locked key, or for an earlier request that wanted the key.
+	// Aborts counts the transactions aborted because they held locks too long, or their commit was in doubt.
+	Aborts uint64
+	// Waits counts the requests that have waited for a locked key, or for an earlier request that wanted the key.
+	Waits uint64
 
 	ScannedNames uint64 // ScannedNames counts the live and dead names in all scans of ranges.
 

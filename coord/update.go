@@ -104,8 +104,9 @@ type UpdateRequest struct {
 	// apart from the value (see CheapBytes). A request with a Scheduler needs a Deadline, and has no IdempotencyKey.
 	Scheduler Scheduler
 	Cost      int
-	// Locking is set by transactions, and runs Update even if the key has a Lock or an earlier request's claim (Priority),
-	// for which other requests wait. Since is when the request began, or 0 unless the request has waited before.
+	// Locking is set by transactions, and runs Update even if the key has a Lock or an earlier request's claim
+	// (Priority), for which other requests wait.
+	// Since is when the request began, or 0 unless the request has waited before.
 	Locking bool
 	Since   Since
 	// A nonzero Fence is the end of the stamped key Key (see Stamp.End). The request fails with ErrLateStamp instead of

@@ -58,7 +58,8 @@ func (s ClusterVersions) String() string {
 func (s ClusterVersions) CheckEpoch(epoch uint64) error {
 	switch v := ClusterVersionOf(epoch); {
 	case v > s.Newest:
-		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; run the release to which the cluster was upgraded",
+		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; "+
+			"run the release to which the cluster was upgraded",
 			ErrClusterVersion, v, s)
 	case v < s.Oldest && epoch != 0:
 		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v;"+

@@ -36,7 +36,8 @@ func TestKeyTokenGolden(t *testing.T) {
 		{"t", strings.Repeat("k", 2000), 0x5f9eb8c600e16651}, // longer than any valid key
 	} {
 		if got := KeyToken(test.tenant, test.key); got != test.want {
-			t.Errorf("token of %.20q, %.20q is %016x, want %016x", test.tenant, test.key, uint64(got), uint64(test.want))
+			t.Errorf("token of %.20q, %.20q is %016x, want %016x",
+				test.tenant, test.key, uint64(got), uint64(test.want))
 		}
 	}
 }
@@ -54,7 +55,8 @@ func TestVnodeTokenGolden(t *testing.T) {
 		{strings.Repeat("n", 256), 4095, 0xfd73ad23278a9893},
 	} {
 		if got := VnodeToken(test.id, test.i); got != test.want {
-			t.Errorf("token of virtual node %d of %.20q is %016x, want %016x", test.i, test.id, uint64(got), uint64(test.want))
+			t.Errorf("token of virtual node %d of %.20q is %016x, want %016x",
+				test.i, test.id, uint64(got), uint64(test.want))
 		}
 	}
 }
@@ -113,7 +115,11 @@ func TestZones(t *testing.T) {
 	}
 	plain := mustNew(t, nodes("", "", "", "", "", "")...)
 	for _, zones := range [][]string{
-		{"a", "a", "b", "b", "c", "c"}, {"a", "a", "a", "a", "a", "b"}, {"a", "b", "c", "d", "e", "f"}, {"", "", "", "a", "a", "b"}, {"a", "a", "a", "a", "a", "a"},
+		{"a", "a", "b", "b", "c", "c"},
+		{"a", "a", "a", "a", "a", "b"},
+		{"a", "b", "c", "d", "e", "f"},
+		{"", "", "", "a", "a", "b"},
+		{"a", "a", "a", "a", "a", "a"},
 	} {
 		r := mustNew(t, nodes(zones...)...)
 		distinct := slices.Clone(zones)

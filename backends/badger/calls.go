@@ -26,9 +26,10 @@ var (
 
 // recordCall is a queued change of one idempotency record, which the goroutine that owns the database will apply.
 type recordCall struct {
-	ctx    context.Context
-	key    recordKey
-	change func(r *storedRecord, now time.Time) // change edits the idempotency record, which is zero if missing or expired.
+	ctx context.Context
+	key recordKey
+	// change edits the idempotency record, which is zero if missing or expired.
+	change func(r *storedRecord, now time.Time)
 	result coord.IdempotencyRecord
 	err    error
 	done   chan struct{} // done is closed when the call is committed or has failed.

@@ -23,8 +23,9 @@ const maxDeferredLease = 365 * 24 * time.Hour
 // A reservation only excludes other attempts, which a crash ends too. If a crash loses a completion, the record is
 // coord.RecordAssigned again, and a retry sends the same version once more.
 type deferred struct {
-	reserved  map[recordKey]storedRecord
-	completed map[recordKey]storedRecord // completed holds the idempotency records of finished requests until the next commit.
+	reserved map[recordKey]storedRecord
+	// completed holds the idempotency records of finished requests until the next commit.
+	completed map[recordKey]storedRecord
 }
 
 func (d deferred) get(key recordKey) (storedRecord, bool) {

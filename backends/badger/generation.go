@@ -27,9 +27,10 @@ const (
 
 // directory describes the data directory, and is stored in the database under directoryKey.
 type directory struct {
-	UUID       string    `json:"uuid"`
-	Generation uint64    `json:"generation"`
-	Older      time.Time `json:"older,omitzero"` // Older is when the directory was found to be restored from an outdated copy.
+	UUID       string `json:"uuid"`
+	Generation uint64 `json:"generation"`
+	// Older is when the directory was found to be restored from an outdated copy.
+	Older time.Time `json:"older,omitzero"`
 }
 
 // directoryKey cannot collide with the key of a record, because record keys are longer.
@@ -125,6 +126,7 @@ func (c *Idempotency) older(now time.Time) error {
 	if c.directory.Older.IsZero() || !now.Before(until) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s is %w, so retries could take effect twice; requests with an idempotency key are rejected until %s (to accept the risk, delete the directory and restart)",
+	return fmt.Errorf("%w: %s is %w, so retries could take effect twice; "+
+		"requests with an idempotency key are rejected until %s (to accept the risk, delete the directory and restart)",
 		coord.ErrIdempotencyUnavailable, c.opts.Dir, idempotency.ErrOlderCopy, until.Format(time.RFC3339))
 }

@@ -60,7 +60,10 @@ func TestOlderCopyIsRejected(t *testing.T) {
 	accepting.Dir = filepath.Join(dir, "accepted")
 	accepting.AcceptOlder = true
 	accepting.Checkpoints = new(checkpoints)
-	known.saved.Range(func(name, data any) bool { accepting.Checkpoints.(*checkpoints).saved.Store(name, data); return true })
+	known.saved.Range(func(name, data any) bool {
+		accepting.Checkpoints.(*checkpoints).saved.Store(name, data)
+		return true
+	})
 	if err := os.CopyFS(accepting.Dir, os.DirFS(copied)); err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +72,8 @@ func TestOlderCopyIsRejected(t *testing.T) {
 	opts.Dir = copied
 	for range 2 { // another start changes nothing
 		c = open(opts)
-		if _, err := reserve(t, c, coord.AttemptID{1}); !errors.Is(err, coord.ErrIdempotencyUnavailable) || !errors.Is(err, idempotency.ErrOlderCopy) {
+		_, err := reserve(t, c, coord.AttemptID{1})
+		if !errors.Is(err, coord.ErrIdempotencyUnavailable) || !errors.Is(err, idempotency.ErrOlderCopy) {
 			t.Fatalf("with an older copy: error %v", err)
 		}
 		if err := c.Ping(t.Context()); err == nil {

@@ -28,8 +28,9 @@ type Idempotency struct {
 	maxBatch int // maxBatch is how many queued calls may share one Badger transaction.
 
 	directory directory
-	changed   bool           // changed is set if an idempotency record has changed since directory.Generation was last incremented.
-	saving    sync.WaitGroup // saving tracks the goroutines that save directory.Generation in the metadata store.
+	// changed is set if an idempotency record has changed since directory.Generation was last incremented.
+	changed bool
+	saving  sync.WaitGroup // saving tracks the goroutines that save directory.Generation in the metadata store.
 
 	mu     sync.RWMutex // mu is read-locked to send on the channel calls, and locked by Close.
 	closed bool

@@ -28,11 +28,13 @@ func TestIdempotencyVictim(t *testing.T) {
 	}
 	c := openTestIdempotency(t, IdempotencyOptions{Dir: dir})
 	for i := 0; ; i++ {
-		if _, err := c.Reserve(t.Context(), numberedKey(i), coord.Fingerprint{2}, coord.AttemptID{1}, time.Minute); err != nil {
+		_, err := c.Reserve(t.Context(), numberedKey(i), coord.Fingerprint{2}, coord.AttemptID{1}, time.Minute)
+		if err != nil {
 			t.Fatal(err)
 		}
 		version := coord.Head{Timestamp: int64(i + 1), Writer: coord.Writer{ID: "c1", Incarnation: 1}}
-		if _, err := c.AssignVersion(t.Context(), numberedKey(i), coord.Fingerprint{}, coord.AttemptID{1}, version, nil); err != nil {
+		_, err = c.AssignVersion(t.Context(), numberedKey(i), coord.Fingerprint{}, coord.AttemptID{1}, version, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
 		fmt.Println("minted", i)

@@ -61,7 +61,8 @@ func TestIdempotencyConformance(t *testing.T) {
 			conformance.Idempotency(t, conformance.IdempotencySuite{
 				Open: func(t *testing.T, ttl time.Duration) (coord.Idempotency, func(time.Duration)) {
 					clock := newWall()
-					return openTestIdempotency(t, IdempotencyOptions{TTL: ttl, Wall: clock.now, Sync: sync}), clock.advance
+					return openTestIdempotency(t,
+						IdempotencyOptions{TTL: ttl, Wall: clock.now, Sync: sync}), clock.advance
 				},
 				Reopen: func(t *testing.T, store coord.Idempotency) coord.Idempotency {
 					c := store.(*Idempotency)
@@ -103,7 +104,8 @@ func TestIdempotencyDiskFull(t *testing.T) {
 	free.Store(0)
 	awaitPing(t, c, false)
 	version := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}}
-	if _, err := c.AssignVersion(t.Context(), testKey, coord.Fingerprint{}, coord.AttemptID{1}, version, nil); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
+	_, err := c.AssignVersion(t.Context(), testKey, coord.Fingerprint{}, coord.AttemptID{1}, version, nil)
+	if !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Errorf("assignment on a full disk: got error %v", err)
 	}
 	if record, err := reserve(t, c, coord.AttemptID{2}); err != nil || record.Attempt != (coord.AttemptID{1}) {
@@ -137,7 +139,8 @@ func TestIdempotencyDiskFullAtStartAndEnd(t *testing.T) {
 		return free.Load(), nil
 	}}
 	_, err := OpenIdempotency(o)
-	if err == nil || !strings.Contains(err.Error(), dir+": disk full: 20 MiB are free, and 128 MiB are needed") || strings.Contains(err.Error(), "\n") {
+	if err == nil || !strings.Contains(err.Error(), dir+": disk full: 20 MiB are free, and 128 MiB are needed") ||
+		strings.Contains(err.Error(), "\n") {
 		t.Errorf("opened on a full disk: %v", err)
 	}
 	if written, err := os.ReadDir(dir); err != nil || len(written) > 0 {
@@ -180,7 +183,8 @@ func TestIdempotencyRecoversFromFailedCommit(t *testing.T) {
 	if err := runRequest(t, c, 1); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Fatalf("got error %v, want ErrIdempotencyUnavailable", err)
 	}
-	if record, err := c.Reserve(t.Context(), numberedKey(1), coord.Fingerprint{}, coord.AttemptID{2}, time.Minute); err != nil || record.Attempt != (coord.AttemptID{2}) {
+	record, err := c.Reserve(t.Context(), numberedKey(1), coord.Fingerprint{}, coord.AttemptID{2}, time.Minute)
+	if err != nil || record.Attempt != (coord.AttemptID{2}) {
 		t.Errorf("after a failed commit: got %+v, error %v", record, err)
 	}
 }

@@ -16,7 +16,8 @@ import (
 // IdempotencyOptions are the options of OpenIdempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
 	Dir string // Dir is the data directory, which is created if needed.
-	// TTL is how long a record is kept once the request's write has a version. The default is coord.DefaultIdempotencyTTL.
+	// TTL is how long a record is kept once the request's write has a version.
+	// The default is coord.DefaultIdempotencyTTL.
 	TTL time.Duration
 	// InMemory keeps the records in up to 1 GiB of memory instead of Dir, until Close.
 	InMemory bool

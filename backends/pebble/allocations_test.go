@@ -40,7 +40,8 @@ func TestAllocations(t *testing.T) {
 		<-done
 	})
 	if call.Err != nil || allocs > most {
-		t.Errorf("an apply alone in its batch allocates %v times, at most %d are allowed; error %v", allocs, most, call.Err)
+		t.Errorf("an apply alone in its batch allocates %v times, at most %d are allowed; error %v",
+			allocs, most, call.Err)
 	}
 	t.Logf("an apply alone in its batch allocates %v times", allocs)
 }
@@ -61,7 +62,8 @@ func TestAllocationsOfAScanByName(t *testing.T) {
 			}
 		})
 		if allocs > (perKey+0.2)*keys {
-			t.Errorf("with %d bytes for values, %d keys need %v allocations, want %v for each", valueBytes, keys, allocs, perKey)
+			t.Errorf("with %d bytes for values, %d keys need %v allocations, want %v for each",
+				valueBytes, keys, allocs, perKey)
 		}
 	}
 }

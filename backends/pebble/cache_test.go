@@ -51,10 +51,12 @@ func testReadsAgree(t *testing.T, size int64) {
 				kind := coord.CallHead + coord.CallKind(i%2)
 				call := do(n, &coord.Call{Kind: kind, Keyspace: "t", Key: fmt.Sprint(k)})
 				if call.Err != nil || call.Held.Timestamp < least {
-					t.Errorf("%s of key %d: got %s, error %v, after %d was acknowledged", kind, k, &call.Held.Head, call.Err, least)
+					t.Errorf("%s of key %d: got %s, error %v, after %d was acknowledged",
+						kind, k, &call.Held.Head, call.Err, least)
 					return
 				}
-				if kind == coord.CallRead && call.Held.Exists() && !bytes.Equal(call.Held.Value, value(call.Held.Timestamp)) {
+				if kind == coord.CallRead && call.Held.Exists() &&
+					!bytes.Equal(call.Held.Value, value(call.Held.Timestamp)) {
 					t.Errorf("key %d: got %s with the value of another version", k, &call.Held.Head)
 					return
 				}
@@ -87,10 +89,14 @@ func TestCachedReadsFinishAtOnce(t *testing.T) {
 	n.calls.reads.close(errClosed) // only Do can answer now
 	for key, want := range map[string]string{"k": "value", "deleted": "", "absent": ""} {
 		var caller answered
-		call := &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key), Caller: &caller}
+		call := &coord.Call{
+			Kind: coord.CallRead, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key), Caller: &caller,
+		}
 		n.Do(call)
-		if !caller.done || call.Err != nil || string(call.Held.Value) != want || call.Held.Live(time.Now()) != (key == "k") {
-			t.Errorf("key %s: finished %t with %q, error %v, want %q at once", key, caller.done, call.Held.Value, call.Err, want)
+		if !caller.done || call.Err != nil || string(call.Held.Value) != want ||
+			call.Held.Live(time.Now()) != (key == "k") {
+			t.Errorf("key %s: finished %t with %q, error %v, want %q at once",
+				key, caller.done, call.Held.Value, call.Err, want)
 		}
 	}
 }
@@ -117,8 +123,11 @@ func TestLongValueIsOmitted(t *testing.T) {
 		n.records.cache.Reset(false)
 		for range 2 {
 			call := do(n, &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", MaxValue: most})
-			if omitted := most == size-1; call.Err != nil || !call.Held.Exists() || call.Omitted != omitted || (len(call.Held.Value) == 0) != omitted {
-				t.Errorf("at most %d bytes: got %d, omitted %t, error %v", most, len(call.Held.Value), call.Omitted, call.Err)
+			omitted := most == size-1
+			if call.Err != nil || !call.Held.Exists() || call.Omitted != omitted ||
+				(len(call.Held.Value) == 0) != omitted {
+				t.Errorf("at most %d bytes: got %d, omitted %t, error %v",
+					most, len(call.Held.Value), call.Omitted, call.Err)
 			}
 		}
 	}
@@ -134,7 +143,11 @@ func callEach(t *testing.T, n *Node, kind coord.CallKind, key func(int) string, 
 	before := n.records.cache.misses.Load()
 	for i := from; i < to; i++ {
 		call := do(n, &coord.Call{
-			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: key(i), Version: testVersion(1, make([]byte, 80)),
+			Kind:     kind,
+			Intent:   coord.IntentWrite,
+			Keyspace: "t",
+			Key:      key(i),
+			Version:  testVersion(1, make([]byte, 80)),
 		})
 		if call.Err != nil {
 			t.Fatal(call.Err)

@@ -25,7 +25,9 @@ type wallNode struct {
 
 func openWallNode(t *testing.T) *wallNode {
 	w := &wallNode{t: t}
-	w.Node = openTestNode(t, NodeOptions{MemoryBytes: MinMemoryBytes, Wall: func() time.Time { return time.Unix(0, w.wall.Load()) }})
+	w.Node = openTestNode(t, NodeOptions{
+		MemoryBytes: MinMemoryBytes, Wall: func() time.Time { return time.Unix(0, w.wall.Load()) },
+	})
 	return w
 }
 
@@ -75,7 +77,10 @@ func TestExpiriesFollowModel(t *testing.T) {
 				mustApply(t, w.Node, key, v)
 				model[key] = v
 			case kind < 13 && model[key].Timestamp != 0:
-				if err := do(w.Node, &coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: key, Version: coord.Version{Head: model[key].Head}}).Err; err != nil {
+				err := do(w.Node, &coord.Call{
+					Kind: coord.CallDrop, Keyspace: "t", Key: key, Version: coord.Version{Head: model[key].Head},
+				}).Err
+				if err != nil {
 					t.Fatal(err)
 				}
 				delete(model, key)
@@ -96,8 +101,10 @@ func TestExpiriesFollowModel(t *testing.T) {
 			}
 			size := 0
 			for key, want := range model {
-				if got := read(w.Node, key); got.Err != nil || got.Held.Stripped != want.Stripped || len(got.Held.Value) != len(want.Value) {
-					t.Fatalf("step %d: %s has %d bytes, stripped %t, error %v; want %d, %t", step, key, len(got.Held.Value), got.Held.Stripped, got.Err, len(want.Value), want.Stripped)
+				got := read(w.Node, key)
+				if got.Err != nil || got.Held.Stripped != want.Stripped || len(got.Held.Value) != len(want.Value) {
+					t.Fatalf("step %d: %s has %d bytes, stripped %t, error %v; want %d, %t",
+						step, key, len(got.Held.Value), got.Held.Stripped, got.Err, len(want.Value), want.Stripped)
 				}
 				if want.Live(time.Unix(0, w.wall.Load())) {
 					size += len(key) + len(want.Value)
@@ -168,9 +175,18 @@ func TestOldMessagesAreRejected(t *testing.T) {
 	}
 	messages := func() []*coord.Call {
 		return []*coord.Call{
-			{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: testVersion(1, []byte("v")), Incarnation: incarnation, NodeClock: heartbeat},
-			{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "long", Version: testVersion(1, make([]byte, 2*inlineBytes)), Incarnation: incarnation, NodeClock: heartbeat},
-			{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: testVersion(1, nil), Incarnation: incarnation, NodeClock: heartbeat},
+			{
+				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k",
+				Version: testVersion(1, []byte("v")), Incarnation: incarnation, NodeClock: heartbeat,
+			},
+			{
+				Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "long",
+				Version: testVersion(1, make([]byte, 2*inlineBytes)), Incarnation: incarnation, NodeClock: heartbeat,
+			},
+			{
+				Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: testVersion(1, nil), Incarnation: incarnation,
+				NodeClock: heartbeat,
+			},
 		}
 	}
 	clock.advance(coord.MessageLifetime + 1)
@@ -227,7 +243,9 @@ func TestDeadFor(t *testing.T) {
 	clock.advance(time.Hour)
 	ends := testVersion(wall.Load()-1, []byte("v"))
 	ends.Expires = wall.Load() + int64(30*time.Minute)
-	for key, v := range map[string]coord.Version{"gone": deletion(1), "ends": ends, "stays": testVersion(1, []byte("v"))} {
+	for key, v := range map[string]coord.Version{
+		"gone": deletion(1), "ends": ends, "stays": testVersion(1, []byte("v")),
+	} {
 		mustApply(t, n, key, v)
 	}
 	want(time.Millisecond)

@@ -30,7 +30,10 @@ func storedState(t *testing.T, n *Node) map[string]string {
 	defer it.Close()
 	state := map[string]string{}
 	for it.First(); it.Valid(); it.Next() {
-		if ns := it.Key()[0]; !slices.Contains([]byte{layout.Record, layout.Value, layout.Index, layout.Name, layout.Expiry, layout.Change, layout.Watch}, ns) {
+		ns := it.Key()[0]
+		if !slices.Contains([]byte{
+			layout.Record, layout.Value, layout.Index, layout.Name, layout.Expiry, layout.Change, layout.Watch,
+		}, ns) {
 			state[string(it.Key())] = string(it.Value())
 		}
 	}
@@ -62,7 +65,11 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 					t.Fatalf("damage at byte %d: %v", at, err)
 				}
 			}
-			check(n.Catalog(t.Context(), coord.CatalogRequest{Stamp: coord.TopologyStamp{Epoch: epoch}, Topology: []byte("topology"), Tenants: []coord.TenantRecord{{ID: "t"}}}))
+			check(n.Catalog(t.Context(), coord.CatalogRequest{
+				Stamp:    coord.TopologyStamp{Epoch: epoch},
+				Topology: []byte("topology"),
+				Tenants:  []coord.TenantRecord{{ID: "t"}},
+			}))
 			check(n.LowWaterMarks(t.Context(), epoch, 0, []coord.LowWaterMark{{Range: 7, Timestamp: 1}}))
 			check(n.Changes(t.Context(), coord.ChangesRequest{Keyspace: "t", Limit: 1}))
 			check(n.RaiseGeneration(t.Context(), 0, 0))
@@ -73,7 +80,9 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 				}
 				mustApply(t, n, key(i), v)
 			}
-			check(nil, do(n, &coord.Call{Kind: coord.CallPrepare, Keyspace: "t", Key: "promised", Version: testVersion(2, nil)}).Err)
+			check(nil, do(n, &coord.Call{
+				Kind: coord.CallPrepare, Keyspace: "t", Key: "promised", Version: testVersion(2, nil),
+			}).Err)
 			check(nil, n.calls.run(t.Context(), 0, n.saveProgress))
 			check(nil, n.db.Flush())
 			before := storedState(t, n)
@@ -81,7 +90,8 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, err)
 			table := slices.Concat(tables...)[0]
 			size = int64(table.Size)
-			f, err := disk.OpenReadWrite(disk.PathJoin("node", table.BackingSSTNum.String()+".sst"), vfs.WriteCategoryUnspecified)
+			f, err := disk.OpenReadWrite(disk.PathJoin("node", table.BackingSSTNum.String()+".sst"),
+				vfs.WriteCategoryUnspecified)
 			check(nil, err)
 			check(f.WriteAt([]byte("damaged"), at))
 			check(nil, f.Close())
@@ -105,7 +115,9 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, n.Probe())
 			after := storedState(t, n)
 			for name, was := range before {
-				if now, kept := after[name]; !kept || (now != was && name != layout.KeyCountKey && name != layout.RunningKey && name != layout.DeletedKey) {
+				now, kept := after[name]
+				if !kept || (now != was && name != layout.KeyCountKey && name != layout.RunningKey &&
+					name != layout.DeletedKey) {
 					t.Errorf("damage at byte %d: state %q is %q, was %q", at, name, now, was)
 				}
 			}
@@ -116,13 +128,18 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			for i := range keys {
 				token := ring.KeyToken("t", key(i))
 				lost := slices.ContainsFunc(who.Damaged, func(s ring.Span) bool { return s.Contains(token) })
-				if call := read(n, key(i)); call.Err != nil || call.Held.Exists() == lost || (!lost && !slices.Equal(call.Held.Value, value(i))) {
-					t.Fatalf("damage at byte %d, key %d, lost %t: got %s, error %v", at, i, lost, &call.Held.Head, call.Err)
+				call := read(n, key(i))
+				if call.Err != nil || call.Held.Exists() == lost ||
+					(!lost && !slices.Equal(call.Held.Value, value(i))) {
+					t.Fatalf("damage at byte %d, key %d, lost %t: got %s, error %v",
+						at, i, lost, &call.Held.Head, call.Err)
 				}
 				if !lost {
 					left = left + 1
 					live = live + int64(i%2*(len(key(i))+len(value(i))))
-					if entry, err := layout.Get(n.db, layout.AppendIndexKey(nil, &coord.Position{Token: token, Keyspace: "t", Key: key(i)})); entry == nil {
+					entry, err := layout.Get(n.db,
+						layout.AppendIndexKey(nil, &coord.Position{Token: token, Keyspace: "t", Key: key(i)}))
+					if entry == nil {
 						t.Fatalf("damage at byte %d: key %d is not in the index, error %v", at, i, err)
 					}
 				}
@@ -142,6 +159,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 	}
 	slices.Sort(shares)
 	if shares[0] != 0 || shares[len(shares)/2] > 0.2 || shares[len(shares)-1] != 1 {
-		t.Errorf("lost shares of the tokens: %.2f, want none for the index, few for most blocks, and all for the end of the table", shares)
+		t.Errorf("lost shares of the tokens: %.2f, want none for the index, few for most blocks, "+
+			"and all for the end of the table", shares)
 	}
 }

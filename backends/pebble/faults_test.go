@@ -68,7 +68,8 @@ func TestPowerLossKeepsSyncedWrites(t *testing.T) {
 		recovered := openTestNode(t, NodeOptions{FS: after, Sync: true})
 		for key, timestamp := range want {
 			if got := read(recovered, key); got.Err != nil || got.Held.Timestamp < timestamp {
-				t.Fatalf("round %d, key %s: got %s, error %v, %d was acknowledged", round, key, &got.Held.Head, got.Err, timestamp)
+				t.Fatalf("round %d, key %s: got %s, error %v, %d was acknowledged",
+					round, key, &got.Held.Head, got.Err, timestamp)
 			}
 		}
 	}
@@ -103,7 +104,9 @@ func use(disk vfs.FS) (acknowledged map[string]int64, stopped error) {
 	acknowledged = map[string]int64{}
 	timestamp := int64(0)
 	for range 2 {
-		n, err := OpenNode(NodeOptions{ID: "storage-1", Dir: "node", FS: disk, Sync: true, MemoryBytes: MinMemoryBytes, MinFreeBytes: 1})
+		n, err := OpenNode(NodeOptions{
+			ID: "storage-1", Dir: "node", FS: disk, Sync: true, MemoryBytes: MinMemoryBytes, MinFreeBytes: 1,
+		})
 		if err != nil {
 			return acknowledged, err
 		}
@@ -111,8 +114,9 @@ func use(disk vfs.FS) (acknowledged map[string]int64, stopped error) {
 			timestamp++
 			key := fmt.Sprint(i % 7)
 			if call := do(n, &coord.Call{
-				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Deadline: time.Now().Add(time.Second),
-				Version: testVersion(timestamp, make([]byte, []int{10, 2 * inlineBytes}[i%2])),
+				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key,
+				Deadline: time.Now().Add(time.Second),
+				Version:  testVersion(timestamp, make([]byte, []int{10, 2 * inlineBytes}[i%2])),
 			}); call.Err == nil {
 				acknowledged[key] = timestamp
 			}
@@ -122,7 +126,9 @@ func use(disk vfs.FS) (acknowledged map[string]int64, stopped error) {
 		}
 		time.Sleep(3 * time.Second) // of a test's clock: tables are written
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		_, _ = n.Catalog(ctx, coord.CatalogRequest{Stamp: coord.TopologyStamp{Epoch: uint64(timestamp)}, Topology: []byte("topology")})
+		_, _ = n.Catalog(ctx, coord.CatalogRequest{
+			Stamp: coord.TopologyStamp{Epoch: uint64(timestamp)}, Topology: []byte("topology"),
+		})
 		cancel()
 		for key := range acknowledged {
 			read(n, key)
@@ -171,7 +177,8 @@ func failDiskOperations(t *testing.T, nth int64) {
 					n := openTestNode(t, NodeOptions{FS: disk})
 					for key, timestamp := range acknowledged {
 						if got := read(n, key); got.Err != nil || got.Held.Timestamp < timestamp {
-							t.Errorf("operation %d, key %s: got %s, error %v, %d was acknowledged", at, key, &got.Held.Head, got.Err, timestamp)
+							t.Errorf("operation %d, key %s: got %s, error %v, %d was acknowledged",
+								at, key, &got.Held.Head, got.Err, timestamp)
 						}
 					}
 				})
@@ -206,7 +213,8 @@ func TestFailedCommitStopsTheNode(t *testing.T) {
 	n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(disk, &broken)})
 	mustApply(t, n, "k", testVersion(1, []byte("first")))
 	broken.On()
-	if call := apply(n, "k", testVersion(2, []byte("second"))); !errors.Is(call.Err, coord.ErrReplicaUnavailable) || errors.Is(call.Err, coord.ErrReplicaRejected) {
+	call := apply(n, "k", testVersion(2, []byte("second")))
+	if !errors.Is(call.Err, coord.ErrReplicaUnavailable) || errors.Is(call.Err, coord.ErrReplicaRejected) {
 		t.Errorf("the failed commit: got error %v, want ErrReplicaUnavailable", call.Err)
 	}
 	broken.Off()
@@ -214,7 +222,9 @@ func TestFailedCommitStopsTheNode(t *testing.T) {
 	if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), ".log") || strings.Contains(err.Error(), "\n") {
 		t.Errorf("the process was told %v", err)
 	}
-	for _, call := range []*coord.Call{apply(n, "k", testVersion(3, nil)), apply(n, "k2", testVersion(3, nil)), read(n, "k")} {
+	for _, call := range []*coord.Call{
+		apply(n, "k", testVersion(3, nil)), apply(n, "k2", testVersion(3, nil)), read(n, "k"),
+	} {
 		if !errors.Is(call.Err, coord.ErrReplicaUnavailable) {
 			t.Errorf("%s after a failed commit: got error %v", call.Kind, call.Err)
 		}
@@ -226,8 +236,10 @@ func TestFailedCommitStopsTheNode(t *testing.T) {
 		t.Errorf("the failure was reported again: %v", err)
 	}
 	n = openTestNode(t, NodeOptions{FS: disk})
-	if call := read(n, "k"); call.Err != nil || string(call.Held.Value) != "first" || n.records.count.Load() != 1 || n.epoch.current.Load() != 0 {
-		t.Errorf("after opening: got %q, error %v, %d keys, epoch %d", call.Held.Value, call.Err, n.records.count.Load(), n.epoch.current.Load())
+	if call := read(n, "k"); call.Err != nil || string(call.Held.Value) != "first" || n.records.count.Load() != 1 ||
+		n.epoch.current.Load() != 0 {
+		t.Errorf("after opening: got %q, error %v, %d keys, epoch %d",
+			call.Held.Value, call.Err, n.records.count.Load(), n.epoch.current.Load())
 	}
 }
 
@@ -324,7 +336,8 @@ func TestFullDiskAtStartAndEnd(t *testing.T) {
 	if n, err := OpenNode(o); err == nil {
 		_ = n.Close()
 		t.Error("a node started without space")
-	} else if text := err.Error(); !strings.Contains(text, "MiB are free, and up to 16 MiB are needed") || strings.Contains(text, "\n") {
+	} else if text := err.Error(); !strings.Contains(text, "MiB are free, and up to 16 MiB are needed") ||
+		strings.Contains(text, "\n") {
 		t.Errorf("start: %v", err)
 	}
 	full.Off()

@@ -30,7 +30,9 @@ var update = flag.Bool("update", false, "write the golden files")
 // needs a new format number.
 func TestFormats(t *testing.T) {
 	version := testVersion(1_700_000_000_000_000_000, nil)
-	version.Clock = coord.Clock{{ID: "c1", Counter: 7, Updated: version.Timestamp}, {ID: "c2", Counter: 300, Updated: version.Timestamp - 5}}
+	version.Clock = coord.Clock{
+		{ID: "c1", Counter: 7, Updated: version.Timestamp}, {ID: "c2", Counter: 300, Updated: version.Timestamp - 5},
+	}
 	expires := version.Head
 	tombstone := version.Head
 	expires.Expires = version.Timestamp + int64(time.Hour)
@@ -43,16 +45,38 @@ func TestFormats(t *testing.T) {
 		name  string
 		bytes []byte
 	}{
-		{"record key", layout.AppendKey(nil, layout.Record, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
-		{"value key", layout.AppendKey(nil, layout.Value, &coord.Position{Token: ^ring.Token(0), Keyspace: "t", Key: ""})},
-		{"index key", layout.AppendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
+		{
+			"record key",
+			layout.AppendKey(nil, layout.Record, &coord.Position{
+				Token: 0x0102030405060708, Keyspace: "tenant", Key: "key",
+			}),
+		},
+		{
+			"value key",
+			layout.AppendKey(nil, layout.Value, &coord.Position{Token: ^ring.Token(0), Keyspace: "t", Key: ""}),
+		},
+		{
+			"index key",
+			layout.AppendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"}),
+		},
 		{"floor key", layout.LowWaterKey(0x0a0b)},
-		{"record with a short value", appendRecord(nil, &storedVersion{head: version.Head, size: 5}, []byte("value"), now)},
-		{"record with a long value", appendRecord(nil, &storedVersion{head: version.Head, size: 10 << 20}, make([]byte, 10<<20), now)},
+		{
+			"record with a short value",
+			appendRecord(nil, &storedVersion{head: version.Head, size: 5}, []byte("value"), now),
+		},
+		{
+			"record with a long value",
+			appendRecord(nil, &storedVersion{head: version.Head, size: 10 << 20}, make([]byte, 10<<20), now),
+		},
 		{"record that expires", appendRecord(nil, &storedVersion{head: expires}, nil, now)},
 		{"tombstone", appendRecord(nil, &storedVersion{head: tombstone}, nil, now)},
 		{"stripped record", appendRecord(nil, &storedVersion{head: stripped}, nil, now)},
-		{"expiry key", expiry.Position{At: expires.Expires, Key: coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"}}.Append(nil)},
+		{
+			"expiry key",
+			expiry.Position{
+				At: expires.Expires, Key: coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"},
+			}.Append(nil),
+		},
 	} {
 		fmt.Fprintf(&text, "%s\n%s\n", stored.name, hex.Dump(stored.bytes))
 	}
@@ -108,7 +132,8 @@ func TestKeyOrderIsPositionOrder(t *testing.T) {
 func FuzzDecodeRecord(f *testing.F) {
 	head := testVersion(1_700_000_000_000_000_000, nil).Head
 	f.Add(appendRecord(nil, &storedVersion{head: head, size: 5}, []byte("value"), coord.Moment{}))
-	f.Add(appendRecord(nil, &storedVersion{head: head, size: 10 << 20}, nil, coord.Moment{Incarnation: 3, Clock: time.Hour}))
+	f.Add(appendRecord(nil, &storedVersion{head: head, size: 10 << 20}, nil,
+		coord.Moment{Incarnation: 3, Clock: time.Hour}))
 	head.Tombstone = true
 	f.Add(appendRecord(nil, &storedVersion{head: head}, nil, coord.Moment{Incarnation: 3, Clock: time.Hour}))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -116,8 +141,10 @@ func FuzzDecodeRecord(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := decodeRecord(appendRecord(nil, &storedVersion{head: r.head, size: r.size}, r.value, r.stored), nil)
-		if err != nil || again.head.Compare(&r.head) != 0 || again.stored != r.stored || again.size != r.size || !bytes.Equal(again.value, r.value) {
+		again, err := decodeRecord(appendRecord(nil, &storedVersion{head: r.head, size: r.size}, r.value, r.stored),
+			nil)
+		if err != nil || again.head.Compare(&r.head) != 0 || again.stored != r.stored || again.size != r.size ||
+			!bytes.Equal(again.value, r.value) {
 			t.Fatalf("decoded %+v, encoded and decoded again %+v, error %v", r, again, err)
 		}
 	})
@@ -125,14 +152,17 @@ func FuzzDecodeRecord(f *testing.F) {
 
 // FuzzSplitKey checks that a key that can be split is the one that its parts make.
 func FuzzSplitKey(f *testing.F) {
-	f.Add(layout.AppendKey(nil, layout.Record, &coord.Position{Token: ring.KeyToken("t", "k"), Keyspace: "t", Key: "k"}))
+	f.Add(layout.AppendKey(nil, layout.Record, &coord.Position{
+		Token: ring.KeyToken("t", "k"), Keyspace: "t", Key: "k",
+	}))
 	f.Add([]byte{layout.Record})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		token, tenant, key, err := layout.SplitKey(b)
 		if err != nil {
 			return
 		}
-		if again := layout.AppendKey(nil, b[0], &coord.Position{Token: token, Keyspace: string(tenant), Key: string(key)}); !bytes.Equal(again, b) {
+		again := layout.AppendKey(nil, b[0], &coord.Position{Token: token, Keyspace: string(tenant), Key: string(key)})
+		if !bytes.Equal(again, b) {
 			t.Errorf("%x comes back as %x", b, again)
 		}
 	})
@@ -140,9 +170,12 @@ func FuzzSplitKey(f *testing.F) {
 
 func TestOtherFormatsAreRejected(t *testing.T) {
 	var n *Node
-	for format, want := range map[int]string{3: "a build before 0.1.0", 99: "its format is 99, and this release knows formats up to"} {
+	for format, want := range map[int]string{
+		3: "a build before 0.1.0", 99: "its format is 99, and this release knows formats up to",
+	} {
 		n = openTestNode(t, NodeOptions{FS: vfs.NewMem()})
-		storeRaw(t, n, []byte(layout.IdentityKey), fmt.Appendf(nil, `{"format":%d,"id":"storage-1","uuid":"u"}`, format))
+		storeRaw(t, n, []byte(layout.IdentityKey),
+			fmt.Appendf(nil, `{"format":%d,"id":"storage-1","uuid":"u"}`, format))
 		if err := n.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -186,7 +219,10 @@ func mutate(t *testing.T, n *Node, kind coord.CallKind, positions []coord.Positi
 	for some := range slices.Chunk(positions, 1000) {
 		done := make(finished, len(some))
 		for _, p := range some {
-			n.Do(&coord.Call{Kind: kind, Intent: coord.IntentWrite, Token: p.Token, Keyspace: p.Keyspace, Key: p.Key, Version: testVersion(1, nil), Caller: done})
+			n.Do(&coord.Call{
+				Kind: kind, Intent: coord.IntentWrite, Token: p.Token, Keyspace: p.Keyspace, Key: p.Key,
+				Version: testVersion(1, nil), Caller: done,
+			})
 		}
 		for range some {
 			if call := <-done; call.Err != nil {
@@ -247,7 +283,9 @@ func TestWorkOfAScan(t *testing.T) {
 		keyspace, prefix string
 		keys, pages      int
 	}{{"small", "", 20, 1}, {"empty", "", 0, 1}, {"large", "k0", 1, 2}} {
-		found, pages := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Keyspace: c.keyspace, Prefix: c.prefix, Limit: 100})
+		found, pages := scanToEnd(t, n, coord.ScanRequest{
+			Span: ring.Everything(), Keyspace: c.keyspace, Prefix: c.prefix, Limit: 100,
+		})
 		if len(found) != c.keys || pages != c.pages {
 			t.Errorf("%s: %d keys in %d pages, want %d in %d", c.keyspace, len(found), pages, c.keys, c.pages)
 		}
@@ -274,7 +312,11 @@ func TestScansOfKeyspacesMissNothing(t *testing.T) {
 	for range 300 {
 		a := token()
 		b := token()
-		req := coord.ScanRequest{Span: ring.Span{First: min(a, b), Last: max(a, b)}, Keyspace: keyspaces[random.IntN(len(keyspaces))], Limit: 1 + random.IntN(50)}
+		req := coord.ScanRequest{
+			Span:     ring.Span{First: min(a, b), Last: max(a, b)},
+			Keyspace: keyspaces[random.IntN(len(keyspaces))],
+			Limit:    1 + random.IntN(50),
+		}
 		want := slices.DeleteFunc(slices.Clone(held), func(p coord.Position) bool {
 			return p.Keyspace != req.Keyspace || p.Token < req.Span.First || p.Token > req.Span.Last
 		})

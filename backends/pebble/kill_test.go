@@ -23,7 +23,9 @@ const (
 // runChild uses a node until the process is killed. It prints a line for each step that was
 // acknowledged.
 func runChild(role string) error {
-	n, err := OpenNode(NodeOptions{ID: "storage-1", Dir: os.Getenv(childDir), Sync: os.Getenv(childSync) != "", MinFreeBytes: 1})
+	n, err := OpenNode(NodeOptions{
+		ID: "storage-1", Dir: os.Getenv(childDir), Sync: os.Getenv(childSync) != "", MinFreeBytes: 1,
+	})
 	if err != nil {
 		return err
 	}
@@ -56,7 +58,13 @@ func childValue(i int64) []byte {
 // writeStep writes a new key, and one that changes in each step.
 func writeStep(i int64) []*coord.Call {
 	return []*coord.Call{
-		{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: fmt.Sprint("k", i), Version: testVersion(i, childValue(i))},
+		{
+			Kind:     coord.CallApply,
+			Intent:   coord.IntentWrite,
+			Keyspace: "t",
+			Key:      fmt.Sprint("k", i),
+			Version:  testVersion(i, childValue(i)),
+		},
 		{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "hot", Version: testVersion(i, nil)},
 	}
 }
@@ -65,7 +73,10 @@ func writeStep(i int64) []*coord.Call {
 func reapStep(i int64) []*coord.Call {
 	key := fmt.Sprint("k", i)
 	return []*coord.Call{
-		{Kind: coord.CallApply, Intent: coord.IntentRepair, Epoch: uint64(i), Keyspace: "t", Key: key, Version: deletion(i)},
+		{
+			Kind: coord.CallApply, Intent: coord.IntentRepair, Epoch: uint64(i), Keyspace: "t", Key: key,
+			Version: deletion(i),
+		},
 		{Kind: coord.CallDrop, Epoch: uint64(i), Keyspace: "t", Key: key, Version: deletion(i)},
 	}
 }
@@ -117,7 +128,8 @@ func TestKillKeepsAcknowledgedWrites(t *testing.T) {
 			for i := int64(1); i <= acknowledged; i++ {
 				got := read(n, fmt.Sprint("k", i))
 				if got.Err != nil || got.Held.Timestamp != i || !bytes.Equal(got.Held.Value, childValue(i)) {
-					t.Fatalf("key %d of %d: got %s with %d bytes, error %v", i, acknowledged, &got.Held.Head, len(got.Held.Value), got.Err)
+					t.Fatalf("key %d of %d: got %s with %d bytes, error %v",
+						i, acknowledged, &got.Held.Head, len(got.Held.Value), got.Err)
 				}
 			}
 			if got := read(n, "hot"); got.Err != nil || got.Held.Timestamp < acknowledged {
@@ -145,7 +157,8 @@ func TestKillKeepsEpochsAndLowWaterMarks(t *testing.T) {
 	for i := int64(1); i <= acknowledged; i++ {
 		got := do(n, &coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: fmt.Sprint("k", i)})
 		if got.Err != nil || got.Held.Exists() || got.LowWaterMark < i {
-			t.Fatalf("key %d of %d: got %s and low-water mark %d, error %v", i, acknowledged, &got.Held.Head, got.LowWaterMark, got.Err)
+			t.Fatalf("key %d of %d: got %s and low-water mark %d, error %v",
+				i, acknowledged, &got.Held.Head, got.LowWaterMark, got.Err)
 		}
 	}
 	if keys := n.records.count.Load(); keys > 1 {

@@ -21,7 +21,9 @@ import (
 
 // byName returns a scan of the keyspace "t", whose epoch gives a node cluster version 2.
 func byName() coord.ScanRequest {
-	return coord.ScanRequest{Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: "t", Order: coord.ByName, Limit: coord.MaxScanPage}
+	return coord.ScanRequest{
+		Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: "t", Order: coord.ByName, Limit: coord.MaxScanPage,
+	}
 }
 
 // openIndexedNode opens an empty node, whose index is complete at once.
@@ -44,7 +46,8 @@ func wantNames(t *testing.T, n *Node, count int) {
 	t.Helper()
 	want, _ := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: coord.MaxScanPage})
 	slices.SortFunc(want, coord.ByName.Compare)
-	if got, _ := scanToEnd(t, n, byName()); !slices.Equal(got, want) || len(got) != count || nameEntries(t, n) != count {
+	got, _ := scanToEnd(t, n, byName())
+	if !slices.Equal(got, want) || len(got) != count || nameEntries(t, n) != count {
 		t.Fatalf("%d entries list %d of %d records, want %d", nameEntries(t, n), len(got), len(want), count)
 	}
 }
@@ -57,7 +60,8 @@ func TestNoNameIndexBeforeVersion2(t *testing.T) {
 	}
 	fillKeyspace(t, n, "t", 10)
 	n = reopen(t, n)
-	if state, err := layout.Get(n.db, []byte(layout.NamedKey)); state != nil || err != nil || nameEntries(t, n) > 0 || n.Stats().IndexedByName {
+	state, err := layout.Get(n.db, []byte(layout.NamedKey))
+	if state != nil || err != nil || nameEntries(t, n) > 0 || n.Stats().IndexedByName {
 		t.Errorf("the index has the state %q and %d entries, error %v", state, nameEntries(t, n), err)
 	}
 }
@@ -114,7 +118,8 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 			}
 			wantIncomplete := func(when string) {
 				t.Helper()
-				if page, err := n.Scan(t.Context(), byName()); !errors.Is(err, coord.ErrIndexIncomplete) || n.Stats().IndexedByName {
+				page, err := n.Scan(t.Context(), byName())
+				if !errors.Is(err, coord.ErrIndexIncomplete) || n.Stats().IndexedByName {
 					t.Fatalf("%s: %d items, error %v", when, len(page.Items), err)
 				}
 				synctest.Wait()
@@ -179,7 +184,9 @@ func TestScanByNameFailsIfAKeyMovesAway(t *testing.T) {
 	n := openIndexedNode(t)
 	last := slices.MaxFunc(fillKeyspace(t, n, "t", checkEvery+10), coord.ByName.Compare)
 	page, err := n.Scan(interruption{t.Context(), func() {
-		do(n, &coord.Call{Kind: coord.CallDrop, Epoch: byName().Epoch + 1, Keyspace: "t", Key: last.Key, Version: testVersion(1, nil)})
+		do(n, &coord.Call{
+			Kind: coord.CallDrop, Epoch: byName().Epoch + 1, Keyspace: "t", Key: last.Key, Version: testVersion(1, nil),
+		})
 	}}, byName())
 	if !errors.As(err, new(*coord.StaleRingError)) {
 		t.Errorf("got %d keys and error %v, want a stale ring", len(page.Items), err)
@@ -193,7 +200,9 @@ func TestWorkOfAScanByName(t *testing.T) {
 	mustApply(t, n, "a", testVersion(1, nil))
 	mustApply(t, n, "z", testVersion(1, nil))
 	for _, order := range []coord.Order{coord.ByName, coord.ByNameReversed} {
-		for _, req := range []coord.ScanRequest{{Skip: []string{"k"}}, {Prefix: "k999", End: "k9991"}, {Start: "k9999"}, {End: "k1"}} {
+		for _, req := range []coord.ScanRequest{
+			{Skip: []string{"k"}}, {Prefix: "k999", End: "k9991"}, {Start: "k9999"}, {End: "k1"},
+		} {
 			req.Keyspace = "t"
 			req.Order = order
 			req.Limit = 10

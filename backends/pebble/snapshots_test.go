@@ -34,7 +34,8 @@ func rememberedMark(t *testing.T, n *Node, id coord.SnapshotID) coord.NodeMark {
 // wantSnapshotRead reads from a snapshot, which also keeps the snapshot from being idle.
 func wantSnapshotRead(t *testing.T, n *Node, id coord.SnapshotID, want error) {
 	t.Helper()
-	if err := do(n, &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", Snapshot: id}).Err; !errors.Is(err, want) {
+	err := do(n, &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", Snapshot: id}).Err
+	if !errors.Is(err, want) {
 		t.Errorf("read of snapshot %d: got error %v, want %v", id, err, want)
 	}
 }
@@ -46,7 +47,9 @@ func TestHoldHasAnUpperLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustApply(t, n, "k", testVersion(1, nil))
-		if got, want := n.Stats().Snapshots, (coord.SnapshotStats{Taken: 1, Lost: 1, Paused: coord.MaxHoldTime}); got != want {
+		got := n.Stats().Snapshots
+		want := (coord.SnapshotStats{Taken: 1, Lost: 1, Paused: coord.MaxHoldTime})
+		if got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	})
@@ -103,7 +106,9 @@ func TestCopyOfADiskKnowsOnlyEarlierMarks(t *testing.T) {
 		copied := openTestNode(t, NodeOptions{FS: disk.CrashClone(vfs.CrashCloneCfg{}), Sync: true})
 		later := rememberedMark(t, n, 2)
 		time.Sleep(time.Second) // The clock of the copy passes the later mark.
-		for mark, want := range map[coord.NodeMark]coord.Lineage{earlier: coord.LineageIntact, later: coord.LineageUnknown} {
+		for mark, want := range map[coord.NodeMark]coord.Lineage{
+			earlier: coord.LineageIntact, later: coord.LineageUnknown,
+		} {
 			if _, got := takeSnapshot(t, copied, mark.Snapshot+10, mark); got != want {
 				t.Errorf("mark %d: got lineage %d, want %d", mark.Snapshot, got, want)
 			}
@@ -128,7 +133,8 @@ func TestDropOfDamageEndsSnapshots(t *testing.T) {
 		tables, err := n.db.SSTables()
 		check(nil, err)
 		table := slices.Concat(tables...)[0]
-		f, err := disk.OpenReadWrite(disk.PathJoin("node", table.BackingSSTNum.String()+".sst"), vfs.WriteCategoryUnspecified)
+		f, err := disk.OpenReadWrite(disk.PathJoin("node", table.BackingSSTNum.String()+".sst"),
+			vfs.WriteCategoryUnspecified)
 		check(nil, err)
 		check(f.WriteAt([]byte("damaged"), int64(table.Size*2/3)))
 		check(nil, f.Close())

@@ -10,7 +10,8 @@ import (
 func TestStatsFollowTheNode(t *testing.T) {
 	n := openTestNode(t, NodeOptions{Dir: t.TempDir()})
 	before := n.Stats()
-	if before.Keys != 0 || before.DiskFreeBytes == 0 || before.DiskFull || before.FileBytes == 0 || len(before.Tables) == 0 {
+	if before.Keys != 0 || before.DiskFreeBytes == 0 || before.DiskFull || before.FileBytes == 0 ||
+		len(before.Tables) == 0 {
 		t.Errorf("empty: %+v", before)
 	}
 	for _, key := range []string{"a", "b", "c"} {
@@ -23,7 +24,8 @@ func TestStatsFollowTheNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	after := n.Stats()
-	if after.Keys != 3 || after.Commits != 3 || after.CommitTime <= 0 || after.Flushes != 1 || after.LogBytesWritten < 300 ||
+	if after.Keys != 3 || after.Commits != 3 || after.CommitTime <= 0 || after.Flushes != 1 ||
+		after.LogBytesWritten < 300 ||
 		after.TableBytesWritten < 300 || after.ReadAmplification != 1 || after.MemTableBytes == 0 {
 		t.Errorf("after three writes and a flush: %+v", after)
 	}

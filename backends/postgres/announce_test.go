@@ -25,6 +25,8 @@ func TestExpiredAnnouncementsAreRenewedWithoutDeadlock(t *testing.T) {
 			})
 		}
 		all.Wait()
-		must.Eventually(t, "the announcements expire", func() bool { return len(must.Value(s.Coordinators(t.Context()))(t)) == 0 })
+		must.Eventually(t, "the announcements expire", func() bool {
+			return len(must.Value(s.Coordinators(t.Context()))(t)) == 0
+		})
 	}
 }

@@ -30,7 +30,8 @@ const (
 type identities struct {
 	db            *database
 	host, address string
-	// deposed is set once an id was lost. Two machines with one name and address would otherwise depose each other forever.
+	// deposed is set once an id was lost.
+	// Two machines with one name and address would otherwise depose each other forever.
 	deposed atomic.Bool
 }
 

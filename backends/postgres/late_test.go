@@ -45,7 +45,8 @@ func TestOpensBeforeTheServer(t *testing.T) {
 	server.Stop(t)
 	s := opened(t, Options{URL: address, OpenWait: time.Minute})
 	refused := opened(t, wrong)
-	if _, err := s.AcquireIdentity(t.Context(), "c1"); !errors.Is(err, coord.ErrMetadataUnavailable) || !strings.Contains(err.Error(), "refused") {
+	_, err := s.AcquireIdentity(t.Context(), "c1")
+	if !errors.Is(err, coord.ErrMetadataUnavailable) || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("without a server: %v", err)
 	}
 
@@ -53,7 +54,8 @@ func TestOpensBeforeTheServer(t *testing.T) {
 	awaitPings(t, s)
 	held := must.Value(s.AcquireIdentity(t.Context(), "c1"))(t)
 	must.Value(s.CreateTenant(t.Context(), "t", 1, 0))(t)
-	for end := time.Now().Add(time.Minute); !strings.Contains(refused.Ping(t.Context()).Error(), "password authentication failed"); {
+	for end := time.Now().Add(time.Minute); !strings.Contains(refused.Ping(t.Context()).Error(),
+		"password authentication failed"); {
 		if !backoff.Sleep(t.Context(), 20*time.Millisecond) || time.Now().After(end) {
 			t.Fatalf("a wrong password is reported as %v", refused.Ping(t.Context()))
 		}

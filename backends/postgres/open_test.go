@@ -91,13 +91,15 @@ func TestOpenWaitsForAnotherThatCreatesTables(t *testing.T) {
 	conn := must.Value(pgx.Connect(t.Context(), address))(t)
 	defer hangUp(conn)
 	var namespace string
-	if err := conn.QueryRow(t.Context(), "SELECT current_schema()::regnamespace::oid::text").Scan(&namespace); err != nil {
+	err := conn.QueryRow(t.Context(), "SELECT current_schema()::regnamespace::oid::text").Scan(&namespace)
+	if err != nil {
 		t.Fatal(err)
 	}
 	must.Value(conn.Exec(t.Context(), "SELECT pg_advisory_lock($1)", lockKey("schema", namespace)))(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	if _, err := Open(ctx, Options{URL: address, LockTimeout: time.Millisecond}); !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
+	_, err = Open(ctx, Options{URL: address, LockTimeout: time.Millisecond})
+	if !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want ErrMetadataUnavailable and the deadline", err)
 	}
 }
@@ -106,7 +108,8 @@ func TestOpenWaitsForAnotherThatCreatesTables(t *testing.T) {
 func TestSchemasAreApart(t *testing.T) {
 	server := postgrestest.Shared(t)
 	address := server.Database(t)
-	server.Administer(t, address, "CREATE SCHEMA one AUTHORIZATION "+postgrestest.User+"; CREATE SCHEMA two AUTHORIZATION "+postgrestest.User)
+	server.Administer(t, address,
+		"CREATE SCHEMA one AUTHORIZATION "+postgrestest.User+"; CREATE SCHEMA two AUTHORIZATION "+postgrestest.User)
 	var stores []*Store
 	for _, schema := range []string{"one", "two"} {
 		s := opened(t, Options{URL: changed(t, address, func(u *url.URL) { u.RawQuery += "&search_path=" + schema })})
@@ -134,16 +137,41 @@ func TestOpenRejectsWhatCannotBeUsed(t *testing.T) {
 		opts Options
 		want []string
 	}{
-		"no url":                {Options{}, []string{"no url"}},
-		"not a url":             {Options{URL: "metadata"}, []string{"not a Postgres url"}},
-		"pool of less than one": {Options{URL: "postgres://a/b", MaxConnections: -1, MinConnections: -2, LockTimeout: -1}, []string{"maximum of -1", "minimum of -2", "lock timeout"}},
-		"more kept than pooled": {Options{URL: "postgres://a/b", MaxConnections: 2, MinConnections: 3}, []string{"minimum of 3", "maximum of 2"}},
-		"other tables":          {Options{URL: database("CREATE TABLE tenants (id TEXT)")}, []string{"migration 1", "tenants"}},
-		"an unreleased build's": {Options{URL: database("CREATE TABLE topology (one INTEGER)")}, []string{"before 0.1.0", "empty database"}},
-		"no schema":             {Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&search_path=nowhere" })}, []string{"no schema"}},
-		"not durable":           {Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&synchronous_commit=off" })}, []string{"synchronous_commit"}},
-		"no such database":      {Options{URL: changed(t, database(""), func(u *url.URL) { u.Path = "/nowhere" })}, []string{"nowhere"}},
-		"wrong password":        {Options{URL: changed(t, database(""), func(u *url.URL) { u.User = url.UserPassword(postgrestest.User, "wrong hush/hush") })}, []string{"password authentication failed"}},
+		"no url":    {Options{}, []string{"no url"}},
+		"not a url": {Options{URL: "metadata"}, []string{"not a Postgres url"}},
+		"pool of less than one": {
+			Options{URL: "postgres://a/b", MaxConnections: -1, MinConnections: -2, LockTimeout: -1},
+			[]string{"maximum of -1", "minimum of -2", "lock timeout"},
+		},
+		"more kept than pooled": {
+			Options{URL: "postgres://a/b", MaxConnections: 2, MinConnections: 3},
+			[]string{"minimum of 3", "maximum of 2"},
+		},
+		"other tables": {
+			Options{URL: database("CREATE TABLE tenants (id TEXT)")}, []string{"migration 1", "tenants"},
+		},
+		"an unreleased build's": {
+			Options{URL: database("CREATE TABLE topology (one INTEGER)")}, []string{"before 0.1.0", "empty database"},
+		},
+		"no schema": {
+			Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&search_path=nowhere" })},
+			[]string{"no schema"},
+		},
+		"not durable": {
+			Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&synchronous_commit=off" })},
+			[]string{"synchronous_commit"},
+		},
+		"no such database": {
+			Options{URL: changed(t, database(""), func(u *url.URL) { u.Path = "/nowhere" })}, []string{"nowhere"},
+		},
+		"wrong password": {
+			Options{
+				URL: changed(t, database(""), func(u *url.URL) {
+					u.User = url.UserPassword(postgrestest.User, "wrong hush/hush")
+				}),
+			},
+			[]string{"password authentication failed"},
+		},
 	} {
 		t.Run(what, func(t *testing.T) {
 			s, err := Open(t.Context(), test.opts)
@@ -173,7 +201,9 @@ func databaseName(t *testing.T, address string) (name string) {
 func wantNoSecret(t *testing.T, err error) {
 	t.Helper()
 	for text := err.Error(); ; text = err.Error() {
-		for _, part := range []string{"hush", "7c1", url.QueryEscape(postgrestest.Password), url.PathEscape(postgrestest.Password)} {
+		for _, part := range []string{
+			"hush", "7c1", url.QueryEscape(postgrestest.Password), url.PathEscape(postgrestest.Password),
+		} {
 			if strings.Contains(text, part) {
 				t.Errorf("the error shows a password: %q", text)
 			}
@@ -202,9 +232,11 @@ func TestErrorsHoldNoPassword(t *testing.T) {
 		"postgres://" + password + "@" + closedPort + "/d?connect_timeout=hush",
 		"postgres://" + password + "@" + closedPort + "/d?pool_max_conns=hush",
 		"postgres://" + password + "@127.0.0.1:hush/d",
-		"postgres://u:hush/hush@127.0.0.1:1/d", "postgres://u:hush#hush@127.0.0.1:1/d", "postgres://u:hush?hush@127.0.0.1:1/d",
+		"postgres://u:hush/hush@127.0.0.1:1/d", "postgres://u:hush#hush@127.0.0.1:1/d",
+		"postgres://u:hush?hush@127.0.0.1:1/d",
 		"postgres://u:1/hush@127.0.0.1:1/d", "postgres://u:1?hush@127.0.0.1:1/d", "postgres://u:1#hush@127.0.0.1:1/d",
-		"postgres://u:hush%zz@127.0.0.1:1/d", "postgres://u:hush hush@127.0.0.1:1/d", "postgres://u:hush@hush@127.0.0.1:1/d",
+		"postgres://u:hush%zz@127.0.0.1:1/d", "postgres://u:hush hush@127.0.0.1:1/d",
+		"postgres://u:hush@hush@127.0.0.1:1/d",
 		"postgres://u:[hush@127.0.0.1:1/d", "postgres://u:hush%@127.0.0.1:1/d",
 		"host=127.0.0.1 port=1 user=u password=hush", "host=127.0.0.1 port=1 user=u password='hush",
 		"host=127.0.0.1 port=hush password=hush", "hush", "hush://u:hush@h/d", "mysql://u:hush@127.0.0.1:1/d",
@@ -233,14 +265,20 @@ func TestServerDownAtStart(t *testing.T) {
 
 func TestSettings(t *testing.T) {
 	s := opened(t, Options{
-		URL: postgrestest.Shared(t).Database(t), StatementTimeout: 1234 * time.Millisecond, LockTimeout: 567 * time.Millisecond,
-		MaxConnections: 3,
+		URL:              postgrestest.Shared(t).Database(t),
+		StatementTimeout: 1234 * time.Millisecond,
+		LockTimeout:      567 * time.Millisecond,
+		MaxConnections:   3,
 	})
 	for setting, want := range map[string]string{
-		"statement_timeout": "1234ms", "lock_timeout": "567ms", "application_name": "pairdb-coordinator", "default_transaction_isolation": "read committed",
+		"statement_timeout":             "1234ms",
+		"lock_timeout":                  "567ms",
+		"application_name":              "pairdb-coordinator",
+		"default_transaction_isolation": "read committed",
 	} {
 		var got string
-		if err := s.db.pool.QueryRow(t.Context(), "SELECT current_setting($1)", setting).Scan(&got); err != nil || got != want {
+		err := s.db.pool.QueryRow(t.Context(), "SELECT current_setting($1)", setting).Scan(&got)
+		if err != nil || got != want {
 			t.Errorf("%s is %s, %v; want %s", setting, got, err, want)
 		}
 	}
@@ -261,7 +299,8 @@ func TestHeldLock(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := patient.DeleteTenant(ctx, "shop"); !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
+	err := patient.DeleteTenant(ctx, "shop")
+	if !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want ErrMetadataUnavailable and the deadline", err)
 	}
 	must.Value(s.Tenant(t.Context(), "shop"))(t)
@@ -321,7 +360,9 @@ func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 		}
 	}
 	must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
-	err = s.SetTopology(t.Context(), coord.TopologyStep{Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop"}})
+	err = s.SetTopology(t.Context(), coord.TopologyStep{
+		Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop"},
+	})
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("resize to replication factor 0: got %v, want a plain error", err)
 	}

@@ -38,7 +38,8 @@ func TestServerRestarts(t *testing.T) {
 		_, acquire := s.AcquireIdentity(hasty, "c3")
 		_, lease := s.AcquireLease(hasty, "l", "c1", time.Minute)
 		for call, err := range map[string]error{
-			"Tenant": tenant, "CreateTenant": create, "AcquireIdentity": acquire, "AcquireLease": lease, "Ping": s.Ping(hasty),
+			"Tenant": tenant, "CreateTenant": create, "AcquireIdentity": acquire, "AcquireLease": lease,
+			"Ping":      s.Ping(hasty),
 			"MarkDirty": s.MarkDirty(hasty, "n1", []uint16{1}), "Topology": topology,
 			"SetTopology":    s.SetTopology(hasty, coord.TopologyStep{Next: coord.Topology{Version: version + 1}}),
 			"SaveCheckpoint": s.SaveCheckpoint(hasty, "c", nil),
@@ -59,11 +60,13 @@ func TestServerRestarts(t *testing.T) {
 		other := opened(t, Options{URL: address})
 		must.Value(other.CreateTenant(ctx, what, 3, 0))(t)
 		version++
-		if err := other.SetTopology(ctx, coord.TopologyStep{Next: coord.Topology{Version: version, Epoch: version}}); err != nil {
+		err := other.SetTopology(ctx, coord.TopologyStep{Next: coord.Topology{Version: version, Epoch: version}})
+		if err != nil {
 			t.Error(err)
 		}
 		must.Eventually(t, "the lease is renewed", func() (renewed bool) {
-			const query = "SELECT ends > pg_postmaster_start_time() + $1::interval FROM leases WHERE name = 'node id/c1'"
+			const query = "SELECT ends > pg_postmaster_start_time() + $1::interval FROM leases WHERE name = " +
+				"'node id/c1'"
 			return other.db.pool.QueryRow(ctx, query, IdentityLease).Scan(&renewed) == nil && renewed
 		})
 		conformance.WantTaken(t, other, "c1")
@@ -152,7 +155,9 @@ func (w *wire) cut() {
 func TestCallsWaitForTheServer(t *testing.T) {
 	server := postgrestest.Shared(t)
 	w := newWire(t, server.Address())
-	s := opened(t, Options{URL: changed(t, server.Database(t), func(u *url.URL) { u.Host = w.listener.Addr().String() })})
+	s := opened(t, Options{
+		URL: changed(t, server.Database(t), func(u *url.URL) { u.Host = w.listener.Addr().String() }),
+	})
 	for what, call := range map[string]func() error{
 		"an update": func() error {
 			_, err := s.CreateTenant(t.Context(), "shop", 3, 0)

@@ -53,7 +53,9 @@ func TestPoolerForQueries(t *testing.T) {
 					var topology coord.Topology
 					if topology, err = s.Topology(t.Context()); err == nil {
 						topology.Version++
-						topology.Nodes = append(topology.Nodes, coord.StorageNode{ID: string(rune('a'+i)) + string(rune('a'+n)), Status: coord.NodeActive})
+						topology.Nodes = append(topology.Nodes, coord.StorageNode{
+							ID: string(rune('a'+i)) + string(rune('a'+n)), Status: coord.NodeActive,
+						})
 						err = s.SetTopology(t.Context(), coord.TopologyStep{Next: topology, LeastReplicas: 1})
 					}
 				}
@@ -73,7 +75,8 @@ func TestPoolerForQueries(t *testing.T) {
 		t.Errorf("after 60 ranges: %+v", backlogs)
 	}
 	must.Value(stores[1].CreateTenant(t.Context(), "shop", 3, 0))(t)
-	if !must.Value(stores[0].AcquireLease(t.Context(), "l", "c1", time.Minute))(t) || must.Value(stores[1].AcquireLease(t.Context(), "l", "c2", time.Minute))(t) {
+	if !must.Value(stores[0].AcquireLease(t.Context(), "l", "c1", time.Minute))(t) ||
+		must.Value(stores[1].AcquireLease(t.Context(), "l", "c2", time.Minute))(t) {
 		t.Error("a lease is not the first one's alone")
 	}
 }

@@ -31,7 +31,8 @@ func TestEveryRefusalIsAnOutage(t *testing.T) {
 		{"permission denied for database", elsewhere,
 			"REVOKE CONNECT ON DATABASE $db FROM PUBLIC, $user", "GRANT CONNECT ON DATABASE $db TO $user"},
 		{"permission denied for table", address,
-			"REVOKE ALL ON ALL TABLES IN SCHEMA public FROM $user", "GRANT ALL ON ALL TABLES IN SCHEMA public TO $user"},
+			"REVOKE ALL ON ALL TABLES IN SCHEMA public FROM $user",
+			"GRANT ALL ON ALL TABLES IN SCHEMA public TO $user"},
 	} {
 		t.Run(c.reason, func(t *testing.T) {
 			server.Administer(t, c.in, names.Replace(c.refuse))

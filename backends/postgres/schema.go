@@ -23,7 +23,8 @@ func (s settings) schema() sqlstore.Schema {
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
 		}, s.later...),
-		// Functions such as to_regclass use a cache, which may miss tables created while this process waited for the lock.
+		// Functions such as to_regclass use a cache, which may miss tables created while this process
+		// waited for the lock.
 		Exists: "SELECT 1 FROM pg_catalog.pg_class WHERE relname = $1 AND relnamespace = (" + current + ")::oid",
 		// Only the context limits the wait for another coordinator. The migration runs with the usual timeouts,
 		// because a migration blocks all other statements on a table, even if the migrating client hangs.

@@ -34,7 +34,9 @@ func TestSchemaMigrations(t *testing.T) {
 func TestInterruptedMigration(t *testing.T) {
 	opts := Options{URL: postgrestest.Shared(t).Database(t)}
 	const create = "CREATE TABLE owners (name TEXT);"
-	opts.later = []sqlstore.Migration{{ClusterVersion: 1, Script: create + "SELECT pg_terminate_backend(pg_backend_pid()); SELECT pg_sleep(60)"}}
+	opts.later = []sqlstore.Migration{
+		{ClusterVersion: 1, Script: create + "SELECT pg_terminate_backend(pg_backend_pid()); SELECT pg_sleep(60)"},
+	}
 	if _, err := Open(t.Context(), opts); !errors.Is(err, coord.ErrMetadataUnavailable) {
 		t.Fatalf("got %v, want ErrMetadataUnavailable", err)
 	}

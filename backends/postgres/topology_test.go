@@ -32,7 +32,8 @@ func (g *gate) meet(t *testing.T, f func(context.Context) error) error {
 	ended := make(chan error, 1)
 	go func() { ended <- f(context.WithoutCancel(t.Context())) }()
 	waits := func() (n int) {
-		err := g.tx.QueryRow(t.Context(), "SELECT count(*) FROM pg_stat_activity WHERE pg_backend_pid() = ANY (pg_blocking_pids(pid))").Scan(&n)
+		err := g.tx.QueryRow(t.Context(),
+			"SELECT count(*) FROM pg_stat_activity WHERE pg_backend_pid() = ANY (pg_blocking_pids(pid))").Scan(&n)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +56,8 @@ func TestTenantsAndTopologyTakeTurns(t *testing.T) {
 	const (
 		creates = `SELECT FROM topology FOR SHARE;
 			INSERT INTO tenants (id, replication_factor, created_at, updated_at, keyspace, since) VALUES ('low', 2, 0, 0, 'low', 0)`
-		changes = `SELECT FROM topology FOR UPDATE; UPDATE topology SET version = 1, epoch = 5, document = '{"format":1,"version":1,"epoch":5}'`
+		changes = `SELECT FROM topology FOR UPDATE; UPDATE topology SET version = 1, epoch = 5, ` +
+			`document = '{"format":1,"version":1,"epoch":5}'`
 		deletes = `SELECT FROM topology FOR UPDATE; DELETE FROM tenants WHERE id = 'shop';
 			INSERT INTO tenant_generations VALUES ('shop', 1); INSERT INTO deleted_keyspaces VALUES ('shop')`
 	)
@@ -108,7 +110,8 @@ func TestTenantsAndTopologyTakeTurns(t *testing.T) {
 	})
 	t.Run("a deletion waits for a creation", func(t *testing.T) {
 		s, address := setup(t)
-		if err := hold(t, address, creates).meet(t, func(ctx context.Context) error { return s.DeleteTenant(ctx, "low") }); err != nil {
+		err := hold(t, address, creates).meet(t, func(ctx context.Context) error { return s.DeleteTenant(ctx, "low") })
+		if err != nil {
 			t.Error(err)
 		}
 	})

@@ -46,7 +46,8 @@ func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) s
 			tb.Error(err)
 		}
 	})
-	// Given a plain password, PgBouncer would derive the secret at each login, in the thread that serves all statements.
+	// Given a plain password, PgBouncer would derive the secret at each login,
+	// in the thread that serves all statements.
 	secret, err := s.scramSecret()
 	if err != nil {
 		tb.Fatal(err)

@@ -180,7 +180,8 @@ func (s *Server) launch(deadline time.Time) error {
 		"max_connections=100", "shared_buffers=64MB", "fsync=off", "full_page_writes=off", "autovacuum=off",
 	}
 	if s.tls != nil {
-		settings = append(settings, "ssl=on", "ssl_cert_file="+s.tlsFile("cert"), "ssl_key_file="+s.tlsFile("key"), "ssl_ca_file="+s.tlsFile("ca"))
+		settings = append(settings, "ssl=on", "ssl_cert_file="+s.tlsFile("cert"), "ssl_key_file="+s.tlsFile("key"),
+			"ssl_ca_file="+s.tlsFile("ca"))
 	}
 	for _, setting := range settings {
 		args = append(args, "-c", setting)
@@ -358,7 +359,13 @@ func (s *Server) Start(tb testing.TB) {
 func (s *Server) Address() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port)) }
 
 func (s *Server) url(user, database string) string {
-	u := url.URL{Scheme: "postgres", User: url.UserPassword(user, Password), Host: s.Address(), Path: "/" + database, RawQuery: "sslmode=disable"}
+	u := url.URL{
+		Scheme:   "postgres",
+		User:     url.UserPassword(user, Password),
+		Host:     s.Address(),
+		Path:     "/" + database,
+		RawQuery: "sslmode=disable",
+	}
 	return u.String()
 }
 

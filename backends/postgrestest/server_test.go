@@ -37,7 +37,8 @@ func TestServer(t *testing.T) {
 	if n, err := query("WITH made AS (SELECT 1) SELECT count(*) FROM made"); n != 1 || err != nil {
 		t.Fatal(n, err)
 	}
-	s.Administer(t, address, "CREATE TABLE kept (n INTEGER); INSERT INTO kept VALUES (7); GRANT SELECT ON kept TO PUBLIC")
+	s.Administer(t, address,
+		"CREATE TABLE kept (n INTEGER); INSERT INTO kept VALUES (7); GRANT SELECT ON kept TO PUBLIC")
 	for what, end := range map[string]func(testing.TB){"stop": s.Stop, "kill": s.Kill} {
 		end(t)
 		if _, err := query("SELECT 1"); err == nil {

@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	checkEvery   = time.Minute
-	checkAgain   = 5 * time.Second // checkAgain is the pause after a failed attempt to read the Redis server's settings.
+	checkEvery = time.Minute
+	// checkAgain is the pause after a failed attempt to read the Redis server's settings.
+	checkAgain   = 5 * time.Second
 	checkTimeout = 5 * time.Second
 )
 
@@ -54,26 +55,32 @@ func (s *Store) risks(info map[string]string, fsync string) []string {
 	var risks []string
 	add := func(format string, args ...any) { risks = append(risks, fmt.Sprintf(format, args...)) }
 	if info["role"] == "slave" {
-		add("is a replica: it rejects idempotent requests; give the primary's address, or the Sentinels' and the primary's name")
+		add("is a replica: it rejects idempotent requests; give the primary's address, " +
+			"or the Sentinels' and the primary's name")
 	}
 	if info["cluster_enabled"] == "1" && !s.opts.cluster() {
-		add("is a node of a Redis Cluster, but is configured as a single server: idempotent requests fail if another node has the record")
+		add("is a node of a Redis Cluster, but is configured as a single server: " +
+			"idempotent requests fail if another node has the record")
 	}
 	if policy, ok := info["maxmemory_policy"]; ok && policy != "noeviction" {
 		when := "when its memory is full"
 		if info["maxmemory"] == "0" {
 			when = "once maxmemory is set and reached"
 		}
-		add("has maxmemory-policy %s: %s it drops idempotency records, and a repeated request may take effect twice; set it to noeviction",
+		add("has maxmemory-policy %s: %s it drops idempotency records, and a repeated request may take effect twice; "+
+			"set it to noeviction",
 			policy, when)
 	}
 	switch {
 	case info["aof_enabled"] == "0":
-		add("has appendonly off: a restart loses idempotency records, and a repeated request may take effect twice; set it to yes")
+		add("has appendonly off: a restart loses idempotency records, and a repeated request may take effect twice; " +
+			"set it to yes")
 	case info["aof_enabled"] == "1" && fsync == "":
-		add("does not permit CONFIG GET, so appendfsync cannot be checked: unless it is always, a crash of its machine may lose idempotency records")
+		add("does not permit CONFIG GET, so appendfsync cannot be checked: unless it is always, " +
+			"a crash of its machine may lose idempotency records")
 	case fsync == "no":
-		add("has appendfsync no: a crash of its machine may lose the idempotency records of half a minute; set it to everysec or always")
+		add("has appendfsync no: a crash of its machine may lose the idempotency records of half a minute; " +
+			"set it to everysec or always")
 	}
 	replicas, err := strconv.Atoi(info["connected_slaves"])
 	wait := s.opts.WaitReplicas
@@ -82,9 +89,11 @@ func (s *Store) risks(info map[string]string, fsync string) []string {
 	case replicas < wait:
 		add("has %d replicas, and writes wait for %d: idempotent requests are rejected", replicas, wait)
 	case replicas > 0 && s.opts.cluster():
-		add("has %d replicas, and a cluster cannot wait for them: a failover may lose idempotency records; the cluster store loses none", replicas)
+		add("has %d replicas, and a cluster cannot wait for them: a failover may lose idempotency records; "+
+			"the cluster store loses none", replicas)
 	case replicas > wait:
-		add("has %d replicas, and writes wait for %d: a failover may lose idempotency records, even with min-replicas-to-write; set wait_replicas = %[1]d",
+		add("has %d replicas, and writes wait for %d: a failover may lose idempotency records, "+
+			"even with min-replicas-to-write; set wait_replicas = %[1]d",
 			replicas, wait)
 	}
 	for _, field := range []string{"maxmemory_policy", "aof_enabled", "connected_slaves"} {
@@ -119,7 +128,8 @@ func (s *Store) watch(ctx context.Context) {
 		if err != nil {
 			wait = checkAgain
 			if !failing && ctx.Err() == nil {
-				s.opts.Warn(fmt.Sprintf("cannot check whether Redis may lose idempotency records; its user needs the commands INFO and CONFIG GET: %v", err))
+				s.opts.Warn(fmt.Sprintf("cannot check whether Redis may lose idempotency records; "+
+					"its user needs the commands INFO and CONFIG GET: %v", err))
 			}
 		} else {
 			for _, risk := range risks {

@@ -74,7 +74,8 @@ func TestCheckOfAClusterNamesTheNode(t *testing.T) {
 		t.Errorf("got %q", risks)
 	}
 	single := open(t, on(servers[0]))
-	if risks, err := single.Check(t.Context()); err != nil || len(risks) != 2 || !strings.Contains(risks[1], "node of a Redis Cluster") {
+	if risks, err := single.Check(t.Context()); err != nil || len(risks) != 2 ||
+		!strings.Contains(risks[1], "node of a Redis Cluster") {
 		t.Errorf("asked as a single server: %q, %v", risks, err)
 	}
 }

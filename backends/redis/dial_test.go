@@ -14,10 +14,12 @@ import (
 func TestDial(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{TLS: true})
 	var dialed atomic.Int64
-	opts := Options{Addresses: []string{server.Addr()}, Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
-		dialed.Add(1)
-		return (&tls.Dialer{Config: server.ClientTLS()}).DialContext(ctx, network, address)
-	}}
+	opts := Options{
+		Addresses: []string{server.Addr()}, Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			dialed.Add(1)
+			return (&tls.Dialer{Config: server.ClientTLS()}).DialContext(ctx, network, address)
+		},
+	}
 	s, err := Open(opts)
 	if err != nil {
 		t.Fatal(err)

@@ -48,7 +48,8 @@ type Options struct {
 	// The default is 4,096.
 	MaxQueued int
 
-	// TTL is how long a record is kept once the request's write has a version. The default is coord.DefaultIdempotencyTTL.
+	// TTL is how long a record is kept once the request's write has a version.
+	// The default is coord.DefaultIdempotencyTTL.
 	TTL time.Duration
 	// KeyPrefix is the beginning of all Redis keys. The default is "pairdb:idempotency:".
 	KeyPrefix string

@@ -44,11 +44,15 @@ func attempt(n int) coord.AttemptID       { return coord.AttemptID{byte(n), byte
 func fingerprint(n int) coord.Fingerprint { return coord.Fingerprint{byte(n), byte(n >> 8), 2} }
 
 func idempotentRequest(n int) coord.IdempotentRequest {
-	return coord.IdempotentRequest{Tenant: "default", Key: fmt.Sprintf("cart-%06d", n), IdempotencyKey: fmt.Sprintf("b3c1f0aa-%d", n)}
+	return coord.IdempotentRequest{
+		Tenant: "default", Key: fmt.Sprintf("cart-%06d", n), IdempotencyKey: fmt.Sprintf("b3c1f0aa-%d", n),
+	}
 }
 
 func head(n int) coord.Head {
-	h := coord.Head{Timestamp: 1_750_000_000_000_000_000 + int64(n), Writer: coord.Writer{ID: "coordinator-1", Incarnation: 7}}
+	h := coord.Head{
+		Timestamp: 1_750_000_000_000_000_000 + int64(n), Writer: coord.Writer{ID: "coordinator-1", Incarnation: 7},
+	}
 	h.Clock = h.Clock.With("coordinator-1", 4, h.Timestamp).With("coordinator-2", 9, h.Timestamp-1_000_000_000)
 	return h
 }
@@ -153,12 +157,15 @@ func TestConformanceThroughASentinelWithAReplica(t *testing.T) {
 
 func TestOpenReportsEveryFault(t *testing.T) {
 	_, err := Open(Options{
-		Addresses: []string{"nowhere", "a:1"}, DB: 2, WaitReplicas: 1, Timeout: -1, KeyPrefix: "{x}", TTL: time.Microsecond,
+		Addresses: []string{"nowhere", "a:1"}, DB: 2, WaitReplicas: 1, Timeout: -1, KeyPrefix: "{x}",
+		TTL: time.Microsecond,
 	})
 	if err == nil {
 		t.Fatal("Open accepts it")
 	}
-	for _, want := range []string{`address "nowhere"`, "database 2", "cannot wait for replicas", "negative", "braces", "TTL"} {
+	for _, want := range []string{
+		`address "nowhere"`, "database 2", "cannot wait for replicas", "negative", "braces", "TTL",
+	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q: %v", want, err)
 		}
@@ -170,10 +177,12 @@ func TestOpenReportsEveryFault(t *testing.T) {
 
 func TestInvalidArgumentsAreRejected(t *testing.T) {
 	s := open(t, Options{Addresses: []string{"127.0.0.1:1"}})
-	if _, err := s.AssignVersion(t.Context(), idempotentRequest(1), coord.Fingerprint{}, attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+	_, err := s.AssignVersion(t.Context(), idempotentRequest(1), coord.Fingerprint{}, attempt(1), coord.Head{}, nil)
+	if !errors.Is(err, coord.ErrInvalidRequest) {
 		t.Errorf("assignment of no version: %v", err)
 	}
-	if err := s.Complete(t.Context(), idempotentRequest(1), head(1), coord.LevelDefault); !errors.Is(err, coord.ErrInvalidRequest) {
+	err = s.Complete(t.Context(), idempotentRequest(1), head(1), coord.LevelDefault)
+	if !errors.Is(err, coord.ErrInvalidRequest) {
 		t.Errorf("complete without a level: %v", err)
 	}
 }

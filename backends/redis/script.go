@@ -35,8 +35,8 @@ redis.call('SETRANGE', KEYS[1], 1, string.sub(v, 2, 2))
 end
 return v`, true)
 
-	// assignScript takes the attempt's id, the encoded version and response, whether the store waits for Redis replicas,
-	// and the TTL in ms. The result is the current record, or 0 if no record exists.
+	// assignScript takes the attempt's id, the encoded version and response, whether the store waits for Redis
+	// replicas, and the TTL in ms. The result is the current record, or 0 if no record exists.
 	assignScript = newScript("assign version in", `
 local v = redis.call('GET', KEYS[1])
 if not v then return 0 end
@@ -70,7 +70,8 @@ redis.call('DEL', KEYS[1])
 end
 return 1`, false)
 
-	// retractScript deletes an idempotency record if the record has the given attempt id and version (see versionPrefix).
+	// retractScript deletes an idempotency record if the record has the given attempt id and version (see
+	// versionPrefix).
 	retractScript = newScript("retract", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) == 2 and string.sub(v, 19, 34) == ARGV[1]

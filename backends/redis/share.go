@@ -11,8 +11,8 @@ type share struct {
 // crowded reports whether the queue is at least three quarters full.
 func (s share) crowded() bool { return 4*len(s.queue) >= 3*cap(s.queue) }
 
-// shares counts the calls that have entered a crowded queue and have not ended. A tenant may have only as many such calls
-// as the queue has free places, so no tenant can fill a queue and make the calls of other tenants fail.
+// shares counts the calls that have entered a crowded queue and have not ended. A tenant may have only as many such
+// calls as the queue has free places, so no tenant can fill a queue and make the calls of other tenants fail.
 type shares struct {
 	mu    sync.Mutex
 	calls map[share]int

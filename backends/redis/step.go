@@ -71,7 +71,8 @@ func (s *Store) do(ctx context.Context, script *script, key *coord.IdempotentReq
 		select {
 		case <-st.done:
 			err = st.err
-			// A connection may time out just before the context does. The error must then still wrap the context's cause.
+			// A connection may time out just before the context does.
+			// The error must then still wrap the context's cause.
 			if deadline, _ := ctx.Deadline(); err != nil && !time.Now().Before(deadline) {
 				<-ctx.Done()
 				err = fmt.Errorf("%w: %w", context.Cause(ctx), err)

@@ -50,7 +50,8 @@ func StartCluster(t testing.TB, nodes int) []*Server {
 		if _, err := servers[i].Do(ctx, "CLUSTER", "SET-CONFIG-EPOCH", i+1); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := servers[i].Do(ctx, "CLUSTER", "MEET", "127.0.0.1", servers[0].port, clusterBus(servers[0])); err != nil {
+		_, err = servers[i].Do(ctx, "CLUSTER", "MEET", "127.0.0.1", servers[0].port, clusterBus(servers[0]))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

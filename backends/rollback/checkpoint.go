@@ -49,7 +49,8 @@ func (c *checkpoint) load(ctx context.Context) {
 	}
 	for _, s := range stored {
 		if s.Confirmed.After(time.Now()) {
-			continue // The record was confirmed in the future, so the clock was set back and the expiry time is unreliable.
+			// The record was confirmed in the future, so the clock was set back and the expiry time is unreliable.
+			continue
 		}
 		key := coord.IdempotentRequest{
 			Tenant: string(s.Tenant), Key: string(s.Key), IdempotencyKey: string(s.IdempotencyKey),

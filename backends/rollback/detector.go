@@ -125,7 +125,8 @@ func (d *Detector) check(ctx context.Context) bool {
 	}
 	first := slices.MinFunc(lost, byConfirmation)
 	d.losses.Add(1)
-	d.opts.Warn(fmt.Sprintf("lost idempotency records: the store no longer has a record that it confirmed at %s, and others may be missing; "+
+	d.opts.Warn(fmt.Sprintf("lost idempotency records: the store no longer has a record that it confirmed at %s, "+
+		"and others may be missing; "+
 		"a retry of such a request takes effect again", first.confirmed.UTC().Format(time.RFC3339)))
 	return true
 }
@@ -137,7 +138,8 @@ func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sam
 		record, err := d.lookUp(ctx, s.key)
 		switch {
 		case err != nil && !errors.Is(err, idempotency.ErrOlderCopy):
-			return lost // A failed lookup proves no loss of records, and the health check reports an unresponsive store.
+			// A failed lookup proves no loss of records, and the health check reports an unresponsive store.
+			return lost
 		case s.matches(&record):
 			if found != nil {
 				d.samples.remove(*found)

@@ -38,7 +38,10 @@ func (s *store) locked(change func()) {
 	change()
 }
 
-func (s *store) AssignVersion(_ context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, _ coord.Head, _ []byte) (coord.IdempotencyRecord, error) {
+func (s *store) AssignVersion(
+	_ context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID,
+	_ coord.Head, _ []byte,
+) (coord.IdempotencyRecord, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if attempt == (coord.AttemptID{}) {
@@ -78,18 +81,22 @@ type fixture struct {
 }
 
 func (f *fixture) start() {
-	f.Detector = Watch(Options{Store: f.store, TTL: ttl, Checkpoints: f.store, NodeID: "c1", Warn: func(message string) {
-		if !strings.Contains(message, "lost idempotency records") {
-			f.t.Errorf("warned: %s", message)
-		}
-	}})
+	f.Detector = Watch(Options{
+		Store: f.store, TTL: ttl, Checkpoints: f.store, NodeID: "c1", Warn: func(message string) {
+			if !strings.Contains(message, "lost idempotency records") {
+				f.t.Errorf("warned: %s", message)
+			}
+		},
+	})
 }
 
 func (f *fixture) assign(key string) (complete func()) {
 	f.attempts++
 	request := coord.IdempotentRequest{Key: key, IdempotencyKey: "\xff"}
 	version := coord.Head{Timestamp: int64(f.attempts)}
-	if _, err := f.AssignVersion(f.t.Context(), request, coord.Fingerprint{}, coord.AttemptID{1, byte(f.attempts), byte(f.attempts >> 8)}, version, nil); err != nil {
+	_, err := f.AssignVersion(f.t.Context(), request, coord.Fingerprint{},
+		coord.AttemptID{1, byte(f.attempts), byte(f.attempts >> 8)}, version, nil)
+	if err != nil {
 		f.t.Fatal(err)
 	}
 	return func() { f.Complete(f.t.Context(), request, version, coord.Quorum) }

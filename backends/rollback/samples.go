@@ -12,7 +12,8 @@ import (
 const (
 	// For each interval of slotLength and each shard of the store, one idempotency record is later checked for loss.
 	slotLength = 100 * time.Millisecond
-	// A write's idempotency record is checked for loss only if the write completes within pendingFor of getting a version.
+	// A write's idempotency record is checked for loss only if the write completes within pendingFor of
+	// getting a version.
 	pendingFor = time.Minute
 	// maxPending and maxSamples limit the remembered idempotency records of unfinished and of completed writes.
 	// Further records are not checked for loss.

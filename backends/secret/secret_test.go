@@ -12,7 +12,8 @@ func TestSecretNeverShows(t *testing.T) {
 	hidden := struct{ password Value }{New("swordfish")}
 	printed := []string{}
 	for _, format := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d"} {
-		printed = append(printed, fmt.Sprintf(format, c), fmt.Sprintf(format, c.URL), fmt.Sprintf(format, &c), fmt.Sprintf(format, hidden))
+		printed = append(printed, fmt.Sprintf(format, c), fmt.Sprintf(format, c.URL), fmt.Sprintf(format, &c),
+			fmt.Sprintf(format, hidden))
 	}
 	j, err := json.Marshal(map[Value]any{New("swordfish"): c})
 	if err != nil {

@@ -106,7 +106,8 @@ func locate(path string) (string, error) {
 	if path, err = filepath.EvalSymlinks(path); err != nil {
 		return "", err
 	}
-	// The database file is not opened here: closing a descriptor would release the locks of other Stores in this process.
+	// The database file is not opened here: closing a descriptor would release the locks of other Stores
+	// in this process.
 	switch info, err := os.Stat(path); {
 	case err != nil:
 		return "", err

@@ -22,7 +22,11 @@ func TestOpenSettings(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db"), BusyTimeout: 1234 * time.Millisecond})
 	for name, db := range map[string]*sql.DB{"read": s.db.read, "write": s.db.write} {
 		for pragma, want := range map[string]string{
-			"journal_mode": "wal", "busy_timeout": "1234", "foreign_keys": "1", "synchronous": "2", "application_id": "1347568706",
+			"journal_mode":   "wal",
+			"busy_timeout":   "1234",
+			"foreign_keys":   "1",
+			"synchronous":    "2",
+			"application_id": "1347568706",
 		} {
 			var got string
 			if err := db.QueryRow("PRAGMA " + pragma).Scan(&got); err != nil || got != want {
@@ -114,9 +118,18 @@ func TestOpenRejectsWhatIsNotMetadata(t *testing.T) {
 		{"below a file", filepath.Join(write("plain", nil), "m.db"), []string{at("plain"), "not a directory"}},
 		{"short text", write("short", []byte("hello\n")), []string{at("short"), "expected an SQLite database"}},
 		{"noise", write("noise", noise), []string{at("noise"), "expected an SQLite database"}},
-		{"another application's", foreignDatabase(t, at("foreign.db")), []string{at("foreign.db"), "another application", "expected PairDB metadata"}},
-		{"newer", altered(t, at("newer.db"), "INSERT INTO pairdb_migrations VALUES (99, 77)"), []string{at("newer.db"), "cluster version 77", "newer release"}},
-		{"an unreleased build's", altered(t, at("early.db"), "DROP TABLE pairdb_migrations"), []string{at("early.db"), "before 0.1.0", "empty database"}},
+		{
+			"another application's", foreignDatabase(t, at("foreign.db")),
+			[]string{at("foreign.db"), "another application", "expected PairDB metadata"},
+		},
+		{
+			"newer", altered(t, at("newer.db"), "INSERT INTO pairdb_migrations VALUES (99, 77)"),
+			[]string{at("newer.db"), "cluster version 77", "newer release"},
+		},
+		{
+			"an unreleased build's", altered(t, at("early.db"), "DROP TABLE pairdb_migrations"),
+			[]string{at("early.db"), "before 0.1.0", "empty database"},
+		},
 		{"NUL in the path", at("a\x00b"), []string{"invalid argument"}},
 	} {
 		t.Run(test.what, func(t *testing.T) {
@@ -134,7 +147,8 @@ func TestOpenRejectsWhatIsNotMetadata(t *testing.T) {
 					t.Errorf("%q does not say %q", err, part)
 				}
 			}
-			if after, err := os.ReadFile(regular(test.path)); !bytes.Equal(before, after) || (err == nil) != (beforeErr == nil) {
+			after, err := os.ReadFile(regular(test.path))
+			if !bytes.Equal(before, after) || (err == nil) != (beforeErr == nil) {
 				t.Error("the file was changed")
 			}
 		})
@@ -212,7 +226,8 @@ func TestReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "m.db")
 	for i := range 3 {
 		s := mustOpen(t, Options{Path: path})
-		if _, err := s.CreateTenant(t.Context(), "shop", 3, 0); err != nil && (i == 0 || !errors.Is(err, coord.ErrTenantExists)) {
+		_, err := s.CreateTenant(t.Context(), "shop", 3, 0)
+		if err != nil && (i == 0 || !errors.Is(err, coord.ErrTenantExists)) {
 			t.Error(err)
 		}
 		closed(t, s)

@@ -32,7 +32,13 @@ func testPlans(t *testing.T, rows int) {
 		}
 		return pages
 	}
-	d := schematest.Database{DB: connection{m.db}, Tables: "SELECT name FROM sqlite_schema WHERE type = 'table'", Blob: "x'00'", Cost: pagesRead, Limit: 150}
+	d := schematest.Database{
+		DB:     connection{m.db},
+		Tables: "SELECT name FROM sqlite_schema WHERE type = 'table'",
+		Blob:   "x'00'",
+		Cost:   pagesRead,
+		Limit:  150,
+	}
 	d.Fill(t, rows)
 	schematest.RunPlans(t, d, rows, m, m)
 }

@@ -41,7 +41,8 @@ func (s *Store) checkApplication(ctx context.Context) error {
 	case err != nil:
 		return failed(ctx, "read the application id", err)
 	case application != applicationID && (application != 0 || objects != 0):
-		return fmt.Errorf("it is an SQLite database of another application (application id %#x), expected PairDB metadata (%#x) or no file yet",
+		return fmt.Errorf("it is an SQLite database of another application (application id %#x), "+
+			"expected PairDB metadata (%#x) or no file yet",
 			application, applicationID)
 	}
 	return nil

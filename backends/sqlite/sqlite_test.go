@@ -122,7 +122,8 @@ func TestBusy(t *testing.T) {
 	defer cancel()
 	_, err = patient.CreateTenant(ctx, "late", 3, 0)
 	if !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("write with a deadline while another process writes: got %v, want ErrMetadataUnavailable and the deadline", err)
+		t.Errorf("write with a deadline while another process writes: "+
+			"got %v, want ErrMetadataUnavailable and the deadline", err)
 	}
 	if _, err := s.Tenant(t.Context(), "shop"); err != nil {
 		t.Errorf("read while another process writes: %v", err)
@@ -155,7 +156,9 @@ func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 	if _, err = s.CreateTenant(t.Context(), "shop", 3, 0); err != nil {
 		t.Fatal(err)
 	}
-	err = s.SetTopology(t.Context(), coord.TopologyStep{Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop"}})
+	err = s.SetTopology(t.Context(), coord.TopologyStep{
+		Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop"},
+	})
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("resize to replication factor 0: got %v, want a plain error", err)
 	}
@@ -176,9 +179,18 @@ func TestFailed(t *testing.T) {
 		is, isNot []error
 	}{
 		{"nothing", ended, nil, nil, []error{coord.ErrMetadataUnavailable}},
-		{"answer", ended, coord.ErrTenantExists, []error{coord.ErrTenantExists}, []error{coord.ErrMetadataUnavailable, context.Canceled}},
-		{"transaction gone", ended, sql.ErrTxDone, []error{coord.ErrMetadataUnavailable, context.Canceled, sql.ErrTxDone}, nil},
-		{"no connection", t.Context(), sql.ErrConnDone, []error{coord.ErrMetadataUnavailable, sql.ErrConnDone}, []error{context.Canceled}},
+		{
+			"answer", ended, coord.ErrTenantExists, []error{coord.ErrTenantExists},
+			[]error{coord.ErrMetadataUnavailable, context.Canceled},
+		},
+		{
+			"transaction gone", ended, sql.ErrTxDone,
+			[]error{coord.ErrMetadataUnavailable, context.Canceled, sql.ErrTxDone}, nil,
+		},
+		{
+			"no connection", t.Context(), sql.ErrConnDone, []error{coord.ErrMetadataUnavailable, sql.ErrConnDone},
+			[]error{context.Canceled},
+		},
 	} {
 		err := failed(test.ctx, "test", test.err)
 		if (err == nil) != (test.err == nil) {
@@ -224,7 +236,9 @@ func TestCorruptTopology(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, damage := range []string{"document = x'7b'", "document = CAST('{\"format\":2}' AS BLOB)", "epoch = 2", "version = 2"} {
+	for _, damage := range []string{
+		"document = x'7b'", "document = CAST('{\"format\":2}' AS BLOB)", "epoch = 2", "version = 2",
+	} {
 		if _, err := s.db.write.Exec("UPDATE topology SET " + damage); err != nil {
 			t.Fatal(err)
 		}

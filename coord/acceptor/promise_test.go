@@ -17,7 +17,9 @@ func TestPromises(t *testing.T) {
 	}
 	key := &coord.Position{Token: 1, Keyspace: "t", Key: "k"}
 	other := &coord.Position{Token: 2, Keyspace: "t", Key: "other"}
-	prepare := func(p *Promises, k *coord.Position, b coord.Ballot, held *coord.Head, mark int64, now time.Duration) *coord.PreemptedError {
+	prepare := func(
+		p *Promises, k *coord.Position, b coord.Ballot, held *coord.Head, mark int64, now time.Duration,
+	) *coord.PreemptedError {
 		t.Helper()
 		_, err := p.Prepare(k, b, coord.IntentWrite, false, held, mark, now, 10*time.Millisecond)
 		preempted := (*coord.PreemptedError)(nil)
@@ -28,14 +30,16 @@ func TestPromises(t *testing.T) {
 	}
 	clock := func() time.Time { return wall }
 	p := NewPromises(0, clock, time.Minute)
-	if err := prepare(p, key, at(5, "a"), new(coord.Head), 0, 0); err != nil || p.Of(key) != at(5, "a") || p.Of(other) != (coord.Ballot{}) {
+	err := prepare(p, key, at(5, "a"), new(coord.Head), 0, 0)
+	if err != nil || p.Of(key) != at(5, "a") || p.Of(other) != (coord.Ballot{}) {
 		t.Fatalf("promised %v and %v, error %v", p.Of(key), p.Of(other), err)
 	}
 	if err := prepare(p, key, at(9, "b"), new(coord.Head), 0, 5*time.Millisecond); err == nil || !err.Busy {
 		t.Errorf("a second ballot at the same time: %v, want busy", err)
 	}
 	p.Release(key, at(5, "a"))
-	if err := prepare(p, key, at(4, "b"), new(coord.Head), 0, 5*time.Millisecond); err == nil || err.Busy || err.Above != at(5, "").Timestamp {
+	err = prepare(p, key, at(4, "b"), new(coord.Head), 0, 5*time.Millisecond)
+	if err == nil || err.Busy || err.Above != at(5, "").Timestamp {
 		t.Errorf("a lower ballot: %+v", err)
 	}
 	held := &coord.Head{Timestamp: at(7, "").Timestamp, Writer: coord.Writer{ID: "c", Incarnation: 1}}
@@ -45,18 +49,21 @@ func TestPromises(t *testing.T) {
 	if err := prepare(p, key, at(8, "b"), held, at(8, "").Timestamp, 5*time.Millisecond); err == nil {
 		t.Error("a ballot at the low-water mark is accepted")
 	}
-	if _, err := p.Prepare(key, at(3600*second, "b"), coord.IntentWrite, false, held, 0, 5*time.Millisecond, 0); !errors.Is(err, coord.ErrReplicaRejected) || errors.As(err, new(*coord.PreemptedError)) {
+	_, err = p.Prepare(key, at(3600*second, "b"), coord.IntentWrite, false, held, 0, 5*time.Millisecond, 0)
+	if !errors.Is(err, coord.ErrReplicaRejected) || errors.As(err, new(*coord.PreemptedError)) {
 		t.Errorf("a ballot an hour ahead: %v", err)
 	}
 
 	stored := p.Stored()
-	if cover, err := p.Prepare(key, at(6, "a"), coord.IntentWrite, false, new(coord.Head), 0, 0, 0); stored <= at(6, "").Timestamp || cover != (Cover{}) || err != nil {
+	cover, err := p.Prepare(key, at(6, "a"), coord.IntentWrite, false, new(coord.Head), 0, 0, 0)
+	if stored <= at(6, "").Timestamp || cover != (Cover{}) || err != nil {
 		t.Errorf("the stored number is %d, then %+v, %v", stored, cover, err)
 	}
 	promised := p.Of(key).Timestamp
 	wall = wall.Add(-10 * time.Minute)
 	if alone, behind := lowWaterMark(p, key, 0), lowWaterMark(p, key, promised-1); alone != 0 || behind != promised {
-		t.Errorf("after the clock was corrected the low-water mark is %d, and %d in a range that is ahead", alone, behind)
+		t.Errorf("after the clock was corrected the low-water mark is %d, and %d in a range that is ahead",
+			alone, behind)
 	}
 	wall = wall.Add(10 * time.Minute)
 	if mark := lowWaterMark(p, key, 0); mark != promised {
@@ -83,7 +90,8 @@ func TestForgottenPromiseFarAheadLeavesOtherKeys(t *testing.T) {
 	p := NewPromises(0, func() time.Time { return wall }, time.Minute)
 	far := coord.Ballot{Timestamp: wall.Add(time.Hour).UnixNano(), Writer: coord.Writer{ID: "c1", Incarnation: 1}}
 	for i, key := range []string{"a", "b", "c", "d"} {
-		cover, err := p.Prepare(&coord.Position{Key: key}, far, coord.IntentPropose, false, new(coord.Head), 0, time.Duration(i)*time.Minute, 0)
+		cover, err := p.Prepare(&coord.Position{Key: key}, far, coord.IntentPropose, false, new(coord.Head), 0,
+			time.Duration(i)*time.Minute, 0)
 		if err != nil || cover != (Cover{LowWaterMark: far.Timestamp}) {
 			t.Fatalf("%s: %+v, %v", key, cover, err)
 		}
@@ -97,7 +105,9 @@ func TestMarkRejectsProposals(t *testing.T) {
 	wall := time.Unix(1000, 0)
 	proposal := coord.Head{Timestamp: wall.UnixNano(), Writer: coord.Writer{ID: "a", Incarnation: 1}}
 	for ahead, want := range map[time.Duration]bool{-1: true, 0: false, time.Minute: false, time.Hour: false} {
-		if store, err := Admit(new(coord.Head), wall.Add(ahead).UnixNano(), coord.Ballot{}, &proposal, coord.IntentPropose, wall, time.Minute); store != want {
+		store, err := Admit(new(coord.Head), wall.Add(ahead).UnixNano(), coord.Ballot{}, &proposal, coord.IntentPropose,
+			wall, time.Minute)
+		if store != want {
 			t.Errorf("a low-water mark %v ahead: stored %t, %v", ahead, store, err)
 		}
 	}
@@ -137,7 +147,8 @@ func TestUndecidedBallotsOutlastTheirPromises(t *testing.T) {
 	p.Release(keys["released"], released)
 	prepare("read", 30, true, 0)
 	b := prepare("accepted", 40, false, 0)
-	p.Accept(keys["accepted"], &coord.Head{Timestamp: b.Timestamp, Writer: b.Writer, History: new(coord.Head).Changed(b, 0)}, true, 0)
+	p.Accept(keys["accepted"],
+		&coord.Head{Timestamp: b.Timestamp, Writer: b.Writer, History: new(coord.Head).Changed(b, 0)}, true, 0)
 	check("in memory", map[string]int64{"abandoned": 10, "accepted": 40})
 
 	for i := range 2 {

@@ -22,7 +22,8 @@ func Backlogs(t *testing.T, a, b coord.BacklogStore) {
 		for _, s := range stores {
 			dirty, listErr := s.DirtyRanges(ctx, "n1")
 			all, sumErr := s.Backlogs(ctx)
-			if err := errors.Join(err, listErr, sumErr); err != nil || !slices.Equal(dirty, ranges) || !slices.Equal(all, backlogs) {
+			if err := errors.Join(err, listErr, sumErr); err != nil || !slices.Equal(dirty, ranges) ||
+				!slices.Equal(all, backlogs) {
 				t.Errorf("%s: got the ranges %d and %+v, want %d: %v", what, dirty, all, ranges, err)
 			}
 		}
@@ -32,7 +33,9 @@ func Backlogs(t *testing.T, a, b coord.BacklogStore) {
 	want("mark", a.MarkDirty(ctx, "n1", []uint16{last, 8, 0, 7, 8}), 0, 7, 8, last)
 	want("mark again", b.MarkDirty(ctx, "n1", []uint16{7}), 0, 7, 8, last)
 	want("clean some", b.MarkClean(ctx, "n1", []uint16{8, last, 10}), 0, 7)
-	for _, change := range []error{a.MarkClean(ctx, "n1", []uint16{7, last + 1}), a.MarkDirty(ctx, "n1", []uint16{9, last + 1})} {
+	for _, change := range []error{
+		a.MarkClean(ctx, "n1", []uint16{7, last + 1}), a.MarkDirty(ctx, "n1", []uint16{9, last + 1}),
+	} {
 		if change == nil || errors.Is(change, coord.ErrMetadataUnavailable) {
 			t.Errorf("a range that does not exist: got %v, want a plain error", change)
 		}

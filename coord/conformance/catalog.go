@@ -37,7 +37,9 @@ func (c *replicaCase) wantTopology(epoch uint64, topology string) {
 
 func topologyOnlyAdvances(c *replicaCase) {
 	c.open()
-	c.catalog(coord.CatalogRequest{Stamp: coord.TopologyStamp{Cluster: "unused", Epoch: 1, Version: 9}, Topology: []byte("unused")})
+	c.catalog(coord.CatalogRequest{
+		Stamp: coord.TopologyStamp{Cluster: "unused", Epoch: 1, Version: 9}, Topology: []byte("unused"),
+	})
 	c.adopt(3, "three")
 	c.apply("t", "k", version(now(), "c1", "v"))
 	for _, stamp := range []coord.TopologyStamp{
@@ -46,18 +48,22 @@ func topologyOnlyAdvances(c *replicaCase) {
 		{Cluster: "ours", Epoch: 3, Version: 9, Ring: 4},
 		{Cluster: "theirs", Epoch: 9, Version: 9, Ring: 9},
 	} {
-		if got := c.catalog(coord.CatalogRequest{Stamp: stamp, Topology: []byte("other")}); got.Stamp != stampAt(3) || string(got.Topology) != "three" {
+		got := c.catalog(coord.CatalogRequest{Stamp: stamp, Topology: []byte("other")})
+		if got.Stamp != stampAt(3) || string(got.Topology) != "three" {
 			c.t.Errorf("after %+v the replica holds %+v, %q", stamp, got.Stamp, got.Topology)
 		}
 	}
 	later := coord.TopologyStamp{Cluster: "ours", Epoch: 3, Version: 4, Ring: 3}
-	if got := c.catalog(coord.CatalogRequest{Stamp: later, Topology: []byte("later")}); got.Stamp != later || got.Topology != nil {
+	got := c.catalog(coord.CatalogRequest{Stamp: later, Topology: []byte("later")})
+	if got.Stamp != later || got.Topology != nil {
 		c.t.Errorf("after a later version the replica holds %+v, and sends %q", got.Stamp, got.Topology)
 	}
 	if d := c.describe(); d.Cluster != "ours" {
 		c.t.Errorf("the replica belongs to cluster %q", d.Cluster)
 	}
-	for _, req := range []coord.CatalogRequest{{NodeID: "other"}, {UUID: "other"}, {Limit: coord.MaxCatalogPage + 1}, {Tenants: []coord.TenantRecord{{}}}} {
+	for _, req := range []coord.CatalogRequest{
+		{NodeID: "other"}, {UUID: "other"}, {Limit: coord.MaxCatalogPage + 1}, {Tenants: []coord.TenantRecord{{}}},
+	} {
 		if _, err := c.r.Catalog(context.Background(), req); err == nil {
 			c.t.Errorf("%+v is accepted", req)
 		}
@@ -87,17 +93,26 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 	c.adopt(1, "one")
 	c.apply("a", "k", version(now(), "c1", "v"))
 	c.apply("orphan", "k", version(now(), "c1", "v"))
-	first := coord.TenantRecord{ID: "a", ReplicationFactor: 3, Since: 1, CreatedAt: 5, UpdatedAt: 6, Limits: coord.TenantLimits{Concurrency: 7}}
-	want := []coord.TenantRecord{first, {ID: "b", Generation: 1, Deleted: true}, {ID: "c", Generation: 1, ReplicationFactor: 1}}
+	first := coord.TenantRecord{
+		ID: "a", ReplicationFactor: 3, Since: 1, CreatedAt: 5, UpdatedAt: 6, Limits: coord.TenantLimits{Concurrency: 7},
+	}
+	want := []coord.TenantRecord{
+		first, {ID: "b", Generation: 1, Deleted: true}, {ID: "c", Generation: 1, ReplicationFactor: 1},
+	}
 	c.catalog(coord.CatalogRequest{Stamp: stampAt(1), Tenants: []coord.TenantRecord{want[2], want[1], first}})
 	c.catalog(coord.CatalogRequest{Stamp: stampAt(1), Tenants: []coord.TenantRecord{
-		{ID: "a", ReplicationFactor: 1, UpdatedAt: 9}, {ID: "b", Generation: 1, ReplicationFactor: 3, Since: 9}, {ID: "c", Deleted: true},
+		{ID: "a", ReplicationFactor: 1, UpdatedAt: 9},
+		{ID: "b", Generation: 1, ReplicationFactor: 3, Since: 9},
+		{ID: "c", Deleted: true},
 	}})
-	c.catalog(coord.CatalogRequest{Stamp: coord.TopologyStamp{Cluster: "theirs"}, Tenants: []coord.TenantRecord{{ID: "a", Deleted: true}}})
+	c.catalog(coord.CatalogRequest{
+		Stamp: coord.TopologyStamp{Cluster: "theirs"}, Tenants: []coord.TenantRecord{{ID: "a", Deleted: true}},
+	})
 	check := func() {
 		c.t.Helper()
 		got := c.catalog(coord.CatalogRequest{Limit: coord.MaxCatalogPage})
-		if !slices.Equal(got.Tenants, want) || got.Checksum != want[0].Checksum()^want[1].Checksum()^want[2].Checksum() {
+		if !slices.Equal(got.Tenants, want) ||
+			got.Checksum != want[0].Checksum()^want[1].Checksum()^want[2].Checksum() {
 			c.t.Errorf("got %+v with checksum %x, want %+v", got.Tenants, got.Checksum, want)
 		}
 		if got := c.catalog(coord.CatalogRequest{From: "aa", Limit: 1}); !slices.Equal(got.Tenants, want[1:2]) {
@@ -109,7 +124,8 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 		if got := c.catalog(coord.CatalogRequest{}).Unrecorded; !slices.Equal(got, []string{"orphan"}) {
 			c.t.Errorf("keyspaces without a record: %q", got)
 		}
-		if got := c.catalog(coord.CatalogRequest{Limit: coord.MaxCatalogPage}).Unrecorded; !slices.Equal(got, []string{"orphan"}) {
+		got := c.catalog(coord.CatalogRequest{Limit: coord.MaxCatalogPage}).Unrecorded
+		if !slices.Equal(got, []string{"orphan"}) {
 			c.t.Errorf("keyspaces without a record, on the last page: %q", got)
 		}
 	}
@@ -154,9 +170,17 @@ func restoreCatalog(t *testing.T, m *metadataTest) {
 		{ID: "again", Generation: 2, ReplicationFactor: 1, Since: 4, CreatedAt: 5, UpdatedAt: 6},
 		{ID: "deleted", Deleted: true},
 		{ID: "kept", ReplicationFactor: 5},
-		{ID: "new", ReplicationFactor: 2, Limits: coord.TenantLimits{OperationsPerSecond: 1, BytesPerSecond: 2, Concurrency: 3, StoredBytes: 4}},
+		{
+			ID:                "new",
+			ReplicationFactor: 2,
+			Limits: coord.TenantLimits{
+				OperationsPerSecond: 1, BytesPerSecond: 2, Concurrency: 3, StoredBytes: 4,
+			},
+		},
 	}
-	r := coord.Restoration{Replaces: old.Version + 1, Topology: coord.Topology{Cluster: "ours", Version: 9, Epoch: 7}, Tenants: records}
+	r := coord.Restoration{
+		Replaces: old.Version + 1, Topology: coord.Topology{Cluster: "ours", Version: 9, Epoch: 7}, Tenants: records,
+	}
 	if err := h.Restore(m.ctx, r); !errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("restore over another version: %v", err)
 	}

@@ -11,7 +11,8 @@ import (
 
 func running(id string, incarnation uint64) coord.RunningCoordinator {
 	return coord.RunningCoordinator{
-		Writer: coord.Writer{ID: id, Incarnation: incarnation}, Version: "v1.2.3", StartedAt: time.Unix(1_700_000_000, 0).UTC(),
+		Writer: coord.Writer{ID: id, Incarnation: incarnation}, Version: "v1.2.3",
+		StartedAt:   time.Unix(1_700_000_000, 0).UTC(),
 		GRPCAddress: id + ":50051", OpsAddress: id + ":9090", Supports: coord.ClusterVersions{Oldest: 1, Newest: 2},
 	}
 }

@@ -131,7 +131,8 @@ func (c *recordCase) reserve(attempt int) coord.IdempotencyRecord {
 
 func (c *recordCase) assign(attempt int, version coord.Head) coord.IdempotencyRecord {
 	c.t.Helper()
-	record, err := c.store.AssignVersion(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), version, responseOf(&version))
+	record, err := c.store.AssignVersion(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), version,
+		responseOf(&version))
 	if err != nil {
 		c.t.Fatalf("assignment: %v", err)
 	}
@@ -163,7 +164,8 @@ func (c *recordCase) release(attempt int) {
 func (c *recordCase) want(got, want coord.IdempotencyRecord) {
 	c.t.Helper()
 	if got.State != want.State || got.Fingerprint != want.Fingerprint || got.Attempt != want.Attempt ||
-		got.Level != want.Level || !sameHead(got.Version, want.Version) || !bytes.Equal(got.Response, responseOf(&got.Version)) {
+		got.Level != want.Level || !sameHead(got.Version, want.Version) ||
+		!bytes.Equal(got.Response, responseOf(&got.Version)) {
 		c.t.Errorf("got record %s, want %s", recordText(got), recordText(want))
 	}
 }
@@ -190,7 +192,9 @@ func (c *recordCase) standsNot(attempt int) {
 }
 
 func reserved(attempt int) coord.IdempotencyRecord {
-	return coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fingerprint(attempt), Attempt: attemptID(attempt)}
+	return coord.IdempotencyRecord{
+		State: coord.RecordReserved, Fingerprint: fingerprint(attempt), Attempt: attemptID(attempt),
+	}
 }
 
 func assignedRecord(attempt int, version coord.Head) coord.IdempotencyRecord {

@@ -266,7 +266,8 @@ func recordsApart(c *recordCase) {
 	for i, key := range keys {
 		c.want(c.reserveKey(key, i+1), reserved(i+1))
 		version := assigned(i)
-		if _, err := c.store.AssignVersion(c.ctx, key, fingerprint(i+1), attemptID(i+1), version, responseOf(&version)); err != nil {
+		_, err := c.store.AssignVersion(c.ctx, key, fingerprint(i+1), attemptID(i+1), version, responseOf(&version))
+		if err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -277,7 +278,9 @@ func recordsApart(c *recordCase) {
 
 // concurrently makes one call for each of n attempts at the same time, and
 // returns their results.
-func (c *recordCase) concurrently(n int, call func(attempt int) (coord.IdempotencyRecord, error)) []coord.IdempotencyRecord {
+func (c *recordCase) concurrently(
+	n int, call func(attempt int) (coord.IdempotencyRecord, error),
+) []coord.IdempotencyRecord {
 	c.t.Helper()
 	records := make([]coord.IdempotencyRecord, n)
 	errs := make([]error, n)
@@ -321,7 +324,8 @@ func concurrentAssignments(c *recordCase) {
 			attempt = n // this attempt has not reserved
 		}
 		version := assigned(n)
-		return c.store.AssignVersion(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), version, responseOf(&version))
+		return c.store.AssignVersion(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), version,
+			responseOf(&version))
 	})
 	final := c.reserve(999)
 	if final.State != coord.RecordAssigned || (final.Attempt != attemptID(1) && !c.suite.NoReservations) {

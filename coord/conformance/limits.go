@@ -24,10 +24,24 @@ func tenantLimits(t *testing.T, m *metadataTest) {
 		{coord.LimitsChange{OperationsPerSecond: number(1000)}, coord.TenantLimits{OperationsPerSecond: 1000}},
 		{coord.LimitsChange{BytesPerSecond: number(1 << 50), Concurrency: number(coord.NoLimit)},
 			coord.TenantLimits{OperationsPerSecond: 1000, BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit}},
-		{coord.LimitsChange{StoredBytes: number(1 << 60)}, coord.TenantLimits{OperationsPerSecond: 1000, BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit, StoredBytes: 1 << 60}},
-		{coord.LimitsChange{StoredBytes: number(0)}, coord.TenantLimits{OperationsPerSecond: 1000, BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit}},
-		{coord.LimitsChange{}, coord.TenantLimits{OperationsPerSecond: 1000, BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit}},
-		{coord.LimitsChange{OperationsPerSecond: number(0)}, coord.TenantLimits{BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit}},
+		{
+			coord.LimitsChange{StoredBytes: number(1 << 60)},
+			coord.TenantLimits{
+				OperationsPerSecond: 1000, BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit, StoredBytes: 1 << 60,
+			},
+		},
+		{
+			coord.LimitsChange{StoredBytes: number(0)},
+			coord.TenantLimits{OperationsPerSecond: 1000, BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit},
+		},
+		{
+			coord.LimitsChange{},
+			coord.TenantLimits{OperationsPerSecond: 1000, BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit},
+		},
+		{
+			coord.LimitsChange{OperationsPerSecond: number(0)},
+			coord.TenantLimits{BytesPerSecond: 1 << 50, Concurrency: coord.NoLimit},
+		},
 	} {
 		got, err := a.SetTenantLimits(m.ctx, "shop", step.change)
 		if err != nil || got.Limits != step.want || got.ReplicationFactor != 3 {

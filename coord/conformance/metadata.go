@@ -155,13 +155,15 @@ func wantTopology(t *testing.T, m *metadataTest, what string, want coord.Topolog
 			t.Errorf("%s: handle %d has the topology %+v, want %+v", what, i, got, want)
 		}
 		if got, newer, err := h.NewerTopology(m.ctx, want.Version); err != nil || newer || got.Version != 0 {
-			t.Errorf("%s: a newer topology than version %d at handle %d: %+v, %t, %v", what, want.Version, i, got, newer, err)
+			t.Errorf("%s: a newer topology than version %d at handle %d: %+v, %t, %v",
+				what, want.Version, i, got, newer, err)
 		}
 		if want.Version == 0 {
 			continue
 		}
 		if got, newer, err := h.NewerTopology(m.ctx, want.Version-1); err != nil || !newer || !sameTopology(got, want) {
-			t.Errorf("%s: a newer topology than version %d at handle %d: %+v, %t, %v", what, want.Version-1, i, got, newer, err)
+			t.Errorf("%s: a newer topology than version %d at handle %d: %+v, %t, %v",
+				what, want.Version-1, i, got, newer, err)
 		}
 	}
 }
@@ -205,7 +207,9 @@ func wantTenant(t *testing.T, m *metadataTest, want coord.Tenant, handles ...coo
 }
 
 func member(id string) coord.StorageNode {
-	return coord.StorageNode{ID: id, UUID: "uuid-of-" + id, Host: "host.example", Port: 7000, VirtualNodes: 150, Status: coord.NodeActive}
+	return coord.StorageNode{
+		ID: id, UUID: "uuid-of-" + id, Host: "host.example", Port: 7000, VirtualNodes: 150, Status: coord.NodeActive,
+	}
 }
 
 // concurrently runs f n times at the same time, and returns the errors by
@@ -244,7 +248,8 @@ func everyCall(ctx context.Context, h coord.Metadata, call func(name string, err
 	_, err = h.Topology(ctx)
 	call("Topology", err)
 	call("SetTopology", h.SetTopology(ctx, coord.TopologyStep{
-		Next: coord.Topology{Version: 2, Epoch: 2}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: 5},
+		Next:   coord.Topology{Version: 2, Epoch: 2},
+		Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: 5},
 	}))
 	_, err = h.TenantRecords(ctx, "", 10)
 	call("TenantRecords", err)
@@ -258,7 +263,8 @@ func everyCall(ctx context.Context, h coord.Metadata, call func(name string, err
 	_, err = h.AcquireLease(ctx, "unowned", "c1", time.Hour)
 	call("AcquireLease", err)
 	call("ReleaseLease", h.ReleaseLease(ctx, "owned", "c1"))
-	call("Announce", h.Announce(ctx, coord.RunningCoordinator{Writer: coord.Writer{ID: "c1", Incarnation: 1}}, time.Hour))
+	call("Announce", h.Announce(ctx, coord.RunningCoordinator{Writer: coord.Writer{ID: "c1", Incarnation: 1}},
+		time.Hour))
 	_, err = h.Coordinators(ctx)
 	call("Coordinators", err)
 	call("Ping", h.Ping(ctx))
@@ -353,7 +359,8 @@ func reopen(t *testing.T, m *metadataTest) {
 	}
 	again := acquire(t, m, h, "c1")
 	if again.Writer.Incarnation != identity.Writer.Incarnation+1 {
-		t.Errorf("incarnation %d before, %d after, want one more", identity.Writer.Incarnation, again.Writer.Incarnation)
+		t.Errorf("incarnation %d before, %d after, want one more",
+			identity.Writer.Incarnation, again.Writer.Incarnation)
 	}
 	release(t, again)
 }

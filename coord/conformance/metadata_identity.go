@@ -90,7 +90,8 @@ func identityTaken(t *testing.T, m *metadataTest) {
 	release(t, held)
 	again := acquire(t, m, b, "c1")
 	if again.Writer.Incarnation != held.Writer.Incarnation+1 {
-		t.Errorf("after failed attempts the incarnation went from %d to %d, want one more", held.Writer.Incarnation, again.Writer.Incarnation)
+		t.Errorf("after failed attempts the incarnation went from %d to %d, want one more",
+			held.Writer.Incarnation, again.Writer.Incarnation)
 	}
 	release(t, held)
 	WantTaken(t, a, "c1")

@@ -169,7 +169,8 @@ func (c *replicaCase) holds(tenant, key string, want coord.Version) {
 }
 
 func sameHead(a, b coord.Head) bool {
-	return a.Compare(&b) == 0 && a.Tombstone == b.Tombstone && a.Type == b.Type && a.Stripped == b.Stripped && a.Expires == b.Expires && slices.Equal(a.Clock, b.Clock)
+	return a.Compare(&b) == 0 && a.Tombstone == b.Tombstone && a.Type == b.Type && a.Stripped == b.Stripped &&
+		a.Expires == b.Expires && slices.Equal(a.Clock, b.Clock)
 }
 
 // now returns a timestamp. Within a test, no two calls return the same.
@@ -207,7 +208,9 @@ func (c *replicaCase) rejected(call *coord.Call) {
 func farAheadRejected(c *replicaCase) {
 	c.open()
 	far := version(now()+int64(c.suite.MaxClockOffset+time.Hour), "c1", "far")
-	c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: far}))
+	c.rejected(c.do(&coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: far,
+	}))
 	c.holds("t", "k", coord.Version{})
 	near := version(now()+int64(c.suite.MaxClockOffset/2), "c1", "near")
 	c.wantHeld(c.apply("t", "k", near), near)
@@ -237,7 +240,9 @@ func justAboveAccepted(c *replicaCase) {
 	c.wantHeld(c.apply("t", "k", above), above)
 	c.holds("t", "k", above)
 	tooFar := version(far+int64(time.Minute), "c2", "far above")
-	c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar}))
+	c.rejected(c.do(&coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar,
+	}))
 	c.holds("t", "k", above)
 }
 
@@ -260,7 +265,9 @@ func malformedRejected(c *replicaCase) {
 	} {
 		v := version(now(), "c1", name)
 		spoil(&v)
-		c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v}))
+		c.rejected(c.do(&coord.Call{
+			Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v,
+		}))
 		c.holds("t", "k", held)
 	}
 }
@@ -270,7 +277,8 @@ func deadlinePassed(c *replicaCase) {
 	past := time.Now().Add(-time.Second)
 	for _, kind := range []coord.CallKind{coord.CallRead, coord.CallApply} {
 		call := c.do(&coord.Call{
-			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: version(now(), "c1", "late"), Deadline: past,
+			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: "k",
+			Version: version(now(), "c1", "late"), Deadline: past,
 		})
 		if call.Err == nil {
 			c.t.Errorf("%s: responded after its deadline", kind)
@@ -299,7 +307,9 @@ func fullQueue(c *replicaCase) {
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: token,
 			Deadline: deadline, Version: version(at, "c1", key), Caller: done,
 		})
-		c.r.Do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: token, Deadline: deadline, Caller: done})
+		c.r.Do(&coord.Call{
+			Kind: coord.CallRead, Keyspace: "t", Key: key, Token: token, Deadline: deadline, Caller: done,
+		})
 	}
 	rejected := map[coord.CallKind][]string{}
 	responded := map[coord.CallKind]int{}
@@ -361,7 +371,11 @@ func sizes(c *replicaCase) {
 	large := version(at, "c1", "")
 	large.Value = noise(1 << 20)
 	c.apply("other", "large", large)
-	want := []coord.Usage{{Live: int64(len("rewritten" + "v")), Tombstones: int64(coord.HeadBytes + len("deleted"))}, {}, {Live: int64(len("large")) + 1<<20}}
+	want := []coord.Usage{
+		{Live: int64(len("rewritten" + "v")), Tombstones: int64(coord.HeadBytes + len("deleted"))},
+		{},
+		{Live: int64(len("large")) + 1<<20},
+	}
 	for _, when := range []string{"after writes", "after a restart"} {
 		for {
 			got, err := c.r.Sizes(context.Background(), []string{"t", "none", "other"})

@@ -73,7 +73,9 @@ func changesReported(c *replicaCase) {
 	next := c.reported("t", from, "a", "b", "a", "c", "d")
 	c.reported("t", next)
 	page, err := c.changes("t", from, 1)
-	if want := (coord.Ballot{Timestamp: at, Writer: coord.Writer{ID: "c1", Incarnation: 1}}); err != nil || len(page.Changes) != 1 || page.Changes[0].Version.Timestamp != want.Timestamp || page.Changes[0].Version.Writer.ID != "c1" {
+	want := (coord.Ballot{Timestamp: at, Writer: coord.Writer{ID: "c1", Incarnation: 1}})
+	if err != nil || len(page.Changes) != 1 || page.Changes[0].Version.Timestamp != want.Timestamp ||
+		page.Changes[0].Version.Writer.ID != "c1" {
 		c.t.Errorf("got %+v, error %v, want %+v", page, err, want)
 	}
 }
@@ -137,7 +139,9 @@ func changesAwaited(c *replicaCase) {
 	}
 	responses := make(chan response, 1)
 	go func() {
-		page, err := c.r.Changes(context.Background(), coord.ChangesRequest{Keyspace: "t", After: from, Limit: 10, Wait: responseTimeout})
+		page, err := c.r.Changes(context.Background(), coord.ChangesRequest{
+			Keyspace: "t", After: from, Limit: 10, Wait: responseTimeout,
+		})
 		responses <- response{page, err}
 	}()
 	c.apply("t", "a", version(now(), "c1", "value"))
@@ -150,12 +154,16 @@ func changesAwaited(c *replicaCase) {
 		c.t.Error("no response")
 	}
 	next := c.reported("t", from, "a")
-	if page, err := c.r.Changes(context.Background(), coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: time.Millisecond}); err != nil || len(page.Changes) != 0 {
+	page, err := c.r.Changes(context.Background(), coord.ChangesRequest{
+		Keyspace: "t", After: next, Limit: 10, Wait: time.Millisecond,
+	})
+	if err != nil || len(page.Changes) != 0 {
 		c.t.Errorf("after a wait: %+v, error %v", page, err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if _, err := c.r.Changes(ctx, coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: responseTimeout}); !errors.Is(err, coord.ErrReplicaUnavailable) {
+	_, err = c.r.Changes(ctx, coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: responseTimeout})
+	if !errors.Is(err, coord.ErrReplicaUnavailable) {
 		c.t.Errorf("with a context that has ended: error %v", err)
 	}
 }

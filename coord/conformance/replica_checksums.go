@@ -17,7 +17,8 @@ func scanSpan(c *replicaCase) {
 	all := append(c.fill("t", "key", 60), c.fill("u", "key", 60)...)
 	slices.SortFunc(all, coord.Position.Compare)
 	c.wantPositions(c.scan("", "", 7), all)
-	c.wantPositions(c.scan("", "key000", 7), slices.DeleteFunc(slices.Clone(all), func(p coord.Position) bool { return p.Key >= "key001" }))
+	c.wantPositions(c.scan("", "key000", 7),
+		slices.DeleteFunc(slices.Clone(all), func(p coord.Position) bool { return p.Key >= "key001" }))
 	for _, cut := range []struct{ from, to int }{{0, 0}, {0, 119}, {30, 31}, {40, 90}, {119, 119}} {
 		span := ring.Span{First: all[cut.from].Token, Last: all[cut.to].Token}
 		for _, tenant := range []string{"", "u"} {
@@ -45,7 +46,8 @@ func scanSpan(c *replicaCase) {
 		// A position before the span does not extend the span.
 		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: span, After: &coord.Position{}, Limit: 1})
 		if err != nil || len(page.Items) != 1 || page.Items[0].Position != all[cut.from] {
-			c.t.Errorf("after a position before the span: got %+v and error %v, want %+v first", page.Items, err, all[cut.from])
+			c.t.Errorf("after a position before the span: got %+v and error %v, want %+v first",
+				page.Items, err, all[cut.from])
 		}
 	}
 }
@@ -100,7 +102,8 @@ func (c *replicaCase) wantChecksums(spans []ring.Span, keyspace string) {
 	c.t.Helper()
 	var got []coord.SpanChecksums
 	for len(got) < len(spans) {
-		some, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: spans[len(got):], Keyspace: keyspace})
+		some, err := c.r.Checksums(context.Background(),
+			coord.ChecksumRequest{Spans: spans[len(got):], Keyspace: keyspace})
 		if err != nil || len(some) == 0 {
 			c.t.Fatalf("got checksums of %d spans, error %v", len(some), err)
 		}
@@ -118,7 +121,11 @@ func (c *replicaCase) wantChecksums(spans []ring.Span, keyspace string) {
 		for _, item := range page.Items {
 			if p := item.Position; span.Contains(p.Token) && (keyspace == "" || p.Keyspace == keyspace) {
 				s := want[p.Keyspace]
-				want[p.Keyspace] = coord.KeyspaceChecksum{Keyspace: p.Keyspace, Keys: s.Keys + 1, Checksum: s.Checksum ^ coord.VersionChecksum(p.Key, &item.Head)}
+				want[p.Keyspace] = coord.KeyspaceChecksum{
+					Keyspace: p.Keyspace,
+					Keys:     s.Keys + 1,
+					Checksum: s.Checksum ^ coord.VersionChecksum(p.Key, &item.Head),
+				}
 			}
 		}
 		for _, s := range got[i] {
@@ -126,7 +133,9 @@ func (c *replicaCase) wantChecksums(spans []ring.Span, keyspace string) {
 				c.t.Errorf("span %x, keyspace %q: got %+v, want %+v", span, s.Keyspace, s, want[s.Keyspace])
 			}
 		}
-		if !slices.IsSortedFunc(got[i], func(a, b coord.KeyspaceChecksum) int { return strings.Compare(a.Keyspace, b.Keyspace) }) {
+		if !slices.IsSortedFunc(got[i], func(a, b coord.KeyspaceChecksum) int {
+			return strings.Compare(a.Keyspace, b.Keyspace)
+		}) {
 			c.t.Errorf("span %x: the checksums are not sorted by keyspace", span)
 		}
 		if len(got[i]) != len(want) {
@@ -137,7 +146,8 @@ func (c *replicaCase) wantChecksums(spans []ring.Span, keyspace string) {
 
 var sumSpans = []ring.Span{
 	ring.Everything(), {First: 0, Last: 0}, {First: 0, Last: 1 << 63}, {First: 1<<63 + 1, Last: ^ring.Token(0)},
-	{First: 1<<60 + 12345, Last: 7<<60 + 98765}, {First: 1 << 61, Last: 1<<61 + 1000}, {First: 3 << 61, Last: 3<<61 + 1<<50},
+	{First: 1<<60 + 12345, Last: 7<<60 + 98765}, {First: 1 << 61, Last: 1<<61 + 1000},
+	{First: 3 << 61, Last: 3<<61 + 1<<50},
 }
 
 // checksumsOfManyKeyspaces asks for more checksums than a response should contain.
@@ -166,7 +176,10 @@ func checksumsOfHeld(c *replicaCase) {
 		}
 	}
 	c.wantChecksums(spans, "")
-	if _, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: make([]ring.Span, coord.MaxChecksumSpans+1)}); err == nil {
+	_, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{
+		Spans: make([]ring.Span, coord.MaxChecksumSpans+1),
+	})
+	if err == nil {
 		c.t.Errorf("more than %d spans were accepted", coord.MaxChecksumSpans)
 	}
 }

@@ -50,7 +50,8 @@ func generationRises(c *replicaCase) {
 	c.apply("t", "k", version(at, "c1", "v"))
 	c.advance(1, 0, 2)
 	c.advance(2, 0, 2)
-	if call := c.do(&coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: version(at, "c1", "")}); call.Err != nil {
+	call := c.do(&coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: version(at, "c1", "")})
+	if call.Err != nil {
 		c.t.Fatal(call.Err)
 	}
 	c.advance(2, 0, 3)
@@ -83,10 +84,12 @@ func olderDisk(c *replicaCase) {
 	if d := c.describe(); d.Epoch != 0 {
 		c.t.Errorf("a rejected call has raised the epoch to %d", d.Epoch)
 	}
-	if _, err := c.r.Scan(context.Background(), coord.ScanRequest{Generation: 4, Span: ring.Everything(), Limit: 1}); err == nil {
+	_, err := c.r.Scan(context.Background(), coord.ScanRequest{Generation: 4, Span: ring.Everything(), Limit: 1})
+	if err == nil {
 		c.t.Error("a scan got a response")
 	}
-	if _, err := c.r.LowWaterMarks(context.Background(), 0, 4, []coord.LowWaterMark{{Range: 1, Timestamp: 1}}); err == nil {
+	_, err = c.r.LowWaterMarks(context.Background(), 0, 4, []coord.LowWaterMark{{Range: 1, Timestamp: 1}})
+	if err == nil {
 		c.t.Error("a low-water mark was raised")
 	}
 	if _, err := c.r.RaiseGeneration(context.Background(), 4, 9); err == nil {
@@ -129,7 +132,8 @@ func clearOlder(c *replicaCase) {
 		}
 		c.wantTopology(4, "four")
 		c.marks(nil)
-		checksums, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+		checksums, err := c.r.Checksums(context.Background(),
+			coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 		if err != nil || len(checksums) != 1 || len(checksums[0]) != 0 {
 			c.t.Errorf("after a clear: got checksums %v, error %v", checksums, err)
 		}

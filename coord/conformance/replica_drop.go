@@ -26,7 +26,8 @@ func (c *replicaCase) markOf(tenant, key string, want int64) {
 	for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead} {
 		call := c.do(&coord.Call{Kind: kind, Keyspace: tenant, Key: key})
 		if call.Err != nil || call.LowWaterMark != want {
-			c.t.Errorf("%s of key %q: low-water mark %d and error %v, want %d", kind, key, call.LowWaterMark, call.Err, want)
+			c.t.Errorf("%s of key %q: low-water mark %d and error %v, want %d",
+				kind, key, call.LowWaterMark, call.Err, want)
 		}
 	}
 }
@@ -37,7 +38,9 @@ func dropExactly(c *replicaCase) {
 	c.apply("t", "k", v)
 	keys := c.describe().Keys
 	for name, other := range map[string]coord.Version{
-		"older": version(v.Timestamp-1, "c1", ""), "newer": version(v.Timestamp+1, "c1", ""), "of another writer": version(v.Timestamp, "c2", ""),
+		"older":             version(v.Timestamp-1, "c1", ""),
+		"newer":             version(v.Timestamp+1, "c1", ""),
+		"of another writer": version(v.Timestamp, "c2", ""),
 	} {
 		if call := c.drop("t", "k", other.Head); !sameHead(call.Held.Head, v.Head) {
 			c.t.Errorf("drop of a version that is %s: returned %s, want %s", name, &call.Held.Head, &v.Head)
@@ -155,7 +158,9 @@ func aboveMark(c *replicaCase) {
 	c.repair("k", gone)
 	c.drop("t", "k", gone.Head)
 	tooFar := version(gone.Timestamp+int64(time.Minute), "c2", "far above")
-	c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar}))
+	c.rejected(c.do(&coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar,
+	}))
 	c.holds("t", "k", coord.Version{})
 	above := version(gone.Timestamp+1, "c2", "just above")
 	c.wantHeld(c.apply("t", "k", above), above)
@@ -233,8 +238,11 @@ func raisedKept(c *replicaCase) {
 
 func marksMalformed(c *replicaCase) {
 	c.open()
-	for _, f := range []coord.LowWaterMark{{Range: 1 << coord.RangeBits, Timestamp: 1}, {Range: 1}, {Range: 1, Timestamp: -1}} {
-		if _, err := c.r.LowWaterMarks(context.Background(), 0, 0, []coord.LowWaterMark{{Range: 3, Timestamp: 3}, f}); err == nil {
+	for _, f := range []coord.LowWaterMark{
+		{Range: 1 << coord.RangeBits, Timestamp: 1}, {Range: 1}, {Range: 1, Timestamp: -1},
+	} {
+		_, err := c.r.LowWaterMarks(context.Background(), 0, 0, []coord.LowWaterMark{{Range: 3, Timestamp: 3}, f})
+		if err == nil {
 			c.t.Errorf("low-water mark %d of range %d was accepted", f.Timestamp, f.Range)
 		}
 	}
@@ -280,7 +288,9 @@ func expiryMalformed(c *replicaCase) {
 	} {
 		v := version(now(), "c1", name)
 		spoil(&v)
-		c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v}))
+		c.rejected(c.do(&coord.Call{
+			Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v,
+		}))
 		c.holds("t", "k", coord.Version{})
 	}
 }

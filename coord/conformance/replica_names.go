@@ -27,10 +27,13 @@ var nameCases = []struct {
 
 // byName returns a scan of a whole keyspace, whose epoch gives the replica cluster version 2.
 func byName(keyspace string) coord.ScanRequest {
-	return coord.ScanRequest{Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: keyspace, Order: coord.ByName, Limit: coord.MaxScanPage}
+	return coord.ScanRequest{
+		Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: keyspace, Order: coord.ByName, Limit: coord.MaxScanPage,
+	}
 }
 
-// scanNames returns the items of all pages of a scan by name, once the index is complete. Each page but the last must be full.
+// scanNames returns the items of all pages of a scan by name, once the index is complete.
+// Each page but the last must be full.
 func (c *replicaCase) scanNames(req coord.ScanRequest) (items []coord.ScanItem) {
 	c.t.Helper()
 	for deadline := time.Now().Add(responseTimeout); ; {
@@ -92,7 +95,8 @@ func scanRanges(c *replicaCase) {
 		}
 		want := slices.DeleteFunc(slices.Clone(all), func(p coord.Position) bool {
 			begins := func(prefix string) bool { return strings.HasPrefix(p.Key, prefix) }
-			return !begins(req.Prefix) || p.Key < req.Start || (req.End != "" && p.Key >= req.End) || slices.ContainsFunc(req.Skip, begins)
+			return !begins(req.Prefix) || p.Key < req.Start || (req.End != "" && p.Key >= req.End) ||
+				slices.ContainsFunc(req.Skip, begins)
 		})
 		slices.SortFunc(want, req.Order.Compare)
 		if got, want := positionsOf(c.scanNames(req)), slices.Compact(want); !slices.Equal(got, want) {
@@ -124,8 +128,10 @@ func scanNamedVersions(c *replicaCase) {
 	c.open()
 	at := now()
 	held := map[string]coord.Version{
-		"deleted": deletion(at, "c1"), "empty": version(at, "c1", ""),
-		"short": version(at, "c1", strings.Repeat("s", coord.ShortValueBytes)), "long": version(at, "c1", strings.Repeat("l", coord.ShortValueBytes+1)),
+		"deleted": deletion(at, "c1"),
+		"empty":   version(at, "c1", ""),
+		"short":   version(at, "c1", strings.Repeat("s", coord.ShortValueBytes)),
+		"long":    version(at, "c1", strings.Repeat("l", coord.ShortValueBytes+1)),
 	}
 	for key, v := range held {
 		c.apply("t", key, version(at-1, "c1", "replaced"))
@@ -143,7 +149,8 @@ func scanNamedVersions(c *replicaCase) {
 				want.Value = nil
 			}
 			if !sameHead(item.Head, want.Head) || item.Valued != valued || !slices.Equal(item.Value, want.Value) {
-				c.t.Errorf("with %d bytes for values, key %s has %s and %d bytes, valued: %t", bytes, key, &item.Head, len(item.Value), item.Valued)
+				c.t.Errorf("with %d bytes for values, key %s has %s and %d bytes, valued: %t",
+					bytes, key, &item.Head, len(item.Value), item.Valued)
 			}
 		}
 		if len(items) != len(held) {

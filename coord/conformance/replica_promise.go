@@ -37,7 +37,9 @@ var promiseCases = []struct {
 
 func (c *replicaCase) prepare(key string, timestamp int64, writer string, hold time.Duration) *coord.Call {
 	c.t.Helper()
-	return c.do(&coord.Call{Kind: coord.CallPrepare, Keyspace: "t", Key: key, Version: version(timestamp, writer, ""), Hold: hold})
+	return c.do(&coord.Call{
+		Kind: coord.CallPrepare, Keyspace: "t", Key: key, Version: version(timestamp, writer, ""), Hold: hold,
+	})
 }
 
 func (c *replicaCase) promised(key string, timestamp int64, writer string) coord.Version {
@@ -90,8 +92,11 @@ func prepareReturns(c *replicaCase) {
 			if call.Err != nil {
 				c.t.Fatal(call.Err)
 			}
-			if short := size <= coord.ShortValueBytes; !sameHead(call.Held.Head, v.Head) || call.Valued != short || (call.Valued && string(call.Held.Value) != string(v.Value)) {
-				c.t.Errorf("%d bytes: got %s, %d bytes, valued %t", size, &call.Held.Head, len(call.Held.Value), call.Valued)
+			short := size <= coord.ShortValueBytes
+			if !sameHead(call.Held.Head, v.Head) || call.Valued != short ||
+				(call.Valued && string(call.Held.Value) != string(v.Value)) {
+				c.t.Errorf("%d bytes: got %s, %d bytes, valued %t",
+					size, &call.Held.Head, len(call.Held.Value), call.Valued)
 			}
 		}
 	}
@@ -104,8 +109,14 @@ func prepareSeesApplies(c *replicaCase) {
 		applied := make(responses, 1)
 		prepared := make(responses, 1)
 		deadline := time.Now().Add(responseTimeout)
-		c.r.Do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: v, Deadline: deadline, Caller: applied})
-		c.r.Do(&coord.Call{Kind: coord.CallPrepare, Keyspace: "t", Key: "k", Version: version(now(), "c2", ""), Deadline: deadline, Caller: prepared})
+		c.r.Do(&coord.Call{
+			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: v, Deadline: deadline,
+			Caller: applied,
+		})
+		c.r.Do(&coord.Call{
+			Kind: coord.CallPrepare, Keyspace: "t", Key: "k", Version: version(now(), "c2", ""), Deadline: deadline,
+			Caller: prepared,
+		})
 		first, second := <-applied, <-prepared
 		if first.Err != nil || second.Err != nil {
 			c.t.Fatal(first.Err, second.Err)
@@ -257,11 +268,19 @@ func promiseFarAhead(c *replicaCase) {
 		c.t.Fatalf("a ballot from a broken clock: %v", call.Err)
 	}
 	for _, key := range []string{"k", "changed"} {
-		if call := c.do(&coord.Call{Kind: coord.CallPrepare, Intent: coord.IntentPropose, Keyspace: "t", Key: key, Version: version(far, "c2", "")}); call.Err != nil {
+		call := c.do(&coord.Call{
+			Kind:     coord.CallPrepare,
+			Intent:   coord.IntentPropose,
+			Keyspace: "t",
+			Key:      key,
+			Version:  version(far, "c2", ""),
+		})
+		if call.Err != nil {
 			c.t.Fatal(call.Err)
 		}
 	}
-	if call := c.send(coord.IntentPropose, "changed", changed(coord.Version{}, far, "c2", "promised")); call.Err != nil {
+	call := c.send(coord.IntentPropose, "changed", changed(coord.Version{}, far, "c2", "promised"))
+	if call.Err != nil {
 		c.t.Fatal(call.Err)
 	}
 	c.r = c.suite.Reopen(c.t, c.r)
@@ -319,7 +338,8 @@ func historyKept(c *replicaCase) {
 	}
 	for range 2 {
 		got := c.read("t", "k")
-		if got.History == nil || got.Change() != v.Change() || got.Fate(&v.Head) != coord.FateApplied || len(got.History.Updates) != coord.MaxUpdates ||
+		if got.History == nil || got.Change() != v.Change() || got.Fate(&v.Head) != coord.FateApplied ||
+			len(got.History.Updates) != coord.MaxUpdates ||
 			got.History.Plain != v.History.Plain || got.Expires != v.Expires {
 			c.t.Errorf("got %+v, want %+v", got.History, v.History)
 		}
@@ -349,13 +369,18 @@ func lockKept(c *replicaCase) {
 func oldestClaim(c *replicaCase) {
 	c.open()
 	meet := func(key string, claim coord.Priority) coord.Priority {
-		return c.do(&coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: key, Priority: claim, Hold: time.Minute}).OldestPriority
+		return c.do(&coord.Call{
+			Kind: coord.CallHead, Keyspace: "t", Key: key, Priority: claim, Hold: time.Minute,
+		}).OldestPriority
 	}
 	old := coord.Priority{Since: 5, Exclusive: true}
 	meet("k", coord.Priority{Since: 7})
 	began := time.Now()
 	meet("k", old)
-	got := [...]coord.Priority{meet("k", coord.Priority{Since: 6}), c.prepare("k", now(), "c1", 0).OldestPriority, meet("other", coord.Priority{})}
+	got := [...]coord.Priority{
+		meet("k", coord.Priority{Since: 6}), c.prepare("k", now(), "c1", 0).OldestPriority,
+		meet("other", coord.Priority{}),
+	}
 	// A replica may end a claim after a second.
 	if got != [...]coord.Priority{old, old, {}} && time.Since(began) < time.Second {
 		c.t.Errorf("the claims are %+v", got)
@@ -387,7 +412,9 @@ func undecidedBallots(c *replicaCase) {
 		c.t.Helper()
 		at++
 		for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead, coord.CallPrepare} {
-			call := c.do(&coord.Call{Kind: kind, Keyspace: "t", Key: "k", Version: version(at, "c2", ""), Repeats: true})
+			call := c.do(&coord.Call{
+				Kind: kind, Keyspace: "t", Key: "k", Version: version(at, "c2", ""), Repeats: true,
+			})
 			if call.Err != nil || call.Undecided != want {
 				c.t.Errorf("%s %s: undecided up to %d, want %d, error %v", kind, when, call.Undecided, want, call.Err)
 			}

@@ -72,7 +72,8 @@ func (c *replicaCase) scan(tenant, prefix string, limit int, skip ...string) []c
 func (c *replicaCase) wantPositions(got, want []coord.Position) {
 	c.t.Helper()
 	if !slices.Equal(got, want) {
-		c.t.Errorf("scan returned %d keys, want these %d in order:\n got %.300v\nwant %.300v", len(got), len(want), got, want)
+		c.t.Errorf("scan returned %d keys, want these %d in order:\n got %.300v\nwant %.300v",
+			len(got), len(want), got, want)
 	}
 }
 
@@ -120,13 +121,19 @@ func scanPages(c *replicaCase) {
 
 func scanValues(c *replicaCase) {
 	c.open()
-	values := map[string]string{"empty": "", "short": strings.Repeat("s", coord.ShortValueBytes), "long": strings.Repeat("l", coord.ShortValueBytes+1)}
+	values := map[string]string{
+		"empty": "",
+		"short": strings.Repeat("s", coord.ShortValueBytes),
+		"long":  strings.Repeat("l", coord.ShortValueBytes+1),
+	}
 	for key, value := range values {
 		c.apply("t", key, version(now(), "c1", value))
 	}
 	for _, bytes := range []int{1 << 20, 0} {
 		asked := bytes > 0
-		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 10, ValueBytes: bytes})
+		page, err := c.r.Scan(context.Background(), coord.ScanRequest{
+			Span: ring.Everything(), Keyspace: "t", Limit: 10, ValueBytes: bytes,
+		})
 		if err != nil || len(page.Items) != len(values) {
 			c.t.Fatalf("scan: %d items, error %v", len(page.Items), err)
 		}
@@ -137,16 +144,20 @@ func scanValues(c *replicaCase) {
 				want = values[key]
 			}
 			if item.Valued != (asked && key != "long") || string(item.Value) != want {
-				c.t.Errorf("values asked for: %t; key %s has %d bytes, valued: %t", asked, key, len(item.Value), item.Valued)
+				c.t.Errorf("values asked for: %t; key %s has %d bytes, valued: %t",
+					asked, key, len(item.Value), item.Valued)
 			}
 		}
 	}
 	for _, key := range []string{"a", "b", "c"} {
 		c.apply("u", key, version(now(), "c1", "value"))
 	}
-	page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "u", Limit: 10, ValueBytes: 10})
+	page, err := c.r.Scan(context.Background(), coord.ScanRequest{
+		Span: ring.Everything(), Keyspace: "u", Limit: 10, ValueBytes: 10,
+	})
 	if err != nil || len(page.Items) != 2 || page.Next == nil {
-		c.t.Errorf("a page for 10 bytes of values has %d items and continues at %v; error %v", len(page.Items), page.Next, err)
+		c.t.Errorf("a page for 10 bytes of values has %d items and continues at %v; error %v",
+			len(page.Items), page.Next, err)
 	}
 }
 
@@ -155,7 +166,8 @@ func scanCancelled(c *replicaCase) {
 	c.fill("t", "key", 1000)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if page, err := c.r.Scan(ctx, coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1000}); err == nil && len(page.Items) == 0 {
+	page, err := c.r.Scan(ctx, coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1000})
+	if err == nil && len(page.Items) == 0 {
 		c.t.Error("a cancelled scan returned an empty page and no error")
 	}
 }
@@ -169,7 +181,9 @@ func scanSince(c *replicaCase) {
 	}
 	scan := func(since coord.Moment) (found map[string]bool, end coord.Moment) {
 		c.t.Helper()
-		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Since: since, Limit: 100})
+		page, err := c.r.Scan(context.Background(), coord.ScanRequest{
+			Span: ring.Everything(), Keyspace: "t", Since: since, Limit: 100,
+		})
 		if err != nil || page.Next != nil {
 			c.t.Fatalf("scan: %+v, error %v", page, err)
 		}

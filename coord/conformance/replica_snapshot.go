@@ -61,7 +61,8 @@ func (c *replicaCase) wantLost(id coord.SnapshotID) {
 	c.t.Helper()
 	_, err := c.r.Scan(c.t.Context(), coord.ScanRequest{Snapshot: id, Span: ring.Everything(), Limit: 1})
 	c.wantError("scan", err, coord.ErrSnapshotLost)
-	c.wantError("read", c.do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", Snapshot: id}).Err, coord.ErrSnapshotLost)
+	c.wantError("read", c.do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", Snapshot: id}).Err,
+		coord.ErrSnapshotLost)
 }
 
 func (c *replicaCase) wantInSnapshot(id coord.SnapshotID, key string, want coord.Version) {
@@ -69,7 +70,8 @@ func (c *replicaCase) wantInSnapshot(id coord.SnapshotID, key string, want coord
 	for kind, value := range map[coord.CallKind][]byte{coord.CallHead: nil, coord.CallRead: want.Value} {
 		call := c.do(&coord.Call{Kind: kind, Keyspace: "t", Key: key, Snapshot: id, Epoch: 1})
 		if call.Err != nil || !sameHead(call.Held.Head, want.Head) || !bytes.Equal(call.Held.Value, value) {
-			c.t.Errorf("%s of %q in snapshot %d: got %s with %d bytes, error %v, want %s", kind, key, id, &call.Held.Head, len(call.Held.Value), call.Err, &want.Head)
+			c.t.Errorf("%s of %q in snapshot %d: got %s with %d bytes, error %v, want %s",
+				kind, key, id, &call.Held.Head, len(call.Held.Value), call.Err, &want.Head)
 		}
 	}
 }
@@ -125,10 +127,12 @@ func holdRejected(c *replicaCase) {
 	_, err = c.hold(1, coord.MaxHoldTime)
 	c.wantError("hold after the release", err, coord.ErrSnapshotLost)
 	c.adopt(4, "four")
-	if _, err := c.r.HoldCommits(c.t.Context(), coord.HoldRequest{Snapshot: 2, Limit: time.Second, Epoch: 3}); !errors.As(err, new(*coord.StaleRingError)) {
+	_, err = c.r.HoldCommits(c.t.Context(), coord.HoldRequest{Snapshot: 2, Limit: time.Second, Epoch: 3})
+	if !errors.As(err, new(*coord.StaleRingError)) {
 		c.t.Errorf("hold at a former epoch: got error %v", err)
 	}
-	if _, err := c.r.HoldCommits(c.t.Context(), coord.HoldRequest{Snapshot: 3, Limit: time.Second, Epoch: 4, Generation: 9}); err == nil {
+	_, err = c.r.HoldCommits(c.t.Context(), coord.HoldRequest{Snapshot: 3, Limit: time.Second, Epoch: 4, Generation: 9})
+	if err == nil {
 		c.t.Error("an older disk has taken a snapshot")
 	}
 	for id := range coord.SnapshotID(3) {
@@ -157,18 +161,22 @@ func snapshotKeeps(c *replicaCase) {
 	c.adopt(4, "four")
 	for key, v := range old {
 		c.wantInSnapshot(1, key, v)
-		if got := c.do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Epoch: 4}); got.Err != nil || string(got.Held.Value) != "new" {
+		got := c.do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Epoch: 4})
+		if got.Err != nil || string(got.Held.Value) != "new" {
 			c.t.Errorf("read of %q after a read of the snapshot: got %.10q, error %v", key, got.Held.Value, got.Err)
 		}
 	}
 	for _, keyspace := range []string{"", "t"} {
-		page, err := c.r.Scan(c.t.Context(), coord.ScanRequest{Snapshot: 1, Epoch: 1, Span: ring.Everything(), Keyspace: keyspace, Limit: 10, ValueBytes: 8 << 10})
+		page, err := c.r.Scan(c.t.Context(), coord.ScanRequest{
+			Snapshot: 1, Epoch: 1, Span: ring.Everything(), Keyspace: keyspace, Limit: 10, ValueBytes: 8 << 10,
+		})
 		if err != nil || len(page.Items) != 3 {
 			c.t.Fatalf("scan: got %d items, error %v", len(page.Items), err)
 		}
 		for _, item := range page.Items {
 			key := item.Position.Key
-			if !sameHead(item.Head, old[key].Head) || (key == "short" && !item.Valued) || (item.Valued && !bytes.Equal(item.Value, old[key].Value)) {
+			if !sameHead(item.Head, old[key].Head) || (key == "short" && !item.Valued) ||
+				(item.Valued && !bytes.Equal(item.Value, old[key].Value)) {
 				c.t.Errorf("scan: %q has %s with %d bytes", key, &item.Head, len(item.Value))
 			}
 		}
@@ -191,7 +199,9 @@ func snapshotSince(c *replicaCase) {
 	c.apply("t", "deleted", deletion(now(), "c1"))
 	c.snapshot(2, base, coord.LineageIntact)
 	c.apply("t", "later", version(now(), "c1", "v"))
-	page, err := c.r.Scan(c.t.Context(), coord.ScanRequest{Snapshot: 2, Since: base.At, Span: ring.Everything(), Keyspace: "t", Limit: 10})
+	page, err := c.r.Scan(c.t.Context(), coord.ScanRequest{
+		Snapshot: 2, Since: base.At, Span: ring.Everything(), Keyspace: "t", Limit: 10,
+	})
 	var keys []string
 	for _, item := range page.Items {
 		keys = append(keys, item.Position.Key)

@@ -77,7 +77,10 @@ func strippedKeepsWhole(c *replicaCase) {
 	c.apply("t", "k", v)
 	repair := func(with coord.Version) {
 		c.t.Helper()
-		if err := c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: stripped(with)}).Err; err != nil {
+		err := c.do(&coord.Call{
+			Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: stripped(with),
+		}).Err
+		if err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -112,7 +115,8 @@ func scanLeases(c *replicaCase) {
 		c.t.Errorf("got lease %+v", l)
 	}
 	page := c.scanned(coord.ScanRequest{DeadFor: time.Hour})
-	if len(page.Items) != 1 || page.Items[0].Position.Key != coord.LeaseKey("ended") || page.Items[0].Dead <= 0 || page.OldestUnlisted <= 0 {
+	if len(page.Items) != 1 || page.Items[0].Position.Key != coord.LeaseKey("ended") || page.Items[0].Dead <= 0 ||
+		page.OldestUnlisted <= 0 {
 		c.t.Errorf("got %+v, want the ended lease, and the age of the tombstone", page)
 	}
 }

@@ -80,8 +80,14 @@ func callsAt(epoch uint64) []*coord.Call {
 		{Kind: coord.CallHead, Keyspace: "t", Key: key, Epoch: epoch},
 		{Kind: coord.CallRead, Keyspace: "t", Key: key, Epoch: epoch},
 		{Kind: coord.CallDrop, Keyspace: "t", Key: key, Epoch: epoch, Version: version(now(), "c1", "")},
-		{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key + "w", Epoch: epoch, Version: version(now(), "c1", "v")},
-		{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: key + "r", Epoch: epoch, Version: version(now(), "c1", "v")},
+		{
+			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key + "w", Epoch: epoch,
+			Version: version(now(), "c1", "v"),
+		},
+		{
+			Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: key + "r", Epoch: epoch,
+			Version: version(now(), "c1", "v"),
+		},
 	}
 }
 
@@ -168,8 +174,10 @@ func epochFence(c *replicaCase) {
 		done := make(responses, writers)
 		for w := range writers {
 			c.r.Do(&coord.Call{
-				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
-				Epoch: round, Deadline: time.Now().Add(responseTimeout), Version: version(at+int64(w), "c1", "v"), Caller: done,
+				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key,
+				Token: ring.KeyToken("t", key),
+				Epoch: round, Deadline: time.Now().Add(responseTimeout),
+				Version: version(at+int64(w), "c1", "v"), Caller: done,
 			})
 		}
 		kind := coord.CallHead
@@ -190,7 +198,8 @@ func epochFence(c *replicaCase) {
 			}
 		}
 		if after := c.head("t", key); !sameHead(after, fence.Held.Head) {
-			c.t.Fatalf("round %d: %s at the next epoch showed %s, and now it is %s", round, kind, &fence.Held.Head, &after)
+			c.t.Fatalf("round %d: %s at the next epoch showed %s, and now it is %s",
+				round, kind, &fence.Held.Head, &after)
 		}
 		if !sameHead(applied, fence.Held.Head) {
 			c.t.Fatalf("round %d: %s was acknowledged, and %s shown", round, &applied, &fence.Held.Head)
@@ -220,8 +229,14 @@ func otherIncarnation(c *replicaCase) {
 	incarnation, clock := c.heard()
 	mutations := func() []*coord.Call {
 		return []*coord.Call{
-			{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v, Incarnation: incarnation, NodeClock: clock},
-			{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: v, Incarnation: incarnation, NodeClock: clock},
+			{
+				Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v,
+				Incarnation: incarnation, NodeClock: clock,
+			},
+			{
+				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: v,
+				Incarnation: incarnation, NodeClock: clock,
+			},
 			{Kind: coord.CallDrop, Keyspace: "t", Key: "held", Version: v, Incarnation: incarnation, NodeClock: clock},
 		}
 	}
@@ -271,7 +286,9 @@ func epochOfScans(c *replicaCase) {
 		return err
 	}
 	sum := func(epoch uint64) error {
-		_, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Epoch: epoch, Spans: []ring.Span{ring.Everything()}})
+		_, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{
+			Epoch: epoch, Spans: []ring.Span{ring.Everything()},
+		})
 		return err
 	}
 	marks := func(epoch uint64) error {
@@ -279,11 +296,14 @@ func epochOfScans(c *replicaCase) {
 		return err
 	}
 	raise := func(epoch uint64) error {
-		_, err := c.r.LowWaterMarks(context.Background(), epoch, 0, []coord.LowWaterMark{{Range: 1, Timestamp: int64(epoch) + 1}})
+		_, err := c.r.LowWaterMarks(context.Background(), epoch, 0,
+			[]coord.LowWaterMark{{Range: 1, Timestamp: int64(epoch) + 1}})
 		return err
 	}
 	at := uint64(1)
-	for name, ask := range map[string]func(uint64) error{"scan": scan, "checksums": sum, "low-water marks": marks, "raised low-water marks": raise} {
+	for name, ask := range map[string]func(uint64) error{
+		"scan": scan, "checksums": sum, "low-water marks": marks, "raised low-water marks": raise,
+	} {
 		at += 2
 		if err := ask(at); err != nil {
 			c.t.Fatalf("%s at a higher epoch: %v", name, err)

@@ -152,7 +152,9 @@ func greatValue(c *replicaCase) {
 func typeKept(c *replicaCase) {
 	c.open()
 	at := now()
-	for i, t := range []coord.ValueType{coord.TypeHash, coord.TypeSet, coord.TypeString, coord.TypeSortedSet, coord.TypeList} {
+	for i, t := range []coord.ValueType{
+		coord.TypeHash, coord.TypeSet, coord.TypeString, coord.TypeSortedSet, coord.TypeList,
+	} {
 		v := version(at+int64(i), "c1", "value")
 		v.Type = t
 		c.apply("t", "k", v)

@@ -38,16 +38,26 @@ func topologyDocument(t *testing.T, m *metadataTest) {
 		s.Next.TenantsEpoch = 7
 		for i, id := range sortedOddIDs(t) {
 			s.Next.Nodes = append(s.Next.Nodes, coord.StorageNode{
-				ID: id, UUID: strings.Repeat("u", i), Host: "h" + id, Port: 1 + i, VirtualNodes: 1 + i*100, CleanupEpoch: uint64(i),
-				Status: []coord.NodeStatus{coord.NodeActive, coord.NodeInactive, coord.NodeDraining}[i%3],
+				ID: id, UUID: strings.Repeat("u", i), Host: "h" + id, Port: 1 + i, VirtualNodes: 1 + i*100,
+				CleanupEpoch: uint64(i),
+				Status:       []coord.NodeStatus{coord.NodeActive, coord.NodeInactive, coord.NodeDraining}[i%3],
 			})
 			s.Next.Gone = append(s.Next.Gone, "gone-"+id)
 		}
 		joining := member("<joining>")
 		s.Next.Migrations = []coord.Migration{
-			{ID: "1", Kind: coord.MigrationRemove, Status: coord.MigrationFailed, Node: "a", Force: true, AcceptLoss: true, Joint: 3, CreatedAt: at, StartedAt: at, EndedAt: at, Error: "why\nit failed"},
-			{ID: "2", Kind: coord.MigrationReplace, Status: coord.MigrationInProgress, Node: "b", Joining: &joining, Joint: 4, CreatedAt: at, StartedAt: at},
-			{ID: "3", Kind: coord.MigrationResize, Status: coord.MigrationPending, Tenant: "shop", From: 3, To: 5, CreatedAt: at},
+			{
+				ID: "1", Kind: coord.MigrationRemove, Status: coord.MigrationFailed, Node: "a", Force: true,
+				AcceptLoss: true, Joint: 3, CreatedAt: at, StartedAt: at, EndedAt: at, Error: "why\nit failed",
+			},
+			{
+				ID: "2", Kind: coord.MigrationReplace, Status: coord.MigrationInProgress, Node: "b", Joining: &joining,
+				Joint: 4, CreatedAt: at, StartedAt: at,
+			},
+			{
+				ID: "3", Kind: coord.MigrationResize, Status: coord.MigrationPending, Tenant: "shop", From: 3,
+				To: 5, CreatedAt: at,
+			},
 		}
 	})
 	wantTopology(t, m, "every field", first, a, b)
@@ -116,7 +126,8 @@ func concurrentTopologyChanges(t *testing.T, m *metadataTest) {
 				winner = i
 			}
 		}
-		wantTopology(t, m, "after callers at once", coord.Topology{Version: round + 1, Epoch: round + 1, Gone: []string{fmt.Sprint(winner)}}, handles...)
+		wantTopology(t, m, "after callers at once",
+			coord.Topology{Version: round + 1, Epoch: round + 1, Gone: []string{fmt.Sprint(winner)}}, handles...)
 		if shop, err := handles[0].Tenant(m.ctx, "shop"); err != nil || shop.ReplicationFactor != 1+winner {
 			t.Errorf("caller %d took the step, and the tenant is %+v, %v", winner, shop, err)
 		}
@@ -141,7 +152,8 @@ func concurrentTopologyChanges(t *testing.T, m *metadataTest) {
 		}
 	}
 	if topology := mustTopology(t, m, handles[1]); topology.Version != 3+callers || len(topology.Gone) != 1+callers {
-		t.Errorf("got version %d with %q, want version %d with a mark of each of %d callers", topology.Version, topology.Gone, 3+callers, callers)
+		t.Errorf("got version %d with %q, want version %d with a mark of each of %d callers",
+			topology.Version, topology.Gone, 3+callers, callers)
 	}
 }
 
@@ -182,11 +194,13 @@ func topologySnapshot(t *testing.T, m *metadataTest) {
 					t.Error(err)
 					return
 				}
-				if len(topology.Nodes) != 1 || uint64(topology.Nodes[0].VirtualNodes) != topology.Epoch || topology.Version != topology.Epoch || topology.Epoch < last {
+				if len(topology.Nodes) != 1 || uint64(topology.Nodes[0].VirtualNodes) != topology.Epoch ||
+					topology.Version != topology.Epoch || topology.Epoch < last {
 					t.Errorf("after epoch %d a reader saw the topology %+v", last, topology)
 					return
 				}
-				if uint64(tenant.ReplicationFactor) != tenant.AsOf || tenant.Since != tenant.AsOf || tenant.AsOf < topology.Epoch {
+				if uint64(tenant.ReplicationFactor) != tenant.AsOf || tenant.Since != tenant.AsOf ||
+					tenant.AsOf < topology.Epoch {
 					t.Errorf("after epoch %d a reader saw the tenant %+v", topology.Epoch, tenant)
 					return
 				}

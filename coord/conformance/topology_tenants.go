@@ -17,7 +17,9 @@ func leastReplicas(t *testing.T, m *metadataTest) {
 		next := mustTopology(t, m, b)
 		next.Version++
 		return b.SetTopology(m.ctx, coord.TopologyStep{
-			Next: next, LeastReplicas: least, Resize: &coord.Resize{Tenant: "five", Keyspace: "five", ReplicationFactor: 5},
+			Next:          next,
+			LeastReplicas: least,
+			Resize:        &coord.Resize{Tenant: "five", Keyspace: "five", ReplicationFactor: 5},
 		})
 	}
 	if err := try(math.MaxInt32); err != nil {
@@ -48,7 +50,9 @@ func leastReplicas(t *testing.T, m *metadataTest) {
 	// A resize in the same step does not satisfy the condition.
 	next := mustTopology(t, m, a)
 	next.Version++
-	err := a.SetTopology(m.ctx, coord.TopologyStep{Next: next, LeastReplicas: 5, Resize: &coord.Resize{Tenant: "three", Keyspace: "three", ReplicationFactor: 5}})
+	err := a.SetTopology(m.ctx, coord.TopologyStep{
+		Next: next, LeastReplicas: 5, Resize: &coord.Resize{Tenant: "three", Keyspace: "three", ReplicationFactor: 5},
+	})
 	wantErr(t, "at least 5 replicas, with a resize of the tenant with 3", err, coord.ErrMigrationConflict)
 	if err := a.DeleteTenant(m.ctx, "three"); err != nil {
 		t.Fatal(err)
@@ -229,7 +233,8 @@ func resizeTenant(t *testing.T, m *metadataTest) {
 			t.Fatal(err)
 		}
 		if got.UpdatedAt.Before(shop.UpdatedAt) || got.UpdatedAt.After(time.Now()) || got.UpdatedAt.Nanosecond() != 0 {
-			t.Errorf("resized to %d: updated at %v, want a whole second between %v and now", to, got.UpdatedAt, shop.UpdatedAt)
+			t.Errorf("resized to %d: updated at %v, want a whole second between %v and now",
+				to, got.UpdatedAt, shop.UpdatedAt)
 		}
 		shop.ReplicationFactor = to
 		shop.Since = next.Epoch
@@ -249,7 +254,9 @@ func resizeGoneTenant(t *testing.T, m *metadataTest) {
 		t.Fatal(err)
 	}
 	for _, id := range []string{"shop", "never"} {
-		want := step(t, m, b, func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: id, Keyspace: id, ReplicationFactor: 5} })
+		want := step(t, m, b, func(s *coord.TopologyStep) {
+			s.Resize = &coord.Resize{Tenant: id, Keyspace: id, ReplicationFactor: 5}
+		})
 		wantTopology(t, m, "the step is taken all the same", want, a, b)
 		_, err := a.Tenant(m.ctx, id)
 		wantErr(t, "the tenant stays gone", err, coord.ErrTenantNotFound)

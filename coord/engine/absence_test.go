@@ -45,7 +45,10 @@ func observe(t *testing.T, e *engine.Coordinator, key string) (holds func() bool
 
 func putFor(t *testing.T, e *engine.Coordinator, key string, ttl time.Duration) {
 	t.Helper()
-	if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl, Level: coord.All}); err != nil {
+	_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl, Level: coord.All,
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -195,12 +198,18 @@ func TestAbandonedExtensionNeverReturns(t *testing.T) {
 		// A coordinator gets all promises, sends its proposal to one node, and dies.
 		holder := c.Nodes()[2]
 		held := holder.Head("k")
-		next := coord.Version{Head: coord.Head{Timestamp: held.Timestamp + 1, Writer: coord.Writer{ID: "dead", Incarnation: 1}}, Value: []byte("v")}
+		next := coord.Version{
+			Head:  coord.Head{Timestamp: held.Timestamp + 1, Writer: coord.Writer{ID: "dead", Incarnation: 1}},
+			Value: []byte("v"),
+		}
 		next.History = held.Changed(next.Ballot(), 0)
 		send := func(n *cluster.Node, kind coord.CallKind) {
 			done := make(finishedCalls, 1)
-			n.Store().Do(&coord.Call{Kind: kind, Intent: coord.IntentPropose, Keyspace: tenant.Keyspace, Key: "k", Token: ring.KeyToken(tenant.ID, "k"),
-				Version: next, Deadline: time.Now().Add(time.Second), Caller: done})
+			n.Store().Do(&coord.Call{
+				Kind: kind, Intent: coord.IntentPropose, Keyspace: tenant.Keyspace, Key: "k",
+				Token:   ring.KeyToken(tenant.ID, "k"),
+				Version: next, Deadline: time.Now().Add(time.Second), Caller: done,
+			})
 			if call := <-done; call.Err != nil {
 				t.Fatal(call.Err)
 			}
@@ -236,9 +245,12 @@ func TestOnlyLongValuesAreMissingInUpdates(t *testing.T) {
 			key := fmt.Sprint(size)
 			put(t, e, key, string(make([]byte, size)), coord.All)
 			r, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
-				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) { return coord.Mutation{}, found.Value }})
+				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+					return coord.Mutation{}, found.Value
+				}})
 			value, _ := r.Response.([]byte)
-			if short := size <= coord.ShortValueBytes; err != nil || short != (value != nil) || (short && len(value) != size) {
+			short := size <= coord.ShortValueBytes
+			if err != nil || short != (value != nil) || (short && len(value) != size) {
 				t.Errorf("%d bytes: the function gets %d, nil: %t, error %v", size, len(value), value == nil, err)
 			}
 		}

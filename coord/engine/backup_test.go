@@ -71,7 +71,9 @@ func fill(t testing.TB, e *engine.Coordinator) {
 	t.Helper()
 	for i := range 100 {
 		key := fmt.Sprintf("k%03d", i)
-		req := coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte(strings.Repeat("v", i)), Level: coord.All}
+		req := coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: key, Value: []byte(strings.Repeat("v", i)), Level: coord.All,
+		}
 		switch {
 		case i%10 == 1:
 			req.TTL = time.Nanosecond
@@ -175,7 +177,10 @@ func TestImportAfterAPromise(t *testing.T) {
 		put(t, source, "k", "v", coord.All)
 		old := exported(t, source)
 		reject := func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
-		if _, err := target.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: reject}); err != nil {
+		_, err := target.Transactions.Update(t.Context(), coord.UpdateRequest{
+			Tenant: cluster.Tenant, Key: "k", Update: reject,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		if r := imported(t, target, old); r != (coord.ImportResult{Written: 1}) {
@@ -202,11 +207,14 @@ func TestImportNeedsAQuorum(t *testing.T) {
 		}
 		b.SetReach(cluster.Rejected)
 		versions["third"] = versions["k"]
-		_, err := e.Backups.Import(t.Context(), cluster.Tenant, []coord.KeyVersion{{Key: "third", Version: versions["k"]}})
+		_, err := e.Backups.Import(t.Context(), cluster.Tenant,
+			[]coord.KeyVersion{{Key: "third", Version: versions["k"]}})
 		if quorum := (*coord.QuorumError)(nil); !errors.As(err, &quorum) {
 			t.Errorf("with two nodes down: %v, want a QuorumError", err)
 		}
-		if err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(coord.ExportPage) error { return nil }); !errors.As(err, new(*coord.QuorumError)) {
+		err = e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant},
+			func(coord.ExportPage) error { return nil })
+		if !errors.As(err, new(*coord.QuorumError)) {
 			t.Errorf("export with two nodes down: %v, want a QuorumError", err)
 		}
 		a.SetReach(cluster.Up)
@@ -220,7 +228,9 @@ func TestImportNeedsAQuorum(t *testing.T) {
 		}
 		for key := range versions {
 			for _, n := range c.Nodes() {
-				must.Eventually(t, n.ID+" holds "+key, func() bool { return sameHead(held(t, n, key), versions["k"].Head) })
+				must.Eventually(t, n.ID+" holds "+key, func() bool {
+					return sameHead(held(t, n, key), versions["k"].Head)
+				})
 			}
 		}
 	})
@@ -301,24 +311,28 @@ func TestExportOfADeletedTenantFails(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		put(t, e, "k", "v", coord.All)
 		var keyspace string
-		if err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(p coord.ExportPage) error { keyspace = p.Keyspace; return nil }); err != nil {
+		err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant},
+			func(p coord.ExportPage) error { keyspace = p.Keyspace; return nil })
+		if err != nil {
 			t.Fatal(err)
 		}
 		if err := e.Tenants.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
 			t.Fatal(err)
 		}
 		nothing := func(coord.ExportPage) error { return nil }
-		if err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, nothing); !errors.Is(err, coord.ErrTenantNotFound) {
+		err = e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, nothing)
+		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("export of a deleted tenant: %v", err)
 		}
 		if _, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 3); err != nil {
 			t.Fatal(err)
 		}
-		err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Keyspace: keyspace}, nothing)
+		err = e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Keyspace: keyspace}, nothing)
 		if !errors.Is(err, coord.ErrTenantNotFound) || !strings.Contains(err.Error(), "deleted and created again") {
 			t.Errorf("export that continues with another tenant of the same id: %v", err)
 		}
-		if _, err := e.Backups.Import(t.Context(), "nobody", []coord.KeyVersion{{Key: "k", Version: exampleVersion()}}); !errors.Is(err, coord.ErrTenantNotFound) {
+		_, err = e.Backups.Import(t.Context(), "nobody", []coord.KeyVersion{{Key: "k", Version: exampleVersion()}})
+		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("import into no tenant: %v", err)
 		}
 	})
@@ -385,7 +399,8 @@ func TestTransferThroughAnOutdatedCoordinator(t *testing.T) {
 		}
 		must.Eventually(t, "the node is a member again", func() bool {
 			nodes, err := e.Nodes(t.Context())
-			return err == nil && len(nodes) == 4 && !slices.ContainsFunc(nodes, func(n coord.NodeState) bool { return n.Status != coord.NodeActive })
+			return err == nil && len(nodes) == 4 &&
+				!slices.ContainsFunc(nodes, func(n coord.NodeState) bool { return n.Status != coord.NodeActive })
 		})
 		sameVersions(t, exported(t, late), all)
 	})

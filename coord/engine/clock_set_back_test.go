@@ -17,7 +17,9 @@ func setBack(t *testing.T, c *cluster.Cluster, nodes int, keys ...string) {
 		ahead := time.Duration(i+1) * time.Hour
 		g.SetSkew(ahead)
 		for _, key := range keys {
-			mustAsk(t, g, coord.Call{Kind: coord.CallPrepare, Key: key, Version: versionAt(time.Now().Add(ahead).UnixNano(), "")})
+			mustAsk(t, g, coord.Call{
+				Kind: coord.CallPrepare, Key: key, Version: versionAt(time.Now().Add(ahead).UnixNano(), ""),
+			})
 		}
 		g.SetSkew(0)
 	}
@@ -74,7 +76,10 @@ func TestValuesExpireInTimeAfterClocksWereSetBack(t *testing.T) {
 		const ttl = 10 * time.Minute
 		for _, idempotencyKey := range []string{"", "", "keyed"} {
 			before := time.Now()
-			if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: ttl, IdempotencyKey: idempotencyKey}); err != nil {
+			_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: ttl, IdempotencyKey: idempotencyKey,
+			})
+			if err != nil {
 				t.Fatal(err)
 			}
 			if lives := time.Unix(0, exported(t, e)["k"].Expires).Sub(before); lives < ttl || lives > 2*ttl {

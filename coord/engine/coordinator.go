@@ -31,17 +31,19 @@ import (
 // Coordinator is the engine of one coordinator process. The exported fields are the parts that serve requests.
 // The Coordinator and all parts are safe for concurrent use.
 type Coordinator struct {
-	Cluster      *cluster.Cluster      // Cluster knows the topology and the storage nodes.
-	Tenants      *cluster.Tenants      // Tenants creates, changes and caches tenants.
-	KV           *kv.Executor          // KV runs unconditional writes, which do not wait for transactions' locks.
-	Transactions *txn.Manager          // Transactions runs transactions, and the reads and conditional writes that wait for their locks.
+	Cluster *cluster.Cluster // Cluster knows the topology and the storage nodes.
+	Tenants *cluster.Tenants // Tenants creates, changes and caches tenants.
+	KV      *kv.Executor     // KV runs unconditional writes, which do not wait for transactions' locks.
+	// Transactions runs transactions, and the reads and conditional writes that wait for their locks.
+	Transactions *txn.Manager
 	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and moves the data between them.
 	Repairs      *repair.Repairer
 	HotKeys      *hotkey.Tracker
 	Watches      *watch.Hub
 	Backups      *backup.Service
 	Idempotency  *storename.Selector // Idempotency checks and changes the cluster's idempotency store.
-	Records      coord.Idempotency   // Records is the idempotency store on the storage nodes, whether or not requests use that store.
+	// Records is the idempotency store on the storage nodes, whether or not requests use that store.
+	Records coord.Idempotency
 
 	handoff   *handoff.Handoff
 	collector *gc.Collector
@@ -57,9 +59,9 @@ type Coordinator struct {
 // Disk is the open data directory of a process's own storage node.
 type Disk = ownership.Disk
 
-// CheckStart returns nil if a process may take a node id, serve its disk, which may be nil, and call New. Only Metadata,
-// Connect and Discovery need to be set. The error wraps coord.ErrWrongCluster or coord.ErrClusterVersion,
-// or coord.ErrUnverified if it may pass.
+// CheckStart returns nil if a process may take a node id, serve its disk, which may be nil, and call New.
+// Only Metadata, Connect and Discovery need to be set. The error wraps coord.ErrWrongCluster or
+// coord.ErrClusterVersion, or coord.ErrUnverified if it may pass.
 func CheckStart(ctx context.Context, o Options, disk Disk) error {
 	return o.checker().MayStart(ctx, &o.LastTopology, disk)
 }

@@ -19,7 +19,8 @@ func TestExplainListsReplicas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.Token != ring.KeyToken(cluster.Tenant, "cart") || got.ReplicationFactor != 3 || got.Level != coord.Quorum || got.Epoch != coordinator.Status(t.Context()).Epoch {
+		if got.Token != ring.KeyToken(cluster.Tenant, "cart") || got.ReplicationFactor != 3 ||
+			got.Level != coord.Quorum || got.Epoch != coordinator.Status(t.Context()).Epoch {
 			t.Errorf("got %+v", got)
 		}
 		var members []ring.Node
@@ -44,7 +45,11 @@ func TestExplainListsReplicas(t *testing.T) {
 		if !slices.Equal(nodes, want) {
 			t.Errorf("replicas %v, want %v", nodes, want)
 		}
-		levels := []coord.ExplainedLevel{{Level: coord.One, Need: 1, Met: true}, {Level: coord.Quorum, Need: 2, Met: true}, {Level: coord.All, Need: 3, Met: true}}
+		levels := []coord.ExplainedLevel{
+			{Level: coord.One, Need: 1, Met: true},
+			{Level: coord.Quorum, Need: 2, Met: true},
+			{Level: coord.All, Need: 3, Met: true},
+		}
 		if !slices.Equal(got.Levels, levels) {
 			t.Errorf("levels %+v, want %+v", got.Levels, levels)
 		}
@@ -55,13 +60,15 @@ func TestExplainListsReplicas(t *testing.T) {
 			t.Fatal(err)
 		}
 		last := got.Replicas[2]
-		if last.Node.ID != want[0] || last.Place != 1 || last.Standing != coord.Down || !errors.Is(last.Unavailable, coord.ErrReplicaUnavailable) {
+		if last.Node.ID != want[0] || last.Place != 1 || last.Standing != coord.Down ||
+			!errors.Is(last.Unavailable, coord.ErrReplicaUnavailable) {
 			t.Errorf("the node that is down: %+v", last)
 		}
 		if !got.Levels[1].Met || got.Levels[2].Met {
 			t.Errorf("levels with a node down: %+v", got.Levels)
 		}
-		if _, err := coordinator.KV.Explain(t.Context(), "nobody", "cart", coord.One); !errors.Is(err, coord.ErrTenantNotFound) {
+		_, err = coordinator.KV.Explain(t.Context(), "nobody", "cart", coord.One)
+		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("unknown tenant: %v", err)
 		}
 	})
@@ -73,7 +80,10 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 		coordinator := start(c, nil)
 		write := func(value string) {
 			t.Helper()
-			if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte(value), Level: coord.Quorum}); err != nil {
+			_, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "cart", Value: []byte(value), Level: coord.Quorum,
+			})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -117,8 +127,10 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 					want = "old"
 					relation = coord.Before
 				}
-				if copy.Err != nil || string(copy.Version.Value) != want || copy.Relation != relation || copy.Highest != (relation == coord.Equal) {
-					t.Errorf("%s holds %s %q, relation %v, highest %t, error %v", node, copy.Version.String(), copy.Version.Value, copy.Relation, copy.Highest, copy.Err)
+				if copy.Err != nil || string(copy.Version.Value) != want || copy.Relation != relation ||
+					copy.Highest != (relation == coord.Equal) {
+					t.Errorf("%s holds %s %q, relation %v, highest %t, error %v",
+						node, copy.Version.String(), copy.Version.Value, copy.Relation, copy.Highest, copy.Err)
 				}
 			}
 		}

@@ -34,7 +34,9 @@ func awaitNoBacklog(t testing.TB, c *cluster.Cluster, engines ...*engine.Coordin
 	})
 	for _, e := range engines {
 		for _, n := range c.Nodes() {
-			must.Eventually(t, "no hints left for "+n.ID+" in Status", func() bool { return backlogOf(t, e, n.ID) == coord.HintBacklog{} })
+			must.Eventually(t, "no hints left for "+n.ID+" in Status", func() bool {
+				return backlogOf(t, e, n.ID) == coord.HintBacklog{}
+			})
 		}
 	}
 }
@@ -62,7 +64,9 @@ func TestMissedWritesAreReplayed(t *testing.T) {
 		remove(t, e, "deleted", coord.Quorum)
 		remove(t, e, "never written", coord.Quorum)
 
-		must.Eventually(t, "a hint for each key, by Status", func() bool { return backlogOf(t, e, "n2").Hints == keys+2 })
+		must.Eventually(t, "a hint for each key, by Status", func() bool {
+			return backlogOf(t, e, "n2").Hints == keys+2
+		})
 		current := func(key string) coord.Head { return held(t, c.Node("n1"), key) }
 		if d := backlogOf(t, e, "n2"); d.Bytes < 100*keys || d.Oldest.Before(began) || d.Oldest.After(time.Now()) {
 			t.Errorf("got the backlog %+v, want a size, and a time since %v", d, began)
@@ -104,7 +108,9 @@ func TestWhatIsNotHinted(t *testing.T) {
 		e := startHinted(c, nil)
 		write := func(key string, level coord.Level, want coord.Outcome) {
 			t.Helper()
-			_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), Level: level})
+			_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: key, Value: []byte("v"), Level: level,
+			})
 			if err == nil || outcome(err) != want {
 				t.Errorf("write of %q: %v, outcome %v; want %v", key, err, outcome(err), want)
 			}
@@ -113,7 +119,8 @@ func TestWhatIsNotHinted(t *testing.T) {
 		write("all with one down", coord.All, coord.NotApplied)
 		c.Node("n3").SetReach(cluster.Rejected)
 		write("quorum with two down", coord.Quorum, coord.NotApplied)
-		if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "nobody", Key: "no tenant"}); !errors.Is(err, coord.ErrTenantNotFound) {
+		_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "nobody", Key: "no tenant"})
+		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Error(err)
 		}
 		if _, err := get(t, e, "absent", coord.One); !errors.Is(err, coord.ErrKeyNotFound) {
@@ -162,7 +169,10 @@ func TestHintsOfADeletedTenant(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 10 {
-			if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "gone", Key: fmt.Sprint(i), Value: []byte("v")}); err != nil {
+			_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: "gone", Key: fmt.Sprint(i), Value: []byte("v"),
+			})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -172,7 +182,9 @@ func TestHintsOfADeletedTenant(t *testing.T) {
 		must.Eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == 11 })
 		away.SetReach(cluster.Up)
 		awaitNoBacklog(t, c, e)
-		page, err := away.Store().Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "gone", Limit: 100})
+		page, err := away.Store().Scan(t.Context(), coord.ScanRequest{
+			Span: ring.Everything(), Keyspace: "gone", Limit: 100,
+		})
 		if err != nil || len(page.Items) != 0 {
 			t.Errorf("the node got %d keys of a tenant that was deleted, %v", len(page.Items), err)
 		}

@@ -25,7 +25,9 @@ func TestTwoCoordinatorsReplay(t *testing.T) {
 			put(t, engines[i%2], "shared", fmt.Sprint(i), coord.Quorum)
 		}
 		for _, e := range engines {
-			must.Eventually(t, "the backlog in the Status of both", func() bool { return backlogOf(t, e, "n2").Hints == 21 })
+			must.Eventually(t, "the backlog in the Status of both", func() bool {
+				return backlogOf(t, e, "n2").Hints == 21
+			})
 		}
 		c.Node("n2").SetReach(cluster.Up)
 		awaitNoBacklog(t, c, engines...)
@@ -226,7 +228,9 @@ func TestReplayBesideNewHints(t *testing.T) {
 		go func() {
 			defer close(stopped)
 			for i := 0; ctx.Err() == nil; i++ {
-				_, err := e.KV.Write(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("new-", i), Level: coord.One})
+				_, err := e.KV.Write(context.Background(), coord.WriteRequest{
+					Tenant: cluster.Tenant, Key: fmt.Sprint("new-", i), Level: coord.One,
+				})
 				if err != nil {
 					t.Error(err)
 					return

@@ -61,12 +61,14 @@ func TestRangeIsDirtyUntilCompared(t *testing.T) {
 		away := c.Node("n2")
 		var calls atomic.Int64
 		store := away.Store()
-		away.Intercept(checksummer{store, func(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-			if calls.Add(1) == 1 {
-				return nil, fmt.Errorf("%w: planted", coord.ErrReplicaUnavailable)
-			}
-			return store.Checksums(ctx, r)
-		}})
+		away.Intercept(checksummer{
+			store, func(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+				if calls.Add(1) == 1 {
+					return nil, fmt.Errorf("%w: planted", coord.ErrReplicaUnavailable)
+				}
+				return store.Checksums(ctx, r)
+			},
+		})
 		hints := &observedStore{BacklogStore: c.Metadata}
 		const keys = 20
 		var cleaned atomic.Int64

@@ -27,7 +27,8 @@ func TestRunningCoordinators(t *testing.T) {
 			var ids []string
 			for _, r := range running {
 				ids = append(ids, r.Writer.ID)
-				if r.Writer.ID == "c1" && (r.Version != "v1" || r.GRPCAddress != "a:1" || r.OpsAddress != "a:2" || r.StartedAt.Unix() != e.Status(t.Context()).StartedAt.Unix()) {
+				if r.Writer.ID == "c1" && (r.Version != "v1" || r.GRPCAddress != "a:1" || r.OpsAddress != "a:2" ||
+					r.StartedAt.Unix() != e.Status(t.Context()).StartedAt.Unix()) {
 					t.Errorf("it describes itself as %+v", r)
 				}
 			}
@@ -119,8 +120,10 @@ func TestProvisionalIdentity(t *testing.T) {
 		}
 		first := write(a)
 		second := write(b)
-		if first.Writer == second.Writer || len(second.Clock) != 1 || a.Cluster.Identity.Name() == b.Cluster.Identity.Name() {
-			t.Errorf("versions %v and %v, names %s and %s", &first, &second, a.Cluster.Identity.Name(), b.Cluster.Identity.Name())
+		if first.Writer == second.Writer || len(second.Clock) != 1 ||
+			a.Cluster.Identity.Name() == b.Cluster.Identity.Name() {
+			t.Errorf("versions %v and %v, names %s and %s",
+				&first, &second, a.Cluster.Identity.Name(), b.Cluster.Identity.Name())
 		}
 
 		time.Sleep(time.Minute)

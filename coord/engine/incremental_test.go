@@ -40,13 +40,14 @@ func (b *backups) export(t testing.TB, e *engine.Coordinator, snapshot *coord.Sn
 	t.Helper()
 	found := map[string]coord.Version{}
 	missing := []string(nil)
-	err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Snapshot: snapshot, Since: b.mark}, func(p coord.ExportPage) error {
-		for _, v := range p.Versions {
-			found[v.Key] = v.Version
-		}
-		missing = p.Missing
-		return nil
-	})
+	err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Snapshot: snapshot, Since: b.mark},
+		func(p coord.ExportPage) error {
+			for _, v := range p.Versions {
+				found[v.Key] = v.Version
+			}
+			missing = p.Missing
+			return nil
+		})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,11 +109,16 @@ func TestIncrementalExport(t *testing.T) {
 		put(t, e, "k013", "created again", coord.All)
 		remove(t, e, "k005", coord.All)
 		changeIf(t, e, "edited", "second")
-		if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k006", TTL: time.Nanosecond, Level: coord.All}); err != nil {
+		_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k006", TTL: time.Nanosecond, Level: coord.All,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		awaitEqualNodes(t, c)
-		if keys, want := b.add(t, e), []string{"edited", "k004", "k005", "k006", "k013", "k103"}; !slices.Equal(keys, want) {
+		keys := b.add(t, e)
+		want := []string{"edited", "k004", "k005", "k006", "k013", "k103"}
+		if !slices.Equal(keys, want) {
 			t.Errorf("changed keys are %q, want %q", keys, want)
 		}
 		remove(t, e, "k004", coord.All)
@@ -133,7 +139,9 @@ func TestIncrementalExportsMissNothing(t *testing.T) {
 		e := startHinted(c, nil)
 		random := rand.New(rand.NewPCG(1, 2))
 		write := func() {
-			req := coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("k", random.IntN(200)), Value: []byte("v"), Level: coord.One}
+			req := coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: fmt.Sprint("k", random.IntN(200)), Value: []byte("v"), Level: coord.One,
+			}
 			switch random.IntN(5) {
 			case 0:
 				req.Delete = true
@@ -197,7 +205,8 @@ func TestBackupsThatMustBeFull(t *testing.T) {
 		reason("")
 
 		elsewhere.add(t, start(newCluster(t, 4), nil))
-		if start, err := e.Backups.BeginBackup(t.Context(), coord.BackupRequest{Snapshot: true, Previous: elsewhere.mark}); err != nil || !strings.Contains(start.Full, "not from the past") {
+		start, err := e.Backups.BeginBackup(t.Context(), coord.BackupRequest{Snapshot: true, Previous: elsewhere.mark})
+		if err != nil || !strings.Contains(start.Full, "not from the past") {
 			t.Errorf("after a backup of another cluster: %q, %v", start.Full, err)
 		}
 

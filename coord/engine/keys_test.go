@@ -19,7 +19,8 @@ func TestSequentialWritesCountUp(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		for i := range 10 {
 			r := put(t, e, "k", fmt.Sprint(i), coord.Quorum)
-			if want := fmt.Sprintf("{c1:%d}", i+1); r.Clock.String() != want || r.Replicas != 2 || r.Level != coord.Quorum {
+			want := fmt.Sprintf("{c1:%d}", i+1)
+			if r.Clock.String() != want || r.Replicas != 2 || r.Level != coord.Quorum {
 				t.Errorf("write %d: %v, %d replicas at %v; want %s, 2 at quorum", i, r.Clock, r.Replicas, r.Level, want)
 			}
 		}
@@ -63,7 +64,9 @@ func TestIdempotentWriteThroughTwoCoordinators(t *testing.T) {
 		for i := range results {
 			all.Go(func() {
 				var err error
-				results[i], err = engines[i%2].KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "order", Value: []byte("paid"), IdempotencyKey: "k1"})
+				results[i], err = engines[i%2].KV.Write(t.Context(), coord.WriteRequest{
+					Tenant: cluster.Tenant, Key: "order", Value: []byte("paid"), IdempotencyKey: "k1",
+				})
 				if err != nil {
 					t.Error(err)
 				}
@@ -82,7 +85,9 @@ func TestIdempotentWriteThroughTwoCoordinators(t *testing.T) {
 		if first != 1 {
 			t.Errorf("%d of 64 requests say they were the first", first)
 		}
-		_, err := engines[0].KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "order", Value: []byte("void"), IdempotencyKey: "k1"})
+		_, err := engines[0].KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "order", Value: []byte("void"), IdempotencyKey: "k1",
+		})
 		if !errors.Is(err, coord.ErrIdempotencyConflict) || outcome(err) != coord.NotApplied {
 			t.Errorf("another value under the same key: %v", err)
 		}
@@ -105,7 +110,8 @@ func TestNodesDown(t *testing.T) {
 		}
 		_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.All})
 		var q *coord.QuorumError
-		if !errors.As(err, &q) || outcome(err) != coord.NotApplied || len(q.Replicas) != 1 || q.Replicas[0].Node != "n2" {
+		if !errors.As(err, &q) || outcome(err) != coord.NotApplied || len(q.Replicas) != 1 ||
+			q.Replicas[0].Node != "n2" {
 			t.Errorf("all with n2 down: %v", err)
 		}
 		c.Node("n3").SetReach(cluster.Rejected)
@@ -164,7 +170,10 @@ func TestValuesOfAllKinds(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		big := bytes.Repeat([]byte{0, 255, '\n', 128}, 10<<20/4)
 		for name, value := range map[string][]byte{"empty": {}, "binary": {0, 1, 255}, "big": big} {
-			if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: name, Value: value, Level: coord.All}); err != nil {
+			_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: name, Value: value, Level: coord.All,
+			})
+			if err != nil {
 				t.Fatal(err)
 			}
 			r, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: name})

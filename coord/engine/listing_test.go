@@ -30,7 +30,10 @@ func TestKeysAcrossNodes(t *testing.T) {
 		}
 		for i := range 50 {
 			key := fmt.Sprintf("user:%d", i)
-			if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Delete: true, Level: coord.All}); err != nil {
+			_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: key, Delete: true, Level: coord.All,
+			})
+			if err != nil {
 				t.Fatal(err)
 			}
 			delete(want, key)
@@ -38,7 +41,9 @@ func TestKeysAcrossNodes(t *testing.T) {
 		for _, limit := range []int{7, 1000} {
 			got := map[string]bool{}
 			for after := (*coord.Cursor)(nil); ; {
-				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "user:", After: after, Limit: limit})
+				page, err := e.Keys(t.Context(), coord.KeysRequest{
+					Tenant: cluster.Tenant, Prefix: "user:", After: after, Limit: limit,
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -129,7 +134,9 @@ func TestPagePositionsHideOtherTenants(t *testing.T) {
 					return coord.ScanPage{Next: end}, nil
 				}})
 			}
-			page, err := coordinator.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, After: new(coord.Cursor), Limit: 10})
+			page, err := coordinator.Keys(t.Context(), coord.KeysRequest{
+				Tenant: cluster.Tenant, After: new(coord.Cursor), Limit: 10,
+			})
 			if err != nil || page.Next == nil {
 				t.Fatalf("%+v: %+v, %v", *end, page, err)
 			}
@@ -139,9 +146,12 @@ func TestPagePositionsHideOtherTenants(t *testing.T) {
 				if next != *end {
 					t.Errorf("its own %+v is reported as %+v", *end, next)
 				}
-			case next.Key != "" || next.Token != end.Token || (next.Keyspace != "" && next.Keyspace != cluster.Tenant+"\x00"):
+			case next.Key != "" || next.Token != end.Token ||
+				(next.Keyspace != "" && next.Keyspace != cluster.Tenant+"\x00"):
 				t.Errorf("%+v is reported as %+v", *end, next)
-			case next.Compare(coord.Position{Token: 5, Keyspace: cluster.Tenant}) != end.Compare(coord.Position{Token: 5, Keyspace: cluster.Tenant}):
+			case next.Compare(coord.Position{Token: 5, Keyspace: cluster.Tenant}) != end.Compare(coord.Position{
+				Token: 5, Keyspace: cluster.Tenant,
+			}):
 				t.Errorf("%+v is reported as %+v, on the other side of the tenant", *end, next)
 			}
 		}
@@ -218,18 +228,22 @@ func TestListingOfManyNodes(t *testing.T) {
 				}
 				var keys []string
 				for ; pages == 0 || from.Load() != nil; pages++ {
-					page := listPage(t, e, coord.KeysRequest{Prefix: "k", Reverse: order == coord.ByNameReversed, After: from.Load(), Limit: limit})
+					page := listPage(t, e, coord.KeysRequest{
+						Prefix: "k", Reverse: order == coord.ByNameReversed, After: from.Load(), Limit: limit,
+					})
 					keys = append(keys, page.Keys...)
 					from.Store(page.Next)
 				}
 				if !slices.Equal(keys, want) {
-					t.Errorf("order %d: %d keys are listed, want each of %d once, in order", order, len(keys), len(want))
+					t.Errorf("order %d: %d keys are listed, want each of %d once, in order",
+						order, len(keys), len(want))
 				}
 				return pages
 			}
 			continued.Store(0)
 			if pages := list(); pages != len(want)/limit || continued.Load() == 0 {
-				t.Errorf("order %d: %d pages with %d continued scans, want %d full ones", order, pages, continued.Load(), len(want)/limit)
+				t.Errorf("order %d: %d pages with %d continued scans, want %d full ones",
+					order, pages, continued.Load(), len(want)/limit)
 			}
 			if _, sent := cost.take(); sent/len(want) > nodes/2 {
 				t.Errorf("order %d: the nodes sent %d keys for each one that was listed", order, sent/len(want))
@@ -283,7 +297,10 @@ func TestOtherKindsOfKeysCostAListingNothing(t *testing.T) {
 		c := newCluster(t, 3)
 		cost := countScans(c, nil)
 		e := start(c, nil)
-		others := []string{coord.LeaseKey(""), coord.ReceiptKey(""), coord.RecordKey(""), keyname.Prefix(1, ""), keyname.Prefix(15, "")}
+		others := []string{
+			coord.LeaseKey(""), coord.ReceiptKey(""), coord.RecordKey(""), keyname.Prefix(1, ""),
+			keyname.Prefix(15, ""),
+		}
 		for _, prefix := range others {
 			applyToAll(t, c, coord.CallApply, prefix, 20)
 		}
@@ -306,7 +323,9 @@ func queueKey(prefix string, i int) string { return fmt.Sprintf("%s%07d", prefix
 // applyToAll stores or drops the tombstones of numbered keys on every node, without a coordinator.
 func applyToAll(t *testing.T, c *cluster.Cluster, kind coord.CallKind, prefix string, count int) {
 	const batch = 2000
-	tombstone := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}, Tombstone: true}}
+	tombstone := coord.Version{
+		Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}, Tombstone: true},
+	}
 	done := make(finishedCall, batch)
 	for first := 0; first < count; first += batch {
 		for _, n := range c.Nodes() {
@@ -314,7 +333,8 @@ func applyToAll(t *testing.T, c *cluster.Cluster, kind coord.CallKind, prefix st
 			for i := range size {
 				key := queueKey(prefix, first+i)
 				n.Store().Do(&coord.Call{
-					Kind: kind, Intent: coord.IntentWrite, Keyspace: cluster.Tenant, Key: key, Token: ring.KeyToken(cluster.Tenant, key), Version: tombstone, Caller: done,
+					Kind: kind, Intent: coord.IntentWrite, Keyspace: cluster.Tenant, Key: key,
+					Token: ring.KeyToken(cluster.Tenant, key), Version: tombstone, Caller: done,
 				})
 			}
 			for range size {
@@ -335,7 +355,8 @@ func testQueue(t *testing.T, deletions int) {
 	run(t, func(t *testing.T) {
 		const prefix, limit = "queue/", 10
 		c := cluster.New(t, cluster.Config{
-			Nodes: 1, ReplicationFactor: 1, MemoryBytes: 512 << 20, ScrubPeriod: 1000 * time.Hour, Latency: 100 * time.Microsecond,
+			Nodes: 1, ReplicationFactor: 1, MemoryBytes: 512 << 20, ScrubPeriod: 1000 * time.Hour,
+			Latency: 100 * time.Microsecond,
 			Options: func(o *engine.Options) {
 				o.TombstoneGrace = 0
 				o.RepairInterval = 0
@@ -354,7 +375,9 @@ func testQueue(t *testing.T, deletions int) {
 			time.Sleep(time.Minute)
 			cost := countScans(c, nil)
 			before := blocks()
-			page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Start: queueKey(prefix, deletions-1), Limit: limit})
+			page := listPage(t, e, coord.KeysRequest{
+				Prefix: prefix, Start: queueKey(prefix, deletions-1), Limit: limit,
+			})
 			calls, keys := cost.take()
 			t.Logf("%s: %d calls fetch %d keys from %d blocks", when, calls, keys, blocks()-before)
 			if !slices.Equal(page.Keys, want[:limit]) || calls > 2 || keys > 2*limit || blocks()-before > 40 {
@@ -363,7 +386,8 @@ func testQueue(t *testing.T, deletions int) {
 		}
 		applyToAll(t, c, coord.CallApply, prefix, deletions)
 		wantConstantCost("with tombstones")
-		if page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Limit: limit}); len(page.Keys) > 0 || page.Next == nil {
+		page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Limit: limit})
+		if len(page.Keys) > 0 || page.Next == nil {
 			t.Errorf("without start, the first page is %+v, want it to end among the tombstones", page)
 		}
 		applyToAll(t, c, coord.CallDrop, prefix, deletions)

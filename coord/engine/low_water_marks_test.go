@@ -15,7 +15,9 @@ import (
 // raiseLowWaterMark makes all nodes reject proposals for a key up to the present time.
 func raiseLowWaterMark(t *testing.T, c *cluster.Cluster, key string) {
 	t.Helper()
-	mark := coord.LowWaterMark{Range: coord.RangeOf(ring.KeyToken(cluster.Tenant, key)), Timestamp: time.Now().UnixNano()}
+	mark := coord.LowWaterMark{
+		Range: coord.RangeOf(ring.KeyToken(cluster.Tenant, key)), Timestamp: time.Now().UnixNano(),
+	}
 	for _, n := range c.Nodes() {
 		if _, err := n.Store().LowWaterMarks(t.Context(), 0, 0, []coord.LowWaterMark{mark}); err != nil {
 			t.Fatal(err)
@@ -32,7 +34,12 @@ func TestWriteOnOneReplicaSurvivesARejection(t *testing.T) {
 		for i := range 30 {
 			key := fmt.Sprint("k", i)
 			mustAsk(t, c.Node(fmt.Sprint("n", i%3+1)),
-				coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Key: key, Version: versionAt(time.Now().UnixNano(), "value")})
+				coord.Call{
+					Kind:    coord.CallApply,
+					Intent:  coord.IntentWrite,
+					Key:     key,
+					Version: versionAt(time.Now().UnixNano(), "value"),
+				})
 			raiseLowWaterMark(t, c, key)
 			if got, err := get(t, e, key, coord.All); err != nil || got != "value" {
 				t.Fatalf("%s is %q, %v", key, got, err)
@@ -52,7 +59,8 @@ func collectKeys(t testing.TB, c *cluster.Cluster, coordinator *engine.Coordinat
 		remove(t, coordinator, key, coord.All)
 		for _, n := range c.Nodes() {
 			if h := held(t, n, key); h.Exists() {
-				if call := ask(t, n, coord.Call{Kind: coord.CallDrop, Key: key, Version: coord.Version{Head: h}}); call.Err != nil {
+				call := ask(t, n, coord.Call{Kind: coord.CallDrop, Key: key, Version: coord.Version{Head: h}})
+				if call.Err != nil {
 					t.Fatal(call.Err)
 				}
 				collected[key] = h.Timestamp
@@ -72,13 +80,15 @@ func wantLowWaterMarks(t *testing.T, c *cluster.Cluster, what string, collected 
 	missed := 0
 	for key, timestamp := range collected {
 		for _, id := range nodes {
-			if call := ask(t, c.Node(id), coord.Call{Kind: coord.CallHead, Key: key}); call.Err != nil || call.LowWaterMark < timestamp {
+			call := ask(t, c.Node(id), coord.Call{Kind: coord.CallHead, Key: key})
+			if call.Err != nil || call.LowWaterMark < timestamp {
 				missed++
 			}
 		}
 	}
 	if missed > 0 {
-		t.Errorf("%s: %d times of %d a replica does not know how high a collected deletion was", what, missed, len(collected)*len(nodes))
+		t.Errorf("%s: %d times of %d a replica does not know how high a collected deletion was",
+			what, missed, len(collected)*len(nodes))
 	}
 }
 
@@ -109,7 +119,8 @@ func TestLowWaterMarksSurviveRemovals(t *testing.T) {
 			}
 			for _, id := range []string{"n3", "n4", "n5"} {
 				if h := held(t, c.Node(id), key); h.Exists() && h.Timestamp <= timestamp {
-					t.Fatalf("%s on %s was written at %d, and was deleted at %d before", key, id, h.Timestamp, timestamp)
+					t.Fatalf("%s on %s was written at %d, and was deleted at %d before",
+						key, id, h.Timestamp, timestamp)
 				}
 			}
 		}
@@ -146,7 +157,9 @@ func TestNodesAddedAfterALossGetTheRemainingData(t *testing.T) {
 			put(t, e, fmt.Sprint("k", i), "value", coord.All)
 		}
 		// All versions are below this promise, and there will be no quorum for a higher ballot.
-		mustAsk(t, c.Node("n1"), coord.Call{Kind: coord.CallPrepare, Key: "another", Version: versionAt(time.Now().UnixNano(), "")})
+		mustAsk(t, c.Node("n1"), coord.Call{
+			Kind: coord.CallPrepare, Key: "another", Version: versionAt(time.Now().UnixNano(), ""),
+		})
 		for _, id := range []string{"n2", "n3"} {
 			c.Node(id).SetReach(cluster.Rejected)
 			begun, err := e.Members.RemoveNode(t.Context(), id, coord.Removal{Force: true})
@@ -161,7 +174,8 @@ func TestNodesAddedAfterALossGetTheRemainingData(t *testing.T) {
 		c.Node("n1").SetReach(cluster.Rejected)
 		for i := range 20 {
 			key := fmt.Sprint("k", i)
-			if v, err := get(t, e, key, coord.Quorum); errors.Is(err, coord.ErrKeyNotFound) || (err == nil && v != "value") {
+			v, err := get(t, e, key, coord.Quorum)
+			if errors.Is(err, coord.ErrKeyNotFound) || (err == nil && v != "value") {
 				t.Fatalf("%s is %q, %v; want what was acknowledged, or that nobody can tell", key, v, err)
 			}
 		}

@@ -25,13 +25,15 @@ func run(t *testing.T, test func(*testing.T)) {
 // newCluster returns a cluster without coordinators. They will have the product's
 // lifetimes, so that nothing expires or is collected during a test.
 func newCluster(t *testing.T, nodes int) *cluster.Cluster {
-	return cluster.New(t, cluster.Config{Nodes: nodes, VirtualNodes: 32, Latency: 100 * time.Microsecond, Options: func(o *engine.Options) {
-		o.HintLifetime = 0
-		o.TombstoneGrace = 0
-		o.RepairInterval = 0
-		o.CleanupDelay = 0
-		o.ReplayInterval = 20 * time.Millisecond
-	}})
+	return cluster.New(t, cluster.Config{
+		Nodes: nodes, VirtualNodes: 32, Latency: 100 * time.Microsecond, Options: func(o *engine.Options) {
+			o.HintLifetime = 0
+			o.TombstoneGrace = 0
+			o.RepairInterval = 0
+			o.CleanupDelay = 0
+			o.ReplayInterval = 20 * time.Millisecond
+		},
+	})
 }
 
 // startHinted starts a coordinator. The first one bootstraps the cluster. Change may be nil.
@@ -55,7 +57,9 @@ func start(c *cluster.Cluster, change func(*engine.Options)) *engine.Coordinator
 
 func put(t testing.TB, e *engine.Coordinator, key, value string, level coord.Level) coord.WriteResult {
 	t.Helper()
-	r, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte(value), Level: level})
+	r, err := e.KV.Write(t.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: key, Value: []byte(value), Level: level,
+	})
 	if err != nil {
 		t.Fatalf("write %s: %v", key, err)
 	}
@@ -96,7 +100,8 @@ func completed(t testing.TB, e *engine.Coordinator, m coord.Migration) {
 
 func remove(t testing.TB, e *engine.Coordinator, key string, level coord.Level) {
 	t.Helper()
-	if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Delete: true, Level: level}); err != nil {
+	_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Delete: true, Level: level})
+	if err != nil {
 		t.Fatalf("delete %s: %v", key, err)
 	}
 }
@@ -106,7 +111,8 @@ func changeIf(t testing.TB, e *engine.Coordinator, key, value string) {
 	update := func(coord.State, time.Time) (coord.Mutation, any) {
 		return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)}, nil
 	}
-	if _, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: update}); err != nil {
+	_, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: update})
+	if err != nil {
 		t.Fatal(err)
 	}
 }

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	leaseName    = "housekeeping" // The metadata store holds the lease that elects the coordinator for maintenance under this name.
+	// The metadata store holds the lease that elects the coordinator for maintenance under this name.
+	leaseName    = "housekeeping"
 	leaseTTL     = 5 * time.Second
 	leaseRenewal = 1500 * time.Millisecond
 	leaseTimeout = time.Second
@@ -23,8 +24,10 @@ const (
 type maintenanceLease struct {
 	metadata coord.LeaseStore
 	report   func(ctx context.Context, what string, err error)
-	isolated func() bool // isolated reports that this coordinator reaches no majority of the nodes, while another one does.
-	holder   string      // holder names this process as the lease's owner, and is unique even among processes with the same node id.
+	// isolated reports that this coordinator reaches no majority of the nodes, while another one does.
+	isolated func() bool
+	// holder names this process as the lease's owner, and is unique even among processes with the same node id.
+	holder string
 
 	responded time.Time // responded is when the store last granted or denied the lease.
 	changes   taskGroup // changes needs the metadata store, and runs only while the lease is held.

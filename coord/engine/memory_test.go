@@ -32,7 +32,8 @@ func (m *memory) Do(c *coord.Call) {
 	m.mu.Lock()
 	held := m.data[c.Key]
 	if c.Kind == coord.CallApply {
-		if store, _ := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), time.Minute); store {
+		store, _ := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), time.Minute)
+		if store {
 			held = c.Version
 			m.data[c.Key] = held
 		}
@@ -123,18 +124,23 @@ func TestAllocationBudget(t *testing.T) {
 	value := []byte("value")
 	put(t, e, "k", "v", coord.Quorum)
 	writes := testing.AllocsPerRun(2000, func() {
-		if _, err := e.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Level: coord.Quorum}); err != nil {
+		_, err := e.KV.Write(ctx, coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: value, Level: coord.Quorum,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		if _, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum}); err != nil {
+		_, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum})
+		if err != nil {
 			t.Fatal(err)
 		}
 	})
 	t.Logf("%.1f allocations per write, %.1f per read", writes, reads)
 	if writes > writeAllocations || reads > readAllocations {
-		t.Errorf("%.1f allocations per write, %.1f per read; the budget is %d and %d", writes, reads, writeAllocations, readAllocations)
+		t.Errorf("%.1f allocations per write, %.1f per read; the budget is %d and %d",
+			writes, reads, writeAllocations, readAllocations)
 	}
 }
 
@@ -149,7 +155,10 @@ func BenchmarkWrite(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for i := range b.N {
-		if _, err := e.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: keys[i%len(keys)], Value: value, Level: coord.Quorum}); err != nil {
+		_, err := e.KV.Write(ctx, coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: keys[i%len(keys)], Value: value, Level: coord.Quorum,
+		})
+		if err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -162,7 +171,8 @@ func BenchmarkRead(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		if _, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum}); err != nil {
+		_, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum})
+		if err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -180,9 +190,13 @@ func TestEachWaiterIsNotifiedOnce(t *testing.T) {
 				w := newWaiter()
 				due := time.Now().Add(time.Duration(random.IntN(60)) * time.Microsecond)
 				if random.IntN(2) == 0 {
-					e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Deadline: due}, w)
+					e.KV.StartWrite(context.Background(), coord.WriteRequest{
+						Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Deadline: due,
+					}, w)
 				} else {
-					e.Transactions.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
+					e.Transactions.StartRead(context.Background(), coord.ReadRequest{
+						Tenant: cluster.Tenant, Key: "k", Deadline: due,
+					}, w)
 				}
 				if err := w.wait(t); err != nil && !errors.Is(err, coord.ErrDeadlineExceeded) {
 					t.Errorf("got %v", err)
@@ -207,14 +221,18 @@ func TestAllocationBudgetOfStartedOperations(t *testing.T) {
 	value := []byte("value")
 	due := time.Now().Add(time.Hour)
 	writes := testing.AllocsPerRun(2000, func() {
-		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Deadline: due}, w)
+		e.KV.StartWrite(context.Background(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: value, Deadline: due,
+		}, w)
 		<-w.notified
 		if w.err != nil {
 			t.Fatal(w.err)
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		e.Transactions.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
+		e.Transactions.StartRead(context.Background(), coord.ReadRequest{
+			Tenant: cluster.Tenant, Key: "k", Deadline: due,
+		}, w)
 		<-w.notified
 		if w.err != nil {
 			t.Fatal(w.err)
@@ -222,6 +240,7 @@ func TestAllocationBudgetOfStartedOperations(t *testing.T) {
 	})
 	t.Logf("%.1f allocations per write, %.1f per read", writes, reads)
 	if writes > writeAllocations || reads > readAllocations {
-		t.Errorf("%.1f allocations per write, %.1f per read; the budget is %d and %d", writes, reads, writeAllocations, readAllocations)
+		t.Errorf("%.1f allocations per write, %.1f per read; the budget is %d and %d",
+			writes, reads, writeAllocations, readAllocations)
 	}
 }

@@ -44,14 +44,18 @@ func startConflict(t *testing.T, ahead time.Duration) *conflict {
 		mustAsk(t, r.cluster.Node(id), coord.Call{Kind: coord.CallPrepare, Key: r.key, Version: changed})
 	}
 	changed.History = first.Changed(changed.Ballot(), 0)
-	mustAsk(t, r.cluster.Node("n2"), coord.Call{Kind: coord.CallApply, Intent: coord.IntentPropose, Key: r.key, Version: changed})
+	mustAsk(t, r.cluster.Node("n2"), coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentPropose, Key: r.key, Version: changed,
+	})
 	return r
 }
 
 // deliver sends the plain write to the nodes that have promised nothing. They may reject it.
 func (r *conflict) deliver(t *testing.T) {
 	for _, id := range []string{"n3", "n4"} {
-		ask(t, r.cluster.Node(id), coord.Call{Kind: coord.CallApply, Intent: coord.IntentPropose, Key: r.key, Version: r.plain})
+		ask(t, r.cluster.Node(id), coord.Call{
+			Kind: coord.CallApply, Intent: coord.IntentPropose, Key: r.key, Version: r.plain,
+		})
 	}
 }
 
@@ -112,7 +116,8 @@ func TestPromisesHoldAcrossRingChanges(t *testing.T) {
 					t.Fatal(err)
 				}
 				r.cluster.Node("n2").SetReach(cluster.Up)
-				if after, err := get(t, r.coordinator, r.key, coord.All); err != nil || (before == "plain" && after != before) {
+				after, err := get(t, r.coordinator, r.key, coord.All)
+				if err != nil || (before == "plain" && after != before) {
 					t.Errorf("read %q, and then %q, %v", before, after, err)
 				}
 			})

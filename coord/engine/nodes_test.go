@@ -48,7 +48,8 @@ func TestNodes(t *testing.T) {
 			t.Errorf("removal below the replication factor: %v", err)
 		}
 		// The same data directory under another id would be counted twice.
-		if _, err := e.Members.AddNode(t.Context(), coord.StorageNode{ID: "twin", Host: "n1", Port: 1, VirtualNodes: 1}); !errors.Is(err, coord.ErrNodeInUse) {
+		if _, err := e.Members.AddNode(t.Context(),
+			coord.StorageNode{ID: "twin", Host: "n1", Port: 1, VirtualNodes: 1}); !errors.Is(err, coord.ErrNodeInUse) {
 			t.Errorf("one data directory under two ids: %v", err)
 		}
 		put(t, e, "k", "v", coord.All)
@@ -121,7 +122,8 @@ func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 		}
 		// One of the four members is known not to respond.
 		c.Node("n3").SetReach(cluster.Rejected)
-		if _, err := force("n4", false); !errors.Is(err, coord.ErrNodeInUse) || !strings.Contains(err.Error(), "accept_data_loss") {
+		if _, err := force("n4", false); !errors.Is(err, coord.ErrNodeInUse) ||
+			!strings.Contains(err.Error(), "accept_data_loss") {
 			t.Errorf("removal that could not end: %v", err)
 		}
 		if begun, err = force("n4", true); err != nil {
@@ -133,7 +135,9 @@ func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 
 // beginForced cuts a node off, starts its forced removal, and stops the copy
 // before its first key, until release.
-func beginForced(t *testing.T, c *cluster.Cluster, coordinator *engine.Coordinator, node string) (begun coord.Migration, release func()) {
+func beginForced(
+	t *testing.T, c *cluster.Cluster, coordinator *engine.Coordinator, node string,
+) (begun coord.Migration, release func()) {
 	t.Helper()
 	c.Node(node).SetReach(cluster.Rejected)
 	release = hold(t, c.Nodes()...)
@@ -207,7 +211,8 @@ func TestGenerationsAreRecordedBesideAHangingNode(t *testing.T) {
 		start(c, nil)
 		must.Eventually(t, "the generations are recorded", func() bool {
 			topology, err := c.Metadata.Topology(t.Context())
-			return err == nil && len(topology.Nodes) == 3 && topology.Nodes[1].Generation > 0 && topology.Nodes[2].Generation > 0
+			return err == nil && len(topology.Nodes) == 3 && topology.Nodes[1].Generation > 0 &&
+				topology.Nodes[2].Generation > 0
 		})
 	})
 }

@@ -47,7 +47,8 @@ type Options struct {
 	DefaultLevel coord.Level   // The default is Quorum.
 	WriteTimeout time.Duration // WriteTimeout bounds how long a write waits for replicas. The default is 5 s.
 	ReadTimeout  time.Duration // ReadTimeout bounds how long a read waits for replicas. The default is 3 s.
-	// AwaitRepair makes a read wait until all stale replicas found are repaired, not only until a majority is up to date.
+	// AwaitRepair makes a read wait until all stale replicas found are repaired,
+	// not only until a majority is up to date.
 	AwaitRepair bool
 	// MaxClockOffset is how far ahead of the wall clock a version may be. A higher offset indicates a broken clock.
 	// The default is coord.DefaultMaxClockOffset.
@@ -66,11 +67,12 @@ type Options struct {
 	// the minimum, LeastTombstoneGrace, by 1/24 and at most an hour, so that daily backups can be incremental.
 	TombstoneGrace time.Duration
 
-	HintLifetime     time.Duration // The default is coord.DefaultHintLifetime.
-	ReplayInterval   time.Duration // ReplayInterval is the time between checks for hint backlogs. The default is 1 s.
-	TenantTTL        time.Duration // TenantTTL is how long a tenant is cached. The default is 5 min.
-	TenantCacheSize  int           // TenantCacheSize is how many tenants are cached. The default is 10,000.
-	TopologyInterval time.Duration // TopologyInterval is the time between checks of the registered nodes. The default is 30 s.
+	HintLifetime    time.Duration // The default is coord.DefaultHintLifetime.
+	ReplayInterval  time.Duration // ReplayInterval is the time between checks for hint backlogs. The default is 1 s.
+	TenantTTL       time.Duration // TenantTTL is how long a tenant is cached. The default is 5 min.
+	TenantCacheSize int           // TenantCacheSize is how many tenants are cached. The default is 10,000.
+	// TopologyInterval is the time between checks of the registered nodes. The default is 30 s.
+	TopologyInterval time.Duration
 
 	Wall   func() time.Time // The default is time.Now.
 	Events coord.Events
@@ -122,7 +124,8 @@ func (o *Options) SetDefaults() {
 	o.TopologyInterval = cmp.Or(o.TopologyInterval, 30*time.Second)
 }
 
-// LeastTombstoneGrace returns how long tombstones must be kept: as long as a delayed write could bring back a deleted value.
+// LeastTombstoneGrace returns how long tombstones must be kept: as long as a delayed write could bring back
+// a deleted value.
 func (o *Options) LeastTombstoneGrace() time.Duration {
 	return max(o.HintLifetime, o.IdempotencyTTL) + o.WriteTimeout + coord.MessageLifetime
 }

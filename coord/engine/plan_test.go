@@ -34,7 +34,8 @@ func TestPlanOfALoss(t *testing.T) {
 			// There are more ranges than keys, and at most one for each virtual
 			// node.
 			if plan.Ranges <= 20 || plan.Ranges > 128 || ranges != plan.Ranges {
-				t.Errorf("force %t: %d ranges change hands, %d in all moves; want the same, more than 20 and at most 128", force, plan.Ranges, ranges)
+				t.Errorf("force %t: %d ranges change hands, %d in all moves; "+
+					"want the same, more than 20 and at most 128", force, plan.Ranges, ranges)
 			}
 			if keys == 0 || keys != plan.Keys || keys > 20 {
 				t.Errorf("force %t: %d keys, %d in all moves; want some of 20", force, plan.Keys, keys)
@@ -53,7 +54,8 @@ func TestPlanOfARejectedRemoval(t *testing.T) {
 		if _, err := e.Members.Plan(t.Context(), coord.PlanRequest{Remove: "n2"}); !errors.Is(err, coord.ErrNodeInUse) {
 			t.Errorf("got %v, want %v", err, coord.ErrNodeInUse)
 		}
-		if _, err := e.Members.Plan(t.Context(), coord.PlanRequest{Remove: "n2", How: coord.Removal{Force: true}}); err != nil {
+		_, err := e.Members.Plan(t.Context(), coord.PlanRequest{Remove: "n2", How: coord.Removal{Force: true}})
+		if err != nil {
 			t.Errorf("with force: %v", err)
 		}
 	})

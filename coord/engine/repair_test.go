@@ -15,10 +15,12 @@ func TestRepairWithPartialChecksums(t *testing.T) {
 		c := newCluster(t, 5)
 		for i, n := range c.Nodes() {
 			store := n.Store()
-			n.Intercept(checksummer{store, func(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-				r.Spans = r.Spans[:min(len(r.Spans), i+1)]
-				return store.Checksums(ctx, r)
-			}})
+			n.Intercept(checksummer{
+				store, func(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+					r.Spans = r.Spans[:min(len(r.Spans), i+1)]
+					return store.Checksums(ctx, r)
+				},
+			})
 		}
 		e := start(c, nil)
 		loser := c.Node("n3")
@@ -32,7 +34,8 @@ func TestRepairWithPartialChecksums(t *testing.T) {
 			}
 		}
 		var progress coord.RepairProgress
-		err := e.Repairs.Repair(t.Context(), coord.RepairRequest{Span: ring.Everything()}, func(p coord.RepairProgress) { progress = p })
+		err := e.Repairs.Repair(t.Context(), coord.RepairRequest{Span: ring.Everything()},
+			func(p coord.RepairProgress) { progress = p })
 		if err != nil || progress.Skipped != 0 || progress.Compared != progress.Spans || len(lost) == 0 {
 			t.Fatalf("%d keys were lost: %+v, error %v", len(lost), progress, err)
 		}

@@ -55,11 +55,16 @@ func TestStartedOperations(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		w := newWaiter()
-		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Level: coord.All, IdempotencyKey: "i"}, w)
-		if err := w.wait(t); err != nil || w.written.Replicas != 3 || w.written.Level != coord.All || w.written.Clock.Counter("c1") != 1 {
+		e.KV.StartWrite(context.Background(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Level: coord.All, IdempotencyKey: "i",
+		}, w)
+		err := w.wait(t)
+		if err != nil || w.written.Replicas != 3 || w.written.Level != coord.All || w.written.Clock.Counter("c1") != 1 {
 			t.Fatalf("write: %+v, %v", w.written, err)
 		}
-		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "i"}, w)
+		e.KV.StartWrite(context.Background(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "i",
+		}, w)
 		if err := w.wait(t); err != nil || !w.written.Duplicate {
 			t.Fatalf("the same write again: %+v, %v", w.written, err)
 		}
@@ -106,20 +111,30 @@ func TestDeadlineOfARequest(t *testing.T) {
 		const soon = 30 * time.Millisecond
 		late := func(what string, err error, want coord.Outcome) {
 			t.Helper()
-			if !errors.Is(err, coord.ErrDeadlineExceeded) || !errors.Is(err, context.DeadlineExceeded) || outcome(err) != want {
+			if !errors.Is(err, coord.ErrDeadlineExceeded) || !errors.Is(err, context.DeadlineExceeded) ||
+				outcome(err) != want {
 				t.Errorf("%s: %v, %v; want %v", what, err, outcome(err), want)
 			}
 		}
 		release := hold(t, c.Nodes()...)
-		_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("x"), Deadline: time.Now().Add(soon)})
+		_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("x"), Deadline: time.Now().Add(soon),
+		})
 		late("write that has sent nothing", err, coord.NotApplied)
-		if _, err = e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(soon)}); !errors.Is(err, coord.ErrDeadlineExceeded) {
+		_, err = e.Transactions.Read(t.Context(), coord.ReadRequest{
+			Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(soon),
+		})
+		if !errors.Is(err, coord.ErrDeadlineExceeded) {
 			t.Errorf("read: %v", err)
 		}
 		w := newWaiter()
-		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("x"), Deadline: time.Now().Add(soon)}, w)
+		e.KV.StartWrite(context.Background(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("x"), Deadline: time.Now().Add(soon),
+		}, w)
 		late("started write that has sent nothing", w.wait(t), coord.NotApplied)
-		e.Transactions.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(soon)}, w)
+		e.Transactions.StartRead(context.Background(), coord.ReadRequest{
+			Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(soon),
+		}, w)
 		if err := w.wait(t); !errors.Is(err, coord.ErrDeadlineExceeded) {
 			t.Errorf("started read: %v", err)
 		}
@@ -128,7 +143,13 @@ func TestDeadlineOfARequest(t *testing.T) {
 		// The clock is read, and then every node holds back the write itself.
 		release = holdIf(t, func(call *coord.Call) bool { return call.Kind == coord.CallApply }, c.Nodes()...)
 		w = newWaiter()
-		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "sent", Value: []byte("late"), Level: coord.One, Deadline: time.Now().Add(time.Second)}, w)
+		e.KV.StartWrite(context.Background(), coord.WriteRequest{
+			Tenant:   cluster.Tenant,
+			Key:      "sent",
+			Value:    []byte("late"),
+			Level:    coord.One,
+			Deadline: time.Now().Add(time.Second),
+		}, w)
 		late("started write that was sent", w.wait(t), coord.InDoubt)
 		release()
 		must.Eventually(t, "the write that was sent takes effect", func() bool {
@@ -162,8 +183,10 @@ func TestStartDoesNotWaitForATenant(t *testing.T) {
 		e := start(newCluster(t, 3), func(o *engine.Options) { o.Metadata = slowTenants{o.Metadata, let} })
 		late := newWaiter()
 		done := newWaiter()
-		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(20 * time.Millisecond)}, late)
-		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v")}, done)
+		e.KV.StartWrite(context.Background(),
+			coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(20 * time.Millisecond)}, late)
+		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v")},
+			done)
 		if err := late.wait(t); !errors.Is(err, coord.ErrDeadlineExceeded) || outcome(err) != coord.NotApplied {
 			t.Errorf("while metadata is silent: %v", err)
 		}

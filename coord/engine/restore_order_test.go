@@ -12,7 +12,9 @@ import (
 )
 
 // restoreAndRead restores a backup of the key k, and checks the result and the value.
-func restoreAndRead(t *testing.T, e *engine.Coordinator, backup map[string]coord.Version, result coord.ImportResult, value string) {
+func restoreAndRead(
+	t *testing.T, e *engine.Coordinator, backup map[string]coord.Version, result coord.ImportResult, value string,
+) {
 	t.Helper()
 	if got := imported(t, e, backup); got != result {
 		t.Errorf("restore of %q: %+v, want %+v", backup["k"].Value, got, result)
@@ -73,14 +75,19 @@ func TestPreemptedWriteIsNewerThanTheBackupOfTheUpdate(t *testing.T) {
 		updater := start(c, nil)
 		written := make(chan error, 1)
 		go func() {
-			_, err := writer.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("written"), Level: coord.All})
+			_, err := writer.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "k", Value: []byte("written"), Level: coord.All,
+			})
 			written <- err
 		}()
 		<-issued
 		set := func(coord.State, time.Time) (coord.Mutation, any) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("edited")}, nil
 		}
-		if _, err := updater.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: set, Level: coord.All}); err != nil {
+		_, err := updater.Transactions.Update(t.Context(), coord.UpdateRequest{
+			Tenant: cluster.Tenant, Key: "k", Update: set, Level: coord.All,
+		})
+		if err != nil {
 			t.Error(err)
 		}
 		before := exported(t, updater)

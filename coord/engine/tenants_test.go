@@ -31,11 +31,13 @@ func TestTenants(t *testing.T) {
 				}
 			}
 		})
-		if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "nobody", Key: "k"}); !errors.Is(err, coord.ErrTenantNotFound) {
+		_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "nobody", Key: "k"})
+		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("unknown tenant: %v", err)
 		}
 		for _, rf := range []int{0, 11, 4} {
-			if _, err := e.Tenants.CreateTenant(t.Context(), "other", rf); !errors.Is(err, coord.ErrInvalidReplicationFactor) {
+			_, err := e.Tenants.CreateTenant(t.Context(), "other", rf)
+			if !errors.Is(err, coord.ErrInvalidReplicationFactor) {
 				t.Errorf("replication factor %d on three nodes: %v", rf, err)
 			}
 		}
@@ -64,10 +66,12 @@ func TestTenants(t *testing.T) {
 		if v, err := get(t, e, "k", coord.Quorum); v != "v" || err != nil {
 			t.Errorf("cached tenant without metadata: %q, %v", v, err)
 		}
-		if _, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: "unseen", Key: "k"}); !errors.Is(err, coord.ErrTenantNotFound) {
+		_, err = e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: "unseen", Key: "k"})
+		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("unseen tenant without metadata: %v", err)
 		}
-		if known, err := e.Tenants.Tenant(t.Context(), cluster.Tenant); err != nil || known.ID != cluster.Tenant || known.ReplicationFactor != 3 {
+		known, err := e.Tenants.Tenant(t.Context(), cluster.Tenant)
+		if err != nil || known.ID != cluster.Tenant || known.ReplicationFactor != 3 {
 			t.Errorf("what is known of a cached tenant without metadata: %+v, %v", known, err)
 		}
 		if _, err := e.Tenants.Tenant(t.Context(), "unseen"); !errors.Is(err, coord.ErrTenantNotFound) {
@@ -106,15 +110,19 @@ func TestTenantLimits(t *testing.T) {
 				got, known := e.Tenants.KnownTenant(cluster.Tenant)
 				return known && got.Limits == want
 			})
-			if _, err := e.Tenants.SetTenantLimits(t.Context(), cluster.Tenant, coord.LimitsChange{OperationsPerSecond: &operations}); err != nil {
+			_, err := e.Tenants.SetTenantLimits(t.Context(), cluster.Tenant,
+				coord.LimitsChange{OperationsPerSecond: &operations})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := e.Tenants.SetTenantLimits(t.Context(), "nobody", coord.LimitsChange{}); !errors.Is(err, coord.ErrTenantNotFound) {
+		_, err := e.Tenants.SetTenantLimits(t.Context(), "nobody", coord.LimitsChange{})
+		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("limits of no tenant: %v", err)
 		}
 		fallback := coord.TenantLimits{OperationsPerSecond: 5, BytesPerSecond: 6}
-		if got := (coord.TenantLimits{OperationsPerSecond: coord.NoLimit, Concurrency: 3}).Or(fallback); got != (coord.TenantLimits{OperationsPerSecond: coord.NoLimit, BytesPerSecond: 6, Concurrency: 3}) {
+		got := (coord.TenantLimits{OperationsPerSecond: coord.NoLimit, Concurrency: 3}).Or(fallback)
+		if got != (coord.TenantLimits{OperationsPerSecond: coord.NoLimit, BytesPerSecond: 6, Concurrency: 3}) {
 			t.Errorf("with a fallback the limits are %+v", got)
 		}
 	})
@@ -131,7 +139,10 @@ func TestStoredSizes(t *testing.T) {
 		}
 		for _, tenant := range []string{cluster.Tenant, "single"} {
 			for _, value := range []string{"a first value", "value"} {
-				if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: tenant, Key: "key", Value: []byte(value), Level: coord.All}); err != nil {
+				_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+					Tenant: tenant, Key: "key", Value: []byte(value), Level: coord.All,
+				})
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -147,11 +158,15 @@ func TestStoredSizes(t *testing.T) {
 				if err != nil && !errors.Is(err, coord.ErrNoQuorum) {
 					t.Fatal(err)
 				}
-				return err == nil && !got.Above && slices.EqualFunc(got.Usage, want, func(u coord.Usage, live int64) bool { return u.Live == live })
+				return err == nil && !got.Above &&
+					slices.EqualFunc(got.Usage, want, func(u coord.Usage, live int64) bool { return u.Live == live })
 			})
 		}
 		wantSizes("both tenants have the size of their key and value", 8, 8)
-		if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "single", Key: "key", Delete: true, Level: coord.All}); err != nil {
+		_, err = e.KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: "single", Key: "key", Delete: true, Level: coord.All,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		wantSizes("a deleted key has no size", 0, 8)
@@ -198,7 +213,8 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if now.Status == coord.MigrationFailed && now.Error != fmt.Sprintf("tenant %q was deleted", cluster.Tenant) {
+			if now.Status == coord.MigrationFailed &&
+				now.Error != fmt.Sprintf("tenant %q was deleted", cluster.Tenant) {
 				t.Fatalf("it failed because %s", now.Error)
 			}
 			return now.Status == coord.MigrationFailed
@@ -221,7 +237,8 @@ func TestCreationAfterARemovalElsewhere(t *testing.T) {
 			t.Fatal(err)
 		}
 		completed(t, e, begun)
-		if _, err := deaf.Tenants.CreateTenant(t.Context(), "wide", 4); !errors.Is(err, coord.ErrInvalidReplicationFactor) {
+		_, err = deaf.Tenants.CreateTenant(t.Context(), "wide", 4)
+		if !errors.Is(err, coord.ErrInvalidReplicationFactor) {
 			t.Errorf("four replicas on three nodes: %v", err)
 		}
 		if _, err := e.Tenants.Tenant(t.Context(), "wide"); !errors.Is(err, coord.ErrTenantNotFound) {
@@ -243,7 +260,9 @@ type overtaken struct {
 
 func (o *overtaken) ReplicationFactors(ctx context.Context) ([]int, error) {
 	factors, err := o.Metadata.ReplicationFactors(ctx)
-	if topology, topologyErr := o.Metadata.Topology(ctx); err == nil && topologyErr == nil && len(topology.Migrations) > 0 && topology.Migrations[0].Status == coord.MigrationPending {
+	topology, topologyErr := o.Metadata.Topology(ctx)
+	if err == nil && topologyErr == nil && len(topology.Migrations) > 0 &&
+		topology.Migrations[0].Status == coord.MigrationPending {
 		o.once.Do(func() { _, o.err = o.Metadata.CreateTenant(ctx, "wide", 4, 0) })
 	}
 	return factors, err

@@ -62,23 +62,36 @@ func TestTraceOfAWriteAndARead(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
 		trace := new(coord.Trace)
-		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.Quorum, IdempotencyKey: "k", Trace: trace}); err != nil {
+		_, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.Quorum,
+			IdempotencyKey: "k", Trace: trace,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		lines := outline(t, trace)
 		response := slices.Index(lines, "response")
-		if unhedged(lines, "send clocks") != 2 || count(lines, "reply clocks") < 2 || count(lines, "send send") != 3 || response < 0 ||
-			count(lines[:response], "reply send") < 2 || count(lines, "record reserve") != 1 || count(lines, "recorded assign") != 1 {
+		if unhedged(lines, "send clocks") != 2 || count(lines, "reply clocks") < 2 ||
+			count(lines, "send send") != 3 || response < 0 ||
+			count(lines[:response], "reply send") < 2 || count(lines, "record reserve") != 1 ||
+			count(lines, "recorded assign") != 1 {
 			t.Errorf("an idempotent write:\n%s", strings.Join(lines, "\n"))
 		}
-		if assigned, send := slices.Index(lines, "recorded assign"), slices.IndexFunc(lines, func(l string) bool { return strings.HasPrefix(l, "send send") }); assigned > send {
+		assigned := slices.Index(lines, "recorded assign")
+		send := slices.IndexFunc(lines, func(l string) bool {
+			return strings.HasPrefix(l, "send send")
+		})
+		if assigned > send {
 			t.Errorf("sent before its version was assigned:\n%s", strings.Join(lines, "\n"))
 		}
 		if _, _, winner := trace.Steps(); !winner.Exists() || winner.Clock.Counter("c1") != 1 {
 			t.Errorf("the version is %s", winner.String())
 		}
 		trace = new(coord.Trace)
-		if _, err := coordinator.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+		_, err = coordinator.Transactions.Read(t.Context(), coord.ReadRequest{
+			Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		lines = outline(t, trace)
@@ -103,7 +116,10 @@ func TestTraceWithANodeDownAndThenBehind(t *testing.T) {
 		put(t, coordinator, "cart", "old", coord.All) // n2 will be outdated, but has the key
 		c.Node("n2").SetReach(cluster.Rejected)
 		trace := new(coord.Trace)
-		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("new"), Level: coord.Quorum, Trace: trace}); err != nil {
+		_, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "cart", Value: []byte("new"), Level: coord.Quorum, Trace: trace,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		must.Eventually(t, "the hint", func() bool { return count(outline(t, trace), "hint n2") == 1 })
@@ -112,7 +128,10 @@ func TestTraceWithANodeDownAndThenBehind(t *testing.T) {
 		}
 		c.Node("n2").SetReach(cluster.Up)
 		trace = new(coord.Trace)
-		if _, err := coordinator.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.All, Trace: trace}); err != nil {
+		_, err = coordinator.Transactions.Read(t.Context(), coord.ReadRequest{
+			Tenant: cluster.Tenant, Key: "cart", Level: coord.All, Trace: trace,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		lines := outline(t, trace)
@@ -126,7 +145,10 @@ func TestTraceShowsHedges(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
-		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.All}); err != nil {
+		_, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.All,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		first, err := coordinator.KV.Explain(t.Context(), cluster.Tenant, "cart", coord.Quorum)
@@ -135,7 +157,10 @@ func TestTraceShowsHedges(t *testing.T) {
 		}
 		hold(t, c.Node(first.Replicas[0].Node.ID))
 		trace := new(coord.Trace)
-		if _, err := coordinator.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+		_, err = coordinator.Transactions.Read(t.Context(), coord.ReadRequest{
+			Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		if lines := outline(t, trace); count(lines, "send read "+first.Replicas[2].Node.ID+" hedge") != 1 {
@@ -150,7 +175,10 @@ func TestTraceIsBounded(t *testing.T) {
 		coordinator := start(c, nil)
 		trace := new(coord.Trace) // of many writes, which no caller does
 		for range 40 {
-			if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.One, Trace: trace}); err != nil {
+			_, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "cart", Level: coord.One, Trace: trace,
+			})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -166,7 +194,10 @@ func TestTraceHasSpansAndReportsItsEnd(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
-		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.All}); err != nil {
+		_, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "cart", Level: coord.All,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		explained, err := coordinator.KV.Explain(t.Context(), cluster.Tenant, "cart", coord.Quorum)
@@ -175,8 +206,13 @@ func TestTraceHasSpansAndReportsItsEnd(t *testing.T) {
 		}
 		release := hold(t, c.Node(explained.Replicas[2].Node.ID))
 		ended := make(chan *coord.Trace, 2)
-		trace := &coord.Trace{Context: coord.TraceContext{High: 1, Low: 2, Span: 3}, Ended: func(t *coord.Trace) { ended <- t }}
-		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+		trace := &coord.Trace{
+			Context: coord.TraceContext{High: 1, Low: 2, Span: 3}, Ended: func(t *coord.Trace) { ended <- t },
+		}
+		_, err = coordinator.KV.Write(t.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		select {

@@ -33,7 +33,10 @@ func TestWrongClockIsCorrected(t *testing.T) {
 				put(t, e, "before", "v", coord.Quorum)
 				off.Store(int64(wrong))
 				put(t, e, "k", "new", coord.Quorum)
-				if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "brief", Value: []byte("v"), TTL: time.Minute}); err != nil {
+				_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+					Tenant: cluster.Tenant, Key: "brief", Value: []byte("v"), TTL: time.Minute,
+				})
+				if err != nil {
 					t.Fatal(err)
 				}
 				for name, reader := range map[string]*engine.Coordinator{"wrong": e, "right": right} {
@@ -51,13 +54,16 @@ func TestWrongClockIsCorrected(t *testing.T) {
 				if n := s.Nodes[0]; !n.ClockKnown || n.ClockOffset.Abs() > time.Second {
 					t.Errorf("the clock of %s is ahead by %v, but it is right", n.ID, n.ClockOffset)
 				}
-				must.Eventually(t, "a report of the correction", func() bool { return (time.Duration(reported.Load()) + wrong).Abs() < time.Second })
+				must.Eventually(t, "a report of the correction", func() bool {
+					return (time.Duration(reported.Load()) + wrong).Abs() < time.Second
+				})
 				c.SetSkew(time.Minute)
 				for name, reader := range map[string]*engine.Coordinator{"wrong": e, "right": right} {
-					must.Eventually(t, "the end of the value through the coordinator with the "+name+" clock", func() bool {
-						_, err := get(t, reader, "brief", coord.Quorum)
-						return errors.Is(err, coord.ErrKeyNotFound)
-					})
+					must.Eventually(t, "the end of the value through the coordinator with the "+name+" clock",
+						func() bool {
+							_, err := get(t, reader, "brief", coord.Quorum)
+							return errors.Is(err, coord.ErrKeyNotFound)
+						})
 				}
 			})
 		})
@@ -76,7 +82,9 @@ func TestMostStorageNodesAreBehind(t *testing.T) {
 		key := 0
 		must.Eventually(t, "writes are accepted", func() bool {
 			key++
-			_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(key), Value: []byte("v")})
+			_, err := e.KV.Write(t.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: fmt.Sprint(key), Value: []byte("v"),
+			})
 			return err == nil
 		})
 		if n := e.Status(t.Context()).Nodes[2]; (n.ClockOffset - time.Hour).Abs() > time.Second {

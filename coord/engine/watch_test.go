@@ -29,7 +29,10 @@ type watcher struct {
 func watch(t testing.TB, e *engine.Coordinator, req coord.WatchRequest) *watcher {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
-	w := &watcher{t: t, updates: make(chan coord.WatchUpdate), ended: make(chan error, 1), stop: stop, values: map[string]string{}, late: time.After(20 * time.Second)}
+	w := &watcher{
+		t: t, updates: make(chan coord.WatchUpdate), ended: make(chan error, 1), stop: stop,
+		values: map[string]string{}, late: time.After(20 * time.Second),
+	}
 	req.Tenant = cluster.Tenant
 	go func() {
 		w.ended <- e.Watches.Watch(ctx, req, func(u coord.WatchUpdate) error {
@@ -121,10 +124,12 @@ func TestWatch(t *testing.T) {
 		later.sees(map[string]string{"d": "4"})
 		later.end()
 
-		if err := first.Watches.Watch(t.Context(), coord.WatchRequest{Tenant: cluster.Tenant, Token: []byte("?")}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+		err := first.Watches.Watch(t.Context(), coord.WatchRequest{Tenant: cluster.Tenant, Token: []byte("?")}, nil)
+		if !errors.Is(err, coord.ErrInvalidRequest) {
 			t.Errorf("with a malformed token: %v", err)
 		}
-		if err := first.Watches.Watch(t.Context(), coord.WatchRequest{Tenant: "unknown"}, nil); !errors.Is(err, coord.ErrTenantNotFound) {
+		err = first.Watches.Watch(t.Context(), coord.WatchRequest{Tenant: "unknown"}, nil)
+		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("of an unknown tenant: %v", err)
 		}
 	})
@@ -282,9 +287,14 @@ func TestWatchesShareTheEncodingOfACollection(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		watchers := quietWatches(t, e, "", "a")
 		for _, value := range []string{"1", "2"} {
-			_, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "a", Level: coord.All, Update: func(coord.State, time.Time) (coord.Mutation, any) {
-				return coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: []byte(value)}, nil
-			}})
+			_, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{
+				Tenant: cluster.Tenant,
+				Key:    "a",
+				Level:  coord.All,
+				Update: func(coord.State, time.Time) (coord.Mutation, any) {
+					return coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: []byte(value)}, nil
+				},
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -293,7 +303,8 @@ func TestWatchesShareTheEncodingOfACollection(t *testing.T) {
 				for w.values["a"] != value {
 					u = w.next()
 				}
-				if got := u.Encodings["a"].Get(func() []byte { return fmt.Append(nil, value, " by ", i) }); string(got) != value+" by 0" {
+				got := u.Encodings["a"].Get(func() []byte { return fmt.Append(nil, value, " by ", i) })
+				if string(got) != value+" by 0" {
 					t.Errorf("watch %d has the encoding %q of the value %s", i, got, value)
 				}
 			}

@@ -85,13 +85,17 @@ func TestClusterAdoptsZones(t *testing.T) {
 					want = coord.Preferred
 				}
 				if r.Standing != want || (place == 0) != (recorded[r.Node.ID] == "b") {
-					t.Errorf("%s in zone %s is asked at place %d, %v", r.Node.ID, recorded[r.Node.ID], place+1, r.Standing)
+					t.Errorf("%s in zone %s is asked at place %d, %v",
+						r.Node.ID, recorded[r.Node.ID], place+1, r.Standing)
 				}
 			}
 			if len(seen) != 3 {
 				t.Errorf("key %d is in zones %v", i, seen)
 			}
-			if got, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All}); err != nil || string(got.Value) != "value" {
+			got, err := e.Transactions.Read(t.Context(), coord.ReadRequest{
+				Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All,
+			})
+			if err != nil || string(got.Value) != "value" {
 				t.Errorf("key %d: %q, %v", i, got.Value, err)
 			}
 		}
@@ -120,7 +124,8 @@ func TestClusterAdoptsZones(t *testing.T) {
 			c.Node(id).SetReach(cluster.Up)
 		}
 		// A restart without the flag keeps the zone.
-		if _, err := e.Members.AddNode(t.Context(), coord.StorageNode{ID: "n3", Host: "n3", Port: 1, VirtualNodes: 32}); err != nil {
+		_, err = e.Members.AddNode(t.Context(), coord.StorageNode{ID: "n3", Host: "n3", Port: 1, VirtualNodes: 32})
+		if err != nil {
 			t.Fatal(err)
 		}
 		if recorded, _ := zonesOf(t, e); recorded["n3"] != "c" {
@@ -160,7 +165,10 @@ func TestLostZoneIsRemoved(t *testing.T) {
 		}
 		completed(t, e, m)
 		for i := range 50 {
-			if got, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All}); err != nil || string(got.Value) != "value" {
+			got, err := e.Transactions.Read(t.Context(), coord.ReadRequest{
+				Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All,
+			})
+			if err != nil || string(got.Value) != "value" {
 				t.Errorf("key %d: %q, %v", i, got.Value, err)
 			}
 		}

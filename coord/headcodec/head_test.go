@@ -10,25 +10,39 @@ import (
 )
 
 func randomHead(rng *rand.Rand) coord.Head {
-	h := coord.Head{Timestamp: 1 + rng.Int64N(1<<60), Writer: coord.Writer{ID: "coordinator-1", Incarnation: rng.Uint64N(1000)}, Tombstone: rng.IntN(2) == 0}
+	h := coord.Head{
+		Timestamp: 1 + rng.Int64N(1<<60),
+		Writer:    coord.Writer{ID: "coordinator-1", Incarnation: rng.Uint64N(1000)},
+		Tombstone: rng.IntN(2) == 0,
+	}
 	for i := range rng.IntN(coord.MaxClockEntries + 1) {
-		h.Clock = append(h.Clock, coord.ClockEntry{ID: string(rune('a' + i)), Counter: rng.Int64N(1 << 40), Updated: h.Timestamp - rng.Int64N(h.Timestamp)})
+		h.Clock = append(h.Clock, coord.ClockEntry{
+			ID: string(rune('a' + i)), Counter: rng.Int64N(1 << 40), Updated: h.Timestamp - rng.Int64N(h.Timestamp),
+		})
 	}
 	if rng.IntN(2) == 0 {
-		before := coord.Head{Timestamp: 1 + rng.Int64N(h.Timestamp), Writer: coord.Writer{ID: "coordinator-2", Incarnation: rng.Uint64N(1000)}}
+		before := coord.Head{
+			Timestamp: 1 + rng.Int64N(h.Timestamp),
+			Writer:    coord.Writer{ID: "coordinator-2", Incarnation: rng.Uint64N(1000)},
+		}
 		if rng.IntN(4) == 0 {
 			before = coord.Head{}
 		}
 		h.History = before.Repeated()
 		for range rng.IntN(coord.MaxUpdates + 2) {
 			before.History = h.History
-			h.History = before.Changed(coord.Ballot{Timestamp: 1 + rng.Int64N(h.Timestamp), Writer: h.Writer}, rng.Uint32N(100))
+			h.History = before.Changed(coord.Ballot{Timestamp: 1 + rng.Int64N(h.Timestamp), Writer: h.Writer},
+				rng.Uint32N(100))
 		}
 		if !h.Tombstone && rng.IntN(2) == 0 {
 			h.Expires = 1 + rng.Int64N(1<<60)
 		}
 		if rng.IntN(2) == 0 {
-			h.Lock = &coord.Lock{ID: coord.TransactionID{1, 15: byte(rng.Uint32())}, Record: "coordinator-3/17", Since: coord.Since(1 + rng.Int64N(1<<60))}
+			h.Lock = &coord.Lock{
+				ID:     coord.TransactionID{1, 15: byte(rng.Uint32())},
+				Record: "coordinator-3/17",
+				Since:  coord.Since(1 + rng.Int64N(1<<60)),
+			}
 		}
 	}
 	return h

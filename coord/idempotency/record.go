@@ -12,7 +12,8 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
-// ErrOlderCopy means that a store rejects calls because the store was restored from an outdated copy, and lacks records.
+// ErrOlderCopy means that a store rejects calls because the store was restored from an outdated copy,
+// and lacks records.
 var ErrOlderCopy = errors.New("an older copy")
 
 // HashBytes is the length of a Hash: long enough to resist collisions, and short because every record has a Hash.
@@ -22,7 +23,8 @@ const HashBytes = 20
 func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
 	b := make([]byte, 0, 128)
 	for _, part := range [...]string{k.Tenant, k.Key, k.IdempotencyKey} {
-		b = binary.AppendUvarint(b, uint64(len(part))) // A length before each hashed string makes the encoding unambiguous.
+		// A length before each hashed string makes the encoding unambiguous.
+		b = binary.AppendUvarint(b, uint64(len(part)))
 		b = append(b, part...)
 	}
 	sum := sha256.Sum256(b)

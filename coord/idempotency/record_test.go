@@ -11,7 +11,11 @@ import (
 func assigned() []byte {
 	return Append(nil, &coord.IdempotencyRecord{
 		State: coord.RecordAssigned, Fingerprint: coord.Fingerprint{1}, Attempt: coord.AttemptID{2},
-		Version: coord.Head{Timestamp: 3, Writer: coord.Writer{ID: "c1", Incarnation: 1}, Clock: coord.Clock{{ID: "c1", Counter: 1, Updated: 3}}},
+		Version: coord.Head{
+			Timestamp: 3,
+			Writer:    coord.Writer{ID: "c1", Incarnation: 1},
+			Clock:     coord.Clock{{ID: "c1", Counter: 1, Updated: 3}},
+		},
 	})
 }
 
@@ -63,12 +67,14 @@ func TestDecodeRejectsOtherFormats(t *testing.T) {
 func TestEncodeAssignedRejectsWhatCannotBeDecoded(t *testing.T) {
 	writer := coord.Writer{ID: "c1", Incarnation: 1}
 	for name, version := range map[string]coord.Head{
-		"no version":   {},
-		"before 1970":  {Timestamp: -1, Writer: writer},
-		"no writer":    {Timestamp: 1},
-		"long writer":  {Timestamp: 1, Writer: coord.Writer{ID: strings.Repeat("c", coord.MaxIDBytes+1)}},
-		"clock entry":  {Timestamp: 1, Writer: writer, Clock: coord.Clock{{ID: ""}}},
-		"clock order":  {Timestamp: 1, Writer: writer, Clock: coord.Clock{{ID: "b", Counter: 1}, {ID: "a", Counter: 1}}},
+		"no version":  {},
+		"before 1970": {Timestamp: -1, Writer: writer},
+		"no writer":   {Timestamp: 1},
+		"long writer": {Timestamp: 1, Writer: coord.Writer{ID: strings.Repeat("c", coord.MaxIDBytes+1)}},
+		"clock entry": {Timestamp: 1, Writer: writer, Clock: coord.Clock{{ID: ""}}},
+		"clock order": {
+			Timestamp: 1, Writer: writer, Clock: coord.Clock{{ID: "b", Counter: 1}, {ID: "a", Counter: 1}},
+		},
 		"clock length": {Timestamp: 1, Writer: writer, Clock: make(coord.Clock, coord.MaxClockEntries+1)},
 	} {
 		if _, err := EncodeAssigned(&version, nil); !errors.Is(err, coord.ErrInvalidRequest) {
@@ -81,7 +87,11 @@ func TestEncodeAssignedRejectsWhatCannotBeDecoded(t *testing.T) {
 func TestHash(t *testing.T) {
 	seen := map[[HashBytes]byte]coord.IdempotentRequest{}
 	for _, key := range []coord.IdempotentRequest{
-		{Tenant: "ab", Key: "c"}, {Tenant: "a", Key: "bc"}, {Tenant: "ab", IdempotencyKey: "c"}, {Key: "abc"}, {Tenant: "ab", Key: "c", IdempotencyKey: "d"},
+		{Tenant: "ab", Key: "c"},
+		{Tenant: "a", Key: "bc"},
+		{Tenant: "ab", IdempotencyKey: "c"},
+		{Key: "abc"},
+		{Tenant: "ab", Key: "c", IdempotencyKey: "d"},
 	} {
 		if other, ok := seen[Hash(&key)]; ok {
 			t.Errorf("%+v and %+v have the same hash", key, other)

@@ -55,7 +55,8 @@ func Parse(stored string) (db int, key string, ok bool) {
 		key = stored[len(databaseMark)+1:]
 	}
 	if plain, escaped, found := strings.Cut(key, escapeMark); found {
-		rest, _ := url.PathUnescape(escaped) // A malformed escape needs no check here: encoding the key again will not reproduce the input.
+		// A malformed escape needs no check here: encoding the key again will not reproduce the input.
+		rest, _ := url.PathUnescape(escaped)
 		key = plain + rest
 	}
 	return db, key, Stored(db, key) == stored

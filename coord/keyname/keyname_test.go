@@ -32,7 +32,8 @@ func TestStored(t *testing.T) {
 
 func TestParseRejectsOtherSpellings(t *testing.T) {
 	for _, stored := range []string{
-		"", "a\x00", "\xff", "\x01lease\x02a", "a\x01%\x02b", "\x01%\x02%ff", "\x01%\x02%F", "\x01db\x02", "\x01db\x020a", "\x01db\x021", "\x01db\x02ga",
+		"", "a\x00", "\xff", "\x01lease\x02a", "a\x01%\x02b", "\x01%\x02%ff", "\x01%\x02%F", "\x01db\x02",
+		"\x01db\x020a", "\x01db\x021", "\x01db\x02ga",
 	} {
 		if db, key, ok := Parse(stored); ok {
 			t.Errorf("%q passes for %q of database %d", stored, key, db)
@@ -42,7 +43,9 @@ func TestParseRejectsOtherSpellings(t *testing.T) {
 
 // Parse inverts Stored, so no two keys have the same stored key.
 func FuzzStored(f *testing.F) {
-	for _, key := range []string{"", "a", "ü\xc3", "a\x00b", "\x01txn\x02a", "\x01db\x021a", "a\x01%\x02%00", "a\x01%\x00", "\x01db\x00"} {
+	for _, key := range []string{
+		"", "a", "ü\xc3", "a\x00b", "\x01txn\x02a", "\x01db\x021a", "a\x01%\x02%00", "a\x01%\x00", "\x01db\x00",
+	} {
 		f.Add(uint8(0), key)
 		f.Add(uint8(15), key)
 	}
@@ -50,10 +53,13 @@ func FuzzStored(f *testing.F) {
 		db := int(number) % Databases
 		key = key[:min(len(key), coord.MaxKeyBytes)]
 		stored := Stored(db, key)
-		if stored == "" || len(stored) > MaxBytes || !utf8.ValidString(stored) || strings.Contains(stored, "\x00") || coord.IsInternalKey(stored) {
+		if stored == "" || len(stored) > MaxBytes || !utf8.ValidString(stored) || strings.Contains(stored, "\x00") ||
+			coord.IsInternalKey(stored) {
 			t.Fatalf("%q cannot be stored", stored)
 		}
-		if gotDB, got, ok := Parse(stored); !ok || gotDB != db || got != key || Database(stored) != db || strings.HasPrefix(stored, OtherDatabases) != (db > 0) {
+		gotDB, got, ok := Parse(stored)
+		if !ok || gotDB != db || got != key || Database(stored) != db ||
+			strings.HasPrefix(stored, OtherDatabases) != (db > 0) {
 			t.Fatalf("%q is parsed as %q of database %d, %t", stored, got, gotDB, ok)
 		}
 		for n := range len(key) + 1 {

@@ -60,7 +60,8 @@ the others have in a file.`,
 			},
 			&cli.GenericFlag{
 				Name: "keep", Local: true, Value: (*period)(&g.policy.Keep), HideDefault: true,
-				Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; never the last chain",
+				Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; " +
+					"never the last chain",
 			},
 			&cli.GenericFlag{
 				Name: "recipient", Local: true, Value: (*texts)(&g.policy.Recipients),
@@ -184,7 +185,8 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 		if store, err = backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
 			r, err = backup.WriteStore(ctx, conn, store, g.saving.Tenant, g.policy, g.out)
 			if g.policy.Keep > 0 && backup.Versioned(store) {
-				g.out.Printf("the bucket is versioned: -keep only hides old backups, and only a lifecycle rule for noncurrent versions frees their space")
+				g.out.Printf("the bucket is versioned: -keep only hides old backups, and only a lifecycle rule for " +
+					"noncurrent versions frees their space")
 			}
 		}
 	} else {
@@ -254,7 +256,8 @@ restore was interrupted, run the command again to continue it.`,
 			stringFlag(&g.at, "at",
 				"restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z"),
 			stringFlag(&g.restoring.Into, "into",
-				"with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, into any that exists"),
+				"with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, "+
+					"into any that exists"),
 			&cli.GenericFlag{
 				Name: "identity", Value: (*texts)(&g.restoring.IdentityFiles),
 				Usage: "`FILE` with a secret key of age or SSH, for encrypted backups; can be repeated",

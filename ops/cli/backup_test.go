@@ -29,13 +29,17 @@ import (
 func saved(t *testing.T, id string, keys ...string) []byte {
 	t.Helper()
 	var file bytes.Buffer
-	w, err := backup.NewWriter(&file, &backup.Contents{ID: id, CreatedAt: 1_700_000_000, Version: "v1", Cluster: "c1", Tenants: []string{"shop"}})
+	w, err := backup.NewWriter(&file, &backup.Contents{
+		ID: id, CreatedAt: 1_700_000_000, Version: "v1", Cluster: "c1", Tenants: []string{"shop"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	block := new(backup.Versions)
 	for _, key := range keys {
-		head := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}, Tombstone: strings.HasSuffix(key, "deleted")}
+		head := coord.Head{
+			Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}, Tombstone: strings.HasSuffix(key, "deleted"),
+		}
 		v := &backup.Version{Key: key}
 		if !head.Tombstone {
 			v.Value = []byte("value of " + key)
@@ -114,7 +118,9 @@ func TestPlanOfATenantThatDoesNotExist(t *testing.T) {
     backup "value of cart/2"
 `, "tenant \"shop\" does not exist and would be created\n")
 	for _, flags := range [][]string{{"-as-new", "-all-tenants", "-plan"}, {"-as-new", "-all-tenants"}, nil} {
-		run(t, addr, "", append([]string{"restore", "-create=false", "a"}, flags...)...).expect(t, ExitNotFound, "", "error: tenant \"shop\" of the backup does not exist here, and -create=false: no such tenant (TENANT_NOT_FOUND)\n")
+		run(t, addr, "", append([]string{"restore", "-create=false", "a"}, flags...)...).expect(t, ExitNotFound, "",
+			"error: tenant \"shop\" of the backup does not exist here, and -create=false: "+
+				"no such tenant (TENANT_NOT_FOUND)\n")
 	}
 }
 
@@ -122,7 +128,8 @@ func TestPlanShowsValues(t *testing.T) {
 	t.Chdir(t.TempDir())
 	stored(t, "a", saved(t, "1", "k", "same"))
 	r := &restores{exists: true, values: map[string]string{"k": `{"n": 1}`, "same": "value of same"}}
-	run(t, r.start(t), "", "restore", "-as-new", "-all-tenants", "-plan", "a").expect(t, ExitDone, `2 versions of 1 tenant: 2 would be written
+	run(t, r.start(t), "", "restore", "-as-new", "-all-tenants", "-plan", "a").
+		expect(t, ExitDone, `2 versions of 1 tenant: 2 would be written
   shop k: changed at 2023-11-14T22:13:20Z
     now    `+"`{\"n\": 1}`"+`
     backup "value of k"
@@ -137,7 +144,8 @@ func TestRestoreSelectsKeys(t *testing.T) {
 	stored(t, "a", saved(t, "1", "a,b1", "a2", "b3", "c4"))
 	r := &restores{exists: true}
 	addr := r.start(t)
-	if o := run(t, addr, "", "restore", "-as-new", "-all-tenants", "-deleted", "-prefix", "a,b", "-prefix", "c", "a"); o.code != ExitDone {
+	o := run(t, addr, "", "restore", "-as-new", "-all-tenants", "-deleted", "-prefix", "a,b", "-prefix", "c", "a")
+	if o.code != ExitDone {
 		t.Fatalf("%+v", o)
 	}
 	var keys []string
@@ -148,7 +156,8 @@ func TestRestoreSelectsKeys(t *testing.T) {
 	if !slices.Equal(keys, []string{"a,b1", "c4"}) || !r.imports[0].GetOnlyAbsent() {
 		t.Errorf("restored %q, only absent ones: %t", keys, r.imports[0].GetOnlyAbsent())
 	}
-	if o := run(t, addr, "", "restore", "-deleted", "a"); o.code != ExitUsage || !strings.Contains(o.stderr, "-deleted needs -as-new") {
+	if o := run(t, addr, "", "restore", "-deleted", "a"); o.code != ExitUsage ||
+		!strings.Contains(o.stderr, "-deleted needs -as-new") {
 		t.Errorf("%+v", o)
 	}
 }
@@ -162,7 +171,8 @@ func TestRestoreNeedsAClearTarget(t *testing.T) {
 		"-tenant shop -into=":       "is empty",
 		"-tenant shop -into a:b":    "holds a ':'",
 	} {
-		if o := run(t, "127.0.0.1:1", "", strings.Fields("restore a "+line)...); o.code != ExitUsage || !strings.Contains(o.stderr, want) {
+		o := run(t, "127.0.0.1:1", "", strings.Fields("restore a "+line)...)
+		if o.code != ExitUsage || !strings.Contains(o.stderr, want) {
 			t.Errorf("%s: %+v", line, o)
 		}
 	}
@@ -174,7 +184,8 @@ func TestInvalidVersionIsFoundBeforeTheFirstWrite(t *testing.T) {
 	r := &restores{exists: true}
 	addr := r.start(t)
 	for _, line := range []string{"restore a", "restore -check a"} {
-		if o := run(t, addr, "", strings.Fields(line)...); o.code != ExitFailed || !strings.Contains(o.stderr, "holds a NUL") || len(r.imports) > 0 {
+		o := run(t, addr, "", strings.Fields(line)...)
+		if o.code != ExitFailed || !strings.Contains(o.stderr, "holds a NUL") || len(r.imports) > 0 {
 			t.Errorf("%s: %+v after %d imports", line, o, len(r.imports))
 		}
 	}
@@ -210,16 +221,20 @@ func TestWrongFilesAreNamed(t *testing.T) {
 		"restore text":                  "text is not a backup",
 		"restore empty":                 "empty is empty",
 		"restore -":                     "standard input is empty",
-		"restore a.zst":                 "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator restore -",
-		"restore -as-new -all-tenants -plan a a.zst": "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator restore -as-new -all-tenants -plan a -",
-		"backup -out c -since a.zst":                 "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator backup -out c -since -",
-		"backup -out - -since text":                  "text is not a backup",
-		"backup -out c -since a -tenant xy":          `a is a backup of all tenants, not of tenant "xy"`,
+		"restore a.zst": "a.zst is not a backup but a file compressed with zstd; " +
+			"decompress it first: zstd -dc a.zst | coordinator restore -",
+		"restore -as-new -all-tenants -plan a a.zst": "a.zst is not a backup but a file compressed with zstd; " +
+			"decompress it first: zstd -dc a.zst | coordinator restore -as-new -all-tenants -plan a -",
+		"backup -out c -since a.zst": "a.zst is not a backup but a file compressed with zstd; " +
+			"decompress it first: zstd -dc a.zst | coordinator backup -out c -since -",
+		"backup -out - -since text":         "text is not a backup",
+		"backup -out c -since a -tenant xy": `a is a backup of all tenants, not of tenant "xy"`,
 	} {
 		run(t, "127.0.0.1:1", "", strings.Fields(line)...).expect(t, ExitFailed, "", "error: "+want+"\n")
 	}
 	run(t, "127.0.0.1:1", "", "restore", "a b.gz").expect(t, ExitFailed, "",
-		"error: a b.gz is not a backup but a file compressed with gzip; decompress it first: zcat 'a b.gz' | coordinator restore -\n")
+		"error: a b.gz is not a backup but a file compressed with gzip; decompress it first: "+
+			"zcat 'a b.gz' | coordinator restore -\n")
 }
 
 func TestCheckDescribesTenants(t *testing.T) {
@@ -272,7 +287,9 @@ func (o *origin) server() *server {
 		other: func(request any) (any, error) {
 			switch request.(type) {
 			case *pb.BeginBackupRequest:
-				return &pb.BeginBackupResponse{Snapshot: []byte("s"), MomentMs: 1_700_000_000_000, ClusterId: o.cluster}, nil
+				return &pb.BeginBackupResponse{
+					Snapshot: []byte("s"), MomentMs: 1_700_000_000_000, ClusterId: o.cluster,
+				}, nil
 			case *pb.EndBackupRequest:
 				return &pb.EndBackupResponse{Mark: []byte("m")}, nil
 			case *pb.RecordBackupRequest:
@@ -337,9 +354,12 @@ func TestMissingQuorumNamesTheWayOut(t *testing.T) {
 	s.export = func(*pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) { return nil, lost }
 	s.keys = func(*pb.ListKeysRequest) (*pb.ListKeysResponse, error) { return nil, lost }
 	addr := s.start(t)
-	for _, line := range []string{"dump", "backup -out -", "dump -accept-data-loss", "backup -out - -accept-data-loss"} {
+	for _, line := range []string{
+		"dump", "backup -out -", "dump -accept-data-loss", "backup -out - -accept-data-loss",
+	} {
 		o := run(t, addr, "", strings.Fields(line)...)
-		if o.code == ExitDone || strings.Contains(o.stderr, "-accept-data-loss reads what is left") == strings.HasSuffix(line, "loss") {
+		if o.code == ExitDone ||
+			strings.Contains(o.stderr, "-accept-data-loss reads what is left") == strings.HasSuffix(line, "loss") {
 			t.Errorf("%s: exit %d, %s", line, o.code, o.stderr)
 		}
 	}
@@ -347,9 +367,11 @@ func TestMissingQuorumNamesTheWayOut(t *testing.T) {
 
 // snapshots is an origin with the tenants cache and shop, whose exports can fail between their two messages.
 type snapshots struct {
-	fail   func(tenant string, snapshot int) error // The function fail is called with mu held.
-	absent bool                                    // The field absent makes the origin a cluster that cannot take snapshots.
-	busy   int                                     // The field busy is how many requests for a snapshot are still refused.
+	fail func(tenant string, snapshot int) error // The function fail is called with mu held.
+	// The field absent makes the origin a cluster that cannot take snapshots.
+	absent bool
+	// The field busy is how many requests for a snapshot are still refused.
+	busy int
 
 	mu       sync.Mutex
 	begun    int
@@ -375,13 +397,17 @@ func (s *snapshots) start(t *testing.T) string {
 				return nil, failure(codes.ResourceExhausted, "OVERLOADED", "not_applied", "4 backups are in progress")
 			}
 			s.begun++
-			return &pb.BeginBackupResponse{ClusterId: "c1", Snapshot: []byte{'0' + byte(s.begun)}, MomentMs: 1_700_000_000_000}, nil
+			return &pb.BeginBackupResponse{
+				ClusterId: "c1", Snapshot: []byte{'0' + byte(s.begun)}, MomentMs: 1_700_000_000_000,
+			}, nil
 		case *pb.EndBackupRequest:
 			s.ended = append(s.ended, fmt.Sprintf("%s%v", q.GetSnapshot(), q.GetMissingNodes()))
 		case *pb.RecordBackupRequest:
 			s.recorded++
 		case *pb.ListTenantsRequest:
-			return &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{{TenantId: "cache"}, {TenantId: "shop"}}}, nil
+			return &pb.ListTenantsResponse{
+				Tenants: []*pb.GetTenantResponse{{TenantId: "cache"}, {TenantId: "shop"}},
+			}, nil
 		}
 		return other(request)
 	}
@@ -458,9 +484,11 @@ func TestBrokenExportContinuesWithItsVerdicts(t *testing.T) {
 		broken = true
 		return failure(codes.Unavailable, "SHUTTING_DOWN", "", "shutting down")
 	}}
-	run(t, s.start(t), "", "backup", "-out", "f").expect(t, ExitDone, "backed up 4 versions of 2 tenants, 13 bytes, as of 2023-11-14T22:13:20Z, to f\n", "")
+	run(t, s.start(t), "", "backup", "-out", "f").expect(t, ExitDone,
+		"backed up 4 versions of 2 tenants, 13 bytes, as of 2023-11-14T22:13:20Z, to f\n", "")
 	s.expect(t, 1, "1[n1]")
-	if v := s.resumed.GetVerdicts(); len(v) != 1 || string(v[0].GetTransactionId()) != "shop" || string(s.resumed.GetSnapshot()) != "1" {
+	v := s.resumed.GetVerdicts()
+	if len(v) != 1 || string(v[0].GetTransactionId()) != "shop" || string(s.resumed.GetSnapshot()) != "1" {
 		t.Errorf("continued with %v", s.resumed)
 	}
 }
@@ -485,7 +513,8 @@ func TestBackupBeginsAgainTwice(t *testing.T) {
 			return failure(codes.FailedPrecondition, "SNAPSHOT_LOST", "", "two nodes have restarted")
 		}}
 		o := run(t, s.start(t), "", "backup", "-out", c.out)
-		if o.code != c.code || strings.Count(o.stderr, `beginning again: back up tenant "cache": two nodes have restarted`) != c.again {
+		if o.code != c.code ||
+			strings.Count(o.stderr, `beginning again: back up tenant "cache": two nodes have restarted`) != c.again {
 			t.Errorf("%+v: exit %d, %s", c, o.code, o.stderr)
 		}
 		s.expect(t, c.counted, c.ended...)
@@ -513,7 +542,8 @@ func TestChainAfterAMissingTenant(t *testing.T) {
 	}}
 	addr := s.start(t)
 	run(t, addr, "", "backup", "-out", "1")
-	if o := run(t, addr, "", "backup", "-out", "2", "-since", "1"); o.code != ExitFailed || !strings.Contains(o.stderr, "lacks 1 tenant") {
+	o := run(t, addr, "", "backup", "-out", "2", "-since", "1")
+	if o.code != ExitFailed || !strings.Contains(o.stderr, "lacks 1 tenant") {
 		t.Errorf("%+v", o)
 	}
 	run(t, addr, "", "backup", "-out", "3", "-since", "2")
@@ -524,7 +554,8 @@ func TestChainAfterAMissingTenant(t *testing.T) {
 	if got := keysOf(t, "shop", "1", "2", "3"); !strings.Contains(got, "shop1? shop2? shop3?") {
 		t.Errorf("the other tenant has %s", got)
 	}
-	if o := run(t, "", "", "restore", "-check", "1", "2"); o.code != ExitFailed || !strings.Contains(o.stderr, "a node is down") {
+	if o := run(t, "", "", "restore", "-check", "1", "2"); o.code != ExitFailed ||
+		!strings.Contains(o.stderr, "a node is down") {
 		t.Errorf("%+v", o)
 	}
 	for _, args := range [][]string{{"1", "2", "3"}, {"-tenant", "shop", "1", "2"}} {
@@ -539,7 +570,8 @@ func TestBackupWithoutASnapshot(t *testing.T) {
 	t.Chdir(t.TempDir())
 	addr := (&snapshots{absent: true}).start(t)
 	for range 2 {
-		if o := run(t, addr, "", "backup", "-out", "dir/"); o.code != ExitDone || !strings.Contains(o.stderr, "not of one moment") || strings.Contains(o.out, "since") {
+		o := run(t, addr, "", "backup", "-out", "dir/")
+		if o.code != ExitDone || !strings.Contains(o.stderr, "not of one moment") || strings.Contains(o.out, "since") {
 			t.Errorf("%+v", o)
 		}
 	}
@@ -549,7 +581,8 @@ func TestBackupWithoutASnapshot(t *testing.T) {
 	}
 	for _, f := range files {
 		data, err := os.ReadFile("dir/" + f.Name())
-		if err != nil || (!bytes.HasPrefix(data, []byte("PairDBbk\x02")) && !bytes.HasPrefix(data, []byte(`{"format":1,`))) {
+		if err != nil ||
+			(!bytes.HasPrefix(data, []byte("PairDBbk\x02")) && !bytes.HasPrefix(data, []byte(`{"format":1,`))) {
 			t.Errorf("%s begins with %.12q: %v", f.Name(), data, err)
 		}
 	}
@@ -559,7 +592,8 @@ func TestPartialFileIsReplacedOnlyIfItIsABackup(t *testing.T) {
 	t.Chdir(t.TempDir())
 	addr := new(snapshots).start(t)
 	stored(t, "f.partial", []byte("something that somebody needs"))
-	run(t, addr, "", "backup", "-out", "f").expect(t, ExitFailed, "", "error: f.partial is not a backup; choose another file, or remove it\n")
+	run(t, addr, "", "backup", "-out", "f").expect(t, ExitFailed, "",
+		"error: f.partial is not a backup; choose another file, or remove it\n")
 	stored(t, "f.partial", saved(t, "1", "old")[:200])
 	if o := run(t, addr, "", "backup", "-out", "f"); o.code != ExitDone || keysOf(t, "shop", "f") != "b shop1?" {
 		t.Errorf("%+v", o)

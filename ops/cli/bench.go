@@ -104,7 +104,8 @@ func (g *benchCommand) run(ctx context.Context, _ *cli.Command) error {
 		defer conn.Close()
 		conns[i] = conn
 	}
-	g.load.Prefix = "bench-" + strings.ToLower(rand.Text()[:8]) + "-" // No other run or application has keys with this prefix.
+	// No other run or application has keys with this prefix.
+	g.load.Prefix = "bench-" + strings.ToLower(rand.Text()[:8]) + "-"
 	err := g.measure(ctx, conns)
 	if g.keep {
 		g.out.notice("the keys begin with %s", g.load.Prefix)

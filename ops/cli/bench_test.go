@@ -18,7 +18,8 @@ import (
 func TestBenchCountsRequests(t *testing.T) {
 	s := newStore()
 	addr := s.server().start(t)
-	o := run(t, addr, "", "bench", "-count", "300", "-workers", "4", "-mix", "write", "-keys", "20", "-distribution", "zipfian",
+	o := run(t, addr, "", "bench", "-count", "300", "-workers", "4", "-mix", "write", "-keys", "20",
+		"-distribution", "zipfian",
 		"-value-size", "5-50", "-interval", "10ms", "-json", "-keep")
 	var report struct {
 		Distribution string              `json:"distribution"`
@@ -68,7 +69,9 @@ func TestBenchKeysExpire(t *testing.T) {
 	for _, flags := range []string{"", " -pipeline"} {
 		var stderr bytes.Buffer
 		line := "bench -duration 3s -workers 2 -keys 10 -rate 100" + flags
-		code := Run(t.Context(), strings.Fields(line), Env{Stdout: io.Discard, Stderr: &stderr, IsTerminal: func(any) bool { return true }})
+		code := Run(t.Context(), strings.Fields(line), Env{
+			Stdout: io.Discard, Stderr: &stderr, IsTerminal: func(any) bool { return true },
+		})
 		if code != ExitDone || written.Swap(0) == 0 || forever.Load() > 0 {
 			t.Errorf("%s: exit %d, %d writes without an expiry: %s", line, code, forever.Load(), stderr.String())
 		}
@@ -79,7 +82,8 @@ func TestBenchKeysExpire(t *testing.T) {
 }
 
 func TestBenchReportsAsItGoes(t *testing.T) {
-	o := run(t, newStore().server().start(t), "", "bench", "-duration", "250ms", "-workers", "2", "-mix", "write", "-rate", "200", "-interval", "50ms")
+	o := run(t, newStore().server().start(t), "", "bench", "-duration", "250ms", "-workers", "2", "-mix", "write",
+		"-rate", "200", "-interval", "50ms")
 	if o.code != ExitDone || !strings.HasPrefix(o.out, "# ") {
 		t.Errorf("no line for an interval: %+v", o)
 	}
@@ -92,7 +96,8 @@ func TestWrongWorkloads(t *testing.T) {
 		"-count -1":            "-rate and -count must not be negative",
 		"-interval 1ms":        "-interval must be 0, or at least 10ms",
 	} {
-		if o := run(t, "127.0.0.1:1", "", append([]string{"bench"}, strings.Fields(flags)...)...); o.code != ExitUsage || !strings.Contains(o.stderr, want) {
+		o := run(t, "127.0.0.1:1", "", append([]string{"bench"}, strings.Fields(flags)...)...)
+		if o.code != ExitUsage || !strings.Contains(o.stderr, want) {
 			t.Errorf("%s: exit %d, %s", flags, o.code, o.stderr)
 		}
 	}
@@ -104,8 +109,10 @@ func TestBench(t *testing.T) {
 	addr := srv.start(t)
 	for _, mix := range []string{"write", "read", "mixed", "90", "mixed -pipeline"} {
 		before := srv.pipelined.Load()
-		o := run(t, addr, "", append([]string{"bench", "-duration", "100ms", "-workers", "4", "-connections", "2", "-keys", "50",
-			"-value-size", "10", "-json", "-mix"}, strings.Fields(mix)...)...)
+		o := run(t, addr, "", append([]string{
+			"bench", "-duration", "100ms", "-workers", "4", "-connections", "2", "-keys", "50",
+			"-value-size", "10", "-json", "-mix",
+		}, strings.Fields(mix)...)...)
 		if pipelined := srv.pipelined.Load() > before; pipelined != strings.HasSuffix(mix, "-pipeline") {
 			t.Errorf("%s: %d operations were pipelined", mix, srv.pipelined.Load()-before)
 		}
@@ -121,7 +128,8 @@ func TestBench(t *testing.T) {
 			t.Fatalf("%s: %+v", mix, report)
 		}
 		for _, l := range report.Operations {
-			if l.Count == 0 || l.P50Micros == 0 || l.P99Micros < l.P50Micros || l.MaxMicros < l.P999Micros || l.OpsPerSecond == 0 {
+			if l.Count == 0 || l.P50Micros == 0 || l.P99Micros < l.P50Micros || l.MaxMicros < l.P999Micros ||
+				l.OpsPerSecond == 0 {
 				t.Errorf("%s: %+v", mix, l)
 			}
 		}
@@ -132,7 +140,8 @@ func TestBench(t *testing.T) {
 }
 
 func TestBenchAtASetRate(t *testing.T) {
-	o := run(t, newStore().server().start(t), "", "bench", "-duration", "200ms", "-workers", "4", "-mix", "write", "-rate", "100")
+	o := run(t, newStore().server().start(t), "", "bench", "-duration", "200ms", "-workers", "4",
+		"-mix", "write", "-rate", "100")
 	fields := strings.Fields(strings.Split(o.out, "\n")[1])
 	if o.code != 0 || fields[0] != "write" || fields[1] != "20" {
 		t.Errorf("want 20 writes: %+v", o)
@@ -147,10 +156,12 @@ func TestBenchCountsErrors(t *testing.T) {
 	}}
 	addr := s.start(t)
 	o := run(t, addr, "", "bench", "-duration", "50ms", "-workers", "2", "-mix", "write")
-	if o.code != 1 || !strings.Contains(o.out, "write failed with TENANT_NOT_FOUND: ") || !strings.Contains(o.stderr, "requests failed") {
+	if o.code != 1 || !strings.Contains(o.out, "write failed with TENANT_NOT_FOUND: ") ||
+		!strings.Contains(o.stderr, "requests failed") {
 		t.Errorf("%+v", o)
 	}
-	if o := run(t, addr, "", "bench", "-mix", "read", "-keys", "5"); o.code != 3 || !strings.Contains(o.stderr, "TENANT_NOT_FOUND") {
+	if o := run(t, addr, "", "bench", "-mix", "read", "-keys", "5"); o.code != 3 ||
+		!strings.Contains(o.stderr, "TENANT_NOT_FOUND") {
 		t.Errorf("%+v", o)
 	}
 }
@@ -170,9 +181,12 @@ func TestInterruptedBenchDeletesItsKeys(t *testing.T) {
 			return write(ctx, q)
 		}
 		var stderr bytes.Buffer
-		code := Run(ctx, strings.Fields("bench -duration 1h -workers 8 -addr "+srv.start(t)+" "+flags), Env{Stdout: io.Discard, Stderr: &stderr})
+		code := Run(ctx, strings.Fields("bench -duration 1h -workers 8 -addr "+srv.start(t)+" "+flags),
+			Env{Stdout: io.Discard, Stderr: &stderr})
 		interrupt()
-		if values := s.all(); code != ExitFailed || stderr.String() != "error: interrupted\n" || len(values) != 1 || string(values["bench-1"]) != "mine" {
+		values := s.all()
+		if code != ExitFailed || stderr.String() != "error: interrupted\n" || len(values) != 1 ||
+			string(values["bench-1"]) != "mine" {
 			t.Errorf("%s: exit %d, %d keys: %s", flags, code, len(values), &stderr)
 		}
 	}
@@ -184,7 +198,8 @@ func TestBenchNamesKeysThatRemain(t *testing.T) {
 		return nil, failure(codes.PermissionDenied, "FORBIDDEN", "not_applied", "no")
 	}
 	o := run(t, srv.start(t), "", "bench", "-count", "5", "-mix", "write")
-	if o.code != ExitFailed || !strings.HasPrefix(o.out, "OPERATION") || !strings.Contains(o.stderr, "(FORBIDDEN); to delete them: coordinator delete -tenant default -prefix bench-") {
+	if o.code != ExitFailed || !strings.HasPrefix(o.out, "OPERATION") ||
+		!strings.Contains(o.stderr, "(FORBIDDEN); to delete them: coordinator delete -tenant default -prefix bench-") {
 		t.Errorf("%+v", o)
 	}
 }

@@ -56,7 +56,8 @@ func TestImportKeepsExistingKeys(t *testing.T) {
 	if string(s.values["a"]) != "mine" || string(s.values["b"]) != "b" {
 		t.Errorf("%q", s.values)
 	}
-	run(t, addr, "", "import", "redis", "-overwrite", file).expect(t, 0, "2 keys written, 0 kept because they existed already\n", "")
+	run(t, addr, "", "import", "redis", "-overwrite", file).expect(t, 0,
+		"2 keys written, 0 kept because they existed already\n", "")
 	if string(s.values["a"]) != "a" {
 		t.Errorf("%q", s.values)
 	}
@@ -81,7 +82,8 @@ func TestInterruptedImportContinues(t *testing.T) {
 	addr := srv.start(t)
 	file := rdbFile(t, keys...)
 	var out, stderr bytes.Buffer
-	code := Run(ctx, []string{"import", "redis", "-addr", addr, "-concurrency", "8", file}, Env{Stdout: &out, Stderr: &stderr})
+	code := Run(ctx, []string{"import", "redis", "-addr", addr, "-concurrency", "8", file},
+		Env{Stdout: &out, Stderr: &stderr})
 	if code != 1 || stderr.String() != "error: interrupted\n" || !strings.Contains(out.String(), " written, 0 kept") {
 		t.Errorf("exit %d, %q, %q", code, out.String(), stderr.String())
 	}
@@ -107,10 +109,12 @@ func TestImportNamesWhatFails(t *testing.T) {
 	}
 	addr := srv.start(t)
 	o := run(t, addr, "", "import", "redis", rdbFile(t, "a", "bad", "b"))
-	o.expect(t, 1, "2 keys written, 0 kept because they existed already\n", `key "bad": key is bad (INVALID_REQUEST, outcome not_applied: it had no effect)
+	o.expect(t, 1, "2 keys written, 0 kept because they existed already\n",
+		`key "bad": key is bad (INVALID_REQUEST, outcome not_applied: it had no effect)
 error: not everything was imported: 0 damaged, 1 not written
 `)
-	if o := run(t, addr, "", "import", "redis", "-max-errors", "1", rdbFile(t, "bad1", "bad2")); !strings.Contains(o.stderr, "error: stopped after ") {
+	if o := run(t, addr, "", "import", "redis",
+		"-max-errors", "1", rdbFile(t, "bad1", "bad2")); !strings.Contains(o.stderr, "error: stopped after ") {
 		t.Errorf("%+v", o)
 	}
 }
@@ -122,11 +126,13 @@ func TestImportOfAPart(t *testing.T) {
 	if err := os.Rename(rdbFile(t, "a"), base); err != nil {
 		t.Fatal(err)
 	}
-	if o := run(t, addr, "", "import", "redis", base); o.code != 1 || !strings.Contains(o.stderr, "(-partial imports it as it is)") || len(s.all()) > 0 {
+	if o := run(t, addr, "", "import", "redis", base); o.code != 1 ||
+		!strings.Contains(o.stderr, "(-partial imports it as it is)") || len(s.all()) > 0 {
 		t.Errorf("%+v", o)
 	}
 	o := run(t, addr, "", "import", "redis", "-partial", "-json", base)
-	if o.code != 0 || !strings.HasPrefix(o.stderr, "warning: this is the base of an append-only file") || !strings.Contains(o.out, `"warnings"`) || len(s.all()) != 1 {
+	if o.code != 0 || !strings.HasPrefix(o.stderr, "warning: this is the base of an append-only file") ||
+		!strings.Contains(o.out, `"warnings"`) || len(s.all()) != 1 {
 		t.Errorf("%+v", o)
 	}
 	for _, flag := range []string{"-source-ca=", "-source-cert=c", "-source-key=k"} {
@@ -139,7 +145,8 @@ func TestImportOfAPart(t *testing.T) {
 func TestImportWithoutSource(t *testing.T) {
 	addr := withTenants(newStore().server()).start(t)
 	for _, args := range [][]string{{"redis", "no-such-file"}, {"pairdb", "no-such-folder"}, {"pairdb", t.TempDir()}} {
-		if o := run(t, addr, "", append([]string{"import"}, args...)...); o.code != 1 || !strings.Contains(o.stderr, args[1]) {
+		o := run(t, addr, "", append([]string{"import"}, args...)...)
+		if o.code != 1 || !strings.Contains(o.stderr, args[1]) {
 			t.Errorf("%v: %+v", args, o)
 		}
 	}
@@ -153,7 +160,8 @@ func TestImportStopsWhenItsTokenExpires(t *testing.T) {
 	srv.write = func(context.Context, *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
 		return nil, failure(codes.Unauthenticated, "UNAUTHENTICATED", "not_applied", "the token has expired")
 	}
-	if o := run(t, srv.start(t), "", "import", "redis", rdbFile(t, "a", "b", "c")); o.code != 1 || strings.Count(o.stderr, "the token has expired") != 1 {
+	o := run(t, srv.start(t), "", "import", "redis", rdbFile(t, "a", "b", "c"))
+	if o.code != 1 || strings.Count(o.stderr, "the token has expired") != 1 {
 		t.Errorf("%+v", o)
 	}
 }
@@ -174,11 +182,13 @@ func TestDumpAndLoadRoundTrip(t *testing.T) {
 	source := from.server()
 	addr := source.start(t)
 	file := filepath.Join(t.TempDir(), "dump.jsonl")
-	if o := run(t, addr, "", "dump", "-o", file, "-concurrency", "2"); o.code != 0 || !strings.HasPrefix(o.stderr, "8 records, 1.0 MiB, ") {
+	o := run(t, addr, "", "dump", "-o", file, "-concurrency", "2")
+	if o.code != 0 || !strings.HasPrefix(o.stderr, "8 records, 1.0 MiB, ") {
 		t.Fatalf("%+v", o)
 	}
 	direct := run(t, addr, "", "dump")
-	if written, err := os.ReadFile(file); err != nil || string(written) != direct.out || direct.code != 0 || direct.stderr != "" {
+	written, err := os.ReadFile(file)
+	if err != nil || string(written) != direct.out || direct.code != 0 || direct.stderr != "" {
 		t.Errorf("%v: -o and standard output differ", err)
 	}
 	to := newStore()
@@ -396,7 +406,8 @@ func TestLoadStopsAtAnErrorOfAllRecords(t *testing.T) {
 func TestLoadReportsAsJSON(t *testing.T) {
 	o := run(t, newStore().server().start(t), "{\"key\":\"k\",\"value\":\"v\"}\n{}\n", "load", "-", "-json")
 	var got bulk.LoadResult
-	if err := json.Unmarshal([]byte(o.out), &got); err != nil || got.Records != 1 || got.Failed != 1 || got.Bytes != 2 || got.Seconds <= 0 {
+	err := json.Unmarshal([]byte(o.out), &got)
+	if err != nil || got.Records != 1 || got.Failed != 1 || got.Bytes != 2 || got.Seconds <= 0 {
 		t.Errorf("%v: %+v", err, o)
 	}
 }

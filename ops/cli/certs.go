@@ -89,7 +89,8 @@ certificate keeps its role, names and key. Processes reload it by themselves.`,
 			},
 			&cli.StringFlag{
 				Name: "role", Destination: &g.role,
-				Usage: "`ROLE` of new certificates: host (the default) is coordinator and storage node; storage is only a node; client is an application, without access to nodes",
+				Usage: "`ROLE` of new certificates: host (the default) is coordinator and storage node; " +
+					"storage is only a node; client is an application, without access to nodes",
 			},
 			&cli.DurationFlag{
 				Name: "ttl", Destination: &g.ttl, Value: certs.Year,
@@ -226,7 +227,8 @@ func (g *credentialCommands) tokenCommand() *cli.Command {
 				}},
 			&cli.StringFlag{
 				Name: "key-id", Destination: &g.token.KeyID,
-				Usage: "`NAME` of the key in the configuration; default: pairdb, or dev for a key that -dev has created",
+				Usage: "`NAME` of the key in the configuration; default: " +
+					"pairdb, or dev for a key that -dev has created",
 			},
 			&cli.DurationFlag{
 				Name: "ttl", Destination: &g.token.TTL, Value: 24 * time.Hour,

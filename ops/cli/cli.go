@@ -130,7 +130,8 @@ func (in *invocation) root() *cli.Command {
 	}
 	_ = root.Walk(func(c *cli.Command) error {
 		c.ShellComplete = conn.complete
-		c.HideHelpCommand = len(c.Commands) == 0 // A command without subcommands gets no subcommand "help", because "help" may be a key.
+		// A command without subcommands gets no subcommand "help", because "help" may be a key.
+		c.HideHelpCommand = len(c.Commands) == 0
 		return nil
 	})
 	return root
@@ -291,7 +292,8 @@ func (in *invocation) acceptNames(c *cli.Command, names []string) error {
 	return nil
 }
 
-// didYouMean suggests the valid name in the argument like for a mistyped name, or returns "" if the two differ too much.
+// didYouMean suggests the valid name in the argument like for a mistyped name,
+// or returns "" if the two differ too much.
 func didYouMean(name, dash, like string) string {
 	if levenshtein.Distance(name, like, nil) > min(2, len(name)/2) {
 		return ""

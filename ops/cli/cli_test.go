@@ -79,13 +79,16 @@ func (s *server) ScanKeys(q *pb.ScanKeysRequest, stream grpc.ServerStreamingServ
 			return err
 		}
 		token = page.GetNextPageToken()
-		if err := stream.Send(&pb.ScanKeysResponse{Keys: page.GetKeys(), ResumeToken: token}); err != nil || token == "" {
+		err = stream.Send(&pb.ScanKeysResponse{Keys: page.GetKeys(), ResumeToken: token})
+		if err != nil || token == "" {
 			return err
 		}
 	}
 }
 
-func (s *server) ExportVersions(q *pb.ExportVersionsRequest, stream grpc.ServerStreamingServer[pb.ExportVersionsResponse]) error {
+func (s *server) ExportVersions(
+	q *pb.ExportVersionsRequest, stream grpc.ServerStreamingServer[pb.ExportVersionsResponse],
+) error {
 	for {
 		m, err := s.export(q)
 		if err != nil {
@@ -130,15 +133,19 @@ func (s *server) respond(ctx context.Context, op *pb.PipelineOperation) *pb.Pipe
 	var err error
 	if op.GetKind() == pb.PipelineOperation_KIND_READ {
 		var r *pb.ReadKeyValueResponse
-		r, err = s.read(ctx, &pb.ReadKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey(), Consistency: op.GetConsistency()})
+		r, err = s.read(ctx, &pb.ReadKeyValueRequest{
+			TenantId: op.GetTenantId(), Key: op.GetKey(), Consistency: op.GetConsistency(),
+		})
 		a.Value = r.GetValue()
 		a.ExpiresAtMs = r.GetExpiresAtMs()
 	} else if op.GetKind() == pb.PipelineOperation_KIND_DELETE {
 		_, err = s.delete(&pb.DeleteKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey()})
 	} else {
-		_, err = s.write(ctx, &pb.WriteKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey(), Value: op.GetValue(),
+		_, err = s.write(ctx, &pb.WriteKeyValueRequest{
+			TenantId: op.GetTenantId(), Key: op.GetKey(), Value: op.GetValue(),
 			Consistency: op.GetConsistency(), IdempotencyKey: op.GetIdempotencyKey(), TtlSeconds: op.GetTtlSeconds(),
-			Condition: op.GetCondition(), ExpiresAtMs: op.GetExpiresAtMs()})
+			Condition: op.GetCondition(), ExpiresAtMs: op.GetExpiresAtMs(),
+		})
 	}
 	if err != nil {
 		told := status.Convert(err)
@@ -184,16 +191,18 @@ func (s *server) register(g *grpc.Server) {
 	desc := pb.CoordinatorService_ServiceDesc
 	desc.Streams = slices.Clone(desc.Streams)
 	for _, m := range desc.Methods {
-		desc.Streams = append(desc.Streams, grpc.StreamDesc{StreamName: m.MethodName, Handler: func(_ any, stream grpc.ServerStream) error {
-			if metadata.ValueFromIncomingContext(stream.Context(), "pairdb-expect") != nil {
-				_ = stream.SendMsg(new(pb.PipelineResponse)) // RecvMsg fails, too
-			}
-			response, err := m.Handler(s, stream.Context(), stream.RecvMsg, intercept)
-			if err != nil {
-				return err
-			}
-			return stream.SendMsg(response)
-		}})
+		desc.Streams = append(desc.Streams, grpc.StreamDesc{
+			StreamName: m.MethodName, Handler: func(_ any, stream grpc.ServerStream) error {
+				if metadata.ValueFromIncomingContext(stream.Context(), "pairdb-expect") != nil {
+					_ = stream.SendMsg(new(pb.PipelineResponse)) // RecvMsg fails, too
+				}
+				response, err := m.Handler(s, stream.Context(), stream.RecvMsg, intercept)
+				if err != nil {
+					return err
+				}
+				return stream.SendMsg(response)
+			},
+		})
 	}
 	desc.Methods = nil
 	g.RegisterService(&desc, s)
@@ -219,7 +228,8 @@ func run(t *testing.T, addr, stdin string, args ...string) outcome {
 func (o outcome) expect(t *testing.T, code int, out, stderr string) {
 	t.Helper()
 	if o.code != code || o.out != out || o.stderr != stderr {
-		t.Errorf("got exit %d\nout: %q\nerr: %q\nwant exit %d\nout: %q\nerr: %q", o.code, o.out, o.stderr, code, out, stderr)
+		t.Errorf("got exit %d\nout: %q\nerr: %q\nwant exit %d\nout: %q\nerr: %q",
+			o.code, o.out, o.stderr, code, out, stderr)
 	}
 }
 
@@ -257,7 +267,9 @@ func (s *store) server() *server {
 				return nil, failure(codes.FailedPrecondition, "CONDITION_NOT_MET", "not_applied", "the key exists")
 			}
 			s.values[q.GetKey()] = q.GetValue()
-			return &pb.WriteKeyValueResponse{Success: true, Key: q.GetKey(), ReplicaCount: 2, Consistency: "quorum"}, nil
+			return &pb.WriteKeyValueResponse{
+				Success: true, Key: q.GetKey(), ReplicaCount: 2, Consistency: "quorum",
+			}, nil
 		},
 		read: func(_ context.Context, q *pb.ReadKeyValueRequest) (*pb.ReadKeyValueResponse, error) {
 			s.mu.Lock()
@@ -272,7 +284,9 @@ func (s *store) server() *server {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			delete(s.values, q.GetKey())
-			return &pb.DeleteKeyValueResponse{Success: true, Key: q.GetKey(), ReplicaCount: 1, Consistency: "one", IsDuplicate: true}, nil
+			return &pb.DeleteKeyValueResponse{
+				Success: true, Key: q.GetKey(), ReplicaCount: 1, Consistency: "one", IsDuplicate: true,
+			}, nil
 		},
 		keys: func(q *pb.ListKeysRequest) (*pb.ListKeysResponse, error) {
 			s.mu.Lock()
@@ -324,7 +338,8 @@ func TestJSONResponses(t *testing.T) {
 	if err := json.Unmarshal([]byte(o.out), &got); err != nil || o.code != 0 {
 		t.Fatalf("%v: %+v", err, o)
 	}
-	if _, noise := got["error_message"]; noise || got["key"] != "k" || got["value"] != "/wA=" || got["success"] != true || got["updated_at"] != 0.0 {
+	_, noise := got["error_message"]
+	if noise || got["key"] != "k" || got["value"] != "/wA=" || got["success"] != true || got["updated_at"] != 0.0 {
 		t.Errorf("respond %v", got)
 	}
 }
@@ -358,7 +373,8 @@ func TestFlagsAnywhere(t *testing.T) {
 		}
 	}
 	for _, odd := range []string{"-5", " -x", " -- ", "help", "h"} {
-		if o := run(t, addr, "", "put", odd, odd, "-tenant", "t"); o.code != 0 || got.GetKey() != odd || string(got.GetValue()) != odd || got.GetTenantId() != "t" {
+		o := run(t, addr, "", "put", odd, odd, "-tenant", "t")
+		if o.code != 0 || got.GetKey() != odd || string(got.GetValue()) != odd || got.GetTenantId() != "t" {
 			t.Errorf("%q: %+v, sent %v", odd, o, got)
 		}
 	}
@@ -376,7 +392,11 @@ func TestWrongUsage(t *testing.T) {
 		{"help statsu", `error: unknown command "statsu"; did you mean "status"?`},
 		{"tenant", "error: tenant needs a command"},
 		{"tenant frobnicate", `error: unknown command "frobnicate"`},
-		{"put k", "error: put takes the arguments KEY VALUE, got 1\nUsage: coordinator put [flags] KEY VALUE (-h for details)\n"},
+		{
+			"put k",
+			"error: put takes the arguments KEY VALUE, got 1\n" +
+				"Usage: coordinator put [flags] KEY VALUE (-h for details)\n",
+		},
 		{"get", "error: get takes the arguments KEY, got 0"},
 		{"get a b", "error: get takes the arguments KEY, got 2"},
 		{"status now", `error: status takes no arguments, got "now"`},
@@ -385,9 +405,15 @@ func TestWrongUsage(t *testing.T) {
 		{"get -tennant k", `error: unknown flag "-tennant"; did you mean "-tenant"?`},
 		{"get -addr", "error: flag needs an argument: -addr"},
 		{"get -addr nowhere k", `error: -addr "nowhere" is not HOST:PORT`},
-		{"incr -consistency all k", `error: invalid value "all" for flag -consistency: this command always uses quorum`},
+		{
+			"incr -consistency all k",
+			`error: invalid value "all" for flag -consistency: this command always uses quorum`,
+		},
 		{"get -consistency most k", `error: -consistency "most" is unknown; use one, quorum or all`},
-		{"get -timeout soon k", "error: invalid value \"soon\" for flag -timeout: want a duration such as 500ms, 15s or 2h\n"},
+		{
+			"get -timeout soon k",
+			"error: invalid value \"soon\" for flag -timeout: want a duration such as 500ms, 15s or 2h\n",
+		},
 		{"get -timeout 5 k", "error: invalid value \"5\" for flag -timeout: want a duration"},
 		{"get -json=maybe k", "error: invalid value \"maybe\" for flag -json: want true or false\n"},
 		{"lease release n -token abc", "error: invalid value \"abc\" for flag -token: want an integer\n"},
@@ -397,7 +423,10 @@ func TestWrongUsage(t *testing.T) {
 		{"get -cert c.pem k", "error: -cert and -key need each other"},
 		{"tenant create -rf many t", "error: invalid value \"many\" for flag -rf: want an integer\n"},
 		{"tenant create -rf 0 t", "error: invalid value \"0\" for flag -rf: a key needs at least 1 replica"},
-		{"tenant create -rf 3000000000 t", "error: invalid value \"3000000000\" for flag -rf: the number is out of range\n"},
+		{
+			"tenant create -rf 3000000000 t",
+			"error: invalid value \"3000000000\" for flag -rf: the number is out of range\n",
+		},
 		{"tenant set-rf t many", `error: N must be an integer, not "many"`},
 		{"node add n nowhere", `error: "nowhere" is not HOST:PORT`},
 		{"node add n h:0", "error: \"h:0\" is not HOST:PORT with a port between 1 and 65535"},
@@ -418,8 +447,11 @@ func TestWrongUsage(t *testing.T) {
 
 // TestEmptyFlagsAreRejected gives every flag of every command an empty value, in each way.
 func TestEmptyFlagsAreRejected(t *testing.T) {
-	harmless := []string{"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "keys start", "keys end", "watch prefix", "dump prefix", "lease list prefix",
-		"top prefix", "du prefix", "token read"}
+	harmless := []string{
+		"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "keys start", "keys end",
+		"watch prefix", "dump prefix", "lease list prefix",
+		"top prefix", "du prefix", "token read",
+	}
 	// The command lines are parsed and checked, but do nothing.
 	parse := func(args ...string) error {
 		in := newInvocation(args, Env{Stdout: io.Discard, Stderr: io.Discard})
@@ -442,7 +474,8 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 				args := slices.Concat(path, given, slices.Repeat([]string{"x"}, least))
 				err := parse(args...)
 				rejected := errors.As(err, new(*usageError)) && strings.Contains(err.Error(), mention)
-				if allowed := slices.Contains(harmless, strings.Join(append(slices.Clone(path), name), " ")); (allowed && err != nil) || (!allowed && !rejected) {
+				allowed := slices.Contains(harmless, strings.Join(append(slices.Clone(path), name), " "))
+				if (allowed && err != nil) || (!allowed && !rejected) {
 					t.Errorf("%q, %s is empty: %v", args, mention, err)
 				}
 			}
@@ -501,9 +534,12 @@ func TestHelpEverywhere(t *testing.T) {
 
 func TestHelpShowsWhatMatters(t *testing.T) {
 	for line, text := range map[string]struct{ has, lacks []string }{
-		"-h":               {[]string{"-config FILE", "\nCluster:\n", "  status ", "  put, set "}, nil},
-		"tenant -h":        {[]string{"  set-rf "}, []string{"  put"}},
-		"get k -h":         {[]string{"Print a value", "-consistency LEVEL", "-addr HOST:PORT", "[$COORDINATOR_ADDR]"}, []string{"from-env", "-idempotency-key"}},
+		"-h":        {[]string{"-config FILE", "\nCluster:\n", "  status ", "  put, set "}, nil},
+		"tenant -h": {[]string{"  set-rf "}, []string{"  put"}},
+		"get k -h": {
+			[]string{"Print a value", "-consistency LEVEL", "-addr HOST:PORT", "[$COORDINATOR_ADDR]"},
+			[]string{"from-env", "-idempotency-key"},
+		},
 		"tenant delete -h": {[]string{"-addr"}, []string{"-idempotency-key", "-consistency", "-tenant"}},
 		"backup -h":        {[]string{"default: all tenants"}, []string{`"default"`}},
 		"restore -h":       {[]string{"default: all tenants", "-create=false"}, []string{`"default"`}},
@@ -525,7 +561,11 @@ func TestHelpShowsWhatMatters(t *testing.T) {
 
 func TestShellCompletion(t *testing.T) {
 	for _, test := range []struct{ line, want string }{
-		{"", "status:"}, {"tenant", "delete:"}, {"put -ten", "-tenant:"}, {"put --ten", "--tenant:"}, {"-con", "-config:"},
+		{"", "status:"},
+		{"tenant", "delete:"},
+		{"put -ten", "-tenant:"},
+		{"put --ten", "--tenant:"},
+		{"-con", "-config:"},
 	} {
 		o := run(t, "", "", append(strings.Fields(test.line), "--generate-shell-completion")...)
 		if o.code != 0 || !strings.Contains("\n"+o.out, "\n"+test.want) {
@@ -533,7 +573,8 @@ func TestShellCompletion(t *testing.T) {
 		}
 	}
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		if o := run(t, "", "", "completion", shell); o.code != 0 || !strings.Contains(o.out, "--generate-shell-completion") {
+		o := run(t, "", "", "completion", shell)
+		if o.code != 0 || !strings.Contains(o.out, "--generate-shell-completion") {
 			t.Errorf("%s: %+v", shell, o)
 		}
 	}
@@ -545,8 +586,12 @@ func TestErrorsSayReasonAndOutcome(t *testing.T) {
 		code int
 		want string
 	}{
-		{failure(codes.Unavailable, "QUORUM_NOT_REACHED", "in_doubt", "write at quorum: 1 of 2 required\nreplicas responded"), 1,
-			"error: write at quorum: 1 of 2 required replicas responded (QUORUM_NOT_REACHED, outcome in_doubt: a write may or may not have taken effect)\n"},
+		{
+			failure(codes.Unavailable, "QUORUM_NOT_REACHED", "in_doubt",
+				"write at quorum: 1 of 2 required\nreplicas responded"), 1,
+			"error: write at quorum: 1 of 2 required replicas responded (QUORUM_NOT_REACHED, outcome in_doubt: " +
+				"a write may or may not have taken effect)\n",
+		},
 		{failure(codes.ResourceExhausted, "OVERLOADED", "not_applied", "overloaded"), 1,
 			"error: overloaded (OVERLOADED, outcome not_applied: it had no effect)\n"},
 		{failure(codes.NotFound, "TENANT_NOT_FOUND", "not_applied", "tenant not found"), 3,
@@ -570,7 +615,8 @@ func TestUnreachableCoordinatorIsNamed(t *testing.T) {
 	l.Close()
 	o := run(t, addr, "", "get", "k")
 	if o.code != 1 || strings.Count(o.stderr, "\n") != 1 ||
-		!strings.HasPrefix(o.stderr, "error: cannot reach the coordinator at "+addr+": ") || !strings.Contains(o.stderr, "-addr") {
+		!strings.HasPrefix(o.stderr, "error: cannot reach the coordinator at "+addr+": ") ||
+		!strings.Contains(o.stderr, "-addr") {
 		t.Errorf("%+v", o)
 	}
 }
@@ -582,7 +628,8 @@ func TestSlowCoordinatorTimesOut(t *testing.T) {
 	}}
 	addr := s.start(t)
 	run(t, addr, "", "put", "-timeout", "50ms", "k", "v").
-		expect(t, 1, "", "error: no response from "+addr+" within 50ms (-timeout) (DEADLINE_EXCEEDED, outcome in_doubt: a write may or may not have taken effect)\n")
+		expect(t, 1, "", "error: no response from "+addr+
+			" within 50ms (-timeout) (DEADLINE_EXCEEDED, outcome in_doubt: a write may or may not have taken effect)\n")
 }
 
 func TestInterruptedCommand(t *testing.T) {
@@ -625,22 +672,31 @@ func TestTokens(t *testing.T) {
 	if !slices.Equal(got, []string{"Bearer from-file"}) {
 		t.Errorf("authorization %q", got)
 	}
-	if o := run(t, addr, "", "get", "-token-file", file+".absent", "k"); o.code != 1 || !strings.Contains(o.stderr, "read -token-file") {
+	o := run(t, addr, "", "get", "-token-file", file+".absent", "k")
+	if o.code != 1 || !strings.Contains(o.stderr, "read -token-file") {
 		t.Errorf("%+v", o)
 	}
-	if o := run(t, addr, "", "get", "-ca", file, "k"); o.code != 1 || !strings.Contains(o.stderr, "no PEM certificate") {
+	if o := run(t, addr, "", "get", "-ca", file, "k"); o.code != 1 ||
+		!strings.Contains(o.stderr, "no PEM certificate") {
 		t.Errorf("%+v", o)
 	}
 }
 
 // The requests and output of the commands for tenants, nodes, migrations and status.
 func TestAdministration(t *testing.T) {
-	node := &pb.StorageNodeInfo{NodeId: "storage-1", Host: "10.0.0.1", Port: 7000, Status: "active", VirtualNodes: 150, KeysCount: 12, DiskUsagePercent: 3.25}
-	migration := &pb.GetMigrationStatusResponse{MigrationId: "m1", Type: "node_addition", NodeId: "storage-4", Status: "in_progress",
-		Progress: &pb.MigrationProgress{KeysMigrated: 5, TotalKeys: 10, Percentage: 50}, StartedAt: 1767225600, ErrorMessage: "it waits"}
+	node := &pb.StorageNodeInfo{
+		NodeId: "storage-1", Host: "10.0.0.1", Port: 7000, Status: "active", VirtualNodes: 150, KeysCount: 12,
+		DiskUsagePercent: 3.25,
+	}
+	migration := &pb.GetMigrationStatusResponse{
+		MigrationId: "m1", Type: "node_addition", NodeId: "storage-4", Status: "in_progress",
+		Progress: &pb.MigrationProgress{KeysMigrated: 5, TotalKeys: 10, Percentage: 50}, StartedAt: 1767225600,
+		ErrorMessage: "it waits",
+	}
 	tenant := &pb.GetTenantResponse{TenantId: "t", ReplicationFactor: 3, CreatedAt: 1767225600, UpdatedAt: 1767225601}
 	coordinators := &pb.ListCoordinatorsResponse{Coordinators: []*pb.CoordinatorInfo{
-		{NodeId: "coordinator-1", Version: "9", StartedAt: 1767225600}, {NodeId: "coordinator-2", Version: "8", StartedAt: 1767225601},
+		{NodeId: "coordinator-1", Version: "9", StartedAt: 1767225600},
+		{NodeId: "coordinator-2", Version: "8", StartedAt: 1767225601},
 	}}
 	tests := []struct {
 		line   string
@@ -654,13 +710,22 @@ func TestAdministration(t *testing.T) {
 			`tenant_id:"t"`, "created tenant t, replication factor 3\n"},
 		{"tenant get t", tenant, `tenant_id:"t"`, "TENANT  REPLICAS  CREATED               UPDATED\n" +
 			"t       3         2026-01-01T00:00:00Z  2026-01-01T00:00:01Z\n"},
-		{"tenant list", &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{tenant}}, `page_size:500 include_sizes:true`,
+		{
+			"tenant list", &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{tenant}},
+			`page_size:500 include_sizes:true`,
 			"TENANT  REPLICAS  CREATED               UPDATED               SIZE\n" +
-				"t       3         2026-01-01T00:00:00Z  2026-01-01T00:00:01Z  -\n"},
-		{"tenant set-rf t 2", &pb.UpdateReplicationFactorResponse{TenantId: "t", OldReplicationFactor: 3, NewReplicationFactor: 2, MigrationId: "m1"},
-			`tenant_id:"t" new_replication_factor:2`, "tenant t: replication factor 2, was 3; migration m1\n"},
+				"t       3         2026-01-01T00:00:00Z  2026-01-01T00:00:01Z  -\n",
+		},
+		{
+			"tenant set-rf t 2",
+			&pb.UpdateReplicationFactorResponse{
+				TenantId: "t", OldReplicationFactor: 3, NewReplicationFactor: 2, MigrationId: "m1",
+			},
+			`tenant_id:"t" new_replication_factor:2`, "tenant t: replication factor 2, was 3; migration m1\n",
+		},
 		{"put k v -if-absent -ttl 1m", &pb.WriteKeyValueResponse{Key: "k", Consistency: "quorum", ReplicaCount: 2},
-			`tenant_id:"default" key:"k" value:"v" ttl_seconds:60 condition:{absent:true}`, "stored k at quorum: 2 replicas\n"},
+			`tenant_id:"default" key:"k" value:"v" ttl_seconds:60 condition:{absent:true}`,
+			"stored k at quorum: 2 replicas\n"},
 		{"put k v -if-version 1-2", &pb.WriteKeyValueResponse{Key: "k", Consistency: "quorum", ReplicaCount: 2},
 			`tenant_id:"default" key:"k" value:"v" condition:{version:"1-2"}`, "stored k at quorum: 2 replicas\n"},
 		{"delete k -if-version 1-2", &pb.DeleteKeyValueResponse{Key: "k", Consistency: "quorum", ReplicaCount: 2},
@@ -668,64 +733,160 @@ func TestAdministration(t *testing.T) {
 		{"incr k", &pb.IncrementKeyValueResponse{Value: 8}, `tenant_id:"default" key:"k" delta:1`, "8\n"},
 		{"incr k -5 -min 0 -max 9 -ttl 1m", &pb.IncrementKeyValueResponse{Value: 3},
 			`tenant_id:"default" key:"k" delta:-5 min:0 max:9 ttl_seconds:60`, "3\n"},
-		{"lease acquire n -ttl 2s", &pb.AcquireLeaseResponse{FencingToken: 1 << 60}, `tenant_id:"default" name:"n" ttl_ms:2000`, "1152921504606846976\n"},
+		{
+			"lease acquire n -ttl 2s", &pb.AcquireLeaseResponse{FencingToken: 1 << 60},
+			`tenant_id:"default" name:"n" ttl_ms:2000`, "1152921504606846976\n",
+		},
 		{"lease list -prefix j", &pb.ListLeasesResponse{Leases: []*pb.HeldLease{
-			{Name: "job2", Holder: "b", FencingToken: 8, LeftMs: 61_000}, {Name: "job1", Holder: "a", FencingToken: 7, LeftMs: 1500, Value: "x:1"},
-		}}, `tenant_id:"default" prefix:"j" page_size:1000`, "NAME  HOLDER  TOKEN  LEFT  VALUE\njob1  a       7      1.5s  x:1\njob2  b       8      1m1s  -\n"},
-		{"lease acquire n -value x:1", &pb.AcquireLeaseResponse{FencingToken: 7}, `tenant_id:"default" name:"n" ttl_ms:15000 value:"x:1"`, "7\n"},
+			{Name: "job2", Holder: "b", FencingToken: 8, LeftMs: 61_000},
+			{Name: "job1", Holder: "a", FencingToken: 7, LeftMs: 1500, Value: "x:1"},
+		}}, `tenant_id:"default" prefix:"j" page_size:1000`,
+			"NAME  HOLDER  TOKEN  LEFT  VALUE\njob1  a       7      1.5s  x:1\njob2  b       8      1m1s  -\n"},
+		{
+			"lease acquire n -value x:1", &pb.AcquireLeaseResponse{FencingToken: 7},
+			`tenant_id:"default" name:"n" ttl_ms:15000 value:"x:1"`, "7\n",
+		},
 		{"lease get n", &pb.GetLeaseResponse{}, `tenant_id:"default" name:"n"`, "free\n"},
-		{"lease get n", &pb.GetLeaseResponse{Lease: &pb.HeldLease{Holder: "a", FencingToken: 7, Value: "x:1"}}, `tenant_id:"default" name:"n"`, "held 7 a x:1\n"},
-		{"lease release n -token 5", &pb.ReleaseLeaseResponse{}, `tenant_id:"default" name:"n" fencing_token:5`, "released n\n"},
+		{
+			"lease get n", &pb.GetLeaseResponse{Lease: &pb.HeldLease{Holder: "a", FencingToken: 7, Value: "x:1"}},
+			`tenant_id:"default" name:"n"`, "held 7 a x:1\n",
+		},
+		{
+			"lease release n -token 5", &pb.ReleaseLeaseResponse{},
+			`tenant_id:"default" name:"n" fencing_token:5`, "released n\n",
+		},
 		{"tenant delete t", &pb.DeleteTenantResponse{}, `tenant_id:"t"`, "deleted tenant t\n"},
 		{"node add n 10.0.0.1:7000 -virtual-nodes 9", &pb.AddStorageNodeResponse{NodeId: "n", MigrationId: "m1"},
 			`node_id:"n" host:"10.0.0.1" port:7000 virtual_nodes:9`, "adding node n; migration m1\n"},
 		{"node remove n -force", &pb.RemoveStorageNodeResponse{NodeId: "n", Message: "n is given up"},
 			`node_id:"n" force:true`, "n is given up\n"},
-		{"node accept-older n m -yes", &pb.AcceptOlderDisksResponse{AcceptedNodeIds: []string{"m"}}, `node_ids:"n" node_ids:"m"`, "m can vote again\n"},
-		{"node accept-older n -yes", &pb.AcceptOlderDisksResponse{}, `node_ids:"n"`, "none of these disks is an older copy; nothing was changed\n"},
+		{
+			"node accept-older n m -yes", &pb.AcceptOlderDisksResponse{AcceptedNodeIds: []string{"m"}},
+			`node_ids:"n" node_ids:"m"`, "m can vote again\n",
+		},
+		{
+			"node accept-older n -yes", &pb.AcceptOlderDisksResponse{}, `node_ids:"n"`,
+			"none of these disks is an older copy; nothing was changed\n",
+		},
 		{"node list", &pb.ListStorageNodesResponse{Nodes: []*pb.StorageNodeInfo{node}}, ``,
 			"NODE       ADDRESS        STATUS  VNODES  KEYS  DISK\n" +
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%\n"},
-		{"node zones -apply", &pb.ApplyZonesResponse{MigrationId: "m1"}, ``, "spreading replicas over the recorded zones; migration m1\n"},
-		{"node zones -apply", &pb.ApplyZonesResponse{}, ``, "nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n"},
-		{"node list", &pb.ListStorageNodesResponse{Nodes: []*pb.StorageNodeInfo{{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"}, {NodeId: "t", Host: "h", Port: 2, Status: "active"}}}, ``,
-			"NODE  ADDRESS  STATUS  VNODES  KEYS  DISK  ZONE\ns     h:1      active  0       -     -     a\nt     h:2      active  0       -     -     -\n\n" +
-				"Without a zone: t. Together they count as one. Restart them with -zone.\n"},
-		{"node list", &pb.ListStorageNodesResponse{Nodes: []*pb.StorageNodeInfo{{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"}}}, ``,
-			"NODE  ADDRESS  STATUS  VNODES  KEYS  DISK  ZONE\ns     h:1      active  0       -     -     a\n\nSome nodes have a zone that is not used yet: coordinator node zones -plan\n"},
+		{
+			"node zones -apply", &pb.ApplyZonesResponse{MigrationId: "m1"}, ``,
+			"spreading replicas over the recorded zones; migration m1\n",
+		},
+		{
+			"node zones -apply", &pb.ApplyZonesResponse{}, ``,
+			"nothing to do: placement already uses the zones that the storage nodes report; " +
+				"see coordinator node list\n",
+		},
+		{
+			"node list",
+			&pb.ListStorageNodesResponse{
+				Nodes: []*pb.StorageNodeInfo{
+					{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"},
+					{NodeId: "t", Host: "h", Port: 2, Status: "active"},
+				},
+			}, ``,
+			"NODE  ADDRESS  STATUS  VNODES  KEYS  DISK  ZONE\ns     h:1      active  0       -     -     a\n" +
+				"t     h:2      active  0       -     -     -\n\n" +
+				"Without a zone: t. Together they count as one. Restart them with -zone.\n",
+		},
+		{
+			"node list",
+			&pb.ListStorageNodesResponse{
+				Nodes: []*pb.StorageNodeInfo{{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"}},
+			}, ``,
+			"NODE  ADDRESS  STATUS  VNODES  KEYS  DISK  ZONE\ns     h:1      active  0       -     -     a\n\n" +
+				"Some nodes have a zone that is not used yet: coordinator node zones -plan\n",
+		},
 		{"migration status m1", migration, `migration_id:"m1"`,
-			"migration  m1\ntype       node_addition\nof         storage-4\nstatus     in_progress\nkeys       5 of 10, 50.0%\nstarted    2026-01-01T00:00:00Z\nends       -\n\nit waits\n"},
+			"migration  m1\ntype       node_addition\nof         storage-4\nstatus     in_progress\n" +
+				"keys       5 of 10, 50.0%\nstarted    2026-01-01T00:00:00Z\nends       -\n\nit waits\n"},
 		{"migration list", &pb.ListMigrationsResponse{Migrations: []*pb.GetMigrationStatusResponse{migration}}, ``,
-			"MIGRATION  CHANGE  OF         STATUS       DONE   AGE\nm1         add     storage-4  in_progress  50.0%  -\n\nm1: it waits\n"},
-		{"idempotency switch", &pb.SwitchIdempotencyStoreResponse{Changed: true, Stores: &pb.IdempotencyStores{Current: "cluster", Previous: "Redis at r:1/0", RemainingSeconds: 60}}, ``,
-			`Switched. The idempotency store is "cluster". The previous store, "Redis at r:1/0", is needed for about 1m0s more.` + "\n"},
-		{"upgrade finish", &pb.FinishUpgradeResponse{ClusterVersion: 2, Raised: true}, ``, "finished the upgrade: the cluster has version 2\n"},
-		{"upgrade finish", &pb.FinishUpgradeResponse{ClusterVersion: 2}, ``, "nothing to do: the cluster has version 2, and no process supports a newer one\n"},
-		{"upgrade status", &pb.GetUpgradeStatusResponse{ClusterVersion: 1, TargetClusterVersion: 2, Processes: []*pb.ProcessBuild{
-			{NodeId: "c1", Kind: "coordinator", Version: "9", OldestClusterVersion: 1, NewestClusterVersion: 2},
-			{NodeId: "s1", Kind: "storage node", Version: "8", OldestClusterVersion: 1, NewestClusterVersion: 1, Obstacle: "is older"},
-			{NodeId: "s2", Kind: "storage node", Obstacle: "is down"},
-		}}, ``, "PROCESS  KIND          VERSION  CLUSTER VERSIONS\nc1       coordinator   9        1 to 2\ns1       storage node  8        1\ns2       storage node  -        -\n\n" +
-			"The cluster has version 1. The upgrade to version 2 cannot be finished yet:\ns1 is older.\ns2 is down.\n"},
+			"MIGRATION  CHANGE  OF         STATUS       DONE   AGE\n" +
+				"m1         add     storage-4  in_progress  50.0%  -\n\nm1: it waits\n"},
+		{
+			"idempotency switch",
+			&pb.SwitchIdempotencyStoreResponse{
+				Changed: true,
+				Stores:  &pb.IdempotencyStores{Current: "cluster", Previous: "Redis at r:1/0", RemainingSeconds: 60},
+			}, ``,
+			`Switched. The idempotency store is "cluster". The previous store, "Redis at r:1/0", ` +
+				`is needed for about 1m0s more.` + "\n",
+		},
+		{
+			"upgrade finish", &pb.FinishUpgradeResponse{ClusterVersion: 2, Raised: true}, ``,
+			"finished the upgrade: the cluster has version 2\n",
+		},
+		{
+			"upgrade finish", &pb.FinishUpgradeResponse{ClusterVersion: 2}, ``,
+			"nothing to do: the cluster has version 2, and no process supports a newer one\n",
+		},
+		{
+			"upgrade status",
+			&pb.GetUpgradeStatusResponse{ClusterVersion: 1, TargetClusterVersion: 2, Processes: []*pb.ProcessBuild{
+				{NodeId: "c1", Kind: "coordinator", Version: "9", OldestClusterVersion: 1, NewestClusterVersion: 2},
+				{
+					NodeId: "s1", Kind: "storage node", Version: "8", OldestClusterVersion: 1, NewestClusterVersion: 1,
+					Obstacle: "is older",
+				},
+				{NodeId: "s2", Kind: "storage node", Obstacle: "is down"},
+			}}, ``,
+			"PROCESS  KIND          VERSION  CLUSTER VERSIONS\nc1       coordinator   9        1 to 2\n" +
+				"s1       storage node  8        1\ns2       storage node  -        -\n\n" +
+				"The cluster has version 1. The upgrade to version 2 cannot be finished yet:\ns1 is older.\n" +
+				"s2 is down.\n",
+		},
 		{"migration cancel m1", &pb.CancelMigrationResponse{}, `migration_id:"m1"`, "cancelled migration m1\n"},
-		{"status", &pb.GetStatusResponse{NodeId: "coordinator-1", Version: "9", Incarnation: 2, Epoch: 4, StartedAt: 1767225600, InFlight: 1,
-			Verdict: &pb.Verdict{State: "degraded", Findings: []*pb.Finding{{What: "A.", Means: "B.", Do: strings.Repeat("c", 65) + ": `coordinator node list`"}, {What: "D.", Means: "E."}}},
-			Nodes: []*pb.NodeStatus{
-				{Node: node, Reachable: true, LatencyUs: 1500, ClockOffsetMs: new(int64(-7200_030))}, {Node: node, Reachable: true, ClockOffsetMs: new(int64)},
-				{Node: node, UnavailableReason: "refused"},
-			},
-			Stores: []*pb.StoreStatus{{Name: "metadata", Product: "Postgres", Reachable: true}, {Name: "idempotency", Product: "Redis", UnavailableReason: "timeout"}}}, ``,
+		{
+			"status",
+			&pb.GetStatusResponse{
+				NodeId: "coordinator-1", Version: "9", Incarnation: 2, Epoch: 4, StartedAt: 1767225600, InFlight: 1,
+				Verdict: &pb.Verdict{
+					State: "degraded",
+					Findings: []*pb.Finding{
+						{What: "A.", Means: "B.", Do: strings.Repeat("c", 65) + ": `coordinator node list`"},
+						{What: "D.", Means: "E."},
+					},
+				},
+				Nodes: []*pb.NodeStatus{
+					{Node: node, Reachable: true, LatencyUs: 1500, ClockOffsetMs: new(int64(-7200_030))},
+					{Node: node, Reachable: true, ClockOffsetMs: new(int64)},
+					{Node: node, UnavailableReason: "refused"},
+				},
+				Stores: []*pb.StoreStatus{
+					{Name: "metadata", Product: "Postgres", Reachable: true},
+					{Name: "idempotency", Product: "Redis", UnavailableReason: "timeout"},
+				},
+			}, ``,
 			"DEGRADED: A.\n  B.\n  " + strings.Repeat("c", 65) + ":\n  coordinator node list\nD.\n  E.\n\n" +
-				"COORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\ncoordinator-2  8        2026-01-01T00:00:01Z\n\n" +
+				"COORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\n" +
+				"coordinator-2  8        2026-01-01T00:00:01Z\n\n" +
 				"As coordinator-1 sees it, with ring epoch 4 and 1 operations in flight:\n\n" +
 				"NODE       ADDRESS        STATUS  VNODES  KEYS  DISK  UP   LATENCY\n" +
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%  yes  1.5ms\n" +
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%  yes  -\n" +
-				"storage-1  10.0.0.1:7000  active  150     12    3.2%  no   -\n"},
-		{"status", &pb.GetStatusResponse{NodeId: "c", Verdict: &pb.Verdict{State: "ok", Findings: []*pb.Finding{{What: "All is well."}}}, Nodes: []*pb.NodeStatus{{Node: &pb.StorageNodeInfo{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"}, Reachable: true}}}, ``,
-			"OK: All is well.\n\nCOORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\ncoordinator-2  8        2026-01-01T00:00:01Z\n\n" +
-				"As c sees it, with ring epoch 0 and 0 operations in flight:\n\nNODE  ADDRESS  STATUS  VNODES  KEYS  DISK  UP   LATENCY\n" +
-				"s     h:1      active  0       -     -     yes  -\n\nSome nodes have a zone that is not used yet: coordinator node zones -plan\n"},
+				"storage-1  10.0.0.1:7000  active  150     12    3.2%  no   -\n",
+		},
+		{
+			"status", &pb.GetStatusResponse{
+				NodeId:  "c",
+				Verdict: &pb.Verdict{State: "ok", Findings: []*pb.Finding{{What: "All is well."}}},
+				Nodes: []*pb.NodeStatus{
+					{
+						Node:      &pb.StorageNodeInfo{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"},
+						Reachable: true,
+					},
+				},
+			}, ``,
+			"OK: All is well.\n\nCOORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\n" +
+				"coordinator-2  8        2026-01-01T00:00:01Z\n\n" +
+				"As c sees it, with ring epoch 0 and 0 operations in flight:\n\n" +
+				"NODE  ADDRESS  STATUS  VNODES  KEYS  DISK  UP   LATENCY\n" +
+				"s     h:1      active  0       -     -     yes  -\n\nSome nodes have a zone that is not used yet: " +
+				"coordinator node zones -plan\n",
+		},
 	}
 	for _, test := range tests {
 		t.Run(test.line, func(t *testing.T) {
@@ -741,7 +902,8 @@ func TestAdministration(t *testing.T) {
 			if strings.Join(strings.Fields(sent), " ") != test.sent {
 				t.Errorf("sent %s, want %s", sent, test.sent)
 			}
-			if o := run(t, addr, "", append(strings.Fields(test.line), "-json")...); o.code != 0 || !json.Valid([]byte(o.out)) {
+			o := run(t, addr, "", append(strings.Fields(test.line), "-json")...)
+			if o.code != 0 || !json.Valid([]byte(o.out)) {
 				t.Errorf("-json: %+v", o)
 			}
 		})
@@ -763,7 +925,8 @@ func TestTenantListFollowsPages(t *testing.T) {
 		} `json:"tenants"`
 	}
 	o := run(t, addr, "", "tenant", "list", "-json")
-	if err := json.Unmarshal([]byte(o.out), &got); err != nil || len(got.Tenants) != 3 || got.Tenants[2].TenantID != "t2" {
+	err := json.Unmarshal([]byte(o.out), &got)
+	if err != nil || len(got.Tenants) != 3 || got.Tenants[2].TenantID != "t2" {
 		t.Errorf("%v: %+v", err, o)
 	}
 }
@@ -775,7 +938,8 @@ func TestVersion(t *testing.T) {
 		}
 	}
 	var got map[string]string
-	if o := run(t, "", "", "version", "-json"); json.Unmarshal([]byte(o.out), &got) != nil || got["version"] != "1.2.3" || got["commit"] != "abc" {
+	o := run(t, "", "", "version", "-json")
+	if json.Unmarshal([]byte(o.out), &got) != nil || got["version"] != "1.2.3" || got["commit"] != "abc" {
 		t.Errorf("%+v", o)
 	}
 }
@@ -801,7 +965,9 @@ func TestOutputThatCannotBeWrittenIsAFailure(t *testing.T) {
 	for _, line := range []string{"get k", "get -json k", "dump", "put k v"} {
 		var stderr bytes.Buffer
 		t.Setenv("COORDINATOR_ADDR", addr)
-		code := Run(t.Context(), strings.Fields(line), Env{Stdin: strings.NewReader(""), Stdout: brokenPipe{}, Stderr: &stderr})
+		code := Run(t.Context(), strings.Fields(line), Env{
+			Stdin: strings.NewReader(""), Stdout: brokenPipe{}, Stderr: &stderr,
+		})
 		if code != 1 || !strings.Contains(stderr.String(), "broken pipe") {
 			t.Errorf("%s: exit %d, %s", line, code, &stderr)
 		}

@@ -133,7 +133,8 @@ func formatVerdict(v *pb.Verdict) string {
 		if i == 0 {
 			what = strings.ToUpper(v.GetState()) + ": " + what
 		}
-		// The remedy has shell commands in backquotes. Their spaces become non-breaking, so that a command can be copied whole.
+		// The remedy has shell commands in backquotes.
+		// Their spaces become non-breaking, so that a command can be copied whole.
 		do := strings.Split(human.OneLine(f.GetDo()), "`")
 		for i := 1; i < len(do); i += 2 {
 			do[i] = strings.ReplaceAll(do[i], " ", glue)

@@ -43,7 +43,8 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{
 			Name: "addr", Category: group, Destination: &c.endpoint.Addr, Value: config.DefaultListen,
 			Sources: fromEnv("COORDINATOR_ADDR"),
-			Usage:   "`HOST:PORT` of the coordinator, or several with commas between: those that do not work are skipped",
+			Usage: "`HOST:PORT` of the coordinator, or several with commas between: " +
+				"those that do not work are skipped",
 		},
 		&cli.DurationFlag{
 			Name: "timeout", Category: group, Destination: &c.endpoint.Timeout, Value: 15 * time.Second,

@@ -137,7 +137,8 @@ func askedLevel(a *pb.ExplainResponse) *pb.ExplainedLevel {
 	return nil
 }
 
-// firstNodes lists the first n replicas that can count towards a read's or a write's quorum, or "" if there are too few.
+// firstNodes lists the first n replicas that can count towards a read's or a write's quorum,
+// or "" if there are too few.
 func firstNodes(a *pb.ExplainResponse, n int, read bool) string {
 	var names []string
 	for _, r := range a.GetReplicas() {

@@ -44,5 +44,6 @@ func TestFlagsThatWouldBeIgnoredAreRefused(t *testing.T) {
 
 func TestScriptsMayOverrideTheFlagsOfTheConnection(t *testing.T) {
 	addr := newStore("k", "v").server().start(t)
-	run(t, addr, "", "get", "-tenant", "a", "-tenant", "b", "-timeout", "1m", "-timeout", "2m", "k").expect(t, 0, "v", "")
+	run(t, addr, "", "get", "-tenant", "a", "-tenant", "b", "-timeout", "1m", "-timeout", "2m", "k").
+		expect(t, 0, "v", "")
 }

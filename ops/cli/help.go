@@ -66,7 +66,8 @@ func printHelp(w io.Writer, _ string, data any) {
 // completionTimeout is how long a completion waits for a coordinator.
 const completionTimeout = time.Second
 
-// joinCompletionWords repairs a request for completions, in which bash has split words such as HOST:PORT at ":" and "=".
+// joinCompletionWords repairs a request for completions, in which bash has split words such as HOST:PORT
+// at ":" and "=".
 func joinCompletionWords(words []string) []string {
 	if len(words) < 2 || words[len(words)-1] != "--generate-shell-completion" {
 		return words
@@ -120,7 +121,8 @@ func (c *connection) complete(ctx context.Context, cmd *cli.Command) {
 		typed = cmd.Args().Get(n - 1)
 	}
 	for _, name := range c.candidates(ctx, cmd, typed) {
-		if human.ShellLine(name) == name { // Bash inserts a completion without quotes, so a name must not contain shell syntax.
+		if human.ShellLine(name) == name {
+			// Bash inserts a completion without quotes, so a name must not contain shell syntax.
 			fmt.Fprintln(root.Writer, strings.ReplaceAll(name, ":", `\:`))
 		}
 	}

@@ -127,7 +127,10 @@ func (g *keyCommands) get(ctx context.Context, cmd *cli.Command) error {
 
 func (g *keyCommands) deleteCommand() *cli.Command {
 	return &cli.Command{
-		Name: "delete", Aliases: []string{"del"}, ArgsUsage: "[KEY]...", Usage: "Delete keys, or all keys with a prefix",
+		Name:      "delete",
+		Aliases:   []string{"del"},
+		ArgsUsage: "[KEY]...",
+		Usage:     "Delete keys, or all keys with a prefix",
 		Description: `Succeeds if nothing exists. Keys are deleted one by one, and with -prefix after
 a confirmation. If that was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key", versionFlag(&g.version),

@@ -24,12 +24,14 @@ func TestLeaseRun(t *testing.T) {
 		}
 		return &pb.AcquireLeaseResponse{FencingToken: 42}, nil
 	}}).start(t)
-	run(t, addr, "input ", "lease", "run", "n", "--", "sh", "-c", "cat; echo $PAIRDB_FENCING_TOKEN; exit 7").expect(t, 7, "input 42\n", "")
+	run(t, addr, "input ", "lease", "run", "n", "--", "sh", "-c", "cat; echo $PAIRDB_FENCING_TOKEN; exit 7").expect(t,
+		7, "input 42\n", "")
 	if released.Load() != 42 {
 		t.Errorf("released the lease with token %d, want 42", released.Load())
 	}
 	for command, code := range map[string]int{"/no/such/command": 127, "no-such-command": 127, t.TempDir(): 126} {
-		if o := run(t, addr, "", "lease", "run", "n", "--", command); o.code != code || !strings.Contains(o.stderr, command) {
+		o := run(t, addr, "", "lease", "run", "n", "--", command)
+		if o.code != code || !strings.Contains(o.stderr, command) {
 			t.Errorf("%+v, want exit %d", o, code)
 		}
 	}
@@ -87,7 +89,8 @@ func TestLeaseRunStopsTheCommand(t *testing.T) {
 		t.Errorf("%+v", o)
 	}
 	run(t, addr, "", "lease", "run", "n", "--", "echo", "never").
-		expect(t, 4, "", "error: lease held: another holder has it for 1s (LEASE_HELD, outcome not_applied: it had no effect)\n")
+		expect(t, 4, "", "error: lease held: another holder has it for 1s (LEASE_HELD, outcome not_applied: "+
+			"it had no effect)\n")
 }
 
 func TestExitCodeOfConditions(t *testing.T) {
@@ -107,5 +110,6 @@ func TestIntegersInJSON(t *testing.T) {
 		return &pb.AcquireLeaseResponse{Success: true, FencingToken: 1<<60 + 1, TtlMs: 15000}, nil
 	}}).start(t)
 	run(t, addr, "", "lease", "acquire", "n", "-json").
-		expect(t, 0, "{\n  \"success\": true,\n  \"fencing_token\": \"1152921504606846977\",\n  \"ttl_ms\": 15000,\n  \"waited_ms\": 0\n}\n", "")
+		expect(t, 0, "{\n  \"success\": true,\n  \"fencing_token\": \"1152921504606846977\",\n  \"ttl_ms\": 15000,\n"+
+			"  \"waited_ms\": 0\n}\n", "")
 }

@@ -63,8 +63,10 @@ func (g *nodeCommands) addCommand() *cli.Command {
 			}
 			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AddStorageNode, &g.add)
 			if remote.Reason(err) == "QUORUM_NOT_REACHED" {
-				if strings.Contains(err.Error(), "compare the catalog") { // This error text means that too few existing storage nodes respond; the new node is not at fault.
-					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good (coordinator node remove -force -accept-data-loss ID): %w", err)
+				if strings.Contains(err.Error(), "compare the catalog") {
+					// This error text means that too few existing storage nodes respond; the new node is not at fault.
+					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good "+
+						"(coordinator node remove -force -accept-data-loss ID): %w", err)
 				}
 				return fmt.Errorf(
 					"the coordinator finds no storage node at %s; start it first (coordinator storage): %w",
@@ -116,7 +118,8 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 			}
 			next := "\n"
 			if !g.remove.Force {
-				next = "\nWhen coordinator migration list shows it as completed, stop the node. With -join it would join again at its next start.\n"
+				next = "\nWhen coordinator migration list shows it as completed, stop the node. " +
+					"With -join it would join again at its next start.\n"
 			}
 			return g.out.messagef(a, "%s%s%s",
 				cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next)
@@ -239,7 +242,8 @@ Existing data stays where it is until the zones are applied.`,
 			}
 			if a.GetMigrationId() == "" {
 				return g.out.message(a,
-					"nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n")
+					"nothing to do: placement already uses the zones that the storage nodes report; "+
+						"see coordinator node list\n")
 			}
 			return g.out.messagef(a, "spreading replicas over the recorded zones%s\n",
 				migrationNote(a.GetMigrationId()))

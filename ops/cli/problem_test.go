@@ -24,17 +24,30 @@ import (
 
 func TestErrorsAsJSON(t *testing.T) {
 	refusing := func(err error) string {
-		return (&server{write: func(context.Context, *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) { return nil, err }}).start(t)
+		return (&server{
+			write: func(context.Context, *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
+				return nil, err
+			},
+		}).start(t)
 	}
 	for _, test := range []struct {
 		addr, line string
 		code       int
 		want       remote.Problem
 	}{
-		{refusing(failure(codes.Unavailable, "QUORUM_NOT_REACHED", "in_doubt", "1 of 2")), "put k v", 1, remote.Problem{Message: "1 of 2", Reason: "QUORUM_NOT_REACHED", Outcome: "in_doubt"}},
-		{refusing(failure(codes.NotFound, "TENANT_NOT_FOUND", "not_applied", "no tenant")), "put k v", 3, remote.Problem{Message: "no tenant", Reason: "TENANT_NOT_FOUND", Outcome: "not_applied"}},
+		{
+			refusing(failure(codes.Unavailable, "QUORUM_NOT_REACHED", "in_doubt", "1 of 2")), "put k v", 1,
+			remote.Problem{Message: "1 of 2", Reason: "QUORUM_NOT_REACHED", Outcome: "in_doubt"},
+		},
+		{
+			refusing(failure(codes.NotFound, "TENANT_NOT_FOUND", "not_applied", "no tenant")), "put k v", 3,
+			remote.Problem{Message: "no tenant", Reason: "TENANT_NOT_FOUND", Outcome: "not_applied"},
+		},
 		{"127.0.0.1:1", "put k", 2, remote.Problem{Message: "put takes the arguments KEY VALUE, got 1"}},
-		{"127.0.0.1:1", "load no/such/file", 1, remote.Problem{Message: "open no/such/file: no such file or directory"}},
+		{
+			"127.0.0.1:1", "load no/such/file", 1,
+			remote.Problem{Message: "open no/such/file: no such file or directory"},
+		},
 	} {
 		o := run(t, test.addr, "", append(strings.Fields(test.line), "-json")...)
 		var got remote.Problem
@@ -82,7 +95,8 @@ func TestConnectionsThatFail(t *testing.T) {
 	open := newStore("k", "v").server().start(t)
 	expect := func(addr, want string, flags ...string) {
 		t.Helper()
-		if o := run(t, addr, "", append([]string{"get", "k", "-timeout", "5s"}, flags...)...); o.code != ExitFailed || !strings.Contains(o.stderr, want) {
+		o := run(t, addr, "", append([]string{"get", "k", "-timeout", "5s"}, flags...)...)
+		if o.code != ExitFailed || !strings.Contains(o.stderr, want) {
 			t.Errorf("%v: %+v, want %q", flags, o, want)
 		}
 	}
@@ -109,7 +123,8 @@ func TestSeveralAddresses(t *testing.T) {
 	run(t, nobody+","+newStore("k", "v").server().start(t), "", "get", "k").expect(t, 0, "v", "")
 	secure, files := secureServer(t)
 	run(t, nobody+","+secure, "", "get", "k", "-ca", files.CA).expect(t, 0, "v", "")
-	if o := run(t, nobody+",nowhere", "", "get", "k"); o.code != 2 || !strings.Contains(o.stderr, `-addr "nowhere" is not HOST:PORT`) {
+	o := run(t, nobody+",nowhere", "", "get", "k")
+	if o.code != 2 || !strings.Contains(o.stderr, `-addr "nowhere" is not HOST:PORT`) {
 		t.Errorf("%+v", o)
 	}
 }
@@ -133,10 +148,12 @@ func TestTenantFromTheEnvironment(t *testing.T) {
 
 func TestTooFewStorageNodes(t *testing.T) {
 	addr := (&server{other: func(any) (any, error) {
-		return nil, failure(codes.InvalidArgument, "INVALID_REPLICATION_FACTOR", "", "invalid replication factor: 3, but there are 1 active nodes")
+		return nil, failure(codes.InvalidArgument, "INVALID_REPLICATION_FACTOR", "",
+			"invalid replication factor: 3, but there are 1 active nodes")
 	}}).start(t)
 	run(t, addr, "", "tenant", "create", "t").expect(t, 1, "",
-		"error: invalid replication factor: 3, but there are 1 active nodes; choose another with -rf (INVALID_REPLICATION_FACTOR)\n")
+		"error: invalid replication factor: 3, but there are 1 active nodes; "+
+			"choose another with -rf (INVALID_REPLICATION_FACTOR)\n")
 	if o := run(t, addr, "", "tenant", "set-rf", "t", "3"); strings.Contains(o.stderr, "-rf ") {
 		t.Errorf("%+v", o)
 	}
@@ -146,7 +163,8 @@ func TestAbsentStorageNode(t *testing.T) {
 	addr := (&server{other: func(any) (any, error) {
 		return nil, failure(codes.Unavailable, "QUORUM_NOT_REACHED", "", "connection refused")
 	}}).start(t)
-	if o := run(t, addr, "", "node", "add", "n", "127.0.0.1:9"); o.code != 1 || !strings.Contains(o.stderr, "finds no storage node at 127.0.0.1:9") {
+	o := run(t, addr, "", "node", "add", "n", "127.0.0.1:9")
+	if o.code != 1 || !strings.Contains(o.stderr, "finds no storage node at 127.0.0.1:9") {
 		t.Errorf("%+v", o)
 	}
 }
@@ -164,7 +182,8 @@ func TestOrderOfAddresses(t *testing.T) {
 
 func TestPlaintextTokenIsSentWithAWarning(t *testing.T) {
 	addr := newStore("k", "v").server().start(t) + ",coordinator.invalid:1,other.invalid:1"
-	run(t, addr, "", "get", "k").expect(t, 0, "v", "warning: the token is sent to "+addr+" unencrypted; use -ca or -tls\n")
+	run(t, addr, "", "get", "k").expect(t, 0,
+		"v", "warning: the token is sent to "+addr+" unencrypted; use -ca or -tls\n")
 }
 
 // The file of a shell's <(...) can be read only once.

@@ -70,7 +70,8 @@ func (g *clusterCommands) repair(ctx context.Context, _ *cli.Command) (err error
 				return err
 			}
 			if progress.GetSkipped() > 0 {
-				return errors.New("not all replicas were compared: `coordinator status` shows the nodes that do not respond; run repair again when they do")
+				return errors.New("not all replicas were compared: `coordinator status` shows the nodes that do not " +
+					"respond; run repair again when they do")
 			}
 			return nil
 		}

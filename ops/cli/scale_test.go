@@ -30,7 +30,9 @@ func (s *shrinking) respond(q any) (any, error) {
 	case *pb.RemoveStorageNodeRequest:
 		s.asked = append(s.asked, q.NodeId)
 		s.listed = 0
-		s.migrations = append(s.migrations, &pb.GetMigrationStatusResponse{MigrationId: "m-" + q.NodeId, NodeId: q.NodeId, Status: "in_progress"})
+		s.migrations = append(s.migrations, &pb.GetMigrationStatusResponse{
+			MigrationId: "m-" + q.NodeId, NodeId: q.NodeId, Status: "in_progress",
+		})
 		return &pb.RemoveStorageNodeResponse{NodeId: q.NodeId, MigrationId: "m-" + q.NodeId}, nil
 	case *pb.ListMigrationsRequest:
 		s.listed++
@@ -38,7 +40,9 @@ func (s *shrinking) respond(q any) (any, error) {
 			for _, m := range s.migrations {
 				if m.Status == "in_progress" {
 					m.Status = s.ending
-					s.nodes = slices.DeleteFunc(s.nodes, func(id string) bool { return id == m.NodeId && s.ending == "completed" })
+					s.nodes = slices.DeleteFunc(s.nodes, func(id string) bool {
+						return id == m.NodeId && s.ending == "completed"
+					})
 				}
 			}
 		}
@@ -66,7 +70,8 @@ func TestScaleDownWaitsForTheData(t *testing.T) {
 func TestScaleDownContinues(t *testing.T) {
 	s := &shrinking{nodes: []string{"storage-0", "storage-1"}, ending: "completed",
 		migrations: []*pb.GetMigrationStatusResponse{{MigrationId: "m", NodeId: "storage-1", Status: "in_progress"}}}
-	run(t, (&server{other: s.respond}).start(t), "", "node", "scale-down", "storage", "1").expect(t, 0, "no node had to be removed\n", "")
+	run(t, (&server{other: s.respond}).start(t), "", "node", "scale-down", "storage", "1").expect(t, 0,
+		"no node had to be removed\n", "")
 	if len(s.asked) != 0 {
 		t.Errorf("removals of %q", s.asked)
 	}
@@ -80,13 +85,18 @@ func TestScaleDownFailsWithItsRemoval(t *testing.T) {
 			expect(t, 1, "", "error: the removal of node storage-1 was "+ending+"\n")
 	}
 	run(t, "127.0.0.1:1", "", "node", "scale-down", "storage", "0").
-		expect(t, 2, "", "error: COUNT is \"0\", want a number of at least 1\nUsage: coordinator node scale-down [flags] NAME COUNT (-h for details)\n")
+		expect(t, 2, "", "error: COUNT is \"0\", want a number of at least 1\n"+
+			"Usage: coordinator node scale-down [flags] NAME COUNT (-h for details)\n")
 }
 
 func TestScaleDownCheckChangesNothing(t *testing.T) {
-	const needed = "error: the cluster still needs nodes after storage-0; first run: coordinator node scale-down storage 1\n"
+	const needed = "error: the cluster still needs nodes after storage-0; first run: " +
+		"coordinator node scale-down storage 1\n"
 	member := &shrinking{nodes: []string{"storage-0", "storage-1"}}
-	joining := &shrinking{nodes: []string{"storage-0"}, migrations: []*pb.GetMigrationStatusResponse{{MigrationId: "m", NodeId: "storage-1", Status: "pending"}}}
+	joining := &shrinking{
+		nodes:      []string{"storage-0"},
+		migrations: []*pb.GetMigrationStatusResponse{{MigrationId: "m", NodeId: "storage-1", Status: "pending"}},
+	}
 	for _, s := range []*shrinking{member, joining} {
 		addr := (&server{other: s.respond}).start(t)
 		run(t, addr, "", "node", "scale-down", "-check", "storage", "1").expect(t, 1, "", needed)

@@ -36,17 +36,21 @@ func (g *processCommands) coordinatorCommand() *cli.Command {
 		Flags: local(
 			boolFlag(&g.source.Dev, "dev", "run a whole cluster in this process, without external dependencies"),
 			boolFlag(&g.source.Test, "test",
-				"with -dev, for the tests of applications: keep the data in memory, listen on free ports, print them as one line of JSON, and end when standard input closes"),
+				"with -dev, for the tests of applications: keep the data in memory, listen on free ports, "+
+					"print them as one line of JSON, and end when standard input closes"),
 			stringFlag(&g.source.Path, "config", "configuration `FILE` (HCL)"),
 			g.storageNodeFlag(),
 			memoryFlag(&given.Memory,
-				"with -storage-node: `SIZE` that the process stays within, such as 4GiB; default: four fifths of the cgroup's limit, or half of the machine's memory"),
+				"with -storage-node: `SIZE` that the process stays within, such as 4GiB; default: "+
+					"four fifths of the cgroup's limit, or half of the machine's memory"),
 			stringFlag(&given.DataDir, "data", "data directory `DIR`; default with -dev: a temporary directory"),
 			stringFlag(&given.Listen, "listen", "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port"),
 			boolFlag(&given.Insecure, "insecure",
-				"allow non-loopback addresses without TLS and tokens; everyone who can reach them can read and change all data"),
+				"allow non-loopback addresses without TLS and tokens; "+
+					"everyone who can reach them can read and change all data"),
 			stringFlag(&given.AllowedHosts, "allowed-hosts",
-				"comma-separated host `NAMES` under which the HTTP API and the ops port respond without tokens, besides localhost and IP addresses"),
+				"comma-separated host `NAMES` under which the HTTP API and the ops port respond without tokens, "+
+					"besides localhost and IP addresses"),
 			stringFlag(&given.HTTPListen, "http-listen",
 				"`ADDR`ess of the HTTP API, HOST:PORT; default: none; with -dev: "+config.DevHTTP),
 			stringFlag(&given.RedisListen, "redis-listen",
@@ -78,7 +82,8 @@ func (g *processCommands) coordinatorCommand() *cli.Command {
 
 func (g *processCommands) storageNodeFlag() cli.Flag {
 	return &cli.StringFlag{Name: "storage-node", Local: true, Destination: &g.source.Flags.StorageNode,
-		Usage: "the process also runs the storage node of the block storage_node \"`ID`\", with its data in the data directory",
+		Usage: "the process also runs the storage node of the block storage_node \"`ID`\", " +
+			"with its data in the data directory",
 		Validator: func(id string) error {
 			if id == "" { // An unset variable must not start a process without its node.
 				return errors.New("want the label of a storage_node block")
@@ -136,18 +141,22 @@ func (g *processCommands) storageCommand() *cli.Command {
 			stringFlag(&g.storage.OpsListen, "ops-listen",
 				"`ADDR`ess of the HTTP server with health and metrics; empty: none"),
 			stringFlag(&g.allowedHosts, "allowed-hosts",
-				"comma-separated host `NAMES` of -ops-listen besides localhost and IP addresses; health and metrics at a non-loopback address accept any name"),
+				"comma-separated host `NAMES` of -ops-listen besides localhost and IP addresses; "+
+					"health and metrics at a non-loopback address accept any name"),
 			boolFlag(&g.storage.PProf, "pprof",
 				"serve /debug/pprof at -ops-listen; everyone who can reach it can profile this process"),
 			&cli.BoolFlag{
 				Name: "sync", Destination: &g.storage.Sync, Value: true,
-				Usage: "sync writes to disk before acknowledging them; with -sync=false they survive a crash of the process, but not of the machine",
+				Usage: "sync writes to disk before acknowledging them; " +
+					"with -sync=false they survive a crash of the process, but not of the machine",
 			},
 			memoryFlag(&g.storage.Memory,
-				"`SIZE` that the process stays within, such as 4GiB; most of it caches keys; default: four fifths of the cgroup's limit, or a quarter of the machine's memory"),
+				"`SIZE` that the process stays within, such as 4GiB; most of it caches keys; default: "+
+					"four fifths of the cgroup's limit, or a quarter of the machine's memory"),
 			&cli.Int64Flag{
 				Name: "watch-log", Destination: &g.storage.WatchLog, Value: config.DefaultWatchLog,
-				Usage: "`MIB` of disk space for changes of the last hour, so that clients that watch keys can continue after an absence",
+				Usage: "`MIB` of disk space for changes of the last hour, so that clients that watch keys can " +
+					"continue after an absence",
 			},
 			&cli.StringFlag{
 				Name: "log-level", Destination: &g.storage.Logging.Level, Value: config.DefaultLogLevel,
@@ -158,7 +167,8 @@ func (g *processCommands) storageCommand() *cli.Command {
 				Value: config.DefaultLogFormat, Usage: "`FORMAT`: json or text",
 			},
 			boolFlag(&g.storage.Insecure, "insecure",
-				"allow non-loopback addresses without client certificates; everyone who can reach them can read and change all data"),
+				"allow non-loopback addresses without client certificates; "+
+					"everyone who can reach them can read and change all data"),
 			envFlag(&g.storage.TLS.Cert, "tls-cert", "STORAGE_TLS_CERT",
 				"PEM `FILE`: server certificate, which enables TLS"),
 			envFlag(&g.storage.TLS.Key, "tls-key", "STORAGE_TLS_KEY", "PEM `FILE`: private key of -tls-cert"),
@@ -168,7 +178,8 @@ func (g *processCommands) storageCommand() *cli.Command {
 				Value: certs.CoordinatorName, Sources: fromEnv("STORAGE_TLS_CLIENT_NAMES"),
 				Usage: "comma-separated DNS `NAMES`; a client certificate must be valid for one of them; *: any name"},
 			stringFlag(&g.traceEndpoint, "trace-endpoint",
-				"`HOST:PORT` of an OpenTelemetry collector (OTLP over gRPC) for spans of traced operations; http://HOST:PORT means no TLS; $OTEL_EXPORTER_OTLP_HEADERS sets headers; empty: no traces"),
+				"`HOST:PORT` of an OpenTelemetry collector (OTLP over gRPC) for spans of traced operations; "+
+					"http://HOST:PORT means no TLS; $OTEL_EXPORTER_OTLP_HEADERS sets headers; empty: no traces"),
 			stringFlag(&g.traceCA, "trace-ca",
 				"PEM `FILE`: certificate authorities for -trace-endpoint; default: the system's"),
 		}, joinFlags(&g.storage.Join)...),
@@ -217,7 +228,8 @@ func tracing(endpoint, ca string) (*config.Tracing, error) {
 func joinFlags(j *config.Join) []cli.Flag {
 	return []cli.Flag{
 		stringFlag(&j.Coordinator, "join",
-			"register with the coordinator at `HOST:PORT`, or with one of several with commas between; retried until it succeeds"),
+			"register with the coordinator at `HOST:PORT`, or with one of several with commas between; "+
+				"retried until it succeeds"),
 		&cli.Int32Flag{
 			Name: "virtual-nodes", Destination: &j.VirtualNodes,
 			Usage: "weight of this node when it joins, as a `NUMBER` of virtual nodes; 0 means " +

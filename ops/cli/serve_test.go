@@ -65,7 +65,8 @@ func TestStorageReadsTheEnvironment(t *testing.T) {
 	}); code != ExitDone {
 		t.Fatalf("exit %d", code)
 	}
-	if f := got.TLS; f.Cert != "c" || f.Key != "other" || f.CA != "a" || strings.Join(f.Names, " ") != "coordinator" || !got.Sync {
+	f := got.TLS
+	if f.Cert != "c" || f.Key != "other" || f.CA != "a" || strings.Join(f.Names, " ") != "coordinator" || !got.Sync {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -114,7 +115,8 @@ func TestHealthReportsByExitCode(t *testing.T) {
 		t.Errorf("quiet: exit %d, stdout %q", o.code, o.out)
 	}
 	var answer healthResponse
-	if o := run(t, "", "", "health", "-json", "-ops", ops); json.Unmarshal([]byte(o.out), &answer) != nil || answer.Status != "ready" {
+	o := run(t, "", "", "health", "-json", "-ops", ops)
+	if json.Unmarshal([]byte(o.out), &answer) != nil || answer.Status != "ready" {
 		t.Errorf("-json: %+v", o)
 	}
 	h.Draining()
@@ -135,7 +137,8 @@ func TestHealthOfWhatIsNoCoordinator(t *testing.T) {
 		{gone.URL, "connection refused", ExitFailed},
 		{"localhost:9090", "is not a URL such as http://127.0.0.1:9090", ExitUsage},
 	} {
-		if o := run(t, "", "", "health", "-ops", test.ops); o.code != test.code || !strings.Contains(o.stderr, test.stderr) {
+		o := run(t, "", "", "health", "-ops", test.ops)
+		if o.code != test.code || !strings.Contains(o.stderr, test.stderr) {
 			t.Errorf("%s: exit %d, %q", test.ops, o.code, o.stderr)
 		}
 	}
@@ -152,11 +155,15 @@ func TestCredentials(t *testing.T) {
 		}
 		return strings.TrimSpace(o.out)
 	}
-	expect(ExitFailed, "only for a new cluster run: coordinator certs -authority ca", "token -authority ca -subject ada -role admin")
+	expect(ExitFailed, "only for a new cluster run: coordinator certs -authority ca",
+		"token -authority ca -subject ada -role admin")
 	expect(ExitDone, "created an authority in ca", "certs -authority ca a b,10.0.0.2")
 	expect(ExitDone, "renewed hosts/b/host.pem", "certs -authority ca b")
 	expect(ExitDone, "created apps/shop/client.pem", "certs -authority ca -out apps -role client shop")
-	for _, flags := range []string{"a", "-authority ca -hosts a", "-authority ca -dev trial", "-dev trial a", "-dev trial -ttl 1h", "-authority ca -role admin a", "-authority ca -ttl 0s a"} {
+	for _, flags := range []string{
+		"a", "-authority ca -hosts a", "-authority ca -dev trial", "-dev trial a", "-dev trial -ttl 1h",
+		"-authority ca -role admin a", "-authority ca -ttl 0s a",
+	} {
 		expect(ExitUsage, "", "certs "+flags)
 	}
 	expect(ExitUsage, "-subject", "token -authority ca -role admin")

@@ -142,7 +142,8 @@ func (g *tenantCommands) getLimits(ctx context.Context, cmd *cli.Command) error 
 	text := g.out.table(limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce()))
 	if a.StoredBytes != nil {
 		text += fmt.Sprintf(
-			"\n%s stores %d bytes (%s), and also keeps %d bytes of leases and receipts, %d of tombstones, and %d of transient data\n",
+			"\n%s stores %d bytes (%s), and also keeps %d bytes of leases and receipts, %d of tombstones, "+
+				"and %d of transient data\n",
 			a.GetTenantId(), a.GetStoredBytes(), human.Size(a.GetStoredBytes()), a.GetLeaseAndReceiptBytes(),
 			a.GetTombstoneBytes(), a.GetTransientBytes())
 	}

@@ -85,7 +85,8 @@ func (t *terminal) confirmOnTerminal(ctx context.Context, yes bool, question str
 	return t.confirm(ctx, yes || !t.isTerminal(t.stdin), question)
 }
 
-// confirm asks a question and fails unless the answer is yes. The parameter yes, from the flag -yes, skips the question.
+// confirm asks a question and fails unless the answer is yes. The parameter yes, from the flag -yes,
+// skips the question.
 func (t *terminal) confirm(ctx context.Context, yes bool, question string) error {
 	if yes {
 		return nil

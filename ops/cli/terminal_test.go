@@ -20,24 +20,45 @@ import (
 
 // troubled is a cluster with everything that makes rows long.
 func troubled() *server {
-	node := &pb.StorageNodeInfo{NodeId: "storage-1", Host: "storage-1.storage.pairdb.svc.cluster.local", Port: 50052, Status: "draining",
-		VirtualNodes: 150, KeysCount: 1_234_567, DiskUsagePercent: 77.3}
-	reason := `connection error: desc = "transport: Error while dialing: dial tcp 127.0.0.1:50052: connect: connection refused"`
+	node := &pb.StorageNodeInfo{
+		NodeId: "storage-1", Host: "storage-1.storage.pairdb.svc.cluster.local", Port: 50052, Status: "draining",
+		VirtualNodes: 150, KeysCount: 1_234_567, DiskUsagePercent: 77.3,
+	}
+	reason := `connection error: desc = "transport: Error while dialing: dial tcp 127.0.0.1:50052: connect: ` +
+		`connection refused"`
 	return &server{other: func(q any) (any, error) {
 		switch q.(type) {
 		case *pb.ListCoordinatorsRequest:
 			return nil, failure(codes.Unavailable, "METADATA_UNAVAILABLE", "", "the metadata store does not respond")
 		case *pb.ListMigrationsRequest:
-			return &pb.ListMigrationsResponse{Migrations: []*pb.GetMigrationStatusResponse{{MigrationId: "migration-aub5dlqonwit", Type: "replication_change",
-				TenantId: "customer-accounts", Status: "in_progress", CreatedAt: 1767225600, ErrorMessage: reason}}}, nil
+			return &pb.ListMigrationsResponse{
+				Migrations: []*pb.GetMigrationStatusResponse{
+					{MigrationId: "migration-aub5dlqonwit", Type: "replication_change",
+						TenantId: "customer-accounts", Status: "in_progress", CreatedAt: 1767225600,
+						ErrorMessage: reason},
+				},
+			}, nil
 		case *pb.ExplainRequest:
-			return &pb.ExplainResponse{Key: "k", TenantId: "t", ReplicationFactor: 3, Replicas: []*pb.ExplainedReplica{{NodeId: "storage-1",
-				Address: "storage-1.storage.pairdb.svc.cluster.local:50052", Standing: "preferred", LatencyUs: 12_345, P95Us: 123_456, UnavailableReason: reason}}}, nil
+			return &pb.ExplainResponse{
+				Key: "k", TenantId: "t", ReplicationFactor: 3, Replicas: []*pb.ExplainedReplica{{NodeId: "storage-1",
+					Address: "storage-1.storage.pairdb.svc.cluster.local:50052", Standing: "preferred",
+					LatencyUs: 12_345,
+					P95Us:     123_456, UnavailableReason: reason}},
+			}, nil
 		}
 		verdict := &pb.Verdict{State: "degraded", Findings: []*pb.Finding{{What: "1 of 2 nodes is down: " + reason}}}
 		return &pb.GetStatusResponse{NodeId: "coordinator-1", Verdict: verdict, Nodes: []*pb.NodeStatus{
-			{Node: node, LatencyUs: 12_345, UnavailableReason: reason, Hints: 1996, OldestHintAt: 1767225600, DirtyRanges: 7, ClockOffsetMs: new(int64(90_000))},
-			{Node: &pb.StorageNodeInfo{NodeId: "n2", Host: "10.0.0.2", Port: 7000, Status: "active", KeysCount: 42}, Reachable: true, LatencyUs: 100},
+			{
+				Node: node, LatencyUs: 12_345, UnavailableReason: reason, Hints: 1996, OldestHintAt: 1767225600,
+				DirtyRanges: 7, ClockOffsetMs: new(int64(90_000)),
+			},
+			{
+				Node: &pb.StorageNodeInfo{
+					NodeId: "n2", Host: "10.0.0.2", Port: 7000, Status: "active", KeysCount: 42,
+				},
+				Reachable: true,
+				LatencyUs: 100,
+			},
 		}}, nil
 	}}
 }
@@ -56,7 +77,10 @@ func TestOutputFitsTheScreen(t *testing.T) {
 		}
 	}
 	out := run(t, addr, "", "status").out
-	for _, want := range []string{"1996 writes", "may lack writes in 7 ranges", "other coordinators: the metadata store does not respond", "storage-1.stor…:50052"} {
+	for _, want := range []string{
+		"1996 writes", "may lack writes in 7 ranges", "other coordinators: the metadata store does not respond",
+		"storage-1.stor…:50052",
+	} {
 		if !strings.Contains(human.OneLine(out), want) {
 			t.Errorf("status lacks %q:\n%s", want, out)
 		}
@@ -82,8 +106,12 @@ func TestColoursOnTerminals(t *testing.T) {
 		t.Setenv("NO_COLOR", test.noColor)
 		t.Setenv("TERM", test.term)
 		var out bytes.Buffer
-		Run(t.Context(), []string{"status"}, Env{Stdout: &out, Stderr: &out, IsTerminal: func(any) bool { return test.terminal }})
-		if got := strings.Contains(out.String(), red+"no"+plain+" ") && strings.Contains(out.String(), green+"active"+plain+" "); got != test.colours || strings.Contains(out.String(), "\x1b") != got {
+		Run(t.Context(), []string{"status"}, Env{
+			Stdout: &out, Stderr: &out, IsTerminal: func(any) bool { return test.terminal },
+		})
+		got := strings.Contains(out.String(), red+"no"+plain+" ") &&
+			strings.Contains(out.String(), green+"active"+plain+" ")
+		if got != test.colours || strings.Contains(out.String(), "\x1b") != got {
 			t.Errorf("%+v: %q", test, out.String())
 		}
 	}
@@ -93,7 +121,9 @@ func TestControlCharactersOfKeysOnTerminals(t *testing.T) {
 	t.Setenv("COORDINATOR_ADDR", newStore("a\tb\a", "v", "schön", "v").server().start(t))
 	for terminal, want := range map[bool]string{true: `"a\tb\a"`, false: "a\tb\a"} {
 		var out bytes.Buffer
-		Run(t.Context(), []string{"keys"}, Env{Stdout: &out, Stderr: &out, IsTerminal: func(any) bool { return terminal }})
+		Run(t.Context(), []string{"keys"}, Env{
+			Stdout: &out, Stderr: &out, IsTerminal: func(any) bool { return terminal },
+		})
 		if !strings.Contains(out.String(), want+"\n") || !strings.Contains(out.String(), "schön\n") {
 			t.Errorf("terminal: %t: %q", terminal, out.String())
 		}
@@ -115,7 +145,8 @@ func TestStatusAsJSON(t *testing.T) {
 		return &pb.GetStatusResponse{NodeId: "c1"}, nil
 	}}).start(t)
 	o := run(t, addr, "", "status", "-json")
-	if err := json.Unmarshal([]byte(o.out), &got); err != nil || got.NodeID != "c1" || got.Coordinators[0].Version != "9" || got.Coordinators[0].StartedAt != 5 {
+	err := json.Unmarshal([]byte(o.out), &got)
+	if err != nil || got.NodeID != "c1" || got.Coordinators[0].Version != "9" || got.Coordinators[0].StartedAt != 5 {
 		t.Errorf("%v: %+v", err, o)
 	}
 }
@@ -153,10 +184,14 @@ func TestConfirmation(t *testing.T) {
 		var out bytes.Buffer
 		stdin := strings.NewReader(test.typed)
 		code := Run(t.Context(), strings.Fields(test.line), Env{
-			Stdin: stdin, Stdout: &out, Stderr: &out, IsTerminal: func(s any) bool { return test.terminal && s == any(stdin) },
+			Stdin:      stdin,
+			Stdout:     &out,
+			Stderr:     &out,
+			IsTerminal: func(s any) bool { return test.terminal && s == any(stdin) },
 		})
 		if asked != test.done || (code == ExitDone) != test.done {
-			t.Errorf("%q, typed %q, terminal %t: exit %d, sent %t: %s", test.line, test.typed, test.terminal, code, asked, out.String())
+			t.Errorf("%q, typed %q, terminal %t: exit %d, sent %t: %s",
+				test.line, test.typed, test.terminal, code, asked, out.String())
 		}
 	}
 }
@@ -185,7 +220,14 @@ func TestAliases(t *testing.T) {
 func TestTransactWithText(t *testing.T) {
 	var got *pb.TransactRequest
 	response := &pb.TransactResponse{Matched: true, Results: []*pb.StepResult{
-		{}, {}, {Value: []byte("40")}, {Value: []byte("a pear")}, {Value: []byte("x\nstored y\x1b[2J\xff")}, {}, {Absent: true}, {ValueOmitted: true},
+		{},
+		{},
+		{Value: []byte("40")},
+		{Value: []byte("a pear")},
+		{Value: []byte("x\nstored y\x1b[2J\xff")},
+		{},
+		{Absent: true},
+		{ValueOmitted: true},
 	}}
 	addr := (&server{other: func(q any) (any, error) {
 		got = q.(*pb.TransactRequest)
@@ -205,20 +247,27 @@ read f = ""
 read g (not found)
 read h (the value does not fit into the response)
 `, "")
-	if c, s := got.GetCompare(), got.GetThen(); c[0].GetKey() != "text" || c[0].GetTest() == nil || len(c[0].GetValue()) != 0 || string(c[1].GetValue()) != "\xff" ||
+	c := got.GetCompare()
+	s := got.GetThen()
+	if c[0].GetKey() != "text" || c[0].GetTest() == nil || len(c[0].GetValue()) != 0 ||
+		string(c[1].GetValue()) != "\xff" ||
 		string(s[0].GetValue()) != `schön "kind": "read"` || s[2].GetDelta() != 1<<53+1 {
 		t.Errorf("sent %v", got)
 	}
 	response = &pb.TransactResponse{Results: []*pb.StepResult{{Value: []byte("40")}}}
-	run(t, addr, request, "transact", "-").expect(t, ExitCondition, "read z = 40\n", "a comparison does not hold, so the steps of \"then\" have not run\n")
-	if o := run(t, addr, request, "transact", "-", "-json"); o.code != ExitCondition || o.stderr != "" || !strings.Contains(o.out, `"value": "NDA="`) {
+	run(t, addr, request, "transact", "-").expect(t, ExitCondition, "read z = 40\n",
+		"a comparison does not hold, so the steps of \"then\" have not run\n")
+	o := run(t, addr, request, "transact", "-", "-json")
+	if o.code != ExitCondition || o.stderr != "" || !strings.Contains(o.out, `"value": "NDA="`) {
 		t.Errorf("-json: %+v", o)
 	}
 	for step, want := range map[string]string{
-		`"text": "a", "value": "YQ=="`: `duplicate field "value"`, `"text": 5`: `line 2: "text" must be a string`, `"text": null`: "must be a string",
+		`"text": "a", "value": "YQ=="`: `duplicate field "value"`, `"text": 5`: `line 2: "text" must be a string`,
+		`"text": null`:     "must be a string",
 		`"text": "\ud800"`: "valid Unicode", `"kind": "wirte"`: `"wirte"`, `"text": "a`: "is not a transaction",
 	} {
-		if o := run(t, addr, "{\"then\":\n[{"+step+"}]}", "transact", "-"); o.code != ExitFailed || !strings.Contains(o.stderr, want) {
+		o := run(t, addr, "{\"then\":\n[{"+step+"}]}", "transact", "-")
+		if o.code != ExitFailed || !strings.Contains(o.stderr, want) {
 			t.Errorf("%s: %+v", step, o)
 		}
 	}
@@ -229,20 +278,27 @@ func TestValuesCannotForgeLines(t *testing.T) {
 	g.listRequest.Values = true
 	var out bytes.Buffer
 	for _, e := range []client.Entry{{Key: "a", Value: []byte(`{"b": 1}`)}, {Key: "c\td", Value: []byte("1\ne\t2")}} {
-		if err := errors.Join(g.printEntry(&out, &e), g.printChange(&out, &client.Change{Key: e.Key, Value: e.Value}, true, false)); err != nil {
+		err := errors.Join(g.printEntry(&out, &e),
+			g.printChange(&out, &client.Change{Key: e.Key, Value: e.Value}, true, false))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	if want := "a\t{\"b\": 1}\nstored a `{\"b\": 1}`\n" + `"c\td"` + "\t" + `"1\ne\t2"` + "\n" + `stored "c\td" "1\ne\t2"` + "\n"; out.String() != want {
+	want := "a\t{\"b\": 1}\nstored a `{\"b\": 1}`\n" + `"c\td"` + "\t" + `"1\ne\t2"` + "\n" +
+		`stored "c\td" "1\ne\t2"` + "\n"
+	if out.String() != want {
 		t.Errorf("got %q, want %q", &out, want)
 	}
-	run(t, newStore().server().start(t), "", "put", "\x1b[2J", "v").expect(t, 0, `stored "\x1b[2J" at quorum: 2 replicas`+"\n", "")
+	run(t, newStore().server().start(t), "", "put", "\x1b[2J", "v").expect(t, 0,
+		`stored "\x1b[2J" at quorum: 2 replicas`+"\n", "")
 }
 
 func TestStatusShowsJoiningAndLeavingNodes(t *testing.T) {
 	status := new(pb.GetStatusResponse)
 	for id, state := range map[string]string{"a": "active", "b": "inactive", "c": "draining"} {
-		status.Nodes = append(status.Nodes, &pb.NodeStatus{Node: &pb.StorageNodeInfo{NodeId: id, Host: "h", Port: 1, Status: state, VirtualNodes: 8}, Reachable: true})
+		status.Nodes = append(status.Nodes, &pb.NodeStatus{
+			Node: &pb.StorageNodeInfo{NodeId: id, Host: "h", Port: 1, Status: state, VirtualNodes: 8}, Reachable: true,
+		})
 	}
 	addr := (&server{other: func(q any) (any, error) {
 		switch q.(type) {
@@ -250,14 +306,23 @@ func TestStatusShowsJoiningAndLeavingNodes(t *testing.T) {
 			return new(pb.ListCoordinatorsResponse), nil
 		case *pb.ListMigrationsRequest:
 			return &pb.ListMigrationsResponse{Migrations: []*pb.GetMigrationStatusResponse{
-				{MigrationId: "m-old", NodeId: "c", Status: "completed"}, {MigrationId: "m-2", NodeId: "b", Status: "pending"},
-				{MigrationId: "m-1", NodeId: "c", Status: "in_progress", Progress: &pb.MigrationProgress{KeysMigrated: 5, TotalKeys: 10}},
+				{MigrationId: "m-old", NodeId: "c", Status: "completed"},
+				{MigrationId: "m-2", NodeId: "b", Status: "pending"},
+				{
+					MigrationId: "m-1",
+					NodeId:      "c",
+					Status:      "in_progress",
+					Progress:    &pb.MigrationProgress{KeysMigrated: 5, TotalKeys: 10},
+				},
 			}}, nil
 		}
 		return status, nil
 	}}).start(t)
 	out := human.OneLine(run(t, addr, "", "status").out)
-	for _, want := range []string{"a h:1 active", "b h:1 joining", "c h:1 leaving", "Node b is joining: m-2 has not begun yet.", "Node c is leaving: m-1 has moved 5 of about 10 keys."} {
+	for _, want := range []string{
+		"a h:1 active", "b h:1 joining", "c h:1 leaving", "Node b is joining: m-2 has not begun yet.",
+		"Node c is leaving: m-1 has moved 5 of about 10 keys.",
+	} {
 		if !strings.Contains(out, want) || strings.Contains(out, "m-old") {
 			t.Errorf("want %q: %s", want, out)
 		}
@@ -270,9 +335,13 @@ func TestStatusShowsJoiningAndLeavingNodes(t *testing.T) {
 func TestCompletionOfLevelsTenantsAndNodes(t *testing.T) {
 	addr := (&server{other: func(q any) (any, error) {
 		if _, tenants := q.(*pb.ListTenantsRequest); tenants {
-			return &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{{TenantId: "bank"}, {TenantId: "shop"}}}, nil
+			return &pb.ListTenantsResponse{
+				Tenants: []*pb.GetTenantResponse{{TenantId: "bank"}, {TenantId: "shop"}},
+			}, nil
 		}
-		return &pb.ListStorageNodesResponse{Nodes: []*pb.StorageNodeInfo{{NodeId: "n:1"}, {NodeId: "$(id)"}, {NodeId: "n2"}}}, nil
+		return &pb.ListStorageNodesResponse{
+			Nodes: []*pb.StorageNodeInfo{{NodeId: "n:1"}, {NodeId: "$(id)"}, {NodeId: "n2"}},
+		}, nil
 	}}).start(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -281,13 +350,23 @@ func TestCompletionOfLevelsTenantsAndNodes(t *testing.T) {
 	defer silent.Close()
 	const tenants, nodes = "bank\nshop\n", "n\\:1\nn2\n"
 	for _, test := range []struct{ addr, line, want string }{
-		{addr, "get k -consistency", "one\nquorum\nall\n"}, {addr, "ls --tenant", tenants}, {addr, "backup -tenant", tenants},
-		{addr, "tenant delete -yes", tenants}, {addr, "tenant set-rf", tenants}, {addr, "tenant set-rf bank", ""}, {addr, "tenant create", ""},
-		{addr, "node remove", nodes}, {addr, "node accept-older n2", nodes}, {addr, "node add", ""}, {addr, "migration cancel", ""},
+		{addr, "get k -consistency", "one\nquorum\nall\n"},
+		{addr, "ls --tenant", tenants},
+		{addr, "backup -tenant", tenants},
+		{addr, "tenant delete -yes", tenants},
+		{addr, "tenant set-rf", tenants},
+		{addr, "tenant set-rf bank", ""},
+		{addr, "tenant create", ""},
+		{addr, "node remove", nodes},
+		{addr, "node accept-older n2", nodes},
+		{addr, "node add", ""},
+		{addr, "migration cancel", ""},
 		{"127.0.0.1:1", "get -addr " + strings.Replace(addr, ":", " : ", 1) + " -tenant", tenants},
-		{"127.0.0.1:1", "get -tenant", ""}, {silent.Addr().String(), "node remove", ""},
+		{"127.0.0.1:1", "get -tenant", ""},
+		{silent.Addr().String(), "node remove", ""},
 	} {
-		if o := run(t, test.addr, "", append(strings.Fields(test.line), "--generate-shell-completion")...); o != (outcome{out: test.want}) {
+		o := run(t, test.addr, "", append(strings.Fields(test.line), "--generate-shell-completion")...)
+		if o != (outcome{out: test.want}) {
 			t.Errorf("%s: %+v, want %q", test.line, o, test.want)
 		}
 	}

@@ -47,25 +47,32 @@ var traces = map[string]*pb.Trace{
 		step(350, "reply", "storage-2", "clocks", holds("absent", "")),
 		step(400, "recorded", "", "reserve", nil),
 		step(402, "record", "", "assign", nil), step(640, "recorded", "", "assign", nil),
-		step(644, "send", "storage-2", "send", nil), step(645, "send", "storage-3", "send", nil), step(646, "send", "storage-1", "send", nil),
-		step(1100, "reply", "storage-2", "send", holds(newVersion, "same")), step(1180, "reply", "storage-1", "send", holds(newVersion, "same")),
+		step(644, "send", "storage-2", "send", nil), step(645, "send", "storage-3", "send", nil),
+		step(646, "send", "storage-1", "send", nil),
+		step(1100, "reply", "storage-2", "send", holds(newVersion, "same")),
+		step(1180, "reply", "storage-1", "send", holds(newVersion, "same")),
 		step(1181, "response", "", "", nil),
 	}},
 	"trace-conflict.txt": {Version: newVersion, Steps: []*pb.TraceStep{
 		step(10, "send", "storage-2", "read", nil), step(11, "send", "storage-3", "read", nil),
-		step(300, "reply", "storage-2", "read", holds("1795628564035671195@coordinator-2/1{coordinator-2:1}", "concurrent")),
+		step(300, "reply", "storage-2",
+			"read", holds("1795628564035671195@coordinator-2/1{coordinator-2:1}", "concurrent")),
 		step(320, "reply", "storage-3", "read", holds(newVersion, "same")),
-		step(322, "send", "storage-3", "fetch", nil), step(600, "reply", "storage-3", "fetch", holds(newVersion, "same")),
-		step(602, "send", "storage-2", "repair", nil), step(990, "reply", "storage-2", "repair", holds(newVersion, "same")),
+		step(322, "send", "storage-3", "fetch", nil),
+		step(600, "reply", "storage-3", "fetch", holds(newVersion, "same")),
+		step(602, "send", "storage-2", "repair", nil),
+		step(990, "reply", "storage-2", "repair", holds(newVersion, "same")),
 		step(991, "response", "", "", nil),
 	}},
 	"trace-dead.txt": {Version: newVersion, Steps: []*pb.TraceStep{
 		step(0, "skip", "storage-1", "", fails("connection refused")),
 		step(24, "send", "storage-2", "clocks", nil), step(25, "send", "storage-3", "clocks", nil),
-		step(310, "reply", "storage-3", "clocks", holds("absent", "")), step(350, "reply", "storage-2", "clocks", holds("absent", "")),
+		step(310, "reply", "storage-3", "clocks", holds("absent", "")),
+		step(350, "reply", "storage-2", "clocks", holds("absent", "")),
 		step(352, "hint", "storage-1", "", nil),
 		step(353, "send", "storage-2", "send", nil), step(354, "send", "storage-3", "send", nil),
-		step(800, "reply", "storage-3", "send", holds(newVersion, "same")), step(830, "reply", "storage-2", "send", holds(newVersion, "same")),
+		step(800, "reply", "storage-3", "send", holds(newVersion, "same")),
+		step(830, "reply", "storage-2", "send", holds(newVersion, "same")),
 		step(831, "response", "", "", nil),
 	}},
 	"trace-hedge.txt": {Version: newVersion, Steps: []*pb.TraceStep{
@@ -77,7 +84,8 @@ var traces = map[string]*pb.Trace{
 	}},
 	"trace-failed.txt": {LeftOut: 3, Steps: []*pb.TraceStep{
 		step(10, "send", "storage-2", "read", nil), step(11, "send", "storage-3", "read", nil),
-		step(400, "reply", "storage-3", "read", fails("too many calls are waiting")), step(400, "response", "", "", nil),
+		step(400, "reply", "storage-3", "read", fails("too many calls are waiting")),
+		step(400, "response", "", "", nil),
 		step(420, "reply", "storage-9", "read", nil), // its beginning was left out
 	}},
 }
@@ -134,7 +142,8 @@ func TestTraceIsAskedForAndDrawn(t *testing.T) {
 	}
 	run(t, addr, "", "get", "-trace", "k").expect(t, ExitDone, "value", drawn.String())
 	run(t, addr, "", "put", "k", "v", "-trace").expect(t, ExitDone, "stored k at quorum: 2 replicas\n", drawn.String())
-	run(t, addr, "", "get", "-trace", "absent").expect(t, ExitNotFound, "", drawn.String()+"error: key not found (KEY_NOT_FOUND)\n")
+	run(t, addr, "", "get", "-trace", "absent").expect(t, ExitNotFound,
+		"", drawn.String()+"error: key not found (KEY_NOT_FOUND)\n")
 }
 
 func TestNoTraceIsSaid(t *testing.T) {
@@ -142,7 +151,8 @@ func TestNoTraceIsSaid(t *testing.T) {
 		return nil, failure(codes.InvalidArgument, "INVALID_REQUEST", "", "no")
 	}}
 	o := run(t, s.start(t), "", "get", "-trace", "k")
-	if o.code != ExitFailed || !strings.Contains(o.stderr, "no trace: ") || !strings.Contains(o.stderr, "INVALID_REQUEST") {
+	if o.code != ExitFailed || !strings.Contains(o.stderr, "no trace: ") ||
+		!strings.Contains(o.stderr, "INVALID_REQUEST") {
 		t.Errorf("%+v", o)
 	}
 }
@@ -170,10 +180,16 @@ func golden(t *testing.T, name, got string) {
 
 // explained returns a response for a level, with some nodes down.
 func explained(level string, down ...string) *pb.ExplainResponse {
-	a := &pb.ExplainResponse{TenantId: "shop", Key: "cart", Epoch: 4, Token: 0x4a5b000000000000, ReplicationFactor: 3, Consistency: level, HedgeAfterUs: 2400}
+	a := &pb.ExplainResponse{
+		TenantId: "shop", Key: "cart", Epoch: 4, Token: 0x4a5b000000000000, ReplicationFactor: 3, Consistency: level,
+		HedgeAfterUs: 2400,
+	}
 	up := 0
 	for i, id := range []string{"storage-2", "storage-3", "storage-1"} {
-		r := &pb.ExplainedReplica{NodeId: id, Address: "10.0.0." + id[8:] + ":7000", Place: int32(i + 1), Standing: "preferred", LatencyUs: 310, P95Us: 820}
+		r := &pb.ExplainedReplica{
+			NodeId: id, Address: "10.0.0." + id[8:] + ":7000", Place: int32(i + 1), Standing: "preferred",
+			LatencyUs: 310, P95Us: 820,
+		}
 		for _, gone := range down {
 			if gone == id {
 				r.Standing = "down"

@@ -186,7 +186,8 @@ func expandShortForms(in []byte) ([]byte, error) {
 		if tokens.Decode(&raw) != nil {
 			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
 		}
-		var text wrapperspb.StringValue // Unlike package json, protojson rejects invalid Unicode instead of replacing it.
+		// Unlike package json, protojson rejects invalid Unicode instead of replacing it.
+		var text wrapperspb.StringValue
 		err = protojson.Unmarshal(raw, &text)
 		nameStart := nameEnd - len(name) - 2
 		end := int(tokens.InputOffset())

@@ -79,7 +79,8 @@ func (g *clusterCommands) finishUpgrade(ctx context.Context, _ *cli.Command) err
 
 // upgradeNotes describes an upgrade that is in progress.
 func upgradeNotes(s *pb.GetStatusResponse) (notes []string) {
-	if s.GetTargetClusterVersion() > s.GetClusterVersion() && len(s.GetNodes()) > 0 { // A cluster without nodes is not founded yet.
+	if s.GetTargetClusterVersion() > s.GetClusterVersion() && len(s.GetNodes()) > 0 {
+		// A cluster without nodes is not founded yet.
 		notes = append(notes,
 			fmt.Sprintf("The upgrade from cluster version %d to %d is not finished: coordinator upgrade status",
 				s.GetClusterVersion(), s.GetTargetClusterVersion()))

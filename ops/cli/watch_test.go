@@ -27,20 +27,37 @@ func (s *server) WatchKeys(q *pb.WatchKeysRequest, stream grpc.ServerStreamingSe
 func TestWatch(t *testing.T) {
 	watches := [][]*pb.WatchKeysResponse{
 		{
-			{Resync: true, Changes: []*pb.KeyChange{{Key: "a", Value: []byte("1\n"), Version: "v1", UpdatedAt: 5}, {Key: "b", ValueOmitted: true}}},
+			{
+				Resync: true,
+				Changes: []*pb.KeyChange{
+					{Key: "a", Value: []byte("1\n"), Version: "v1", UpdatedAt: 5}, {Key: "b", ValueOmitted: true},
+				},
+			},
 			{ResumeToken: "t1"},
 			{ResumeToken: "t2", Changes: []*pb.KeyChange{{Key: "a", Deleted: true, Version: "v2"}}},
 		},
-		{{ResumeToken: "t3", Changes: []*pb.KeyChange{{Key: "c", Value: []byte{0xff}, ExpiresAtMs: 7}, {Key: "d", Deleted: true, Expired: true}}}},
+		{
+			{
+				ResumeToken: "t3",
+				Changes: []*pb.KeyChange{
+					{Key: "c", Value: []byte{0xff}, ExpiresAtMs: 7}, {Key: "d", Deleted: true, Expired: true},
+				},
+			},
+		},
 	}
 	for line, want := range map[string]struct{ out, stderr string }{
-		"watch -values -prefix p": {"exists a \"1\\n\"\nexists b (the value is too large)\ndeleted a\nstored c \"\\xff\"\nexpired d\n", "waiting for changes\n"},
-		"watch -json -values -prefix p": {`{"key":"a","value":"MQo=","version":"v1","deleted":false,"updated_at":5,"value_omitted":false,"expires_at_ms":0,"expired":false,"resync":true}
+		"watch -values -prefix p": {
+			"exists a \"1\\n\"\nexists b (the value is too large)\ndeleted a\nstored c \"\\xff\"\nexpired d\n",
+			"waiting for changes\n",
+		},
+		"watch -json -values -prefix p": {
+			`{"key":"a","value":"MQo=","version":"v1","deleted":false,"updated_at":5,"value_omitted":false,"expires_at_ms":0,"expired":false,"resync":true}
 {"key":"b","value":"","version":"","deleted":false,"updated_at":0,"value_omitted":true,"expires_at_ms":0,"expired":false,"resync":true}
 {"key":"a","value":"","version":"v2","deleted":true,"updated_at":0,"value_omitted":false,"expires_at_ms":0,"expired":false,"resync":false}
 {"key":"c","value":"/w==","version":"","deleted":false,"updated_at":0,"value_omitted":false,"expires_at_ms":7,"expired":false,"resync":false}
 {"key":"d","value":"","version":"","deleted":true,"updated_at":0,"value_omitted":false,"expires_at_ms":0,"expired":true,"resync":false}
-`, ""},
+`, "",
+		},
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		var tokens []string
@@ -74,7 +91,9 @@ func TestWatchWithoutValues(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := out.String(); strings.Count(got, `"value_omitted":true`) != 1 || !strings.Contains(got, `"deleted":true,"updated_at":0,"value_omitted":false`) {
+	got := out.String()
+	if strings.Count(got, `"value_omitted":true`) != 1 ||
+		!strings.Contains(got, `"deleted":true,"updated_at":0,"value_omitted":false`) {
 		t.Error(got)
 	}
 }

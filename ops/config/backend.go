@@ -192,7 +192,8 @@ func (b *block) postgresURL(dst *secret.Value, name string) {
 }
 
 // decode reads the blocks idempotency and previous_idempotency. The longer ttl applies to both, because
-// the previous store's records must be consulted, kept and outlived by tombstones for the ttl that they were written with.
+// the previous store's records must be consulted, kept and outlived by tombstones for the ttl that they
+// were written with.
 func (i *Idempotency) decode(b *block, ttl *time.Duration) {
 	const maxTTL = 30 * 24 * time.Hour
 	b.idempotencyStore("idempotency", i, func(b *block) { b.duration(ttl, "ttl", time.Second, maxTTL) })

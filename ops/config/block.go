@@ -27,7 +27,8 @@ type block struct {
 	at      hcl.Range // at is the position of the block's header in the file.
 	label   string
 	labelAt hcl.Range
-	schema  hcl.BodySchema // schema holds the names of the attributes and nested blocks that the decoding code has asked for.
+	// schema holds the names of the attributes and nested blocks that the decoding code has asked for.
+	schema hcl.BodySchema
 }
 
 // qualify returns the full name of an attribute or a nested block.
@@ -54,7 +55,8 @@ func (b *block) attr(name string) *hcl.Attribute {
 func (b *block) blocks(kind string, label ...string) (found []*block) {
 	b.schema.Blocks = append(b.schema.Blocks, hcl.BlockHeaderSchema{Type: kind, LabelNames: label})
 	for _, raw := range b.body.Blocks {
-		if raw.Type != kind || len(raw.Labels) != len(label) { // A block with the wrong number of labels is reported later, by block.close.
+		if raw.Type != kind || len(raw.Labels) != len(label) {
+			// A block with the wrong number of labels is reported later, by block.close.
 			continue
 		}
 		nested := &block{decoder: b.decoder, path: b.qualify(kind), body: raw.Body, at: raw.DefRange()}

@@ -92,7 +92,8 @@ func (i *Idempotency) Blocks() map[string]*Idempotency {
 	return blocks
 }
 
-// Postgres is a PostgreSQL database. The URL is kept outside the field Pool, so that printing a Config shows no password.
+// Postgres is a PostgreSQL database. The URL is kept outside the field Pool,
+// so that printing a Config shows no password.
 type Postgres struct {
 	// URL is complete: postgres://USER:PASSWORD@HOST:PORT/DATABASE?PARAMETERS, including the parameters for TLS.
 	URL  secret.Value

@@ -144,18 +144,24 @@ coordinator.hcl:8,19-20: Virtual nodes must be between 1 and 4096; hash_ring.vir
 // Errors about unexpected attributes and blocks list the expected ones, at all levels.
 func TestFaultReportsWhatIsExpected(t *testing.T) {
 	for text, want := range map[string]string{
-		`wrong = 1`:                                       "Expected the attributes node_id, zone, data_dir, insecure, allowed_hosts; the blocks server, redis, http, metadata,",
-		`wrong {}`:                                        "Expected the attributes node_id, zone, data_dir, insecure, allowed_hosts; the blocks server, redis, http, metadata,",
-		`server { wrong = 1 }`:                            "Expected the attributes listen, max_connections, read_timeout, write_timeout, shutdown_timeout; the blocks tls.",
-		"server {\ntls {\nwrong = 1\n}\n}":                "Expected the attributes cert_file, key_file, client_ca_file, client_names.",
-		"server {\ntls {\nwrong {}\n}\n}":                 "Expected the attributes cert_file, key_file, client_ca_file, client_names.",
+		`wrong = 1`: "Expected the attributes node_id, zone, data_dir, " +
+			"insecure, allowed_hosts; the blocks server, redis, http, metadata,",
+		`wrong {}`: "Expected the attributes node_id, zone, data_dir, " +
+			"insecure, allowed_hosts; the blocks server, redis, http, metadata,",
+		`server { wrong = 1 }`: "Expected the attributes listen, max_connections, " +
+			"read_timeout, write_timeout, shutdown_timeout; the blocks tls.",
+		"server {\ntls {\nwrong = 1\n}\n}": "Expected the attributes cert_file, key_file, " +
+			"client_ca_file, client_names.",
+		"server {\ntls {\nwrong {}\n}\n}": "Expected the attributes cert_file, key_file, " +
+			"client_ca_file, client_names.",
 		`storage_node "a" { wrong = 1 }`:                  "Expected the attributes address, virtual_nodes.",
 		`metadata "sqlite" { wrong = 1 }`:                 "Expected the attributes path.",
 		"metadata \"postgres\" {\ntls {\nwrong = 1\n}\n}": "Expected the attributes ca_file,",
 		"idempotency \"badger\" {\nwrong {}\n}":           "Expected the attributes path, ttl.",
 	} {
 		faults := mustFail(t, Source{Path: "test.hcl", Dev: true}, text)
-		if at := slices.IndexFunc(faults, func(f Fault) bool { return strings.HasPrefix(f.Summary, "Unsupported") }); at < 0 || !strings.Contains(faults[at].Detail, want) {
+		at := slices.IndexFunc(faults, func(f Fault) bool { return strings.HasPrefix(f.Summary, "Unsupported") })
+		if at < 0 || !strings.Contains(faults[at].Detail, want) {
 			t.Errorf("%s: got %v, want %q", text, faults, want)
 		}
 	}
@@ -197,10 +203,14 @@ func TestGoodFiles(t *testing.T) {
 		DataDir:  "/srv/pairdb",
 		Insecure: true, Warnings: []string{"insecure = true: non-loopback addresses may lack TLS and tokens"},
 		Server: Listener{Listen: "[::]:6000"}, MaxConnections: 2000,
-		Metadata: Metadata{Postgres: &Postgres{URL: secret.New("postgresql://alice:s3cret@db-1:5433/meta?sslmode=require"),
-			Pool: postgres.Options{MaxConnections: 5, MinConnections: 5, ConnMaxLifetime: time.Hour}}},
+		Metadata: Metadata{
+			Postgres: &Postgres{URL: secret.New("postgresql://alice:s3cret@db-1:5433/meta?sslmode=require"),
+				Pool: postgres.Options{MaxConnections: 5, MinConnections: 5, ConnMaxLifetime: time.Hour}},
+		},
 		Idempotency: Idempotency{
-			Redis: &redis.Options{Addresses: []string{"cache:6380"}, Password: secret.New("hunter2"), DB: 3, MaxRetries: -1, PoolSize: 20},
+			Redis: &redis.Options{
+				Addresses: []string{"cache:6380"}, Password: secret.New("hunter2"), DB: 3, MaxRetries: -1, PoolSize: 20,
+			},
 		},
 		StorageNodes: []coord.StorageNode{
 			{ID: "storage-1", Host: "10.0.0.1", Port: 7000, VirtualNodes: 64},
@@ -211,7 +221,8 @@ func TestGoodFiles(t *testing.T) {
 			TopologyInterval: 5 * time.Second, IdempotencyTTL: 48 * time.Hour,
 			DefaultLevel: coord.All, WriteTimeout: time.Second, ReadTimeout: 500 * time.Millisecond, AwaitRepair: true,
 			TenantTTL: 10 * time.Second, TenantCacheSize: 5,
-			CopyRate: 1 << 20, CleanupDelay: 2 * time.Second, RepairInterval: time.Hour, HintLifetime: time.Hour, TombstoneGrace: 72 * time.Hour,
+			CopyRate: 1 << 20, CleanupDelay: 2 * time.Second, RepairInterval: time.Hour, HintLifetime: time.Hour,
+			TombstoneGrace: 72 * time.Hour,
 		},
 		Gate: entry.Options{
 			ReadTimeout: 250 * time.Millisecond, WriteTimeout: 90 * time.Second, MaxMembers: 100,
@@ -260,7 +271,8 @@ func TestCommentedExamplesDecode(t *testing.T) {
 	}
 	example := regexp.MustCompile(`^(\s*)# ?(\s*(?:[a-z_]+ += .*|[a-z_]+( "[^"]*")? \{|\}))$`)
 	// Alternative stores and alternative ways to give an address remain comments.
-	alternative := regexp.MustCompile(`^\s*# (metadata "sqlite"|idempotency "(badger|cluster)"|url|host|port|addresses)`)
+	alternative := regexp.MustCompile(
+		`^\s*# (metadata "sqlite"|idempotency "(badger|cluster)"|url|host|port|addresses)`)
 	skipping := false
 	var out []string
 	for line := range strings.Lines(string(text)) {
@@ -327,7 +339,10 @@ func declared(body *hclsyntax.Body) []*block {
 				if len(top.opened[b.qualify(s.Type)]) == 0 {
 					complete = false
 					b.body.Blocks = append(b.body.Blocks, &hclsyntax.Block{
-						Type: s.Type, Labels: s.LabelNames, LabelRanges: make([]hcl.Range, len(s.LabelNames)), Body: new(hclsyntax.Body),
+						Type:        s.Type,
+						Labels:      s.LabelNames,
+						LabelRanges: make([]hcl.Range, len(s.LabelNames)),
+						Body:        new(hclsyntax.Body),
 					})
 				}
 			}
@@ -350,7 +365,8 @@ func TestLongerTTLAppliesWhileTheStoreIsChanged(t *testing.T) {
 		{``, `ttl = "48h"`, 48 * time.Hour},
 		{``, `ttl = "2h"`, coord.DefaultIdempotencyTTL},
 	} {
-		text := fmt.Sprintf("metadata \"sqlite\" {}\nidempotency \"cluster\" { %s }\nprevious_idempotency \"badger\" { %s }\n", test.next, test.previous)
+		text := fmt.Sprintf("metadata \"sqlite\" {}\nidempotency \"cluster\" { %s }\n"+
+			"previous_idempotency \"badger\" { %s }\n", test.next, test.previous)
 		if got := mustParse(t, Source{}, text).Engine.IdempotencyTTL; got != test.want {
 			t.Errorf("the TTL is %v, want %v, with\n%s", got, test.want, text)
 		}
@@ -400,7 +416,9 @@ logging {
 }
 `
 	env := environment("COORDINATOR_NODE_ID", "env", "LOG_LEVEL", "debug")
-	flags := Flags{NodeID: "flag", LogLevel: "error", Listen: "127.0.0.1:0", OpsListen: ":1", LogFormat: "text", DataDir: "/d"}
+	flags := Flags{
+		NodeID: "flag", LogLevel: "error", Listen: "127.0.0.1:0", OpsListen: ":1", LogFormat: "text", DataDir: "/d",
+	}
 	tests := []struct {
 		name         string
 		src          Source
@@ -411,7 +429,10 @@ logging {
 		{"file", Source{}, file, "file", "warn"},
 		{"environment", Source{Env: env}, file, "env", "debug"},
 		{"flags", Source{Env: env, Flags: flags}, file, "flag", "error"},
-		{"empty variables are unset", Source{Env: environment("LOG_LEVEL", "", "COORDINATOR_NODE_ID", "")}, file, "file", "warn"},
+		{
+			"empty variables are unset", Source{Env: environment("LOG_LEVEL", "", "COORDINATOR_NODE_ID", "")},
+			file, "file", "warn",
+		},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -433,10 +454,16 @@ func TestEnvironmentOverridesStores(t *testing.T) {
 		"DATABASE_PASSWORD", "p@ss/word", "REDIS_HOST", "cache", "REDIS_PORT", "6380", "REDIS_PASSWORD", "r")
 	tests := []struct{ name, metadata, env, want string }{
 		{"parts", `host = "h"`, "all", "postgres://u:p%40ss%2Fword@db:5433/n"},
-		{"url", `url = "postgres://a:b@h:1/d?sslmode=require"`, "all", "postgres://u:p%40ss%2Fword@db:5433/n?sslmode=require"},
+		{
+			"url", `url = "postgres://a:b@h:1/d?sslmode=require"`, "all",
+			"postgres://u:p%40ss%2Fword@db:5433/n?sslmode=require",
+		},
 		{"url, password alone", `url = "postgres://a@h:1/d"`, "password", "postgres://a:s@h:1/d"},
 		{"url, no environment", `url = "postgres://a:b@h1:1,h2:2/d"`, "", "postgres://a:b@h1:1,h2:2/d"},
-		{"unix socket", `host = "/run/postgresql"`, "", "postgres://coordinator@/pairdb_metadata?host=%2Frun%2Fpostgresql&port=5432"},
+		{
+			"unix socket", `host = "/run/postgresql"`, "",
+			"postgres://coordinator@/pairdb_metadata?host=%2Frun%2Fpostgresql&port=5432",
+		},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -501,7 +528,8 @@ func TestDevNeedsNothing(t *testing.T) {
 		t.Errorf("dev = %+v", c)
 	}
 	in := c.InDataDir("/d")
-	if in.DataDir != "/d" || in.Metadata.SQLite.Path != "/d/metadata.db" || in.Idempotency.Badger.Dir != "/d/idempotency" {
+	if in.DataDir != "/d" || in.Metadata.SQLite.Path != "/d/metadata.db" ||
+		in.Idempotency.Badger.Dir != "/d/idempotency" {
 		t.Errorf("in data dir = %+v", in)
 	}
 	if c.DataDir != "" || c.Metadata.SQLite.Path != "" {

@@ -187,7 +187,8 @@ func (b *block) maintenance(c *engine.Options) {
 		if b.attr("tombstone_grace") != nil && c.TombstoneGrace != 0 && c.TombstoneGrace < least {
 			b.report(b.attr("tombstone_grace").Expr.Range(), "Tombstone grace too short",
 				"maintenance.tombstone_grace is "+c.TombstoneGrace.String()+"; the minimum is "+least.String()+
-					": the longer of maintenance.hint_lifetime and the idempotency ttl, plus consistency.write_timeout and 1m0s.")
+					": the longer of maintenance.hint_lifetime and the idempotency ttl, "+
+					"plus consistency.write_timeout and 1m0s.")
 		}
 	})
 }

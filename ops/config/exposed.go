@@ -35,7 +35,9 @@ func (d *decoder) exposed(c *Config, src Source) {
 			continue
 		}
 		summary := "Missing " + strings.Join(missing, " and ")
-		detail := fmt.Sprintf("Listening on the non-loopback address %s requires TLS and authentication. Add what is missing, listen on 127.0.0.1, or allow everyone to read and change all data: insecure = true, or the flag -insecure.",
+		detail := fmt.Sprintf("Listening on the non-loopback address %s requires TLS and authentication. "+
+			"Add what is missing, listen on 127.0.0.1, or allow everyone to read and change all data: "+
+			"insecure = true, or the flag -insecure.",
 			l.listen)
 		var at *hcl.Attribute
 		for _, b := range d.opened[l.name] {

@@ -33,7 +33,8 @@ func TestAddressesThatOthersReachNeedTLSAndTokens(t *testing.T) {
 				continue
 			}
 			got := mustFail(t, src, minimal+c.text).Error()
-			if !strings.HasPrefix(got, "flag -listen: Missing "+c.missing) || !strings.Contains(got, "insecure = true") {
+			if !strings.HasPrefix(got, "flag -listen: Missing "+c.missing) ||
+				!strings.Contains(got, "insecure = true") {
 				t.Errorf("%s: %s", c.listen, got)
 			}
 			src.Flags.Insecure = true
@@ -41,7 +42,8 @@ func TestAddressesThatOthersReachNeedTLSAndTokens(t *testing.T) {
 				mustParse(t, src, minimal+c.text),
 				mustParse(t, Source{Dev: dev, Flags: Flags{Listen: c.listen}}, "insecure = true\n"+minimal+c.text),
 			} {
-				if !allowed.Insecure || len(allowed.Warnings) != 1 || !strings.Contains(allowed.Warnings[0], "insecure = true") {
+				if !allowed.Insecure || len(allowed.Warnings) != 1 ||
+					!strings.Contains(allowed.Warnings[0], "insecure = true") {
 					t.Errorf("%s: warnings %q", c.listen, allowed.Warnings)
 				}
 			}
@@ -52,7 +54,8 @@ func TestAddressesThatOthersReachNeedTLSAndTokens(t *testing.T) {
 // The fault is shown where the file names the address.
 func TestExposedAddressIsShownInTheFile(t *testing.T) {
 	got := mustFail(t, Source{Path: "my.hcl"}, "server {\n  listen = \"0.0.0.0:50051\"\n}\n"+minimal).Error()
-	if !strings.HasPrefix(got, "my.hcl:2,12-27: Missing server { tls { ... } } and auth { ... }; Listening on the non-loopback address 0.0.0.0:50051 requires TLS and authentication.") ||
+	if !strings.HasPrefix(got, "my.hcl:2,12-27: Missing server { tls { ... } } and auth { ... }; "+
+		"Listening on the non-loopback address 0.0.0.0:50051 requires TLS and authentication.") ||
 		!strings.HasSuffix(got, "\n     2 | listen = \"0.0.0.0:50051\"") {
 		t.Error(got)
 	}

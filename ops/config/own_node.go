@@ -54,7 +54,8 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 	}
 	if c.Metadata.SQLite != nil && len(c.StorageNodes) > 1 {
 		c.Warnings = append(c.Warnings,
-			`metadata "sqlite" serves one coordinator only: if other machines run this file too, use metadata "postgres"`)
+			`metadata "sqlite" serves one coordinator only: if other machines run this file too, `+
+				`use metadata "postgres"`)
 	}
 	c.StorageNodes[at].Zone = c.Engine.Zone
 	n := &OwnNode{StorageNode: c.StorageNodes[at], Memory: f.Memory}
@@ -71,13 +72,15 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 		t.NodeHost = n.Host
 		n.TLS = *t
 		if t.CA != "" {
-			n.TLS.Names = []string{certs.CoordinatorName} // The authority may also sign the certificates of applications.
+			// The authority may also sign the certificates of applications.
+			n.TLS.Names = []string{certs.CoordinatorName}
 		}
 	}
 	if n.TLS.CA == "" && !IsLoopback(n.Listen) && !c.Insecure {
 		report("Missing storage { tls { ... } }",
 			"Listening on the non-loopback address %s requires client certificates. "+
-				"Set ca_file, cert_file and key_file, or allow everyone to read and change all data: insecure = true, or the flag -insecure.",
+				"Set ca_file, cert_file and key_file, or allow everyone to read and change all data: "+
+				"insecure = true, or the flag -insecure.",
 			n.Address())
 	}
 	c.OwnNode = n

@@ -38,11 +38,17 @@ func TestStorageNodeFlagIsChecked(t *testing.T) {
 		flags      Flags
 		text, want string
 	}{
-		{Flags{StorageNode: "typo"}, "", `no block storage_node "typo". The file has blocks for: [ip, name, local, ..]`},
+		{
+			Flags{StorageNode: "typo"}, "",
+			`no block storage_node "typo". The file has blocks for: [ip, name, local, ..]`,
+		},
 		{Flags{StorageNode: ".."}, "", "name of a directory"},
 		{Flags{StorageNode: "local"}, "storage { embedded = 3 }", "embedded = 0"},
 		{Flags{StorageNode: "ip"}, "", "10.0.0.1:7000 requires client certificates"},
-		{Flags{StorageNode: "name"}, strings.Replace(ownTLS, `ca_file = "a"`, "", 1), "b.example.net:7001 requires client certificates"},
+		{
+			Flags{StorageNode: "name"}, strings.Replace(ownTLS, `ca_file = "a"`, "", 1),
+			"b.example.net:7001 requires client certificates",
+		},
 		{Flags{StorageNode: "local"}, "storage {\n tls {\n ca_file = \"a\"\n }\n}", "Missing certificate"},
 		{Flags{Memory: 1 << 30}, "", "flag -memory: Missing -storage-node"},
 	} {

@@ -17,19 +17,20 @@ import (
 
 // StorageProcess configures a storage node, which has flags and no configuration file.
 type StorageProcess struct {
-	ID           string
-	Listen       string
-	DataDir      string
-	Advertise    string // Advertise is where coordinators reach the node; default: the listen address.
-	OpsListen    string // OpsListen is the HTTP address for health checks and metrics, or empty for none.
-	PProf        bool   // PProf serves profiles at OpsListen.
-	Sync         bool
-	Memory       int64 // Memory is the process's budget in bytes. With 0, the cgroup or the machine decides.
-	WatchLog     int64 // WatchLog is the disk space for the log of changed keys that watches read, in MiB.
-	Logging      logging.Options
-	TLS          certs.Files // Connections to the node are plain text if TLS is zero.
-	Insecure     bool        // Insecure lets other machines connect without a client certificate.
-	AllowedHosts []string    // AllowedHosts are the host names accepted at OpsListen, besides localhost and IP addresses.
+	ID        string
+	Listen    string
+	DataDir   string
+	Advertise string // Advertise is where coordinators reach the node; default: the listen address.
+	OpsListen string // OpsListen is the HTTP address for health checks and metrics, or empty for none.
+	PProf     bool   // PProf serves profiles at OpsListen.
+	Sync      bool
+	Memory    int64 // Memory is the process's budget in bytes. With 0, the cgroup or the machine decides.
+	WatchLog  int64 // WatchLog is the disk space for the log of changed keys that watches read, in MiB.
+	Logging   logging.Options
+	TLS       certs.Files // Connections to the node are plain text if TLS is zero.
+	Insecure  bool        // Insecure lets other machines connect without a client certificate.
+	// AllowedHosts are the host names accepted at OpsListen, besides localhost and IP addresses.
+	AllowedHosts []string
 	Join         Join
 	Tracing      *Tracing // Nothing is traced if Tracing is nil.
 }

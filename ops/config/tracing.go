@@ -123,7 +123,8 @@ func (d *decoder) tracingEnvironment(c *Config, get func(string) string) {
 		return
 	}
 	if get(TracingHeadersVariable) != "" {
-		c.Tracing.Headers = nil // The environment's headers replace the file's. OpenTelemetry's exporter reads the variable itself.
+		// The environment's headers replace the file's. OpenTelemetry's exporter reads the variable itself.
+		c.Tracing.Headers = nil
 	}
 	if value := get(TracingEndpointVariable); value != "" {
 		if err := c.Tracing.SetEndpoint(value); err != nil {

@@ -30,7 +30,8 @@ func TestCertificatesOfPods(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, m := range regexp.MustCompile(`#   coordinator (certs .*)`).FindAllStringSubmatch(values, -1) {
 		var said strings.Builder
-		if cli.Run(t.Context(), strings.Fields(strings.ReplaceAll(m[1], "'", "")), cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
+		if cli.Run(t.Context(), strings.Fields(strings.ReplaceAll(m[1], "'", "")),
+			cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
 			t.Fatal(said.String())
 		}
 	}
@@ -68,7 +69,8 @@ func TestCertificatesOfUnits(t *testing.T) {
 		if cli.Run(t.Context(), args, cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
 			t.Fatal(said.String())
 		}
-		for _, m := range regexp.MustCompile(`(?m)^LoadCredential=.*:/etc/pairdb/certs/(.*)$`).FindAllStringSubmatch(read(t, unit), -1) {
+		for _, m := range regexp.MustCompile(`(?m)^LoadCredential=.*:/etc/pairdb/certs/(.*)$`).
+			FindAllStringSubmatch(read(t, unit), -1) {
 			if _, err := os.Stat(filepath.Join(dir, "a", m[1])); err != nil {
 				t.Errorf("%s: %v", unit, err)
 			}
@@ -94,10 +96,13 @@ func TestStorageNodesStartWithFlagsThatExist(t *testing.T) {
 	}
 	var said strings.Builder
 	var node config.StorageProcess
-	if code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Storage: func(_ context.Context, n config.StorageProcess) error {
-		node = n
-		return nil
-	}}); code != cli.ExitDone {
+	code := cli.Run(t.Context(), args, cli.Env{
+		Stderr: &said, Storage: func(_ context.Context, n config.StorageProcess) error {
+			node = n
+			return nil
+		},
+	})
+	if code != cli.ExitDone {
 		t.Fatal(said.String())
 	}
 	if !node.Sync || node.Join.Coordinator == "" || node.OpsListen == "" || node.Advertise == "" {
@@ -116,7 +121,10 @@ func TestCoordinatorsStartWithFlagsThatExist(t *testing.T) {
 			continue
 		}
 		var said strings.Builder
-		if code := cli.Run(t.Context(), m[1:], cli.Env{Stderr: &said, Coordinator: func(context.Context, config.Source) error { return nil }}); code != cli.ExitDone {
+		code := cli.Run(t.Context(), m[1:], cli.Env{
+			Stderr: &said, Coordinator: func(context.Context, config.Source) error { return nil },
+		})
+		if code != cli.ExitDone {
 			t.Errorf("%s: %s", where, said.String())
 		}
 	}
@@ -136,7 +144,9 @@ func TestCombinedUnit(t *testing.T) {
 		}
 		var said strings.Builder
 		var source config.Source
-		code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Coordinator: func(_ context.Context, s config.Source) error { source = s; return nil }})
+		code := cli.Run(t.Context(), args, cli.Env{
+			Stderr: &said, Coordinator: func(_ context.Context, s config.Source) error { source = s; return nil },
+		})
 		if code != want || source.Flags.StorageNode != value {
 			t.Errorf("%q: exit %d with %+v: %s", args, code, source.Flags, &said)
 		}
@@ -153,7 +163,8 @@ func TestImageIsCheckedByItsOwnProgram(t *testing.T) {
 	t.Setenv("COORDINATOR_OPS", "http://127.0.0.1:1")
 	env := cli.Env{Stdout: &said, Stderr: &said}
 	// Nothing listens there. This must be the error, not invalid flags.
-	if code := cli.Run(t.Context(), args, env); code != cli.ExitFailed || !strings.Contains(said.String(), "connection refused") {
+	code := cli.Run(t.Context(), args, env)
+	if code != cli.ExitFailed || !strings.Contains(said.String(), "connection refused") {
 		t.Errorf("%q: exit %d, %s", args, code, said.String())
 	}
 }
@@ -180,7 +191,9 @@ func TestStorageUnitPassesCertificates(t *testing.T) {
 
 // systemd considers some signals a clean end, after which only "always" restarts.
 func TestUnitsAlwaysRestart(t *testing.T) {
-	for _, unit := range []string{"systemd/pairdb.service", "systemd/pairdb-coordinator.service", "systemd/pairdb-storage@.service"} {
+	for _, unit := range []string{
+		"systemd/pairdb.service", "systemd/pairdb-coordinator.service", "systemd/pairdb-storage@.service",
+	} {
 		for _, line := range []string{"\nRestart=always\n", "\nStartLimitIntervalSec=0\n"} {
 			if !strings.Contains(read(t, unit), line) {
 				t.Errorf("%s lacks %q", unit, strings.TrimSpace(line))

@@ -34,7 +34,9 @@ func pages() string {
 	e.Hedge("storage-1")
 	e.Background("store hints", nil)
 	s.ReportStatus(func() coord.Status {
-		return coord.Status{Nodes: []coord.NodeState{{ClockKnown: true, StorageNode: coord.StorageNode{ID: "storage-1"}}}}
+		return coord.Status{
+			Nodes: []coord.NodeState{{ClockKnown: true, StorageNode: coord.StorageNode{ID: "storage-1"}}},
+		}
 	})
 	s.Engine(func() coord.Counters { return coord.Counters{} })
 	up := []health.Dependency{{Name: "metadata", State: "up"}}
@@ -46,7 +48,9 @@ func pages() string {
 	s.Rejections(rejected)
 	large := new(collection.Census)
 	list := collection.Encode(coord.TypeList, make([]collection.Member, collection.LargeMembers))
-	large.Observe("shop", "queue", new(coord.State), &coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: list})
+	large.Observe("shop", "queue", new(coord.State), &coord.Mutation{
+		Kind: coord.MutationSet, Type: coord.TypeList, Value: list,
+	})
 	s.LargeCollections(large)
 	s.Quotas(func(int) []metrics.Quota { return []metrics.Quota{{Allowances: []metrics.Allowance{{}}}} })
 	for _, name := range processMetrics {
@@ -107,7 +111,8 @@ func TestProcessMetricsExistAndAreDocumented(t *testing.T) {
 func alertNames(t *testing.T) []string {
 	t.Helper()
 	var names []string
-	for _, m := range regexp.MustCompile(`(?m)^      - alert: (\w+)$`).FindAllStringSubmatch(read(t, "helm/prometheus/alerts.yml"), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^      - alert: (\w+)$`).
+		FindAllStringSubmatch(read(t, "helm/prometheus/alerts.yml"), -1) {
 		names = append(names, m[1])
 	}
 	if len(names) < 20 {
@@ -118,7 +123,8 @@ func alertNames(t *testing.T) []string {
 
 func TestAlertsNameMetricsThatExist(t *testing.T) {
 	exist := sampleNames()
-	rules := regexp.MustCompile(`(?m)^ +(summary|description|runbook_url): .*$`).ReplaceAllString(read(t, "helm/prometheus/alerts.yml"), "")
+	rules := regexp.MustCompile(`(?m)^ +(summary|description|runbook_url): .*$`).
+		ReplaceAllString(read(t, "helm/prometheus/alerts.yml"), "")
 	for _, name := range metricNames.FindAllString(rules, -1) {
 		if !exist[name] {
 			t.Errorf("no page has %s", name)
@@ -200,9 +206,11 @@ func TestDashboardShowsMetricsThatExist(t *testing.T) {
 }
 
 func TestEveryAlertHasARunbook(t *testing.T) {
-	links := regexp.MustCompile(`(?m)^          runbook_url: (\S+)$`).FindAllStringSubmatch(read(t, "helm/prometheus/alerts.yml"), -1)
+	links := regexp.MustCompile(`(?m)^          runbook_url: (\S+)$`).
+		FindAllStringSubmatch(read(t, "helm/prometheus/alerts.yml"), -1)
 	for i, name := range alertNames(t) {
-		if want := "https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#" + strings.ToLower(name); i >= len(links) || links[i][1] != want {
+		want := "https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#" + strings.ToLower(name)
+		if i >= len(links) || links[i][1] != want {
 			t.Errorf("%s has no runbook_url %s", name, want)
 		}
 	}
@@ -217,7 +225,8 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 func TestEveryMetricIsDocumented(t *testing.T) {
 	page := read(t, "../docs/operations/metrics.md")
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) `).FindAllStringSubmatch(pages(), -1) {
-		if !strings.HasPrefix(m[1], "go_") && !strings.HasPrefix(m[1], "process_") && !strings.Contains(page, "`"+m[1]+"`") {
+		if !strings.HasPrefix(m[1], "go_") && !strings.HasPrefix(m[1], "process_") &&
+			!strings.Contains(page, "`"+m[1]+"`") {
 			t.Errorf("metrics.md does not mention %s", m[1])
 		}
 	}

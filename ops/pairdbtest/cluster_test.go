@@ -84,7 +84,8 @@ func TestLostResponses(t *testing.T) {
 
 	// None of these counts.
 	wantValue(t, once, "k", "")
-	if _, err := once.Write(ctx, client.WriteRequest{Key: "k", IfPresent: true}); !errors.Is(err, client.ErrConditionNotMet) {
+	_, err := once.Write(ctx, client.WriteRequest{Key: "k", IfPresent: true})
+	if !errors.Is(err, client.ErrConditionNotMet) {
 		t.Errorf("a condition that does not hold: %v", err)
 	}
 	lease, err := once.Lease(ctx, client.LeaseRequest{Name: "l"})
@@ -98,7 +99,8 @@ func TestLostResponses(t *testing.T) {
 		t.Errorf("INCR: %v", err)
 	}
 	wantValue(t, once, "k", "3")
-	response, err := http.Post("http://"+db.HTTP+"/v1/key-value", "application/json", strings.NewReader(`{"tenant_id":"default","key":"k","value":"4"}`))
+	response, err := http.Post("http://"+db.HTTP+"/v1/key-value",
+		"application/json", strings.NewReader(`{"tenant_id":"default","key":"k","value":"4"}`))
 	must.Succeed(t, err)
 	must.Succeed(t, response.Body.Close())
 	if response.StatusCode != http.StatusServiceUnavailable {
@@ -110,7 +112,8 @@ func TestLostResponses(t *testing.T) {
 	must.Succeed(t, once.Put(ctx, "k", []byte("10")))
 
 	db.LoseResponses(3)
-	if n, err := db.Client.Increment(ctx, client.IncrementRequest{Key: "k", Delta: 1, IdempotencyKey: "i"}); n != 11 || err != nil {
+	n, err := db.Client.Increment(ctx, client.IncrementRequest{Key: "k", Delta: 1, IdempotencyKey: "i"})
+	if n != 11 || err != nil {
 		t.Errorf("an increment with retries returns %d, %v; want 11", n, err)
 	}
 	must.Succeed(t, once.Put(ctx, "k", nil))
@@ -208,7 +211,8 @@ func TestWatchersSeeExpiry(t *testing.T) {
 	defer stop()
 	update, err, _ := next()
 	must.Succeed(t, err)
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+db.HTTP+"/v1/tenants/default/watch?from_now=true", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		"http://"+db.HTTP+"/v1/tenants/default/watch?from_now=true", nil)
 	must.Succeed(t, err)
 	response, err := http.DefaultClient.Do(request)
 	must.Succeed(t, err)
@@ -230,7 +234,8 @@ func TestWatchersSeeExpiry(t *testing.T) {
 	}
 	for events.Scan() && !strings.Contains(events.Text(), `"key":"k"`) {
 	}
-	if event := events.Text(); !strings.Contains(event, `"deleted":true`) || !strings.Contains(event, `"expired":true`) {
+	event := events.Text()
+	if !strings.Contains(event, `"deleted":true`) || !strings.Contains(event, `"expired":true`) {
 		t.Errorf("the HTTP event is %q, %v", event, events.Err())
 	}
 	// The client's own clock has not advanced, so only the watch can remove the value from the cache.
@@ -257,7 +262,9 @@ func TestReset(t *testing.T) {
 	defer stop()
 	_, err, _ = next()
 	must.Succeed(t, err)
-	_, err = pb.NewCoordinatorServiceClient(once.Conn()).SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{TenantId: "default", OperationsPerSecond: new(int64(1))})
+	_, err = pb.NewCoordinatorServiceClient(once.Conn()).SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{
+		TenantId: "default", OperationsPerSecond: new(int64(1)),
+	})
 	must.Succeed(t, err)
 	db.Advance(1000 * time.Hour)
 	db.StopNode("storage-2")

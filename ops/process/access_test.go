@@ -249,10 +249,13 @@ func (a *ca) issue(t *testing.T, name string, ends time.Duration) tls.Certificat
 	if err != nil {
 		t.Fatal(err)
 	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		KeyUsage:    x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(ends)}
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		NotBefore:   time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(ends),
+	}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, &key.PublicKey, a.key)
 	if err != nil {
 		t.Fatal(err)
@@ -308,8 +311,17 @@ func makeTokens(t *testing.T, key, revoked *ecdsa.PrivateKey) []tokenKind {
 		{name: "good tenant", header: good, good: true, tenants: ours},
 		{name: "good admin", header: es(admin), good: true, admin: true},
 		{name: "storage", header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil}), good: true, storage: true},
-		{name: "this node", header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil, "node_id": []string{"m", "n"}}), good: true, storage: true},
-		{name: "other node", header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil, "node_id": "m"}), good: true},
+		{
+			name:    "this node",
+			header:  es(jwt.MapClaims{"roles": "storage", "tenant_id": nil, "node_id": []string{"m", "n"}}),
+			good:    true,
+			storage: true,
+		},
+		{
+			name:   "other node",
+			header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil, "node_id": "m"}),
+			good:   true,
+		},
 		{name: "no node", header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil, "node_id": nil}), good: true},
 		{name: "all tenants", header: es(jwt.MapClaims{"tenant_id": "*"}), good: true, tenants: "*"},
 	}
@@ -321,7 +333,8 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		text := map[protoreflect.Name]string{
-			"tenant_id": ours, "key": "k", "keys": "k", "node_id": "n", "node_ids": "n", "migration_id": "m", "host": "10.0.0.1", "name": "n", "cluster_id": "c",
+			"tenant_id": ours, "key": "k", "keys": "k", "node_id": "n", "node_ids": "n", "migration_id": "m",
+			"host": "10.0.0.1", "name": "n", "cluster_id": "c",
 		}[f.Name()]
 		switch {
 		case d.Name() == "PlanNodeChangeRequest" && f.Name() == "remove": // one of the two is asked for
@@ -342,7 +355,8 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		case f.Message() != nil:
 			m.Set(f, protoreflect.ValueOfMessage(request(f.Message()).ProtoReflect()))
 		case d.Name() == "StoredVersion" && f.Name() == "head":
-			m.Set(f, protoreflect.ValueOfBytes(headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c"}})))
+			m.Set(f, protoreflect.ValueOfBytes(headcodec.AppendHead(nil,
+				&coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c"}})))
 		case f.Kind() == protoreflect.StringKind:
 			m.Set(f, protoreflect.ValueOfString(text))
 		case f.Kind() == protoreflect.Int32Kind && f.Name() != "page_size":
@@ -356,13 +370,16 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 
 // call makes an RPC and returns its status code. For batches and streams it is
 // the code of the only operation.
-func call(ctx context.Context, conn *grpc.ClientConn, method protoreflect.MethodDescriptor, full string) (codes.Code, string) {
+func call(
+	ctx context.Context, conn *grpc.ClientConn, method protoreflect.MethodDescriptor, full string,
+) (codes.Code, string) {
 	in := request(method.Input())
 	out := dynamicpb.NewMessage(method.Output())
 	var err error
 	if method.IsStreamingClient() || method.IsStreamingServer() {
 		var stream grpc.ClientStream
-		if stream, err = conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, full); err == nil {
+		stream, err = conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, full)
+		if err == nil {
 			_ = stream.SendMsg(in) // what went wrong shows in the response
 			_ = stream.CloseSend()
 			err = stream.RecvMsg(out)
@@ -425,7 +442,9 @@ func TestAccessMatrix(t *testing.T) {
 			CA:    writePEM(t, at("ca.pem"), "CERTIFICATE", trusted.cert.Raw),
 			Names: []string{"app"},
 		}},
-		Auth: &auth.Options{Issuer: issuer, Audience: audience, Keys: jwtKeys, TenantClaim: "tenant_id", RolesClaim: "roles"},
+		Auth: &auth.Options{
+			Issuer: issuer, Audience: audience, Keys: jwtKeys, TenantClaim: "tenant_id", RolesClaim: "roles",
+		},
 	}, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
@@ -450,7 +469,9 @@ func TestAccessMatrix(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: fakeengine.Admin(gate, fakeengine.Parts(e)), TLS: g.Clients})
+	s, err := grpcapi.New(grpcapi.Options{
+		Gate: gate, Admin: fakeengine.Admin(gate, fakeengine.Parts(e)), TLS: g.Clients,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -482,12 +503,14 @@ func TestAccessMatrix(t *testing.T) {
 		{"good", ptr(trusted.issue(t, "app", time.Hour)), true},
 	} {
 		// The client always sends the certificate.
-		secure := &tls.Config{RootCAs: authorities, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			if kind.cert == nil {
-				return new(tls.Certificate), nil
-			}
-			return kind.cert, nil
-		}}
+		secure := &tls.Config{
+			RootCAs: authorities, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				if kind.cert == nil {
+					return new(tls.Certificate), nil
+				}
+				return kind.cert, nil
+			},
+		}
 		conn, err := grpc.NewClient(lis.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(secure)))
 		if err != nil {
 			t.Fatal(err)
@@ -527,7 +550,8 @@ func TestAccessMatrix(t *testing.T) {
 						if code != codes.PermissionDenied || reason != "FORBIDDEN" || reached {
 							t.Errorf("%s: %v %s, engine asked: %v; want FORBIDDEN", cell, code, reason, reached)
 						}
-					case code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument:
+					case code == codes.Unauthenticated || code == codes.PermissionDenied ||
+						code == codes.InvalidArgument:
 						t.Errorf("%s: %v %s, want it to be served", cell, code, reason)
 					}
 				}

@@ -82,7 +82,8 @@ func (d controls) Reset() error {
 // the future after Advance, and would keep data after Reset.
 func (d controls) checkDisposable(k *core) error {
 	if !disposable(d.c.configured) {
-		return fmt.Errorf("%w: it keeps its data; start it without -data, and without stores or storage nodes in a configuration file",
+		return fmt.Errorf("%w: it keeps its data; start it without -data, and without stores or storage nodes in a "+
+			"configuration file",
 			faults.ErrUnsupported)
 	}
 	if len(k.nodes) == 0 {

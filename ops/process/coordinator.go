@@ -32,23 +32,25 @@ import (
 // coordinator is a coordinator's process. The fields are initialised from top to bottom.
 type coordinator struct {
 	*process
-	configured         *config.Config // configured is the configuration as loaded.
-	cfg                *config.Config // cfg is the loaded configuration, plus the temporary data directory of dev mode.
-	dev, inMemory      bool
-	clients, operators net.Addr // These are the listen addresses for gRPC, and for health checks, metrics and the console.
+	configured    *config.Config // configured is the configuration as loaded.
+	cfg           *config.Config // cfg is the loaded configuration, plus the temporary data directory of dev mode.
+	dev, inMemory bool
+	// These are the listen addresses for gRPC, and for health checks, metrics and the console.
+	clients, operators net.Addr
 	addresses          Addresses
 	guard              *guard
 	metrics            *metrics.Set
 	requests           *requestLog
 	traces             *tracing.Tracing // Nothing is traced if traces is nil.
-	gate               *entry.Gate      // gate admits the requests of all protocols, and rejects them until the engine is ready.
-	admin              *admin.Service
-	console            *console.Console
-	judge              judge
-	server             *grpcapi.Server
-	stopOthers         func(context.Context) error
-	messages           storage.Messages
-	node               *storageNode // node is nil without the flag -storage-node.
+	// gate admits the requests of all protocols, and rejects them until the engine is ready.
+	gate       *entry.Gate
+	admin      *admin.Service
+	console    *console.Console
+	judge      judge
+	server     *grpcapi.Server
+	stopOthers func(context.Context) error
+	messages   storage.Messages
+	node       *storageNode // node is nil without the flag -storage-node.
 
 	core      atomic.Pointer[core]
 	replacing sync.Mutex // replacing is held while the stores and the engine are replaced by a reset, or closed.
@@ -88,7 +90,8 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	}
 	starting := ctx
 	if c.inMemory {
-		starting = context.WithoutCancel(ctx) // A coordinator whose stores are in memory starts without blocking, so ctx need not interrupt it.
+		// A coordinator whose stores are in memory starts without blocking, so ctx need not interrupt it.
+		starting = context.WithoutCancel(ctx)
 	}
 	switch err := c.start(starting); {
 	case errors.Is(err, errInterrupted):
@@ -312,7 +315,8 @@ func (c *coordinator) serveClients(l net.Listener, connections int) (*grpcapi.Se
 	c.metrics.Gauge("coordinator_connections", "Open client connections.",
 		func() float64 { return float64(server.Connections()) })
 	c.serve(func() error { return server.Serve(l) })
-	c.onCloseWithin(c.cfg.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // This cleanup stops the server if the start fails, when the normal shutdown does not run.
+	// This cleanup stops the server if the start fails, when the normal shutdown does not run.
+	c.onCloseWithin(c.cfg.ShutdownTimeout, "gRPC server", c.graceful(server.Stop))
 	return server, nil
 }
 

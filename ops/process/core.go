@@ -98,7 +98,8 @@ func (c *coordinator) closeCore() error {
 	return c.core.Load().close(nil)
 }
 
-// replaceCore opens new, empty stores and a new engine, and then closes the previous ones. The caller holds c.replacing.
+// replaceCore opens new, empty stores and a new engine, and then closes the previous ones.
+// The caller holds c.replacing.
 func (c *coordinator) replaceCore(cfg *config.Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), cfg.ShutdownTimeout)
 	defer cancel()

@@ -16,13 +16,15 @@ const (
 	logEvery = 10 * time.Second
 )
 
-// maxConnections returns the connection limit of each protocol: the wanted number, or less if file descriptors are scarce.
+// maxConnections returns the connection limit of each protocol: the wanted number,
+// or less if file descriptors are scarce.
 func (p *process) maxConnections(wanted, protocols int) int {
 	possible := p.descriptors.Clients / protocols
 	if wanted <= possible {
 		return wanted
 	}
-	p.log.Warn("fewer connections are accepted than configured, because the process may open few files; raise its limit (ulimit -n, LimitNOFILE)",
+	p.log.Warn("fewer connections are accepted than configured, because the process may open few files; "+
+		"raise its limit (ulimit -n, LimitNOFILE)",
 		"connections", possible, "configured", wanted, "files", p.descriptors.Limit)
 	return possible
 }

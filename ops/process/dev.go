@@ -52,7 +52,8 @@ func (k *core) createDevTenant(ctx context.Context) error {
 	return nil
 }
 
-// disposable reports whether a dev-mode configuration names no directory, store or storage node that outlives the process.
+// disposable reports whether a dev-mode configuration names no directory,
+// store or storage node that outlives the process.
 func disposable(cfg *config.Config) bool {
 	metadata := cfg.Metadata.SQLite
 	records := cfg.Idempotency.Badger
@@ -113,7 +114,8 @@ func untilClosed(ctx context.Context, r io.Reader) context.Context {
 type TestCluster struct {
 	faults.Cluster
 	Addresses Addresses
-	// Close shuts the cluster down and waits for the end. If a failure has ended the cluster early, Close returns the failure.
+	// Close shuts the cluster down and waits for the end. If a failure has ended the cluster early,
+	// Close returns the failure.
 	Close func() error
 }
 

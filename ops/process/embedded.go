@@ -61,7 +61,8 @@ func (c *coordinator) openEmbedded(k *core) error {
 		}
 	}
 	if len(ids) > 0 && c.dev && !c.inMemory {
-		c.log.Info("embedded storage nodes do not sync: acknowledged writes survive a crash of this process, but not of the machine")
+		c.log.Info("embedded storage nodes do not sync: acknowledged writes survive a crash of this process, " +
+			"but not of the machine")
 	}
 	return nil
 }
@@ -98,8 +99,10 @@ func (k *core) checkEmbedded(ctx context.Context, t *coord.Topology) (taken erro
 		if err != nil || who.UUID == registered.UUID {
 			return err
 		}
-		taken = fmt.Errorf("the cluster's node %s has another data directory than %s, so it belongs to another process. Only one process can have embedded nodes: "+
-			"to run a node in each process, replace storage.embedded by storage_node blocks, and choose one with -storage-node ID",
+		taken = fmt.Errorf("the cluster's node %s has another data directory than %s, "+
+			"so it belongs to another process. Only one process can have embedded nodes: "+
+			"to run a node in each process, replace storage.embedded by storage_node blocks, "+
+			"and choose one with -storage-node ID",
 			id, filepath.Join(k.cfg.DataDir, id))
 	}
 	return taken

@@ -154,8 +154,9 @@ func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
 	return nil
 }
 
-// registerSoon calls register. An unavailable store or a silent node does not delay the start, and the attempts continue
-// in the background: the next process may start only after this one, and the command "recover" needs a running coordinator.
+// registerSoon calls register. An unavailable store or a silent node does not delay the start, and the attempts
+// continue in the background: the next process may start only after this one,
+// and the command "recover" needs a running coordinator.
 func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
 	err := k.engine.Cluster.Catalog().Stats().NotFounded
 	if k.engine.Cluster.Identity.Provisional() && len(k.engine.Cluster.View().Members) > 0 {
@@ -200,7 +201,8 @@ func (c *coordinator) engineEvents(server *grpcapi.Server) coord.Events {
 		if by == 0 {
 			c.log.Info("the clock agrees with the median clock of the storage nodes again")
 		} else {
-			c.log.Warn("the clock differs from the median clock of the storage nodes and is corrected; check the time synchronisation of this machine",
+			c.log.Warn("the clock differs from the median clock of the storage nodes and is corrected; "+
+				"check the time synchronisation of this machine",
 				"by", by.String())
 		}
 	}
@@ -225,7 +227,8 @@ func (c *coordinator) engineEvents(server *grpcapi.Server) coord.Events {
 		c.health.Isolated(isolated)
 		if isolated {
 			server.NotReady()
-			c.log.Warn("this coordinator reaches no majority of the storage nodes, but another one does; it is not ready, and leaves the maintenance to others")
+			c.log.Warn("this coordinator reaches no majority of the storage nodes, but another one does; " +
+				"it is not ready, and leaves the maintenance to others")
 		} else {
 			server.Ready()
 			c.log.Info("this coordinator is no longer known to be isolated, and is ready again")
@@ -282,7 +285,8 @@ func (c *coordinator) tryToRegister(ctx context.Context, k *core) error {
 			return err
 		}
 	}
-	if c.dev && !c.inMemory && len(k.nodes) > 0 { // Dev mode accepts a data directory that was restored from an outdated copy.
+	if c.dev && !c.inMemory && len(k.nodes) > 0 {
+		// Dev mode accepts a data directory that was restored from an outdated copy.
 		if _, err := k.engine.Members.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil &&
 			!errors.Is(err, coord.ErrUnconfirmed) {
 			return fmt.Errorf("accept the disks of embedded storage nodes: %w", err)
@@ -290,7 +294,9 @@ func (c *coordinator) tryToRegister(ctx context.Context, k *core) error {
 	}
 	for _, n := range c.cfg.StorageNodes {
 		member, err := k.engine.Members.RegisterNode(ctx, n)
-		if errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the storage nodes. The start continues, because the remedy, the command "recover", needs a running coordinator.
+		if errors.Is(err, coord.ErrDiverged) {
+			// The metadata store contradicts the storage nodes. The start continues, because the remedy,
+			// the command "recover", needs a running coordinator.
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 			break
 		}
@@ -298,7 +304,8 @@ func (c *coordinator) tryToRegister(ctx context.Context, k *core) error {
 			return fmt.Errorf("register storage node %s: %w", n.ID, err)
 		}
 		if !member {
-			c.log.Warn("a storage node of the configuration was removed from the cluster and stays removed; add it again with: coordinator node add",
+			c.log.Warn("a storage node of the configuration was removed from the cluster and stays removed; "+
+				"add it again with: coordinator node add",
 				"node_id", n.ID)
 		}
 	}

@@ -31,7 +31,9 @@ func TestAuthorizeAdmin(t *testing.T) {
 	}
 	g, err := openGuard(&config.Config{Auth: &auth.Options{
 		Issuer: issuer, Audience: audience, TenantClaim: "tenant_id", RolesClaim: "roles",
-		Keys: []auth.Key{{ID: "now", Algorithm: "ES256", File: writePEM(t, filepath.Join(dir, "now.pem"), "PUBLIC KEY", der)}},
+		Keys: []auth.Key{
+			{ID: "now", Algorithm: "ES256", File: writePEM(t, filepath.Join(dir, "now.pem"), "PUBLIC KEY", der)},
+		},
 	}}, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
@@ -68,7 +70,8 @@ func TestAuthorizeAdmin(t *testing.T) {
 		}
 		w := httptest.NewRecorder()
 		served := false
-		web.Operators(gate, auth.AdminRole, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
+		web.Operators(gate, auth.AdminRole,
+			http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
 		if w.Code != want || served != k.admin {
 			t.Errorf("%s: %d %s, served: %v; want %d", k.name, w.Code, w.Body, served, want)
 		}

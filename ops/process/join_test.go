@@ -23,7 +23,8 @@ func TestRemovedNodeDoesNotLogThatItJoined(t *testing.T) {
 	tried := make(chan struct{})
 	s.keepJoining(func(context.Context) error { close(tried); return coord.ErrNodeRemoved })
 	<-tried
-	if err := s.close(nil); err != nil || strings.Contains(log.String(), "joined") || strings.Contains(log.String(), "trying again") {
+	err := s.close(nil)
+	if err != nil || strings.Contains(log.String(), "joined") || strings.Contains(log.String(), "trying again") {
 		t.Errorf("the log says: %s", &log)
 	}
 }

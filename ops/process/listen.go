@@ -54,7 +54,8 @@ func checkExposure(o config.StorageProcess) error {
 		return nil
 	}
 	if o.TLS.CA == "" && !config.IsLoopback(o.Listen) {
-		return fmt.Errorf("-listen %s is not a loopback address: require client certificates with -tls-cert, -tls-key and -tls-client-ca, or allow everyone to read and change all data with -insecure", o.Listen)
+		return fmt.Errorf("-listen %s is not a loopback address: require client certificates with -tls-cert, "+
+			"-tls-key and -tls-client-ca, or allow everyone to read and change all data with -insecure", o.Listen)
 	}
 	if o.PProf && !config.IsLoopback(o.OpsListen) {
 		return fmt.Errorf("-ops-listen %s is not a loopback address: -pprof needs a loopback address, or -insecure",

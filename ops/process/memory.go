@@ -87,7 +87,8 @@ func limitHeap(log hclog.Logger, budget, roles int64) int64 {
 }
 
 // defaultBudget returns four fifths of a cgroup's limit, which leaves room for the kernel's buffers. Without a cgroup
-// limit, the budget is a quarter of the machine's memory per role, which leaves room for the file cache and other programs.
+// limit, the budget is a quarter of the machine's memory per role, which leaves room for the file cache and
+// other programs.
 func defaultBudget(log hclog.Logger, roles int64) int64 {
 	machine, err := memlimit.FromSystem()
 	if limit, missing := memlimit.FromCgroup(); missing == nil && (err != nil || limit < machine) {

@@ -46,7 +46,13 @@ type capped struct {
 }
 
 func newCapped(id string, perSecond int) *capped {
-	c := &capped{id: id, queue: make(chan *coord.Call, 4096), stop: make(chan struct{}), done: make(chan struct{}), held: map[string]coord.Version{}}
+	c := &capped{
+		id:    id,
+		queue: make(chan *coord.Call, 4096),
+		stop:  make(chan struct{}),
+		done:  make(chan struct{}),
+		held:  map[string]coord.Version{},
+	}
 	go c.serve(time.Second / time.Duration(perSecond))
 	return c
 }
@@ -67,7 +73,8 @@ func (c *capped) serve(each time.Duration) {
 			name := call.Keyspace + ":" + call.Key
 			held := c.held[name]
 			if call.Kind == coord.CallApply {
-				store, err := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &call.Version.Head, call.Intent, time.Now(), time.Minute)
+				store, err := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &call.Version.Head, call.Intent,
+					time.Now(), time.Minute)
 				if err != nil {
 					call.Finish(err)
 					continue
@@ -109,7 +116,9 @@ func (c *capped) Checksums(_ context.Context, r coord.ChecksumRequest) ([]coord.
 	return make([]coord.SpanChecksums, len(r.Spans)), nil
 }
 func (c *capped) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{ID: c.id, UUID: "uuid-" + c.id, Generation: 1, Supports: coord.SupportedVersions()}, nil
+	return coord.NodeDescription{
+		ID: c.id, UUID: "uuid-" + c.id, Generation: 1, Supports: coord.SupportedVersions(),
+	}, nil
 }
 func (c *capped) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
 	return coord.ChangesPage{}, coord.ErrReplicaUnavailable
@@ -164,7 +173,9 @@ func startLoadTest(t *testing.T) *loadTest {
 	})
 	fail(err)
 	for i := range 3 {
-		_, err := coordinator.Members.AddNode(ctx, coord.StorageNode{ID: fmt.Sprint("n", i), Host: "h", Port: i + 1, VirtualNodes: 150})
+		_, err := coordinator.Members.AddNode(ctx, coord.StorageNode{
+			ID: fmt.Sprint("n", i), Host: "h", Port: i + 1, VirtualNodes: 150,
+		})
 		fail(err)
 	}
 	for _, tenant := range []string{"good", "noisy"} {
@@ -208,7 +219,8 @@ func TestOverloadAndFairness(t *testing.T) {
 	peak := succeeded(clients.run(load{Tenant: "good", Workers: 64, For: d}), d)
 	normal := clients.run(load{Tenant: "good", PerSecond: peak / 2, For: d})
 	before := percentile(normal, 0.99, 0, d)
-	t.Logf("peak %.0f writes a second; at half of it p50 %v, p99 %v; %v", peak, percentile(normal, 0.5, 0, d), before, codesOf(normal))
+	t.Logf("peak %.0f writes a second; at half of it p50 %v, p99 %v; %v",
+		peak, percentile(normal, 0.5, 0, d), before, codesOf(normal))
 
 	var grown atomic.Uint64
 	sampling, stop := context.WithCancel(t.Context())
@@ -226,8 +238,10 @@ func TestOverloadAndFairness(t *testing.T) {
 	sampler.Wait()
 	goodput := succeeded(flood, d)
 	_, shed := l.gate.Limiter().Rejected()
-	t.Logf("at ten times as much: %.0f a second (%.0f %%), p99 of those %v; %v, %d rejected for load; at most %d MiB; %d may be under way",
-		goodput, 100*goodput/peak, latencyOfServed(flood), codesOf(flood), shed, grown.Load()>>20, l.gate.Limiter().Allowed())
+	t.Logf("at ten times as much: %.0f a second (%.0f %%), p99 of those %v; %v, %d rejected for load; "+
+		"at most %d MiB; %d may be under way",
+		goodput, 100*goodput/peak, latencyOfServed(flood), codesOf(flood), shed, grown.Load()>>20,
+		l.gate.Limiter().Allowed())
 	if goodput < least*peak {
 		t.Errorf("goodput falls to %.0f of %.0f", goodput, peak)
 	}
@@ -249,7 +263,10 @@ func TestOverloadAndFairness(t *testing.T) {
 	}
 
 	share := int64(peak / 5)
-	if _, err := l.client.SetTenantLimits(t.Context(), &coordinatorpb.SetTenantLimitsRequest{TenantId: "noisy", OperationsPerSecond: &share}); err != nil {
+	_, err := l.client.SetTenantLimits(t.Context(), &coordinatorpb.SetTenantLimitsRequest{
+		TenantId: "noisy", OperationsPerSecond: &share,
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	quiet := load{Tenant: "good", PerSecond: peak / 5, For: d}

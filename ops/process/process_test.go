@@ -67,7 +67,8 @@ func TestBothRolesShareTheMemory(t *testing.T) {
 	}{{8224, 4096, false}, {1056, 384, false}, {544, 128, true}} {
 		var log strings.Builder
 		total, store := budgetBothRoles(hclog.New(&hclog.LoggerOptions{Output: &log}), c.budget*mib, held*mib)
-		if total != c.budget*mib || store != c.store*mib || debug.SetMemoryLimit(-1) != total-programBytes || (log.Len() > 0) != c.warns {
+		if total != c.budget*mib || store != c.store*mib || debug.SetMemoryLimit(-1) != total-programBytes ||
+			(log.Len() > 0) != c.warns {
 			t.Errorf("%d MiB: the store gets %d of %d MiB; log: %s", c.budget, store/mib, total/mib, &log)
 		}
 	}

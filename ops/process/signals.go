@@ -7,13 +7,15 @@ import (
 	"syscall"
 )
 
-// handleSignals handles SIGPIPE and SIGHUP for a server. The returned context ends when the server's terminal is closed.
+// handleSignals handles SIGPIPE and SIGHUP for a server.
+// The returned context ends when the server's terminal is closed.
 //
 // SIGPIPE is ignored, so a server outlives the reader of the log. SIGHUP reloads files, unless the closing of the
 // terminal has caused the signal. With -dev there are no files to reload, and SIGHUP always ends the process.
 func (p *process) handleSignals(ctx context.Context, dev bool) context.Context {
 	signal.Ignore(syscall.SIGPIPE)
-	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && (dev || hasTerminal()) // A process that nohup has started ignores SIGHUP, and outlives its terminal.
+	// A process that nohup has started ignores SIGHUP, and outlives its terminal.
+	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && (dev || hasTerminal())
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	ctx, end := context.WithCancel(ctx)
@@ -25,7 +27,9 @@ func (p *process) handleSignals(ctx context.Context, dev bool) context.Context {
 				return
 			case s := <-hangups:
 				if endsWithTerminal && (dev || !hasTerminal()) {
-					end() // The shutdown begins. Further signals are absorbed, because the kernel and the shell may both send SIGHUP.
+					// The shutdown begins.
+					// Further signals are absorbed, because the kernel and the shell may both send SIGHUP.
+					end()
 					continue
 				}
 				select {

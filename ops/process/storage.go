@@ -92,7 +92,8 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	s.measure(page)
 	page.Certificates("storage", protection.terms)
 	if j := s.opts.Join; j.Coordinator != "" {
-		// The certificates for -join get an expiry metric. They are used only at startup, so an expiry would surprise a restart.
+		// The certificates for -join get an expiry metric.
+		// They are used only at startup, so an expiry would surprise a restart.
 		protection.certificates = append(protection.certificates, certs.Files{Cert: j.Cert, CA: j.CA})
 		page.JoinToken(func() (auth.Term, error) { return certs.TokenTerm(j.TokenFile) })
 	}
@@ -132,7 +133,8 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	} else if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {
 		s.log.Warn("-zone and -virtual-nodes have no effect without -join; give them to coordinator node add")
 	}
-	return s.run(ctx, storageShutdownTimeout, func(context.Context) error { return nil }) // The server stops when the scope is closed.
+	// The server stops when the scope is closed.
+	return s.run(ctx, storageShutdownTimeout, func(context.Context) error { return nil })
 }
 
 // measure adds the metrics that exist before the store is open.
@@ -202,8 +204,8 @@ func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 }
 
 // checkVote fails if the node cannot take part in quorums, according to the node's copy of the topology. The failure
-// makes the node unready, so that an orchestrator does not stop a second node meanwhile. A node that joins and is without
-// a topology fails too, because the node may be the replacement of a lost disk.
+// makes the node unready, so that an orchestrator does not stop a second node meanwhile. A node that joins and is
+// without a topology fails too, because the node may be the replacement of a lost disk.
 func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	held, err := node.Catalog(ctx, coord.CatalogRequest{})
 	switch {

@@ -111,7 +111,8 @@ func TestPostgresOverTLS(t *testing.T) {
 	database := server.Database(t)
 	plain, _, _ := strings.Cut(database, "?")
 	url := func(address, tls string) string {
-		return configured(t, fmt.Sprintf("metadata \"postgres\" {\n  url = %q\n%s}\nidempotency \"badger\" {}\n", address, tls)).Metadata.Postgres.URL.Reveal()
+		return configured(t, fmt.Sprintf("metadata \"postgres\" {\n  url = %q\n%s}\nidempotency \"badger\" {}\n",
+			address, tls)).Metadata.Postgres.URL.Reveal()
 	}
 
 	good := files.write("good-", trusted, postgrestest.User)
@@ -123,9 +124,15 @@ func TestPostgresOverTLS(t *testing.T) {
 		want          string
 	}{
 		{"no certificate", plain, identity{ca: good.ca}, "certificate"},
-		{"a certificate of an authority that the server does not trust", plain, identity{good.ca, strange.cert, strange.key}, ""},
+		{
+			"a certificate of an authority that the server does not trust", plain,
+			identity{good.ca, strange.cert, strange.key}, "",
+		},
 		{"somebody else's certificate", plain, files.write("other-", trusted, "somebody"), postgrestest.User},
-		{"a server of an authority that is not trusted", plain, identity{strange.ca, good.cert, good.key}, "certificate signed by unknown authority"},
+		{
+			"a server of an authority that is not trusted", plain, identity{strange.ca, good.cert, good.key},
+			"certificate signed by unknown authority",
+		},
 		{"a server of another name", byName, good, "certificate is valid for db, not localhost"},
 	} {
 		awaited(t, c.name, func() error {
@@ -161,7 +168,8 @@ func TestPostgresOverTLS(t *testing.T) {
 	if _, err := s.CreateTenant(within(t), "between", 3, 0); err != nil {
 		t.Errorf("connections that were open: %v", err)
 	}
-	server.Administer(t, database, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
+	server.Administer(t, database, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = "+
+		"current_database() AND pid <> pg_backend_pid()")
 	awaited(t, "connections with the new certificates", func() error {
 		_, err := s.CreateTenant(within(t), "after", 3, 0)
 		if errors.Is(err, coord.ErrTenantExists) {
@@ -217,7 +225,9 @@ func TestRedisOverTLS(t *testing.T) {
 			pool.AppendCertsFromPEM(ca)
 			return &tls.Config{RootCAs: pool, Certificates: []tls.Certificate{pair}}
 		},
-		Settings: []string{"tls-cert-file " + served.cert, "tls-key-file " + served.key, "tls-ca-cert-file " + served.ca},
+		Settings: []string{
+			"tls-cert-file " + served.cert, "tls-key-file " + served.key, "tls-ca-cert-file " + served.ca,
+		},
 	})
 	_, port, err := net.SplitHostPort(server.Addr())
 	if err != nil {
@@ -225,12 +235,18 @@ func TestRedisOverTLS(t *testing.T) {
 	}
 	open := func(address string, i identity) (*guard, *redis.Store) {
 		t.Helper()
-		cfg := configured(t, fmt.Sprintf("metadata \"sqlite\" {}\nidempotency \"redis\" {\n  address = %q\n%s}\n", address, i.block()))
+		cfg := configured(t, fmt.Sprintf("metadata \"sqlite\" {}\nidempotency \"redis\" {\n  address = %q\n%s}\n",
+			address, i.block()))
 		g, err := openGuard(cfg, hclog.NewNullLogger())
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := redis.Open(redis.Options{Addresses: cfg.Idempotency.Redis.Addresses, Dial: g.DialRedis["idempotency"], MaxRetries: -1, Timeout: 5 * time.Second})
+		s, err := redis.Open(redis.Options{
+			Addresses:  cfg.Idempotency.Redis.Addresses,
+			Dial:       g.DialRedis["idempotency"],
+			MaxRetries: -1,
+			Timeout:    5 * time.Second,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -243,8 +259,14 @@ func TestRedisOverTLS(t *testing.T) {
 		want          string
 	}{
 		{"no certificate", server.Addr(), identity{ca: good.ca}, "certificate required"},
-		{"a certificate of an authority that the server does not trust", server.Addr(), identity{good.ca, strange.cert, strange.key}, "unknown certificate authority"},
-		{"a server of an authority that is not trusted", server.Addr(), identity{strange.ca, good.cert, good.key}, "certificate signed by unknown authority"},
+		{
+			"a certificate of an authority that the server does not trust", server.Addr(),
+			identity{good.ca, strange.cert, strange.key}, "unknown certificate authority",
+		},
+		{
+			"a server of an authority that is not trusted", server.Addr(), identity{strange.ca, good.cert, good.key},
+			"certificate signed by unknown authority",
+		},
 		{"a server of another name", "localhost:" + port, good, "certificate is valid for redis, not localhost"},
 	} {
 		_, s := open(c.address, c.tls)

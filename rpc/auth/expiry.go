@@ -16,7 +16,8 @@ const (
 	// shortLived is the longest lifetime of a token that Verifier.Expiries leaves out of its list of expiring tokens.
 	// People use such tokens for a session, and programs renew them without help.
 	shortLived = 24 * time.Hour
-	// A token counts as in use for the duration inUse after its last recorded use. A use is recorded once per noteInterval.
+	// A token counts as in use for the duration inUse after its last recorded use.
+	// A use is recorded once per noteInterval.
 	inUse        = 15 * time.Minute
 	noteInterval = time.Minute
 	// Verifier.Expiries lists at most maxHolders users of tokens. Each listed claim is cut to maxHolderBytes.
@@ -27,7 +28,8 @@ const (
 // Term says when a token expires.
 type Term struct {
 	Expires time.Time
-	// Lifetime is the time from the claim iat or nbf to exp. If both claims are missing, Lifetime is the longest Duration.
+	// Lifetime is the time from the claim iat or nbf to exp.
+	// If both claims are missing, Lifetime is the longest Duration.
 	Lifetime time.Duration
 }
 

@@ -27,7 +27,8 @@ func newIssuing(t *testing.T) *issuing {
 // token returns a token that is issued now. Change is as in claims.
 func (i *issuing) token(lifetime time.Duration, change ...any) string {
 	i.t.Helper()
-	unsigned := jwt.NewWithClaims(jwt.SigningMethodHS256, claims(append([]any{"nbf", i.now.Unix(), "exp", i.now.Add(lifetime).Unix()}, change...)...))
+	unsigned := jwt.NewWithClaims(jwt.SigningMethodHS256,
+		claims(append([]any{"nbf", i.now.Unix(), "exp", i.now.Add(lifetime).Unix()}, change...)...))
 	unsigned.Header["kid"] = "HS256"
 	token, err := unsigned.SignedString(secret)
 	if err != nil {
@@ -87,7 +88,8 @@ func TestOnlyValidLongLivedTokensAreListed(t *testing.T) {
 	i.present(i.token(time.Hour, "iat", i.now.Add(-3*day).Unix(), "roles", AdminRole, "tenant_id", []string{"a", "b"}))
 	i.present(i.token(2*day, "nbf", nil, "sub", "x"+strings.Repeat("é", 100)))
 	all := i.Expiries()
-	if len(all) != 2 || all[0].Holder != (Holder{"someone", AdminRole, "a,b"}) || !all[0].Expires.Equal(i.now.Add(time.Hour)) ||
+	if len(all) != 2 || all[0].Holder != (Holder{"someone", AdminRole, "a,b"}) ||
+		!all[0].Expires.Equal(i.now.Add(time.Hour)) ||
 		all[1].Subject != "x"+strings.Repeat("é", 31) {
 		t.Errorf("got %+v", all)
 	}

@@ -115,7 +115,8 @@ func TestVerify(t *testing.T) {
 	now := time.Now().Unix()
 	hs := func(c jwt.MapClaims) string { return sign(t, "HS256", kid("HS256"), c, secret) }
 	good := hs(claims())
-	rsaPEM, err := os.ReadFile(v.opts.Keys[slices.IndexFunc(v.opts.Keys, func(k Key) bool { return k.ID == "RS256" })].File)
+	rsaPEM, err := os.ReadFile(
+		v.opts.Keys[slices.IndexFunc(v.opts.Keys, func(k Key) bool { return k.ID == "RS256" })].File)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,19 +130,23 @@ func TestVerify(t *testing.T) {
 		"ES256": {sign(t, "ES256", kid("ES256"), claims(), signers["ES256"]), nil},
 		"EdDSA": {sign(t, "EdDSA", kid("EdDSA"), claims(), signers["EdDSA"]), nil},
 
-		"empty":               {"", ErrMalformed},
-		"two parts":           {"a.b", ErrMalformed},
-		"not base64":          {"!.!.!", ErrMalformed},
-		"too long":            {strings.Repeat("a", MaxTokenBytes+1), ErrMalformed},
-		"none":                {sign(t, "none", kid("HS256"), claims(), jwt.UnsafeAllowNoneSignatureType), ErrSignature},
-		"public key as HMAC":  {sign(t, "HS256", kid("RS256"), claims(), rsaPEM), ErrSignature},
-		"HS512 for HS256":     {sign(t, "HS512", kid("HS256"), claims(), secret), ErrSignature},
-		"PS256 for RS256":     {sign(t, "PS256", kid("RS256"), claims(), signers["RS256"]), ErrSignature},
-		"unknown key":         {sign(t, "HS256", kid("gone"), claims(), secret), ErrSignature},
-		"no key id, many":     {sign(t, "HS256", nil, claims(), secret), ErrSignature},
-		"key id no text":      {sign(t, "HS256", map[string]any{"kid": 1}, claims(), secret), ErrMalformed},
-		"another's key":       {sign(t, "ES256", kid("ES256"), claims(), otherKey), ErrSignature},
-		"critical extension":  {sign(t, "HS256", map[string]any{"kid": "HS256", "crit": []string{"b64"}}, claims(), secret), ErrMalformed},
+		"empty":      {"", ErrMalformed},
+		"two parts":  {"a.b", ErrMalformed},
+		"not base64": {"!.!.!", ErrMalformed},
+		"too long":   {strings.Repeat("a", MaxTokenBytes+1), ErrMalformed},
+		"none": {
+			sign(t, "none", kid("HS256"), claims(), jwt.UnsafeAllowNoneSignatureType), ErrSignature,
+		},
+		"public key as HMAC": {sign(t, "HS256", kid("RS256"), claims(), rsaPEM), ErrSignature},
+		"HS512 for HS256":    {sign(t, "HS512", kid("HS256"), claims(), secret), ErrSignature},
+		"PS256 for RS256":    {sign(t, "PS256", kid("RS256"), claims(), signers["RS256"]), ErrSignature},
+		"unknown key":        {sign(t, "HS256", kid("gone"), claims(), secret), ErrSignature},
+		"no key id, many":    {sign(t, "HS256", nil, claims(), secret), ErrSignature},
+		"key id no text":     {sign(t, "HS256", map[string]any{"kid": 1}, claims(), secret), ErrMalformed},
+		"another's key":      {sign(t, "ES256", kid("ES256"), claims(), otherKey), ErrSignature},
+		"critical extension": {
+			sign(t, "HS256", map[string]any{"kid": "HS256", "crit": []string{"b64"}}, claims(), secret), ErrMalformed,
+		},
 		"changed signature":   {good[:len(good)-5] + "AAAAA", ErrSignature},
 		"expired":             {hs(claims("exp", now-31)), ErrExpired},
 		"expired in leeway":   {hs(claims("exp", now-20)), nil},
@@ -200,7 +205,8 @@ func TestWhatAPrincipalMay(t *testing.T) {
 		if p.Has(AdminRole) {
 			got += "x"
 		}
-		if got != c.may || (p.May("") != strings.Contains(c.may, "b") && c.tenants == "*") || p.Subject != "someone" || p.KeyID != "HS256" {
+		if got != c.may || (p.May("") != strings.Contains(c.may, "b") && c.tenants == "*") || p.Subject != "someone" ||
+			p.KeyID != "HS256" {
 			t.Errorf("%s: may reach %q, subject %q, key %q; want %q", name, got, p.Subject, p.KeyID, c.may)
 		}
 	}
@@ -282,7 +288,8 @@ func TestKeySet(t *testing.T) {
 			t.Errorf("key %s: %v", id, err)
 		}
 	}
-	if _, err := v.Verify(sign(t, "RS256", kid("for encryption"), claims(), signers["RS256"])); !errors.Is(err, ErrSignature) {
+	_, err = v.Verify(sign(t, "RS256", kid("for encryption"), claims(), signers["RS256"]))
+	if !errors.Is(err, ErrSignature) {
 		t.Errorf("a key for encryption: %v", err)
 	}
 	// If there is only one key, a token needs no key id.
@@ -306,13 +313,17 @@ func TestBadKeys(t *testing.T) {
 		key       any
 		want      string
 	}{
-		"weak RSA":          {"RS256", weak, "1024 bits"},
-		"short secret":      {"HS256", []byte("hunter2"), "7 bytes"},
-		"PEM as a secret":   {"HS256", pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: []byte("x")}), "it is PEM"},
-		"curve":             {"ES384", signers["ES256"], "does not match ES384"},
-		"kind":              {"EdDSA", signers["ES256"], "does not match EdDSA"},
-		"no PEM":            {"ES256", []byte("swordfish"), "not PEM"},
-		"private key":       {"ES256", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), "another kind"},
+		"weak RSA":     {"RS256", weak, "1024 bits"},
+		"short secret": {"HS256", []byte("hunter2"), "7 bytes"},
+		"PEM as a secret": {
+			"HS256", pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: []byte("x")}), "it is PEM",
+		},
+		"curve":  {"ES384", signers["ES256"], "does not match ES384"},
+		"kind":   {"EdDSA", signers["ES256"], "does not match EdDSA"},
+		"no PEM": {"ES256", []byte("swordfish"), "not PEM"},
+		"private key": {
+			"ES256", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), "another kind",
+		},
 		"PEM of no key":     {"ES256", pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: []byte("x")}), ""},
 		"unknown algorithm": {"none", signers["ES256"], "does not match none"},
 	} {
@@ -328,8 +339,9 @@ func TestBadKeys(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"no JSON": "keys", "no keys": `{"keys":[]}`, "unknown kind": `{"keys":[{"kty":"x"}]}`,
-		"secret without algorithm": `{"keys":[{"kty":"oct","k":"` + base64.RawURLEncoding.EncodeToString(secret) + `"}]}`,
-		"point off the curve":      `{"keys":[{"kty":"EC","crv":"P-256","x":"AAAA","y":"AAAA"}]}`,
+		"secret without algorithm": `{"keys":[{"kty":"oct","k":"` +
+			base64.RawURLEncoding.EncodeToString(secret) + `"}]}`,
+		"point off the curve": `{"keys":[{"kty":"EC","crv":"P-256","x":"AAAA","y":"AAAA"}]}`,
 	} {
 		file := filepath.Join(t.TempDir(), "jwks")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

@@ -18,7 +18,8 @@ const (
 	// A request waits at the coordinator for the lease's TTL, within these bounds. A silent coordinator is noticed only
 	// after the wait.
 	minLeaseWait, maxLeaseWait = 5 * time.Second, 45 * time.Second
-	// firstLeaseWait is how long the first request waits if LeaseRequest.OnWait must learn why the lease is not available.
+	// firstLeaseWait is how long the first request waits if LeaseRequest.OnWait must learn why the lease
+	// is not available.
 	firstLeaseWait = 100 * time.Millisecond
 	// maxLeaseWaits limits a client's requests that wait at coordinators, so that a connection has streams left for
 	// renewals. Further requests poll.

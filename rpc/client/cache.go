@@ -37,14 +37,16 @@ type Cache struct {
 	cancel context.CancelFunc
 
 	mu       sync.Mutex
-	syncedAt time.Time                // The watch has reported all changes made before syncedAt.
-	staleAt  time.Time                // staleAt is when this client last deleted a range that may have cached keys.
-	listed   bool                     // listed is set once the watch has reported all existing keys.
-	evicted  bool                     // evicted is set once an existing key was evicted, so a key missing from entries may exist.
-	entries  map[string]*list.Element // Each element holds a *cached.
-	recent   list.List                // recent orders the entries for eviction, most recently used first.
-	bytes    int
-	reads    map[string]*cached // reads holds the cluster reads in progress. A change of the key removes its read, whose result is then not cached.
+	syncedAt time.Time // The watch has reported all changes made before syncedAt.
+	staleAt  time.Time // staleAt is when this client last deleted a range that may have cached keys.
+	listed   bool      // listed is set once the watch has reported all existing keys.
+	// evicted is set once an existing key was evicted, so a key missing from entries may exist.
+	evicted bool
+	entries map[string]*list.Element // Each element holds a *cached.
+	recent  list.List                // recent orders the entries for eviction, most recently used first.
+	bytes   int
+	// reads holds the cluster reads in progress. A change of the key removes its read, whose result is then not cached.
+	reads map[string]*cached
 }
 
 // cached is the entry of a key. If value is nil and absent is false, Get must read the key from the cluster.
@@ -213,7 +215,8 @@ func (c *Cache) change(k *Change) {
 	e := &cached{key: k.Key, value: k.Value, expires: k.ExpiresAt, version: changeOf(k.Version)}
 	at := c.entries[k.Key]
 	switch {
-	case at != nil && (k.Version == "" || at.Value.(*cached).unversioned): // A missing version hides whether the change is newer than the entry, so force a read.
+	case at != nil && (k.Version == "" || at.Value.(*cached).unversioned):
+		// A missing version hides whether the change is newer than the entry, so force a read.
 		known := at.Value.(*cached)
 		c.store(&cached{key: k.Key, version: known.version, written: known.written, unversioned: known.unversioned})
 	case at != nil && older(e.version, at.Value.(*cached).version):

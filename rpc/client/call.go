@@ -26,20 +26,21 @@ type call struct {
 	stampMs        int64     // stampMs is the same in all attempts, and 0 for an ordinary idempotency key.
 	began          time.Time // began is when the current attempt started.
 	due            time.Time
-	wait           time.Duration // wait is how long the coordinator may hold the response back on request, on top of the timeout.
-	full           bool          // full is set if the caller wants the response's metadata, such as the clock.
-	ttl            time.Duration
-	condition      *coordinatorpb.Condition
-	keepTTL        bool
-	raw            bool
-	valueType      string
-	expiresAt      int64             // expiresAt is in Unix milliseconds. If expiresAt is 0, ttl applies.
-	increment      *IncrementRequest // increment is nil for other kinds of operations.
-	unary          request           // A non-nil unary is sent as an RPC instead of a stream operation.
-	traceparent    string            // traceparent is the caller's W3C trace context, or empty.
-	home           uint32            // A home other than 0 selects the connection of the first attempt.
-	overflows      bool              // overflows is set for a watch that uses conn.overflow.
-	sentOn         *pipeline         // sentOn is the stream of the current attempt, or nil while queued.
+	// wait is how long the coordinator may hold the response back on request, on top of the timeout.
+	wait        time.Duration
+	full        bool // full is set if the caller wants the response's metadata, such as the clock.
+	ttl         time.Duration
+	condition   *coordinatorpb.Condition
+	keepTTL     bool
+	raw         bool
+	valueType   string
+	expiresAt   int64             // expiresAt is in Unix milliseconds. If expiresAt is 0, ttl applies.
+	increment   *IncrementRequest // increment is nil for other kinds of operations.
+	unary       request           // A non-nil unary is sent as an RPC instead of a stream operation.
+	traceparent string            // traceparent is the caller's W3C trace context, or empty.
+	home        uint32            // A home other than 0 selects the connection of the first attempt.
+	overflows   bool              // overflows is set for a watch that uses conn.overflow.
+	sentOn      *pipeline         // sentOn is the stream of the current attempt, or nil while queued.
 
 	advice  advice
 	written WriteResult

@@ -100,9 +100,10 @@ type TransactResult struct {
 // StepResult is the value that a read in a transaction found. After an increment, Value is the new number as text.
 // A transaction fails with ErrInvalidRequest instead of omitting a value that it deletes or overwrites.
 type StepResult struct {
-	Absent    bool
-	Value     []byte
-	Omitted   bool      // Omitted means that Value exceeded the response's limit: 4 MiB, or 64 KiB with an idempotency key.
+	Absent bool
+	Value  []byte
+	// Omitted means that Value exceeded the response's limit: 4 MiB, or 64 KiB with an idempotency key.
+	Omitted   bool
 	Version   string    // Version is empty if the transaction changed the key or the range before this read.
 	ExpiresAt time.Time // ExpiresAt is zero if the value never expires.
 	Type      string    // Type is empty for a string, or else hash, set, zset or list.
@@ -198,7 +199,8 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 			if !s.ExpiresAt.IsZero() {
 				step.ExpiresAtMs = s.ExpiresAt.UnixMilli()
 			}
-			if s.TTL < 0 || (!s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0) { // The coordinator could mistake a negative TTL, or an expiry up to 1970, for "never expires".
+			if s.TTL < 0 || (!s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0) {
+				// The coordinator could mistake a negative TTL, or an expiry up to 1970, for "never expires".
 				failed = invalid(true, fmt.Sprintf("%s[%d] has a negative TTL, or expires before 1970", name, i))
 			}
 			all = append(all, step)

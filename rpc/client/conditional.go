@@ -93,7 +93,8 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 		req.KeepTTL = keepTTL && value != nil
 		req.IfAbsent = absent
 		req.IfVersion = current.Version
-		if idempotencyKey != "" && round > 1 { // Each retry after a conflict needs its own idempotency key, or it would get the stored rejection.
+		if idempotencyKey != "" && round > 1 {
+			// Each retry after a conflict needs its own idempotency key, or it would get the stored rejection.
 			req.IdempotencyKey = fmt.Sprintf("%x-%d", sha256.Sum256([]byte(idempotencyKey)), round)
 		}
 		var result WriteResult
@@ -127,7 +128,8 @@ func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
 		return nil, invalid(true, "both Update and a value, a delete or a condition are set")
 	case r.Delete && len(r.Value) > 0:
 		return nil, invalid(true, "both Delete and Value are set")
-	case !r.ExpiresAt.IsZero() && r.ExpiresAt.UnixMilli() <= 0: // Reject an expiry up to 1970, which the coordinator could read as "never expires".
+	case !r.ExpiresAt.IsZero() && r.ExpiresAt.UnixMilli() <= 0:
+		// Reject an expiry up to 1970, which the coordinator could read as "never expires".
 		return nil, invalid(true, fmt.Sprintf("ExpiresAt is %v, want a time after 1970", r.ExpiresAt))
 	case len(all) == 0:
 		return nil, nil

@@ -42,10 +42,11 @@ type contender struct {
 	tenant  string
 	due     time.Time
 	reserve time.Duration // reserve is the least time that the call keeps for a commit.
-	took    time.Duration // took is the duration of the slowest recent commit on the call's keys, or 0. Writers hold queues.mu.
-	rounds  int           // rounds counts the commits that the call has sent.
-	held    []string      // held has the keys whose turns the call has got.
-	leave   func()        // leave passes on the turns, and may be called again.
+	// took is the duration of the slowest recent commit on the call's keys, or 0. Writers hold queues.mu.
+	took   time.Duration
+	rounds int      // rounds counts the commits that the call has sent.
+	held   []string // held has the keys whose turns the call has got.
+	leave  func()   // leave passes on the turns, and may be called again.
 }
 
 // contend begins a call whose context has a deadline. The caller must call leave.

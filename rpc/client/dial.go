@@ -98,7 +98,8 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 		switch {
 		case exposed < 0 || transport.Info().SecurityProtocol != "insecure":
 		case !o.PlaintextToken:
-			return nil, fmt.Errorf("dial coordinator %s: the token would be sent unencrypted: set CA or TLS, or PlaintextToken to permit it",
+			return nil, fmt.Errorf("dial coordinator %s: the token would be sent unencrypted: "+
+				"set CA or TLS, or PlaintextToken to permit it",
 				targets[exposed].text)
 		case o.OnPlaintextToken != nil:
 			o.OnPlaintextToken()

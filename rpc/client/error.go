@@ -46,7 +46,8 @@ var (
 	// On a busy key, that can happen to a conditional write, and to an increment without an automatic idempotency key.
 	// It also ends any call with an automatic key that arrives 90 s late by the cluster's clocks.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
-	// ErrUpgradeUnfinished means that a request needs a newer release on all processes, and "coordinator upgrade finish".
+	// ErrUpgradeUnfinished means that a request needs a newer release on all processes,
+	// and "coordinator upgrade finish".
 	ErrUpgradeUnfinished = errors.New("upgrade not finished")
 	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
 	ErrUnavailable = errors.New("coordinator unavailable")
@@ -95,7 +96,8 @@ type Error struct {
 	Code    codes.Code
 	Reason  string // Reason is the coordinator's error reason, such as "KEY_NOT_FOUND", or empty.
 	Message string
-	// Outcome covers all attempts of a write or delete. A read that was rejected because of load may also have an Outcome.
+	// Outcome covers all attempts of a write or delete.
+	// A read that was rejected because of load may also have an Outcome.
 	Outcome Outcome
 	// RetryDelay is how long the coordinator asks clients to wait, or 0.
 	RetryDelay time.Duration
@@ -107,7 +109,8 @@ type Error struct {
 	Current *Current
 	// Holder names the current holder of the lease after ErrLeaseHeld.
 	Holder string
-	// Step is the index of the operation that ended a transaction with ErrOutOfBounds or ErrNotANumber. Otherwise Step is nil.
+	// Step is the index of the operation that ended a transaction with ErrOutOfBounds or ErrNotANumber.
+	// Otherwise Step is nil.
 	Step *int
 	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
 	// Current then describes the key at the time of that request.

@@ -126,7 +126,10 @@ func ExampleClient_List() {
 	defer c.Close()
 	ctx := context.Background()
 
-	if err := c.PutMany(ctx, map[string][]byte{"event/08": []byte("ordered"), "event/09": []byte("paid"), "event/10": []byte("sent")}); err != nil {
+	err = c.PutMany(ctx, map[string][]byte{
+		"event/08": []byte("ordered"), "event/09": []byte("paid"), "event/10": []byte("sent"),
+	})
+	if err != nil {
 		log.Fatal(err)
 	}
 	for e, err := range c.List(ctx, client.ListRequest{Prefix: "event/", Reverse: true, Limit: 2, Values: true}) {
@@ -238,7 +241,8 @@ func ExampleClient_Commit_transfer() {
 	defer c.Close()
 	ctx := context.Background()
 
-	if err := c.PutMany(ctx, map[string][]byte{"balance/alice": []byte("100"), "balance/bob": []byte("0")}); err != nil {
+	err = c.PutMany(ctx, map[string][]byte{"balance/alice": []byte("100"), "balance/bob": []byte("0")})
+	if err != nil {
 		log.Fatal(err)
 	}
 	for range 2 {

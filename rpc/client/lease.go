@@ -31,7 +31,8 @@ type LeaseRequest struct {
 	// Margin makes a lease that cannot be renewed count as lost this long before it expires, so that the holder has
 	// time to stop (default 0). Margin must be less than TTL.
 	Margin time.Duration
-	// Holder identifies the holder (default: a random name). Two clients that use the same name have the lease together.
+	// Holder identifies the holder (default: a random name).
+	// Two clients that use the same name have the lease together.
 	// A lease that was granted to a call that has failed is given back only under a random name, which nobody shares.
 	Holder string
 	// Value is what readers of the lease see, such as the holder's address. Value is text of at most 1 KiB.
@@ -154,7 +155,8 @@ func (l *Lease) keep(began time.Time) {
 		renewed, err := l.send(ctx, l.call)
 		cancel()
 		switch {
-		case err == nil && renewed.token != l.call.token: // Another fencing token means that the lease had ended, and was granted anew.
+		case err == nil && renewed.token != l.call.token:
+			// Another fencing token means that the lease had ended, and was granted anew.
 			l.cancel(fmt.Errorf("%w: it had ended before its renewal", ErrLeaseLost))
 		case err == nil:
 			l.mu.Lock()
@@ -166,7 +168,8 @@ func (l *Lease) keep(began time.Time) {
 			l.cancel(fmt.Errorf("%w: %w", ErrLeaseLost, err))
 		default:
 			l.mu.Lock()
-			if l.failure == nil || err.Code != codes.DeadlineExceeded { // A timeout must not replace a more informative error.
+			if l.failure == nil || err.Code != codes.DeadlineExceeded {
+				// A timeout must not replace a more informative error.
 				l.failure = err
 			}
 			l.mu.Unlock()

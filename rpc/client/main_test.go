@@ -32,7 +32,9 @@ type redirect struct {
 	to string
 }
 
-func (r *redirect) Build(target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions) (resolver.Resolver, error) {
+func (r *redirect) Build(
+	target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions,
+) (resolver.Resolver, error) {
 	if target.Endpoint() != exampleAddress {
 		return r.Builder.Build(target, cc, opts)
 	}

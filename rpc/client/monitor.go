@@ -117,7 +117,8 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 		probes.Go(func() {
 			results[i] = p.send(ctx, cn)
 			firstResults.Done()
-			// Repeat a failed test read, because this coordinator may recover while the monitor waits for the other coordinators.
+			// Repeat a failed test read, because this coordinator may recover while the monitor waits for the
+			// other coordinators.
 			for results[i] != served {
 				cn.redial.Need()
 				if !backoff.Sleep(ctx, probeRetry) {
@@ -127,7 +128,8 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 					results[i] = served
 				}
 			}
-			cn.redial.Need() // Ask for a stream to the working coordinator now, because calls can move to it only once one is open.
+			// Ask for a stream to the working coordinator now, because calls can move to it only once one is open.
+			cn.redial.Need()
 			first.Do(func() { grace = time.AfterFunc(probeGrace, cancel) })
 		})
 	}

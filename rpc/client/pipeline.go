@@ -94,7 +94,8 @@ func (cn *conn) limit(ctx context.Context, p *pipeline) {
 		return
 	}
 	cn.mu.Lock()
-	due := p.due // The latest deadline of the stream's calls is final, because a stream past pipelineAge takes no new calls.
+	// The latest deadline of the stream's calls is final, because a stream past pipelineAge takes no new calls.
+	due := p.due
 	cn.mu.Unlock()
 	backoff.Sleep(ctx, time.Until(due)+drainGrace)
 }
@@ -113,8 +114,10 @@ func (cn *conn) send(p *pipeline) (spent bool) {
 			err = p.stream.SendMsg(&encoded)
 		}
 		switch {
-		case errors.Is(err, io.EOF): // A send gets io.EOF if the stream has ended. The receiving goroutine learns the reason.
-			return p.aged(time.Now()) // An ended stream past pipelineAge is replaced without an error, so that queued calls do not fail.
+		case errors.Is(err, io.EOF):
+			// A send gets io.EOF if the stream has ended. The receiving goroutine learns the reason.
+			// An ended stream past pipelineAge is replaced without an error, so that queued calls do not fail.
+			return p.aged(time.Now())
 		case err != nil:
 			p.cancel()
 			return false
@@ -144,7 +147,8 @@ func (cn *conn) receive(p *pipeline) error {
 		if err := p.stream.RecvMsg(&in); err != nil {
 			return err
 		}
-		if len(response.Answers) == 0 && !first { // Any empty message but the first announces the stream's graceful end.
+		if len(response.Answers) == 0 && !first {
+			// Any empty message but the first announces the stream's graceful end.
 			return io.EOF
 		}
 		calls = cn.takeCalls(response, calls[:0])
@@ -174,8 +178,8 @@ func (cn *conn) settle(p *pipeline) {
 		return // The connection is closing, and inFlight.end fails the calls with ErrClosed.
 	}
 	cn.abandon(p, func(c *call) *Error {
-		// A coordinator answers all started calls before it ends a stream gracefully or shuts down. In those two cases an
-		// unanswered call never started. After any other end, the call may have taken effect.
+		// A coordinator answers all started calls before it ends a stream gracefully or shuts down. In those two cases
+		// an unanswered call never started. After any other end, the call may have taken effect.
 		switch {
 		case p.err == nil:
 			return lost(c.mutates(), false, "the coordinator has ended the stream")

@@ -68,7 +68,8 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 				continue
 			}
 			responding.Go(func() {
-				if backoff.Sleep(stream.Context(), map[string]time.Duration{"slow": time.Minute, "lost": time.Hour}[op.Key]) {
+				if backoff.Sleep(stream.Context(),
+					map[string]time.Duration{"slow": time.Minute, "lost": time.Hour}[op.Key]) {
 					sending.Lock()
 					defer sending.Unlock()
 					_ = stream.Send(&pb.PipelineResponse{Answers: []*pb.PipelineAnswer{{Id: op.Id}}})
@@ -87,10 +88,14 @@ func withStrict(t *testing.T, test func(*testing.T, *strict, *Client)) {
 		pb.RegisterCoordinatorServiceServer(g, s)
 		go g.Serve(l)
 		defer g.Stop()
-		c, err := Dial("passthrough:///strict", Options{Connections: 1, MaxAttempts: 1, Timeout: 2 * time.Minute, DialOptions: []grpc.DialOption{
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }),
-			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: time.Hour}),
-		}})
+		c, err := Dial("passthrough:///strict", Options{
+			Connections: 1, MaxAttempts: 1, Timeout: 2 * time.Minute, DialOptions: []grpc.DialOption{
+				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+					return l.DialContext(ctx)
+				}),
+				grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: time.Hour}),
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -181,7 +186,8 @@ func TestAnnouncedEndNeedsNoStatus(t *testing.T) {
 }
 
 func TestErrorsOfProxies(t *testing.T) {
-	const response = `unexpected HTTP status code received from server: %d (Text); transport: received unexpected content-type "text/html"`
+	const response = `unexpected HTTP status code received from server: %d (Text); transport: ` +
+		`received unexpected content-type "text/html"`
 	for _, test := range []struct {
 		code      codes.Code
 		message   string
@@ -189,12 +195,19 @@ func TestErrorsOfProxies(t *testing.T) {
 		want      string
 	}{
 		{codes.Unavailable, fmt.Sprintf(response, 502), true, "the proxy responded with 502 Bad Gateway, in_doubt"},
-		{codes.Unknown, fmt.Sprintf(response, 500), true, "the proxy responded with 500 Internal Server Error, in_doubt"},
+		{
+			codes.Unknown, fmt.Sprintf(response, 500), true,
+			"the proxy responded with 500 Internal Server Error, in_doubt",
+		},
 		{codes.Unimplemented, fmt.Sprintf(response, 404), false, "the proxy responded with 404 Not Found, in_doubt"},
-		{codes.Internal, "stream terminated by RST_STREAM with error code: INTERNAL_ERROR", true, "stream terminated by RST_STREAM with error code: INTERNAL_ERROR, in_doubt"},
+		{
+			codes.Internal, "stream terminated by RST_STREAM with error code: INTERNAL_ERROR", true,
+			"stream terminated by RST_STREAM with error code: INTERNAL_ERROR, in_doubt",
+		},
 		{codes.Internal, "a bug", false, "a bug, in_doubt"},
 	} {
-		if e := callError(status.Error(test.code, test.message), true); e.temporary() != test.temporary || e.Error() != test.want {
+		e := callError(status.Error(test.code, test.message), true)
+		if e.temporary() != test.temporary || e.Error() != test.want {
 			t.Errorf("%s: %v, temporary: %t", test.message, e, e.temporary())
 		}
 	}

@@ -60,7 +60,8 @@ func (p probe) read(ctx context.Context, cn *conn) *Error {
 		Kind: coordinatorpb.PipelineOperation_KIND_READ, TenantId: p.tenant, Key: cmp.Or(p.key, probeKey),
 		Consistency: string(Quorum), MaxValueBytes: 1, TimeoutMs: uint32(probeTimeout.Milliseconds()),
 	}}})
-	if err != nil && !errors.Is(err, io.EOF) { // A send's io.EOF only means that the stream has ended. Recv then returns the real error.
+	if err != nil && !errors.Is(err, io.EOF) {
+		// A send's io.EOF only means that the stream has ended. Recv then returns the real error.
 		return callError(err, false)
 	}
 	response, err := pipeline.Recv()

@@ -46,7 +46,8 @@ func (c expectingConn) Invoke(
 	}
 	ctx, cancel := context.WithCancel(expecting(ctx))
 	defer cancel()
-	// Fill in the grpc.Peer options now. Callers treat an RPC without a peer as unsent, and gRPC sets the peer only at the end.
+	// Fill in the grpc.Peer options now. Callers treat an RPC without a peer as unsent,
+	// and gRPC sets the peer only at the end.
 	var peers []*peer.Peer
 	options = slices.DeleteFunc(slices.Clone(options), func(o grpc.CallOption) bool {
 		p, ok := o.(grpc.PeerCallOption)

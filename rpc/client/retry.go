@@ -64,7 +64,8 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	case call.mutates() && e.Outcome != NotApplied && !call.repeatable():
 		return false
 	case call.mutates() && e.Reason == "CONTENTION" && time.Until(call.due) < 2*commitReserve:
-		return false // The coordinator gives up early to report a certain outcome, which a hasty attempt would put in doubt.
+		// The coordinator gives up early to report a certain outcome, which a hasty attempt would put in doubt.
+		return false
 	}
 	// A listing that has begun needs no budget, because a tenant's rate limit may reject each of many pages once.
 	page, listing := call.unary.(*keysPage)
@@ -77,7 +78,8 @@ func (c *call) failure(last, doubt *Error, attempts int) *Error {
 	e := *last
 	switch {
 	case doubt == nil:
-	case last.Current == nil: // The last attempt met no failed condition, so an earlier attempt in doubt may still take effect.
+	case last.Current == nil:
+		// The last attempt met no failed condition, so an earlier attempt in doubt may still take effect.
 		e.Outcome = InDoubt
 	case c.idempotencyKey == "":
 		// An earlier attempt with an unknown outcome may have written the very value that failed the last attempt's
@@ -109,7 +111,8 @@ func retryDelay(e *Error, attempt int, due time.Time) time.Duration {
 	}
 	pause := backoff.Jitter(backoff.Ceiling(attempt, minBackoff, longest))
 	if attempt == 1 && e.unsent {
-		pause = rand.N(minBackoff / 10) // The first retry of an unsent call is almost immediate, because another connection may work.
+		// The first retry of an unsent call is almost immediate, because another connection may work.
+		pause = rand.N(minBackoff / 10)
 	}
 	if left := time.Until(due); pause > left/2 && left > minBackoff {
 		pause = left / 2 // Wait only half of the time until the deadline, to leave time for a last attempt.

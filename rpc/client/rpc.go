@@ -41,7 +41,8 @@ func (f *failover) Invoke(ctx context.Context, method string, request, response 
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
 		guarded, done := cn.avoidance.guard(ctx, p, true, 0)
 		defer done()
-		limit := ctx // A write keeps waiting for a faulty coordinator, which may yet report that the write had no effect.
+		// A write keeps waiting for a faulty coordinator, which may yet report that the write had no effect.
+		limit := ctx
 		if reads {
 			limit = guarded
 		}

@@ -14,7 +14,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// invoke sends a call as a unary RPC. Large values, and requests that the shared Pipeline stream cannot carry, use invoke.
+// invoke sends a call as a unary RPC. Large values, and requests that the shared Pipeline stream cannot carry,
+// use invoke.
 func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	ctx, cancel := context.WithDeadline(ctx, c.due)
 	defer cancel()
@@ -38,7 +39,8 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 		failed.unsent = true
 		return failed.unsentBy(c)
 	}
-	failed.unsent = failed.Reason == "" && failed.Outcome == NotApplied // An error without effect and without a coordinator's reason means that a proxy did not deliver the RPC.
+	// An error without effect and without a coordinator's reason means that a proxy did not deliver the RPC.
+	failed.unsent = failed.Reason == "" && failed.Outcome == NotApplied
 	return failed
 }
 

@@ -48,12 +48,13 @@ type WatchUpdate struct {
 
 // Change is the newest state of a key.
 type Change struct {
-	Key       string
-	Value     []byte // Value is nil if the key was deleted or has expired, or if values were not requested.
-	Type      string // Type is empty for a string, or else hash, set, zset or list.
-	Omitted   bool   // Omitted is set if the value is too large for an update and must be read separately.
-	Deleted   bool
-	Expired   bool      // Expired is set with Deleted if the time to live of this Version has ended, normally within 3 s.
+	Key     string
+	Value   []byte // Value is nil if the key was deleted or has expired, or if values were not requested.
+	Type    string // Type is empty for a string, or else hash, set, zset or list.
+	Omitted bool   // Omitted is set if the value is too large for an update and must be read separately.
+	Deleted bool
+	// Expired is set with Deleted if the time to live of this Version has ended, normally within 3 s.
+	Expired   bool
 	Version   string    // Version is empty if the key was never written, or was deleted long ago.
 	UpdatedAt time.Time // UpdatedAt has millisecond precision, and is zero if Version is empty.
 	ExpiresAt time.Time // ExpiresAt is zero if the value never expires.
@@ -80,7 +81,8 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 				Changes: changesOf(m, req.Values), Token: strings.Clone(m.ResumeToken),
 				Resync: m.Resync, Reset: m.Resync && (first || !update.Resync),
 			}
-			// An update has no resume token while all existing keys are being sent, so an interrupted listing begins again.
+			// An update has no resume token while all existing keys are being sent,
+			// so an interrupted listing begins again.
 			request.ResumeToken = update.Token
 			request.FromNow = false
 			return yield(update, nil)
@@ -102,7 +104,8 @@ func (e *Error) resumable() bool {
 	return e.temporary()
 }
 
-// watchCall is a request to watch keys or a lease, with a stream of messages M. A successful send sets stream and first.
+// watchCall is a request to watch keys or a lease, with a stream of messages M.
+// A successful send sets stream and first.
 type watchCall[R, M any] struct {
 	open func(
 		coordinatorpb.CoordinatorServiceClient, context.Context, *R, ...grpc.CallOption,
@@ -138,7 +141,8 @@ func (w *watchCall[R, M]) run(
 				return nil
 			}
 			if err = callError(broken, false); err.Code == codes.Unauthenticated {
-				// The stream has outlived its token. TokenFile may have a new one, and otherwise the next request fails.
+				// The stream has outlived its token.
+				// TokenFile may have a new one, and otherwise the next request fails.
 				err = lost(false, true, err.Message)
 			}
 		}

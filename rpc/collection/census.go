@@ -44,7 +44,8 @@ type Census struct {
 }
 
 // Observe records the member count of a key that changes from the state found to next. The result warn asks the caller
-// to log entry as a large collection: at most once a minute, and once an hour per key. A change of a string takes no lock.
+// to log entry as a large collection: at most once a minute, and once an hour per key.
+// A change of a string takes no lock.
 func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mutation) (entry Large, warn bool) {
 	if next.Kind == coord.MutationNone || (found.Type == coord.TypeString && next.Type == coord.TypeString) {
 		return Large{}, false

@@ -15,7 +15,9 @@ func TestCensusIsBoundedAndForgets(t *testing.T) {
 		var c Census
 		warnings := 0
 		write := func(tenant, key string, members int) {
-			next := coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: Encode(coord.TypeList, make([]Member, members))}
+			next := coord.Mutation{
+				Kind: coord.MutationSet, Type: coord.TypeList, Value: Encode(coord.TypeList, make([]Member, members)),
+			}
 			if _, warn := c.Observe(tenant, key, new(coord.State), &next); warn {
 				warnings++
 			}

@@ -21,7 +21,10 @@ var examples = []struct {
 	{coord.TypeSet, "\x01\x02\x03<\"\n\x01\xff", `["<\"\n",{"base64":"/w=="}]`},
 	{coord.TypeHash, "\x01\x02\x01z\x02é\x01a\x01\xff", `{"z":"é","a":{"base64":"/w=="}}`},
 	{coord.TypeHash, "\x01\x02\x01\xff\x01v\x06base64\x00", `[[{"base64":"/w=="},"v"],["base64",""]]`},
-	{coord.TypeSortedSet, "\x01\x02\x01b\xff\xf0\x00\x00\x00\x00\x00\x00\x01a\x3f\xf8\x00\x00\x00\x00\x00\x00", `{"b":"-inf","a":1.5}`},
+	{
+		coord.TypeSortedSet, "\x01\x02\x01b\xff\xf0\x00\x00\x00\x00\x00\x00\x01a\x3f\xf8\x00\x00\x00\x00\x00\x00",
+		`{"b":"-inf","a":1.5}`,
+	},
 	{coord.TypeSortedSet, "\x01\x01\x01\xff\x7f\xf0\x00\x00\x00\x00\x00\x00", `[[{"base64":"/w=="},"inf"]]`},
 }
 
@@ -50,8 +53,11 @@ func TestSortedSetIsNormalized(t *testing.T) {
 
 func TestInvalidJSON(t *testing.T) {
 	for kind, texts := range map[coord.ValueType][]string{
-		coord.TypeString:    {`["a"]`},
-		coord.TypeList:      {``, `[]`, `"a"`, `["a"`, `["a"}`, `["a"] 1`, `[1]`, `{"a":"b"}`, "[\"\xff\"]", `[{"base64":"!"}]`, `[{"hex":"00"}]`},
+		coord.TypeString: {`["a"]`},
+		coord.TypeList: {
+			``, `[]`, `"a"`, `["a"`, `["a"}`, `["a"] 1`, `[1]`, `{"a":"b"}`, "[\"\xff\"]", `[{"base64":"!"}]`,
+			`[{"hex":"00"}]`,
+		},
 		coord.TypeSet:       {`["a","a"]`},
 		coord.TypeHash:      {`{"a":"1","a":"2"}`, `{"a":null}`, `[["a"]]`, `[["a","b","c"]]`, `["a","b"]`},
 		coord.TypeSortedSet: {`{"a":"nan"}`, `{"a":1e999}`, `{"a":1,"b":2,"a":3}`},
@@ -81,7 +87,9 @@ func TestValidate(t *testing.T) {
 		"duplicate":       {coord.TypeSet, "\x01\x02\x00\x00", collection.ErrInvalid},
 		"NaN":             {coord.TypeSortedSet, "\x01\x01\x00\x7f\xf8" + zeros, collection.ErrInvalid},
 		"negative zero":   {coord.TypeSortedSet, "\x01\x01\x00\x80\x00" + zeros, collection.ErrInvalid},
-		"out of order":    {coord.TypeSortedSet, "\x01\x02\x01b\x40\x00" + zeros + "\x01a\x40\x00" + zeros, collection.ErrInvalid},
+		"out of order": {
+			coord.TypeSortedSet, "\x01\x02\x01b\x40\x00" + zeros + "\x01a\x40\x00" + zeros, collection.ErrInvalid,
+		},
 	} {
 		if err := collection.Validate(c.t, []byte(c.stored), 2); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)

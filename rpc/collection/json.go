@@ -111,7 +111,8 @@ func FromJSON(t coord.ValueType, text []byte) ([]byte, error) {
 	return Build(t, members)
 }
 
-// parser reads JSON token by token, because a Go map would lose the order of an object. The first error stops the parser.
+// parser reads JSON token by token, because a Go map would lose the order of an object.
+// The first error stops the parser.
 type parser struct {
 	tokens *json.Decoder
 	err    error

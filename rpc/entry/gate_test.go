@@ -54,7 +54,10 @@ func TestFaultyOptions(t *testing.T) {
 func TestOperations(t *testing.T) {
 	engine := &instant{value: make([]byte, 100)}
 	var observed []Call
-	g, err := New(Options{Engine: &Engine{Transactions: engine, Tenants: engine}, Observe: func(c *Call) { observed = append(observed, *c) }})
+	g, err := New(Options{
+		Engine:  &Engine{Transactions: engine, Tenants: engine},
+		Observe: func(c *Call) { observed = append(observed, *c) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -157,15 +160,20 @@ func TestRejectionsAreCounted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range []error{nil, coord.ErrKeyNotFound, errConditionNotMet, coord.ErrNoQuorum, coord.ErrTenantNotFound, coord.ErrOverloaded, errOtherTenant} {
-		g.Serve(t.Context(), &Call{Method: ReadKey, Source: new(origin)}, Token{}, func(context.Context) error { return err })
+	for _, err := range []error{
+		nil, coord.ErrKeyNotFound, errConditionNotMet, coord.ErrNoQuorum, coord.ErrTenantNotFound,
+		coord.ErrOverloaded, errOtherTenant,
+	} {
+		g.Serve(t.Context(), &Call{Method: ReadKey, Source: new(origin)}, Token{},
+			func(context.Context) error { return err })
 	}
 	g.StartRead(t.Context(), &Operation{Call: Call{Source: new(origin)}}, &KeyRequest{Tenant: "t"}, 0, "", new(origin))
 	var got []rejections.Reason
 	for _, c := range g.Rejections().Counts() {
 		got = append(got, c.Reason)
 	}
-	if want := []rejections.Reason{"FORBIDDEN", "INVALID_REQUEST", "OVERLOADED", "TENANT_NOT_FOUND"}; !slices.Equal(got, want) {
+	want := []rejections.Reason{"FORBIDDEN", "INVALID_REQUEST", "OVERLOADED", "TENANT_NOT_FOUND"}
+	if !slices.Equal(got, want) {
 		t.Errorf("counted %v, want %v", got, want)
 	}
 }
@@ -202,21 +210,27 @@ func TestRequestsShareTheLookupOfATenant(t *testing.T) {
 		}
 		close(engine.respond)
 		if err := <-results; !errors.Is(err, coord.ErrTenantNotFound) || engine.lookups.Load() != 1 {
-			t.Errorf("the other request got %v after %d lookups, want ErrTenantNotFound after 1", err, engine.lookups.Load())
+			t.Errorf("the other request got %v after %d lookups, want ErrTenantNotFound after 1",
+				err, engine.lookups.Load())
 		}
 	})
 }
 
 func TestPanicFreesTheLimits(t *testing.T) {
 	engine := &instant{}
-	g, err := New(Options{Engine: &Engine{Tenants: engine, StartWrite: func(context.Context, coord.WriteRequest, coord.Waiter) { panic("bug") }}})
+	g, err := New(Options{
+		Engine: &Engine{
+			Tenants: engine, StartWrite: func(context.Context, coord.WriteRequest, coord.Waiter) { panic("bug") },
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	failure := g.Serve(t.Context(), &Call{Method: WriteKey, Source: new(origin)}, Token{}, func(ctx context.Context) error {
-		_, err := g.Write(ctx, &KeyRequest{Tenant: "t", Key: "k", Value: []byte("v")})
-		return err
-	})
+	failure := g.Serve(t.Context(), &Call{Method: WriteKey, Source: new(origin)}, Token{},
+		func(ctx context.Context) error {
+			_, err := g.Write(ctx, &KeyRequest{Tenant: "t", Key: "k", Value: []byte("v")})
+			return err
+		})
 	if l := g.Limiter(); failure == nil || failure.Code != Internal || l.InFlight() != 0 || l.Bytes() != 0 {
 		t.Errorf("got %+v, with %d operations and %d bytes held", failure, l.InFlight(), l.Bytes())
 	}

@@ -79,7 +79,8 @@ func TestConditions(t *testing.T) {
 				if next.Kind != want || (kind == nil) != c.holds || (!c.holds && kind != errConditionNotMet) {
 					t.Errorf("delete %v: update %d, error %v, want update %d", write.Delete, next.Kind, kind, want)
 				}
-				if next.Kind == coord.MutationSet && (string(next.Value) != "new" || next.Expires != updateTime.Add(time.Minute).UnixNano()) {
+				if next.Kind == coord.MutationSet &&
+					(string(next.Value) != "new" || next.Expires != updateTime.Add(time.Minute).UnixNano()) {
 					t.Errorf("stores %+v", next)
 				}
 			}
@@ -198,7 +199,8 @@ func TestIncrement(t *testing.T) {
 				expires = c.found.Expires
 			}
 			if n, ok := ParseNumber(next.Value); !ok || n != c.want || response != c.want || next.Expires != expires {
-				t.Errorf("answers %v and stores %q until %d, want %d until %d", response, next.Value, next.Expires, c.want, expires)
+				t.Errorf("answers %v and stores %q until %d, want %d until %d",
+					response, next.Value, next.Expires, c.want, expires)
 			}
 		})
 	}
@@ -225,7 +227,9 @@ func TestRejectionsContainTheValue(t *testing.T) {
 }
 
 func TestContentionHasNoEffect(t *testing.T) {
-	for outcome, reason := range map[coord.Outcome]string{coord.NotApplied: "CONTENTION", coord.InDoubt: "QUORUM_NOT_REACHED"} {
+	for outcome, reason := range map[coord.Outcome]string{
+		coord.NotApplied: "CONTENTION", coord.InDoubt: "QUORUM_NOT_REACHED",
+	} {
 		if f := Explain(&coord.WriteError{Outcome: outcome, Err: coord.ErrContention}, ""); f.Reason != reason {
 			t.Errorf("%v: %s, want %s", outcome, f.Reason, reason)
 		}
@@ -257,7 +261,8 @@ func TestBucketOfScriptsIsNeitherAValueNorACollection(t *testing.T) {
 		t.Fatal(err)
 	}
 	update := writeIf(&KeyRequest{Value: binary.AppendUvarint([]byte{10}, 1<<20)}, coord.ReceiptType)
-	if _, _, err := run(g.Checker.withinLimits("t", coord.ScriptsKey('a'), recordCharge{}, update), deleted); err != nil {
+	_, _, err = run(g.Checker.withinLimits("t", coord.ScriptsKey('a'), recordCharge{}, update), deleted)
+	if err != nil {
 		t.Error(err)
 	}
 }

@@ -58,9 +58,16 @@ func withToken(t testing.TB, ctx context.Context, ends time.Duration, claims jwt
 // A request has the same id in the request log and in the audit log.
 func TestBothLogsNameARequestAlike(t *testing.T) {
 	var observed, audited string
-	engine := &script{create: func(id string, rf int) (coord.Tenant, error) { return coord.Tenant{}, coord.ErrMetadataUnavailable }}
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Observe: func(c *entry.Call) { observed = c.RequestID() }, Audit: func(a *entry.Admin) { audited = a.RequestID() }})
-	_, err := coordinatorpb.NewCoordinatorServiceClient(conn).CreateTenant(testContext(t), &coordinatorpb.CreateTenantRequest{TenantId: "shop"})
+	engine := &script{
+		create: func(id string, rf int) (coord.Tenant, error) { return coord.Tenant{}, coord.ErrMetadataUnavailable },
+	}
+	_, conn := start(t, entry.Options{
+		Engine:  fakeengine.Parts(engine),
+		Observe: func(c *entry.Call) { observed = c.RequestID() },
+		Audit:   func(a *entry.Admin) { audited = a.RequestID() },
+	})
+	_, err := coordinatorpb.NewCoordinatorServiceClient(conn).CreateTenant(testContext(t),
+		&coordinatorpb.CreateTenantRequest{TenantId: "shop"})
 	if err == nil || observed == "" || observed != audited {
 		t.Errorf("observed as %q, audited as %q, %v", observed, audited, err)
 	}
@@ -193,7 +200,8 @@ func TestResponseStreamsAreReported(t *testing.T) {
 		Observe: func(c *entry.Call) {
 			mu.Lock()
 			defer mu.Unlock()
-			observed = append(observed, fmt.Sprint(c.Method.Name, " ", c.Method.Operation, " ", c.Tenant, " ", c.Code, " ", c.Reason))
+			observed = append(observed,
+				fmt.Sprint(c.Method.Name, " ", c.Method.Operation, " ", c.Tenant, " ", c.Code, " ", c.Reason))
 			if c.Code == entry.Internal {
 				detail = fmt.Errorf("%s: %w", c.RequestID(), c.Err)
 			}
@@ -245,13 +253,17 @@ func TestScanEndsWithItsToken(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		engine := &script{keys: func(coord.KeysRequest) (coord.KeysPage, error) {
 			time.Sleep(10 * time.Millisecond)
-			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Cursor{Position: coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}}, nil
+			return coord.KeysPage{
+				Keys: []string{"k"},
+				Next: &coord.Cursor{Position: coord.Position{Token: 1, Keyspace: "shop", Key: "k"}},
+			}, nil
 		}}
 		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t)})
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		scan, err := coordinatorpb.NewCoordinatorServiceClient(conn).ScanKeys(
-			withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}), &coordinatorpb.ScanKeysRequest{TenantId: "shop"})
+			withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}),
+			&coordinatorpb.ScanKeysRequest{TenantId: "shop"})
 		for err == nil {
 			_, err = scan.Recv()
 		}
@@ -288,7 +300,9 @@ func TestPipelineEndsWithItsToken(t *testing.T) {
 			t.Fatalf("%v, %v", a, err)
 		}
 		send(2, "other", "forbidden")
-		if a, err := stream.Recv(); err != nil || a.Answers[0].Status.GetReason() != "FORBIDDEN" || a.Answers[0].Status.GetOutcome() != "not_applied" {
+		a, err := stream.Recv()
+		if err != nil || a.Answers[0].Status.GetReason() != "FORBIDDEN" ||
+			a.Answers[0].Status.GetOutcome() != "not_applied" {
 			t.Fatalf("another tenant: %v, %v", a, err)
 		}
 		answered := 1

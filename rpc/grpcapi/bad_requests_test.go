@@ -47,13 +47,17 @@ var (
 	}
 	badHosts = map[string]string{
 		"empty": "", "space": "a b", "URL": "http://a", "port": "a:1", "brackets": "[::1]", "empty label": "a..b",
-		"long label": strings.Repeat("a", 64), "too long": strings.Repeat("a.", 127) + "a", "NUL": "a\x00", "no UTF-8": "\xff", "slash": "a/b",
+		"long label": strings.Repeat("a", 64), "too long": strings.Repeat("a.", 127) + "a", "NUL": "a\x00",
+		"no UTF-8": "\xff", "slash": "a/b",
 	}
-	badTokens = map[string]string{"no base64": "%%%", "of nothing": "AAAA", "text": "next", "long": strings.Repeat("A", 5000), "no UTF-8": "\xff"}
+	badTokens = map[string]string{
+		"no base64": "%%%", "of nothing": "AAAA", "text": "next", "long": strings.Repeat("A", 5000), "no UTF-8": "\xff",
+	}
 	// Bytes that are not a message of any type.
 	badBytes = map[string][]byte{
 		"truncated field": {0x0a, 0x05, 'a'}, "endless number": {0x80, 0x80, 0x80}, "group without end": {0x0b},
-		"wire type 7": {0x0f, 0x01}, "field 0": {0x02, 0x00}, "overlong length": {0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01},
+		"wire type 7": {0x0f, 0x01}, "field 0": {0x02, 0x00},
+		"overlong length": {0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01},
 	}
 )
 
@@ -68,60 +72,76 @@ func with(texts map[string]string, name, text string) map[string]string {
 // goodRequests returns a valid request for each RPC.
 func goodRequests() map[string]proto.Message {
 	op := func(kind coordinatorpb.PipelineOperation_Kind) *coordinatorpb.PipelineRequest {
-		return &coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{{Kind: kind, TenantId: "t", Key: "k"}}}
+		return &coordinatorpb.PipelineRequest{
+			Operations: []*coordinatorpb.PipelineOperation{{Kind: kind, TenantId: "t", Key: "k"}},
+		}
 	}
 	return map[string]proto.Message{
-		"WriteKeyValue":           &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"},
-		"ReadKeyValue":            &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"},
-		"DeleteKeyValue":          &coordinatorpb.DeleteKeyValueRequest{TenantId: "t", Key: "k"},
-		"Pipeline":                op(coordinatorpb.PipelineOperation_KIND_WRITE),
-		"Pipeline/read":           op(coordinatorpb.PipelineOperation_KIND_READ),
-		"Pipeline/delete":         op(coordinatorpb.PipelineOperation_KIND_DELETE),
-		"Pipeline/increment":      op(coordinatorpb.PipelineOperation_KIND_INCREMENT),
-		"IncrementKeyValue":       &coordinatorpb.IncrementKeyValueRequest{TenantId: "t", Key: "k", Delta: 1},
-		"Transact":                &coordinatorpb.TransactRequest{TenantId: "t", Then: []*coordinatorpb.Step{{Kind: coordinatorpb.Step_KIND_WRITE, Key: "k"}}},
-		"AcquireLease":            &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "n"},
-		"ReleaseLease":            &coordinatorpb.ReleaseLeaseRequest{TenantId: "t", Name: "n", FencingToken: 1},
-		"GetLease":                &coordinatorpb.GetLeaseRequest{TenantId: "t", Name: "l"},
-		"WatchLease":              &coordinatorpb.GetLeaseRequest{TenantId: "t", Name: "l"},
-		"ListHotKeys":             &coordinatorpb.ListHotKeysRequest{TenantId: "t"},
-		"ListLeases":              &coordinatorpb.ListLeasesRequest{TenantId: "t"},
-		"BatchWrite":              &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}}},
-		"BatchRead":               &coordinatorpb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}},
-		"ListKeys":                &coordinatorpb.ListKeysRequest{TenantId: "t"},
-		"Explain":                 &coordinatorpb.ExplainRequest{TenantId: "t", Key: "k"},
-		"ScanKeys":                &coordinatorpb.ScanKeysRequest{TenantId: "t"},
-		"WatchKeys":               &coordinatorpb.WatchKeysRequest{TenantId: "t"},
-		"PlanNodeChange":          &coordinatorpb.PlanNodeChangeRequest{Remove: &coordinatorpb.RemoveStorageNodeRequest{NodeId: "n"}},
-		"RepairReplicas":          &coordinatorpb.RepairReplicasRequest{TenantId: "t"},
-		"CreateTenant":            &coordinatorpb.CreateTenantRequest{TenantId: "t"},
-		"UpdateReplicationFactor": &coordinatorpb.UpdateReplicationFactorRequest{TenantId: "t", NewReplicationFactor: 3},
-		"GetTenant":               &coordinatorpb.GetTenantRequest{TenantId: "t"},
-		"ListTenants":             &coordinatorpb.ListTenantsRequest{},
-		"DeleteTenant":            &coordinatorpb.DeleteTenantRequest{TenantId: "t"},
-		"GetTenantLimits":         &coordinatorpb.GetTenantLimitsRequest{TenantId: "t"},
-		"SetTenantLimits":         &coordinatorpb.SetTenantLimitsRequest{TenantId: "t"},
-		"AddStorageNode":          &coordinatorpb.AddStorageNodeRequest{NodeId: "n", Host: "h", Port: 1},
-		"RemoveStorageNode":       &coordinatorpb.RemoveStorageNodeRequest{NodeId: "n"},
-		"ApplyZones":              &coordinatorpb.ApplyZonesRequest{},
-		"AcceptOlderDisks":        &coordinatorpb.AcceptOlderDisksRequest{NodeIds: []string{"n"}},
-		"RecoverMetadata":         &coordinatorpb.RecoverMetadataRequest{Nodes: []*coordinatorpb.NodeAddress{{Host: "h", Port: 1}}},
-		"ListStorageNodes":        &coordinatorpb.ListStorageNodesRequest{},
-		"GetMigrationStatus":      &coordinatorpb.GetMigrationStatusRequest{MigrationId: "m"},
-		"ListMigrations":          &coordinatorpb.ListMigrationsRequest{},
-		"CancelMigration":         &coordinatorpb.CancelMigrationRequest{MigrationId: "m"},
-		"GetStatus":               &coordinatorpb.GetStatusRequest{},
-		"ListCoordinators":        &coordinatorpb.ListCoordinatorsRequest{},
-		"GetUpgradeStatus":        &coordinatorpb.GetUpgradeStatusRequest{},
-		"RevokeTokens":            &coordinatorpb.RevokeTokensRequest{TenantId: "t"},
-		"ListRevocations":         &coordinatorpb.ListRevocationsRequest{},
-		"SwitchIdempotencyStore":  &coordinatorpb.SwitchIdempotencyStoreRequest{},
-		"FinishUpgrade":           &coordinatorpb.FinishUpgradeRequest{},
-		"BeginBackup":             &coordinatorpb.BeginBackupRequest{},
-		"EndBackup":               &coordinatorpb.EndBackupRequest{Snapshot: []byte(`{"mark":{"snapshot":1},"ring":[{}]}`)},
-		"RecordBackup":            &coordinatorpb.RecordBackupRequest{ClusterId: "c"},
-		"ExportVersions":          &coordinatorpb.ExportVersionsRequest{TenantId: "t"},
-		"ImportVersions":          &coordinatorpb.ImportVersionsRequest{TenantId: "t", Versions: []*coordinatorpb.StoredVersion{storedExample()}},
+		"WriteKeyValue":      &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"},
+		"ReadKeyValue":       &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"},
+		"DeleteKeyValue":     &coordinatorpb.DeleteKeyValueRequest{TenantId: "t", Key: "k"},
+		"Pipeline":           op(coordinatorpb.PipelineOperation_KIND_WRITE),
+		"Pipeline/read":      op(coordinatorpb.PipelineOperation_KIND_READ),
+		"Pipeline/delete":    op(coordinatorpb.PipelineOperation_KIND_DELETE),
+		"Pipeline/increment": op(coordinatorpb.PipelineOperation_KIND_INCREMENT),
+		"IncrementKeyValue":  &coordinatorpb.IncrementKeyValueRequest{TenantId: "t", Key: "k", Delta: 1},
+		"Transact": &coordinatorpb.TransactRequest{
+			TenantId: "t", Then: []*coordinatorpb.Step{{Kind: coordinatorpb.Step_KIND_WRITE, Key: "k"}},
+		},
+		"AcquireLease": &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "n"},
+		"ReleaseLease": &coordinatorpb.ReleaseLeaseRequest{TenantId: "t", Name: "n", FencingToken: 1},
+		"GetLease":     &coordinatorpb.GetLeaseRequest{TenantId: "t", Name: "l"},
+		"WatchLease":   &coordinatorpb.GetLeaseRequest{TenantId: "t", Name: "l"},
+		"ListHotKeys":  &coordinatorpb.ListHotKeysRequest{TenantId: "t"},
+		"ListLeases":   &coordinatorpb.ListLeasesRequest{TenantId: "t"},
+		"BatchWrite": &coordinatorpb.BatchWriteRequest{
+			TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}},
+		},
+		"BatchRead": &coordinatorpb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}},
+		"ListKeys":  &coordinatorpb.ListKeysRequest{TenantId: "t"},
+		"Explain":   &coordinatorpb.ExplainRequest{TenantId: "t", Key: "k"},
+		"ScanKeys":  &coordinatorpb.ScanKeysRequest{TenantId: "t"},
+		"WatchKeys": &coordinatorpb.WatchKeysRequest{TenantId: "t"},
+		"PlanNodeChange": &coordinatorpb.PlanNodeChangeRequest{
+			Remove: &coordinatorpb.RemoveStorageNodeRequest{NodeId: "n"},
+		},
+		"RepairReplicas": &coordinatorpb.RepairReplicasRequest{TenantId: "t"},
+		"CreateTenant":   &coordinatorpb.CreateTenantRequest{TenantId: "t"},
+		"UpdateReplicationFactor": &coordinatorpb.UpdateReplicationFactorRequest{
+			TenantId: "t", NewReplicationFactor: 3,
+		},
+		"GetTenant":         &coordinatorpb.GetTenantRequest{TenantId: "t"},
+		"ListTenants":       &coordinatorpb.ListTenantsRequest{},
+		"DeleteTenant":      &coordinatorpb.DeleteTenantRequest{TenantId: "t"},
+		"GetTenantLimits":   &coordinatorpb.GetTenantLimitsRequest{TenantId: "t"},
+		"SetTenantLimits":   &coordinatorpb.SetTenantLimitsRequest{TenantId: "t"},
+		"AddStorageNode":    &coordinatorpb.AddStorageNodeRequest{NodeId: "n", Host: "h", Port: 1},
+		"RemoveStorageNode": &coordinatorpb.RemoveStorageNodeRequest{NodeId: "n"},
+		"ApplyZones":        &coordinatorpb.ApplyZonesRequest{},
+		"AcceptOlderDisks":  &coordinatorpb.AcceptOlderDisksRequest{NodeIds: []string{"n"}},
+		"RecoverMetadata": &coordinatorpb.RecoverMetadataRequest{
+			Nodes: []*coordinatorpb.NodeAddress{{Host: "h", Port: 1}},
+		},
+		"ListStorageNodes":       &coordinatorpb.ListStorageNodesRequest{},
+		"GetMigrationStatus":     &coordinatorpb.GetMigrationStatusRequest{MigrationId: "m"},
+		"ListMigrations":         &coordinatorpb.ListMigrationsRequest{},
+		"CancelMigration":        &coordinatorpb.CancelMigrationRequest{MigrationId: "m"},
+		"GetStatus":              &coordinatorpb.GetStatusRequest{},
+		"ListCoordinators":       &coordinatorpb.ListCoordinatorsRequest{},
+		"GetUpgradeStatus":       &coordinatorpb.GetUpgradeStatusRequest{},
+		"RevokeTokens":           &coordinatorpb.RevokeTokensRequest{TenantId: "t"},
+		"ListRevocations":        &coordinatorpb.ListRevocationsRequest{},
+		"SwitchIdempotencyStore": &coordinatorpb.SwitchIdempotencyStoreRequest{},
+		"FinishUpgrade":          &coordinatorpb.FinishUpgradeRequest{},
+		"BeginBackup":            &coordinatorpb.BeginBackupRequest{},
+		"EndBackup": &coordinatorpb.EndBackupRequest{
+			Snapshot: []byte(`{"mark":{"snapshot":1},"ring":[{}]}`),
+		},
+		"RecordBackup":   &coordinatorpb.RecordBackupRequest{ClusterId: "c"},
+		"ExportVersions": &coordinatorpb.ExportVersionsRequest{TenantId: "t"},
+		"ImportVersions": &coordinatorpb.ImportVersionsRequest{
+			TenantId: "t", Versions: []*coordinatorpb.StoredVersion{storedExample()},
+		},
 	}
 }
 
@@ -181,34 +201,55 @@ func badRequests() []badRequest {
 			if err != nil {
 				panic(err)
 			}
-			all = append(all, badRequest{method + ": " + name + " behind a good request", method, append(whole, raw...), invalid})
+			all = append(all, badRequest{
+				method + ": " + name + " behind a good request", method, append(whole, raw...), invalid,
+			})
 		}
 	}
 	for _, rf := range []int32{-1, 11, math.MaxInt32, math.MinInt32} {
 		add(fmt.Sprint("replication factor ", rf), "CreateTenant", "INVALID_REPLICATION_FACTOR", func(m proto.Message) {
 			m.(*coordinatorpb.CreateTenantRequest).ReplicationFactor = rf
 		})
-		add(fmt.Sprint("replication factor ", rf), "UpdateReplicationFactor", "INVALID_REPLICATION_FACTOR", func(m proto.Message) {
-			m.(*coordinatorpb.UpdateReplicationFactorRequest).NewReplicationFactor = rf
-		})
+		add(fmt.Sprint("replication factor ", rf), "UpdateReplicationFactor",
+			"INVALID_REPLICATION_FACTOR", func(m proto.Message) {
+				m.(*coordinatorpb.UpdateReplicationFactorRequest).NewReplicationFactor = rf
+			})
 	}
 	add("replication factor 0", "UpdateReplicationFactor", "INVALID_REPLICATION_FACTOR", func(m proto.Message) {
 		m.(*coordinatorpb.UpdateReplicationFactorRequest).NewReplicationFactor = 0
 	})
 	for _, n := range []int32{-1, math.MinInt32} {
-		add(fmt.Sprint("page size ", n), "ListKeys", invalid, func(m proto.Message) { m.(*coordinatorpb.ListKeysRequest).PageSize = n })
-		add(fmt.Sprint("page size ", n), "ListTenants", invalid, func(m proto.Message) { m.(*coordinatorpb.ListTenantsRequest).PageSize = n })
+		add(fmt.Sprint("page size ", n), "ListKeys", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.ListKeysRequest).PageSize = n
+		})
+		add(fmt.Sprint("page size ", n), "ListTenants", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.ListTenantsRequest).PageSize = n
+		})
 	}
 	for _, mark := range []string{"mark", "{}", `{"at":-1,"epoch":1}`, `{"at":1,"epoch":1,"nodes":{"n":[-1,0]}}`} {
-		add("mark "+mark, "BeginBackup", invalid, func(m proto.Message) { m.(*coordinatorpb.BeginBackupRequest).PreviousMark = []byte(mark) })
-		add("snapshot "+mark, "EndBackup", invalid, func(m proto.Message) { m.(*coordinatorpb.EndBackupRequest).Snapshot = []byte(mark) })
-		add("snapshot "+mark, "ExportVersions", invalid, func(m proto.Message) { m.(*coordinatorpb.ExportVersionsRequest).Snapshot = []byte(mark) })
-		add("mark "+mark, "ExportVersions", invalid, func(m proto.Message) { m.(*coordinatorpb.ExportVersionsRequest).Since = []byte(mark) })
+		add("mark "+mark, "BeginBackup", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.BeginBackupRequest).PreviousMark = []byte(mark)
+		})
+		add("snapshot "+mark, "EndBackup", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.EndBackupRequest).Snapshot = []byte(mark)
+		})
+		add("snapshot "+mark, "ExportVersions", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.ExportVersionsRequest).Snapshot = []byte(mark)
+		})
+		add("mark "+mark, "ExportVersions", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.ExportVersionsRequest).Since = []byte(mark)
+		})
 	}
-	for name, nodes := range map[string][]*coordinatorpb.NodeAddress{"no nodes": nil, "no host": {{Port: 1}}, "no port": {{Host: "h"}}} {
-		add(name, "RecoverMetadata", invalid, func(m proto.Message) { m.(*coordinatorpb.RecoverMetadataRequest).Nodes = nodes })
+	for name, nodes := range map[string][]*coordinatorpb.NodeAddress{
+		"no nodes": nil, "no host": {{Port: 1}}, "no port": {{Host: "h"}},
+	} {
+		add(name, "RecoverMetadata", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.RecoverMetadataRequest).Nodes = nodes
+		})
 	}
-	add("no nodes", "AcceptOlderDisks", invalid, func(m proto.Message) { m.(*coordinatorpb.AcceptOlderDisksRequest).NodeIds = nil })
+	add("no nodes", "AcceptOlderDisks", invalid, func(m proto.Message) {
+		m.(*coordinatorpb.AcceptOlderDisksRequest).NodeIds = nil
+	})
 	for name, id := range badNames {
 		add("node "+name, "AcceptOlderDisks", invalid, func(m proto.Message) {
 			m.(*coordinatorpb.AcceptOlderDisksRequest).NodeIds = []string{"n", id}
@@ -216,24 +257,42 @@ func badRequests() []badRequest {
 	}
 	for name, zone := range badNames {
 		if zone != "" {
-			add("zone "+name, "AddStorageNode", invalid, func(m proto.Message) { m.(*coordinatorpb.AddStorageNodeRequest).Zone = zone })
+			add("zone "+name, "AddStorageNode", invalid, func(m proto.Message) {
+				m.(*coordinatorpb.AddStorageNodeRequest).Zone = zone
+			})
 		}
 	}
 	for _, n := range []int32{0, -1, 65536, math.MinInt32} {
-		add(fmt.Sprint("port ", n), "AddStorageNode", invalid, func(m proto.Message) { m.(*coordinatorpb.AddStorageNodeRequest).Port = n })
+		add(fmt.Sprint("port ", n), "AddStorageNode", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.AddStorageNodeRequest).Port = n
+		})
 	}
 	for _, n := range []int32{-1, 4097, math.MaxInt32} {
-		add(fmt.Sprint("virtual nodes ", n), "AddStorageNode", invalid, func(m proto.Message) { m.(*coordinatorpb.AddStorageNodeRequest).VirtualNodes = n })
+		add(fmt.Sprint("virtual nodes ", n), "AddStorageNode", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.AddStorageNodeRequest).VirtualNodes = n
+		})
 	}
 	for _, n := range []int64{-2, 1<<50 + 1, math.MinInt64, math.MaxInt64} {
-		add(fmt.Sprint("operations ", n), "SetTenantLimits", invalid, func(m proto.Message) { m.(*coordinatorpb.SetTenantLimitsRequest).OperationsPerSecond = &n })
-		add(fmt.Sprint("bytes ", n), "SetTenantLimits", invalid, func(m proto.Message) { m.(*coordinatorpb.SetTenantLimitsRequest).BytesPerSecond = &n })
-		add(fmt.Sprint("concurrency ", n), "SetTenantLimits", invalid, func(m proto.Message) { m.(*coordinatorpb.SetTenantLimitsRequest).Concurrency = &n })
+		add(fmt.Sprint("operations ", n), "SetTenantLimits", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.SetTenantLimitsRequest).OperationsPerSecond = &n
+		})
+		add(fmt.Sprint("bytes ", n), "SetTenantLimits", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.SetTenantLimitsRequest).BytesPerSecond = &n
+		})
+		add(fmt.Sprint("concurrency ", n), "SetTenantLimits", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.SetTenantLimitsRequest).Concurrency = &n
+		})
 	}
 	large := make([]byte, coord.MaxValueBytes+1)
-	add("value too large", "WriteKeyValue", invalid, func(m proto.Message) { m.(*coordinatorpb.WriteKeyValueRequest).Value = large })
-	add("value too large", "Pipeline", invalid, func(m proto.Message) { m.(*coordinatorpb.PipelineRequest).Operations[0].Value = large })
-	add("values too large", "BatchWrite", invalid, func(m proto.Message) { m.(*coordinatorpb.BatchWriteRequest).Items[0].Value = large })
+	add("value too large", "WriteKeyValue", invalid, func(m proto.Message) {
+		m.(*coordinatorpb.WriteKeyValueRequest).Value = large
+	})
+	add("value too large", "Pipeline", invalid, func(m proto.Message) {
+		m.(*coordinatorpb.PipelineRequest).Operations[0].Value = large
+	})
+	add("values too large", "BatchWrite", invalid, func(m proto.Message) {
+		m.(*coordinatorpb.BatchWriteRequest).Items[0].Value = large
+	})
 	add("no items", "BatchWrite", invalid, func(m proto.Message) { m.(*coordinatorpb.BatchWriteRequest).Items = nil })
 	add("no keys", "BatchRead", invalid, func(m proto.Message) { m.(*coordinatorpb.BatchReadRequest).Keys = nil })
 	add("too many items", "BatchWrite", invalid, func(m proto.Message) {
@@ -254,9 +313,13 @@ func badRequests() []badRequest {
 		"only_absent, likewise": func(m *coordinatorpb.ImportVersionsRequest) { m.OnlyAbsent = true },
 		"no head":               func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head = nil },
 		"head of another form":  func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head[0]++ },
-		"bytes behind the head": func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head = append(m.Versions[0].Head, 0) },
+		"bytes behind the head": func(m *coordinatorpb.ImportVersionsRequest) {
+			m.Versions[0].Head = append(m.Versions[0].Head, 0)
+		},
 		"deletion with a value": func(m *coordinatorpb.ImportVersionsRequest) {
-			m.Versions[0].Head = headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c"}, Tombstone: true})
+			m.Versions[0].Head = headcodec.AppendHead(nil, &coord.Head{
+				Timestamp: 1, Writer: coord.Writer{ID: "c"}, Tombstone: true,
+			})
 		},
 		"second version without a key": func(m *coordinatorpb.ImportVersionsRequest) {
 			m.Versions = append(m.Versions, &coordinatorpb.StoredVersion{Head: m.Versions[0].Head})
@@ -265,7 +328,9 @@ func badRequests() []badRequest {
 		add(name, "ImportVersions", invalid, func(m proto.Message) { change(m.(*coordinatorpb.ImportVersionsRequest)) })
 	}
 	for _, kind := range []coordinatorpb.PipelineOperation_Kind{0, 5, -1} {
-		add(fmt.Sprint("kind ", kind), "Pipeline", invalid, func(m proto.Message) { m.(*coordinatorpb.PipelineRequest).Operations[0].Kind = kind })
+		add(fmt.Sprint("kind ", kind), "Pipeline", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.PipelineRequest).Operations[0].Kind = kind
+		})
 	}
 	// Conditions, by what is wrong with them.
 	absent := &coordinatorpb.Condition{Test: &coordinatorpb.Condition_Absent{Absent: true}}
@@ -276,12 +341,22 @@ func badRequests() []badRequest {
 		"empty version":         {Test: &coordinatorpb.Condition_Version{}},
 		"version of other form": {Test: &coordinatorpb.Condition_Version{Version: "1-2-3-4"}},
 	} {
-		add(name, "WriteKeyValue", invalid, func(m proto.Message) { m.(*coordinatorpb.WriteKeyValueRequest).Condition = c })
-		add(name, "DeleteKeyValue", invalid, func(m proto.Message) { m.(*coordinatorpb.DeleteKeyValueRequest).Condition = c })
-		add(name, "Pipeline", invalid, func(m proto.Message) { m.(*coordinatorpb.PipelineRequest).Operations[0].Condition = c })
-		add(name, "BatchWrite", invalid, func(m proto.Message) { m.(*coordinatorpb.BatchWriteRequest).Items[0].Condition = c })
+		add(name, "WriteKeyValue", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.WriteKeyValueRequest).Condition = c
+		})
+		add(name, "DeleteKeyValue", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.DeleteKeyValueRequest).Condition = c
+		})
+		add(name, "Pipeline", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.PipelineRequest).Operations[0].Condition = c
+		})
+		add(name, "BatchWrite", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.BatchWriteRequest).Items[0].Condition = c
+		})
 	}
-	add("only if absent", "DeleteKeyValue", invalid, func(m proto.Message) { m.(*coordinatorpb.DeleteKeyValueRequest).Condition = absent })
+	add("only if absent", "DeleteKeyValue", invalid, func(m proto.Message) {
+		m.(*coordinatorpb.DeleteKeyValueRequest).Condition = absent
+	})
 	for name, change := range map[string]func(*coordinatorpb.WriteKeyValueRequest){
 		"condition at one": func(m *coordinatorpb.WriteKeyValueRequest) {
 			m.Condition = absent
@@ -305,15 +380,23 @@ func badRequests() []badRequest {
 		r.Min = new(int64(1))
 		r.Max = new(int64(0))
 	})
-	add("condition", "Pipeline/increment", invalid, func(m proto.Message) { m.(*coordinatorpb.PipelineRequest).Operations[0].Condition = absent })
+	add("condition", "Pipeline/increment", invalid, func(m proto.Message) {
+		m.(*coordinatorpb.PipelineRequest).Operations[0].Condition = absent
+	})
 	for _, ttl := range []int64{-1, 99, 24*60*60*1000 + 1, math.MaxInt64} {
-		add(fmt.Sprint("ttl ", ttl), "AcquireLease", invalid, func(m proto.Message) { m.(*coordinatorpb.AcquireLeaseRequest).TtlMs = ttl })
+		add(fmt.Sprint("ttl ", ttl), "AcquireLease", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.AcquireLeaseRequest).TtlMs = ttl
+		})
 	}
 	for _, token := range []int64{0, -1} {
-		add(fmt.Sprint("token ", token), "ReleaseLease", invalid, func(m proto.Message) { m.(*coordinatorpb.ReleaseLeaseRequest).FencingToken = token })
+		add(fmt.Sprint("token ", token), "ReleaseLease", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.ReleaseLeaseRequest).FencingToken = token
+		})
 	}
 	for _, token := range []int64{-1, 1} {
-		add(fmt.Sprint("token without holder ", token), "AcquireLease", invalid, func(m proto.Message) { m.(*coordinatorpb.AcquireLeaseRequest).FencingToken = token })
+		add(fmt.Sprint("token without holder ", token), "AcquireLease", invalid, func(m proto.Message) {
+			m.(*coordinatorpb.AcquireLeaseRequest).FencingToken = token
+		})
 	}
 	return all
 }
@@ -365,14 +448,22 @@ func ask(t *testing.T, ctx context.Context, conn *grpc.ClientConn, method string
 	t.Helper()
 	status, err := deliver(ctx, conn, method, send)
 	if status != nil {
-		return failure{code: codes.Code(status.Code), reason: status.Reason, outcome: status.Outcome, message: status.Message, domain: errorDomain}
+		return failure{
+			code:    codes.Code(status.Code),
+			reason:  status.Reason,
+			outcome: status.Outcome,
+			message: status.Message,
+			domain:  errorDomain,
+		}
 	}
 	return failureOf(t, err)
 }
 
 // deliver sends a request of any kind. For a batch or stream it returns the status of
 // the first operation.
-func deliver(ctx context.Context, conn *grpc.ClientConn, method string, send any) (*coordinatorpb.OperationStatus, error) {
+func deliver(
+	ctx context.Context, conn *grpc.ClientConn, method string, send any,
+) (*coordinatorpb.OperationStatus, error) {
 	method, _, _ = strings.Cut(method, "/")
 	full := "/" + coordinatorpb.CoordinatorService_ServiceDesc.ServiceName + "/" + method
 	force := grpc.ForceCodecV2(anyBytes{codec.New()})
@@ -418,7 +509,8 @@ func TestBadRequests(t *testing.T) {
 	for _, b := range all {
 		f := ask(t, ctx, conn, b.method, b.send)
 		if f.code != codes.InvalidArgument || f.reason != b.reason || f.domain != errorDomain {
-			t.Errorf("%s: %v %s of %s (%s), want %v %s", b.name, f.code, f.reason, f.domain, f.message, codes.InvalidArgument, b.reason)
+			t.Errorf("%s: %v %s of %s (%s), want %v %s",
+				b.name, f.code, f.reason, f.domain, f.message, codes.InvalidArgument, b.reason)
 		}
 		mutation := strings.HasPrefix(b.method, "WriteKey") || strings.HasPrefix(b.method, "DeleteKey")
 		if mutation && f.outcome != "not_applied" {

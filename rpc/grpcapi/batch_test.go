@@ -28,11 +28,14 @@ func TestBatches(t *testing.T) {
 			if r.Key == "fails" {
 				return coord.WriteResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 			}
-			if r.Tenant != "acme" || r.Level != coord.All || r.Delete != (r.Key == "gone") || (!r.Delete && string(r.Value) != "value of "+r.Key) ||
+			if r.Tenant != "acme" || r.Level != coord.All || r.Delete != (r.Key == "gone") ||
+				(!r.Delete && string(r.Value) != "value of "+r.Key) ||
 				time.Until(r.Deadline) > 10*time.Second {
 				return coord.WriteResult{}, fmt.Errorf("asked for %+v", r)
 			}
-			return coord.WriteResult{Clock: clockOf("c1"), Replicas: 3, Level: r.Level, Duplicate: r.IdempotencyKey != ""}, nil
+			return coord.WriteResult{
+				Clock: clockOf("c1"), Replicas: 3, Level: r.Level, Duplicate: r.IdempotencyKey != "",
+			}, nil
 		},
 		read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
 			if r.Key == "absent" {
@@ -41,7 +44,9 @@ func TestBatches(t *testing.T) {
 			if r.Tenant != "acme" || r.Level != coord.One {
 				return coord.ReadResult{}, fmt.Errorf("asked for %+v", r)
 			}
-			return coord.ReadResult{Value: []byte("value of " + r.Key), Clock: clockOf("c1"), UpdatedAt: time.UnixMilli(5)}, nil
+			return coord.ReadResult{
+				Value: []byte("value of " + r.Key), Clock: clockOf("c1"), UpdatedAt: time.UnixMilli(5),
+			}, nil
 		},
 	})})
 	client := pb.NewCoordinatorServiceClient(conn)
@@ -71,9 +76,11 @@ func TestBatches(t *testing.T) {
 			t.Errorf("item %d: %v", i, r)
 			continue
 		}
-		if a := r.Response; a != nil && (!a.Success || a.Key != item.Key || a.ReplicaCount != 3 || a.Consistency != "all" ||
+		a := r.Response
+		if a != nil && (!a.Success || a.Key != item.Key || a.ReplicaCount != 3 || a.Consistency != "all" ||
 			a.IsDuplicate != (i == 0) || len(a.VectorClock.Entries) != 1 ||
-			(item.IdempotencyKey != "" && a.IdempotencyKey != item.IdempotencyKey) || (item.IdempotencyKey == "" && len(a.IdempotencyKey) != 32)) {
+			(item.IdempotencyKey != "" && a.IdempotencyKey != item.IdempotencyKey) ||
+			(item.IdempotencyKey == "" && len(a.IdempotencyKey) != 32)) {
 			t.Errorf("item %d: %v", i, a)
 		}
 	}
@@ -92,7 +99,9 @@ func TestBatches(t *testing.T) {
 			t.Errorf("key %d: %v", i, result)
 			continue
 		}
-		if a := result.Response; a != nil && (!a.Success || a.Key != ask.Keys[i] || string(a.Value) != "value of "+a.Key || a.UpdatedAt != 5) {
+		a := result.Response
+		if a != nil &&
+			(!a.Success || a.Key != ask.Keys[i] || string(a.Value) != "value of "+a.Key || a.UpdatedAt != 5) {
 			t.Errorf("key %d: %v", i, a)
 		}
 	}
@@ -135,15 +144,17 @@ func TestInvalidBatches(t *testing.T) {
 func TestBatchReadOfLargeValues(t *testing.T) {
 	value := bytes.Repeat([]byte("v"), 3<<20)
 	var underWay, most atomic.Int64
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
-		for n := underWay.Add(1); ; {
-			if seen := most.Load(); n <= seen || most.CompareAndSwap(seen, n) {
-				break
+	_, conn := start(t, entry.Options{
+		Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+			for n := underWay.Add(1); ; {
+				if seen := most.Load(); n <= seen || most.CompareAndSwap(seen, n) {
+					break
+				}
 			}
-		}
-		defer underWay.Add(-1)
-		return coord.ReadResult{Value: value}, nil
-	}})})
+			defer underWay.Add(-1)
+			return coord.ReadResult{Value: value}, nil
+		}}),
+	})
 	req := &pb.BatchReadRequest{TenantId: "t"}
 	for i := range 200 {
 		req.Keys = append(req.Keys, fmt.Sprint(i))
@@ -172,10 +183,12 @@ func TestBatchReadOfLargeValues(t *testing.T) {
 // A client with gRPC's default limits can read all keys, whatever the sizes of their
 // values. Only a value that no such client can receive is an error, which says what to do.
 func TestBatchReadWithDefaultLimits(t *testing.T) {
-	server, _ := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
-		size, err := strconv.Atoi(strings.TrimLeft(r.Key, "k"))
-		return coord.ReadResult{Value: make([]byte, size), Clock: clockOf("c1")}, err
-	}})})
+	server, _ := start(t, entry.Options{
+		Engine: fakeengine.Parts(&script{read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
+			size, err := strconv.Atoi(strings.TrimLeft(r.Key, "k"))
+			return coord.ReadResult{Value: make([]byte, size), Clock: clockOf("c1")}, err
+		}}),
+	})
 	lis := listen(t)
 	go server.Serve(lis)
 	conn, err := grpc.NewClient(lis.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -205,7 +218,8 @@ func TestBatchReadWithDefaultLimits(t *testing.T) {
 			case r.Status.GetReason() == "OVERLOADED":
 				left = append(left, keys[i])
 			case rounds == 0 && i == 0:
-				if m := r.Status.GetMessage(); !strings.Contains(m, "max_response_bytes") || !strings.Contains(m, "grpc.MaxCallRecvMsgSize") {
+				m := r.Status.GetMessage()
+				if !strings.Contains(m, "max_response_bytes") || !strings.Contains(m, "grpc.MaxCallRecvMsgSize") {
 					t.Errorf("a value of 5 MiB: %v", r)
 				}
 			case r.Status != nil:
@@ -222,18 +236,22 @@ func TestBatchReadWithDefaultLimits(t *testing.T) {
 func TestBatchOfAClientThatGoesAway(t *testing.T) {
 	entered := make(chan struct{}, 1)
 	leave := make(chan struct{})
-	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
-		entered <- struct{}{}
-		<-leave
-		return coord.ReadResult{}, nil
-	}})})
+	server, conn := start(t, entry.Options{
+		Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+			entered <- struct{}{}
+			<-leave
+			return coord.ReadResult{}, nil
+		}}),
+	})
 	defer close(leave)
 	ctx, cancel := context.WithCancel(testContext(t))
 	go func() {
 		<-entered
 		cancel()
 	}()
-	if _, err := pb.NewCoordinatorServiceClient(conn).BatchRead(ctx, &pb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}}); err == nil {
+	_, err := pb.NewCoordinatorServiceClient(conn).BatchRead(ctx,
+		&pb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}})
+	if err == nil {
 		t.Error("the batch succeeded")
 	}
 	must.Eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })

@@ -35,7 +35,12 @@ func updating() *script {
 		next, answer := r.Update(found, time.Now())
 		if next.Kind != coord.MutationNone {
 			changes++
-			found = coord.State{Exists: next.Kind == coord.MutationSet, Value: next.Value, Expires: next.Expires, Change: coord.ChangeID{Timestamp: changes}}
+			found = coord.State{
+				Exists:  next.Kind == coord.MutationSet,
+				Value:   next.Value,
+				Expires: next.Expires,
+				Change:  coord.ChangeID{Timestamp: changes},
+			}
 			states[key] = found
 		}
 		return coord.UpdateResult{Response: answer, Change: found.Change, Replicas: 2, Level: r.Level}, nil
@@ -75,7 +80,9 @@ func TestConditionalWrites(t *testing.T) {
 	if c := currentIn(t, err); string(c.Value) != "one" || c.Version != first.Version || c.Absent || c.ValueOmitted {
 		t.Errorf("current value %v", c)
 	}
-	second, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: []byte("two"), Condition: ifVersion(first.Version)})
+	second, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
+		TenantId: "t", Key: "k", Value: []byte("two"), Condition: ifVersion(first.Version),
+	})
 	if err != nil || second.Version == first.Version {
 		t.Fatalf("%v, %v", second, err)
 	}
@@ -96,15 +103,19 @@ func TestConditionalWrites(t *testing.T) {
 func TestConditionsOfBatchesAndPipelines(t *testing.T) {
 	client := startClient(t, updating())
 	ctx := testContext(t)
-	batch, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{
-		{Key: "k", Value: []byte("5"), Condition: ifAbsent()}, {Key: "other", Delete: true, Condition: ifVersion("1-1")},
-	}})
+	batch, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{
+		TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{
+			{Key: "k", Value: []byte("5"), Condition: ifAbsent()},
+			{Key: "other", Delete: true, Condition: ifVersion("1-1")},
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	created := batch.Results[0]
 	rejected := batch.Results[1].Status
-	if created.Response.GetVersion() == "" || rejected.GetReason() != "CONDITION_NOT_MET" || !rejected.GetCurrent().GetAbsent() {
+	if created.Response.GetVersion() == "" || rejected.GetReason() != "CONDITION_NOT_MET" ||
+		!rejected.GetCurrent().GetAbsent() {
 		t.Fatalf("%v", batch)
 	}
 	stream, err := client.Pipeline(ctx)
@@ -115,7 +126,8 @@ func TestConditionsOfBatchesAndPipelines(t *testing.T) {
 		t.Helper()
 		op.TenantId = "t"
 		op.Key = "k"
-		if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{op}}); err != nil {
+		err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{op}})
+		if err != nil {
 			t.Fatal(err)
 		}
 		response, err := stream.Recv()
@@ -125,14 +137,18 @@ func TestConditionsOfBatchesAndPipelines(t *testing.T) {
 		return response.Answers[0]
 	}
 	a := ask(&coordinatorpb.PipelineOperation{Kind: kindWrite, Condition: ifAbsent()})
-	if a.Status.GetReason() != "CONDITION_NOT_MET" || string(a.Status.Current.GetValue()) != "5" || a.Status.Current.Version != created.Response.Version {
+	if a.Status.GetReason() != "CONDITION_NOT_MET" || string(a.Status.Current.GetValue()) != "5" ||
+		a.Status.Current.Version != created.Response.Version {
 		t.Errorf("%v", a)
 	}
-	increment := &coordinatorpb.PipelineOperation{Kind: coordinatorpb.PipelineOperation_KIND_INCREMENT, Delta: -3, Min: new(int64(0))}
+	increment := &coordinatorpb.PipelineOperation{
+		Kind: coordinatorpb.PipelineOperation_KIND_INCREMENT, Delta: -3, Min: new(int64(0)),
+	}
 	if a := ask(increment); string(a.Value) != "2" || a.Version == "" || a.Status != nil {
 		t.Errorf("%v", a)
 	}
-	if a := ask(increment); a.Status.GetReason() != "OUT_OF_BOUNDS" || string(a.Status.Current.GetValue()) != "2" || a.Value != nil {
+	if a := ask(increment); a.Status.GetReason() != "OUT_OF_BOUNDS" || string(a.Status.Current.GetValue()) != "2" ||
+		a.Value != nil {
 		t.Errorf("%v", a)
 	}
 	if err := stream.CloseSend(); err != nil {
@@ -155,7 +171,8 @@ func TestLargeRejectionsOfABatch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if first, last := batch.Results[0].Status.Current, batch.Results[999].Status.Current; len(first.Value) != 4<<10 || !last.ValueOmitted || last.Value != nil || batch.SizeVT() > defaultResponse {
+	first, last := batch.Results[0].Status.Current, batch.Results[999].Status.Current
+	if len(first.Value) != 4<<10 || !last.ValueOmitted || last.Value != nil || batch.SizeVT() > defaultResponse {
 		t.Errorf("%d bytes; first value %d bytes, last %d", batch.SizeVT(), len(first.Value), len(last.Value))
 	}
 }
@@ -172,7 +189,10 @@ func TestIncrementKeyValue(t *testing.T) {
 	if c := currentIn(t, err); string(c.Value) != "1" {
 		t.Errorf("current value %v", c)
 	}
-	if _, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "stock", Value: []byte("many"), KeepTtl: true}); err != nil {
+	_, err = client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
+		TenantId: "t", Key: "stock", Value: []byte("many"), KeepTtl: true,
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = client.IncrementKeyValue(ctx, r)
@@ -182,7 +202,9 @@ func TestIncrementKeyValue(t *testing.T) {
 func TestLeases(t *testing.T) {
 	client := startClient(t, updating())
 	ctx := testContext(t)
-	a, err := client.AcquireLease(ctx, &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "leader", Holder: "a", TtlMs: 60_000})
+	a, err := client.AcquireLease(ctx, &coordinatorpb.AcquireLeaseRequest{
+		TenantId: "t", Name: "leader", Holder: "a", TtlMs: 60_000,
+	})
 	if err != nil || a.FencingToken <= 0 || a.TtlMs != 60_000 {
 		t.Fatalf("%v, %v", a, err)
 	}
@@ -192,7 +214,10 @@ func TestLeases(t *testing.T) {
 	if f.metadata["holder"] != "a" || f.retryIn <= 0 {
 		t.Errorf("metadata %v, retry in %v", f.metadata, f.retryIn)
 	}
-	if _, err := client.ReleaseLease(ctx, &coordinatorpb.ReleaseLeaseRequest{TenantId: "t", Name: "leader", FencingToken: a.FencingToken}); err != nil {
+	_, err = client.ReleaseLease(ctx, &coordinatorpb.ReleaseLeaseRequest{
+		TenantId: "t", Name: "leader", FencingToken: a.FencingToken,
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	b, err := client.AcquireLease(ctx, &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "leader"})
@@ -205,7 +230,9 @@ func TestContentionAsksForARetry(t *testing.T) {
 	client := startClient(t, &script{update: func(coord.UpdateRequest) (coord.UpdateResult, error) {
 		return coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrContention}
 	}})
-	_, err := client.WriteKeyValue(testContext(t), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Condition: ifAbsent()})
+	_, err := client.WriteKeyValue(testContext(t), &coordinatorpb.WriteKeyValueRequest{
+		TenantId: "t", Key: "k", Condition: ifAbsent(),
+	})
 	f := failureOf(t, err)
 	f.want(t, codes.Aborted, "CONTENTION", "not_applied")
 	if f.retryIn <= 0 {
@@ -220,9 +247,11 @@ func newer[M proto.Message](m M) M {
 }
 
 func TestChangesWithUnknownFieldsAreRejected(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
-		return coord.ReadResult{}, nil
-	}})})
+	_, conn := start(t, entry.Options{
+		Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+			return coord.ReadResult{}, nil
+		}}),
+	})
 	client := coordinatorpb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	rejected := func(what string, err error) {
@@ -241,19 +270,25 @@ func TestChangesWithUnknownFieldsAreRejected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rejected(string(m.Name()), conn.Invoke(ctx, "/"+string(service.FullName())+"/"+string(m.Name()), newer(kind.New().Interface()), kind.New().Interface()))
+		rejected(string(m.Name()), conn.Invoke(ctx, "/"+string(service.FullName())+"/"+string(m.Name()),
+			newer(kind.New().Interface()), kind.New().Interface()))
 	}
-	_, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}, {Key: "l", Condition: newer(ifAbsent())}}})
+	_, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{
+		TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}, {Key: "l", Condition: newer(ifAbsent())}},
+	})
 	rejected("a condition in a batch", err)
-	if _, err := client.ReadKeyValue(ctx, newer(&coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"})); err != nil {
+	_, err = client.ReadKeyValue(ctx, newer(&coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"}))
+	if err != nil {
 		t.Errorf("read: %v", err)
 	}
 }
 
 func TestPipelinedFieldsAreNotIgnored(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
-		return coord.ReadResult{}, nil
-	}})})
+	_, conn := start(t, entry.Options{
+		Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+			return coord.ReadResult{}, nil
+		}}),
+	})
 	p := openPipe(t, testContext(t), conn)
 	type operation = coordinatorpb.PipelineOperation
 	const write, remove, read, increment = 1, 2, 3, 4

@@ -66,7 +66,8 @@ func (s *Server) admit(ctx context.Context, _ *tap.Info) (context.Context, error
 	why := limit.ErrNoMemory
 	if !c.acquired && c.rejected == nil {
 		if caller, err := s.service.gate.Authenticate(tokenOf(ctx)); err != nil {
-			why = err // The RPC's handler reports a bad token. If the RPC gets no memory, the error is reported here instead.
+			// The RPC's handler reports a bad token. If the RPC gets no memory, the error is reported here instead.
+			why = err
 		} else if err := c.admitted.Acquire(caller.Holder()); err != nil {
 			c.rejected = err
 			time.AfterFunc(lastResponses, func() { _ = c.admitted.Close() })

@@ -52,13 +52,15 @@ func TestClientThatLeaves(t *testing.T) {
 		},
 	}
 	scan := func(ctx context.Context, conn *grpc.ClientConn) {
-		stream, err := coordinatorpb.NewCoordinatorServiceClient(conn).ScanKeys(ctx, &coordinatorpb.ScanKeysRequest{TenantId: "acme"})
+		stream, err := coordinatorpb.NewCoordinatorServiceClient(conn).ScanKeys(ctx,
+			&coordinatorpb.ScanKeysRequest{TenantId: "acme"})
 		for err == nil {
 			_, err = stream.Recv()
 		}
 	}
 	read := func(ctx context.Context, conn *grpc.ClientConn) {
-		_, _ = coordinatorpb.NewCoordinatorServiceClient(conn).ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "acme", Key: "k"})
+		_, _ = coordinatorpb.NewCoordinatorServiceClient(conn).ReadKeyValue(ctx,
+			&coordinatorpb.ReadKeyValueRequest{TenantId: "acme", Key: "k"})
 	}
 	for _, c := range []struct {
 		name    string
@@ -67,10 +69,22 @@ func TestClientThatLeaves(t *testing.T) {
 		leave   func(cancel context.CancelFunc, conn *grpc.ClientConn)
 		want    entry.Code
 	}{
-		{"a read is cancelled", read, false, func(cancel context.CancelFunc, _ *grpc.ClientConn) { cancel() }, entry.Canceled},
-		{"a listing is cancelled", scan, false, func(cancel context.CancelFunc, _ *grpc.ClientConn) { cancel() }, entry.Canceled},
-		{"a listing is cancelled between pages", scan, true, func(cancel context.CancelFunc, _ *grpc.ClientConn) { cancel() }, entry.Canceled},
-		{"the connection of a listing is closed", scan, true, func(_ context.CancelFunc, conn *grpc.ClientConn) { _ = conn.Close() }, entry.Canceled},
+		{
+			"a read is cancelled", read, false, func(cancel context.CancelFunc, _ *grpc.ClientConn) { cancel() },
+			entry.Canceled,
+		},
+		{
+			"a listing is cancelled", scan, false, func(cancel context.CancelFunc, _ *grpc.ClientConn) { cancel() },
+			entry.Canceled,
+		},
+		{
+			"a listing is cancelled between pages", scan, true,
+			func(cancel context.CancelFunc, _ *grpc.ClientConn) { cancel() }, entry.Canceled,
+		},
+		{
+			"the connection of a listing is closed", scan, true,
+			func(_ context.CancelFunc, conn *grpc.ClientConn) { _ = conn.Close() }, entry.Canceled,
+		},
 		{"the deadline of a read has passed", read, false, nil, entry.DeadlineExceeded},
 		{"the deadline of a listing has passed", scan, false, nil, entry.DeadlineExceeded},
 	} {
@@ -78,7 +92,9 @@ func TestClientThatLeaves(t *testing.T) {
 			endless = c.endless
 			reached = make(chan struct{})
 			once = new(sync.Once)
-			_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Observe: func(c *entry.Call) { codes <- c.Code }})
+			_, conn := start(t, entry.Options{
+				Engine: fakeengine.Parts(engine), Observe: func(c *entry.Call) { codes <- c.Code },
+			})
 			ctx, cancel := context.WithCancel(t.Context())
 			if c.leave == nil {
 				ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)

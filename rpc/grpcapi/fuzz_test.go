@@ -50,7 +50,9 @@ func willing() *script {
 		repair: func(context.Context, coord.RepairRequest, func(coord.RepairProgress)) error { return nil },
 		nodes:  func() ([]coord.NodeState, error) { return nil, nil },
 		mark:   func(*coord.BackupMark) (coord.BackupStart, error) { return coord.BackupStart{}, nil },
-		export: func(_ coord.ExportRequest, send func(coord.ExportPage) error) error { return send(coord.ExportPage{}) },
+		export: func(_ coord.ExportRequest, send func(coord.ExportPage) error) error {
+			return send(coord.ExportPage{})
+		},
 		imports: func(string, []coord.KeyVersion) (coord.ImportResult, error) {
 			return coord.ImportResult{}, nil
 		},

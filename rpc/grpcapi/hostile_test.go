@@ -81,7 +81,8 @@ func (v *victim) isServed(when string) {
 	v.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	if _, err := v.client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "good", Key: "k"}); err != nil {
+	_, err := v.client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "good", Key: "k"})
+	if err != nil {
 		v.t.Errorf("%s: the well-behaved client: %v", when, err)
 	}
 }
@@ -118,8 +119,12 @@ func headers(t *testing.T, path string, more ...hpack.HeaderField) []byte {
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
 	for _, f := range append([]hpack.HeaderField{
-		{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: path}, {Name: ":authority", Value: "a"},
-		{Name: "content-type", Value: "application/grpc"}, {Name: "te", Value: "trailers"},
+		{Name: ":method", Value: "POST"},
+		{Name: ":scheme", Value: "http"},
+		{Name: ":path", Value: path},
+		{Name: ":authority", Value: "a"},
+		{Name: "content-type", Value: "application/grpc"},
+		{Name: "te", Value: "trailers"},
 	}, more...) {
 		if err := encoder.WriteField(f); err != nil {
 			t.Fatal(err)
@@ -201,7 +206,8 @@ func TestIdleConnections(t *testing.T) {
 	must.Eventually(t, "all are connected", func() bool { return v.server.Connections() >= n })
 	v.isServed("with idle connections")
 	grown := heap() - before
-	t.Logf("%d idle connections, %d MiB, %d bytes each; another client waits %v", n, grown>>20, grown/int64(n), v.slowest(20))
+	t.Logf("%d idle connections, %d MiB, %d bytes each; another client waits %v",
+		n, grown>>20, grown/int64(n), v.slowest(20))
 	if each, most := grown/int64(n), int64(128<<10); each > most {
 		t.Errorf("an idle connection costs %d bytes, want at most %d", each, most)
 	}
@@ -246,12 +252,14 @@ func TestSlowReaders(t *testing.T) {
 	defer cancel()
 	errs := make(chan error, readers)
 	for range readers {
-		conn := dial(t, "passthrough:///"+v.address, grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-			return slowConn{conn}, err
-		}))
+		conn := dial(t, "passthrough:///"+v.address,
+			grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+				conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+				return slowConn{conn}, err
+			}))
 		go func() {
-			r, err := coordinatorpb.NewCoordinatorServiceClient(conn).ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "slow", Key: "k"})
+			r, err := coordinatorpb.NewCoordinatorServiceClient(conn).ReadKeyValue(ctx,
+				&coordinatorpb.ReadKeyValueRequest{TenantId: "slow", Key: "k"})
 			switch {
 			case status.Code(err) == codes.ResourceExhausted:
 				err = nil // there were too many of them
@@ -275,7 +283,8 @@ func TestSlowReaders(t *testing.T) {
 			wait = max(wait, v.slowest(1))
 		}
 	}
-	t.Logf("%d slow readers: %d MiB wait, %d MiB of heap; another client waits %v", readers, peak>>20, (heap()-before)>>20, wait)
+	t.Logf("%d slow readers: %d MiB wait, %d MiB of heap; another client waits %v",
+		readers, peak>>20, (heap()-before)>>20, wait)
 	if peak > most {
 		t.Errorf("%d MiB wait where %d may", peak>>20, most>>20)
 	}
@@ -318,7 +327,8 @@ func TestHugeHeaders(t *testing.T) {
 			defer close(ended)
 			io.Copy(io.Discard, conn)
 		}()
-		if err := framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: headers(t, writePath)}); err != nil {
+		err := framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: headers(t, writePath)})
+		if err != nil {
 			t.Fatal(err)
 		}
 		// A literal field without indexing, repeated up to 16 MiB.
@@ -344,7 +354,8 @@ func TestResponsesThatNobodyReads(t *testing.T) {
 	conn := dial(t, v.address, grpc.WithStaticStreamWindowSize(64<<10)) // hardly anything is sent
 	waiting := 0
 	for ; waiting*largeValue1M < most; waiting++ {
-		stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, coordinatorpb.CoordinatorService_ReadKeyValue_FullMethodName)
+		stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{},
+			coordinatorpb.CoordinatorService_ReadKeyValue_FullMethodName)
 		if err == nil {
 			err = stream.SendMsg(&coordinatorpb.ReadKeyValueRequest{TenantId: "bad", Key: "k"})
 		}
@@ -352,12 +363,15 @@ func TestResponsesThatNobodyReads(t *testing.T) {
 			t.Fatal(err)
 		}
 		if header, _ := stream.Header(); header == nil { // an error has only trailers
-			if err := stream.RecvMsg(new(coordinatorpb.ReadKeyValueResponse)); status.Code(err) != codes.ResourceExhausted {
+			err := stream.RecvMsg(new(coordinatorpb.ReadKeyValueResponse))
+			if status.Code(err) != codes.ResourceExhausted {
 				t.Fatalf("got %v, want RESOURCE_EXHAUSTED", err)
 			}
 			break
 		}
-		must.Eventually(t, "the response is counted", func() bool { return limiter.Bytes() > int64(waiting)*largeValue1M+largeValue1M/4 })
+		must.Eventually(t, "the response is counted", func() bool {
+			return limiter.Bytes() > int64(waiting)*largeValue1M+largeValue1M/4
+		})
 	}
 	if waiting != most/4/largeValue1M {
 		t.Errorf("%d responses of 1 MiB wait, want a quarter of %d MiB", waiting, most>>20)
@@ -374,7 +388,8 @@ func TestUploadsWithoutRoom(t *testing.T) {
 	gate := v.server.service.gate
 	value := make([]byte, 4<<20)
 	write := func() error {
-		_, err := v.client.WriteKeyValue(t.Context(), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: value})
+		_, err := v.client.WriteKeyValue(t.Context(),
+			&coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: value})
 		return err
 	}
 	const others = most/4 - 256<<10
@@ -386,7 +401,8 @@ func TestUploadsWithoutRoom(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{ // Recv returns the error
+	// Recv returns the error
+	_ = stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{
 		{Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: "t", Key: "k", Value: value},
 	}})
 	if _, err := stream.Recv(); status.Code(err) != codes.ResourceExhausted {

@@ -69,7 +69,8 @@ func (s *service) ReadKeyValue(
 
 func writeResponse(key, idempotencyKey string, result *coord.WriteResult) *coordinatorpb.WriteKeyValueResponse {
 	if idempotencyKey == "" {
-		// A write without an idempotency key gets a random key in its response. No retry can use that key, so it is not stored.
+		// A write without an idempotency key gets a random key in its response.
+		// No retry can use that key, so it is not stored.
 		idempotencyKey = entry.RandomID()
 	}
 	return &coordinatorpb.WriteKeyValueResponse{

@@ -32,11 +32,15 @@ func TestRateLimit(t *testing.T) {
 			return coord.TenantLimits{OperationsPerSecond: 1, BytesPerSecond: coord.NoLimit}, tenant == "small"
 		},
 	}
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10}})
+	_, conn := start(t, entry.Options{
+		Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10},
+	})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	write := func(tenant string, bytes int) error {
-		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: tenant, Key: "k", Value: make([]byte, bytes)})
+		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+			TenantId: tenant, Key: "k", Value: make([]byte, bytes),
+		})
 		return err
 	}
 	if err := write("small", 1000); err != nil {
@@ -52,7 +56,9 @@ func TestRateLimit(t *testing.T) {
 	_, err = client.ListKeys(ctx, &pb.ListKeysRequest{TenantId: "small"})
 	failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
 
-	batch, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: "small", Items: []*pb.BatchWriteItem{{Key: "k"}}})
+	batch, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{
+		TenantId: "small", Items: []*pb.BatchWriteItem{{Key: "k"}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +75,9 @@ func TestRateLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for what, s := range map[string]*pb.OperationStatus{"batch": batch.Results[0].Status, "pipeline": answer.Answers[0].Status} {
+	for what, s := range map[string]*pb.OperationStatus{
+		"batch": batch.Results[0].Status, "pipeline": answer.Answers[0].Status,
+	} {
 		if s.GetReason() != "RATE_LIMIT_EXCEEDED" || s.GetOutcome() != "not_applied" || s.GetRetryDelayMs() < 1 {
 			t.Errorf("%s: %v", what, s)
 		}
@@ -101,7 +109,9 @@ func TestQuotaExceeded(t *testing.T) {
 		},
 		limits: func(string) (coord.TenantLimits, bool) { return coord.TenantLimits{}, true },
 	}
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{StoredBytes: 100}})
+	_, conn := start(t, entry.Options{
+		Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{StoredBytes: 100},
+	})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	var err error
@@ -113,8 +123,11 @@ func TestQuotaExceeded(t *testing.T) {
 	if f.retryIn != 0 {
 		t.Errorf("retry in %v, but waiting does not help", f.retryIn)
 	}
-	batch, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: "t", Items: []*pb.BatchWriteItem{{Key: "k"}, {Key: "l", Delete: true}}})
-	if err != nil || batch.Results[0].Status.GetReason() != "QUOTA_EXCEEDED" || batch.Results[0].Status.GetRetryDelayMs() != 0 || batch.Results[1].Status != nil {
+	batch, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{
+		TenantId: "t", Items: []*pb.BatchWriteItem{{Key: "k"}, {Key: "l", Delete: true}},
+	})
+	if err != nil || batch.Results[0].Status.GetReason() != "QUOTA_EXCEEDED" ||
+		batch.Results[0].Status.GetRetryDelayMs() != 0 || batch.Results[1].Status != nil {
 		t.Errorf("a write and a delete in a batch: %v, %v", batch, err)
 	}
 	if _, err := client.DeleteKeyValue(ctx, &pb.DeleteKeyValueRequest{TenantId: "t", Key: "k"}); err != nil {
@@ -172,11 +185,15 @@ func TestSetTenantLimits(t *testing.T) {
 			return tenant, nil
 		},
 	}
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 1000, Concurrency: 9}})
+	_, conn := start(t, entry.Options{
+		Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 1000, Concurrency: 9},
+	})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	number := func(n int64) *int64 { return &n }
-	set, err := client.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{TenantId: "shop", OperationsPerSecond: number(100)})
+	set, err := client.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{
+		TenantId: "shop", OperationsPerSecond: number(100),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,14 +202,17 @@ func TestSetTenantLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	own := pb.TenantLimits{OperationsPerSecond: 100, Concurrency: 5}
-	inForce := pb.TenantLimits{OperationsPerSecond: 100, BytesPerSecond: 1000, Concurrency: 5, StoredBytes: coord.NoLimit}
+	inForce := pb.TenantLimits{
+		OperationsPerSecond: 100, BytesPerSecond: 1000, Concurrency: 5, StoredBytes: coord.NoLimit,
+	}
 	for what, a := range map[string]interface {
 		GetSuccess() bool
 		GetTenantId() string
 		GetSet() *pb.TenantLimits
 		GetInForce() *pb.TenantLimits
 	}{"set": set, "get": got} {
-		if !a.GetSuccess() || a.GetTenantId() != "shop" || a.GetSet().String() != own.String() || a.GetInForce().String() != inForce.String() {
+		if !a.GetSuccess() || a.GetTenantId() != "shop" || a.GetSet().String() != own.String() ||
+			a.GetInForce().String() != inForce.String() {
 			t.Errorf("%s answered %v", what, a)
 		}
 	}
@@ -229,7 +249,9 @@ func handlerOf(tb testing.TB, server *Server, name string) grpc.MethodHandler {
 
 // unaryCall returns a function that handles an encoded request and encodes the response.
 func unaryCall(tb testing.TB, name string, request codec.Message) func() {
-	server := newServer(tb, entry.Options{Engine: fakeengine.Parts(&instant{value: make([]byte, 100)}), Observe: func(*entry.Call) {}})
+	server := newServer(tb, entry.Options{
+		Engine: fakeengine.Parts(&instant{value: make([]byte, 100)}), Observe: func(*entry.Call) {},
+	})
 	tb.Cleanup(server.grpc.Stop)
 	raw := make([]byte, request.SizeVT())
 	if _, err := request.MarshalToSizedBufferVT(raw); err != nil {
@@ -268,7 +290,9 @@ func TestAllocationBudget(t *testing.T) {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return
 	}
-	for name, request := range map[string]codec.Message{entry.WriteKey.Name: aWrite, entry.DeleteKey.Name: aDelete, entry.ReadKey.Name: aRead} {
+	for name, request := range map[string]codec.Message{
+		entry.WriteKey.Name: aWrite, entry.DeleteKey.Name: aDelete, entry.ReadKey.Name: aRead,
+	} {
 		if n := testing.AllocsPerRun(1000, unaryCall(t, name, request)); n > unaryAllocations {
 			t.Errorf("%s: %.1f allocations, the budget is %d", name, n, unaryAllocations)
 		}
@@ -276,7 +300,9 @@ func TestAllocationBudget(t *testing.T) {
 	const batch = 64
 	for _, kind := range []pb.PipelineOperation_Kind{kindWrite, kindDelete, kindRead} {
 		raw := pipelineMessage(t, kind, batch)
-		server := newServer(t, entry.Options{Engine: fakeengine.Parts(&instant{value: make([]byte, 100)}), Observe: func(*entry.Call) {}})
+		server := newServer(t, entry.Options{
+			Engine: fakeengine.Parts(&instant{value: make([]byte, 100)}), Observe: func(*entry.Call) {},
+		})
 		const messages = 100
 		n := testing.AllocsPerRun(10, func() {
 			if err := newPipeline(server.service, &endless{raw: raw, left: messages}).run(); err != nil {
@@ -309,7 +335,9 @@ func TestLargeTransactionIsRefusedUnread(t *testing.T) {
 	engine := &script{write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
 		return coord.WriteResult{Level: coord.Quorum}, nil
 	}}
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10}})
+	_, conn := start(t, entry.Options{
+		Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10},
+	})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	invalid := newer(&pb.Step{Kind: pb.Step_KIND_READ, Key: "k"})
@@ -317,9 +345,12 @@ func TestLargeTransactionIsRefusedUnread(t *testing.T) {
 	if _, err := client.Transact(ctx, large); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("within the rate: got %v, want the unknown field refused", err)
 	}
-	if _, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "shop", Key: "k", Value: make([]byte, 10_000)}); err != nil {
+	_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+		TenantId: "shop", Key: "k", Value: make([]byte, 10_000),
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
-	_, err := client.Transact(ctx, large)
+	_, err = client.Transact(ctx, large)
 	failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
 }

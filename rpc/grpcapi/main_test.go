@@ -89,7 +89,9 @@ func (s *script) StartUpdate(ctx context.Context, r coord.UpdateRequest, callbac
 	go func() { callback(s.update(r)) }()
 }
 func (s *script) Transact(_ context.Context, r coord.TransactionRequest) (coord.TransactionResult, error) {
-	_, response, err := r.Run(coord.ReadView{Get: func(string) (coord.State, bool) { return coord.State{}, true }, Now: time.Now()})
+	_, response, err := r.Run(coord.ReadView{
+		Get: func(string) (coord.State, bool) { return coord.State{}, true }, Now: time.Now(),
+	})
 	return coord.TransactionResult{Response: response}, err
 }
 func (s *script) LockOf(context.Context, string, string) (*coord.LockStatus, error) { return nil, nil }
@@ -127,7 +129,11 @@ func (s *script) FinishUpgrade(context.Context) (coord.Upgrade, bool, error) {
 
 func (s *script) Coordinators(context.Context) ([]coord.RunningCoordinator, error) {
 	return []coord.RunningCoordinator{{
-		Writer: coord.Writer{ID: "c1", Incarnation: 4}, Version: "v1.2.3", StartedAt: time.Unix(1_700_000_000, 0), GRPCAddress: "a:1", OpsAddress: "a:2",
+		Writer:      coord.Writer{ID: "c1", Incarnation: 4},
+		Version:     "v1.2.3",
+		StartedAt:   time.Unix(1_700_000_000, 0),
+		GRPCAddress: "a:1",
+		OpsAddress:  "a:2",
 	}}, nil
 }
 

@@ -109,7 +109,8 @@ func (p *pipeline) run() (err error) {
 		Received: received, Stopping: gate.Traffic.Draining(), Stopped: stopped, Expired: age.C,
 	}, p.send)
 	if (err == nil || err == stopped) && !p.closed.Load() && expects(p.stream.Context()) {
-		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // An empty message announces the stream's end. A failed send is harmless, as the gRPC status follows.
+		// An empty message announces the stream's end. A failed send is harmless, as the gRPC status follows.
+		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse))
 	}
 	unsent := p.flow.End()
 	for _, o := range unsent {
@@ -194,7 +195,9 @@ func (p *pipeline) send(operations []*pipelined) (err error) {
 	p.responses.fill(operations)
 	p.responses.message.TimeMs = p.service.gate.TimeMs()
 	for _, o := range operations {
-		p.endTrace(o) // Free the trace's slot before sending, because the client may ask for another trace as soon as it has the response.
+		// Free the trace's slot before sending, because the client may ask for another trace as soon as it
+		// has the response.
+		p.endTrace(o)
 	}
 	return p.stream.SendMsg(&p.responses.message)
 }
@@ -255,7 +258,8 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	case rejected != nil:
 		gate.Reject(&o.Operation, &r, rejected, o)
 	case p.mixed && gate.Limiter().MayWait(r.Tenant):
-		// One tenant's limits must not delay the stream's other tenants. The message is reused, so its fields are copied.
+		// One tenant's limits must not delay the stream's other tenants.
+		// The message is reused, so its fields are copied.
 		r.Consistency = strings.Clone(r.Consistency)
 		r.Type = strings.Clone(r.Type)
 		r.Condition.Version = strings.Clone(r.Condition.Version)
@@ -315,7 +319,8 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 	if misplaced != "" {
 		return check.Invalid("%s is set, which %s does not have", misplaced, op.Kind)
 	}
-	// This is the hot path, so look for unknown fields in just three messages, instead of at any depth as checkKnown does.
+	// This is the hot path, so look for unknown fields in just three messages,
+	// instead of at any depth as checkKnown does.
 	err := checkOwnFields(op.ProtoReflect())
 	if err == nil && op.Condition != nil {
 		err = checkOwnFields(op.Condition.ProtoReflect())
@@ -330,7 +335,8 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 // A large value is not copied, and keeps the message's buffer alive instead.
 func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.KeyRequest {
 	r := entry.KeyRequest{
-		// These fields may share the received message's memory, because they are not used once the operation has started.
+		// These fields may share the received message's memory,
+		// because they are not used once the operation has started.
 		Consistency: op.Consistency,
 		Condition:   entry.ConditionOf(op.Condition),
 		Type:        op.Type,
@@ -363,7 +369,8 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 	if r.Value == nil {
 		r.Value = all[names:len(all):len(all)]
 	}
-	text := unsafe.String(unsafe.SliceData(all), names) // The string may share the buffer, because nobody modifies the copied names or the value.
+	// The string may share the buffer, because nobody modifies the copied names or the value.
+	text := unsafe.String(unsafe.SliceData(all), names)
 	r.Tenant = text[:len(op.TenantId)]
 	text = text[len(op.TenantId):]
 	r.Key = text[:len(op.Key)]

@@ -167,7 +167,9 @@ func TestPipelineRespondsLikeTheRPCs(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			asked[r.Key] = r
-			return coord.WriteResult{Clock: clockOf("c2", "c1", "c3"), Replicas: 2, Level: coord.Quorum, Duplicate: r.Delete}, nil
+			return coord.WriteResult{
+				Clock: clockOf("c2", "c1", "c3"), Replicas: 2, Level: coord.Quorum, Duplicate: r.Delete,
+			}, nil
 		},
 		read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
 			if r.Key == "absent" {
@@ -178,14 +180,19 @@ func TestPipelineRespondsLikeTheRPCs(t *testing.T) {
 	})})
 	for _, service := range []string{"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {
 		t.Run(service, func(t *testing.T) {
-			stream, err := conn.NewStream(testContext(t), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, "/"+service+"/Pipeline")
+			stream, err := conn.NewStream(testContext(t), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
+				"/"+service+"/Pipeline")
 			if err != nil {
 				t.Fatal(err)
 			}
-			p := &pipe{t: t, stream: &grpc.GenericClientStream[pb.PipelineRequest, pb.PipelineResponse]{ClientStream: stream}}
+			p := &pipe{
+				t: t, stream: &grpc.GenericClientStream[pb.PipelineRequest, pb.PipelineResponse]{ClientStream: stream},
+			}
 			large := bytes.Repeat([]byte("v"), detachAbove+1)
 			p.send(
-				&pb.PipelineOperation{Id: 7, Kind: kindWrite, TenantId: "acme", Key: "k", Value: []byte("v"), IdempotencyKey: "once"},
+				&pb.PipelineOperation{
+					Id: 7, Kind: kindWrite, TenantId: "acme", Key: "k", Value: []byte("v"), IdempotencyKey: "once",
+				},
 				&pb.PipelineOperation{Id: 3, Kind: kindDelete, TenantId: "acme", Key: "gone", Consistency: "one"},
 				&pb.PipelineOperation{Id: 9, Kind: kindRead, TenantId: "acme", Key: "k", Consistency: "all"},
 			)
@@ -198,17 +205,21 @@ func TestPipelineRespondsLikeTheRPCs(t *testing.T) {
 			w := answers[7]
 			d := answers[3]
 			r := answers[9]
-			if w.Status != nil || w.ReplicaCount != 2 || w.Consistency != "quorum" || w.IsDuplicate || len(w.VectorClock.Entries) != 3 ||
+			if w.Status != nil || w.ReplicaCount != 2 || w.Consistency != "quorum" || w.IsDuplicate ||
+				len(w.VectorClock.Entries) != 3 ||
 				w.VectorClock.Entries[2].CoordinatorNodeId != "c3" {
 				t.Errorf("write answered %v", w)
 			}
 			if d.Status != nil || !d.IsDuplicate {
 				t.Errorf("delete answered %v", d)
 			}
-			if r.Status != nil || !bytes.Equal(r.Value, []byte{0, 0xff}) || r.UpdatedAt != updated.UnixMilli() || len(r.VectorClock.Entries) != 1 || r.ReplicaCount != 0 {
+			if r.Status != nil || !bytes.Equal(r.Value, []byte{0, 0xff}) || r.UpdatedAt != updated.UnixMilli() ||
+				len(r.VectorClock.Entries) != 1 || r.ReplicaCount != 0 {
 				t.Errorf("read answered %v", r)
 			}
-			if a := answers[1]; a.Status.GetReason() != "KEY_NOT_FOUND" || a.Status.Message != "key not found" || a.Status.Code != int32(codes.NotFound) || a.VectorClock != nil {
+			a := answers[1]
+			if a.Status.GetReason() != "KEY_NOT_FOUND" || a.Status.Message != "key not found" ||
+				a.Status.Code != int32(codes.NotFound) || a.VectorClock != nil {
 				t.Errorf("read of an absent key answered %v", a)
 			}
 			mu.Lock()
@@ -287,9 +298,12 @@ func TestOneStatusForEachError(t *testing.T) {
 	kinds := []error{errUnexpected, &coord.QuorumError{Phase: "write", Level: coord.Quorum, Need: 2, Have: 1,
 		Replicas: []coord.ReplicaError{{Node: "storage-2", Err: coord.ErrReplicaUnavailable}}}}
 	for _, kind := range []error{
-		coord.ErrKeyNotFound, coord.ErrInvalidRequest, coord.ErrTenantNotFound, coord.ErrIdempotencyConflict, limit.ErrRate,
-		coord.ErrOverloaded, coord.ErrShuttingDown, coord.ErrNoQuorum, coord.ErrIdempotencyUnavailable, coord.ErrMetadataUnavailable,
-		coord.ErrReplicaRejected, coord.ErrReplicaUnavailable, coord.ErrDeadlineExceeded, context.DeadlineExceeded, context.Canceled,
+		coord.ErrKeyNotFound, coord.ErrInvalidRequest, coord.ErrTenantNotFound,
+		coord.ErrIdempotencyConflict, limit.ErrRate,
+		coord.ErrOverloaded, coord.ErrShuttingDown, coord.ErrNoQuorum, coord.ErrIdempotencyUnavailable,
+		coord.ErrMetadataUnavailable,
+		coord.ErrReplicaRejected, coord.ErrReplicaUnavailable, coord.ErrDeadlineExceeded, context.DeadlineExceeded,
+		context.Canceled,
 	} {
 		kinds = append(kinds, fmt.Errorf("%w: details", kind))
 	}
@@ -302,7 +316,9 @@ func TestOneStatusForEachError(t *testing.T) {
 			same("pipelined write: "+kind.Error(), p.next().Status, want)
 			p.send(&pb.PipelineOperation{Kind: kindDelete, TenantId: "t", Key: "k"})
 			same("pipelined delete: "+kind.Error(), p.next().Status, want)
-			b, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: "t", Items: []*pb.BatchWriteItem{{Key: "k"}, {Key: "k", Delete: true}}})
+			b, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{
+				TenantId: "t", Items: []*pb.BatchWriteItem{{Key: "k"}, {Key: "k", Delete: true}},
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -355,8 +371,10 @@ func TestInvalidOperationsFailAlone(t *testing.T) {
 			t.Errorf("operation %d: %v", i, s)
 		}
 		if op.Kind == kindWrite && i > 1 {
-			_, err := client.WriteKeyValue(testContext(t), &pb.WriteKeyValueRequest{TenantId: op.TenantId, Key: op.Key, Value: op.Value,
-				Consistency: op.Consistency, IdempotencyKey: op.IdempotencyKey})
+			_, err := client.WriteKeyValue(testContext(t), &pb.WriteKeyValueRequest{
+				TenantId: op.TenantId, Key: op.Key, Value: op.Value,
+				Consistency: op.Consistency, IdempotencyKey: op.IdempotencyKey,
+			})
 			if f := failureOf(t, err); f.message != s.Message {
 				t.Errorf("operation %d says %q, its RPC %q", i, s.Message, f.message)
 			}
@@ -408,16 +426,18 @@ func grpcRaw(t testing.TB, raw []byte) proto.Message {
 
 func TestPipelinedDeadlines(t *testing.T) {
 	left := make(chan time.Duration, 4)
-	_, conn := start(t, entry.Options{ReadTimeout: 10 * time.Second, WriteTimeout: 20 * time.Second, Engine: fakeengine.Parts(&script{
-		write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
-			left <- time.Until(r.Deadline)
-			return coord.WriteResult{Level: coord.One}, nil
-		},
-		read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
-			left <- time.Until(r.Deadline)
-			return coord.ReadResult{}, nil
-		},
-	})})
+	_, conn := start(t, entry.Options{
+		ReadTimeout: 10 * time.Second, WriteTimeout: 20 * time.Second, Engine: fakeengine.Parts(&script{
+			write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
+				left <- time.Until(r.Deadline)
+				return coord.WriteResult{Level: coord.One}, nil
+			},
+			read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
+				left <- time.Until(r.Deadline)
+				return coord.ReadResult{}, nil
+			},
+		}),
+	})
 	p := openPipe(t, testContext(t), conn)
 	for _, c := range []struct {
 		op   *pb.PipelineOperation
@@ -445,14 +465,17 @@ func TestStopDrainsPipelines(t *testing.T) {
 	busy := openPipe(t, ctx, conn)
 	idle := openPipe(t, ctx, conn)
 	busy.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "k"})
-	must.Eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 && server.service.gate.Traffic.Streams() == 2 })
+	must.Eventually(t, "the read is in flight", func() bool {
+		return engine.waits() == 1 && server.service.gate.Traffic.Streams() == 2
+	})
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Stop(ctx) }()
 	failureOf(t, idle.end()).want(t, codes.Unavailable, "SHUTTING_DOWN", "")
 	busy.send(&pb.PipelineOperation{Id: 2, Kind: kindWrite, TenantId: "t", Key: "k"},
 		&pb.PipelineOperation{Id: 3, Kind: kindRead, TenantId: "t", Key: "k2"})
 	answers := busy.take(2)
-	if s := answers[2].GetStatus(); s.GetReason() != "SHUTTING_DOWN" || s.Outcome != "not_applied" || s.Code != int32(codes.Unavailable) {
+	s := answers[2].GetStatus()
+	if s.GetReason() != "SHUTTING_DOWN" || s.Outcome != "not_applied" || s.Code != int32(codes.Unavailable) {
 		t.Errorf("a write while draining: %v", s)
 	}
 	if s := answers[3].GetStatus(); s.GetReason() != "SHUTTING_DOWN" || s.Outcome != "" {
@@ -499,7 +522,9 @@ func TestPipelinesEndGracefullyWithAge(t *testing.T) {
 	defer time.AfterFunc(100*time.Millisecond, func() { engine.answer("k", "v") }).Stop()
 	answered := false
 	for id := uint64(slow + 1); ; id++ {
-		write := &pb.PipelineRequest{Operations: []*pb.PipelineOperation{{Id: id, Kind: kindWrite, TenantId: "t", Key: "k"}}}
+		write := &pb.PipelineRequest{
+			Operations: []*pb.PipelineOperation{{Id: id, Kind: kindWrite, TenantId: "t", Key: "k"}},
+		}
 		if err := p.stream.Send(write); err != nil && err != io.EOF {
 			t.Fatal(err)
 		}
@@ -574,7 +599,8 @@ func TestPipelinedValuesOf10MiBOverTCP(t *testing.T) {
 		&pb.PipelineOperation{Id: 3, Kind: kindRead, TenantId: "t", Key: "k", MaxValueBytes: 10 << 20},
 	)
 	answers := p.take(3)
-	if s := answers[1].GetStatus(); s.GetReason() != "INVALID_REQUEST" || !strings.Contains(s.Message, "max_value_bytes") {
+	s := answers[1].GetStatus()
+	if s.GetReason() != "INVALID_REQUEST" || !strings.Contains(s.Message, "max_value_bytes") {
 		t.Errorf("a read without max_value_bytes: %v", s)
 	}
 	delete(answers, 1)
@@ -634,8 +660,11 @@ func TestAClientThatDoesNotReadHoldsBoundedMemory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
-				server := newServer(t, entry.Options{Engine: fakeengine.Parts(&instant{value: make([]byte, size)})}, Options{MaxPipelineBytes: most, MaxPipelineOperations: 200})
-				stream := &unread{ctx: t.Context(), op: op, count: count, let: make(chan struct{}), answered: map[string]int{}}
+				server := newServer(t, entry.Options{Engine: fakeengine.Parts(&instant{value: make([]byte, size)})},
+					Options{MaxPipelineBytes: most, MaxPipelineOperations: 200})
+				stream := &unread{
+					ctx: t.Context(), op: op, count: count, let: make(chan struct{}), answered: map[string]int{},
+				}
 				p := newPipeline(server.service, stream)
 				over := make(chan error, 1)
 				go func() { over <- p.run() }()
@@ -670,8 +699,10 @@ func TestPipelinedReadsThatFindTooMuch(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		engine := &heldAll{}
 		server := newServer(t, entry.Options{Engine: fakeengine.Parts(engine)}, Options{MaxPipelineBytes: most})
-		stream := &unread{ctx: t.Context(), op: &pb.PipelineOperation{Kind: kindRead, TenantId: "t", Key: "k"}, count: count,
-			let: make(chan struct{}), answered: map[string]int{}}
+		stream := &unread{
+			ctx: t.Context(), op: &pb.PipelineOperation{Kind: kindRead, TenantId: "t", Key: "k"}, count: count,
+			let: make(chan struct{}), answered: map[string]int{},
+		}
 		p := newPipeline(server.service, stream)
 		over := make(chan error, 1)
 		go func() { over <- p.run() }()
@@ -720,7 +751,8 @@ func TestPipelinedOperationsAreObserved(t *testing.T) {
 		Observe: func(c *entry.Call) {
 			mu.Lock()
 			defer mu.Unlock()
-			got = append(got, fmt.Sprintf("%s %s %q %q %v %s %v", c.Method.Name, c.Method.Operation, c.Tenant, c.Key, c.Code, c.Reason, c.Err))
+			got = append(got, fmt.Sprintf("%s %s %q %q %v %s %v",
+				c.Method.Name, c.Method.Operation, c.Tenant, c.Key, c.Code, c.Reason, c.Err))
 			ids = append(ids, c.RequestID())
 			if c.Took <= 0 {
 				t.Errorf("%s took %v", c.Method.Name, c.Took)
@@ -730,7 +762,9 @@ func TestPipelinedOperationsAreObserved(t *testing.T) {
 	ctx := metadata.AppendToOutgoingContext(testContext(t), "x-request-id", "req-9")
 	p := openPipe(t, ctx, conn)
 	for i, op := range []*pb.PipelineOperation{
-		{Kind: kindWrite, TenantId: "t", Key: "k"}, {Kind: kindDelete, TenantId: "t"}, {Kind: kindRead, TenantId: "t", Key: "k"},
+		{Kind: kindWrite, TenantId: "t", Key: "k"},
+		{Kind: kindDelete, TenantId: "t"},
+		{Kind: kindRead, TenantId: "t", Key: "k"},
 	} {
 		op.Id = uint64(i)
 		p.send(op)
@@ -739,14 +773,18 @@ func TestPipelinedOperationsAreObserved(t *testing.T) {
 		}
 	}
 	client := pb.NewCoordinatorServiceClient(conn)
-	if _, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: "t", Items: []*pb.BatchWriteItem{{Key: "b", Delete: true}}}); err != nil {
+	_, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{
+		TenantId: "t", Items: []*pb.BatchWriteItem{{Key: "b", Delete: true}},
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	mu.Lock()
 	defer mu.Unlock()
 	want := []string{
 		`WriteKeyValue write "t" "k" OK  <nil>`,
-		`DeleteKeyValue delete "t" "" InvalidArgument INVALID_REQUEST invalid request: key is empty, want 1 to 1024 bytes`,
+		`DeleteKeyValue delete "t" "" InvalidArgument INVALID_REQUEST invalid request: ` +
+			`key is empty, want 1 to 1024 bytes`,
 		`ReadKeyValue read "t" "k" Internal INTERNAL ` + errUnexpected.Error(),
 		`DeleteKeyValue delete "t" "b" OK  <nil>`,
 		`BatchWrite write "t" "" OK  <nil>`,
@@ -764,7 +802,12 @@ func TestPipelinedOperationsAreObserved(t *testing.T) {
 // reused.
 func FuzzPipelineRequest(f *testing.F) {
 	for _, ops := range [][]*pb.PipelineOperation{
-		{{Id: 1, Kind: kindWrite, TenantId: "t", Key: "k", Value: []byte("v"), IdempotencyKey: "i", Consistency: "all"}},
+		{
+			{
+				Id: 1, Kind: kindWrite, TenantId: "t", Key: "k", Value: []byte("v"), IdempotencyKey: "i",
+				Consistency: "all",
+			},
+		},
 		{{Id: 1, Kind: kindRead, TenantId: "t", Key: "k", TimeoutMs: 1, MaxValueBytes: 1}, {Id: 1, Kind: 9}},
 		{{Kind: kindDelete, TenantId: "\xff", Key: "k"}},
 		{},
@@ -782,8 +825,10 @@ func FuzzPipelineRequest(f *testing.F) {
 		stream := &oneMessage{ctx: t.Context(), raw: raw}
 		err := newPipeline(server.service, stream).run()
 		decoded := new(pb.PipelineRequest)
-		if fault := decoded.UnmarshalVTUnsafe(raw); (fault == nil && len(decoded.Operations) <= maxPipelineMessage) != (err == nil) {
-			t.Fatalf("the stream ended with %v; the message decodes with %v to %d operations", err, fault, len(decoded.Operations))
+		fault := decoded.UnmarshalVTUnsafe(raw)
+		if (fault == nil && len(decoded.Operations) <= maxPipelineMessage) != (err == nil) {
+			t.Fatalf("the stream ended with %v; the message decodes with %v to %d operations",
+				err, fault, len(decoded.Operations))
 		}
 		if err != nil {
 			return
@@ -806,7 +851,8 @@ func FuzzPipelineRequest(f *testing.F) {
 			t.Errorf("answered %v, want %v", got, want)
 		}
 		if valid != len(recorder.writes)+len(recorder.reads) {
-			t.Errorf("%d operations succeeded, the engine was asked for %d writes and %d reads", valid, len(recorder.writes), len(recorder.reads))
+			t.Errorf("%d operations succeeded, the engine was asked for %d writes and %d reads",
+				valid, len(recorder.writes), len(recorder.reads))
 		}
 		for i, w := range recorder.writes {
 			if !reflect.DeepEqual(w, recorder.copies[i]) {

@@ -51,7 +51,9 @@ func TestWriteDeleteRead(t *testing.T) {
 		write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 			r.Deadline = time.Time{}
 			asked = append(asked, r)
-			return coord.WriteResult{Clock: clockOf("c2", "c1"), Replicas: 2, Level: coord.Quorum, Duplicate: r.Delete}, nil
+			return coord.WriteResult{
+				Clock: clockOf("c2", "c1"), Replicas: 2, Level: coord.Quorum, Duplicate: r.Delete,
+			}, nil
 		},
 		read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
 			r.Deadline = time.Time{}
@@ -63,7 +65,9 @@ func TestWriteDeleteRead(t *testing.T) {
 	})
 	ctx := testContext(t)
 
-	w, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "acme", Key: "k", Value: []byte("v"), IdempotencyKey: "once"})
+	w, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
+		TenantId: "acme", Key: "k", Value: []byte("v"), IdempotencyKey: "once",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +83,9 @@ func TestWriteDeleteRead(t *testing.T) {
 		t.Errorf("vector clock %v, want its entries sorted by id", ids)
 	}
 
-	d, err := client.DeleteKeyValue(ctx, &coordinatorpb.DeleteKeyValueRequest{TenantId: "acme", Key: "k", Consistency: "one"})
+	d, err := client.DeleteKeyValue(ctx, &coordinatorpb.DeleteKeyValueRequest{
+		TenantId: "acme", Key: "k", Consistency: "one",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +100,9 @@ func TestWriteDeleteRead(t *testing.T) {
 		t.Errorf("the engine was asked for\n%+v, want\n%+v", asked, want)
 	}
 
-	r, err := client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "acme", Key: "k", Consistency: "all"})
+	r, err := client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{
+		TenantId: "acme", Key: "k", Consistency: "all",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +121,9 @@ func TestDefaultLevel(t *testing.T) {
 	})})
 	client := coordinatorpb.NewCoordinatorServiceClient(conn)
 	for name, want := range map[string]coord.Level{"": coord.All, "one": coord.One} {
-		if _, err := client.ReadKeyValue(testContext(t), &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k", Consistency: name}); err != nil {
+		_, err := client.ReadKeyValue(testContext(t),
+			&coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k", Consistency: name})
+		if err != nil {
 			t.Fatal(err)
 		}
 		if level != want {
@@ -139,7 +149,9 @@ func TestInvalidRequests(t *testing.T) {
 		"idempotency": kv("t", "k", "", strings.Repeat("k", 257), 0),
 		"value":       kv("t", "k", "", "", 10<<20+1),
 	} {
-		t.Run(name, func(t *testing.T) { failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "not_applied") })
+		t.Run(name, func(t *testing.T) {
+			failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "not_applied")
+		})
 	}
 	t.Run("message", func(t *testing.T) {
 		if f := failureOf(t, kv("t", "k", "", "", 12<<20)); f.code != codes.ResourceExhausted || f.reason != "" {
@@ -181,8 +193,11 @@ func TestWhatTheCodecLetsThrough(t *testing.T) {
 		"a broken message":  {0x0a, 200, 'x'},
 		"a wrong wire type": {0x08, 1},
 	} {
-		err := conn.Invoke(testContext(t), "/pairdb.coordinator.v1.CoordinatorService/WriteKeyValue", message, nil, grpc.ForceCodecV2(rawCodec{}))
-		t.Run(name, func(t *testing.T) { failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "not_applied") })
+		err := conn.Invoke(testContext(t), "/pairdb.coordinator.v1.CoordinatorService/WriteKeyValue", message, nil,
+			grpc.ForceCodecV2(rawCodec{}))
+		t.Run(name, func(t *testing.T) {
+			failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "not_applied")
+		})
 	}
 }
 
@@ -202,7 +217,9 @@ func TestValueOf10MiBOverTCP(t *testing.T) {
 	defer server.Stop(testContext(t))
 	client := coordinatorpb.NewCoordinatorServiceClient(dial(t, lis.Addr().String()))
 	value := bytes.Repeat([]byte("0123456789abcdef"), 10<<16)
-	if _, err := client.WriteKeyValue(testContext(t), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: value}); err != nil {
+	_, err := client.WriteKeyValue(testContext(t),
+		&coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: value})
+	if err != nil {
 		t.Fatal(err)
 	}
 	r, err := client.ReadKeyValue(testContext(t), &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"})
@@ -212,7 +229,9 @@ func TestValueOf10MiBOverTCP(t *testing.T) {
 	if !bytes.Equal(got, value) || !bytes.Equal(r.Value, value) {
 		t.Error("the value came or went changed")
 	}
-	_, err = client.WriteKeyValue(testContext(t), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: append(value, 0)})
+	_, err = client.WriteKeyValue(testContext(t), &coordinatorpb.WriteKeyValueRequest{
+		TenantId: "t", Key: "k", Value: append(value, 0),
+	})
 	failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "not_applied")
 }
 
@@ -221,19 +240,26 @@ func TestListKeys(t *testing.T) {
 	client := startClient(t, &script{keys: func(r coord.KeysRequest) (coord.KeysPage, error) {
 		asked = append(asked, r)
 		if r.After == nil {
-			return coord.KeysPage{Keys: []string{"a", "b"}, Next: &coord.Cursor{Position: coord.Position{Token: 9, Keyspace: "t", Key: "b"}}}, nil
+			return coord.KeysPage{
+				Keys: []string{"a", "b"},
+				Next: &coord.Cursor{Position: coord.Position{Token: 9, Keyspace: "t", Key: "b"}},
+			}, nil
 		}
 		return coord.KeysPage{Keys: []string{"c"}}, nil
 	}})
-	first, err := client.ListKeys(testContext(t), &coordinatorpb.ListKeysRequest{TenantId: "t", Prefix: "p", PageSize: 2})
+	first, err := client.ListKeys(testContext(t),
+		&coordinatorpb.ListKeysRequest{TenantId: "t", Prefix: "p", PageSize: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := client.ListKeys(testContext(t), &coordinatorpb.ListKeysRequest{TenantId: "t", Prefix: "p", PageToken: first.NextPageToken})
+	second, err := client.ListKeys(testContext(t), &coordinatorpb.ListKeysRequest{
+		TenantId: "t", Prefix: "p", PageToken: first.NextPageToken,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(first.Keys, []string{"a", "b"}) || !slices.Equal(second.Keys, []string{"c"}) || second.NextPageToken != "" {
+	if !slices.Equal(first.Keys, []string{"a", "b"}) || !slices.Equal(second.Keys, []string{"c"}) ||
+		second.NextPageToken != "" {
 		t.Errorf("pages %v and %v", first, second)
 	}
 	if asked[0].Limit != 2 || asked[0].Prefix != "p" || asked[1].Limit != check.DefaultPageSize ||
@@ -273,14 +299,18 @@ func TestTenants(t *testing.T) {
 		t.Errorf("create: %v, %v", c, err)
 	}
 	g, err := client.GetTenant(ctx, &coordinatorpb.GetTenantRequest{TenantId: "acme"})
-	if err != nil || !g.Success || g.ReplicationFactor != 3 || g.CreatedAt != created.Unix() || g.UpdatedAt != updated.Unix() {
+	if err != nil || !g.Success || g.ReplicationFactor != 3 || g.CreatedAt != created.Unix() ||
+		g.UpdatedAt != updated.Unix() {
 		t.Errorf("get: %v, %v", g, err)
 	}
-	u, err := client.UpdateReplicationFactor(ctx, &coordinatorpb.UpdateReplicationFactorRequest{TenantId: "acme", NewReplicationFactor: 5})
-	if err != nil || !u.Success || u.OldReplicationFactor != 3 || u.NewReplicationFactor != 5 || u.UpdatedAt != updated.Unix() || u.MigrationId != "m7" {
+	u, err := client.UpdateReplicationFactor(ctx,
+		&coordinatorpb.UpdateReplicationFactorRequest{TenantId: "acme", NewReplicationFactor: 5})
+	if err != nil || !u.Success || u.OldReplicationFactor != 3 || u.NewReplicationFactor != 5 ||
+		u.UpdatedAt != updated.Unix() || u.MigrationId != "m7" {
 		t.Errorf("update: %v, %v", u, err)
 	}
-	if d, err := client.DeleteTenant(ctx, &coordinatorpb.DeleteTenantRequest{TenantId: "acme"}); err != nil || !d.Success {
+	d, err := client.DeleteTenant(ctx, &coordinatorpb.DeleteTenantRequest{TenantId: "acme"})
+	if err != nil || !d.Success {
 		t.Errorf("delete: %v, %v", d, err)
 	}
 	var ids []string
@@ -322,8 +352,10 @@ func TestNodesAndStatus(t *testing.T) {
 			return coord.Migration{}, fmt.Errorf("%w: %s %t", coord.ErrNodeInUse, id, how.Force)
 		},
 		nodes: func() ([]coord.NodeState, error) { return []coord.NodeState{state}, nil },
-		status: coord.Status{NodeID: "c1", Incarnation: 4, Epoch: 2, StartedAt: time.Unix(1_700_000_000, 0), InFlight: 3,
-			Nodes: []coord.NodeState{state}},
+		status: coord.Status{
+			NodeID: "c1", Incarnation: 4, Epoch: 2, StartedAt: time.Unix(1_700_000_000, 0), InFlight: 3,
+			Nodes: []coord.NodeState{state},
+		},
 	})}, Options{Version: "v1.2.3"})
 	client := coordinatorpb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
@@ -341,18 +373,23 @@ func TestNodesAndStatus(t *testing.T) {
 	if err != nil || len(l.Nodes) != 1 {
 		t.Fatalf("list: %v, %v", l, err)
 	}
-	if n := l.Nodes[0]; n.NodeId != "s1" || n.Status != "active" || n.KeysCount != 5 || n.DiskUsagePercent != 25 || n.VirtualNodes != 150 {
+	n := l.Nodes[0]
+	if n.NodeId != "s1" || n.Status != "active" || n.KeysCount != 5 || n.DiskUsagePercent != 25 ||
+		n.VirtualNodes != 150 {
 		t.Errorf("listed %v", n)
 	}
 	s, err := client.GetStatus(ctx, &coordinatorpb.GetStatusRequest{})
-	if err != nil || s.NodeId != "c1" || s.Version != "v1.2.3" || s.Incarnation != 4 || s.Epoch != 2 || s.InFlight != 3 || s.StartedAt != 1_700_000_000 {
+	if err != nil || s.NodeId != "c1" || s.Version != "v1.2.3" || s.Incarnation != 4 || s.Epoch != 2 ||
+		s.InFlight != 3 || s.StartedAt != 1_700_000_000 {
 		t.Fatalf("status: %v, %v", s, err)
 	}
 	if n := s.Nodes[0]; n.Reachable || n.UnavailableReason != "down" || n.LatencyUs != 1500 || n.Node.Host != "::1" {
 		t.Errorf("status of the node: %v", n)
 	}
 	running, err := client.ListCoordinators(ctx, &coordinatorpb.ListCoordinatorsRequest{})
-	want := &coordinatorpb.CoordinatorInfo{NodeId: "c1", Version: "v1.2.3", StartedAt: 1_700_000_000, GrpcAddress: "a:1", OpsAddress: "a:2"}
+	want := &coordinatorpb.CoordinatorInfo{
+		NodeId: "c1", Version: "v1.2.3", StartedAt: 1_700_000_000, GrpcAddress: "a:1", OpsAddress: "a:2",
+	}
 	if err != nil || len(running.Coordinators) != 1 || !proto.Equal(running.Coordinators[0], want) {
 		t.Errorf("coordinators: %v, %v; want %v", running, err, want)
 	}
@@ -362,10 +399,20 @@ func TestMigrations(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(1_700_000_000+s, 0) }
 	engine := &script{
 		migrations: []coord.MigrationState{
-			{Migration: coord.Migration{ID: "m1", Kind: coord.MigrationRemove, Node: "s2", Status: coord.MigrationCompleted, CreatedAt: at(0), StartedAt: at(1), EndedAt: at(3)},
-				MigrationProgress: coord.MigrationProgress{Keys: 10, Total: 10, Bytes: 99, Part: 1}, Ends: at(3)},
-			{Migration: coord.Migration{ID: "m2", Kind: coord.MigrationResize, Tenant: "acme", Status: coord.MigrationInProgress, CreatedAt: at(0), StartedAt: at(4)},
-				MigrationProgress: coord.MigrationProgress{Keys: 5, Total: 20, Part: 0.25, Waiting: "nobody answers"}},
+			{
+				Migration: coord.Migration{
+					ID: "m1", Kind: coord.MigrationRemove, Node: "s2", Status: coord.MigrationCompleted,
+					CreatedAt: at(0), StartedAt: at(1), EndedAt: at(3),
+				},
+				MigrationProgress: coord.MigrationProgress{Keys: 10, Total: 10, Bytes: 99, Part: 1}, Ends: at(3),
+			},
+			{
+				Migration: coord.Migration{
+					ID: "m2", Kind: coord.MigrationResize, Tenant: "acme", Status: coord.MigrationInProgress,
+					CreatedAt: at(0), StartedAt: at(4),
+				},
+				MigrationProgress: coord.MigrationProgress{Keys: 5, Total: 20, Part: 0.25, Waiting: "nobody answers"},
+			},
 		},
 		cancel: func(id string) error { return fmt.Errorf("%w: %s has ended", coord.ErrMigrationConflict, id) },
 	}
@@ -378,15 +425,18 @@ func TestMigrations(t *testing.T) {
 	_, err = client.CancelMigration(ctx, &coordinatorpb.CancelMigrationRequest{})
 	failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "")
 	m, err := client.GetMigrationStatus(ctx, &coordinatorpb.GetMigrationStatusRequest{MigrationId: "m2"})
-	if err != nil || m.Type != "replication_change" || m.Status != "in_progress" || m.TenantId != "acme" || m.ErrorMessage != "nobody answers" ||
-		m.Progress.KeysMigrated != 5 || m.Progress.TotalKeys != 20 || m.Progress.Percentage != 25 || m.StartedAt != at(4).Unix() || m.EstimatedCompletion != 0 {
+	if err != nil || m.Type != "replication_change" || m.Status != "in_progress" || m.TenantId != "acme" ||
+		m.ErrorMessage != "nobody answers" ||
+		m.Progress.KeysMigrated != 5 || m.Progress.TotalKeys != 20 || m.Progress.Percentage != 25 ||
+		m.StartedAt != at(4).Unix() || m.EstimatedCompletion != 0 {
 		t.Errorf("m2: %v, %v", m, err)
 	}
 	l, err := client.ListMigrations(ctx, &coordinatorpb.ListMigrationsRequest{})
 	if err != nil || len(l.Migrations) != 2 {
 		t.Fatalf("list: %v, %v", l, err)
 	}
-	if m := l.Migrations[0]; m.Type != "node_deletion" || m.NodeId != "s2" || m.EndedAt != at(3).Unix() || m.EstimatedCompletion != at(3).Unix() || m.BytesRead != 99 {
+	if m := l.Migrations[0]; m.Type != "node_deletion" || m.NodeId != "s2" || m.EndedAt != at(3).Unix() ||
+		m.EstimatedCompletion != at(3).Unix() || m.BytesRead != 99 {
 		t.Errorf("m1: %v", m)
 	}
 }
@@ -410,11 +460,15 @@ func TestPlanAndRepair(t *testing.T) {
 	}
 	client := startClient(t, engine)
 	ctx := testContext(t)
-	p, err := client.PlanNodeChange(ctx, &coordinatorpb.PlanNodeChangeRequest{Add: &coordinatorpb.AddStorageNodeRequest{NodeId: "s4", Host: "h", Port: 1}})
-	if err != nil || p.Ranges != 3 || p.Keys != 30 || p.Bytes != 300 || len(p.Moves) != 1 || p.Nodes[0].ShareAfter != 0.25 || asked.Add == nil || asked.Add.ID != "s4" {
+	p, err := client.PlanNodeChange(ctx, &coordinatorpb.PlanNodeChangeRequest{
+		Add: &coordinatorpb.AddStorageNodeRequest{NodeId: "s4", Host: "h", Port: 1},
+	})
+	if err != nil || p.Ranges != 3 || p.Keys != 30 || p.Bytes != 300 || len(p.Moves) != 1 ||
+		p.Nodes[0].ShareAfter != 0.25 || asked.Add == nil || asked.Add.ID != "s4" {
 		t.Errorf("plan: %v, %v, asked %+v", p, err, asked)
 	}
-	if _, err := client.PlanNodeChange(ctx, &coordinatorpb.PlanNodeChangeRequest{Zones: true}); err != nil || !asked.Zones || asked.Add != nil {
+	_, err = client.PlanNodeChange(ctx, &coordinatorpb.PlanNodeChangeRequest{Zones: true})
+	if err != nil || !asked.Zones || asked.Add != nil {
 		t.Errorf("plan of zones: %v, asked %+v", err, asked)
 	}
 	if m, err := client.ApplyZones(ctx, &coordinatorpb.ApplyZonesRequest{}); err != nil || m.MigrationId != "m1" {
@@ -425,7 +479,10 @@ func TestPlanAndRepair(t *testing.T) {
 		{Add: &coordinatorpb.AddStorageNodeRequest{NodeId: "s4", Host: "h", Port: 1}, Zones: true},
 		{Add: &coordinatorpb.AddStorageNodeRequest{NodeId: "s4"}},
 		{Remove: &coordinatorpb.RemoveStorageNodeRequest{NodeId: "s4", AcceptDataLoss: true}},
-		{Add: &coordinatorpb.AddStorageNodeRequest{NodeId: "s4", Host: "h", Port: 1}, Remove: &coordinatorpb.RemoveStorageNodeRequest{NodeId: "s4"}},
+		{
+			Add:    &coordinatorpb.AddStorageNodeRequest{NodeId: "s4", Host: "h", Port: 1},
+			Remove: &coordinatorpb.RemoveStorageNodeRequest{NodeId: "s4"},
+		},
 	} {
 		_, err := client.PlanNodeChange(ctx, bad)
 		failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "")
@@ -458,7 +515,8 @@ func TestPlanAndRepair(t *testing.T) {
 func TestScanKeys(t *testing.T) {
 	pages := []coord.KeysPage{
 		{Keys: []string{"a", "b"}, Next: &coord.Cursor{Position: coord.Position{Token: 5, Keyspace: "acme", Key: "b"}}},
-		{Next: &coord.Cursor{Position: coord.Position{Token: 9, Keyspace: "other", Key: "x"}}}, // nothing of the tenant's
+		// nothing of the tenant's
+		{Next: &coord.Cursor{Position: coord.Position{Token: 9, Keyspace: "other", Key: "x"}}},
 		{Keys: []string{"c"}},
 	}
 	engine := &script{keys: func(r coord.KeysRequest) (coord.KeysPage, error) {
@@ -512,10 +570,12 @@ func TestBothServiceNames(t *testing.T) {
 	for _, service := range []string{"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {
 		var resp coordinatorpb.ReadKeyValueResponse
 		req := &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"}
-		if err := conn.Invoke(testContext(t), "/"+service+"/ReadKeyValue", req, &resp); err != nil || string(resp.Value) != "v" {
+		err := conn.Invoke(testContext(t), "/"+service+"/ReadKeyValue", req, &resp)
+		if err != nil || string(resp.Value) != "v" {
 			t.Errorf("%s: %v, %v", service, &resp, err)
 		}
-		health, err := grpc_health_v1.NewHealthClient(conn).Check(testContext(t), &grpc_health_v1.HealthCheckRequest{Service: service})
+		health, err := grpc_health_v1.NewHealthClient(conn).Check(testContext(t),
+			&grpc_health_v1.HealthCheckRequest{Service: service})
 		if err != nil || health.Status != grpc_health_v1.HealthCheckResponse_SERVING {
 			t.Errorf("health of %s: %v, %v", service, health, err)
 		}
@@ -544,12 +604,16 @@ func TestReflection(t *testing.T) {
 	}).GetListServicesResponse().GetService() {
 		names = append(names, s.Name)
 	}
-	for _, want := range []string{"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService", "grpc.health.v1.Health"} {
+	for _, want := range []string{
+		"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService", "grpc.health.v1.Health",
+	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("reflection lists %v, without %s", names, want)
 		}
 		resp := ask(&grpc_reflection_v1.ServerReflectionRequest{
-			MessageRequest: &grpc_reflection_v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: want},
+			MessageRequest: &grpc_reflection_v1.ServerReflectionRequest_FileContainingSymbol{
+				FileContainingSymbol: want,
+			},
 		})
 		if len(resp.GetFileDescriptorResponse().GetFileDescriptorProto()) == 0 {
 			t.Errorf("reflection does not describe %s: %v", want, resp)
@@ -582,7 +646,8 @@ func TestTimeoutsBoundTheWholeRequest(t *testing.T) {
 	client := coordinatorpb.NewCoordinatorServiceClient(conn)
 	_, err := client.ReadKeyValue(testContext(t), &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"})
 	failureOf(t, err).want(t, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
-	if _, err := client.WriteKeyValue(context.Background(), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"}); err != nil {
+	_, err = client.WriteKeyValue(context.Background(), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"})
+	if err != nil {
 		t.Error(err)
 	}
 }
@@ -651,7 +716,8 @@ func TestStopIsBounded(t *testing.T) {
 		},
 	})})
 	defer close(leave)
-	go coordinatorpb.NewCoordinatorServiceClient(conn).ReadKeyValue(testContext(t), &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"})
+	go coordinatorpb.NewCoordinatorServiceClient(conn).ReadKeyValue(testContext(t),
+		&coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"})
 	<-entered
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
@@ -696,7 +762,8 @@ func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
 	must.Eventually(t, "two connections are open", func() bool { return server.Connections() == 2 })
 	third := open()
 	third.SetReadDeadline(time.Now().Add(10 * time.Second))
-	if n, err := io.ReadAll(third); (err != nil && !errors.Is(err, net.ErrClosed) && !strings.Contains(err.Error(), "reset")) || len(n) > 0 {
+	n, err := io.ReadAll(third)
+	if (err != nil && !errors.Is(err, net.ErrClosed) && !strings.Contains(err.Error(), "reset")) || len(n) > 0 {
 		t.Errorf("the third connection read %q, %v; want it closed", n, err)
 	}
 	third.Close()
@@ -762,9 +829,11 @@ func TestCallsAreObserved(t *testing.T) {
 	var mu sync.Mutex
 	var calls []entry.Call
 	_, conn := start(t, entry.Options{
-		Engine: fakeengine.Parts(&script{write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
-			return coord.WriteResult{Level: coord.Quorum}, nil
-		}}),
+		Engine: fakeengine.Parts(&script{
+			write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
+				return coord.WriteResult{Level: coord.Quorum}, nil
+			},
+		}),
 		Observe: func(c *entry.Call) {
 			mu.Lock()
 			c.RequestID()
@@ -776,12 +845,14 @@ func TestCallsAreObserved(t *testing.T) {
 	ctx := testContext(t)
 	client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"})
 	client.DeleteKeyValue(ctx, &coordinatorpb.DeleteKeyValueRequest{TenantId: "t"})
-	conn.Invoke(ctx, "/proto.CoordinatorService/ListMigrations", &coordinatorpb.ListMigrationsRequest{}, &coordinatorpb.ListMigrationsResponse{})
+	conn.Invoke(ctx, "/proto.CoordinatorService/ListMigrations", &coordinatorpb.ListMigrationsRequest{},
+		&coordinatorpb.ListMigrationsResponse{})
 	mu.Lock()
 	defer mu.Unlock()
 	var got []string
 	for _, c := range calls {
-		got = append(got, fmt.Sprintf("%s %s %q %q %v %s", c.Method.Name, c.Method.Operation, c.Tenant, c.Key, c.Code, c.Reason))
+		got = append(got, fmt.Sprintf("%s %s %q %q %v %s",
+			c.Method.Name, c.Method.Operation, c.Tenant, c.Key, c.Code, c.Reason))
 		if c.Took <= 0 || len(c.RequestID()) != 32 {
 			t.Errorf("%s took %v, request id %q", c.Method.Name, c.Took, c.RequestID())
 		}
@@ -818,7 +889,9 @@ func BenchmarkWrite(b *testing.B) {
 	b.ReportAllocs()
 	b.SetParallelism(32 / runtime.GOMAXPROCS(0))
 	b.RunParallel(func(pb *testing.PB) {
-		req := &coordinatorpb.WriteKeyValueRequest{TenantId: "tenant", Key: "some-key-0001", Value: value, IdempotencyKey: "i"}
+		req := &coordinatorpb.WriteKeyValueRequest{
+			TenantId: "tenant", Key: "some-key-0001", Value: value, IdempotencyKey: "i",
+		}
 		for pb.Next() {
 			if _, err := client.WriteKeyValue(context.Background(), req); err != nil {
 				b.Error(err)

@@ -33,7 +33,8 @@ func responseLimit(asked int32) int {
 // tooLarge returns the error for a value that does not fit into a response. The message advises
 // setting the given request field.
 func tooLarge(field string) error {
-	return check.Invalid("the value does not fit into a response of the size that gRPC clients accept by default; set %s, and raise "+
+	return check.Invalid("the value does not fit into a response of the size that gRPC clients accept by default; "+
+		"set %s, and raise "+
 		"the client's limit (grpc.MaxCallRecvMsgSize in Go, grpc.max_receive_message_length in other languages)", field)
 }
 

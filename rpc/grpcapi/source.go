@@ -67,7 +67,8 @@ func accept(s grpc.ServerStream) error {
 	return s.SendHeader(nil)
 }
 
-// describe copies the tenant, key and administered object (such as a node) from request to c, for access checks and logs.
+// describe copies the tenant, key and administered object (such as a node) from request to c,
+// for access checks and logs.
 func describe(c *entry.Call, request any) {
 	if r, ok := request.(interface{ GetTenantId() string }); ok {
 		c.Tenant = convert.Shorten(r.GetTenantId(), coord.MaxTenantBytes)
@@ -75,7 +76,8 @@ func describe(c *entry.Call, request any) {
 	if r, ok := request.(interface{ GetKey() string }); ok {
 		c.Key = convert.Shorten(r.GetKey(), coord.MaxKeyBytes)
 	}
-	if r, ok := request.(interface{ GetName() string }); ok { // Access checks and logs treat the name of a lease as the request's key.
+	if r, ok := request.(interface{ GetName() string }); ok {
+		// Access checks and logs treat the name of a lease as the request's key.
 		c.Key = convert.Shorten(r.GetName(), coord.MaxKeyBytes)
 	}
 	if r, ok := request.(*coordinatorpb.ImportVersionsRequest); ok {

@@ -37,7 +37,10 @@ func TestErrorsOverTheWire(t *testing.T) {
 		says   string
 	}{
 		{fmt.Errorf("%w: value", coord.ErrInvalidRequest), codes.InvalidArgument, "INVALID_REQUEST", "invalid"},
-		{fmt.Errorf("%w: 5 with 3 nodes", coord.ErrInvalidReplicationFactor), codes.InvalidArgument, "INVALID_REPLICATION_FACTOR", "5 with 3"},
+		{
+			fmt.Errorf("%w: 5 with 3 nodes", coord.ErrInvalidReplicationFactor), codes.InvalidArgument,
+			"INVALID_REPLICATION_FACTOR", "5 with 3",
+		},
 		{fmt.Errorf("%w: acme", coord.ErrTenantNotFound), codes.NotFound, "TENANT_NOT_FOUND", "tenant"},
 		{fmt.Errorf("%w: acme", coord.ErrTenantExists), codes.AlreadyExists, "TENANT_EXISTS", "tenant"},
 		{coord.ErrNodeNotFound, codes.NotFound, "NODE_NOT_FOUND", "node"},
@@ -47,12 +50,18 @@ func TestErrorsOverTheWire(t *testing.T) {
 		{fmt.Errorf("read acme/k: %w", coord.ErrKeyNotFound), codes.NotFound, "KEY_NOT_FOUND", "key not found"},
 		{coord.ErrIdempotencyConflict, codes.AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", "idempotency"},
 		{coord.ErrOutcomeUnknown, codes.Unknown, "OUTCOME_UNKNOWN", ""},
-		{quorum, codes.Unavailable, "QUORUM_NOT_REACHED", "1 of 2 required replicas responded: storage-2: replica unavailable"},
+		{
+			quorum, codes.Unavailable, "QUORUM_NOT_REACHED",
+			"1 of 2 required replicas responded: storage-2: replica unavailable",
+		},
 		{coord.ErrOverloaded, codes.ResourceExhausted, "OVERLOADED", ""},
 		{coord.ErrShuttingDown, codes.Unavailable, "SHUTTING_DOWN", ""},
 		{coord.ErrDeadlineExceeded, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 		{context.DeadlineExceeded, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
-		{fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, context.DeadlineExceeded), codes.Unavailable, "IDEMPOTENCY_UNAVAILABLE", ""},
+		{
+			fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, context.DeadlineExceeded), codes.Unavailable,
+			"IDEMPOTENCY_UNAVAILABLE", "",
+		},
 		{fmt.Errorf("%w: dial", coord.ErrMetadataUnavailable), codes.Unavailable, "METADATA_UNAVAILABLE", ""},
 		{coord.ErrReplicaUnavailable, codes.Unavailable, "QUORUM_NOT_REACHED", "node"},
 		{errUnexpected, codes.Internal, "INTERNAL", "internal error"},
@@ -100,7 +109,8 @@ func TestTrailers(t *testing.T) {
 	check := func(what string, err error, reason, outcome string) {
 		t.Helper()
 		f := failureOf(t, err)
-		if got := append(trailer["pairdb-reason"], trailer["pairdb-outcome"]...); f.reason != reason || strings.Join(got, " ") != strings.TrimSpace(reason+" "+outcome) {
+		got := append(trailer["pairdb-reason"], trailer["pairdb-outcome"]...)
+		if f.reason != reason || strings.Join(got, " ") != strings.TrimSpace(reason+" "+outcome) {
 			t.Errorf("%s: %v with the trailers %v, want %s %s", what, err, trailer, reason, outcome)
 		}
 	}
@@ -183,7 +193,8 @@ func TestInternalErrorsStayInside(t *testing.T) {
 	defer mu.Unlock()
 	if len(seen) != 2 || seen[0].RequestID() != "req-17" || seen[0].Err == nil ||
 		!strings.Contains(seen[1].Err.Error(), "a secret") || seen[1].Method.Name != "ReadKeyValue" ||
-		seen[1].Tenant != "acme" || seen[1].Key != "panic" || seen[1].Method.Operation != "read" || seen[1].Code != entry.Internal {
+		seen[1].Tenant != "acme" || seen[1].Key != "panic" || seen[1].Method.Operation != "read" ||
+		seen[1].Code != entry.Internal {
 		t.Errorf("observed %+v", seen)
 	}
 }
@@ -196,7 +207,8 @@ func TestServerWithoutEngine(t *testing.T) {
 	serving := func(want grpc_health_v1.HealthCheckResponse_ServingStatus) {
 		t.Helper()
 		for _, name := range []string{"", "pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {
-			if r, err := health.Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: name}); err != nil || r.Status != want {
+			r, err := health.Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: name})
+			if err != nil || r.Status != want {
 				t.Errorf("health of %q: %v, %v, want %v", name, r, err, want)
 			}
 		}
@@ -206,16 +218,19 @@ func TestServerWithoutEngine(t *testing.T) {
 	rejected := func(name string, err error) {
 		t.Helper()
 		f := failureOf(t, err)
-		if f.code != codes.Unavailable || f.reason != "STARTING" || f.message != "the coordinator cannot serve requests yet: the store is away" {
+		if f.code != codes.Unavailable || f.reason != "STARTING" ||
+			f.message != "the coordinator cannot serve requests yet: the store is away" {
 			t.Errorf("%s: %+v", name, f)
 		}
 	}
 	for _, m := range desc.Methods {
-		rejected(m.MethodName, conn.Invoke(ctx, "/"+desc.ServiceName+"/"+m.MethodName, new(pb.GetStatusRequest), new(pb.GetStatusResponse)))
+		rejected(m.MethodName, conn.Invoke(ctx, "/"+desc.ServiceName+"/"+m.MethodName, new(pb.GetStatusRequest),
+			new(pb.GetStatusResponse)))
 	}
 	for i := range desc.Streams {
 		s := &desc.Streams[i]
-		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, "/"+desc.ServiceName+"/"+s.StreamName)
+		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
+			"/"+desc.ServiceName+"/"+s.StreamName)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -223,12 +238,15 @@ func TestServerWithoutEngine(t *testing.T) {
 		rejected(s.StreamName, stream.RecvMsg(new(pb.GetStatusResponse)))
 	}
 
-	server.service.gate.Open(fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
-		return coord.ReadResult{Value: []byte("v")}, nil
-	}}))
+	server.service.gate.Open(fakeengine.Parts(&script{
+		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+			return coord.ReadResult{Value: []byte("v")}, nil
+		},
+	}))
 	server.Ready()
 	serving(grpc_health_v1.HealthCheckResponse_SERVING)
-	if r, err := pb.NewCoordinatorServiceClient(conn).ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "t", Key: "k"}); err != nil || string(r.Value) != "v" {
+	r, err := pb.NewCoordinatorServiceClient(conn).ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "t", Key: "k"})
+	if err != nil || string(r.Value) != "v" {
 		t.Errorf("with an engine: %v, %v", r, err)
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// streaming serves a server-streaming RPC inside entry.Gate.Serve, which authenticates the sender and reports the result.
+// streaming serves a server-streaming RPC inside entry.Gate.Serve,
+// which authenticates the sender and reports the result.
 func (s *Server) streaming(stream grpc.ServerStream, fullMethod string, handle grpc.StreamHandler) error {
 	ctx := stream.Context()
 	r := &streamingRequest{ServerStream: stream}

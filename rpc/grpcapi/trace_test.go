@@ -90,9 +90,20 @@ func TestExplain(t *testing.T) {
 		return coord.Explanation{
 			Epoch: 7, Token: 1 << 63, ReplicationFactor: 3, Level: coord.All, HedgeAfter: 2 * time.Millisecond,
 			Replicas: []coord.ExplainedReplica{
-				{Node: coord.StorageNode{ID: "storage-2", Host: "::1", Port: 7000}, Place: 2, Latency: time.Millisecond, P95: 3 * time.Millisecond, Outstanding: 4},
-				{Node: coord.StorageNode{ID: "storage-1"}, Place: 1, Standing: coord.Down, Unavailable: errors.New("refused\xff"),
-					Backlog: coord.HintBacklog{Hints: 5, DirtyRanges: 6}},
+				{
+					Node:        coord.StorageNode{ID: "storage-2", Host: "::1", Port: 7000},
+					Place:       2,
+					Latency:     time.Millisecond,
+					P95:         3 * time.Millisecond,
+					Outstanding: 4,
+				},
+				{
+					Node:        coord.StorageNode{ID: "storage-1"},
+					Place:       1,
+					Standing:    coord.Down,
+					Unavailable: errors.New("refused\xff"),
+					Backlog:     coord.HintBacklog{Hints: 5, DirtyRanges: 6},
+				},
 			},
 			Levels: []coord.ExplainedLevel{{Level: coord.One, Need: 1, Met: true}, {Level: coord.All, Need: 3}},
 		}, nil
@@ -101,10 +112,17 @@ func TestExplain(t *testing.T) {
 	ctx := testContext(t)
 	got, err := client.Explain(ctx, &pb.ExplainRequest{TenantId: "shop", Key: "cart", Consistency: "all"})
 	want := &pb.ExplainResponse{
-		TenantId: "shop", Key: "cart", Epoch: 7, Token: 1 << 63, ReplicationFactor: 3, Consistency: "all", HedgeAfterUs: 2000,
+		TenantId: "shop", Key: "cart", Epoch: 7, Token: 1 << 63, ReplicationFactor: 3, Consistency: "all",
+		HedgeAfterUs: 2000,
 		Replicas: []*pb.ExplainedReplica{
-			{NodeId: "storage-2", Address: "[::1]:7000", Place: 2, Standing: "preferred", LatencyUs: 1000, P95Us: 3000, Outstanding: 4},
-			{NodeId: "storage-1", Address: ":0", Place: 1, Standing: "down", UnavailableReason: "refused\uFFFD", Hints: 5, DirtyRanges: 6},
+			{
+				NodeId: "storage-2", Address: "[::1]:7000", Place: 2, Standing: "preferred", LatencyUs: 1000,
+				P95Us: 3000, Outstanding: 4,
+			},
+			{
+				NodeId: "storage-1", Address: ":0", Place: 1, Standing: "down", UnavailableReason: "refused\uFFFD",
+				Hints: 5, DirtyRanges: 6,
+			},
 		},
 		Levels: []*pb.ExplainedLevel{{Consistency: "one", Need: 1, Met: true}, {Consistency: "all", Need: 3}},
 	}
@@ -191,14 +209,17 @@ func (*followed) Request(_ context.Context, tenant, key string, _ coord.Level) *
 	return new(coord.Trace)
 }
 
-func (f *followed) Operation(_ context.Context, parent, method, tenant, key string, level coord.Level) (*coord.Trace, func(entry.Code, string)) {
+func (f *followed) Operation(
+	_ context.Context, parent, method, tenant, key string, level coord.Level,
+) (*coord.Trace, func(entry.Code, string)) {
 	if parent == "" && method != entry.WriteKey.Name {
 		return nil, nil
 	}
 	return new(coord.Trace), func(code entry.Code, reason string) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.ended = append(f.ended, fmt.Sprint(parent, " ", method, " ", tenant, "/", key, " ", level, " ", code, " ", reason))
+		f.ended = append(f.ended,
+			fmt.Sprint(parent, " ", method, " ", tenant, "/", key, " ", level, " ", code, " ", reason))
 	}
 }
 
@@ -223,15 +244,20 @@ func TestOperationsAreSpans(t *testing.T) {
 	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Tracing: tracing})
 	ctx := testContext(t)
 	p := openPipe(t, ctx, conn)
-	p.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "sampled", Traceparent: "parent", Consistency: "one"},
+	p.send(&pb.PipelineOperation{
+		Id: 1, Kind: kindRead, TenantId: "t", Key: "sampled", Traceparent: "parent", Consistency: "one",
+	},
 		&pb.PipelineOperation{Id: 2, Kind: kindRead, TenantId: "t", Key: "other"})
 	for id, a := range p.take(2) {
 		if a.Trace != nil {
 			t.Errorf("operation %d: its trace was sent", id)
 		}
 	}
-	if _, err := pb.NewCoordinatorServiceClient(conn).BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: "t", Consistency: "all",
-		Items: []*pb.BatchWriteItem{{Key: "k"}}}); err != nil {
+	_, err := pb.NewCoordinatorServiceClient(conn).BatchWrite(ctx, &pb.BatchWriteRequest{
+		TenantId: "t", Consistency: "all",
+		Items: []*pb.BatchWriteItem{{Key: "k"}},
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"parent ReadKeyValue t/sampled one NotFound KEY_NOT_FOUND", " WriteKeyValue t/k all OK "}

@@ -23,14 +23,20 @@ import (
 )
 
 func keyVersion(key string, size int) coord.KeyVersion {
-	head := coord.Head{Timestamp: 7, Writer: coord.Writer{ID: "c", Incarnation: 2}, Clock: clockOf("c", "d"), Expires: 9}
+	head := coord.Head{
+		Timestamp: 7, Writer: coord.Writer{ID: "c", Incarnation: 2}, Clock: clockOf("c", "d"), Expires: 9,
+	}
 	return coord.KeyVersion{Key: key, Version: coord.Version{Head: head, Value: bytes.Repeat([]byte{'v'}, size)}}
 }
 
 // export reads a stream from a token to the end.
-func export(t *testing.T, client coordinatorpb.CoordinatorServiceClient, token string) (keys []string, messages []*coordinatorpb.ExportVersionsResponse) {
+func export(
+	t *testing.T, client coordinatorpb.CoordinatorServiceClient, token string,
+) (keys []string, messages []*coordinatorpb.ExportVersionsResponse) {
 	t.Helper()
-	stream, err := client.ExportVersions(testContext(t), &coordinatorpb.ExportVersionsRequest{TenantId: "acme", ResumeToken: token, MaxResponseBytes: 16 << 20})
+	stream, err := client.ExportVersions(testContext(t), &coordinatorpb.ExportVersionsRequest{
+		TenantId: "acme", ResumeToken: token, MaxResponseBytes: 16 << 20,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +69,10 @@ func TestExportVersions(t *testing.T) {
 			at := slices.IndexFunc(all, func(v coord.KeyVersion) bool { return v.Key == r.After.Key })
 			rest = all[at+1:]
 		}
-		if err := send(coord.ExportPage{Versions: rest, Keyspace: "acme\x013", After: &coord.Position{Token: 9, Keyspace: "b"}}); err != nil {
+		err := send(coord.ExportPage{
+			Versions: rest, Keyspace: "acme\x013", After: &coord.Position{Token: 9, Keyspace: "b"},
+		})
+		if err != nil {
 			return err
 		}
 		return send(coord.ExportPage{Keyspace: "acme\x013"})
@@ -82,7 +91,9 @@ func TestExportVersions(t *testing.T) {
 	}
 	v := messages[0].Versions[0]
 	head, rest, err := headcodec.DecodeHead(v.Head, nil)
-	if want := all[0].Version; err != nil || len(rest) != 0 || head.String() != want.Head.String() || head.Expires != 9 || !bytes.Equal(v.Value, want.Value) {
+	want := all[0].Version
+	if err != nil || len(rest) != 0 || head.String() != want.Head.String() || head.Expires != 9 ||
+		!bytes.Equal(v.Value, want.Value) {
 		t.Errorf("exported %v, %v, want %v", &head, err, &want.Head)
 	}
 	// The token of each message continues with the versions after it.
@@ -100,12 +111,19 @@ func TestExportVersions(t *testing.T) {
 
 // A mark comes back to the engine as it was.
 func TestBackupMarks(t *testing.T) {
-	want := coord.BackupMark{Snapshot: 1 << 63, At: time.UnixMilli(1_700_000_000_123), Epoch: 7, Nodes: map[string]coord.Moment{"s1": {Incarnation: 1 << 50, Clock: time.Hour + 1}, "s2": {}}}
+	want := coord.BackupMark{
+		Snapshot: 1 << 63,
+		At:       time.UnixMilli(1_700_000_000_123),
+		Epoch:    7,
+		Nodes:    map[string]coord.Moment{"s1": {Incarnation: 1 << 50, Clock: time.Hour + 1}, "s2": {}},
+	}
 	var got []*coord.BackupMark
 	client := startClient(t, &script{
 		mark: func(previous *coord.BackupMark) (coord.BackupStart, error) {
 			got = append(got, previous)
-			return coord.BackupStart{Snapshot: &coord.Snapshot{BackupMark: want, Ring: []ring.Node{{ID: "s1"}}}, Full: "too old"}, nil
+			return coord.BackupStart{
+				Snapshot: &coord.Snapshot{BackupMark: want, Ring: []ring.Node{{ID: "s1"}}}, Full: "too old",
+			}, nil
 		},
 		export: func(r coord.ExportRequest, send func(coord.ExportPage) error) error {
 			got = append(got, r.Since)
@@ -120,10 +138,12 @@ func TestBackupMarks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.BeginBackup(testContext(t), &coordinatorpb.BeginBackupRequest{PreviousMark: first.Mark}); err != nil {
+	_, err = client.BeginBackup(testContext(t), &coordinatorpb.BeginBackupRequest{PreviousMark: first.Mark})
+	if err != nil {
 		t.Fatal(err)
 	}
-	stream, err := client.ExportVersions(testContext(t), &coordinatorpb.ExportVersionsRequest{TenantId: "acme", Since: first.Mark})
+	stream, err := client.ExportVersions(testContext(t),
+		&coordinatorpb.ExportVersionsRequest{TenantId: "acme", Since: first.Mark})
 	if err == nil {
 		_, err = stream.Recv()
 	}
@@ -137,12 +157,17 @@ func TestBackupMarks(t *testing.T) {
 
 func TestExportWithoutAQuorum(t *testing.T) {
 	client := startClient(t, &script{export: func(r coord.ExportRequest, send func(coord.ExportPage) error) error {
-		if want := (coord.ExportRequest{Tenant: "acme", Keyspace: "second", Cluster: "c", AcceptLoss: true, Verdicts: coord.Verdicts{}}); !reflect.DeepEqual(r, want) {
+		want := (coord.ExportRequest{
+			Tenant: "acme", Keyspace: "second", Cluster: "c", AcceptLoss: true, Verdicts: coord.Verdicts{},
+		})
+		if !reflect.DeepEqual(r, want) {
 			t.Errorf("the engine got %+v, want %+v", r, want)
 		}
 		return send(coord.ExportPage{Keyspace: r.Keyspace, Missing: []string{"s1"}})
 	}})
-	stream, err := client.ExportVersions(testContext(t), &coordinatorpb.ExportVersionsRequest{TenantId: "acme", Keyspace: "second", ClusterId: "c", AcceptDataLoss: true})
+	stream, err := client.ExportVersions(testContext(t), &coordinatorpb.ExportVersionsRequest{
+		TenantId: "acme", Keyspace: "second", ClusterId: "c", AcceptDataLoss: true,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +178,10 @@ func TestExportWithoutAQuorum(t *testing.T) {
 
 func TestExportReportsWhatFails(t *testing.T) {
 	client := startClient(t, &script{export: func(_ coord.ExportRequest, send func(coord.ExportPage) error) error {
-		if err := send(coord.ExportPage{Versions: []coord.KeyVersion{keyVersion("k", 1)}, After: &coord.Position{Token: 1}, Keyspace: "acme"}); err != nil {
+		err := send(coord.ExportPage{
+			Versions: []coord.KeyVersion{keyVersion("k", 1)}, After: &coord.Position{Token: 1}, Keyspace: "acme",
+		})
+		if err != nil {
 			return err
 		}
 		return fmt.Errorf("%w: tenant %q", coord.ErrTenantNotFound, "acme")
@@ -171,7 +199,9 @@ func TestExportReportsWhatFails(t *testing.T) {
 
 func TestExportOfALargeValueWithDefaultLimits(t *testing.T) {
 	client := startClient(t, &script{export: func(_ coord.ExportRequest, send func(coord.ExportPage) error) error {
-		return send(coord.ExportPage{Versions: []coord.KeyVersion{keyVersion("small", 1), keyVersion("large", 5<<20)}, Keyspace: "acme"})
+		return send(coord.ExportPage{
+			Versions: []coord.KeyVersion{keyVersion("small", 1), keyVersion("large", 5<<20)}, Keyspace: "acme",
+		})
 	}})
 	stream, err := client.ExportVersions(testContext(t), &coordinatorpb.ExportVersionsRequest{TenantId: "acme"})
 	if err != nil {
@@ -226,13 +256,15 @@ func TestExportsAreBounded(t *testing.T) {
 
 func TestImportVersions(t *testing.T) {
 	var got []coord.KeyVersion
-	client := startClient(t, &script{imports: func(tenant string, versions []coord.KeyVersion) (coord.ImportResult, error) {
-		if tenant == "full" {
-			return coord.ImportResult{}, fmt.Errorf("%w: no", coord.ErrNoQuorum)
-		}
-		got = versions
-		return coord.ImportResult{Written: 1, Kept: 1}, nil
-	}})
+	client := startClient(t, &script{
+		imports: func(tenant string, versions []coord.KeyVersion) (coord.ImportResult, error) {
+			if tenant == "full" {
+				return coord.ImportResult{}, fmt.Errorf("%w: no", coord.ErrNoQuorum)
+			}
+			got = versions
+			return coord.ImportResult{Written: 1, Kept: 1}, nil
+		},
+	})
 	req := &coordinatorpb.ImportVersionsRequest{TenantId: "acme"}
 	want := []coord.KeyVersion{keyVersion("a", 0), keyVersion("b", 70_000)}
 	for i := range want {
@@ -245,7 +277,10 @@ func TestImportVersions(t *testing.T) {
 		t.Fatalf("%v, %v", resp, err)
 	}
 	for i := range want {
-		if g, w := got[i], want[i]; g.Key != w.Key || g.Version.String() != w.Version.String() || g.Version.Expires != w.Version.Expires || !bytes.Equal(g.Version.Value, w.Version.Value) {
+		g := got[i]
+		w := want[i]
+		if g.Key != w.Key || g.Version.String() != w.Version.String() || g.Version.Expires != w.Version.Expires ||
+			!bytes.Equal(g.Version.Value, w.Version.Value) {
 			t.Errorf("the engine got %v, want %v", &g.Version.Head, &w.Version.Head)
 		}
 	}
@@ -262,7 +297,9 @@ func TestImportVersions(t *testing.T) {
 
 // With only_absent, a restore leaves existing keys alone. A plan foresees that.
 func TestImportOfAbsentKeys(t *testing.T) {
-	states := map[string]coord.State{"same": {Exists: true, Value: []byte("old")}, "recreated": {Exists: true, Value: []byte("new")}}
+	states := map[string]coord.State{
+		"same": {Exists: true, Value: []byte("old")}, "recreated": {Exists: true, Value: []byte("new")},
+	}
 	written := map[string]string{}
 	var mu sync.Mutex
 	client := startClient(t, &script{
@@ -285,7 +322,9 @@ func TestImportOfAbsentKeys(t *testing.T) {
 	req := &coordinatorpb.ImportVersionsRequest{TenantId: "acme", AsNew: true}
 	head := coord.Head{Timestamp: 7, Writer: coord.Writer{ID: "c", Incarnation: 2}}
 	for _, key := range []string{"absent", "same", "recreated"} {
-		req.Versions = append(req.Versions, &coordinatorpb.StoredVersion{Key: key, Head: headcodec.AppendHead(nil, &head), Value: []byte("old")})
+		req.Versions = append(req.Versions, &coordinatorpb.StoredVersion{
+			Key: key, Head: headcodec.AppendHead(nil, &head), Value: []byte("old"),
+		})
 	}
 	for _, test := range []struct {
 		onlyAbsent bool
@@ -302,7 +341,8 @@ func TestImportOfAbsentKeys(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if resp.Written != int64(len(test.want)) || resp.Kept != int64(3-len(test.want)) || resp.Newer != test.newer {
+			if resp.Written != int64(len(test.want)) || resp.Kept != int64(3-len(test.want)) ||
+				resp.Newer != test.newer {
 				t.Errorf("only_absent %t, plan %t: %v", req.OnlyAbsent, req.Plan, resp)
 			}
 			if req.Plan {

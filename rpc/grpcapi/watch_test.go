@@ -22,16 +22,21 @@ func TestWatchKeys(t *testing.T) {
 	large := keyVersion("large", 3<<20)
 	large.Version.Expires = 0
 	sent := make(chan coord.WatchRequest, 1)
-	client := startClient(t, &script{watch: func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
-		sent <- r
-		if err := send(coord.WatchUpdate{Keys: []coord.KeyVersion{alive, gone, absent, large}, Token: []byte("next")}); err != nil {
-			return err
-		}
-		<-ctx.Done()
-		return ctx.Err()
-	}})
+	client := startClient(t, &script{
+		watch: func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+			sent <- r
+			err := send(coord.WatchUpdate{Keys: []coord.KeyVersion{alive, gone, absent, large}, Token: []byte("next")})
+			if err != nil {
+				return err
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		},
+	})
 	ctx, cancel := context.WithCancel(testContext(t))
-	stream, err := client.WatchKeys(ctx, &coordinatorpb.WatchKeysRequest{TenantId: "acme", Prefix: "p", IncludeValues: true, FromNow: true})
+	stream, err := client.WatchKeys(ctx, &coordinatorpb.WatchKeysRequest{
+		TenantId: "acme", Prefix: "p", IncludeValues: true, FromNow: true,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,8 +48,10 @@ func TestWatchKeys(t *testing.T) {
 		t.Errorf("the engine got %+v", r)
 	}
 	c := m.Changes
-	if string(c[0].Value) != "vvv" || c[0].Version == "" || c[0].Deleted || c[0].ExpiresAtMs != now.Add(time.Hour).UnixMilli() ||
-		!c[1].Deleted || !c[1].Expired || c[0].Expired || c[2].Expired || c[1].Value != nil || !c[2].Deleted || c[2].Version != "" || !c[3].ValueOmitted || c[3].Value != nil {
+	if string(c[0].Value) != "vvv" || c[0].Version == "" || c[0].Deleted ||
+		c[0].ExpiresAtMs != now.Add(time.Hour).UnixMilli() ||
+		!c[1].Deleted || !c[1].Expired || c[0].Expired || c[2].Expired || c[1].Value != nil || !c[2].Deleted ||
+		c[2].Version != "" || !c[3].ValueOmitted || c[3].Value != nil {
 		t.Errorf("got %v", c)
 	}
 	cancel()
@@ -61,7 +68,9 @@ func TestWatchKeys(t *testing.T) {
 		}
 		failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "")
 	}
-	stream, err = client.WatchKeys(testContext(t), &coordinatorpb.WatchKeysRequest{TenantId: "acme", ResumeToken: m.ResumeToken})
+	stream, err = client.WatchKeys(testContext(t), &coordinatorpb.WatchKeysRequest{
+		TenantId: "acme", ResumeToken: m.ResumeToken,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

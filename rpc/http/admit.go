@@ -32,7 +32,8 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.gate.Rejections().Add(rejections.HTTP, rejections.Unauthenticated)
 		reject(w, r, entry.Explain(err, ""))
 		return
-	case err != nil, r.URL.Path == livePath, r.URL.Path == readyPath: // The route's handler decides whether a token is needed.
+	case err != nil, r.URL.Path == livePath, r.URL.Path == readyPath:
+		// The route's handler decides whether a token is needed.
 		w.Header().Set("Connection", "close")
 		a.next.ServeHTTP(w, r)
 		return

@@ -52,7 +52,9 @@ func (s *limited) send(request string, announced, sent int) (response func() (st
 	}
 	s.t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(time.Minute))
-	if _, err := fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", request, announced, make([]byte, sent)); err != nil {
+	_, err = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s",
+		request, announced, make([]byte, sent))
+	if err != nil {
 		s.t.Fatal(err)
 	}
 	return func() (int, string) {
@@ -68,7 +70,8 @@ func (s *limited) send(request string, announced, sent int) (response func() (st
 func (s *limited) wantRejected(response func() (int, string), reason rejections.Reason) {
 	s.t.Helper()
 	status, body := response()
-	if status != http.StatusServiceUnavailable || !strings.Contains(body, `"error_code":"SERVICE_UNAVAILABLE"`) || !strings.Contains(body, `"outcome":"not_applied"`) {
+	if status != http.StatusServiceUnavailable || !strings.Contains(body, `"error_code":"SERVICE_UNAVAILABLE"`) ||
+		!strings.Contains(body, `"outcome":"not_applied"`) {
 		s.t.Errorf("got %d %s, want 503 and not_applied", status, body)
 	}
 	if n := s.gate.Rejections().Of(rejections.HTTP, reason); n != 1 {
@@ -112,7 +115,8 @@ func TestInvalidRequestsAreCountedOnce(t *testing.T) {
 	for _, request := range requests {
 		s.send(request, 0, 0)()
 	}
-	if got := s.gate.Rejections().Counts(); len(got) != 1 || got[0].Reason != rejections.InvalidRequest || got[0].N != uint64(len(requests)) {
+	got := s.gate.Rejections().Counts()
+	if len(got) != 1 || got[0].Reason != rejections.InvalidRequest || got[0].N != uint64(len(requests)) {
 		t.Errorf("got %v, want %d invalid requests", got, len(requests))
 	}
 }

@@ -74,7 +74,8 @@ func rejection(f *entry.Failure, requestID string) *failure {
 	case entry.NotFound:
 		status = http.StatusNotFound
 		code = f.Reason
-	case entry.AlreadyExists, entry.Aborted, entry.Unknown: // Proxies would retry OUTCOME_UNKNOWN if the status were 5xx.
+	case entry.AlreadyExists, entry.Aborted, entry.Unknown:
+		// Proxies would retry OUTCOME_UNKNOWN if the status were 5xx.
 		status = http.StatusConflict
 		code = f.Reason
 	case entry.FailedPrecondition:
@@ -125,7 +126,8 @@ func malformed(status int, message string, errs []error) *failure {
 	}
 	for _, err := range errs {
 		text := err.Error()
-		if d, ok := err.(huma.ErrorDetailer); ok { // Use only parts of huma's error, because the full text would echo the client's input.
+		if d, ok := err.(huma.ErrorDetailer); ok {
+			// Use only parts of huma's error, because the full text would echo the client's input.
 			text = strings.TrimPrefix(d.ErrorDetail().Location+": "+d.ErrorDetail().Message, ": ")
 		}
 		f.Message += "; " + text

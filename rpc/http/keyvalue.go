@@ -113,7 +113,8 @@ var errNotText = check.Invalid("the value is not text; its bytes are at /v1/tena
 // keyValue adds the JSON routes for keys, which are compatible with PairDB's former HTTP gateway.
 func (s *service) keyValue(api huma.API) {
 	store := route("store-key-value", http.MethodPost, "/v1/key-value", "Store a text", 0)
-	store.SkipValidateBody = true // The function unmarshal checks all that huma would, so the body is decoded once less.
+	// The function unmarshal checks all that huma would, so the body is decoded once less.
+	store.SkipValidateBody = true
 	huma.Register(api, store,
 		served(s, entry.WriteKey.Name, func(ctx context.Context, in *storeInput, out *storeOutput) error {
 			r := entry.KeyRequest{

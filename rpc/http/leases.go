@@ -22,8 +22,9 @@ const leasePath = "/v1/tenants/{tenant}/leases/{name}"
 // LeaseInput names a lease in the path of a request.
 type LeaseInput struct {
 	TenantInput
-	Name      string `path:"name" doc:"the rest of the path, percent-decoded"`
-	QueryName string `query:"name" doc:"instead of the name in the path, which must then be empty. Many clients and proxies change ., .. and // in a path"` // See checkQuery.
+	Name string `path:"name" doc:"the rest of the path, percent-decoded"`
+	// See checkQuery.
+	QueryName string `query:"name" doc:"instead of the name in the path, which must then be empty. Many clients and proxies change ., .. and // in a path"`
 }
 
 func (in *LeaseInput) about() about { return about{tenant: in.Tenant, key: in.Name} }

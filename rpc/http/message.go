@@ -54,7 +54,8 @@ func (in *MessageInput) decode(m message, most length) error {
 	return nil
 }
 
-// length counts the elements of a JSON list. A repeated field adds to the count, so that a short list cannot hide a long one.
+// length counts the elements of a JSON list. A repeated field adds to the count,
+// so that a short list cannot hide a long one.
 type length int
 
 func (n *length) UnmarshalJSON(data []byte) error {

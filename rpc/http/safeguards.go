@@ -114,7 +114,8 @@ func checkHeaders(r *http.Request, route *huma.Operation) *failure {
 	return nil
 }
 
-// checkQuery rejects a malformed query, repeated parameters, and empty parameters of a write. Huma rejects unknown names.
+// checkQuery rejects a malformed query, repeated parameters, and empty parameters of a write.
+// Huma rejects unknown names.
 // A key or lease name in the query becomes the value of the path, so that no handler can tell the two forms apart.
 func checkQuery(r *http.Request) *failure {
 	if r.URL.RawQuery == "" && !r.URL.ForceQuery {

@@ -124,7 +124,8 @@ func New(opts Options) (*Server, error) {
 		Handler:           web.Recovering(opts.Gate.ReportPanic, protect(&opts, admitter{opts.Gate, mux})),
 		ReadHeaderTimeout: headerTimeout,
 		WriteTimeout:      responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
-		ErrorLog: log.New(io.Discard, "", 0), // The log is discarded, because net/http would log errors that clients cause.
+		// The log is discarded, because net/http would log errors that clients cause.
+		ErrorLog: log.New(io.Discard, "", 0),
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(admission.Context(ctx, conn), peerKey{}, conn.RemoteAddr().String())
 		},

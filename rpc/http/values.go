@@ -25,9 +25,10 @@ const noCache = "private, no-cache, no-transform"
 // Address names a key in the path of a request, and holds the request's preconditions.
 type Address struct {
 	Request
-	Tenant      string `path:"tenant"`
-	Key         string `path:"key" doc:"the rest of the path, percent-decoded"`
-	QueryKey    string `query:"key" doc:"instead of the key in the path, which must then be empty. Many clients and proxies change ., .. and // in a path"` // See checkQuery.
+	Tenant string `path:"tenant"`
+	Key    string `path:"key" doc:"the rest of the path, percent-decoded"`
+	// See checkQuery.
+	QueryKey    string `query:"key" doc:"instead of the key in the path, which must then be empty. Many clients and proxies change ., .. and // in a path"`
 	Consistency string `query:"consistency" doc:"one, quorum or all"`
 	IfMatch     string `header:"If-Match" doc:"only if the value has one of these ETags, or exists (*); weak ETags never match"`
 	IfNoneMatch string `header:"If-None-Match" doc:"only if the value has none of these ETags, or does not exist (*)"`

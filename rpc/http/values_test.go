@@ -44,7 +44,8 @@ func TestValuesDoNotChangeAfterTheResponse(t *testing.T) {
 	values := strings.Fields("a b c d e f g h")
 	for _, value := range values {
 		w := httptest.NewRecorder()
-		server.http.Handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPut, "http://localhost/v1/tenants/shop/keys/k", strings.NewReader(value)))
+		server.http.Handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPut,
+			"http://localhost/v1/tenants/shop/keys/k", strings.NewReader(value)))
 		if w.Code != http.StatusNoContent {
 			t.Fatal(w.Code, w.Body)
 		}

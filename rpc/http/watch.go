@@ -47,7 +47,8 @@ type keyChange struct {
 
 func (s *service) watches(api huma.API) {
 	watch := route("watch-keys", http.MethodGet, "/v1/tenants/{tenant}/watch", "Watch keys", 0)
-	watch.Description = "Sends the newest state of each key that changes, at least once and in the order of its changes. " +
+	watch.Description = "Sends the newest state of each key that changes, at least once and in the order of its " +
+		"changes. " +
 		"An event without data has only a new id: nothing has changed for a while."
 	watch.Responses = responses[watchKeysResponse](api, "text/event-stream")
 	huma.Register(api, watch, s.watch)
@@ -60,7 +61,8 @@ func (s *service) watch(_ context.Context, in *watchInput) (*huma.StreamResponse
 			TenantId: in.Tenant, Prefix: in.Prefix, ResumeToken: in.LastEventID,
 			IncludeValues: in.IncludeValues, FromNow: in.FromNow,
 		}, func(u *pb.WatchKeysResponse) error {
-			// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
+			// The first update after the listing of existing keys needs data even without changes,
+			// to mark the listing's end.
 			event, err := encode(u, len(u.Changes) == 0 && !u.Resync && !listing)
 			listing = u.Resync
 			if err != nil {
@@ -148,7 +150,8 @@ func (s *eventStream) send(event []byte) error {
 	// Replace the server's write deadline, which would cover the whole stream.
 	err := s.control.SetWriteDeadline(time.Now().Add(s.timeout))
 	select {
-	case <-s.draining: // Check for a shutdown only after SetWriteDeadline, which may have undone the shutdown's short deadline.
+	case <-s.draining:
+		// Check for a shutdown only after SetWriteDeadline, which may have undone the shutdown's short deadline.
 		return coord.ErrShuttingDown
 	default:
 	}
@@ -187,7 +190,8 @@ func (s *eventStream) hurry() (stop func()) {
 
 // end waits for an event in progress, and prevents further events.
 func (s *eventStream) end() {
-	_ = s.control.SetWriteDeadline(time.Now().Add(lastEvent)) // Ending the response needs a new write deadline, because the last event's may have passed.
+	// Ending the response needs a new write deadline, because the last event's may have passed.
+	_ = s.control.SetWriteDeadline(time.Now().Add(lastEvent))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = true

@@ -45,7 +45,10 @@ type watched struct {
 
 // serveWatch starts a server. Patience is for events, and answers for all other responses; 0 stands
 // for the default.
-func serveWatch(t *testing.T, timeout, responses time.Duration, watch func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error) *watched {
+func serveWatch(
+	t *testing.T, timeout, responses time.Duration,
+	watch func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error,
+) *watched {
 	t.Helper()
 	gate, err := entry.New(entry.Options{Engine: fakeengine.Parts(&scripted{watch: watch})})
 	if err != nil {
@@ -113,23 +116,34 @@ func event(t *testing.T, r *bufio.Reader) string {
 
 func TestWatch(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
-	value := coord.KeyVersion{Key: `a"ä`, Version: coord.Version{Head: coord.Head{Timestamp: now.UnixNano(), Writer: coord.Writer{ID: "c1", Incarnation: 1}, Expires: now.Add(time.Hour).UnixNano()}, Value: []byte{0, 255}}}
+	value := coord.KeyVersion{
+		Key: `a"ä`,
+		Version: coord.Version{
+			Head: coord.Head{
+				Timestamp: now.UnixNano(),
+				Writer:    coord.Writer{ID: "c1", Incarnation: 1},
+				Expires:   now.Add(time.Hour).UnixNano(),
+			},
+			Value: []byte{0, 255},
+		},
+	}
 	asked := make(chan coord.WatchRequest, 1)
-	w := serveWatch(t, 0, time.Nanosecond, func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
-		asked <- r
-		for _, u := range []coord.WatchUpdate{
-			{Keys: []coord.KeyVersion{value}, Resync: true},
-			{Token: []byte("one")},
-			{Token: []byte("two")},
-			{Keys: []coord.KeyVersion{{Key: "gone"}}, Token: []byte("three")},
-		} {
-			if err := send(u); err != nil {
-				return err
+	w := serveWatch(t, 0, time.Nanosecond,
+		func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+			asked <- r
+			for _, u := range []coord.WatchUpdate{
+				{Keys: []coord.KeyVersion{value}, Resync: true},
+				{Token: []byte("one")},
+				{Token: []byte("two")},
+				{Keys: []coord.KeyVersion{{Key: "gone"}}, Token: []byte("three")},
+			} {
+				if err := send(u); err != nil {
+					return err
+				}
 			}
-		}
-		<-ctx.Done()
-		return ctx.Err()
-	})
+			<-ctx.Done()
+			return ctx.Err()
+		})
 	respond := w.get("?prefix=a%2F&include_values=true&from_now=true", "b25l")
 	defer respond.Body.Close()
 	if r := <-asked; r.Tenant != "shop" || r.Prefix != "a/" || string(r.Token) != "one" || !r.FromNow {
@@ -145,7 +159,11 @@ func TestWatch(t *testing.T) {
 		t.Fatalf("%q, %v", data, err)
 	}
 	want := &coordinatorpb.WatchKeysResponse{Resync: true, Changes: []*coordinatorpb.KeyChange{{
-		Key: `a"ä`, Value: []byte{0, 255}, Version: value.Version.Change().String(), UpdatedAt: now.UnixMilli(), ExpiresAtMs: now.Add(time.Hour).UnixMilli(),
+		Key:         `a"ä`,
+		Value:       []byte{0, 255},
+		Version:     value.Version.Change().String(),
+		UpdatedAt:   now.UnixMilli(),
+		ExpiresAtMs: now.Add(time.Hour).UnixMilli(),
 	}}}
 	if !proto.Equal(&got, want) {
 		t.Errorf("got %v\nwant %v", &got, want)
@@ -175,7 +193,8 @@ func TestWatch(t *testing.T) {
 // TestWatchErrors checks what clients get instead of a first event.
 func TestWatchErrors(t *testing.T) {
 	failure := make(chan error, 1)
-	w := serveWatch(t, 0, 0, func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error { return <-failure })
+	w := serveWatch(t, 0, 0,
+		func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error { return <-failure })
 	defer w.stop()
 	for _, c := range []struct {
 		query, lastID string
@@ -186,7 +205,8 @@ func TestWatchErrors(t *testing.T) {
 		{err: coord.ErrTenantNotFound, status: 404, says: `"error_code":"TENANT_NOT_FOUND"`},
 		{err: coord.ErrNoQuorum, status: 503, says: `"error_code":"SERVICE_UNAVAILABLE"`},
 		{err: coord.ErrTenantNotFound, lastID: "b25l", status: 404, says: "TENANT_NOT_FOUND"},
-		{err: coord.ErrNoQuorum, lastID: "b25l", status: 200, says: "retry: "}, // otherwise browsers would not try again
+		// otherwise browsers would not try again
+		{err: coord.ErrNoQuorum, lastID: "b25l", status: 200, says: "retry: "},
 		{lastID: "?", status: 400, says: "resume_token"},
 		{query: "?prefix=%00", status: 400, says: "INVALID_REQUEST"},
 		{query: "?from=now", status: 400, says: "unknown query parameter"},
@@ -206,14 +226,21 @@ func TestWatchErrors(t *testing.T) {
 // TestWatchOfSilentClient checks that a client that reads nothing loses its connection.
 func TestWatchOfSilentClient(t *testing.T) {
 	ended := make(chan error, 1)
-	large := coord.KeyVersion{Key: "a", Version: coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}}, Value: bytes.Repeat([]byte("v"), 1<<20)}}
-	w := serveWatch(t, 100*time.Millisecond, 0, func(ctx context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) (err error) {
-		for err == nil {
-			err = send(coord.WatchUpdate{Keys: []coord.KeyVersion{large}, Token: []byte("one")})
-		}
-		ended <- err
-		return err
-	})
+	large := coord.KeyVersion{
+		Key: "a",
+		Version: coord.Version{
+			Head:  coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}},
+			Value: bytes.Repeat([]byte("v"), 1<<20),
+		},
+	}
+	w := serveWatch(t, 100*time.Millisecond, 0,
+		func(ctx context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) (err error) {
+			for err == nil {
+				err = send(coord.WatchUpdate{Keys: []coord.KeyVersion{large}, Token: []byte("one")})
+			}
+			ended <- err
+			return err
+		})
 	defer w.stop()
 	respond := w.get("?include_values=true", "")
 	defer respond.Body.Close()
@@ -228,13 +255,14 @@ func TestWatchOfSilentClient(t *testing.T) {
 func TestSilentClientDelaysNoStop(t *testing.T) {
 	large := coord.KeyVersion{Key: strings.Repeat("k", 1<<20)}
 	sent := make(chan struct{}, 1000)
-	w := serveWatch(t, time.Hour, 0, func(ctx context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) (err error) {
-		for err == nil {
-			sent <- struct{}{}
-			err = send(coord.WatchUpdate{Keys: []coord.KeyVersion{large}, Token: []byte("one")})
-		}
-		return err
-	})
+	w := serveWatch(t, time.Hour, 0,
+		func(ctx context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) (err error) {
+			for err == nil {
+				sent <- struct{}{}
+				err = send(coord.WatchUpdate{Keys: []coord.KeyVersion{large}, Token: []byte("one")})
+			}
+			return err
+		})
 	head, err := http.Head(w.url)
 	if err != nil {
 		t.Fatal(err)
@@ -249,13 +277,14 @@ func TestSilentClientDelaysNoStop(t *testing.T) {
 // TestWatchEndsInOrder ends a watch long after its last event.
 func TestWatchEndsInOrder(t *testing.T) {
 	const timeout = time.Second
-	w := serveWatch(t, timeout, 0, func(_ context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) error {
-		if err := send(coord.WatchUpdate{}); err != nil {
-			return err
-		}
-		time.Sleep(timeout + time.Millisecond)
-		return coord.ErrTenantNotFound
-	})
+	w := serveWatch(t, timeout, 0,
+		func(_ context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+			if err := send(coord.WatchUpdate{}); err != nil {
+				return err
+			}
+			time.Sleep(timeout + time.Millisecond)
+			return coord.ErrTenantNotFound
+		})
 	defer w.stop()
 	respond := w.get("", "")
 	defer respond.Body.Close()
@@ -289,7 +318,8 @@ func TestWatchIsDescribed(t *testing.T) {
 	if err := json.NewDecoder(respond.Body).Decode(&api); err != nil {
 		t.Fatal(err)
 	}
-	if got := api.Paths["/v1/tenants/{tenant}/watch"].Get.Responses["200"].Content["text/event-stream"].Schema.Ref; got != "#/components/schemas/WatchKeysResponse" {
+	got := api.Paths["/v1/tenants/{tenant}/watch"].Get.Responses["200"].Content["text/event-stream"].Schema.Ref
+	if got != "#/components/schemas/WatchKeysResponse" {
 		t.Errorf("events are %q", got)
 	}
 }

@@ -4,7 +4,8 @@ package limit
 // small values, so that there is always room for small values.
 const Large = 64 << 10
 
-// For values up to 64 KiB and for values being written, a tenant may hold smallFactor times the memory that is still free.
+// For values up to 64 KiB and for values being written, a tenant may hold smallFactor times the memory
+// that is still free.
 const smallFactor = 4
 
 // Account counts the memory that one tenant holds for incoming requests and unsent responses. An Account is safe
@@ -24,11 +25,13 @@ func (l *Limiter) Account(id string) Account { return Account{l, l.tenant(id, l.
 // AccountOf returns the counter of memory for the tenant of an accepted operation.
 func (l *Limiter) AccountOf(p Pass) Account { return Account{l, p.tenant} }
 
-// HasRoom reports whether the tenant's memory share has room for this many more bytes. Any size fits if no tenant holds memory.
+// HasRoom reports whether the tenant's memory share has room for this many more bytes.
+// Any size fits if no tenant holds memory.
 func (a Account) HasRoom(bytes int) bool { return bytes == 0 || a.MayGrow(0, bytes) }
 
 // MayKeep reports whether the tenant has the memory for a value that was already read. After a Large value did not fit,
-// the tenant may start only fewReads operations at once until there is room, because a read's size is unknown in advance.
+// the tenant may start only fewReads operations at once until there is room,
+// because a read's size is unknown in advance.
 func (a Account) MayKeep(bytes int) bool {
 	room := a.HasRoom(bytes)
 	if !room && bytes > Large {
@@ -40,7 +43,8 @@ func (a Account) MayKeep(bytes int) bool {
 // fewReads is how many operations a tenant may have in flight while the values that it reads exceed its memory share.
 const fewReads = 8
 
-// wastesReads reports whether another read would probably be wasted, because recent values exceeded the tenant's memory.
+// wastesReads reports whether another read would probably be wasted,
+// because recent values exceeded the tenant's memory.
 func (a Account) wastesReads() bool {
 	dropped := a.tenant.dropped.Load()
 	if dropped == 0 {

@@ -15,13 +15,15 @@ const (
 	maxSlotWait = time.Second
 )
 
-// Charge counts bytes against a tenant's limit of bytes per second, even if the limit is overdrawn. Charge does not wait.
+// Charge counts bytes against a tenant's limit of bytes per second, even if the limit is overdrawn.
+// Charge does not wait.
 func (l *Limiter) Charge(id string, bytes int) {
 	now := l.now()
 	if t := l.tenant(id, now); t.rated.Load() || t.uncached.Load() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if t.uncached.Load() { // The tenant's limits were unknown when the request was admitted, but may be cached by now.
+		if t.uncached.Load() {
+			// The tenant's limits were unknown when the request was admitted, but may be cached by now.
 			l.lookUp(t, id, now)
 		}
 		l.spendBytes(t, bytes, time.Now())
@@ -88,8 +90,9 @@ func (l *Limiter) Debt(id string) time.Duration {
 }
 
 // AwaitSlot limits how many operations of a tenant with a limit of bytes per second fetch values at once, and blocks
-// until this operation may. AwaitSlot fails with a *Rejection if the wait is too long, or if the limit is then overdrawn
-// by more than the argument allowed plus one second's worth. The caller must call Leave after a rejection too.
+// until this operation may. AwaitSlot fails with a *Rejection if the wait is too long, or if the limit is then
+// overdrawn by more than the argument allowed plus one second's worth.
+// The caller must call Leave after a rejection too.
 func (l *Limiter) AwaitSlot(p *Pass, allowed int) (err error) {
 	t := p.tenant
 	if !t.rated.Load() {

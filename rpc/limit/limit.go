@@ -102,7 +102,8 @@ type Limiter struct {
 
 	charged atomic.Uint64 // charged is the total of the bytes counted against tenants' rate limits.
 
-	shed, limited atomic.Uint64 // shed counts the rejections for load, and limited the rejections for a tenant's limits.
+	// shed counts the rejections for load, and limited the rejections for a tenant's limits.
+	shed, limited atomic.Uint64
 }
 
 // New returns a limiter.
@@ -152,10 +153,11 @@ type tenant struct {
 	operations *rate.Limiter // operations limits the operations per second, and is nil without a limit.
 	bytes      *rate.Limiter // bytes limits the bytes per second, and is nil without a limit.
 	slots      chan struct{} // slots is a semaphore for the operations that fetch values (see AwaitSlot).
-	scanSlots  chan struct{} // scanSlots is a semaphore for listings (see AwaitScanSlot), and is nil without operations.
-	renewals   *rate.Limiter // renewals limits the rate of lease renewals, and is nil before the first one.
-	names      int           // names counts the scanned names that do not add up to an operation yet.
-	quota      quota
+	// scanSlots is a semaphore for listings (see AwaitScanSlot), and is nil without operations.
+	scanSlots chan struct{}
+	renewals  *rate.Limiter // renewals limits the rate of lease renewals, and is nil before the first one.
+	names     int           // names counts the scanned names that do not add up to an operation yet.
+	quota     quota
 }
 
 func newTenant() *tenant {
@@ -169,7 +171,8 @@ type Pass struct {
 	began  int64
 	due    int64
 	slots  chan struct{} // slots is the semaphore that AwaitSlot has acquired, or nil.
-	// granted marks one operation of a request with several keys. The request (Grant) counts as in flight, not this Pass.
+	// granted marks one operation of a request with several keys.
+	// The request (Grant) counts as in flight, not this Pass.
 	granted bool
 }
 
@@ -330,7 +333,8 @@ func (l *Limiter) evictIdle(now int64) {
 	})
 }
 
-// checkLimits charges an operation to the tenant's limits and counts the operation as in flight, or returns a *Rejection.
+// checkLimits charges an operation to the tenant's limits and counts the operation as in flight,
+// or returns a *Rejection.
 func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, now int64) error {
 	if bytes > 0 { // A write is charged only here, so the limits must be known now. A change drops them from the cache.
 		if _, known := l.opts.Of(id); !known && l.reload(t, id) {
@@ -392,7 +396,8 @@ func (l *Limiter) reload(t *tenant, id string) bool {
 
 // lookUp updates the limits in force for a tenant.
 func (l *Limiter) lookUp(t *tenant, id string, now int64) {
-	// A tenant that has dropped out of the tenant cache keeps its previous limits, until a request loads the tenant again.
+	// A tenant that has dropped out of the tenant cache keeps its previous limits,
+	// until a request loads the tenant again.
 	wait := refreshSoon
 	if own, known := l.opts.Of(id); known && t != l.overflow {
 		t.own = own
@@ -403,7 +408,8 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	t.limits = l.InForce(t.own)
 	t.lookedUp = now - int64(refresh-wait)
 	if t == l.overflow || l.opts.Stored == nil {
-		t.limits.StoredBytes = coord.NoLimit // Tenants that share one set of limits get no quota, which needs each tenant's size.
+		// Tenants that share one set of limits get no quota, which needs each tenant's size.
+		t.limits.StoredBytes = coord.NoLimit
 	}
 	t.hasQuota.Store(t.limits.StoredBytes != coord.NoLimit)
 	if t.limits.OperationsPerSecond != before.OperationsPerSecond {

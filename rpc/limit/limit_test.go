@@ -55,7 +55,9 @@ func TestTenantLimits(t *testing.T) {
 		Tenant: coord.TenantLimits{OperationsPerSecond: 5, Concurrency: 3, BytesPerSecond: 1000},
 		Of: func(id string) (coord.TenantLimits, bool) {
 			if id == "free" {
-				return coord.TenantLimits{OperationsPerSecond: coord.NoLimit, Concurrency: coord.NoLimit, BytesPerSecond: coord.NoLimit}, true
+				return coord.TenantLimits{
+					OperationsPerSecond: coord.NoLimit, Concurrency: coord.NoLimit, BytesPerSecond: coord.NoLimit,
+				}, true
 			}
 			return coord.TenantLimits{}, false
 		},
@@ -358,7 +360,9 @@ func TestConcurrently(t *testing.T) {
 }
 
 func BenchmarkEnterLeave(b *testing.B) {
-	for name, limits := range map[string]coord.TenantLimits{"unlimited": {}, "limited": {OperationsPerSecond: 1 << 40, BytesPerSecond: 1 << 50}} {
+	for name, limits := range map[string]coord.TenantLimits{
+		"unlimited": {}, "limited": {OperationsPerSecond: 1 << 40, BytesPerSecond: 1 << 50},
+	} {
 		b.Run(name, func(b *testing.B) {
 			l := New(Options{Tenant: limits})
 			b.ReportAllocs()

@@ -19,7 +19,8 @@ const (
 )
 
 // Between two measurements of a tenant's stored size, one coordinator may exceed the quota by 1/quotaSlack. The limiter
-// counts every written byte as growth, so without slack a tenant that often replaces values could not use the whole quota.
+// counts every written byte as growth, so without slack a tenant that often replaces values could not use
+// the whole quota.
 const quotaSlack = 10
 
 // A storage quota bounds several kinds of data (resources) separately. These constants are the indexes of a Need.
@@ -29,7 +30,8 @@ const (
 	// Records is the size of receipts, idempotency records and scripts, and may reach max(quota, minAllowance).
 	Records
 	// Names is the size of tombstones, leases, receipts and idempotency records, and may reach namesFactor times
-	// max(quota, minAllowance). A new key is charged for its tombstone at once, because the later deletion must not fail.
+	// max(quota, minAllowance). A new key is charged for its tombstone at once,
+	// because the later deletion must not fail.
 	Names
 	// Locks is the size of tombstones, which locking an absent key leaves. A transaction may lock keys that may be
 	// absent while this size is below max(quota, minAllowance).
@@ -75,7 +77,8 @@ type quota struct {
 	refused   Need // refused is the growth of the last rejected request, until an equal one passes.
 	refusedAt int64
 
-	freshUntil int64         // freshUntil is the earliest time at which a request over the quota may query the stored size again.
+	// freshUntil is the earliest time at which a request over the quota may query the stored size again.
+	freshUntil int64
 	measured   chan struct{} // measured is closed when the last size query that a request has caused ends.
 }
 
@@ -248,7 +251,8 @@ func (l *Limiter) Prepare(id string, need Need) {
 	l.measure(ctx, []string{id}, []*tenant{t})
 }
 
-// Refresh reloads a tenant's limits, and may wait briefly. A request that calls Store without Enter calls Refresh first.
+// Refresh reloads a tenant's limits, and may wait briefly.
+// A request that calls Store without Enter calls Refresh first.
 func (l *Limiter) Refresh(id string) { l.reload(l.tenant(id, l.now()), id) }
 
 // measureSoon asks the storage nodes for the tenants' sizes in the background, when due. The caller holds t.mu.

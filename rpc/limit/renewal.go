@@ -6,7 +6,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// A tenant may renew leases outside its rate limits, at a tenth of its operations per second, and at least at minRenewals.
+// A tenant may renew leases outside its rate limits, at a tenth of its operations per second,
+// and at least at minRenewals.
 const (
 	minRenewals  = 100
 	renewalShare = 10

@@ -47,7 +47,9 @@ func TestRenewalsHaveABoundedAllowance(t *testing.T) {
 }
 
 func TestRenewalsOfABusyTenant(t *testing.T) {
-	for name, limits := range map[string]coord.TenantLimits{"concurrency": {Concurrency: 3}, "bytes": {BytesPerSecond: 10}, "load": {}} {
+	for name, limits := range map[string]coord.TenantLimits{
+		"concurrency": {Concurrency: 3}, "bytes": {BytesPerSecond: 10}, "load": {},
+	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
 				const capacity = 64

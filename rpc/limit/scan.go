@@ -14,7 +14,8 @@ const NamesPerOperation = 25
 
 // A scan is charged afterwards, so the size of a page and the number of pages at once together bound a tenant's debt.
 const (
-	// pageTime is for how long one page may use up the tenant's rate, unless it would then visit less than minPageNames.
+	// pageTime is for how long one page may use up the tenant's rate,
+	// unless it would then visit less than minPageNames.
 	pageTime     = time.Second / 2
 	minPageNames = 4 * NamesPerOperation
 	// A tenant lists minScanSlots pages at once, and one more for each ratePerScanSlot operations per second.

@@ -17,7 +17,8 @@ func TestTenantsTakeTurns(t *testing.T) {
 		var running sync.WaitGroup
 		for _, tenant := range slices.Repeat([]string{"a", "b", "c"}, 20*tenantTurns()) {
 			running.Go(func() {
-				if err := l.Compute(t.Context(), tenant, time.Now().Add(time.Hour), 1, func() { time.Sleep(time.Second) }); err != nil {
+				err := l.Compute(t.Context(), tenant, time.Now().Add(time.Hour), 1, func() { time.Sleep(time.Second) })
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -29,7 +30,9 @@ func TestTenantsTakeTurns(t *testing.T) {
 		if err := l.Compute(t.Context(), "other", time.Now().Add(8*time.Second), 0, func() {}); err != nil {
 			t.Errorf("a tenant has waited behind the backlog of other tenants: %v", err)
 		}
-		err := l.Compute(t.Context(), "a", time.Now().Add(4*time.Second), 1, func() { t.Error("work has overtaken the tenant's backlog") })
+		err := l.Compute(t.Context(), "a", time.Now().Add(4*time.Second), 1, func() {
+			t.Error("work has overtaken the tenant's backlog")
+		})
 		running.Wait()
 		if !errors.Is(err, ErrOverloaded) || l.Bytes() != 0 || len(l.turns) != 0 {
 			t.Errorf("got %v, and %d bytes and %d turns are held", err, l.Bytes(), len(l.turns))
@@ -42,14 +45,15 @@ func TestOneReservationMayExceedTheShare(t *testing.T) {
 	l.Account("a").Hold(1)
 	first := Reservation{Account: l.Account("a")}
 	second := Reservation{Account: l.Account("a")}
-	if err := errors.Join(first.Grow(1<<20), first.Grow(2<<20), second.Grow(Large)); err != nil || l.Bytes() != 1+2<<20+Large {
+	err := errors.Join(first.Grow(1<<20), first.Grow(2<<20), second.Grow(Large))
+	if err != nil || l.Bytes() != 1+2<<20+Large {
 		t.Errorf("got %v with %d bytes", err, l.Bytes())
 	}
 	if err := second.Grow(1 << 20); !errors.Is(err, ErrNoMemory) {
 		t.Errorf("a second large reservation: %v", err)
 	}
 	first.Release()
-	err := second.Grow(1 << 20)
+	err = second.Grow(1 << 20)
 	second.Release()
 	if err != nil || l.Bytes() != 1 {
 		t.Errorf("after the release: %v with %d bytes", err, l.Bytes())

@@ -12,8 +12,9 @@ import (
 const (
 	// interval is the time between two adjustments of the limit on operations in flight.
 	interval = 100 * time.Millisecond
-	// Durations are measured as shares of an operation's timeout, and the constant whole is the full timeout. The limit on
-	// operations in flight shrinks if even the quickest operation uses a larger share than the constant most.
+	// Durations are measured as shares of an operation's timeout, and the constant whole is the full timeout.
+	// The limit on operations in flight shrinks if even the quickest operation uses a larger share than
+	// the constant most.
 	whole = 1 << 10
 	most  = whole / 4
 	// minAllowed is how many operations may always be in flight.
@@ -94,7 +95,8 @@ func (w *window) adjust() {
 // An eighth (1/reserve) of the limit on operations in flight is kept for tenants that use less than an equal share.
 const reserve = 8
 
-// checkLoad rejects an operation that would overload the coordinator. Near the limit, the busiest tenants are rejected first.
+// checkLoad rejects an operation that would overload the coordinator.
+// Near the limit, the busiest tenants are rejected first.
 func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	allowed := l.window.allowed.Load()
 	inFlight := l.inFlight.Load()
@@ -112,7 +114,8 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	if bytes == 0 && (Account{l, t}).wastesReads() {
 		return errTooLarge
 	}
-	// A single value of any size is accepted. Beyond the first value, a tenant must leave memory free for other tenants.
+	// A single value of any size is accepted.
+	// Beyond the first value, a tenant must leave memory free for other tenants.
 	if held := l.bytes.Load(); bytes > 0 && held > 0 && !fits(t.writing.Load(), bytes, l.opts.MaxBytes/2-held) {
 		return errTooLarge
 	}

@@ -26,12 +26,15 @@ const (
 // job is a parsed Redis command and the progress of its operations on keys (command.Step), such as MGET's reads.
 type job struct {
 	command.Task
-	group   *entry.Group // group applies the tenant's limits to all of a command's operations, and is nil if there is only one.
+	// group applies the tenant's limits to all of a command's operations, and is nil if there is only one.
+	group   *entry.Group
 	started int          // started counts the command's operations that have started.
 	replies []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
 	done    bool         // done is set when the command has ended, so that Task.Reply is final.
-	cost    int          // cost estimates the CPU work of each of the command's operations, as bytes of arguments to handle.
-	held    int          // held is how many bytes the command counts against the tenant's memory limit until its reply is sent.
+	// cost estimates the CPU work of each of the command's operations, as bytes of arguments to handle.
+	cost int
+	// held is how many bytes the command counts against the tenant's memory limit until its reply is sent.
+	held int
 }
 
 func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 && t.Serial == nil} }
@@ -48,8 +51,9 @@ type executor struct {
 type round struct {
 	limit int // limit is how many operations of the connection may run concurrently.
 	steps []runningStep
-	keys  map[string]struct{} // keys are the running operations' keys. The newest Step.Key is left out, so a lone GET needs no map.
-	left  atomic.Int64        // left counts the connection's running operations, plus 1 while more are being started.
+	// keys are the running operations' keys. The newest Step.Key is left out, so a lone GET needs no map.
+	keys  map[string]struct{}
+	left  atomic.Int64 // left counts the connection's running operations, plus 1 while more are being started.
 	ended chan struct{}
 }
 
@@ -253,7 +257,8 @@ func (e *executor) finishRound() {
 				size = 0
 			}
 		}
-		// The tenant's byte rate limit has counted only the stored value, so a much larger reply is charged the difference.
+		// The tenant's byte rate limit has counted only the stored value,
+		// so a much larger reply is charged the difference.
 		if more := size - len(s.operation.Read.Value); more > limit.Large {
 			e.gate.Limiter().Charge(e.tenant, more)
 		}

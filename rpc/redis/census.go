@@ -57,7 +57,8 @@ type recentCensus struct {
 	until time.Time
 }
 
-// get returns a tenant's cached count of keys. After the count expires, one caller gets valid == false, and must recount.
+// get returns a tenant's cached count of keys. After the count expires, one caller gets valid == false,
+// and must recount.
 func (m *censuses) get(tenant string) (last census, valid bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

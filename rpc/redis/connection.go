@@ -86,7 +86,8 @@ func (c *connection) serve() {
 	}
 }
 
-// receive waits for more input, and then checks that the coordinator takes commands and the client's token is still valid.
+// receive waits for more input, and then checks that the coordinator takes commands and the client's token
+// is still valid.
 func (c *connection) receive() {
 	within := c.in.Pending()
 	if err := c.in.Fill(); err != nil {
@@ -156,7 +157,8 @@ func (c *connection) flush() {
 		}
 		c.executor.drop(done)
 		jobs = jobs[len(done):]
-		_, err = out.Write(nil) // Writing nothing to the buffered writer reveals whether an earlier reply could not be sent.
+		// Writing nothing to the buffered writer reveals whether an earlier reply could not be sent.
+		_, err = out.Write(nil)
 	}
 	if len(jobs) > 0 {
 		c.executor.drop(jobs)
@@ -182,7 +184,8 @@ func (c *connection) take(args [][]byte) {
 		if c.ending {
 			return
 		}
-		c.session.noTenant = c.session.noTenant || c.namesOtherTenant(cmd, args) // Commands on keys are rejected until this login succeeds.
+		// Commands on keys are rejected until this login succeeds.
+		c.session.noTenant = c.session.noTenant || c.namesOtherTenant(cmd, args)
 	}
 	size := len(args) * argumentBytes
 	overhead := size
@@ -242,7 +245,8 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case c.denied != nil && !cmd.Is(command.BeforeAuth):
 		c.count(rejections.Unauthenticated)
 		return command.BadArguments("NOAUTH Authentication required."), false
-	case cmd.Is(command.Session) && !cmd.Is(command.Immediate) && c.transaction.open: // AUTH inside MULTI would change the queued commands' tenant.
+	case cmd.Is(command.Session) && !cmd.Is(command.Immediate) && c.transaction.open:
+		// AUTH inside MULTI would change the queued commands' tenant.
 		c.count(rejections.InvalidRequest)
 		return command.BadArguments("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):

@@ -131,7 +131,9 @@ func parseHello(c *connection, args [][]byte) command.Task {
 	}
 	if c.denied != nil {
 		c.count(rejections.Unauthenticated)
-		return command.Replied(resp.Error("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"))
+		return command.Replied(resp.Error("NOAUTH HELLO must be called with the client already authenticated, " +
+			"otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select " +
+			"the RESP protocol version at the same time"))
 	}
 	c.resp3 = version == 3
 	c.name = name
@@ -173,7 +175,8 @@ func parseClient(c *connection, args [][]byte) command.Task {
 		return command.Help("CLIENT", "GETNAME", "ID", "INFO", "LIST", "NO-EVICT (ON|OFF)",
 			"NO-TOUCH (ON|OFF)", "SETINFO <option> <value>", "SETNAME <name>")
 	case sub == "MAINT_NOTIFICATIONS":
-		// Many clients try this CLIENT subcommand on connecting. Redis rejects it too, so the metrics count no rejection.
+		// Many clients try this CLIENT subcommand on connecting.
+		// Redis rejects it too, so the metrics count no rejection.
 		return command.Replied(resp.Error("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP."))
 	case sub == "TRACKING" || sub == "CACHING":
 		return command.Refused(resp.Unsupported,

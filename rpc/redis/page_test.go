@@ -18,7 +18,8 @@ const pageIntroduction = `# Redis commands
 
 <!-- "make golden" generates this page from the table of commands in rpc/redis. -->
 
-These commands work, with the options and replies of Redis 8.8, except for the differences below. All others get ` + "`ERR unknown command`" + `.
+These commands work, with the options and replies of Redis 8.8, except for the differences below. All others get ` +
+	"`ERR unknown command`" + `.
 A [differential test](testing.md) compares the replies. [Coming from Redis](redis.md) has the differences that concern all commands.
 [Applications](redis-applications.md) names those that were tested, and those that should not use PairDB.
 `
@@ -58,9 +59,12 @@ func describeFamily(f command.Family) string {
 		}
 		return strings.Join(all, " ")
 	}
-	title := strings.NewReplacer("-", " ", "generic", "key", "transactions", "transaction").Replace(f.Name) + " commands"
-	text := fmt.Sprintf("\n## %s%s\n\n%s\n", strings.ToUpper(title[:1]), title[1:], names(func(*command.Command) bool { return true }))
-	if refused := names(func(c *command.Command) bool { return c.Is(command.NoScript | command.NotInScripts) }); refused != "" {
+	title := strings.NewReplacer("-", " ", "generic", "key", "transactions", "transaction").Replace(f.Name) +
+		" commands"
+	text := fmt.Sprintf("\n## %s%s\n\n%s\n",
+		strings.ToUpper(title[:1]), title[1:], names(func(*command.Command) bool { return true }))
+	refused := names(func(c *command.Command) bool { return c.Is(command.NoScript | command.NotInScripts) })
+	if refused != "" {
 		text += "\nScripts cannot call " + refused + ".\n"
 	}
 	var notes []string
@@ -72,7 +76,8 @@ func describeFamily(f command.Family) string {
 		if len(notes) == 1 {
 			text += "\n| Command | Difference |\n|---|---|\n"
 		}
-		text += fmt.Sprintf("| %s | %s |\n", names(func(other *command.Command) bool { return other.Differs == c.Differs }), c.Differs)
+		text += fmt.Sprintf("| %s | %s |\n",
+			names(func(other *command.Command) bool { return other.Differs == c.Differs }), c.Differs)
 	}
 	return text
 }

@@ -99,7 +99,8 @@ func (s *Server) Serve(l net.Listener) error {
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return nil
-		case err != nil: // Accept may fail temporarily, for example with too many open files. The listener reports the error.
+		case err != nil:
+			// Accept may fail temporarily, for example with too many open files. The listener reports the error.
 			time.Sleep(acceptPause)
 		default:
 			s.accept(s.connections.Add(conn))
@@ -134,7 +135,8 @@ func (s *Server) run(c *connection) {
 		_ = c.conn.Close()
 		s.opts.Gate.Traffic.CloseStream()
 	}()
-	_ = s.opts.Gate.Traffic.OpenStream() // OpenStream fails during a shutdown, which each command then reports to the client.
+	// OpenStream fails during a shutdown, which each command then reports to the client.
+	_ = s.opts.Gate.Traffic.OpenStream()
 	defer panics.Handle(c.abandon)
 	var cancel context.CancelFunc
 	c.session.ctx, cancel = context.WithCancel(context.Background())

@@ -34,8 +34,9 @@ func (c *connection) deny(err error) {
 // memory implements resp.Memory by charging the account of the connection's tenant. Without a tenant,
 // HasRoom is always false. The methods are safe for concurrent use.
 type memory struct {
-	mu      sync.Mutex
-	account limit.Account // account counts memory against the tenant's limit, and is zero if the connection has no tenant.
+	mu sync.Mutex
+	// account counts memory against the tenant's limit, and is zero if the connection has no tenant.
+	account limit.Account
 	held    int
 }
 

@@ -32,12 +32,14 @@ func newTable(runner *scripts.Runner) *command.Table {
 			own("hello", -1, signIn, parseHello).Except(tenants),
 			own("auth", -2, signIn, parseAuth).Except(tenants),
 			own("client", -2, 0, parseClient).
-				Except("Only `GETNAME`, `ID`, `INFO`, `LIST`, `NO-EVICT`, `NO-TOUCH`, `SETINFO` and `SETNAME`. `LIST` shows only this connection."),
+				Except("Only `GETNAME`, `ID`, `INFO`, `LIST`, `NO-EVICT`, `NO-TOUCH`, `SETINFO` and `SETNAME`. " +
+					"`LIST` shows only this connection."),
 		}},
 		command.Family{Name: "server", Commands: []command.Command{
 			own("info", -1, command.NotInScripts, parseInfo).
 				Except("It has few fields, and reports version " + redisVersion +
-					". `# Keyspace` counts up to 10,000 keys of the tenant within half a second. If there are more, it estimates from these, and may miss a small database. " +
+					". `# Keyspace` counts up to 10,000 keys of the tenant within half a second. If there are more, " +
+					"it estimates from these, and may miss a small database. " +
 					"Above 1,000 keys, or after many deletes, the count may be 10 s old, except with `INFO keyspace`."),
 			own("config", -2, 0, parseConfig).
 				Except("Only `GET`, for the few settings that clients and tools ask for."),

@@ -42,7 +42,8 @@ type transaction struct {
 	before  selection // The database selected at MULTI is saved, so that a SELECT in a failed block can be undone.
 	bytes   int       // bytes is how much of the client's memory limit the transaction uses.
 	tasks   []command.Task
-	request *scripts.Request              // request runs the MULTI block, and is nil until the block has a script or EXEC finds keys.
+	// request runs the MULTI block, and is nil until the block has a script or EXEC finds keys.
+	request *scripts.Request
 	watched map[string]*coord.Observation // watched maps each key to the state that WATCH read, or to nil until then.
 }
 

@@ -23,7 +23,9 @@ func TestMessagesAreCounted(t *testing.T) {
 	if operations != calls || messages < 1 || messages > calls {
 		t.Errorf("sent %d operations in %d messages, want %d operations in fewer messages", operations, messages, calls)
 	}
-	if gotMessages, gotOperations := node.server.Messages().Count(); gotMessages != messages || gotOperations != operations {
-		t.Errorf("the node got %d operations in %d messages, want %d in %d", gotOperations, gotMessages, operations, messages)
+	gotMessages, gotOperations := node.server.Messages().Count()
+	if gotMessages != messages || gotOperations != operations {
+		t.Errorf("the node got %d operations in %d messages, want %d in %d",
+			gotOperations, gotMessages, operations, messages)
 	}
 }

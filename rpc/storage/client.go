@@ -170,7 +170,8 @@ func (c *Client) Do(call *coord.Call) {
 	c.small.do(call)
 }
 
-// Unavailable returns why the node cannot take calls now, or nil. The separate stream for large values is not considered.
+// Unavailable returns why the node cannot take calls now, or nil.
+// The separate stream for large values is not considered.
 func (c *Client) Unavailable() error { return c.small.unavailable() }
 
 // InProcess reports whether the node has turned out to be Options.Local.

@@ -33,8 +33,10 @@ func version(timestamp int64, value []byte) coord.Version {
 }
 
 func applyCall(key string, v coord.Version, caller coord.Caller) *coord.Call {
-	return &coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
-		Deadline: time.Now().Add(10 * time.Second), Version: v, Caller: caller}
+	return &coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
+		Deadline: time.Now().Add(10 * time.Second), Version: v, Caller: caller,
+	}
 }
 
 func readCall(key string, in time.Duration, caller coord.Caller) *coord.Call {
@@ -44,7 +46,8 @@ func readCall(key string, in time.Duration, caller coord.Caller) *coord.Call {
 
 func wantKind(t *testing.T, err error, rejected, unavailable bool) {
 	t.Helper()
-	if errors.Is(err, coord.ErrReplicaRejected) != rejected || errors.Is(err, coord.ErrReplicaUnavailable) != unavailable {
+	if errors.Is(err, coord.ErrReplicaRejected) != rejected ||
+		errors.Is(err, coord.ErrReplicaUnavailable) != unavailable {
 		t.Errorf("got error %v, want one that is refused: %t, unavailable: %t", err, rejected, unavailable)
 	}
 }
@@ -58,11 +61,26 @@ func TestErrorsOfAReplicaKeepTheirKind(t *testing.T) {
 		kinds []error
 		not   []error
 	}{
-		{fmt.Errorf("%w: too new", coord.ErrReplicaRejected), []error{coord.ErrReplicaRejected}, []error{coord.ErrReplicaUnavailable, coord.ErrDiskFull}},
-		{fmt.Errorf("%w: 3 MiB left", coord.ErrDiskFull), []error{coord.ErrReplicaRejected, coord.ErrDiskFull}, []error{coord.ErrReplicaUnavailable}},
-		{notSent("restarted"), []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable}, []error{coord.ErrDiskFull}},
-		{fmt.Errorf("%w: closing", coord.ErrReplicaUnavailable), []error{coord.ErrReplicaUnavailable}, []error{coord.ErrReplicaRejected}},
-		{fmt.Errorf("%w: bad head", coord.ErrCorrupt), []error{coord.ErrReplicaUnavailable, coord.ErrCorrupt}, []error{coord.ErrReplicaRejected}},
+		{
+			fmt.Errorf("%w: too new", coord.ErrReplicaRejected), []error{coord.ErrReplicaRejected},
+			[]error{coord.ErrReplicaUnavailable, coord.ErrDiskFull},
+		},
+		{
+			fmt.Errorf("%w: 3 MiB left", coord.ErrDiskFull), []error{coord.ErrReplicaRejected, coord.ErrDiskFull},
+			[]error{coord.ErrReplicaUnavailable},
+		},
+		{
+			notSent("restarted"), []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable},
+			[]error{coord.ErrDiskFull},
+		},
+		{
+			fmt.Errorf("%w: closing", coord.ErrReplicaUnavailable), []error{coord.ErrReplicaUnavailable},
+			[]error{coord.ErrReplicaRejected},
+		},
+		{
+			fmt.Errorf("%w: bad head", coord.ErrCorrupt), []error{coord.ErrReplicaUnavailable, coord.ErrCorrupt},
+			[]error{coord.ErrReplicaRejected},
+		},
 		{errors.New("unexpected"), []error{coord.ErrReplicaUnavailable}, []error{coord.ErrReplicaRejected}},
 	} {
 		replica.failWith(c.err)
@@ -98,12 +116,14 @@ func TestUnconnectedNodeRejectsAtOnce(t *testing.T) {
 	wantKind(t, done.wait(t).Err, true, true)
 	must.Eventually(t, "the client reports why", func() bool {
 		err := client.Unavailable()
-		return err != nil && strings.Contains(err.Error(), "connection refused") && strings.Contains(err.Error(), "storage-1")
+		return err != nil && strings.Contains(err.Error(), "connection refused") &&
+			strings.Contains(err.Error(), "storage-1")
 	})
 	if _, err := client.Describe(testContext(t)); !errors.Is(err, coord.ErrReplicaUnavailable) {
 		t.Errorf("describe: got %v", err)
 	}
-	if _, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1}); !errors.Is(err, coord.ErrReplicaUnavailable) {
+	_, err = client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1})
+	if !errors.Is(err, coord.ErrReplicaUnavailable) {
 		t.Errorf("scan: got %v", err)
 	}
 }
@@ -302,7 +322,8 @@ func TestLargeValuesHaveTheirOwnStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	m, err := s.Recv()
-	if err != nil || len(m.Replies) != 1 || m.Replies[0].Code != storagepb.Code_CODE_LARGE_VALUE || m.Replies[0].Held != nil {
+	if err != nil || len(m.Replies) != 1 || m.Replies[0].Code != storagepb.Code_CODE_LARGE_VALUE ||
+		m.Replies[0].Held != nil {
 		t.Errorf("a large value on the stream for small ones: %v, %v", m, err)
 	}
 	if err := s.CloseSend(); err != nil {
@@ -335,8 +356,10 @@ func TestMalformedOperationsAreRejected(t *testing.T) {
 	s := greet(t, node.address)
 	whole := func() *storagepb.Operation {
 		return &storagepb.Operation{Kind: storagepb.Kind_KIND_APPLY, Keyspace: "t", Key: "k", TimeoutMs: 5000,
-			Intent:  storagepb.Intent_INTENT_WRITE,
-			Version: &storagepb.Version{Timestamp: 1, WriterId: "c1", Clock: []*storagepb.ClockEntry{{Id: "c1", Counter: 1, Updated: 1}}}}
+			Intent: storagepb.Intent_INTENT_WRITE,
+			Version: &storagepb.Version{
+				Timestamp: 1, WriterId: "c1", Clock: []*storagepb.ClockEntry{{Id: "c1", Counter: 1, Updated: 1}},
+			}}
 	}
 	spoils := []func(*storagepb.Operation){
 		func(o *storagepb.Operation) { o.Kind = 9 },
@@ -390,7 +413,8 @@ func TestTooManyOperationsEndTheStream(t *testing.T) {
 	if err := s.Send(request); err != nil {
 		t.Fatal(err)
 	}
-	if m, err := s.Recv(); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "operations, want at most") {
+	m, err := s.Recv()
+	if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "operations, want at most") {
 		t.Errorf("got %v, %v", m, err)
 	}
 	if replica.started.Load() != 0 {
@@ -425,7 +449,9 @@ func TestScanPagesAreCut(t *testing.T) {
 	seen := 0
 	pages := 0
 	for {
-		page, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", After: after, Limit: coord.MaxScanPage})
+		page, err := client.Scan(testContext(t), coord.ScanRequest{
+			Span: ring.Everything(), Keyspace: "t", After: after, Limit: coord.MaxScanPage,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -446,7 +472,8 @@ func TestScanPagesAreCut(t *testing.T) {
 	if seen != keys || pages < 2 {
 		t.Errorf("%d keys in %d pages, want %d in more than one", seen, pages, keys)
 	}
-	if _, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 0}); err == nil {
+	_, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 0})
+	if err == nil {
 		t.Error("a scan of no keys was accepted")
 	}
 }
@@ -475,7 +502,8 @@ func TestStopFinishesCallsInFlight(t *testing.T) {
 		node := start(t, replica)
 		client := node.connect(Options{})
 		health := grpc_health_v1.NewHealthClient(dial(t, node.address))
-		if s, err := health.Check(testContext(t), &grpc_health_v1.HealthCheckRequest{}); err != nil || s.Status != grpc_health_v1.HealthCheckResponse_SERVING {
+		s, err := health.Check(testContext(t), &grpc_health_v1.HealthCheckRequest{})
+		if err != nil || s.Status != grpc_health_v1.HealthCheckResponse_SERVING {
 			t.Errorf("health: %v, %v", s, err)
 		}
 		done := make(ended, 10)

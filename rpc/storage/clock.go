@@ -11,8 +11,9 @@ import (
 
 // nodeClock contains the clocks that a storage node reported last. The methods are safe for concurrent use.
 type nodeClock struct {
-	latest atomic.Pointer[coord.Heartbeat] // latest is the storage node's last report of its clocks, or nil before the first report.
-	synced atomic.Uint64                   // synced is the newest commit that the node has reported as durable.
+	// latest is the storage node's last report of its clocks, or nil before the first report.
+	latest atomic.Pointer[coord.Heartbeat]
+	synced atomic.Uint64 // synced is the newest commit that the node has reported as durable.
 
 	writing sync.Mutex
 	// started estimates when the storage node started (Heartbeat.Clock was 0), on the coordinator's clock. The estimate

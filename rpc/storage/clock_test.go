@@ -77,7 +77,8 @@ func TestCallsCarryTheNodeClock(t *testing.T) {
 		}
 		replica.mu.Lock()
 		if replica.callIncarnation != call.Incarnation || replica.callHeartbeat != call.NodeClock {
-			t.Errorf("%s of incarnation %d and clock %v arrived with %d and %v", call.Kind, call.Incarnation, call.NodeClock, replica.callIncarnation, replica.callHeartbeat)
+			t.Errorf("%s of incarnation %d and clock %v arrived with %d and %v",
+				call.Kind, call.Incarnation, call.NodeClock, replica.callIncarnation, replica.callHeartbeat)
 		}
 		replica.mu.Unlock()
 	}
@@ -90,11 +91,19 @@ func TestNodeClock(t *testing.T) {
 		incarnation, clock         uint64
 		wantIncarnation, wantClock uint64
 	}{
-		{0, 0, 0, 0}, {1, 50, 1, 50}, {1, 40, 1, 50}, {1, 60, 1, 60}, {2, 5, 2, 5}, {2, 4, 2, 5}, {1, 70, 1, 70}, {2, 6, 2, 6},
+		{0, 0, 0, 0},
+		{1, 50, 1, 50},
+		{1, 40, 1, 50},
+		{1, 60, 1, 60},
+		{2, 5, 2, 5},
+		{2, 4, 2, 5},
+		{1, 70, 1, 70},
+		{2, 6, 2, 6},
 	} {
 		clocks.report(&storagepb.ExchangeResponse{Incarnation: step.incarnation, Clock: step.clock}, time.Now())
 		if got := clocks.last(); got.Incarnation != step.wantIncarnation || uint64(got.Clock) != step.wantClock {
-			t.Errorf("after incarnation %d and clock %d: got %d and %d", step.incarnation, step.clock, got.Incarnation, got.Clock)
+			t.Errorf("after incarnation %d and clock %d: got %d and %d",
+				step.incarnation, step.clock, got.Incarnation, got.Clock)
 		}
 	}
 }
@@ -112,7 +121,9 @@ func TestWallClockOfNode(t *testing.T) {
 		{clock: 4 * time.Second, took: time.Second, ahead: time.Hour, want: time.Hour - 3*time.Millisecond},
 	} {
 		now := began.Add(step.clock + step.took)
-		clocks.report(&storagepb.ExchangeResponse{Incarnation: 1, Clock: uint64(step.clock), Wall: wall.Add(step.clock + step.ahead).UnixNano()}, now)
+		clocks.report(&storagepb.ExchangeResponse{
+			Incarnation: 1, Clock: uint64(step.clock), Wall: wall.Add(step.clock + step.ahead).UnixNano(),
+		}, now)
 		last := clocks.last()
 		if got := last.WallAt(now).Sub(wall.Add(step.clock + step.took)); got != step.want {
 			t.Errorf("at %v the node's clock is taken to be wrong by %v, want %v", step.clock, got, step.want)

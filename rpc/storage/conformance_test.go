@@ -121,7 +121,8 @@ func TestUnaryCallsReachOnlyTheExpectedDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stranger.Close()
-	if _, err := stranger.RaiseGeneration(t.Context(), 0, 100); !strings.Contains(fmt.Sprint(err), "want another-disk") {
+	_, err = stranger.RaiseGeneration(t.Context(), 0, 100)
+	if !strings.Contains(fmt.Sprint(err), "want another-disk") {
 		t.Errorf("got %v, want a refusal", err)
 	}
 	if who, err := s.Describe(t.Context()); err != nil || who.Generation >= 100 {

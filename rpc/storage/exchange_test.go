@@ -45,8 +45,10 @@ func (s *stuckStream) RecvMsg(m any) error {
 	}
 	s.received.Add(1)
 	request := m.(*codec.Inbound).Message.(*storagepb.ExchangeRequest)
-	request.Operations = append(request.Operations, &storagepb.Operation{Id: uint64(n + 1), Kind: storagepb.Kind_KIND_READ,
-		Keyspace: "t", Key: "k", Token: uint64(ring.KeyToken("t", "k")), TimeoutMs: 30_000})
+	request.Operations = append(request.Operations, &storagepb.Operation{
+		Id: uint64(n + 1), Kind: storagepb.Kind_KIND_READ,
+		Keyspace: "t", Key: "k", Token: uint64(ring.KeyToken("t", "k")), TimeoutMs: 30_000,
+	})
 	return nil
 }
 
@@ -81,7 +83,8 @@ func TestSlowReaderHoldsBoundedMemory(t *testing.T) {
 		go func() { over <- x.run() }()
 		synctest.Wait()
 		if n := stream.received.Load(); n > most/size+10 {
-			t.Errorf("%d reads of %d bytes were accepted while no reply was sent, with a bound of %d bytes", n, size, most)
+			t.Errorf("%d reads of %d bytes were accepted while no reply was sent, with a bound of %d bytes",
+				n, size, most)
 		}
 		if _, n := x.InFlight(); n > 2*most {
 			t.Errorf("%d bytes wait, with a bound of %d", n, most)
@@ -120,7 +123,9 @@ func TestReadsBeyondTheLimitOfBytesAreRejected(t *testing.T) {
 		if err := <-over; err != nil {
 			t.Errorf("the stream ended with %v", err)
 		}
-		if ok, no := stream.answered[storagepb.Code_CODE_OK], stream.answered[storagepb.Code_CODE_REJECTED]; ok == 0 || no == 0 || ok+no != count {
+		ok := stream.answered[storagepb.Code_CODE_OK]
+		no := stream.answered[storagepb.Code_CODE_REJECTED]
+		if ok == 0 || no == 0 || ok+no != count {
 			t.Errorf("answered %v, want some of each kind, %d in all", stream.answered, count)
 		}
 		server.Stop(t.Context())

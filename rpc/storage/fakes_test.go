@@ -76,8 +76,10 @@ func budgetCalls(kind coord.CallKind, n int) []*coord.Call {
 	calls := make([]*coord.Call, n)
 	for i := range calls {
 		key := fmt.Sprint("some-key-", i)
-		calls[i] = &coord.Call{Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
-			Deadline: time.Now().Add(time.Hour), Caller: forgetful{}}
+		calls[i] = &coord.Call{
+			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
+			Deadline: time.Now().Add(time.Hour), Caller: forgetful{},
+		}
 		if kind == coord.CallApply {
 			calls[i].Version = version(1, make([]byte, 100))
 		}
@@ -87,6 +89,12 @@ func budgetCalls(kind coord.CallKind, n int) []*coord.Call {
 
 // testLink returns a link without a connection.
 func testLink() *link {
-	l := &link{opts: &Options{}, clock: new(nodeClock), limits: linkLimits{calls: 4096, bytes: 16 << 20, inFlight: 4096}, wake: make(chan struct{}, 1), expiring: true}
+	l := &link{
+		opts:     &Options{},
+		clock:    new(nodeClock),
+		limits:   linkLimits{calls: 4096, bytes: 16 << 20, inFlight: 4096},
+		wake:     make(chan struct{}, 1),
+		expiring: true,
+	}
 	return l
 }

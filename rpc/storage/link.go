@@ -28,28 +28,31 @@ type linkLimits struct {
 // A link has two goroutines: run connects and then receives replies, and send sends the queued calls. A timer runs
 // expire while calls wait.
 type link struct {
-	opts         *Options
-	clock        *nodeClock
-	limits       linkLimits
-	onLargeValue func(*coord.Call) // onLargeValue repeats a read whose value was too large for this stream on the stream for large values.
+	opts   *Options
+	clock  *nodeClock
+	limits linkLimits
+	// onLargeValue repeats a read whose value was too large for this stream on the stream for large values.
+	onLargeValue func(*coord.Call)
 
 	cancel context.CancelFunc
 	done   chan struct{} // done is closed when the goroutine that connects and receives (link.run) has ended.
 	wake   stream.Signal // wake tells the sending goroutine (link.send) that calls are queued.
 	redial *stream.Redial
 
-	full error                 // full is the error for a call that is rejected because too many calls or bytes are waiting.
+	// full is the error for a call that is rejected because too many calls or bytes are waiting.
+	full error
 	down atomic.Pointer[error] // down is why calls are rejected, or nil while calls are accepted.
 
 	local atomic.Bool // local is set if the latest stream is a pipe.
 
-	mu          sync.Mutex
-	table       stream.Table[coord.Call]
-	sending     bool // sending is set while the goroutine link.send is busy, and so needs no wake-up for new calls.
-	expiring    bool // expiring is set while the timer that checks the calls' deadlines is armed.
-	closed      bool
-	timer       *time.Timer
-	outstanding int       // outstanding counts the sent calls that the node has not answered, including calls that timed out.
+	mu       sync.Mutex
+	table    stream.Table[coord.Call]
+	sending  bool // sending is set while the goroutine link.send is busy, and so needs no wake-up for new calls.
+	expiring bool // expiring is set while the timer that checks the calls' deadlines is armed.
+	closed   bool
+	timer    *time.Timer
+	// outstanding counts the sent calls that the node has not answered, including calls that timed out.
+	outstanding int
 	waiting     time.Time // waiting is the time since which the node has had unanswered calls and has sent no reply.
 	hung        bool
 	probing     bool // probing is set while a test read of the node is in flight.

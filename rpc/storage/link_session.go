@@ -135,7 +135,8 @@ var errEnded = errors.New("the node ended the stream")
 // disconnected rejects new calls to the node from now on, and fails all queued and unanswered calls.
 func (l *link) disconnected(cause error) {
 	l.mu.Lock()
-	sent, without := l.table.TakeAll() // The second list collects the calls that have had no effect, starting with the unsent ones.
+	// The second list collects the calls that have had no effect, starting with the unsent ones.
+	sent, without := l.table.TakeAll()
 	var lost []*coord.Call
 	for _, call := range sent {
 		if (call.Kind == coord.CallApply || call.Kind == coord.CallDrop) && cause != errEnded {

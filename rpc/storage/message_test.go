@@ -14,7 +14,9 @@ import (
 // FuzzReadChecksums reads whatever a node may answer.
 func FuzzReadChecksums(f *testing.F) {
 	checksums := []coord.SpanChecksums{
-		{{Keyspace: "a", Keys: 1, Checksum: 2}, {Keyspace: "b\x011", Keys: 3, Checksum: 4}}, {}, {{Keyspace: "a", Keys: 5, Checksum: 6}},
+		{{Keyspace: "a", Keys: 1, Checksum: 2}, {Keyspace: "b\x011", Keys: 3, Checksum: 4}},
+		{},
+		{{Keyspace: "a", Keys: 5, Checksum: 6}},
 	}
 	raw, err := checksumsMessage(checksums).MarshalVT()
 	if err != nil {
@@ -50,8 +52,14 @@ func FuzzReadChecksums(f *testing.F) {
 // FuzzReadLowWaterMarks reads whatever a node, or a coordinator, may say of low-water marks.
 func FuzzReadLowWaterMarks(f *testing.F) {
 	for _, m := range []*storagepb.FloorsResponse{
-		{}, {LowWaterMarks: convert.Each([]coord.LowWaterMark{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}}, lowWaterMarkMessage)},
-		{LowWaterMarks: []*storagepb.LowWaterMark{{Range: 4096, Timestamp: 1}}}, {LowWaterMarks: []*storagepb.LowWaterMark{{Range: 1, Timestamp: -1}}},
+		{},
+		{
+			LowWaterMarks: convert.Each([]coord.LowWaterMark{
+				{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62},
+			}, lowWaterMarkMessage),
+		},
+		{LowWaterMarks: []*storagepb.LowWaterMark{{Range: 4096, Timestamp: 1}}},
+		{LowWaterMarks: []*storagepb.LowWaterMark{{Range: 1, Timestamp: -1}}},
 	} {
 		raw, err := m.MarshalVT()
 		if err != nil {
@@ -73,7 +81,8 @@ func FuzzReadLowWaterMarks(f *testing.F) {
 				t.Fatalf("read low-water mark %d of range %d", mark.Timestamp, mark.Range)
 			}
 		}
-		if again, err := readLowWaterMarks(convert.Each(marks, lowWaterMarkMessage)); err != nil || !slices.Equal(again, marks) {
+		again, err := readLowWaterMarks(convert.Each(marks, lowWaterMarkMessage))
+		if err != nil || !slices.Equal(again, marks) {
 			t.Fatalf("read %v, written and read again %v, %v", marks, again, err)
 		}
 	})
@@ -81,7 +90,14 @@ func FuzzReadLowWaterMarks(f *testing.F) {
 
 // Every version that is accepted is valid.
 func FuzzVersion(f *testing.F) {
-	v := coord.Version{Head: coord.Head{Timestamp: 5, Writer: coord.Writer{ID: "c", Incarnation: 1}, Clock: coord.Clock{{ID: "c", Counter: 1, Updated: 1}, {ID: "d", Counter: 2, Updated: 2}}}, Value: []byte("v")}
+	v := coord.Version{
+		Head: coord.Head{
+			Timestamp: 5,
+			Writer:    coord.Writer{ID: "c", Incarnation: 1},
+			Clock:     coord.Clock{{ID: "c", Counter: 1, Updated: 1}, {ID: "d", Counter: 2, Updated: 2}},
+		},
+		Value: []byte("v"),
+	}
 	raw, err := new(versionMessage).set(&v.Head, v.Value).MarshalVT()
 	if err != nil {
 		f.Fatal(err)
@@ -100,7 +116,8 @@ func FuzzVersion(f *testing.F) {
 			t.Errorf("version %+v is taken", got.Head)
 		}
 		var again coord.Version
-		if _, err := readVersion(&again, new(versionMessage).set(&got.Head, got.Value), new(stream.Strings)); err != nil || again.Compare(&got.Head) != 0 {
+		_, err := readVersion(&again, new(versionMessage).set(&got.Head, got.Value), new(stream.Strings))
+		if err != nil || again.Compare(&got.Head) != 0 {
 			t.Errorf("%+v comes back as %+v, %v", got.Head, again.Head, err)
 		}
 	})

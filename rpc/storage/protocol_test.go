@@ -51,8 +51,12 @@ func TestAClientReportsWhyItDoesNotUseANode(t *testing.T) {
 	for want, node := range map[string]*otherNode{
 		"the node is not ready": {err: status.Error(codes.FailedPrecondition, "the node is not ready")},
 		"did not say hello":     {},
-		`the address belongs to node "storage-2", want "storage-1"`: {hello: &storagepb.NodeHello{Id: "storage-2", Uuid: "uuid-1"}},
-		"the data directory there is uuid-2, want uuid-1":           {hello: &storagepb.NodeHello{Id: "storage-1", Uuid: "uuid-2"}},
+		`the address belongs to node "storage-2", want "storage-1"`: {
+			hello: &storagepb.NodeHello{Id: "storage-2", Uuid: "uuid-1"},
+		},
+		"the data directory there is uuid-2, want uuid-1": {
+			hello: &storagepb.NodeHello{Id: "storage-1", Uuid: "uuid-2"},
+		},
 	} {
 		server := grpc.NewServer()
 		storagepb.RegisterStorageServiceServer(server, node)

@@ -136,7 +136,8 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 	case coord.CallApply:
 		r.callIncarnation = c.Incarnation
 		r.callHeartbeat = c.NodeClock
-		store, err := acceptor.Admit(&held.Head, r.mark, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), coord.DefaultMaxClockOffset)
+		store, err := acceptor.Admit(&held.Head, r.mark, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(),
+			coord.DefaultMaxClockOffset)
 		if err != nil {
 			return err
 		}
@@ -189,7 +190,8 @@ func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.Sc
 	defer r.mu.Unlock()
 	var page coord.ScanPage
 	for at, v := range r.held {
-		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && req.Span.Contains(at.Token) && strings.HasPrefix(at.Key, req.Prefix) &&
+		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && req.Span.Contains(at.Token) &&
+			strings.HasPrefix(at.Key, req.Prefix) &&
 			!req.Skips(at.Key) && (req.After == nil || at.Compare(*req.After) > 0) {
 			page.Items = append(page.Items, coord.ScanItem{Position: at, Head: v.Head})
 		}
@@ -212,7 +214,9 @@ func (*memoryReplica) Catalog(context.Context, coord.CatalogRequest) (coord.Cata
 	return coord.CatalogResponse{}, nil
 }
 
-func (r *memoryReplica) LowWaterMarks(_ context.Context, epoch, _ uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+func (r *memoryReplica) LowWaterMarks(
+	_ context.Context, epoch, _ uint64, raise []coord.LowWaterMark,
+) ([]coord.LowWaterMark, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if epoch < r.epoch {
@@ -250,7 +254,9 @@ func (r *memoryReplica) Checksums(_ context.Context, req coord.ChecksumRequest) 
 	for i, span := range req.Spans {
 		for at, v := range r.held {
 			if span.Contains(at.Token) {
-				checksums[i] = append(checksums[i], coord.KeyspaceChecksum{Keyspace: at.Keyspace, Keys: 1, Checksum: coord.VersionChecksum(at.Key, &v.Head)})
+				checksums[i] = append(checksums[i], coord.KeyspaceChecksum{
+					Keyspace: at.Keyspace, Keys: 1, Checksum: coord.VersionChecksum(at.Key, &v.Head),
+				})
 			}
 		}
 	}

@@ -37,7 +37,8 @@ const scanPageBytes = 4 << 20
 // ServerOptions configure a Server.
 type ServerOptions struct {
 	// Replica is served to coordinators, and is required. The caller closes Replica after Stop. A Replica that is a
-	// coord.LostCommitChecker checks for lost writes whenever a coordinator connects, before any of its operations start.
+	// coord.LostCommitChecker checks for lost writes whenever a coordinator connects,
+	// before any of its operations start.
 	Replica coord.Replica
 	// TLS secures connections; nil means plaintext.
 	TLS credentials.TransportCredentials
@@ -144,7 +145,8 @@ func (s *Server) Connections() int { return s.connections.Open() }
 // Messages counts the batches of operations that were received.
 func (s *Server) Messages() *Messages { return &s.messages }
 
-// ComparedBytes returns the total size of the Checksums requests and responses, which compare this node with other nodes.
+// ComparedBytes returns the total size of the Checksums requests and responses,
+// which compare this node with other nodes.
 func (s *Server) ComparedBytes() int64 { return s.compared.Load() }
 
 // Stop rejects new operations, completes the operations in flight, and closes all connections, at the latest when ctx
@@ -351,7 +353,8 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stop := context.AfterFunc(s.server.life, cancel) // A shutdown ends this long poll, instead of waiting for a key to change.
+	// A shutdown ends this long poll, instead of waiting for a key to change.
+	stop := context.AfterFunc(s.server.life, cancel)
 	defer stop()
 	page, err := s.replica.Changes(ctx, coord.ChangesRequest{
 		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit),

@@ -25,7 +25,9 @@ func selfSigned(t *testing.T) (tls.Certificate, *x509.CertPool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+	}
 	raw, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +65,9 @@ func TestStorageOverTLS(t *testing.T) {
 	}
 
 	client := connect(&tls.Config{RootCAs: pool, Certificates: []tls.Certificate{certificate}})
-	must.Eventually(t, "connected", func() bool { return client.Unavailable() == nil && client.large.unavailable() == nil })
+	must.Eventually(t, "connected", func() bool {
+		return client.Unavailable() == nil && client.large.unavailable() == nil
+	})
 	done := make(ended, 1)
 	for _, size := range []int{100, largeValue + 1} {
 		client.Do(applyCall("k", version(int64(size), make([]byte, size)), done))

@@ -100,7 +100,8 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		{`INSERT INTO tenants (id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second,
 			concurrency, stored_bytes, keyspace, since) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, tenants},
 		{
-			"INSERT INTO tenant_generations (id, generation) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET generation = $2",
+			"INSERT INTO tenant_generations (id, generation) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET " +
+				"generation = $2",
 			generations,
 		},
 		{"INSERT INTO deleted_keyspaces (keyspace) VALUES ($1) ON CONFLICT DO NOTHING", keyspaces},

@@ -29,6 +29,7 @@ func (s *Store) SaveCheckpoint(ctx context.Context, name string, data []byte) er
 		if data == nil {
 			return tx.Exec("DELETE FROM checkpoints WHERE name = $1", name)
 		}
-		return tx.Exec("INSERT INTO checkpoints (name, data) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET data = excluded.data", name, data)
+		return tx.Exec("INSERT INTO checkpoints (name, data) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET data = "+
+			"excluded.data", name, data)
 	})
 }

@@ -12,7 +12,8 @@ import (
 func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl time.Duration) error {
 	doing := fmt.Sprintf("announce coordinator %q", self.Writer.ID)
 	err := s.update(ctx, doing, func(tx Tx) error {
-		return tx.Exec(`INSERT INTO coordinators (node_id, incarnation, version, started_at, grpc_address, ops_address, ends,
+		return tx.Exec(
+			`INSERT INTO coordinators (node_id, incarnation, version, started_at, grpc_address, ops_address, ends,
 			oldest_cluster_version, newest_cluster_version)
 			SELECT $1, $2, $3, $4, $5, $6, now + $7, $8, $9 FROM (SELECT `+s.dialect.Now+` AS now) AS clock WHERE true
 			ON CONFLICT (node_id) DO UPDATE SET incarnation = excluded.incarnation,
@@ -28,7 +29,8 @@ func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl
 	if err != nil {
 		return err
 	}
-	// After an outage all announcements have expired. In one transaction, each coordinator would hold its own row and wait for the other rows.
+	// After an outage all announcements have expired.
+	// In one transaction, each coordinator would hold its own row and wait for the other rows.
 	return s.update(ctx, doing, func(tx Tx) error {
 		return tx.Exec("DELETE FROM coordinators WHERE ends <= " + s.dialect.Now)
 	})

@@ -99,7 +99,8 @@ func (s *Schema) applied(tx Tx) (number int, err error) {
 		return 0, fmt.Errorf("read the schema's migrations: %w", err)
 	}
 	if number > len(s.Migrations) && needs > coord.NewestClusterVersion {
-		return 0, fmt.Errorf("%w: its migration %d needs cluster version %d, and this build supports versions up to %d: use the newer release that finished the upgrade",
+		return 0, fmt.Errorf("%w: its migration %d needs cluster version %d, and this build supports versions up to "+
+			"%d: use the newer release that finished the upgrade",
 			ErrUnsupportedSchema, number, needs, coord.NewestClusterVersion)
 	}
 	return number, nil

@@ -74,8 +74,8 @@ type Dialect struct {
 	Greater   string // Greater is the function that returns the greater of two numbers.
 	ForShare  string // ForShare is the clause that locks the rows of a query against changes.
 	ForUpdate string // ForUpdate is the clause that locks the rows of a query exclusively.
-	// LockHints returns a statement that waits for other transactions which change backlogs. A database whose transactions
-	// never overlap leaves LockHints nil.
+	// LockHints returns a statement that waits for other transactions which change backlogs. A database whose
+	// transactions never overlap leaves LockHints nil.
 	LockHints func() string
 	// Rejected reports whether the database would reject every retry of the statement with the same error.
 	Rejected func(error) bool

@@ -102,7 +102,8 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 				"storage node %s has forgotten keys that were deleted after the previous backup (tombstone_grace)",
 				p.Node.ID)
 		default:
-			full = fmt.Sprintf("the previous backup is not from the past of storage node %s: its disk has gone back or was damaged, or the backup is of a clone", p.Node.ID)
+			full = fmt.Sprintf("the previous backup is not from the past of storage node %s: "+
+				"its disk has gone back or was damaged, or the backup is of a clone", p.Node.ID)
 		}
 	}
 	if !c.covers(confirmed) {

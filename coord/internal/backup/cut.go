@@ -127,7 +127,8 @@ func (s *Service) replicationFactors(ctx context.Context) []int {
 var errOtherDisk = errors.New("it runs on another disk than the registered one")
 
 // ping finds the members that respond, so that writes never wait for a node that is silent before the cut.
-// The result is the slowest round trip. While the nodes do not cover the ring, ping waits for nodes that are restarting.
+// The result is the slowest round trip. While the nodes do not cover the ring,
+// ping waits for nodes that are restarting.
 func (c *cut) ping(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, protocol.RetryLimit+protocol.RequestStragglerWait)
 	defer cancel()

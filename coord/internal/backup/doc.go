@@ -6,13 +6,14 @@
 // backup entirely or not at all.
 //
 //  1. The cut (cut.go). The storage nodes stop committing for about a round trip, and each node takes a snapshot.
-//  2. The export (snapshot.go) reads the snapshots as a recovery would. A key has the highest version among its replicas.
+//  2. The export (snapshot.go) reads the snapshots as a recovery would.
+//     A key has the highest version among its replicas.
 //     A locked key gets the change from the transaction's record, if that record is committed (locks.go).
 //  3. A chain (chain.go). An incremental backup has the keys that a node has stored since the previous snapshot.
 //  4. The import (import.go) never replaces a newer change, and so can be repeated.
 //
-// The cut is the blocking form of a consistent global state (Chandy and Lamport, "Distributed Snapshots", 1985). Clients
-// pass information outside the cluster, so all nodes must be stopped at one instant of real time.
+// The cut is the blocking form of a consistent global state (Chandy and Lamport, "Distributed Snapshots", 1985).
+// Clients pass information outside the cluster, so all nodes must be stopped at one instant of real time.
 //
 // Two exports promise less. Without a snapshot, each key is read at quorum, but at another time (quorum.go).
 // An export that accepts data loss reads whatever replicas are left (salvage.go).

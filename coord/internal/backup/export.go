@@ -215,7 +215,8 @@ func (x *export) read(
 			return coord.ExportPage{}, cluster.AbandonError(ctx)
 		}
 		if size >= exportBytes && at < len(found) {
-			// The page is full. The next page lists the remaining keys again, with a limit that fits the size of the values.
+			// The page is full. The next page lists the remaining keys again,
+			// with a limit that fits the size of the values.
 			page.After = new(found[at-1].Position)
 			x.limit = min(max(2*at, exportWindow), exportPage)
 			return page, nil

@@ -47,7 +47,8 @@ func (s *Service) save(ctx context.Context, began int64) error {
 	if err != nil {
 		return err
 	}
-	if last > s.cluster.Clock.Wall().Unix() { // A stored backup time in the future is ignored, or it would hide all later backups.
+	if last > s.cluster.Clock.Wall().Unix() {
+		// A stored backup time in the future is ignored, or it would hide all later backups.
 		last = 0
 	}
 	last = max(last, began)
@@ -74,7 +75,8 @@ func (s *Service) refresh(ctx context.Context) error {
 	known := s.last.Load()
 	last, err := s.readLast(ctx)
 	if err == nil {
-		s.last.CompareAndSwap(known, last) // A time that a concurrent call of Service.Record has stored takes precedence.
+		// A time that a concurrent call of Service.Record has stored takes precedence.
+		s.last.CompareAndSwap(known, last)
 	}
 	return err
 }

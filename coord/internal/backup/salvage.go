@@ -110,13 +110,15 @@ func (s *salvage) scanAroundDamage(
 		err = nil
 	}
 	if page.Next == nil && req.Span.Last < end {
-		page.Next = &coord.Position{Token: req.Span.Last + 1} // The next page begins just after the span that was scanned or skipped.
+		// The next page begins just after the span that was scanned or skipped.
+		page.Next = &coord.Position{Token: req.Span.Last + 1}
 	}
 	return page, err
 }
 
 // versions reads each key from a node that has listed the key's highest version. If no such node responds, versions
-// fails, so that the export continues with a new listing. A value that is damaged on all such nodes gets the zero version.
+// fails, so that the export continues with a new listing.
+// A value that is damaged on all such nodes gets the zero version.
 func (s *salvage) versions(
 	_ context.Context, v *cluster.View, _ *coord.Tenant, window []cluster.FoundKey,
 ) ([]coord.KeyVersion, error) {

@@ -42,7 +42,8 @@ func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder) (*snapsho
 	if req.Since != nil {
 		r.base = r.cut.Base
 		if r.base == nil || r.base.Snapshot != req.Since.Snapshot {
-			return nil, fmt.Errorf("%w: since must be the previous_mark for which BeginBackup has returned the snapshot and no full_reason",
+			return nil, fmt.Errorf("%w: since must be the previous_mark for which BeginBackup has returned the "+
+				"snapshot and no full_reason",
 				coord.ErrInvalidRequest)
 		}
 	}
@@ -79,7 +80,8 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 	if err != nil {
 		return nil, err
 	}
-	// Each key has rf replicas, so rf - 1 members need not send values. Members that have failed are the first of these.
+	// Each key has rf replicas, so rf - 1 members need not send values.
+	// Members that have failed are the first of these.
 	healthy := slices.DeleteFunc(slices.Clone(nodes), func(p *cluster.Peer) bool { return r.failure(p.Node.ID) != nil })
 	headsOnly := healthy[:min(max(rf-1-len(r.view.Members)+len(healthy), 0), max(len(healthy)-1, 0))]
 	req.Snapshot = r.snapshot

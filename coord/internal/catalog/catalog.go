@@ -57,7 +57,8 @@ type Catalog struct {
 	wake         chan struct{} // wake (capacity 1) makes Run compare the metadata store with the storage nodes now.
 	escalation   chan struct{} // escalation is a lock (capacity 1) that allows one Catalog.escalate at a time.
 	restorations atomic.Uint64
-	outage       atomic.Bool // outage is set if a call has failed since the last successful AcquireLease, so the metadata store may be down.
+	// outage is set if a call has failed since the last successful AcquireLease, so the metadata store may be down.
+	outage atomic.Bool
 }
 
 // New returns a Catalog, whose first call must be Load.
@@ -160,18 +161,22 @@ func (c *Catalog) Stats() coord.CatalogStats {
 	}
 }
 
-// memory holds the newest topology and tenant records that this coordinator has seen in the metadata store or on the nodes.
+// memory holds the newest topology and tenant records that this coordinator has seen in the metadata store
+// or on the nodes.
 type memory struct {
 	changed     func(tenant string)
 	sight       func(coord.TenantRecord) uint64
 	revocations atomic.Uint64 // revocations counts the changes of the records that are revocations.
 
-	mu         sync.Mutex
-	seen       state
-	sum        uint64                                 // sum is seen.checksum().
-	offered    coord.TopologyStamp                    // offered identifies the last topology that was sent to the storage nodes.
-	replicated map[string]bool                        // replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
-	complete   bool                                   // complete is set once all tenant records were compared with a majority of the nodes.
+	mu   sync.Mutex
+	seen state
+	sum  uint64 // sum is seen.checksum().
+	// offered identifies the last topology that was sent to the storage nodes.
+	offered coord.TopologyStamp
+	// replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
+	replicated map[string]bool
+	// complete is set once all tenant records were compared with a majority of the nodes.
+	complete   bool
 	observer   func(before, after coord.TenantRecord) // observer is the argument of Catalog.Observe, or nil.
 	checked    time.Time                              // checked is when dueForCheck has last returned true.
 	diverged   error

@@ -21,8 +21,9 @@ const (
 
 // comparison collects the newest topology and tenant records that this coordinator or any storage node knows.
 type comparison struct {
-	known     state
-	reached   []reply             // reached has the storage nodes' latest replies, with their topologies and tenant records.
+	known state
+	// reached has the storage nodes' latest replies, with their topologies and tenant records.
+	reached   []reply
 	consulted coord.TopologyStamp // consulted identifies the last topology whose nodes were asked for a newer one.
 	sought    bool                // sought is set once the configured nodes were asked for a cluster.
 }
@@ -68,7 +69,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
 		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp():
-			// The stored topology has not changed since the last exchange with the nodes, so that exchange is the result.
+			// The stored topology has not changed since the last exchange with the nodes,
+			// so that exchange is the result.
 			return c.accept(last), nil
 		default:
 			if last, err = c.copies.exchange(ctx, s, stored, p); err != nil {
@@ -173,7 +175,8 @@ func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch u
 	if now, err := c.guard.Topology(ctx); err != nil || now.Version != stored.Version {
 		return err
 	}
-	return c.memory.diverge(fmt.Errorf("%w: it has epoch %d, the nodes have seen another ring at epoch %d, and no majority confirms either;"+
+	return c.memory.diverge(fmt.Errorf("%w: it has epoch %d, the nodes have seen another ring at epoch %d, "+
+		"and no majority confirms either;"+
 		" start the nodes that are down, or name those with the right ring in: coordinator recover HOST:PORT",
 		coord.ErrDiverged, stored.Epoch, epoch))
 }
@@ -225,7 +228,8 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 		}
 	}
 	for _, m := range next.Migrations {
-		// The topology may show a new replication factor that the tenant's record lacks, so the record is updated to match.
+		// The topology may show a new replication factor that the tenant's record lacks,
+		// so the record is updated to match.
 		k.known.learn(stored.tenants[m.Tenant])
 		k.known.learn(resized(k.known.tenants[m.Tenant], &m))
 	}

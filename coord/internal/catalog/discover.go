@@ -14,8 +14,8 @@ import (
 // startWait is how long a starting coordinator waits for the metadata store before asking the storage nodes.
 const startWait = 2 * time.Second
 
-// Load returns the first topology. If the metadata store does not respond, Load finds the storage nodes by the seeds and
-// by the last topology, which may be zero, and reads the topology from a majority of the members. The error then
+// Load returns the first topology. If the metadata store does not respond, Load finds the storage nodes by the seeds
+// and by the last topology, which may be zero, and reads the topology from a majority of the members. The error then
 // wraps coord.ErrMetadataUnavailable, unless this build does not support the cluster's version.
 func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
 	c.leads.seeds = seeds
@@ -96,7 +96,8 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 	// One mistyped address must not lead a new coordinator into another cluster while the right seeds are down.
 	strangers := slices.DeleteFunc(replies, func(r reply) bool {
 		n := newest.Node(r.node.ID)
-		return r.topology != nil || (n != nil && n.Address() == r.node.Address()) || (n == nil && newest.Known(r.node.ID))
+		return r.topology != nil || (n != nil && n.Address() == r.node.Address()) ||
+			(n == nil && newest.Known(r.node.ID))
 	})
 	if last.Version == 0 && 2*len(strangers) > len(seeds) {
 		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology",

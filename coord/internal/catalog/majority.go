@@ -21,7 +21,8 @@ func (r Reader) CatchUp(ctx context.Context) error {
 
 // fromNodes reads the topology and the tenant records in s without the metadata store. fromNodes follows newer
 // topologies and writes back what it has read, until a majority of the newest topology's members holds the result.
-// Missing nodes are asked again for p.majority, because a node may be restarting. The result is the last exchange, and never nil.
+// Missing nodes are asked again for p.majority, because a node may be restarting.
+// The result is the last exchange, and never nil.
 func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, error) {
 	known := c.memory.recall(s)
 	giveUp := time.Now().Add(p.majority)

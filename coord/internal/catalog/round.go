@@ -177,7 +177,8 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 	if r.topology != nil && otherStore(r.topology, &o.state.topology) {
 		return coord.ErrFenced // The node must not get records that only a former store has.
 	}
-	// A former store may change tenants until the node has the new epoch, so the node's records are read again afterwards.
+	// A former store may change tenants until the node has the new epoch,
+	// so the node's records are read again afterwards.
 	again := r.Stamp.Epoch < o.stamp.Epoch && o.scope != onlyTopology
 	var lacking []coord.TenantRecord
 	for id, record := range o.state.tenants {

@@ -22,7 +22,8 @@ func (c *Catalog) usableTenant(ctx context.Context, id string) (coord.Tenant, er
 		}
 		if trusted && describes(seen, &t) {
 			if err != nil && c.memory.dueForCheck() {
-				// Another store may have taken the cluster over, and created the tenant. An idle coordinator would not know.
+				// Another store may have taken the cluster over, and created the tenant.
+				// An idle coordinator would not know.
 				_, failed := c.compare(ctx, onlyTopology, brief)
 				err = cmp.Or(failed, err)
 			}

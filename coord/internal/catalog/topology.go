@@ -63,7 +63,8 @@ func (c *Catalog) admit(
 	return r.stored.topology, nil
 }
 
-// SetTopology stores a topology change, and succeeds once a majority of the members has the change too (but see exempt).
+// SetTopology stores a topology change, and succeeds once a majority of the members has the change too
+// (but see exempt).
 // Without a majority, the error wraps a *coord.QuorumError. A new epoch or an ordinary new migration is then
 // normally not stored at all. Any other change is stored and reaches the nodes later.
 func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) error {

@@ -30,11 +30,14 @@ import (
 // In both cases the disk is wiped and rebuilt from the other replicas. If too few other replicas are left, nothing
 // is wiped, and an operator decides (see AcceptOlder).
 type Disk struct {
-	known    atomic.Uint64                        // known is the highest generation (see Disk) seen for this disk.
-	Older    atomic.Pointer[coord.OlderDiskError] // Older is set while the node runs on an outdated copy of its disk.
-	compared atomic.Uint64                        // compared is the node's incarnation at the last check for an outdated disk copy, or 0.
-	raisedIn atomic.Uint64                        // raisedIn is the node's incarnation when the disk's counter (see Disk) was last raised.
-	raisedAt atomic.Int64                         // raisedAt is when (as a protocol.Instant) the disk's counter (see Disk) was last raised.
+	known atomic.Uint64                        // known is the highest generation (see Disk) seen for this disk.
+	Older atomic.Pointer[coord.OlderDiskError] // Older is set while the node runs on an outdated copy of its disk.
+	// compared is the node's incarnation at the last check for an outdated disk copy, or 0.
+	compared atomic.Uint64
+	// raisedIn is the node's incarnation when the disk's counter (see Disk) was last raised.
+	raisedIn atomic.Uint64
+	// raisedAt is when (as a protocol.Instant) the disk's counter (see Disk) was last raised.
+	raisedAt atomic.Int64
 }
 
 // Generation returns the highest known value of the disk's counter, by which outdated copies are recognised.

@@ -19,10 +19,12 @@ import (
 type MemberScan struct {
 	View              *View
 	ReplicationFactor int
-	Nodes             []*Peer       // Nodes are the members of View to ask.
-	SilentAfter       time.Duration // SilentAfter is how long a node is waited for if enough other nodes have responded.
-	Ask               func(*Peer, context.Context, coord.ScanRequest) (coord.ScanPage, error)
-	// CanFallBack makes Page fail with coord.ErrIndexIncomplete, instead of waiting until enough nodes have their index.
+	Nodes             []*Peer // Nodes are the members of View to ask.
+	// SilentAfter is how long a node is waited for if enough other nodes have responded.
+	SilentAfter time.Duration
+	Ask         func(*Peer, context.Context, coord.ScanRequest) (coord.ScanPage, error)
+	// CanFallBack makes Page fail with coord.ErrIndexIncomplete, instead of waiting until enough nodes
+	// have their index.
 	CanFallBack bool
 
 	client  string // client is the tenant whose request the scan serves, or empty for background work.
@@ -151,7 +153,8 @@ func extendScans(
 		short := map[*Peer]*coord.ScanPage{}
 		for i := range responses {
 			page := &responses[i].Page
-			// A node that sent fewer keys than requested has reached its limit of work for one scan, and is not asked for more.
+			// A node that sent fewer keys than requested has reached its limit of work for one scan,
+			// and is not asked for more.
 			if page.Next == nil || len(page.Items) < asked || (end != nil && order.Compare(*page.Next, *end) >= 0) {
 				continue
 			}

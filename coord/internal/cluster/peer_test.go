@@ -76,7 +76,9 @@ func TestRankPrefersThoseThatRespond(t *testing.T) {
 	now := protocol.Instant(time.Hour)
 	silent.Sending(now - protocol.Instant(2*protocol.SilentAfter))
 	for range 50 {
-		for p, took := range map[*Peer]time.Duration{slow: 20 * time.Millisecond, first: time.Millisecond, second: 2 * time.Millisecond} {
+		for p, took := range map[*Peer]time.Duration{
+			slow: 20 * time.Millisecond, first: time.Millisecond, second: 2 * time.Millisecond,
+		} {
 			p.Sending(now)
 			p.Responded(now, took, true, nil)
 		}

@@ -15,13 +15,16 @@ type Placement struct {
 	current      [coord.MaxReplicationFactor]*Peer
 	Pending      [coord.MaxReplicationFactor]*Peer
 	currentCount int
-	PendingCount int                              // PendingCount is the number of future replicas, or 0 if the key does not move.
-	survives     [coord.MaxReplicationFactor]bool // survives[i] tells whether current[i] still has its data, if p.lost is set.
-	lost         bool                             // lost is set if a current replica has lost the key's data.
-	acceptLoss   bool                             // acceptLoss is set if an operator lets any one current replica count as a quorum.
-	union        [protocol.MaxTargets]*Peer
-	unions       int
-	indexes      [coord.MaxReplicationFactor]uint32
+	// PendingCount is the number of future replicas, or 0 if the key does not move.
+	PendingCount int
+	// survives[i] tells whether current[i] still has its data, if p.lost is set.
+	survives [coord.MaxReplicationFactor]bool
+	lost     bool // lost is set if a current replica has lost the key's data.
+	// acceptLoss is set if an operator lets any one current replica count as a quorum.
+	acceptLoss bool
+	union      [protocol.MaxTargets]*Peer
+	unions     int
+	indexes    [coord.MaxReplicationFactor]uint32
 }
 
 // Place fills p with the replicas of a token, for a tenant with the given keyspace and replication factor.

@@ -162,7 +162,8 @@ func (t *Tenants) extend(c *cachedTenant) {
 }
 
 func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err error) {
-	// The cache runs load on a goroutine of its own. The panic is reported, because an outdated copy may hide the error.
+	// The cache runs load on a goroutine of its own.
+	// The panic is reported, because an outdated copy may hide the error.
 	defer panics.Handle(func(fault error) {
 		t.options.reportPanic(fault)
 		err = fault

@@ -78,7 +78,8 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 		if err == nil {
 			t.cache.Invalidate(id)
 			t.awaitFounding(ctx)
-			if tenant.Keyspace != id { // Coordinators may still write to the former tenant, whose deletion may be waiting.
+			if tenant.Keyspace != id {
+				// Coordinators may still write to the former tenant, whose deletion may be waiting.
 				err = t.publish(ctx, id, nil)
 			}
 		}

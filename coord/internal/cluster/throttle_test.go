@@ -26,7 +26,8 @@ func TestThrottleIsAtMostOneSecondAhead(t *testing.T) {
 			}
 			want := time.Duration(values*c.size) * time.Second / time.Duration(c.rate)
 			if ahead := (want - time.Since(began)).Round(time.Millisecond); ahead < 0 || ahead > time.Second {
-				t.Errorf("%d values of %d bytes at %d bytes per second: %v ahead, want 0 to 1s", values, c.size, c.rate, ahead)
+				t.Errorf("%d values of %d bytes at %d bytes per second: %v ahead, want 0 to 1s",
+					values, c.size, c.rate, ahead)
 			}
 		})
 	}

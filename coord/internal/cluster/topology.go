@@ -78,7 +78,8 @@ func (c *Cluster) learnUUID(ctx context.Context, n coord.StorageNode) error {
 	return c.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
 		now := t.Node(n.ID)
 		if now == nil || now.UUID != "" {
-			return coord.TopologyStep{}, ErrUnchanged // The node was removed, or another coordinator has stored its UUID.
+			// The node was removed, or another coordinator has stored its UUID.
+			return coord.TopologyStep{}, ErrUnchanged
 		}
 		known := *now
 		known.UUID = who.UUID
@@ -106,8 +107,8 @@ func (c *Cluster) refreshWithin(ctx context.Context, timeout time.Duration) erro
 // returns ErrRepeated instead, unless the change needs no majority.
 var ErrUnchanged = errors.New("nothing to change")
 
-// ErrRepeated is an ErrUnchanged for a change that may have been stored by an earlier attempt, which reached no majority
-// of the nodes. ChangeTopology then succeeds only once a majority has the topology.
+// ErrRepeated is an ErrUnchanged for a change that may have been stored by an earlier attempt, which reached no
+// majority of the nodes. ChangeTopology then succeeds only once a majority has the topology.
 var ErrRepeated = fmt.Errorf("%w: the change is stored already", ErrUnchanged)
 
 // changeAttempts limits how often ChangeTopology starts over because another coordinator has changed the topology

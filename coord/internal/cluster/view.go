@@ -65,7 +65,8 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 		if known && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
 			peers[n.ID] = p
 			c.note(p, &n)
-			continue // The connection is reused. Other fields of p.Node may be outdated: the topology has the current ones.
+			// The connection is reused. Other fields of p.Node may be outdated: the topology has the current ones.
+			continue
 		}
 		target := n
 		if known && (p.Node.UUID == n.UUID || p.Node.UUID == "") {

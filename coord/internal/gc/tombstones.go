@@ -130,7 +130,8 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 }
 
 // exposeSnapshots raises the counters of the peers' disks, because a snapshot of a disk could revive keys whose
-// tombstones are dropped. A majority must have the counters, or a coordinator that starts from the nodes could miss them.
+// tombstones are dropped. A majority must have the counters, or a coordinator that starts from the nodes
+// could miss them.
 func (k *Collector) exposeSnapshots(ctx context.Context, peers []*cluster.Peer) error {
 	if err := k.cluster.RaiseDueGenerations(ctx, peers); err != nil || len(peers) == 0 {
 		return err

@@ -11,7 +11,9 @@ import (
 
 func hint(key string, timestamp int64, value []byte) coord.Hint {
 	version := coord.Version{Head: coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "c1"}}, Value: value}
-	return coord.Hint{Node: "n1", Key: key, Token: ring.KeyToken("t", key), Version: version, Since: time.Unix(timestamp, 0)}
+	return coord.Hint{
+		Node: "n1", Key: key, Token: ring.KeyToken("t", key), Version: version, Since: time.Unix(timestamp, 0),
+	}
 }
 
 func TestOnlyDroppedHintsNeedARepair(t *testing.T) {
@@ -24,7 +26,9 @@ func TestOnlyDroppedHintsNeedARepair(t *testing.T) {
 		if want := (Stats{Replayed: uint64(fit), Dropped: 1}); m.stats != want {
 			t.Errorf("got %+v, want %+v", m.stats, want)
 		}
-		if got, want := m.unstored()["n1"], coord.RangeOf(ring.KeyToken("t", fmt.Sprint(fit))); len(got) != 1 || got[0] != want {
+		got := m.unstored()["n1"]
+		want := coord.RangeOf(ring.KeyToken("t", fmt.Sprint(fit)))
+		if len(got) != 1 || got[0] != want {
 			t.Errorf("got the dirty ranges %v, want only %d", got, want)
 		}
 	}

@@ -148,7 +148,8 @@ func (c *Checker) checkNeighbours(ctx context.Context, t *coord.Topology, id str
 	if len(members) == 0 {
 		return ctx.Err()
 	}
-	return refuse("the disk belongs to a cluster that runs elsewhere, with %s at %s, which no storage_node block names;"+
+	return refuse("the disk belongs to a cluster that runs elsewhere, with %s at %s, "+
+		"which no storage_node block names;"+
 		" for a move, give the blocks of the other nodes their present addresses",
 		members[0].ID, members[0].address)
 }

@@ -18,7 +18,8 @@ const (
 	healEvery = time.Second
 	// healRetry is the pause after the rebuild of a node's corrupt data could not begin.
 	healRetry = 15 * time.Second
-	// discardTimeout limits how long a node may take to delete its corrupt token spans, which includes flushing memtables.
+	// discardTimeout limits how long a node may take to delete its corrupt token spans,
+	// which includes flushing memtables.
 	discardTimeout = 15 * time.Second
 )
 

@@ -185,7 +185,8 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		if len(topology.NodesToClean(t, next)) > 0 {
-			return coord.TopologyStep{}, cluster.ErrUnchanged // A node must first drop keys that it does not own (see Rebalancer.step).
+			// A node must first drop keys that it does not own (see Rebalancer.step).
+			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		reason, err := r.impossible(bounded, t, next)
 		if err != nil {
@@ -196,7 +197,8 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 		} else {
 			step.Next, err = topology.Begin(t, id, r.now())
 			if next.Kind == coord.MigrationRemove && !next.Force {
-				step.MostReplicas = t.Members() - 1 // The metadata store checks that no tenant, even a new one, needs more nodes.
+				// The metadata store checks that no tenant, even a new one, needs more nodes.
+				step.MostReplicas = t.Members() - 1
 			}
 			if err == nil {
 				err = r.ready.confirm(bounded, next, &step.Next)

@@ -25,7 +25,8 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 	if err := topology.CheckNode(n); err != nil {
 		return false, err
 	}
-	// A start must not wait for a majority. Without one, the node cannot become a member at once, so a migration is queued.
+	// A start must not wait for a majority. Without one, the node cannot become a member at once,
+	// so a migration is queued.
 	for _, direct := range []bool{true, false} {
 		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
 			registered = t.Node(n.ID) != nil
@@ -139,7 +140,8 @@ func (r *Rebalancer) addNode(
 							" if the metadata store went back in time, run: coordinator recover %s",
 							coord.ErrNodeInUse, n.ID, who.Keys, n.Address())
 				}
-				// A former member must first drop the keys on its disk, which clients may have deleted since the node left.
+				// A former member must first drop the keys on its disk,
+				// which clients may have deleted since the node left.
 				n.CleanupEpoch = max(t.Epoch, 1)
 			}
 			step, begun, err = r.join(ctx, t, n, true)
@@ -376,7 +378,8 @@ func (r *Rebalancer) SetReplicationFactor(
 		if err := r.checkFactorStays(ctx, &before); err != nil {
 			return coord.Tenant{}, coord.Migration{}, err
 		}
-		return before, coord.Migration{}, r.cluster.Catalog().Replicate(ctx, id) // The nodes may not know the factor yet.
+		// The nodes may not know the factor yet.
+		return before, coord.Migration{}, r.cluster.Catalog().Replicate(ctx, id)
 	}
 	if err := r.cluster.View().CheckReplicationFactor(replicationFactor); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err

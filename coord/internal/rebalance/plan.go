@@ -50,7 +50,8 @@ func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Pla
 	return p.plan(), nil
 }
 
-// plannedTopology returns t as it would be once the requested migration had begun. A removal is checked as in RemoveNode.
+// plannedTopology returns t as it would be once the requested migration had begun.
+// A removal is checked as in RemoveNode.
 func (r *Rebalancer) plannedTopology(
 	t *coord.Topology, req coord.PlanRequest, factors []int,
 ) (queued coord.Topology, err error) {

@@ -37,7 +37,8 @@ func inKeyspace(ctx context.Context, request *coord.IdempotentRequest) context.C
 // NewStore returns a Store.
 func NewStore(keys Keys, lifetime Lifetime) *Store { return &Store{keys, lifetime} }
 
-// Key returns the internal key of a request's record. A request without a Key names the stamped receipt of a transaction.
+// Key returns the internal key of a request's record.
+// A request without a Key names the stamped receipt of a transaction.
 func Key(request *coord.IdempotentRequest) string {
 	hash := idempotency.Hash(request)
 	name := base64.RawStdEncoding.EncodeToString(hash[:])
@@ -109,8 +110,9 @@ func (s *Store) AssignVersion(
 	})
 }
 
-// Complete implements coord.Idempotency, and makes the record's TTL begin again. Complete skips a plain write at Quorum,
-// which saves a round of Paxos: every later version of the key shows that the write has taken effect (coord.Head.Fate).
+// Complete implements coord.Idempotency, and makes the record's TTL begin again. Complete skips a plain write at
+// Quorum, which saves a round of Paxos: every later version of the key shows that the write has taken effect
+// (coord.Head.Fate).
 func (s *Store) Complete(
 	ctx context.Context, request coord.IdempotentRequest, version coord.Head, level coord.Level,
 ) error {
@@ -184,7 +186,8 @@ func (s *Store) changeIn(
 				return coord.Mutation{}, record
 			}
 			set := Set(idempotency.Append(nil, &record))
-			set.Auxiliary = holds || record.Version.Tombstone // Full disks must not stop a deletion, or the end of a request.
+			// Full disks must not stop a deletion, or the end of a request.
+			set.Auxiliary = holds || record.Version.Tombstone
 			return set, record
 		}})
 	record, ok := result.Response.(coord.IdempotencyRecord)

@@ -11,7 +11,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// dirtySpan returns the tokens of range number r, one of the equal parts of the ring by which missed writes are recorded.
+// dirtySpan returns the tokens of range number r, one of the equal parts of the ring by which missed
+// writes are recorded.
 func dirtySpan(r uint16) ring.Span {
 	const width = 64 - coord.RangeBits
 	firstToken := ring.Token(r) << width

@@ -72,7 +72,8 @@ func (r *Repairer) Run(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.Is(err, coord.ErrMigrationConflict): // The topology has changed, and the next round of anti-entropy uses the new one.
+		case errors.Is(err, coord.ErrMigrationConflict):
+			// The topology has changed, and the next round of anti-entropy uses the new one.
 		case err != nil:
 			r.cluster.Report(ctx, "compare replicas", err)
 		default:
@@ -113,7 +114,8 @@ func (r *Repairer) round(
 	v := r.cluster.View()
 	if v.Migration != nil {
 		if in > 0 {
-			return nil, nil // Background anti-entropy pauses during a migration, which itself compares the moving ranges.
+			// Background anti-entropy pauses during a migration, which itself compares the moving ranges.
+			return nil, nil
 		}
 		return nil, fmt.Errorf(
 			"%w: migration %s is in progress and compares what it moves; repair again when it has ended",

@@ -50,7 +50,8 @@ func TestOnlyWhatStaysDifferentIsListed(t *testing.T) {
 			span.Replicas = append(span.Replicas, &cluster.Peer{Replica: r})
 		}
 		p := newComparison(&Repairer{}, &cluster.View{}, &coord.RepairProgress{})
-		if err := p.narrow(t.Context(), span, &coord.Tenant{Keyspace: "space"}, 1); err != nil || listed.Load() != c.listed {
+		err := p.narrow(t.Context(), span, &coord.Tenant{Keyspace: "space"}, 1)
+		if err != nil || listed.Load() != c.listed {
 			t.Errorf("%s: %d replicas were listed, want %d; error %v", name, listed.Load(), c.listed, err)
 		}
 	}

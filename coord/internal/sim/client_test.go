@@ -74,7 +74,8 @@ func (r *simRequest) String() string {
 	case requestDelete:
 		what = fmt.Sprintf("delete #%d", r.id)
 	case requestCreate, requestReplace, requestUpdate, requestRemove, requestLease, requestRelease:
-		what = fmt.Sprintf("%s #%d", [...]string{"create", "replace", "update", "remove", "lease", "release"}[r.kind-requestCreate], r.id)
+		what = fmt.Sprintf("%s #%d",
+			[...]string{"create", "replace", "update", "remove", "lease", "release"}[r.kind-requestCreate], r.id)
 	}
 	if r.idempotencyKey != "" {
 		what += " id=" + r.idempotencyKey

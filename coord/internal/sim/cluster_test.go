@@ -87,16 +87,22 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		direct(&s.swarm, s.dice)
 	}
 	w := &s.swarm
-	s.records = simIdempotency{&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime, direct == nil && seed%2 == 1}
+	s.records = simIdempotency{
+		&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime, direct == nil && seed%2 == 1,
+	}
 	t := coord.Topology{Version: 1, Epoch: 1}
 	for i := range w.nodes {
 		id := "n" + strconv.Itoa(i+1)
-		t.Nodes = append(t.Nodes, coord.StorageNode{ID: id, UUID: id, Host: id, VirtualNodes: simVirtualNodes, Status: coord.NodeActive})
+		t.Nodes = append(t.Nodes, coord.StorageNode{
+			ID: id, UUID: id, Host: id, VirtualNodes: simVirtualNodes, Status: coord.NodeActive,
+		})
 		s.addNode(id, id)
 	}
 	for i, rf := range w.tenants {
 		id := "t" + strconv.Itoa(i)
-		s.metadata.tenants = append(s.metadata.tenants, coord.Tenant{ID: id, Keyspace: id, ReplicationFactor: rf, Since: 1})
+		s.metadata.tenants = append(s.metadata.tenants, coord.Tenant{
+			ID: id, Keyspace: id, ReplicationFactor: rf, Since: 1,
+		})
 	}
 	s.metadata.topology = t
 	s.epochs = make([]*simEpoch, 1)
@@ -106,7 +112,8 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		k := &simKey{
 			index: i, tenant: s.metadata.tenants[tenant].ID, tenantIndex: tenant,
 			key:     "k" + strconv.Itoa(i/len(w.tenants)), // tenants use the same keys
-			records: map[identity]*record{}, changes: map[coord.ChangeID]*simChange{}, updaters: map[*protocol.UpdateRequest]*simRequest{}, owned: make([]bool, maxSimNodes),
+			records: map[identity]*record{}, changes: map[coord.ChangeID]*simChange{},
+			updaters: map[*protocol.UpdateRequest]*simRequest{}, owned: make([]bool, maxSimNodes),
 		}
 		k.name = k.tenant + "/" + k.key
 		k.token = ring.KeyToken(k.tenant, k.key)
@@ -151,7 +158,8 @@ const (
 // addNode creates a storage node with an empty data directory.
 func (s *sim) addNode(id, uuid string) *simReplica {
 	n := &simReplica{
-		s: s, id: id, uuid: uuid, index: len(s.nodes), data: make([]simHeld, s.swarm.keys), marks: map[uint16]int64{}, dropped: make([]int64, s.swarm.keys), clock: s.newClock(),
+		s: s, id: id, uuid: uuid, index: len(s.nodes), data: make([]simHeld, s.swarm.keys), marks: map[uint16]int64{},
+		dropped: make([]int64, s.swarm.keys), clock: s.newClock(),
 	}
 	n.rate = n.clock.drift
 	s.nodes = append(s.nodes, n)

@@ -28,7 +28,8 @@ func (s *sim) converge() {
 			c.renew()
 		}
 	}
-	if s.figures.faults[faultCoordinatorCrash] == 0 && s.figures.expiredHints == 0 && s.figures.unfinished == 0 && s.swarm.churn == 0 {
+	if s.figures.faults[faultCoordinatorCrash] == 0 && s.figures.expiredHints == 0 && s.figures.unfinished == 0 &&
+		s.swarm.churn == 0 {
 		// No coordinator has died with hints in memory, so hints must be
 		// enough.
 		s.checkConverged("after healing and the delivery of hints")
@@ -124,7 +125,8 @@ func (s *sim) checkConverged(when string) {
 		owners := s.natural(k).current
 		first := &owners[0].data[k.index].version
 		collected := func(h *coord.Head) bool {
-			return !s.withoutHints && k.wasCollected(&k.committed) && (!h.Exists() || compareIdentity(h, &k.collected.version.Head) == 0)
+			return !s.withoutHints && k.wasCollected(&k.committed) &&
+				(!h.Exists() || compareIdentity(h, &k.collected.version.Head) == 0)
 		}
 		for _, n := range owners {
 			held := &n.data[k.index].version
@@ -135,7 +137,8 @@ func (s *sim) checkConverged(when string) {
 				s.violate(k, "P11", "%s, %s holds %s, but %s holds %s", when,
 					n.uuid, s.name(&held.Head), owners[0].uuid, s.name(&first.Head))
 			case compareIdentity(&held.Head, &k.committed) < 0 && !k.wasCollected(&k.committed):
-				s.violate(k, "P11", "%s, %s holds %s, but clients knew of %s", when, n.uuid, s.name(&held.Head), s.name(&k.committed))
+				s.violate(k, "P11", "%s, %s holds %s, but clients knew of %s",
+					when, n.uuid, s.name(&held.Head), s.name(&k.committed))
 			}
 		}
 	}

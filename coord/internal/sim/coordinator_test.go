@@ -223,7 +223,9 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 		await := s.swarm.awaitRepair || s.healed || op.mode != protocol.ModeRead
 		a.read.Prepare(c.env, a.deadline, c.wall(), protocol.ReadOptions{Mode: op.mode, AwaitRepair: await})
 	default:
-		req := coord.WriteRequest{Value: op.value, Delete: op.kind == requestDelete, TTL: op.ttl, IdempotencyKey: idempotencyKey}
+		req := coord.WriteRequest{
+			Value: op.value, Delete: op.kind == requestDelete, TTL: op.ttl, IdempotencyKey: idempotencyKey,
+		}
 		a.write.Prepare(c.env, a.deadline, &req, attempt)
 		a.group = op.group
 		if idempotencyKey == "" {
@@ -231,7 +233,9 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 		}
 	}
 	if idempotencyKey != "" {
-		a.idempotentRequest = coord.IdempotentRequest{Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: idempotencyKey}
+		a.idempotentRequest = coord.IdempotentRequest{
+			Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: idempotencyKey,
+		}
 	}
 	a.machine.Start(s.now, &a.fx)
 	gen := a.gen
@@ -241,7 +245,8 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 
 // backgroundRead starts a read that no client has requested.
 func (c *simCoordinator) backgroundRead(k *simKey, mode protocol.ReadMode, done func(error)) {
-	c.s.begin(c, &simRequest{s: c.s, key: k, kind: requestGet, level: coord.Quorum, mode: mode, done: done, running: 1}, coord.Quorum)
+	c.s.begin(c, &simRequest{s: c.s, key: k, kind: requestGet, level: coord.Quorum, mode: mode, done: done, running: 1},
+		coord.Quorum)
 }
 
 // place chooses and ranks the replicas as operation.place does.
@@ -266,7 +271,8 @@ func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
 	}
 	sub := a.replicaPlan()
 	*sub = protocol.NewReplicaPlan(k.tenant, k.key, k.token, a.level, a.deadline)
-	sub.Place(v.Topology.Epoch, t.ReplicationFactor, a.targets[:len(peers)], p.Sets(peers), cluster.HedgeAfter(peers, asked))
+	sub.Place(v.Topology.Epoch, t.ReplicationFactor, a.targets[:len(peers)], p.Sets(peers),
+		cluster.HedgeAfter(peers, asked))
 	for i, p := range peers {
 		sub.Targets[i] = protocol.Target{Node: p.Node.UUID, Down: down[i]}
 		a.heartbeat[i] = p.NodeClock()
@@ -325,10 +331,12 @@ func (a *simAttempt) send(send protocol.Send) {
 	p := a.peers[send.Target]
 	n := p.Replica.(*simLink).n
 	call := s.newCall(&simCall{
-		s: s, attempt: a, gen: a.gen, round: a.round, serial: a.serial, slot: a.slots, c: a.c, process: a.c.process, n: n, key: a.key,
+		s: s, attempt: a, gen: a.gen, round: a.round, serial: a.serial, slot: a.slots, c: a.c, process: a.c.process,
+		n: n, key: a.key,
 		epoch: a.replicaPlan().Epoch, heartbeat: a.heartbeat[send.Target],
-		kind: content.Kind, intent: content.Intent, hold: content.Hold, repeats: content.Repeats, phase: send.Phase, target: send.Target,
-		learn: content.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
+		kind: content.Kind, intent: content.Intent, hold: content.Hold, repeats: content.Repeats, phase: send.Phase,
+		target: send.Target,
+		learn:  content.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
 	})
 	if a.slots == simSlots-1 {
 		s.violate(a.key, "engine", "attempt %d makes too many calls", a.serial)
@@ -359,7 +367,8 @@ func (c *simCoordinator) finish(call *simCall) {
 		s.plan(c.pausedUntil, call)
 		return
 	}
-	if call.reported.Incarnation == call.n.incarnation { // responses of an earlier incarnation came over another connection
+	if call.reported.Incarnation == call.n.incarnation {
+		// responses of an earlier incarnation came over another connection
 		c.links[call.n.index].observe(call.reported)
 	}
 	a := call.attempt
@@ -394,7 +403,10 @@ func (c *simCoordinator) finish(call *simCall) {
 		if call.phase == protocol.PhasePrepare {
 			a.heartbeat[call.target] = a.peers[call.target].NodeClock()
 		}
-		a.machine.Reply(call.phase, int(call.target), protocol.Response{Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.lowWaterMark, Undecided: call.undecided, Err: call.err, Sent: call.version.Ballot()}, s.now, &a.fx)
+		a.machine.Reply(call.phase, int(call.target), protocol.Response{
+			Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.lowWaterMark,
+			Undecided: call.undecided, Err: call.err, Sent: call.version.Ballot(),
+		}, s.now, &a.fx)
 	}
 	s.freeCall(call)
 	a.dispatch()

@@ -57,7 +57,13 @@ func (s *sim) changeTopology() {
 	case kind == changeResize:
 		tenant := &s.metadata.tenants[s.IntN(len(s.metadata.tenants))]
 		if to := 1 + s.IntN(min(5, len(t.Nodes))); to != tenant.ReplicationFactor {
-			s.beginChange(coord.Migration{Kind: coord.MigrationResize, Tenant: tenant.ID, Keyspace: tenant.Keyspace, From: tenant.ReplicationFactor, To: to})
+			s.beginChange(coord.Migration{
+				Kind:     coord.MigrationResize,
+				Tenant:   tenant.ID,
+				Keyspace: tenant.Keyspace,
+				From:     tenant.ReplicationFactor,
+				To:       to,
+			})
 		}
 	}
 }

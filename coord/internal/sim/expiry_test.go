@@ -27,16 +27,19 @@ func (r *simRequest) learn(id coord.ChangeID, live bool) {
 // for updates whose function had run when the request began.
 func (s *sim) checkExpiries() {
 	w := &s.swarm
-	agree := w.skew == 0 && w.wrong == 0 && w.drift == 0 && w.every[faultNodeClock] == 0 && w.every[faultCoordinatorClock] == 0
+	agree := w.skew == 0 && w.wrong == 0 && w.drift == 0 && w.every[faultNodeClock] == 0 &&
+		w.every[faultCoordinatorClock] == 0
 	for _, k := range s.keys {
 		var returned []int
 		for _, change := range k.changes {
-			if change.effective && change.foundLive != 0 && change.saw != nil && change.saw.expired != 0 && (agree || change.foundLive < change.saw.expired) {
+			if change.effective && change.foundLive != 0 && change.saw != nil && change.saw.expired != 0 &&
+				(agree || change.foundLive < change.saw.expired) {
 				returned = append(returned, change.request.id)
 			}
 		}
 		if len(returned) > 0 {
-			s.violate(k, "expiry", "request #%d found a value live and took effect, although a client was told that the value had expired", slices.Min(returned))
+			s.violate(k, "expiry", "request #%d found a value live and took effect, although a client was told that "+
+				"the value had expired", slices.Min(returned))
 		}
 	}
 }

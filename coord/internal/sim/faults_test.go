@@ -199,7 +199,8 @@ func (s *sim) partition() {
 		for _, c := range s.coordinators {
 			cut(c.links[n.index])
 		}
-		s.noteNode(n, "%s is parted from all coordinators (out %t, back %t) until %v", n.id, out, back, time.Duration(until))
+		s.noteNode(n, "%s is parted from all coordinators (out %t, back %t) until %v",
+			n.id, out, back, time.Duration(until))
 	case 3:
 		c.cutStore = until
 		s.noteFault("%s is parted from the store until %v", c.id, time.Duration(until))

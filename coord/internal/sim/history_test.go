@@ -156,7 +156,9 @@ func (s *sim) checkHistories() {
 
 // unexplained returns the operation with which a history stops being linearizable.
 func unexplained(ops []porcupine.Operation) porcupine.Operation {
-	ops = slices.SortedFunc(slices.Values(ops), func(x, y porcupine.Operation) int { return cmp.Compare(x.Return, y.Return) })
+	ops = slices.SortedFunc(slices.Values(ops), func(x, y porcupine.Operation) int {
+		return cmp.Compare(x.Return, y.Return)
+	})
 	first := sort.Search(len(ops)-1, func(i int) bool {
 		known := slices.Clone(ops[:i+1])
 		for _, op := range ops[i+1:] {

@@ -42,7 +42,9 @@ func (s *simIdempotency) get(k coord.IdempotentRequest) coord.IdempotencyRecord 
 	return c.IdempotencyRecord
 }
 
-func (s *simIdempotency) take(step protocol.StoreStep, k coord.IdempotentRequest, w *protocol.Write, lease time.Duration) coord.IdempotencyRecord {
+func (s *simIdempotency) take(
+	step protocol.StoreStep, k coord.IdempotentRequest, w *protocol.Write, lease time.Duration,
+) coord.IdempotencyRecord {
 	a := w.RecordArguments()
 	return s.apply(&recordStep{step, a.Fingerprint, a.Attempt, a.Version, a.Level, a.Response, a.Blind}, k, lease)
 }
@@ -71,7 +73,8 @@ func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease t
 		if s.onNodes && m.level == coord.Quorum && !m.version.Conditional() {
 			break
 		}
-		if c.State >= coord.RecordAssigned && c.Version.Compare(&m.version) == 0 && (c.State == coord.RecordAssigned || c.Level < m.level) {
+		if c.State >= coord.RecordAssigned && c.Version.Compare(&m.version) == 0 &&
+			(c.State == coord.RecordAssigned || c.Level < m.level) {
 			c.State = coord.RecordDone
 			c.Level = m.level
 			s.records[k] = simRecord{c, s.records[k].ends}

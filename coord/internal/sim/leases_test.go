@@ -42,7 +42,9 @@ func (r *simRequest) lease(found coord.State, now time.Time) (coord.Mutation, an
 		update = coord.AcquireLease(strconv.Itoa(r.client.id), "", simLeaseTTL)
 	}
 	mutation, response := update(found, now)
-	return mutation, updateResponse{found: found, changed: mutation.Kind != coord.MutationNone, lease: response.(coord.LeaseResponse)}
+	return mutation, updateResponse{
+		found: found, changed: mutation.Kind != coord.MutationNone, lease: response.(coord.LeaseResponse),
+	}
 }
 
 // checkLease checks that no two clients have the lease at the same time, as they count, and
@@ -59,14 +61,16 @@ func (r *simRequest) checkLease(seen *updateResponse, change coord.ChangeID) {
 	}
 	own := &k.holds[r.client.id]
 	if hold.token < r.token || (hold.token == r.token && own.token != r.token) {
-		s.violate(k, "leases", "client %d has the lease with the fencing token %d, but %d was known before it asked", r.client.id, hold.token, r.token)
+		s.violate(k, "leases", "client %d has the lease with the fencing token %d, but %d was known before it asked",
+			r.client.id, hold.token, r.token)
 	}
 	if hold.until <= s.now {
 		return
 	}
 	for id, other := range k.holds {
 		if id != r.client.id && other.until > s.now {
-			s.violate(k, "leases", "client %d has the lease until %v, and client %d until %v", r.client.id, time.Duration(hold.until), id, time.Duration(other.until))
+			s.violate(k, "leases", "client %d has the lease until %v, and client %d until %v",
+				r.client.id, time.Duration(hold.until), id, time.Duration(other.until))
 		}
 	}
 	*own = hold

@@ -24,12 +24,16 @@ func locks(w *swarm, d dice) {
 
 // relock is the part of an UpdateFunc that concerns locks. It locks a key that is free, and otherwise
 // unlocks it, together with the request's change unless that is rejected.
-func (r *simRequest) relock(found *coord.State, change coord.Mutation, rejected bool) (_ coord.Mutation, unchanged bool) {
+func (r *simRequest) relock(
+	found *coord.State, change coord.Mutation, rejected bool,
+) (_ coord.Mutation, unchanged bool) {
 	switch {
 	case !r.locking:
 		r.s.violate(r.key, "lock", "the function of request #%d runs on a locked key", r.id)
 	case found.Lock == nil:
-		return coord.Mutation{Lock: &coord.Lock{ID: coord.TransactionID{1, byte(r.id), byte(r.id >> 8)}, Record: "record", Since: 1}}, true
+		return coord.Mutation{
+			Lock: &coord.Lock{ID: coord.TransactionID{1, byte(r.id), byte(r.id >> 8)}, Record: "record", Since: 1},
+		}, true
 	case !rejected:
 		change.Unlock = true
 		return change, false

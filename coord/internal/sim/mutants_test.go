@@ -76,7 +76,10 @@ var plantedBugs = []plantedBug{
 	{mutant.SameToken, "two holders of a lease get the same fencing token", "expiringLeases"},
 	{mutant.LeaseByWall, "a lease ends by the coordinator's clock", "leases"},
 	{mutant.ExpiryUnsettledByRead, "a read reports an expiry while an update may be extending the value", "expiries"},
-	{mutant.ExpiryUnsettledByUpdate, "an update reports an expiry while another may be extending the value", "expiries"},
+	{
+		mutant.ExpiryUnsettledByUpdate, "an update reports an expiry while another may be extending the value",
+		"expiries",
+	},
 	{mutant.ExpiryDuringRound, "an update reports an expiry that came after its promises", "expiries"},
 	{mutant.LockRenames, "a lock gives its key another version", "locks"},
 	{mutant.EditsThrough, "a conditional operation ignores a lock", "locks"},
@@ -393,7 +396,8 @@ func TestHistoriesFindBugs(t *testing.T) {
 	defer func() { mutant.Planted = mutant.None }()
 	for _, p := range plantedBugs {
 		switch p.bug {
-		case mutant.WallClock, mutant.ClocksAtOne, mutant.BlindApply, mutant.FirstResponse, mutant.ReadAtOne, mutant.NoWriteBack, mutant.NoAssignment:
+		case mutant.WallClock, mutant.ClocksAtOne, mutant.BlindApply, mutant.FirstResponse, mutant.ReadAtOne,
+			mutant.NoWriteBack, mutant.NoAssignment:
 		default:
 			continue
 		}

@@ -129,7 +129,8 @@ func (call *simCall) respond() {
 	s := call.s
 	call.stage = callReturns
 	call.reported = cluster.NodeClock{Incarnation: call.n.incarnation, Clock: call.n.elapsed()}
-	if stale := (*coord.StaleRingError)(nil); call.copied && call.err != nil && errors.Is(call.err, coord.ErrReplicaRejected) && !errors.As(call.err, &stale) {
+	stale := (*coord.StaleRingError)(nil)
+	if call.copied && call.err != nil && errors.Is(call.err, coord.ErrReplicaRejected) && !errors.As(call.err, &stale) {
 		// A rejection promises that the call never takes effect. Nobody can
 		// promise this for a duplicated call.
 		call.err = errSimReset
@@ -185,7 +186,8 @@ func (l *simLink) Heartbeat() coord.Heartbeat {
 
 // observe records a reading of the node's own clock.
 func (l *simLink) observe(h cluster.NodeClock) {
-	if h.Incarnation > l.heartbeat.Incarnation || (h.Incarnation == l.heartbeat.Incarnation && h.Clock > l.heartbeat.Clock) {
+	if h.Incarnation > l.heartbeat.Incarnation ||
+		(h.Incarnation == l.heartbeat.Incarnation && h.Clock > l.heartbeat.Clock) {
 		l.heartbeat = h
 		l.heartbeatAt = l.s.now
 		if h.Incarnation == l.n.incarnation {

@@ -138,8 +138,10 @@ func (s *sim) checkIssued(a *simAttempt) {
 	c.issued[k.index] = h.Timestamp
 	// A timestamp from a broken clock may raise only the next timestamp of its
 	// own key, unless the clock of a replica agreed with it.
-	if h.Timestamp > c.highest+int64(coord.DefaultMaxClockOffset+time.Second) && h.Timestamp > max(k.newest, s.agreed)+1 {
-		s.violate(k, "trap 11", "attempt %d issued %s, far above both the clock of %s (at most %s) and the key's versions (at most %s)",
+	if h.Timestamp > c.highest+int64(coord.DefaultMaxClockOffset+time.Second) &&
+		h.Timestamp > max(k.newest, s.agreed)+1 {
+		s.violate(k, "trap 11",
+			"attempt %d issued %s, far above both the clock of %s (at most %s) and the key's versions (at most %s)",
 			a.serial, s.name(h), c.id, s.when(c.highest), s.when(k.newest))
 	}
 	k.newest = max(k.newest, h.Timestamp)
@@ -150,7 +152,8 @@ func (s *sim) checkIssued(a *simAttempt) {
 		a.op.late = true
 		r.follows = k.collected
 	} else {
-		s.violate(k, "P3", "attempt %d at %s issued %s, but before it began a quorum held %s", a.serial, a.level, s.name(h), s.name(&a.committed))
+		s.violate(k, "P3", "attempt %d at %s issued %s, but before it began a quorum held %s",
+			a.serial, a.level, s.name(h), s.name(&a.committed))
 	}
 }
 
@@ -166,26 +169,30 @@ func (s *sim) sending(a *simAttempt, p protocol.Phase, v *coord.Version, n *simR
 	}
 	switch {
 	case r == nil:
-		s.violate(k, "P9", "attempt %d sends %s to %s, which nobody issued for this key", a.serial, s.name(&v.Head), n.id)
+		s.violate(k, "P9", "attempt %d sends %s to %s, which nobody issued for this key",
+			a.serial, s.name(&v.Head), n.id)
 		return &record{version: *v}
 	case !sameContent(&r.version, v):
 		s.violate(k, "P2", "attempt %d sends %s to %s with %s, but it was issued with %s",
 			a.serial, s.name(&v.Head), n.id, describeContent(v), describeContent(&r.version))
 	case !s.replicasAt(k, a.replicaPlan().Epoch).has(n) && mutant.Planted == mutant.None:
-		s.violate(k, "P11", "attempt %d sends %s to %s, which is no replica of the key", a.serial, s.name(&v.Head), n.uuid)
+		s.violate(k, "P11", "attempt %d sends %s to %s, which is no replica of the key",
+			a.serial, s.name(&v.Head), n.uuid)
 	}
 	if p == protocol.PhaseSend {
 		if !a.sent.Exists() {
 			a.sent = v.Head
 		} else if compareIdentity(&a.sent, &v.Head) != 0 {
-			s.violate(k, "trap 26", "attempt %d sends %s after it has sent %s", a.serial, s.name(&v.Head), s.name(&a.sent))
+			s.violate(k, "trap 26", "attempt %d sends %s after it has sent %s",
+				a.serial, s.name(&v.Head), s.name(&a.sent))
 		}
 	}
 	return r
 }
 
 func sameContent(v, w *coord.Version) bool {
-	return v.Tombstone == w.Tombstone && v.Expires == w.Expires && bytes.Equal(v.Value, w.Value) && slices.Equal(v.Clock, w.Clock)
+	return v.Tombstone == w.Tombstone && v.Expires == w.Expires && bytes.Equal(v.Value, w.Value) &&
+		slices.Equal(v.Clock, w.Clock)
 }
 
 func describeContent(v *coord.Version) string {
@@ -200,12 +207,16 @@ func (s *sim) storing(n *simReplica, k *simKey, held *simHeld, v coord.Version, 
 	switch {
 	case compareIdentity(&v.Head, &held.version.Head) <= 0:
 		s.violate(k, "P6", "%s replaces %s by %s", n.id, s.name(&held.version.Head), s.name(&v.Head))
-	case k.collected != nil && compareIdentity(&v.Head, &k.collected.version.Head) < 0 && r.follows != k.collected && s.natural(k).has(n):
-		s.violate(k, "P6/P10", "%s stores %s, which %s had replaced before it was collected", n.uuid, s.name(&v.Head), s.name(&k.collected.version.Head))
+	case k.collected != nil && compareIdentity(&v.Head, &k.collected.version.Head) < 0 && r.follows != k.collected &&
+		s.natural(k).has(n):
+		s.violate(k, "P6/P10", "%s stores %s, which %s had replaced before it was collected",
+			n.uuid, s.name(&v.Head), s.name(&k.collected.version.Head))
 	case r.first().forbidden:
-		s.violate(k, "outcome", "%s stores %s, of which the client was told that it is not applied", n.id, s.name(&v.Head))
+		s.violate(k, "outcome", "%s stores %s, of which the client was told that it is not applied",
+			n.id, s.name(&v.Head))
 	case r.group != nil && r.group.applied != nil && r.group.applied != r.first():
-		s.violate(k, "P8", "%s stores %s of a request that took effect as %s already", n.id, s.name(&v.Head), s.name(&r.group.applied.version.Head))
+		s.violate(k, "P8", "%s stores %s of a request that took effect as %s already",
+			n.id, s.name(&v.Head), s.name(&r.group.applied.version.Head))
 	}
 	r.applied = true
 	r.first().applied = true
@@ -243,11 +254,13 @@ func (s *sim) checkResponse(a *simAttempt) {
 	}
 	v := &r.version
 	if v.Tombstone != (a.op.kind == requestDelete) || !bytes.Equal(v.Value, a.op.value) {
-		s.violate(k, "P8", "attempt %d succeeds as %s, which has %s instead of %q", a.serial, s.name(&v.Head), describeContent(v), a.op.value)
+		s.violate(k, "P8", "attempt %d succeeds as %s, which has %s instead of %q",
+			a.serial, s.name(&v.Head), describeContent(v), a.op.value)
 	}
 	s.checkHeld(a, &v.Head)
 	if first := a.group.responded; (first != nil && first != r) || !slices.Equal(result.Clock, v.Clock) {
-		s.violate(k, "P8", "attempt %d responds %s with %s, but the first response was another", a.serial, s.name(&v.Head), result.Clock)
+		s.violate(k, "P8", "attempt %d responds %s with %s, but the first response was another",
+			a.serial, s.name(&v.Head), result.Clock)
 	}
 	a.group.responded = r
 	if a.level != coord.One {
@@ -280,7 +293,8 @@ func (s *sim) checkHeld(a *simAttempt, h *coord.Head) {
 		return // an earlier attempt may have been acknowledged at another epoch
 	}
 	if old < needOld || next < needNext {
-		s.violate(k, "P7", "attempt %d succeeds at %s, epoch %d, with %s, which %d of %d replicas hold, of which it takes %d, and %d of %d after the change, of which it takes %d",
+		s.violate(k, "P7", "attempt %d succeeds at %s, epoch %d, with %s, which %d of %d replicas hold, "+
+			"of which it takes %d, and %d of %d after the change, of which it takes %d",
 			a.serial, a.level, epoch, s.name(h), old, len(places.current), needOld, next, len(places.pending), needNext)
 	}
 }
@@ -320,7 +334,8 @@ func (s *sim) checkOutcome(a *simAttempt, outcome coord.Outcome) {
 	}
 	for _, r := range a.records {
 		if r.applied {
-			s.violate(a.key, "outcome", "attempt %d says it is not applied, but a replica has stored %s", a.serial, s.name(&r.version.Head))
+			s.violate(a.key, "outcome", "attempt %d says it is not applied, but a replica has stored %s",
+				a.serial, s.name(&r.version.Head))
 		}
 		r.forbidden = true
 	}
@@ -343,7 +358,8 @@ func (s *sim) checkRead(a *simAttempt) {
 		switch {
 		case a.record == nil:
 			s.violate(k, "P9", "attempt %d responds with %s, which nobody wrote to this key", a.serial, s.name(best))
-		case best.Tombstone != a.record.version.Tombstone, (err == nil) == (best.Tombstone || (best.Expires != 0 && r.Wall.UnixNano() >= best.Expires)),
+		case best.Tombstone != a.record.version.Tombstone,
+			(err == nil) == (best.Tombstone || (best.Expires != 0 && r.Wall.UnixNano() >= best.Expires)),
 			err == nil && !bytes.Equal(result.Value, a.record.version.Value):
 			s.violate(k, "P9", "attempt %d responds %q, %v for %s, which was written with %s",
 				a.serial, result.Value, err, s.name(best), describeContent(&a.record.version))
@@ -362,7 +378,8 @@ func (s *sim) checkRead(a *simAttempt) {
 		}
 	}
 	if compareIdentity(best, &a.committed) < 0 {
-		s.violate(k, "P3/P4/P10", "attempt %d at %s read %s, but before it began a client knew of %s", a.serial, a.level, s.name(best), s.name(&a.committed))
+		s.violate(k, "P3/P4/P10", "attempt %d at %s read %s, but before it began a client knew of %s",
+			a.serial, a.level, s.name(best), s.name(&a.committed))
 	}
 	s.raiseCommitted(k, best)
 }

@@ -70,7 +70,8 @@ func (n *simReplica) start() {
 	if n.promises != nil {
 		stored = n.promises.Stored()
 	}
-	n.promises = acceptor.NewPromises(stored, func() time.Time { return time.Unix(0, n.clock.read(n.s.now)) }, coord.DefaultMaxClockOffset)
+	n.promises = acceptor.NewPromises(stored, func() time.Time { return time.Unix(0, n.clock.read(n.s.now)) },
+		coord.DefaultMaxClockOffset)
 	for _, c := range n.s.coordinators {
 		if n.s.healed || n.s.chance(0.8) { // the coordinator has noticed that the connection broke
 			c.links[n.index].heartbeat = cluster.NodeClock{}
@@ -129,7 +130,8 @@ func (n *simReplica) arrive(call *simCall) {
 		call.err = n.knows(call.epoch)
 		if call.err == nil {
 			call.held = *held
-			call.lowWaterMark, call.undecided = n.promises.Report(&call.key.position, &held.Head, n.lowWaterMark(call.key))
+			call.lowWaterMark, call.undecided = n.promises.Report(&call.key.position, &held.Head,
+				n.lowWaterMark(call.key))
 			if call.kind == coord.CallHead {
 				call.held.Value = nil
 			}
@@ -185,10 +187,12 @@ func (n *simReplica) prepare(call *simCall) {
 	var cover acceptor.Cover
 	if call.err == nil {
 		_, call.undecided = n.promises.Report(&k.position, &held.Head, n.lowWaterMark(k))
-		cover, call.err = n.promises.Prepare(&k.position, call.version.Ballot(), call.intent, call.repeats, &held.Head, n.lowWaterMark(k), n.elapsed(), call.hold)
+		cover, call.err = n.promises.Prepare(&k.position, call.version.Ballot(), call.intent, call.repeats, &held.Head,
+			n.lowWaterMark(k), n.elapsed(), call.hold)
 	}
 	if s.traced(k) {
-		s.note(k, "%s is asked to promise %s: holds %s, %v", n.id, s.when(call.version.Timestamp), s.name(&held.Head), call.err)
+		s.note(k, "%s is asked to promise %s: holds %s, %v",
+			n.id, s.when(call.version.Timestamp), s.name(&held.Head), call.err)
 	}
 	if call.err != nil {
 		return
@@ -236,7 +240,8 @@ func (n *simReplica) apply(call *simCall) {
 	}
 	wall := time.Unix(0, n.clock.read(s.now))
 	promised := n.promises.Of(&call.key.position)
-	store, err := acceptor.Admit(&held.version.Head, n.lowWaterMark(call.key), promised, &call.version.Head, call.intent, wall, coord.DefaultMaxClockOffset)
+	store, err := acceptor.Admit(&held.version.Head, n.lowWaterMark(call.key), promised, &call.version.Head,
+		call.intent, wall, coord.DefaultMaxClockOffset)
 	if err != nil {
 		call.err = err
 		if s.traced(call.key) {

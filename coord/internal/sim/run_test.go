@@ -24,7 +24,8 @@ var (
 	simSeed       = flag.Uint64("sim.seed", 0, "run this seed alone and print its trace if it fails")
 	simRuns       = flag.Uint64("sim.runs", 0, "run the seeds from 1 to this")
 	simOperations = flag.Int("sim.ops", 1000, "operations a seed, of its clients")
-	simResults    = flag.String("sim.results", "", "`file` to which figures are appended, and which tells what seeds need not be run again")
+	simResults    = flag.String("sim.results", "",
+		"`file` to which figures are appended, and which tells what seeds need not be run again")
 	simTraceLines = flag.Int("sim.trace", 150, "how many lines of a failing seed's trace to print")
 )
 
@@ -67,7 +68,8 @@ func TestSimulation(t *testing.T) {
 	// Runs that are no evidence must be rare. Otherwise the others may be of
 	// little value, too.
 	if ran := total.seeds; ran >= 100 && total.invalid*20 > ran {
-		t.Errorf("%d of %d runs were invalid: too few operations succeeded, or too few faults happened", total.invalid, ran)
+		t.Errorf("%d of %d runs were invalid: too few operations succeeded, or too few faults happened",
+			total.invalid, ran)
 	}
 }
 
@@ -118,7 +120,8 @@ func (f simFailure) report(direction string) string {
 	fmt.Fprintf(&b, "seed %d: %v\n", f.seed, f.violation)
 	replay := "make sim SEED"
 	if direction != "" {
-		replay = fmt.Sprintf("ops/test/support/mutant/go.sh test ./coord/internal/sim -run 'TestDirections/^%s$' -sim.seed", direction)
+		replay = fmt.Sprintf("ops/test/support/mutant/go.sh test ./coord/internal/sim -run 'TestDirections/^%s$' "+
+			"-sim.seed", direction)
 	}
 	fmt.Fprintf(&b, "replay: %s=%d\n%s\n", replay, f.seed, &s.swarm)
 	if s.violation == nil || s.violation.Error() != f.violation.Error() {
@@ -169,10 +172,12 @@ func (c *simChunk) faults() string {
 
 func (c *simChunk) String() string {
 	f := &c.figures
-	return fmt.Sprintf("%d seeds, %d valid, %d invalid, %d failed; %d operations, %d succeeded, %d checked for linearizability (%d histories given up);\n"+
+	return fmt.Sprintf("%d seeds, %d valid, %d invalid, %d failed; %d operations, %d succeeded, "+
+		"%d checked for linearizability (%d histories given up);\n"+
 		"%v: %d seeds/s, %d operations/s, %d operations checked/s; faults: %s\n",
 		c.seeds, c.valid, c.invalid, len(c.failures), f.operations, f.succeeded, f.checked, f.unknown,
-		c.took.Round(time.Millisecond), c.perSecond(c.seeds), c.perSecond(f.operations), c.perSecond(f.checked), c.faults())
+		c.took.Round(time.Millisecond), c.perSecond(c.seeds), c.perSecond(f.operations),
+		c.perSecond(f.checked), c.faults())
 }
 
 // runChunk runs seeds on all processors. Except for the time taken, its
@@ -224,7 +229,8 @@ type simResultsFile struct {
 	done    map[seedRange]bool // by this version of the code, without a failure
 }
 
-const resultsHeader = "version\tfrom\tto\toperations_a_seed\tseeds\tvalid\tinvalid\tfailed\toperations\tsucceeded\tchecked\tchecked_a_second\tseconds\tfaults\tfailing_seeds\n"
+const resultsHeader = "version\tfrom\tto\toperations_a_seed\tseeds\tvalid\tinvalid\tfailed\toperations\tsucceeded\t" +
+	"checked\tchecked_a_second\tseconds\tfaults\tfailing_seeds\n"
 
 func openResults(t *testing.T, path string) *simResultsFile {
 	f := &simResultsFile{path: path, version: engineVersion(t), done: map[seedRange]bool{}}
@@ -252,7 +258,8 @@ func (f *simResultsFile) append(t *testing.T, c *simChunk) {
 	if f.path == "" {
 		return
 	}
-	t.Logf("seeds %d to %d: %d failed, %d invalid, %d seeds/s", c.from, c.to, len(c.failures), c.invalid, c.perSecond(c.seeds))
+	t.Logf("seeds %d to %d: %d failed, %d invalid, %d seeds/s",
+		c.from, c.to, len(c.failures), c.invalid, c.perSecond(c.seeds))
 	file, err := os.OpenFile(f.path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		t.Fatal(err)
@@ -268,7 +275,8 @@ func (f *simResultsFile) append(t *testing.T, c *simChunk) {
 	}
 	g := &c.figures
 	fmt.Fprintf(&b, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%.1f\t%s\t%s\n",
-		f.version, c.from, c.to, *simOperations, c.seeds, c.valid, c.invalid, len(c.failures), g.operations, g.succeeded, g.checked,
+		f.version, c.from, c.to, *simOperations, c.seeds, c.valid, c.invalid, len(c.failures), g.operations,
+		g.succeeded, g.checked,
 		c.perSecond(g.checked), c.took.Seconds(), c.faults(), strings.Join(failing, ","))
 	if _, err := file.Write(b.Bytes()); err != nil {
 		t.Fatal(err)
@@ -279,7 +287,9 @@ func (f *simResultsFile) append(t *testing.T, c *simChunk) {
 // contract, the ring and the simulator.
 func engineVersion(t *testing.T) string {
 	hash := sha256.New()
-	for _, pattern := range []string{"../*/*.go", "../../*.go", "../../acceptor/*.go", "../../headcodec/*.go", "../../../ring/*.go"} {
+	for _, pattern := range []string{
+		"../*/*.go", "../../*.go", "../../acceptor/*.go", "../../headcodec/*.go", "../../../ring/*.go",
+	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

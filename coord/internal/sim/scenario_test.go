@@ -87,8 +87,11 @@ type runningOp struct {
 func newScenario() *scenario {
 	w := newWorld()
 	return &scenario{
-		world: w, records: &simIdempotency{w, map[coord.IdempotentRequest]simRecord{}, coord.DefaultIdempotencyTTL, false},
-		behaviour: map[string]string{}, rings: make([]scenarioRing, 1), coordinators: map[string]*scenarioCoordinator{},
+		world:        w,
+		records:      &simIdempotency{w, map[coord.IdempotentRequest]simRecord{}, coord.DefaultIdempotencyTTL, false},
+		behaviour:    map[string]string{},
+		rings:        make([]scenarioRing, 1),
+		coordinators: map[string]*scenarioCoordinator{},
 	}
 }
 
@@ -238,7 +241,8 @@ func (s *scenario) down(node string) error {
 
 func (s *scenario) newCoordinator(id string, incarnation uint64, offset time.Duration) *scenarioCoordinator {
 	c := &scenarioCoordinator{id: id, epoch: s.epoch(), incarnation: incarnation, offset: offset, crashed: new(bool)}
-	c.hlc = protocol.NewHLC(coord.Writer{ID: id, Incarnation: incarnation}, func() time.Time { return s.wall(c.offset)() }, coord.DefaultMaxClockOffset)
+	c.hlc = protocol.NewHLC(coord.Writer{ID: id, Incarnation: incarnation},
+		func() time.Time { return s.wall(c.offset)() }, coord.DefaultMaxClockOffset)
 	return c
 }
 
@@ -308,7 +312,9 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 	kind := words[0]
 	c := s.coordinator(words[1])
 	key := words[2]
-	options := map[string]string{"level": "quorum", "timeout": "1s", "id": "", "hedge": "1h", "leave": "", "hedges": "100"}
+	options := map[string]string{
+		"level": "quorum", "timeout": "1s", "id": "", "hedge": "1h", "leave": "", "hedges": "100",
+	}
 	var value string
 	for _, word := range words[3:] {
 		if name, v, ok := strings.Cut(word, "="); ok && slices.Contains(slices.Sorted(maps.Keys(options)), name) {
@@ -366,11 +372,12 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 	}
 	op.calls = func(call *coord.Call, target int, done func(coord.Version, error)) {
 		if !*crashed {
-			s.deliver(t, s.node(op.replicaPlan().Targets[target].Node), call, deadline, func(v coord.Version, err error) {
-				if !*crashed {
-					done(v, err)
-				}
-			})
+			s.deliver(t, s.node(op.replicaPlan().Targets[target].Node), call, deadline,
+				func(v coord.Version, err error) {
+					if !*crashed {
+						done(v, err)
+					}
+				})
 		}
 	}
 	done := new(bool)
@@ -399,7 +406,9 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 	return done
 }
 
-func (s *scenario) deliver(t *testing.T, n *simNode, call *coord.Call, deadline protocol.Instant, done func(coord.Version, error)) {
+func (s *scenario) deliver(
+	t *testing.T, n *simNode, call *coord.Call, deadline protocol.Instant, done func(coord.Version, error),
+) {
 	switch how := s.behaviour[n.id]; how {
 	case "lost":
 		s.at(deadline, func() { done(coord.Version{}, errors.New("no response in time")) })

@@ -36,8 +36,11 @@ func (a *simAttempt) takeStep(step protocol.StoreStep) {
 	args := a.machine.(protocol.Recorder).RecordArguments()
 	a.step++
 	m := &simStep{
-		s: s, attempt: a, gen: a.gen, serial: a.serial, c: a.c, process: a.c.process, key: a.key, number: a.step, deadline: a.deadline,
-		recordStep: recordStep{step, args.Fingerprint, args.Attempt, args.Version, args.Level, args.Response, args.Blind}, idempotentRequest: a.idempotentRequest,
+		s: s, attempt: a, gen: a.gen, serial: a.serial, c: a.c, process: a.c.process, key: a.key, number: a.step,
+		deadline: a.deadline,
+		recordStep: recordStep{
+			step, args.Fingerprint, args.Attempt, args.Version, args.Level, args.Response, args.Blind,
+		}, idempotentRequest: a.idempotentRequest,
 	}
 	if step == protocol.StepReserve || step == protocol.StepAssignVersion || step == protocol.StepRetract {
 		a.awaited = a.step
@@ -81,7 +84,8 @@ func (m *simStep) happen() {
 		m.record = s.records.apply(&m.recordStep, m.idempotentRequest, reservationTime)
 	}
 	if s.traced(m.key) {
-		s.note(m.key, "store: %s of attempt %d for %s: %s", stepNames[m.step], m.serial, m.idempotentRequest.IdempotencyKey, s.describeRecord(m))
+		s.note(m.key, "store: %s of attempt %d for %s: %s",
+			stepNames[m.step], m.serial, m.idempotentRequest.IdempotencyKey, s.describeRecord(m))
 	}
 	m.returns = true
 	if m.c.cutStore > s.now || s.strikes(faultStoreLoss) {

@@ -269,6 +269,8 @@ func (w *swarm) String() string {
 			on = append(on, fmt.Sprintf("%s/%v", k, w.every[k]))
 		}
 	}
-	return fmt.Sprintf("coordinators=%d nodes=%d factors=%v keys=%d clients=%d timeout=%v idempotent=%g levels=%v skew=%v drift=%d brutal=%t churn=%v%v collect=%v faults=%v",
-		w.coordinators, w.nodes, w.tenants, w.keys, w.clients, w.timeout, w.idempotent, w.levels[1:], w.skew, w.drift, w.brutal, w.churn, w.changes, w.collect, on)
+	return fmt.Sprintf("coordinators=%d nodes=%d factors=%v keys=%d clients=%d timeout=%v idempotent=%g levels=%v "+
+		"skew=%v drift=%d brutal=%t churn=%v%v collect=%v faults=%v",
+		w.coordinators, w.nodes, w.tenants, w.keys, w.clients, w.timeout, w.idempotent, w.levels[1:], w.skew, w.drift,
+		w.brutal, w.churn, w.changes, w.collect, on)
 }

@@ -27,7 +27,8 @@ func (s *sim) forgetTombstone() {
 			}
 			return
 		}
-		if dead == nil || held.version.Lock != nil || held.version.Live(time.Unix(0, wall)) || held.version.Timestamp > wall || s.now < held.since.Add(s.swarm.grace) {
+		if dead == nil || held.version.Lock != nil || held.version.Live(time.Unix(0, wall)) ||
+			held.version.Timestamp > wall || s.now < held.since.Add(s.swarm.grace) {
 			return
 		}
 	}

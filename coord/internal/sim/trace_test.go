@@ -47,7 +47,8 @@ func (s *sim) noteFault(format string, args ...any) {
 func (t *simTrace) text(k *simKey, limit int) string {
 	var picked []traceLine
 	for _, l := range t.lines {
-		if k == nil || l.key == k || (l.key == nil && (l.node == nil || (l.node.index < len(k.owned) && k.owned[l.node.index]))) {
+		if k == nil || l.key == k ||
+			(l.key == nil && (l.node == nil || (l.node.index < len(k.owned) && k.owned[l.node.index]))) {
 			picked = append(picked, l)
 		}
 	}

@@ -83,7 +83,11 @@ func decodeResponse(b []byte) (any, error) {
 	if len(b) != encodedResponseSize {
 		return nil, fmt.Errorf("a response of %d bytes", len(b))
 	}
-	change := coord.ChangeID{Timestamp: int64(binary.BigEndian.Uint64(b)), Writer: binary.BigEndian.Uint32(b[8:]), Part: binary.BigEndian.Uint32(b[12:])}
+	change := coord.ChangeID{
+		Timestamp: int64(binary.BigEndian.Uint64(b)),
+		Writer:    binary.BigEndian.Uint32(b[8:]),
+		Part:      binary.BigEndian.Uint32(b[12:]),
+	}
 	return updateResponse{changed: b[16]&1 != 0, found: coord.State{Exists: b[16]&2 != 0, Change: change}}, nil
 }
 
@@ -117,8 +121,14 @@ func (c *simClient) prepareUpdate(r *simRequest) {
 func (c *simCoordinator) beginUpdate(r *simRequest) {
 	s := c.s
 	process := c.process
-	t := &protocol.UpdateRequest{Request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.update, Level: r.level, Locking: r.locking, NeedsValue: r.id%2 == 0 || r.key.leased,
-		IdempotencyKey: r.idempotencyKey, Fingerprint: r.fingerprint, Encode: encodeResponse, Decode: decodeResponse}}
+	t := &protocol.UpdateRequest{
+		Request: coord.UpdateRequest{
+			Tenant: r.key.tenant, Key: r.key.key, Update: r.update, Level: r.level, Locking: r.locking,
+			NeedsValue:     r.id%2 == 0 || r.key.leased,
+			IdempotencyKey: r.idempotencyKey, Fingerprint: r.fingerprint, Encode: encodeResponse,
+			Decode: decodeResponse,
+		},
+	}
 	t.Callback = func(result coord.UpdateResult, err error) {
 		c.updates = slices.DeleteFunc(c.updates, func(other *queuedUpdate) bool { return other.update == t })
 		r.updateEnded(result, err)
@@ -186,7 +196,8 @@ func (a *simAttempt) finishedUpdate() {
 	}
 	if err == nil && !a.fromRecord {
 		if compareIdentity(result, &a.committed) < 0 && !k.wasCollected(&a.committed) {
-			s.violate(k, "P3/P4/P10", "attempt %d ends with %s, but before it began a client knew of %s", a.serial, s.name(result), s.name(&a.committed))
+			s.violate(k, "P3/P4/P10", "attempt %d ends with %s, but before it began a client knew of %s",
+				a.serial, s.name(result), s.name(&a.committed))
 		}
 		if result.Exists() {
 			s.raiseCommitted(k, result)
@@ -254,13 +265,16 @@ func (r *simRequest) updateEnded(result coord.UpdateResult, err error) {
 	r.changed = seen.changed
 	r.based = k.origin(seen.found.Change)
 	if r.based != nil && r.based.request != nil {
-		if want := r.based.request.value; seen.found.Exists && !k.leased && len(seen.found.Value) > 0 && string(seen.found.Value) != string(want) {
-			s.violate(k, "P9", "request #%d found %q, but request #%d wrote %q", r.id, seen.found.Value, r.based.request.id, want)
+		want := r.based.request.value
+		if seen.found.Exists && !k.leased && len(seen.found.Value) > 0 && string(seen.found.Value) != string(want) {
+			s.violate(k, "P9", "request #%d found %q, but request #%d wrote %q",
+				r.id, seen.found.Value, r.based.request.id, want)
 		}
 	}
 	if seen.changed {
 		if change := k.changes[result.Change]; change == nil || change.request != r {
-			s.violate(k, "P8", "request #%d is told that it made the change %s, which is not its own", r.id, result.Change)
+			s.violate(k, "P8", "request #%d is told that it made the change %s, which is not its own",
+				r.id, result.Change)
 		}
 	}
 	r.learn(seen.found.Change, seen.found.Exists)
@@ -295,7 +309,8 @@ func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
 			if seen, ok := result.Response.(updateResponse); ok && seen.changed {
 				request := a.requestOf(t)
 				if request.forbidden {
-					s.violate(k, "outcome", "attempt %d proposes the change of request #%d, which is not applied", a.serial, request.id)
+					s.violate(k, "outcome", "attempt %d proposes the change of request #%d, which is not applied",
+						a.serial, request.id)
 				}
 				change := &simChange{record: r, request: request, saw: k.origin(seen.found.Change)}
 				if seen.found.Exists && !s.healed {
@@ -312,8 +327,10 @@ func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
 		r.group = change.record.group
 		if r != change.record {
 			r.origin = change.record
-			if first := &change.record.version; first.Tombstone != v.Tombstone || first.Expires != v.Expires || string(first.Value) != string(v.Value) {
-				s.violate(k, "P2", "attempt %d proposes the change %s with %s, but it was made with %s", a.serial, id, describeContent(v), describeContent(first))
+			first := &change.record.version
+			if first.Tombstone != v.Tombstone || first.Expires != v.Expires || string(first.Value) != string(v.Value) {
+				s.violate(k, "P2", "attempt %d proposes the change %s with %s, but it was made with %s",
+					a.serial, id, describeContent(v), describeContent(first))
 			}
 		}
 	case id == (coord.ChangeID{}) && v.Tombstone:

@@ -44,7 +44,13 @@ func (c *simCoordinator) applyTopology(t coord.Topology) {
 	}
 	s := c.s
 	e := s.epochs[t.Epoch]
-	v := &cluster.View{Topology: t, Migration: t.Current(), Ring: e.ring, Next: e.next, Peers: make(map[string]*cluster.Peer, len(t.Nodes))}
+	v := &cluster.View{
+		Topology:  t,
+		Migration: t.Current(),
+		Ring:      e.ring,
+		Next:      e.next,
+		Peers:     make(map[string]*cluster.Peer, len(t.Nodes)),
+	}
 	for i := range t.Nodes {
 		n := &t.Nodes[i]
 		v.Peers[n.ID] = c.peers[s.nodeOf(n).index]

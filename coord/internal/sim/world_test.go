@@ -142,7 +142,8 @@ func (n *simNode) handle(c *coord.Call, wall time.Time) (coord.Version, error) {
 	case coord.CallHead:
 		return coord.Version{Head: held.Head}, nil
 	}
-	store, err := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, wall.Add(n.offset), coord.DefaultMaxClockOffset)
+	store, err := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, wall.Add(n.offset),
+		coord.DefaultMaxClockOffset)
 	if err != nil {
 		return coord.Version{}, err
 	}
@@ -155,15 +156,19 @@ func (n *simNode) handle(c *coord.Call, wall time.Time) (coord.Version, error) {
 
 // simOp drives one state machine in a world, as operation does in the engine.
 type simOp struct {
-	world     *world
-	write     *protocol.Write
-	read      *protocol.Read
-	calls     func(call *coord.Call, target int, done func(held coord.Version, err error)) // sends a call
-	records   func(step protocol.StoreStep, done func(coord.IdempotencyRecord, error))     // takes a store step
-	finished  func(op *simOp)                                                              // called once, when the result is known
-	down      func(node string) error                                                      // why a node cannot be reached, or nil
-	place     func()                                                                       // sets the replica plan's replicas to those of the newest ring
-	round     uint32                                                                       // counts the rings that it was tried with
+	world   *world
+	write   *protocol.Write
+	read    *protocol.Read
+	calls   func(call *coord.Call, target int, done func(held coord.Version, err error)) // sends a call
+	records func(step protocol.StoreStep, done func(coord.IdempotencyRecord, error))     // takes a store step
+	// called once, when the result is known
+	finished func(op *simOp)
+	// why a node cannot be reached, or nil
+	down func(node string) error
+	// sets the replica plan's replicas to those of the newest ring
+	place func()
+	// counts the rings that it was tried with
+	round     uint32
 	fx        protocol.Effects
 	responded bool
 	wakeAt    protocol.Instant
@@ -228,7 +233,8 @@ func (o *simOp) dispatch() {
 				o.outdate()
 				return
 			}
-			o.machine().Reply(s.Phase, int(s.Target), protocol.Response{Held: &held, Err: err, Sent: call.Version.Ballot()}, o.world.now, &o.fx)
+			o.machine().Reply(s.Phase, int(s.Target),
+				protocol.Response{Held: &held, Err: err, Sent: call.Version.Ballot()}, o.world.now, &o.fx)
 			o.dispatch()
 		})
 	}

@@ -14,7 +14,8 @@
 // previous store first, B follows A's record. If B's seal is first, A finds the seal and fetches the topology. A that
 // starts later, even after the seal has expired, asks the replicas before assigning a version. The replicas reject
 // A's epoch, and A then assigns nothing in the previous store. This is a fencing token (Burrows, "The Chubby lock
-// service for loosely-coupled distributed systems", 2006, section 2.4), with a forwarding record for the requests in flight.
+// service for loosely-coupled distributed systems", 2006, section 2.4),
+// with a forwarding record for the requests in flight.
 //
 // The command "go test ./ops/test/engine/idempotency" tests this package.
 package storename

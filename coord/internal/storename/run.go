@@ -16,7 +16,8 @@ const (
 	checkInterval = 5 * time.Second
 	// callTimeout limits the identification of one store outside a request.
 	callTimeout = 2 * time.Second
-	// overlapSteps is how often the remaining overlap is stored, so that a restart of all coordinators prolongs it little.
+	// overlapSteps is how often the remaining overlap is stored, so that a restart of all coordinators
+	// prolongs it little.
 	overlapSteps = 24
 )
 

@@ -40,7 +40,8 @@ func New(c *cluster.Cluster, options Options) *Selector {
 // first returns the store that is used while the topology names none.
 func (s *Selector) first() *Store { return cmp.Or(s.options.Previous, s.options.Store) }
 
-// known returns the configured stores that the topology names, without I/O. previous is nil unless a change is under way.
+// known returns the configured stores that the topology names, without I/O.
+// previous is nil unless a change is under way.
 func (s *Selector) known(names *coord.IdempotencyStores) (current, previous *Store, ok bool) {
 	if names.Current.ID == "" {
 		return s.first(), nil, true
@@ -131,7 +132,8 @@ func (s *Selector) Reserve(
 			}, nil)
 		}
 		switch epoch := uint64(record.Version.Timestamp); {
-		case err != nil, record.State == 0: // A missing record means that the reservation expired before the seal was stored.
+		case err != nil, record.State == 0:
+			// A missing record means that the reservation expired before the seal was stored.
 		case record.Version.Writer.ID != sealWriter:
 			return record, &binding{store.records, s.cluster, since}, nil
 		case epoch > t.Epoch:

@@ -43,7 +43,8 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 	registered := t.Node(n.ID)
 	own := who.Cluster != "" || (registered != nil && registered.UUID == who.UUID)
 	if v := coord.ClusterVersionOf(who.Epoch); v > t.ClusterVersion() && !own {
-		return fmt.Errorf("%w: the data directory of node %q has cluster version %d, and the cluster has version %d; use an empty directory",
+		return fmt.Errorf("%w: the data directory of node %q has cluster version %d, and the cluster has version %d; "+
+			"use an empty directory",
 			coord.ErrNodeInUse, n.ID, v, t.ClusterVersion())
 	}
 	for _, m := range t.Nodes {

@@ -20,7 +20,11 @@ func TestOnlyTheClustersOwnDisksMayHaveANewerVersion(t *testing.T) {
 		"a foreign node that replaces a disk":   {"a", "other", "", coord.ErrNodeInUse},
 	} {
 		who := coord.NodeDescription{
-			ID: c.id, UUID: c.uuid, Cluster: c.cluster, Epoch: next.FirstEpoch(), Supports: coord.ClusterVersions{Oldest: next - 1, Newest: next},
+			ID:       c.id,
+			UUID:     c.uuid,
+			Cluster:  c.cluster,
+			Epoch:    next.FirstEpoch(),
+			Supports: coord.ClusterVersions{Oldest: next - 1, Newest: next},
 		}
 		if err := CheckDescription(&ring, coord.StorageNode{ID: c.id}, who); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)

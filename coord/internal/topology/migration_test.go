@@ -48,26 +48,32 @@ func TestMigrationSteps(t *testing.T) {
 		uncleaned, undoUncleaned []string
 	}{
 		{"add", coord.Migration{Kind: coord.MigrationAdd, Node: "d", Joining: joining},
-			[]string{"a", "b", "c"}, []string{"a", "b", "c", "d"}, []string{"a", "b", "c", "d"}, []string{"a", "b", "c"}, []string{"a", "b", "c"}, nil},
+			[]string{"a", "b", "c"}, []string{"a", "b", "c", "d"}, []string{"a", "b", "c", "d"},
+			[]string{"a", "b", "c"}, []string{"a", "b", "c"}, nil},
 		{"remove", coord.Migration{Kind: coord.MigrationRemove, Node: "b"},
-			[]string{"a", "b", "c"}, []string{"a", "c"}, []string{"a", "c"}, []string{"a", "b", "c"}, nil, []string{"a", "c"}},
+			[]string{"a", "b", "c"}, []string{"a", "c"}, []string{"a", "c"}, []string{"a", "b", "c"}, nil,
+			[]string{"a", "c"}},
 		{"force", coord.Migration{Kind: coord.MigrationRemove, Node: "b", Force: true},
 			[]string{"a", "b", "c"}, []string{"a", "c"}, []string{"a", "c"}, nil, nil, nil},
 		{"replace", coord.Migration{Kind: coord.MigrationReplace, Node: "a", Joining: other},
 			[]string{"a", "b", "c"}, nil, []string{"a", "b", "c"}, nil, nil, nil},
 		{"fewer replicas", coord.Migration{Kind: coord.MigrationResize, Tenant: "t", From: 3, To: 2},
-			[]string{"a", "b", "c"}, nil, []string{"a", "b", "c"}, []string{"a", "b", "c"}, []string{"a", "b", "c"}, nil},
+			[]string{"a", "b", "c"}, nil, []string{"a", "b", "c"}, []string{"a", "b", "c"},
+			[]string{"a", "b", "c"}, nil},
 		{"more replicas", coord.Migration{Kind: coord.MigrationResize, Tenant: "t", From: 1, To: 2},
-			[]string{"a", "b", "c"}, nil, []string{"a", "b", "c"}, []string{"a", "b", "c"}, nil, []string{"a", "b", "c"}},
+			[]string{"a", "b", "c"}, nil, []string{"a", "b", "c"}, []string{"a", "b", "c"}, nil,
+			[]string{"a", "b", "c"}},
 		{"zones", coord.Migration{Kind: coord.MigrationZones},
-			[]string{"a", "b", "c"}, []string{"a", "b", "c"}, []string{"a", "b", "c"}, []string{"a", "b", "c"}, []string{"a", "b", "c"}, []string{"a", "b", "c"}},
+			[]string{"a", "b", "c"}, []string{"a", "b", "c"}, []string{"a", "b", "c"}, []string{"a", "b", "c"},
+			[]string{"a", "b", "c"}, []string{"a", "b", "c"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			start := topologyOf("a", "b", "c")
 			c.m.ID = "m"
 			queued := must.Value(Queue(&start, c.m))(t)
 			if queued.Epoch != start.Epoch || queued.Version != start.Version+1 {
-				t.Errorf("waiting has epoch %d and version %d, want %d and %d", queued.Epoch, queued.Version, start.Epoch, start.Version+1)
+				t.Errorf("waiting has epoch %d and version %d, want %d and %d",
+					queued.Epoch, queued.Version, start.Epoch, start.Version+1)
 			}
 			if got := memberIDs(t, &queued); !slices.Equal(got, c.old) {
 				t.Errorf("while it waits the members are %v", got)
@@ -93,7 +99,8 @@ func TestMigrationSteps(t *testing.T) {
 			if got := memberIDs(t, &done); !slices.Equal(got, c.after) {
 				t.Errorf("afterwards the members are %v, want %v", got, c.after)
 			}
-			if (resize != nil) != (c.m.Kind == coord.MigrationResize) || (resize != nil && (resize.ReplicationFactor != c.m.To || done.TenantsEpoch != done.Epoch)) {
+			if (resize != nil) != (c.m.Kind == coord.MigrationResize) ||
+				(resize != nil && (resize.ReplicationFactor != c.m.To || done.TenantsEpoch != done.Epoch)) {
 				t.Errorf("finished: resize %+v, tenants' epoch %d of %d", resize, done.TenantsEpoch, done.Epoch)
 			}
 			if got := uncleaned(&done); !slices.Equal(got, c.uncleaned) {
@@ -143,7 +150,9 @@ func TestUncleanedNodesWait(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	grown := must.Value(func() (coord.Topology, error) {
 		start := topologyOf("a", "b", "c")
-		q, err := Queue(&start, coord.Migration{ID: "1", Kind: coord.MigrationAdd, Node: "d", Joining: &coord.StorageNode{ID: "d", VirtualNodes: 8}})
+		q, err := Queue(&start, coord.Migration{
+			ID: "1", Kind: coord.MigrationAdd, Node: "d", Joining: &coord.StorageNode{ID: "d", VirtualNodes: 8},
+		})
 		if err != nil {
 			return q, err
 		}
@@ -171,7 +180,9 @@ func TestUncleanedNodesWait(t *testing.T) {
 func TestQueueBounds(t *testing.T) {
 	q := topologyOf("a", "b", "c")
 	resize := func(i int) coord.Migration {
-		return coord.Migration{ID: fmt.Sprint(i), Kind: coord.MigrationResize, Tenant: fmt.Sprint("t", i), From: 1, To: 2}
+		return coord.Migration{
+			ID: fmt.Sprint(i), Kind: coord.MigrationResize, Tenant: fmt.Sprint("t", i), From: 1, To: 2,
+		}
 	}
 	for i := range maxWaitingMigrations {
 		q = must.Value(Queue(&q, resize(i)))(t)
@@ -189,8 +200,10 @@ func TestQueueBounds(t *testing.T) {
 		q = must.Value(Queue(&q, resize(1000+i)))(t)
 		q = must.Value(Cancel(&q, fmt.Sprint(1000+i), time.Unix(5000, 0)))(t)
 	}
-	if len(q.Migrations) != keptMigrations || q.Migrations[len(q.Migrations)-1].ID != "1049" || q.Migration("0") != nil {
-		t.Errorf("%d ended migrations are remembered, the last is %s", len(q.Migrations), q.Migrations[len(q.Migrations)-1].ID)
+	if len(q.Migrations) != keptMigrations || q.Migrations[len(q.Migrations)-1].ID != "1049" ||
+		q.Migration("0") != nil {
+		t.Errorf("%d ended migrations are remembered, the last is %s",
+			len(q.Migrations), q.Migrations[len(q.Migrations)-1].ID)
 	}
 }
 

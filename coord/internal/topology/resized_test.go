@@ -8,8 +8,13 @@ import (
 )
 
 func TestResized(t *testing.T) {
-	ended := func(kind coord.MigrationKind, status coord.MigrationStatus, keyspace string, joint uint64) coord.Migration {
-		return coord.Migration{Kind: kind, Status: status, Tenant: keyspace, Keyspace: keyspace, To: 5, Joint: joint, EndedAt: time.Unix(1, 0)}
+	ended := func(
+		kind coord.MigrationKind, status coord.MigrationStatus, keyspace string, joint uint64,
+	) coord.Migration {
+		return coord.Migration{
+			Kind: kind, Status: status, Tenant: keyspace, Keyspace: keyspace, To: 5, Joint: joint,
+			EndedAt: time.Unix(1, 0),
+		}
 	}
 	resize := func(keyspace string, joint uint64) coord.Migration {
 		return ended(coord.MigrationResize, coord.MigrationCompleted, keyspace, joint)
@@ -24,7 +29,9 @@ func TestResized(t *testing.T) {
 		"resized":                {12, []coord.Migration{resize("t", 11)}, 5},
 		"read during the resize": {11, []coord.Migration{resize("t", 10)}, 5},
 		"another tenant":         {12, []coord.Migration{resize("u", 11)}, 3},
-		"cancelled":              {12, []coord.Migration{ended(coord.MigrationResize, coord.MigrationCancelled, "t", 11)}, 3},
+		"cancelled": {
+			12, []coord.Migration{ended(coord.MigrationResize, coord.MigrationCancelled, "t", 11)}, 3,
+		},
 		"several migrations":     {16, []coord.Migration{add, resize("t", 13), resize("u", 15)}, 5},
 		"a forgotten migration":  {14, []coord.Migration{resize("u", 13)}, 0},
 		"reissued during a join": {12, []coord.Migration{add}, 0},

@@ -17,6 +17,7 @@ func Restored(t *coord.Topology, version uint64) coord.Topology {
 func Reissued(t *coord.Topology, epoch uint64) coord.Topology {
 	next := NextVersion(t)
 	next.Epoch = max(next.Epoch, epoch) + 1
-	next.TenantsEpoch = next.Epoch // Cached tenants become invalid: a replaced ring may have had other replication factors.
+	// Cached tenants become invalid: a replaced ring may have had other replication factors.
+	next.TenantsEpoch = next.Epoch
 	return next
 }

@@ -22,7 +22,8 @@ func Founded(first coord.Topology, version coord.ClusterVersion) coord.Topology 
 func Upgraded(t *coord.Topology, to coord.ClusterVersion) (coord.Topology, error) {
 	if len(t.Nodes) == 0 {
 		return coord.Topology{},
-			fmt.Errorf("%w: the cluster has no storage nodes; start them, or if the metadata store was lost, run: coordinator recover HOST:PORT",
+			fmt.Errorf("%w: the cluster has no storage nodes; start them, or if the metadata store was lost, run: "+
+				"coordinator recover HOST:PORT",
 				coord.ErrUpgradeBlocked)
 	}
 	if m := Unfinished(t, func(*coord.Migration) bool { return true }); m != nil {

@@ -37,7 +37,8 @@ func (w *window) after(position uint64) []coord.KeyChange {
 // dropThrough forgets the changes up to a position, except for the newest minWindow changes.
 func (w *window) dropThrough(position uint64) {
 	for len(w.news) > minWindow && w.news[0].At <= position {
-		// Reslicing avoids a copy for each change. A later append frees the dropped changes, unless the keys fall quiet.
+		// Reslicing avoids a copy for each change. A later append frees the dropped changes,
+		// unless the keys fall quiet.
 		w.begin = w.news[0].At
 		w.news = w.news[1:]
 		if len(w.news) == minWindow {

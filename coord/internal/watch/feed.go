@@ -42,12 +42,13 @@ type feed struct {
 	seen      *cluster.View // seen is the newest view for which all watches have been woken.
 	audiences audiences
 	announced map[string]*announced // announced has the changed keys that the feed is about to read.
-	tails     map[uint64]*tail      // tails has each node's newest changes, by the hash of the node's disk UUID (diskKey).
-	reads     map[string]*keyRead   // reads has the running or cached read of each changed key.
-	finished  []*keyRead            // finished contains the cached reads of changed keys, oldest first.
-	bytes     int                   // bytes is the total size of the values in the cached reads (f.finished).
-	reading   int
-	queue     []*watch // queue contains the watches that wait for a free read (maxReading), oldest first.
+	// tails has each node's newest changes, by the hash of the node's disk UUID (diskKey).
+	tails    map[uint64]*tail
+	reads    map[string]*keyRead // reads has the running or cached read of each changed key.
+	finished []*keyRead          // finished contains the cached reads of changed keys, oldest first.
+	bytes    int                 // bytes is the total size of the values in the cached reads (f.finished).
+	reading  int
+	queue    []*watch // queue contains the watches that wait for a free read (maxReading), oldest first.
 }
 
 func newFeed(h *Hub, tenant, keyspace string) *feed {
@@ -106,7 +107,8 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer, quorum in
 func (f *feed) read(ctx context.Context, a *audience, id, after uint64, othersSuffice bool) (coord.ChangesPage, error) {
 	f.mu.Lock()
 	t := f.tails[id]
-	if t == nil || t.begin == 0 || after > t.end { // A watch that resumes from another coordinator may be ahead of the cached log.
+	if t == nil || t.begin == 0 || after > t.end {
+		// A watch that resumes from another coordinator may be ahead of the cached log.
 		f.mu.Unlock()
 		return coord.ChangesPage{}, nil
 	}

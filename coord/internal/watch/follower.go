@@ -13,14 +13,16 @@ import (
 // the key that finds the changed version or a higher version: then the client has seen the change, or a successor.
 // The result of a quorum read is committed, and never older than an earlier result.
 type follower struct {
-	epoch   uint64                   // epoch belongs to the ring whose nodes' change logs are read.
-	logs    map[uint64]*followedLog  // logs has the position in each node's change log, by diskKey of the node's disk.
-	alone   bool                     // alone is set if one replica is a quorum, so a version may be in only one node's log.
+	epoch uint64                  // epoch belongs to the ring whose nodes' change logs are read.
+	logs  map[uint64]*followedLog // logs has the position in each node's change log, by diskKey of the node's disk.
+	// alone is set if one replica is a quorum, so a version may be in only one node's log.
+	alone   bool
 	pending map[string]pendingKey    // pending contains the changed keys that the watch has yet to read.
 	sent    [2]map[string]coord.Head // sent remembers recently sent versions; sent[0] is the newer map.
 	locked  map[string]*lockedKey    // locked contains the keys that were locked at the last read.
-	settled []byte                   // settled is the resume token as of the last time when all keys in f.pending had been read.
-	token   []byte                   // token is the resume token for the client, or nil if there is none yet.
+	// settled is the resume token as of the last time when all keys in f.pending had been read.
+	settled []byte
+	token   []byte // token is the resume token for the client, or nil if there is none yet.
 
 	wall     func() time.Time // wall reads the coordinator's clock.
 	keyspace uint64           // keyspace is the keyspace's hash in resume tokens, or 0 before the first token.
@@ -29,8 +31,9 @@ type follower struct {
 // lockedKey is a key whose lock holds the resume token back. The lock's transaction may have committed a change,
 // which no log reports until the lock is resolved. So a watch that resumes must read the key again.
 type lockedKey struct {
-	id              coord.TransactionID
-	token           []byte // token is a resume token from before the key's change, or nil if no node's change log had the key.
+	id coord.TransactionID
+	// token is a resume token from before the key's change, or nil if no node's change log had the key.
+	token           []byte
 	found, followed time.Time
 }
 

@@ -40,7 +40,8 @@ type watch struct {
 	audience *audience
 
 	// feed.mu guards the next four fields.
-	lastKey     string // lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
+	// lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
+	lastKey     string
 	lastVersion coord.Head
 	repeats     int  // repeats counts those reports.
 	queued      bool // queued is set while the watch is in feed.queue.
@@ -87,7 +88,8 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 	return w.run(ctx)
 }
 
-// restart forgets the positions in the nodes' change logs. The watch then sends all existing keys, unless fromNow is set.
+// restart forgets the positions in the nodes' change logs. The watch then sends all existing keys,
+// unless fromNow is set.
 func (w *watch) restart(fromNow bool) {
 	w.follower = &follower{wall: w.hub.wall}
 	w.view = nil

@@ -17,7 +17,10 @@ import (
 
 func head(timestamp int64, tombstone bool) []byte {
 	return headcodec.AppendHead(nil, &coord.Head{
-		Timestamp: timestamp, Writer: coord.Writer{ID: "c1", Incarnation: 3}, Clock: coord.Clock{}.With("c1", 7, timestamp), Tombstone: tombstone,
+		Timestamp: timestamp,
+		Writer:    coord.Writer{ID: "c1", Incarnation: 3},
+		Clock:     coord.Clock{}.With("c1", 7, timestamp),
+		Tombstone: tombstone,
 	})
 }
 
@@ -34,7 +37,12 @@ func example() (*Contents, []step) {
 	for i := range 3 {
 		v := &Versions{Token: fmt.Sprint("behind ", i)}
 		for j := range 4 {
-			one := &Version{Key: fmt.Sprintf("%d/%d", i, j), Head: head(int64(9+i+j), j == 1), Value: bytes.Repeat([]byte{0, 0xff}, i*j), Undecided: j == 3}
+			one := &Version{
+				Key:       fmt.Sprintf("%d/%d", i, j),
+				Head:      head(int64(9+i+j), j == 1),
+				Value:     bytes.Repeat([]byte{0, 0xff}, i*j),
+				Undecided: j == 3,
+			}
 			if j == 1 {
 				one.Value = nil
 			}
@@ -52,7 +60,13 @@ func example() (*Contents, []step) {
 	add(func(w *Writer) error { return w.Tenant(&Tenant{ID: "c"}) })
 	add(func(w *Writer) error { return w.TenantEnd(true) })
 	add(end)
-	return &Contents{CreatedAt: 5, Moment: 5000, Version: "v1", Tenants: []string{"a", "b", "c"}, Nodes: []Node{{ID: "s1", Host: "h", Port: 7, VirtualNodes: 150, Status: "active"}}}, steps
+	return &Contents{
+		CreatedAt: 5,
+		Moment:    5000,
+		Version:   "v1",
+		Tenants:   []string{"a", "b", "c"},
+		Nodes:     []Node{{ID: "s1", Host: "h", Port: 7, VirtualNodes: 150, Status: "active"}},
+	}, steps
 }
 
 func end(w *Writer) error { return w.End(nil) }
@@ -108,7 +122,12 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	if got.Token != "" || len(got.Versions) != 4 {
 		t.Fatalf("versions %+v", got)
 	}
-	want := &Version{Key: "2/3", Head: head(14, false), Value: []byte{0, 255, 0, 255, 0, 255, 0, 255, 0, 255, 0, 255}, Undecided: true}
+	want := &Version{
+		Key:       "2/3",
+		Head:      head(14, false),
+		Value:     []byte{0, 255, 0, 255, 0, 255, 0, 255, 0, 255, 0, 255},
+		Undecided: true,
+	}
 	if !reflect.DeepEqual(got.Versions[3], want) {
 		t.Errorf("version %+v, want %+v", got.Versions[3], want)
 	}
@@ -155,7 +174,8 @@ func TestAFileThatIsCutIsNotWhole(t *testing.T) {
 			t.Fatalf("cut after %d bytes: %v", size, err)
 		}
 	}
-	if _, err := read(append(bytes.Clone(file), 0)); err == nil || !strings.Contains(err.Error(), "expected the end of the file") {
+	_, err := read(append(bytes.Clone(file), 0))
+	if err == nil || !strings.Contains(err.Error(), "expected the end of the file") {
 		t.Errorf("with one more byte: %v", err)
 	}
 }
@@ -248,7 +268,8 @@ func FuzzReader(f *testing.F) {
 	f.Fuzz(func(t *testing.T, file []byte) {
 		blocks, err := read(file)
 		if err != nil {
-			if len(blocks) > 0 && blocks[len(blocks)-1].Kind == KindEnd && !strings.Contains(err.Error(), "the end of the file") {
+			if len(blocks) > 0 && blocks[len(blocks)-1].Kind == KindEnd &&
+				!strings.Contains(err.Error(), "the end of the file") {
 				t.Errorf("after the end: %v", err)
 			}
 			return
@@ -267,7 +288,10 @@ func FuzzReader(f *testing.F) {
 
 // FuzzVersions is like FuzzReader, but without the checksums, which would reject most inputs.
 func FuzzVersions(f *testing.F) {
-	f.Add(appendVersions(nil, &Versions{Token: "t", Versions: []*Version{{Key: "k", Head: head(4, false), Value: []byte("v")}, {Key: "d", Head: head(5, true)}}}, formatMoment))
+	f.Add(appendVersions(nil, &Versions{
+		Token:    "t",
+		Versions: []*Version{{Key: "k", Head: head(4, false), Value: []byte("v")}, {Key: "d", Head: head(5, true)}},
+	}, formatMoment))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		v, err := decodeVersions(payload, formatMoment)
@@ -278,7 +302,9 @@ func FuzzVersions(f *testing.F) {
 			return
 		}
 		for _, one := range v.Versions {
-			if h, _, err := headcodec.DecodeHead(one.Head, nil); err != nil || one.Key == "" || len(one.Key) > coord.MaxKeyBytes || len(one.Value) > coord.MaxValueBytes || (h.Tombstone && len(one.Value) > 0) {
+			h, _, err := headcodec.DecodeHead(one.Head, nil)
+			if err != nil || one.Key == "" || len(one.Key) > coord.MaxKeyBytes ||
+				len(one.Value) > coord.MaxValueBytes || (h.Tombstone && len(one.Value) > 0) {
 				t.Errorf("%+v is taken for a version: %v", one, err)
 			}
 		}

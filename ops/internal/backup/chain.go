@@ -57,7 +57,9 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 		case f == last:
 			return nil, fmt.Errorf("the backup does not contain tenant %q, or not in the order of ids", id)
 		}
-		break // This backup file has all keys, no such tenant, or a deleted tenant with the same id, so older files are ignored.
+		// This backup file has all keys, no such tenant, or a deleted tenant with the same id,
+		// so older files are ignored.
+		break
 	}
 	return last.tenant, nil
 }

@@ -91,11 +91,16 @@ func readers(files [][]byte) (all []io.Reader) {
 
 func TestChainHasTheNewestOfEachKey(t *testing.T) {
 	both := map[string]int64{"a": 1, "b": 1}
-	full := fileOf(t, both, stored{"a", "same", 1}, stored{"a", "changed", 1}, stored{"a", "deleted", 1}, stored{"b", "same", 1}, stored{"a", "ahead", 9})
-	second := fileOf(t, both, stored{"a", "changed", 2}, stored{"a", "deleted", -2}, stored{"a", "created", 2}, stored{"a", "ahead", 2})
+	full := fileOf(t, both, stored{"a", "same", 1}, stored{"a", "changed", 1}, stored{"a", "deleted", 1},
+		stored{"b", "same", 1}, stored{"a", "ahead", 9})
+	second := fileOf(t, both, stored{"a", "changed", 2}, stored{"a", "deleted", -2}, stored{"a", "created", 2},
+		stored{"a", "ahead", 2})
 	third := fileOf(t, both, stored{"a", "changed", 3}, stored{"b", "created", 3})
 	ids := []string{"a", "b"}
-	if got, want := chained(t, ids, full, second, third), "a/ahead=9 a/changed=3 a/created=2 a/deleted= a/same=1 b/created=3 b/same=1"; got != want {
+	got := chained(t, ids, full, second,
+		third)
+	want := "a/ahead=9 a/changed=3 a/created=2 a/deleted= a/same=1 b/created=3 b/same=1"
+	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 	if got, want := chained(t, ids[1:], full, second, third), "b/created=3 b/same=1"; got != want {
@@ -107,7 +112,9 @@ func TestLastSnapshotOfAKeyWins(t *testing.T) {
 	a := map[string]int64{"a": 1}
 	full := fileAt(t, 1, a, stored{"a", "same", 1}, stored{"a", "failed", 9}, stored{"a", "aborted", 9})
 	second := fileAt(t, 2, a, stored{"a", "failed", 2}, stored{"a", "aborted", -1})
-	if got, want := chained(t, []string{"a"}, full, second, fileAt(t, 3, a)), "a/aborted= a/failed=2 a/same=1"; got != want {
+	got := chained(t, []string{"a"}, full, second, fileAt(t, 3, a))
+	want := "a/aborted= a/failed=2 a/same=1"
+	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }

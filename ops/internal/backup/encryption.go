@@ -40,7 +40,8 @@ func publicKeys(lists []string) (keys []string) {
 			words := strings.Fields(key)
 			inComment = len(words) > 2 && strings.HasPrefix(key, "ssh-") && !strings.Contains(key, "\n")
 			if inComment {
-				key = words[0] + " " + words[1] // The comment of an SSH key must neither show in a manifest nor begin a new chain.
+				// The comment of an SSH key must neither show in a manifest nor begin a new chain.
+				key = words[0] + " " + words[1]
 			}
 			keys = append(keys, key)
 		}
@@ -63,7 +64,8 @@ func encrypt(w io.Writer, keys []string) (io.WriteCloser, error) {
 			err = nil
 		}
 		if err != nil || len(parsed) != 1 {
-			return nil, errors.New("want one public key that begins with age1, as age-keygen -y prints it, or with ssh-ed25519 or ssh-rsa")
+			return nil, errors.New("want one public key that begins with age1, as age-keygen -y prints it, " +
+				"or with ssh-ed25519 or ssh-rsa")
 		}
 		recipients = append(recipients, parsed...)
 	}
@@ -95,7 +97,8 @@ func readIdentities(path string) ([]age.Identity, error) {
 	if identity, err := agessh.ParseIdentity(text); err == nil {
 		return []age.Identity{identity}, nil
 	}
-	return nil, fmt.Errorf("-identity: %s is not a file of secret keys; want one of age-keygen, or an SSH key of type ed25519 or rsa, without a passphrase", path)
+	return nil, fmt.Errorf("-identity: %s is not a file of secret keys; want one of age-keygen, "+
+		"or an SSH key of type ed25519 or rsa, without a passphrase", path)
 }
 
 // plaintext reads a decrypted backup.

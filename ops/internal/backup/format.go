@@ -116,9 +116,10 @@ func (e *DamageError) Error() string {
 
 // Contents describes a backup.
 type Contents struct {
-	ID        string   `json:"id"`
-	CreatedAt int64    `json:"created_at"` // CreatedAt is when the backup began, in Unix seconds by the cluster's clock.
-	Version   string   `json:"version"`    // Version is the coordinator's release.
+	ID string `json:"id"`
+	// CreatedAt is when the backup began, in Unix seconds by the cluster's clock.
+	CreatedAt int64    `json:"created_at"`
+	Version   string   `json:"version"` // Version is the coordinator's release.
 	Only      string   `json:"only,omitempty"`
 	Tenants   []string `json:"tenants"` // Tenants lists the tenant ids in file order.
 	Nodes     []Node   `json:"nodes"`   // Nodes is informational; a restore ignores the list.

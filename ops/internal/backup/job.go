@@ -21,8 +21,9 @@ import (
 // Options select the contents of a backup.
 type Options struct {
 	Tenant string // Tenant limits the backup to one tenant. An empty Tenant selects all tenants.
-	Since  string // The field Since, if set, makes the backup incremental: the previous backup's path, or "-" for Stdin.
-	Stdin  io.Reader
+	// The field Since, if set, makes the backup incremental: the previous backup's path, or "-" for Stdin.
+	Since string
+	Stdin io.Reader
 	// AcceptDataLoss reads from whichever replicas respond, without a quorum. Such a backup cannot be incremental.
 	AcceptDataLoss bool
 }
@@ -42,7 +43,8 @@ type Result struct {
 	// MissingTenants lists the tenants that could not be read. Tenants does not count them.
 	MissingTenants []string `json:"missing_tenants,omitempty"`
 
-	DataLoss     bool                `json:"data_loss,omitempty"` // DataLoss is set if the data was read without a quorum.
+	// DataLoss is set if the data was read without a quorum.
+	DataLoss     bool                `json:"data_loss,omitempty"`
 	MissingNodes remote.MissingNodes `json:"missing_nodes,omitempty"`
 }
 
@@ -167,7 +169,8 @@ func (b *backupJob) writeFile(ctx context.Context, path string) error {
 		return fmt.Errorf("%s is being written by another backup", partial)
 	}
 	defer lock.Close()
-	if err := checkAbsent(path); err != nil { // Another backup may have renamed the open file before the lock was taken.
+	if err := checkAbsent(path); err != nil {
+		// Another backup may have renamed the open file before the lock was taken.
 		return err
 	}
 	_, err = NewReader(f)

@@ -51,13 +51,15 @@ func (b *backupJob) list(ctx context.Context, c *Contents) error {
 	}
 	for _, id := range known.GetUnrecordedTenants() {
 		if b.opts.Tenant == "" {
-			b.reporter.Printf("warning: the keys of %q are not backed up, because there is no such tenant; see: coordinator status", id)
+			b.reporter.Printf("warning: the keys of %q are not backed up, because there is no such tenant; see: "+
+				"coordinator status", id)
 		}
 	}
 	return nil
 }
 
-// record reports a verified backup of all tenants to the cluster's metrics, unless the backup lacked a quorum or a tenant.
+// record reports a verified backup of all tenants to the cluster's metrics,
+// unless the backup lacked a quorum or a tenant.
 // A failure is only a warning: the backup is still good, and the alert for old backups reveals a lasting failure.
 func (b *backupJob) record(ctx context.Context) {
 	c := b.contents

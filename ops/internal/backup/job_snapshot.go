@@ -61,7 +61,8 @@ func (b *backupJob) begin(ctx context.Context) error {
 	if len(b.snapshot) > 0 {
 		c.Moment = begun.GetMomentMs()
 	} else if !c.DataLoss {
-		b.reporter.Printf("warning: this backup is not of one moment, and may have only a part of a transaction, because the upgrade of the cluster is not finished; see: coordinator upgrade status")
+		b.reporter.Printf("warning: this backup is not of one moment, and may have only a part of a transaction, " +
+			"because the upgrade of the cluster is not finished; see: coordinator upgrade status")
 	}
 	if b.previous == nil {
 		return nil

@@ -98,7 +98,8 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing, cluster string
 		return nil
 	}
 	m, err := readManifest(ctx, s.store, s.last.Name)
-	if errors.Is(err, fs.ErrNotExist) { // Another command has made a full backup meanwhile, and removed the earlier backups.
+	if errors.Is(err, fs.ErrNotExist) {
+		// Another command has made a full backup meanwhile, and removed the earlier backups.
 		return nil
 	} else if err != nil {
 		return err
@@ -213,7 +214,8 @@ func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	}
 	if own.Problem != "" {
 		err := fmt.Errorf("%s was written, but cannot be restored: %s; run the command again", path, own.Problem)
-		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix)) // The broken backup is withdrawn, or a restore would pick it as the newest.
+		// The broken backup is withdrawn, or a restore would pick it as the newest.
+		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix))
 	}
 	s.record(ctx)
 	r := s.result(path)

@@ -112,7 +112,8 @@ func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err erro
 		TenantId: id, Snapshot: b.snapshot, ClusterId: b.contents.Cluster,
 		Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss,
 	}
-	// Only changes are exported, unless the tenant was created after the previous backup or is missing from that backup.
+	// Only changes are exported, unless the tenant was created after the previous backup or is missing
+	// from that backup.
 	if p := b.previous; b.contents.Previous != nil {
 		t.Whole = !t.same(p.settings[id]) || !p.has(id)
 		if !t.Whole {

@@ -69,7 +69,8 @@ func list(ctx context.Context, store Store) (listing, error) {
 		case !ok:
 		case strings.HasSuffix(o.Name, manifestSuffix):
 			e := &Entry{Manifest: Manifest{Name: name, Time: began}}
-			if o.Modified.Before(began) { // A name from a wrong clock must not make an unreadable manifest the newest forever.
+			if o.Modified.Before(began) {
+				// A name from a wrong clock must not make an unreadable manifest the newest forever.
 				e.Time = o.Modified.UTC()
 			}
 			l.entries = append(l.entries, e)

@@ -38,10 +38,12 @@ const (
 // So a failed backup leaves the existing backups intact. Two incremental backups that run at the same time
 // build on the same earlier backup, and each of the two can be restored.
 type Manifest struct {
-	Name     string    `json:"name"`
-	Time     time.Time `json:"time"`               // Time is the backup's moment by the cluster's clock. Without OneMoment, Time is when the backup ended.
-	Chain    string    `json:"chain"`              // Chain names the full backup that a restore of this backup starts from.
-	Previous string    `json:"previous,omitempty"` // Previous names the backup that an incremental backup builds on.
+	Name string `json:"name"`
+	// Time is the backup's moment by the cluster's clock. Without OneMoment, Time is when the backup ended.
+	Time time.Time `json:"time"`
+	// Chain names the full backup that a restore of this backup starts from.
+	Chain    string `json:"chain"`
+	Previous string `json:"previous,omitempty"` // Previous names the backup that an incremental backup builds on.
 	Place
 
 	OneMoment bool     `json:"one_moment,omitempty"`      // OneMoment is set if the backup comes from a snapshot.
@@ -55,13 +57,15 @@ type Manifest struct {
 	Size       int64    `json:"size"`                 // Size is the data object's size in bytes.
 	SHA256     string   `json:"sha256"`               // SHA256 is the data object's hexadecimal digest.
 
-	Base *Base `json:"base,omitempty"` // Base holds the starting point of the next incremental backup. List omits Base, which may be large.
+	// Base holds the starting point of the next incremental backup. List omits Base, which may be large.
+	Base *Base `json:"base,omitempty"`
 }
 
 // Place orders the backups of a store without trusting a clock. Release 0.1.0 writes no Place, but dates each backup
 // later than all backups that 0.1.0 can read.
 type Place struct {
-	// Number is one more than the highest number in the store when the backup began. Concurrent backups may share a number.
+	// Number is one more than the highest number in the store when the backup began.
+	// Concurrent backups may share a number.
 	Number int64 `json:"number,omitempty"`
 	// After is the Time of the last backup that release 0.1.0 had written to the store by then, or zero.
 	After time.Time `json:"after,omitzero"`
@@ -99,16 +103,19 @@ func (m *Manifest) check() error {
 
 // Base is what the next incremental backup needs to know of a backup.
 type Base struct {
-	ID        string    `json:"id"` // ID, CreatedAt and Mark are copied from the backup file.
-	CreatedAt int64     `json:"created_at"`
-	Mark      []byte    `json:"mark"`
-	Tenants   []*Tenant `json:"tenants"` // Tenants omits tenants that were deleted during the backup, or could not be read.
+	ID        string `json:"id"` // ID, CreatedAt and Mark are copied from the backup file.
+	CreatedAt int64  `json:"created_at"`
+	Mark      []byte `json:"mark"`
+	// Tenants omits tenants that were deleted during the backup, or could not be read.
+	Tenants []*Tenant `json:"tenants"`
 }
 
-// storedManifest adds a checksum to a manifest, because a damaged Base could make the next incremental backup miss keys.
+// storedManifest adds a checksum to a manifest, because a damaged Base could make the next incremental
+// backup miss keys.
 type storedManifest struct {
-	Format   int             `json:"format"`
-	Checksum string          `json:"checksum"` // Checksum is the hexadecimal SHA-256 of the JSON in the field Backup, without white space.
+	Format int `json:"format"`
+	// Checksum is the hexadecimal SHA-256 of the JSON in the field Backup, without white space.
+	Checksum string          `json:"checksum"`
 	Backup   json.RawMessage `json:"backup"`
 }
 

@@ -13,7 +13,8 @@ const (
 	// maxChainAge forces a full backup every week. Half a day is subtracted, so that with nightly backups
 	// the weekday of the full backup does not depend on how long a backup takes.
 	maxChainAge = 7*24*time.Hour - 12*time.Hour
-	// maxChainLength limits a full backup plus its incremental backups, because a restore holds a block of each in memory.
+	// maxChainLength limits a full backup plus its incremental backups,
+	// because a restore holds a block of each in memory.
 	maxChainLength = 25
 	// abandonedAfter is the age at which a backup without a manifest counts as failed. The limit is well
 	// above a day, so that a nightly backup never aborts a slow backup from the night before.
@@ -22,10 +23,12 @@ const (
 
 // Policy says how backups are kept in a Store.
 type Policy struct {
-	// Keep is how long a full backup and its incremental backups stay after the last of these was made; 0 means forever.
+	// Keep is how long a full backup and its incremental backups stay after the last of these was made;
+	// 0 means forever.
 	// The newest such group always stays, and so do the last complete backup of each tenant and of all tenants.
 	Keep time.Duration
-	// Recipients are public keys of age or SSH, or comma-separated lists of keys. Without recipients, backups are not encrypted.
+	// Recipients are public keys of age or SSH, or comma-separated lists of keys.
+	// Without recipients, backups are not encrypted.
 	Recipients []string
 	// Full forces a full backup instead of an incremental backup.
 	Full bool
@@ -47,7 +50,8 @@ func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 		return last.Problem
 	case slices.ContainsFunc(chain, func(e *Entry) bool { return e.touched }):
 		return "an object of the last chain was modified after its backup"
-	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)): // One secret key must decrypt a full backup and all its incremental backups.
+	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)):
+		// One secret key must decrypt a full backup and all its incremental backups.
 		return "the recipients have changed"
 	case len(chain) >= maxChainLength:
 		return "the last chain has " + human.Count(int64(len(chain)), "backup")
@@ -81,8 +85,8 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 		if !e.Time.After(now) { // A backup that is dated in the future counts as made with its successor.
 			made = e.Time
 		}
-		// A chain (a full backup and its incremental backups) stays unless the chain ended before the new backup's chain
-		// began. Otherwise two commands that run at once could remove each other's chains.
+		// A chain (a full backup and its incremental backups) stays unless the chain ended before the new backup's
+		// chain began. Otherwise two commands that run at once could remove each other's chains.
 		if now.Sub(made) <= p.Keep || e.compare(&full.Manifest) >= 0 {
 			needed[e.Chain] = true
 		}

@@ -25,14 +25,16 @@ const importsAtOnce = 4
 
 // RestoreOptions select what is restored, and how.
 type RestoreOptions struct {
-	Tenant   string    // Tenant selects one tenant. An empty Tenant selects all tenants.
-	Into     string    // Into, together with Tenant, is the id under which the tenant is restored.
-	Prefixes []string  // Prefixes select keys. Without prefixes, all keys are restored.
-	AsNew    bool      // AsNew writes the values as new versions, which replace later changes.
-	Deleted  bool      // Deleted, together with AsNew, restores only the keys that the cluster no longer has.
-	Plan     bool      // Plan selects a dry run, which lists the keys that a restore with AsNew would overwrite or create.
-	Create   bool      // Create creates missing tenants instead of failing. With Into, Create also refuses a tenant that has keys.
-	Stdin    io.Reader // Stdin is read for the path "-".
+	Tenant   string   // Tenant selects one tenant. An empty Tenant selects all tenants.
+	Into     string   // Into, together with Tenant, is the id under which the tenant is restored.
+	Prefixes []string // Prefixes select keys. Without prefixes, all keys are restored.
+	AsNew    bool     // AsNew writes the values as new versions, which replace later changes.
+	Deleted  bool     // Deleted, together with AsNew, restores only the keys that the cluster no longer has.
+	// Plan selects a dry run, which lists the keys that a restore with AsNew would overwrite or create.
+	Plan bool
+	// Create creates missing tenants instead of failing. With Into, Create also refuses a tenant that has keys.
+	Create bool
+	Stdin  io.Reader // Stdin is read for the path "-".
 
 	IdentityFiles []string // IdentityFiles hold the secret keys for encrypted backups.
 	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
@@ -78,14 +80,18 @@ type restoreJob struct {
 	identities []age.Identity
 	store      Store                // store is nil if the paths name plain files.
 	manifests  map[string]*Manifest // manifests maps the paths of the store's backups to the manifests.
-	others     []*Entry             // others has the store's other backups of the chosen cluster: the earlier backups, nearest first, and then the later ones.
-	opened     []io.Closer
-	conn       *remote.Conn
-	reporter   progress.Reporter
-	files      []*backupFile  // files is sorted oldest first.
-	versions   int64          // versions is how many versions will be restored, or an upper bound if there are several files.
-	limiting   errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
-	listed     atomic.Int64   // listed counts all keys that a dry run would write, including those omitted from the report.
+	// others has the store's other backups of the chosen cluster: the earlier backups, nearest first,
+	// and then the later ones.
+	others   []*Entry
+	opened   []io.Closer
+	conn     *remote.Conn
+	reporter progress.Reporter
+	files    []*backupFile // files is sorted oldest first.
+	// versions is how many versions will be restored, or an upper bound if there are several files.
+	versions int64
+	limiting errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
+	// listed counts all keys that a dry run would write, including those omitted from the report.
+	listed atomic.Int64
 
 	mu     sync.Mutex
 	result RestoreResult // While versions are imported, mu guards the counts and the changes in result.
@@ -114,10 +120,13 @@ type RestoreResult struct {
 	Tenants  int    `json:"tenants"`
 	Versions int64  `json:"versions"`
 	Written  int64  `json:"written"`
-	Kept     int64  `json:"kept"`              // Kept counts keys that the cluster had in the backup's version or a newer one.
-	Newer    int64  `json:"newer"`             // Newer counts the keys not restored because the cluster has a newer version or, with -deleted, another value.
-	Skipped  int64  `json:"skipped,omitempty"` // Skipped counts the backup's tombstones and expired values, which RestoreOptions.AsNew does not restore.
-	Bytes    int64  `json:"bytes"`
+	// Kept counts keys that the cluster had in the backup's version or a newer one.
+	Kept int64 `json:"kept"`
+	// Newer counts the keys not restored because the cluster has a newer version or, with -deleted, another value.
+	Newer int64 `json:"newer"`
+	// Skipped counts the backup's tombstones and expired values, which RestoreOptions.AsNew does not restore.
+	Skipped int64 `json:"skipped,omitempty"`
+	Bytes   int64 `json:"bytes"`
 
 	// Missing lists the tenants that were not restored completely. The reporter has received the reasons.
 	Missing []string `json:"missing_tenants,omitempty"`

@@ -73,7 +73,8 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 			chosen.Cluster, other.Cluster)
 	}
 	if name := l.orphanAfter(chosen.Time, r.opts.At); name != "" {
-		r.reporter.Printf("warning: %s is newer, but has no manifest: that backup is running or has failed, or its manifest was lost", name)
+		r.reporter.Printf("warning: %s is newer, but has no manifest: that backup is running or has failed, "+
+			"or its manifest was lost", name)
 	}
 	at := slices.Index(l.entries, chosen)
 	slices.Reverse(l.entries[:at])
@@ -98,7 +99,8 @@ func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) erro
 	if err != nil || begun.GetClusterId() != chosen.Cluster {
 		return err
 	}
-	return fmt.Errorf("that backup is of this cluster itself; choose -cluster %s for it, or -cluster %s for the other one (last at %s)",
+	return fmt.Errorf("that backup is of this cluster itself; choose -cluster %s for it, "+
+		"or -cluster %s for the other one (last at %s)",
 		chosen.Cluster, other.Cluster, other.when())
 }
 
@@ -119,7 +121,8 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 		return nil, errors.New("there are no backups")
 	}
 	at := opts.At
-	if !at.IsZero() && at.Nanosecond() == 0 { // A time in whole seconds, as the list of backups shows, covers that entire second.
+	if !at.IsZero() && at.Nanosecond() == 0 {
+		// A time in whole seconds, as the list of backups shows, covers that entire second.
 		at = at.Add(time.Second - 1)
 	}
 	matching := listing{entries: slices.DeleteFunc(slices.Clone(l.entries), func(e *Entry) bool {
@@ -131,7 +134,8 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
 		matching.entries = slices.DeleteFunc(matching.entries, func(e *Entry) bool { return e.Only != "" })
 	}
-	if !at.IsZero() { // The times decide, so that a later backup from a clock that was behind does not hide the earlier ones.
+	if !at.IsZero() {
+		// The times decide, so that a later backup from a clock that was behind does not hide the earlier ones.
 		slices.SortStableFunc(matching.entries, func(a, b *Entry) int { return a.Time.Compare(b.Time) })
 	}
 	chosen := matching.last(func(*Entry) bool { return true })

@@ -72,9 +72,9 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 	return cmp.Or(imports.Wait(), ctx.Err())
 }
 
-// tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow, except in a dry
-// run, which returns nil for a missing tenant. The result limits holds the rate limits and quota that the caller must
-// still restore, and is zero if RestoreOptions.AsNew is set and the tenant existed.
+// tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow, except in a
+// dry run, which returns nil for a missing tenant. The result limits holds the rate limits and quota that the caller
+// must still restore, and is zero if RestoreOptions.AsNew is set and the tenant existed.
 func (r *restoreJob) tenant(
 	ctx context.Context, id string, t *Tenant,
 ) (made *pb.GetTenantResponse, limits Limits, err error) {
@@ -86,7 +86,8 @@ func (r *restoreJob) tenant(
 	if err == nil && r.opts.Into != "" && r.opts.Create {
 		err = r.conn.Retry(ctx, func(ctx context.Context) error { return r.checkEmpty(ctx, id) })
 	}
-	if r.opts.AsNew && err == nil { // A restore with -as-new only rewrites keys, so an existing tenant keeps its current limits.
+	if r.opts.AsNew && err == nil {
+		// A restore with -as-new only rewrites keys, so an existing tenant keeps its current limits.
 		return made, Limits{}, nil
 	}
 	if status.Code(err) == codes.NotFound {
@@ -101,7 +102,8 @@ func (r *restoreJob) tenant(
 		_, err = call(ctx, r.conn, r.conn.CreateTenant,
 			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
 		if remote.Reason(err) == "INVALID_REPLICATION_FACTOR" {
-			return nil, Limits{}, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
+			return nil, Limits{}, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
+				"does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
 				id, t.ReplicationFactor, id, err)
 		}
 		// An earlier attempt may have created the tenant and lost the response.
@@ -125,7 +127,8 @@ func (r *restoreJob) checkEmpty(ctx context.Context, id string) error {
 		var page *pb.ExportVersionsResponse
 		page, err = stream.Recv()
 		if len(page.GetVersions()) > 0 {
-			return errors.New("the tenant is not empty; choose another name for -into, or add -create=false to merge into the tenant or to continue a restore")
+			return errors.New("the tenant is not empty; choose another name for -into, " +
+				"or add -create=false to merge into the tenant or to continue a restore")
 		}
 	}
 	if err == io.EOF {

@@ -39,7 +39,8 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	if err != nil && u.id != "" {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.timeout)
 		defer cancel()
-		_ = b.client.AbortMultipartUpload(ctx, b.name, b.prefix+name, u.id) // A later backup cleans up if this call fails.
+		// A later backup cleans up if this call fails.
+		_ = b.client.AbortMultipartUpload(ctx, b.name, b.prefix+name, u.id)
 	}
 	return err
 }
@@ -64,7 +65,8 @@ func (u *upload) Write(p []byte) (written int, err error) {
 			continue
 		}
 		n := min(len(p)-written, size-len(u.buffer))
-		if len(u.buffer) > 0 && cap(u.buffer) < size { // The buffer gets the full size of an S3 part only at the second Write, to save memory for small objects.
+		if len(u.buffer) > 0 && cap(u.buffer) < size {
+			// The buffer gets the full size of an S3 part only at the second Write, to save memory for small objects.
 			u.buffer = append(make([]byte, 0, size), u.buffer...)
 		}
 		u.buffer = append(u.buffer, p[written:written+n]...)
@@ -83,7 +85,8 @@ func (u *upload) checksums() (md5Base64, sha256Hex string) {
 func (u *upload) sendPart() error {
 	b := u.bucket
 	key := u.bucket.prefix + u.name
-	opts := minio.PutObjectPartOptions{DisableContentSha256: true} // The library need not hash the data, because upload.checksums supplies the SHA-256.
+	// The library need not hash the data, because upload.checksums supplies the SHA-256.
+	opts := minio.PutObjectPartOptions{DisableContentSha256: true}
 	opts.Md5Base64, opts.Sha256Hex = u.checksums()
 	return b.do(u.ctx, "write", u.name, func() (err error) {
 		if u.id == "" {
@@ -114,7 +117,8 @@ func (u *upload) complete() error {
 			opts := minio.PutObjectOptions{DisableContentSha256: true, ServerSideEncryption: b.encryption}
 			info, err := b.client.PutObject(u.ctx, b.name, key, bytes.NewReader(u.buffer),
 				int64(len(u.buffer)), m, s, opts)
-			if info.VersionID != "" && info.VersionID != "null" { // Asking for the bucket's settings would need another permission.
+			if info.VersionID != "" && info.VersionID != "null" {
+				// Asking for the bucket's settings would need another permission.
 				b.versioned.Store(true)
 			}
 			return err
@@ -125,7 +129,8 @@ func (u *upload) complete() error {
 	}
 	return b.do(u.ctx, "write", u.name, func() error {
 		_, err := b.client.CompleteMultipartUpload(u.ctx, b.name, key, u.id, u.parts, minio.PutObjectOptions{})
-		if responseOf(err).Code == minio.NoSuchUpload { // An attempt whose response was lost may have completed the upload.
+		if responseOf(err).Code == minio.NoSuchUpload {
+			// An attempt whose response was lost may have completed the upload.
 			if _, missing := b.client.StatObject(u.ctx, b.name, key, minio.StatObjectOptions{}); missing == nil {
 				return nil
 			}

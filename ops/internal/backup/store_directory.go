@@ -50,7 +50,8 @@ func (d directory) List(context.Context) (all []Object, _ error) {
 	}
 	for _, f := range files {
 		switch info, err := os.Stat(d.Path(f.Name())); {
-		case errors.Is(err, fs.ErrNotExist): // A concurrent backup has renamed or removed the file since the directory was read.
+		case errors.Is(err, fs.ErrNotExist):
+			// A concurrent backup has renamed or removed the file since the directory was read.
 		case err != nil:
 			return nil, err
 		case !info.IsDir():

@@ -77,7 +77,9 @@ func TestRetention(t *testing.T) {
 			_, err := policy.prune(t.Context(), h.directory, l, l.entries[len(l.entries)-1], h.now)
 			h.must(err)
 			l = h.list()
-			if n := len(l.entries); n < min(night, int(keep/day)+1) || n > most || len(l.orphans) > 0 || l.last(func(e *Entry) bool { return e.Problem != "" }) != nil {
+			n := len(l.entries)
+			if n < min(night, int(keep/day)+1) || n > most || len(l.orphans) > 0 ||
+				l.last(func(e *Entry) bool { return e.Problem != "" }) != nil {
 				t.Fatalf("-keep %v leaves %d backups after night %d: %+v", keep, n, night, l)
 			}
 		}
@@ -111,7 +113,8 @@ func (h *history) expectAfterPrune(policy Policy, want ...*Manifest) {
 	l := h.list()
 	_, err := policy.prune(h.Context(), h.directory, l, l.last((*Entry).readable), h.now)
 	h.must(err)
-	if got := h.list().entries; !slices.EqualFunc(got, want, func(e *Entry, m *Manifest) bool { return e.Name == m.Name }) {
+	got := h.list().entries
+	if !slices.EqualFunc(got, want, func(e *Entry, m *Manifest) bool { return e.Name == m.Name }) {
 		for _, e := range got {
 			h.Errorf("left %s", e.Name)
 		}
@@ -134,7 +137,9 @@ func TestWrongClocksAndOlderReleasesKeepTheOrder(t *testing.T) {
 	again := h.add(Manifest{}, nil)
 	last := h.add(Manifest{}, nil)
 	h.expectAfterPrune(Policy{}, first, ahead, behind, right, rolledBack, stuck, again, last)
-	for at, want := range map[time.Time]*Manifest{{}: last, first.Time: first, again.Time: again, ahead.Time: ahead, behind.Time: behind} {
+	for at, want := range map[time.Time]*Manifest{
+		{}: last, first.Time: first, again.Time: again, ahead.Time: ahead, behind.Time: behind,
+	} {
 		if got, err := h.list().choose(&RestoreOptions{At: at}); err != nil || got.Name != want.Name {
 			t.Errorf("at %v: %+v, %v", at, got, err)
 		}
@@ -189,14 +194,17 @@ func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
 	stored := newDigest()
 	m := h.add(Manifest{}, nil)
 	h.must(h.Put(t.Context(), m.object(), func(object io.Writer) error {
-		w, err := NewWriter(io.MultiWriter(object, stored), &Contents{ID: "b", Cluster: "a", Previous: &Previous{ID: "a"}})
+		w, err := NewWriter(io.MultiWriter(object, stored), &Contents{
+			ID: "b", Cluster: "a", Previous: &Previous{ID: "a"},
+		})
 		h.must(err)
 		return w.End(nil)
 	}))
 	m.Size = stored.size
 	m.SHA256 = stored.String()
 	h.must(writeManifest(t.Context(), h.directory, m))
-	if _, err := Check(t.Context(), []string{string(h.directory)}, RestoreOptions{}, unreported{}); err == nil || !strings.Contains(err.Error(), "only what has changed") {
+	_, err := Check(t.Context(), []string{string(h.directory)}, RestoreOptions{}, unreported{})
+	if err == nil || !strings.Contains(err.Error(), "only what has changed") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -267,7 +275,8 @@ func TestReasonsForANewChain(t *testing.T) {
 	expect := func(want string, recipients ...string) {
 		t.Helper()
 		policy := Policy{Recipients: recipients}
-		if got := policy.newChainReason(h.list().last((*Entry).readable), h.now); !strings.Contains(got, want) || (want == "" && got != "") {
+		got := policy.newChainReason(h.list().last((*Entry).readable), h.now)
+		if !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -290,7 +299,8 @@ func TestChoiceOfABackup(t *testing.T) {
 	expect := func(opts RestoreOptions, want *Manifest, problem string) {
 		t.Helper()
 		got, err := h.list().choose(&opts)
-		if (want != nil && (err != nil || got.Name != want.Name)) || (want == nil && (err == nil || !strings.Contains(err.Error(), problem))) {
+		if (want != nil && (err != nil || got.Name != want.Name)) ||
+			(want == nil && (err == nil || !strings.Contains(err.Error(), problem))) {
 			t.Errorf("got %+v, %v; want %+v %s", got, err, want, problem)
 		}
 	}

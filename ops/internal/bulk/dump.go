@@ -148,7 +148,8 @@ func (d *dumper) read(ctx context.Context, key string) dumped {
 	if err != nil {
 		return dumped{Entry: storedEntry(key), err: err}
 	}
-	return withValue(storedEntry(key), found.Type, found.Value, max(found.ExpiresAt.UnixMilli(), 0)) // The zero Time is negative in Unix milliseconds.
+	// The zero Time is negative in Unix milliseconds.
+	return withValue(storedEntry(key), found.Type, found.Value, max(found.ExpiresAt.UnixMilli(), 0))
 }
 
 // withValue completes an entry with the type, value and expiry that the coordinator has sent.

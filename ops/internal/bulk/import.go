@@ -56,8 +56,9 @@ const skippedNames = 5
 
 // ImportResult is the result of an import.
 type ImportResult struct {
-	Written int64               `json:"written"`
-	Kept    int64               `json:"kept"` // Kept counts the keys that were not written because they existed already.
+	Written int64 `json:"written"`
+	// Kept counts the keys that were not written because they existed already.
+	Kept    int64               `json:"kept"`
 	Skipped map[string]*Skipped `json:"skipped,omitempty"`
 	Damaged int64               `json:"damaged"`
 	Failed  int64               `json:"failed"` // Failed counts the keys that could not be written.
@@ -152,7 +153,8 @@ func (i *importJob) write(e *Entry) {
 		i.kept.Add(1)
 	case errors.Is(err, client.ErrInvalidRequest) &&
 		strings.Contains(err.Error(), collection.ErrTooManyMembers.Error()):
-		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1) // The importer does not know this setting, so the coordinator's rejection decides.
+		// The importer does not know this setting, so the coordinator's rejection decides.
+		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1)
 	case i.ctx.Err() != nil: // A write that fails because the import was stopped is not reported as a failed key.
 	default:
 		n := i.Failed.Add(1)

@@ -143,7 +143,8 @@ func merge(versions []version, v *version) []version {
 		case ahead(old.Clock, v.Clock):
 			return versions
 		case v.Deleted == old.Deleted && bytes.Equal(v.Value, old.Value):
-			// Replicas store the same write at different times. The earliest time is kept, as the best estimate of the write's time.
+			// Replicas store the same write at different times.
+			// The earliest time is kept, as the best estimate of the write's time.
 			old.Time = min(old.Time, v.Time)
 			return versions
 		}

@@ -66,7 +66,8 @@ func TestReadPairDB(t *testing.T) {
 }
 
 func TestNoDataFolder(t *testing.T) {
-	if _, err := FindPairDB([]string{"testdata/rdb"}, newFound()); err == nil || !strings.Contains(err.Error(), "testdata/rdb is not") {
+	_, err := FindPairDB([]string{"testdata/rdb"}, newFound())
+	if err == nil || !strings.Contains(err.Error(), "testdata/rdb is not") {
 		t.Error(err)
 	}
 }
@@ -141,12 +142,16 @@ func TestMerge(t *testing.T) {
 		versions []version
 		want     string
 	}{
-		"greater clock":             {[]version{v("old", 9, 1, 0), v("new", 1, 2, 0)}, "new"},
-		"later of concurrent ones":  {[]version{v("first", 1, 1, 0), v("second", 2, 0, 1)}, "second"},
-		"copies that came late":     {[]version{v("first", 1, 1, 0), v("second", 2, 0, 1), v("first", 3, 1, 0)}, "second"},
-		"the same second":           {[]version{v("x", 1, 1, 0), v("y", 1, 0, 1)}, "y"},
-		"deleted":                   {[]version{v("old", 9, 1, 0), deleted}, ""},
-		"each is later than others": {[]version{v("new", 1, 2, 0), v("old", 9, 1, 0), v("concurrent", 5, 0, 1)}, "concurrent"},
+		"greater clock":            {[]version{v("old", 9, 1, 0), v("new", 1, 2, 0)}, "new"},
+		"later of concurrent ones": {[]version{v("first", 1, 1, 0), v("second", 2, 0, 1)}, "second"},
+		"copies that came late": {
+			[]version{v("first", 1, 1, 0), v("second", 2, 0, 1), v("first", 3, 1, 0)}, "second",
+		},
+		"the same second": {[]version{v("x", 1, 1, 0), v("y", 1, 0, 1)}, "y"},
+		"deleted":         {[]version{v("old", 9, 1, 0), deleted}, ""},
+		"each is later than others": {
+			[]version{v("new", 1, 2, 0), v("old", 9, 1, 0), v("concurrent", 5, 0, 1)}, "concurrent",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, order := range permutations(c.versions) {

@@ -122,10 +122,12 @@ func (f *rdbFile) header() error {
 
 // aux reads an auxiliary field.
 func (f *rdbFile) aux(to RedisSink) error {
-	name, _ := f.text(maxAuxBytes) // A name or value longer than maxAuxBytes is skipped, because the import needs no such field.
+	// A name or value longer than maxAuxBytes is skipped, because the import needs no such field.
+	name, _ := f.text(maxAuxBytes)
 	value, _ := f.text(maxAuxBytes)
 	switch string(name) {
-	case "aof-base", "aof-preamble": // These fields mark a snapshot that begins an append-only file (aof-base since Redis 7).
+	case "aof-base", "aof-preamble":
+		// These fields mark a snapshot that begins an append-only file (aof-base since Redis 7).
 		if string(value) == "1" {
 			return to.Incomplete(errAppendOnly)
 		}
@@ -142,7 +144,8 @@ func (f *rdbFile) entry(kind byte, expires int64, database uint64, onlyDB *int, 
 	begin := f.bytesRead - 1
 	layout := f.layout(kind)
 	if layout.name == "" {
-		return fmt.Errorf("the entry at byte %d has type %d, which is unknown in a file of version %s: import from the running server instead",
+		return fmt.Errorf("the entry at byte %d has type %d, which is unknown in a file of version %s: "+
+			"import from the running server instead",
 			begin, kind, f.name)
 	}
 	key, problem := f.text(coord.MaxKeyBytes)

@@ -15,8 +15,10 @@ func sample() map[string]string {
 	return map[string]string{
 		":plain": "hello", ":number": "12345", ":negative": "-7", ":leading-zero": "0042", ":empty": "",
 		":long": strings.Repeat("abcdefgh", 100), ":binary": "\x00\x01\xfe\xff", ":with-expiry": "soon @4102444800123",
-		":a-list": `list ["three","two","one"]`, ":a-set": `set ["blue","green","red"]`, ":a-number-set": `set ["1","2","3"]`,
-		":a-sorted-set": `zset {"one":1,"two":2.5}`, ":a-hash": `hash {"field1":"value1","field2":"value2"}`, "3:in-database-3": "yes",
+		":a-list": `list ["three","two","one"]`, ":a-set": `set ["blue","green","red"]`,
+		":a-number-set": `set ["1","2","3"]`,
+		":a-sorted-set": `zset {"one":1,"two":2.5}`, ":a-hash": `hash {"field1":"value1","field2":"value2"}`,
+		"3:in-database-3": "yes",
 	}
 }
 
@@ -31,11 +33,12 @@ func readFile(t testing.TB, path ...string) []byte {
 
 func TestReadRDB(t *testing.T) {
 	for name, skipped := range map[string]map[string]int64{
-		"redis-7.0.15.rdb": {"stream": 1}, "valkey-8.0.1.rdb": {"stream": 1}, "keydb-2024-04-active-replica.rdb": {"stream": 1},
-		"redis-7.4.1.rdb":  {expiringFields: 1, "stream": 1},
-		"redis-8.6.2.rdb":  {expiringFields: 1, "stream": 2, "module value": 1},
-		"redis-8.8.0.rdb":  {expiringFields: 1, "stream": 2, "module value": 1, "array": 2},
-		"valkey-9.1.0.rdb": {expiringFields: 1, "stream": 1},
+		"redis-7.0.15.rdb": {"stream": 1}, "valkey-8.0.1.rdb": {"stream": 1},
+		"keydb-2024-04-active-replica.rdb": {"stream": 1},
+		"redis-7.4.1.rdb":                  {expiringFields: 1, "stream": 1},
+		"redis-8.6.2.rdb":                  {expiringFields: 1, "stream": 2, "module value": 1},
+		"redis-8.8.0.rdb":                  {expiringFields: 1, "stream": 2, "module value": 1, "array": 2},
+		"valkey-9.1.0.rdb":                 {expiringFields: 1, "stream": 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := readFile(t, "rdb", name)
@@ -46,7 +49,8 @@ func TestReadRDB(t *testing.T) {
 				want[":a-set-with-member-expiry"] = `set ["goes","stays"]`
 				warnings = 1
 			}
-			if err := ReadRDB(bytes.NewReader(file), nil, f); err != nil || len(f.damaged) > 0 || len(f.warnings) != warnings {
+			err := ReadRDB(bytes.NewReader(file), nil, f)
+			if err != nil || len(f.damaged) > 0 || len(f.warnings) != warnings {
 				t.Errorf("%v, damaged: %v, warnings: %q", err, f.damaged, f.warnings)
 			}
 			others := int64(len(want) - 1)
@@ -69,9 +73,12 @@ func TestZiplists(t *testing.T) {
 		t.Error(err)
 	}
 	f.expect(t, map[string]string{
-		":list": `list ["0","12","13","-1","127","-129","32767","32768","-8388608","8388608","2147483648","-9223372036854775808","007","","` +
+		":list": `list ["0","12","13","-1","127","-129","32767","32768","-8388608","8388608","2147483648",` +
+			`"-9223372036854775808","007","","` +
 			strings.Repeat("a", 300) + `","` + strings.Repeat("b", 17000) + `","end"]`,
-		":hash": `hash {"1":"2","f":"v"}`, ":sorted": `zset {"low":"-inf","one":1,"two":2.5,"high":"inf"}`, ":numbers": `set ["-70000","1"]`,
+		":hash":    `hash {"1":"2","f":"v"}`,
+		":sorted":  `zset {"low":"-inf","one":1,"two":2.5,"high":"inf"}`,
+		":numbers": `set ["-70000","1"]`,
 	}, nil)
 }
 
@@ -92,7 +99,8 @@ func TestDamagedCollectionsInRDB(t *testing.T) {
 func TestRDBOfAClusterNode(t *testing.T) {
 	for _, name := range []string{"redis-8.8.0-cluster.rdb", "valkey-9.1.0-cluster.rdb"} {
 		f := newFound()
-		if err := ReadRDB(bytes.NewReader(readFile(t, "rdb", name)), nil, f); err != nil || !slices.Contains(f.warnings, clusterFile) {
+		err := ReadRDB(bytes.NewReader(readFile(t, "rdb", name)), nil, f)
+		if err != nil || !slices.Contains(f.warnings, clusterFile) {
 			t.Errorf("%s: %v, warnings: %q", name, err, f.warnings)
 		}
 		want := sample()
@@ -110,7 +118,8 @@ func TestAppendOnlyFilesAreRejected(t *testing.T) {
 		"file appendonly.aof.1.base.rdb seq 1 type b\n",
 	} {
 		f := newFound()
-		if err := ReadRDB(strings.NewReader(file), nil, f); err == nil || !strings.Contains(err.Error(), appendOnlyAdvice) || len(f.entries) > 0 {
+		err := ReadRDB(strings.NewReader(file), nil, f)
+		if err == nil || !strings.Contains(err.Error(), appendOnlyAdvice) || len(f.entries) > 0 {
 			t.Errorf("%q: %d entries, error %v", file, len(f.entries), err)
 		}
 	}
@@ -155,7 +164,8 @@ func TestDamagedRDB(t *testing.T) {
 		}
 	})
 	t.Run("another file", func(t *testing.T) {
-		if _, err := read([]byte("{\"key\":\"a\",\"value\":\"b\"}")); err == nil || !strings.Contains(err.Error(), "not an RDB file") {
+		_, err := read([]byte("{\"key\":\"a\",\"value\":\"b\"}"))
+		if err == nil || !strings.Contains(err.Error(), "not an RDB file") {
 			t.Error(err)
 		}
 	})
@@ -165,11 +175,13 @@ func TestDamagedRDB(t *testing.T) {
 func TestTypesOfValkey(t *testing.T) {
 	hash := "\x16\x01h\x01\x05field\x05value\xff\xff\xff\xff\xff\xff\xff\xff"
 	f := newFound()
-	if err := ReadRDB(strings.NewReader("VALKEY080"+hash+"\x00\x01a\x01b\xff\x00\x00\x00\x00\x00\x00\x00\x00"), nil, f); err != nil {
+	err := ReadRDB(strings.NewReader("VALKEY080"+hash+"\x00\x01a\x01b\xff\x00\x00\x00\x00\x00\x00\x00\x00"), nil, f)
+	if err != nil {
 		t.Error(err)
 	}
 	f.expect(t, map[string]string{":a": "b"}, map[string]int64{expiringFields: 1})
-	if err := ReadRDB(strings.NewReader("REDIS0012"+hash), nil, newFound()); err == nil || !strings.Contains(err.Error(), "type 22") {
+	err = ReadRDB(strings.NewReader("REDIS0012"+hash), nil, newFound())
+	if err == nil || !strings.Contains(err.Error(), "type 22") {
 		t.Error(err)
 	}
 }
@@ -180,7 +192,8 @@ func TestTooLongInRDB(t *testing.T) {
 		"\x00\x01a\x80\x00\xa0\x00\x01" + strings.Repeat("v", 10<<20+1) +
 		"\x00\x01b\x01v\xff"
 	f := newFound()
-	if err := ReadRDB(strings.NewReader(file), nil, f); err != nil || len(f.damaged) != 2 || f.damaged[`key "a"`] == nil {
+	err := ReadRDB(strings.NewReader(file), nil, f)
+	if err != nil || len(f.damaged) != 2 || f.damaged[`key "a"`] == nil {
 		t.Errorf("%v, damaged %v", err, f.damaged)
 	}
 	f.expect(t, map[string]string{":b": "v"}, map[string]int64{})

@@ -39,7 +39,8 @@ func (f *rdbFile) decimal() []byte {
 	return text
 }
 
-// packed is the unread rest of a Redis ziplist, listpack or intset. Reading past the end marks the collection as damaged.
+// packed is the unread rest of a Redis ziplist, listpack or intset.
+// Reading past the end marks the collection as damaged.
 type packed struct {
 	rest []byte
 	*builder

@@ -35,7 +35,8 @@ func FuzzRecord(f *testing.F) {
 			t.Fatalf("%d lines", n)
 		}
 		got, err := decodeRecord(bytes.TrimSpace(line.Bytes()))
-		if err != nil || got.DB != db || got.Key != key || !bytes.Equal(got.Value, value) || got.Expires != int64(expires) {
+		if err != nil || got.DB != db || got.Key != key || !bytes.Equal(got.Value, value) ||
+			got.Expires != int64(expires) {
 			t.Fatalf("%q %q %d came back as %+v, %v", key, value, expires, got, err)
 		}
 	})
@@ -46,7 +47,8 @@ func FuzzDecodeRecord(f *testing.F) {
 	f.Add([]byte(`{"key":"k","value_base64":"AA=="}`))
 	f.Add([]byte(`{"key":"k","db":1,"type":"zset","members":{"a":1}}`))
 	f.Fuzz(func(t *testing.T, line []byte) {
-		if e, err := decodeRecord(line); err == nil && e.Type != coord.TypeString && collection.Validate(e.Type, e.Value, 0) != nil {
+		e, err := decodeRecord(line)
+		if err == nil && e.Type != coord.TypeString && collection.Validate(e.Type, e.Value, 0) != nil {
 			t.Fatal("an invalid collection was taken")
 		}
 	})
@@ -74,12 +76,16 @@ func TestInvalidRecords(t *testing.T) {
 // JSON needs six bytes for a control character.
 func TestEveryValueFitsIntoALine(t *testing.T) {
 	text := bytes.Repeat([]byte{1}, MaxLineBytes/6+1)
-	for _, e := range []Entry{{Value: text}, {Type: coord.TypeList, Value: collection.Encode(coord.TypeList, []collection.Member{{Name: text}})}} {
+	for _, e := range []Entry{
+		{Value: text},
+		{Type: coord.TypeList, Value: collection.Encode(coord.TypeList, []collection.Member{{Name: text}})},
+	} {
 		var line bytes.Buffer
 		if err := encodeRecord(&line, e); err != nil || line.Len() > MaxLineBytes {
 			t.Fatalf("a %s takes %d bytes: %v", e.Type, line.Len(), err)
 		}
-		if got, err := decodeRecord(line.Bytes()); err != nil || got.Type != e.Type || !bytes.Equal(got.Value, e.Value) {
+		got, err := decodeRecord(line.Bytes())
+		if err != nil || got.Type != e.Type || !bytes.Equal(got.Value, e.Value) {
 			t.Errorf("a %s came back as a %s of %d bytes: %v", e.Type, got.Type, len(got.Value), err)
 		}
 	}

@@ -174,7 +174,8 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 		switch partial := !whole && k.kind.Val() == "string" && k.size.Val() <= coord.MaxValueBytes; {
 		case partial && len(k.value.Val()) == redisInline:
 			err = r.read(ctx, keys[i:i+1], true)
-		case partial && k.value.Val() == "": // GETRANGE returns "" for both an empty string and a deleted key, so the key is read again.
+		case partial && k.value.Val() == "":
+			// GETRANGE returns "" for both an empty string and a deleted key, so the key is read again.
 			empty = append(empty, keys[i])
 		default:
 			err = r.pass(keys[i], k, now)
@@ -203,7 +204,8 @@ func (r *redisServer) fetch(ctx context.Context, n int, ask func(p driver.Pipeli
 		}
 		return nil
 	})
-	// Only a connection failure fails the whole pipeline. An error reply from Redis is handled with the command that got it.
+	// Only a connection failure fails the whole pipeline.
+	// An error reply from Redis is handled with the command that got it.
 	if err != nil && !errors.As(err, new(driver.Error)) {
 		return time.Time{}, fmt.Errorf("read from Redis: %w", err)
 	}

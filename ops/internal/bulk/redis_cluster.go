@@ -89,7 +89,8 @@ func (r *redisServer) unmoved(ctx context.Context, ranges []slotRange) error {
 	}
 	same := func(a, b slotRange) bool { return a.first == b.first && a.last == b.last && a.id == b.id }
 	if strings.Contains(nodes, "->-") || strings.Contains(nodes, "-<-") || !slices.EqualFunc(now, ranges, same) {
-		return errors.New("slots are moving between nodes, so keys may be missing; run the import again when resharding and failovers have ended")
+		return errors.New("slots are moving between nodes, so keys may be missing; " +
+			"run the import again when resharding and failovers have ended")
 	}
 	return nil
 }
@@ -123,7 +124,8 @@ func element[T any](array any, i int) (value T) {
 
 func clusterError(err error) error {
 	if rejected(err) {
-		return fmt.Errorf("list the cluster's nodes: %w; grant the user +cluster|slots and +cluster|nodes, or import each primary with -partial", err)
+		return fmt.Errorf("list the cluster's nodes: %w; grant the user +cluster|slots and +cluster|nodes, "+
+			"or import each primary with -partial", err)
 	}
 	return fmt.Errorf("list the cluster's nodes: %w", err)
 }

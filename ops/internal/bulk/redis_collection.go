@@ -65,7 +65,8 @@ func (r *redisServer) readCollections(ctx context.Context, all []redisCollection
 	var batch []redisCollection
 	bytes := int64(0)
 	for _, c := range all {
-		count, _ := c.count.Int64() // An error of the count is ignored, because the later read of the members reports any failure.
+		// An error of the count is ignored, because the later read of the members reports any failure.
+		count, _ := c.count.Int64()
 		if count > collection.MaxMembers || c.memory.Val() > maxRedisMemory {
 			r.to.Skipped(tooLarge(c.kind), c.key, 1)
 			continue

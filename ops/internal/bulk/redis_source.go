@@ -53,7 +53,8 @@ func ReadRedis(ctx context.Context, source RedisSource, to RedisSink) error {
 	case err != nil:
 		return err
 	case state.unknown:
-		to.Warn("the server responds to neither INFO nor HELLO, so it may be a replica without data, or one node of a cluster")
+		to.Warn("the server responds to neither INFO nor HELLO, so it may be a replica without data, " +
+			"or one node of a cluster")
 	case state.cluster && !source.Partial:
 		return readCluster(ctx, r, *options)
 	case state.cluster:
@@ -210,7 +211,8 @@ func (r *redisServer) state(ctx context.Context) (s redisState, err error) {
 	}
 	s.cluster = hello.Val()["mode"] == "cluster"
 	if hello.Val()["role"] == "replica" {
-		s.behind = errors.New("the server is a replica, and only INFO shows whether it is synchronised; import from the primary, or grant the user +info")
+		s.behind = errors.New("the server is a replica, and only INFO shows whether it is synchronised; " +
+			"import from the primary, or grant the user +info")
 	}
 	return s, nil
 }

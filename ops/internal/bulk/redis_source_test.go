@@ -34,7 +34,8 @@ func userOf(t *testing.T, server *redistest.Server, rights ...any) RedisSource {
 func expectRejected(t *testing.T, source RedisSource, want string) {
 	t.Helper()
 	f := newFound()
-	if err := ReadRedis(t.Context(), source, f); err == nil || !strings.Contains(err.Error(), want) || len(f.entries) > 0 {
+	err := ReadRedis(t.Context(), source, f)
+	if err == nil || !strings.Contains(err.Error(), want) || len(f.entries) > 0 {
 		t.Errorf("%d entries, error %v, want none and %q", len(f.entries), err, want)
 	}
 }
@@ -49,7 +50,8 @@ func TestReadRedisWithLeastRights(t *testing.T) {
 	f.expect(t, map[string]string{":k": "v @4102444800123"}, nil)
 
 	f = newFound()
-	if err := ReadRedis(t.Context(), userOf(t, server, "+@read", "-pexpiretime"), f); err != nil || f.entries[":k"].Expires/1e6 != 4102444 {
+	err := ReadRedis(t.Context(), userOf(t, server, "+@read", "-pexpiretime"), f)
+	if err != nil || f.entries[":k"].Expires/1e6 != 4102444 {
 		t.Errorf("without PEXPIRETIME and TIME: %v, %+v", err, f.entries)
 	}
 	expectRejected(t, userOf(t, server, "+@read", "resetkeys", "~other:*"), "NOPERM")
@@ -67,7 +69,8 @@ func TestReadRedisReplica(t *testing.T) {
 	expectRejected(t, userOf(t, replica, "+@read"), "grant the user +info")
 
 	f.added = func() { do(t, replica, "REPLICAOF", "127.0.0.1", 1) }
-	if err := ReadRedis(t.Context(), source, f); err == nil || !strings.Contains(err.Error(), "changed during the import") {
+	err := ReadRedis(t.Context(), source, f)
+	if err == nil || !strings.Contains(err.Error(), "changed during the import") {
 		t.Errorf("cut off during the import: %v", err)
 	}
 	expectRejected(t, source, "import from the primary, 127.0.0.1:1")
@@ -113,7 +116,8 @@ func TestReadRedisCluster(t *testing.T) {
 
 	f := newFound()
 	f.partial = true
-	if err := ReadRedis(t.Context(), RedisSource{Location: nodes[1].Addr(), Partial: true}, f); err != nil || len(f.warnings) != 1 {
+	err := ReadRedis(t.Context(), RedisSource{Location: nodes[1].Addr(), Partial: true}, f)
+	if err != nil || len(f.warnings) != 1 {
 		t.Errorf("one node: %v, warnings: %q", err, f.warnings)
 	}
 	f.expect(t, map[string]string{":a": "1"}, nil)
@@ -134,7 +138,9 @@ func TestNamesOfPrimariesInCertificates(t *testing.T) {
 		{"cache.example", "node.example", "node.example"},
 		{"10.0.0.1", "10.0.0.2", "10.0.0.2"},
 	} {
-		got := slotRange{host: c.announced, port: 1}.options(driver.Options{Addr: c.seed + ":6379", TLSConfig: new(tls.Config)})
+		got := slotRange{host: c.announced, port: 1}.options(driver.Options{
+			Addr: c.seed + ":6379", TLSConfig: new(tls.Config),
+		})
 		if got.TLSConfig.ServerName != c.want {
 			t.Errorf("%+v: %s", c, got.TLSConfig.ServerName)
 		}
@@ -153,7 +159,8 @@ func TestReadRedisWithTLS(t *testing.T) {
 	expectRejected(t, RedisSource{Location: once, CA: cert}, "connect to Redis")
 	expectRejected(t, RedisSource{Location: once, Cert: cert, Key: key}, "unknown authority")
 	f := newFound()
-	if err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), CA: cert, Cert: cert, Key: key}, f); err != nil {
+	err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), CA: cert, Cert: cert, Key: key}, f)
+	if err != nil {
 		t.Error(err)
 	}
 	f.expect(t, map[string]string{":k": "v"}, nil)
@@ -161,7 +168,8 @@ func TestReadRedisWithTLS(t *testing.T) {
 
 func TestReadRedisDatabasesWithLeastRights(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{})
-	do(t, server, "EVAL", "redis.call('HSET', 'h', 'f', 'v') redis.call('SELECT', 15) return redis.call('SADD', 's', 'm')", 0)
+	do(t, server, "EVAL",
+		"redis.call('HSET', 'h', 'f', 'v') redis.call('SELECT', 15) return redis.call('SADD', 's', 'm')", 0)
 	for _, c := range []struct {
 		right    string
 		entries  int
@@ -170,8 +178,10 @@ func TestReadRedisDatabasesWithLeastRights(t *testing.T) {
 	}{{"+select", 2, 0, 0}, {"+info", 1, 1, 1}} {
 		f := newFound()
 		err := ReadRedis(t.Context(), userOf(t, server, "+@read", c.right), f)
-		if err != nil || len(f.entries) != c.entries || f.skipped["key of database 15"] != c.skipped || len(f.warnings) != c.warnings {
-			t.Errorf("with %s: %d entries, skipped %v, warnings %q, error %v", c.right, len(f.entries), f.skipped, f.warnings, err)
+		if err != nil || len(f.entries) != c.entries || f.skipped["key of database 15"] != c.skipped ||
+			len(f.warnings) != c.warnings {
+			t.Errorf("with %s: %d entries, skipped %v, warnings %q, error %v",
+				c.right, len(f.entries), f.skipped, f.warnings, err)
 		}
 	}
 }

@@ -51,7 +51,9 @@ return 'done'`
 
 // A running server and its RDB file have the same content.
 func TestReadRedis(t *testing.T) {
-	for name, settings := range map[string][]string{"current": nil, "without PEXPIRETIME": {`rename-command PEXPIRETIME ""`}} {
+	for name, settings := range map[string][]string{
+		"current": nil, "without PEXPIRETIME": {`rename-command PEXPIRETIME ""`},
+	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			server := redistest.Start(t, redistest.Options{Dir: dir, Password: "secret", Settings: settings})
@@ -65,11 +67,13 @@ func TestReadRedis(t *testing.T) {
 				}
 			}
 			live := newFound()
-			if err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "secret"}, live); err != nil {
+			err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "secret"}, live)
+			if err != nil {
 				t.Fatal(err)
 			}
 			skipped := map[string]int64{"stream": 2, "list that is too large": 1}
-			if len(live.entries) != 619 || !maps.Equal(live.skipped, skipped) || live.damaged[`key "too long"`] == nil || len(live.damaged) != 1 {
+			if len(live.entries) != 619 || !maps.Equal(live.skipped, skipped) ||
+				live.damaged[`key "too long"`] == nil || len(live.damaged) != 1 {
 				t.Errorf("%d entries, skipped %v, damaged %v", len(live.entries), live.skipped, live.damaged)
 			}
 			file, err := os.Open(filepath.Join(dir, "dump.rdb"))
@@ -88,7 +92,8 @@ func TestReadRedis(t *testing.T) {
 			for key, e := range saved.entries {
 				want[key] = content(e)
 				// An old server only says how long a value still exists.
-				if got := live.entries[key].Expires; got != e.Expires && (settings == nil || max(got-e.Expires, e.Expires-got) > 1000) {
+				got := live.entries[key].Expires
+				if got != e.Expires && (settings == nil || max(got-e.Expires, e.Expires-got) > 1000) {
 					t.Errorf("%s expires at %d, want %d", key, got, e.Expires)
 				}
 				e := live.entries[key]
@@ -100,7 +105,8 @@ func TestReadRedis(t *testing.T) {
 				t.Errorf("expires at %d", e.Expires)
 			}
 			other := newFound()
-			if err := ReadRedis(t.Context(), RedisSource{Location: "redis://:secret@" + server.Addr() + "/5"}, other); err != nil {
+			err = ReadRedis(t.Context(), RedisSource{Location: "redis://:secret@" + server.Addr() + "/5"}, other)
+			if err != nil {
 				t.Fatal(err)
 			}
 			other.expect(t, map[string]string{":k": "v"}, map[string]int64{"key of database 0": int64(len(want)) + 3})
@@ -110,7 +116,8 @@ func TestReadRedis(t *testing.T) {
 
 func TestReadRedisFails(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{Password: "secret"})
-	if err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "wrong"}, newFound()); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
+	err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "wrong"}, newFound())
+	if err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
 		t.Error(err)
 	}
 	for i := range 3 {
@@ -120,7 +127,8 @@ func TestReadRedisFails(t *testing.T) {
 	}
 	f := newFound()
 	f.fail = errors.New("full")
-	if err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "secret"}, f); !errors.Is(err, f.fail) || len(f.entries) != 1 {
+	err = ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "secret"}, f)
+	if !errors.Is(err, f.fail) || len(f.entries) != 1 {
 		t.Errorf("%d entries, error %v", len(f.entries), err)
 	}
 }
@@ -157,9 +165,12 @@ func TestReadRedisWhileAValueChanges(t *testing.T) {
 		before map[string][]any
 		want   map[string]string
 	}{
-		"grows":       {map[string][]any{"getrange": {"SET", "k", long}}, map[string]string{":k": long}},
-		"is replaced": {map[string][]any{"getrange": {"DEL", "k"}, "pexpiretime": {"SET", "k", "new"}}, map[string]string{":k": "new"}},
-		"is deleted":  {map[string][]any{"getrange": {"SET", "k", long}, "get": {"DEL", "k"}}, nil},
+		"grows": {map[string][]any{"getrange": {"SET", "k", long}}, map[string]string{":k": long}},
+		"is replaced": {
+			map[string][]any{"getrange": {"DEL", "k"}, "pexpiretime": {"SET", "k", "new"}},
+			map[string]string{":k": "new"},
+		},
+		"is deleted": {map[string][]any{"getrange": {"SET", "k", long}, "get": {"DEL", "k"}}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFound()

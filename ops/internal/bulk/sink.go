@@ -42,7 +42,8 @@ func (e *Entry) request(consistency string) client.WriteRequest {
 	if e.Expires != 0 {
 		r.ExpiresAt = time.UnixMilli(min(e.Expires, latestExpiry))
 	}
-	if r.Level == client.One && (e.Expires != 0 || r.Type != "") { // The API rejects expiry and collections at level one.
+	if r.Level == client.One && (e.Expires != 0 || r.Type != "") {
+		// The API rejects expiry and collections at level one.
 		r.Level = client.Quorum
 	}
 	return r

@@ -13,7 +13,8 @@ import (
 const (
 	// firstWindow is the initial and the minimum number of writes in flight.
 	firstWindow = 64
-	// A large write counts as one write in flight per bytesPerPlace of value, up to a quarter of the maximum concurrency.
+	// A large write counts as one write in flight per bytesPerPlace of value,
+	// up to a quarter of the maximum concurrency.
 	bytesPerPlace = 16 << 10
 )
 
@@ -75,7 +76,8 @@ func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 	return err
 }
 
-// resize frees as many places of the congestion window as the argument free says, and sets the window to change(window).
+// resize frees as many places of the congestion window as the argument free says,
+// and sets the window to change(window).
 func (w *writer) resize(free int, change func(window int) int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

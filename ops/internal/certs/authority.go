@@ -51,7 +51,8 @@ func OpenAuthority(dir, out string) (*Authority, error) {
 	a := &Authority{dir: dir, Created: !exists(filepath.Join(dir, caKeyFile))}
 	issued, _ := filepath.Glob(filepath.Join(out, "*", caFile)) // A malformed pattern matches nothing.
 	if a.Created && (len(issued) > 0 || exists(filepath.Join(dir, caFile))) {
-		return nil, fmt.Errorf("%s is missing, but certificates exist in %s or %s; name the authority that signed them, or two new directories",
+		return nil, fmt.Errorf("%s is missing, but certificates exist in %s or %s; "+
+			"name the authority that signed them, or two new directories",
 			filepath.Join(dir, caKeyFile), dir, out)
 	}
 	var err error

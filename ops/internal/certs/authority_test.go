@@ -68,9 +68,13 @@ func TestHostsGetNoKeyOfTheAuthority(t *testing.T) {
 	s.issue("app", ClientRole)
 	const dir, secret, public = "drwx------", "-rw-------", "-rw-r--r--"
 	want := map[string]string{
-		"authority": dir, "authority/ca.pem": public, "authority/ca-key.pem": secret, "authority/token.pem": public, "authority/token-key.pem": secret,
-		"hosts": dir, "hosts/a": dir, "hosts/a/ca.pem": public, "hosts/a/token.pem": public, "hosts/a/host.pem": public, "hosts/a/host-key.pem": secret,
-		"hosts/app": dir, "hosts/app/ca.pem": public, "hosts/app/client.pem": public, "hosts/app/client-key.pem": secret,
+		"authority": dir, "authority/ca.pem": public, "authority/ca-key.pem": secret, "authority/token.pem": public,
+		"authority/token-key.pem": secret,
+		"hosts":                   dir, "hosts/a": dir, "hosts/a/ca.pem": public, "hosts/a/token.pem": public,
+		"hosts/a/host.pem":     public,
+		"hosts/a/host-key.pem": secret,
+		"hosts/app":            dir, "hosts/app/ca.pem": public, "hosts/app/client.pem": public,
+		"hosts/app/client-key.pem": secret,
 	}
 	got := s.files()
 	for path, text := range got {
@@ -110,7 +114,8 @@ func TestOnlyHostsReachStorageNodes(t *testing.T) {
 			t.Errorf("%s at a coordinator: %v", name, err)
 		}
 	}
-	if _, err := connect(t, must.Value(NewClient(first))(t), echo(t, must.Value(NewServer(application))(t))); err == nil {
+	_, err := connect(t, must.Value(NewClient(first))(t), echo(t, must.Value(NewServer(application))(t)))
+	if err == nil {
 		t.Error("an application can pose as a server")
 	}
 }

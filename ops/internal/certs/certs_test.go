@@ -77,7 +77,9 @@ func ping(conn net.Conn) error {
 func TestWhoMayConnect(t *testing.T) {
 	ours := makeDev(t)
 	others := makeDev(t)
-	storage := must.Value(NewServer(Files{Cert: ours.StorageCert, Key: ours.StorageKey, CA: ours.CA, Names: []string{CoordinatorName}}))(t)
+	storage := must.Value(NewServer(Files{
+		Cert: ours.StorageCert, Key: ours.StorageKey, CA: ours.CA, Names: []string{CoordinatorName},
+	}))(t)
 	anyone := must.Value(NewServer(Files{Cert: ours.ServerCert, Key: ours.ServerKey}))(t)
 	atStorage := echo(t, storage)
 	atAnyone := echo(t, anyone)
@@ -86,18 +88,30 @@ func TestWhoMayConnect(t *testing.T) {
 		client  Files
 		fault   string // empty: may connect
 	}{
-		"coordinator to storage":          {atStorage, Files{CA: ours.CA, Cert: ours.CoordinatorCert, Key: ours.CoordinatorKey}, ""},
-		"application to storage":          {atStorage, Files{CA: ours.CA, Cert: ours.ClientCert, Key: ours.ClientKey}, "bad certificate"},
-		"storage node to storage":         {atStorage, Files{CA: ours.CA, Cert: ours.StorageCert, Key: ours.StorageKey}, "bad certificate"},
-		"server's certificate to storage": {atStorage, Files{CA: ours.CA, Cert: ours.ServerCert, Key: ours.ServerKey}, "bad certificate"},
-		"nobody to storage":               {atStorage, Files{CA: ours.CA}, "certificate required"},
-		"another's coordinator":           {atStorage, Files{CA: ours.CA, Cert: others.CoordinatorCert, Key: others.CoordinatorKey}, "unknown certificate authority"},
-		"anyone to a server without CA":   {atAnyone, Files{CA: ours.CA}, ""},
-		"a server that is not trusted":    {atAnyone, Files{CA: others.CA}, "signed by unknown authority"},
+		"coordinator to storage": {
+			atStorage, Files{CA: ours.CA, Cert: ours.CoordinatorCert, Key: ours.CoordinatorKey}, "",
+		},
+		"application to storage": {
+			atStorage, Files{CA: ours.CA, Cert: ours.ClientCert, Key: ours.ClientKey}, "bad certificate",
+		},
+		"storage node to storage": {
+			atStorage, Files{CA: ours.CA, Cert: ours.StorageCert, Key: ours.StorageKey}, "bad certificate",
+		},
+		"server's certificate to storage": {
+			atStorage, Files{CA: ours.CA, Cert: ours.ServerCert, Key: ours.ServerKey}, "bad certificate",
+		},
+		"nobody to storage": {atStorage, Files{CA: ours.CA}, "certificate required"},
+		"another's coordinator": {
+			atStorage, Files{CA: ours.CA, Cert: others.CoordinatorCert, Key: others.CoordinatorKey},
+			"unknown certificate authority",
+		},
+		"anyone to a server without CA": {atAnyone, Files{CA: ours.CA}, ""},
+		"a server that is not trusted":  {atAnyone, Files{CA: others.CA}, "signed by unknown authority"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := connect(t, must.Value(NewClient(c.client))(t), c.address)
-			if (c.fault == "" && err != nil) || (c.fault != "" && (err == nil || !strings.Contains(err.Error(), c.fault))) {
+			if (c.fault == "" && err != nil) ||
+				(c.fault != "" && (err == nil || !strings.Contains(err.Error(), c.fault))) {
 				t.Errorf("got %v, want %q", err, c.fault)
 			}
 		})
@@ -241,11 +255,13 @@ func TestFaults(t *testing.T) {
 		files Files
 		fault string
 	}{
-		"no certificate":     {Files{CA: d.CA}, "needs a certificate"},
-		"another's key":      {Files{Cert: d.ServerCert, Key: d.ClientKey}, d.ClientKey},
-		"absent file":        {Files{Cert: d.ServerCert + "x", Key: d.ServerKey}, d.ServerCert + "x"},
-		"authority is a key": {Files{Cert: d.ServerCert, Key: d.ServerKey, CA: d.ServerKey}, "contains no PEM certificate"},
-		"a directory":        {Files{Cert: d.ServerCert, Key: filepath.Dir(d.ServerKey)}, "not a regular file"},
+		"no certificate": {Files{CA: d.CA}, "needs a certificate"},
+		"another's key":  {Files{Cert: d.ServerCert, Key: d.ClientKey}, d.ClientKey},
+		"absent file":    {Files{Cert: d.ServerCert + "x", Key: d.ServerKey}, d.ServerCert + "x"},
+		"authority is a key": {
+			Files{Cert: d.ServerCert, Key: d.ServerKey, CA: d.ServerKey}, "contains no PEM certificate",
+		},
+		"a directory": {Files{Cert: d.ServerCert, Key: filepath.Dir(d.ServerKey)}, "not a regular file"},
 	} {
 		if _, err := NewServer(c.files); err == nil || !strings.Contains(err.Error(), c.fault) {
 			t.Errorf("%s: %v, want %q", name, err, c.fault)
@@ -279,7 +295,8 @@ func TestDialTLS(t *testing.T) {
 	if err := ping(conn); err != nil {
 		t.Error(err)
 	}
-	_, err = must.Value(NewClient(Files{CA: makeDev(t).CA}))(t).DialTLS(context.Background(), "tcp", lis.Addr().String())
+	_, err = must.Value(NewClient(Files{CA: makeDev(t).CA}))(t).DialTLS(context.Background(),
+		"tcp", lis.Addr().String())
 	if unknown := (x509.UnknownAuthorityError{}); !errors.As(err, &unknown) {
 		t.Errorf("a server of another authority: %v", err)
 	}

@@ -36,7 +36,8 @@ func TestFileExpiresWithItsNextCertificate(t *testing.T) {
 		{Files{CA: file}, 2045, 2040},
 	} {
 		got := test.files.Expiries(year(test.now))
-		if len(got) != 1 || got[0].File != file || !got[0].Expires.Equal(year(test.want)) || got[0].Lifetime != year(test.want).Sub(year(2010)) {
+		if len(got) != 1 || got[0].File != file || !got[0].Expires.Equal(year(test.want)) ||
+			got[0].Lifetime != year(test.want).Sub(year(2010)) {
 			t.Errorf("%+v: got %+v", test, got)
 		}
 	}
@@ -53,7 +54,8 @@ func TestExpiryIsThatOfTheCertificateInUse(t *testing.T) {
 	if c.Reload() == nil {
 		t.Fatal("an empty file is accepted")
 	}
-	if after := c.Expiries(time.Now()); len(after) != 2 || after[0] != before[0] || after[0].File != d.ServerCert || after[1].File != d.CA {
+	after := c.Expiries(time.Now())
+	if len(after) != 2 || after[0] != before[0] || after[0].File != d.ServerCert || after[1].File != d.CA {
 		t.Errorf("got %+v, then %+v", before, after)
 	}
 }

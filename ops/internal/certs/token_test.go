@@ -27,7 +27,9 @@ func TestDevTokens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	verifier, err := auth.New(auth.Options{Keys: []auth.Key{{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: key}}})
+	verifier, err := auth.New(auth.Options{
+		Keys: []auth.Key{{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: key}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,13 +37,15 @@ func TestChangesOfAKey(t *testing.T) {
 		}
 	}
 	base, c := serve(t, options(), e)
-	if status, text := askAt(t, base+"/console/changes", "application/json", `{"tenant":"nobody","key":"cart"}`); status != http.StatusNotFound {
+	status, text := askAt(t, base+"/console/changes", "application/json", `{"tenant":"nobody","key":"cart"}`)
+	if status != http.StatusNotFound {
 		t.Errorf("%d %s", status, text)
 	}
 	<-ended
 	open := func() (*http.Response, func() bool) {
 		t.Helper()
-		answer, err := http.Post(base+"/console/changes", "application/json", strings.NewReader(`{"tenant":"shop","key":"cart"}`))
+		answer, err := http.Post(base+"/console/changes",
+			"application/json", strings.NewReader(`{"tenant":"shop","key":"cart"}`))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -31,8 +31,10 @@ import (
 // aTrace is the trace of a hedged read.
 var aTrace = &pb.Trace{Version: "7@coordinator-1/1{coordinator-1:1}", LeftOut: 2, Steps: []*pb.TraceStep{
 	{Kind: "skip", NodeId: "storage-4", Error: "refused"},
-	{AtUs: 10, Kind: "send", NodeId: "storage-1", What: "read"}, {AtUs: 20, Kind: "send", NodeId: "storage-2", What: "read", Hedge: true},
-	{AtUs: 300, Kind: "reply", NodeId: "storage-2", What: "read", Relation: "same", Version: "v"}, {AtUs: 310, Kind: "response"},
+	{AtUs: 10, Kind: "send", NodeId: "storage-1", What: "read"},
+	{AtUs: 20, Kind: "send", NodeId: "storage-2", What: "read", Hedge: true},
+	{AtUs: 300, Kind: "reply", NodeId: "storage-2", What: "read", Relation: "same", Version: "v"},
+	{AtUs: 310, Kind: "response"},
 }}
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -56,7 +58,14 @@ func (e *engine) StoredSizes(_ context.Context, tenants []coord.Tenant) (coord.S
 	return coord.StoredSizes{Usage: slices.Repeat([]coord.Usage{{Live: 4096, Tombstones: 5}}, len(tenants))}, nil
 }
 func (e *engine) Coordinators(context.Context) ([]coord.RunningCoordinator, error) {
-	return []coord.RunningCoordinator{{Writer: coord.Writer{ID: "coordinator-2"}, Version: "1.2.4", StartedAt: time.Unix(2, 0), GRPCAddress: "10.0.0.2:50051"}}, nil
+	return []coord.RunningCoordinator{
+		{
+			Writer:      coord.Writer{ID: "coordinator-2"},
+			Version:     "1.2.4",
+			StartedAt:   time.Unix(2, 0),
+			GRPCAddress: "10.0.0.2:50051",
+		},
+	}, nil
 }
 func (e *engine) Migration(context.Context, string) (coord.MigrationState, error) {
 	return e.migration, nil
@@ -97,11 +106,17 @@ func threeNodes() *engine {
 	e := &engine{status: coord.Status{NodeID: "coordinator-1", Epoch: 3, InFlight: 2, StartedAt: time.Unix(1000, 0)}}
 	for i := range 3 {
 		e.status.Nodes = append(e.status.Nodes, coord.NodeState{StorageNode: coord.StorageNode{
-			ID: fmt.Sprintf("storage-%d", i+1), Host: "10.0.0.1", Port: 7000 + i, VirtualNodes: 150, Status: coord.NodeActive,
+			ID:           fmt.Sprintf("storage-%d", i+1),
+			Host:         "10.0.0.1",
+			Port:         7000 + i,
+			VirtualNodes: 150,
+			Status:       coord.NodeActive,
 		}})
 	}
 	e.status.Nodes[1].Unavailable = errors.New("connection refused")
-	e.status.Nodes[1].Backlog = coord.HintBacklog{Hints: 7, Bytes: 700, Oldest: time.Now().Add(-time.Minute), DirtyRanges: 2}
+	e.status.Nodes[1].Backlog = coord.HintBacklog{
+		Hints: 7, Bytes: 700, Oldest: time.Now().Add(-time.Minute), DirtyRanges: 2,
+	}
 	return e
 }
 
@@ -109,8 +124,12 @@ func options() Options {
 	h := health.New(nil)
 	h.Opened()
 	h.RingLoaded()
-	return Options{Version: "1.2.3", Metrics: metrics.New("", ""), Observer: &verdict.Observer{Health: h, Failed: func() uint64 { return 0 }}, Requests: new(Requests), ShowKeys: true,
-		TraceMessage: func(*coord.Trace) *pb.Trace { return aTrace }}
+	return Options{
+		Version: "1.2.3", Metrics: metrics.New("", ""),
+		Observer: &verdict.Observer{Health: h, Failed: func() uint64 { return 0 }},
+		Requests: new(Requests), ShowKeys: true,
+		TraceMessage: func(*coord.Trace) *pb.Trace { return aTrace },
+	}
 }
 
 // serve runs a console until the test ends.
@@ -175,7 +194,8 @@ func TestPageNeedsNothingFromElsewhere(t *testing.T) {
 		}
 		text, err := io.ReadAll(response.Body)
 		response.Body.Close()
-		if err != nil || response.StatusCode != http.StatusOK || len(text) == 0 || response.Header.Get("Content-Type") == "" {
+		if err != nil || response.StatusCode != http.StatusOK || len(text) == 0 ||
+			response.Header.Get("Content-Type") == "" {
 			t.Errorf("%s: %s, %d bytes, %v", path, response.Status, len(text), err)
 		}
 		policy := response.Header.Get("Content-Security-Policy")
@@ -194,25 +214,37 @@ func TestStreamReportsTheState(t *testing.T) {
 	t.Parallel()
 	o := options()
 	e := threeNodes()
-	o.Requests.Add(Request{At: time.Unix(1, 0), Operation: "read", Tenant: "shop", Key: "cart", Code: "Unavailable", Took: time.Second, Err: errors.New("no quorum")})
+	o.Requests.Add(Request{
+		At: time.Unix(1, 0), Operation: "read", Tenant: "shop", Key: "cart", Code: "Unavailable", Took: time.Second,
+		Err: errors.New("no quorum"),
+	})
 	o.TenantLimits = coord.TenantLimits{OperationsPerSecond: 100, Concurrency: 5}
-	e.tenants = []coord.Tenant{{ID: "shop", ReplicationFactor: 3, Limits: coord.TenantLimits{Concurrency: coord.NoLimit}}}
-	e.migration = coord.MigrationState{Migration: coord.Migration{ID: "m1", Kind: coord.MigrationAdd, Status: coord.MigrationInProgress, Node: "storage-4"},
-		MigrationProgress: coord.MigrationProgress{Keys: 3, Total: 10, Part: 0.25}}
+	e.tenants = []coord.Tenant{
+		{ID: "shop", ReplicationFactor: 3, Limits: coord.TenantLimits{Concurrency: coord.NoLimit}},
+	}
+	e.migration = coord.MigrationState{
+		Migration: coord.Migration{
+			ID: "m1", Kind: coord.MigrationAdd, Status: coord.MigrationInProgress, Node: "storage-4",
+		},
+		MigrationProgress: coord.MigrationProgress{Keys: 3, Total: 10, Part: 0.25},
+	}
 	base, _ := serve(t, o, e)
 	next := follow(t, base, "")
 	s := next()
-	if s.NodeID != "coordinator-1" || s.Version != "1.2.3" || s.InFlight != 2 || s.Repairs.Delivered != 3 || s.Repairs.Dropped != 4 {
+	if s.NodeID != "coordinator-1" || s.Version != "1.2.3" || s.InFlight != 2 || s.Repairs.Delivered != 3 ||
+		s.Repairs.Dropped != 4 {
 		t.Errorf("got %+v", s)
 	}
 	down := s.Nodes[1]
-	if down.State != "down" || down.Reason != "connection refused" || down.Hints != 7 || down.DirtyRanges != 2 || down.OldestSeconds < 59 || down.Address != "10.0.0.1:7001" {
+	if down.State != "down" || down.Reason != "connection refused" || down.Hints != 7 || down.DirtyRanges != 2 ||
+		down.OldestSeconds < 59 || down.Address != "10.0.0.1:7001" {
 		t.Errorf("the node that is down: %+v", down)
 	}
 	if s.Migration == nil || *s.Migration != (shownMigration{"storage-4 joins", 3, 10, 0.25}) {
 		t.Errorf("migration %+v", s.Migration)
 	}
-	if len(s.Requests) != 1 || s.Requests[0].Key != "cart" || s.Requests[0].Error != "no quorum" || s.Requests[0].TookMillis != 1000 {
+	if len(s.Requests) != 1 || s.Requests[0].Key != "cart" || s.Requests[0].Error != "no quorum" ||
+		s.Requests[0].TookMillis != 1000 {
 		t.Errorf("requests %+v", s.Requests)
 	}
 	if len(s.Findings) == 0 || !strings.Contains(s.Findings[0].What, "1 of 3 storage nodes is down") {
@@ -235,10 +267,14 @@ func TestStreamReportsTheState(t *testing.T) {
 	if up := s.Nodes[0]; up.State != "up" || up.Calls.PerSecond == 0 || up.Calls.P95 == 0 || s.Writes.PerSecond != 0 {
 		t.Errorf("the node that is up: %+v", up)
 	}
-	if c := s.Coordinators; len(c) != 1 || c[0] != (shownCoordinator{ID: "coordinator-2", Version: "1.2.4", StartedMillis: 2000, GRPC: "10.0.0.2:50051"}) {
+	c := s.Coordinators
+	if len(c) != 1 ||
+		c[0] != (shownCoordinator{ID: "coordinator-2", Version: "1.2.4", StartedMillis: 2000, GRPC: "10.0.0.2:50051"}) {
 		t.Errorf("coordinators %+v", c)
 	}
-	if shop := s.Tenants[0]; len(s.Tenants) != 1 || shop.ID != "shop" || shop.Factor != 3 || shop.Reads == 0 || shop.Stored != 4096 || shop.Overhead != 5 || shop.Limits != (shownLimits{Operations: 100}) {
+	shop := s.Tenants[0]
+	if len(s.Tenants) != 1 || shop.ID != "shop" || shop.Factor != 3 || shop.Reads == 0 || shop.Stored != 4096 ||
+		shop.Overhead != 5 || shop.Limits != (shownLimits{Operations: 100}) {
 		t.Errorf("tenants %+v", s.Tenants)
 	}
 }
@@ -298,11 +334,30 @@ func TestKeyIsShownOnEachReplica(t *testing.T) {
 	writer := coord.Writer{ID: "coordinator-1", Incarnation: 2}
 	clock := coord.Clock{{ID: "coordinator-1", Counter: 4}}
 	e.explain = coord.Explanation{Token: 1 << 63, ReplicationFactor: 5, Replicas: []coord.ExplainedReplica{
-		{Node: coord.StorageNode{ID: "storage-2"}, Place: 2}, {Node: coord.StorageNode{ID: "storage-1"}, Place: 1, Standing: coord.Down}}}
+		{Node: coord.StorageNode{ID: "storage-2"}, Place: 2},
+		{Node: coord.StorageNode{ID: "storage-1"}, Place: 1, Standing: coord.Down}}}
 	e.copies = []coord.Copy{
-		{Node: "a", Version: coord.Version{Head: coord.Head{Timestamp: 1795626910187539238, Writer: writer, Clock: clock}, Value: []byte("grüß dich")}, Highest: true, Took: 1500 * time.Microsecond},
-		{Node: "b", Version: coord.Version{Head: coord.Head{Timestamp: 5, Writer: writer, Clock: clock}, Value: []byte{0, 255}}, Relation: coord.Before},
-		{Node: "c", Version: coord.Version{Head: coord.Head{Timestamp: 6, Writer: writer, Clock: clock, Tombstone: true}}, Relation: coord.Concurrent},
+		{
+			Node: "a",
+			Version: coord.Version{
+				Head:  coord.Head{Timestamp: 1795626910187539238, Writer: writer, Clock: clock},
+				Value: []byte("grüß dich"),
+			},
+			Highest: true,
+			Took:    1500 * time.Microsecond,
+		},
+		{
+			Node: "b",
+			Version: coord.Version{
+				Head: coord.Head{Timestamp: 5, Writer: writer, Clock: clock}, Value: []byte{0, 255},
+			},
+			Relation: coord.Before,
+		},
+		{
+			Node:     "c",
+			Version:  coord.Version{Head: coord.Head{Timestamp: 6, Writer: writer, Clock: clock, Tombstone: true}},
+			Relation: coord.Concurrent,
+		},
 		{Node: "d"},
 		{Node: "e", Err: errors.New("connection refused")},
 	}
@@ -312,14 +367,19 @@ func TestKeyIsShownOnEachReplica(t *testing.T) {
 	if err := json.Unmarshal([]byte(text), &got); err != nil || status != http.StatusOK {
 		t.Fatalf("%d %s: %v", status, text, err)
 	}
-	if got.Place != 0.5 || got.Token != "8000000000000000" || got.Factor != 5 || got.Replicas[1] != (shownReplica{"storage-1", 1, "down"}) {
+	if got.Place != 0.5 || got.Token != "8000000000000000" || got.Factor != 5 ||
+		got.Replicas[1] != (shownReplica{"storage-1", 1, "down"}) {
 		t.Errorf("got %+v", got)
 	}
 	want := []shownCopy{
 		{Node: "a", TookMillis: 1.5, Held: "value", Value: "grüß dich", Size: 11, Timestamp: 1795626910187539238,
-			UpdatedAt: "2026-11-25T17:15:10.187539238Z", Writer: "coordinator-1/2", Clock: "{coordinator-1:4}", Relation: "highest"},
-		{Node: "b", Held: "value", Value: "00ff", Binary: true, Size: 2, Timestamp: 5, UpdatedAt: "1970-01-01T00:00:00.000000005Z",
-			Writer: "coordinator-1/2", Clock: "{coordinator-1:4}", Relation: "outdated"},
+			UpdatedAt: "2026-11-25T17:15:10.187539238Z", Writer: "coordinator-1/2", Clock: "{coordinator-1:4}",
+			Relation: "highest"},
+		{
+			Node: "b", Held: "value", Value: "00ff", Binary: true, Size: 2, Timestamp: 5,
+			UpdatedAt: "1970-01-01T00:00:00.000000005Z",
+			Writer:    "coordinator-1/2", Clock: "{coordinator-1:4}", Relation: "outdated",
+		},
 		{Node: "c", Held: "deleted", Timestamp: 6, UpdatedAt: "1970-01-01T00:00:00.000000006Z",
 			Writer: "coordinator-1/2", Clock: "{coordinator-1:4}", Relation: "concurrent"},
 		{Node: "d", Held: "absent"},
@@ -347,7 +407,8 @@ func TestBadQuestionsAboutKeys(t *testing.T) {
 		{"application/json", `{"tenant":"` + strings.Repeat("t", maxRequestBytes) + `"}`, 400, "at most"},
 		{"text/plain", `{"tenant":"shop","key":"cart"}`, 415, "want application/json"},
 	} {
-		if status, text := ask(t, base, test.contentType, test.body); status != test.status || !strings.Contains(text, test.says) {
+		status, text := ask(t, base, test.contentType, test.body)
+		if status != test.status || !strings.Contains(text, test.says) {
 			t.Errorf("%.60s: %d %.200s, want %d with %q", test.body, status, text, test.status, test.says)
 		}
 	}
@@ -358,7 +419,13 @@ func TestKeysAreHiddenFromStrangers(t *testing.T) {
 	o := options()
 	e := threeNodes()
 	o.ShowKeys = false
-	o.Requests.Add(Request{Operation: "read", Tenant: "shop", Key: "secret-key", Code: "Unavailable", Err: errors.New("read secret-key: no quorum")})
+	o.Requests.Add(Request{
+		Operation: "read",
+		Tenant:    "shop",
+		Key:       "secret-key",
+		Code:      "Unavailable",
+		Err:       errors.New("read secret-key: no quorum"),
+	})
 	base, c := serve(t, o, e)
 	for _, pattern := range Routes() {
 		if pattern == "GET /console/events" || pattern == "GET /console/session" {
@@ -431,7 +498,9 @@ func TestBeforeThereIsAnEngine(t *testing.T) {
 	o.Observer.Health.Waiting("open the metadata store")
 	base, c := serve(t, o, nil)
 	next := follow(t, base, "")
-	if s := next(); len(s.Stores) != 1 || s.Stores[0].Up || s.Nodes != nil || len(s.Findings) != 1 || !strings.Contains(s.Findings[0].Do, "connection refused") {
+	s := next()
+	if len(s.Stores) != 1 || s.Stores[0].Up || s.Nodes != nil || len(s.Findings) != 1 ||
+		!strings.Contains(s.Findings[0].Do, "connection refused") {
 		t.Errorf("it shows %+v", s)
 	}
 	c.Attach(threeNodes().parts())
@@ -444,7 +513,12 @@ func TestBeforeThereIsAnEngine(t *testing.T) {
 func TestRingPictureAgreesWithTheRing(t *testing.T) {
 	status := threeNodes().status
 	shown := draw(status)
-	topology := coord.Topology{Epoch: 3, Nodes: []coord.StorageNode{status.Nodes[0].StorageNode, status.Nodes[1].StorageNode, status.Nodes[2].StorageNode}}
+	topology := coord.Topology{
+		Epoch: 3,
+		Nodes: []coord.StorageNode{
+			status.Nodes[0].StorageNode, status.Nodes[1].StorageNode, status.Nodes[2].StorageNode,
+		},
+	}
 	r, err := topology.Ring()
 	if err != nil {
 		t.Fatal(err)
@@ -482,7 +556,9 @@ func TestRingPictureAgreesWithTheRing(t *testing.T) {
 func TestLargeRingIsShownByItsShares(t *testing.T) {
 	status := coord.Status{}
 	for i := range 3 {
-		status.Nodes = append(status.Nodes, coord.NodeState{StorageNode: coord.StorageNode{ID: fmt.Sprint(i), VirtualNodes: maxArcs, Status: coord.NodeActive}})
+		status.Nodes = append(status.Nodes, coord.NodeState{
+			StorageNode: coord.StorageNode{ID: fmt.Sprint(i), VirtualNodes: maxArcs, Status: coord.NodeActive},
+		})
 	}
 	status.Nodes[2].Status = coord.NodeDraining // not on the ring
 	if shown := draw(status); len(shown.Nodes) != 2 || len(shown.Ends) != 2 || math.Abs(shown.Ends[1]-1) > 1e-9 {
@@ -513,7 +589,8 @@ func TestTracedRead(t *testing.T) {
 			e := threeNodes()
 			e.readErr = c.err
 			base, _ := serve(t, options(), e)
-			response, err := http.Post(base+"/console/trace", "application/json", strings.NewReader(`{"tenant":"shop","key":"cart","consistency":"all"}`))
+			response, err := http.Post(base+"/console/trace",
+				"application/json", strings.NewReader(`{"tenant":"shop","key":"cart","consistency":"all"}`))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -522,19 +599,23 @@ func TestTracedRead(t *testing.T) {
 			if err := json.NewDecoder(response.Body).Decode(&got); err != nil || response.StatusCode != http.StatusOK {
 				t.Fatalf("%s: %v", response.Status, err)
 			}
-			if r := e.read; r.Tenant != "shop" || r.Key != "cart" || r.Level != coord.All || r.Trace == nil || r.Deadline.IsZero() {
+			r := e.read
+			if r.Tenant != "shop" || r.Key != "cart" || r.Level != coord.All || r.Trace == nil || r.Deadline.IsZero() {
 				t.Errorf("read %+v", r)
 			}
-			if got.Found != c.found || got.Error != c.shown || got.Version != aTrace.Version || got.LeftOut != 2 || got.EndMicros != 310 || len(got.Rows) != 4 {
+			if got.Found != c.found || got.Error != c.shown || got.Version != aTrace.Version || got.LeftOut != 2 ||
+				got.EndMicros != 310 || len(got.Rows) != 4 {
 				t.Errorf("got %+v", got)
 			}
-			if r := got.Rows; len(r) == 4 && (!r[0].Skipped || !r[1].Open || !r[2].Hedge || r[2].From != 20 || r[2].To != 300 || r[3].What != "response") {
+			if r := got.Rows; len(r) == 4 && (!r[0].Skipped || !r[1].Open || !r[2].Hedge || r[2].From != 20 ||
+				r[2].To != 300 || r[3].What != "response") {
 				t.Errorf("rows %+v", r)
 			}
 		})
 	}
 	base, _ := serve(t, options(), threeNodes())
-	response, err := http.Post(base+"/console/trace", "application/json", strings.NewReader(`{"tenant":"shop","key":"cart","consistency":"most"}`))
+	response, err := http.Post(base+"/console/trace",
+		"application/json", strings.NewReader(`{"tenant":"shop","key":"cart","consistency":"most"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -563,9 +644,12 @@ func TestStreamReportsLargeCollections(t *testing.T) {
 	o := options()
 	o.Collections = new(collection.Census)
 	list := collection.Encode(coord.TypeList, make([]collection.Member, 5000))
-	o.Collections.Observe("shop", "queue", new(coord.State), &coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: list})
+	o.Collections.Observe("shop", "queue", new(coord.State), &coord.Mutation{
+		Kind: coord.MutationSet, Type: coord.TypeList, Value: list,
+	})
 	base, _ := serve(t, o, threeNodes())
-	if got := follow(t, base, "")().Collections; !slices.Equal(got, []collection.Large{{Tenant: "shop", Key: "queue", Members: 5000}}) {
+	got := follow(t, base, "")().Collections
+	if !slices.Equal(got, []collection.Large{{Tenant: "shop", Key: "queue", Members: 5000}}) {
 		t.Errorf("got %v", got)
 	}
 }

@@ -38,12 +38,13 @@ type keyRequest struct {
 
 // keyResponse describes the replicas of a key, and the version that each replica holds.
 type keyResponse struct {
-	Ring     *shownRing     `json:"ring"`
-	Place    float64        `json:"place"` // Place is the key's position on the ring, from 0 to 1.
-	Token    string         `json:"token"`
-	Factor   int            `json:"replication_factor"`
-	Replicas []shownReplica `json:"replicas"` // Replicas lists the key's replicas in the order in which a read would ask them.
-	Copies   []shownCopy    `json:"copies"`   // Copies holds what each replica stores for the key, in ring order.
+	Ring   *shownRing `json:"ring"`
+	Place  float64    `json:"place"` // Place is the key's position on the ring, from 0 to 1.
+	Token  string     `json:"token"`
+	Factor int        `json:"replication_factor"`
+	// Replicas lists the key's replicas in the order in which a read would ask them.
+	Replicas []shownReplica `json:"replicas"`
+	Copies   []shownCopy    `json:"copies"` // Copies holds what each replica stores for the key, in ring order.
 }
 
 type shownReplica struct {
@@ -56,18 +57,21 @@ type shownCopy struct {
 	Node       string  `json:"node"`
 	TookMillis float64 `json:"took_ms"`
 	Error      string  `json:"error,omitempty"`
-	Held       string  `json:"held"`           // Held says what the replica has for the key: "value", "deleted" or "absent".
-	Type       string  `json:"type,omitempty"` // Type is set for a collection. Value is then JSON.
-	Value      string  `json:"value"`
-	Binary     bool    `json:"binary"` // Binary is set if Value is in hexadecimal.
-	Size       int     `json:"size"`
-	Timestamp  int64   `json:"timestamp,string"` // Timestamp is in nanoseconds, and a string because JavaScript would round.
-	UpdatedAt  string  `json:"updated_at"`       // UpdatedAt is Timestamp in readable form.
-	ExpiresAt  string  `json:"expires_at,omitempty"`
-	Locked     bool    `json:"locked,omitempty"` // Locked is set if a transaction has locked the key.
-	Writer     string  `json:"writer"`
-	Clock      string  `json:"clock"`
-	Relation   string  `json:"relation"` // Relation compares this replica's version with the other replicas': "highest", "outdated" or "concurrent".
+	// Held says what the replica has for the key: "value", "deleted" or "absent".
+	Held   string `json:"held"`
+	Type   string `json:"type,omitempty"` // Type is set for a collection. Value is then JSON.
+	Value  string `json:"value"`
+	Binary bool   `json:"binary"` // Binary is set if Value is in hexadecimal.
+	Size   int    `json:"size"`
+	// Timestamp is in nanoseconds, and a string because JavaScript would round.
+	Timestamp int64  `json:"timestamp,string"`
+	UpdatedAt string `json:"updated_at"` // UpdatedAt is Timestamp in readable form.
+	ExpiresAt string `json:"expires_at,omitempty"`
+	Locked    bool   `json:"locked,omitempty"` // Locked is set if a transaction has locked the key.
+	Writer    string `json:"writer"`
+	Clock     string `json:"clock"`
+	// Relation compares this replica's version with the other replicas': "highest", "outdated" or "concurrent".
+	Relation string `json:"relation"`
 }
 
 // readKeyRequest decodes the page's request for a key. If the request is invalid, the error response is sent.

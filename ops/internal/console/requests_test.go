@@ -26,8 +26,11 @@ func TestSimilarRequestsAreOneGroup(t *testing.T) {
 	if len(groups) != 3 {
 		t.Fatalf("%d groups: %+v", len(groups), groups)
 	}
-	want := requestGroup{FirstMillis: 1_000_000, LastMillis: 1_003_000, Count: 3, Operation: "read", Tenant: "shop", Outcome: "Unavailable", Failed: true,
-		TookMillis: 2000, Key: "b", Error: "no quorum for b"}
+	want := requestGroup{
+		FirstMillis: 1_000_000, LastMillis: 1_003_000, Count: 3, Operation: "read", Tenant: "shop",
+		Outcome: "Unavailable", Failed: true,
+		TookMillis: 2000, Key: "b", Error: "no quorum for b",
+	}
 	if groups[2] != want {
 		t.Errorf("got  %+v\nwant %+v", groups[2], want)
 	}
@@ -58,11 +61,15 @@ func TestOutcomesOfRequests(t *testing.T) {
 func TestRememberedRequestsAreBounded(t *testing.T) {
 	r := new(Requests)
 	for i := range maxGroups + 10 {
-		r.Add(Request{Operation: fmt.Sprint(i), Key: strings.Repeat("k", 1000), Err: errors.New(strings.Repeat("ü", 1000))})
+		r.Add(Request{
+			Operation: fmt.Sprint(i), Key: strings.Repeat("k", 1000), Err: errors.New(strings.Repeat("ü", 1000)),
+		})
 	}
 	seen, latest := r.since(0)
-	if seen != maxGroups+10 || len(latest) != maxGroups || latest[0].Operation != fmt.Sprint(maxGroups+9) || latest[maxGroups-1].Operation != "10" {
-		t.Errorf("seen %d, %d kept, from %s to %s", seen, len(latest), latest[0].Operation, latest[len(latest)-1].Operation)
+	if seen != maxGroups+10 || len(latest) != maxGroups || latest[0].Operation != fmt.Sprint(maxGroups+9) ||
+		latest[maxGroups-1].Operation != "10" {
+		t.Errorf("seen %d, %d kept, from %s to %s",
+			seen, len(latest), latest[0].Operation, latest[len(latest)-1].Operation)
 	}
 	if len(latest[0].Key) > maxKeyBytes+4 || len(latest[0].Error) > maxErrorBytes+4 {
 		t.Errorf("kept %d bytes of a key and %d of an error", len(latest[0].Key), len(latest[0].Error))

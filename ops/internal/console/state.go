@@ -35,9 +35,12 @@ type state struct {
 	Transactions  shownTransactions  `json:"transactions"`
 	Rejections    []shownRejection   `json:"rejections"`
 	Collections   []collection.Large `json:"collections"`
-	Points        []point            `json:"points,omitempty"`   // Points holds the chart points not yet sent to this browser, oldest first.
-	Events        []event            `json:"events,omitempty"`   // Events holds the cluster events not yet sent to this browser, oldest first.
-	Requests      []requestGroup     `json:"requests,omitempty"` // Requests holds the recent slow and failed requests, or is empty if the browser already has them all.
+	// Points holds the chart points not yet sent to this browser, oldest first.
+	Points []point `json:"points,omitempty"`
+	// Events holds the cluster events not yet sent to this browser, oldest first.
+	Events []event `json:"events,omitempty"`
+	// Requests holds the recent slow and failed requests, or is empty if the browser already has them all.
+	Requests []requestGroup `json:"requests,omitempty"`
 }
 
 type shownCoordinator struct {
@@ -55,11 +58,12 @@ type shownStore struct {
 }
 
 type shownNode struct {
-	ID            string    `json:"id"`
-	Address       string    `json:"address"`          // Address includes the node's zone, if any.
-	State         string    `json:"state"`            // State is "up", "down", "joining" or "leaving".
-	Reason        string    `json:"reason,omitempty"` // Reason says why the node is down.
-	ClockSeconds  float64   `json:"clock_s"`          // ClockSeconds is how far the node's wall clock is ahead of this coordinator's.
+	ID      string `json:"id"`
+	Address string `json:"address"`          // Address includes the node's zone, if any.
+	State   string `json:"state"`            // State is "up", "down", "joining" or "leaving".
+	Reason  string `json:"reason,omitempty"` // Reason says why the node is down.
+	// ClockSeconds is how far the node's wall clock is ahead of this coordinator's.
+	ClockSeconds  float64   `json:"clock_s"`
 	Keys          int64     `json:"keys"`
 	Disk          float64   `json:"disk"` // Disk is the used share of the disk, from 0 to 1.
 	Hints         int64     `json:"hints"`
@@ -71,10 +75,11 @@ type shownNode struct {
 
 // shownTenant is a row of the tenant table. The replication factor is 0 for a tenant known only from the metrics.
 type shownTenant struct {
-	ID       string      `json:"id"`
-	Factor   int         `json:"replication_factor"`
-	Stored   int64       `json:"stored"`   // Stored counts the bytes of keys and values, or is -1 if unknown.
-	Overhead int64       `json:"overhead"` // Overhead counts the tenant's bytes on disk other than the keys and values in Stored.
+	ID     string `json:"id"`
+	Factor int    `json:"replication_factor"`
+	Stored int64  `json:"stored"` // Stored counts the bytes of keys and values, or is -1 if unknown.
+	// Overhead counts the tenant's bytes on disk other than the keys and values in Stored.
+	Overhead int64       `json:"overhead"`
 	Limits   shownLimits `json:"limits"`
 	tenantRate
 }

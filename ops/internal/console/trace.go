@@ -13,13 +13,14 @@ import (
 
 // traceResponse describes a traced read.
 type traceResponse struct {
-	Found      bool           `json:"found"`
-	Error      string         `json:"error,omitempty"` // Error says why the read failed. An absent key is no failure.
-	TookMillis float64        `json:"took_ms"`
-	EndMicros  int64          `json:"end_us"`  // EndMicros is the time of the trace's last event, which may follow the response.
-	Version    string         `json:"version"` // Version is empty if no version was found.
-	Rows       []timeline.Row `json:"rows"`
-	LeftOut    int32          `json:"left_out"`
+	Found      bool    `json:"found"`
+	Error      string  `json:"error,omitempty"` // Error says why the read failed. An absent key is no failure.
+	TookMillis float64 `json:"took_ms"`
+	// EndMicros is the time of the trace's last event, which may follow the response.
+	EndMicros int64          `json:"end_us"`
+	Version   string         `json:"version"` // Version is empty if no version was found.
+	Rows      []timeline.Row `json:"rows"`
+	LeftOut   int32          `json:"left_out"`
 }
 
 // serveTrace reads a key like a client, and responds with a timeline of what the coordinator and the replicas did.

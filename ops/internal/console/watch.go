@@ -45,8 +45,9 @@ type watcher struct {
 
 // catalogue holds the tenants and coordinators from the last successful reading of the metadata store.
 type catalogue struct {
-	tenants      []coord.Tenant // tenants holds the first maxTenants tenants.
-	stored       []coord.Usage  // stored[i] is the storage use of tenants[i]. The slice is nil if too few storage nodes respond.
+	tenants []coord.Tenant // tenants holds the first maxTenants tenants.
+	// stored[i] is the storage use of tenants[i]. The slice is nil if too few storage nodes respond.
+	stored       []coord.Usage
 	coordinators []coord.RunningCoordinator
 }
 

@@ -20,7 +20,9 @@ import (
 )
 
 func newWatcher(o Options, e *engine) *watcher {
-	return &watcher{options: &o, engine: e.parts, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents)}
+	return &watcher{
+		options: &o, engine: e.parts, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents),
+	}
 }
 
 // The charts have a past when a page is opened, and it is bounded.
@@ -40,7 +42,8 @@ func TestHistoryIsKept(t *testing.T) {
 		t.Fatalf("%d points, %d seen", len(points), seen)
 	}
 	last := points[len(points)-1]
-	if end := float64(at.Unix()); last[0] < end-step.Seconds()-1 || points[0][0] > end-time.Hour.Seconds()+2*step.Seconds() {
+	end := float64(at.Unix())
+	if last[0] < end-step.Seconds()-1 || points[0][0] > end-time.Hour.Seconds()+2*step.Seconds() {
 		t.Errorf("points from %v to %v, the time is %v", points[0][0], last[0], end)
 	}
 	if last[1] != 0 || last[2] != 1 || last[4] != 0 || last[6] < 0.0025 || last[6] > 0.005 {
@@ -70,7 +73,8 @@ func TestEvents(t *testing.T) {
 		t.Helper()
 		at = at.Add(interval)
 		// Health keeps the result of a probe for a while.
-		for began := time.Now(); o.Observer.Health.Dependencies()[0].State == "up" != (store == nil); time.Sleep(10 * time.Millisecond) {
+		for began := time.Now(); o.Observer.Health.Dependencies()[0].State == "up" != (store == nil); time.Sleep(
+			10 * time.Millisecond) {
 			if time.Since(began) > 10*time.Second {
 				t.Fatal("the store is not probed")
 			}
@@ -91,12 +95,17 @@ func TestEvents(t *testing.T) {
 	expect(verdict.OK)
 	e.status.Nodes[1].Unavailable = down
 	store = down
-	expect(verdict.Failing, "Redis (idempotency store) does not respond: no route to host", "storage-2 is down: no route to host")
+	expect(verdict.Failing, "Redis (idempotency store) does not respond: no route to host",
+		"storage-2 is down: no route to host")
 	expect(verdict.Failing)
 	e.status.Nodes[1].Unavailable = nil
 	store = nil
 	expect(verdict.OK, "Redis (idempotency store) works again", "storage-2 is back")
-	e.migration = coord.MigrationState{Migration: coord.Migration{ID: "m", Kind: coord.MigrationAdd, Node: "storage-4", Status: coord.MigrationInProgress}}
+	e.migration = coord.MigrationState{
+		Migration: coord.Migration{
+			ID: "m", Kind: coord.MigrationAdd, Node: "storage-4", Status: coord.MigrationInProgress,
+		},
+	}
 	expect(verdict.Degraded, "topology change begun: storage-4 joins")
 	e.migration.Status = coord.MigrationCompleted
 	expect(verdict.OK, "topology change completed: storage-4 joins")
@@ -122,7 +131,11 @@ func TestQuantiles(t *testing.T) {
 		q      float64
 		want   float64
 	}{
-		{[]uint64{0, 0, 0, 0}, 0.5, 0}, {[]uint64{10, 0, 0, 0}, 0.5, 0.5}, {[]uint64{0, 0, 10, 0}, 0.5, 3}, {[]uint64{5, 0, 5, 0}, 0.75, 3}, {[]uint64{0, 0, 0, 3}, 0.5, 4},
+		{[]uint64{0, 0, 0, 0}, 0.5, 0},
+		{[]uint64{10, 0, 0, 0}, 0.5, 0.5},
+		{[]uint64{0, 0, 10, 0}, 0.5, 3},
+		{[]uint64{5, 0, 5, 0}, 0.75, 3},
+		{[]uint64{0, 0, 0, 3}, 0.5, 4},
 	} {
 		if got := quantile(c.q, c.counts, bounds); got != c.want {
 			t.Errorf("%v of %v: %v, want %v", c.q, c.counts, got, c.want)
@@ -133,7 +146,10 @@ func TestQuantiles(t *testing.T) {
 // A count that starts again, like that of a tenant that lost its place, is no load.
 func TestRates(t *testing.T) {
 	at := time.Unix(0, 0)
-	s := span{&sample{at: at, tenants: []metrics.TenantTotals{{ID: "a", Reads: 10, Writes: 50}}}, &sample{at: at.Add(2 * time.Second), tenants: []metrics.TenantTotals{{ID: "a", Reads: 30, Writes: 5}}}}
+	s := span{
+		&sample{at: at, tenants: []metrics.TenantTotals{{ID: "a", Reads: 10, Writes: 50}}},
+		&sample{at: at.Add(2 * time.Second), tenants: []metrics.TenantTotals{{ID: "a", Reads: 30, Writes: 5}}},
+	}
 	if got := s.tenantRates()["a"]; got != (tenantRate{Reads: 10}) {
 		t.Errorf("got %+v", got)
 	}
@@ -152,11 +168,15 @@ func TestFirstViewIsSmall(t *testing.T) {
 		c.watcher.points.add(p)
 		c.watcher.events.add(event{1.7e12, verdict.Failing, "storage-2 is down: " + strings.Repeat("x", 60)})
 		c.watcher.mu.Unlock()
-		o.Requests.Add(Request{At: time.Now(), Tenant: fmt.Sprint("tenant-", i), Operation: "read", Code: "Unavailable", Key: "key", Err: errors.New(strings.Repeat("x", 150))})
+		o.Requests.Add(Request{
+			At: time.Now(), Tenant: fmt.Sprint("tenant-", i), Operation: "read", Code: "Unavailable", Key: "key",
+			Err: errors.New(strings.Repeat("x", 150)),
+		})
 	}
 	total := 0
 	for path := range files {
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, base+strings.TrimSuffix(path, "{$}"), nil)
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet,
+			base+strings.TrimSuffix(path, "{$}"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}

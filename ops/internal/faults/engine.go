@@ -10,7 +10,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// Engine returns a copy of e that can lose the responses of writes (see LoseResponses). Injector.Close ends its watches.
+// Engine returns a copy of e that can lose the responses of writes (see LoseResponses).
+// Injector.Close ends its watches.
 func (f *Injector) Engine(e *entry.Engine) *entry.Engine {
 	wrapper := &engine{e.Transactions, e, f}
 	faulty := *e
@@ -108,7 +109,8 @@ func (e *engine) Watch(ctx context.Context, req coord.WatchRequest, send func(co
 	return err
 }
 
-// resyncOnAdvance makes the observer of a lease read the lease again after each Advance, which may have ended the lease.
+// resyncOnAdvance makes the observer of a lease read the lease again after each Advance,
+// which may have ended the lease.
 func (f *Injector) resyncOnAdvance(ctx context.Context, advanced <-chan struct{}, send func(coord.WatchUpdate) error) {
 	for {
 		select {

@@ -40,14 +40,16 @@ func Routes(c Cluster) http.Handler {
 	mux.Handle("/dev/clock", route{"advance", func(_ *http.Request, text string) error {
 		by, err := time.ParseDuration(text)
 		if err != nil {
-			return fmt.Errorf("%w: advance is %.100q, want a duration in the query, such as ?advance=90s; the units are ms, s, m and h",
+			return fmt.Errorf("%w: advance is %.100q, want a duration in the query, such as ?advance=90s; "+
+				"the units are ms, s, m and h",
 				ErrArgument, text)
 		}
 		return c.Advance(by)
 	}})
 	mux.HandleFunc("/dev/", func(w http.ResponseWriter, _ *http.Request) {
 		web.WriteError(w, http.StatusNotFound,
-			"no such route; want /dev/nodes/ID/stop, /dev/nodes/ID/start, /dev/lose-responses, /dev/clock or /dev/reset")
+			"no such route; want /dev/nodes/ID/stop, /dev/nodes/ID/start, /dev/lose-responses, "+
+				"/dev/clock or /dev/reset")
 	})
 	return mux
 }

@@ -15,8 +15,10 @@ func TestEnumerate(t *testing.T) {
 
 func TestOnlyPrintableTextIsUnquoted(t *testing.T) {
 	for text, want := range map[string]string{
-		"schön 梨": "schön 梨", `{"a": "\n"}`: `{"a": "\n"}`, "": `""`, " a": `" a"`, `"a"`: `"\"a\""`, "a\tb\r\n": `"a\tb\r\n"`,
-		"\x1b[2J\x7f": `"\x1b[2J\x7f"`, "a\u009bb": `"a\u009bb"`, "a\u2028\u202eb": `"a\u2028\u202eb"`, "\xff": `"\xff"`,
+		"schön 梨": "schön 梨", `{"a": "\n"}`: `{"a": "\n"}`, "": `""`, " a": `" a"`, `"a"`: `"\"a\""`,
+		"a\tb\r\n":    `"a\tb\r\n"`,
+		"\x1b[2J\x7f": `"\x1b[2J\x7f"`, "a\u009bb": `"a\u009bb"`, "a\u2028\u202eb": `"a\u2028\u202eb"`,
+		"\xff": `"\xff"`,
 	} {
 		if got := Text(text); got != want {
 			t.Errorf("Text(%q) is %s, want %s", text, got, want)

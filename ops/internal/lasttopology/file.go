@@ -16,7 +16,8 @@ import (
 )
 
 // Owner describes the coordinator that writes a file. Coordinators of different clusters may share a data directory by
-// accident, and must not find each other's nodes. Such coordinators differ in both fields, so one equal field is enough.
+// accident, and must not find each other's nodes. Such coordinators differ in both fields,
+// so one equal field is enough.
 type Owner struct {
 	Store   string `json:"store"`   // Store is the address of the metadata store, without credentials.
 	Address string `json:"address"` // Address is where the coordinator listens for clients.

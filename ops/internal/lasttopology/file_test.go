@@ -18,7 +18,9 @@ func TestTheLastTopologyIsKept(t *testing.T) {
 		t.Errorf("a missing file has version %d", last.Version)
 	}
 	for v := range uint64(100) {
-		f.Keep(coord.Topology{Version: v + 1, Epoch: 1, Nodes: []coord.StorageNode{{ID: "a", Host: "h", Port: 1, VirtualNodes: 1}}})
+		f.Keep(coord.Topology{
+			Version: v + 1, Epoch: 1, Nodes: []coord.StorageNode{{ID: "a", Host: "h", Port: 1, VirtualNodes: 1}},
+		})
 	}
 	f.Keep(coord.Topology{})
 	f.Close()
@@ -27,7 +29,9 @@ func TestTheLastTopologyIsKept(t *testing.T) {
 		t.Errorf("version %d and %d warnings, want version 100 and none", last.Version, warnings)
 	}
 
-	for other, want := range map[Owner]uint64{{owner.Store, "moved"}: 100, {"replaced", owner.Address}: 100, {"another", "cluster"}: 0} {
+	for other, want := range map[Owner]uint64{
+		{owner.Store, "moved"}: 100, {"replaced", owner.Address}: 100, {"another", "cluster"}: 0,
+	} {
 		_, last = Open(dir, other, warn)
 		if last.Version != want {
 			t.Errorf("%v reads version %d, want %d", other, last.Version, want)

@@ -62,7 +62,8 @@ func Run(ctx context.Context, conns []*remote.Conn, opts Options, reporter progr
 	return Measure(ctx, conns, opts, reporter)
 }
 
-// Measure sends requests for the keys that Options.Prefix and Options.Keys describe. Failed requests are counted in the report.
+// Measure sends requests for the keys that Options.Prefix and Options.Keys describe.
+// Failed requests are counted in the report.
 func Measure(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (*Report, error) {
 	report := newGenerator(conns, opts, reporter).measure(ctx)
 	if err := ctx.Err(); err != nil {
@@ -121,7 +122,8 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce()) // The write is sent like a plain gRPC client's, without an extra round trip.
+	// The write is sent like a plain gRPC client's, without an extra round trip.
+	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce())
 	return err
 }
 

@@ -218,7 +218,9 @@ func TestConsoleIsServedAndItsStreamsEnd(t *testing.T) {
 		}
 	})
 	base := startOps(t, Options{Title: "unused", Console: console, OnShutdown: sync.OnceFunc(func() { close(closed) })})
-	for path, want := range map[string]string{"/": "GET /\n", "/console/app.js": "GET /console/app.js\n", "/health/live": `"alive"`} {
+	for path, want := range map[string]string{
+		"/": "GET /\n", "/console/app.js": "GET /console/app.js\n", "/health/live": `"alive"`,
+	} {
 		if status, body := httpGet(t, base+path); status != 200 || !strings.Contains(body, want) {
 			t.Errorf("%s: %d %q", path, status, body)
 		}

@@ -55,7 +55,8 @@ func (c *Conn) exportOnce(
 }
 
 // DataLoss is the warning about a backup or dump that was read without a quorum.
-const DataLoss = "read without a quorum (-accept-data-loss): keys may be missing or outdated, and deleted keys may be back"
+const DataLoss = "read without a quorum (-accept-data-loss): keys may be missing or outdated, " +
+	"and deleted keys may be back"
 
 // MissingNodes are the sorted ids of the storage nodes that an export could not read completely.
 type MissingNodes []string

@@ -15,7 +15,9 @@ func supervise(command *exec.Cmd, lease Lease, _ time.Duration, _ chan os.Signal
 	if err := command.Start(); err != nil {
 		return Result{}, err
 	}
-	defer context.AfterFunc(lease.Context(), func() { _ = command.Process.Kill() })() // The command may have ended already.
-	_ = command.Wait()                                                                // The exit code reports any failure.
+	// The command may have ended already.
+	defer context.AfterFunc(lease.Context(), func() { _ = command.Process.Kill() })()
+	// The exit code reports any failure.
+	_ = command.Wait()
 	return Result{Code: command.ProcessState.ExitCode()}, nil
 }

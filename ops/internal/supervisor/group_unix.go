@@ -161,12 +161,14 @@ func (g *group) stopped(by syscall.Signal) {
 	hasTerminal := g.terminal.foreground() == g.id
 	switch {
 	case g.terminal == nil, g.suspended, g.lease.Err() != nil:
-	case by == unix.SIGSTOP && !hasTerminal: // Another process has paused the command on purpose, and is left to continue it.
+	case by == unix.SIGSTOP && !hasTerminal:
+		// Another process has paused the command on purpose, and is left to continue it.
 	case wantsTerminal && (hasTerminal || g.terminal.ours()):
 		g.resume()
 	case underJobControl():
 		g.suspend()
-	case by == unix.SIGTSTP: // Ctrl-Z is undone at once, because there is no shell that could continue the command later.
+	case by == unix.SIGTSTP:
+		// Ctrl-Z is undone at once, because there is no shell that could continue the command later.
 		g.resume()
 	}
 }
@@ -205,7 +207,8 @@ func (g *group) result() Result {
 	// Ctrl-C is passed on only if a script has started this process, which is then not the leader of its process group.
 	if g.status.Signal() == unix.SIGINT && ownGroup() != os.Getpid() {
 		switch {
-		case g.interrupted && g.terminal.ours(): // The calling script also got SIGINT, and waits to see whether this process dies from the signal.
+		case g.interrupted && g.terminal.ours():
+			// The calling script also got SIGINT, and waits to see whether this process dies from the signal.
 			r.interrupt = func() { interrupt(os.Getpid()) }
 		case !g.interrupted && g.terminal.foreground() == g.id:
 			r.interrupt = func() { interrupt(0) }

@@ -38,8 +38,9 @@ type total struct {
 	failed uint64
 }
 
-// Facts returns the current inputs of Judge, and blocks for a second if a dependency does not respond. The engine is nil
-// before the start. A caller that has just asked the storage nodes passes their states in nodes, and other callers nil.
+// Facts returns the current inputs of Judge, and blocks for a second if a dependency does not respond. The engine is
+// nil before the start. A caller that has just asked the storage nodes passes their states in nodes,
+// and other callers nil.
 func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 	f := Facts{
 		Dependencies: o.Health.Dependencies(), Products: o.Products, Insecure: o.Insecure, Failed: o.recentFailures(),

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Remedy is a kind of advice. A finding can give no other advice, and package ops/test/operations/remedies fails unless a test
-// follows each Remedy.
+// Remedy is a kind of advice. A finding can give no other advice, and package ops/test/operations/remedies fails unless
+// a test follows each Remedy.
 type Remedy int
 
 // The remedies are the numbers between NoRemedy and EndOfRemedies.

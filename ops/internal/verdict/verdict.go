@@ -147,7 +147,8 @@ func Judge(f Facts) Verdict {
 	return Verdict{j.findings[0].Severity.String(), j.findings}
 }
 
-const onlyKnownTenants = "Tenants and nodes cannot be changed, and tenants that this coordinator has not seen yet may be rejected."
+const onlyKnownTenants = "Tenants and nodes cannot be changed, and tenants that this coordinator has not seen yet " +
+	"may be rejected."
 
 // judgeProcess reports a process that is not ready, and stores that do not work.
 func (j *judgement) judgeProcess() {
@@ -168,7 +169,8 @@ func (j *judgement) judgeProcess() {
 		reason := d.Error
 		switch {
 		case d.State == "up":
-		case starting && !strings.HasPrefix(j.Reason, "starting: cannot"): // No attempt to open the store has failed yet.
+		case starting && !strings.HasPrefix(j.Reason, "starting: cannot"):
+			// No attempt to open the store has failed yet.
 		case starting:
 			if strings.Contains(j.Reason, "storage nodes") && !j.Running {
 				reason += ". A majority of the storage nodes would be enough, but does not respond either."
@@ -192,7 +194,8 @@ func (j *judgement) judgeProcess() {
 	}
 }
 
-// judgeCatalog reports a metadata store whose topology and tenant records are lost or contradict the storage nodes' copy.
+// judgeCatalog reports a metadata store whose topology and tenant records are lost or contradict the
+// storage nodes' copy.
 func (j *judgement) judgeCatalog() {
 	s := &j.Status
 	if s.MetadataLost {

@@ -45,7 +45,11 @@ func storeDown(i int) func(*Facts) {
 
 func moving(kind coord.MigrationKind, node string) func(*Facts) {
 	return func(f *Facts) {
-		f.Status.Migration = &coord.MigrationState{Migration: coord.Migration{ID: "m", Kind: kind, Status: coord.MigrationInProgress, Node: node, Tenant: "shop", From: 3, To: 2}}
+		f.Status.Migration = &coord.MigrationState{
+			Migration: coord.Migration{
+				ID: "m", Kind: kind, Status: coord.MigrationInProgress, Node: node, Tenant: "shop", From: 3, To: 2,
+			},
+		}
 	}
 }
 
@@ -91,52 +95,129 @@ func TestVerdict(t *testing.T) {
 		severity Severity
 		says     []string // in the first finding
 	}{
-		{"healthy", cluster(3, nil), OK, []string{"All is well.", "3 storage nodes are up", "All keys can be read and written"}},
+		{
+			"healthy", cluster(3, nil), OK,
+			[]string{"All is well.", "3 storage nodes are up", "All keys can be read and written"},
+		},
 		{"one of three down", cluster(3, stop(2)), Degraded,
-			[]string{"1 of 3 storage nodes is down: storage-2.", "All keys can be read and written, except at level all.", "998 writes wait for it.", "Start it again"}},
+			[]string{
+				"1 of 3 storage nodes is down: storage-2.", "All keys can be read and written, except at level all.",
+				"998 writes wait for it.", "Start it again",
+			}},
 		{"two of three down", cluster(3, func(f *Facts) { stop(1, 3)(f); outage(f, 3, 1, 1) }), Failing,
-			[]string{"2 of 3 storage nodes are down: storage-1, storage-3.", "No key can be read or written at level quorum", "1996 writes wait for them.", "Node storage-3 is down: connection refused."}},
-		{"two of ten down", cluster(10, func(f *Facts) { stop(1, 2)(f); outage(f, 3, 0.07, 0.07) }), Failing, []string{"2 of 10", "About 7 % of the keys cannot be read or written"}},
+			[]string{
+				"2 of 3 storage nodes are down: storage-1, storage-3.", "No key can be read or written at level quorum",
+				"1996 writes wait for them.", "Node storage-3 is down: connection refused.",
+			}},
+		{
+			"two of ten down", cluster(10, func(f *Facts) { stop(1, 2)(f); outage(f, 3, 0.07, 0.07) }), Failing,
+			[]string{"2 of 10", "About 7 % of the keys cannot be read or written"},
+		},
 		{"a zone down", cluster(6, func(f *Facts) {
 			for i := range f.Status.Nodes {
 				f.Status.Nodes[i].PlacedZone = string("abc"[i%3])
 			}
 			stop(2, 5)(f)
-		}), Degraded, []string{"2 of 6 storage nodes are down: storage-2, storage-5. Nothing is left in zone b. All keys can be read and written"}},
-		{"the worst outage", cluster(3, func(f *Facts) { stop(2)(f); outage(f, 1, 0.33, 0.33); outage(f, 2, 0.66, 0.66) }), Failing, []string{"66 %", "tenants with 2 replicas"}},
+		}), Degraded,
+			[]string{
+				"2 of 6 storage nodes are down: storage-2, storage-5. Nothing is left in zone b. " +
+					"All keys can be read and written",
+			}},
+		{
+			"the worst outage",
+			cluster(3, func(f *Facts) { stop(2)(f); outage(f, 1, 0.33, 0.33); outage(f, 2, 0.66, 0.66) }), Failing,
+			[]string{"66 %", "tenants with 2 replicas"},
+		},
 		{"too few nodes", cluster(1, func(f *Facts) { outage(f, 3, 1, 1); f.Factors = []int{3} }), Failing,
 			[]string{"too few storage nodes", "node add"}},
 		{"no node has joined", cluster(1, func(f *Facts) { f.Status.Nodes[0].Status = coord.NodeInactive }), Failing,
 			[]string{"too few storage nodes: 0", "No key can be read or written."}},
-		{"full disk", cluster(3, func(f *Facts) { f.Status.Nodes[0].DiskFull = true }), Degraded, []string{"Node storage-1 rejects writes: disk full.", "except at level all"}},
-		{"full disks", cluster(1, func(f *Facts) { f.Status.Nodes[0].DiskFull = true; outage(f, 1, 0, 1) }), Failing, []string{"disk full", "No key can be written", "Reads work."}},
+		{
+			"full disk", cluster(3, func(f *Facts) { f.Status.Nodes[0].DiskFull = true }), Degraded,
+			[]string{"Node storage-1 rejects writes: disk full.", "except at level all"},
+		},
+		{
+			"full disks", cluster(1, func(f *Facts) { f.Status.Nodes[0].DiskFull = true; outage(f, 1, 0, 1) }), Failing,
+			[]string{"disk full", "No key can be written", "Reads work."},
+		},
 		{"damaged", cluster(3, func(f *Facts) { f.Status.Nodes[0].DamagedShare = 0.25 }), Degraded,
 			[]string{"Node storage-1 has corrupt tables in 25 %", "rebuilt by itself"}},
 		{"foreign node", cluster(3, foreign), Degraded, []string{"Node storage-1 belongs to another cluster"}},
-		{"lost metadata", cluster(1, func(f *Facts) { foreign(f); outage(f, 1, 1, 1); f.Status.MetadataLost = true }), Failing, []string{"metadata store is lost", "`coordinator recover h:1`"}},
-		{"diverged", cluster(3, func(f *Facts) { f.Status.Catalog.Diverged = errors.New("two rings") }), Failing, []string{"contradicts", "two rings"}},
-		{"unknown tenant", cluster(3, func(f *Facts) { f.Status.Catalog.Unrecorded = []string{"shop"} }), Degraded, []string{`unknown tenant "shop"`, "tenant create shop"}},
-		{"Redis full", cluster(3, func(f *Facts) { storeDown(1)(f); f.Dependencies[1].Error = coord.ErrWritesRefused.Error() + ": OOM" }), Failing, []string{"Redis (idempotency store) refuses writes.", "OOM"}},
-		{"Postgres down", cluster(3, storeDown(0)), Degraded, []string{"Postgres (metadata store) does not respond.", "All keys can be read and written", "no route to host 'h'"}},
+		{
+			"lost metadata",
+			cluster(1, func(f *Facts) { foreign(f); outage(f, 1, 1, 1); f.Status.MetadataLost = true }), Failing,
+			[]string{"metadata store is lost", "`coordinator recover h:1`"},
+		},
+		{
+			"diverged", cluster(3, func(f *Facts) { f.Status.Catalog.Diverged = errors.New("two rings") }), Failing,
+			[]string{"contradicts", "two rings"},
+		},
+		{
+			"unknown tenant", cluster(3, func(f *Facts) { f.Status.Catalog.Unrecorded = []string{"shop"} }), Degraded,
+			[]string{`unknown tenant "shop"`, "tenant create shop"},
+		},
+		{
+			"Redis full",
+			cluster(3, func(f *Facts) {
+				storeDown(1)(f)
+				f.Dependencies[1].Error = coord.ErrWritesRefused.Error() + ": OOM"
+			}), Failing, []string{"Redis (idempotency store) refuses writes.", "OOM"},
+		},
+		{
+			"Postgres down", cluster(3, storeDown(0)), Degraded,
+			[]string{
+				"Postgres (metadata store) does not respond.", "All keys can be read and written",
+				"no route to host 'h'",
+			},
+		},
 		{"wrong password", cluster(3, func(f *Facts) {
 			storeDown(0)(f)
 			f.Dependencies[0].Error = "FATAL: password authentication failed (SQLSTATE 28P01)"
 		}), Degraded, []string{"Postgres (metadata store) rejects the credentials."}},
-		{"Redis down", cluster(3, storeDown(1)), Failing, []string{"Redis (idempotency store) does not respond.", "Writes with an idempotency key are rejected. All other requests work."}},
-		{"joining", cluster(3, moving(coord.MigrationAdd, "storage-4")), Degraded, []string{"Data is moving: storage-4 joins.", "All keys can be read and written."}},
+		{
+			"Redis down", cluster(3, storeDown(1)), Failing,
+			[]string{
+				"Redis (idempotency store) does not respond.",
+				"Writes with an idempotency key are rejected. All other requests work.",
+			},
+		},
+		{
+			"joining", cluster(3, moving(coord.MigrationAdd, "storage-4")), Degraded,
+			[]string{"Data is moving: storage-4 joins.", "All keys can be read and written."},
+		},
 		{"leaving", cluster(3, moving(coord.MigrationRemove, "storage-1")), Degraded, []string{"storage-1 leaves"}},
-		{"resized", cluster(3, moving(coord.MigrationResize, "")), Degraded, []string{"tenant shop gets 2 replicas instead of 3"}},
-		{"waits for its rebuild", cluster(3, func(f *Facts) { stop(2)(f); f.Status.Nodes[1].Rebuilding = true }), Degraded, []string{"Node storage-2 is being rebuilt"}},
-		{"rebuilt", cluster(3, func(f *Facts) { f.Status.Nodes[1].Rebuilding = true }), Degraded, []string{"Node storage-2 is being rebuilt", "migration list"}},
+		{
+			"resized", cluster(3, moving(coord.MigrationResize, "")), Degraded,
+			[]string{"tenant shop gets 2 replicas instead of 3"},
+		},
+		{
+			"waits for its rebuild", cluster(3, func(f *Facts) { stop(2)(f); f.Status.Nodes[1].Rebuilding = true }),
+			Degraded, []string{"Node storage-2 is being rebuilt"},
+		},
+		{
+			"rebuilt", cluster(3, func(f *Facts) { f.Status.Nodes[1].Rebuilding = true }), Degraded,
+			[]string{"Node storage-2 is being rebuilt", "migration list"},
+		},
 		{"clock of the coordinator", cluster(3, func(f *Facts) { f.Status.ClockCorrection = -2 * time.Hour }), Degraded,
-			[]string{"The clock of this coordinator is 2h0m0s ahead of most storage nodes.", "Reads and writes work", "NTP"}},
-		{"clock of a node", cluster(3, func(f *Facts) { f.Status.Nodes[2].ClockOffset = -time.Hour }), Degraded, []string{"Node storage-3 rejects new writes: its clock is 1h0m0s behind the others."}},
-		{"clock a little wrong", cluster(3, func(f *Facts) { f.Status.Nodes[2].ClockOffset = 5 * time.Second }), Degraded, []string{"5s ahead of the others", "Reads and writes work."}},
+			[]string{
+				"The clock of this coordinator is 2h0m0s ahead of most storage nodes.", "Reads and writes work", "NTP",
+			}},
+		{
+			"clock of a node", cluster(3, func(f *Facts) { f.Status.Nodes[2].ClockOffset = -time.Hour }), Degraded,
+			[]string{"Node storage-3 rejects new writes: its clock is 1h0m0s behind the others."},
+		},
+		{
+			"clock a little wrong", cluster(3, func(f *Facts) { f.Status.Nodes[2].ClockOffset = 5 * time.Second }),
+			Degraded, []string{"5s ahead of the others", "Reads and writes work."},
+		},
 		{"older disk", cluster(3, func(f *Facts) {
 			f.Status.Nodes[0].Unavailable = fmt.Errorf("rejected: %w", &coord.OlderDiskError{Generation: 1, Known: 2})
 		}), Degraded, []string{"storage-1 has no vote, because its disk is an older copy",
 			"All keys can be read", "rebuilt by itself"}},
-		{"filling disk", cluster(3, func(f *Facts) { f.Status.Nodes[0].DiskUsedFraction = 0.93 }), Degraded, []string{"The disk of storage-1 (93 %) is filling up."}},
+		{
+			"filling disk", cluster(3, func(f *Facts) { f.Status.Nodes[0].DiskUsedFraction = 0.93 }), Degraded,
+			[]string{"The disk of storage-1 (93 %) is filling up."},
+		},
 		{"isolated", cluster(3, func(f *Facts) {
 			f.Ready = false
 			f.Reason = "isolated: no majority"
@@ -145,14 +226,41 @@ func TestVerdict(t *testing.T) {
 			f.Ready = false
 			f.Reason = "draining: the process is shutting down"
 		}), Degraded, []string{"shutting down", "rejects new ones"}},
-		{"starting", Facts{Reason: "starting: the ring is not loaded yet"}, Degraded, []string{"This coordinator is starting.", "Wait: the ring is not loaded yet"}},
-		{"cannot start", Facts{Reason: "starting: cannot open the metadata store yet", Dependencies: []health.Dependency{{Name: "metadata", State: "down", Error: "no route to host"}}},
-			Failing, []string{"cannot start, because the metadata store does not respond", "rejects all requests", "no route to host"}},
-		{"insecure", cluster(3, func(f *Facts) { f.Insecure = true }), Degraded, []string{"open to everybody", "read and change all data"}},
-		{"not founded", cluster(0, func(f *Facts) { f.Status.Catalog.NotFounded = coord.ErrNotFounded }), Failing, []string{"not founded yet", "storage_node blocks"}},
-		{"fenced store", cluster(3, func(f *Facts) { f.Status.Catalog.Fenced = coord.ErrFenced }), Degraded, []string{"does not use its metadata store", "not the cluster's store"}},
-		{"empty", cluster(0, nil), Failing, []string{"There are no storage nodes.", "coordinator storage", "coordinator recover"}},
-		{"opening a store", cluster(0, func(f *Facts) { storeDown(0)(f); f.Reason = "starting: the stores are not open yet" }), Degraded, []string{"is starting"}},
+		{
+			"starting", Facts{Reason: "starting: the ring is not loaded yet"}, Degraded,
+			[]string{"This coordinator is starting.", "Wait: the ring is not loaded yet"},
+		},
+		{
+			"cannot start", Facts{
+				Reason:       "starting: cannot open the metadata store yet",
+				Dependencies: []health.Dependency{{Name: "metadata", State: "down", Error: "no route to host"}},
+			},
+			Failing,
+			[]string{
+				"cannot start, because the metadata store does not respond", "rejects all requests", "no route to host",
+			},
+		},
+		{
+			"insecure", cluster(3, func(f *Facts) { f.Insecure = true }), Degraded,
+			[]string{"open to everybody", "read and change all data"},
+		},
+		{
+			"not founded", cluster(0, func(f *Facts) { f.Status.Catalog.NotFounded = coord.ErrNotFounded }), Failing,
+			[]string{"not founded yet", "storage_node blocks"},
+		},
+		{
+			"fenced store", cluster(3, func(f *Facts) { f.Status.Catalog.Fenced = coord.ErrFenced }), Degraded,
+			[]string{"does not use its metadata store", "not the cluster's store"},
+		},
+		{
+			"empty", cluster(0, nil), Failing,
+			[]string{"There are no storage nodes.", "coordinator storage", "coordinator recover"},
+		},
+		{
+			"opening a store",
+			cluster(0, func(f *Facts) { storeDown(0)(f); f.Reason = "starting: the stores are not open yet" }),
+			Degraded, []string{"is starting"},
+		},
 		{"connecting", cluster(3, func(f *Facts) {
 			stop(1, 2, 3)(f)
 			outage(f, 3, 1, 1)
@@ -165,7 +273,10 @@ func TestVerdict(t *testing.T) {
 		{"13 days left", cluster(3, certificate(13, true)), Degraded, []string{"a.pem expires on 2030-01-14"}},
 		{"expired for nodes", cluster(3, certificate(-1, false)), Degraded, []string{"restart nothing"}},
 		{"expired for clients", cluster(3, certificate(-1, true)), Failing, []string{"No client can connect"}},
-		{"failures", cluster(3, func(f *Facts) { f.Failed = 12 }), Degraded, []string{"12 requests failed in the last 10 seconds.", "The log has the reasons"}},
+		{
+			"failures", cluster(3, func(f *Facts) { f.Failed = 12 }), Degraded,
+			[]string{"12 requests failed in the last 10 seconds.", "The log has the reasons"},
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			all := Judge(c.facts).Findings
@@ -184,8 +295,10 @@ func TestVerdict(t *testing.T) {
 
 // The worst comes first, and nothing is left out.
 func TestVerdictOnSeveralFaults(t *testing.T) {
-	all := Judge(cluster(3, func(f *Facts) { stop(2)(f); storeDown(0)(f); storeDown(1)(f); f.Insecure = true })).Findings
-	if len(all) != 4 || !strings.HasPrefix(all[0].What, "Redis") || all[0].Severity != Failing || all[3].Severity != Degraded {
+	all := Judge(cluster(3,
+		func(f *Facts) { stop(2)(f); storeDown(0)(f); storeDown(1)(f); f.Insecure = true })).Findings
+	if len(all) != 4 || !strings.HasPrefix(all[0].What, "Redis") || all[0].Severity != Failing ||
+		all[3].Severity != Degraded {
 		t.Errorf("got %+v", all)
 	}
 }

@@ -117,7 +117,9 @@ func servingAddress(line string) string {
 
 func (c *cluster) dial(connections int) error {
 	// The attempts outlast a write stall of the storage nodes while they are filled.
-	endpoint := &remote.Endpoint{Addr: c.coordinator.address, Timeout: time.Minute, Attempts: 100, Version: "bench", Warnings: os.Stderr}
+	endpoint := &remote.Endpoint{
+		Addr: c.coordinator.address, Timeout: time.Minute, Attempts: 100, Version: "bench", Warnings: os.Stderr,
+	}
 	for range connections {
 		conn, err := endpoint.Dial()
 		if err != nil {
@@ -146,7 +148,8 @@ func (c *cluster) createTenant(ctx context.Context) error {
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-	if _, err := c.clients[0].CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: tenant, ReplicationFactor: storageNodes}); err != nil {
+	_, err := c.clients[0].CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: tenant, ReplicationFactor: storageNodes})
+	if err != nil {
 		return fmt.Errorf("create tenant: %w", err)
 	}
 	return nil

@@ -77,9 +77,11 @@ func measure(ctx context.Context, o *options, keys int) (*results, error) {
 // within each round.
 func (r *results) print(out io.Writer) error {
 	tested := r.systems[0]
-	fmt.Fprintf(out, "\n%d keys, accessed uniformly; at least half of the rounds are in the range behind a ratio\n\n", r.keys)
+	fmt.Fprintf(out, "\n%d keys, accessed uniformly; at least half of the rounds are in the range behind a ratio\n\n",
+		r.keys)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "OPERATION\tSYSTEM\tALL CPU/OP\tSTORAGE CPU/OP\tOPS/S\tP50\tP99\tFAILED\tTHIS BUILD/SYSTEM: ALL\tSTORAGE")
+	fmt.Fprintln(w, "OPERATION\tSYSTEM\tALL CPU/OP\tSTORAGE CPU/OP\tOPS/S\tP50\tP99\tFAILED\tTHIS BUILD/SYSTEM: "+
+		"ALL\tSTORAGE")
 	for _, op := range r.operations {
 		for _, s := range r.systems {
 			samples := s.samples[op.name]
@@ -119,7 +121,8 @@ func ratio(first, second []sample, figure func(sample) time.Duration) string {
 	}
 	slices.Sort(ratios)
 	quarter := (len(ratios) - 1) / 4
-	return fmt.Sprintf("%.2f (%.2f-%.2f)", median(ratios, func(r float64) float64 { return r }), ratios[quarter], ratios[len(ratios)-1-quarter])
+	return fmt.Sprintf("%.2f (%.2f-%.2f)",
+		median(ratios, func(r float64) float64 { return r }), ratios[quarter], ratios[len(ratios)-1-quarter])
 }
 
 // median returns the median of a figure; of two in the middle it is the mean.

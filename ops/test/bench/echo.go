@@ -21,10 +21,14 @@ type echo struct {
 	value []byte
 }
 
-var echoClock = &pb.VectorClock{Entries: []*pb.VectorClockEntry{{CoordinatorNodeId: "echo", LogicalTimestamp: 1_000_000}}}
+var echoClock = &pb.VectorClock{
+	Entries: []*pb.VectorClockEntry{{CoordinatorNodeId: "echo", LogicalTimestamp: 1_000_000}},
+}
 
 func (e *echo) WriteKeyValue(_ context.Context, req *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
-	return &pb.WriteKeyValueResponse{Success: true, Key: req.Key, VectorClock: echoClock, ReplicaCount: 2, Consistency: "quorum"}, nil
+	return &pb.WriteKeyValueResponse{
+		Success: true, Key: req.Key, VectorClock: echoClock, ReplicaCount: 2, Consistency: "quorum",
+	}, nil
 }
 
 func (e *echo) ReadKeyValue(_ context.Context, req *pb.ReadKeyValueRequest) (*pb.ReadKeyValueResponse, error) {

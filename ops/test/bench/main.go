@@ -113,23 +113,25 @@ func parse(args []string) (*options, error) {
 		o.binaries = append(o.binaries, build{name: filepath.Base(path), path: path})
 		return nil
 	})
-	fs.Func("keys", "comma-separated `NUMBERS` of keys, one case each (default 1000000,10000)", func(text string) error {
-		o.keys = nil
-		for field := range strings.SplitSeq(text, ",") {
-			n, err := strconv.Atoi(field)
-			if err != nil || n < 1 {
-				return fmt.Errorf("%q is not a positive number", field)
+	fs.Func("keys", "comma-separated `NUMBERS` of keys, one case each (default 1000000,10000)",
+		func(text string) error {
+			o.keys = nil
+			for field := range strings.SplitSeq(text, ",") {
+				n, err := strconv.Atoi(field)
+				if err != nil || n < 1 {
+					return fmt.Errorf("%q is not a positive number", field)
+				}
+				o.keys = append(o.keys, n)
 			}
-			o.keys = append(o.keys, n)
-		}
-		return nil
-	})
-	fs.BoolFunc("stores", "measure writes with an idempotency key, and compare the cluster store with Badger", func(string) error {
-		o.operations = keyedOperations
-		o.binaries[0].name = "cluster store"
-		o.binaries[0].clusterStore = true
-		return nil
-	})
+			return nil
+		})
+	fs.BoolFunc("stores", "measure writes with an idempotency key, and compare the cluster store with Badger",
+		func(string) error {
+			o.operations = keyedOperations
+			o.binaries[0].name = "cluster store"
+			o.binaries[0].clusterStore = true
+			return nil
+		})
 	fs.BoolVar(&o.sync, "sync", true, "storage nodes sync writes to disk")
 	fs.IntVar(&o.rounds, "rounds", 4, "number of rounds; each measures every build once")
 	fs.DurationVar(&o.length, "length", 5*time.Second, "length of one measurement")

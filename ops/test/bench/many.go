@@ -182,7 +182,8 @@ func (o *manyOptions) measure(ctx context.Context, nodes int) (figures []figure,
 	}
 	add("add a node: duration", "s", joined.took.Seconds())
 	add("add a node: examined keys", "", float64(moved))
-	add("add a node: CPU time per examined key", "us", (joined.coordinator+joined.storage).Seconds()*1e6/float64(max(moved, 1)))
+	add("add a node: CPU time per examined key",
+		"us", (joined.coordinator+joined.storage).Seconds()*1e6/float64(max(moved, 1)))
 	scans, err := o.measureScans(ctx, c)
 	if err != nil {
 		return nil, err
@@ -216,7 +217,8 @@ func (o *manyOptions) start(ctx context.Context, nodes int) (*manyCluster, error
 	if err := writeConfig(config, dir, o.binaries[0]); err != nil {
 		return c, err
 	}
-	if c.coordinator, err = start(ctx, dir, "coordinator", servingAddress, o.binaries[0].path, "-config", config); err != nil {
+	c.coordinator, err = start(ctx, dir, "coordinator", servingAddress, o.binaries[0].path, "-config", config)
+	if err != nil {
 		return c, err
 	}
 	log, err := os.ReadFile(c.coordinator.output)
@@ -245,7 +247,9 @@ func (c *manyCluster) addNode(ctx context.Context, i int) (migration string, err
 	if err != nil {
 		return "", err
 	}
-	a, err := c.clients[0].AddStorageNode(ctx, &pb.AddStorageNodeRequest{NodeId: nodeName(i), Host: host, Port: int32(number)})
+	a, err := c.clients[0].AddStorageNode(ctx, &pb.AddStorageNodeRequest{
+		NodeId: nodeName(i), Host: host, Port: int32(number),
+	})
 	if err != nil {
 		return "", fmt.Errorf("add a storage node: %w", err)
 	}
@@ -255,7 +259,10 @@ func (c *manyCluster) addNode(ctx context.Context, i int) (migration string, err
 // createTenants creates one at a time, because each asks all storage nodes at once.
 func (o *manyOptions) createTenants(ctx context.Context, c *cluster) error {
 	for i := range o.load.Tenants {
-		if _, err := c.clients[0].CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: o.load.TenantOf(i), ReplicationFactor: storageNodes}); err != nil {
+		_, err := c.clients[0].CreateTenant(ctx, &pb.CreateTenantRequest{
+			TenantId: o.load.TenantOf(i), ReplicationFactor: storageNodes,
+		})
+		if err != nil {
 			return fmt.Errorf("create tenant: %w", err)
 		}
 	}

@@ -38,7 +38,8 @@ func TestMany(t *testing.T) {
 		}
 	}
 	var table strings.Builder
-	if err := printFigures(&table, []int{4, 8}, [][]figure{figures, figures}); err != nil || !strings.Contains(table.String(), "1.00") {
+	err = printFigures(&table, []int{4, 8}, [][]figure{figures, figures})
+	if err != nil || !strings.Contains(table.String(), "1.00") {
 		t.Errorf("%v\n%s", err, &table)
 	}
 }

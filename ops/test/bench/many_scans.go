@@ -14,7 +14,8 @@ const exportedTenants = 20
 // measureScans adds a large tenant with as many keys as all others together. It measures
 // listings and backups, whose cost should depend on the size of the tenant alone.
 func (o *manyOptions) measureScans(ctx context.Context, c *manyCluster) (figures []figure, err error) {
-	if _, err := c.clients[0].CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: tenant, ReplicationFactor: storageNodes}); err != nil {
+	if _, err := c.clients[0].CreateTenant(ctx,
+		&pb.CreateTenantRequest{TenantId: tenant, ReplicationFactor: storageNodes}); err != nil {
 		return nil, fmt.Errorf("create tenant: %w", err)
 	}
 	large := o.load
@@ -41,7 +42,9 @@ func (o *manyOptions) measureScans(ctx context.Context, c *manyCluster) (figures
 		if err != nil {
 			return nil, err
 		}
-		figures = append(figures, figure{scan.name, "us", (s.coordinator + s.storage).Seconds() * 1e6 / float64(scan.units)})
+		figures = append(figures, figure{
+			scan.name, "us", (s.coordinator + s.storage).Seconds() * 1e6 / float64(scan.units),
+		})
 	}
 	return figures, nil
 }

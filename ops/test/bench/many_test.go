@@ -6,7 +6,8 @@ import (
 )
 
 func TestParseMany(t *testing.T) {
-	if o, err := parseMany([]string{"-nodes", "5,60", "-idle", "1m"}); err != nil || len(o.nodes) != 2 || o.nodes[1] != 60 || o.idle != time.Minute {
+	o, err := parseMany([]string{"-nodes", "5,60", "-idle", "1m"})
+	if err != nil || len(o.nodes) != 2 || o.nodes[1] != 60 || o.idle != time.Minute {
 		t.Errorf("%+v, %v", o, err)
 	}
 	for _, bad := range []string{"-nodes=2", "-nodes=", "-tenants=0", "x"} {

@@ -26,7 +26,9 @@ func runNodes(number string) error {
 	failed := make(chan error, n)
 	var addresses []string
 	for i := range n {
-		node, err := pebble.OpenNode(pebble.NodeOptions{ID: nodeName(i), Dir: "data", FS: vfs.NewMem(), MemoryBytes: pebble.MinMemoryBytes})
+		node, err := pebble.OpenNode(pebble.NodeOptions{
+			ID: nodeName(i), Dir: "data", FS: vfs.NewMem(), MemoryBytes: pebble.MinMemoryBytes,
+		})
 		if err != nil {
 			return err
 		}

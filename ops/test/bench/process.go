@@ -26,8 +26,15 @@ type process struct {
 
 // start runs a program and waits until it serves. The function address finds the
 // gRPC address in a line of its output, or returns "".
-func start(ctx context.Context, dir, name string, address func(line string) string, program string, args ...string) (*process, error) {
-	p := &process{name: name, cmd: exec.Command(program, args...), output: filepath.Join(dir, name+".log"), done: make(chan struct{})}
+func start(
+	ctx context.Context, dir, name string, address func(line string) string, program string, args ...string,
+) (*process, error) {
+	p := &process{
+		name:   name,
+		cmd:    exec.Command(program, args...),
+		output: filepath.Join(dir, name+".log"),
+		done:   make(chan struct{}),
+	}
 	out, err := os.Create(p.output)
 	if err != nil {
 		return nil, err

@@ -15,7 +15,9 @@ const fillWorkers = 512
 
 // workload returns the options of writes to uniformly random keys.
 func workload(workers, valueBytes int) loadgen.Options {
-	return loadgen.Options{Tenant: tenant, Workers: workers, Sizes: loadgen.Sizes{Min: valueBytes, Max: valueBytes}, Permanent: true}
+	return loadgen.Options{
+		Tenant: tenant, Workers: workers, Sizes: loadgen.Sizes{Min: valueBytes, Max: valueBytes}, Permanent: true,
+	}
 }
 
 // operation is a kind of request that is measured.
@@ -27,10 +29,14 @@ type operation struct {
 }
 
 // operations are measured in this order.
-var operations = []operation{{name: "write"}, {name: "read", readPercent: 100}, {name: "conditional write", ifPresent: true}}
+var operations = []operation{
+	{name: "write"}, {name: "read", readPercent: 100}, {name: "conditional write", ifPresent: true},
+}
 
 // keyedOperations replace operations if idempotency stores are compared.
-var keyedOperations = []operation{{name: "keyed write", keyed: true}, {name: "keyed conditional write", ifPresent: true, keyed: true}}
+var keyedOperations = []operation{
+	{name: "keyed write", keyed: true}, {name: "keyed conditional write", ifPresent: true, keyed: true},
+}
 
 // sample is the result of one measurement. CPU times are per operation.
 type sample struct {
@@ -51,7 +57,9 @@ func (c *cluster) fill(ctx context.Context, load loadgen.Options, keys int) (rej
 }
 
 // sample measures what an operation costs the cluster.
-func (c *cluster) sample(ctx context.Context, load loadgen.Options, op operation, keys int, length time.Duration) (sample, error) {
+func (c *cluster) sample(
+	ctx context.Context, load loadgen.Options, op operation, keys int, length time.Duration,
+) (sample, error) {
 	load.Keys = keys
 	load.Duration = length
 	load.ReadPercent = op.readPercent

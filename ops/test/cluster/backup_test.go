@@ -74,9 +74,14 @@ func replicasOf(c *cluster.Cluster, key string) (nodes []*cluster.Node) {
 
 // giveVersion gives some replicas a value of a key of Tenant, with a timestamp.
 func giveVersion(c *cluster.Cluster, key, value string, timestamp int64, nodes ...*cluster.Node) {
-	v := coord.Version{Head: coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "elsewhere", Incarnation: 1}}, Value: []byte(value)}
+	v := coord.Version{
+		Head:  coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "elsewhere", Incarnation: 1}},
+		Value: []byte(value),
+	}
 	for _, n := range nodes {
-		callDirectly(c, n, coord.CallApply, coord.Position{Token: ring.KeyToken(cluster.Tenant, key), Keyspace: cluster.Tenant, Key: key}, v)
+		callDirectly(c, n, coord.CallApply, coord.Position{
+			Token: ring.KeyToken(cluster.Tenant, key), Keyspace: cluster.Tenant, Key: key,
+		}, v)
 	}
 }
 
@@ -114,7 +119,9 @@ func (d *delayedHold) HoldCommits(ctx context.Context, req coord.HoldRequest) (c
 	return d.Replica.HoldCommits(context.WithoutCancel(ctx), req)
 }
 
-func (d *delayedHold) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
+func (d *delayedHold) ReleaseCommits(
+	ctx context.Context, id coord.SnapshotID, base coord.NodeMark,
+) (coord.Lineage, error) {
 	if req := d.pending; req != nil {
 		d.pending = nil
 		time.Sleep(d.by)
@@ -141,25 +148,28 @@ func delayHold(delay holdDelay) func(*engine.Options) {
 
 // backupKeepsOrder writes a number to a key on n1, and then to a key on n2, whose snapshot is taken later.
 func backupKeepsOrder(delay holdDelay) scenario {
-	return scenario{cluster.Config{Nodes: 2, ReplicationFactor: 1, Latency: time.Millisecond, Options: delayHold(delay)}, func(c *cluster.Cluster) {
-		on := map[string]string{}
-		round := 0
-		for _, key := range c.Fill("k", 20, "0") {
-			on[replicasOf(c, key)[0].ID] = key
-		}
-		c.Client(time.Millisecond, func() {
-			round++
-			c.Put(on["n1"], strconv.Itoa(round))
-			c.Put(on["n2"], strconv.Itoa(round))
-		})
-		time.Sleep(20 * time.Millisecond)
-		values := takeBackup(c, nil).Values()
-		first, _ := strconv.Atoi(values[on["n1"]])
-		second, _ := strconv.Atoi(values[on["n2"]])
-		if first == 0 || (first != second && first != second+1) {
-			c.Errorf("the backup has round %d of the first key, and round %d of the second", first, second)
-		}
-	}}
+	return scenario{
+		cluster.Config{Nodes: 2, ReplicationFactor: 1, Latency: time.Millisecond, Options: delayHold(delay)},
+		func(c *cluster.Cluster) {
+			on := map[string]string{}
+			round := 0
+			for _, key := range c.Fill("k", 20, "0") {
+				on[replicasOf(c, key)[0].ID] = key
+			}
+			c.Client(time.Millisecond, func() {
+				round++
+				c.Put(on["n1"], strconv.Itoa(round))
+				c.Put(on["n2"], strconv.Itoa(round))
+			})
+			time.Sleep(20 * time.Millisecond)
+			values := takeBackup(c, nil).Values()
+			first, _ := strconv.Atoi(values[on["n1"]])
+			second, _ := strconv.Atoi(values[on["n2"]])
+			if first == 0 || (first != second && first != second+1) {
+				c.Errorf("the backup has round %d of the first key, and round %d of the second", first, second)
+			}
+		},
+	}
 }
 
 func TestBackupKeepsTheOrderOfWrites(t *testing.T) {
@@ -173,7 +183,8 @@ func TestSilentNodeDoesNotLengthenTheHold(t *testing.T) {
 		c.Put("k", "v")
 		c.Node("n3").SetReach(cluster.Silent)
 		expect(c, "value", takeBackup(c, nil).Values()["k"], "v")
-		expect(c, "snapshots of n1", c.Node("n1").Store().Stats().Snapshots, coord.SnapshotStats{Taken: 1, Paused: 2 * time.Millisecond})
+		expect(c, "snapshots of n1", c.Node("n1").Store().Stats().Snapshots,
+			coord.SnapshotStats{Taken: 1, Paused: 2 * time.Millisecond})
 	}}.run(t)
 }
 
@@ -196,7 +207,8 @@ func TestBackupPassesATenantWithoutReplicas(t *testing.T) {
 		c.Put("k", "v")
 		c.Node("n1").Crash()
 		b := beginBackup(c, nil)
-		err = c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: "single", Snapshot: b.Snapshot}, func(coord.ExportPage) error { return nil })
+		err = c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: "single", Snapshot: b.Snapshot},
+			func(coord.ExportPage) error { return nil })
 		expectError(c, "export of the tenant with one replica", err, coord.ErrNotInSnapshot)
 		c.Must(b.Finish(c.Context(), c.Engine()))
 		expect(c, "value of the other tenant", b.Values()["k"], "v")
@@ -211,47 +223,53 @@ func TestNodeThatWasSlowOnceIsInTheBackup(t *testing.T) {
 	}}.run(t)
 }
 
-var backupUsesItsRing = scenario{cluster.Config{Latency: time.Millisecond, Options: func(o *engine.Options) { o.CleanupDelay = 1000 * time.Hour }}, func(c *cluster.Cluster) {
-	c.Fill("k", 20, "v")
-	c.Converge()
-	b := beginBackup(c, nil)
-	n4 := c.NewNode()
-	c.Await(c.Add(n4))
-	c.Await(c.Add(c.NewNode()))
-	c.Fill("k", 20, "")
-	c.Must(b.Finish(c.Context(), c.Engine()))
-	expect(c, "keys from before the nodes joined", len(b.Values()), 20)
-	c.Until("the tombstones are collected", func() bool { return total(c, keysCollected) >= 20 })
-	expect(c, "deleted keys that former owners bring back", len(takeBackup(c, nil).Values()), 0)
+var backupUsesItsRing = scenario{
+	cluster.Config{Latency: time.Millisecond, Options: func(o *engine.Options) { o.CleanupDelay = 1000 * time.Hour }},
+	func(c *cluster.Cluster) {
+		c.Fill("k", 20, "v")
+		c.Converge()
+		b := beginBackup(c, nil)
+		n4 := c.NewNode()
+		c.Await(c.Add(n4))
+		c.Await(c.Add(c.NewNode()))
+		c.Fill("k", 20, "")
+		c.Must(b.Finish(c.Context(), c.Engine()))
+		expect(c, "keys from before the nodes joined", len(b.Values()), 20)
+		c.Until("the tombstones are collected", func() bool { return total(c, keysCollected) >= 20 })
+		expect(c, "deleted keys that former owners bring back", len(takeBackup(c, nil).Values()), 0)
 
-	b = beginBackup(c, nil)
-	c.Await(c.Resize(2))
-	expectError(c, "export with another replication factor", b.Finish(c.Context(), c.Engine()), coord.ErrSnapshotLost)
-}}
+		b = beginBackup(c, nil)
+		c.Await(c.Resize(2))
+		expectError(c, "export with another replication factor", b.Finish(c.Context(), c.Engine()),
+			coord.ErrSnapshotLost)
+	},
+}
 
 func TestBackupUsesTheRingOfItsMoment(t *testing.T) { backupUsesItsRing.run(t) }
 
-var chainFindsLateVersions = scenario{cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1 := c.Node("n1")
-	n2 := c.Node("n2")
-	n3 := c.Node("n3")
-	now := time.Now().UnixNano()
-	giveVersion(c, "k", "new", now, n1, n2)
-	b := takeBackup(c, nil)
-	giveVersion(c, "k", "old", now-1, n3)
-	b = takeBackup(c, b)
-	expect(c, "after a change of a stale replica", fmt.Sprint(b.Incremental, b.Values()), "true map[k:new]")
+var chainFindsLateVersions = scenario{
+	cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
+		n3 := c.Node("n3")
+		now := time.Now().UnixNano()
+		giveVersion(c, "k", "new", now, n1, n2)
+		b := takeBackup(c, nil)
+		giveVersion(c, "k", "old", now-1, n3)
+		b = takeBackup(c, b)
+		expect(c, "after a change of a stale replica", fmt.Sprint(b.Incremental, b.Values()), "true map[k:new]")
 
-	giveVersion(c, "k", "late", now+1, n1)
-	b = beginBackup(c, b)
-	n1.Intercept(cluster.OnlyCatalog{Replica: n1.Store()})
-	c.Must(b.Finish(c.Context(), c.Engine()))
-	expect(c, "without the only replica of a version", b.Values()["k"], "new")
-	n1.Intercept(n1.Store())
-	giveVersion(c, "k", "late", now+1, n2)
-	n2.Crash()
-	expect(c, "after that version has reached a majority", takeBackup(c, b).Values()["k"], "late")
-}}
+		giveVersion(c, "k", "late", now+1, n1)
+		b = beginBackup(c, b)
+		n1.Intercept(cluster.OnlyCatalog{Replica: n1.Store()})
+		c.Must(b.Finish(c.Context(), c.Engine()))
+		expect(c, "without the only replica of a version", b.Values()["k"], "new")
+		n1.Intercept(n1.Store())
+		giveVersion(c, "k", "late", now+1, n2)
+		n2.Crash()
+		expect(c, "after that version has reached a majority", takeBackup(c, b).Values()["k"], "late")
+	},
+}
 
 func TestChainFindsLateVersions(t *testing.T) { chainFindsLateVersions.run(t) }
 
@@ -268,64 +286,71 @@ var restartsEndSnapshots = scenario{cluster.Config{Latency: time.Millisecond}, f
 
 func TestRestartsEndSnapshots(t *testing.T) { restartsEndSnapshots.run(t) }
 
-var healingEndsSnapshots = scenario{cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1 := c.Node("n1")
-	n3 := c.Node("n3")
-	n1.Pad(40)
-	n3.SetReach(cluster.Rejected) // The healing waits for this node.
-	n1.Damage(middle)
-	b := beginBackup(c, nil)
-	n3.SetReach(cluster.Up)
-	c.AwaitHealthy()
-	expectError(c, "export from a node that has dropped a range", b.Finish(c.Context(), c.Engine()), coord.ErrSnapshotLost)
-}}
+var healingEndsSnapshots = scenario{
+	cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
+		n1 := c.Node("n1")
+		n3 := c.Node("n3")
+		n1.Pad(40)
+		n3.SetReach(cluster.Rejected) // The healing waits for this node.
+		n1.Damage(middle)
+		b := beginBackup(c, nil)
+		n3.SetReach(cluster.Up)
+		c.AwaitHealthy()
+		expectError(c, "export from a node that has dropped a range", b.Finish(c.Context(), c.Engine()),
+			coord.ErrSnapshotLost)
+	},
+}
 
 func TestHealingEndsSnapshots(t *testing.T) { healingEndsSnapshots.run(t) }
 
-var chainEndsWhenAllGoesBack = scenario{cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
-	c.Put("kept", "v")
-	full := takeBackup(c, nil)
-	dump := c.DumpMetadata()
-	disks := map[*cluster.Node]cluster.Snapshot{}
-	for _, n := range c.Nodes() {
-		disks[n] = n.CopyDisk()
-	}
-	c.Put("lost", "v")
-	second := takeBackup(c, full)
-	c.Coordinators[0].Crash()
-	c.RevertMetadata(dump)
-	for n, disk := range disks {
-		n.Revert(disk)
-	}
-	c.Heal()
-	b := takeBackup(c, second)
-	expect(c, "values", fmt.Sprint(b.Values()), "map[kept:v]")
-	expect(c, "the reason is given: "+b.Full, strings.Contains(b.Full, "not from the past"), true)
-	expect(c, "a backup from before the copy is continued", takeBackup(c, full).Incremental, true)
-}}
+var chainEndsWhenAllGoesBack = scenario{
+	cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
+		c.Put("kept", "v")
+		full := takeBackup(c, nil)
+		dump := c.DumpMetadata()
+		disks := map[*cluster.Node]cluster.Snapshot{}
+		for _, n := range c.Nodes() {
+			disks[n] = n.CopyDisk()
+		}
+		c.Put("lost", "v")
+		second := takeBackup(c, full)
+		c.Coordinators[0].Crash()
+		c.RevertMetadata(dump)
+		for n, disk := range disks {
+			n.Revert(disk)
+		}
+		c.Heal()
+		b := takeBackup(c, second)
+		expect(c, "values", fmt.Sprint(b.Values()), "map[kept:v]")
+		expect(c, "the reason is given: "+b.Full, strings.Contains(b.Full, "not from the past"), true)
+		expect(c, "a backup from before the copy is continued", takeBackup(c, full).Incremental, true)
+	},
+}
 
 func TestChainEndsWhenAllGoesBack(t *testing.T) { chainEndsWhenAllGoesBack.run(t) }
 
-var chainEndsWithItsTombstones = scenario{cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
-	giveVersion(c, "k", "undecided", time.Now().UnixNano(), c.Node("n1"))
-	full := takeBackup(c, nil)
-	expect(c, "the version is undecided", full.Undecided["k"], true)
-	c.Put("k", "")
-	awaitEmpty(c, c.Nodes()...)
-	c.Coordinators[0].Shutdown()
-	for _, n := range c.Nodes() {
-		n.Restart()
-	}
-	c.AddCoordinator(func(o *engine.Options) { o.TombstoneGrace = 24 * time.Hour })
-	b := takeBackup(c, full)
-	expect(c, "keys after tombstone_grace was raised", len(b.Values()), 0)
-	expect(c, "the reason is given: "+b.Full, strings.Contains(b.Full, "has forgotten keys"), true)
+var chainEndsWithItsTombstones = scenario{
+	cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
+		giveVersion(c, "k", "undecided", time.Now().UnixNano(), c.Node("n1"))
+		full := takeBackup(c, nil)
+		expect(c, "the version is undecided", full.Undecided["k"], true)
+		c.Put("k", "")
+		awaitEmpty(c, c.Nodes()...)
+		c.Coordinators[0].Shutdown()
+		for _, n := range c.Nodes() {
+			n.Restart()
+		}
+		c.AddCoordinator(func(o *engine.Options) { o.TombstoneGrace = 24 * time.Hour })
+		b := takeBackup(c, full)
+		expect(c, "keys after tombstone_grace was raised", len(b.Values()), 0)
+		expect(c, "the reason is given: "+b.Full, strings.Contains(b.Full, "has forgotten keys"), true)
 
-	// The tenant is empty, and the low-water mark of the key's range is above the undecided version.
-	_, err := full.Restore(c.Context(), c.Engine(), cluster.Tenant)
-	c.Must(err)
-	expect(c, "restored value", c.Get("k"), "undecided")
-}}
+		// The tenant is empty, and the low-water mark of the key's range is above the undecided version.
+		_, err := full.Restore(c.Context(), c.Engine(), cluster.Tenant)
+		c.Must(err)
+		expect(c, "restored value", c.Get("k"), "undecided")
+	},
+}
 
 func TestChainEndsWithItsTombstones(t *testing.T) { chainEndsWithItsTombstones.run(t) }
 
@@ -353,15 +378,16 @@ func TestChainEndsWithAPlaceholderThatOneNodeHasPinned(t *testing.T) {
 // salvage exports without a quorum. It returns the live values, and the nodes that were missing.
 func salvage(c *cluster.Cluster) (values map[string]string, missing string, err error) {
 	values = map[string]string{}
-	err = c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant, AcceptLoss: true}, func(page coord.ExportPage) error {
-		for _, k := range page.Versions {
-			if !k.Version.Tombstone {
-				values[k.Key] = string(k.Version.Value)
+	err = c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant, AcceptLoss: true},
+		func(page coord.ExportPage) error {
+			for _, k := range page.Versions {
+				if !k.Version.Tombstone {
+					values[k.Key] = string(k.Version.Value)
+				}
 			}
-		}
-		missing = strings.Join(page.Missing, " ")
-		return nil
-	})
+			missing = strings.Join(page.Missing, " ")
+			return nil
+		})
 	return values, missing, err
 }
 
@@ -459,29 +485,31 @@ func TestSalvagePassesDamagedBlocks(t *testing.T) {
 	}}.run(t)
 }
 
-var salvageIgnoresFormerOwners = scenario{cluster.Config{Options: func(o *engine.Options) { o.CleanupDelay = 1000 * time.Hour }}, func(c *cluster.Cluster) {
-	keys := c.Fill("k", 30, "v")
-	c.Converge()
-	c.Await(c.Add(c.NewNode()))
-	for _, key := range keys {
-		c.Put(key, "")
-	}
-	time.Sleep(time.Second) // until the third replicas have the deletions
-	former := slices.IndexFunc(c.Nodes(), func(n *cluster.Node) bool {
-		return slices.ContainsFunc(n.Contents(), func(item coord.ScanItem) bool { return !item.Head.Tombstone })
-	})
-	if former < 0 {
-		c.Fatalf("no node has kept a value")
-	}
-	for i, n := range c.Nodes() {
-		if i != former {
-			n.Crash()
+var salvageIgnoresFormerOwners = scenario{
+	cluster.Config{Options: func(o *engine.Options) { o.CleanupDelay = 1000 * time.Hour }}, func(c *cluster.Cluster) {
+		keys := c.Fill("k", 30, "v")
+		c.Converge()
+		c.Await(c.Add(c.NewNode()))
+		for _, key := range keys {
+			c.Put(key, "")
 		}
-	}
-	values, _, err := salvage(c)
-	c.Must(err)
-	expect(c, "deleted keys that are back", len(values), 0)
-}}
+		time.Sleep(time.Second) // until the third replicas have the deletions
+		former := slices.IndexFunc(c.Nodes(), func(n *cluster.Node) bool {
+			return slices.ContainsFunc(n.Contents(), func(item coord.ScanItem) bool { return !item.Head.Tombstone })
+		})
+		if former < 0 {
+			c.Fatalf("no node has kept a value")
+		}
+		for i, n := range c.Nodes() {
+			if i != former {
+				n.Crash()
+			}
+		}
+		values, _, err := salvage(c)
+		c.Must(err)
+		expect(c, "deleted keys that are back", len(values), 0)
+	},
+}
 
 func TestSalvageIgnoresFormerOwners(t *testing.T) { salvageIgnoresFormerOwners.run(t) }
 
@@ -495,8 +523,10 @@ func TestExportIsOfOneCluster(t *testing.T) {
 			return c.Engine().Backups.Export(c.Context(), req, func(coord.ExportPage) error { return nil })
 		}
 		c.Must(export(coord.ExportRequest{Cluster: start.Cluster}))
-		expectError(c, "export of another cluster", export(coord.ExportRequest{Cluster: "other"}), coord.ErrInvalidRequest)
-		expectError(c, "incremental export without a quorum", export(coord.ExportRequest{Since: new(coord.BackupMark), AcceptLoss: true}), coord.ErrInvalidRequest)
+		expectError(c, "export of another cluster", export(coord.ExportRequest{Cluster: "other"}),
+			coord.ErrInvalidRequest)
+		expectError(c, "incremental export without a quorum",
+			export(coord.ExportRequest{Since: new(coord.BackupMark), AcceptLoss: true}), coord.ErrInvalidRequest)
 	}}.run(t)
 }
 
@@ -532,7 +562,9 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 		hinted := keyname.Stored(0, "\xff")
 		repaired := keyname.Stored(15, strings.Repeat("\xff", coord.MaxKeyBytes))
 		joint := keyname.Stored(1, "k")
-		want := map[string]coord.ValueType{hinted: coord.TypeHash, repaired: coord.TypeList, joint: coord.TypeHash, "replaced": coord.TypeString}
+		want := map[string]coord.ValueType{
+			hinted: coord.TypeHash, repaired: coord.TypeList, joint: coord.TypeHash, "replaced": coord.TypeString,
+		}
 		check := func(when string) {
 			c.Converge()
 			for _, n := range c.Nodes() {
@@ -546,10 +578,14 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 			}
 		}
 		n3.Crash()
-		for key, kind := range map[string]coord.ValueType{hinted: coord.TypeHash, repaired: coord.TypeList, "replaced": coord.TypeSet} {
-			_, err := e.Transactions.Update(ctx, coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: func(coord.State, time.Time) (coord.Mutation, any) {
-				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("members"), Type: kind}, nil
-			}})
+		for key, kind := range map[string]coord.ValueType{
+			hinted: coord.TypeHash, repaired: coord.TypeList, "replaced": coord.TypeSet,
+		} {
+			_, err := e.Transactions.Update(ctx, coord.UpdateRequest{
+				Tenant: cluster.Tenant, Key: key, Update: func(coord.State, time.Time) (coord.Mutation, any) {
+					return coord.Mutation{Kind: coord.MutationSet, Value: []byte("members"), Type: kind}, nil
+				},
+			})
 			c.Must(err)
 		}
 		c.Put("replaced", "v")
@@ -557,7 +593,9 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 			Tenant: cluster.Tenant, Writes: []string{hinted, joint}, // the first is only locked
 			Run: func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 				found, _ := view.Get(hinted)
-				return map[string]coord.Mutation{joint: {Kind: coord.MutationSet, Value: found.Value, Type: found.Type}}, nil, nil
+				return map[string]coord.Mutation{
+					joint: {Kind: coord.MutationSet, Value: found.Value, Type: found.Type},
+				}, nil, nil
 			},
 		})
 		c.Must(err)

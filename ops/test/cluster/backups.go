@@ -50,8 +50,11 @@ func BeginBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (
 		return nil, err
 	}
 	b := &Backup{
-		BackupStart: start, Versions: map[string]coord.Version{}, Undecided: map[string]bool{}, Incremental: previous != nil && start.Full == "",
-		next: coord.ExportRequest{Tenant: Tenant, Snapshot: start.Snapshot, Verdicts: coord.Verdicts{}},
+		BackupStart: start,
+		Versions:    map[string]coord.Version{},
+		Undecided:   map[string]bool{},
+		Incremental: previous != nil && start.Full == "",
+		next:        coord.ExportRequest{Tenant: Tenant, Snapshot: start.Snapshot, Verdicts: coord.Verdicts{}},
 	}
 	if b.Incremental {
 		b.next.Since = begin.Previous
@@ -148,14 +151,17 @@ func Backups() Workload {
 			}
 			// Faults strike between the parts of the export. Finish continues after a part that has failed.
 			for parts := c.Rand.IntN(3); parts > 0 && !b.Complete; parts-- {
-				_ = send(func(ctx context.Context, e *engine.Coordinator) error { return b.Export(ctx, e, 1+c.Rand.IntN(6)) })
+				_ = send(func(ctx context.Context, e *engine.Coordinator) error {
+					return b.Export(ctx, e, 1+c.Rand.IntN(6))
+				})
 				time.Sleep(upTo(c.Rand, time.Second))
 			}
 			if err := send(b.Finish); err != nil || b.Snapshot == nil {
 				return err
 			}
 			chain = append(chain, b)
-			c.Logf("backup %d, of %.6f, has %d versions; incremental: %t %s", len(chain)-1, c.momentOf(b).Seconds(), b.Exported, b.Incremental, b.Full)
+			c.Logf("backup %d, of %.6f, has %d versions; incremental: %t %s",
+				len(chain)-1, c.momentOf(b).Seconds(), b.Exported, b.Incremental, b.Full)
 			if c.Rand.IntN(4) == 0 {
 				c.Logf("restore it: %v", send(func(ctx context.Context, e *engine.Coordinator) error {
 					_, err := b.Restore(ctx, e, Tenant)

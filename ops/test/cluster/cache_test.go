@@ -8,9 +8,11 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-var evictedKeysAreFound = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1, KeyCacheBytes: 4 << 10}, func(c *cluster.Cluster) {
-	expectValues(c, c.Fill("k", 200, "v"), "v")
-}}
+var evictedKeysAreFound = scenario{
+	cluster.Config{Nodes: 1, ReplicationFactor: 1, KeyCacheBytes: 4 << 10}, func(c *cluster.Cluster) {
+		expectValues(c, c.Fill("k", 200, "v"), "v")
+	},
+}
 
 func TestEvictedKeysAreFound(t *testing.T) { evictedKeysAreFound.run(t) }
 
@@ -61,11 +63,14 @@ func TestBulkWorkNeedsNoReads(t *testing.T) {
 		n1 := c.Node("n1")
 		before := lookups(n1)
 		var versions []coord.KeyVersion
-		c.Must(c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(page coord.ExportPage) error {
-			versions = append(versions, page.Versions...)
-			return nil
-		}))
-		listed, err := c.Engine().Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Limit: keys, Values: true})
+		c.Must(c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant},
+			func(page coord.ExportPage) error {
+				versions = append(versions, page.Versions...)
+				return nil
+			}))
+		listed, err := c.Engine().Keys(c.Context(), coord.KeysRequest{
+			Tenant: cluster.Tenant, Limit: keys, Values: true,
+		})
 		c.Must(err)
 		expect(c, "listed values", len(listed.Values), keys)
 		c.Node("n3").LoseDisk()

@@ -56,7 +56,8 @@ func changeEverything(c *cluster.Cluster) cluster.Dump {
 	dump := c.DumpMetadata()
 	createTenant(c, "new", 1)
 	_, err := c.Engine().Tenants.SetTenantLimits(c.Context(), "new", coord.LimitsChange{Concurrency: new(int64(7))})
-	c.Must(errors.Join(err, c.Engine().Tenants.DeleteTenant(c.Context(), "deleted"), c.Engine().Tenants.DeleteTenant(c.Context(), "again")))
+	c.Must(errors.Join(err, c.Engine().Tenants.DeleteTenant(c.Context(), "deleted"),
+		c.Engine().Tenants.DeleteTenant(c.Context(), "again")))
 	createTenant(c, "again", 3)
 	putInto(c, "again", "second")
 	c.Await(c.Add(c.NewNode()))
@@ -193,8 +194,10 @@ func TestDivergedCatalogRejectsChanges(t *testing.T) {
 		})
 		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "shop", 3)
 		expectError(c, "create a tenant", err, coord.ErrDiverged)
-		expect(c, "the status names the way out", strings.Contains(fmt.Sprint(c.Engine().Status(c.Context()).Catalog.Diverged), "coordinator recover"), true)
-		_, err = c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
+		expect(c, "the status names the way out",
+			strings.Contains(fmt.Sprint(c.Engine().Status(c.Context()).Catalog.Diverged), "coordinator recover"), true)
+		_, err = c.Engine().Cluster.Recover(c.Context(),
+			[]coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
 		expectError(c, "recover from nodes that disagree", err, coord.ErrInvalidRequest)
 		_, err = c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}}, false)
 		c.Must(err)
@@ -211,8 +214,10 @@ var unrecordedKeyspaceIsKept = scenario{cluster.Config{}, func(c *cluster.Cluste
 		for _, item := range n.Contents() {
 			done := make(received)
 			n.Store().Do(&coord.Call{
-				Kind: coord.CallApply, Intent: coord.IntentRepair, Caller: done, Keyspace: "shop", Key: item.Position.Key,
-				Token: ring.KeyToken("shop", item.Position.Key), Version: coord.Version{Head: item.Head, Value: []byte("v")},
+				Kind: coord.CallApply, Intent: coord.IntentRepair, Caller: done, Keyspace: "shop",
+				Key:     item.Position.Key,
+				Token:   ring.KeyToken("shop", item.Position.Key),
+				Version: coord.Version{Head: item.Head, Value: []byte("v")},
 			})
 			<-done
 		}
@@ -290,16 +295,19 @@ func (l lateCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (coo
 
 // The slow node reports an epoch that was issued after a round began.
 func TestConcurrentChangesAreNoLoss(t *testing.T) {
-	scenario{cluster.Config{Options: func(o *engine.Options) { o.TopologyInterval = 100 * time.Millisecond }}, func(c *cluster.Cluster) {
-		n3 := c.Node("n3")
-		n3.Intercept(lateCatalog{n3.Store()})
-		c.Start(cluster.Registers(2, 4), cluster.Tenants())
-		for _, replicas := range []int{2, 3, 2, 3} {
-			c.Await(c.Resize(replicas))
-			time.Sleep(time.Second)
-		}
-		expect(c, "restorations", total(c, restorations), 0)
-	}}.run(t)
+	scenario{
+		cluster.Config{Options: func(o *engine.Options) { o.TopologyInterval = 100 * time.Millisecond }},
+		func(c *cluster.Cluster) {
+			n3 := c.Node("n3")
+			n3.Intercept(lateCatalog{n3.Store()})
+			c.Start(cluster.Registers(2, 4), cluster.Tenants())
+			for _, replicas := range []int{2, 3, 2, 3} {
+				c.Await(c.Resize(replicas))
+				time.Sleep(time.Second)
+			}
+			expect(c, "restorations", total(c, restorations), 0)
+		},
+	}.run(t)
 }
 
 func TestRecoveryIncludesANodeThatJoinedTheEmptyStore(t *testing.T) {
@@ -310,7 +318,8 @@ func TestRecoveryIncludesANodeThatJoinedTheEmptyStore(t *testing.T) {
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
 		n1.LoseDisk()
 		c.Add(n1)
-		_, err := c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
+		_, err := c.Engine().Cluster.Recover(c.Context(),
+			[]coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
 		c.Must(err)
 		c.Await(c.Add(n1))
 		c.Node("n2").Crash()
@@ -438,7 +447,8 @@ func TestStartResolvesNoDisagreement(t *testing.T) {
 			change(&other)
 			encoded, err := other.Encode()
 			c.Must(err)
-			_, err = c.NewNode().Store().Catalog(c.Context(), coord.CatalogRequest{Stamp: other.Stamp(), Topology: encoded})
+			_, err = c.NewNode().Store().Catalog(c.Context(),
+				coord.CatalogRequest{Stamp: other.Stamp(), Topology: encoded})
 			c.Must(err)
 			c.Coordinators[0].Metadata.Set(cluster.Rejected)
 			err = c.Coordinators[0].RestartInOutage(c.Nodes()...)
@@ -459,7 +469,9 @@ func TestCoordinatorWithoutStoreFollowsChanges(t *testing.T) {
 		c.Must(err)
 		putInto(c, "new", "v")
 		c.Must(e2.Tenants.DeleteTenant(c.Context(), "deleted"))
-		c.Until("c1 knows the deletion", func() bool { return strings.Contains(getFrom(c, "deleted"), "tenant not found") })
+		c.Until("c1 knows the deletion", func() bool {
+			return strings.Contains(getFrom(c, "deleted"), "tenant not found")
+		})
 		_, _, err = e2.Members.SetReplicationFactor(c.Context(), cluster.Tenant, 2)
 		c.Must(err)
 		c.Until("c1 knows the replication factor", func() bool {
@@ -472,15 +484,19 @@ func TestCoordinatorWithoutStoreFollowsChanges(t *testing.T) {
 
 // Each reload takes longer than a request waits for it.
 func TestSlowReloadOfATenantTakesEffect(t *testing.T) {
-	scenario{cluster.Config{Latency: 60 * time.Millisecond, Options: func(o *engine.Options) { o.TenantTTL = time.Second }}, func(c *cluster.Cluster) {
-		createTenant(c, "shop", 3)
-		_, err := c.Coordinators[1].Engine().Tenants.SetTenantLimits(c.Context(), "shop", coord.LimitsChange{Concurrency: new(int64(7))})
-		c.Must(err)
-		c.Until("c1 has the new limit", func() bool {
-			tenant, err := c.Engine().Tenants.Cached(c.Context(), "shop", 0)
-			return err == nil && tenant.Limits.Concurrency == 7
-		})
-	}}.run(t)
+	scenario{
+		cluster.Config{Latency: 60 * time.Millisecond, Options: func(o *engine.Options) { o.TenantTTL = time.Second }},
+		func(c *cluster.Cluster) {
+			createTenant(c, "shop", 3)
+			_, err := c.Coordinators[1].Engine().Tenants.SetTenantLimits(c.Context(),
+				"shop", coord.LimitsChange{Concurrency: new(int64(7))})
+			c.Must(err)
+			c.Until("c1 has the new limit", func() bool {
+				tenant, err := c.Engine().Tenants.Cached(c.Context(), "shop", 0)
+				return err == nil && tenant.Limits.Concurrency == 7
+			})
+		},
+	}.run(t)
 }
 
 // Nothing may rely on generations that only the store and one node have, not even after a second attempt.
@@ -524,7 +540,9 @@ func TestOlderDiskHasNoVoteAfterAStartFromTheNodes(t *testing.T) {
 		n2.SetReach(cluster.Rejected)
 		n3.SetReach(cluster.Up)
 		state := c.Engine().Cluster
-		c.Eventually("raise the generation", func() error { return state.RaiseGenerations(c.Context(), state.View().Members[:1]) })
+		c.Eventually("raise the generation", func() error {
+			return state.RaiseGenerations(c.Context(), state.View().Members[:1])
+		})
 		for _, co := range c.Coordinators {
 			co.Crash()
 		}
@@ -532,7 +550,10 @@ func TestOlderDiskHasNoVoteAfterAStartFromTheNodes(t *testing.T) {
 		restartWithoutStore(c, cluster.Rejected, n1)
 		expectNoStaleRead(c, keys)
 		n2.SetReach(cluster.Up)
-		c.Until("the new value is read", func() bool { found, _ := readKey(c, keys[0]); return string(found.Value) == "new" })
+		c.Until("the new value is read", func() bool {
+			found, _ := readKey(c, keys[0])
+			return string(found.Value) == "new"
+		})
 	}}.run(t)
 }
 

@@ -21,11 +21,15 @@ func TestLinearizable(t *testing.T) {
 		sequence []operation
 		want     bool
 	}{
-		"stale read":                 {[]operation{write("a", succeeded), write("b", succeeded), read("a")}, false},
-		"not applied, but read":      {[]operation{write("a", notApplied), read("a")}, false},
-		"in doubt, applied late":     {[]operation{write("a", inDoubt), write("b", succeeded), read("b"), read("a")}, true},
-		"in doubt, never applied":    {[]operation{write("a", inDoubt), read("")}, true},
-		"in doubt, applied twice":    {[]operation{write("a", inDoubt), read("a"), write("b", succeeded), read("a")}, false},
+		"stale read":            {[]operation{write("a", succeeded), write("b", succeeded), read("a")}, false},
+		"not applied, but read": {[]operation{write("a", notApplied), read("a")}, false},
+		"in doubt, applied late": {
+			[]operation{write("a", inDoubt), write("b", succeeded), read("b"), read("a")}, true,
+		},
+		"in doubt, never applied": {[]operation{write("a", inDoubt), read("")}, true},
+		"in doubt, applied twice": {
+			[]operation{write("a", inDoubt), read("a"), write("b", succeeded), read("a")}, false,
+		},
 		"two swaps of one value":     {[]operation{swap("", "a", "", succeeded), swap("", "b", "", succeeded)}, false},
 		"swap on a write in doubt":   {[]operation{write("a", inDoubt), swap("a", "b", "", inDoubt), read("b")}, true},
 		"swap without its condition": {[]operation{swap("a", "b", "", inDoubt), read("b")}, false},
@@ -41,8 +45,14 @@ func TestLinearizable(t *testing.T) {
 }
 
 func TestCheckCounter(t *testing.T) {
-	increments := []increment{{attempt{outcome: succeeded}, "a", "0"}, {attempt{outcome: inDoubt}, "b", ""}, {attempt{outcome: notApplied}, "c", ""}}
-	for final, valid := range map[string]bool{"a": true, "a b": true, "": false, "b a": false, "a b b": false, "a c": false} {
+	increments := []increment{
+		{attempt{outcome: succeeded}, "a", "0"},
+		{attempt{outcome: inDoubt}, "b", ""},
+		{attempt{outcome: notApplied}, "c", ""},
+	}
+	for final, valid := range map[string]bool{
+		"a": true, "a b": true, "": false, "b a": false, "a b b": false, "a c": false,
+	} {
 		if err := checkCounter(increments, strings.Fields(final)); (err == nil) != valid {
 			t.Errorf("final value %q: got %v, want valid: %v", final, err, valid)
 		}
@@ -50,7 +60,9 @@ func TestCheckCounter(t *testing.T) {
 }
 
 func TestCheckTenures(t *testing.T) {
-	for second, valid := range map[tenure]bool{{"next", 6, 10, 20}: true, {"overlap", 6, 9, 20}: false, {"same token", 5, 10, 20}: false} {
+	for second, valid := range map[tenure]bool{
+		{"next", 6, 10, 20}: true, {"overlap", 6, 9, 20}: false, {"same token", 5, 10, 20}: false,
+	} {
 		if err := checkTenures([]tenure{second, {"first", 5, 0, 10}}); (err == nil) != valid {
 			t.Errorf("%s: got %v, want valid: %v", second.holder, err, valid)
 		}
@@ -74,11 +86,15 @@ func TestFailedRunReportsSeedHistoryAndLog(t *testing.T) {
 
 func TestExistence(t *testing.T) {
 	write := func(value string, called, returned time.Duration, o outcome) operation {
-		return operation{attempt: attempt{called: called, returned: returned, outcome: o}, kind: opWrite, written: value}
+		return operation{
+			attempt: attempt{called: called, returned: returned, outcome: o}, kind: opWrite, written: value,
+		}
 	}
 	created := write("a", 3, 5, succeeded)
 	h := history{byKey: map[string][]operation{
-		"created":            {write("", 1, 2, succeeded), created, write("", 6, 7, notApplied), write("", 21, 22, succeeded)},
+		"created": {
+			write("", 1, 2, succeeded), created, write("", 6, 7, notApplied), write("", 21, 22, succeeded),
+		},
 		"deleted":            {created, write("", 6, 7, succeeded)},
 		"created later":      {write("a", 21, 22, succeeded)},
 		"created meanwhile":  {write("a", 9, 11, succeeded)},

@@ -16,7 +16,9 @@ func TestUnconfirmedClockDecidesNoExpiry(t *testing.T) {
 		t.Run(skew.String(), scenario{cluster.Config{Combined: true}, func(c *cluster.Cluster) {
 			wrong := c.Coordinators[0]
 			right := c.Coordinators[1]
-			lock := coord.WriteRequest{Tenant: cluster.Tenant, Key: "lock", Value: []byte("mine"), TTL: 25 * time.Second}
+			lock := coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "lock", Value: []byte("mine"), TTL: 25 * time.Second,
+			}
 			_, err := right.Engine().KV.Write(c.Context(), lock)
 			c.Must(err)
 

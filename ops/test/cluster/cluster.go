@@ -175,7 +175,8 @@ func newCluster(ctx context.Context, config Config, abort func()) *Cluster {
 }
 
 func (c *Cluster) report() error {
-	return fmt.Errorf("seed %d:\n%s\n\nlog:\n%s", c.config.Seed, strings.Join(c.failures, "\n"), strings.Join(c.log, "\n"))
+	return fmt.Errorf("seed %d:\n%s\n\nlog:\n%s",
+		c.config.Seed, strings.Join(c.failures, "\n"), strings.Join(c.log, "\n"))
 }
 
 func (c *Cluster) open(dir string) {

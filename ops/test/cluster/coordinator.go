@@ -50,7 +50,13 @@ func (c *Cluster) AddCoordinator(options func(*engine.Options)) *Coordinator {
 
 // SpareCoordinator returns a coordinator that is down, and that no workload uses.
 func (c *Cluster) SpareCoordinator(id string) *Coordinator {
-	return &Coordinator{ID: id, cluster: c, clock: new(clock), Metadata: newRoute(c, id, "metadata"), Idempotency: newRoute(c, id, "idempotency")}
+	return &Coordinator{
+		ID:          id,
+		cluster:     c,
+		clock:       new(clock),
+		Metadata:    newRoute(c, id, "metadata"),
+		Idempotency: newRoute(c, id, "idempotency"),
+	}
 }
 
 // Route returns the route from the coordinator to a storage node.

@@ -135,7 +135,9 @@ func TestCrashLosesOnlyUnacknowledgedWrites(t *testing.T) {
 		for _, n := range c.Nodes() {
 			n.StallDisk()
 		}
-		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("unsynced")})
+		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("unsynced"),
+		})
 		expectOutcome(c, err, coord.InDoubt)
 		for _, n := range c.Nodes() {
 			n.Restart()
@@ -156,11 +158,14 @@ func TestWritesAvoidStalledDisk(t *testing.T) {
 	}}.run(t)
 }
 
-// A write that reached a node before its disk stalled is unsynced too. Its readers must wait without stopping virtual time.
+// A write that reached a node before its disk stalled is unsynced too.
+// Its readers must wait without stopping virtual time.
 func TestStallCoversQueuedWrites(t *testing.T) {
 	stories := map[string]func(c *cluster.Cluster, n *cluster.Node, write func()){
 		"behind a backup": func(c *cluster.Cluster, n *cluster.Node, write func()) {
-			_, err := n.Store().HoldCommits(c.Context(), coord.HoldRequest{Snapshot: 1, Limit: time.Second, Epoch: c.Topology().Epoch})
+			_, err := n.Store().HoldCommits(c.Context(), coord.HoldRequest{
+				Snapshot: 1, Limit: time.Second, Epoch: c.Topology().Epoch,
+			})
 			c.Must(err)
 			write()
 			n.StallDisk()
@@ -185,7 +190,9 @@ func TestStallCoversQueuedWrites(t *testing.T) {
 			story(c, n, func() {
 				go func() {
 					defer close(written)
-					_, _ = c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte(value)})
+					_, _ = c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+						Tenant: cluster.Tenant, Key: "k", Value: []byte(value),
+					})
 				}()
 				time.Sleep(200 * time.Millisecond)
 			})
@@ -247,7 +254,8 @@ var lostDisksAreRebuiltTogether = scenario{cluster.Config{Nodes: 4}, func(c *clu
 	_, err := c.Engine().Members.AcceptLostDisks(c.Context(), "n2")
 	c.Must(err)
 	t := c.Topology()
-	expect(c, "rebuilds that were taken over", len(t.Migration(first.ID).AlsoLost)+len(t.Migration(second.ID).AlsoLost), 1)
+	expect(c, "rebuilds that were taken over", len(t.Migration(first.ID).AlsoLost)+len(t.Migration(second.ID).AlsoLost),
+		1)
 	expectValues(c, keys, "v")
 	c.Await(first)
 	c.Await(second)
@@ -327,7 +335,9 @@ func TestShortLogsCanBeAccepted(t *testing.T) {
 		n1.Restart()
 		n2.Restart()
 		c.Until("the disks vote", func() bool { return total(c, olderDisks) == 0 })
-		_, err = c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: keys[0], Value: []byte("w"), Level: coord.All})
+		_, err = c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: keys[0], Value: []byte("w"), Level: coord.All,
+		})
 		c.Must(err)
 	}}.run(t)
 }
@@ -473,25 +483,29 @@ func TestSameDamageOnTwoNodesNeedsConsent(t *testing.T) {
 
 func TestDamageDoesNotStopARebuildForGood(t *testing.T) {
 	for _, rf := range []int{2, 3} {
-		t.Run(fmt.Sprint("replication factor ", rf), scenario{cluster.Config{Nodes: rf, ReplicationFactor: rf}, func(c *cluster.Cluster) {
-			n1 := c.Node("n1")
-			n2 := c.Node("n2")
-			values := n1.Pad(40)
-			n1.LoseDisk()
-			n2.Damage(middle)
-			who, err := n2.Store().Describe(c.Context())
-			c.Must(err)
-			m := c.Add(n1)
-			awaitWayOut(c, m, "damaged ranges: coordinator node add -accept-data-loss n1 n1:1")
-			_, err = c.Engine().Members.AcceptLostDisks(c.Context(), "n1")
-			c.Must(err)
-			c.Await(m)
-			c.AwaitHealthy()
-			if rf == 2 { // no replica is left of the damaged range
-				maps.DeleteFunc(values, func(key, _ string) bool { return who.Damaged[0].Contains(ring.KeyToken(cluster.Tenant, key)) })
-			}
-			expectAll(c, values)
-		}}.run)
+		t.Run(fmt.Sprint("replication factor ", rf), scenario{
+			cluster.Config{Nodes: rf, ReplicationFactor: rf}, func(c *cluster.Cluster) {
+				n1 := c.Node("n1")
+				n2 := c.Node("n2")
+				values := n1.Pad(40)
+				n1.LoseDisk()
+				n2.Damage(middle)
+				who, err := n2.Store().Describe(c.Context())
+				c.Must(err)
+				m := c.Add(n1)
+				awaitWayOut(c, m, "damaged ranges: coordinator node add -accept-data-loss n1 n1:1")
+				_, err = c.Engine().Members.AcceptLostDisks(c.Context(), "n1")
+				c.Must(err)
+				c.Await(m)
+				c.AwaitHealthy()
+				if rf == 2 { // no replica is left of the damaged range
+					maps.DeleteFunc(values, func(key, _ string) bool {
+						return who.Damaged[0].Contains(ring.KeyToken(cluster.Tenant, key))
+					})
+				}
+				expectAll(c, values)
+			},
+		}.run)
 	}
 }
 
@@ -503,7 +517,9 @@ func TestFrozenDiskIsReported(t *testing.T) {
 		c.Until("the idle node notices", func() bool { return frozen(n1.Store().Probe()) })
 		c.Until("the coordinator notices", func() bool { return frozen(nodeState(c, n1).Unavailable) })
 		n1.ResumeDisk()
-		c.Until("the node is back", func() bool { return n1.Store().Probe() == nil && nodeState(c, n1).Unavailable == nil })
+		c.Until("the node is back", func() bool {
+			return n1.Store().Probe() == nil && nodeState(c, n1).Unavailable == nil
+		})
 	}}.run(t)
 }
 
@@ -554,7 +570,8 @@ var listingsAvoidIncompleteIndex = scenario{cluster.WithoutIndex(cluster.Config{
 		expect(c, "the page is ordered "+when, page.Ordered, ordered)
 	}
 	expectAllKeys("with one index", false)
-	if _, err := list("k5", 5*time.Second); !errors.Is(err, coord.ErrNoQuorum) || !strings.Contains(err.Error(), "still building its index") {
+	_, err = list("k5", 5*time.Second)
+	if !errors.Is(err, coord.ErrNoQuorum) || !strings.Contains(err.Error(), "still building its index") {
 		c.Errorf("a range with one index: got error %v", err)
 	}
 	c.Node("n3").SetReach(cluster.Silent)

@@ -29,7 +29,8 @@ var tombstonesWaitForAllReplicas = scenario{cluster.Config{}, func(c *cluster.Cl
 	missWrites(c, c.Node("n3"), 5, "")
 	time.Sleep(cluster.TombstoneGrace + 15*time.Second)
 	expect(c, "tombstones collected while n3 has the values", total(c, keysCollected), 0)
-	expect(c, "the oldest dead record is older than the grace", total(c, oldestDead) > int64(cluster.TombstoneGrace), true)
+	expect(c, "the oldest dead record is older than the grace", total(c, oldestDead) > int64(cluster.TombstoneGrace),
+		true)
 	c.Verify()
 	expectValues(c, keys, "")
 	awaitEmpty(c, c.Nodes()...)
@@ -40,7 +41,9 @@ func TestTombstonesWaitForAllReplicas(t *testing.T) { tombstonesWaitForAllReplic
 
 func TestExpiredValuesAreCollected(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 10 * time.Second, Level: coord.All})
+		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 10 * time.Second, Level: coord.All,
+		})
 		c.Must(err)
 		expect(c, "value before its expiry", c.Get("k"), "v")
 		time.Sleep(10 * time.Second)
@@ -73,7 +76,10 @@ var lowWaterMarksMove = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		}
 		moved++
 		done := make(finished)
-		call := coord.Call{Kind: coord.CallHead, Keyspace: cluster.Tenant, Key: key, Token: x.Token, Epoch: x.Epoch, Deadline: time.Now().Add(time.Second), Caller: done}
+		call := coord.Call{
+			Kind: coord.CallHead, Keyspace: cluster.Tenant, Key: key, Token: x.Token, Epoch: x.Epoch,
+			Deadline: time.Now().Add(time.Second), Caller: done,
+		}
 		n4.Store().Do(&call)
 		<-done
 		c.Must(call.Err)
@@ -135,7 +141,9 @@ func TestDeletedTenantIsPurged(t *testing.T) {
 }
 
 func putFor(c *cluster.Cluster, key string, value []byte, ttl time.Duration) error {
-	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: value, TTL: ttl, Level: coord.All})
+	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: key, Value: value, TTL: ttl, Level: coord.All,
+	})
 	return err
 }
 
@@ -244,9 +252,13 @@ func TestStrippedVersionReplacesOlderValue(t *testing.T) {
 	scenario{cluster.Config{Options: func(o *engine.Options) { o.Hints = nil }}, func(c *cluster.Cluster) {
 		c.Must(putFor(c, "k", []byte("older"), 0))
 		c.Node("n3").Crash()
-		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: time.Second})
+		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: time.Second,
+		})
 		c.Must(err)
-		c.Until("the value is stripped", func() bool { return c.Node("n1").Head("k").Stripped && c.Node("n2").Head("k").Stripped })
+		c.Until("the value is stripped", func() bool {
+			return c.Node("n1").Head("k").Stripped && c.Node("n2").Head("k").Stripped
+		})
 		c.Verify()
 		expect(c, "n3 has the stripped version", c.Node("n3").Head("k").Stripped, true)
 		expect(c, "value", c.Get("k"), "")
@@ -278,7 +290,9 @@ func TestCacheStaysSmall(t *testing.T) {
 			writes.Wait()
 			highest = max(highest, storedSize(c))
 		}
-		whole := len(slices.DeleteFunc(c.Node("n1").Contents(), func(item coord.ScanItem) bool { return item.Head.Stripped }))
+		whole := len(slices.DeleteFunc(c.Node("n1").Contents(), func(item coord.ScanItem) bool {
+			return item.Head.Stripped
+		}))
 		t.Logf("%d values written; %d bytes live; at most %d counted; n1 has %d whole values and %d bytes in tables",
 			written, live, highest, whole, c.Node("n1").Store().Stats().TableBytes)
 		expect(c, "the size stays within twice the live size", live <= highest && highest <= 2*live, true)
@@ -301,7 +315,8 @@ func TestPagesSkipDeadRecords(t *testing.T) {
 		second, err := c.Engine().Keys(c.Context(), req)
 		c.Must(err)
 		expect(c, "keys of the first page", len(first.Keys), 3)
-		expect(c, "keys of two pages", fmt.Sprint(slices.Sorted(slices.Values(append(first.Keys, second.Keys...)))), fmt.Sprint(want))
+		expect(c, "keys of two pages", fmt.Sprint(slices.Sorted(slices.Values(append(first.Keys, second.Keys...)))),
+			fmt.Sprint(want))
 		expect(c, "the end", second.Next, nil)
 	}}.run(t)
 }
@@ -314,7 +329,9 @@ func TestEndedLeasesAreCollected(t *testing.T) {
 		time.Sleep(time.Second)
 		page, err := c.Engine().Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Leases: true, Limit: 10})
 		c.Must(err)
-		if l := page.Leases; len(l) != 1 || l[0].Name != "held" || l[0].Holder != "b" || l[0].Token != held || l[0].Left > time.Hour-time.Second {
+		l := page.Leases
+		if len(l) != 1 || l[0].Name != "held" || l[0].Holder != "b" || l[0].Token != held ||
+			l[0].Left > time.Hour-time.Second {
 			c.Errorf("listed %+v, want the lease that is held", page)
 		}
 		expect(c, "size", storedSize(c), int64(len("key"+"v")))

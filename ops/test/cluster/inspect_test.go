@@ -72,12 +72,18 @@ func TestTraceShowsSkippedReplica(t *testing.T) {
 		c.Node("n3").Crash()
 		ended := make(chan struct{})
 		trace := &coord.Trace{Ended: func(*coord.Trace) { close(ended) }}
-		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once", Trace: trace})
+		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once", Trace: trace,
+		})
 		c.Must(err)
 		<-ended
 		steps, _, winner := trace.Steps()
-		for _, kind := range []coord.TraceKind{coord.TraceSkip, coord.TraceSend, coord.TraceReply, coord.TraceRecorded, coord.TraceHint, coord.TraceResponse} {
-			expect(c, fmt.Sprint("the trace has a step ", kind), slices.ContainsFunc(steps, func(s coord.TraceStep) bool { return s.Kind == kind }), true)
+		for _, kind := range []coord.TraceKind{
+			coord.TraceSkip, coord.TraceSend, coord.TraceReply, coord.TraceRecorded, coord.TraceHint,
+			coord.TraceResponse,
+		} {
+			expect(c, fmt.Sprint("the trace has a step ", kind),
+				slices.ContainsFunc(steps, func(s coord.TraceStep) bool { return s.Kind == kind }), true)
 		}
 		held := c.Node("n1").Head("k")
 		expect(c, "version in the trace", winner.Ballot(), held.Ballot())
@@ -117,7 +123,9 @@ func TestPredictionsAgreeWithWrites(t *testing.T) {
 						expect(c, "standing of n1", r.Standing, coord.Down)
 					}
 				}
-				_, err := e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("w"), Level: coord.Quorum})
+				_, err := e.KV.Write(c.Context(), coord.WriteRequest{
+					Tenant: cluster.Tenant, Key: key, Value: []byte("w"), Level: coord.Quorum,
+				})
 				expect(c, fmt.Sprintf("quorum of %s is met (%v)", key, err), predicted.Levels[1].Met, err == nil)
 				if err != nil {
 					failed += 1 / float64(len(keys))
@@ -126,7 +134,8 @@ func TestPredictionsAgreeWithWrites(t *testing.T) {
 			expect(c, "writes fail", failed > 0, test.fails)
 			expect(c, "there is an outage", len(outages) > 0, test.fails)
 			for _, o := range outages {
-				expect(c, fmt.Sprintf("%+v is near the failed share %v", o, failed), math.Abs(o.Writes-failed) < 0.3 && o.Reads == o.Writes, true)
+				expect(c, fmt.Sprintf("%+v is near the failed share %v", o, failed),
+					math.Abs(o.Writes-failed) < 0.3 && o.Reads == o.Writes, true)
 			}
 		}}.run)
 	}
@@ -152,11 +161,15 @@ func TestFullAndDamagedDisksLackVotes(t *testing.T) {
 		n2 := c.Node("n2")
 		c.Node("n3").Crash()
 		n1.Intercept(described{n1.Store(), func(who *coord.NodeDescription) { who.DiskFull = true }})
-		n2.Intercept(described{n2.Store(), func(who *coord.NodeDescription) { who.Damaged = []ring.Span{{First: 1 << 62, Last: 1<<63 - 1}} }})
+		n2.Intercept(described{
+			n2.Store(),
+			func(who *coord.NodeDescription) { who.Damaged = []ring.Span{{First: 1 << 62, Last: 1<<63 - 1}} },
+		})
 		c.Eventually("the outage is known", func() error {
 			nodes, err := e.Nodes(c.Context())
 			c.Must(err)
-			if got := e.Outages(nodes); len(got) != 1 || math.Abs(got[0].Reads-0.25) > 1e-9 || math.Abs(got[0].Writes-1) > 1e-9 {
+			got := e.Outages(nodes)
+			if len(got) != 1 || math.Abs(got[0].Reads-0.25) > 1e-9 || math.Abs(got[0].Writes-1) > 1e-9 {
 				return fmt.Errorf("outages %+v", got)
 			}
 			return nil
@@ -185,7 +198,8 @@ func TestALostStoreDeniesNoTenant(t *testing.T) {
 			c.Must(err)
 		}
 		_, err = e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
-		expect(c, fmt.Sprintf("the first read (%v) names the way out", err), strings.Contains(fmt.Sprint(err), "coordinator recover"), true)
+		expect(c, fmt.Sprintf("the first read (%v) names the way out", err),
+			strings.Contains(fmt.Sprint(err), "coordinator recover"), true)
 		c.Until("the loss is known", func() bool { return e.Status(ctx).MetadataLost })
 		_, err = e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		expectError(c, "read", err, coord.ErrDiverged)

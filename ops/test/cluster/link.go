@@ -65,7 +65,9 @@ func (l *link) connect() *nodeProcess {
 
 // exchange sends a request and waits for its response. The request travels on
 // after ctx has ended, so it may take effect after its caller has given up.
-func exchange[T any](ctx context.Context, l *link, a access, serve func(context.Context, coord.Replica) (T, error)) (T, error) {
+func exchange[T any](
+	ctx context.Context, l *link, a access, serve func(context.Context, coord.Replica) (T, error),
+) (T, error) {
 	var none, result T
 	p := l.connect()
 	if p == nil {
@@ -196,25 +198,30 @@ func (l *link) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage,
 		req.After = new(*req.After)
 	}
 	// A snapshot has only synced data.
-	return exchange(ctx, l, access{everything: req.Snapshot == 0}, func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) {
-		return r.Scan(ctx, req)
-	})
+	return exchange(ctx, l, access{everything: req.Snapshot == 0},
+		func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) {
+			return r.Scan(ctx, req)
+		})
 }
 
 func (l *link) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	req.Spans = slices.Clone(req.Spans)
-	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) ([]coord.SpanChecksums, error) {
-		return r.Checksums(ctx, req)
-	})
+	return exchange(ctx, l, access{everything: true},
+		func(ctx context.Context, r coord.Replica) ([]coord.SpanChecksums, error) {
+			return r.Checksums(ctx, req)
+		})
 }
 
 func (l *link) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
-	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (coord.ChangesPage, error) {
-		return r.Changes(ctx, req)
-	})
+	return exchange(ctx, l, access{everything: true},
+		func(ctx context.Context, r coord.Replica) (coord.ChangesPage, error) {
+			return r.Changes(ctx, req)
+		})
 }
 
-func (l *link) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+func (l *link) LowWaterMarks(
+	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
+) ([]coord.LowWaterMark, error) {
 	raise = slices.Clone(raise)
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) ([]coord.LowWaterMark, error) {
 		return r.LowWaterMarks(ctx, epoch, generation, raise)

@@ -60,7 +60,8 @@ func Listings(keys int) Workload {
 			}
 			for _, p := range pages {
 				if err := p.check(c.clients.history.existence(exists, p.attempt)); err != nil {
-					c.Errorf("listing %+v after %+v, %v: %q up to %+v: %v", p.request, p.request.After, p.attempt, p.Keys, p.Next, err)
+					c.Errorf("listing %+v after %+v, %v: %q up to %+v: %v",
+						p.request, p.request.After, p.attempt, p.Keys, p.Next, err)
 				}
 			}
 			for _, n := range c.Members() {
@@ -72,7 +73,11 @@ func Listings(keys int) Workload {
 
 // randomListing returns the request for a first page, whose bounds are often keys.
 func (c *Cluster) randomListing(names []string) coord.KeysRequest {
-	req := coord.KeysRequest{Tenant: Tenant, Limit: 2 + c.Rand.IntN(6), Prefix: pick(c.Rand, []string{"", "", "", listedPrefix, registerPrefix})}
+	req := coord.KeysRequest{
+		Tenant: Tenant,
+		Limit:  2 + c.Rand.IntN(6),
+		Prefix: pick(c.Rand, []string{"", "", "", listedPrefix, registerPrefix}),
+	}
 	if c.Rand.IntN(8) == 0 {
 		req.After = new(coord.Cursor)
 		req.Limit = 3 * req.Limit
@@ -119,9 +124,11 @@ func (p *listedPage) check(exists map[string]bool) error {
 			(p.Next == nil || order.Compare(position(key), p.Next.Position) <= 0)
 	}
 	switch {
-	case req.Ranged() && !p.Ordered, req.After != nil && req.After.Order != order, p.Next != nil && p.Next.Order != order:
+	case req.Ranged() && !p.Ordered, req.After != nil && req.After.Order != order,
+		p.Next != nil && p.Next.Order != order:
 		return fmt.Errorf("the page has the order %d", order)
-	case len(p.Keys) > req.Limit, p.Ordered && p.Next != nil && len(p.Keys) < req.Limit && p.returned-p.called <= fillTime:
+	case len(p.Keys) > req.Limit,
+		p.Ordered && p.Next != nil && len(p.Keys) < req.Limit && p.returned-p.called <= fillTime:
 		return fmt.Errorf("the page has %d keys", len(p.Keys))
 	}
 	for i, key := range p.Keys {
@@ -164,7 +171,9 @@ func (h *history) existence(known map[string]bool, during attempt) map[string]bo
 func (n *Node) CheckIndex() {
 	c := n.cluster
 	c.Until(n.ID+" has its index by name", func() bool { return n.Store().Stats().IndexedByName })
-	page, err := n.Store().Scan(c.ctx, coord.ScanRequest{Keyspace: Tenant, Order: coord.ByName, Limit: coord.MaxScanPage})
+	page, err := n.Store().Scan(c.ctx, coord.ScanRequest{
+		Keyspace: Tenant, Order: coord.ByName, Limit: coord.MaxScanPage,
+	})
 	c.Must(err)
 	want := slices.DeleteFunc(n.Contents(), func(item coord.ScanItem) bool { return item.Position.Keyspace != Tenant })
 	slices.SortFunc(want, func(a, b coord.ScanItem) int { return coord.ByName.Compare(a.Position, b.Position) })

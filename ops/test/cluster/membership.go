@@ -37,12 +37,16 @@ func (n *Node) Registration() coord.StorageNode {
 
 // Add starts to add a node, or to rebuild a member that has lost its disk.
 func (c *Cluster) Add(n *Node) coord.Migration {
-	return c.change("add "+n.ID, func() (coord.Migration, error) { return c.Engine().Members.AddNode(c.ctx, n.Registration()) })
+	return c.change("add "+n.ID, func() (coord.Migration, error) {
+		return c.Engine().Members.AddNode(c.ctx, n.Registration())
+	})
 }
 
 // Remove starts to remove a member.
 func (c *Cluster) Remove(n *Node, how coord.Removal) coord.Migration {
-	return c.change(fmt.Sprintf("remove %s %+v", n.ID, how), func() (coord.Migration, error) { return c.Engine().Members.RemoveNode(c.ctx, n.ID, how) })
+	return c.change(fmt.Sprintf("remove %s %+v", n.ID, how), func() (coord.Migration, error) {
+		return c.Engine().Members.RemoveNode(c.ctx, n.ID, how)
+	})
 }
 
 // Resize starts to change the replication factor of Tenant.

@@ -60,7 +60,8 @@ func (c *Cluster) restoreDump(path string, dump Dump) {
 			_, failed := tx.Exec("DELETE FROM " + table)
 			err = errors.Join(err, failed)
 			for _, row := range rows {
-				_, failed := tx.Exec(fmt.Sprintf("INSERT INTO %s VALUES (%s)", table, strings.Join(slices.Repeat([]string{"?"}, len(row)), ",")), row...)
+				_, failed := tx.Exec(fmt.Sprintf("INSERT INTO %s VALUES (%s)",
+					table, strings.Join(slices.Repeat([]string{"?"}, len(row)), ",")), row...)
 				err = errors.Join(err, failed)
 			}
 		}

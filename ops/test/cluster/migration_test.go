@@ -58,7 +58,8 @@ var cancelledMigrationStartsAfresh = scenario{cluster.Config{Options: slowCopy},
 	c.Must(e.Members.CancelMigration(ctx, m.ID))
 	c.AwaitStatus(m, coord.MigrationCancelled)
 	expectError(c, "second cancellation", e.Members.CancelMigration(ctx, m.ID), coord.ErrMigrationConflict)
-	expectError(c, "cancellation of an unknown migration", e.Members.CancelMigration(ctx, "unknown"), coord.ErrMigrationNotFound)
+	expectError(c, "cancellation of an unknown migration", e.Members.CancelMigration(ctx, "unknown"),
+		coord.ErrMigrationNotFound)
 
 	c.Await(c.Add(c.NewNode()))
 	c.Converge()
@@ -79,32 +80,34 @@ func TestMigrationSurvivesItsCoordinator(t *testing.T) {
 	}}.run(t)
 }
 
-var resizeReachesCachedTenants = scenario{cluster.Config{ReplicationFactor: 1, Options: withoutHealing}, func(c *cluster.Cluster) {
-	ctx := c.Context()
-	c2 := c.Coordinators[1].Engine()
-	keys := c.Fill("k", 10, "old")
-	write := func() {
-		for _, key := range keys {
-			_, err := c2.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
-			c.Must(err)
+var resizeReachesCachedTenants = scenario{
+	cluster.Config{ReplicationFactor: 1, Options: withoutHealing}, func(c *cluster.Cluster) {
+		ctx := c.Context()
+		c2 := c.Coordinators[1].Engine()
+		keys := c.Fill("k", 10, "old")
+		write := func() {
+			for _, key := range keys {
+				_, err := c2.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
+				c.Must(err)
+			}
 		}
-	}
-	write()
-	c.Await(c.Resize(3))
-	write()
-	c.Node("n1").Crash()
-	expectValues(c, keys, "new")
-	x, err := c2.KV.Explain(ctx, cluster.Tenant, keys[0], coord.Quorum)
-	c.Must(err)
-	expect(c, "replication factor at c2", x.ReplicationFactor, 3)
+		write()
+		c.Await(c.Resize(3))
+		write()
+		c.Node("n1").Crash()
+		expectValues(c, keys, "new")
+		x, err := c2.KV.Explain(ctx, cluster.Tenant, keys[0], coord.Quorum)
+		c.Must(err)
+		expect(c, "replication factor at c2", x.ReplicationFactor, 3)
 
-	c.Heal()
-	c.Await(c.Resize(2))
-	c.Converge()
-	expectValues(c, keys, "new")
-	_, _, err = c2.Members.SetReplicationFactor(ctx, cluster.Tenant, 4)
-	expectError(c, "more replicas than nodes", err, coord.ErrInvalidReplicationFactor)
-}}
+		c.Heal()
+		c.Await(c.Resize(2))
+		c.Converge()
+		expectValues(c, keys, "new")
+		_, _, err = c2.Members.SetReplicationFactor(ctx, cluster.Tenant, 4)
+		expectError(c, "more replicas than nodes", err, coord.ErrInvalidReplicationFactor)
+	},
+}
 
 func TestResizeReachesCachedTenants(t *testing.T) { resizeReachesCachedTenants.run(t) }
 
@@ -228,7 +231,8 @@ func TestQueuedMigrationsAreCancelledOrFail(t *testing.T) {
 		n4.LoseDisk()
 		rebuild := c.Add(n4)
 		c.AwaitStatus(rebuild, coord.MigrationInProgress)
-		expectError(c, "cancellation of a rebuild", e.Members.CancelMigration(ctx, rebuild.ID), coord.ErrMigrationConflict)
+		expectError(c, "cancellation of a rebuild", e.Members.CancelMigration(ctx, rebuild.ID),
+			coord.ErrMigrationConflict)
 		addition := c.Add(c.NewNode())
 		resize := c.Resize(4)
 		removal := c.Remove(c.Node("n1"), coord.Removal{})

@@ -47,7 +47,9 @@ func (p *nodeProcess) replica() coord.Replica {
 // NewNode starts a storage node with an empty disk. It is not a member yet.
 func (c *Cluster) NewNode() *Node {
 	c.mu.Lock()
-	n := &Node{ID: fmt.Sprint("n", len(c.nodes)+1), Supports: c.config.Supports, cluster: c, files: vfs.NewCrashableMem()}
+	n := &Node{
+		ID: fmt.Sprint("n", len(c.nodes)+1), Supports: c.config.Supports, cluster: c, files: vfs.NewCrashableMem(),
+	}
 	n.host = n.ID
 	c.nodes = append(c.nodes, n)
 	c.hosts.Store(n.host, n)
@@ -68,7 +70,8 @@ func (n *Node) open() *nodeProcess {
 	n.cluster.Logf("%s starts", n.host)
 	d := &disk{FS: bufferingFS{n.files, &n.logs}}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
-		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now, ScrubPeriod: n.cluster.config.ScrubPeriod,
+		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now,
+		ScrubPeriod:   n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
 		Warn: func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
 	})

@@ -31,7 +31,9 @@ func TestRequestsAvoidSilentNode(t *testing.T) {
 		expectValues(c, c.Fill("k", 30, "v"), "v")
 		expect(c, "requests were hedged", hedges.Load() > 0, true)
 		expect(c, "keys on n2", len(n2.Contents()), 0)
-		c.Until("the status reports n2", func() bool { return c.Engine().Status(c.Context()).Nodes[1].Unavailable != nil })
+		c.Until("the status reports n2", func() bool {
+			return c.Engine().Status(c.Context()).Nodes[1].Unavailable != nil
+		})
 		c.Verify()
 	}}.run(t)
 }
@@ -41,7 +43,9 @@ func TestWriteWithoutQuorumIsNotApplied(t *testing.T) {
 		t.Run(string(reach), scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			c.Node("n1").SetReach(reach)
 			c.Node("n2").SetReach(reach)
-			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v")})
+			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "k", Value: []byte("v"),
+			})
 			expectOutcome(c, err, coord.NotApplied)
 			c.Verify()
 			expect(c, "value", c.Get("k"), "")
@@ -74,7 +78,9 @@ func TestStoreOutagesSparePlainRequests(t *testing.T) {
 			c.Coordinators[0].Idempotency.Set(reach)
 			c.Until("the maintenance lease is given up", func() bool { return !maintenance(c.Engine()).LeaseHolder })
 			c.Put("k", "during")
-			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once"})
+			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once",
+			})
 			expectError(c, "idempotent write", err, coord.ErrIdempotencyUnavailable)
 			c.Verify()
 			expect(c, "value", c.Get("k"), "during")
@@ -106,12 +112,16 @@ func TestWritesContinueAfterAllClocksJumpBack(t *testing.T) {
 		}
 		for _, key := range []string{"other", "k"} {
 			c.Eventually("a write succeeds", func() error {
-				_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("after")})
+				_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+					Tenant: cluster.Tenant, Key: key, Value: []byte("after"),
+				})
 				return err
 			})
 			expect(c, "value of "+key, c.Get(key), "after")
 		}
-		c.Until("the coordinator has a new incarnation", func() bool { return c.Engine().Status(c.Context()).Incarnation > incarnation })
+		c.Until("the coordinator has a new incarnation", func() bool {
+			return c.Engine().Status(c.Context()).Incarnation > incarnation
+		})
 	}}.run(t)
 }
 
@@ -191,7 +201,8 @@ var requests = map[string]request{
 		}
 	},
 	"export": func(ctx context.Context, e *engine.Coordinator, _ []string) error {
-		return e.Backups.Export(ctx, coord.ExportRequest{Tenant: cluster.Tenant}, func(coord.ExportPage) error { return nil })
+		return e.Backups.Export(ctx, coord.ExportRequest{Tenant: cluster.Tenant},
+			func(coord.ExportPage) error { return nil })
 	},
 	"backup": func(ctx context.Context, e *engine.Coordinator, _ []string) error {
 		_, err := cluster.TakeBackup(ctx, e, nil)
@@ -201,18 +212,21 @@ var requests = map[string]request{
 		head := coord.Head{Timestamp: time.Now().UnixNano(), Writer: coord.Writer{ID: "elsewhere", Incarnation: 1}}
 		var versions []coord.KeyVersion
 		for _, key := range keys {
-			versions = append(versions, coord.KeyVersion{Key: key, Version: coord.Version{Head: head, Value: []byte("imported")}})
+			versions = append(versions, coord.KeyVersion{
+				Key: key, Version: coord.Version{Head: head, Value: []byte("imported")},
+			})
 		}
 		_, err := e.Backups.Import(ctx, cluster.Tenant, versions)
 		return err
 	},
 	"new watch": func(ctx context.Context, e *engine.Coordinator, _ []string) error {
-		err := e.Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Prefix: "k"}, func(u coord.WatchUpdate) error {
-			if u.Resync {
-				return nil
-			}
-			return errEnough
-		})
+		err := e.Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Prefix: "k"},
+			func(u coord.WatchUpdate) error {
+				if u.Resync {
+					return nil
+				}
+				return errEnough
+			})
 		if errors.Is(err, errEnough) {
 			return nil
 		}
@@ -264,43 +278,45 @@ func silenceCostsLittle(s silence, migrating bool) scenario {
 			o.CopyRate = 1
 		}
 	}
-	return scenario{cluster.Config{Coordinators: 1, Latency: time.Millisecond, Options: options}, func(c *cluster.Cluster) {
-		c.LeaseHolder()
-		co := c.AddCoordinator(nil)
-		if migrating {
-			c.Fill("ballast", 10, strings.Repeat("x", 4<<10))
-			m := c.Add(c.NewNode())
-			c.AwaitStatus(m, coord.MigrationInProgress)
-			defer func() {
-				t := c.Topology()
-				expect(c, "the migration is still in progress", t.Migration(m.ID).Status, coord.MigrationInProgress)
-			}()
-		}
-		c.Refresh()
-		timed(c, co, "a write that loads the tenant", requests["write"], []string{"first"})
-		for _, n := range c.Nodes() {
-			for kind, send := range requests {
-				var took [2]time.Duration
-				for i := range took {
-					n.SetReach(cluster.Rejected)
-					keys := c.Fill("k", 8, "v")
-					n.SetReach(cluster.Up)
-					if i == 1 {
-						s.begin(co, n)
+	return scenario{
+		cluster.Config{Coordinators: 1, Latency: time.Millisecond, Options: options}, func(c *cluster.Cluster) {
+			c.LeaseHolder()
+			co := c.AddCoordinator(nil)
+			if migrating {
+				c.Fill("ballast", 10, strings.Repeat("x", 4<<10))
+				m := c.Add(c.NewNode())
+				c.AwaitStatus(m, coord.MigrationInProgress)
+				defer func() {
+					t := c.Topology()
+					expect(c, "the migration is still in progress", t.Migration(m.ID).Status, coord.MigrationInProgress)
+				}()
+			}
+			c.Refresh()
+			timed(c, co, "a write that loads the tenant", requests["write"], []string{"first"})
+			for _, n := range c.Nodes() {
+				for kind, send := range requests {
+					var took [2]time.Duration
+					for i := range took {
+						n.SetReach(cluster.Rejected)
+						keys := c.Fill("k", 8, "v")
+						n.SetReach(cluster.Up)
+						if i == 1 {
+							s.begin(co, n)
+						}
+						took[i] = timed(c, co, kind+", "+n.ID, send, keys)
+						c.Heal()
+						time.Sleep(50 * time.Millisecond) // calls that are in flight end
 					}
-					took[i] = timed(c, co, kind+", "+n.ID, send, keys)
-					c.Heal()
-					time.Sleep(50 * time.Millisecond) // calls that are in flight end
+					if took[1] >= took[0]+time.Second {
+						c.Errorf("%s, %s: it takes %v instead of %v", kind, n.ID, took[1], took[0])
+					}
 				}
-				if took[1] >= took[0]+time.Second {
-					c.Errorf("%s, %s: it takes %v instead of %v", kind, n.ID, took[1], took[0])
+				if !s.ofNode {
+					break
 				}
 			}
-			if !s.ofNode {
-				break
-			}
-		}
-	}}
+		},
+	}
 }
 
 func TestSilenceCostsLessThanASecond(t *testing.T) {
@@ -318,12 +334,15 @@ func expectQuick(c *cluster.Cluster, co *cluster.Coordinator, what string, send 
 
 func TestEveryPhaseHedgesUntilItHasAQuorum(t *testing.T) {
 	for _, kind := range []string{"read", "write", "update"} {
-		t.Run(kind, scenario{cluster.Config{Nodes: 5, ReplicationFactor: 5, Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
-			keys := c.Fill("k", 30, "v")
-			c.Node("n1").SetReach(cluster.Silent)
-			c.Node("n2").SetReach(cluster.Silent)
-			expectQuick(c, c.Coordinators[0], kind, requests[kind], keys...)
-		}}.run)
+		t.Run(kind, scenario{
+			cluster.Config{Nodes: 5, ReplicationFactor: 5, Coordinators: 1, Latency: time.Millisecond},
+			func(c *cluster.Cluster) {
+				keys := c.Fill("k", 30, "v")
+				c.Node("n1").SetReach(cluster.Silent)
+				c.Node("n2").SetReach(cluster.Silent)
+				expectQuick(c, c.Coordinators[0], kind, requests[kind], keys...)
+			},
+		}.run)
 	}
 }
 
@@ -384,20 +403,26 @@ func TestUpdatesPassThoseThatWaitForTheIdempotencyStore(t *testing.T) {
 
 func TestMaintenanceDoesNotWaitForSilentNode(t *testing.T) {
 	for _, name := range []string{"silent node", "stalled disk"} {
-		t.Run(name, scenario{cluster.Config{Nodes: 4, Coordinators: 1, Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
-			keys := missWrites(c, c.Node("n2"), 100, "v")
-			c.Heal()
-			silences[name].begin(nil, c.Node("n1"))
-			began := time.Now()
-			var progress coord.RepairProgress
-			c.Must(c.Engine().Repairs.Repair(c.Context(), coord.RepairRequest{Span: ring.Everything()}, func(p coord.RepairProgress) { progress = p }))
-			expect(c, "keys are repaired, and the silent node is reported", progress.Keys > 0 && progress.Skipped > 0, true)
-			c.Await(c.Add(c.NewNode()))
-			if took := time.Since(began); took > 10*time.Second {
-				c.Errorf("a repair and a migration take %v", took)
-			}
-			expectValues(c, keys, "v")
-		}}.run)
+		t.Run(name, scenario{
+			cluster.Config{Nodes: 4, Coordinators: 1, Latency: time.Millisecond, Options: withoutHealing},
+			func(c *cluster.Cluster) {
+				keys := missWrites(c, c.Node("n2"), 100, "v")
+				c.Heal()
+				silences[name].begin(nil, c.Node("n1"))
+				began := time.Now()
+				var progress coord.RepairProgress
+				c.Must(c.Engine().Repairs.Repair(c.Context(), coord.RepairRequest{Span: ring.Everything()},
+					func(p coord.RepairProgress) { progress = p }))
+				expect(c, "keys are repaired, and the silent node is reported", progress.Keys > 0 &&
+					progress.Skipped > 0,
+					true)
+				c.Await(c.Add(c.NewNode()))
+				if took := time.Since(began); took > 10*time.Second {
+					c.Errorf("a repair and a migration take %v", took)
+				}
+				expectValues(c, keys, "v")
+			},
+		}.run)
 	}
 }
 
@@ -537,14 +562,19 @@ type interruptedRecords struct {
 	delay    time.Duration
 }
 
-func (r interruptedRecords) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (r interruptedRecords) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head,
+	response []byte,
+) (coord.IdempotencyRecord, error) {
 	if key.Tenant != "" { // The record without a tenant holds the store's name.
 		defer r.assigned()
 	}
 	return r.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
 }
 
-func (r interruptedRecords) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+func (r interruptedRecords) Complete(
+	ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level,
+) error {
 	time.Sleep(r.delay)
 	return r.Idempotency.Complete(ctx, key, version, level)
 }

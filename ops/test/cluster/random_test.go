@@ -19,7 +19,8 @@ var (
 	runs      = flag.Int("cluster.runs", 4, "number of runs of each test with random faults")
 	firstSeed = flag.Uint64("cluster.seed", 1, "seed of the directed tests, and of the first run of TestRandomFaults")
 
-	onlyTransactions = flag.Bool("cluster.only-transactions", false, "leave out damaged files and the workloads without transactions, which cost most")
+	onlyTransactions = flag.Bool("cluster.only-transactions", false,
+		"leave out damaged files and the workloads without transactions, which cost most")
 )
 
 // maxSkew is how far a random fault sets a clock ahead or back.
@@ -30,7 +31,8 @@ func TestRandomFaults(t *testing.T) {
 		eachSeed(t, cluster.Ranges())
 		return
 	}
-	eachSeed(t, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+	eachSeed(t, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
+		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {

@@ -65,7 +65,13 @@ func (c *Cluster) readRegister(key string) operation {
 }
 
 func (c *Cluster) writeRegister(key, value string) operation {
-	req := coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == "", IdempotencyKey: c.idempotencyKey(c.uniqueID())}
+	req := coord.WriteRequest{
+		Tenant:         Tenant,
+		Key:            key,
+		Value:          []byte(value),
+		Delete:         value == "",
+		IdempotencyKey: c.idempotencyKey(c.uniqueID()),
+	}
 	req.Stamp = c.stamp(req.IdempotencyKey)
 	a := c.send(req.IdempotencyKey != "", c.recorded(req.Stamp, func(ctx context.Context, e *engine.Coordinator) error {
 		_, err := e.KV.Write(ctx, req)
@@ -119,7 +125,8 @@ func Sessions(sessions []Session, keys int) Workload {
 					var keys, values []string
 					for _, i := range c.Rand.Perm(len(names))[:1+c.Rand.IntN(4)] {
 						keys = append(keys, names[i])
-						values = append(values, pick(c.Rand, []string{"", c.uniqueID(), c.uniqueID(), c.uniqueID(), c.uniqueID()}))
+						values = append(values,
+							pick(c.Rand, []string{"", c.uniqueID(), c.uniqueID(), c.uniqueID(), c.uniqueID()}))
 					}
 					for i, err := range s.Put(keys, values) {
 						record(keys[i], operation{kind: opWrite, written: values[i]}, err)
@@ -148,12 +155,20 @@ func Expiries(keys int) Workload {
 			var o operation
 			switch c.Rand.IntN(4) {
 			case 0:
-				o = operation{kind: opWrite, written: id, attempt: c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-					_, err := e.KV.Write(ctx, coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(id), TTL: far})
-					return err
-				})}
+				o = operation{
+					kind:    opWrite,
+					written: id,
+					attempt: c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
+						_, err := e.KV.Write(ctx, coord.WriteRequest{
+							Tenant: Tenant, Key: key, Value: []byte(id), TTL: far,
+						})
+						return err
+					}),
+				}
 			case 1:
-				expired := coord.Mutation{Kind: coord.MutationSet, Value: []byte(id), Expires: time.Now().Add(-far).UnixNano()}
+				expired := coord.Mutation{
+					Kind: coord.MutationSet, Value: []byte(id), Expires: time.Now().Add(-far).UnixNano(),
+				}
 				_, a := c.update(key, id, func(string) (coord.Mutation, string) { return expired, "" })
 				o = operation{kind: opWrite, attempt: a}
 			default:
@@ -190,7 +205,9 @@ func Counter(clients int) Workload {
 			c.Client(400*time.Millisecond, func() {
 				id := c.uniqueID()
 				before, a := c.update(key, id, func(found string) (coord.Mutation, string) {
-					return coord.Mutation{Kind: coord.MutationSet, Value: []byte(found + " " + id)}, strconv.Itoa(strings.Count(found, " "))
+					return coord.Mutation{
+						Kind: coord.MutationSet, Value: []byte(found + " " + id),
+					}, strconv.Itoa(strings.Count(found, " "))
 				})
 				mu.Lock()
 				defer mu.Unlock()

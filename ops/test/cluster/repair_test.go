@@ -148,14 +148,16 @@ func TestRangesStayDirtyUntilTheyAreRepaired(t *testing.T) {
 }
 
 // One replica has missed some deletions, and the nodes' pages end at different keys.
-var listingsOutvoteStaleReplica = scenario{cluster.Config{Nodes: 5, Options: func(o *engine.Options) { o.Hints = nil }}, func(c *cluster.Cluster) {
-	c.Fill("listed/", 20, "old")
-	c.Node("n1").SetReach(cluster.Rejected)
-	c.Start(cluster.Listings(40))
-	time.Sleep(6 * time.Second) // Writes retry a replica until their timeout.
-	c.Node("n1").SetReach(cluster.Up)
-	time.Sleep(15 * time.Second)
-	c.Verify()
-}}
+var listingsOutvoteStaleReplica = scenario{
+	cluster.Config{Nodes: 5, Options: func(o *engine.Options) { o.Hints = nil }}, func(c *cluster.Cluster) {
+		c.Fill("listed/", 20, "old")
+		c.Node("n1").SetReach(cluster.Rejected)
+		c.Start(cluster.Listings(40))
+		time.Sleep(6 * time.Second) // Writes retry a replica until their timeout.
+		c.Node("n1").SetReach(cluster.Up)
+		time.Sleep(15 * time.Second)
+		c.Verify()
+	},
+}
 
 func TestListingsOutvoteStaleReplica(t *testing.T) { listingsOutvoteStaleReplica.run(t) }

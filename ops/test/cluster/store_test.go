@@ -48,7 +48,9 @@ var formerOwnerRejectsOldRing = scenario{cluster.Config{Nodes: 1, ReplicationFac
 	outdated.Metadata.Set(cluster.Rejected)
 	c.Await(c.Add(c.NewNode()))
 	c.Await(c.Remove(c.Node("n1"), coord.Removal{}))
-	_, err = c.Coordinators[0].Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("new")})
+	_, err = c.Coordinators[0].Engine().KV.Write(c.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: "k", Value: []byte("new"),
+	})
 	c.Must(err)
 	found, err := outdated.Engine().Transactions.Read(c.Context(), request)
 	c.Must(err)
@@ -75,7 +77,8 @@ var lateMessageRevivesNothing = scenario{cluster.Config{}, func(c *cluster.Clust
 	n.Store().Do(&coord.Call{
 		Kind: coord.CallApply, Intent: coord.IntentRepair, Caller: done, Deadline: time.Now().Add(time.Second),
 		Keyspace: item.Position.Keyspace, Key: item.Position.Key, Token: item.Position.Token,
-		Version: coord.Version{Head: item.Head, Value: []byte("v")}, Incarnation: sent.Incarnation, NodeClock: sent.Clock,
+		Version: coord.Version{Head: item.Head, Value: []byte("v")}, Incarnation: sent.Incarnation,
+		NodeClock: sent.Clock,
 	})
 	<-done
 	expect(c, "keys on n1", len(n.Contents()), 0)
@@ -92,7 +95,9 @@ var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFact
 		var errs [3]error
 		write := func(i int, key string) {
 			requests.Go(func() {
-				_, errs[i] = e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
+				_, errs[i] = e.KV.Write(c.Context(), coord.WriteRequest{
+					Tenant: cluster.Tenant, Key: key, Value: []byte("new"),
+				})
 			})
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -100,10 +105,12 @@ var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFact
 		write(0, "other") // occupies the disk
 		write(1, key)
 		requests.Go(func() {
-			_, errs[2] = e.Transactions.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, NeedsValue: true,
+			_, errs[2] = e.Transactions.Update(c.Context(), coord.UpdateRequest{
+				Tenant: cluster.Tenant, Key: key, NeedsValue: true,
 				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 					return coord.Mutation{Kind: coord.MutationSet, Value: fmt.Appendf(nil, "%s+", found.Value)}, nil
-				}})
+				},
+			})
 		})
 		time.Sleep(5 * time.Millisecond)
 		n.ResumeDisk()
@@ -122,7 +129,10 @@ type slowAssignment struct {
 	delay time.Duration
 }
 
-func (s slowAssignment) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (s slowAssignment) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head,
+	response []byte,
+) (coord.IdempotencyRecord, error) {
 	if key.Key == "k" { // The lookups of the store's name use this method too.
 		time.Sleep(s.delay)
 	}
@@ -136,7 +146,9 @@ var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Op
 	o.Idempotency = slowAssignment{o.Idempotency, delays[o.Identity.Writer.ID]}
 }}, func(c *cluster.Cluster) {
 	write := func(e *engine.Coordinator, value string) (coord.WriteResult, error) {
-		return e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte(value), IdempotencyKey: "id"})
+		return e.KV.Write(c.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte(value), IdempotencyKey: "id",
+		})
 	}
 	slow := c.Coordinators[0].Engine()
 	failure := make(chan error, 1)
@@ -159,11 +171,14 @@ func TestLateAssignmentIsIgnored(t *testing.T) { lateAssignmentIsIgnored.run(t) 
 // keyedRequests are a write and an update with an idempotency key.
 var keyedRequests = map[string]func(c *cluster.Cluster, e *engine.Coordinator) error{
 	"write": func(c *cluster.Cluster, e *engine.Coordinator) error {
-		_, err := e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "id"})
+		_, err := e.KV.Write(c.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "id",
+		})
 		return err
 	},
 	"update": func(c *cluster.Cluster, e *engine.Coordinator) error {
-		_, err := e.Transactions.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: "id",
+		_, err := e.Transactions.Update(c.Context(), coord.UpdateRequest{
+			Tenant: cluster.Tenant, Key: "k", IdempotencyKey: "id",
 			Update: func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
 			},
@@ -220,45 +235,55 @@ func (s *laggingStore) locate(key coord.IdempotentRequest) coord.IdempotentReque
 	return key
 }
 
-func (s *laggingStore) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (s *laggingStore) Reserve(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID,
+	lease time.Duration,
+) (coord.IdempotencyRecord, error) {
 	return s.Idempotency.Reserve(ctx, s.locate(key), fp, attempt, lease)
 }
 
-func (s *laggingStore) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (s *laggingStore) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head,
+	response []byte,
+) (coord.IdempotencyRecord, error) {
 	return s.Idempotency.AssignVersion(ctx, s.locate(key), fp, attempt, version, response)
 }
 
 // The idempotency store loses one record, and confirms others before the next check.
-var lostRecordsAreNoticed = scenario{cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
-	store := new(laggingStore)
-	var detector *rollback.Detector
-	e := c.AddCoordinator(func(o *engine.Options) {
-		store.Idempotency = o.Idempotency
-		detector = rollback.Watch(rollback.Options{
-			Store: store, TTL: cluster.IdempotencyTTL, Checkpoints: o.Metadata, NodeID: o.Identity.Writer.ID,
-			Warn: func(message string) { c.Logf("%s", message) },
-		})
-		o.Idempotency = detector
-	}).Engine()
-	defer detector.Close()
-	write := func(idempotencyKey string) (duplicate bool) {
-		result, err := e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: idempotencyKey})
-		c.Must(err)
-		time.Sleep(150 * time.Millisecond)
-		return result.Duplicate
-	}
-	write("expires")
-	time.Sleep(2 * cluster.IdempotencyTTL)
-	expect(c, "losses after a record has expired", detector.Losses(), 0)
-	write("kept")
-	write("lost")
-	store.failedOver.Store(true)
-	expect(c, "the retry is recognised", write("lost"), false)
-	write("later")
-	time.Sleep(3 * time.Second)
-	expect(c, "losses after the failover", detector.Losses(), 1)
-	expect(c, "a retry of a record that was looked up is recognised", write("later"), true)
-}}
+var lostRecordsAreNoticed = scenario{
+	cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
+		store := new(laggingStore)
+		var detector *rollback.Detector
+		e := c.AddCoordinator(func(o *engine.Options) {
+			store.Idempotency = o.Idempotency
+			detector = rollback.Watch(rollback.Options{
+				Store: store, TTL: cluster.IdempotencyTTL, Checkpoints: o.Metadata, NodeID: o.Identity.Writer.ID,
+				Warn: func(message string) { c.Logf("%s", message) },
+			})
+			o.Idempotency = detector
+		}).Engine()
+		defer detector.Close()
+		write := func(idempotencyKey string) (duplicate bool) {
+			result, err := e.KV.Write(c.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "k", IdempotencyKey: idempotencyKey,
+			})
+			c.Must(err)
+			time.Sleep(150 * time.Millisecond)
+			return result.Duplicate
+		}
+		write("expires")
+		time.Sleep(2 * cluster.IdempotencyTTL)
+		expect(c, "losses after a record has expired", detector.Losses(), 0)
+		write("kept")
+		write("lost")
+		store.failedOver.Store(true)
+		expect(c, "the retry is recognised", write("lost"), false)
+		write("later")
+		time.Sleep(3 * time.Second)
+		expect(c, "losses after the failover", detector.Losses(), 1)
+		expect(c, "a retry of a record that was looked up is recognised", write("later"), true)
+	},
+}
 
 func TestLostRecordsAreNoticed(t *testing.T) { lostRecordsAreNoticed.run(t) }
 
@@ -271,7 +296,9 @@ var restartIssuesOtherVersions = scenario{cluster.Config{Coordinators: 1, Option
 	for i := range versions {
 		c.Coordinators[0].Crash()
 		c.Coordinators[0].Start()
-		result, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("k", i)})
+		result, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: fmt.Sprint("k", i),
+		})
 		c.Must(err)
 		versions[i] = result.Change
 	}

@@ -73,7 +73,9 @@ func (l metadataLink) Tenant(ctx context.Context, id string) (coord.Tenant, erro
 	})
 }
 
-func (l metadataLink) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (coord.Tenant, error) {
+func (l metadataLink) CreateTenant(
+	ctx context.Context, id string, replicationFactor int, epoch uint64,
+) (coord.Tenant, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) (coord.Tenant, error) {
 		return l.store.CreateTenant(ctx, id, replicationFactor, epoch)
 	})
@@ -193,19 +195,27 @@ type idempotencyLink struct {
 	store coord.Idempotency
 }
 
-func (l idempotencyLink) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (l idempotencyLink) Reserve(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID,
+	lease time.Duration,
+) (coord.IdempotencyRecord, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) (coord.IdempotencyRecord, error) {
 		return l.store.Reserve(ctx, key, fp, attempt, lease)
 	})
 }
 
-func (l idempotencyLink) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
+func (l idempotencyLink) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID,
+	version coord.Head, answer []byte,
+) (coord.IdempotencyRecord, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) (coord.IdempotencyRecord, error) {
 		return l.store.AssignVersion(ctx, key, fp, attempt, version, answer)
 	})
 }
 
-func (l idempotencyLink) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+func (l idempotencyLink) Complete(
+	ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level,
+) error {
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.Complete(ctx, key, version, level) })
 }
 
@@ -213,7 +223,9 @@ func (l idempotencyLink) Release(ctx context.Context, key coord.IdempotentReques
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.Release(ctx, key, attempt) })
 }
 
-func (l idempotencyLink) Retract(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
+func (l idempotencyLink) Retract(
+	ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head,
+) error {
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.Retract(ctx, key, attempt, version) })
 }
 

@@ -105,7 +105,8 @@ func burst(c *Cluster, keys []string, send func(coordinator int)) {
 }
 
 // transact sends a transaction, with an idempotency key for half of those that write. Some do not declare all their
-// keys, lock late, oversleep between their check and their commit, have little time, are canceled, or are sent twice at once.
+// keys, lock late, oversleep between their check and their commit, have little time, are canceled,
+// or are sent twice at once.
 func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found Values, a attempt) {
 	if req.MayWrite() {
 		req.IdempotencyKey = c.idempotencyKey(c.uniqueID())
@@ -134,22 +135,24 @@ func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found
 	}
 	var mu sync.Mutex
 	send := func() attempt {
-		return c.sendFrom(coordinator, timeout, req.IdempotencyKey != "", c.recorded(req.Stamp, func(ctx context.Context, e *engine.Coordinator) error {
-			ctx, cancel := context.WithCancel(ctx)
-			defer cancel()
-			defer time.AfterFunc(patience, cancel).Stop()
-			result, err := e.Transactions.Transact(ctx, req)
-			if err != nil {
-				return err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if found != nil && !maps.Equal(found, result.Response.(Values)) {
-				c.Errorf("transaction %s has found %v, and its retry %v", req.IdempotencyKey, found, result.Response)
-			}
-			found = result.Response.(Values)
-			return nil
-		}))
+		return c.sendFrom(coordinator, timeout, req.IdempotencyKey != "",
+			c.recorded(req.Stamp, func(ctx context.Context, e *engine.Coordinator) error {
+				ctx, cancel := context.WithCancel(ctx)
+				defer cancel()
+				defer time.AfterFunc(patience, cancel).Stop()
+				result, err := e.Transactions.Transact(ctx, req)
+				if err != nil {
+					return err
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				if found != nil && !maps.Equal(found, result.Response.(Values)) {
+					c.Errorf("transaction %s has found %v, and its retry %v",
+						req.IdempotencyKey, found, result.Response)
+				}
+				found = result.Response.(Values)
+				return nil
+			}))
 	}
 	twin := make(chan attempt, 1)
 	if req.IdempotencyKey != "" && c.Rand.IntN(6) == 0 {
@@ -236,7 +239,8 @@ type jointOperation struct {
 }
 
 func (o jointOperation) String() string {
-	return fmt.Sprintf("expected=%q written=%q deleted=%+v found=%q %v", o.expected, o.written, o.deleted, o.found, o.attempt)
+	return fmt.Sprintf("expected=%q written=%q deleted=%+v found=%q %v",
+		o.expected, o.written, o.deleted, o.found, o.attempt)
 }
 
 // Transactions runs transactions, some with ranges, plain reads and writes, and compare-and-swaps on the same keys.
@@ -372,7 +376,9 @@ const versionOf = "version of "
 
 // withVersions makes a Transaction reveal its Versions. If the version of an expected value is known, comparing
 // the versions must give the same result as comparing the values.
-func withVersions(c *Cluster, req coord.TransactionRequest, expected Values, versions *sync.Map) coord.TransactionRequest {
+func withVersions(
+	c *Cluster, req coord.TransactionRequest, expected Values, versions *sync.Map,
+) coord.TransactionRequest {
 	run := req.Run
 	compared := Values{}
 	for key, value := range expected {
@@ -388,7 +394,8 @@ func withVersions(c *Cluster, req coord.TransactionRequest, expected Values, ver
 		}
 		for key, version := range compared {
 			if state, _ := view.Get(key); (state.Change.String() == version) != (found[key] == expected[key]) {
-				c.Errorf("key %s has %q in version %v, and %q had version %s", key, found[key], state.Change, expected[key], version)
+				c.Errorf("key %s has %q in version %v, and %q had version %s",
+					key, found[key], state.Change, expected[key], version)
 			}
 		}
 		for _, key := range req.Versions {

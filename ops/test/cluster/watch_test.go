@@ -18,13 +18,14 @@ var errEnough = errors.New("the test has seen enough")
 func watchUntil(c *cluster.Cluster, token []byte, what string, enough func(coord.WatchUpdate) bool) []byte {
 	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 	defer cancel()
-	err := c.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token}, func(u coord.WatchUpdate) error {
-		token = u.Token
-		if enough(u) {
-			return errEnough
-		}
-		return nil
-	})
+	err := c.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token},
+		func(u coord.WatchUpdate) error {
+			token = u.Token
+			if enough(u) {
+				return errEnough
+			}
+			return nil
+		})
 	if !errors.Is(err, errEnough) {
 		c.Fatalf("watch until %s: %v", what, err)
 	}
@@ -37,9 +38,11 @@ func currentToken(c *cluster.Cluster) []byte {
 
 var watchSeesUpdates = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	token := currentToken(c)
-	_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
-		return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
-	}})
+	_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+		Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
+		},
+	})
 	c.Must(err)
 	watchUntil(c, token, "the update arrives", func(u coord.WatchUpdate) bool { return len(u.Keys) > 0 })
 	expect(c, "resyncs", c.Engine().Counters().WatchResyncs, 0)
@@ -74,7 +77,9 @@ var watchResyncsAfterGap = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Await(c.Add(n))
 	}
 	c.Refresh()
-	watchUntil(c, token, "a resync sends the key", func(u coord.WatchUpdate) bool { return u.Resync && len(u.Keys) > 0 })
+	watchUntil(c, token, "a resync sends the key", func(u coord.WatchUpdate) bool {
+		return u.Resync && len(u.Keys) > 0
+	})
 }}
 
 func TestWatchResyncsAfterChangeLogsAreLost(t *testing.T) { watchResyncsAfterGap.run(t) }
@@ -154,15 +159,19 @@ var expiryOutlivesFailedRenewal = scenario{cluster.Config{Options: withoutHealin
 	n1 := c.Node("n1")
 	n2 := c.Node("n2")
 	n3 := c.Node("n3")
-	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 20 * time.Second, Level: coord.All})
+	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 20 * time.Second, Level: coord.All,
+	})
 	c.Must(err)
 	c.Coordinators[0].Route(n3).Set(cluster.Rejected)
 	renew := sync.OnceFunc(func() {
 		n1.Intercept(noProposals{n1.Store()})
 		n2.Intercept(noProposals{n2.Store()})
-		_, err := c.Coordinators[1].Engine().Transactions.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
-			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("renewed")}, nil
-		}})
+		_, err := c.Coordinators[1].Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+			Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("renewed")}, nil
+			},
+		})
 		expectOutcome(c, err, coord.InDoubt)
 		c.Coordinators[1].Crash()
 		time.Sleep(time.Second) // A repeated proposal may still be on its way, and must be refused too.
@@ -187,7 +196,9 @@ func TestLateCopyIsLoggedAsExpired(t *testing.T) {
 		n1 := c.Node("n1")
 		n3 := c.Node("n3")
 		write := func(key string, ttl time.Duration) {
-			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl})
+			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl,
+			})
 			c.Must(err)
 		}
 		write("lasting", time.Hour)
@@ -202,7 +213,10 @@ func TestLateCopyIsLoggedAsExpired(t *testing.T) {
 		req := coord.ChangesRequest{Keyspace: at.Keyspace, Limit: 10}
 		end, err := n3.Store().Changes(c.Context(), req)
 		c.Must(err)
-		repair := &coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: at.Keyspace, Key: at.Key, Token: at.Token, Version: coord.Version{Head: item.Head}, Caller: done}
+		repair := &coord.Call{
+			Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: at.Keyspace, Key: at.Key, Token: at.Token,
+			Version: coord.Version{Head: item.Head}, Caller: done,
+		}
 		n3.Store().Do(repair)
 		<-done
 		c.Must(repair.Err)

@@ -72,20 +72,21 @@ func Watch() Workload {
 				connection, cancel := context.WithTimeout(ctx, upTo(c.Rand, 8*time.Second))
 				co := pick(c.Rand, c.Coordinators)
 				err := co.Call(connection, func(ctx context.Context, e *engine.Coordinator) error {
-					return e.Watches.Watch(ctx, coord.WatchRequest{Tenant: Tenant, Token: m.reconnect()}, func(u coord.WatchUpdate) error {
-						for _, k := range u.Keys {
-							if k.Version.Stripped && !c.wasAhead.Load() {
-								expired.Store(k.Key, true)
-								if time.Now().UnixNano() < k.Version.Expires {
-									c.Errorf("the watch via %s sends the expiry of %s too early", co.ID, k.Key)
+					return e.Watches.Watch(ctx, coord.WatchRequest{Tenant: Tenant, Token: m.reconnect()},
+						func(u coord.WatchUpdate) error {
+							for _, k := range u.Keys {
+								if k.Version.Stripped && !c.wasAhead.Load() {
+									expired.Store(k.Key, true)
+									if time.Now().UnixNano() < k.Version.Expires {
+										c.Errorf("the watch via %s sends the expiry of %s too early", co.ID, k.Key)
+									}
 								}
 							}
-						}
-						if m.apply(u) {
-							c.Logf("the watch via %s begins a resync", co.ID)
-						}
-						return nil
-					})
+							if m.apply(u) {
+								c.Logf("the watch via %s begins a resync", co.ID)
+							}
+							return nil
+						})
 				})
 				cancel()
 				c.Logf("the watch via %s ends: %v", co.ID, err)
@@ -119,12 +120,14 @@ func (c *Cluster) writeBeacon(key string) {
 	expires := time.Now().Add(beaconTTL)
 	set := func(value string, expires int64, when func(coord.State) bool) {
 		c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-			_, err := e.Transactions.Update(ctx, coord.UpdateRequest{Tenant: Tenant, Key: key, Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-				if !when(found) {
-					return coord.Mutation{}, nil
-				}
-				return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value), Expires: expires}, nil
-			}})
+			_, err := e.Transactions.Update(ctx, coord.UpdateRequest{
+				Tenant: Tenant, Key: key, Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+					if !when(found) {
+						return coord.Mutation{}, nil
+					}
+					return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value), Expires: expires}, nil
+				},
+			})
 			return err
 		})
 	}

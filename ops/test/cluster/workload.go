@@ -153,7 +153,9 @@ func (c *Cluster) send(idempotent bool, request func(context.Context, *engine.Co
 	return c.sendFrom(c.Rand.IntN(len(c.Coordinators)), requestTimeout, idempotent, request)
 }
 
-func (c *Cluster) sendFrom(first int, timeout time.Duration, idempotent bool, request func(context.Context, *engine.Coordinator) error) attempt {
+func (c *Cluster) sendFrom(
+	first int, timeout time.Duration, idempotent bool, request func(context.Context, *engine.Coordinator) error,
+) attempt {
 	a := attempt{called: c.Now(), outcome: notApplied}
 	for i := range maxAttempts {
 		co := c.Coordinators[(first+i)%len(c.Coordinators)]
@@ -233,7 +235,9 @@ func (c *Cluster) Get(key string) string {
 
 // Put writes a key of Tenant at quorum. An empty value deletes the key.
 func (c *Cluster) Put(key, value string) {
-	_, err := c.Engine().KV.Write(c.ctx, coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == ""})
+	_, err := c.Engine().KV.Write(c.ctx, coord.WriteRequest{
+		Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == "",
+	})
 	c.Must(err)
 }
 

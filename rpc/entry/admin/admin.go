@@ -96,7 +96,8 @@ type Status interface {
 	Nodes(context.Context) ([]coord.NodeState, error)
 	// Upgrade returns the state of a rolling upgrade: the cluster-wide version, and the build of every process.
 	Upgrade(context.Context) (coord.Upgrade, error)
-	// FinishUpgrade ends a rolling upgrade by raising the cluster-wide version, unless that version is already the newest.
+	// FinishUpgrade ends a rolling upgrade by raising the cluster-wide version,
+	// unless that version is already the newest.
 	FinishUpgrade(context.Context) (u coord.Upgrade, raised bool, err error)
 }
 

@@ -110,7 +110,8 @@ func (s *Service) Export(
 	})
 }
 
-// sendParts splits a page into parts of at most exportBytes and entry.MaxBatchItems versions. The first part has the verdicts.
+// sendParts splits a page into parts of at most exportBytes and entry.MaxBatchItems versions.
+// The first part has the verdicts.
 func sendParts(tenant string, page coord.ExportPage, send func(*pb.ExportVersionsResponse) error) error {
 	m := &pb.ExportVersionsResponse{MissingNodes: page.Missing}
 	size := 0

@@ -71,9 +71,10 @@ func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 			from := new(origin)
 			o.Source = from
 			o.Began = time.Now()
-			g.StartUpdate(context.Background(), o, &entry.KeyRequest{Tenant: "t", Key: "k"}, func(coord.State, time.Time) (coord.Mutation, any) {
-				return coord.Mutation{Kind: coord.MutationSet, Value: []byte(text)}, nil
-			}, "", from)
+			g.StartUpdate(context.Background(), o, &entry.KeyRequest{Tenant: "t", Key: "k"},
+				func(coord.State, time.Time) (coord.Mutation, any) {
+					return coord.Mutation{Kind: coord.MutationSet, Value: []byte(text)}, nil
+				}, "", from)
 			err, _ := o.Response.(error)
 			if err != nil && o.Failure.Outcome != coord.NotApplied.String() {
 				t.Errorf("%v has the outcome %q", err, o.Failure.Outcome)
@@ -82,7 +83,8 @@ func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 		},
 		"increment": func(g *entry.Gate, a *admin.Service, text string) error {
 			number, _ := entry.ParseNumber([]byte(text))
-			_, _, err := g.Increment(context.Background(), &entry.KeyRequest{Tenant: "t", Key: "k"}, &entry.Increment{Delta: number - 10})
+			_, _, err := g.Increment(context.Background(), &entry.KeyRequest{Tenant: "t", Key: "k"},
+				&entry.Increment{Delta: number - 10})
 			return err
 		},
 		"import": func(g *entry.Gate, a *admin.Service, text string) error {
@@ -97,7 +99,9 @@ func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 			check := func(quota int64, text string, want error) {
 				t.Helper()
 				engine := &fullTenant{found: coord.State{Exists: true, Value: []byte("10")}}
-				g, err := entry.New(entry.Options{Engine: fakeengine.Parts(engine), MaxValue: 3, TenantLimits: coord.TenantLimits{StoredBytes: quota}})
+				g, err := entry.New(entry.Options{
+					Engine: fakeengine.Parts(engine), MaxValue: 3, TenantLimits: coord.TenantLimits{StoredBytes: quota},
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -105,8 +109,10 @@ func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 				_ = store(g, a, "100") // makes the limiter measure the tenant
 				synctest.Wait()
 				engine.stored = coord.Mutation{}
-				if err := store(g, a, text); !errors.Is(err, want) || (engine.stored.Kind == coord.MutationSet) != (want == nil) {
-					t.Errorf("%s of %s with a quota of %d: error %v, want %v; stores %q", name, text, quota, err, want, engine.stored.Value)
+				err = store(g, a, text)
+				if !errors.Is(err, want) || (engine.stored.Kind == coord.MutationSet) != (want == nil) {
+					t.Errorf("%s of %s with a quota of %d: error %v, want %v; stores %q",
+						name, text, quota, err, want, engine.stored.Value)
 				}
 			}
 			check(1000, "999", nil)

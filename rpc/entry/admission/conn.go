@@ -43,7 +43,8 @@ func (c *Conn) Acquire(holder string) error {
 	return nil
 }
 
-// acquire does the work of Acquire under the pool's lock. The result loser is a connection to close to make room, or nil.
+// acquire does the work of Acquire under the pool's lock. The result loser is a connection to close to make room,
+// or nil.
 func (c *Conn) acquire(holder string) (loser *Conn, ok bool) {
 	p := c.pool
 	p.mu.Lock()

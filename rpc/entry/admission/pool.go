@@ -116,7 +116,8 @@ func (p *Pool) Add(conn net.Conn) *Conn {
 		if wait <= 0 {
 			oldest.evict(rejections.ConnectionLimit)
 		} else {
-			time.Sleep(min(wait, minStay/10)) // Sleep in short steps, because another connection may close and make room before the wait is over.
+			// Sleep in short steps, because another connection may close and make room before the wait is over.
+			time.Sleep(min(wait, minStay/10))
 		}
 		p.mu.Lock()
 	}

@@ -61,7 +61,8 @@ func TestHoldersShareThePlaces(t *testing.T) {
 	b := claimAll(t, p, "b")
 	c := claimAll(t, p, "c")
 	if countOpen(a) != 4 || countOpen(b) != 4 || len(c) != 4 || p.Open() != 12 {
-		t.Errorf("three holders have %d, %d and %d of %d connections, want 4 each", countOpen(a), countOpen(b), len(c), p.Open())
+		t.Errorf("three holders have %d, %d and %d of %d connections, want 4 each",
+			countOpen(a), countOpen(b), len(c), p.Open())
 	}
 	if want := uint64(3 + 6 + 4); p.Rejected() != want || warnings != 1 {
 		t.Errorf("%d rejections and %d warnings, want %d and 1", p.Rejected(), warnings, want)

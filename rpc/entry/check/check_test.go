@@ -47,12 +47,21 @@ func TestChecks(t *testing.T) {
 
 		{"no idempotency key", Text("idempotency_key", "", 0, coord.MaxIDBytes), ""},
 		{"idempotency key of 256 bytes", Text("idempotency_key", long(256), 0, coord.MaxIDBytes), ""},
-		{"idempotency key of 257 bytes", Text("idempotency_key", long(257), 0, coord.MaxIDBytes), "idempotency_key is 257 bytes, want 0 to 256"},
-		{"idempotency key with NUL", Text("idempotency_key", "a\x00b", 0, coord.MaxIDBytes), "idempotency_key holds a NUL"},
+		{
+			"idempotency key of 257 bytes", Text("idempotency_key", long(257), 0, coord.MaxIDBytes),
+			"idempotency_key is 257 bytes, want 0 to 256",
+		},
+		{
+			"idempotency key with NUL", Text("idempotency_key", "a\x00b", 0, coord.MaxIDBytes),
+			"idempotency_key holds a NUL",
+		},
 
 		{"empty value", Value(nil, coord.MaxValueBytes), ""},
 		{"value of 10 MiB", Value(make([]byte, coord.MaxValueBytes), coord.MaxValueBytes), ""},
-		{"value of 10 MiB and a byte", Value(make([]byte, coord.MaxValueBytes+1), coord.MaxValueBytes), "value is 10485761 bytes, want at most 10485760"},
+		{
+			"value of 10 MiB and a byte", Value(make([]byte, coord.MaxValueBytes+1), coord.MaxValueBytes),
+			"value is 10485761 bytes, want at most 10485760",
+		},
 
 		{"no level", level(""), ""},
 		{"level", level("all"), ""},
@@ -107,13 +116,17 @@ func FuzzChecks(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		if Tenant(s) == nil && (s == "" || len(s) > coord.MaxTenantBytes || strings.ContainsAny(s, ":\x00\n\x7f") || !utf8.ValidString(s)) {
+		if Tenant(s) == nil && (s == "" || len(s) > coord.MaxTenantBytes || strings.ContainsAny(s, ":\x00\n\x7f") ||
+			!utf8.ValidString(s)) {
 			t.Errorf("tenant %q was accepted", s)
 		}
-		if Key(s, false) == nil && (s == "" || len(s) > keyname.MaxBytes || strings.Contains(s, "\x00") || !utf8.ValidString(s)) {
+		if Key(s, false) == nil &&
+			(s == "" || len(s) > keyname.MaxBytes || strings.Contains(s, "\x00") || !utf8.ValidString(s)) {
 			t.Errorf("key %q was accepted", s)
 		}
-		for _, err := range []error{Tenant(s), Key(s, false), Text("idempotency_key", s, 0, coord.MaxIDBytes), NodeID(s), Host(s)} {
+		for _, err := range []error{
+			Tenant(s), Key(s, false), Text("idempotency_key", s, 0, coord.MaxIDBytes), NodeID(s), Host(s),
+		} {
 			if err != nil && !utf8.ValidString(err.Error()) {
 				t.Errorf("the error about %q cannot be sent: %q", s, err)
 			}

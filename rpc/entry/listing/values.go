@@ -23,7 +23,8 @@ const (
 	maxPageReads = 16
 )
 
-// showPage converts a page's collections to JSON. Values that would grow much are dropped, so that the page fits a message.
+// showPage converts a page's collections to JSON. Values that would grow much are dropped,
+// so that the page fits a message.
 func (l *Lister) showPage(ctx context.Context, tenant string, page *coord.KeysPage) error {
 	isCollection := func(v coord.ListedValue) bool { return page.Types[v.Index] != coord.TypeString }
 	if !slices.ContainsFunc(page.Values, isCollection) {
@@ -119,7 +120,8 @@ func (l *Lister) complete(ctx context.Context, r *coord.KeysRequest, listed coor
 	return page, nil
 }
 
-// readValues reads the first n missing values concurrently. The values count as the tenant's memory until release is called.
+// readValues reads the first n missing values concurrently.
+// The values count as the tenant's memory until release is called.
 func (l *Lister) readValues(
 	ctx context.Context, tenant string, keys []string, values []*pageValue, n int,
 ) (release func()) {

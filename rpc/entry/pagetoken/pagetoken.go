@@ -25,9 +25,10 @@ const (
 	tokenKey       = 'K' // The payload is a ring token and a key. The listing continues after the key.
 	tokenBeforeKey = 'B' // The payload is a ring token. The listing continues before the tenant's keys with that token.
 	tokenBehindKey = 'E' // The payload is a ring token. The listing continues after the tenant's keys with that token.
-	tokenName      = 'N' // The payload is a checksum of the request's range, and a key. The listing by name continues after the key.
-	tokenFolder    = 'F' // The payload is that of tokenName. The listing continues after the key's folder.
-	tokenExport    = 'V' // The payload is the keyspace's length, the keyspace, and a page token of a key listing.
+	// The payload is a checksum of the request's range, and a key. The listing by name continues after the key.
+	tokenName   = 'N'
+	tokenFolder = 'F' // The payload is that of tokenName. The listing continues after the key's folder.
+	tokenExport = 'V' // The payload is the keyspace's length, the keyspace, and a page token of a key listing.
 )
 
 const (

@@ -47,12 +47,15 @@ func TestKeysTokens(t *testing.T) {
 
 // An accepted page token survives decoding and encoding unchanged.
 func FuzzPageTokens(f *testing.F) {
-	f.Add(ForKeys(&coord.KeysRequest{Tenant: "t"}, &coord.Cursor{Position: coord.Position{Token: 1, Keyspace: "t", Key: "k"}}))
+	f.Add(ForKeys(&coord.KeysRequest{Tenant: "t"}, &coord.Cursor{
+		Position: coord.Position{Token: 1, Keyspace: "t", Key: "k"},
+	}))
 	f.Add(ForTenants("t"))
 	f.Add(ForExport("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, token string) {
-		if p, err := ParseKeys(&coord.KeysRequest{Tenant: "acme"}, token); err == nil && p != nil && p.Compare(coord.Position{Token: p.Token}) < 0 {
+		p, err := ParseKeys(&coord.KeysRequest{Tenant: "acme"}, token)
+		if err == nil && p != nil && p.Compare(coord.Position{Token: p.Token}) < 0 {
 			t.Errorf("page token %q gave the position %+v", token, p)
 		}
 		if after, err := ParseTenants(token); err == nil && after != "" && check.Tenant(after) != nil {
@@ -64,7 +67,8 @@ func FuzzPageTokens(f *testing.F) {
 			}
 		}
 		if keyspace, after, err := ParseExport(token); err == nil && token != "" {
-			if s, again, err := ParseExport(ForExport(keyspace, after)); err != nil || s != keyspace || *again != *after {
+			s, again, err := ParseExport(ForExport(keyspace, after))
+			if err != nil || s != keyspace || *again != *after {
 				t.Errorf("%q, %+v comes back as %q, %+v, %v", keyspace, after, s, again, err)
 			}
 		}

@@ -21,16 +21,18 @@ const (
 	Ops   Protocol = "ops"
 )
 
-// Reason is the cause of a rejection: a constant below, or the reason of an API error. A Reason never contains client text.
+// Reason is the cause of a rejection: a constant below, or the reason of an API error.
+// A Reason never contains client text.
 type Reason string
 
 // These reasons reject a request or connection before the request reaches the common checks of package entry.
 const (
 	ConnectionLimit       Reason = "CONNECTION_LIMIT"       // The listener had max_connections open.
 	AuthenticationTimeout Reason = "AUTHENTICATION_TIMEOUT" // A connection sent no valid token in time.
-	CrossSite             Reason = "CROSS_SITE"             // The request came from another origin, or for an unknown host name.
-	ProtocolError         Reason = "PROTOCOL_ERROR"         // The client did not speak the listener's protocol.
-	UnknownCommand        Reason = "UNKNOWN_COMMAND"
+	// The request came from another origin, or for an unknown host name.
+	CrossSite      Reason = "CROSS_SITE"
+	ProtocolError  Reason = "PROTOCOL_ERROR" // The client did not speak the listener's protocol.
+	UnknownCommand Reason = "UNKNOWN_COMMAND"
 
 	// The API's errors use the following reasons too.
 	Unauthenticated Reason = "UNAUTHENTICATED"

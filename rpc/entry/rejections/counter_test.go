@@ -15,7 +15,9 @@ func TestNamesOfUnknownCommands(t *testing.T) {
 	for _, name := range []string{"", `a"b`, "a\nb", "eyJhbGciOiJFZERTQSJ9", strings.Repeat("a", maxCommandName+1)} {
 		c.AddUnknownCommand(name, true)
 	}
-	if got, want := c.UnknownCommands(), []Command{{OtherCommands, 6}, {"hset", 2}, {"json.get", 1}}; !slices.Equal(got, want) {
+	got := c.UnknownCommands()
+	want := []Command{{OtherCommands, 6}, {"hset", 2}, {"json.get", 1}}
+	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if got, want := c.Counts(), []Count{{Redis, UnknownCommand, 9}}; !slices.Equal(got, want) {
@@ -30,7 +32,9 @@ func TestUnknownCommandsAreBounded(t *testing.T) {
 	}
 	c.AddUnknownCommand("aa", true)
 	got := c.UnknownCommands()
-	if len(got) != maxCommands+1 || got[0] != (Command{OtherCommands, 26*26 - maxCommands}) || got[1] != (Command{"aa", 2}) {
-		t.Errorf("got %d names that begin with %v, want %d and the rest as %s", len(got), got[:2], maxCommands, OtherCommands)
+	if len(got) != maxCommands+1 || got[0] != (Command{OtherCommands, 26*26 - maxCommands}) ||
+		got[1] != (Command{"aa", 2}) {
+		t.Errorf("got %d names that begin with %v, want %d and the rest as %s",
+			len(got), got[:2], maxCommands, OtherCommands)
 	}
 }

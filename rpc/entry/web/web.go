@@ -56,8 +56,8 @@ func (g Guard) Protect(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		// This header keeps other origins from loading responses as images or scripts. Guard.check cannot, because browsers
-		// do not mark such requests as cross-origin at plain HTTP addresses other than loopback.
+		// This header keeps other origins from loading responses as images or scripts. Guard.check cannot, because
+		// browsers do not mark such requests as cross-origin at plain HTTP addresses other than loopback.
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		if err := g.check(r, origins); err != nil {
 			if g.Rejections != nil {
@@ -73,16 +73,19 @@ func (g Guard) Protect(next http.Handler) http.Handler {
 	})
 }
 
-var errCrossOrigin = errors.New("a page of another origin has sent this request, and this address needs no token; serve the page and the data from one origin")
+var errCrossOrigin = errors.New("a page of another origin has sent this request, and this address needs no token; " +
+	"serve the page and the data from one origin")
 
 func (p *Policy) check(r *http.Request, origins *http.CrossOriginProtection) error {
 	if host := hostName(r.Host); !p.knows(host) {
-		return fmt.Errorf("the host name %.100q is unknown, and this address needs no token; use localhost or an IP address, or add the name to allowed_hosts (flag -allowed-hosts)", host)
+		return fmt.Errorf("the host name %.100q is unknown, and this address needs no token; "+
+			"use localhost or an IP address, or add the name to allowed_hosts (flag -allowed-hosts)", host)
 	}
 	if r.URL.Path == p.Page && r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Dest") == "document" {
 		return nil
 	}
-	// Present the request as a POST: net/http's origin check passes every GET, whose errors and timing reveal which keys exist.
+	// Present the request as a POST: net/http's origin check passes every GET,
+	// whose errors and timing reveal which keys exist.
 	if origins.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil {
 		return errCrossOrigin
 	}
@@ -98,7 +101,8 @@ func hostName(header string) string {
 	return strings.ToLower(host)
 }
 
-// knows reports whether a host name is safe from DNS rebinding. An empty name is safe, because browsers always send a name.
+// knows reports whether a host name is safe from DNS rebinding.
+// An empty name is safe, because browsers always send a name.
 func (p *Policy) knows(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" || host == "" {
 		return true

@@ -30,7 +30,8 @@ func TestGuard(t *testing.T) {
 		{"GET /data", "127.0.0.1.site.example", "Sec-Fetch-Site: same-origin", false},
 		{"GET /metrics", "site.example", "", true},
 
-		{"POST /data", "localhost", "Sec-Fetch-Site: same-origin|Origin: http://localhost:8080", true}, // through a proxy
+		// through a proxy
+		{"POST /data", "localhost", "Sec-Fetch-Site: same-origin|Origin: http://localhost:8080", true},
 		{"GET /data", "localhost", "Sec-Fetch-Site: none", true},
 		{"POST /data", "10.1.2.3:80", "Origin: http://10.1.2.3:80", true},
 		{"POST /data", "localhost", "Sec-Fetch-Site: cross-site", false},
@@ -55,12 +56,18 @@ func TestGuard(t *testing.T) {
 			}
 			served := false
 			counter := new(rejections.Counter)
-			Guard{policy, rejections.Ops, counter, RejectOperator}.Protect(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
+			Guard{
+				policy, rejections.Ops, counter, RejectOperator,
+			}.Protect(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
 			counted := counter.Of(rejections.Ops, rejections.CrossSite) == 1
-			if want := c.served || policy.Tokens; served != want || counted == want || (w.Code == http.StatusForbidden) == want {
-				t.Errorf("%+v, with tokens: %v: served: %v, counted: %v, %d %s", c, policy.Tokens, served, counted, w.Code, w.Body)
+			want := c.served || policy.Tokens
+			if served != want || counted == want || (w.Code == http.StatusForbidden) == want {
+				t.Errorf("%+v, with tokens: %v: served: %v, counted: %v, %d %s",
+					c, policy.Tokens, served, counted, w.Code, w.Body)
 			}
-			if h := w.Header(); h.Get("X-Content-Type-Options") != "nosniff" || !strings.Contains(h.Get("Content-Security-Policy"), "frame-ancestors 'none'") {
+			h := w.Header()
+			if h.Get("X-Content-Type-Options") != "nosniff" ||
+				!strings.Contains(h.Get("Content-Security-Policy"), "frame-ancestors 'none'") {
 				t.Errorf("%+v: %v", c, h)
 			}
 		}

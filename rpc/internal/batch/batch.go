@@ -69,8 +69,10 @@ func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteR
 	return b.operations, nil
 }
 
-// Read is like Write, but starts no further read once the values have enough bytes, so the last keys may get no operation.
-// A value of more than maxValue bytes fails with tooLarge, unless maxValue is 0. The caller must release each operation.
+// Read is like Write, but starts no further read once the values have enough bytes,
+// so the last keys may get no operation.
+// A value of more than maxValue bytes fails with tooLarge, unless maxValue is 0.
+// The caller must release each operation.
 func Read(
 	ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchReadRequest, enough, maxValue int, tooLarge error,
 ) ([]Operation, error) {

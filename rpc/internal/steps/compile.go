@@ -53,7 +53,8 @@ func (p *Program) compileLeaseComparison(m *pb.Comparison) (comparison, error) {
 	case m.Key != "" || m.Range != nil || m.Test != nil:
 		return nil, check.Invalid("the comparison of a lease has other fields, want only lease and fencing_token")
 	case m.FencingToken <= 0:
-		return nil, check.Invalid("fencing_token is %d, want the token that the lease was acquired with", m.FencingToken)
+		return nil, check.Invalid("fencing_token is %d, want the token that the lease was acquired with",
+			m.FencingToken)
 	}
 	p.Leases = append(p.Leases, m.Lease)
 	holds := func(x *execution) bool { return x.view.Token(m.Lease) == m.FencingToken }

@@ -153,7 +153,8 @@ type Endings struct {
 	// response, and Serve returns Stopped.
 	Stopping <-chan struct{}
 	Stopped  error
-	// When the timer channel Expired fires, the stream accepts no more operations, and Serve returns nil. Expired may be nil.
+	// When the timer channel Expired fires, the stream accepts no more operations, and Serve returns nil.
+	// Expired may be nil.
 	Expired <-chan time.Time
 }
 

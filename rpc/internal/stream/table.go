@@ -109,7 +109,8 @@ func (t *Table[C]) TakeSent(id uint64) *C {
 	return t.take(uint32(id))
 }
 
-// TakeExpired removes the calls whose deadline has passed. A periodic TakeExpired is cheaper than a timer for each call.
+// TakeExpired removes the calls whose deadline has passed.
+// A periodic TakeExpired is cheaper than a timer for each call.
 func (t *Table[C]) TakeExpired(now time.Time) (sent, unsent []*C) {
 	return t.takeIf(func(s *slot[C]) bool { return !now.Before(s.deadline) })
 }

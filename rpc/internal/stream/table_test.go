@@ -31,7 +31,8 @@ func TestLateResponseMissesTheNextCall(t *testing.T) {
 	}
 	next := table.Add(new(2), now.Add(time.Second), 20, false)
 	gather(&table, now, 1)
-	if uint32(next) != uint32(old) || table.TakeSent(old) != nil || table.TakeSent(next+1) != nil || table.Bytes() != 20 {
+	if uint32(next) != uint32(old) || table.TakeSent(old) != nil || table.TakeSent(next+1) != nil ||
+		table.Bytes() != 20 {
 		t.Errorf("ids %x and %x, %d bytes", old, next, table.Bytes())
 	}
 	if table.TakeSent(next) == nil || table.TakeSent(next) != nil || table.Len() != 0 {

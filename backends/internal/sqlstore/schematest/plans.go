@@ -60,7 +60,8 @@ func (d Database) Fill(t *testing.T, rows int) {
 				t.Errorf("table %s has no sample rows", table)
 			}
 			if values != "" && err == nil {
-				err = tx.Exec(fmt.Sprintf(`WITH RECURSIVE numbers (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM numbers WHERE i < %d)
+				err = tx.Exec(fmt.Sprintf(
+					`WITH RECURSIVE numbers (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM numbers WHERE i < %d)
 					INSERT INTO %s SELECT %s FROM (SELECT i, '%s' || (10000000 + i) AS id FROM numbers) AS ids`,
 					rows, table, strings.ReplaceAll(values, "BLOB", d.Blob), idDigits))
 			}

@@ -145,7 +145,9 @@ func rollback(f fixture) {
 
 func rejectedTopology(f fixture) {
 	newer, _ := f.open(renaming())
-	err := newer.SetTopology(f.Context(), coord.TopologyStep{Next: coord.Topology{Version: 7, Epoch: next.FirstEpoch()}})
+	err := newer.SetTopology(f.Context(), coord.TopologyStep{
+		Next: coord.Topology{Version: 7, Epoch: next.FirstEpoch()},
+	})
 	if !errors.Is(err, coord.ErrMigrationConflict) {
 		f.Fatalf("got %v, want a conflict", err)
 	}

@@ -20,12 +20,14 @@ import (
 // Log holds the change logs of one node. Ask and Read may be called from any goroutine.
 // Only the node's one writing goroutine may call the other methods.
 type Log struct {
-	db      *pebble.DB
-	opened  time.Time
-	limit   int64              // limit is the approximate maximum size of all keyspaces' change logs together, in bytes.
-	last    uint64             // last is the highest sequence number that a change has been given.
-	fresh   []*watchedKeyspace // fresh lists the keyspaces whose change logs have entries that are not committed yet.
-	periods []period           // periods divides the logs into time slices, oldest first. The last slice is the current one.
+	db     *pebble.DB
+	opened time.Time
+	// limit is the approximate maximum size of all keyspaces' change logs together, in bytes.
+	limit int64
+	last  uint64             // last is the highest sequence number that a change has been given.
+	fresh []*watchedKeyspace // fresh lists the keyspaces whose change logs have entries that are not committed yet.
+	// periods divides the logs into time slices, oldest first. The last slice is the current one.
+	periods []period
 
 	// mu guards what Ask uses. The writing goroutine alone changes the map, and so reads it without the lock.
 	mu        sync.Mutex
@@ -50,7 +52,8 @@ type period struct {
 
 const (
 	changePeriod = time.Minute
-	// changePeriods is the number of time slices into which the change logs' size limit is divided. Trim drops whole slices.
+	// changePeriods is the number of time slices into which the change logs' size limit is divided.
+	// Trim drops whole slices.
 	changePeriods = 16
 )
 

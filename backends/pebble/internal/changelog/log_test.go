@@ -104,7 +104,9 @@ func TestOldAndUnknownPositionsAreForgotten(t *testing.T) {
 		l.Publish()
 	}
 	since, end, _, _ := l.Ask("t")
-	for after, forgotten := range map[uint64]bool{first: true, since - 1: true, since: false, end: false, end + 1: true} {
+	for after, forgotten := range map[uint64]bool{
+		first: true, since - 1: true, since: false, end: false, end + 1: true,
+	} {
 		if _, err := l.read(after, 10); errors.Is(err, coord.ErrChangesForgotten) != forgotten {
 			t.Errorf("after %d, in a log from %d to %d: error %v", after, since, end, err)
 		}

@@ -1,5 +1,6 @@
 // Package claims remembers which of the transactions that wait for a key began first, so that the others stand back
-// (see coord.Priority). Only fairness depends on these claims, so they stay in memory, and a full table ignores new keys.
+// (see coord.Priority). Only fairness depends on these claims, so they stay in memory,
+// and a full table ignores new keys.
 package claims
 
 import (

@@ -81,7 +81,8 @@ func TestIntervals(t *testing.T) {
 		var table Table
 		expect := func(keyspace, key string, want coord.Since) {
 			t.Helper()
-			if got := table.Meet(&coord.Position{Keyspace: keyspace, Key: key}, coord.Priority{}, 0); got.Since != want {
+			got := table.Meet(&coord.Position{Keyspace: keyspace, Key: key}, coord.Priority{}, 0)
+			if got.Since != want {
 				t.Errorf("%q of %s has the claim %v, want %d", key, keyspace, got, want)
 			}
 		}

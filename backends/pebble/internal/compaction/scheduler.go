@@ -24,7 +24,8 @@ type Scheduler struct {
 	running int
 }
 
-// NewScheduler returns a scheduler for one database. Compactions wait while the callback, run on any goroutine, is true.
+// NewScheduler returns a scheduler for one database. Compactions wait while the callback, run on any goroutine,
+// is true.
 func NewScheduler(paused func() bool) *Scheduler {
 	return &Scheduler{paused: paused, stop: make(chan struct{}), wake: make(chan struct{}, 1)}
 }

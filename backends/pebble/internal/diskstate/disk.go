@@ -28,15 +28,18 @@ import (
 
 // State is what a node knows about the data directory.
 type State struct {
-	UUID           string // UUID identifies the data directory, and changes when the directory is wiped.
-	Generation     uint64
-	LostGeneration uint64 // LostGeneration is the value of the counter Generation when the disk was found to lack commits, or 0.
+	UUID       string // UUID identifies the data directory, and changes when the directory is wiped.
+	Generation uint64
+	// LostGeneration is the value of the counter Generation when the disk was found to lack commits, or 0.
+	LostGeneration uint64
 	Synced         uint64 // Synced is the sequence number of the newest commit that was synced to disk.
 
-	// The remaining fields are not stored. Commit numbers jump at a start: none lies between the fields resumed and first.
+	// The remaining fields are not stored.
+	// Commit numbers jump at a start: none lies between the fields resumed and first.
 	resumed uint64 // resumed is the value of Synced when the node started, or when a loss of commits was last accepted.
 	first   uint64 // first is the lowest commit number that the node assigns since its last start.
-	missed  uint64 // missed is the highest commit number that a coordinator has seen acknowledged, but that this disk lacks.
+	// missed is the highest commit number that a coordinator has seen acknowledged, but that this disk lacks.
+	missed uint64
 }
 
 // Lacks reports whether the disk has lost the commit with the given sequence number.
@@ -126,17 +129,20 @@ func checkEmpty(db *pebble.DB) error {
 	if err := it.Close(); err != nil || !used {
 		return layout.Explain(err)
 	}
-	return errors.New("it holds a Pebble database without the identity of a storage node: it is damaged, or belongs to another program")
+	return errors.New("it holds a Pebble database without the identity of a storage node: " +
+		"it is damaged, or belongs to another program")
 }
 
 // Disk holds the current State. Only the node's one writing goroutine may call Set, Stage and Committed.
 // The other methods may be called from any goroutine.
 type Disk struct {
 	nodeID string
-	mu     sync.Mutex            // mu serialises the replacements of state.
-	state  atomic.Pointer[State] // state is the current State, except that the up-to-date value of State.Synced is in synced.
-	synced atomic.Uint64         // synced is State.Synced, kept separately so that a commit needs no lock and no allocation.
-	buffer []byte                // buffer holds layout.SyncedKey, followed by room for the value.
+	mu     sync.Mutex // mu serialises the replacements of state.
+	// state is the current State, except that the up-to-date value of State.Synced is in synced.
+	state atomic.Pointer[State]
+	// synced is State.Synced, kept separately so that a commit needs no lock and no allocation.
+	synced atomic.Uint64
+	buffer []byte // buffer holds layout.SyncedKey, followed by room for the value.
 }
 
 // Load reads the state of a data directory at a start of the node, after Identify has returned the UUID.
@@ -180,7 +186,8 @@ func (d *Disk) Write(b *layout.Batch, s State) {
 func (d *Disk) Set(s State) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s.missed = max(s.missed, d.state.Load().missed) // Suspend may have recorded a lost commit since the caller read the State.
+	// Suspend may have recorded a lost commit since the caller read the State.
+	s.missed = max(s.missed, d.state.Load().missed)
 	d.synced.Store(s.Synced)
 	d.state.Store(&s)
 }

@@ -19,14 +19,20 @@ func TestRaise(t *testing.T) {
 		expected, minimum uint64
 		changed, older    bool
 	}{
-		"new disk":          {want: State{Generation: 1}},
-		"idle":              {from: healthy, expected: 5, want: healthy},
-		"changed":           {from: healthy, expected: 5, changed: true, want: State{Generation: 6, Synced: 7, first: 100}},
-		"older copy":        {from: healthy, expected: 6, changed: true, want: healthy, older: true},
-		"lost commits":      {from: lost, want: lost, older: true},
-		"accepted":          {from: healthy, minimum: 9, want: State{Generation: 9, Synced: 100, resumed: 100, first: 100}},
-		"accepted again":    {from: healthy, minimum: 5, want: healthy},
-		"accepted and lost": {from: lost, minimum: 6, want: State{Generation: 6, Synced: 200, resumed: 200, first: 100, missed: 200}},
+		"new disk": {want: State{Generation: 1}},
+		"idle":     {from: healthy, expected: 5, want: healthy},
+		"changed": {
+			from: healthy, expected: 5, changed: true, want: State{Generation: 6, Synced: 7, first: 100},
+		},
+		"older copy":   {from: healthy, expected: 6, changed: true, want: healthy, older: true},
+		"lost commits": {from: lost, want: lost, older: true},
+		"accepted": {
+			from: healthy, minimum: 9, want: State{Generation: 9, Synced: 100, resumed: 100, first: 100},
+		},
+		"accepted again": {from: healthy, minimum: 5, want: healthy},
+		"accepted and lost": {
+			from: lost, minimum: 6, want: State{Generation: 6, Synced: 200, resumed: 200, first: 100, missed: 200},
+		},
 	} {
 		got, err := c.from.Raise(c.expected, c.minimum, c.changed)
 		if got != c.want || errors.As(err, new(*coord.OlderDiskError)) != c.older {
@@ -40,7 +46,9 @@ func TestLoseAndWipe(t *testing.T) {
 		"lose":                 {State{Synced: 7}.Lose(5), State{LostGeneration: 5, Synced: 7}},
 		"lose after a raise":   {State{Generation: 6}.Lose(5), State{LostGeneration: 6}},
 		"lose for second time": {State{LostGeneration: 5}.Lose(0), State{LostGeneration: 5}},
-		"wipe":                 {State{UUID: "a", Generation: 1, LostGeneration: 5, Synced: 7}.Wipe("b"), State{UUID: "b", Synced: 7}},
+		"wipe": {
+			State{UUID: "a", Generation: 1, LostGeneration: 5, Synced: 7}.Wipe("b"), State{UUID: "b", Synced: 7},
+		},
 	} {
 		if c.got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, c.got, c.want)
@@ -50,7 +58,9 @@ func TestLoseAndWipe(t *testing.T) {
 
 func TestLacks(t *testing.T) {
 	s := State{resumed: 7, first: 100, Synced: 105}
-	for position, want := range map[uint64]bool{0: false, 7: false, 8: true, 99: true, 100: false, 105: false, 106: true} {
+	for position, want := range map[uint64]bool{
+		0: false, 7: false, 8: true, 99: true, 100: false, 105: false, 106: true,
+	} {
 		if s.Lacks(position) != want {
 			t.Errorf("position %d: want %t", position, want)
 		}

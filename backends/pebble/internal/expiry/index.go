@@ -111,8 +111,9 @@ func valueUsage(key string, live int64, expired bool) coord.Usage {
 // Index is the expiry index of one node. Last may be called from any goroutine. Only the node's one writing
 // goroutine may call the other methods.
 type Index struct {
-	db     *pebble.DB
-	first  Position // first is the entry at which dropping expired values (Drain) continues, to skip the deleted entries.
+	db *pebble.DB
+	// first is the entry at which dropping expired values (Drain) continues, to skip the deleted entries.
+	first  Position
 	last   atomic.Int64
 	buffer []byte
 }

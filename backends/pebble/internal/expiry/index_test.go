@@ -54,7 +54,8 @@ func TestHorizonMovesBothWays(t *testing.T) {
 			live = live + growth["t"].Live
 		}
 		if steps != c.steps || live != c.live*entryBytes {
-			t.Errorf("at %d: %d live bytes after %d steps, want %d after %d", c.to, live, steps, c.live*entryBytes, c.steps)
+			t.Errorf("at %d: %d live bytes after %d steps, want %d after %d",
+				c.to, live, steps, c.live*entryBytes, c.steps)
 		}
 	}
 }
@@ -77,7 +78,8 @@ func TestDrainVisitsEachEntryOnce(t *testing.T) {
 		more    bool
 		err     error
 	}{{DrainedAtOnce, true, unreadable}, {DrainedAtOnce + 4, false, nil}, {DrainedAtOnce + 4, false, nil}} {
-		if more, err := x.Drain(Position{At: DrainedAtOnce + 5}, drop); more != want.more || !errors.Is(err, want.err) || visited != want.visited {
+		more, err := x.Drain(Position{At: DrainedAtOnce + 5}, drop)
+		if more != want.more || !errors.Is(err, want.err) || visited != want.visited {
 			t.Errorf("call %d: %d entries, more %t, error %v, want %+v", i, visited, more, err, want)
 		}
 	}

@@ -29,8 +29,10 @@ type Tree struct {
 	spare   []leafEntry // spare is preallocated room, from which each empty leaf takes its first entry.
 	entries int
 	totals  Totals
-	sizes   map[string]*coord.Usage // sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
-	horizon expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
+	// sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
+	sizes map[string]*coord.Usage
+	// Values that expire before this position in the expiry index do not count as live bytes.
+	horizon expiry.Position
 
 	since    time.Duration // since is the node's uptime at the last commit in the snapshot that the tree is built from.
 	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
@@ -228,7 +230,8 @@ func (t *Tree) apply(c *Change) {
 	}
 }
 
-// Begin starts to rebuild the tree from a database snapshot, given the node's running time at the snapshot's last commit.
+// Begin starts to rebuild the tree from a database snapshot, given the node's running time at the
+// snapshot's last commit.
 // The caller adds the snapshot's records to the returned tree with Count, and then passes that tree to Complete.
 func (t *Tree) Begin(since time.Duration) *Tree {
 	t.mu.Lock()

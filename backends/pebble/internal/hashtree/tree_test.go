@@ -31,7 +31,9 @@ func (n naiveTree) checksums(span ring.Span, keyspace string) coord.SpanChecksum
 
 // checksumsOf returns the checksums of a tree in a span. What the tree leaves at the ends comes
 // from a naive one.
-func checksumsOf(t *Tree, span ring.Span, keyspace string, rest naiveTree) (checksums coord.SpanChecksums, left []ring.Span) {
+func checksumsOf(
+	t *Tree, span ring.Span, keyspace string, rest naiveTree,
+) (checksums coord.SpanChecksums, left []ring.Span) {
 	table := NewTable(keyspace)
 	left = t.Checksums(span, table)
 	for _, part := range left {
@@ -98,11 +100,14 @@ func TestTreeAgainstNaive(t *testing.T) {
 			snapshot := maps.Clone(all)
 			counted := live.Begin(at)
 			// A commit in the snapshot may be reported late.
-			live.Apply([]Change{keyChange(coord.Position{Token: 1, Keyspace: "late", Key: "late"}, coord.Head{}, head(1))}, at)
+			live.Apply([]Change{
+				keyChange(coord.Position{Token: 1, Keyspace: "late", Key: "late"}, coord.Head{}, head(1)),
+			}, at)
 			for range 500 {
 				apply()
 			}
-			if _, left := checksumsOf(live, ring.Everything(), "", nil); len(left) != 1 || left[0] != ring.Everything() {
+			_, left := checksumsOf(live, ring.Everything(), "", nil)
+			if len(left) != 1 || left[0] != ring.Everything() {
 				t.Fatalf("before it is complete, %x of everything are left", left)
 			}
 			for p, h := range snapshot {
@@ -121,7 +126,10 @@ func TestTreeAgainstNaive(t *testing.T) {
 				want[p.Keyspace] += int64(len(p.Key) + 10)
 			}
 			names := slices.Collect(maps.Keys(want))
-			if got, known := live.Sizes(names); !known || !slices.EqualFunc(names, got, func(name string, size coord.Usage) bool { return size.Live == want[name] }) {
+			got, known := live.Sizes(names)
+			if !known || !slices.EqualFunc(names, got, func(name string, size coord.Usage) bool {
+				return size.Live == want[name]
+			}) {
 				t.Errorf("the keyspaces %q have the sizes %d, want %v", names, got, want)
 			}
 			if got := live.Totals(); got.Bytes != bytes || !got.Counted {
@@ -132,14 +140,16 @@ func TestTreeAgainstNaive(t *testing.T) {
 				entries += len(leaf)
 			}
 			if entries != live.entries || entries > max(maxEntries, len(live.sizes)) {
-				t.Errorf("%d entries, %d are counted, of %d keyspaces, at most %d are wanted", entries, live.entries, len(live.sizes), maxEntries)
+				t.Errorf("%d entries, %d are counted, of %d keyspaces, at most %d are wanted",
+					entries, live.entries, len(live.sizes), maxEntries)
 			}
 			for p, h := range all {
 				at++
 				live.Apply([]Change{keyChange(p, h, coord.Head{})}, at)
 			}
 			if live.entries != 0 || live.totals.Bytes != 0 || len(live.sizes) != 0 {
-				t.Errorf("without keys there are %d entries, %d bytes and %d sizes", live.entries, live.totals.Bytes, len(live.sizes))
+				t.Errorf("without keys there are %d entries, %d bytes and %d sizes",
+					live.entries, live.totals.Bytes, len(live.sizes))
 			}
 		})
 	}

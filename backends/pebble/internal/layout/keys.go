@@ -14,7 +14,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// The first byte of a Pebble key, the namespace, tells the kind of data. The keys of the node's own state begin with 'm'.
+// The first byte of a Pebble key, the namespace, tells the kind of data.
+// The keys of the node's own state begin with 'm'.
 const (
 	Tenant   = 't' // Tenant holds the node's copy of each tenant's record.
 	LowWater = 'f' // LowWater holds, for each range of tokens, the timestamp that new versions must exceed.

@@ -4,8 +4,8 @@
 //
 //	namespace | keyspace | NUL | key  ->  token (8 bytes, big-endian)
 //
-// Release 0.1.0 does not maintain the index, so the index begins with cluster version 2, after which no such release can
-// open the directory. The records from before are added in the background, in steps that survive a restart.
+// Release 0.1.0 does not maintain the index, so the index begins with cluster version 2, after which no such release
+// can open the directory. The records from before are added in the background, in steps that survive a restart.
 //
 // The invariant: a complete index has an entry for every record, and an incomplete index is never read. An entry may
 // lack its record, because a damaged range of records is dropped without being read.
@@ -34,8 +34,8 @@ const buildStep = 1024
 // Index is the state of the index. Any goroutine may call Complete and Walk. The other methods belong to the goroutine
 // that commits, and take effect with the given batch: a node stops if a commit fails.
 type Index struct {
-	// next is the Pebble key of the first record that may lack an entry. next is nil before the index has begun, and empty
-	// once the index is complete. layout.NamedKey stores next.
+	// next is the Pebble key of the first record that may lack an entry. next is nil before the index has begun, and
+	// empty once the index is complete. layout.NamedKey stores next.
 	next     []byte
 	complete atomic.Bool
 	key      []byte // key is a reusable buffer.

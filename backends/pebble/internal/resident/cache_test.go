@@ -67,7 +67,8 @@ func exercise(seed uint64) error {
 		default:
 			want := database[key]
 			got, known, stamp := get(c, key)
-			if known && (!bytes.Equal(got.Head, want.Head) || (len(got.Value) > 0 && !bytes.Equal(got.Value, want.Value))) {
+			if known &&
+				(!bytes.Equal(got.Head, want.Head) || (len(got.Value) > 0 && !bytes.Equal(got.Value, want.Value))) {
 				return fmt.Errorf("step %d: %s has head %.40q, want %.40q", step, key, got.Head, want.Head)
 			}
 			if len(fills) < 4 {
@@ -109,7 +110,9 @@ func TestDegradesGradually(t *testing.T) {
 			heads = heads + len(r.Head)/len(record.Head)
 			values = values + len(r.Value)/len(record.Value)
 		}
-		if _, known, _ := get(c, "absent"); float64(heads) < tc.heads*float64(tc.keys) || float64(values) < tc.values*float64(tc.keys) || known != (tc.heads == 1) {
+		_, known, _ := get(c, "absent")
+		if float64(heads) < tc.heads*float64(tc.keys) || float64(values) < tc.values*float64(tc.keys) ||
+			known != (tc.heads == 1) {
 			t.Errorf("%d keys: it has %d heads and %d values, and knows absent keys: %t", tc.keys, heads, values, known)
 		}
 	}

@@ -10,7 +10,8 @@ type cell []byte
 const (
 	cellHeader = 9
 	maxCell    = 1<<16 - cellUnit
-	// Each cached record (cell) is padded to a multiple of cellUnit bytes, so that the key's next record often fits too.
+	// Each cached record (cell) is padded to a multiple of cellUnit bytes,
+	// so that the key's next record often fits too.
 	cellUnit = 8
 
 	flagUsed     = 1 // The cached record was read since the shard's memory was last compacted.

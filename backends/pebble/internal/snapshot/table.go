@@ -45,7 +45,8 @@ type Table struct {
 }
 
 var (
-	errUnknown = fmt.Errorf("%w: the node has restarted, or has ended the snapshot because it was idle, or the disk was filling up or damaged",
+	errUnknown = fmt.Errorf("%w: the node has restarted, or has ended the snapshot because it was idle, "+
+		"or the disk was filling up or damaged",
 		coord.ErrSnapshotLost)
 	errNotHeld = fmt.Errorf("%w: the node was not holding its commits when it was released", coord.ErrSnapshotLost)
 	errFull    = fmt.Errorf("%w: %d backups are in progress", coord.ErrOverloaded, coord.MaxSnapshots)

@@ -113,8 +113,9 @@ func (m *Monitor) shortage(minFree uint64) error {
 	return nil
 }
 
-// SnapshotFloor returns the free space at which a snapshot that begins now must end. A snapshot keeps overwritten values
-// on the disk, and must not be the reason for rejected writes. A disk that is full already can still be backed up.
+// SnapshotFloor returns the free space at which a snapshot that begins now must end. A snapshot keeps overwritten
+// values on the disk, and must not be the reason for rejected writes.
+// A disk that is full already can still be backed up.
 func (m *Monitor) SnapshotFloor() uint64 {
 	if m.Full() {
 		return 0

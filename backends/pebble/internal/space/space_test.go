@@ -18,7 +18,11 @@ func TestTheReserveIsGivenOutInSteps(t *testing.T) {
 	value := &coord.Head{Timestamp: 1}
 	locked := &coord.Head{Timestamp: 1, Lock: &coord.Lock{}}
 	apply := func(why coord.Reserve, size int) *coord.Call {
-		return &coord.Call{Kind: coord.CallApply, Reserve: why, Version: coord.Version{Head: coord.Head{Tombstone: size == 0}, Value: make([]byte, size)}}
+		return &coord.Call{
+			Kind:    coord.CallApply,
+			Reserve: why,
+			Version: coord.Version{Head: coord.Head{Tombstone: size == 0}, Value: make([]byte, size)},
+		}
 	}
 	for name, c := range map[string]struct {
 		call  *coord.Call

@@ -63,7 +63,8 @@ func FollowConfig(ctx context.Context, db *client.Client) iter.Seq2[Config, erro
 				case change.Deleted:
 					text = "{}"
 				default:
-					text = string(change.Value) // A value that is too large for a watch is empty here, and so is invalid.
+					// A value that is too large for a watch is empty here, and so is invalid.
+					text = string(change.Value)
 				}
 			}
 			if update.Resync || (!first && text == last) {

@@ -102,7 +102,8 @@ func TestIndex(t *testing.T) {
 	var moves sync.WaitGroup
 	for i := range 3 {
 		moves.Go(func() {
-			if err := SaveUser(ctx, cluster.Dial(client.Options{}), "1", User{"Ada", fmt.Sprint("City ", i)}); err != nil {
+			err := SaveUser(ctx, cluster.Dial(client.Options{}), "1", User{"Ada", fmt.Sprint("City ", i)})
+			if err != nil {
 				t.Error(err)
 			}
 		})

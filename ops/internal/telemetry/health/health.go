@@ -23,7 +23,8 @@ const (
 // RingLoaded were called, and until Draining is called. Only a dependency that was added with Require affects
 // readiness, because requests that do not need a failed dependency are still served.
 type Health struct {
-	// Verdict, if set before the first request, returns a diagnosis of the cluster, which the readiness response includes.
+	// Verdict, if set before the first request, returns a diagnosis of the cluster,
+	// which the readiness response includes.
 	Verdict func() any
 
 	mu         sync.Mutex
@@ -210,10 +211,11 @@ type check struct {
 	probe   func(context.Context) error
 	changed func(name string, err error)
 
-	mu      sync.Mutex
-	latest  Dependency
-	at      time.Time     // at is when the last probe ended. Probes before Health.Opened leave the time zero.
-	failed  bool          // failed is set if the dependency's last probe failed. Probes before the stores are open do not count.
+	mu     sync.Mutex
+	latest Dependency
+	at     time.Time // at is when the last probe ended. Probes before Health.Opened leave the time zero.
+	// failed is set if the dependency's last probe failed. Probes before the stores are open do not count.
+	failed  bool
 	running chan struct{} // running is closed when the current probe ends, and is nil between probes.
 	since   time.Time     // since is when the dependency's running probe began.
 }

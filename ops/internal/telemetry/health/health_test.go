@@ -48,7 +48,8 @@ func TestReadyFromOpenedAndLoadedUntilDraining(t *testing.T) {
 	expect(503, "not_ready", "starting: the ring is not loaded yet")
 	h.RingLoaded()
 	h.Isolated(true)
-	expect(503, "not_ready", "isolated: no majority of the storage nodes responds to this coordinator, but does to another one")
+	expect(503, "not_ready",
+		"isolated: no majority of the storage nodes responds to this coordinator, but does to another one")
 	h.Isolated(false)
 	expect(200, "ready", "")
 	h.Draining()

@@ -10,14 +10,15 @@ import (
 
 // AuditEntry describes a request that needs a role, or that deletes all keys.
 type AuditEntry struct {
-	Time      time.Time `json:"time"`
-	Subject   string    `json:"subject"`   // Subject comes from the caller's token, and is empty without authentication.
-	KeyID     string    `json:"key_id"`    // KeyID identifies the key that signed the token.
-	Peer      string    `json:"peer"`      // Peer is the client's address.
-	Operation string    `json:"operation"` // Operation is the name of the RPC, or an HTTP method and path.
-	Target    string    `json:"target"`    // Target is the affected tenant, node or migration.
-	Outcome   string    `json:"outcome"`   // Outcome is "ok", "planned", "permitted", or the reason of the error.
-	RequestID string    `json:"request_id"`
+	Time time.Time `json:"time"`
+	// Subject comes from the caller's token, and is empty without authentication.
+	Subject   string `json:"subject"`
+	KeyID     string `json:"key_id"`    // KeyID identifies the key that signed the token.
+	Peer      string `json:"peer"`      // Peer is the client's address.
+	Operation string `json:"operation"` // Operation is the name of the RPC, or an HTTP method and path.
+	Target    string `json:"target"`    // Target is the affected tenant, node or migration.
+	Outcome   string `json:"outcome"`   // Outcome is "ok", "planned", "permitted", or the reason of the error.
+	RequestID string `json:"request_id"`
 	// Dropped is the number of repeats of an earlier entry that this entry stands for, or 0 for a single request.
 	Dropped int `json:"dropped,omitempty"`
 }

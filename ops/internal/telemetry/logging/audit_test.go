@@ -35,7 +35,9 @@ func TestAuditLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := AuditEntry{Time: time.Unix(1, 5).UTC(), Subject: "line\nbreak", Operation: "DeleteTenant", Target: "a\"b", Outcome: "ok"}
+	want := AuditEntry{
+		Time: time.Unix(1, 5).UTC(), Subject: "line\nbreak", Operation: "DeleteTenant", Target: "a\"b", Outcome: "ok",
+	}
 	var wait sync.WaitGroup
 	for range 100 {
 		wait.Go(func() {

@@ -22,7 +22,8 @@ func TestJSONLinesHoldTheFields(t *testing.T) {
 	if err := json.Unmarshal(out.Bytes(), &line); err != nil {
 		t.Fatalf("%v in %s", err, &out)
 	}
-	if line["@message"] != "request failed" || line["@level"] != "info" || line["tenant_id"] != "t" || line["key"] != "<a&b>" {
+	if line["@message"] != "request failed" || line["@level"] != "info" || line["tenant_id"] != "t" ||
+		line["key"] != "<a&b>" {
 		t.Errorf("line = %v", line)
 	}
 	if strings.Contains(out.String(), "swordfish") || !strings.Contains(out.String(), "<a&b>") {
@@ -37,7 +38,8 @@ func TestTextLines(t *testing.T) {
 		t.Fatal(err)
 	}
 	log.Debug("shown", "n", 1, "password", secret.New("swordfish"))
-	if got := out.String(); !strings.Contains(got, "[DEBUG] coordinator: shown: n=1") || strings.Contains(got, "swordfish") {
+	got := out.String()
+	if !strings.Contains(got, "[DEBUG] coordinator: shown: n=1") || strings.Contains(got, "swordfish") {
 		t.Errorf("line = %q", got)
 	}
 }
@@ -55,7 +57,8 @@ func TestNoLineCanBeForged(t *testing.T) {
 		log.Debug("request", "tenant_id", "t", "key", forged, "error", errors.New("no quorum for "+forged))
 		for i, line := range strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n") {
 			// In text format, each line of a multi-line value begins with a bar.
-			if i > 0 && (format == "json" || !strings.HasPrefix(line, "  | ")) && line != "" && !strings.HasPrefix(line, "  ") {
+			if i > 0 && (format == "json" || !strings.HasPrefix(line, "  | ")) && line != "" &&
+				!strings.HasPrefix(line, "  ") {
 				t.Errorf("%s: there is another line: %q", format, line)
 			}
 			if strings.ContainsAny(line, "\r\x1b\x00") || (strings.Contains(line, "\x9b") && format == "text") {
@@ -72,7 +75,8 @@ func TestUnknownLevelsAndFormatsAreRejected(t *testing.T) {
 		{"INFO", "json", `log level "INFO" is unknown`},
 		{"info", "xml", `log format "xml" is unknown; use one of json, text`},
 	} {
-		if _, err := New(Options{Level: test.level, Format: test.format}); err == nil || !strings.Contains(err.Error(), test.want) {
+		_, err := New(Options{Level: test.level, Format: test.format})
+		if err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%q, %q: %v, want %s", test.level, test.format, err, test.want)
 		}
 	}

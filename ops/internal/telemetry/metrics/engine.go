@@ -2,7 +2,8 @@ package metrics
 
 import "github.com/pairdb/coordinator/coord"
 
-// Engine adds the engine's counters to the metrics. Each scrape calls read, which must be quick and safe for concurrent use.
+// Engine adds the engine's counters to the metrics.
+// Each scrape calls read, which must be quick and safe for concurrent use.
 func (p *Page) Engine(read func() coord.Counters) {
 	p.Collect(func(w *Writer) { w.engine(read()) })
 }
@@ -59,7 +60,8 @@ func (w *Writer) transactions(s coord.TransactionStats) {
 	w.Counter("coordinator_transaction_attempts_total",
 		"Attempts of transactions. One begins again if it yields to an older one, or is aborted.", s.Attempts)
 	w.Counter("coordinator_transaction_aborts_total",
-		"Transactions that this coordinator has aborted, because their locks lasted a second or their commit was in doubt.",
+		"Transactions that this coordinator has aborted, because their locks lasted a second or their commit was "+
+			"in doubt.",
 		s.Aborts)
 	w.Counter("coordinator_transaction_waits_total",
 		"Reads, conditional operations and transactions that have waited for another transaction.", s.Waits)

@@ -17,8 +17,10 @@ func TestStorageNodeOnThePage(t *testing.T) {
 	p.Storage(func() coord.NodeStats {
 		reads++
 		return coord.NodeStats{
-			Keys: 7, DiskUsedFraction: 0.5, DiskFreeBytes: 1000, DiskFull: true, QueuedReads: 1, QueuedWrites: 2, QueuedBytes: 3,
-			Commits: 8, CommitTime: 1500 * time.Millisecond, FileBytes: 9, LogBytesWritten: 10, TableBytesWritten: 13, Flushes: 14,
+			Keys: 7, DiskUsedFraction: 0.5, DiskFreeBytes: 1000, DiskFull: true, QueuedReads: 1,
+			QueuedWrites: 2, QueuedBytes: 3,
+			Commits: 8, CommitTime: 1500 * time.Millisecond, FileBytes: 9, LogBytesWritten: 10,
+			TableBytesWritten: 13, Flushes: 14,
 			Compactions: 15, CompactionDebtBytes: 16, ReadAmplification: 17, Tables: []int64{4, 5}, TableBytes: 6,
 			MemTableBytes: 18, BlockCacheBytes: 19, BlockCacheHits: 11, BlockCacheMisses: 12,
 		}
@@ -26,7 +28,8 @@ func TestStorageNodeOnThePage(t *testing.T) {
 	expect(t, scrape(t, &p), map[string]float64{
 		"storage_keys": 7, "storage_disk_used_ratio": 0.5, "storage_disk_free_bytes": 1000, "storage_disk_full": 1,
 		`storage_queued_calls{kind="read"}`: 1, `storage_queued_calls{kind="apply"}`: 2, "storage_queued_bytes": 3,
-		"storage_commits_total": 8, "storage_commit_seconds_total": 1.5, "storage_file_bytes": 9, "storage_log_written_bytes_total": 10,
+		"storage_commits_total": 8, "storage_commit_seconds_total": 1.5, "storage_file_bytes": 9,
+		"storage_log_written_bytes_total":    10,
 		"storage_tables_written_bytes_total": 13, "storage_flushes_total": 14, "storage_compactions_total": 15,
 		"storage_compaction_debt_bytes": 16, "storage_read_amplification": 17,
 		`storage_tables{level="0"}`: 4, `storage_tables{level="1"}`: 5, "storage_tree_bytes": 6,
@@ -41,10 +44,15 @@ func TestStorageNodeOnThePage(t *testing.T) {
 func TestHealthAndEngineOnThePage(t *testing.T) {
 	var p Page
 	p.Health("coordinator", func() bool { return true }, func() []health.Dependency {
-		return []health.Dependency{{Name: "metadata", State: "up", LatencyMillis: 250}, {Name: "idempotency", State: "down"}}
+		return []health.Dependency{
+			{Name: "metadata", State: "up", LatencyMillis: 250}, {Name: "idempotency", State: "down"},
+		}
 	})
 	p.Engine(func() coord.Counters {
-		return coord.Counters{HintsReplayed: 1, HintsGivenUp: 2, HintsInMemory: 3, CachedTenants: 4, EvictedTenants: 5, Watches: 6, WatchResyncs: 7, WatchExpiries: 8}
+		return coord.Counters{
+			HintsReplayed: 1, HintsGivenUp: 2, HintsInMemory: 3, CachedTenants: 4, EvictedTenants: 5, Watches: 6,
+			WatchResyncs: 7, WatchExpiries: 8,
+		}
 	})
 	expect(t, scrape(t, &p), map[string]float64{
 		"coordinator_ready": 1,
@@ -75,8 +83,10 @@ func TestPoolsAndMigrationsOnThePage(t *testing.T) {
 		return m, true
 	})
 	expect(t, scrape(t, &p), map[string]float64{
-		"coordinator_metadata_pool_acquired": 1, "coordinator_metadata_pool_idle": 2, "coordinator_metadata_pool_max": 4,
-		"coordinator_metadata_pool_waits_total": 5, "coordinator_metadata_pool_waited_seconds": 6, "coordinator_metadata_pool_cancelled_total": 7,
+		"coordinator_metadata_pool_acquired": 1, "coordinator_metadata_pool_idle": 2,
+		"coordinator_metadata_pool_max":         4,
+		"coordinator_metadata_pool_waits_total": 5, "coordinator_metadata_pool_waited_seconds": 6,
+		"coordinator_metadata_pool_cancelled_total":                             7,
 		`coordinator_migration_keys_moved{migration="m1",type="node_addition"}`: 3,
 		`coordinator_migration_keys{migration="m1",type="node_addition"}`:       10,
 		"coordinator_migrations_running":                                        1,
@@ -99,7 +109,8 @@ func TestSnapshotAddsUp(t *testing.T) {
 		}
 		return n
 	}
-	if sum(got.Reads) != 1 || sum(got.Writes) != 2 || got.Failed != 1 || len(got.BoundsSeconds)+1 != len(got.Reads.Buckets) {
+	if sum(got.Reads) != 1 || sum(got.Writes) != 2 || got.Failed != 1 ||
+		len(got.BoundsSeconds)+1 != len(got.Reads.Buckets) {
 		t.Errorf("got %+v", got)
 	}
 	if last := len(got.Writes.Buckets) - 1; got.Writes.Buckets[last] != 1 {

@@ -22,7 +22,8 @@ func (p *Page) Quotas(read func(n int) []Quota) {
 		for _, q := range read(maxQuotas) {
 			tenant := label("tenant", q.Tenant)
 			w.Gauge("coordinator_tenant_stored_bytes",
-				"Bytes of the keys and values of a tenant with a quota. Only tenants that have written since the start are listed, at most the 100 fullest.",
+				"Bytes of the keys and values of a tenant with a quota. "+
+					"Only tenants that have written since the start are listed, at most the 100 fullest.",
 				float64(q.Stored), tenant)
 			w.Gauge("coordinator_tenant_stored_bytes_limit", "The quota of that tenant in bytes.", float64(q.Limit),
 				tenant)

@@ -222,7 +222,8 @@ func TestCountsAreExactUnderConcurrency(t *testing.T) {
 	for i := range 20 {
 		calls += samples[fmt.Sprintf(`coordinator_replica_call_duration_seconds_count{node="node-%d",kind="apply"}`, i)]
 	}
-	if calls != workers*each || samples[`coordinator_requests_total{method="WriteKeyValue",code="OK"}`] != workers*each {
+	if calls != workers*each ||
+		samples[`coordinator_requests_total{method="WriteKeyValue",code="OK"}`] != workers*each {
 		t.Errorf("%v calls, samples %v", calls, samples[`coordinator_requests_total{method="WriteKeyValue",code="OK"}`])
 	}
 }

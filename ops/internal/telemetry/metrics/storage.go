@@ -43,7 +43,8 @@ func (w *Writer) storage(s coord.NodeStats) {
 		"Group commits of keys and promises. Commits of the node's own state do not count.", s.Commits)
 	w.seconds("storage_commit_seconds_total", "Time that group commits took.", s.CommitTime.Seconds())
 	w.Gauge("storage_file_bytes",
-		"Size of the tables, closed logs and manifest, including obsolete files. The ballast file and the growth of the current log do not count.",
+		"Size of the tables, closed logs and manifest, including obsolete files. "+
+			"The ballast file and the growth of the current log do not count.",
 		float64(s.FileBytes))
 	w.Counter("storage_log_written_bytes_total", "Bytes written to the log.", s.LogBytesWritten)
 	w.Counter("storage_tables_written_bytes_total", "Bytes written by flushes and compactions.", s.TableBytesWritten)

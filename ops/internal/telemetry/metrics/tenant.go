@@ -34,9 +34,11 @@ type Tenant struct {
 	rejected      metrics.Counter // rejected counts requests that exceeded a limit.
 	micros        metrics.Counter // micros is the total duration of the requests.
 
-	counted uint64    // counted is the tenant's request count when the tenants that get their own metrics were last chosen.
-	recent  uint64    // recent counts the tenant's requests between the last two choices of which tenants get own metrics.
-	busyAt  time.Time // busyAt is when a periodic check last found that the tenant had new requests.
+	// counted is the tenant's request count when the tenants that get their own metrics were last chosen.
+	counted uint64
+	// recent counts the tenant's requests between the last two choices of which tenants get own metrics.
+	recent uint64
+	busyAt time.Time // busyAt is when a periodic check last found that the tenant had new requests.
 }
 
 func (t *Tenant) requests() uint64 { return t.read.Get() + t.written.Get() }
@@ -138,8 +140,8 @@ func (t *tenants) rotate() {
 				break
 			}
 			victim := tracked[quietest[0]]
-			// Only maxTenants tenants have their own metrics. A newcomer replaces one that is idle or at most half as busy,
-			// so that two similar tenants do not keep replacing each other.
+			// Only maxTenants tenants have their own metrics. A newcomer replaces one that is idle or at most half as
+			// busy, so that two similar tenants do not keep replacing each other.
 			idle := now.Sub(victim.busyAt) >= tenantIdle
 			if !idle && t.candidates[id]*tenantSample < 2*victim.recent+2*tenantSample {
 				break

@@ -91,7 +91,8 @@ func TestCountingATenantDoesNotAllocate(t *testing.T) {
 	for i := range maxTenants + 1 {
 		s.TenantRequest(fmt.Sprint("tenant-", i), false, codes.OK, 0)
 	}
-	if n := testing.AllocsPerRun(1000, func() { s.TenantRequest("tenant-7", true, codes.OK, time.Millisecond) }); n != 0 {
+	n := testing.AllocsPerRun(1000, func() { s.TenantRequest("tenant-7", true, codes.OK, time.Millisecond) })
+	if n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }

@@ -44,7 +44,9 @@ func startCollector(t *testing.T) *collector {
 	return c
 }
 
-func (c *collector) Export(ctx context.Context, r *collectorpb.ExportTraceServiceRequest) (*collectorpb.ExportTraceServiceResponse, error) {
+func (c *collector) Export(
+	ctx context.Context, r *collectorpb.ExportTraceServiceRequest,
+) (*collectorpb.ExportTraceServiceResponse, error) {
 	if c.block != nil {
 		select {
 		case <-c.block:
@@ -71,7 +73,9 @@ func (c *collector) received() []*tracepb.Span {
 
 func openAt(t *testing.T, address string, change func(*Options)) *Tracing {
 	t.Helper()
-	o := Options{Service: "test", Instance: "node-1", Endpoint: address, Timeout: time.Second, QueueSize: 64, SampleRatio: 1}
+	o := Options{
+		Service: "test", Instance: "node-1", Endpoint: address, Timeout: time.Second, QueueSize: 64, SampleRatio: 1,
+	}
 	if change != nil {
 		change(&o)
 	}

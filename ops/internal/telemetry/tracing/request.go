@@ -60,7 +60,8 @@ func (t *Tracing) Operation(
 	case parent != "":
 		kind = trace.SpanKindServer
 		outer = trace.SpanContextFromContext(withParent(context.Background(), parent))
-	case outer.IsRemote(): // The client's span that opened the stream is not used as the parent of the stream's many operations.
+	case outer.IsRemote():
+		// The client's span that opened the stream is not used as the parent of the stream's many operations.
 		outer = trace.SpanContext{}
 	}
 	if outer.IsValid() {

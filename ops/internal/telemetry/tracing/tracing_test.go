@@ -56,7 +56,8 @@ func TestOperationsAreSampled(t *testing.T) {
 		}
 	}
 	closed(t, all)
-	if spans := c.received(); len(spans) != 1 || spans[0].Name != "WriteKeyValue" || spans[0].Status.GetMessage() != "QUORUM_NOT_REACHED" {
+	spans := c.received()
+	if len(spans) != 1 || spans[0].Name != "WriteKeyValue" || spans[0].Status.GetMessage() != "QUORUM_NOT_REACHED" {
 		t.Errorf("received %v", spans)
 	}
 }
@@ -73,7 +74,8 @@ func TestKeysStayOut(t *testing.T) {
 		end(entry.OK, "")
 		closed(t, tracing)
 		spans := c.received()
-		if text := fmt.Sprint(spans); len(spans) != 1 || !strings.Contains(text, "shop") || strings.Contains(text, "alice") != keys {
+		text := fmt.Sprint(spans)
+		if len(spans) != 1 || !strings.Contains(text, "shop") || strings.Contains(text, "alice") != keys {
 			t.Errorf("with keys %t: %s", keys, text)
 		}
 		if got := c.headers.Get("x-api-key"); len(got) != 1 || got[0] != "swordfish" {

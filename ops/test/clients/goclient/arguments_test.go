@@ -212,7 +212,8 @@ func (a *arguments) run(t *testing.T, call string, db *client.Client, address st
 		})
 	case "step_increment":
 		return stepOnly(ctx, db, client.Step{
-			Kind: client.StepIncrement, Key: key, Delta: a.Delta, Initial: a.Initial, Min: a.Min, Max: a.Max, TTL: a.TTL,
+			Kind: client.StepIncrement, Key: key, Delta: a.Delta, Initial: a.Initial, Min: a.Min,
+			Max: a.Max, TTL: a.TTL,
 		})
 	case "step_get_range":
 		return stepOnly(ctx, db, client.Step{Kind: client.StepReadRange, Range: keys})

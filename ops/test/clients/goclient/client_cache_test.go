@@ -79,7 +79,8 @@ func (c *cacheTest) sees(key, want string, read bool) {
 	c.Helper()
 	before := c.reads
 	value, err := c.cache.Get(c.Context(), key)
-	if (want == "" && !errors.Is(err, client.ErrKeyNotFound)) || (want != "" && (err != nil || string(value) != want)) || (c.reads > before) != read {
+	if (want == "" && !errors.Is(err, client.ErrKeyNotFound)) ||
+		(want != "" && (err != nil || string(value) != want)) || (c.reads > before) != read {
 		c.Errorf("%s is %.9q, %v after %d reads, want %.9q", key, value, err, c.reads-before, want)
 	}
 }
@@ -119,7 +120,8 @@ func TestCacheExpiry(t *testing.T) {
 	testCache(t, func(c *cacheTest) {
 		c.cache = c.reader.Cache(client.CacheOptions{MaxAge: time.Hour})
 		defer c.cache.Close()
-		if _, err := c.writer.Write(c.Context(), client.WriteRequest{Key: "a", Value: []byte("1"), TTL: time.Minute}); err != nil {
+		_, err := c.writer.Write(c.Context(), client.WriteRequest{Key: "a", Value: []byte("1"), TTL: time.Minute})
+		if err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -173,7 +175,8 @@ func TestCacheAfterOwnWrites(t *testing.T) {
 		report(coord.WatchUpdate{Token: []byte("1")})
 		c.sees("a", "1", false)
 
-		if err := errors.Join(c.reader.Put(c.Context(), "a", []byte("2")), c.reader.Delete(c.Context(), "b")); err != nil {
+		err := errors.Join(c.reader.Put(c.Context(), "a", []byte("2")), c.reader.Delete(c.Context(), "b"))
+		if err != nil {
 			t.Fatal(err)
 		}
 		c.sees("a", "2", true)

@@ -23,15 +23,18 @@ func TestConditionalWrites(t *testing.T) {
 			}
 			_, err = c.Create(ctx, "k", value)
 			var failed *client.Error
-			if !errors.Is(err, client.ErrConditionNotMet) || !errors.As(err, &failed) || failed.Outcome != client.NotApplied ||
-				failed.Current == nil || failed.Current.Version != first || failed.Current.Omitted != (name == "large") {
+			if !errors.Is(err, client.ErrConditionNotMet) || !errors.As(err, &failed) ||
+				failed.Outcome != client.NotApplied ||
+				failed.Current == nil || failed.Current.Version != first ||
+				failed.Current.Omitted != (name == "large") {
 				t.Fatalf("%v: %+v", err, failed)
 			}
 			second, err := c.PutIf(ctx, "k", append(value, '2'), first)
 			if err != nil || second == first {
 				t.Fatalf("%q, %v", second, err)
 			}
-			if found, err := c.Read(ctx, client.ReadRequest{Key: "k"}); err != nil || found.Version != second || !found.ExpiresAt.IsZero() {
+			found, err := c.Read(ctx, client.ReadRequest{Key: "k"})
+			if err != nil || found.Version != second || !found.ExpiresAt.IsZero() {
 				t.Errorf("read %q until %v, %v", found.Version, found.ExpiresAt, err)
 			}
 			if _, err := c.PutIf(ctx, "k", value, first); !errors.Is(err, client.ErrConditionNotMet) {
@@ -74,7 +77,10 @@ func TestTTL(t *testing.T) {
 	if !expires().Equal(first) {
 		t.Errorf("after an update it expires at %v, want %v", expires(), first)
 	}
-	if _, err := c.Write(ctx, client.WriteRequest{Key: "k", Update: func(old []byte) ([]byte, error) { return old, nil }, TTL: 2 * time.Hour}); err != nil {
+	_, err := c.Write(ctx, client.WriteRequest{
+		Key: "k", Update: func(old []byte) ([]byte, error) { return old, nil }, TTL: 2 * time.Hour,
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	if !expires().After(first.Add(30 * time.Minute)) {
@@ -88,10 +94,12 @@ func TestExpiresAt(t *testing.T) {
 	ctx := testContext(t)
 	want := time.UnixMilli(4102444800123)
 	for _, size := range []int{1, 300 << 10} { // in the stream, and as a unary RPC
-		if _, err := c.Write(ctx, client.WriteRequest{Key: "k", Value: make([]byte, size), ExpiresAt: want}); err != nil {
+		_, err := c.Write(ctx, client.WriteRequest{Key: "k", Value: make([]byte, size), ExpiresAt: want})
+		if err != nil {
 			t.Fatal(err)
 		}
-		if found, err := c.Read(ctx, client.ReadRequest{Key: "k"}); err != nil || len(found.Value) != size || !found.ExpiresAt.Equal(want) {
+		found, err := c.Read(ctx, client.ReadRequest{Key: "k"})
+		if err != nil || len(found.Value) != size || !found.ExpiresAt.Equal(want) {
 			t.Errorf("%d bytes expire at %v, want %d at %v: %v", len(found.Value), found.ExpiresAt, size, want, err)
 		}
 	}
@@ -179,7 +187,8 @@ func TestContentionIsRetried(t *testing.T) {
 	}
 	address, _ := serve(t, e, "", nil)
 	c := dial(t, address, client.Options{})
-	if n, err := c.Increment(testContext(t), client.IncrementRequest{Key: "k", Delta: 4}); n != 4 || err != nil || e.updates != 3 {
+	n, err := c.Increment(testContext(t), client.IncrementRequest{Key: "k", Delta: 4})
+	if n != 4 || err != nil || e.updates != 3 {
 		t.Errorf("%d, %v after %d attempts", n, err, e.updates)
 	}
 }
@@ -189,8 +198,14 @@ func TestInvalidConditions(t *testing.T) {
 	c := dial(t, address, client.Options{})
 	change := func(old []byte) ([]byte, error) { return old, nil }
 	for _, r := range []client.WriteRequest{
-		{IfAbsent: true, IfPresent: true}, {IfPresent: true, IfVersion: "1-1"}, {Update: change, IfAbsent: true}, {Update: change, Delete: true},
-		{Delete: true, Value: []byte("v")}, {Delete: true, TTL: time.Second}, {TTL: -time.Millisecond}, {ExpiresAt: time.Unix(0, 0)},
+		{IfAbsent: true, IfPresent: true},
+		{IfPresent: true, IfVersion: "1-1"},
+		{Update: change, IfAbsent: true},
+		{Update: change, Delete: true},
+		{Delete: true, Value: []byte("v")},
+		{Delete: true, TTL: time.Second},
+		{TTL: -time.Millisecond},
+		{ExpiresAt: time.Unix(0, 0)},
 	} {
 		r.Key = "k"
 		if _, err := c.Write(testContext(t), r); !errors.Is(err, client.ErrInvalidRequest) {
@@ -200,7 +215,9 @@ func TestInvalidConditions(t *testing.T) {
 	ctx := testContext(t)
 	_, putIf := c.PutIf(ctx, "k", []byte("v"), "")
 	_, increment := c.Increment(ctx, client.IncrementRequest{Key: "k", TTL: -time.Millisecond})
-	for name, err := range map[string]error{"PutIf": putIf, "DeleteIf": c.DeleteIf(ctx, "k", ""), "Update": c.Update(ctx, "k", nil), "Increment": increment} {
+	for name, err := range map[string]error{
+		"PutIf": putIf, "DeleteIf": c.DeleteIf(ctx, "k", ""), "Update": c.Update(ctx, "k", nil), "Increment": increment,
+	} {
 		if !errors.Is(err, client.ErrInvalidRequest) {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -57,7 +57,8 @@ func TestCallsOnAHotKeyTakeTurns(t *testing.T) {
 		holds(t, c, "hot", fmt.Sprint(total.Load()))
 		// Only the first call of each goroutine meets no queue, and may commit in vain.
 		if most := int(total.Load()) + goroutines + 20; e.updates > most || slices.Min(counts) < 2 {
-			t.Errorf("%d commits were sent, want at most %d; the goroutines have succeeded %v times", e.updates, most, counts)
+			t.Errorf("%d commits were sent, want at most %d; the goroutines have succeeded %v times",
+				e.updates, most, counts)
 		}
 	})
 }
@@ -70,7 +71,8 @@ func TestContentionLeavesNoDoubt(t *testing.T) {
 		for i := range 200 {
 			all.Go(func() {
 				for range 2 {
-					ctx, cancel := context.WithTimeout(t.Context(), 80*time.Millisecond+time.Duration(i)*50*time.Microsecond)
+					ctx, cancel := context.WithTimeout(t.Context(),
+						80*time.Millisecond+time.Duration(i)*50*time.Microsecond)
 					err := add(ctx, clients[i%2])
 					cancel()
 					if failure, _ := errors.AsType[*client.Error](err); err == nil {
@@ -87,7 +89,8 @@ func TestContentionLeavesNoDoubt(t *testing.T) {
 		all.Wait()
 		holds(t, c, "hot", fmt.Sprint(succeeded.Load()))
 		if succeeded.Load() < 10 || failed.Load() == 0 {
-			t.Errorf("%d calls have succeeded and %d have failed, want progress and overload", succeeded.Load(), failed.Load())
+			t.Errorf("%d calls have succeeded and %d have failed, want progress and overload",
+				succeeded.Load(), failed.Load())
 		}
 	})
 }

@@ -106,7 +106,9 @@ func certificate(t *testing.T) (cert, key []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{
+		Type: "PRIVATE KEY", Bytes: pkcs8,
+	})
 }
 
 // A new certificate of the coordinator and the client is used without another Dial.
@@ -127,7 +129,11 @@ func TestTLSFiles(t *testing.T) {
 		authorities := x509.NewCertPool()
 		authorities.AppendCertsFromPEM(certPEM)
 		at, stop = serve(t, newEngine(t), address, func(o *grpcapi.Options) {
-			o.TLS = credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: authorities, ClientAuth: tls.RequireAndVerifyClientCert})
+			o.TLS = credentials.NewTLS(&tls.Config{
+				Certificates: []tls.Certificate{pair},
+				ClientCAs:    authorities,
+				ClientAuth:   tls.RequireAndVerifyClientCert,
+			})
 		})
 		return at, stop, &tls.Config{RootCAs: authorities, Certificates: []tls.Certificate{pair}}
 	}

@@ -29,7 +29,10 @@ func TestClientDependencies(t *testing.T) {
 	// This helper of tests is no server. What it imports stays in the list.
 	all = slices.DeleteFunc(all, func(path string) bool { return path == module+"/ops/test/support/virtualtime" })
 	for _, prefix := range forbidden {
-		if i := slices.IndexFunc(all, func(path string) bool { return path == prefix || strings.HasPrefix(path, prefix+"/") }); i >= 0 {
+		i := slices.IndexFunc(all, func(path string) bool {
+			return path == prefix || strings.HasPrefix(path, prefix+"/")
+		})
+		if i >= 0 {
 			t.Errorf("users of the client would download %s, which is imported by %v or their tests", all[i], ours)
 		}
 	}

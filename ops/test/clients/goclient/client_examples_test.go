@@ -27,7 +27,8 @@ func TestClientExamples(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	file, err := parser.ParseFile(token.NewFileSet(), filepath.FromSlash("../../../../rpc/client/example_test.go"), nil, parser.ParseComments)
+	file, err := parser.ParseFile(token.NewFileSet(), filepath.FromSlash("../../../../rpc/client/example_test.go"), nil,
+		parser.ParseComments)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,8 @@ func TestContendedCallsMeetAtOneCoordinator(t *testing.T) {
 		},
 		"transactions": func(c *client.Client) error {
 			_, err := c.Commit(client.WithoutIdempotency(ctx), client.TransactRequest{Then: []client.Step{
-				{Kind: client.StepWrite, Key: fmt.Sprint(rand.N(10))}, {Kind: client.StepWrite, Key: fmt.Sprint(rand.N(10))},
+				{Kind: client.StepWrite, Key: fmt.Sprint(rand.N(10))},
+				{Kind: client.StepWrite, Key: fmt.Sprint(rand.N(10))},
 			}})
 			return err
 		},
@@ -161,7 +162,8 @@ func TestAnAutomaticKeyKeepsTheResultsOfIncrement(t *testing.T) {
 			_, want := c.Increment(client.WithoutIdempotency(ctx), req)
 			a, _ := errors.AsType[*client.Error](got)
 			b, _ := errors.AsType[*client.Error](want)
-			if a == nil || b == nil || a.Error() != b.Error() || a.Step != nil || !reflect.DeepEqual(a.Current, b.Current) {
+			if a == nil || b == nil || a.Error() != b.Error() || a.Step != nil ||
+				!reflect.DeepEqual(a.Current, b.Current) {
 				t.Errorf("got %#v, want %#v", got, want)
 			}
 		}

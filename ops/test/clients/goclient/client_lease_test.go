@@ -20,7 +20,8 @@ import (
 func TestLeaseWithoutTime(t *testing.T) {
 	address, _ := serve(t, newEngine(t), "", nil)
 	c := dial(t, address, client.Options{})
-	if _, err := c.Lease(testContext(t), client.LeaseRequest{Name: "n", TTL: time.Second, Margin: time.Second}); !errors.Is(err, client.ErrInvalidRequest) {
+	_, err := c.Lease(testContext(t), client.LeaseRequest{Name: "n", TTL: time.Second, Margin: time.Second})
+	if !errors.Is(err, client.ErrInvalidRequest) {
 		t.Error(err)
 	}
 }
@@ -96,13 +97,16 @@ func TestLostLeaseSaysWhy(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 				ctx := testContext(t)
 				// Without the margin, it would last longer than the test.
-				lease, err := c.Lease(ctx, client.LeaseRequest{Name: "n", TTL: time.Hour, Margin: time.Hour - time.Second})
+				lease, err := c.Lease(ctx, client.LeaseRequest{
+					Name: "n", TTL: time.Hour, Margin: time.Hour - time.Second,
+				})
 				if err != nil || lease.Err() != nil {
 					t.Fatal(err)
 				}
 				lose(t, e, c)
 				<-lease.Context().Done()
-				if cause := context.Cause(lease.Context()); !errors.Is(cause, client.ErrLeaseLost) || !errors.Is(cause, why) || cause != lease.Err() {
+				cause := context.Cause(lease.Context())
+				if !errors.Is(cause, client.ErrLeaseLost) || !errors.Is(cause, why) || cause != lease.Err() {
 					t.Errorf("it ended because of %v", cause)
 				}
 				e.failWith(nil)
@@ -142,13 +146,15 @@ func TestWaitingForALeaseSurvivesOutages(t *testing.T) {
 
 func TestWaitingForALeaseEnds(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
-		if _, err := c.Lease(testContext(t), client.LeaseRequest{Wait: true}); !errors.Is(err, client.ErrInvalidRequest) {
+		_, err := c.Lease(testContext(t), client.LeaseRequest{Wait: true})
+		if !errors.Is(err, client.ErrInvalidRequest) {
 			t.Errorf("without a name: %v", err)
 		}
 		e.failWith(errOutage)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		if _, err := c.Lease(ctx, client.LeaseRequest{Name: "n", Wait: true, OnWait: func(error) { cancel() }}); !errors.Is(err, context.Canceled) {
+		_, err = c.Lease(ctx, client.LeaseRequest{Name: "n", Wait: true, OnWait: func(error) { cancel() }})
+		if !errors.Is(err, context.Canceled) {
 			t.Errorf("after the end of the context: %v", err)
 		}
 	})
@@ -202,7 +208,9 @@ func TestLeaseSurvivesTheRateLimit(t *testing.T) {
 		other := coordinatorpb.NewCoordinatorServiceClient(c.Conn())
 		admitted := 0
 		for end := time.Now().Add(5 * ttl); time.Now().Before(end); time.Sleep(4 * time.Millisecond) {
-			_, err := other.AcquireLease(t.Context(), &coordinatorpb.AcquireLeaseRequest{TenantId: "default", Name: "other", Holder: "h"})
+			_, err := other.AcquireLease(t.Context(), &coordinatorpb.AcquireLeaseRequest{
+				TenantId: "default", Name: "other", Holder: "h",
+			})
 			if status.Code(err) != codes.ResourceExhausted {
 				admitted++
 			}

@@ -47,14 +47,16 @@ func TestName(t *testing.T) {
 	t.Parallel()
 	dns := newNameServer(t, 1, 2)
 	var second connections
-	ageing := func(o *grpcapi.Options) { o.MaxPipelineAge = 300 * time.Millisecond } // A stream must outlast a busy machine's delays.
+	// A stream must outlast a busy machine's delays.
+	ageing := func(o *grpcapi.Options) { o.MaxPipelineAge = 300 * time.Millisecond }
 	engines := map[byte]*engine{1: newEngine(t), 2: newEngine(t), 3: newEngine(t), 4: newEngine(t)}
 	first, stopFirst := serve(t, engines[1], "", ageing)
 	_, port, _ := net.SplitHostPort(first)
 	serve(t, engines[2], "127.0.0.2:"+port, func(o *grpcapi.Options) { ageing(o); o.Spans = &second })
 	_, stopThird := serve(t, engines[3], "127.0.0.3:"+port, ageing)
 
-	c := dial(t, fmt.Sprintf("dns://%s/coordinators.test:%s", dns.conn.LocalAddr(), port), client.Options{Timeout: 5 * time.Second})
+	c := dial(t, fmt.Sprintf("dns://%s/coordinators.test:%s", dns.conn.LocalAddr(), port),
+		client.Options{Timeout: 5 * time.Second})
 	ctx := testContext(t)
 	put := func() {
 		t.Helper()
@@ -105,7 +107,8 @@ func TestNameWithoutAddress(t *testing.T) {
 	dns := newNameServer(t)
 	address := fmt.Sprintf("dns://%s/coordinators.test:1", dns.conn.LocalAddr())
 	err := dial(t, address, client.Options{MaxAttempts: 1}).Put(testContext(t), "k", nil)
-	if err == nil || !strings.Contains(err.Error(), "no address of a coordinator") || !strings.Contains(err.Error(), "coordinators.test") ||
+	if err == nil || !strings.Contains(err.Error(), "no address of a coordinator") ||
+		!strings.Contains(err.Error(), "coordinators.test") ||
 		!strings.Contains(err.Error(), "not_applied") {
 		t.Errorf("got %v", err)
 	}

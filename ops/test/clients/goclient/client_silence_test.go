@@ -103,16 +103,18 @@ func (p *pair) serve(name string, e served) {
 
 func (p *pair) client(opts client.Options) *client.Client {
 	opts.Tenant = cluster.Tenant
-	opts.DialOptions = []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, name string) (net.Conn, error) {
-		if name == "c2" && p.refuses.Load() {
-			return nil, errors.New("connection refused")
-		}
-		conn, err := p.listeners[name].DialContext(ctx)
-		if err == nil && name == "c1" {
-			conn = &pausable{Conn: conn, pair: p, closed: make(chan struct{})}
-		}
-		return conn, err
-	})}
+	opts.DialOptions = []grpc.DialOption{
+		grpc.WithContextDialer(func(ctx context.Context, name string) (net.Conn, error) {
+			if name == "c2" && p.refuses.Load() {
+				return nil, errors.New("connection refused")
+			}
+			conn, err := p.listeners[name].DialContext(ctx)
+			if err == nil && name == "c1" {
+				conn = &pausable{Conn: conn, pair: p, closed: make(chan struct{})}
+			}
+			return conn, err
+		}),
+	}
 	return dial(p.t, "passthrough:///c1,passthrough:///c2", opts)
 }
 
@@ -228,7 +230,8 @@ func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
 			case err == nil:
 				succeeded.Add(1)
 			case !inDoubt(err) || worker%2 != 0 || doubts[worker].Add(1) > 2:
-				t.Errorf("only a writer's write in flight, and its next one before c1 is avoided, may fail, in doubt: %v", err)
+				t.Errorf("only a writer's write in flight, and its next one before c1 is avoided, may fail, "+
+					"in doubt: %v", err)
 			}
 		})()
 		usual := growth(&succeeded)
@@ -258,7 +261,9 @@ func TestLeaseSurvivesFaultyCoordinator(t *testing.T) {
 		c := p.client(client.Options{})
 		var leases []*client.Lease // several, so that the renewals of each do not alternate between the coordinators
 		for i := range 6 {
-			lease, err := c.Lease(t.Context(), client.LeaseRequest{Name: fmt.Sprint("n", i), TTL: 6 * time.Second, Margin: 2 * time.Second})
+			lease, err := c.Lease(t.Context(), client.LeaseRequest{
+				Name: fmt.Sprint("n", i), TTL: 6 * time.Second, Margin: 2 * time.Second,
+			})
 			p.Must(err)
 			leases = append(leases, lease)
 			time.Sleep(150 * time.Millisecond)
@@ -280,7 +285,8 @@ func TestIncrementsCountOnceDespiteFaultyCoordinator(t *testing.T) {
 		clients := [2]*client.Client{p.client(client.Options{}), p.client(client.Options{IdempotentWrites: true})}
 		var succeeded, doubts [4]int
 		stop := repeat(func(worker int) {
-			switch _, err := clients[worker%2].Increment(t.Context(), client.IncrementRequest{Key: fmt.Sprint("n", worker), Delta: 1}); {
+			switch _, err := clients[worker%2].Increment(t.Context(),
+				client.IncrementRequest{Key: fmt.Sprint("n", worker), Delta: 1}); {
 			case err == nil:
 				succeeded[worker]++
 			case inDoubt(err) && worker%2 == 0:
@@ -297,7 +303,8 @@ func TestIncrementsCountOnceDespiteFaultyCoordinator(t *testing.T) {
 		stop()
 		for worker, least := range succeeded {
 			if got, _ := strconv.Atoi(p.Get(fmt.Sprint("n", worker))); got < least || got > least+doubts[worker] {
-				t.Errorf("worker %d counted to %d with %d increments, and %d in doubt", worker, got, least, doubts[worker])
+				t.Errorf("worker %d counted to %d with %d increments, and %d in doubt",
+					worker, got, least, doubts[worker])
 			}
 		}
 	})
@@ -321,10 +328,13 @@ func TestRPCsLeaveFaultyCoordinator(t *testing.T) {
 			}
 		}
 		began := time.Now()
-		if _, err := stub().GetStatus(t.Context(), &coordinatorpb.GetStatusRequest{}); err != nil || time.Since(began) > time.Second {
+		_, err = stub().GetStatus(t.Context(), &coordinatorpb.GetStatusRequest{})
+		if err != nil || time.Since(began) > time.Second {
 			t.Errorf("status: %v after %v", err, time.Since(began))
 		}
-		if _, err := stub().WriteKeyValue(t.Context(), &coordinatorpb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: "k"}); err != nil {
+		_, err = stub().WriteKeyValue(t.Context(),
+			&coordinatorpb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: "k"})
+		if err != nil {
 			t.Errorf("write: %v", err)
 		}
 	})

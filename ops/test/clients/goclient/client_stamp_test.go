@@ -74,8 +74,10 @@ func withStamping(t *testing.T, test func(*testing.T, *pair, *stamping)) {
 func TestAutomaticKeysAreStamped(t *testing.T) {
 	t.Parallel()
 	for name, write := range map[string]func(context.Context, *client.Client) error{
-		"put":       func(ctx context.Context, c *client.Client) error { return c.Put(ctx, "k", nil) },
-		"large put": func(ctx context.Context, c *client.Client) error { return c.Put(ctx, "k", make([]byte, 300<<10)) },
+		"put": func(ctx context.Context, c *client.Client) error { return c.Put(ctx, "k", nil) },
+		"large put": func(ctx context.Context, c *client.Client) error {
+			return c.Put(ctx, "k", make([]byte, 300<<10))
+		},
 		"increment": func(ctx context.Context, c *client.Client) error { return addTo(ctx, c, "n") },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -32,7 +32,10 @@ func TestPutGetDelete(t *testing.T) {
 		t.Errorf("get before put: %v", err)
 	}
 	for name, value := range map[string][]byte{
-		"small": []byte("v"), "empty": {}, "large": bytes.Repeat([]byte("0123456789abcdef"), largest/16), "inline": make([]byte, 200<<10),
+		"small":  []byte("v"),
+		"empty":  {},
+		"large":  bytes.Repeat([]byte("0123456789abcdef"), largest/16),
+		"inline": make([]byte, 200<<10),
 	} {
 		if err := c.Put(ctx, name, value); err != nil {
 			t.Fatalf("put %s: %v", name, err)
@@ -44,17 +47,21 @@ func TestPutGetDelete(t *testing.T) {
 	}
 	began := time.Now().Truncate(time.Millisecond)
 	w, err := c.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("v"), IdempotencyKey: "i"})
-	if err != nil || w.Replicas != 2 || w.Level != client.Quorum || w.Duplicate || len(w.Clock) != 1 || w.Clock[0].Coordinator != "c1" {
+	if err != nil || w.Replicas != 2 || w.Level != client.Quorum || w.Duplicate || len(w.Clock) != 1 ||
+		w.Clock[0].Coordinator != "c1" {
 		t.Errorf("write: %+v, %v", w, err)
 	}
-	if w, err := c.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("v"), IdempotencyKey: "i"}); err != nil || !w.Duplicate {
+	if w, err := c.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("v"), IdempotencyKey: "i"}); err != nil ||
+		!w.Duplicate {
 		t.Errorf("the same write again: %+v, %v", w, err)
 	}
 	r, err := c.Read(ctx, client.ReadRequest{Key: "k", Level: client.All})
-	if err != nil || string(r.Value) != "v" || r.UpdatedAt.Before(began) || r.UpdatedAt.After(time.Now()) || len(r.Clock) != 1 {
+	if err != nil || string(r.Value) != "v" || r.UpdatedAt.Before(began) || r.UpdatedAt.After(time.Now()) ||
+		len(r.Clock) != 1 {
 		t.Errorf("read: %+v, %v", r, err)
 	}
-	if r, err := c.Read(ctx, client.ReadRequest{Key: "large"}); err != nil || len(r.Value) != largest || len(r.Clock) != 1 || r.UpdatedAt.IsZero() {
+	if r, err := c.Read(ctx, client.ReadRequest{Key: "large"}); err != nil || len(r.Value) != largest ||
+		len(r.Clock) != 1 || r.UpdatedAt.IsZero() {
 		t.Errorf("read of a large value: %d bytes, %v, %v", len(r.Value), r.Clock, err)
 	}
 	if err := c.Delete(ctx, "k"); err != nil {
@@ -63,7 +70,8 @@ func TestPutGetDelete(t *testing.T) {
 	if _, err := c.Get(ctx, "k"); !errors.Is(err, client.ErrKeyNotFound) {
 		t.Errorf("get after delete: %v", err)
 	}
-	if err := c.Put(ctx, "", nil); !errors.Is(err, client.ErrInvalidRequest) || status.Code(err) != codes.InvalidArgument {
+	err = c.Put(ctx, "", nil)
+	if !errors.Is(err, client.ErrInvalidRequest) || status.Code(err) != codes.InvalidArgument {
 		t.Errorf("put without a key: %v", err)
 	}
 }
@@ -85,12 +93,14 @@ func TestTooLarge(t *testing.T) {
 	} {
 		_, err := c.Write(ctx, req)
 		var failed *client.Error
-		if !errors.Is(err, client.ErrInvalidRequest) || !errors.As(err, &failed) || failed.Outcome != client.NotApplied ||
+		if !errors.Is(err, client.ErrInvalidRequest) || !errors.As(err, &failed) ||
+			failed.Outcome != client.NotApplied ||
 			!strings.Contains(err.Error(), name+" is ") || status.Code(err) != codes.InvalidArgument {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := c.Get(ctx, long); !errors.Is(err, client.ErrInvalidRequest) || strings.Contains(err.Error(), "applied") {
+	_, err := c.Get(ctx, long)
+	if !errors.Is(err, client.ErrInvalidRequest) || strings.Contains(err.Error(), "applied") {
 		t.Errorf("get: %v", err)
 	}
 	if len(e.asked) != 0 {
@@ -147,13 +157,25 @@ func TestErrorsAndRetries(t *testing.T) {
 		{"quorum, in doubt", quorum, coord.InDoubt, client.ErrQuorumNotReached, codes.Unavailable, 3, 1, 3},
 		{"quorum, not applied", quorum, coord.NotApplied, client.ErrQuorumNotReached, codes.Unavailable, 3, 3, 3},
 		{"overloaded", coord.ErrOverloaded, coord.NotApplied, client.ErrOverloaded, codes.ResourceExhausted, 3, 3, 3},
-		{"metadata", coord.ErrMetadataUnavailable, coord.NotApplied, client.ErrMetadataUnavailable, codes.Unavailable, 3, 3, 3},
-		{"records", coord.ErrIdempotencyUnavailable, coord.InDoubt, client.ErrIdempotencyUnavailable, codes.Unavailable, 3, 1, 3},
+		{
+			"metadata", coord.ErrMetadataUnavailable, coord.NotApplied, client.ErrMetadataUnavailable,
+			codes.Unavailable, 3, 3, 3,
+		},
+		{
+			"records", coord.ErrIdempotencyUnavailable, coord.InDoubt, client.ErrIdempotencyUnavailable,
+			codes.Unavailable, 3, 1, 3,
+		},
 		{"shutting down", coord.ErrShuttingDown, coord.NotApplied, client.ErrShuttingDown, codes.Unavailable, 3, 3, 3},
 		{"tenant", coord.ErrTenantNotFound, coord.NotApplied, client.ErrTenantNotFound, codes.NotFound, 1, 1, 1},
-		{"conflict", coord.ErrIdempotencyConflict, coord.NotApplied, client.ErrIdempotencyKeyConflict, codes.AlreadyExists, 1, 1, 1},
+		{
+			"conflict", coord.ErrIdempotencyConflict, coord.NotApplied, client.ErrIdempotencyKeyConflict,
+			codes.AlreadyExists, 1, 1, 1,
+		},
 		{"outcome unknown", coord.ErrOutcomeUnknown, coord.InDoubt, client.ErrOutcomeUnknown, codes.Unknown, 1, 1, 1},
-		{"deadline", coord.ErrDeadlineExceeded, coord.InDoubt, client.ErrDeadlineExceeded, codes.DeadlineExceeded, 1, 1, 1},
+		{
+			"deadline", coord.ErrDeadlineExceeded, coord.InDoubt, client.ErrDeadlineExceeded,
+			codes.DeadlineExceeded, 1, 1, 1,
+		},
 		{"internal", errors.New("bug"), coord.InDoubt, nil, codes.Internal, 1, 1, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -170,7 +192,8 @@ func TestErrorsAndRetries(t *testing.T) {
 			check := func(what string, err error, want int, outcome string) {
 				t.Helper()
 				var failed *client.Error
-				if !errors.As(err, &failed) || (c.kind != nil && !errors.Is(err, c.kind)) || status.Code(err) != c.code ||
+				if !errors.As(err, &failed) || (c.kind != nil && !errors.Is(err, c.kind)) ||
+					status.Code(err) != c.code ||
 					failed.Attempts != want || tries != want || string(failed.Outcome) != outcome {
 					t.Errorf("%s: %+v after %d tries, want %d and outcome %q", what, err, tries, want, outcome)
 				}
@@ -245,7 +268,8 @@ func TestDoubtStays(t *testing.T) {
 	}
 	_, err := c.Write(testContext(t), client.WriteRequest{Key: "k", IdempotencyKey: "i"})
 	var failed *client.Error
-	if !errors.As(err, &failed) || failed.Outcome != client.InDoubt || !errors.Is(err, client.ErrTenantNotFound) || failed.Attempts != 2 {
+	if !errors.As(err, &failed) || failed.Outcome != client.InDoubt || !errors.Is(err, client.ErrTenantNotFound) ||
+		failed.Attempts != 2 {
 		t.Errorf("got %+v", err)
 	}
 }
@@ -333,7 +357,8 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 			}
 			for _, size := range []int{1, 1 << 20} {
 				err := c.Put(ctx, "k", make([]byte, size))
-				if !errors.Is(err, client.ErrDeadlineExceeded) || !errors.Is(err, context.DeadlineExceeded) || status.Code(err) != codes.DeadlineExceeded {
+				if !errors.Is(err, client.ErrDeadlineExceeded) || !errors.Is(err, context.DeadlineExceeded) ||
+					status.Code(err) != codes.DeadlineExceeded {
 					t.Errorf("put of %d bytes: %v", size, err)
 				}
 			}
@@ -352,10 +377,12 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 		cancel()
 		err := <-put
 		var failed *client.Error
-		if !errors.Is(err, context.Canceled) || !errors.As(err, &failed) || failed.Outcome != client.InDoubt || failed.Code != codes.Canceled {
+		if !errors.Is(err, context.Canceled) || !errors.As(err, &failed) || failed.Outcome != client.InDoubt ||
+			failed.Code != codes.Canceled {
 			t.Errorf("put that was sent: %+v", err)
 		}
-		if err := c.Put(ctx, "k", nil); !errors.Is(err, context.Canceled) || !errors.As(err, &failed) || failed.Outcome != client.NotApplied {
+		err = c.Put(ctx, "k", nil)
+		if !errors.Is(err, context.Canceled) || !errors.As(err, &failed) || failed.Outcome != client.NotApplied {
 			t.Errorf("put that was not: %+v", err)
 		}
 	})
@@ -373,7 +400,8 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 		defer stop()
 		err := c.Put(limited, "second", nil)
 		var failed *client.Error
-		if !errors.As(err, &failed) || !errors.Is(err, client.ErrDeadlineExceeded) || failed.Outcome != client.NotApplied {
+		if !errors.As(err, &failed) || !errors.Is(err, client.ErrDeadlineExceeded) ||
+			failed.Outcome != client.NotApplied {
 			t.Errorf("a put for which there is no room: %+v", err)
 		}
 		cancel()
@@ -534,7 +562,9 @@ func TestAConnectionThatBreaks(t *testing.T) {
 	awaitCount(t, &e.waits, 1)
 	conn.Close()
 	var failed *client.Error
-	if err := <-put; !errors.As(err, &failed) || failed.Outcome != client.InDoubt || !errors.Is(err, client.ErrUnavailable) || failed.Attempts != 1 {
+	err = <-put
+	if !errors.As(err, &failed) || failed.Outcome != client.InDoubt || !errors.Is(err, client.ErrUnavailable) ||
+		failed.Attempts != 1 {
 		t.Errorf("got %+v", err)
 	}
 }
@@ -565,7 +595,8 @@ func TestServerWithoutPipeline(t *testing.T) {
 	defer server.Stop()
 	err = dial(t, lis.Addr().String(), client.Options{}).Put(testContext(t), "k", nil)
 	var failed *client.Error
-	if !errors.As(err, &failed) || failed.Code != codes.Unimplemented || failed.Outcome != client.NotApplied || failed.Attempts > 1 {
+	if !errors.As(err, &failed) || failed.Code != codes.Unimplemented || failed.Outcome != client.NotApplied ||
+		failed.Attempts > 1 {
 		t.Errorf("got %#v, want UNIMPLEMENTED and not applied after one attempt", err)
 	}
 }
@@ -597,9 +628,12 @@ func TestFaultyOptions(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	for _, address := range []string{"", "localhost", "http://127.0.0.1:50051", "postgres://a:1", "a:1,", "a:1:2", "a:", "a:x", "a:0", "a:65536",
-		"dns:///a", "dns:///:1", "dns://a:1"} {
-		if _, err := client.Dial(address, client.Options{}); err == nil || !strings.Contains(err.Error(), "want HOST:PORT") {
+	for _, address := range []string{
+		"", "localhost", "http://127.0.0.1:50051", "postgres://a:1", "a:1,", "a:1:2", "a:", "a:x", "a:0", "a:65536",
+		"dns:///a", "dns:///:1", "dns://a:1",
+	} {
+		_, err := client.Dial(address, client.Options{})
+		if err == nil || !strings.Contains(err.Error(), "want HOST:PORT") {
 			t.Errorf("dial %q: %v", address, err)
 		}
 	}

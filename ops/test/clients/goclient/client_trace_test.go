@@ -18,7 +18,9 @@ type parents struct {
 	seen          chan string
 }
 
-func (p *parents) Operation(_ context.Context, parent, _, _, _ string, _ coord.Level) (*coord.Trace, func(entry.Code, string)) {
+func (p *parents) Operation(
+	_ context.Context, parent, _, _, _ string, _ coord.Level,
+) (*coord.Trace, func(entry.Code, string)) {
 	p.seen <- parent
 	return nil, nil
 }

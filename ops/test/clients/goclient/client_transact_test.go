@@ -52,9 +52,16 @@ func TestCommitChoosesABranch(t *testing.T) {
 			comparison client.Comparison
 			holds      bool
 		}{
-			{client.IfPresent("a"), true}, {client.IfPresent("none"), false}, {client.IfAbsent("none"), true}, {client.IfAbsent("b"), false},
-			{client.IfValue("a", []byte("1")), true}, {client.IfValue("a", nil), false}, {client.IfValue("b", nil), true}, {client.IfValue("none", nil), false},
-			{client.IfVersion("a", found.Version), true}, {client.IfVersion("a", other.Version), false},
+			{client.IfPresent("a"), true},
+			{client.IfPresent("none"), false},
+			{client.IfAbsent("none"), true},
+			{client.IfAbsent("b"), false},
+			{client.IfValue("a", []byte("1")), true},
+			{client.IfValue("a", nil), false},
+			{client.IfValue("b", nil), true},
+			{client.IfValue("none", nil), false},
+			{client.IfVersion("a", found.Version), true},
+			{client.IfVersion("a", other.Version), false},
 		} {
 			result := commit(t, c, client.TransactRequest{
 				Compare: []client.Comparison{client.IfPresent("b"), test.comparison},
@@ -73,10 +80,13 @@ func TestStepsSeeEarlierSteps(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		e.put(t, "old", "x")
 		results := commit(t, c, client.TransactRequest{Then: []client.Step{
-			{Kind: client.StepWrite, Key: "n", Value: []byte("5"), TTL: time.Minute}, {Kind: client.StepIncrement, Key: "n", Delta: 2}, readStep("n"),
+			{Kind: client.StepWrite, Key: "n", Value: []byte("5"), TTL: time.Minute},
+			{Kind: client.StepIncrement, Key: "n", Delta: 2}, readStep("n"),
 			readStep("old"), {Kind: client.StepDelete, Key: "old"}, readStep("old"),
 		}}).Results
-		if n := results[2]; string(results[1].Value) != "7" || string(n.Value) != "7" || n.Version != "" || time.Until(n.ExpiresAt).Round(time.Second) != time.Minute ||
+		n := results[2]
+		if string(results[1].Value) != "7" || string(n.Value) != "7" || n.Version != "" ||
+			time.Until(n.ExpiresAt).Round(time.Second) != time.Minute ||
 			string(results[3].Value) != "x" || results[3].Version == "" || !results[5].Absent {
 			t.Errorf("%+v", results)
 		}
@@ -100,17 +110,26 @@ func TestRejectedTransactionsChangeNothing(t *testing.T) {
 			says  string
 		}{
 			{[]client.Step{{Kind: client.StepIncrement, Key: "text", Delta: 1}}, client.ErrNotANumber, "step 1"},
-			{[]client.Step{{Kind: client.StepIncrement, Key: "n", Delta: 2, Max: new(int64(1))}}, client.ErrOutOfBounds, "step 1"},
+			{
+				[]client.Step{{Kind: client.StepIncrement, Key: "n", Delta: 2, Max: new(int64(1))}},
+				client.ErrOutOfBounds, "step 1",
+			},
 			{[]client.Step{{Key: "k"}}, client.ErrInvalidRequest, "then[1]"},
 			{[]client.Step{readStep("")}, client.ErrInvalidRequest, "then[1]"},
 			{[]client.Step{writeStep(coord.RecordKey("c1/0"), "x")}, client.ErrInvalidRequest, "then[1]"},
 			{[]client.Step{{Kind: client.StepRead, Key: "k", Delta: 1}}, client.ErrInvalidRequest, "then[1]"},
 			{many, client.ErrInvalidRequest, "at most 1000"},
-			{[]client.Step{writeStep("large", strings.Repeat("v", coord.MaxChangedBytes))}, client.ErrInvalidRequest, "8 MiB"},
+			{
+				[]client.Step{writeStep("large", strings.Repeat("v", coord.MaxChangedBytes))},
+				client.ErrInvalidRequest, "8 MiB",
+			},
 		} {
-			_, err := c.Commit(t.Context(), client.TransactRequest{Then: append([]client.Step{writeStep("first", "1")}, test.steps...)})
+			_, err := c.Commit(t.Context(), client.TransactRequest{
+				Then: append([]client.Step{writeStep("first", "1")}, test.steps...),
+			})
 			failed, _ := errors.AsType[*client.Error](err)
-			if !errors.Is(err, test.kind) || !strings.Contains(err.Error(), test.says) || failed.Outcome != client.NotApplied ||
+			if !errors.Is(err, test.kind) || !strings.Contains(err.Error(), test.says) ||
+				failed.Outcome != client.NotApplied ||
 				(failed.Step != nil && *failed.Step == 1) != (test.kind != client.ErrInvalidRequest) {
 				t.Errorf("%#v, want %v with %q", err, test.kind, test.says)
 			}
@@ -124,13 +143,16 @@ func TestFullResponsesOmitValues(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		e.put(t, "large", strings.Repeat("v", 3<<20))
 		e.put(t, "small", "v")
-		req := client.TransactRequest{Then: []client.Step{readStep("large"), readStep("large"), readStep("small"), writeStep("k", "v")}}
+		req := client.TransactRequest{
+			Then: []client.Step{readStep("large"), readStep("large"), readStep("small"), writeStep("k", "v")},
+		}
 		if r := commit(t, c, req).Results; len(r[0].Value) != 3<<20 || !r[1].Omitted || r[2].Omitted {
 			t.Errorf("omitted: %v, %v, %v", r[0].Omitted, r[1].Omitted, r[2].Omitted)
 		}
 		req.IdempotencyKey = "once"
 		for i := range 2 {
-			if r := commit(t, c, req); !r.Results[0].Omitted || string(r.Results[2].Value) != "v" || r.Duplicate != (i > 0) {
+			r := commit(t, c, req)
+			if !r.Results[0].Omitted || string(r.Results[2].Value) != "v" || r.Duplicate != (i > 0) {
 				t.Errorf("omitted: %v, duplicate: %v", r.Results[0].Omitted, r.Duplicate)
 			}
 		}
@@ -197,7 +219,8 @@ func TestTransactInDoubt(t *testing.T) {
 			return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 		}
 		err := c.Transact(testContext(t), addOne("a", "b"))
-		if failed, _ := errors.AsType[*client.Error](err); (idempotent && err != nil) || (!idempotent && (failed == nil || failed.Outcome != client.InDoubt)) {
+		failed, _ := errors.AsType[*client.Error](err)
+		if (idempotent && err != nil) || (!idempotent && (failed == nil || failed.Outcome != client.InDoubt)) {
 			t.Errorf("with an idempotency key: %v; %v", idempotent, err)
 		}
 		holds(t, c, "a", "1", "b", "1")
@@ -234,7 +257,8 @@ func TestCacheSeesOwnTransactions(t *testing.T) {
 func TestTransactionsOverHTTP(t *testing.T) {
 	t.Parallel()
 	s := serveHTTP(t)
-	const transfer = `{"compare":[{"key":"b","absent":true}],"then":[{"kind":"KIND_WRITE","key":"b","value":"eA=="},{"kind":"KIND_INCREMENT","key":"a","delta":"3"}],` +
+	const transfer = `{"compare":[{"key":"b","absent":true}],"then":[{"kind":"KIND_WRITE","key":"b",` +
+		`"value":"eA=="},{"kind":"KIND_INCREMENT","key":"a","delta":"3"}],` +
 		`"otherwise":[{"kind":"KIND_READ","key":"b"}]}`
 	for _, test := range []struct {
 		body, idempotencyKey string
@@ -250,7 +274,8 @@ func TestTransactionsOverHTTP(t *testing.T) {
 		{`{"then":[{"kind":"KIND_WRITE","key":"a","value":"plain text"}]}`, "3", 400, "base64"},
 		{`{}`, "3", 400, "empty"},
 	} {
-		response, text := s.send("POST /v1/tenants/TENANT/transactions", test.body, "Content-Type: application/json", "Idempotency-Key: "+test.idempotencyKey)
+		response, text := s.send("POST /v1/tenants/TENANT/transactions", test.body,
+			"Content-Type: application/json", "Idempotency-Key: "+test.idempotencyKey)
 		if response.StatusCode != test.status || !strings.Contains(text, test.says) || s.value("a") != "3" {
 			t.Errorf("%s: %s %s, and a is %s", test.body, response.Status, text, s.value("a"))
 		}
@@ -260,9 +285,13 @@ func TestTransactionsOverHTTP(t *testing.T) {
 func TestTransactKeepsExpiryAndCollections(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, _ *engine, c *client.Client) {
-		lifetimes := map[string]time.Duration{"kept": time.Hour, "replaced": 0, "shortened": time.Minute, "permanent": 0, "recreated": 0}
+		lifetimes := map[string]time.Duration{
+			"kept": time.Hour, "replaced": 0, "shortened": time.Minute, "permanent": 0, "recreated": 0,
+		}
 		for key := range lifetimes {
-			commit(t, c, client.TransactRequest{Then: []client.Step{{Kind: client.StepWrite, Key: key, TTL: time.Hour}}})
+			commit(t, c, client.TransactRequest{
+				Then: []client.Step{{Kind: client.StepWrite, Key: key, TTL: time.Hour}},
+			})
 		}
 		if err := c.Transact(t.Context(), func(tx *client.Tx) error {
 			tx.Put("replaced", nil)
@@ -280,7 +309,13 @@ func TestTransactKeepsExpiryAndCollections(t *testing.T) {
 			}
 		}
 
-		if _, err := c.Write(t.Context(), client.WriteRequest{Key: "list", Raw: true, Type: "list", Value: collection.Encode(coord.TypeList, []collection.Member{{Name: []byte("a")}})}); err != nil {
+		_, err := c.Write(t.Context(), client.WriteRequest{
+			Key:   "list",
+			Raw:   true,
+			Type:  "list",
+			Value: collection.Encode(coord.TypeList, []collection.Member{{Name: []byte("a")}}),
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		if err := c.Transact(t.Context(), addOne("other", "list")); !errors.Is(err, client.ErrInvalidRequest) {
@@ -295,7 +330,9 @@ func TestReplayedRefusalIsADuplicate(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		for key, order := range map[string]func(key string) error{
 			"increment": func(key string) error {
-				_, err := c.Increment(t.Context(), client.IncrementRequest{Key: key, Delta: -10, Min: new(int64), IdempotencyKey: key})
+				_, err := c.Increment(t.Context(), client.IncrementRequest{
+					Key: key, Delta: -10, Min: new(int64), IdempotencyKey: key,
+				})
 				return err
 			},
 			"transaction": func(key string) error {
@@ -306,7 +343,9 @@ func TestReplayedRefusalIsADuplicate(t *testing.T) {
 		} {
 			for _, duplicate := range []bool{false, true} {
 				var refusal *client.Error
-				if err := order(key); !errors.Is(err, client.ErrOutOfBounds) || !errors.As(err, &refusal) || refusal.Duplicate != duplicate {
+				err := order(key)
+				if !errors.Is(err, client.ErrOutOfBounds) || !errors.As(err, &refusal) ||
+					refusal.Duplicate != duplicate {
 					t.Errorf("%s: got %#v, want a refusal with Duplicate = %t", key, err, duplicate)
 				}
 				e.put(t, key, "100")

@@ -66,19 +66,23 @@ func inMemory(t *testing.T, e served) *client.Client {
 func TestWatchContinues(t *testing.T) {
 	var asked []coord.WatchRequest
 	one := func(key string) []coord.KeyVersion { return []coord.KeyVersion{{Key: key}} }
-	e := &watched{newMemory(), func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
-		asked = append(asked, r)
-		switch len(asked) {
-		case 1:
-			return coord.ErrNoQuorum
-		case 2: // changes were missed, and the existing keys are not complete
-			return errors.Join(send(coord.WatchUpdate{Token: []byte("1")}), send(coord.WatchUpdate{Keys: one("a"), Resync: true}), coord.ErrNoQuorum)
-		case 3:
-			return errors.Join(send(coord.WatchUpdate{Keys: one("b"), Resync: true}), send(coord.WatchUpdate{Keys: one("c"), Resync: true}),
-				send(coord.WatchUpdate{Token: []byte("3")}), coord.ErrShuttingDown)
-		}
-		return coord.ErrTenantNotFound
-	}}
+	e := &watched{
+		newMemory(), func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+			asked = append(asked, r)
+			switch len(asked) {
+			case 1:
+				return coord.ErrNoQuorum
+			case 2: // changes were missed, and the existing keys are not complete
+				return errors.Join(send(coord.WatchUpdate{Token: []byte("1")}),
+					send(coord.WatchUpdate{Keys: one("a"), Resync: true}), coord.ErrNoQuorum)
+			case 3:
+				return errors.Join(send(coord.WatchUpdate{Keys: one("b"), Resync: true}),
+					send(coord.WatchUpdate{Keys: one("c"), Resync: true}),
+					send(coord.WatchUpdate{Token: []byte("3")}), coord.ErrShuttingDown)
+			}
+			return coord.ErrTenantNotFound
+		},
+	}
 	address, _ := serve(t, e, "", nil)
 	c := dial(t, address, client.Options{})
 	var got string
@@ -104,7 +108,8 @@ end:true`; got != want {
 	for _, r := range asked {
 		requests += fmt.Sprintf("%s token=%q now=%t\n", r.Prefix, r.Token, r.FromNow)
 	}
-	if want := "p token=\"\" now=true\np token=\"\" now=true\np token=\"\" now=false\np token=\"3\" now=false\n"; requests != want {
+	want := "p token=\"\" now=true\np token=\"\" now=true\np token=\"\" now=false\np token=\"3\" now=false\n"
+	if requests != want {
 		t.Errorf("sent\n%s\nwant\n%s", requests, want)
 	}
 }

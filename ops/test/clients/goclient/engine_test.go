@@ -55,7 +55,10 @@ func inVirtualTime(t *testing.T, test func(*testing.T, *engine, *client.Client))
 // put writes a key without faults, and without counting.
 func (e *engine) put(tb testing.TB, key, value string) {
 	tb.Helper()
-	if _, err := e.Coordinator.KV.Write(tb.Context(), coord.WriteRequest{Tenant: e.tenant, Key: key, Value: []byte(value), Level: coord.All}); err != nil {
+	_, err := e.Coordinator.KV.Write(tb.Context(), coord.WriteRequest{
+		Tenant: e.tenant, Key: key, Value: []byte(value), Level: coord.All,
+	})
+	if err != nil {
 		tb.Fatal(err)
 	}
 }

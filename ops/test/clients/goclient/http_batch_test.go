@@ -11,7 +11,8 @@ import (
 
 const httpBatchRead, httpBatchWrite = "POST /v1/tenants/TENANT/batch/read", "POST /v1/tenants/TENANT/batch/write"
 
-// batch sends a batch, and returns each result as text. An error is reduced to its reason and outcome, and a version to "V".
+// batch sends a batch, and returns each result as text. An error is reduced to its reason and outcome,
+// and a version to "V".
 func (s *httpServer) batch(line, body string) (results []string) {
 	s.t.Helper()
 	var response struct{ Results []map[string]any }
@@ -42,9 +43,15 @@ func TestHTTPBatches(t *testing.T) {
 		line, body string
 		want       []string
 	}{
-		{httpBatchWrite, `{"items":[` + once + `,{"key":"empty","expiresAtMs":"4000000000000"},{"key":"gone","delete":true},
+		{
+			httpBatchWrite,
+			`{"items":[` + once + `,{"key":"empty","expiresAtMs":"4000000000000"},{"key":"gone","delete":true},
 			{"key":"old","condition":{"absent":true}},{"key":""}]}`,
-			[]string{written, written, written, "map[error:[CONDITION_NOT_MET not_applied]]", "map[error:[INVALID_REQUEST not_applied]]"}},
+			[]string{
+				written, written, written, "map[error:[CONDITION_NOT_MET not_applied]]",
+				"map[error:[INVALID_REQUEST not_applied]]",
+			},
+		},
 		{httpBatchWrite, `{"items":[` + once + `]}`, []string{"map[is_duplicate:true version:V]"}},
 		{httpBatchRead, `{"keys":["..","empty","gone","old"],"consistency":"all"}`, []string{
 			"map[expires_at_ms:0 value:/w== version:V]", "map[expires_at_ms:4000000000000 value: version:V]",

@@ -65,7 +65,8 @@ func (s *httpServer) sendRaw(line, body string, headers []string, breakOff bool)
 		s.t.Fatal(err)
 	}
 	defer conn.Close()
-	_, err = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\n%s\r\n\r\n%s", strings.ReplaceAll(line, "TENANT", s.tenant), strings.Join(headers, "\r\n"), body)
+	_, err = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\n%s\r\n\r\n%s",
+		strings.ReplaceAll(line, "TENANT", s.tenant), strings.Join(headers, "\r\n"), body)
 	if err == nil && breakOff {
 		err = conn.(*net.TCPConn).CloseWrite()
 	}
@@ -88,7 +89,9 @@ func (s *httpServer) sendRaw(line, body string, headers []string, breakOff bool)
 	if response.StatusCode >= 400 && method != http.MethodHead {
 		var e map[string]any
 		lacks := func(field string) bool { return e[field] == nil || e[field] == "" }
-		if err := json.Unmarshal(text, &e); err != nil || e["status"] != "error" || lacks("error_code") || lacks("reason") || lacks("message") || lacks("request_id") ||
+		err := json.Unmarshal(text, &e)
+		if err != nil || e["status"] != "error" || lacks("error_code") || lacks("reason") || lacks("message") ||
+			lacks("request_id") ||
 			(method != http.MethodGet && line != httpBatchRead && e["outcome"] != "not_applied") {
 			s.t.Errorf("%s %q: the error is incomplete: %s", line, headers, text)
 		}
@@ -200,7 +203,11 @@ func checkHTTPSafeguards(t *testing.T, form *strings.Replacer) {
 		{line: get, headers: `If-Match: "V"|Range: bytes=1-`, status: 200},
 		{line: get, headers: `If-Match: "a"`, status: 412},
 		{line: "HEAD" + httpKeys + "k", headers: `If-None-Match: "V"`, status: 304},
-		{line: "GET /v1/tenants/TENANT/keys?prefix=&page_size=&page_token=&include_values=", headers: `If-None-Match: "a"`, status: 200},
+		{
+			line:    "GET /v1/tenants/TENANT/keys?prefix=&page_size=&page_token=&include_values=",
+			headers: `If-None-Match: "a"`,
+			status:  200,
+		},
 
 		{line: post, body: fields + `,"comment":"unknown","ttl":null}`, status: 200},
 		{line: post, body: fields + `,"condition":{"absent":true}}`, status: 400},
@@ -231,9 +238,11 @@ func checkHTTPSafeguards(t *testing.T, form *strings.Replacer) {
 			want = "new"
 		}
 		if got := s.value("k"); response.StatusCode != c.status || got != want {
-			t.Errorf("%s %s %s: %s %s, and the value is %s; want %d and %s", c.line, c.headers, c.body, response.Status, text, got, c.status, want)
+			t.Errorf("%s %s %s: %s %s, and the value is %s; want %d and %s",
+				c.line, c.headers, c.body, response.Status, text, got, c.status, want)
 		}
-		if (c.status == 304 || c.status == 412) && !c.absent && (response.Header.Get("ETag") != etag || `"`+response.Header.Get("PairDB-Version")+`"` != etag) {
+		if (c.status == 304 || c.status == 412) && !c.absent &&
+			(response.Header.Get("ETag") != etag || `"`+response.Header.Get("PairDB-Version")+`"` != etag) {
 			t.Errorf("%s %s: the response lacks the version %s: %v", c.line, c.headers, etag, response.Header)
 		}
 	}
@@ -247,7 +256,9 @@ func TestHTTPRoutesIgnoreNoSafeguard(t *testing.T) {
 	if err := json.Unmarshal([]byte(text), &document); err != nil {
 		t.Fatal(err)
 	}
-	for path, method := range map[string]string{"/health": "get", "/ready": "get", "/v1/tenants/{tenant}/keys/{key}": "head"} {
+	for path, method := range map[string]string{
+		"/health": "get", "/ready": "get", "/v1/tenants/{tenant}/keys/{key}": "head",
+	} {
 		if document.Paths[path][method] == nil {
 			t.Errorf("the document lacks %s %s", method, path)
 		}
@@ -258,13 +269,17 @@ func TestHTTPRoutesIgnoreNoSafeguard(t *testing.T) {
 			if !strings.HasPrefix(path, "/v1/") || method == "head" {
 				continue
 			}
-			headers := []string{"If-Match:", "If-Match: unquoted", "Content-Range: bytes 0-1/3", "If-Unmodified-Since: Sat, 01 Jan 2000 00:00:00 GMT"}
+			headers := []string{
+				"If-Match:", "If-Match: unquoted", "Content-Range: bytes 0-1/3",
+				"If-Unmodified-Since: Sat, 01 Jan 2000 00:00:00 GMT",
+			}
 			if method != "get" {
 				headers = append(headers, "If-None-Match:", "Idempotency-Key:", "Content-Encoding: gzip")
 			}
 			for _, header := range headers {
 				name, _, _ := strings.Cut(header, ":")
-				if response, text := s.send(strings.ToUpper(method)+" "+names.Replace(path), "", header); response.StatusCode < 400 || !strings.Contains(text, name) {
+				response, text := s.send(strings.ToUpper(method)+" "+names.Replace(path), "", header)
+				if response.StatusCode < 400 || !strings.Contains(text, name) {
 					t.Errorf("%s %s with %s: %s %s", method, path, header, response.Status, text)
 				}
 			}
@@ -274,12 +289,16 @@ func TestHTTPRoutesIgnoreNoSafeguard(t *testing.T) {
 
 func TestHTTPKeyIsTheRestOfThePath(t *testing.T) {
 	s := serveHTTP(t)
-	for _, path := range []string{"a/b", "a//b", "a/../b", "a/./b", "a/", "/a", "/", "%2F", ".", "..", "a%2Fb", "a%252Fb", "50%25", "a%3Fb", "user:42", "ä/x", "a+b", "x/keys/y"} {
+	for _, path := range []string{
+		"a/b", "a//b", "a/../b", "a/./b", "a/", "/a", "/", "%2F", ".", "..", "a%2Fb", "a%252Fb", "50%25", "a%3Fb",
+		"user:42", "ä/x", "a+b", "x/keys/y",
+	} {
 		key, err := url.PathUnescape(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if response, text := s.send("PUT"+httpKeys+path, path); response.StatusCode != http.StatusNoContent || s.value(key) != path {
+		response, text := s.send("PUT"+httpKeys+path, path)
+		if response.StatusCode != http.StatusNoContent || s.value(key) != path {
 			t.Errorf("PUT %s: %s %s, and the key %q has %q", path, response.Status, text, key, s.value(key))
 		}
 		if _, text := s.send("GET"+httpKeys+path, ""); text != path {
@@ -327,15 +346,20 @@ func TestHTTPRejectsBadTimeouts(t *testing.T) {
 
 func TestHTTPExpiryAndDuplicates(t *testing.T) {
 	s := serveHTTP(t)
-	for _, c := range [][2]string{{"?expires_at_ms=4000000000000", "4000000000000"}, {"?keep_ttl=true", "4000000000000"}, {"", ""}} {
+	for _, c := range [][2]string{
+		{"?expires_at_ms=4000000000000", "4000000000000"}, {"?keep_ttl=true", "4000000000000"}, {"", ""},
+	} {
 		s.expect(204, "", "PUT"+httpKeys+"k"+c[0], "v")
 		if got := s.expect(200, "v", "GET"+httpKeys+"k", "").Get("PairDB-Expires-At-Ms"); got != c[1] {
 			t.Errorf("after PUT %s, the expiry is %q, want %q", c[0], got, c[1])
 		}
 	}
-	for i, line := range []string{"PUT" + httpKeys + "k", "PUT" + httpKeys + "k?keep_ttl=true", "DELETE" + httpKeys + "k"} {
+	for i, line := range []string{
+		"PUT" + httpKeys + "k", "PUT" + httpKeys + "k?keep_ttl=true", "DELETE" + httpKeys + "k",
+	} {
 		for _, want := range []string{"", "true"} {
-			if got := s.expect(204, "", line, "", fmt.Sprint("Idempotency-Key: ", i)).Get("PairDB-Duplicate"); got != want {
+			got := s.expect(204, "", line, "", fmt.Sprint("Idempotency-Key: ", i)).Get("PairDB-Duplicate")
+			if got != want {
 				t.Errorf("%s: PairDB-Duplicate is %q, want %q", line, got, want)
 			}
 		}
@@ -344,8 +368,11 @@ func TestHTTPExpiryAndDuplicates(t *testing.T) {
 
 func TestHTTPNamesTheFailedStep(t *testing.T) {
 	s := serveHTTP(t)
-	const line, failing = "POST /v1/tenants/TENANT/transactions", `{"kind":"KIND_INCREMENT","key":"n","delta":-1,"min":0}`
-	for step, body := range []string{`{"then":[` + failing + `]}`, `{"then":[{"kind":"KIND_WRITE","key":"k"},` + failing + `]}`} {
+	const line, failing = "POST /v1/tenants/TENANT/transactions", `{"kind":"KIND_INCREMENT","key":"n","delta":-1,` +
+		`"min":0}`
+	for step, body := range []string{
+		`{"then":[` + failing + `]}`, `{"then":[{"kind":"KIND_WRITE","key":"k"},` + failing + `]}`,
+	} {
 		key := fmt.Sprint("Idempotency-Key: ", step)
 		s.expect(412, fmt.Sprintf(`"step":%d}`, step), line, body)
 		s.expect(412, fmt.Sprintf(`"step":%d}`, step), line, body, key)
@@ -360,8 +387,10 @@ func TestHTTPValuesOfAllSizes(t *testing.T) {
 		written, _ := s.send("PUT"+httpKeys+"k", value)
 		read, text := s.send("GET"+httpKeys+"k", "")
 		head, _ := s.send("HEAD"+httpKeys+"k", "")
-		if written.StatusCode != http.StatusNoContent || read.StatusCode != http.StatusOK || text != value || head.ContentLength != int64(size) {
-			t.Errorf("%d bytes: PUT %s, GET %s with %d bytes, HEAD with %d", size, written.Status, read.Status, len(text), head.ContentLength)
+		if written.StatusCode != http.StatusNoContent || read.StatusCode != http.StatusOK || text != value ||
+			head.ContentLength != int64(size) {
+			t.Errorf("%d bytes: PUT %s, GET %s with %d bytes, HEAD with %d",
+				size, written.Status, read.Status, len(text), head.ContentLength)
 		}
 		for _, r := range []*http.Response{written, read, head} {
 			if `"`+r.Header.Get("PairDB-Version")+`"` != written.Header.Get("ETag") {
@@ -373,8 +402,11 @@ func TestHTTPValuesOfAllSizes(t *testing.T) {
 
 func TestHTTPBrokenUploadIsTheClientsFault(t *testing.T) {
 	s := serveHTTP(t)
-	for header, body := range map[string]string{"Content-Length: 10": "half", "Transfer-Encoding: chunked": "4\r\nhalf\r\n"} {
-		if response, text := s.sendRaw("PUT"+httpKeys+"k", body, []string{header}, true); response.StatusCode != http.StatusBadRequest || s.value("k") != "absent" {
+	for header, body := range map[string]string{
+		"Content-Length: 10": "half", "Transfer-Encoding: chunked": "4\r\nhalf\r\n",
+	} {
+		response, text := s.sendRaw("PUT"+httpKeys+"k", body, []string{header}, true)
+		if response.StatusCode != http.StatusBadRequest || s.value("k") != "absent" {
 			t.Errorf("%s: %s %s", header, response.Status, text)
 		}
 	}

@@ -139,7 +139,8 @@ func TestList(t *testing.T) {
 	})
 }
 
-// A later key is deleted during the first read of a page. The next two reads wait for each other, so both must run at once.
+// A later key is deleted during the first read of a page. The next two reads wait for each other,
+// so both must run at once.
 func TestListReadsLongValues(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
 		long := strings.Repeat("v", coord.ShortValueBytes+1)
@@ -151,7 +152,10 @@ func TestListReadsLongValues(t *testing.T) {
 		c := inMemory(t, &slowReads{e, func(key string) {
 			switch key {
 			case "a":
-				if _, err := e.Write(t.Context(), coord.WriteRequest{Key: "c", Delete: true, Level: coord.All, Deadline: time.Now().Add(time.Second)}); err != nil {
+				_, err := e.Write(t.Context(), coord.WriteRequest{
+					Key: "c", Delete: true, Level: coord.All, Deadline: time.Now().Add(time.Second),
+				})
+				if err != nil {
 					t.Error(err)
 				}
 			case "b", "c":
@@ -159,7 +163,8 @@ func TestListReadsLongValues(t *testing.T) {
 				both.Wait()
 			}
 		}})
-		if got, err := collect(t.Context(), c, client.ListRequest{Values: true}); !slices.Equal(got, []string{"a" + long, "b" + long, "d" + long}) || err != nil {
+		got, err := collect(t.Context(), c, client.ListRequest{Values: true})
+		if !slices.Equal(got, []string{"a" + long, "b" + long, "d" + long}) || err != nil {
 			t.Errorf("%.3q, %v", got, err)
 		}
 	})
@@ -197,7 +202,10 @@ func commandLine(t *testing.T, e served) func(line, typed string, code int, stdo
 			words[i] = strings.TrimPrefix(words[i], "''")
 		}
 		got := cli.Run(testContext(t), append(words, "-addr", address), cli.Env{
-			Stdin: stdin, Stdout: &out, Stderr: &errs, IsTerminal: func(s any) bool { return typed != "" && s == any(stdin) },
+			Stdin:      stdin,
+			Stdout:     &out,
+			Stderr:     &errs,
+			IsTerminal: func(s any) bool { return typed != "" && s == any(stdin) },
 		})
 		if got != code || out.String() != stdout || !strings.Contains(errs.String(), stderr) {
 			t.Errorf("%s: exit %d, %q, %q", line, got, &out, &errs)
@@ -293,7 +301,8 @@ func TestDeletePrefixCommand(t *testing.T) {
 		}
 		return nil
 	})
-	run("delete -prefix p/", "yes\n", 3, "", "deleted 2 keys, then: tenant not found; run the command again to continue (TENANT_NOT_FOUND, outcome in_doubt")
+	run("delete -prefix p/", "yes\n", 3, "",
+		"deleted 2 keys, then: tenant not found; run the command again to continue (TENANT_NOT_FOUND, outcome in_doubt")
 	run("delete -prefix p/ -yes", "", 0, "deleted 3 keys\n", "")
 	run("delete -prefix p/ -yes -json", "", 0, "{\n  \"deleted\": 0\n}\n", "")
 	run("keys", "", 0, "p\nq\n", "")

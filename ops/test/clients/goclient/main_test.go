@@ -80,7 +80,8 @@ func withCluster(run func()) (err error) {
 		}
 		defer keep(func() error { return c.Close(ctx) })
 		for id := range nodes {
-			if _, err := c.Members.AddNode(ctx, coord.StorageNode{ID: id, Host: "127.0.0.1", Port: 1, VirtualNodes: 32}); err != nil {
+			if _, err := c.Members.AddNode(ctx,
+				coord.StorageNode{ID: id, Host: "127.0.0.1", Port: 1, VirtualNodes: 32}); err != nil {
 				return err
 			}
 		}

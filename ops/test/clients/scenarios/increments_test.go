@@ -16,7 +16,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-var increments = flag.Int("scenarios.increments", defaultIncrements, "how many increments of each client must succeed under faults")
+var increments = flag.Int("scenarios.increments", defaultIncrements,
+	"how many increments of each client must succeed under faults")
 
 const (
 	// incrementsPerRound is how many increments of each client share one round of all faults.
@@ -41,9 +42,13 @@ type nemesis struct {
 
 type tally struct{ lost, limited, overQuota, abandoned atomic.Int64 }
 
-// Each client increments its counters while the faults strike in turn. A fast client makes more increments than asked for.
+// Each client increments its counters while the faults strike in turn.
+// A fast client makes more increments than asked for.
 func incrementsUnderFaults(t *testing.T, g *group) {
-	faults := []func(*nemesis, int){(*nemesis).loseResponses, (*nemesis).stopNode, (*nemesis).killCoordinator, (*nemesis).pauseCoordinator, (*nemesis).limitRate, (*nemesis).fillQuota}
+	faults := []func(*nemesis, int){
+		(*nemesis).loseResponses, (*nemesis).stopNode, (*nemesis).killCoordinator, (*nemesis).pauseCoordinator,
+		(*nemesis).limitRate, (*nemesis).fillQuota,
+	}
 	rounds := max(*increments/incrementsPerRound, 1)
 	n := &nemesis{group: g, t: t, share: *increments/(2*rounds*len(faults)) + 1, tallies: map[*session]*tally{}}
 	watches := map[*session]*watch{}
@@ -78,20 +83,25 @@ func incrementsUnderFaults(t *testing.T, g *group) {
 			n.progress(n.share)
 		}
 	}
-	n.await("enough increments", func(s *session) bool { return s.succeeded() >= *increments && time.Since(began) > tokenLifetime })
+	n.await("enough increments", func(s *session) bool {
+		return s.succeeded() >= *increments && time.Since(began) > tokenLifetime
+	})
 	working.Stop()
 	g.each(t, func(t *testing.T, s *session) {
 		must.Succeed(t, watches[s].await(t, counter, s.checkCounters(t)))
 		seen := n.tallies[s]
-		t.Logf("%d increments succeeded in %d rounds of faults and %.0f s; connections broke at %d responses; not applied: %d at the rate limit, %d at the quota; in doubt: %d at a limit",
-			len(s.numbers), rounds, time.Since(began).Seconds(), seen.lost.Load(), seen.limited.Load(), seen.overQuota.Load(), seen.abandoned.Load())
+		t.Logf("%d increments succeeded in %d rounds of faults and %.0f s; connections broke at %d responses; "+
+			"not applied: %d at the rate limit, %d at the quota; in doubt: %d at a limit",
+			len(s.numbers), rounds, time.Since(began).Seconds(), seen.lost.Load(), seen.limited.Load(),
+			seen.overQuota.Load(), seen.abandoned.Load())
 	})
 }
 
 // increment is a step of the load. Only the failures that the documentation explains are allowed.
 func (n *nemesis) increment(s *session) error {
 	// A client that is far ahead leaves the processors to the other clients.
-	for waits := 0; waits < 20 && slices.ContainsFunc(n.sessions, func(o *session) bool { return s.succeeded() > o.succeeded()+n.share }); waits++ {
+	for waits := 0; waits < 20 && slices.ContainsFunc(n.sessions,
+		func(o *session) bool { return s.succeeded() > o.succeeded()+n.share }); waits++ {
 		time.Sleep(5 * time.Millisecond)
 	}
 	n.inFlight.RLock()
@@ -104,7 +114,8 @@ func (n *nemesis) increment(s *session) error {
 		n.tallies[s].overQuota.Add(1)
 	case r.Rejected("RATE_LIMIT_EXCEEDED") && s.driver.grpc: // The Go client has a retry budget.
 		n.tallies[s].limited.Add(1)
-	case r.Outcome == string(client.InDoubt) && (r.Reason == "QUOTA_EXCEEDED" || (r.Reason == "RATE_LIMIT_EXCEEDED" && s.driver.grpc)):
+	case r.Outcome == string(client.InDoubt) &&
+		(r.Reason == "QUOTA_EXCEEDED" || (r.Reason == "RATE_LIMIT_EXCEEDED" && s.driver.grpc)):
 		// The client has abandoned a slow attempt on a busy machine, and the retry met the limit (errors.md).
 		n.tallies[s].abandoned.Add(1)
 		s.unknown.Add(1)
@@ -185,7 +196,9 @@ func (n *nemesis) pauseCoordinator(round int) {
 }
 
 func (n *nemesis) limitRate(int) {
-	rejections := func(s *session) int { return metric(n.t, n.cluster, "coordinator_tenant_rejections_total", s.tenant) }
+	rejections := func(s *session) int {
+		return metric(n.t, n.cluster, "coordinator_tenant_rejections_total", s.tenant)
+	}
 	before := map[*session]int{}
 	for _, s := range n.sessions {
 		before[s] = rejections(s)

@@ -26,9 +26,10 @@ func TestLangGraphCheckpointer(t *testing.T) {
 
 	dir := t.TempDir()
 	must.Succeed(t, os.Symlink(modules, filepath.Join(dir, "node_modules")))
-	must.Succeed(t, drivers.Run(exec.Command(filepath.Join(tools, "esbuild"), "testdata/langgraph/checkpointer.test.mjs",
-		"--bundle", "--platform=node", "--format=esm", "--target=node20", "--external:@langchain/*",
-		"--outfile="+filepath.Join(dir, "checkpointer.test.mjs"))))
+	must.Succeed(t,
+		drivers.Run(exec.Command(filepath.Join(tools, "esbuild"), "testdata/langgraph/checkpointer.test.mjs",
+			"--bundle", "--platform=node", "--format=esm", "--target=node20", "--external:@langchain/*",
+			"--outfile="+filepath.Join(dir, "checkpointer.test.mjs"))))
 	suite := exec.CommandContext(t.Context(), filepath.Join(modules, ".bin/vitest"),
 		"run", "--globals", "--testTimeout=60000", "--hookTimeout=60000")
 	suite.Dir = dir

@@ -70,7 +70,8 @@ func TestTypeScriptPackage(t *testing.T) {
 }
 
 func check(t *testing.T, dir string, environment ...string) {
-	drivers.PackagePath(t, "../../ops/docs/recipes") // The script checks the recipes too, so a change there must discard cached results.
+	// The script checks the recipes too, so a change there must discard cached results.
+	drivers.PackagePath(t, "../../ops/docs/recipes")
 	cmd := exec.CommandContext(t.Context(), "./check.sh")
 	cmd.Dir = dir
 	cmd.Env = append(append(os.Environ(), "PAIRDB_COORDINATOR="+harness.Program()), environment...)

@@ -109,7 +109,8 @@ func renamedKey(t *testing.T, s *session) {
 			}
 		})
 		for range perRename {
-			if r := next(s.start(drivers.Request{Op: "list", Key: "file/"}, 1)); r.Value != names[0] && r.Value != names[1] {
+			r := next(s.start(drivers.Request{Op: "list", Key: "file/"}, 1))
+			if r.Value != names[0] && r.Value != names[1] {
 				t.Errorf("a listing shows %q, %v", r.Value, r.Err())
 			}
 		}
@@ -222,11 +223,14 @@ func lostLease(t *testing.T, s *session) {
 	}
 	s.links[0].Silence(func() {
 		s.links[1].Silence(func() {
-			rival, err := s.observer.Lease(t.Context(), client.LeaseRequest{Tenant: s.tenant, Name: "leader", Wait: true})
+			rival, err := s.observer.Lease(t.Context(), client.LeaseRequest{
+				Tenant: s.tenant, Name: "leader", Wait: true,
+			})
 			must.Succeed(t, err)
 			defer rival.Release()
 			if held := s.do(t, drivers.Request{Op: "held"}).Held; held || rival.Token() <= token {
-				t.Errorf("the next holder has the token %d; the first has %d, and holds the lease: %t", rival.Token(), token, held)
+				t.Errorf("the next holder has the token %d; the first has %d, and holds the lease: %t",
+					rival.Token(), token, held)
 			}
 			must.Succeed(t, next(replies).Err())
 		})

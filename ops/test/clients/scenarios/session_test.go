@@ -76,7 +76,8 @@ func newGroup(t *testing.T, c *harness.Cluster, clients []*driver, scenario stri
 		}
 		s.addresses = []string{s.links[0].Address, s.links[1].Address}
 		harness.Eventually(t, timeout, func() error {
-			if _, err := g.admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: s.tenant}); status.Code(err) != codes.OK && status.Code(err) != codes.AlreadyExists {
+			_, err := g.admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: s.tenant})
+			if status.Code(err) != codes.OK && status.Code(err) != codes.AlreadyExists {
 				return err
 			}
 			return s.addCounter(t)
@@ -120,7 +121,8 @@ func (s *session) reconnect(t *testing.T) {
 // issueToken replaces the token that the client's token function returns.
 func (s *session) issueToken(expiry time.Time) error {
 	token := s.cluster.Sign(s.tenant, time.Until(expiry))
-	return errors.Join(os.WriteFile(s.tokenFile+".new", []byte(token), 0o600), os.Rename(s.tokenFile+".new", s.tokenFile))
+	return errors.Join(os.WriteFile(s.tokenFile+".new", []byte(token), 0o600),
+		os.Rename(s.tokenFile+".new", s.tokenFile))
 }
 
 // start sends a request that has the given number of replies.
@@ -157,7 +159,9 @@ func (s *session) do(t *testing.T, r drivers.Request) drivers.Reply {
 func (s *session) addCounter(t *testing.T) error {
 	i := len(s.counters)
 	key := fmt.Sprint("counter/", i)
-	_, err := s.observer.Write(t.Context(), client.WriteRequest{Tenant: s.tenant, Key: key, Value: fmt.Append(nil, initial+int64(i)*spacing)})
+	_, err := s.observer.Write(t.Context(), client.WriteRequest{
+		Tenant: s.tenant, Key: key, Value: fmt.Append(nil, initial+int64(i)*spacing),
+	})
 	if err == nil {
 		s.counters = append(s.counters, key)
 	}
@@ -215,11 +219,16 @@ func (s *session) checkCounters(t *testing.T) string {
 		counts[i] = last - initial - int64(i)*spacing
 		applied += counts[i]
 	}
-	if succeeded, unknown := int64(len(s.numbers)), s.unknown.Load(); applied < succeeded || applied > succeeded+unknown {
-		t.Fatalf("%d increments were applied, but %d succeeded and %d have an unknown outcome", applied, succeeded, unknown)
+	succeeded := int64(len(s.numbers))
+	unknown := s.unknown.Load()
+	if applied < succeeded || applied > succeeded+unknown {
+		t.Fatalf("%d increments were applied, but %d succeeded and %d have an unknown outcome",
+			applied, succeeded, unknown)
 	}
 	for n := range s.numbers {
-		if i, count := (n-initial)/spacing, (n-initial)%spacing; n < initial || i >= int64(len(counts)) || count == 0 || count > counts[i] {
+		i := (n - initial) / spacing
+		count := (n - initial) % spacing
+		if n < initial || i >= int64(len(counts)) || count == 0 || count > counts[i] {
 			t.Fatalf("an increment returned %d, which no counter has reached", n)
 		}
 	}
@@ -232,7 +241,9 @@ const unlimited = -1
 func (s *session) setLimits(t *testing.T, operationsPerSecond, storedBytes int64) {
 	t.Helper()
 	harness.Eventually(t, timeout, func() error {
-		_, err := s.admin.SetTenantLimits(t.Context(), &pb.SetTenantLimitsRequest{TenantId: s.tenant, OperationsPerSecond: &operationsPerSecond, StoredBytes: &storedBytes})
+		_, err := s.admin.SetTenantLimits(t.Context(), &pb.SetTenantLimitsRequest{
+			TenantId: s.tenant, OperationsPerSecond: &operationsPerSecond, StoredBytes: &storedBytes,
+		})
 		return err
 	})
 }

@@ -24,10 +24,13 @@ func (n *namespace) startBucket() (values string) {
 	dir := n.t.TempDir()
 	address := harness.FreeAddress(n.t)
 	must.Succeed(n.t, os.Mkdir(filepath.Join(dir, "backups"), 0o700))
-	harness.StartProgram(n.t, "rclone", func(_ *harness.Process, line string) bool { return strings.Contains(line, address) },
+	harness.StartProgram(n.t, "rclone", func(_ *harness.Process, line string) bool {
+		return strings.Contains(line, address)
+	},
 		"serve", "s3", dir, "--addr", address, "--auth-key", "nightly,secret", "--config", "")
 	n.createSecret("s3", map[string]string{"AWS_ACCESS_KEY_ID": "nightly", "AWS_SECRET_ACCESS_KEY": "secret"})
-	return fmt.Sprintf("\nbackup: {url: s3://backups/db/, secret: s3, recipients: [%s], env: {AWS_ENDPOINT_URL: %q}}", recipient, "http://"+address)
+	return fmt.Sprintf("\nbackup: {url: s3://backups/db/, secret: s3, recipients: [%s], env: {AWS_ENDPOINT_URL: %q}}",
+		recipient, "http://"+address)
 }
 
 // backUp runs the CronJob now, as "kubectl create job --from" does.

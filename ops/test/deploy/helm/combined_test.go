@@ -25,21 +25,27 @@ const combined = "combined: true\n"
 func TestCombinedObjects(t *testing.T) {
 	all := render(t, combined)
 	want := []string{
-		"Certificate/authority", "Certificate/server", "Certificate/storage", "ConfigMap/coordinator", "Issuer/authority", "Issuer/self-signed",
+		"Certificate/authority", "Certificate/server", "Certificate/storage", "ConfigMap/coordinator",
+		"Issuer/authority", "Issuer/self-signed",
 		"Job/scale-down-check", "NetworkPolicy/coordinator", "NetworkPolicy/jobs", "PodDisruptionBudget/storage",
-		"Service/coordinator", "Service/coordinator-pods", "Service/storage", "ServiceAccount/storage", "StatefulSet/storage",
+		"Service/coordinator", "Service/coordinator-pods", "Service/storage", "ServiceAccount/storage",
+		"StatefulSet/storage",
 	}
 	if got := names(all); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if c := get[*certmanagerv1.Certificate](t, all, "Certificate/storage").Spec; !slices.Equal(c.DNSNames, []string{"*.db-storage.pairdb.svc", "coordinator"}) ||
-		!slices.Contains(c.Usages, certmanagerv1.UsageClientAuth) || !slices.Contains(c.Usages, certmanagerv1.UsageServerAuth) {
+	c := get[*certmanagerv1.Certificate](t, all, "Certificate/storage").Spec
+	if !slices.Equal(c.DNSNames, []string{"*.db-storage.pairdb.svc", "coordinator"}) ||
+		!slices.Contains(c.Usages, certmanagerv1.UsageClientAuth) ||
+		!slices.Contains(c.Usages, certmanagerv1.UsageServerAuth) {
 		t.Errorf("the certificate does not serve both roles: %+v", c)
 	}
 	// Clients reach the pods, but only the pods reach the port of the storage nodes.
 	var peers []networkingv1.NetworkPolicyPeer
 	for _, rule := range get[*networkingv1.NetworkPolicy](t, all, "NetworkPolicy/coordinator").Spec.Ingress {
-		if slices.ContainsFunc(rule.Ports, func(p networkingv1.NetworkPolicyPort) bool { return p.Port.StrVal == "storage" }) {
+		if slices.ContainsFunc(rule.Ports, func(p networkingv1.NetworkPolicyPort) bool {
+			return p.Port.StrVal == "storage"
+		}) {
 			peers = append(peers, rule.From...)
 		}
 	}
@@ -47,7 +53,8 @@ func TestCombinedObjects(t *testing.T) {
 		t.Errorf("the storage nodes admit %+v", peers)
 	}
 	const preStop, coordinator, engine, node = 5, 30, 30, 10 // seconds
-	if grace := *templates(t, all)["storage"].Spec.TerminationGracePeriodSeconds; grace < preStop+coordinator+engine+node {
+	grace := *templates(t, all)["storage"].Spec.TerminationGracePeriodSeconds
+	if grace < preStop+coordinator+engine+node {
 		t.Errorf("a pod has only %d s to end", grace)
 	}
 }
@@ -55,7 +62,9 @@ func TestCombinedObjects(t *testing.T) {
 // A changed configuration restarts the pods, but a new pod does not.
 func TestConfigurationRestartsCombinedPods(t *testing.T) {
 	pod := func(values string) corev1.PodTemplateSpec { return templates(t, render(t, combined+values))["storage"] }
-	if before := pod(""); reflect.DeepEqual(before, pod("extraConfig: '# new'")) || !reflect.DeepEqual(before, pod("storage: {replicas: 4}")) {
+	before := pod("")
+	if reflect.DeepEqual(before, pod("extraConfig: '# new'")) ||
+		!reflect.DeepEqual(before, pod("storage: {replicas: 4}")) {
 		t.Errorf("the annotations are %v", before.Annotations)
 	}
 }
@@ -69,7 +78,8 @@ func TestProgramAcceptsCombinedConfigurations(t *testing.T) {
 		text := get[*corev1.ConfigMap](t, render(t, combined+values), "ConfigMap/coordinator").Data["coordinator.hcl"]
 		file := filepath.Join(t.TempDir(), "c.hcl")
 		must.Succeed(t, os.WriteFile(file, []byte(text), 0o600))
-		if _, said, code := harness.RunCommand(t, nil, "validate", "-storage-node", "db-storage-2", file); code != 0 || !strings.Contains(text, want) {
+		_, said, code := harness.RunCommand(t, nil, "validate", "-storage-node", "db-storage-2", file)
+		if code != 0 || !strings.Contains(text, want) {
 			t.Errorf("%s: %s\n%s", values, said, text)
 		}
 	}
@@ -98,12 +108,20 @@ func testCombined(n *namespace) {
 	database, err := url.Parse(postgrestest.Start(t).Database(t))
 	must.Succeed(t, err)
 	password, _ := database.User.Password()
-	n.createSecret("db", map[string]string{"token.pem": read("authority/token.pem"), "admin.token": read("admin.token"), "DATABASE_PASSWORD": password})
+	n.createSecret("db", map[string]string{
+		"token.pem": read("authority/token.pem"), "admin.token": read("admin.token"), "DATABASE_PASSWORD": password,
+	})
 	for _, name := range []string{"server", "storage"} { // as cert-manager would
-		n.createSecret("db-"+name+"-tls", map[string]string{"ca.crt": read("pod/ca.pem"), "tls.crt": read("pod/host.pem"), "tls.key": read("pod/host-key.pem")})
+		n.createSecret("db-"+name+"-tls", map[string]string{
+			"ca.crt": read("pod/ca.pem"), "tls.crt": read("pod/host.pem"), "tls.key": read("pod/host-key.pem"),
+		})
 	}
-	r := &running{machine: &machine{n, map[string]string{}, map[string]string{}}, admin: []string{"-ca", filepath.Join(dir, "pod/ca.pem"), "-token-file", admin}}
-	r.values = combined + fmt.Sprintf("env: {DATABASE_HOST: %q, DATABASE_PORT: %s, DATABASE_NAME: %q, DATABASE_USER: %q}\nextraConfig: %q\nstorage: {args: [-memory=1GiB]}",
+	r := &running{
+		machine: &machine{n, map[string]string{}, map[string]string{}},
+		admin:   []string{"-ca", filepath.Join(dir, "pod/ca.pem"), "-token-file", admin},
+	}
+	r.values = combined + fmt.Sprintf("env: {DATABASE_HOST: %q, DATABASE_PORT: %s, DATABASE_NAME: %q, DATABASE_USER: "+
+		"%q}\nextraConfig: %q\nstorage: {args: [-memory=1GiB]}",
 		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), harness.QuickMaintenance)
 	grow := func(count int) {
 		must.Succeed(t, n.upgrade("db", r.values, "--set", fmt.Sprint("storage.replicas=", count)))
@@ -131,7 +149,8 @@ func testCombined(n *namespace) {
 	}
 	r.expectCheck(func() error { return r.upgrade("db", r.values) }, false)
 
-	if err := n.upgrade("db", r.values, "--set", "combined=false,storage.replicas=4"); err == nil || !strings.Contains(err.Error(), "combined cannot change") {
+	err = n.upgrade("db", r.values, "--set", "combined=false,storage.replicas=4")
+	if err == nil || !strings.Contains(err.Error(), "combined cannot change") {
 		t.Errorf("got %v", err)
 	}
 	if found := fetch[appsv1.DeploymentList](n, "apps:deployments").Items; len(found) > 0 {

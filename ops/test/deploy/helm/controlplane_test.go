@@ -82,7 +82,8 @@ current-context: test`, c.url, cert("ca"), c.token), 0o600))
 		"--etcd-servers="+etcd, "--bind-address=127.0.0.1", fmt.Sprint("--secure-port=", port),
 		"--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24",
 		"--tls-cert-file="+cert("server"), "--tls-private-key-file="+cert("server-key"),
-		"--token-auth-file="+filepath.Join(dir, "tokens"), "--authorization-mode=RBAC", "--service-account-issuer="+c.url,
+		"--token-auth-file="+filepath.Join(dir, "tokens"),
+		"--authorization-mode=RBAC", "--service-account-issuer="+c.url,
 		"--service-account-key-file="+cert("server"), "--service-account-signing-key-file="+cert("server-key"),
 		"--watch-cache=false",                               // with an older etcd, reads from it wait for seconds
 		"--disable-admission-plugins=TaintNodesByCondition") // no kubelet reports that a machine is ready
@@ -128,7 +129,8 @@ func (c *controlPlane) call(method, path, body string, into any) error {
 		return err
 	}
 	request.Header.Set("Authorization", "Bearer "+c.token)
-	request.Header.Set("Content-Type", cmp.Or(map[string]string{http.MethodPatch: "application/merge-patch+json"}[method], "application/yaml"))
+	request.Header.Set("Content-Type",
+		cmp.Or(map[string]string{http.MethodPatch: "application/merge-patch+json"}[method], "application/yaml"))
 	response, err := c.client.Do(request)
 	if err != nil {
 		return err

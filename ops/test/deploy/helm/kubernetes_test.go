@@ -68,13 +68,15 @@ func testTwoReleases(n *namespace) {
 	// No hook waits for a coordinator, and the number that the autoscaler has chosen stays.
 	must.Succeed(t, n.upgrade("a", everything, "--set", "image=pairdb-coordinator:next,storage.replicas=4"))
 	n.pods("a", "storage", 4)
-	if d := fetch[appsv1.Deployment](n, "apps:deployments/a-coordinator"); *d.Spec.Replicas != 2 || d.Spec.Template.Spec.Containers[0].Image != "pairdb-coordinator:next" {
+	d := fetch[appsv1.Deployment](n, "apps:deployments/a-coordinator")
+	if *d.Spec.Replicas != 2 || d.Spec.Template.Spec.Containers[0].Image != "pairdb-coordinator:next" {
 		t.Errorf("after the upgrade: %+v", d.Spec)
 	}
 	must.Succeed(t, n.helm("", "uninstall", "a"))
 	n.pods("a", "storage", 0)
 	n.pods(long, "storage", 3)
-	if claims := fetch[corev1.PersistentVolumeClaimList](n, "persistentvolumeclaims").Items; len(claims) != 4+3 || claims[0].DeletionTimestamp != nil {
+	claims := fetch[corev1.PersistentVolumeClaimList](n, "persistentvolumeclaims").Items
+	if len(claims) != 4+3 || claims[0].DeletionTimestamp != nil {
 		t.Errorf("the volumes do not remain: %+v", claims)
 	}
 }
@@ -86,14 +88,16 @@ func testOneMachine(n *namespace) {
 metadata: {name: laptop, labels: {kubernetes.io/hostname: laptop}}
 spec: {taints: [{key: laptop, effect: NoSchedule}]}
 status: {capacity: {cpu: "1", memory: 2Gi, pods: "10"}}`)
-	n.create(t, "/apis/storage.k8s.io/v1/storageclasses", `{metadata: {name: local}, provisioner: example.com/local, allowVolumeExpansion: true}`)
+	n.create(t, "/apis/storage.k8s.io/v1/storageclasses",
+		`{metadata: {name: local}, provisioner: example.com/local, allowVolumeExpansion: true}`)
 	for i := range 3 {
 		n.create(t, "/api/v1/persistentvolumes", fmt.Sprintf(`
 metadata: {name: local-%d}
 spec: {storageClassName: local, capacity: {storage: 4Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /data}}`, i))
 	}
 	upgrade := func(args ...string) error {
-		return n.upgrade("trial", `{storage: {storageClass: local}, pods: {tolerations: [{key: laptop, operator: Exists}]}}`,
+		return n.upgrade("trial",
+			`{storage: {storageClass: local}, pods: {tolerations: [{key: laptop, operator: Exists}]}}`,
 			append(args, "--values", chart+"/values-trial.yaml")...)
 	}
 	scheduled := func(pod corev1.Pod) bool { return pod.Spec.NodeName == "laptop" && pod.DeletionTimestamp == nil }
@@ -101,13 +105,17 @@ spec: {storageClassName: local, capacity: {storage: 4Gi}, accessModes: [ReadWrit
 	n.pods("trial", "coordinator", 1, scheduled)
 	before := n.pods("trial", "storage", 3, scheduled)
 
-	if err := upgrade("--set", "storage.size=8Gi"); err == nil || !strings.Contains(err.Error(), "Enlarge the volumes") {
+	err := upgrade("--set", "storage.size=8Gi")
+	if err == nil || !strings.Contains(err.Error(), "Enlarge the volumes") {
 		t.Fatalf("got %v", err)
 	}
-	for _, claim := range fetch[corev1.PersistentVolumeClaimList](n, "persistentvolumeclaims?labelSelector=app.kubernetes.io/instance=trial").Items {
-		must.Succeed(t, n.call(http.MethodPatch, n.path("persistentvolumeclaims/"+claim.Name), `{"spec": {"resources": {"requests": {"storage": "8Gi"}}}}`, nil))
+	for _, claim := range fetch[corev1.PersistentVolumeClaimList](n,
+		"persistentvolumeclaims?labelSelector=app.kubernetes.io/instance=trial").Items {
+		must.Succeed(t, n.call(http.MethodPatch, n.path("persistentvolumeclaims/"+claim.Name),
+			`{"spec": {"resources": {"requests": {"storage": "8Gi"}}}}`, nil))
 	}
-	must.Succeed(t, n.call(http.MethodDelete, n.path("apps:statefulsets/trial-storage?propagationPolicy=Orphan"), "", nil))
+	must.Succeed(t, n.call(http.MethodDelete, n.path("apps:statefulsets/trial-storage?propagationPolicy=Orphan"),
+		"", nil))
 	eventually(t, func() error {
 		if len(fetch[appsv1.StatefulSetList](n, "apps:statefulsets").Items) > 0 {
 			return errors.New("the StatefulSet still exists")
@@ -115,7 +123,9 @@ spec: {storageClassName: local, capacity: {storage: 4Gi}, accessModes: [ReadWrit
 		return nil
 	})
 	must.Succeed(t, upgrade("--set", "storage.size=8Gi"))
-	after := n.pods("trial", "storage", 3, scheduled, func(pod corev1.Pod) bool { return len(pod.OwnerReferences) == 1 })
+	after := n.pods("trial", "storage", 3, scheduled, func(pod corev1.Pod) bool {
+		return len(pod.OwnerReferences) == 1
+	})
 	if !slices.EqualFunc(before, after, func(a, b corev1.Pod) bool { return a.UID == b.UID }) {
 		t.Error("the pods were replaced")
 	}

@@ -94,7 +94,8 @@ func (m *machine) directory(volume corev1.Volume) string {
 func (m *machine) expose(pod corev1.Pod, port corev1.ContainerPort, local string) {
 	for _, service := range fetch[corev1.ServiceList](m.namespace, "services").Items {
 		for _, p := range service.Spec.Ports {
-			if service.Spec.ClusterIP != corev1.ClusterIPNone && selects(service.Spec.Selector, pod.Labels) && p.TargetPort.StrVal == port.Name {
+			if service.Spec.ClusterIP != corev1.ClusterIPNone && selects(service.Spec.Selector, pod.Labels) &&
+				p.TargetPort.StrVal == port.Name {
 				m.hosts[fmt.Sprint(service.Name, ":", p.Port)] = local
 			}
 		}
@@ -117,7 +118,8 @@ func (m *machine) environment(pod corev1.Pod) map[string]string {
 		case from.FieldRef.FieldPath == "metadata.name":
 			variables[v.Name] = pod.Name
 		default:
-			variables[v.Name] = pod.Labels[strings.TrimSuffix(strings.TrimPrefix(from.FieldRef.FieldPath, "metadata.labels['"), "']")]
+			variables[v.Name] = pod.Labels[strings.TrimSuffix(strings.TrimPrefix(from.FieldRef.FieldPath,
+				"metadata.labels['"), "']")]
 		}
 	}
 	return variables
@@ -169,7 +171,8 @@ func (m *machine) finish(pod corev1.Pod) (output string, err error) {
 	if err != nil {
 		phase = corev1.PodFailed
 	}
-	must.Succeed(m.t, m.call(http.MethodPatch, m.path("pods/"+pod.Name+"/status"), fmt.Sprintf(`{"status": {"phase": %q}}`, phase), nil))
+	must.Succeed(m.t, m.call(http.MethodPatch, m.path("pods/"+pod.Name+"/status"),
+		fmt.Sprintf(`{"status": {"phase": %q}}`, phase), nil))
 	return string(out), err
 }
 

@@ -57,7 +57,8 @@ func testSelectors(t *testing.T, all objects) {
 	meets := func(what, app string, selector labels.Selector) {
 		t.Helper()
 		for other, pod := range pods {
-			if got := selector.Matches(labels.Set(pod.Labels)); got != (other == app || (app == "jobs" && pod.Spec.RestartPolicy == corev1.RestartPolicyNever)) {
+			got := selector.Matches(labels.Set(pod.Labels))
+			if got != (other == app || (app == "jobs" && pod.Spec.RestartPolicy == corev1.RestartPolicyNever)) {
 				t.Errorf("%s selects the pods of %s: %t", what, other, got)
 			}
 		}
@@ -109,7 +110,9 @@ func testSelectors(t *testing.T, all objects) {
 }
 
 func hasPort(pod corev1.PodTemplateSpec, name string) bool {
-	return slices.ContainsFunc(pod.Spec.Containers[0].Ports, func(p corev1.ContainerPort) bool { return p.Name == name })
+	return slices.ContainsFunc(pod.Spec.Containers[0].Ports, func(p corev1.ContainerPort) bool {
+		return p.Name == name
+	})
 }
 
 func TestPodsAreConfinedBoundedAndProbed(t *testing.T) { inBothShapes(t, "", testConfinement) }
@@ -135,7 +138,8 @@ func testConfinement(t *testing.T, all objects) {
 			t.Errorf("%s: a process that is not ready for long would be restarted", app)
 		}
 		for what, probe := range map[string]*corev1.Probe{"live": c.LivenessProbe, "ready": c.ReadinessProbe} {
-			if probe == nil || probe.HTTPGet == nil || probe.HTTPGet.Path != "/health/"+what || !hasPort(pod, probe.HTTPGet.Port.StrVal) {
+			if probe == nil || probe.HTTPGet == nil || probe.HTTPGet.Path != "/health/"+what ||
+				!hasPort(pod, probe.HTTPGet.Port.StrVal) {
 				t.Errorf("%s: probe of %s is %+v", app, what, probe)
 			}
 		}
@@ -163,7 +167,9 @@ func TestPodsGetTheirSecrets(t *testing.T) {
 		"storage":     "ca.pem storage-key.pem storage.pem storage.token",
 		"backup":      "backup.token ca.pem", "scale-down-check": "ca.pem monitor.token",
 	}
-	for app, pod := range allTemplates(t, render(t, `{backup: {url: "s3://b/"}, coordinator: {files: []}, stores: {postgresCA: stores.pem, redisCA: stores.pem}}`)) {
+	for app, pod := range allTemplates(t,
+		render(t, `{backup: {url: "s3://b/"}, coordinator: {files: []}, stores: {postgresCA: stores.pem, redisCA: `+
+			`stores.pem}}`)) {
 		var files []string
 		for _, v := range pod.Spec.Volumes {
 			for _, source := range cmp.Or(v.Projected, new(corev1.ProjectedVolumeSource)).Sources {
@@ -184,7 +190,9 @@ func TestPodsGetTheirSecrets(t *testing.T) {
 
 // Argo CD renders the chart without a cluster, and runs pre-install and pre-upgrade hooks before its first sync.
 func TestNoHookPrecedesTheFirstSync(t *testing.T) {
-	for values, want := range map[string]string{everything: "pre-rollback", "scaleDownCheck: {always: true}": "pre-upgrade,pre-rollback"} {
+	for values, want := range map[string]string{
+		everything: "pre-rollback", "scaleDownCheck: {always: true}": "pre-upgrade,pre-rollback",
+	} {
 		var hooks []string
 		for _, object := range render(t, values) {
 			if hook, ok := object.(metav1.Object).GetAnnotations()["helm.sh/hook"]; ok {
@@ -200,7 +208,8 @@ func TestNoHookPrecedesTheFirstSync(t *testing.T) {
 func TestPodsAreSpreadOverZones(t *testing.T) {
 	for app, pod := range templates(t, render(t, "")) {
 		zones := pod.Spec.TopologySpreadConstraints[0]
-		if zones.TopologyKey != corev1.LabelTopologyZone || zones.MaxSkew != 1 || zones.LabelSelector.MatchLabels["app.kubernetes.io/component"] != app {
+		if zones.TopologyKey != corev1.LabelTopologyZone || zones.MaxSkew != 1 ||
+			zones.LabelSelector.MatchLabels["app.kubernetes.io/component"] != app {
 			t.Errorf("%s: got %+v", app, zones)
 		}
 	}
@@ -223,7 +232,8 @@ func TestUpdatesKeepServing(t *testing.T) {
 		t.Errorf("a coordinator has %d s to end, and may need %d", grace, shutdown+preStop)
 	}
 	for _, app := range []string{"coordinator", "storage"} {
-		if b := get[*policyv1.PodDisruptionBudget](t, all, "PodDisruptionBudget/"+app); b.Spec.MaxUnavailable.IntValue() != 1 {
+		b := get[*policyv1.PodDisruptionBudget](t, all, "PodDisruptionBudget/"+app)
+		if b.Spec.MaxUnavailable.IntValue() != 1 {
 			t.Errorf("%s: %v may be disrupted at once", app, b.Spec.MaxUnavailable)
 		}
 	}

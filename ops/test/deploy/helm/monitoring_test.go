@@ -55,7 +55,8 @@ func TestAlertsWatchOnlyTheirRelease(t *testing.T) {
 	for _, group := range got.Groups {
 		for i := range group.Rules {
 			rule := &group.Rules[i]
-			bare := regexp.MustCompile(`group_left|"[^"]*"`).ReplaceAllString(strings.ReplaceAll(rule.Expr.StrVal, matcher, "*"), "")
+			bare := regexp.MustCompile(`group_left|"[^"]*"`).
+				ReplaceAllString(strings.ReplaceAll(rule.Expr.StrVal, matcher, "*"), "")
 			if unrestricted.MatchString(bare) || rule.Labels[label.TargetLabel] != *label.Replacement {
 				t.Errorf("%s is not restricted: %s", rule.Alert, rule.Expr.StrVal)
 			}

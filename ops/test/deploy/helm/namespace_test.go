@@ -22,7 +22,8 @@ type namespace struct {
 
 func (c *controlPlane) namespace(t *testing.T, name string) *namespace {
 	n := &namespace{c, t, name}
-	c.create(t, "/api/v1/namespaces", `metadata: {name: `+name+`, labels: {pod-security.kubernetes.io/enforce: restricted}}`)
+	c.create(t, "/api/v1/namespaces",
+		`metadata: {name: `+name+`, labels: {pod-security.kubernetes.io/enforce: restricted}}`)
 	c.create(t, n.path("resourcequotas"), `
 metadata: {name: quota}
 spec: {hard: {requests.cpu: "50", requests.memory: 100Gi, limits.memory: 100Gi}}`)
@@ -68,10 +69,13 @@ func (n *namespace) upgrade(release, values string, args ...string) error {
 }
 
 // pods waits until a component has so many pods that meet the conditions.
-func (n *namespace) pods(release, component string, count int, conditions ...func(corev1.Pod) bool) (pods []corev1.Pod) {
+func (n *namespace) pods(
+	release, component string, count int, conditions ...func(corev1.Pod) bool,
+) (pods []corev1.Pod) {
 	n.t.Helper()
 	eventually(n.t, func() error {
-		pods = fetch[corev1.PodList](n, "pods?labelSelector=app.kubernetes.io/instance="+release+",app.kubernetes.io/component="+component).Items
+		pods = fetch[corev1.PodList](n,
+			"pods?labelSelector=app.kubernetes.io/instance="+release+",app.kubernetes.io/component="+component).Items
 		for _, meets := range conditions {
 			pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !meets(pod) })
 		}

@@ -71,7 +71,8 @@ func startRelease(n *namespace) *running {
 		return string(text)
 	}
 	token := func(args ...string) string {
-		out, said, code := harness.RunCommand(t, nil, append([]string{"token", "-dev", filepath.Dir(cert("ca"))}, args...)...)
+		out, said, code := harness.RunCommand(t, nil,
+			append([]string{"token", "-dev", filepath.Dir(cert("ca"))}, args...)...)
 		if code != 0 {
 			t.Fatal(said)
 		}
@@ -86,7 +87,9 @@ func startRelease(n *namespace) *running {
 		"DATABASE_PASSWORD": password, "REDIS_PASSWORD": harness.RedisPassword,
 	})
 	for _, name := range []string{"server", "coordinator", "storage"} { // as cert-manager would
-		n.createSecret("db-"+name+"-tls", map[string]string{"ca.crt": read("ca"), "tls.crt": read(name), "tls.key": read(name + "-key")})
+		n.createSecret("db-"+name+"-tls", map[string]string{
+			"ca.crt": read("ca"), "tls.crt": read(name), "tls.key": read(name + "-key"),
+		})
 	}
 
 	r := &running{machine: &machine{n, map[string]string{}, map[string]string{}}, values: fmt.Sprintf(`
@@ -94,13 +97,15 @@ env: {DATABASE_HOST: %q, DATABASE_PORT: %s, DATABASE_NAME: %q, DATABASE_USER: %q
 extraConfig: %q
 coordinator: {minReplicas: 1}
 storage: {replicas: 4, args: [-sync=false, -memory=256MiB]}`,
-		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), redisHost, redisPort, harness.QuickMaintenance)}
+		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), redisHost, redisPort,
+		harness.QuickMaintenance)}
 	r.values += n.startBucket()
 	must.Succeed(t, n.upgrade("db", r.values))
 	coordinator := n.pods("db", "coordinator", 1)[0]
 	nodes := n.pods("db", "storage", 4)
 	r.coordinator = r.serve(coordinator)
-	if r.coordinator.Redis == "" || r.coordinator.HTTP == "" || strings.Contains(r.coordinator.Output(), "has no effect") {
+	if r.coordinator.Redis == "" || r.coordinator.HTTP == "" ||
+		strings.Contains(r.coordinator.Output(), "has no effect") {
 		t.Errorf("the coordinator says:\n%s", r.coordinator.Output())
 	}
 	r.admin = []string{"-ca", cert("ca"), "-token-file", file}
@@ -147,8 +152,10 @@ func (r *running) expectCheck(helm func() error, passes bool) {
 	nodes := strings.Count(r.operate("node", "list"), " active ")
 	done := make(chan error, 1)
 	go func() { done <- helm() }()
-	out, err := r.finish(r.pods("db", "scale-down-check", 1, func(pod corev1.Pod) bool { return pod.Status.Phase == corev1.PodPending })[0])
-	if (err == nil) != passes || (!passes && !strings.Contains(out, "first run: coordinator node scale-down db-storage 3")) {
+	out, err := r.finish(r.pods("db", "scale-down-check", 1,
+		func(pod corev1.Pod) bool { return pod.Status.Phase == corev1.PodPending })[0])
+	if (err == nil) != passes ||
+		(!passes && !strings.Contains(out, "first run: coordinator node scale-down db-storage 3")) {
 		r.t.Errorf("the check: %v\n%s", err, out)
 	}
 	if err := <-done; (err == nil) != passes || (replicas() != before) != passes {

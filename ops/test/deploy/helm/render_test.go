@@ -31,7 +31,8 @@ var scheme = runtime.NewScheme()
 
 func init() {
 	for _, add := range []func(*runtime.Scheme) error{
-		appsv1.AddToScheme, autoscalingv2.AddToScheme, batchv1.AddToScheme, corev1.AddToScheme, networkingv1.AddToScheme, policyv1.AddToScheme,
+		appsv1.AddToScheme, autoscalingv2.AddToScheme, batchv1.AddToScheme, corev1.AddToScheme,
+		networkingv1.AddToScheme, policyv1.AddToScheme,
 		certmanagerv1.AddToScheme, monitoringv1.AddToScheme,
 	} {
 		if err := add(scheme); err != nil {
@@ -80,13 +81,15 @@ func render(t *testing.T, values string) objects {
 func names(all objects) []string { return slices.Sorted(maps.Keys(all)) }
 
 func decode(text []byte) (runtime.Object, *schema.GroupVersionKind, error) {
-	strict := json.NewSerializerWithOptions(json.DefaultMetaFactory, scheme, scheme, json.SerializerOptions{Yaml: true, Strict: true})
+	strict := json.NewSerializerWithOptions(json.DefaultMetaFactory, scheme, scheme,
+		json.SerializerOptions{Yaml: true, Strict: true})
 	return strict.Decode(text, nil, nil)
 }
 
 // A misspelt field must not be accepted as a missing one.
 func TestStrictDecodingRejectsUnknownFields(t *testing.T) {
-	_, _, err := decode([]byte("apiVersion: v1\nkind: Service\nmetadata: {name: s}\nspec: {publishNotReadyAdresses: true}\n"))
+	_, _, err := decode([]byte("apiVersion: v1\nkind: Service\nmetadata: {name: s}\n" +
+		"spec: {publishNotReadyAdresses: true}\n"))
 	if err == nil || !strings.Contains(err.Error(), "publishNotReadyAdresses") {
 		t.Errorf("got %v", err)
 	}

@@ -43,7 +43,8 @@ func TestTokensOfServiceAccounts(t *testing.T) {
 	settings := fmt.Sprintf(trustKubernetes, c.url, c.cert("ca"))
 	as := func(account, audience string) harness.Endpoint {
 		var issued struct{ Status struct{ Token string } }
-		must.Succeed(t, c.call(http.MethodPost, accounts+"/"+account+"/token", "spec: {audiences: ["+audience+"]}", &issued))
+		must.Succeed(t, c.call(http.MethodPost, accounts+"/"+account+"/token",
+			"spec: {audiences: ["+audience+"]}", &issued))
 		return harness.Endpoint{T: t, GRPC: address, Token: issued.Status.Token}
 	}
 	p := harness.StartConfiguredAt(t, "c1", dir, address, settings)

@@ -34,10 +34,14 @@ func TestChartHasTheVersionOfTheProgram(t *testing.T) {
 
 func TestDefaultObjects(t *testing.T) {
 	want := []string{
-		"Certificate/authority", "Certificate/coordinator", "Certificate/server", "Certificate/storage", "ConfigMap/coordinator",
-		"Deployment/coordinator", "HorizontalPodAutoscaler/coordinator", "Issuer/authority", "Issuer/self-signed", "Job/scale-down-check",
-		"NetworkPolicy/coordinator", "NetworkPolicy/jobs", "NetworkPolicy/storage", "PodDisruptionBudget/coordinator", "PodDisruptionBudget/storage",
-		"Service/coordinator", "Service/coordinator-pods", "Service/storage", "ServiceAccount/coordinator", "ServiceAccount/storage", "StatefulSet/storage",
+		"Certificate/authority", "Certificate/coordinator", "Certificate/server", "Certificate/storage",
+		"ConfigMap/coordinator",
+		"Deployment/coordinator", "HorizontalPodAutoscaler/coordinator", "Issuer/authority", "Issuer/self-signed",
+		"Job/scale-down-check",
+		"NetworkPolicy/coordinator", "NetworkPolicy/jobs", "NetworkPolicy/storage", "PodDisruptionBudget/coordinator",
+		"PodDisruptionBudget/storage",
+		"Service/coordinator", "Service/coordinator-pods", "Service/storage", "ServiceAccount/coordinator",
+		"ServiceAccount/storage", "StatefulSet/storage",
 	}
 	if got := names(render(t, "")); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -45,7 +49,8 @@ func TestDefaultObjects(t *testing.T) {
 	// What can be left out.
 	less := names(render(t, "{tls: {certManager: false}, networkPolicy: {enabled: false}}"))
 	if want := slices.DeleteFunc(want, func(name string) bool {
-		return strings.HasPrefix(name, "Certificate/") || strings.HasPrefix(name, "Issuer/") || strings.HasPrefix(name, "NetworkPolicy/")
+		return strings.HasPrefix(name, "Certificate/") || strings.HasPrefix(name, "Issuer/") ||
+			strings.HasPrefix(name, "NetworkPolicy/")
 	}); !slices.Equal(less, want) {
 		t.Errorf("got %q, want %q", less, want)
 	}
@@ -77,17 +82,36 @@ networkPolicy: {egressPorts: [6432]}
 		}
 	}
 	for what, values := range map[string][2]any{
-		"image": {coordinator.Image + " " + storage.Image, "registry.example.com/pairdb:1 registry.example.com/pairdb:1"},
-		"environment": {env, map[string]string{"DATABASE_PASSWORD": "mine", "REDIS_PASSWORD": "other", "LARGE": "10000000", "DATABASE_HOST": "db", "DATABASE_PORT": "6432",
-			"COORDINATOR_ZONE": "metadata.labels['topology.kubernetes.io/zone']"}},
-		"configuration": {get[*corev1.ConfigMap](t, all, "ConfigMap/coordinator").Data["coordinator.hcl"], "node_id = \"auto\" # {{ mine }}\n"},
-		"coordinators":  {[]int32{*scaling.MinReplicas, scaling.MaxReplicas}, []int32{3, 4}},
-		"memory":        {coordinator.Resources.Limits.Memory().String() + " " + storage.Resources.Limits.Memory().String(), "3Gi 5Gi"},
-		"nodes":         {*nodes.Replicas, int32(7)},
-		"volume":        {nodes.VolumeClaimTemplates[0].Spec.Resources.Requests.Storage().String() + " " + *nodes.VolumeClaimTemplates[0].Spec.StorageClassName, "1Ti fast"},
-		"zones":         {string(nodes.Template.Spec.TopologySpreadConstraints[0].WhenUnsatisfiable), "DoNotSchedule"},
-		"arguments":     {storage.Args[len(storage.Args)-1], "-watch-log=128"},
-		"egress":        {get[*networkingv1.NetworkPolicy](t, all, "NetworkPolicy/coordinator").Spec.Egress[1].Ports[2].Port.IntValue(), 6432},
+		"image": {
+			coordinator.Image + " " + storage.Image, "registry.example.com/pairdb:1 registry.example.com/pairdb:1",
+		},
+		"environment": {
+			env, map[string]string{
+				"DATABASE_PASSWORD": "mine", "REDIS_PASSWORD": "other", "LARGE": "10000000", "DATABASE_HOST": "db",
+				"DATABASE_PORT":    "6432",
+				"COORDINATOR_ZONE": "metadata.labels['topology.kubernetes.io/zone']",
+			},
+		},
+		"configuration": {
+			get[*corev1.ConfigMap](t, all, "ConfigMap/coordinator").Data["coordinator.hcl"],
+			"node_id = \"auto\" # {{ mine }}\n",
+		},
+		"coordinators": {[]int32{*scaling.MinReplicas, scaling.MaxReplicas}, []int32{3, 4}},
+		"memory": {
+			coordinator.Resources.Limits.Memory().String() + " " + storage.Resources.Limits.Memory().String(),
+			"3Gi 5Gi",
+		},
+		"nodes": {*nodes.Replicas, int32(7)},
+		"volume": {
+			nodes.VolumeClaimTemplates[0].Spec.Resources.Requests.Storage().String() + " " +
+				*nodes.VolumeClaimTemplates[0].Spec.StorageClassName, "1Ti fast",
+		},
+		"zones":     {string(nodes.Template.Spec.TopologySpreadConstraints[0].WhenUnsatisfiable), "DoNotSchedule"},
+		"arguments": {storage.Args[len(storage.Args)-1], "-watch-log=128"},
+		"egress": {
+			get[*networkingv1.NetworkPolicy](t, all,
+				"NetworkPolicy/coordinator").Spec.Egress[1].Ports[2].Port.IntValue(), 6432,
+		},
 	} {
 		if !reflect.DeepEqual(values[0], values[1]) {
 			t.Errorf("%s: got %v, want %v", what, values[0], values[1])
@@ -100,7 +124,9 @@ func TestConfigurationRestartsCoordinators(t *testing.T) {
 	annotations := func(values string) map[string]string {
 		return templates(t, render(t, values))["coordinator"].Annotations
 	}
-	if before := annotations(""); reflect.DeepEqual(before, annotations("config: new")) || !reflect.DeepEqual(before, annotations("storage: {replicas: 4}")) {
+	before := annotations("")
+	if reflect.DeepEqual(before, annotations("config: new")) ||
+		!reflect.DeepEqual(before, annotations("storage: {replicas: 4}")) {
 		t.Errorf("the annotations are %v", before)
 	}
 }
@@ -137,7 +163,8 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 // Helm accepts these names. The API server would reject the Services after it has created the rest.
 func TestReleaseNamesThatNoServiceCanHave(t *testing.T) {
 	for _, name := range []string{"1st", "db.prod"} {
-		if _, err := helm(t, "", "template", name, chart); err == nil || !strings.Contains(err.Error(), "set fullnameOverride") {
+		_, err := helm(t, "", "template", name, chart)
+		if err == nil || !strings.Contains(err.Error(), "set fullnameOverride") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -146,12 +173,15 @@ func TestReleaseNamesThatNoServiceCanHave(t *testing.T) {
 }
 
 func TestSettingsOfPodsReachAllPods(t *testing.T) {
-	values := strings.Replace(everything, "storage: {", `storage: {pods: {nodeSelector: {disk: ssd}, labels: {app.kubernetes.io/component: x},
+	values := strings.Replace(everything, "storage: {",
+		`storage: {pods: {nodeSelector: {disk: ssd}, labels: {app.kubernetes.io/component: x},
   affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: rack}]}}}, `, 1)
 	for app, pod := range allTemplates(t, render(t, values)) {
 		spec := pod.Spec
-		got := fmt.Sprintln(pod.Labels["team"], pod.Labels["app.kubernetes.io/component"], pod.Annotations["prometheus.io/scrape"], spec.NodeSelector["pool"],
-			spec.Tolerations[0].Key, spec.PriorityClassName, spec.ImagePullSecrets[0].Name, spec.Containers[0].VolumeMounts[0].MountPath,
+		got := fmt.Sprintln(pod.Labels["team"], pod.Labels["app.kubernetes.io/component"],
+			pod.Annotations["prometheus.io/scrape"], spec.NodeSelector["pool"],
+			spec.Tolerations[0].Key, spec.PriorityClassName, spec.ImagePullSecrets[0].Name,
+			spec.Containers[0].VolumeMounts[0].MountPath,
 			slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == "extra" }))
 		if want := "data " + app + " false data data system-cluster-critical registry /extra true\n"; got != want {
 			t.Errorf("got %swant %s", got, want)
@@ -184,7 +214,8 @@ func TestProgramAcceptsEveryConfiguration(t *testing.T) {
 
 // Certificates are valid for the names at which pods reach each other, and for the default address of commands.
 func TestCertificates(t *testing.T) {
-	all := render(t, "tls: {hosts: [db.example.com], secrets: {server: other}, issuerRef: {name: vault, kind: ClusterIssuer}}")
+	all := render(t, "tls: {hosts: [db.example.com], secrets: {server: other}, issuerRef: {name: vault, kind: "+
+		"ClusterIssuer}}")
 	for name, hosts := range map[string][]string{
 		"server":      {"localhost", "127.0.0.1", "db-coordinator", "db-coordinator.pairdb.svc", "db.example.com"},
 		"coordinator": {"coordinator"},
@@ -203,7 +234,9 @@ func TestCertificates(t *testing.T) {
 		for _, pod := range templates(t, all) {
 			for _, v := range pod.Spec.Volumes {
 				if v.Projected != nil {
-					mounted = mounted || slices.ContainsFunc(v.Projected.Sources, func(p corev1.VolumeProjection) bool { return p.Secret.Name == c.SecretName })
+					mounted = mounted || slices.ContainsFunc(v.Projected.Sources, func(p corev1.VolumeProjection) bool {
+						return p.Secret.Name == c.SecretName
+					})
 				}
 			}
 		}

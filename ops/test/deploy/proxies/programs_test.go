@@ -33,18 +33,23 @@ type program struct {
 
 var programs = []program{
 	{
-		name: "nginx", heading: "nginx", file: "nginx.conf", args: "-e stderr -c /etc/pairdb/nginx.conf", reload: syscall.SIGHUP,
+		name: "nginx", heading: "nginx", file: "nginx.conf", args: "-e stderr -c /etc/pairdb/nginx.conf",
+		reload: syscall.SIGHUP,
 		frame: `daemon off; pid /etc/pairdb/pid; events {}
 http {
 access_log off; client_body_temp_path /etc/pairdb/temp; proxy_temp_path /etc/pairdb/temp;
 fastcgi_temp_path /etc/pairdb/temp; uwsgi_temp_path /etc/pairdb/temp; scgi_temp_path /etc/pairdb/temp;
 %s}`,
 	},
-	{name: "haproxy", heading: "HAProxy", file: "haproxy.cfg", frame: "%s", args: "-W -f /etc/pairdb/haproxy.cfg", reload: syscall.SIGUSR2},
+	{
+		name: "haproxy", heading: "HAProxy", file: "haproxy.cfg", frame: "%s", args: "-W -f /etc/pairdb/haproxy.cfg",
+		reload: syscall.SIGUSR2,
+	},
 	{name: "traefik", heading: "Traefik", file: "traefik.yml", frame: "%s"},
 	{
-		name: "caddy", heading: "Caddy", file: "Caddyfile", args: "run --config /etc/pairdb/Caddyfile", reload: syscall.SIGUSR1,
-		frame: "{\nadmin off\nauto_https disable_redirects\n}\n%s",
+		name: "caddy", heading: "Caddy", file: "Caddyfile", args: "run --config /etc/pairdb/Caddyfile",
+		reload: syscall.SIGUSR1,
+		frame:  "{\nadmin off\nauto_https disable_redirects\n}\n%s",
 	},
 }
 
@@ -86,7 +91,9 @@ func snippetUnder(t *testing.T, heading string) string {
 // start runs the program in front of a coordinator. It does not wait until it listens.
 func (p program) start(t *testing.T, snippet string, cert func(string) string, coordinator string) *proxy {
 	x := &proxy{program: p, t: t, address: harness.FreeAddress(t), dir: t.TempDir(), snippet: snippet}
-	for name, from := range map[string]string{"ca.pem": "ca", "proxy.pem": "host", "proxy-key.pem": "host-key", "proxy.pem.key": "host-key"} {
+	for name, from := range map[string]string{
+		"ca.pem": "ca", "proxy.pem": "host", "proxy-key.pem": "host-key", "proxy.pem.key": "host-key",
+	} {
 		harness.CopyFile(t, cert(from), filepath.Join(x.dir, name))
 	}
 	x.configure(coordinator)
@@ -117,7 +124,8 @@ func (p program) start(t *testing.T, snippet string, cert func(string) string, c
 func (x *proxy) localize(text, coordinator string) string {
 	_, port, _ := strings.Cut(x.address, ":")
 	return strings.NewReplacer(
-		"listen 8443", "listen "+x.address, "bind :8443", "bind "+x.address, "=:8443", "="+x.address, ":8443 {", ":"+port+" {\nbind 127.0.0.1",
+		"listen 8443", "listen "+x.address, "bind :8443", "bind "+x.address, "=:8443", "="+x.address,
+		":8443 {", ":"+port+" {\nbind 127.0.0.1",
 		"10.0.0.11:50051", coordinator, "10.0.0.11:50080", coordinator,
 		"coordinator.example.com", "localhost", "/etc/pairdb", x.dir,
 	).Replace(text)

@@ -68,7 +68,9 @@ func behind(t *testing.T, p program, duration time.Duration) {
 	repeat(busy.Put, "large", 300<<10, duration/20)   // these are unary RPCs
 	repeat(slow.Put, "slow", 10, 10*time.Millisecond) // these streams age
 	repeat(func(ctx context.Context, key string, value []byte) error {
-		_, err := slow.Commit(ctx, client.TransactRequest{Then: []client.Step{{Kind: client.StepWrite, Key: key, Value: value}}})
+		_, err := slow.Commit(ctx, client.TransactRequest{
+			Then: []client.Step{{Kind: client.StepWrite, Key: key, Value: value}},
+		})
 		return err
 	}, "transaction", 10, 50*time.Millisecond)
 
@@ -84,7 +86,8 @@ func behind(t *testing.T, p program, duration time.Duration) {
 		must.Succeed(t, l.Write(idle.Put, fmt.Sprint("idle/restarted/", i), 10))
 		harness.Pause(t.Context(), duration/time.Duration(4**restarts))
 	}
-	reading := client.TransactRequest{Then: []client.Step{{Kind: client.StepRead, Key: "idle/first"}}} // an RPC of its own
+	// an RPC of its own
+	reading := client.TransactRequest{Then: []client.Step{{Kind: client.StepRead, Key: "idle/first"}}}
 	proxy.reconfigure(c.GRPC, func() error { _, err := busy.Commit(t.Context(), reading); return err })
 	harness.Pause(t.Context(), duration/4)
 	must.Succeed(t, l.Write(idle.Put, "idle/last", 10))
@@ -134,7 +137,8 @@ func checkHugeValue(proxy *proxy, coordinator string, c *client.Client) {
 	if before, after, limited := strings.Cut(proxy.snippet, "# client_max_body_size"); limited {
 		err := c.Put(t.Context(), "huge", value)
 		e, _ := errors.AsType[*client.Error](err)
-		if !errors.Is(err, client.ErrInvalidRequest) || e.Outcome != client.NotApplied || !strings.Contains(e.Message, "413") {
+		if !errors.Is(err, client.ErrInvalidRequest) || e.Outcome != client.NotApplied ||
+			!strings.Contains(e.Message, "413") {
 			t.Errorf("a value above the limit: %v", err)
 		}
 		proxy.snippet = before + "client_max_body_size" + after

@@ -15,7 +15,9 @@ func TestClusterStoreConforms(t *testing.T) {
 	conformance.Idempotency(t, conformance.IdempotencySuite{
 		NoReservations: true, TTL: 5 * time.Second, Around: cluster.InVirtualTime,
 		Open: func(t *testing.T, ttl time.Duration) (coord.Idempotency, func(time.Duration)) {
-			c = cluster.New(t, cluster.Config{ClusterStore: true, Options: func(o *engine.Options) { o.IdempotencyTTL = ttl }})
+			c = cluster.New(t, cluster.Config{
+				ClusterStore: true, Options: func(o *engine.Options) { o.IdempotencyTTL = ttl },
+			})
 			c.AddCoordinator(nil)
 			c.Bootstrap()
 			for _, tenant := range []string{"a", "ab", "a:b"} {

@@ -79,12 +79,18 @@ type observed struct {
 	site *site
 }
 
-func (o observed) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (o observed) Reserve(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID,
+	lease time.Duration,
+) (coord.IdempotencyRecord, error) {
 	o.site.calls.Add(1)
 	return o.Idempotency.Reserve(ctx, key, fp, attempt, lease)
 }
 
-func (o observed) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (o observed) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head,
+	response []byte,
+) (coord.IdempotencyRecord, error) {
 	if key.Tenant != "" {
 		o.site.calls.Add(1)
 		if f := o.site.beforeAssign.Swap(nil); f != nil {
@@ -130,7 +136,8 @@ func (s *site) once(id string, through ...int) {
 func (s *site) rejects(i int, id string) {
 	s.t.Helper()
 	err := s.add(i, id)
-	if failed, ok := errors.AsType[*coord.WriteError](err); !ok || failed.Outcome != coord.NotApplied || !errors.Is(err, coord.ErrOtherIdempotencyStore) {
+	failed, ok := errors.AsType[*coord.WriteError](err)
+	if !ok || failed.Outcome != coord.NotApplied || !errors.Is(err, coord.ErrOtherIdempotencyStore) {
 		s.t.Fatalf("%s through coordinator %d: %v, want a rejection for another store", id, i, err)
 	}
 }
@@ -165,7 +172,8 @@ func TestOnlyTheNamedStoreIsUsed(t *testing.T) {
 		}
 		s.rejects(2, "order")
 		s.once("order", 1)
-		if err := s.status(2).IdempotencyRejection; err == nil || !strings.Contains(err.Error(), "uses a, but this coordinator has b") {
+		err := s.status(2).IdempotencyRejection
+		if err == nil || !strings.Contains(err.Error(), "uses a, but this coordinator has b") {
 			s.Errorf("the status says %v, want both stores", err)
 		}
 		s.Must(s.status(1).IdempotencyRejection)
@@ -263,7 +271,9 @@ func TestWriteInFlightAcrossSwitch(t *testing.T) {
 	}{"with both stores": {"b a", nil}, "with the old store": {"a", coord.ErrOtherIdempotencyStore}} {
 		t.Run(name, func(t *testing.T) {
 			run(t, []string{test.places, "b a"}, func(s *site) {
-				req := coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("first"), IdempotencyKey: "once"}
+				req := coord.WriteRequest{
+					Tenant: cluster.Tenant, Key: "k", Value: []byte("first"), IdempotencyKey: "once",
+				}
 				s.Coordinators[0].Metadata.Set(cluster.Silent)
 				var retry coord.WriteResult
 				s.beforeAssign.Store(new(func() {

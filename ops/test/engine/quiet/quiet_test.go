@@ -23,7 +23,8 @@ import (
 
 var (
 	quietDays = flag.Int("quiet.days", 4, "days of TestQuietMonth, a multiple of 4")
-	quietDay  = flag.Duration("quiet.day", 40*time.Minute, "virtual length of a day of TestQuietMonth, in whole minutes")
+	quietDay  = flag.Duration("quiet.day", 40*time.Minute,
+		"virtual length of a day of TestQuietMonth, in whole minutes")
 )
 
 // usage has amounts by name.
@@ -102,7 +103,8 @@ func (q *quietCluster) liveDay() {
 			Tenant: cluster.Tenant, Key: key, Value: make([]byte, 100), TTL: 5 * time.Minute, IdempotencyKey: key,
 		})
 		q.Must(err)
-		if got := q.updateLease(coord.RenewLease("a", "", q.token, leaseTTL)).Response; got != (coord.LeaseResponse{Token: q.token}) {
+		got := q.updateLease(coord.RenewLease("a", "", q.token, leaseTTL)).Response
+		if got != (coord.LeaseResponse{Token: q.token}) {
 			q.Fatalf("the renewal of the lease responded %+v", got)
 		}
 		time.Sleep(time.Until(next))
@@ -125,7 +127,9 @@ func (q *quietCluster) measure() (held, work usage) {
 	runtime.ReadMemStats(&m)
 	transactions, _ := q.Metadata.Traffic()
 	held = usage{
-		"heap bytes": int64(m.HeapAlloc), "heap objects": int64(m.HeapObjects), "goroutines": int64(runtime.NumGoroutine()),
+		"heap bytes":          int64(m.HeapAlloc),
+		"heap objects":        int64(m.HeapObjects),
+		"goroutines":          int64(runtime.NumGoroutine()),
 		"bytes of the stores": q.StoreBytes(),
 	}
 	work = usage{
@@ -165,13 +169,15 @@ func (q *quietCluster) liveWeek(t *testing.T) usage {
 	return week
 }
 
-// The last of four weeks may cost no more than the second. Tombstones live for a day, so the first week fills the nodes.
+// The last of four weeks may cost no more than the second.
+// Tombstones live for a day, so the first week fills the nodes.
 func TestQuietMonth(t *testing.T) {
 	// These amounts rise and fall with flushes and compactions, which are hours or days apart.
 	// The heap includes the files of the nodes.
 	slack := usage{
-		"goroutines": 5, "heap bytes": 8 << 20, "bytes of the stores": 20 << 20, "bytes of tables": 1 << 20, "bytes of nodes": 4 << 20,
-		"bytes written": 1 << 20,
+		"goroutines": 5, "heap bytes": 8 << 20, "bytes of the stores": 20 << 20, "bytes of tables": 1 << 20,
+		"bytes of nodes": 4 << 20,
+		"bytes written":  1 << 20,
 	}
 	if time.Duration(*quietDays)**quietDay < 8*24*time.Hour {
 		slack["heap objects"] = 30_000 // The bounded caches of a watch need a day and a half to fill.

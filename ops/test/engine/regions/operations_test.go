@@ -47,7 +47,9 @@ func read(level coord.Level) func(request) error {
 
 func write(level coord.Level) func(request) error {
 	return func(r request) error {
-		_, err := r.engine.KV.Write(r.ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: r.key, Value: []byte("v"), Level: level, IdempotencyKey: r.idempotencyKey})
+		_, err := r.engine.KV.Write(r.ctx, coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: r.key, Value: []byte("v"), Level: level, IdempotencyKey: r.idempotencyKey,
+		})
 		return err
 	}
 }
@@ -68,7 +70,8 @@ func writeIfAbsent(r request) error {
 }
 
 func snapshot(r request) error {
-	return r.transact(cluster.Transaction([]string{r.key + "a", r.key + "b"}, nil, func(cluster.Values) cluster.Values { return nil }))
+	return r.transact(cluster.Transaction([]string{r.key + "a", r.key + "b"}, nil,
+		func(cluster.Values) cluster.Values { return nil }))
 }
 
 func transfer(r request) error { return r.transact(cluster.Transfer(r.key+"a", r.key+"b", 1)) }

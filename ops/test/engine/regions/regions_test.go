@@ -69,7 +69,8 @@ func TestLossOfARegion(t *testing.T) {
 					expect(t, op.name+", during the loss", w.trips(op.send, r), op.trips, op.trips+4)
 					<-lost
 				}
-				// Without the metadata store, the coordinator soon takes a provisional id, and so needs new transaction records.
+				// Without the metadata store, the coordinator soon takes a provisional id,
+				// and so needs new transaction records.
 				time.Sleep(5 * time.Second)
 				w.expectUsualCosts(t, ", afterwards")
 			})

@@ -50,7 +50,8 @@ func (r rejecting) Do(call *coord.Call) {
 func rejectAt(n *cluster.Node, m match) { n.Intercept(rejecting{n.Store(), m}) }
 
 // dieInCommit leaves the locks of a transaction, and its commit on only one node, which it returns.
-// That node hides the record from all but backups, so the transaction will be aborted. The stale nodes miss the lock of x.
+// That node hides the record from all but backups, so the transaction will be aborted.
+// The stale nodes miss the lock of x.
 func (w *world) dieInCommit(req coord.TransactionRequest, stale ...*cluster.Node) *cluster.Node {
 	for _, n := range stale {
 		rejectAt(n, on("x"))
@@ -72,15 +73,18 @@ func (w *world) dieInCommit(req coord.TransactionRequest, stale ...*cluster.Node
 }
 
 var backupScenarios = []scenario{
-	{"a backup reads locks and records as they were", finds(mutant.LiveKeys, mutant.IgnoresRecord, mutant.LiveRecord, mutant.ReadsCache), func(w *world) {
-		w.dieAfterCommit(transfer())
-		b := w.beginBackup(nil)
-		w.a.Crash()
-		w.a.heal()
-		w.a.Start()
-		w.a.mustTransact(transfer())
-		w.expectBackup(b, values{"x": "9", "y": "11"})
-	}},
+	{
+		"a backup reads locks and records as they were",
+		finds(mutant.LiveKeys, mutant.IgnoresRecord, mutant.LiveRecord, mutant.ReadsCache), func(w *world) {
+			w.dieAfterCommit(transfer())
+			b := w.beginBackup(nil)
+			w.a.Crash()
+			w.a.heal()
+			w.a.Start()
+			w.a.mustTransact(transfer())
+			w.expectBackup(b, values{"x": "9", "y": "11"})
+		},
+	},
 	{"a continued export keeps its verdicts", finds(mutant.VerdictTwice), func(w *world) {
 		holder := w.dieInCommit(transfer())
 		b := w.beginBackup(nil)
@@ -126,11 +130,14 @@ var backupScenarios = []scenario{
 // restoreBesideLock restores the change of an undecided commit while its lock, which has the same ballot, is still
 // there. One replica has missed the lock, and must not take the change in its place.
 func restoreBesideLock(replica int) scenario {
-	return scenario{fmt.Sprint("a restore applies no aborted change if the lock has missed replica ", replica), nil, func(w *world) {
-		w.dieInCommit(transfer(), w.replicas("x")[replica])
-		b := w.expectBackup(w.beginBackup(nil), values{"x": "9", "y": "11"})
-		_, err := b.Restore(w.Context(), w.b.Engine(), cluster.Tenant)
-		w.Must(err)
-		w.expectValues(values{"x": "10", "y": "10"})
-	}}
+	return scenario{
+		fmt.Sprint("a restore applies no aborted change if the lock has missed replica ", replica), nil,
+		func(w *world) {
+			w.dieInCommit(transfer(), w.replicas("x")[replica])
+			b := w.expectBackup(w.beginBackup(nil), values{"x": "9", "y": "11"})
+			_, err := b.Restore(w.Context(), w.b.Engine(), cluster.Tenant)
+			w.Must(err)
+			w.expectValues(values{"x": "10", "y": "10"})
+		},
+	}
 }

@@ -14,7 +14,9 @@ var checkScenarios = []scenario{
 	{"the check notices a replaced lock", finds(mutant.TrustsLocks), func(w *world) {
 		held := w.a.hold(on("y"))
 		added := start(w, func() values {
-			return w.a.mustTransact(cluster.Transaction(nil, []string{"x", "y"}, func(found values) values { return values{"y": found["y"] + "+" + found["x"]} }))
+			return w.a.mustTransact(cluster.Transaction(nil, []string{"x", "y"}, func(found values) values {
+				return values{"y": found["y"] + "+" + found["x"]}
+			}))
 		})
 		held.await()
 		w.b.put("x", "5")
@@ -78,13 +80,16 @@ var checkScenarios = []scenario{
 				if !ok {
 					return nil, nil, strconv.ErrSyntax // it does not count
 				}
-				return map[string]coord.Mutation{"x": {Kind: coord.MutationDelete}, "moved": {Kind: coord.MutationSet, Value: target.Value}}, nil, nil
+				return map[string]coord.Mutation{
+					"x": {Kind: coord.MutationDelete}, "moved": {Kind: coord.MutationSet, Value: target.Value},
+				}, nil, nil
 			}})
 		w.expectValues(values{"x": "", "moved": "10"})
 	}},
 }
 
-// createAndDelete lets a snapshot find z absent twice, and y as it was only while z existed. Keys are read in sorted order.
+// createAndDelete lets a snapshot find z absent twice, and y as it was only while z existed.
+// Keys are read in sorted order.
 func createAndDelete(w *world, afterDeletion func()) {
 	held := w.a.hold(on("y"))
 	seen := start(w, func() values {

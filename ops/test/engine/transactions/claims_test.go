@@ -46,34 +46,37 @@ var claimScenarios = []scenario{
 		w.a.mustTransact(snapshot("x", "y"))
 		expectUnclaimed(w, "y")
 	}},
-	{"neither many listings nor a writer in their range starve", finds(mutant.ClaimsUndisturbed, mutant.NoClaims), func(w *world) {
-		const readers = 24
-		slowScans(w)
+	{
+		"neither many listings nor a writer in their range starve", finds(mutant.ClaimsUndisturbed, mutant.NoClaims),
+		func(w *world) {
+			const readers = 24
+			slowScans(w)
 
-		var inside, outside, listings atomic.Int64
-		write := func(key string, done *atomic.Int64) func(int) error {
-			return func(int) error {
-				defer done.Add(1)
-				defer time.Sleep(moment / 10)
-				return w.b.write(key, "b", 0)
+			var inside, outside, listings atomic.Int64
+			write := func(key string, done *atomic.Int64) func(int) error {
+				return func(int) error {
+					defer done.Add(1)
+					defer time.Sleep(moment / 10)
+					return w.b.write(key, "b", 0)
+				}
 			}
-		}
-		stopInside := repeat(w, 1, write("d/1", &inside))
-		stopOutside := repeat(w, 1, write("x", &outside))
-		stopReaders := repeat(w, readers, func(int) error {
-			time.Sleep(time.Duration(w.Rand.Int64N(int64(4 * moment))))
-			defer listings.Add(1)
-			w.a.list(folder(everything))
-			return nil
-		})
-		time.Sleep(60 * moment)
-		stopReaders()
-		stopInside()
-		stopOutside()
+			stopInside := repeat(w, 1, write("d/1", &inside))
+			stopOutside := repeat(w, 1, write("x", &outside))
+			stopReaders := repeat(w, readers, func(int) error {
+				time.Sleep(time.Duration(w.Rand.Int64N(int64(4 * moment))))
+				defer listings.Add(1)
+				w.a.list(folder(everything))
+				return nil
+			})
+			time.Sleep(60 * moment)
+			stopReaders()
+			stopInside()
+			stopOutside()
 
-		if 5*inside.Load() < outside.Load() || listings.Load() < 5*readers {
-			w.Errorf("%d writes in the range, %d outside it, and %d listings; want a fifth, and 5 for each reader",
-				inside.Load(), outside.Load(), listings.Load())
-		}
-	}},
+			if 5*inside.Load() < outside.Load() || listings.Load() < 5*readers {
+				w.Errorf("%d writes in the range, %d outside it, and %d listings; want a fifth, and 5 for each reader",
+					inside.Load(), outside.Load(), listings.Load())
+			}
+		},
+	},
 }

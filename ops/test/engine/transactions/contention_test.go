@@ -64,7 +64,8 @@ var contentionScenarios = []scenario{
 	}},
 	{"a claim lasts as long as a slow transaction needs", finds(mutant.ShortClaims), func(w *world) {
 		w.a.delay(on("x"), 15*time.Millisecond)
-		defer repeat(w, 3, func(int) error { _, err := w.a.read("y", coord.Quorum, 4*time.Second); return err })() // the usual round trip stays short
+		// the usual round trip stays short
+		defer repeat(w, 3, func(int) error { _, err := w.a.read("y", coord.Quorum, 4*time.Second); return err })()
 		againstWriters(w, 4, transfer(), "x")
 	}},
 	{"the operations that have waited for a key run together", nil, func(w *world) {
@@ -95,7 +96,8 @@ var contentionScenarios = []scenario{
 			start(w, func() bool {
 				for range each {
 					order := w.Rand.Perm(accounts)
-					[]*side{w.a, w.b}[i%2].mustTransact(cluster.Transfer(fmt.Sprint("k", order[0]), fmt.Sprint("k", order[1]), 1))
+					[]*side{w.a, w.b}[i%2].mustTransact(cluster.Transfer(fmt.Sprint("k", order[0]),
+						fmt.Sprint("k", order[1]), 1))
 				}
 				return true
 			})
@@ -104,7 +106,9 @@ var contentionScenarios = []scenario{
 		expect(w, "commits", w.a.stats().Committed+w.b.stats().Committed, clients*each)
 	}},
 	{"the largest transaction succeeds among writers", nil, func(w *world) {
-		defer repeat(w, 4, func(int) error { return w.b.write(fmt.Sprint("k", w.Rand.IntN(coord.MaxTransactionKeys)), "plain", 0) })()
+		defer repeat(w, 4, func(int) error {
+			return w.b.write(fmt.Sprint("k", w.Rand.IntN(coord.MaxTransactionKeys)), "plain", 0)
+		})()
 		w.a.mustTransact(writing(numbered(coord.MaxTransactionKeys, "v")))
 	}},
 }

@@ -17,15 +17,17 @@ func (s *side) watch(token []byte, d time.Duration) (sent []string, next []byte)
 	ctx, cancel := context.WithTimeout(s.w.Context(), d)
 	defer cancel()
 	var mu sync.Mutex
-	_ = s.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token}, func(u coord.WatchUpdate) error { // it ends with ctx
-		mu.Lock()
-		defer mu.Unlock()
-		for _, k := range u.Keys {
-			sent = append(sent, k.Key+"="+string(k.Version.Value))
-		}
-		next = u.Token
-		return nil
-	})
+	// it ends with ctx
+	_ = s.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token},
+		func(u coord.WatchUpdate) error {
+			mu.Lock()
+			defer mu.Unlock()
+			for _, k := range u.Keys {
+				sent = append(sent, k.Key+"="+string(k.Version.Value))
+			}
+			next = u.Token
+			return nil
+		})
 	return sent, next
 }
 
@@ -35,7 +37,9 @@ func restoreUnderLock(w *world, die func(coord.TransactionRequest)) coord.Import
 	backup, err := cluster.TakeBackup(w.Context(), w.b.Engine(), nil)
 	w.Must(err)
 	die(transfer())
-	result, err := w.b.Engine().Backups.Import(w.Context(), cluster.Tenant, []coord.KeyVersion{{Key: "x", Version: backup.Versions["source"]}})
+	result, err := w.b.Engine().Backups.Import(w.Context(), cluster.Tenant, []coord.KeyVersion{
+		{Key: "x", Version: backup.Versions["source"]},
+	})
 	w.Must(err)
 	return result
 }
@@ -71,7 +75,8 @@ var featureScenarios = []scenario{
 		for key, v := range backup.Versions {
 			got[key] = fmt.Sprint(string(v.Value), v.Tombstone, v.Lock)
 		}
-		expect(w, "the backup", fmt.Sprint(backup.Incremental, got), "true map[created:newfalse <nil> never:true <nil> x:true <nil> y:newfalse <nil>]")
+		expect(w, "the backup", fmt.Sprint(backup.Incremental, got),
+			"true map[created:newfalse <nil> never:true <nil> x:true <nil> y:newfalse <nil>]")
 	}},
 	{"a restore leaves the change under a lock", finds(mutant.RestoreOverLock), func(w *world) {
 		expect(w, "the restore", restoreUnderLock(w, w.dieAfterCommit), coord.ImportResult{Kept: 1, Newer: 1})
@@ -96,10 +101,13 @@ var featureScenarios = []scenario{
 		expect(w, "length of the token", len(token), 0)
 		w.b.heal()
 		sent, token := w.b.watch(nil, 4*moment)
-		expect(w, fmt.Sprintf("%v has the key, and ends with a token", sent), slices.Contains(sent, "created=new") && len(token) > 0, true)
+		expect(w, fmt.Sprintf("%v has the key, and ends with a token", sent),
+			slices.Contains(sent, "created=new") && len(token) > 0, true)
 	}},
 	{"a watch sends no expiry of a value that is renewed under a lock", nil, func(w *world) {
-		_, err := w.a.Engine().KV.Write(w.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("old"), TTL: 2 * time.Second})
+		_, err := w.a.Engine().KV.Write(w.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "k", Value: []byte("old"), TTL: 2 * time.Second,
+		})
 		w.Must(err)
 		w.b.reject(onRecord)
 		watched := start(w, func() []string { sent, _ := w.b.watch(nil, 10*time.Second); return sent })
@@ -121,7 +129,8 @@ var featureScenarios = []scenario{
 		token = watched()
 		w.a.heal()
 		sent, _ := w.a.watch(token, 6*moment)
-		expect(w, fmt.Sprintf("%v has the transfer", sent), slices.Contains(sent, "x=9") && slices.Contains(sent, "y=11"), true)
+		expect(w, fmt.Sprintf("%v has the transfer", sent),
+			slices.Contains(sent, "x=9") && slices.Contains(sent, "y=11"), true)
 	}},
 	{"records and receipts do not count as stored", nil, func(w *world) {
 		w.a.mustTransact(keyed(cluster.Transfer("x", "y", 0), "once"))
@@ -145,7 +154,8 @@ var featureScenarios = []scenario{
 		w.dieAfterCommit(writing(values{"committed": "1"}))
 		w.a.heal()
 		w.dieBeforeCommit(transfer())
-		expect(w, "the locks", fmt.Sprint(describe("committed"), ", ", describe("x"), ", ", describe("other")), "c1/0 committed, c1/1 open, none")
+		expect(w, "the locks", fmt.Sprint(describe("committed"), ", ", describe("x"), ", ", describe("other")),
+			"c1/0 committed, c1/1 open, none")
 		w.b.get("y")
 		expect(w, "the lock after an abort", describe("x"), "c1/1 aborted")
 	}},

@@ -43,11 +43,17 @@ func (w *world) holders(key string) (count int) {
 }
 
 func (w *world) expectFull(what string, err error) {
-	expect(w, fmt.Sprintf("%s meets a full disk (%v)", what, err), strings.Contains(fmt.Sprint(err), coord.ErrDiskFull.Error()), true)
+	expect(w, fmt.Sprintf("%s meets a full disk (%v)", what, err),
+		strings.Contains(fmt.Sprint(err), coord.ErrDiskFull.Error()), true)
 }
 
 func setting(key string, m coord.Mutation) coord.UpdateRequest {
-	return coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, NeedsValue: true, Update: func(coord.State, time.Time) (coord.Mutation, any) { return m, nil }}
+	return coord.UpdateRequest{
+		Tenant:     cluster.Tenant,
+		Key:        key,
+		NeedsValue: true,
+		Update:     func(coord.State, time.Time) (coord.Mutation, any) { return m, nil },
+	}
 }
 
 func list(members string) coord.Mutation {
@@ -61,7 +67,9 @@ var fullDiskScenarios = []scenario{
 			expect(w, "holders of "+key, w.holders(key), 1)
 		}
 		w.expectValues(values{"read": "new"})
-		_, err := w.b.Engine().Keys(w.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "listed", Limit: 100, Values: true})
+		_, err := w.b.Engine().Keys(w.Context(), coord.KeysRequest{
+			Tenant: cluster.Tenant, Prefix: "listed", Limit: 100, Values: true,
+		})
 		w.Must(err)
 		_, err = cluster.TakeBackup(w.Context(), w.b.Engine(), nil)
 		w.Must(err)
@@ -119,7 +127,8 @@ var fullDiskScenarios = []scenario{
 		for what, req := range map[string]coord.TransactionRequest{
 			"a transfer":              transfer(),
 			"a write with a deletion": writing(values{"long": "", "created": "new"}),
-			"a long receipt":          keyed(cluster.Transaction([]string{"long"}, []string{"x"}, func(values) values { return values{"x": ""} }), "once"),
+			"a long receipt": keyed(cluster.Transaction([]string{"long"}, []string{"x"},
+				func(values) values { return values{"x": ""} }), "once"),
 		} {
 			_, err := w.a.transact(req)
 			w.expectFull(what, err)

@@ -91,7 +91,8 @@ func besideZ(w *world, timeout time.Duration) error {
 	return replies[0].err
 }
 
-// behind runs many copies of a transaction in a group that another transaction leads, and returns the number of attempts.
+// behind runs many copies of a transaction in a group that another transaction leads,
+// and returns the number of attempts.
 func behind(w *world, leader, req request) uint64 {
 	for _, r := range together(w, append([]request{leader}, slices.Repeat([]request{req}, 128)...)...) {
 		w.Must(r.err)
@@ -103,7 +104,9 @@ var errRefused = errors.New("refused")
 
 var groupScenarios = []scenario{
 	{"each member has its own result and receipt", finds(mutant.ReceiptMissing), func(w *world) {
-		reqs := []request{keyed(transfer(), "1"), snapshot("x"), transfer(), keyed(transfer(), "2"), keyed(transfer(), "3")}
+		reqs := []request{
+			keyed(transfer(), "1"), snapshot("x"), transfer(), keyed(transfer(), "2"), keyed(transfer(), "3"),
+		}
 		w.expectX("10 9 9 8 7", together(w, reqs...)...)
 		expect(w, "commits and groups", fmt.Sprint(w.a.stats().Commits, w.a.stats().Grouped), "1 1")
 		w.expectX("10 8 7", w.b.submit(w.Context(), reqs[0], reqs[3], reqs[4])()...)
@@ -134,7 +137,8 @@ var groupScenarios = []scenario{
 		w.a.mustTransact(locking("y"))
 		time.Sleep(moment)
 		checking := w.a.hold(onRecord)
-		w.a.submit(w.Context(), cluster.Transaction([]string{"x"}, []string{"y"}, func(values) values { return values{"y": "v"} }))
+		w.a.submit(w.Context(),
+			cluster.Transaction([]string{"x"}, []string{"y"}, func(values) values { return values{"y": "v"} }))
 		checking.await()
 		w.b.put("x", "new")
 		late := w.a.submit(w.Context(), snapshot("x", "y"))
@@ -151,7 +155,8 @@ var groupScenarios = []scenario{
 		}
 		limited.Collected = func(int) error { return errRefused }
 		expecting.Expected = func(string) bool { panic("a bug") }
-		replies := together(w, transfer(), failing, limited, afterCheck(transfer(), func() { panic("a bug") }), expecting, transfer())
+		replies := together(w, transfer(), failing, limited, afterCheck(transfer(), func() { panic("a bug") }),
+			expecting, transfer())
 		w.expectFailure("the function", replies[1].err, errRefused, coord.NotApplied)
 		w.expectFailure("the limit", replies[2].err, errRefused, coord.NotApplied)
 		w.expectX("10 panic panic 9", replies[0], replies[3], replies[4], replies[5])
@@ -173,7 +178,8 @@ var groupScenarios = []scenario{
 	}},
 	{"each member has its own limit of changes", nil, func(w *world) {
 		half := strings.Repeat("v", coord.MaxChangedBytes/2)
-		replies := together(w, writing(values{"x": half, "y": half + "v"}), writing(values{"x": half}), writing(values{"x": half + "v"}), writing(values{"x": "last"}))
+		replies := together(w, writing(values{"x": half, "y": half + "v"}), writing(values{"x": half}),
+			writing(values{"x": half + "v"}), writing(values{"x": "last"}))
 		w.expectFailure("the largest", replies[0].err, coord.ErrTransactionLimit, coord.NotApplied)
 		w.Must(errors.Join(replies[1].err, replies[2].err, replies[3].err))
 		expect(w, "commits", w.a.stats().Commits, 2)
@@ -257,7 +263,8 @@ var groupScenarios = []scenario{
 		expect(w, fmt.Sprintf("%d attempts are at most 10", attempts), attempts <= 10, true)
 	}},
 	{"a member that joins keeps its later deadline", nil, func(w *world) {
-		replies := w.a.submit(w.Context(), within(moment, transfer()), afterCheck(transfer(), func() { w.a.delay(onRecord, moment) }))()
+		replies := w.a.submit(w.Context(), within(moment, transfer()),
+			afterCheck(transfer(), func() { w.a.delay(onRecord, moment) }))()
 		w.expectX("9", replies[1])
 	}},
 	{"no commit begins that cannot end in time", nil, func(w *world) {

@@ -20,25 +20,28 @@ import (
 func transfersPerClient(t *testing.T, coordinators, clients int) []int {
 	const latency = 2 * time.Millisecond
 	done := make([]int, clients)
-	err := cluster.Try(t, cluster.Config{Seed: 1, Coordinators: coordinators, Latency: latency}, func(c *cluster.Cluster) {
-		keys := c.Fill("account", 10, "1000000")
-		ends := time.Now().Add(1200 * latency)
-		var all sync.WaitGroup
-		for i := range clients {
-			all.Go(func() {
-				e := c.Coordinators[i%coordinators].Engine()
-				random := rand.New(rand.NewPCG(1, uint64(i)))
-				for ; time.Now().Before(ends); done[i]++ {
-					pair := random.Perm(len(keys))
-					if _, err := e.Transactions.Transact(c.Context(), cluster.Transfer(keys[pair[0]], keys[pair[1]], 1)); err != nil {
-						c.Errorf("client %d: %v", i, err)
+	err := cluster.Try(t, cluster.Config{Seed: 1, Coordinators: coordinators, Latency: latency},
+		func(c *cluster.Cluster) {
+			keys := c.Fill("account", 10, "1000000")
+			ends := time.Now().Add(1200 * latency)
+			var all sync.WaitGroup
+			for i := range clients {
+				all.Go(func() {
+					e := c.Coordinators[i%coordinators].Engine()
+					random := rand.New(rand.NewPCG(1, uint64(i)))
+					for ; time.Now().Before(ends); done[i]++ {
+						pair := random.Perm(len(keys))
+						_, err := e.Transactions.Transact(c.Context(),
+							cluster.Transfer(keys[pair[0]], keys[pair[1]], 1))
+						if err != nil {
+							c.Errorf("client %d: %v", i, err)
+						}
+						time.Sleep(latency/4 + time.Duration(random.Int64N(int64(latency/4))))
 					}
-					time.Sleep(latency/4 + time.Duration(random.Int64N(int64(latency/4))))
-				}
-			})
-		}
-		all.Wait()
-	})
+				})
+			}
+			all.Wait()
+		})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,13 +55,14 @@ func sum(numbers []int) (total int) {
 	return total
 }
 
-// Round trips decide here, which is the worst case for several coordinators. The groups take turns, and each has a third
-// of the clients, so a third of the throughput is the most that is possible.
+// Round trips decide here, which is the worst case for several coordinators. The groups take turns, and each has a
+// third of the clients, so a third of the throughput is the most that is possible.
 func TestHotKeysWithSeveralCoordinators(t *testing.T) {
 	t.Parallel()
 	one := transfersPerClient(t, 1, 63)
 	three := transfersPerClient(t, 3, 63)
-	report := fmt.Sprintf("%d transfers with one coordinator, %d with three, from %d to %d for each client", sum(one), sum(three), slices.Min(three), slices.Max(three))
+	report := fmt.Sprintf("%d transfers with one coordinator, %d with three, from %d to %d for each client",
+		sum(one), sum(three), slices.Min(three), slices.Max(three))
 	t.Log(report)
 	if 5*sum(three) < sum(one) || 2*slices.Min(three) < slices.Max(three) {
 		t.Error(report)
@@ -76,7 +80,8 @@ func TestSilentMajorityIsNoQuorum(t *testing.T) {
 		c.AwaitUnlocked()
 		c.Node("n2").SetReach(cluster.Silent)
 		c.Node("n3").SetReach(cluster.Silent)
-		if _, err := transactions.Transact(c.Context(), cluster.Transfer(keys[0], keys[1], 1)); !errors.Is(err, coord.ErrNoQuorum) {
+		_, err = transactions.Transact(c.Context(), cluster.Transfer(keys[0], keys[1], 1))
+		if !errors.Is(err, coord.ErrNoQuorum) {
 			c.Errorf("got %v, want %v", err, coord.ErrNoQuorum)
 		}
 	})
@@ -114,9 +119,12 @@ func TestWriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
 	succeeded := 0
 	failed := 0
 	for timeout := 4 * latency; timeout <= 24*latency; timeout += latency {
-		cluster.Run(t, cluster.Config{Seed: 1, Coordinators: 1, Latency: latency, Options: func(o *engine.Options) { o.WriteTimeout = timeout }}, func(c *cluster.Cluster) {
+		cluster.Run(t, cluster.Config{
+			Seed: 1, Coordinators: 1, Latency: latency, Options: func(o *engine.Options) { o.WriteTimeout = timeout },
+		}, func(c *cluster.Cluster) {
 			for i := range 4 {
-				_, err := c.Engine().Transactions.Transact(c.Context(), cluster.Transfer(fmt.Sprint("from", i), fmt.Sprint("to", i), 1))
+				_, err := c.Engine().Transactions.Transact(c.Context(),
+					cluster.Transfer(fmt.Sprint("from", i), fmt.Sprint("to", i), 1))
 				switch {
 				case err == nil:
 					succeeded++

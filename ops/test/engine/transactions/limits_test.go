@@ -15,7 +15,8 @@ import (
 func exceeds(w *world, limit int, req coord.TransactionRequest) {
 	_, err := w.a.transact(req)
 	w.expectFailure("the transaction", err, coord.ErrTransactionLimit, coord.NotApplied)
-	expect(w, fmt.Sprintf("%q names %d", err, limit), strings.Contains(fmt.Sprint(err), fmt.Sprint(" ", limit, " ")), true)
+	expect(w, fmt.Sprintf("%q names %d", err, limit), strings.Contains(fmt.Sprint(err), fmt.Sprint(" ", limit, " ")),
+		true)
 	w.expectValues(values{"x": "10"})
 	expect(w, "aborts", w.b.stats().Aborts, 0)
 }
@@ -29,7 +30,8 @@ var limitScenarios = []scenario{
 	{"too many undeclared keys", nil, func(w *world) {
 		changes := numbered(coord.MaxUndeclaredKeys+1, "v")
 		changes["x"] = "v"
-		exceeds(w, coord.MaxUndeclaredKeys, cluster.Transaction(nil, []string{"x"}, func(values) values { return changes }))
+		exceeds(w, coord.MaxUndeclaredKeys,
+			cluster.Transaction(nil, []string{"x"}, func(values) values { return changes }))
 	}},
 	{"too large changes", nil, func(w *world) {
 		half := strings.Repeat("v", coord.MaxChangedBytes/2)
@@ -40,12 +42,15 @@ var limitScenarios = []scenario{
 		for key, value := range large {
 			w.a.put(key, value)
 		}
-		exceeds(w, coord.MaxCollectedBytes, cluster.Transaction(slices.Collect(maps.Keys(large)), []string{"x"}, func(values) values { return values{"x": "v"} }))
+		exceeds(w, coord.MaxCollectedBytes, cluster.Transaction(slices.Collect(maps.Keys(large)), []string{"x"},
+			func(values) values { return values{"x": "v"} }))
 	}},
 	{"large values are locked, committed and recovered", nil, func(w *world) {
 		large := strings.Repeat("v", 100*coord.ShortValueBytes)
 		w.a.put("x", large)
-		w.dieAfterCommit(cluster.Transaction(nil, []string{"x", "y"}, func(found values) values { return values{"y": found["x"]} }))
+		w.dieAfterCommit(cluster.Transaction(nil, []string{"x", "y"}, func(found values) values {
+			return values{"y": found["x"]}
+		}))
 		expect(w, "both have the value", w.b.get("x") == large && w.b.get("y") == large, true)
 	}},
 	{"internal keys cannot be named", nil, func(w *world) {
@@ -56,7 +61,9 @@ var limitScenarios = []scenario{
 	}},
 	{"a key that the function computes must be valid", nil, func(w *world) {
 		for _, key := range []string{"", strings.Repeat("k", keyname.MaxBytes+1)} {
-			_, err := w.a.transact(cluster.Transaction(nil, []string{"x"}, func(values) values { return values{"x": "v", key: "v"} }))
+			_, err := w.a.transact(cluster.Transaction(nil, []string{"x"}, func(values) values {
+				return values{"x": "v", key: "v"}
+			}))
 			w.expectFailure(fmt.Sprint("a key of ", len(key), " bytes"), err, coord.ErrInvalidRequest, coord.NotApplied)
 		}
 		w.expectValues(values{"x": "10"})

@@ -19,7 +19,11 @@ func locking(keys ...string) coord.TransactionRequest {
 func occupy(w *world, key string) *rule {
 	held := w.a.hold(on(key, coord.CallPrepare))
 	start(w, func() error {
-		return w.a.update(coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }})
+		return w.a.update(coord.UpdateRequest{
+			Tenant: cluster.Tenant,
+			Key:    key,
+			Update: func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil },
+		})
 	})
 	held.await()
 	return held
@@ -58,13 +62,16 @@ var lockScenarios = []scenario{
 		w.expectFailure("the change", updated(), coord.ErrNoQuorum, coord.InDoubt)
 		w.expectValues(values{"x": "10+"})
 	}},
-	{"conditional operations wait, and keep the lock", finds(mutant.CopyDropsLock, mutant.EditsThrough), func(w *world) {
-		w.dieAfterCommit(transfer())
-		req := appending("x")
-		req.Level = coord.All // so it proposes the locked version again
-		w.Must(w.b.update(req))
-		w.expectValues(values{"x": "9+", "y": "11"})
-	}},
+	{
+		"conditional operations wait, and keep the lock", finds(mutant.CopyDropsLock, mutant.EditsThrough),
+		func(w *world) {
+			w.dieAfterCommit(transfer())
+			req := appending("x")
+			req.Level = coord.All // so it proposes the locked version again
+			w.Must(w.b.update(req))
+			w.expectValues(values{"x": "9+", "y": "11"})
+		},
+	},
 	{"the write timeout after a lock is not the client's deadline", nil, func(w *world) {
 		w.dieAfterCommit(transfer())
 		w.b.delay(onRecord, 10*moment)
@@ -138,7 +145,8 @@ var lockScenarios = []scenario{
 		w.a.reject(onRecord)
 		w.b.reject(onRecord)
 		_, err := w.b.read("absent", coord.Quorum, time.Second)
-		expect(w, fmt.Sprintf("a read without the record fails for its quorum (%v)", err), errors.Is(err, coord.ErrNoQuorum), true)
+		expect(w, fmt.Sprintf("a read without the record fails for its quorum (%v)", err),
+			errors.Is(err, coord.ErrNoQuorum), true)
 		time.Sleep(cluster.TombstoneGrace + 20*time.Second)
 		w.b.heal()
 		w.expectValues(values{"expired": "new", "absent": "new"})

@@ -28,7 +28,8 @@ var queueScenarios = []scenario{
 		w.a.submit(w.Context(), transfer(), afterCheck(keyed(transfer(), "next group"), func() {
 			_, err := w.a.transact(within(moment, transfer()))
 			w.expectFailure("the transfer", err, coord.ErrContention, coord.NotApplied)
-			expect(w, fmt.Sprintf("%q is a rejection", err), strings.Contains(fmt.Sprint(err), "would have to wait"), true)
+			expect(w, fmt.Sprintf("%q is a rejection", err), strings.Contains(fmt.Sprint(err), "would have to wait"),
+				true)
 		}))()
 	}},
 	{"many transactions on different keys share commits", nil, func(w *world) {
@@ -46,7 +47,8 @@ var queueScenarios = []scenario{
 		unknown.Tenant = "unknown"
 		release := block(w)
 		manager := w.a.Engine().Transactions
-		replies := w.a.submit(w.Context(), transfer(), transfer(), within(time.Millisecond, transfer()), unknown, unknown)
+		replies := w.a.submit(w.Context(), transfer(), transfer(), within(time.Millisecond, transfer()),
+			unknown, unknown)
 		drained := start(w, func() error { return manager.Drain(w.Context()) })
 		time.Sleep(moment)
 		_, err := w.a.transact(transfer())
@@ -64,7 +66,10 @@ var queueScenarios = []scenario{
 	{"no client of three coordinators starves", nil, func(w *world) {
 		const clients, each = 30, 3
 		sides := []*side{w.a, w.b, {w: w, Coordinator: w.AddCoordinator(nil)}}
-		stop := repeat(w, clients, func(i int) error { _, err := sides[i%2].transact(within(time.Second, transfer())); return err })
+		stop := repeat(w, clients, func(i int) error {
+			_, err := sides[i%2].transact(within(time.Second, transfer()))
+			return err
+		})
 		for range each {
 			sides[2].mustTransact(within(time.Second, transfer()))
 		}

@@ -89,9 +89,12 @@ var rangeScenarios = []scenario{
 	{"the check notices a new key", finds(mutant.ChecksKnownKeys), func(w *world) {
 		betweenScans(w, everything, func() { w.b.put("d/2", "b") })
 	}},
-	{"the check notices a key that came and went", finds(mutant.SkipsDead, mutant.DeletionIsPlaceholder), func(w *world) {
-		betweenScans(w, everything, func() { w.b.put("d/1", "") })
-	}},
+	{
+		"the check notices a key that came and went", finds(mutant.SkipsDead, mutant.DeletionIsPlaceholder),
+		func(w *world) {
+			betweenScans(w, everything, func() { w.b.put("d/1", "") })
+		},
+	},
 	{"the check notices a longer span", finds(mutant.AnyReach), func(w *world) {
 		w.Must(w.b.write("d/0", "ends", moment/2))
 		betweenScans(w, 1, func() { w.b.put("d/1", "b") })
@@ -104,15 +107,18 @@ var rangeScenarios = []scenario{
 			})
 		})
 	}},
-	{"a scan waits for the lock of an absent key", finds(mutant.SkipsLockedAbsent, mutant.LockIsPlaceholder), func(w *world) {
-		var second func() values
-		w.a.mustTransact(afterCheck(booking("d/a"), func() {
-			second = start(w, func() values { return w.b.mustTransact(booking("d/b")) })
-			time.Sleep(moment)
-		}))
-		second()
-		w.expectValues(values{"d/a": "booked", "d/b": ""})
-	}},
+	{
+		"a scan waits for the lock of an absent key", finds(mutant.SkipsLockedAbsent, mutant.LockIsPlaceholder),
+		func(w *world) {
+			var second func() values
+			w.a.mustTransact(afterCheck(booking("d/a"), func() {
+				second = start(w, func() values { return w.b.mustTransact(booking("d/b")) })
+				time.Sleep(moment)
+			}))
+			second()
+			w.expectValues(values{"d/a": "booked", "d/b": ""})
+		},
+	},
 	{"a scan ends the transaction of a dead coordinator", nil, func(w *world) {
 		w.dieAfterCommit(booking("d/a"))
 		expect(w, "the folder", fmt.Sprint(w.b.list(folder(everything))), "map[d/a:booked]")
@@ -253,7 +259,9 @@ func onMinority(w *world, change func() error) *cluster.Node {
 	})
 	_ = change()
 	time.Sleep(moment)
-	return slices.MaxFunc(w.Nodes(), func(m, n *cluster.Node) int { return new(m.Head("d/1")).Compare(new(n.Head("d/1"))) })
+	return slices.MaxFunc(w.Nodes(), func(m, n *cluster.Node) int {
+		return new(m.Head("d/1")).Compare(new(n.Head("d/1")))
+	})
 }
 
 // listMinority lists a key whose write has reached one replica, and then reads the key without that replica.

@@ -55,7 +55,8 @@ var recordScenarios = []scenario{
 			retracted.CompareAndSwap(false, onRequest(coord.CallApply)(c) && c.Version.Tombstone)
 			return retracted.Load() && onRequest(coord.CallRead, coord.CallHead)(c)
 		})
-		w.expectFailure("the third attempt", w.a.update(appendingOnce("x")), coord.ErrIdempotencyUnavailable, coord.NotApplied)
+		w.expectFailure("the third attempt", w.a.update(appendingOnce("x")), coord.ErrIdempotencyUnavailable,
+			coord.NotApplied)
 		expect(w, "the record was retracted", retracted.Load(), true)
 		w.a.heal()
 		w.Must(w.a.update(appending("x"))) // The late version was chosen without this change, and must not take effect.
@@ -64,24 +65,29 @@ var recordScenarios = []scenario{
 		w.Must(w.a.update(appendingOnce("x")))
 		w.expectValues(values{"x": "10++"})
 	}},
-	{withRecords + "a retry is not rejected, whichever replica lacks the record", finds(mutant.ReserveAtOne), func(w *world) {
-		for _, n := range w.Nodes() {
-			w.a.Route(n).Set(cluster.Rejected)
-			for i := range 8 {
-				req := writeOnce(fmt.Sprint(n.ID, i))
-				w.a.putOnce(req.Key)
-				req.Rejection = errors.New("the quota is full")
-				_, err := w.b.Engine().KV.Write(w.Context(), req)
-				expect(w, "the error of the retry", err, nil)
+	{
+		withRecords + "a retry is not rejected, whichever replica lacks the record", finds(mutant.ReserveAtOne),
+		func(w *world) {
+			for _, n := range w.Nodes() {
+				w.a.Route(n).Set(cluster.Rejected)
+				for i := range 8 {
+					req := writeOnce(fmt.Sprint(n.ID, i))
+					w.a.putOnce(req.Key)
+					req.Rejection = errors.New("the quota is full")
+					_, err := w.b.Engine().KV.Write(w.Context(), req)
+					expect(w, "the error of the retry", err, nil)
+				}
+				w.a.Route(n).Set(cluster.Up)
+				time.Sleep(2 * time.Second)
 			}
-			w.a.Route(n).Set(cluster.Up)
-			time.Sleep(2 * time.Second)
-		}
-	}},
+		},
+	},
 	{withRecords + "listings omit them", finds(mutant.RecordsVisible), func(w *world) {
 		w.a.putOnce("x")
 		for _, after := range []*coord.Cursor{nil, {}} {
-			page, err := w.b.Engine().Keys(w.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Database: coord.AllDatabases, After: after, Limit: 10})
+			page, err := w.b.Engine().Keys(w.Context(), coord.KeysRequest{
+				Tenant: cluster.Tenant, Database: coord.AllDatabases, After: after, Limit: 10,
+			})
 			w.Must(err)
 			expect(w, "the keys", fmt.Sprint(slices.Sorted(slices.Values(page.Keys))), "[x y]")
 		}
@@ -92,12 +98,13 @@ var recordScenarios = []scenario{
 		ctx, cancel := context.WithTimeout(w.Context(), 3*time.Second)
 		defer cancel()
 		ended := start(w, func() error {
-			return w.b.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant}, func(u coord.WatchUpdate) error {
-				for _, k := range u.Keys {
-					seen[k.Key] = true
-				}
-				return nil
-			})
+			return w.b.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant},
+				func(u coord.WatchUpdate) error {
+					for _, k := range u.Keys {
+						seen[k.Key] = true
+					}
+					return nil
+				})
 		})
 		time.Sleep(time.Second)
 		w.a.putOnce("z")
@@ -151,7 +158,9 @@ var recordScenarios = []scenario{
 		// The retry of a plain write sends the version again, and must not claim that the write had no effect.
 		_, err := w.b.Engine().KV.Write(w.Context(), writeOnce("z"))
 		w.expectFailure("the retry of a plain write", err, coord.ErrNoQuorum, coord.InDoubt)
-		_, err = w.a.Engine().KV.Write(w.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "y", Delete: true, IdempotencyKey: "delete"})
+		_, err = w.a.Engine().KV.Write(w.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: "y", Delete: true, IdempotencyKey: "delete",
+		})
 		w.Must(err)
 	}},
 	{withRecords + "no wrong clock ends a record or a receipt", nil, func(w *world) {
@@ -172,7 +181,8 @@ var recordScenarios = []scenario{
 						return err
 					}
 					duplicate, err := send(second, key)
-					expect(w, fmt.Sprint("the retry of a ", kind, " with the skew ", skew, " is a duplicate"), duplicate || err != nil, true)
+					expect(w, fmt.Sprint("the retry of a ", kind, " with the skew ", skew, " is a duplicate"),
+						duplicate || err != nil, true)
 					return err
 				})
 			}
@@ -196,7 +206,8 @@ var recordScenarios = []scenario{
 		time.Sleep(cluster.IdempotencyTTL + 10*time.Second)
 		for _, n := range w.Nodes() {
 			for _, item := range n.Contents() {
-				expect(w, "a receipt or its tombstone is left", strings.HasPrefix(item.Position.Key, coord.ReceiptKey("")), false)
+				expect(w, "a receipt or its tombstone is left",
+					strings.HasPrefix(item.Position.Key, coord.ReceiptKey("")), false)
 			}
 		}
 	}},

@@ -144,21 +144,24 @@ var stampScenarios = []scenario{
 		w.refuseToForget(w.Nodes()[:2]...)
 		w.expectKeysStay()
 	}},
-	{withStamps + "keys go during a migration, once both rings have promised", finds(mutant.OldRingOnly), func(w *world) {
-		w.firstAttempts()
-		for _, n := range w.Nodes() {
-			n.Intercept(cluster.OnlyCatalog{Replica: n.Store()})
-		}
-		m := w.Resize(2)
-		w.AwaitStatus(m, coord.MigrationInProgress)
-		n1 := w.Node("n1")
-		w.refuseToForget(n1)
-		w.expectKeysStay()
-		n1.Intercept(n1.Store())
-		time.Sleep(15 * time.Second)
-		w.expectNoStampedKeys(w.Nodes()...)
-		w.AwaitStatus(m, coord.MigrationInProgress)
-	}},
+	{
+		withStamps + "keys go during a migration, once both rings have promised", finds(mutant.OldRingOnly),
+		func(w *world) {
+			w.firstAttempts()
+			for _, n := range w.Nodes() {
+				n.Intercept(cluster.OnlyCatalog{Replica: n.Store()})
+			}
+			m := w.Resize(2)
+			w.AwaitStatus(m, coord.MigrationInProgress)
+			n1 := w.Node("n1")
+			w.refuseToForget(n1)
+			w.expectKeysStay()
+			n1.Intercept(n1.Store())
+			time.Sleep(15 * time.Second)
+			w.expectNoStampedKeys(w.Nodes()...)
+			w.AwaitStatus(m, coord.MigrationInProgress)
+		},
+	},
 	{withStamps + "a node promises only at its epoch, and before it drops", finds(
 		mutant.AnyEpoch, mutant.DropsAboveHorizon,
 	), func(w *world) {

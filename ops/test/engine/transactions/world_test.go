@@ -27,7 +27,11 @@ type scenario struct {
 func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 
 func scenarios() (all []scenario) {
-	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios, stampScenarios} {
+	for _, of := range [][]scenario{
+		lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios,
+		groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios,
+		recordScenarios, stampScenarios,
+	} {
 		all = append(all, of...)
 	}
 	return slices.Concat(all, rangeScenarios, claimScenarios, placeholderScenarios, pinScenarios, panicScenarios)
@@ -93,7 +97,8 @@ func expect[T comparable](w *world, what string, got, want T) {
 
 // expectFailure checks the kind and the outcome of an error.
 func (w *world) expectFailure(what string, err, kind error, outcome coord.Outcome) {
-	if failure, ok := errors.AsType[*coord.WriteError](err); !ok || failure.Outcome != outcome || !errors.Is(err, kind) {
+	failure, ok := errors.AsType[*coord.WriteError](err)
+	if !ok || failure.Outcome != outcome || !errors.Is(err, kind) {
 		w.Errorf("%s: got error %v, want %v and %v", what, err, kind, outcome)
 	}
 }
@@ -128,7 +133,9 @@ func (s *side) get(key string) string {
 }
 
 func (s *side) write(key, value string, ttl time.Duration) error {
-	_, err := s.Engine().KV.Write(s.w.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte(value), Delete: value == "", TTL: ttl})
+	_, err := s.Engine().KV.Write(s.w.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: key, Value: []byte(value), Delete: value == "", TTL: ttl,
+	})
 	return err
 }
 
@@ -136,9 +143,16 @@ func (s *side) put(key, value string) { s.w.Must(s.write(key, value, 0)) }
 
 // appending is a conditional operation that appends a plus sign.
 func appending(key string) coord.UpdateRequest {
-	return coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, NeedsValue: true, Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-		return coord.Mutation{Kind: coord.MutationSet, Value: []byte(string(found.Value) + "+")}, string(found.Value)
-	}}
+	return coord.UpdateRequest{
+		Tenant:     cluster.Tenant,
+		Key:        key,
+		NeedsValue: true,
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			return coord.Mutation{
+				Kind: coord.MutationSet, Value: []byte(string(found.Value) + "+"),
+			}, string(found.Value)
+		},
+	}
 }
 
 func (s *side) update(req coord.UpdateRequest) error {

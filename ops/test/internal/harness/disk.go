@@ -13,7 +13,9 @@ type Disk struct {
 }
 
 // StartProgram is like the function StartProgram, for a process that uses the disk.
-func (d *Disk) StartProgram(t *testing.T, program string, up func(p *Process, line string) bool, args ...string) *Process {
+func (d *Disk) StartProgram(
+	t *testing.T, program string, up func(p *Process, line string) bool, args ...string,
+) *Process {
 	t.Helper()
 	return startWith(t, func(p *Process) error { return d.start(p.Cmd, p.Done) }, program, up, args)
 }

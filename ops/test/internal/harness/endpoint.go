@@ -102,7 +102,8 @@ func (e Endpoint) Feed(stdin io.Reader, args ...string) (stdout, stderr string, 
 	if flags < 0 {
 		flags = len(args)
 	}
-	return runCommand(context.Background(), e.T, stdin, e.Env(), slices.Insert(slices.Clone(args), flags, "-addr", e.GRPC))
+	return runCommand(context.Background(), e.T, stdin, e.Env(),
+		slices.Insert(slices.Clone(args), flags, "-addr", e.GRPC))
 }
 
 // RunCommand runs the program, and returns what it printed and its exit code.

@@ -172,14 +172,16 @@ func firstViolation(operations []porcupine.Operation) string {
 		return seen
 	}
 	at := sort.Search(len(operations), func(i int) bool {
-		return porcupine.CheckOperationsTimeout(registerModel, until(operations[i].Return), 10*time.Second) == porcupine.Illegal
+		return porcupine.CheckOperationsTimeout(registerModel, until(operations[i].Return),
+			10*time.Second) == porcupine.Illegal
 	})
 	if at == len(operations) {
 		return "only as a whole"
 	}
 	var text strings.Builder
 	for _, op := range operations[max(at-25, 0):min(at+3, len(operations))] {
-		fmt.Fprintf(&text, "client %d, %v to %v: %+v, %+v\n", op.ClientId, time.Duration(op.Call), time.Duration(op.Return), op.Input, op.Output)
+		fmt.Fprintf(&text, "client %d, %v to %v: %+v, %+v\n",
+			op.ClientId, time.Duration(op.Call), time.Duration(op.Return), op.Input, op.Output)
 	}
 	for _, op := range operations {
 		if op.Return == InDoubt {

@@ -65,7 +65,9 @@ func StartProgram(t *testing.T, program string, up func(p *Process, line string)
 	return startWith(t, func(p *Process) error { return p.Cmd.Start() }, program, up, args)
 }
 
-func startWith(t *testing.T, start func(*Process) error, program string, up func(p *Process, line string) bool, args []string) *Process {
+func startWith(
+	t *testing.T, start func(*Process) error, program string, up func(p *Process, line string) bool, args []string,
+) *Process {
 	t.Helper()
 	p := &Process{Endpoint: Endpoint{T: t}, Cmd: exec.Command(program, args...), Done: make(chan struct{})}
 	// A process that is killed leaves its temporary files behind. Main removes them.

@@ -50,7 +50,8 @@ func Program() string {
 
 // Build builds the program at path, with additional flags of "go build".
 func Build(path string, flags ...string) error {
-	cmd := exec.Command("go", append(append([]string{"build", "-o", path}, flags...), "github.com/pairdb/coordinator")...)
+	cmd := exec.Command("go",
+		append(append([]string{"build", "-o", path}, flags...), "github.com/pairdb/coordinator")...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build: %w\n%s", err, out)

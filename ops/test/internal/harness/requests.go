@@ -19,7 +19,9 @@ import (
 func Write(t *testing.T, client pb.CoordinatorServiceClient, key, value, level string) error {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: key, Value: []byte(value), Consistency: level})
+	_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+		TenantId: "default", Key: key, Value: []byte(value), Consistency: level,
+	})
 	return err
 }
 

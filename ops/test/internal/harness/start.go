@@ -51,7 +51,9 @@ func ServingLine(p *Process, line string) bool {
 // StartStorage starts a storage node with its data in dir.
 func StartStorage(t *testing.T, id, dir string, args ...string) *Process {
 	t.Helper()
-	p := Start(t, ServingLine, append([]string{"storage", "-id", id, "-data", dir, "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0"}, args...)...)
+	p := Start(t, ServingLine, append([]string{
+		"storage", "-id", id, "-data", dir, "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0",
+	}, args...)...)
 	p.Dir = dir
 	return p
 }

@@ -45,7 +45,8 @@ func AwaitMigration(t *testing.T, client pb.CoordinatorServiceClient, id, want s
 		}
 		last = m
 		if m.GetStatus() != want {
-			return fmt.Errorf("migration %s is %s (%v, %s), want %s", id, m.GetStatus(), m.GetProgress(), m.GetErrorMessage(), want)
+			return fmt.Errorf("migration %s is %s (%v, %s), want %s",
+				id, m.GetStatus(), m.GetProgress(), m.GetErrorMessage(), want)
 		}
 		return nil
 	})

@@ -18,14 +18,16 @@ func TestBucketWithVersionsAndAPolicy(t *testing.T) {
 	nightly := []string{"backup", "-out", "s3://" + bucket + "/p/", "-keep", "30d"}
 	expectNote := func(source shell, want bool) {
 		t.Helper()
-		if out, err := source.command(nightly...).CombinedOutput(); err != nil || strings.Contains(string(out), "lifecycle rule") != want {
+		out, err := source.command(nightly...).CombinedOutput()
+		if err != nil || strings.Contains(string(out), "lifecycle rule") != want {
 			t.Errorf("%v: %s", err, out)
 		}
 	}
 	expectNote(source, false)
 	s.intercept(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Method == http.MethodPut {
-			if r.Header.Get("X-Amz-Server-Side-Encryption") != "aws:kms" || r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id") != "k" {
+			if r.Header.Get("X-Amz-Server-Side-Encryption") != "aws:kms" ||
+				r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id") != "k" {
 				w.WriteHeader(http.StatusForbidden)
 				return
 			}

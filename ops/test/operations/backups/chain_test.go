@@ -38,7 +38,8 @@ func TestNightlyBackups(t *testing.T) {
 	all := s.expect(location, "full incremental incremental")
 	for _, e := range all {
 		for _, suffix := range []string{".json", ".backup.age"} {
-			if data := s.get("night ly/" + e.Name + suffix); bytes.Contains(data, []byte("weekday")) || bytes.Contains(data, []byte("sunday")) {
+			data := s.get("night ly/" + e.Name + suffix)
+			if bytes.Contains(data, []byte("weekday")) || bytes.Contains(data, []byte("sunday")) {
 				t.Errorf("%s%s reveals a key or a value", e.Name, suffix)
 			}
 		}
@@ -62,7 +63,8 @@ func TestNightlyBackups(t *testing.T) {
 
 	must.Succeed(t, s.put(middle, intact))
 	for i, day := range []string{"sunday", "monday", "tuesday"} {
-		target.run("restore", location, "-identity", spareIdentity, "-identity", wrongIdentity, "-at", all[i].Time.Add(time.Nanosecond).Format(time.RFC3339Nano))
+		target.run("restore", location, "-identity", spareIdentity, "-identity", wrongIdentity,
+			"-at", all[i].Time.Add(time.Nanosecond).Format(time.RFC3339Nano))
 		if got := strings.TrimSpace(target.run("get", "-tenant", "shop", "weekday")); got != day {
 			t.Errorf("the backup of %s has %q", day, got)
 		}
@@ -70,7 +72,8 @@ func TestNightlyBackups(t *testing.T) {
 
 	// Retention leaves alone the backups of the restored cluster and of one tenant, and other objects.
 	target.run(nightly...)
-	target.fails("of this cluster itself", "restore", location, "-identity", identity) // its restore may have been incomplete
+	// its restore may have been incomplete
+	target.fails("of this cluster itself", "restore", location, "-identity", identity)
 	target.run("restore", location, "-identity", identity, "-cluster", all[0].Cluster)
 	target.run("restore", location, "-identity", identity, "-as-new", "-all-tenants", "-plan")
 	source.run("backup", "-out", location, "-tenant", "shop")
@@ -130,7 +133,8 @@ func TestLastBackupMetric(t *testing.T) {
 	if int64(at) < before-1 || int64(at) > time.Now().Unix() {
 		t.Fatalf("the metric is %v after a backup at %d", at, before)
 	}
-	if out, _, _ := first.Command("status"); !strings.Contains(out, "ago, at "+time.Unix(int64(at), 0).UTC().Format(time.RFC3339)) {
+	out, _, _ := first.Command("status")
+	if !strings.Contains(out, "ago, at "+time.Unix(int64(at), 0).UTC().Format(time.RFC3339)) {
 		t.Errorf("status does not show the backup:\n%s", out)
 	}
 	first.Terminate()

@@ -94,7 +94,8 @@ func TestFailedUploads(t *testing.T) {
 	if left := s.expect(location, "full")[0].Name; left == good {
 		t.Error("the old backup is left")
 	}
-	if _, err := s.client.StatObject(t.Context(), bucket, old, minio.StatObjectOptions{}); minio.ToErrorResponse(err).Code != minio.NoSuchKey {
+	_, err := s.client.StatObject(t.Context(), bucket, old, minio.StatObjectOptions{})
+	if minio.ToErrorResponse(err).Code != minio.NoSuchKey {
 		t.Errorf("the object without a manifest: %v", err)
 	}
 	page, err := s.client.ListMultipartUploads(t.Context(), bucket, "p/", "", "", "/", 100)
@@ -114,7 +115,8 @@ func TestS3Environment(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	list := []string{"backup", "list", "s3://" + bucket}
-	s.with("AWS_ENDPOINT_URL=http://127.0.0.1:1", "AWS_ENDPOINT_URL_S3=http://"+s.address, "AWS_REGION=us-east-1").run(list...)
+	s.with("AWS_ENDPOINT_URL=http://127.0.0.1:1", "AWS_ENDPOINT_URL_S3=http://"+s.address,
+		"AWS_REGION=us-east-1").run(list...)
 	s.with("AWS_ENDPOINT_URL="+s.address).fails("want https://HOST", list...)
 	s.with("AWS_CA_BUNDLE=").fails("$AWS_CA_BUNDLE names", list...)
 	s.with("AWS_SECRET_ACCESS_KEY=wrong").fails("SignatureDoesNotMatch", list...)
@@ -124,7 +126,8 @@ func TestS3Environment(t *testing.T) {
 	keyless := s.with("AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY=")
 	file := filepath.Join(t.TempDir(), "file")
 	keyless.fails("none found", list...)
-	must.Succeed(t, os.WriteFile(file, fmt.Appendf(nil, "[job]\naws_access_key_id = %s\naws_secret_access_key = %s\n", accessKey, secretKey), 0o600))
+	must.Succeed(t, os.WriteFile(file, fmt.Appendf(nil, "[job]\naws_access_key_id = %s\naws_secret_access_key = %s\n",
+		accessKey, secretKey), 0o600))
 	keyless.with("AWS_SHARED_CREDENTIALS_FILE="+file, "AWS_PROFILE=job").run(list...)
 	keyless.with("AWS_SHARED_CREDENTIALS_FILE="+file, "AWS_PROFILE=absent").fails("shared credentials file", list...)
 
@@ -135,7 +138,8 @@ func TestS3Environment(t *testing.T) {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}
-		fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResult><Credentials>
+		fmt.Fprintf(w,
+			`<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResult><Credentials>
 			<AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><Expiration>2100-01-01T00:00:00Z</Expiration>
 			</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`, accessKey, secretKey)
 	}))

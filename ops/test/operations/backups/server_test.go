@@ -53,7 +53,9 @@ func startServer(t *testing.T) *server {
 	}
 	s := &server{address: harness.FreeAddress(t)}
 	dir := t.TempDir()
-	s.args = []string{"serve", "s3", dir, "--addr", s.address, "--auth-key", accessKey + "," + secretKey, "--config", ""}
+	s.args = []string{
+		"serve", "s3", dir, "--addr", s.address, "--auth-key", accessKey + "," + secretKey, "--config", "",
+	}
 	if filepath.Base(*serverProgram) == "weed" {
 		s.args = seaweedArguments(t, dir, s.address)
 	}
@@ -68,11 +70,19 @@ func startServer(t *testing.T) *server {
 	proxy.StartTLS()
 	t.Cleanup(proxy.Close)
 	ca := filepath.Join(t.TempDir(), "ca.pem")
-	must.Succeed(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: proxy.Certificate().Raw}), 0o600))
-	s.shell = shell{t, []string{"AWS_ENDPOINT_URL=" + proxy.URL, "AWS_CA_BUNDLE=" + ca, "AWS_ACCESS_KEY_ID=" + accessKey, "AWS_SECRET_ACCESS_KEY=" + secretKey}}
+	must.Succeed(t, os.WriteFile(ca,
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: proxy.Certificate().Raw}), 0o600))
+	s.shell = shell{
+		t, []string{
+			"AWS_ENDPOINT_URL=" + proxy.URL, "AWS_CA_BUNDLE=" + ca, "AWS_ACCESS_KEY_ID=" + accessKey,
+			"AWS_SECRET_ACCESS_KEY=" + secretKey,
+		},
+	}
 
 	var err error
-	s.client, err = minio.NewCore(s.address, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: "us-east-1", MaxRetries: 1})
+	s.client, err = minio.NewCore(s.address, &minio.Options{
+		Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: "us-east-1", MaxRetries: 1,
+	})
 	must.Succeed(t, err)
 	s.start()
 	return s
@@ -81,10 +91,17 @@ func startServer(t *testing.T) *server {
 func seaweedArguments(t *testing.T, dir, address string) []string {
 	config := filepath.Join(dir, "s3.json")
 	must.Succeed(t, os.WriteFile(config, fmt.Appendf(nil,
-		`{"identities": [{"name": "test", "credentials": [{"accessKey": %q, "secretKey": %q}], "actions": ["Admin"]}]}`, accessKey, secretKey), 0o600))
+		`{"identities": [{"name": "test", "credentials": [{"accessKey": %q, "secretKey": %q}], "actions": ["Admin"]}]}`,
+		accessKey, secretKey), 0o600))
 	_, port := harness.SplitAddress(t, address)
-	args := []string{"server", "-ip=127.0.0.1", "-dir=" + dir, "-volume.max=100", "-master.volumeSizeLimitMB=256", "-s3", "-s3.config=" + config, "-s3.port.iceberg=0", fmt.Sprint("-s3.port=", port)}
-	for _, name := range []string{"master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port", "filer.port.grpc", "s3.port.grpc"} {
+	args := []string{
+		"server", "-ip=127.0.0.1", "-dir=" + dir, "-volume.max=100", "-master.volumeSizeLimitMB=256", "-s3",
+		"-s3.config=" + config, "-s3.port.iceberg=0", fmt.Sprint("-s3.port=", port),
+	}
+	for _, name := range []string{
+		"master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port",
+		"filer.port.grpc", "s3.port.grpc",
+	} {
 		_, port := harness.SplitAddress(t, harness.FreeAddress(t))
 		args = append(args, fmt.Sprintf("-%s=%d", name, port))
 	}
@@ -105,7 +122,8 @@ func (s *server) start() {
 }
 
 func (s *server) put(key string, data []byte) error {
-	_, err := s.client.Client.PutObject(s.Context(), bucket, key, bytes.NewReader(data), int64(len(data)), minio.PutObjectOptions{})
+	_, err := s.client.Client.PutObject(s.Context(), bucket, key, bytes.NewReader(data), int64(len(data)),
+		minio.PutObjectOptions{})
 	return err
 }
 

@@ -79,7 +79,8 @@ func TestWeekOfBackups(t *testing.T) {
 	for day, e := range s.expect(location, "full"+strings.Repeat(" incremental", days-1)) {
 		t.Run(fmt.Sprint("day ", day), func(t *testing.T) {
 			target := shell{t, s.env}.at(harness.StartDev(t, "-data", t.TempDir()))
-			measure(t, target.command("restore", location, "-identity", identity, "-at", e.Time.Add(time.Nanosecond).Format(time.RFC3339Nano)))
+			measure(t, target.command("restore", location, "-identity", identity,
+				"-at", e.Time.Add(time.Nanosecond).Format(time.RFC3339Nano)))
 			compare(target, day)
 		})
 	}
@@ -98,7 +99,8 @@ func change(s shell, client pb.CoordinatorServiceClient, day int) {
 		switch value := valueOn(key, day); {
 		case day > 0 && value == valueOn(key, day-1):
 		case value == "":
-			_, err := client.DeleteKeyValue(s.Context(), &pb.DeleteKeyValueRequest{TenantId: "default", Key: strconv.Itoa(key)})
+			_, err := client.DeleteKeyValue(s.Context(),
+				&pb.DeleteKeyValueRequest{TenantId: "default", Key: strconv.Itoa(key)})
 			must.Succeed(s.T, err)
 		default:
 			fmt.Fprintf(lines, `{"key":"%d","value":"%s"}`+"\n", key, value)

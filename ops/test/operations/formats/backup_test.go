@@ -43,11 +43,13 @@ func wantNewChain(t *testing.T, coordinator *harness.Process, release string) {
 	bucket := unpack(t, filepath.Join(release, bucketArchive))
 	file := filepath.Join(t.TempDir(), "next")
 	since := []string{"backup", "-out", file, "-since", filepath.Join(release, incrementalBackup)}
-	if output := run(t, coordinator, since...); !strings.Contains(output, "making a full backup") || strings.Contains(output, "another cluster") {
+	output := run(t, coordinator, since...)
+	if !strings.Contains(output, "making a full backup") || strings.Contains(output, "another cluster") {
 		t.Errorf("the next file: %s", output)
 	}
 	for _, incremental := range []bool{false, true} {
-		if output := run(t, coordinator, "backup", "-out", bucket+"/"); strings.Contains(output, "changed since") != incremental || !strings.Contains(output, "as of") {
+		output := run(t, coordinator, "backup", "-out", bucket+"/")
+		if strings.Contains(output, "changed since") != incremental || !strings.Contains(output, "as of") {
 			t.Errorf("the next backup in the bucket: %s", output)
 		}
 	}

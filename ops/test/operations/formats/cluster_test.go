@@ -39,13 +39,15 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		if versions := wantEntries(t, client, atCrash); !maps.Equal(versions, was.Versions) {
 			t.Errorf("the versions are %v, and were %v", versions, was.Versions)
 		}
-		if got := must.Value(client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: locked}))(t); string(got.Value) != "committed" {
+		got := must.Value(client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: locked}))(t)
+		if string(got.Value) != "committed" {
 			t.Errorf("the key of the transaction is %v", got)
 		}
 		if got := must.Value(client.WriteKeyValue(t.Context(), writeOnce()))(t); !got.IsDuplicate {
 			t.Errorf("a repeated write returns %v", got)
 		}
-		if got := must.Value(client.IncrementKeyValue(t.Context(), incrementOnce()))(t); !got.IsDuplicate || got.Value != 42 {
+		if got := must.Value(client.IncrementKeyValue(t.Context(), incrementOnce()))(t); !got.IsDuplicate ||
+			got.Value != 42 {
 			t.Errorf("a repeated increment returns %v", got)
 		}
 		wantTokens(t, client, was)
@@ -53,7 +55,8 @@ func testCluster(t *testing.T, kind string, except ...string) {
 			wantRevocations(t, client, was)
 		}
 		if filepath.Base(release) != firstRelease {
-			if got := must.Value(client.Transact(t.Context(), transactOnce()))(t); !got.IsDuplicate || string(got.Results[1].Value) != "5" {
+			got := must.Value(client.Transact(t.Context(), transactOnce()))(t)
+			if !got.IsDuplicate || string(got.Results[1].Value) != "5" {
 				t.Errorf("a repeated transaction returns %v", got)
 			}
 		} else if kind == withBadger {
@@ -82,7 +85,9 @@ func register(t *testing.T, client pb.CoordinatorServiceClient, id, address stri
 	host, port := harness.SplitAddress(t, address)
 	var added *pb.AddStorageNodeResponse
 	harness.Eventually(t, harness.StartTimeout, func() (err error) {
-		added, err = client.AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: port, VirtualNodes: 4})
+		added, err = client.AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{
+			NodeId: id, Host: host, Port: port, VirtualNodes: 4,
+		})
 		return err
 	})
 	if added.MigrationId != "" {
@@ -125,12 +130,17 @@ func wantTokens(t *testing.T, client pb.CoordinatorServiceClient, was observed) 
 	if got := must.Value(client.AcquireLease(t.Context(), renewal))(t); got.FencingToken != was.FencingToken {
 		t.Errorf("the renewal of the lease returns %v", got)
 	}
-	if got := must.Value(client.ListKeys(t.Context(), &pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageToken: was.PageToken}))(t); len(got.Keys) != 1 {
+	got := must.Value(client.ListKeys(t.Context(),
+		&pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageToken: was.PageToken}))(t)
+	if len(got.Keys) != 1 {
 		t.Errorf("the second page is %v", got)
 	}
-	watch := must.Value(client.WatchKeys(t.Context(), &pb.WatchKeysRequest{TenantId: tenant, ResumeToken: was.ResumeToken}))(t)
+	watch := must.Value(client.WatchKeys(t.Context(),
+		&pb.WatchKeysRequest{TenantId: tenant, ResumeToken: was.ResumeToken}))(t)
 	for added := false; !added; {
-		added = slices.ContainsFunc(must.Value(watch.Recv())(t).Changes, func(c *pb.KeyChange) bool { return c.Key == "added" })
+		added = slices.ContainsFunc(must.Value(watch.Recv())(t).Changes, func(c *pb.KeyChange) bool {
+			return c.Key == "added"
+		})
 	}
 }
 
@@ -171,11 +181,14 @@ func TestDataDirectory(t *testing.T) {
 	eachRelease(t, func(t *testing.T, release string) {
 		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
 		emptyStores(t, withBadger, dir).upgrade(t)
-		node := must.Value(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
+		node := must.Value(pebble.OpenNode(pebble.NodeOptions{
+			ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1,
+		}))(t)
 		defer node.Close()
 		heads := headsOf(t, node)
 		lock := heads[locked].Lock
-		if !heads["deleted"].Tombstone || heads[expired].Expires == 0 || lock == nil || heads[coord.RecordKey(lock.Record)].Timestamp == 0 {
+		if !heads["deleted"].Tombstone || heads[expired].Expires == 0 || lock == nil ||
+			heads[coord.RecordKey(lock.Record)].Timestamp == 0 {
 			t.Fatalf("a tombstone, an expired value, a lock or its record is missing: %v", heads)
 		}
 		if was := readJSON[observed](t, filepath.Join(dir, observedFile)); was.Stamp != 0 {
@@ -183,7 +196,10 @@ func TestDataDirectory(t *testing.T) {
 		}
 		// The node has promised the ballot of the lock. After a crash, that holds for every key.
 		done := make(caller, 1)
-		call := &coord.Call{Kind: coord.CallPrepare, Intent: coord.IntentPropose, Keyspace: tenant, Key: "new", Token: ring.KeyToken(tenant, "new"), Caller: done}
+		call := &coord.Call{
+			Kind: coord.CallPrepare, Intent: coord.IntentPropose, Keyspace: tenant, Key: "new",
+			Token: ring.KeyToken(tenant, "new"), Caller: done,
+		}
 		call.Version.Timestamp = heads[locked].Timestamp - 1
 		call.Version.Writer = heads[locked].Writer
 		node.Do(call)
@@ -200,7 +216,8 @@ func (c caller) Done(call *coord.Call) { c <- call }
 // headsOf returns what a node holds, by key.
 func headsOf(t *testing.T, node coord.Replica) map[string]coord.Head {
 	heads := map[string]coord.Head{}
-	for _, item := range must.Value(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
+	for _, item := range must.Value(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(
+		t).Items {
 		heads[item.Position.Key] = item.Head
 	}
 	return heads
@@ -211,20 +228,28 @@ func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
 	eachRelease(t, func(t *testing.T, release string) {
 		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
 		emptyStores(t, withBadger, dir).upgrade(t)
-		node := must.Value(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
+		node := must.Value(pebble.OpenNode(pebble.NodeOptions{
+			ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1,
+		}))(t)
 		defer node.Close()
 		want := map[string][]string{}
-		for _, item := range must.Value(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
+		for _, item := range must.Value(node.Scan(t.Context(),
+			coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(
+			t).Items {
 			want[item.Position.Keyspace] = append(want[item.Position.Keyspace], item.Position.Key)
 		}
 		for keyspace, keys := range want {
 			var page coord.ScanPage
 			harness.Eventually(t, harness.StartTimeout, func() (err error) {
-				page, err = node.Scan(t.Context(), coord.ScanRequest{Keyspace: keyspace, Order: coord.ByName, Limit: 1000})
+				page, err = node.Scan(t.Context(), coord.ScanRequest{
+					Keyspace: keyspace, Order: coord.ByName, Limit: 1000,
+				})
 				return err
 			})
 			slices.Sort(keys)
-			if !slices.EqualFunc(page.Items, keys, func(item coord.ScanItem, key string) bool { return item.Position.Key == key }) {
+			if !slices.EqualFunc(page.Items, keys, func(item coord.ScanItem, key string) bool {
+				return item.Position.Key == key
+			}) {
 				t.Errorf("keyspace %q lists %v, want %q", keyspace, page.Items, keys)
 			}
 		}

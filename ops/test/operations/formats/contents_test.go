@@ -63,7 +63,9 @@ func entries(t *testing.T) []entry {
 }
 
 func collected(t *testing.T, key string, kind coord.ValueType, members string) entry {
-	return entry{key: key, value: string(must.Value(collection.FromJSON(kind, []byte(members)))(t)), kind: kind.String()}
+	return entry{
+		key: key, value: string(must.Value(collection.FromJSON(kind, []byte(members)))(t)), kind: kind.String(),
+	}
 }
 
 // Keys that other requests than plain writes have made.
@@ -82,7 +84,9 @@ func writeOnce() *pb.WriteKeyValueRequest {
 }
 
 func incrementOnce() *pb.IncrementKeyValueRequest {
-	return &pb.IncrementKeyValueRequest{TenantId: tenant, Key: counter, Initial: 40, Delta: 2, IdempotencyKey: "increment-1"}
+	return &pb.IncrementKeyValueRequest{
+		TenantId: tenant, Key: counter, Initial: 40, Delta: 2, IdempotencyKey: "increment-1",
+	}
 }
 
 func transactOnce() *pb.TransactRequest {
@@ -126,13 +130,15 @@ func wantEntries(t *testing.T, client pb.CoordinatorServiceClient, last stage) (
 		got, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: key, Raw: true})
 		switch {
 		case e.value == "" && harness.ReasonOf(err) == "KEY_NOT_FOUND":
-		case err != nil || e.value == "" || !bytes.Equal(got.Value, []byte(e.value)) || got.Type != e.kind || got.ExpiresAtMs != e.expires:
+		case err != nil || e.value == "" || !bytes.Equal(got.Value, []byte(e.value)) || got.Type != e.kind ||
+			got.ExpiresAtMs != e.expires:
 			t.Errorf("%q is %.200v, %v; want %.200v", key, got.String(), err, fmt.Sprintf("%+v", e))
 		default:
 			versions[fmt.Sprintf("%q", key)] = got.Version
 		}
 	}
-	if limits := must.Value(client.GetTenantLimits(t.Context(), &pb.GetTenantLimitsRequest{TenantId: tenant}))(t); limits.GetSet().GetStoredBytes() != tenantBytes {
+	limits := must.Value(client.GetTenantLimits(t.Context(), &pb.GetTenantLimitsRequest{TenantId: tenant}))(t)
+	if limits.GetSet().GetStoredBytes() != tenantBytes {
 		t.Errorf("the limits are %v", limits)
 	}
 	return versions

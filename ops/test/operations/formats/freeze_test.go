@@ -36,7 +36,8 @@ func TestFreeze(t *testing.T) {
 	must.Succeed(t, os.Mkdir(recordingDir, 0o700))
 	t.Cleanup(func() { os.RemoveAll(recordingDir) })
 	out := t.TempDir()
-	must.Succeed(t, os.WriteFile(filepath.Join(out, descriptorsFile), must.Value(proto.Marshal(compile(t, sources(t))))(t), 0o644))
+	must.Succeed(t, os.WriteFile(filepath.Join(out, descriptorsFile),
+		must.Value(proto.Marshal(compile(t, sources(t))))(t), 0o644))
 	for _, kind := range []string{withBadger, withCluster, withRedis} {
 		dir := filepath.Join(recordingDir, kind)
 		must.Succeed(t, os.Mkdir(dir, 0o700))
@@ -86,7 +87,9 @@ func (r *recording) record(backups string) {
 	}
 	r.start()
 	harness.Eventually(r.T, harness.StartTimeout, func() error {
-		_, err := r.client.ReadKeyValue(r.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: once, Consistency: "all"})
+		_, err := r.client.ReadKeyValue(r.Context(), &pb.ReadKeyValueRequest{
+			TenantId: tenant, Key: once, Consistency: "all",
+		})
 		return err
 	})
 	r.backUp(backups, func() {
@@ -117,7 +120,8 @@ func (r *recording) createTenant() (keyspace string) {
 	must.Value(r.client.CreateTenant(r.Context(), &pb.CreateTenantRequest{TenantId: tenant}))(r.T)
 	must.Value(r.client.DeleteTenant(r.Context(), &pb.DeleteTenantRequest{TenantId: tenant}))(r.T)
 	must.Value(r.client.CreateTenant(r.Context(), &pb.CreateTenantRequest{TenantId: tenant}))(r.T)
-	must.Value(r.client.SetTenantLimits(r.Context(), &pb.SetTenantLimitsRequest{TenantId: tenant, StoredBytes: proto.Int64(tenantBytes)}))(r.T)
+	must.Value(r.client.SetTenantLimits(r.Context(),
+		&pb.SetTenantLimitsRequest{TenantId: tenant, StoredBytes: proto.Int64(tenantBytes)}))(r.T)
 	return must.Value(r.client.GetTenant(r.Context(), &pb.GetTenantRequest{TenantId: tenant}))(r.T).Keyspace
 }
 
@@ -126,7 +130,8 @@ func (r *recording) write(now stage) {
 		switch {
 		case e.stage != now:
 		case e.value == "":
-			must.Value(r.client.DeleteKeyValue(r.Context(), &pb.DeleteKeyValueRequest{TenantId: tenant, Key: e.key}))(r.T)
+			must.Value(r.client.DeleteKeyValue(r.Context(), &pb.DeleteKeyValueRequest{TenantId: tenant, Key: e.key}))(
+				r.T)
 		default:
 			must.Value(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
 				TenantId: tenant, Key: e.key, Value: []byte(e.value), Type: e.kind, ExpiresAtMs: e.expires, Raw: true,
@@ -139,7 +144,8 @@ func (r *recording) writeOthers() {
 	must.Value(r.client.WriteKeyValue(r.Context(), writeOnce()))(r.T)
 	must.Value(r.client.IncrementKeyValue(r.Context(), incrementOnce()))(r.T)
 	must.Value(r.client.Transact(r.Context(), transactOnce()))(r.T)
-	must.Value(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{TenantId: tenant, Key: expired, Value: []byte("gone"), TtlSeconds: 1}))(r.T)
+	must.Value(r.client.WriteKeyValue(r.Context(),
+		&pb.WriteKeyValueRequest{TenantId: tenant, Key: expired, Value: []byte("gone"), TtlSeconds: 1}))(r.T)
 }
 
 // writeStamped leaves a stamped record and a stamped receipt, and waits for the horizon that they cause.
@@ -172,7 +178,9 @@ func (r *recording) backUp(out string, change func()) {
 	run(r.T, r.coordinator, "backup", "-out", full)
 	run(r.T, r.coordinator, toBucket...)
 	change()
-	for _, args := range [][]string{{"backup", "-out", filepath.Join(out, incrementalBackup), "-since", full}, toBucket} {
+	for _, args := range [][]string{
+		{"backup", "-out", filepath.Join(out, incrementalBackup), "-since", full}, toBucket,
+	} {
 		if output := run(r.T, r.coordinator, args...); !strings.Contains(output, " since ") {
 			r.Fatalf("the backup is not incremental: %s", output)
 		}
@@ -183,10 +191,13 @@ func (r *recording) backUp(out string, change func()) {
 
 func (r *recording) takeTokens() {
 	// A lease ends by the running time of the nodes, so the date does not matter.
-	request := &pb.AcquireLeaseRequest{TenantId: tenant, Name: lease, Holder: "worker", TtlMs: (24 * time.Hour).Milliseconds()}
+	request := &pb.AcquireLeaseRequest{
+		TenantId: tenant, Name: lease, Holder: "worker", TtlMs: (24 * time.Hour).Milliseconds(),
+	}
 	r.observed.FencingToken = must.Value(r.client.AcquireLease(r.Context(), request))(r.T).FencingToken
 	for page := new(pb.ListKeysResponse); len(page.Keys) == 0; r.observed.PageToken = page.NextPageToken {
-		page = must.Value(r.client.ListKeys(r.Context(), &pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageSize: 1, PageToken: r.observed.PageToken}))(r.T)
+		page = must.Value(r.client.ListKeys(r.Context(),
+			&pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageSize: 1, PageToken: r.observed.PageToken}))(r.T)
 	}
 	watch := must.Value(r.client.WatchKeys(r.Context(), &pb.WatchKeysRequest{TenantId: tenant, FromNow: true}))(r.T)
 	for r.observed.ResumeToken == "" {

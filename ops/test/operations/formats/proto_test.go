@@ -41,24 +41,32 @@ func TestBreakingChangesAreFound(t *testing.T) {
 	)
 	before := compile(t, sources(t))
 	for name, edit := range map[string]struct{ file, old, new, want string }{
-		"new field":          {api, "bool keep_ttl = 8;", "bool keep_ttl = 8; string note = 99;", ""},
-		"new message":        {api, "message Condition {", "message Note {} message Condition {", ""},
-		"new value":          {api, "KIND_INCREMENT = 4;", "KIND_INCREMENT = 4; KIND_NOTE = 99;", ""},
-		"removed field":      {api, "bool keep_ttl = 8;", "reserved 8;", "WriteKeyValueRequest.keep_ttl"},
-		"renamed field":      {api, "bool keep_ttl = 8;", "bool keep_expiry = 8;", "WriteKeyValueRequest.keep_ttl"},
-		"other number":       {api, "bool keep_ttl = 8;", "bool keep_ttl = 99;", "WriteKeyValueRequest.keep_ttl"},
-		"other JSON name":    {api, "bool keep_ttl = 8;", `bool keep_ttl = 8 [json_name = "keep"];`, "WriteKeyValueRequest.keep_ttl"},
-		"repeated":           {api, "bool keep_ttl = 8;", "repeated bool keep_ttl = 8;", "WriteKeyValueRequest.keep_ttl"},
-		"moved into a oneof": {api, "bool keep_ttl = 8;", "oneof ttl { bool keep_ttl = 8; }", "WriteKeyValueRequest.keep_ttl"},
-		"other encoding":     {api, "sint64 delta = 3;", "int64 delta = 3;", "IncrementKeyValueRequest.delta"},
-		"no presence":        {api, "optional int64 min = 4;", "int64 min = 4;", "IncrementKeyValueRequest.min"},
-		"other message":      {api, "Condition condition = 7;", "Comparison condition = 7;", "WriteKeyValueRequest.condition"},
-		"other value":        {api, "KIND_INCREMENT = 4;", "KIND_INCREMENT = 99;", "Step.KIND_INCREMENT"},
-		"renamed method":     {api, "rpc ListKeys(", "rpc List(", "CoordinatorService.ListKeys"},
-		"no stream":          {api, "stream ScanKeysResponse", "ScanKeysResponse", "CoordinatorService.ScanKeys"},
-		"other package":      {legacy, "package proto;", "package other;", "proto.CoordinatorService"},
-		"other Go package":   {api, `go_package = "`, `go_package = "other/`, api},
-		"storage protocol":   {storage, "sfixed64 updated = 3;", "int64 updated = 3;", ".updated"},
+		"new field":     {api, "bool keep_ttl = 8;", "bool keep_ttl = 8; string note = 99;", ""},
+		"new message":   {api, "message Condition {", "message Note {} message Condition {", ""},
+		"new value":     {api, "KIND_INCREMENT = 4;", "KIND_INCREMENT = 4; KIND_NOTE = 99;", ""},
+		"removed field": {api, "bool keep_ttl = 8;", "reserved 8;", "WriteKeyValueRequest.keep_ttl"},
+		"renamed field": {api, "bool keep_ttl = 8;", "bool keep_expiry = 8;", "WriteKeyValueRequest.keep_ttl"},
+		"other number":  {api, "bool keep_ttl = 8;", "bool keep_ttl = 99;", "WriteKeyValueRequest.keep_ttl"},
+		"other JSON name": {
+			api, "bool keep_ttl = 8;", `bool keep_ttl = 8 [json_name = "keep"];`, "WriteKeyValueRequest.keep_ttl",
+		},
+		"repeated": {
+			api, "bool keep_ttl = 8;", "repeated bool keep_ttl = 8;", "WriteKeyValueRequest.keep_ttl",
+		},
+		"moved into a oneof": {
+			api, "bool keep_ttl = 8;", "oneof ttl { bool keep_ttl = 8; }", "WriteKeyValueRequest.keep_ttl",
+		},
+		"other encoding": {api, "sint64 delta = 3;", "int64 delta = 3;", "IncrementKeyValueRequest.delta"},
+		"no presence":    {api, "optional int64 min = 4;", "int64 min = 4;", "IncrementKeyValueRequest.min"},
+		"other message": {
+			api, "Condition condition = 7;", "Comparison condition = 7;", "WriteKeyValueRequest.condition",
+		},
+		"other value":      {api, "KIND_INCREMENT = 4;", "KIND_INCREMENT = 99;", "Step.KIND_INCREMENT"},
+		"renamed method":   {api, "rpc ListKeys(", "rpc List(", "CoordinatorService.ListKeys"},
+		"no stream":        {api, "stream ScanKeysResponse", "ScanKeysResponse", "CoordinatorService.ScanKeys"},
+		"other package":    {legacy, "package proto;", "package other;", "proto.CoordinatorService"},
+		"other Go package": {api, `go_package = "`, `go_package = "other/`, api},
+		"storage protocol": {storage, "sfixed64 updated = 3;", "int64 updated = 3;", ".updated"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := sources(t)
@@ -88,12 +96,14 @@ func sources(t *testing.T) map[string]string {
 }
 
 func compile(t *testing.T, files map[string]string) *descriptorpb.FileDescriptorSet {
-	compiler := protocompile.Compiler{Resolver: &protocompile.SourceResolver{Accessor: func(name string) (io.ReadCloser, error) {
-		if text, ok := files[name]; ok {
-			return io.NopCloser(strings.NewReader(text)), nil
-		}
-		return nil, fs.ErrNotExist
-	}}}
+	compiler := protocompile.Compiler{
+		Resolver: &protocompile.SourceResolver{Accessor: func(name string) (io.ReadCloser, error) {
+			if text, ok := files[name]; ok {
+				return io.NopCloser(strings.NewReader(text)), nil
+			}
+			return nil, fs.ErrNotExist
+		}},
+	}
 	set := new(descriptorpb.FileDescriptorSet)
 	for _, file := range must.Value(compiler.Compile(t.Context(), slices.Sorted(maps.Keys(files))...))(t) {
 		set.File = append(set.File, protodesc.ToFileDescriptorProto(file))
@@ -154,10 +164,12 @@ func (s signatures) describe(d protoreflect.Descriptor) string {
 	case protoreflect.EnumValueDescriptor:
 		return fmt.Sprint(d.Parent().Name(), " ", d.Number())
 	case protoreflect.MethodDescriptor:
-		return fmt.Sprintf("%s, stream: %t; returns %s, stream: %t", d.Input().FullName(), d.IsStreamingClient(), d.Output().FullName(), d.IsStreamingServer())
+		return fmt.Sprintf("%s, stream: %t; returns %s, stream: %t",
+			d.Input().FullName(), d.IsStreamingClient(), d.Output().FullName(), d.IsStreamingServer())
 	case protoreflect.FieldDescriptor:
 		field := protodesc.ToFieldDescriptorProto(d)
-		text := fmt.Sprintf("%v %v%s %s = %d, presence: %t", d.Cardinality(), d.Kind(), field.GetTypeName(), d.JSONName(), d.Number(), d.HasPresence())
+		text := fmt.Sprintf("%v %v%s %s = %d, presence: %t",
+			d.Cardinality(), d.Kind(), field.GetTypeName(), d.JSONName(), d.Number(), d.HasPresence())
 		if oneof := d.ContainingOneof(); oneof != nil {
 			text += ", in " + string(oneof.Name())
 		}

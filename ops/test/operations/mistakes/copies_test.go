@@ -33,11 +33,14 @@ func TestRefusalsSayWhatDisagrees(t *testing.T) {
 		s.wantExit(s.spares("b", emptyDisk, s.Metadata)[0], "runs already at n1:1, with another disk")
 		s.wantExit(s.spares("c", copiedDisk, other.Store)[0], "data_dir belongs to cluster "+s.before.Cluster)
 		stranger := s.SpareNode("s1", "s1", cluster.EmptyDisk())
-		setup := cluster.Setup{Coordinator: s.SpareCoordinator("d"), Store: s.Metadata, Blocks: []*cluster.Node{stranger}}
+		setup := cluster.Setup{
+			Coordinator: s.SpareCoordinator("d"), Store: s.Metadata, Blocks: []*cluster.Node{stranger},
+		}
 		s.wantExit(setup, "name no member")
 		setup.Node = stranger
 		s.wantExit(setup, "name no member")
-		s.wantExit(cluster.Setup{Coordinator: setup.Coordinator, Store: other.Store, Last: s.before}, "data_dir belongs")
+		s.wantExit(cluster.Setup{Coordinator: setup.Coordinator, Store: other.Store, Last: s.before},
+			"data_dir belongs")
 		s.wantUntouched(s.Coordinators[0], s.before)
 	})
 }
@@ -48,7 +51,8 @@ func TestStoreThatRespondsLateAdmitsNoStranger(t *testing.T) {
 		n := s.SpareNode("s1", "s1", cluster.EmptyDisk())
 		co.Metadata.Set(cluster.Rejected)
 		time.AfterFunc(settling, func() { co.Metadata.Set(cluster.Up) })
-		s.wantExit(cluster.Setup{Coordinator: co, Node: n, Store: s.Metadata, Blocks: []*cluster.Node{n}}, "name no member")
+		s.wantExit(cluster.Setup{Coordinator: co, Node: n, Store: s.Metadata, Blocks: []*cluster.Node{n}},
+			"name no member")
 		s.wantUntouched(s.Coordinators[0], s.before)
 	})
 }

@@ -42,7 +42,9 @@ func (f filled) wantStatus(texts ...string) {
 	for _, co := range f.Coordinators {
 		f.Eventually("the status of "+co.ID, func() error {
 			status := co.Engine().Status(f.Context())
-			facts := verdict.Facts{Ready: true, Running: true, Status: status, Outages: co.Engine().Outages(status.Nodes)}
+			facts := verdict.Facts{
+				Ready: true, Running: true, Status: status, Outages: co.Engine().Outages(status.Nodes),
+			}
 			got := fmt.Sprint(verdict.Judge(facts))
 			for _, text := range texts {
 				if !strings.Contains(got, text) {
@@ -85,7 +87,8 @@ func TestUnmountedVolumesRetireNoDisk(t *testing.T) {
 					queued = append(queued, f.Add(n))
 				}
 				f.wantStuck(queued[0], coord.MigrationPending)
-				f.wantStatus("Node n1 was started on an empty disk", "stop all such nodes", "give it another, empty database")
+				f.wantStatus("Node n1 was started on an empty disk", "stop all such nodes",
+					"give it another, empty database")
 				for n := range disks {
 					n.Crash()
 				}
@@ -276,7 +279,9 @@ func TestAbsentNodeBlocksNeitherRebuildsNorCollection(t *testing.T) {
 		f.registerAbsent(f.NewNode())
 		f.n1.LoseDisk()
 		f.Await(f.Add(f.n1))
-		_, err := f.Engine().KV.Write(f.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: f.keys[0], Delete: true})
+		_, err := f.Engine().KV.Write(f.Context(), coord.WriteRequest{
+			Tenant: cluster.Tenant, Key: f.keys[0], Delete: true,
+		})
 		f.Must(err)
 		f.Until("the tombstone is dropped", func() bool { return len(f.n1.Contents()) < len(f.keys) })
 		f.Must(f.Engine().Tenants.DeleteTenant(f.Context(), cluster.Tenant))

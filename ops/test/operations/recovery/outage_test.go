@@ -77,12 +77,14 @@ func TestCoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
 			e := co.Engine()
 			all.Go(func() {
 				for range transactions {
-					if _, err := e.Transactions.Transact(w.Context(), cluster.Transfer(co.ID+"x", co.ID+"y", 1)); err != nil {
+					_, err := e.Transactions.Transact(w.Context(), cluster.Transfer(co.ID+"x", co.ID+"y", 1))
+					if err != nil {
 						t.Errorf("%s: %v", co.ID, err)
 					}
 				}
 				if attempts := e.Counters().Transactions.Attempts; attempts != transactions {
-					t.Errorf("%s has made %d attempts for %d transactions on its own keys", co.ID, attempts, transactions)
+					t.Errorf("%s has made %d attempts for %d transactions on its own keys",
+						co.ID, attempts, transactions)
 				}
 			})
 		}

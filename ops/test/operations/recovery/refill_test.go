@@ -125,7 +125,8 @@ func (w world) wantFenced(co *cluster.Coordinator, reason string) {
 	if !errors.Is(err, coord.ErrFenced) || !errors.Is(err, coord.ErrMetadataUnavailable) {
 		w.Fatalf("%s creates a tenant: got %v, want ErrFenced", co.ID, err)
 	}
-	if text := fmt.Sprint(fenced(co)); !strings.Contains(text, reason) || !strings.Contains(text, "coordinator recover") {
+	text := fmt.Sprint(fenced(co))
+	if !strings.Contains(text, reason) || !strings.Contains(text, "coordinator recover") {
 		w.Fatalf("%s: the status says %q, want %q and the way out", co.ID, text, reason)
 	}
 }
@@ -198,7 +199,8 @@ func TestMinorityOfAClusterPreventsFounding(t *testing.T) {
 		}, co)
 		time.Sleep(10 * time.Second)
 		w.wantFenced(co, "it is empty")
-		if _, err := co.Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration()); err == nil || w.Topology().Version != 0 {
+		_, err := co.Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration())
+		if err == nil || w.Topology().Version != 0 {
 			t.Fatalf("a second cluster was founded: %v", err)
 		}
 		w.Node("n1").Start()
@@ -260,7 +262,8 @@ func silentClusterIsNotFoundedAgain(w world) {
 			n.SetReach(cluster.Silent)
 		}
 	}, co)
-	if _, err := co.Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration()); !errors.Is(err, coord.ErrNotFounded) {
+	_, err := co.Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration())
+	if !errors.Is(err, coord.ErrNotFounded) {
 		w.Fatalf("register a node: got %v, want ErrNotFounded", err)
 	}
 	w.Heal()
@@ -302,7 +305,8 @@ func foundingWaitsForAllConfiguredNodes(w world) {
 	all := []*cluster.Coordinator{w.start(w.seeds), w.start(w.seeds), w.start(w.seeds)}
 	w.Node("n3").SetReach(cluster.Silent)
 	_, err := all[0].Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration())
-	if !errors.Is(err, coord.ErrNotFounded) || !strings.Contains(err.Error(), "waiting for n2 at n2:1, n3 at n3:1") || w.Topology().Version != 0 {
+	if !errors.Is(err, coord.ErrNotFounded) || !strings.Contains(err.Error(), "waiting for n2 at n2:1, n3 at n3:1") ||
+		w.Topology().Version != 0 {
 		w.Fatalf("got %v, want ErrNotFounded with the silent nodes", err)
 	}
 	w.Node("n2").Start()
@@ -319,7 +323,10 @@ func foundingWaitsForAllConfiguredNodes(w world) {
 	}
 	registering.Wait()
 	w.Must(errors.Join(errs...))
-	w.Until("the cluster has three members and a store", func() bool { now := w.Topology(); return now.Members() == 3 && now.Store != "" })
+	w.Until("the cluster has three members and a store", func() bool {
+		now := w.Topology()
+		return now.Members() == 3 && now.Store != ""
+	})
 	w.Must(w.create(all[0], cluster.Tenant))
 	w.Put("k", "v")
 	for _, co := range all {

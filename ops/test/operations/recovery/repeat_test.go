@@ -92,6 +92,9 @@ func TestSilentNodesOfTheLastTopologyPreventFounding(t *testing.T) {
 			n.LoseDisk()
 		}
 		w.Heal()
-		w.Eventually("empty nodes allow a new cluster", func() error { _, err := co.Engine().Members.AddNode(w.Context(), fresh); return err })
+		w.Eventually("empty nodes allow a new cluster", func() error {
+			_, err := co.Engine().Members.AddNode(w.Context(), fresh)
+			return err
+		})
 	})
 }

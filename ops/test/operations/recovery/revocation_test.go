@@ -53,7 +53,8 @@ func TestRevocationOutlivesTheStore(t *testing.T) {
 					t.Errorf("the cut is %d, and the request has lasted from %d to %d", r.IssuedBefore, began, now)
 				}
 				time.Sleep(3 * time.Second)
-				if v := other.Engine().Cluster.Revocations(); v.Before(subject, "") != r.IssuedBefore || v.Changes() == 0 {
+				if v := other.Engine().Cluster.Revocations(); v.Before(subject, "") != r.IssuedBefore ||
+					v.Changes() == 0 {
 					t.Error("a coordinator without the store has not learned of the revocation")
 				}
 				w.Heal()

@@ -22,7 +22,8 @@ var topologyKeys = flag.Int("topology.keys", 2000, "keys that tests of topology 
 // interrupt it on a machine of any speed.
 func startWithSlowLeader(t *testing.T, keys int, shape harness.Shape) *harness.Cluster {
 	t.Helper()
-	slow := strings.Replace(harness.QuickMaintenance, "}", fmt.Sprintf("  bytes_per_second = %d\n}", max(keys*valueBytes/100, 1024)), 1)
+	slow := strings.Replace(harness.QuickMaintenance,
+		"}", fmt.Sprintf("  bytes_per_second = %d\n}", max(keys*valueBytes/100, 1024)), 1)
 	c := harness.NewCluster(t, shape)
 	leader := c.Coordinators[0]
 	leader.Config += slow
@@ -67,7 +68,8 @@ func TestLeaseHolderDiesInMidMigration(t *testing.T) {
 	survivor := c.Coordinators[1].Dial()
 	joining := c.Apart().AddNode("storage-4").Start()
 	host, port := harness.SplitAddress(t, joining.GRPC)
-	a, err := survivor.AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{NodeId: "storage-4", Host: host, Port: port})
+	a, err := survivor.AddStorageNode(t.Context(),
+		&pb.AddStorageNodeRequest{NodeId: "storage-4", Host: host, Port: port})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -115,7 +115,8 @@ func TestOlderDisksAreAccepted(t *testing.T) {
 		if err == nil {
 			t.Fatal("a quorum with two older disks answered")
 		}
-		if !strings.Contains(err.Error(), "storage-1: ") || !strings.Contains(err.Error(), "storage-2: ") || !strings.Contains(err.Error(), "accept-older") {
+		if !strings.Contains(err.Error(), "storage-1: ") || !strings.Contains(err.Error(), "storage-2: ") ||
+			!strings.Contains(err.Error(), "accept-older") {
 			return err
 		}
 		return nil
@@ -127,14 +128,16 @@ func TestOlderDisksAreAccepted(t *testing.T) {
 	if _, err := harness.Read(t, client, "k", "quorum"); err == nil {
 		t.Error("the disks were accepted without a confirmation")
 	}
-	if stdout, stderr, code := c.Command(append(accept, "-yes")...); code != 0 || !strings.Contains(stdout, "storage-1, storage-2") {
+	stdout, stderr, code := c.Command(append(accept, "-yes")...)
+	if code != 0 || !strings.Contains(stdout, "storage-1, storage-2") {
 		t.Fatalf("exit %d, %q, %q", code, stdout, stderr)
 	}
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "other", "v", "all") })
 	if v, err := harness.Read(t, client, "k", "all"); err != nil || v != "new" {
 		t.Errorf("read %q, %v: storage-3 has the newest value", v, err)
 	}
-	if _, stderr, code := c.Command("backup", "-out", file+"2", "-since", file); code != 0 || !strings.Contains(stderr, "making a full backup") {
+	if _, stderr, code := c.Command("backup", "-out", file+"2", "-since", file); code != 0 ||
+		!strings.Contains(stderr, "making a full backup") {
 		t.Errorf("a backup since one that older disks do not have: exit %d, %q", code, stderr)
 	}
 }

@@ -26,7 +26,8 @@ func TestReplacedDiskIsRebuilt(t *testing.T) {
 	client := c.Dial()
 	load := fill(c, *topologyKeys, valueBytes)
 	// What had no other replica is lost, and does not keep the rest from being rebuilt.
-	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "single", ReplicationFactor: 1}); err != nil {
+	_, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "single", ReplicationFactor: 1})
+	if err != nil {
 		t.Fatal(err)
 	}
 	old := c.Nodes[0]
@@ -47,7 +48,8 @@ func TestReplacedDiskIsRebuilt(t *testing.T) {
 		return err
 	})
 	harness.AwaitMigration(t, client, id, "completed")
-	t.Logf("%d keys were rebuilt %v after the node was killed", *topologyKeys, time.Since(began).Round(time.Millisecond))
+	t.Logf("%d keys were rebuilt %v after the node was killed",
+		*topologyKeys, time.Since(began).Round(time.Millisecond))
 	harness.Eventually(t, 10*time.Second, func() error {
 		l, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
 		if held := l.GetNodes()[0].GetKeysCount(); err == nil && held < int64(*topologyKeys) {
@@ -81,7 +83,8 @@ func TestReplicasConvergeWithoutReads(t *testing.T) {
 		}
 		return nil
 	})
-	if out, _, code := c.Command("repair"); code != 1 || harness.Metric(t, c.Coordinators[0].Process, "coordinator_repair_spans_skipped_total") == 0 {
+	if out, _, code := c.Command("repair"); code != 1 ||
+		harness.Metric(t, c.Coordinators[0].Process, "coordinator_repair_spans_skipped_total") == 0 {
 		t.Errorf("a repair without storage-3 ended with %d, %q; want 1, and skipped ranges in the metrics", code, out)
 	}
 	c.Nodes[2].Start()
@@ -107,7 +110,8 @@ func TestReplicasConvergeWithoutReads(t *testing.T) {
 	}
 	c.Nodes[2].Kill()
 	out, errs, code = c.Command("repair")
-	if code != 1 || !strings.Contains(out, "did not respond") || !strings.Contains(errs, "not all replicas were compared") {
+	if code != 1 || !strings.Contains(out, "did not respond") ||
+		!strings.Contains(errs, "not all replicas were compared") {
 		t.Errorf("repair with a dead node: exit %d, %q, %q", code, out, errs)
 	}
 }
@@ -144,7 +148,8 @@ func TestEqualReplicasExchangeLittle(t *testing.T) {
 	}
 	data := float64(keys) * (valueBytes + float64(len(bulkKey(keys))))
 	bytes := exchanged() - before
-	t.Logf("comparing 3 replicas of %d keys took %v and exchanged %.0f bytes: %.3f %% of one replica's %.1f MiB of keys and values",
+	t.Logf("comparing 3 replicas of %d keys took %v and exchanged %.0f bytes: "+
+		"%.3f %% of one replica's %.1f MiB of keys and values",
 		keys, took.Round(time.Millisecond), bytes, 100*bytes/data, data/(1<<20))
 	if bytes == 0 || bytes > data*3/100 {
 		t.Errorf("%.0f bytes were exchanged to compare %.0f bytes on each of three nodes", bytes, data)

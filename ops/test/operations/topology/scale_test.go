@@ -49,7 +49,9 @@ func TestStorageNodesAreScaled(t *testing.T) {
 		}
 	}
 	// Three replicas need three nodes.
-	if _, said, code := c.Command("node", "scale-down", "storage", "2"); code != 1 || !strings.Contains(said, "2 nodes would be left") || !strings.Contains(said, "removed before that: storage-3") {
+	_, said, code := c.Command("node", "scale-down", "storage", "2")
+	if code != 1 || !strings.Contains(said, "2 nodes would be left") ||
+		!strings.Contains(said, "removed before that: storage-3") {
 		t.Errorf("exit %d, %s", code, said)
 	}
 }

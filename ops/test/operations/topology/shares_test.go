@@ -80,7 +80,8 @@ func checkShares(t *testing.T, client pb.CoordinatorServiceClient, ids []string,
 			fair := want[n.GetNodeId()] * float64(keys)
 			worst = max(worst, math.Abs(float64(n.GetKeysCount())-fair)/fair)
 			if worst > 0.1 {
-				return fmt.Errorf("node %s holds %d keys, its ranges give it %.0f", n.GetNodeId(), n.GetKeysCount(), fair)
+				return fmt.Errorf("node %s holds %d keys, its ranges give it %.0f",
+					n.GetNodeId(), n.GetKeysCount(), fair)
 			}
 		}
 		if want := int64(keys * rf); total < want || total > want+want/100 {

@@ -26,14 +26,18 @@ func TestTombstonesAreForgotten(t *testing.T) {
 idempotency "badger" {
   ttl = "2s"
 }
-`+harness.QuickTimeouts+strings.Replace(harness.QuickMaintenance, "repair_interval", "hint_lifetime = \"2s\"\n  repair_interval", 1))
+`+harness.QuickTimeouts+strings.Replace(harness.QuickMaintenance, "repair_interval",
+		"hint_lifetime = \"2s\"\n  repair_interval", 1))
 	api := c.Dial()
 	keys := *topologyKeys
 	load := fill(c, keys, valueBytes+1<<10)
 	direct := once(c.Endpoint, client.Quorum)
 	const brief = 500
 	for i := range brief {
-		if _, err := api.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: fmt.Sprint("brief-", i), Value: []byte("v"), TtlSeconds: 2}); err != nil {
+		_, err := api.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{
+			TenantId: "default", Key: fmt.Sprint("brief-", i), Value: []byte("v"), TtlSeconds: 2,
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -42,7 +46,8 @@ idempotency "badger" {
 	load.Each(load.Keys(), func(key string) error { return direct.Delete(t.Context(), key) })
 	for i := range brief {
 		harness.Eventually(t, 5*time.Second, func() error {
-			if _, err := harness.Read(t, api, fmt.Sprint("brief-", i), "quorum"); harness.ReasonOf(err) != "KEY_NOT_FOUND" {
+			_, err := harness.Read(t, api, fmt.Sprint("brief-", i), "quorum")
+			if harness.ReasonOf(err) != "KEY_NOT_FOUND" {
 				return fmt.Errorf("brief-%d after its time: %w", i, err)
 			}
 			return nil
@@ -62,9 +67,11 @@ idempotency "badger" {
 		}
 		return nil
 	})
-	t.Logf("%d deleted keys and %d expired ones were forgotten %v after the node was back", keys, brief, time.Since(began).Round(time.Millisecond))
+	t.Logf("%d deleted keys and %d expired ones were forgotten %v after the node was back",
+		keys, brief, time.Since(began).Round(time.Millisecond))
 	load.Each(load.Keys(), func(key string) error {
-		if _, err := direct.Read(t.Context(), client.ReadRequest{Key: key, Level: client.All}); !errors.Is(err, client.ErrKeyNotFound) {
+		_, err := direct.Read(t.Context(), client.ReadRequest{Key: key, Level: client.All})
+		if !errors.Is(err, client.ErrKeyNotFound) {
 			return fmt.Errorf("came back: %w", err)
 		}
 		return nil
@@ -80,12 +87,14 @@ idempotency "badger" {
 		}
 		return nil
 	})
-	t.Logf("%d MiB of disks were used before the deletion, %d MiB are, %v after the last was forgotten", full>>20, diskUsed(c)>>20, time.Since(began).Round(time.Second))
+	t.Logf("%d MiB of disks were used before the deletion, %d MiB are, %v after the last was forgotten",
+		full>>20, diskUsed(c)>>20, time.Since(began).Round(time.Second))
 	const besideTables = 220 << 20 // ops/docs/operations/limits.md
 	for _, s := range c.Nodes {
 		// Each memtable that waits for its flush has a further log.
 		harness.Eventually(t, time.Minute, func() error {
-			if used := spaceOf(t, s.Dir, func(extension string) bool { return extension != ".sst" }); used > besideTables {
+			used := spaceOf(t, s.Dir, func(extension string) bool { return extension != ".sst" })
+			if used > besideTables {
 				return fmt.Errorf("a node keeps %d MiB of other files, want at most %d", used>>20, besideTables>>20)
 			}
 			return nil

@@ -156,12 +156,15 @@ func TestTopologyUnderLoad(t *testing.T) {
 		what := fmt.Sprint("replication factor ", next)
 		counts := sent()
 		l.Lap(99)
-		u, err := api.UpdateReplicationFactor(t.Context(), &pb.UpdateReplicationFactorRequest{TenantId: "default", NewReplicationFactor: int32(next)})
+		u, err := api.UpdateReplicationFactor(t.Context(), &pb.UpdateReplicationFactorRequest{
+			TenantId: "default", NewReplicationFactor: int32(next),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		change(what, u.GetMigrationId(), ids, next, counts)
-		if g, err := api.GetTenant(t.Context(), &pb.GetTenantRequest{TenantId: "default"}); err != nil || int(g.GetReplicationFactor()) != next {
+		g, err := api.GetTenant(t.Context(), &pb.GetTenantRequest{TenantId: "default"})
+		if err != nil || int(g.GetReplicationFactor()) != next {
 			t.Errorf("tenant: %v, %v", g, err)
 		}
 	}

@@ -24,7 +24,8 @@ import (
 
 var (
 	oldProgram = flag.String("upgrade.old", "", "the old program; default: this tree's")
-	successor  = flag.Bool("upgrade.next", false, "upgrade to a successor of this tree with one more cluster version; implied without -upgrade.old")
+	successor  = flag.Bool("upgrade.next", false,
+		"upgrade to a successor of this tree with one more cluster version; implied without -upgrade.old")
 	operations = flag.Int64("upgrade.operations", 100_000, "the least number of operations")
 	seed       = flag.Uint64("upgrade.seed", 0, "chooses the order of restarts; default: random")
 )
@@ -83,7 +84,8 @@ func TestUpgrade(t *testing.T) {
 	// A finish in a mixed cluster must change nothing, or the rollback would fail.
 	rejected := func(replaced int) {
 		if s := status(c); replaced < processes && s.GetTargetClusterVersion() > before {
-			if _, stderr, code := c.Coordinators[replaced%2].Command("upgrade", "finish"); code == 0 || !strings.Contains(stderr, "supports only") {
+			_, stderr, code := c.Coordinators[replaced%2].Command("upgrade", "finish")
+			if code == 0 || !strings.Contains(stderr, "supports only") {
 				t.Fatalf("finish with %d replaced processes: exit code %d: %s", replaced, code, stderr)
 			}
 		}

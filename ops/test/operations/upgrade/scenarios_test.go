@@ -32,7 +32,11 @@ type mixed struct {
 func try(t *testing.T, scenario func(mixed)) error {
 	t.Parallel()
 	builds := map[string]coord.ClusterVersions{"c1": oldBuild, "c2": oldBuild}
-	config := cluster.Config{Seed: 1, Supports: oldBuild, Options: func(o *engine.Options) { o.Supports = builds[cmp.Or(o.NodeID, o.Identity.Writer.ID)] }}
+	config := cluster.Config{
+		Seed:     1,
+		Supports: oldBuild,
+		Options:  func(o *engine.Options) { o.Supports = builds[cmp.Or(o.NodeID, o.Identity.Writer.ID)] },
+	}
 	return cluster.Try(t, config, func(c *cluster.Cluster) { scenario(mixed{c, builds}) })
 }
 
@@ -164,14 +168,17 @@ func TestAnOldCoordinatorThatWasCutOffExits(t *testing.T) {
 		c.Put("k", "kept")
 		old := c.Coordinators[1]
 		write := func() error {
-			_, err := old.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("kept")})
+			_, err := old.Engine().KV.Write(c.Context(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "k", Value: []byte("kept"),
+			})
 			return err
 		}
 		c.Must(write())
 		old.Metadata.Set(cluster.Silent)
 		time.Sleep(time.Second)
 		// Its record ends. SQLite would wait for that in real time.
-		c.Must(c.Metadata.Announce(c.Context(), coord.RunningCoordinator{Writer: coord.Writer{ID: old.ID, Incarnation: 1}}, 0))
+		c.Must(c.Metadata.Announce(c.Context(),
+			coord.RunningCoordinator{Writer: coord.Writer{ID: old.ID, Incarnation: 1}}, 0))
 		_, err := c.finish()
 		c.Must(err)
 		c.wantVersion(second)

@@ -17,7 +17,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-var storedKeys = flag.Int("upgrade.keys", 20_000, "the number of keys that the old program stores before the load begins")
+var storedKeys = flag.Int("upgrade.keys", 20_000,
+	"the number of keys that the old program stores before the load begins")
 
 func storedKey(i int) string   { return fmt.Sprintf("stored/%09d", i) }
 func storedValue(i int) string { return fmt.Sprintf("%0100d", i) }
@@ -37,7 +38,9 @@ func store(t *testing.T, through harness.Endpoint) {
 func checkStored(t *testing.T, c *client.Client, reverse bool) {
 	n := 0
 	began := time.Now()
-	for e, err := range c.List(t.Context(), client.ListRequest{Start: "stored/", End: "stored0", Reverse: reverse, Values: true}) {
+	for e, err := range c.List(t.Context(), client.ListRequest{
+		Start: "stored/", End: "stored0", Reverse: reverse, Values: true,
+	}) {
 		must.Succeed(t, err)
 		i := n
 		if reverse {
@@ -97,7 +100,9 @@ func (l *listing) check() {
 		var got []string
 		harness.Eventually(l.t, 5*time.Minute, func() error {
 			got = nil
-			for e, err := range l.client.List(l.t.Context(), client.ListRequest{Start: "listed/", End: "listed0", Reverse: reverse, Values: true}) {
+			for e, err := range l.client.List(l.t.Context(), client.ListRequest{
+				Start: "listed/", End: "listed0", Reverse: reverse, Values: true,
+			}) {
 				if err != nil {
 					return err
 				}

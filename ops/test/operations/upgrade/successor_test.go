@@ -19,7 +19,8 @@ var successorEdits = []struct{ file, old, new string }{
 	{"ops/process/version.go", "{ return version }", `{ return version + "-next" }`},
 	{"coord/upgrade.go", "NewestClusterVersion ClusterVersion = ", "NewestClusterVersion ClusterVersion = 1 + "},
 	{"backends/postgres/schema.go", "}, s.later...)",
-		`{ClusterVersion: coord.NewestClusterVersion, Script: "ALTER TABLE tenants ADD COLUMN note TEXT"}}, s.later...)`},
+		`{ClusterVersion: coord.NewestClusterVersion, Script: "ALTER TABLE tenants ADD COLUMN note TEXT"}}, ` +
+			`s.later...)`},
 	{"backends/pebble/epoch.go", "type epochState struct", "var upgraded atomic.Bool\ntype epochState struct"},
 	{"backends/pebble/epoch.go", "\ts.current.Store(epoch)",
 		"s.current.Store(epoch); upgraded.Store(coord.ClusterVersionOf(epoch) == coord.NewestClusterVersion)"},
@@ -48,7 +49,8 @@ func buildSuccessor(t *testing.T) string {
 		if n := strings.Count(string(text), edit.old); n != 1 {
 			t.Fatalf("%s contains %q %d times, want once", edit.file, edit.old, n)
 		}
-		must.Succeed(t, os.WriteFile(overlay[source], []byte(strings.Replace(string(text), edit.old, edit.new, 1)), 0o600))
+		must.Succeed(t, os.WriteFile(overlay[source], []byte(strings.Replace(string(text), edit.old, edit.new, 1)),
+			0o600))
 	}
 	text, err := json.Marshal(map[string]any{"Replace": overlay})
 	must.Succeed(t, err)

@@ -107,7 +107,10 @@ func checkMetrics(p *harness.Member) {
 		}
 		seen[m[1]] = true
 	}
-	for _, want := range []string{"coordinator_ready 1", "storage_ready 1", `storage_dependency_up{dependency="disk"} 1`, "storage_memory_budget_bytes ", "storage_connections "} {
+	for _, want := range []string{
+		"coordinator_ready 1", "storage_ready 1", `storage_dependency_up{dependency="disk"} 1`,
+		"storage_memory_budget_bytes ", "storage_connections ",
+	} {
 		if !strings.Contains(page, "\n"+want) {
 			p.T.Errorf("the metrics lack %s", want)
 		}

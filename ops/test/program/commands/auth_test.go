@@ -66,7 +66,8 @@ audit { file = %q }
 	c.Expect(0, "IN FORCE", "tenant", "set-limits", "shop", "-operations", "1", "-token-file", admin)
 	c.Expect(0, "1", "tenant", "limits", "shop", "-token-file", admin, "-json")
 	harness.Eventually(t, harness.StartTimeout, func() error {
-		if _, stderr, code := c.Command("get", "k", "-tenant", "shop", "-token-file", shop, "-timeout", "900ms"); code == 0 {
+		_, stderr, code := c.Command("get", "k", "-tenant", "shop", "-token-file", shop, "-timeout", "900ms")
+		if code == 0 {
 			return fmt.Errorf("not limited: %s", stderr)
 		}
 		return nil
@@ -84,12 +85,14 @@ audit { file = %q }
 	write("key", next)
 	c.Cmd.Process.Signal(syscall.SIGHUP)
 	harness.Eventually(t, harness.StartTimeout, func() error {
-		if _, stderr, _ := c.Command("get", "k", "-tenant", "shop", "-token-file", shop); !strings.Contains(stderr, "unauthenticated") {
+		_, stderr, _ := c.Command("get", "k", "-tenant", "shop", "-token-file", shop)
+		if !strings.Contains(stderr, "unauthenticated") {
 			return fmt.Errorf("the old token: %s", stderr)
 		}
 		return nil
 	})
-	c.Expect(0, "", "get", "k", "-tenant", "shop", "-token-file", write("new", token(next, jwt.MapClaims{"tenant_id": "shop"})))
+	c.Expect(0, "", "get", "k", "-tenant", "shop",
+		"-token-file", write("new", token(next, jwt.MapClaims{"tenant_id": "shop"})))
 
 	f, err := os.Open(at("audit.jsonl"))
 	if err != nil {
@@ -99,7 +102,8 @@ audit { file = %q }
 	var got []string
 	for scan := bufio.NewScanner(f); scan.Scan(); {
 		var e map[string]string
-		if err := json.Unmarshal(scan.Bytes(), &e); err != nil || e["time"] == "" || e["peer"] == "" || e["request_id"] == "" || e["key_id"] != "k" {
+		err := json.Unmarshal(scan.Bytes(), &e)
+		if err != nil || e["time"] == "" || e["peer"] == "" || e["request_id"] == "" || e["key_id"] != "k" {
 			t.Errorf("entry %s: %v", scan.Text(), err)
 		}
 		got = append(got, strings.Join([]string{e["subject"], e["operation"], e["target"], e["outcome"]}, " "))

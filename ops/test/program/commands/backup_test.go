@@ -54,7 +54,9 @@ func fillForBackup(t *testing.T, client pb.CoordinatorServiceClient) {
 		req := &pb.BatchWriteRequest{TenantId: "default"}
 		deletions := &pb.BatchWriteRequest{TenantId: "default"}
 		for i := from; i < from+500; i++ {
-			item := &pb.BatchWriteItem{Key: fmt.Sprintf("k%05d", i), Value: bytes.Repeat([]byte{byte(i), 0, 0xff, '\n'}, i%60)}
+			item := &pb.BatchWriteItem{
+				Key: fmt.Sprintf("k%05d", i), Value: bytes.Repeat([]byte{byte(i), 0, 0xff, '\n'}, i%60),
+			}
 			if i%20 == 3 {
 				item.TtlSeconds = 3600
 			}
@@ -67,14 +69,18 @@ func fillForBackup(t *testing.T, client pb.CoordinatorServiceClient) {
 		send(deletions)
 	}
 	send(&pb.BatchWriteRequest{TenantId: "default", Items: []*pb.BatchWriteItem{
-		{Key: "k-large", Value: bytes.Repeat([]byte("large"), 1<<20)}, {Key: "k-empty"}, {Key: "k-ended", Value: []byte("v"), TtlSeconds: 1},
+		{Key: "k-large", Value: bytes.Repeat([]byte("large"), 1<<20)},
+		{Key: "k-empty"},
+		{Key: "k-ended", Value: []byte("v"), TtlSeconds: 1},
 	}})
 }
 
 // exportOf returns all versions of the keys of fillForBackup in a cluster.
 func exportOf(t *testing.T, client pb.CoordinatorServiceClient) map[string]*pb.StoredVersion {
 	t.Helper()
-	stream, err := client.ExportVersions(t.Context(), &pb.ExportVersionsRequest{TenantId: "default", MaxResponseBytes: 16 << 20})
+	stream, err := client.ExportVersions(t.Context(), &pb.ExportVersionsRequest{
+		TenantId: "default", MaxResponseBytes: 16 << 20,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +156,8 @@ func TestBackupAndRestore(t *testing.T) {
 		a := harness.StartCluster(t, separate(1, ""))
 		client := a.Dial()
 		for _, id := range []string{"brief", "zeta"} {
-			if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: 2}); err != nil {
+			_, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: 2})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -194,10 +201,12 @@ func TestBackupAndRestore(t *testing.T) {
 	first := other.AddNode("other-1")
 	harness.StartAll(first, other.AddNode("other-2"))
 	b.AwaitNodes(2, harness.StartTimeout)
-	if _, stderr, code := b.Command("restore", "-create=false", file); code != 1 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -create=false`) {
+	_, stderr, code := b.Command("restore", "-create=false", file)
+	if code != 1 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -create=false`) {
 		t.Errorf("restore of tenants that do not exist: %d, %s", code, stderr)
 	}
-	if _, stderr, code := b.Command("restore", "-tenant", "default", file); code != 1 || !strings.Contains(stderr, `tenant "default" has replication factor 3 in the backup`) {
+	if _, stderr, code := b.Command("restore", "-tenant", "default", file); code != 1 ||
+		!strings.Contains(stderr, `tenant "default" has replication factor 3 in the backup`) {
 		t.Errorf("restore with too few nodes: %d, %s", code, stderr)
 	}
 	harness.StartAll(other.AddNode("other-3"), other.AddNode("other-4"))
@@ -219,14 +228,16 @@ func TestBackupAndRestore(t *testing.T) {
 	if err := os.WriteFile(damaged, broken, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, stderr, code := b.Command("restore", damaged); code != 1 || !strings.Contains(stderr, damaged+": damaged at offset ") || !strings.Contains(stderr, ", expected ") {
+	if _, stderr, code := b.Command("restore", damaged); code != 1 ||
+		!strings.Contains(stderr, damaged+": damaged at offset ") || !strings.Contains(stderr, ", expected ") {
 		t.Errorf("restore of a damaged file: %d, %s", code, stderr)
 	}
 	if n := len(exportOf(t, client)); n != 0 {
 		t.Errorf("%d keys of a damaged file were restored", n)
 	}
 
-	cutOff(t, b.Endpoint, func() bool { return harness.Metric(t, first.Process, "storage_keys") > 1500 }, "restore", file)
+	cutOff(t, b.Endpoint, func() bool { return harness.Metric(t, first.Process, "storage_keys") > 1500 },
+		"restore", file)
 	r := restoreFile(t, b, file)
 	if r.Tenants != 2 || r.Kept < 1000 || r.Written < 1000 || r.Kept+r.Written != r.Versions {
 		t.Errorf("the second restore: %+v, want some versions found and the others written", r)
@@ -253,7 +264,8 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := client.DeleteKeyValue(t.Context(), &pb.DeleteKeyValueRequest{TenantId: "default", Key: "k00002"}); err != nil {
+	_, err = client.DeleteKeyValue(t.Context(), &pb.DeleteKeyValueRequest{TenantId: "default", Key: "k00002"})
+	if err != nil {
 		t.Fatal(err)
 	}
 	harness.Eventually(t, time.Minute, func() error { // what a slow replica lacks is written
@@ -318,7 +330,8 @@ func sameStored(t *testing.T, got, want map[string]*pb.StoredVersion) {
 func refusedBackups(c *harness.Cluster) {
 	t := c.T
 	t.Helper()
-	if _, _, code := c.Command("backup", "-tenant", "zeta", "-out", filepath.Join(t.TempDir(), "one.backup")); code != 3 {
+	_, _, code := c.Command("backup", "-tenant", "zeta", "-out", filepath.Join(t.TempDir(), "one.backup"))
+	if code != 3 {
 		t.Errorf("backup of a tenant that does not exist: exit %d, want 3", code)
 	}
 	if _, stderr, code := c.Command("backup"); code != 2 || !strings.Contains(stderr, "-out FILE") {

@@ -55,7 +55,12 @@ metrics {
 }
 %s`, t.TempDir(), c.listen, c.extra))
 		for address, paths := range map[string]map[string]int{
-			p.Ops:  {"/health/live": c.probes, "/metrics": c.probes, "/console/events": c.data, "/debug/pprof/cmdline": c.data},
+			p.Ops: {
+				"/health/live":         c.probes,
+				"/metrics":             c.probes,
+				"/console/events":      c.data,
+				"/debug/pprof/cmdline": c.data,
+			},
 			p.HTTP: {"/health": c.probes, "/v1/admin/storage-nodes": c.data},
 		} {
 			for path, want := range paths {
@@ -65,7 +70,9 @@ metrics {
 			}
 		}
 	}
-	for flags, want := range map[string]int{"127.0.0.1:0": 403, "0.0.0.0:0": 200, "127.0.0.1:0 -allowed-hosts a,pairdb.shop.svc": 200} {
+	for flags, want := range map[string]int{
+		"127.0.0.1:0": 403, "0.0.0.0:0": 200, "127.0.0.1:0 -allowed-hosts a,pairdb.shop.svc": 200,
+	} {
 		args := []string{"storage", "-id", "s", "-listen", "127.0.0.1:0", "-data", t.TempDir(), "-ops-listen"}
 		node := harness.Start(t, harness.ServingLine, append(args, strings.Fields(flags)...)...)
 		if got := status(node.Ops, "/metrics"); got != want {
@@ -86,7 +93,9 @@ func TestConsoleStreamsEndWithTheirToken(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), harness.StartTimeout)
 	defer cancel()
 	var streams []io.Reader
-	for path, body := range map[string]string{"GET /console/events": "", "POST /console/changes": `{"tenant":"shop","key":"k"}`} {
+	for path, body := range map[string]string{
+		"GET /console/events": "", "POST /console/changes": `{"tenant":"shop","key":"k"}`,
+	} {
 		method, path, _ := strings.Cut(path, " ")
 		request, err := http.NewRequestWithContext(ctx, method, "http://"+p.Ops+path, strings.NewReader(body))
 		must.Succeed(t, err)

@@ -28,7 +28,8 @@ func TestBulkLoadIsNotRejected(t *testing.T) {
 	for range workers {
 		all.Go(func() {
 			for n := next.Add(1); n <= *bulkKeys; n = next.Add(1) {
-				if err := c.Put(t.Context(), fmt.Sprint("key-", n), make([]byte, 100)); err != nil && failed.Add(1) <= 3 {
+				err := c.Put(t.Context(), fmt.Sprint("key-", n), make([]byte, 100))
+				if err != nil && failed.Add(1) <= 3 {
 					t.Errorf("write %d: %v", n, err)
 				}
 			}

@@ -42,7 +42,10 @@ func TestCacheStaysWithinQuota(t *testing.T) {
 			for n := range due {
 				value := make([]byte, *cacheValue)
 				rand.Read(value) // so that it cannot be compressed
-				if _, err := c.Write(t.Context(), client.WriteRequest{Key: fmt.Sprintf("%0*d", keyBytes, n), Value: value, TTL: ttl * time.Second}); err != nil {
+				_, err := c.Write(t.Context(), client.WriteRequest{
+					Key: fmt.Sprintf("%0*d", keyBytes, n), Value: value, TTL: ttl * time.Second,
+				})
+				if err != nil {
 					t.Errorf("write %d: %v", n, err)
 					return
 				}
@@ -76,11 +79,13 @@ func TestCacheStaysWithinQuota(t *testing.T) {
 		counted = max(counted, limits.GetStoredBytes())
 		onDisk = max(onDisk, all)
 		if second%60 == 0 {
-			t.Logf("after %d s: %d bytes counted; three nodes have %d bytes of files, %d of them tables", second, limits.GetStoredBytes(), all, tables)
+			t.Logf("after %d s: %d bytes counted; three nodes have %d bytes of files, %d of them tables",
+				second, limits.GetStoredBytes(), all, tables)
 		}
 	}
 	writers.Wait()
-	t.Logf("%d values in %v; %d bytes live; at most %d counted, and %d in files", written.Load(), time.Since(began).Round(time.Millisecond), live, counted, onDisk)
+	t.Logf("%d values in %v; %d bytes live; at most %d counted, and %d in files",
+		written.Load(), time.Since(began).Round(time.Millisecond), live, counted, onDisk)
 	if counted < live/2 || counted > 2*live {
 		t.Errorf("at most %d bytes were counted, want between half and twice the %d live ones", counted, live)
 	}

@@ -31,11 +31,13 @@ func TestStorageNodesDie(t *testing.T) {
 			t.Errorf("quorum read with one node dead: %v", err)
 		}
 	}
-	if _, err := harness.Read(t, client, "absent", "quorum"); harness.ReasonOf(err) != "KEY_NOT_FOUND" || status.Convert(err).Message() != "key not found" {
+	_, err := harness.Read(t, client, "absent", "quorum")
+	if harness.ReasonOf(err) != "KEY_NOT_FOUND" || status.Convert(err).Message() != "key not found" {
 		t.Errorf("absent key with one node dead: %v", err)
 	}
-	err := harness.Write(t, client, "k", "v", "all")
-	if reason, outcome := harness.InfoOf(err); reason != "QUORUM_NOT_REACHED" || outcome != "not_applied" || !strings.Contains(err.Error(), "storage-2") {
+	err = harness.Write(t, client, "k", "v", "all")
+	reason, outcome := harness.InfoOf(err)
+	if reason != "QUORUM_NOT_REACHED" || outcome != "not_applied" || !strings.Contains(err.Error(), "storage-2") {
 		t.Errorf("write at all with storage-2 dead: %v, outcome %q", err, outcome)
 	}
 	c.Nodes[2].Kill()
@@ -95,7 +97,8 @@ func TestStorageNodesOfTheConfiguration(t *testing.T) {
 	if code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready"); code != 200 {
 		t.Errorf("ready: %d %s", code, body)
 	}
-	if stdout, _, code := c.Command("status"); code != 1 || !strings.Contains(stdout, "not founded yet") || !strings.Contains(stdout, "storage-3") {
+	stdout, _, code := c.Command("status")
+	if code != 1 || !strings.Contains(stdout, "not founded yet") || !strings.Contains(stdout, "storage-3") {
 		t.Errorf("status before the founding: exit %d, %s", code, stdout)
 	}
 	nodes[2].Start()

@@ -57,7 +57,8 @@ func TestConditionalOperations(t *testing.T) {
 	t.Run("transact", p.transactCommand)
 }
 
-var transactFor = flag.Duration("e2e.transact-for", time.Second, "how long clients compete in the tests of transactions")
+var transactFor = flag.Duration("e2e.transact-for", time.Second,
+	"how long clients compete in the tests of transactions")
 
 // Sixteen clients transfer among ten accounts. None fails, and the total stays.
 func (p conditionalTests) transfer(t *testing.T) {
@@ -69,7 +70,8 @@ func (p conditionalTests) transfer(t *testing.T) {
 		for began := time.Now(); done[i] == 0 || began.Before(ends); began = time.Now() {
 			order := rand.Perm(accounts)
 			if _, err := c.Commit(t.Context(), client.TransactRequest{Then: []client.Step{
-				{Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, order[0]), Delta: -1}, {Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, order[1]), Delta: 1},
+				{Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, order[0]), Delta: -1},
+				{Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, order[1]), Delta: 1},
 			}}); err != nil {
 				t.Error(err)
 				return
@@ -81,7 +83,8 @@ func (p conditionalTests) transfer(t *testing.T) {
 	if total := p.Total(); total != 0 {
 		t.Errorf("the total is %d", total)
 	}
-	t.Logf("each client made %d to %d transfers; the slowest took %v", slices.Min(done[:]), slices.Max(done[:]), slices.Max(slowest[:]))
+	t.Logf("each client made %d to %d transfers; the slowest took %v",
+		slices.Min(done[:]), slices.Max(done[:]), slices.Max(slowest[:]))
 }
 
 // A transaction of 1,000 keys succeeds while plain writes and increments change them.
@@ -118,7 +121,8 @@ func (p conditionalTests) transactAmongWriters(t *testing.T) {
 }
 
 func (p conditionalTests) transactCommand(t *testing.T) {
-	const create = `{"compare": [{"key": "unique", "absent": true}], "then": [{"kind": "KIND_INCREMENT", "key": "unique", "delta": 7}]}`
+	const create = `{"compare": [{"key": "unique", "absent": true}], "then": [{"kind": "KIND_INCREMENT", "key": ` +
+		`"unique", "delta": 7}]}`
 	for _, c := range []struct {
 		request string
 		code    int
@@ -126,7 +130,10 @@ func (p conditionalTests) transactCommand(t *testing.T) {
 	}{
 		{create, 0, "incremented unique = 7\n"},
 		{create, 4, "a comparison does not hold"},
-		{`{"compare": [{"key": "unique", "text": "7"}], "then": [{"kind": "write", "key": "fruit", "text": "pear"}, {"kind": "read", "key": "fruit"}]}`, 0, "stored fruit\nread fruit = pear\n"},
+		{
+			`{"compare": [{"key": "unique", "text": "7"}], "then": [{"kind": "write", "key": "fruit", "text": ` +
+				`"pear"}, {"kind": "read", "key": "fruit"}]}`, 0, "stored fruit\nread fruit = pear\n",
+		},
 		{`{"then": [{"kind": "KIND_INCREMENT", "key": "unique", "delta": -8, "min": 0}]}`, 4, "OUT_OF_BOUNDS"},
 		{`{"than": []}`, 1, `unknown field "than"`},
 	} {
@@ -134,7 +141,8 @@ func (p conditionalTests) transactCommand(t *testing.T) {
 		if err := os.WriteFile(file, []byte(c.request), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if stdout, stderr, code := p.Coordinators[0].Command("transact", file); code != c.code || !strings.Contains(stdout+stderr, c.says) {
+		stdout, stderr, code := p.Coordinators[0].Command("transact", file)
+		if code != c.code || !strings.Contains(stdout+stderr, c.says) {
 			t.Errorf("%s: exit %d, want %d with %q\n%s%s", c.request, code, c.code, c.says, stdout, stderr)
 		}
 	}
@@ -161,7 +169,9 @@ func (p conditionalTests) repeatConditions(t *testing.T) {
 		t.Errorf("the repetition returned %+v, error %v, the first request %+v", again, err, created)
 	}
 	failed := (*client.Error)(nil)
-	if _, err := c.Write(t.Context(), refused); !errors.Is(err, client.ErrConditionNotMet) || !errors.As(err, &failed) || string(failed.Current.Value) != "first" {
+	_, err = c.Write(t.Context(), refused)
+	if !errors.Is(err, client.ErrConditionNotMet) || !errors.As(err, &failed) ||
+		string(failed.Current.Value) != "first" {
 		t.Errorf("the repetition of a refused request returned %v, %+v", err, failed)
 	}
 	if value, err := c.Get(t.Context(), "once"); !errors.Is(err, client.ErrKeyNotFound) {

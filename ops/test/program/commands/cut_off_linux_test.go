@@ -54,10 +54,11 @@ func connectsFrom(p *harness.Process, address net.Addr) bool {
 	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.Cmd.Process.Pid))
 	for line := range strings.Lines(string(sockets)) {
 		columns := strings.Fields(line)
-		if strings.HasSuffix(columns[local], fmt.Sprintf(":%04X", address.(*net.TCPAddr).Port)) && slices.ContainsFunc(descriptors, func(name string) bool {
-			target, _ := os.Readlink(name) // it may have been closed
-			return target == "socket:["+columns[inode]+"]"
-		}) {
+		if strings.HasSuffix(columns[local], fmt.Sprintf(":%04X", address.(*net.TCPAddr).Port)) &&
+			slices.ContainsFunc(descriptors, func(name string) bool {
+				target, _ := os.Readlink(name) // it may have been closed
+				return target == "socket:["+columns[inode]+"]"
+			}) {
 			return true
 		}
 	}

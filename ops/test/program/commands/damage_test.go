@@ -38,7 +38,9 @@ func TestSickStorageNodeIsNotReady(t *testing.T) {
 		for len(value) < 800 {
 			value += rand.Text()
 		}
-		harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, fmt.Sprint(i), value, "all") })
+		harness.Eventually(t, harness.StartTimeout, func() error {
+			return harness.Write(t, client, fmt.Sprint(i), value, "all")
+		})
 	}
 	sick.Terminate()
 	sick.Start() // writes a table
@@ -63,7 +65,8 @@ func TestSickStorageNodeIsNotReady(t *testing.T) {
 	}
 
 	harness.Eventually(t, time.Minute, func() error {
-		if out, _, _ := c.Command("migration", "list"); !strings.Contains(out, "completed") || strings.Contains(out, "in_progress") {
+		out, _, _ := c.Command("migration", "list")
+		if !strings.Contains(out, "completed") || strings.Contains(out, "in_progress") {
 			return fmt.Errorf("the healing has not ended:\n%s", out)
 		}
 		return nil

@@ -44,8 +44,10 @@ func TestClientsCannotTakeAllDescriptors(t *testing.T) {
 		warned[p] = warned[p] || strings.Contains(line, "fewer connections are accepted than configured")
 		return harness.ServingLine(p, line)
 	}
-	dev := harness.StartProgram(t, "/bin/sh", up, limited("-dev", "-log-format", "json", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")...)
-	node := harness.StartProgram(t, "/bin/sh", up, limited("storage", "-id", "n1", "-data", t.TempDir(), "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")...)
+	dev := harness.StartProgram(t, "/bin/sh", up,
+		limited("-dev", "-log-format", "json", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")...)
+	node := harness.StartProgram(t, "/bin/sh", up, limited("storage", "-id", "n1", "-data", t.TempDir(),
+		"-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")...)
 	for name, p := range map[string]*harness.Process{"coordinator": dev, "storage node": node} {
 		if !warned[p] {
 			t.Errorf("%s: no warning", name)

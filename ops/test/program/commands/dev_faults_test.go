@@ -53,7 +53,9 @@ func TestTestModeEndsWithItsInput(t *testing.T) {
 	if err := json.Unmarshal(line, &at); err != nil || len(at) != 4 || at["redis"] == "" {
 		t.Fatalf("the first line is %q: %v", line, err)
 	}
-	if _, stderr, code := harness.RunCommand(t, strings.NewReader(strings.Repeat("v", 10<<20)), "put", "k", "-", "-addr", at["grpc"]); code != 0 {
+	_, stderr, code := harness.RunCommand(t, strings.NewReader(strings.Repeat("v", 10<<20)), "put", "k",
+		"-", "-addr", at["grpc"])
+	if code != 0 {
 		t.Errorf("put: %s", stderr)
 	}
 	wantDevResponse(t, at["http"], "GET /v1/tenants/default/keys/k", 200, "v")
@@ -102,7 +104,8 @@ func TestDevRoutes(t *testing.T) {
 		wantDevResponse(t, dev.Ops, "POST /dev/clock?advance=1h", 204, "")
 		run(3, "get", "k")
 		wantDevResponse(t, dev.Ops, "POST /dev/nodes/storage-1/stop", 204, "")
-		wantDevResponse(t, dev.HTTPAddress()[len("http://"):], "GET /v1/tenants/default/keys/kept?consistency=all", 503, "storage-1: stopped on request")
+		wantDevResponse(t, dev.HTTPAddress()[len("http://"):], "GET /v1/tenants/default/keys/kept?consistency=all", 503,
+			"storage-1: stopped on request")
 		wantDevResponse(t, dev.Ops, "POST /dev/reset", 204, "")
 	}
 	if files, err := os.ReadDir(dev.Dir); err != nil || len(files) != 1 {

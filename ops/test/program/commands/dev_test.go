@@ -46,7 +46,8 @@ func TestDevLeavesNothing(t *testing.T) {
 	if code, body := harness.HTTPGet(t, "http://"+dev.Ops+"/health/ready"); code != 200 {
 		t.Errorf("ready: %d %s", code, body)
 	}
-	if _, body := harness.HTTPGet(t, "http://"+dev.Ops+"/metrics"); !strings.Contains(body, `coordinator_requests_total{method="WriteKeyValue",code="OK"} 1`) {
+	_, body := harness.HTTPGet(t, "http://"+dev.Ops+"/metrics")
+	if !strings.Contains(body, `coordinator_requests_total{method="WriteKeyValue",code="OK"} 1`) {
 		t.Errorf("metrics lack the write:\n%s", body)
 	}
 	if code := dev.Terminate(); code != 0 {
@@ -160,7 +161,8 @@ func TestOneDataDirectoryOneProcess(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	harness.StartDev(t, "-data", dir)
-	_, stderr, code := harness.RunCommand(t, nil, "-dev", "-data", dir, "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")
+	_, stderr, code := harness.RunCommand(t, nil, "-dev", "-data", dir, "-listen", "127.0.0.1:0",
+		"-ops-listen", "127.0.0.1:0")
 	if code != 1 || !strings.Contains(stderr, "coordinator-1") {
 		t.Errorf("a second process on the directory: exit %d, %q", code, stderr)
 	}
@@ -198,7 +200,9 @@ func TestBoundaries(t *testing.T) {
 		{"key of one byte more", longest + "k", []byte("v"), codes.InvalidArgument},
 		{"no key", "", []byte("v"), codes.InvalidArgument},
 	} {
-		_, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: c.key, Value: c.value})
+		_, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{
+			TenantId: "default", Key: c.key, Value: c.value,
+		})
 		if status.Code(err) != c.code {
 			t.Errorf("%s: write: %v, want %v", c.name, err, c.code)
 			continue
@@ -222,12 +226,15 @@ func TestClocksThroughTheWire(t *testing.T) {
 	t.Parallel()
 	client := harness.StartDev(t).Dial()
 	for i := range 10 {
-		resp, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: "seq", Value: []byte{byte(i)}})
+		resp, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{
+			TenantId: "default", Key: "seq", Value: []byte{byte(i)},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		entries := resp.GetVectorClock().GetEntries()
-		if len(entries) != 1 || entries[0].GetCoordinatorNodeId() != "coordinator-1" || entries[0].GetLogicalTimestamp() != int64(i+1) {
+		if len(entries) != 1 || entries[0].GetCoordinatorNodeId() != "coordinator-1" ||
+			entries[0].GetLogicalTimestamp() != int64(i+1) {
 			t.Errorf("write %d: clock %v", i+1, entries)
 		}
 	}
@@ -235,7 +242,9 @@ func TestClocksThroughTheWire(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range counters {
 		all.Go(func() {
-			resp, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: "hot", Value: fmt.Append(nil, i)})
+			resp, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{
+				TenantId: "default", Key: "hot", Value: fmt.Append(nil, i),
+			})
 			if err != nil {
 				t.Error(err)
 				return
@@ -253,7 +262,9 @@ func TestClocksThroughTheWire(t *testing.T) {
 	}
 	first := ""
 	for _, level := range []string{"all", "quorum", "one", "one", "one"} {
-		resp, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: "default", Key: "hot", Consistency: level})
+		resp, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{
+			TenantId: "default", Key: "hot", Consistency: level,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

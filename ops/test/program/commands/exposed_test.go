@@ -20,9 +20,11 @@ func TestExposedProcessesDoNotStart(t *testing.T) {
 		file + ":5,12-23: Missing server { tls { ... } }":                  {"validate", file},
 		"flag -listen: Missing server { tls { ... } } and auth { ... }":    {"-dev", "-listen", "0.0.0.0:0"},
 		"-tls-client-ca, or allow everyone":                                append(node, "-listen", "0.0.0.0:0"),
-		"-pprof needs a loopback address":                                  append(node, "-listen", "127.0.0.1:0", "-ops-listen", ":0", "-pprof"),
+		"-pprof needs a loopback address": append(node, "-listen", "127.0.0.1:0",
+			"-ops-listen", ":0", "-pprof"),
 	} {
-		if _, stderr, code := harness.RunCommand(t, nil, args...); code != 1 || !strings.Contains(stderr, want) || !strings.Contains(stderr, "insecure") {
+		_, stderr, code := harness.RunCommand(t, nil, args...)
+		if code != 1 || !strings.Contains(stderr, want) || !strings.Contains(stderr, "insecure") {
 			t.Errorf("%v: exit %d, %s; want %s", args, code, stderr, want)
 		}
 	}
@@ -71,7 +73,10 @@ metrics {
 			t.Fatal(err)
 		}
 		for path, want := range map[string]int{
-			"/health/ready": http.StatusOK, "/metrics": http.StatusOK, "/console/events": c.console, "/debug/pprof/cmdline": c.profiles,
+			"/health/ready":        http.StatusOK,
+			"/metrics":             http.StatusOK,
+			"/console/events":      c.console,
+			"/debug/pprof/cmdline": c.profiles,
 		} {
 			request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1:"+port+path, nil)
 			if err != nil {

@@ -36,8 +36,10 @@ func (c *httpCall) send(t *testing.T, url string) http.Header {
 	must.Succeed(t, err)
 	name, value, _ := strings.Cut(c.answers, ": ")
 	got := answer.Header.Get(name)
-	if answer.StatusCode != c.status || !strings.Contains(string(body), c.says) || (c.answers != "" && (got == "" || (value != "*" && got != value))) {
-		t.Errorf("%s %s: %s, %v, %q; want %d with %q, and %s", c.line, c.header, answer.Status, answer.Header, body, c.status, c.says, c.answers)
+	if answer.StatusCode != c.status || !strings.Contains(string(body), c.says) ||
+		(c.answers != "" && (got == "" || (value != "*" && got != value))) {
+		t.Errorf("%s %s: %s, %v, %q; want %d with %q, and %s",
+			c.line, c.header, answer.Status, answer.Header, body, c.status, c.says, c.answers)
 	}
 	return answer.Header
 }
@@ -48,22 +50,70 @@ func TestHTTP(t *testing.T) {
 	url := harness.StartDev(t).HTTPAddress()
 	const key = "/v1/tenants/default/keys/"
 	for _, c := range []httpCall{
-		{line: "POST /v1/key-value", body: `{"tenant_id":"default","key":"a","value":"text"}`, status: 200, says: `"status":"success","key":"a","idempotency_key":"`},
-		{line: "POST /v1/key-value", header: "Idempotency-Key: one", body: `{"tenant_id":"default","key":"b","value":"1"}`, status: 200, says: `"idempotency_key":"one","vector_clock":{"coordinator-1":1},"replica_count":2,"consistency":"quorum","is_duplicate":false`},
-		{line: "POST /v1/key-value", header: "Idempotency-Key: one", body: `{"tenant_id":"default","key":"b","value":"1"}`, status: 200, says: `"is_duplicate":true`},
-		{line: "POST /v1/key-value", header: "Idempotency-Key: one", body: `{"tenant_id":"default","key":"b","value":"2"}`, status: 409, says: `"error_code":"IDEMPOTENCY_KEY_CONFLICT"`},
-		{line: "POST /v1/key-value", body: `{"tenant_id":"default","value":"1"}`, status: 400, says: `"error_code":"INVALID_REQUEST","reason":"INVALID_REQUEST","message":"invalid request: key is empty`},
+		{
+			line:   "POST /v1/key-value",
+			body:   `{"tenant_id":"default","key":"a","value":"text"}`,
+			status: 200,
+			says:   `"status":"success","key":"a","idempotency_key":"`,
+		},
+		{
+			line:   "POST /v1/key-value",
+			header: "Idempotency-Key: one",
+			body:   `{"tenant_id":"default","key":"b","value":"1"}`,
+			status: 200,
+			says: `"idempotency_key":"one","vector_clock":{"coordinator-1":1},"replica_count":2,` +
+				`"consistency":"quorum","is_duplicate":false`,
+		},
+		{
+			line:   "POST /v1/key-value",
+			header: "Idempotency-Key: one",
+			body:   `{"tenant_id":"default","key":"b","value":"1"}`,
+			status: 200,
+			says:   `"is_duplicate":true`,
+		},
+		{
+			line:   "POST /v1/key-value",
+			header: "Idempotency-Key: one",
+			body:   `{"tenant_id":"default","key":"b","value":"2"}`,
+			status: 409,
+			says:   `"error_code":"IDEMPOTENCY_KEY_CONFLICT"`,
+		},
+		{
+			line:   "POST /v1/key-value",
+			body:   `{"tenant_id":"default","value":"1"}`,
+			status: 400,
+			says: `"error_code":"INVALID_REQUEST","reason":"INVALID_REQUEST","message":"invalid request: ` +
+				`key is empty`,
+		},
 		{line: "POST /v1/key-value", header: "X-Request-ID: r1", body: `{`, status: 400, says: `"request_id":"r1"`},
-		{line: "GET /v1/key-value?tenant_id=default&key=a", status: 200, says: `{"status":"success","key":"a","value":"text","vector_clock":{"coordinator-1":1}}`},
-		{line: "GET /v1/key-value?tenant_id=default&key=none", header: "X-Request-ID: r2", status: 404, says: `{"status":"error","error_code":"KEY_NOT_FOUND","reason":"KEY_NOT_FOUND","message":"key not found","request_id":"r2"}`},
+		{
+			line:   "GET /v1/key-value?tenant_id=default&key=a",
+			status: 200,
+			says:   `{"status":"success","key":"a","value":"text","vector_clock":{"coordinator-1":1}}`,
+		},
+		{
+			line:   "GET /v1/key-value?tenant_id=default&key=none",
+			header: "X-Request-ID: r2",
+			status: 404,
+			says: `{"status":"error","error_code":"KEY_NOT_FOUND","reason":"KEY_NOT_FOUND","message":"key not ` +
+				`found","request_id":"r2"}`,
+		},
 		{line: "GET /v1/key-value?tenant_id=none&key=a", status: 404, says: `"error_code":"TENANT_NOT_FOUND"`},
 
 		{line: "PUT " + key + "a%2Fb%3F50%25", body: "\x00\xff", status: 204, answers: "Etag: *"},
-		{line: "GET " + key + "a%2Fb%3F50%25", status: 200, says: "\x00\xff", answers: "Cache-Control: private, no-cache, no-transform"},
+		{
+			line:    "GET " + key + "a%2Fb%3F50%25",
+			status:  200,
+			says:    "\x00\xff",
+			answers: "Cache-Control: private, no-cache, no-transform",
+		},
 		{line: "GET /v1/key-value?tenant_id=default&key=a%2Fb%3F50%25", status: 400, says: "not text"},
 		{line: "HEAD " + key + "a%2Fb%3F50%25", status: 200, answers: "Content-Length: 2"},
 		{line: "PUT " + key + "user:42", header: "If-None-Match: *", body: "1", status: 204},
-		{line: "PUT " + key + "user:42", header: "If-None-Match: *", body: "2", status: 412, says: `"error_code":"CONDITION_NOT_MET"`, answers: "Etag: *"},
+		{
+			line: "PUT " + key + "user:42", header: "If-None-Match: *", body: "2", status: 412,
+			says: `"error_code":"CONDITION_NOT_MET"`, answers: "Etag: *",
+		},
 		{line: "PUT " + key + "user:42?ttl=1h", header: "If-Match: *", body: "2", status: 204},
 		{line: "PUT " + key + "user:42?ttl=soon", body: "2", status: 400, says: "ttl is not"},
 		{line: "PUT " + key + "a?b", body: "2", status: 400, says: "unknown query parameter"},
@@ -77,14 +127,34 @@ func TestHTTP(t *testing.T) {
 		{line: "DELETE " + key + "user:42", status: 204},
 		{line: "DELETE " + key + "user:42", header: "If-Match: *", status: 412, says: "CONDITION_NOT_MET"},
 
-		{line: "POST /v1/tenants", body: `{"tenant_id":"shop"}`, status: 201, says: `"tenant_id":"shop","replication_factor":3,"created_at":`},
+		{
+			line:   "POST /v1/tenants",
+			body:   `{"tenant_id":"shop"}`,
+			status: 201,
+			says:   `"tenant_id":"shop","replication_factor":3,"created_at":`,
+		},
 		{line: "POST /v1/tenants", body: `{"tenant_id":"shop"}`, status: 409, says: "TENANT_EXISTS"},
 		{line: "GET /v1/tenants/shop", status: 200, says: `"replication_factor":3`},
 		{line: "GET /v1/tenants/none", status: 404, says: "TENANT_NOT_FOUND"},
-		{line: "PUT /v1/tenants/shop/replication-factor", body: `{"replication_factor":2}`, status: 200, says: `"old_replication_factor":3,"new_replication_factor":2,"migration_id":"`},
-		{line: "PUT /v1/tenants/shop/replication-factor", body: `{"replication_factor":20}`, status: 400, says: "INVALID_REQUEST"},
+		{
+			line:   "PUT /v1/tenants/shop/replication-factor",
+			body:   `{"replication_factor":2}`,
+			status: 200,
+			says:   `"old_replication_factor":3,"new_replication_factor":2,"migration_id":"`,
+		},
+		{
+			line:   "PUT /v1/tenants/shop/replication-factor",
+			body:   `{"replication_factor":20}`,
+			status: 400,
+			says:   "INVALID_REQUEST",
+		},
 		{line: "GET /v1/admin/storage-nodes", status: 200, says: `"node_id":"storage-3"`},
-		{line: "POST /v1/admin/storage-nodes", body: `{"node_id":"storage-9","host":"127.0.0.1"}`, status: 400, says: "port is 0"},
+		{
+			line:   "POST /v1/admin/storage-nodes",
+			body:   `{"node_id":"storage-9","host":"127.0.0.1"}`,
+			status: 400,
+			says:   "port is 0",
+		},
 		{line: "DELETE /v1/admin/storage-nodes/none", status: 404, says: "NODE_NOT_FOUND"},
 		{line: "DELETE /v1/admin/storage-nodes/storage-1", status: 412, says: "NODE_IN_USE"},
 		{line: "GET /v1/admin/migrations/none", status: 404, says: "MIGRATION_NOT_FOUND"},
@@ -99,7 +169,13 @@ func TestHTTP(t *testing.T) {
 	for _, c := range []httpCall{
 		{line: "GET " + key + "etag", header: "If-None-Match: " + version, status: 304, answers: "Etag: " + version},
 		{line: "PUT " + key + "etag", header: "If-Match: " + version, body: "2", status: 204},
-		{line: "PUT " + key + "etag", header: "If-Match: " + version, body: "3", status: 412, says: "CONDITION_NOT_MET"},
+		{
+			line:   "PUT " + key + "etag",
+			header: "If-Match: " + version,
+			body:   "3",
+			status: 412,
+			says:   "CONDITION_NOT_MET",
+		},
 		{line: "GET " + key + "etag", header: "If-None-Match: " + version, status: 200, says: "2"},
 	} {
 		c.send(t, url)
@@ -137,7 +213,13 @@ auth {
 	url := "http://" + p.HTTP
 	for _, c := range []httpCall{
 		{line: "POST /v1/tenants", body: `{"tenant_id":"shop"}`, status: 401, says: `"error_code":"UNAUTHORIZED"`},
-		{line: "POST /v1/tenants", header: shop, body: `{"tenant_id":"shop"}`, status: 403, says: `"error_code":"FORBIDDEN"`},
+		{
+			line:   "POST /v1/tenants",
+			header: shop,
+			body:   `{"tenant_id":"shop"}`,
+			status: 403,
+			says:   `"error_code":"FORBIDDEN"`,
+		},
 		{line: "POST /v1/tenants", header: admin, body: `{"tenant_id":"shop"}`, status: 201},
 		{line: "PUT /v1/tenants/shop/keys/a", header: shop, body: "1", status: 204},
 		{line: "PUT /v1/tenants/other/keys/a", header: shop, body: "1", status: 403, says: "FORBIDDEN"},

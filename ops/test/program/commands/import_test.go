@@ -51,7 +51,8 @@ func TestImportPairDB(t *testing.T) {
 	t.Parallel()
 	postgres := postgrestest.Start(t)
 	url := postgres.Database(t)
-	postgres.Administer(t, url, `CREATE TABLE tenants (tenant_id VARCHAR(255) PRIMARY KEY, replication_factor INTEGER NOT NULL, version BIGINT);
+	postgres.Administer(t, url,
+		`CREATE TABLE tenants (tenant_id VARCHAR(255) PRIMARY KEY, replication_factor INTEGER NOT NULL, version BIGINT);
 INSERT INTO tenants VALUES ('default', 3, 1), ('shop', 2, 1), ('blog', 3, 1);
 GRANT SELECT ON tenants TO PUBLIC`)
 	nodes, err := filepath.Glob("../../../internal/bulk/testdata/pairdb/*")
@@ -60,18 +61,22 @@ GRANT SELECT ON tenants TO PUBLIC`)
 	}
 	dev := harness.StartDev(t)
 	load := append([]string{"import", "pairdb"}, nodes...)
-	if out, stderr, code := dev.Command(load...); code != 3 || !strings.Contains(stderr, "coordinator tenant create blog") {
+	out, stderr, code := dev.Command(load...)
+	if code != 3 || !strings.Contains(stderr, "coordinator tenant create blog") {
 		t.Errorf("without tenants: exit %d, %q, %q", code, out, stderr)
 	}
 	for _, want := range []string{"45 keys written, 0 kept", "0 keys written, 45 kept"} {
-		if out, stderr, code := dev.Command(append(load, "-tenants-from", url)...); code != 0 || !strings.HasPrefix(out, want) {
+		out, stderr, code := dev.Command(append(load, "-tenants-from", url)...)
+		if code != 0 || !strings.HasPrefix(out, want) {
 			t.Errorf("exit %d, %q, %q, want %q", code, out, stderr, want)
 		}
 	}
 	if out, _, _ := dev.Command("tenant", "get", "shop", "-json"); !strings.Contains(out, `"replication_factor": 2`) {
 		t.Errorf("tenant shop: %s", out)
 	}
-	for key, want := range map[string]string{"shop/order:003": "second version", "blog/post:1:title": "a colon in the key"} {
+	for key, want := range map[string]string{
+		"shop/order:003": "second version", "blog/post:1:title": "a colon in the key",
+	} {
 		tenant, key, _ := strings.Cut(key, "/")
 		if out, stderr, _ := dev.Command("get", "-tenant", tenant, key); out != want {
 			t.Errorf("%s: %q %q, want %q", key, out, stderr, want)

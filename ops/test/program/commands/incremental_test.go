@@ -86,7 +86,8 @@ func TestIncrementalBackups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	streamed, _, code := harness.RunCommand(t, bytes.NewReader(saved), "backup", "-out", "-", "-since", "-", "-addr", p.GRPC)
+	streamed, _, code := harness.RunCommand(t, bytes.NewReader(saved), "backup",
+		"-out", "-", "-since", "-", "-addr", p.GRPC)
 	if code != 0 {
 		t.Fatalf("backup of streams: exit %d", code)
 	}
@@ -140,11 +141,13 @@ func TestIncrementalBackupsThatMustBeFull(t *testing.T) {
 	age(t, file("full"), old)
 	for _, out := range []string{file("next"), "-"} {
 		_, stderr, code := p.Command("backup", "-out", out, "-since", old)
-		if code != 0 || !strings.Contains(stderr, "an incremental backup is not possible, because the previous backup began ") || !strings.Contains(stderr, "; making a full backup") {
+		if code != 0 || !strings.Contains(stderr, "an incremental backup is not possible, "+
+			"because the previous backup began ") || !strings.Contains(stderr, "; making a full backup") {
 			t.Errorf("to %s: exit %d, %s", out, code, stderr)
 		}
 	}
-	if got := ran("restore", "-check", file("next")); !strings.Contains(got, "2 versions") || strings.Contains(got, "continues") {
+	got := ran("restore", "-check", file("next"))
+	if !strings.Contains(got, "2 versions") || strings.Contains(got, "continues") {
 		t.Errorf("the backup is not full: %s", got)
 	}
 }

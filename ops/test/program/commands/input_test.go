@@ -38,10 +38,18 @@ func TestHTTPRefusesFieldsThatItWouldDrop(t *testing.T) {
 		unexpected = "unexpected property; /openapi.json"
 	)
 	for _, c := range []httpCall{
-		{line: "POST /v1/tenants", body: `{"tenant_id":"shop","limits":{"stored_bytes":1}}`, says: "limits: unexpected"},
+		{
+			line: "POST /v1/tenants",
+			body: `{"tenant_id":"shop","limits":{"stored_bytes":1}}`,
+			says: "limits: unexpected",
+		},
 		{line: "POST /v1/tenants", body: `{"tenant_id":"other","tenant_id":"shop"}`, says: "given twice"},
 		{line: "PUT " + tenant + "/replication-factor", body: `{"replication_factor":3,"wait":true}`, says: unexpected},
-		{line: "POST /v1/admin/storage-nodes", body: `{"node_id":"n","host":"::1","port":1,"weight":9}`, says: unexpected},
+		{
+			line: "POST /v1/admin/storage-nodes",
+			body: `{"node_id":"n","host":"::1","port":1,"weight":9}`,
+			says: unexpected,
+		},
 		{line: "DELETE /v1/admin/storage-nodes/storage-1", body: `{"force":true}`, says: "takes no body"},
 		{line: "DELETE " + tenant + "/keys/k", body: `{"if_version":"1"}`, says: "takes no body"},
 		{line: "POST /v1/key-value", body: store + `"value":"new","ttl_ms":1}`, says: "ttl_ms"},

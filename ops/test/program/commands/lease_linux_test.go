@@ -26,10 +26,13 @@ import (
 // leaseScripts are the jobs of these tests. They wait for files, so that the tests decide
 // how long they take.
 var leaseScripts = map[string]string{
-	"slow":   `trap 'echo stopping; until [ -e finish ]; do sleep 0.05; done; echo cleaned; exit 3' TERM; echo "started $$."; while :; do sleep 0.05; done`,
-	"gated":  `echo "started $$."; until [ -e finish ]; do sleep 0.05; done; echo finished`,
-	"traps":  `for s in HUP INT QUIT USR1 USR2; do trap "echo got-$s" $s; done; echo "started $$."; while :; do sleep 0.05; done`,
-	"asks":   `trap 'echo continued >>resumed' CONT; echo "started $$."; until read answer </dev/tty; do :; done; echo "got-$answer"`,
+	"slow": `trap 'echo stopping; until [ -e finish ]; do sleep 0.05; done; echo cleaned; exit 3' TERM; ` +
+		`echo "started $$."; while :; do sleep 0.05; done`,
+	"gated": `echo "started $$."; until [ -e finish ]; do sleep 0.05; done; echo finished`,
+	"traps": `for s in HUP INT QUIT USR1 USR2; do trap "echo got-$s" $s; done; echo "started $$."; while :; ` +
+		`do sleep 0.05; done`,
+	"asks": `trap 'echo continued >>resumed' CONT; echo "started $$."; until read answer </dev/tty; do :; done; ` +
+		`echo "got-$answer"`,
 	"sleeps": `echo "started $$."; exec sleep 1000`,
 }
 
@@ -65,7 +68,8 @@ func (u *leaseUser) start(terminal *os.File, args ...string) {
 	u.cmd = exec.Command(args[0], args[1:]...)
 	u.cmd.Dir = u.dir
 	u.cmd.WaitDelay = time.Second
-	u.cmd.Env = append(os.Environ(), "RUN="+harness.Program()+" lease run", "NAME="+u.Name(), "COORDINATOR_ADDR="+u.dev.GRPC,
+	u.cmd.Env = append(os.Environ(), "RUN="+harness.Program()+" lease run", "NAME="+u.Name(),
+		"COORDINATOR_ADDR="+u.dev.GRPC,
 		"PS1=ready> ", "TERM=dumb", "HISTFILE=", "LC_ALL=C")
 	u.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: terminal != nil}
 	u.cmd.Stdout = u
@@ -398,7 +402,8 @@ func TestLeaseRunOnATerminal(t *testing.T) {
 			}
 		}
 		tests["Ctrl-Z, bg and fg, "+name] = func(u *leaseUser) {
-			u.shell(before + `$RUN -ttl 1h $NAME -- sh -c 'mkfifo gate; echo "started $$."; read line <gate; exec sh asks'`)
+			u.shell(before +
+				`$RUN -ttl 1h $NAME -- sh -c 'mkfifo gate; echo "started $$."; read line <gate; exec sh asks'`)
 			job := u.started()
 			u.press(ctrlZ)
 			u.expect("Stopped")

@@ -30,10 +30,16 @@ func dialLossy(t *testing.T, address string, opts client.Options) *lossyClient {
 	t.Helper()
 	c := new(lossyClient)
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		grpc.WithUnaryInterceptor(func(
+			ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+			opts ...grpc.CallOption,
+		) error {
 			return c.receive(invoke(ctx, method, req, reply, conn, opts...))
 		}),
-		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		grpc.WithStreamInterceptor(func(
+			ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+			opts ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
 			s, err := open(ctx, desc, conn, method, opts...)
 			return &lossyStream{ClientStream: s, client: c}, err
 		}))
@@ -86,7 +92,8 @@ func TestResponseIsLost(t *testing.T) {
 			t.Errorf("got %d, %v", n, err)
 		}
 		for range 2 {
-			if n, err := c.Increment(t.Context(), client.IncrementRequest{Key: t.Name(), Delta: 1, IdempotencyKey: "own"}); err != nil || n != 2 {
+			n, err := c.Increment(t.Context(), client.IncrementRequest{Key: t.Name(), Delta: 1, IdempotencyKey: "own"})
+			if err != nil || n != 2 {
 				t.Errorf("with the caller's idempotency key: got %d, %v", n, err)
 			}
 		}
@@ -102,7 +109,8 @@ func TestResponseIsLost(t *testing.T) {
 			c.lose.Store(true)
 			_, err = c.PutIf(t.Context(), t.Name(), []byte("new"+padding), version)
 			var failed *client.Error
-			if errors.Is(err, client.ErrConditionNotMet) || !errors.As(err, &failed) || failed.Outcome != client.InDoubt || failed.Current != nil {
+			if errors.Is(err, client.ErrConditionNotMet) || !errors.As(err, &failed) ||
+				failed.Outcome != client.InDoubt || failed.Current != nil {
 				t.Errorf("got %v, want the error of the first attempt", err)
 			}
 			wantValue(t, c, "new"+padding)
@@ -111,13 +119,15 @@ func TestResponseIsLost(t *testing.T) {
 		for own, idempotencyKey := range map[string]string{"created keys": "", "the caller's key": "own"} {
 			t.Run(name+"/update with "+own, func(t *testing.T) {
 				c := dialLossy(t, p.GRPC, keyed)
-				_, err := c.Write(t.Context(), client.WriteRequest{Key: t.Name(), IdempotencyKey: idempotencyKey, Update: func(old []byte) ([]byte, error) {
-					if old == nil {
-						must.Succeed(t, c.Put(t.Context(), t.Name(), []byte("a")))
-					}
-					c.lose.Store(true)
-					return append(old, "b"+padding...), nil
-				}})
+				_, err := c.Write(t.Context(), client.WriteRequest{
+					Key: t.Name(), IdempotencyKey: idempotencyKey, Update: func(old []byte) ([]byte, error) {
+						if old == nil {
+							must.Succeed(t, c.Put(t.Context(), t.Name(), []byte("a")))
+						}
+						c.lose.Store(true)
+						return append(old, "b"+padding...), nil
+					},
+				})
 				if err != nil {
 					t.Error(err)
 				}

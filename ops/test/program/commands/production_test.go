@@ -23,7 +23,9 @@ import (
 
 // withRecordsIn is two coordinators, three storage nodes, Postgres, and the given idempotency store.
 func withRecordsIn(store string) harness.Shape {
-	return harness.Shape{Coordinators: 2, Nodes: 3, Join: true, Idempotency: store, Pool: 2, Config: harness.QuickTimeouts}
+	return harness.Shape{
+		Coordinators: 2, Nodes: 3, Join: true, Idempotency: store, Pool: 2, Config: harness.QuickTimeouts,
+	}
 }
 
 // Two coordinators, three storage processes, Postgres and Redis.
@@ -38,7 +40,10 @@ func TestProductionEndToEnd(t *testing.T) {
 		if _, err := clients[i%2].CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: tenant}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := clients[1-i%2].WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: tenant, Key: "k", Value: []byte("v")}); err != nil {
+		_, err := clients[1-i%2].WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{
+			TenantId: tenant, Key: "k", Value: []byte("v"),
+		})
+		if err != nil {
 			t.Errorf("tenant %s through the other coordinator: %v", tenant, err)
 		}
 	}
@@ -55,7 +60,9 @@ func TestProductionEndToEnd(t *testing.T) {
 	})
 	// Alternating writes increment both entries of the clock.
 	for i := range 10 {
-		resp, err := clients[i%2].WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: "turns", Value: []byte{byte(i)}})
+		resp, err := clients[i%2].WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{
+			TenantId: "default", Key: "turns", Value: []byte{byte(i)},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -104,7 +111,8 @@ func keyedThroughBoth(t *testing.T, clients []pb.CoordinatorServiceClient, key s
 	all.Wait()
 	// The answer to the effective request may be one of those that came too late.
 	if len(clocks) != 1 || first > 1 || (first == 0 && unanswered == 0) {
-		t.Errorf("64 requests with one idempotency key: versions %v, %d were the first, %d sent again", clocks, first, unanswered)
+		t.Errorf("64 requests with one idempotency key: versions %v, %d were the first, %d sent again",
+			clocks, first, unanswered)
 	}
 }
 
@@ -128,7 +136,9 @@ func TestOneKeyOneEffect(t *testing.T) {
 				for w := range 8 {
 					running.Go(func() {
 						id := fmt.Sprintf("%s-%d", key, w)
-						req := &pb.WriteKeyValueRequest{TenantId: "default", Key: id, Value: []byte("first"), IdempotencyKey: id}
+						req := &pb.WriteKeyValueRequest{
+							TenantId: "default", Key: id, Value: []byte("first"), IdempotencyKey: id,
+						}
 						<-stop
 						ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 						resp, err := clients[0].WriteKeyValue(ctx, req)
@@ -167,7 +177,9 @@ func TestOneKeyOneEffect(t *testing.T) {
 				running.Wait()
 				p.Coordinators[0].Start()
 				client := p.Coordinators[0].Dial()
-				harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "warm", "again", "all") })
+				harness.Eventually(t, harness.StartTimeout, func() error {
+					return harness.Write(t, client, "warm", "again", "all")
+				})
 			}
 		})
 	}
@@ -195,7 +207,8 @@ func TestLostIdempotencyRecords(t *testing.T) {
 	t.Run("Redis Cluster with one address", func(t *testing.T) {
 		t.Parallel()
 		servers := redistest.StartCluster(t, 2)
-		p := begin(t, t.TempDir(), fmt.Sprintf("idempotency \"redis\" {\n address = %q\n cluster = true\n}", servers[0].Addr()))
+		p := begin(t, t.TempDir(),
+			fmt.Sprintf("idempotency \"redis\" {\n address = %q\n cluster = true\n}", servers[0].Addr()))
 		harness.Eventually(t, harness.StartTimeout, p.Logged(servers[1].Addr()+": has appendonly off"))
 		for _, server := range servers {
 			if _, err := server.Do(t.Context(), "FLUSHALL"); err != nil {
@@ -226,7 +239,9 @@ func TestDegradation(t *testing.T) {
 	keyed := func(id string) error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: "k", Value: []byte(id), IdempotencyKey: id})
+		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+			TenantId: "default", Key: "k", Value: []byte(id), IdempotencyKey: id,
+		})
 		return err
 	}
 	harness.Eventually(t, 10*time.Second, func() error { return keyed("before") })
@@ -236,7 +251,8 @@ func TestDegradation(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := keyed("during")
-		if reason, outcome := harness.InfoOf(err); reason != "IDEMPOTENCY_UNAVAILABLE" || status.Code(err) != codes.Unavailable || outcome != "in_doubt" {
+		reason, outcome := harness.InfoOf(err)
+		if reason != "IDEMPOTENCY_UNAVAILABLE" || status.Code(err) != codes.Unavailable || outcome != "in_doubt" {
 			t.Errorf("a keyed write without Redis: %v, outcome %q", err, outcome)
 		}
 		for range 20 {
@@ -244,7 +260,8 @@ func TestDegradation(t *testing.T) {
 				t.Errorf("a write without key: %v", err)
 			}
 		}
-		if code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready"); code != 200 || !strings.Contains(body, "idempotency") {
+		code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready")
+		if code != 200 || !strings.Contains(body, "idempotency") {
 			t.Errorf("ready: %d %s", code, body)
 		}
 		if err := p.Redis.Restart(); err != nil {
@@ -262,7 +279,8 @@ func TestDegradation(t *testing.T) {
 		if harness.ReasonOf(err) != "TENANT_NOT_FOUND" {
 			t.Errorf("an unknown tenant without Postgres: %v", err)
 		}
-		if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "new"}); harness.ReasonOf(err) != "METADATA_UNAVAILABLE" {
+		_, err = client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "new"})
+		if harness.ReasonOf(err) != "METADATA_UNAVAILABLE" {
 			t.Errorf("a new tenant without Postgres: %v", err)
 		}
 		if code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready"); code != 200 {
@@ -281,7 +299,10 @@ func TestDegradation(t *testing.T) {
 		load.Check(once)
 	})
 	// Passwords must not appear in logs, errors or pages.
-	hidden := []string{harness.RedisPassword, url.QueryEscape(harness.RedisPassword), postgrestest.Password, url.QueryEscape(postgrestest.Password), url.PathEscape(postgrestest.Password)}
+	hidden := []string{
+		harness.RedisPassword, url.QueryEscape(harness.RedisPassword), postgrestest.Password,
+		url.QueryEscape(postgrestest.Password), url.PathEscape(postgrestest.Password),
+	}
 	shown := p.Coordinators[0].Output() + p.Coordinators[1].Output()
 	for _, path := range []string{"/health/ready", "/metrics", "/"} {
 		_, body := harness.HTTPGet(t, "http://"+c.Ops+path)
@@ -289,7 +310,9 @@ func TestDegradation(t *testing.T) {
 	}
 	out, errs, _ := c.Command("status", "-json")
 	shown += out + errs
-	for _, family := range []string{"coordinator_metadata_pool_acquired", "coordinator_idempotency_round_trips_total", "coordinator_hints_pending"} {
+	for _, family := range []string{
+		"coordinator_metadata_pool_acquired", "coordinator_idempotency_round_trips_total", "coordinator_hints_pending",
+	} {
 		if !strings.Contains(shown, "\n"+family) {
 			t.Errorf("the metrics lack %s", family)
 		}
@@ -318,7 +341,8 @@ func TestStartsBeforePostgres(t *testing.T) {
 		t.Errorf("status: exit code %d: %s", code, errs)
 	}
 	harness.Eventually(t, harness.StartTimeout, func() error { // an earlier state of the store may be cached
-		if code, body := harness.HTTPGet(t, "http://"+ops+"/health/ready"); code != 503 || !strings.Contains(body, reason) || !strings.Contains(body, "refused") {
+		code, body := harness.HTTPGet(t, "http://"+ops+"/health/ready")
+		if code != 503 || !strings.Contains(body, reason) || !strings.Contains(body, "refused") {
 			return fmt.Errorf("ready: %d %s", code, body)
 		}
 		return nil
@@ -335,7 +359,8 @@ func TestStartsBeforePostgres(t *testing.T) {
 
 	p.Postgres.Start(t)
 	c.AwaitReadiness(harness.StartTimeout, 200, "")
-	if out, errs, code := c.Command("status"); code != 1 || !strings.HasPrefix(out, "FAILING: There are no storage nodes.") {
+	out, errs, code := c.Command("status")
+	if code != 1 || !strings.HasPrefix(out, "FAILING: There are no storage nodes.") {
 		t.Errorf("status: exit code %d: %s%s", code, out, errs)
 	}
 }
@@ -378,7 +403,9 @@ func TestThirtyCoordinators(t *testing.T) {
 			return fmt.Errorf("%d coordinators are listed (%v), want %d", len(resp.GetCoordinators()), err, len(ids))
 		}
 		for _, c := range resp.GetCoordinators() {
-			if p := ids[c.GetNodeId()]; p == nil || c.GetGrpcAddress() != p.GRPC || c.GetOpsAddress() != p.Ops || c.GetVersion() == "" || c.GetStartedAt() == 0 {
+			p := ids[c.GetNodeId()]
+			if p == nil || c.GetGrpcAddress() != p.GRPC || c.GetOpsAddress() != p.Ops || c.GetVersion() == "" ||
+				c.GetStartedAt() == 0 {
 				return fmt.Errorf("listed %v", c)
 			}
 		}

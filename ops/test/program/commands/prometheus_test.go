@@ -38,7 +38,8 @@ func startPrometheus(t *testing.T, jobs map[string][]string) string {
 		t.Fatal(err)
 	}
 	rules = regexp.MustCompile(`(?m)^        for: \w+$`).ReplaceAll(rules, []byte("        for: 1s"))
-	config := "global:\n  scrape_interval: 250ms\n  scrape_timeout: 250ms\n  evaluation_interval: 250ms\nrule_files: [alerts.yml]\nscrape_configs:\n"
+	config := "global:\n  scrape_interval: 250ms\n  scrape_timeout: 250ms\n  evaluation_interval: 250ms\n" +
+		"rule_files: [alerts.yml]\nscrape_configs:\n"
 	for job, targets := range jobs {
 		list, err := json.Marshal(targets) // JSON is YAML
 		if err != nil {
@@ -58,7 +59,8 @@ func startPrometheus(t *testing.T, jobs map[string][]string) string {
 	address := l.Addr().String()
 	l.Close()
 	var output strings.Builder
-	cmd := exec.Command(path, "--config.file="+filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path="+filepath.Join(dir, "data"),
+	cmd := exec.Command(path, "--config.file="+filepath.Join(dir, "prometheus.yml"),
+		"--storage.tsdb.path="+filepath.Join(dir, "data"),
 		"--web.listen-address="+address, "--log.level=warn")
 	cmd.Stdout = &output
 	cmd.Stderr = &output
@@ -132,7 +134,9 @@ func TestPrometheusWatchesACluster(t *testing.T) {
 				return err
 			}
 		}
-		p95, err := query(t, address, `histogram_quantile(0.95, sum by (le) (rate(coordinator_request_duration_seconds_bucket{method="WriteKeyValue"}[10s])))`)
+		p95, err := query(t, address,
+			`histogram_quantile(0.95, `+
+				`sum by (le) (rate(coordinator_request_duration_seconds_bucket{method="WriteKeyValue"}[10s])))`)
 		if err == nil && !(p95 > 0 && p95 < 10) {
 			err = fmt.Errorf("p95 of writes is %v", p95)
 		}
@@ -201,6 +205,7 @@ func TestPrometheusWatchesACluster(t *testing.T) {
 	}
 	p.Nodes[1].Kill()
 	harness.Eventually(t, harness.StartTimeout, func() error {
-		return errors.Join(firing("StorageNodeUnavailable", "node", "storage-2"), firing("StorageDown", "instance", p.Nodes[1].Ops))
+		return errors.Join(firing("StorageNodeUnavailable", "node", "storage-2"),
+			firing("StorageDown", "instance", p.Nodes[1].Ops))
 	})
 }

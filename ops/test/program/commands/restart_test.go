@@ -12,7 +12,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-var restartOperations = flag.Int64("restart.operations", 5000, "least number of operations in TestRestartsCauseNoErrors")
+var restartOperations = flag.Int64("restart.operations", 5000,
+	"least number of operations in TestRestartsCauseNoErrors")
 
 // All processes are restarted again and again, each directly after the one before.
 // For clients this is latency: no operation fails.

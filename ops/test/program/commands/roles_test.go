@@ -51,7 +51,10 @@ func TestRoles(t *testing.T) {
 		harness.Eventually(t, harness.StartTimeout, p.Logged(`"joined"`))
 		return p
 	}
-	nodes := []*harness.Member{join("storage-1", t.TempDir(), first), join("storage-2", t.TempDir(), storage), join("storage-3", t.TempDir(), storage)}
+	nodes := []*harness.Member{
+		join("storage-1", t.TempDir(), first), join("storage-2", t.TempDir(), storage),
+		join("storage-3", t.TempDir(), storage),
+	}
 	run(admin, 0, "created", "tenant", "create", "shop")
 	run(shop, 0, "", "put", "k", "v", "-tenant", "shop")
 
@@ -72,7 +75,8 @@ func TestRoles(t *testing.T) {
 		{"-tenant", "shop", "-role", "admin", "-read", "a"}, {"-role", "monitor", "-read", "a"},
 		{"-tenant", "shop:write", "-read", "a"}, {"-tenant", "shop", "-write", "\x01"},
 	} {
-		if made, _, code := harness.RunCommand(t, nil, append([]string{"token", "-dev", saved}, args...)...); code != 2 {
+		made, _, code := harness.RunCommand(t, nil, append([]string{"token", "-dev", saved}, args...)...)
+		if code != 2 {
 			t.Errorf("token %q: exit %d, want 2: %s", args, code, made)
 		}
 	}
@@ -97,10 +101,16 @@ func TestRoles(t *testing.T) {
 	run(admin, 0, "storage-", "get", "k", "-tenant", "shop", "-trace")
 	text, err := os.ReadFile(shop)
 	must.Succeed(t, err)
-	pipeline, err := c.Dial().Pipeline(metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer "+strings.TrimSpace(string(text))))
+	pipeline, err := c.Dial().Pipeline(metadata.AppendToOutgoingContext(t.Context(),
+		"authorization", "Bearer "+strings.TrimSpace(string(text))))
 	must.Succeed(t, err)
-	must.Succeed(t, pipeline.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{{Id: 1, Kind: pb.PipelineOperation_KIND_READ, TenantId: "shop", Key: "k", Trace: true}}}))
-	if got, err := pipeline.Recv(); err != nil || !strings.Contains(fmt.Sprint(got), "FORBIDDEN") || strings.Contains(fmt.Sprint(got), "storage-") {
+	must.Succeed(t, pipeline.Send(&pb.PipelineRequest{
+		Operations: []*pb.PipelineOperation{
+			{Id: 1, Kind: pb.PipelineOperation_KIND_READ, TenantId: "shop", Key: "k", Trace: true},
+		},
+	}))
+	got, err := pipeline.Recv()
+	if err != nil || !strings.Contains(fmt.Sprint(got), "FORBIDDEN") || strings.Contains(fmt.Sprint(got), "storage-") {
 		t.Errorf("a trace in a pipeline: %v, %v", got, err)
 	}
 
@@ -108,7 +118,8 @@ func TestRoles(t *testing.T) {
 	nodes[1].Kill()
 	run(admin, 1, "storage-2", "get", "k", "-tenant", "shop")
 	for _, args := range [][]string{{"get", "k"}, {"put", "k", "w"}, {"incr", "n"}} {
-		if said := run(shop, 1, "of 2 required replicas", append(args, "-tenant", "shop")...); strings.Contains(said, "storage-") || strings.Contains(said, "127.0.0.1") {
+		said := run(shop, 1, "of 2 required replicas", append(args, "-tenant", "shop")...)
+		if strings.Contains(said, "storage-") || strings.Contains(said, "127.0.0.1") {
 			t.Errorf("%v names a storage node: %s", args, said)
 		}
 	}

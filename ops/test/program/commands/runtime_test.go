@@ -59,7 +59,9 @@ func TestStorageMemoryBudget(t *testing.T) {
 	t.Parallel()
 	const budget = 200 << 20
 	p := harness.StartStorage(t, "s1", t.TempDir(), "-memory", "200MiB")
-	if got, limit := harness.Metric(t, p, "storage_memory_budget_bytes"), memoryLimit(t, p); got != budget || limit >= budget || limit < budget/2 {
+	got := harness.Metric(t, p, "storage_memory_budget_bytes")
+	limit := memoryLimit(t, p)
+	if got != budget || limit >= budget || limit < budget/2 {
 		t.Errorf("the budget is %g bytes, and the limit of the runtime %g", got, limit)
 	}
 }

@@ -25,7 +25,8 @@ func TestKilledStorageNodesKeepWrites(t *testing.T) {
 }
 
 func killStorageNodes(t *testing.T, synced bool, kills int) {
-	c := harness.StartCluster(t, separate(1, "consistency {\n write_timeout = \"1s\"\n read_timeout = \"2s\"\n}", fmt.Sprintf("-sync=%t", synced)))
+	c := harness.StartCluster(t, separate(1, "consistency {\n write_timeout = \"1s\"\n read_timeout = \"2s\"\n}",
+		fmt.Sprintf("-sync=%t", synced)))
 	c.Run("tenant", "create", "single", "-rf", "1")
 	l := harness.NewLoad(t)
 	single := c.Client(client.Options{Tenant: "single", MaxAttempts: 1})

@@ -68,7 +68,9 @@ func startCollector(t *testing.T) *collector {
 	return c
 }
 
-func (c *collector) Export(_ context.Context, r *collectorpb.ExportTraceServiceRequest) (*collectorpb.ExportTraceServiceResponse, error) {
+func (c *collector) Export(
+	_ context.Context, r *collectorpb.ExportTraceServiceRequest,
+) (*collectorpb.ExportTraceServiceResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, resource := range r.ResourceSpans {
@@ -121,7 +123,8 @@ func (c *collector) tree(t *testing.T, trace, rpc string, check func(spans []*sp
 		if err != nil {
 			var lines []string
 			for _, s := range spans {
-				lines = append(lines, fmt.Sprintf("%s: %s %x under %x, %s", s.instance, s.Name, s.SpanId, s.ParentSpanId, s.attribute("pairdb.node.id")))
+				lines = append(lines, fmt.Sprintf("%s: %s %x under %x, %s",
+					s.instance, s.Name, s.SpanId, s.ParentSpanId, s.attribute("pairdb.node.id")))
 			}
 			slices.Sort(lines)
 			err = fmt.Errorf("%w, of\n%s", err, strings.Join(lines, "\n"))
@@ -184,11 +187,15 @@ tracing {
 
 	t.Run("write", func(t *testing.T) {
 		ctx, trace := sampled()
-		if _, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: "secret-cart", Value: []byte("v"), IdempotencyKey: "once"}); err != nil {
+		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+			TenantId: "default", Key: "secret-cart", Value: []byte("v"), IdempotencyKey: "once",
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		collector.tree(t, trace, service+"WriteKeyValue", func(spans []*span, rpc *span) error {
-			if rpc.attribute("pairdb.tenant.id") != "default" || rpc.attribute("rpc.method") == "" || rpc.instance != "coordinator-1" {
+			if rpc.attribute("pairdb.tenant.id") != "default" || rpc.attribute("rpc.method") == "" ||
+				rpc.instance != "coordinator-1" {
 				return fmt.Errorf("the RPC's attributes are %v", rpc.Attributes)
 			}
 			nodes := map[string]bool{}
@@ -199,13 +206,15 @@ tracing {
 					}
 				}
 				if call.StartTimeUnixNano < rpc.StartTimeUnixNano || call.EndTimeUnixNano < call.StartTimeUnixNano {
-					t.Errorf("a call from %d to %d in an RPC from %d", call.StartTimeUnixNano, call.EndTimeUnixNano, rpc.StartTimeUnixNano)
+					t.Errorf("a call from %d to %d in an RPC from %d",
+						call.StartTimeUnixNano, call.EndTimeUnixNano, rpc.StartTimeUnixNano)
 				}
 			}
 			clocks := children(spans, rpc.SpanId, named("replica clocks"))
 			records := children(spans, rpc.SpanId, named("record assign"))
 			if len(nodes) != 3 || len(clocks) < 2 || len(records) != 1 {
-				return fmt.Errorf("%d nodes have applied it below the coordinator's calls, %d were asked for clocks, %d versions were assigned", len(nodes), len(clocks), len(records))
+				return fmt.Errorf("%d nodes have applied it below the coordinator's calls, %d were asked for clocks, "+
+					"%d versions were assigned", len(nodes), len(clocks), len(records))
 			}
 			if text := fmt.Sprint(spans); strings.Contains(text, "secret-cart") {
 				return fmt.Errorf("the key is in a span")
@@ -221,7 +230,8 @@ tracing {
 			t.Fatal(err)
 		}
 		if err := stream.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{{
-			Id: 1, Kind: pb.PipelineOperation_KIND_READ, TenantId: "default", Key: "secret-cart", Traceparent: "00-" + trace + "-" + clientSpan + "-01", Trace: true,
+			Id: 1, Kind: pb.PipelineOperation_KIND_READ, TenantId: "default", Key: "secret-cart",
+			Traceparent: "00-" + trace + "-" + clientSpan + "-01", Trace: true,
 		}}}); err != nil {
 			t.Fatal(err)
 		}
@@ -242,7 +252,9 @@ tracing {
 	})
 
 	t.Run("hedged read", func(t *testing.T) {
-		explained, err := client.Explain(t.Context(), &pb.ExplainRequest{TenantId: "default", Key: "secret-cart", Consistency: "quorum"})
+		explained, err := client.Explain(t.Context(), &pb.ExplainRequest{
+			TenantId: "default", Key: "secret-cart", Consistency: "quorum",
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -251,13 +263,19 @@ tracing {
 		process.Pause()
 		defer process.Resume()
 		ctx, trace := sampled()
-		if _, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "default", Key: "secret-cart", Consistency: "quorum"}); err != nil {
+		_, err = client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{
+			TenantId: "default", Key: "secret-cart", Consistency: "quorum",
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		collector.tree(t, trace, service+"ReadKeyValue", func(spans []*span, rpc *span) error {
-			hedges := children(spans, rpc.SpanId, func(s *span) bool { return s.Name == "replica read" && s.attribute("pairdb.hedge") == "true" })
+			hedges := children(spans, rpc.SpanId, func(s *span) bool {
+				return s.Name == "replica read" && s.attribute("pairdb.hedge") == "true"
+			})
 			stuck := children(spans, rpc.SpanId, func(s *span) bool {
-				return s.Name == "replica read" && s.attribute("pairdb.node.id") == slow && s.Status.GetCode() == tracepb.Status_STATUS_CODE_ERROR
+				return s.Name == "replica read" && s.attribute("pairdb.node.id") == slow &&
+					s.Status.GetCode() == tracepb.Status_STATUS_CODE_ERROR
 			})
 			if len(hedges) != 1 || len(stuck) != 1 {
 				return fmt.Errorf("%d hedges, %d calls that %s did not answer", len(hedges), len(stuck), slow)
@@ -275,12 +293,15 @@ tracing {
 			p.Kill()
 		}
 		ctx, trace := sampled()
-		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: "secret-cart", Value: []byte("v"), Consistency: "quorum"})
+		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+			TenantId: "default", Key: "secret-cart", Value: []byte("v"), Consistency: "quorum",
+		})
 		if harness.ReasonOf(err) != "QUORUM_NOT_REACHED" {
 			t.Fatalf("the write: %v", err)
 		}
 		collector.tree(t, trace, service+"WriteKeyValue", func(spans []*span, rpc *span) error {
-			if rpc.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR || rpc.attribute("pairdb.error.reason") != "QUORUM_NOT_REACHED" {
+			if rpc.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR ||
+				rpc.attribute("pairdb.error.reason") != "QUORUM_NOT_REACHED" {
 				return fmt.Errorf("status %v, attributes %v", rpc.Status, rpc.Attributes)
 			}
 			skipped := children(spans, rpc.SpanId, named("replica skip"))
@@ -297,7 +318,10 @@ tracing {
 	// The last spans are sent before the process ends. Requests that were not sampled
 	// have no spans.
 	ctx, trace := sampled()
-	if _, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "default", Key: "secret-cart", Consistency: "one"}); err != nil {
+	_, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{
+		TenantId: "default", Key: "secret-cart", Consistency: "one",
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	c.Coordinators[0].Stop()

@@ -25,7 +25,9 @@ import (
 // sendRedis sends commands to a database on one connection, and returns the answers as text.
 func sendRedis(t *testing.T, p *harness.Process, tenant string, db int, commands ...[]any) string {
 	t.Helper()
-	c := driver.NewClient(&driver.Options{Addr: p.RedisAddress(), Username: tenant, Password: "any", DB: db, Protocol: 2, ReadTimeout: time.Minute})
+	c := driver.NewClient(&driver.Options{
+		Addr: p.RedisAddress(), Username: tenant, Password: "any", DB: db, Protocol: 2, ReadTimeout: time.Minute,
+	})
 	defer c.Close()
 	var answers []any
 	for _, command := range commands {
@@ -50,8 +52,10 @@ func TestTypesAndDatabasesAreCopied(t *testing.T) {
 	large := strings.Repeat("v", 300<<10)
 	for _, db := range []int{0, 15} {
 		sendRedis(t, dev, "default", db,
-			[]any{"SET", "", db}, []any{"SET", "\x01lease\x02a", "v", "PXAT", int64(1) << 53}, []any{"HSET", longest, "f", db, "\xff", large},
-			[]any{"SADD", "p:\x00set", "a"}, []any{"ZADD", "p:sorted", "-inf", "a", 0.1, "b"}, []any{"RPUSH", "list", "a", "", "a"}, []any{"PEXPIREAT", "list", 4102444800123})
+			[]any{"SET", "", db}, []any{"SET", "\x01lease\x02a", "v", "PXAT", int64(1) << 53},
+			[]any{"HSET", longest, "f", db, "\xff", large},
+			[]any{"SADD", "p:\x00set", "a"}, []any{"ZADD", "p:sorted", "-inf", "a", 0.1, "b"},
+			[]any{"RPUSH", "list", "a", "", "a"}, []any{"PEXPIREAT", "list", 4102444800123})
 		if db == 0 {
 			dev.Run("backup", "-out", full)
 		}
@@ -59,8 +63,10 @@ func TestTypesAndDatabasesAreCopied(t *testing.T) {
 	contents := func(p *harness.Process, tenant string) (all string) {
 		for _, db := range []int{0, 15} {
 			all += sendRedis(t, p, tenant, db,
-				[]any{"DBSIZE"}, []any{"GET", ""}, []any{"PEXPIRETIME", "\x01lease\x02a"}, []any{"HGETALL", longest}, []any{"SMEMBERS", "p:\x00set"},
-				[]any{"ZRANGE", "p:sorted", 0, -1, "WITHSCORES"}, []any{"LRANGE", "list", 0, -1}, []any{"PEXPIRETIME", "list"})
+				[]any{"DBSIZE"}, []any{"GET", ""}, []any{"PEXPIRETIME", "\x01lease\x02a"}, []any{"HGETALL", longest},
+				[]any{"SMEMBERS", "p:\x00set"},
+				[]any{"ZRANGE", "p:sorted", 0, -1, "WITHSCORES"}, []any{"LRANGE", "list", 0, -1},
+				[]any{"PEXPIRETIME", "list"})
 		}
 		return strings.ReplaceAll(all, large, "large")
 	}
@@ -77,7 +83,8 @@ func TestTypesAndDatabasesAreCopied(t *testing.T) {
 	check("a restore", other, "default")
 
 	sendRedis(t, other, "default", 15, []any{"SET", "list", "a string"})
-	if plan := other.Run("restore", "-as-new", "-all-tenants", "-plan", full, incremental); !strings.Contains(plan, `list [`) {
+	plan := other.Run("restore", "-as-new", "-all-tenants", "-plan", full, incremental)
+	if !strings.Contains(plan, `list [`) {
 		t.Errorf("the plan does not show the list: %s", plan)
 	}
 	other.Run("restore", "-as-new", "-all-tenants", full, incremental)
@@ -146,7 +153,10 @@ func TestOtherProtocolsShowCollections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	result, err := c.Commit(ctx, client.TransactRequest{Compare: []client.Comparison{client.IfValue(key, raw.Value)}, Otherwise: []client.Step{{Kind: client.StepRead, Key: key}}})
+	result, err := c.Commit(ctx, client.TransactRequest{
+		Compare:   []client.Comparison{client.IfValue(key, raw.Value)},
+		Otherwise: []client.Step{{Kind: client.StepRead, Key: key}},
+	})
 	if err != nil || result.Matched {
 		t.Fatalf("comparison with the stored bytes: %+v, %v", result, err)
 	}

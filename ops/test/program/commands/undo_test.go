@@ -60,18 +60,21 @@ func TestRestoreUndoesAMistake(t *testing.T) {
 	})
 
 	// A key that was created again is left alone with -deleted.
-	says(ran(saved, "restore", "-as-new", "-all-tenants", "-deleted", "-prefix", "cart/", "-plan", "-"), "2 would be written, 1 kept because they exist")
+	says(ran(saved, "restore", "-as-new", "-all-tenants", "-deleted", "-prefix", "cart/", "-plan", "-"),
+		"2 would be written, 1 kept because they exist")
 	// Without -as-new, what is newer stays, and the message says how to replace it.
 	says(ran(saved, "restore", "-"), ": 0 written, 5 kept because they are newer, ", "restore -as-new")
 	has("cart/deleted", "")
 	has("cart/overwritten", "garbage")
 
 	planned := ran(saved, "restore", "-as-new", "-all-tenants", "-prefix", "cart/", "-plan", "-")
-	says(planned, "3 would be written", "default cart/deleted: deleted\n", "default cart/overwritten: changed at ", "default cart/ends: deleted\n")
+	says(planned, "3 would be written", "default cart/deleted: deleted\n", "default cart/overwritten: changed at ",
+		"default cart/ends: deleted\n")
 	has("cart/deleted", "")
 	has("cart/overwritten", "garbage")
 
-	says(ran(saved, "restore", "-as-new", "-all-tenants", "-prefix", "cart/", "-"), "3 written, 2 already there, 2 skipped")
+	says(ran(saved, "restore", "-as-new", "-all-tenants", "-prefix", "cart/", "-"),
+		"3 written, 2 already there, 2 skipped")
 	for key, want := range map[string]string{
 		"cart/deleted": "old", "cart/overwritten": "old", "cart/same": "old", "cart/ends": "old",
 		"cart/created": "new", "cart/gone": "new", "cart/ended": "", "other/deleted": "",
@@ -79,19 +82,23 @@ func TestRestoreUndoesAMistake(t *testing.T) {
 		has(key, want)
 	}
 	says(ran("", "get", "-json", "cart/ends"), `"expires_at_ms"`)
-	says(ran(saved, "restore", "-as-new", "-all-tenants", "-prefix", "cart/", "-"), "0 written, 5 already there, 2 skipped")
+	says(ran(saved, "restore", "-as-new", "-all-tenants", "-prefix", "cart/", "-"),
+		"0 written, 5 already there, 2 skipped")
 
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	for _, damaged := range []string{"no backup", saved[:len(saved)-1], saved + "x"} {
-		if _, stderr, code := harness.RunCommand(t, strings.NewReader(damaged), "restore", "-as-new", "-all-tenants", "-", "-addr", p.GRPC); code != 1 || !strings.Contains(stderr, "standard input") {
+		_, stderr, code := harness.RunCommand(t, strings.NewReader(damaged), "restore",
+			"-as-new", "-all-tenants", "-", "-addr", p.GRPC)
+		if code != 1 || !strings.Contains(stderr, "standard input") {
 			t.Errorf("restore of a damaged stream: exit %d, %s", code, stderr)
 		}
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("temporary files are left: %v, %v", left, err)
 	}
-	if _, stderr, code := p.Command("restore", "-plan", "file"); code != 2 || !strings.Contains(stderr, "-plan needs -as-new") {
+	_, stderr, code := p.Command("restore", "-plan", "file")
+	if code != 2 || !strings.Contains(stderr, "-plan needs -as-new") {
 		t.Errorf("a plan without -as-new: exit %d, %s", code, stderr)
 	}
 }
@@ -111,11 +118,13 @@ func TestRestoreIntoAnotherTenant(t *testing.T) {
 		p.Run("backup", "-out", dir)
 	}
 	p.Run("put", "-tenant", "shop", "k0", "later")
-	if _, stderr, code := p.Command("restore", dir, "-tenant", "shop", "-into", "live"); code != 1 || !strings.Contains(stderr, "not empty") {
+	if _, stderr, code := p.Command("restore", dir, "-tenant", "shop", "-into", "live"); code != 1 ||
+		!strings.Contains(stderr, "not empty") {
 		t.Errorf("into a live tenant: exit %d, %s", code, stderr)
 	}
 	for _, into := range [][]string{{"copy"}, {"empty"}, {"live", "-create=false"}} {
-		if out := p.Run(append([]string{"restore", dir, "-tenant", "shop", "-into"}, into...)...); !strings.Contains(out, "4 versions of 1 tenant: 4 written") {
+		out := p.Run(append([]string{"restore", dir, "-tenant", "shop", "-into"}, into...)...)
+		if !strings.Contains(out, "4 versions of 1 tenant: 4 written") {
 			t.Errorf("into %v: %s", into, out)
 		}
 		for i := range 4 {
@@ -133,7 +142,8 @@ func TestRestoreIntoAnotherTenant(t *testing.T) {
 	p.Run("tenant", "delete", "-yes", "copy")
 	p.Run("delete", "-tenant", "shop", "k0")
 	_, stderr, code := p.Command("restore", dir, "-as-new", "-all-tenants", "-create=false")
-	if code != 1 || !strings.Contains(stderr, `"copy" of the backup does not exist`) || !strings.Contains(stderr, "1 tenant could not be restored completely: copy") {
+	if code != 1 || !strings.Contains(stderr, `"copy" of the backup does not exist`) ||
+		!strings.Contains(stderr, "1 tenant could not be restored completely: copy") {
 		t.Errorf("exit %d, %s", code, stderr)
 	}
 	p.Run("get", "-tenant", "shop", "k0")

@@ -25,7 +25,8 @@ idempotency "redis" { address = %q }
 	well := "OK: All is well."
 	state := "ok"
 	severity := 0.0
-	if out, _, _ := c.Command("status"); strings.Contains(out, "is filling up") { // The disk of this machine may be nearly full.
+	if out, _, _ := c.Command("status"); strings.Contains(out, "is filling up") {
+		// The disk of this machine may be nearly full.
 		well = "DEGRADED: The disk"
 		state = "degraded"
 		severity = 1
@@ -47,9 +48,12 @@ idempotency "redis" { address = %q }
 			ready, page := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready")
 			verdict := harness.Metric(t, c, "coordinator_verdict")
 			up := harness.Metric(t, c, `coordinator_dependency_up{dependency="idempotency"}`)
-			if !strings.HasPrefix(out, step.begins) || code != step.code || codeOfJSON != code || !strings.Contains(asJSON, `"state": "`+step.state) ||
-				ready != 200 || !strings.Contains(page, `"verdict":{"state":"`+step.state) || verdict != step.verdict || up != step.up {
-				return fmt.Errorf("exit codes %d and %d, metrics %v and %v, health %d %s\n%s%s", code, codeOfJSON, verdict, up, ready, page, out, asJSON)
+			if !strings.HasPrefix(out, step.begins) || code != step.code || codeOfJSON != code ||
+				!strings.Contains(asJSON, `"state": "`+step.state) ||
+				ready != 200 || !strings.Contains(page, `"verdict":{"state":"`+step.state) ||
+				verdict != step.verdict || up != step.up {
+				return fmt.Errorf("exit codes %d and %d, metrics %v and %v, health %d %s\n%s%s",
+					code, codeOfJSON, verdict, up, ready, page, out, asJSON)
 			}
 			return nil
 		})

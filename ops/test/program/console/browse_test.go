@@ -32,7 +32,9 @@ func enter(field, text string) chromedp.Action {
 // says waits until a visible element contains a text.
 func says(t *testing.T, ctx context.Context, selector, text string) {
 	t.Helper()
-	waitFor(t, ctx, fmt.Sprintf(`[...document.querySelectorAll(%q)].some((e) => e.checkVisibility() && e.innerText.includes(%q))`, selector, text))
+	waitFor(t, ctx,
+		fmt.Sprintf(`[...document.querySelectorAll(%q)].some((e) => e.checkVisibility() && e.innerText.includes(%q))`,
+			selector, text))
 }
 
 // listsOrders waits until the listing has exactly the orders from first to last, which may descend.
@@ -43,14 +45,17 @@ func listsOrders(t *testing.T, ctx context.Context, first, last int) {
 		i += min(max(last-i, -1), 1)
 		want += fmt.Sprintf(",%02d", i)
 	}
-	waitFor(t, ctx, fmt.Sprintf(`[...document.querySelectorAll('#browse-card:not([aria-busy=true]) #keys a')].map((b) => b.textContent).join() === %q`, want))
+	waitFor(t, ctx,
+		fmt.Sprintf(`[...document.querySelectorAll('#browse-card:not([aria-busy=true]) #keys a')].map((b) => `+
+			`b.textContent).join() === %q`, want))
 }
 
 func TestKeyBrowser(t *testing.T) {
 	grpc := freeAddress(t)
 	ops := freeAddress(t)
 	api := freeAddress(t)
-	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops, "-redis-listen", "127.0.0.1:0", "-http-listen", api)
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops, "-redis-listen", "127.0.0.1:0",
+		"-http-listen", api)
 	const markup = `<b id=markup>&amp;#`
 	keys := fmt.Sprintf(`{"key":%q,"value":%[1]q}
 {"key":"binary","value_base64":"AP8="}
@@ -102,7 +107,8 @@ func TestKeyBrowser(t *testing.T) {
 	// The listing of leases follows their holders.
 	do(t, ctx, chromedp.Evaluate(`location.hash = 'show=leases'`, nil))
 	says(t, ctx, "#browse-empty", "This tenant has no held leases.")
-	response, err := http.Post("http://"+api+"/v1/tenants/default/leases/leader"+url.PathEscape(markup), "application/json",
+	response, err := http.Post("http://"+api+"/v1/tenants/default/leases/leader"+url.PathEscape(markup),
+		"application/json",
 		strings.NewReader(fmt.Sprintf(`{"holder":"worker%s","ttl_ms":600000,"value":"10.0.0.7%[1]s"}`, markup)))
 	if err != nil {
 		t.Fatal(err)
@@ -127,7 +133,8 @@ func TestKeyBrowserShowsErrors(t *testing.T) {
 	if err := os.CopyFS(dir, archive); err != nil {
 		t.Fatal(err)
 	}
-	start(t, "-dev", "-data", dir, "-listen", grpc, "-ops-listen", ops, "-redis-listen", "127.0.0.1:0", "-http-listen", "127.0.0.1:0")
+	start(t, "-dev", "-data", dir, "-listen", grpc, "-ops-listen", ops, "-redis-listen", "127.0.0.1:0",
+		"-http-listen", "127.0.0.1:0")
 	client(t, "get", "-addr", grpc, "-tenant", "shop", "plain")
 	ctx := launch(t) // The function visit would fail on the responses with errors.
 	do(t, ctx, chromedp.EmulateViewport(1280, 1500), chromedp.Navigate("http://"+ops+"/#tenant=shop"))

@@ -133,7 +133,8 @@ func launch(t *testing.T, more ...chromedp.ExecAllocatorOption) context.Context 
 		t.Skip("NOT CHECKED: chromium is not on PATH (Debian: apt-get install chromium)")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox,
-		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.UserDataDir(profile(t)), chromedp.WSURLReadTimeout(time.Minute))
+		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
+		chromedp.UserDataDir(profile(t)), chromedp.WSURLReadTimeout(time.Minute))
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(options, more...)...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
@@ -188,14 +189,16 @@ func waitFor(t *testing.T, ctx context.Context, script string) {
 	const patience = time.Minute
 	for began := time.Now(); !evaluate[bool](t, ctx, script); time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > patience {
-			t.Fatalf("not within %v: %s\nthe page says:\n%s", patience, script, evaluate[string](t, ctx, `document.body.innerText`))
+			t.Fatalf("not within %v: %s\nthe page says:\n%s",
+				patience, script, evaluate[string](t, ctx, `document.body.innerText`))
 		}
 	}
 }
 
 // scheme chooses between light and dark.
 func scheme(name string) chromedp.Action {
-	return emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: name}})
+	return emulation.SetEmulatedMedia().
+		WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: name}})
 }
 
 // picture saves a screenshot of the first view in the directory CONSOLE_PICTURES, if
@@ -207,7 +210,8 @@ func picture(t *testing.T, ctx context.Context, name string) {
 		return
 	}
 	var shot []byte
-	if err := chromedp.Run(ctx, chromedp.Evaluate(`scrollTo(0, 0)`, nil), chromedp.CaptureScreenshot(&shot)); err != nil {
+	err := chromedp.Run(ctx, chromedp.Evaluate(`scrollTo(0, 0)`, nil), chromedp.CaptureScreenshot(&shot))
+	if err != nil {
 		t.Fatal(err)
 	}
 	full, err := png.Decode(bytes.NewReader(shot))

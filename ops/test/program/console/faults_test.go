@@ -11,15 +11,19 @@ func TestButtonStopsAndStartsANode(t *testing.T) {
 	grpc := freeAddress(t)
 	ops := freeAddress(t)
 	redis := freeAddress(t)
-	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops, "-redis-listen", redis, "-http-listen", "127.0.0.1:0")
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops, "-redis-listen", redis,
+		"-http-listen", "127.0.0.1:0")
 	ctx := browse(t, "http://"+ops+"/", 1280, 800, "light")
 	allIsWell(t, ctx)
-	if shown := evaluate[string](t, ctx, `document.getElementById('addresses').textContent`); !strings.Contains(shown, "Redis "+redis+" · HTTP 127.0.0.1:") {
+	shown := evaluate[string](t, ctx, `document.getElementById('addresses').textContent`)
+	if !strings.Contains(shown, "Redis "+redis+" · HTTP 127.0.0.1:") {
 		t.Errorf("the addresses are %q", shown)
 	}
 	press := func(action string) {
 		t.Helper()
-		if err := chromedp.Run(ctx, chromedp.Click(`#faults button[data-node="storage-2"][data-action="`+action+`"]`, chromedp.ByQuery)); err != nil {
+		err := chromedp.Run(ctx,
+			chromedp.Click(`#faults button[data-node="storage-2"][data-action="`+action+`"]`, chromedp.ByQuery))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -32,7 +36,8 @@ func TestButtonStopsAndStartsANode(t *testing.T) {
 	allIsWell(t, ctx)
 	waitFor(t, ctx, `document.querySelector('[data-total="delivered"]').textContent === '1'`)
 	do(t, ctx, view("diagnosis"))
-	if !evaluate[bool](t, ctx, `[...document.querySelectorAll('.totals dt')].every((e) => e.offsetTop === e.nextElementSibling.offsetTop)`) {
+	if !evaluate[bool](t, ctx,
+		`[...document.querySelectorAll('.totals dt')].every((e) => e.offsetTop === e.nextElementSibling.offsetTop)`) {
 		t.Error("a total is not next to its name")
 	}
 }

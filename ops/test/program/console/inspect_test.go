@@ -51,8 +51,11 @@ func inspect(t *testing.T, ctx context.Context, state string) {
 	for _, colours := range []string{"dark", "light"} {
 		var found string
 		if err := chromedp.Run(ctx, scheme(colours), chromedp.Evaluate(source, nil),
-			chromedp.Evaluate(`axe.run().then((r) => r.violations.map((v) => v.id + ': ' + v.nodes.map((n) => n.html + ' ' + n.failureSummary).join('; ')).join('\n'))`, &found,
-				func(p *runtime.EvaluateParams) *runtime.EvaluateParams { return p.WithAwaitPromise(true) })); err != nil {
+			chromedp.Evaluate(`axe.run().then((r) => r.violations.map((v) => v.id + ': `+
+				`' + v.nodes.map((n) => n.html + ' ' + n.failureSummary).join('; ')).join('\n'))`, &found,
+				func(p *runtime.EvaluateParams) *runtime.EvaluateParams {
+					return p.WithAwaitPromise(true)
+				})); err != nil {
 			t.Fatal(err)
 		}
 		if found != "" {
@@ -73,6 +76,7 @@ func inspect(t *testing.T, ctx context.Context, state string) {
 // after its width has changed.
 func checkWidth(t *testing.T, ctx context.Context) {
 	t.Helper()
-	waitFor(t, ctx, `![...document.querySelectorAll('main *')].some((e) => e.checkVisibility() && !e.closest('thead, svg, .bar') &&
+	waitFor(t, ctx,
+		`![...document.querySelectorAll('main *')].some((e) => e.checkVisibility() && !e.closest('thead, svg, .bar') &&
 		e.getBoundingClientRect().right > document.documentElement.clientWidth + 1)`)
 }

@@ -20,17 +20,25 @@ func TestKeyOnThreeReplicas(t *testing.T) {
 		name          string
 		width, height int64
 		scheme        string
-	}{{"light-wide", 1400, 1000, "light"}, {"dark-wide", 1400, 1000, "dark"}, {"light-narrow", 390, 844, "light"}, {"dark-narrow", 390, 844, "dark"}} {
+	}{
+		{"light-wide", 1400, 1000, "light"},
+		{"dark-wide", 1400, 1000, "dark"},
+		{"light-narrow", 390, 844, "light"},
+		{"dark-narrow", 390, 844, "dark"},
+	} {
 		t.Run(look.name, func(t *testing.T) {
 			ctx := browse(t, "http://"+ops+"/#diagnosis", look.width, look.height, look.scheme)
 			// Like an operator.
-			if err := chromedp.Run(ctx, chromedp.SendKeys("#key-key", "cart\r", chromedp.ByQuery), chromedp.WaitVisible("#copies .copy", chromedp.ByQuery)); err != nil {
+			err := chromedp.Run(ctx, chromedp.SendKeys("#key-key", "cart\r", chromedp.ByQuery),
+				chromedp.WaitVisible("#copies .copy", chromedp.ByQuery))
+			if err != nil {
 				t.Fatal(err)
 			}
 			waitFor(t, ctx, `document.querySelectorAll('#copies [data-relation=highest]').length === 3`)
 			for i := range 3 {
 				card := fmt.Sprintf(`document.querySelector('[data-copy=storage-%d]')`, i+1)
-				if got := evaluate[string](t, ctx, card+`.querySelector('pre').textContent`); got != `<b id="markup">three items</b>` {
+				got := evaluate[string](t, ctx, card+`.querySelector('pre').textContent`)
+				if got != `<b id="markup">three items</b>` {
 					t.Errorf("storage-%d shows %q", i+1, got)
 				}
 				if text := evaluate[string](t, ctx, card+`.textContent`); !strings.Contains(text, "{coordinator-1:1}") {
@@ -38,10 +46,13 @@ func TestKeyOnThreeReplicas(t *testing.T) {
 				}
 			}
 			// The steps of a read are drawn, each bar within its track.
-			if err := chromedp.Run(ctx, chromedp.Click("#key-trace", chromedp.ByQuery), chromedp.WaitVisible("#trace li", chromedp.ByQuery)); err != nil {
+			err = chromedp.Run(ctx, chromedp.Click("#key-trace", chromedp.ByQuery),
+				chromedp.WaitVisible("#trace li", chromedp.ByQuery))
+			if err != nil {
 				t.Fatal(err)
 			}
-			if text := evaluate[string](t, ctx, `document.querySelector('#trace > p').textContent`); !strings.Contains(text, "Read at quorum: found, in ") {
+			text := evaluate[string](t, ctx, `document.querySelector('#trace > p').textContent`)
+			if !strings.Contains(text, "Read at quorum: found, in ") {
 				t.Errorf("the read: %q", text)
 			}
 			if n := evaluate[int](t, ctx, `document.querySelectorAll('#trace li[data-what=read]').length`); n < 2 {
@@ -81,10 +92,13 @@ func TestShownKeyIsUpdated(t *testing.T) {
 	ctx := browse(t, "http://"+ops+"/#diagnosis", 1400, 1000, "light")
 	shows := func(value string) {
 		t.Helper()
-		waitFor(t, ctx, fmt.Sprintf(`[...document.querySelectorAll('#copies pre')].filter((e) => e.textContent === %q).length === 3`, value))
+		waitFor(t, ctx, fmt.Sprintf(
+			`[...document.querySelectorAll('#copies pre')].filter((e) => e.textContent === %q).length === 3`, value))
 	}
 	for _, key := range []string{"cart", "other"} {
-		if err := chromedp.Run(ctx, chromedp.SetValue("#key-key", key, chromedp.ByQuery), chromedp.SendKeys("#key-key", "\r", chromedp.ByQuery)); err != nil {
+		err := chromedp.Run(ctx, chromedp.SetValue("#key-key", key, chromedp.ByQuery),
+			chromedp.SendKeys("#key-key", "\r", chromedp.ByQuery))
+		if err != nil {
 			t.Fatal(err)
 		}
 		for _, value := range []string{"second", "third"} {

@@ -25,7 +25,8 @@ func TestLivePage(t *testing.T) {
 	}
 	grpc := freeAddress(t)
 	api := freeAddress(t)
-	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-http-listen", api, "-ops-listen", "127.0.0.1:0", "-redis-listen", "127.0.0.1:0")
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-http-listen", api, "-ops-listen", "127.0.0.1:0",
+		"-redis-listen", "127.0.0.1:0")
 	client(t, "put", "-addr", grpc, "greeting", "grüß dich")
 	site := http.NewServeMux()
 	site.Handle("/v1/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api}))

@@ -56,10 +56,13 @@ func TestOtherOriginsReachNothing(t *testing.T) {
 	api := freeAddress(t)
 	ops := freeAddress(t)
 	redis := freeAddress(t)
-	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-http-listen", api, "-ops-listen", ops, "-redis-listen", redis)
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-http-listen", api, "-ops-listen", ops,
+		"-redis-listen", redis)
 	const secret = "window.leaked = 42"
 	client(t, "put", "-addr", grpc, "secret", secret)
-	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<!doctype html><body>") }))
+	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "<!doctype html><body>")
+	}))
 	t.Cleanup(site.Close)
 	ctx := launch(t, chromedp.Flag("host-resolver-rules", "MAP site.example 127.0.0.1"))
 	run := func(actions ...chromedp.Action) {
@@ -79,7 +82,8 @@ func TestOtherOriginsReachNothing(t *testing.T) {
 
 	// Another site, and another port of this machine.
 	for _, from := range []string{foreign(site.URL), site.URL} {
-		if read := attempt(from, "http://"+grpc, "http://"+api, "http://"+ops, "http://"+redis); len(read) > 0 || evaluate[bool](t, ctx, "'leaked' in window") {
+		read := attempt(from, "http://"+grpc, "http://"+api, "http://"+ops, "http://"+redis)
+		if len(read) > 0 || evaluate[bool](t, ctx, "'leaked' in window") {
 			t.Errorf("a page at %s has read %q", from, read)
 		}
 	}
@@ -100,7 +104,10 @@ func TestOtherOriginsReachNothing(t *testing.T) {
 	}
 	// The browser has sent the requests: it was the coordinator that rejected them.
 	metrics := get(t, "http://"+ops+"/metrics")
-	for _, labels := range []string{`protocol="http",reason="CROSS_SITE"`, `protocol="ops",reason="CROSS_SITE"`, `protocol="redis",reason="[A-Z_]+"`} {
+	for _, labels := range []string{
+		`protocol="http",reason="CROSS_SITE"`, `protocol="ops",reason="CROSS_SITE"`,
+		`protocol="redis",reason="[A-Z_]+"`,
+	} {
 		if !regexp.MustCompile(`coordinator_rejections_total\{` + labels + `\} [1-9]`).MatchString(metrics) {
 			t.Errorf("no rejection was counted for %s", labels)
 		}
@@ -108,7 +115,9 @@ func TestOtherOriginsReachNothing(t *testing.T) {
 
 	// A link to the console works, and a frame does not.
 	run(chromedp.Navigate(site.URL))
-	frame := fmt.Sprintf(`new Promise((onload) => document.body.append(Object.assign(document.createElement('iframe'), { src: 'http://%s/', onload: () => onload(true) })))`, ops)
+	frame := fmt.Sprintf(`new Promise((onload) => `+
+		`document.body.append(Object.assign(document.createElement('iframe'), { src: 'http://%s/', onload: `+
+		`() => onload(true) })))`, ops)
 	run(chromedp.Evaluate(frame, nil, await), chromedp.ActionFunc(func(ctx context.Context) error {
 		tree, err := page.GetFrameTree().Do(ctx)
 		if err == nil && (len(tree.ChildFrames) != 1 || tree.ChildFrames[0].Frame.UnreachableURL == "") {
@@ -117,14 +126,16 @@ func TestOtherOriginsReachNothing(t *testing.T) {
 		return err
 	}))
 	run(chromedp.Navigate(foreign(site.URL)))
-	if _, err := chromedp.RunResponse(ctx, chromedp.Evaluate(fmt.Sprintf(`location = 'http://%s/'`, ops), nil)); err != nil {
+	_, err := chromedp.RunResponse(ctx, chromedp.Evaluate(fmt.Sprintf(`location = 'http://%s/'`, ops), nil))
+	if err != nil {
 		t.Fatal(err)
 	}
 	run(chromedp.WaitVisible("#verdict .good, #verdict .warn, #verdict .bad", chromedp.ByQuery))
 
 	// The same script succeeds where it has the right origin.
 	run(page.SetBypassCSP(true))
-	if read := attempt("http://"+api+"/health", "http://"+api); len(read) == 0 || get(t, "http://"+api+"/v1/tenants/default/keys/written") != "x" {
+	read := attempt("http://"+api+"/health", "http://"+api)
+	if len(read) == 0 || get(t, "http://"+api+"/v1/tenants/default/keys/written") != "x" {
 		t.Errorf("a page of the same origin has read only %q, or written nothing", read)
 	}
 }

@@ -20,13 +20,15 @@ import (
 // verdict waits until the page begins with a text, in one of the colours good, warn and bad.
 func verdict(t *testing.T, ctx context.Context, colour, text string) {
 	t.Helper()
-	waitFor(t, ctx, fmt.Sprintf(`document.querySelector('#verdict .finding.%s:first-child')?.textContent.includes(%q) === true`, colour, text))
+	waitFor(t, ctx, fmt.Sprintf(
+		`document.querySelector('#verdict .finding.%s:first-child')?.textContent.includes(%q) === true`, colour, text))
 }
 
 // allIsWell waits until nothing is wrong, except perhaps with the disk of this machine.
 func allIsWell(t *testing.T, ctx context.Context) {
 	t.Helper()
-	waitFor(t, ctx, `[...document.querySelectorAll('#verdict h2')].every((e) => /All is well|is filling up/.test(e.textContent))`)
+	waitFor(t, ctx,
+		`[...document.querySelectorAll('#verdict h2')].every((e) => /All is well|is filling up/.test(e.textContent))`)
 }
 
 // One page sees a production cluster from its first minute through its failures.
@@ -55,7 +57,8 @@ maintenance { bytes_per_second = 4000 }
 			addresses[i] = freeAddress(t)
 		}
 		id := fmt.Sprintf("storage-%d", i)
-		return start(t, "storage", "-id", id, "-listen", addresses[i], "-data", filepath.Join(dir, id), "-join", grpc, "-sync=false")
+		return start(t, "storage", "-id", id, "-listen", addresses[i], "-data", filepath.Join(dir, id),
+			"-join", grpc, "-sync=false")
 	}
 	postgres.Stop(t)
 	start(t, "-config", file)
@@ -75,10 +78,12 @@ maintenance { bytes_per_second = 4000 }
 	load := start(t, "bench", "-addr", grpc, "-duration", "10m", "-workers", "2", "-rate", "100", "-keys", "200")
 	allIsWell(t, ctx)
 	waitFor(t, ctx, `document.querySelector('#latency .u-legend').textContent.includes('ms')`)
-	waitFor(t, ctx, `['p95', 'hints'].every((name) => [...document.querySelectorAll('#nodes th')].some((th) => th.textContent === name))`)
+	waitFor(t, ctx, `['p95', 'hints'].every((name) => [...document.querySelectorAll('#nodes th')].some((th) => `+
+		`th.textContent === name))`)
 	waitFor(t, ctx, `document.getElementById('coordinators').textContent.includes('coordinator-1 (this one)')`)
 	waitFor(t, ctx, `/^[1-9].* kB$/.test(document.querySelector("#tenants td:nth-child(2)").textContent)`)
-	if !evaluate[bool](t, ctx, `document.getElementById('key-card').hidden && document.querySelector('a[data-view=data]').hidden`) {
+	if !evaluate[bool](t, ctx,
+		`document.getElementById('key-card').hidden && document.querySelector('a[data-view=data]').hidden`) {
 		t.Error("keys are shown without a token")
 	}
 	inspect(t, ctx, "healthy")
@@ -91,13 +96,17 @@ maintenance { bytes_per_second = 4000 }
 	waitFor(t, ctx, `document.querySelector('#nodes .line')?.textContent.includes('refused') === true`)
 	waitFor(t, ctx, `document.getElementById('events').textContent.includes('storage-2 is down')`)
 	// A request that needs all nodes fails, and can be found by its tenant.
-	if err := exec.Command(binary, "put", "-addr", grpc, "-tenant", "bank", "-consistency", "all", "account", "7").Run(); err == nil {
+	err := exec.Command(binary, "put", "-addr", grpc, "-tenant", "bank", "-consistency", "all", "account", "7").Run()
+	if err == nil {
 		t.Error("a write to all nodes succeeds")
 	}
 	do(t, ctx, view("diagnosis"))
-	tenants := `[...new Set([...document.querySelectorAll('#requests td[data-title=tenant]')].map((e) => e.textContent))].join()`
+	tenants := `[...new Set([...document.querySelectorAll('#requests td[data-title=tenant]')].map((e) => ` +
+		`e.textContent))].join()`
 	waitFor(t, ctx, tenants+`.includes('bank')`)
-	if err := chromedp.Run(ctx, chromedp.Focus("#requests-tenant", chromedp.ByQuery), chromedp.SendKeys("#requests-tenant", "bank", chromedp.ByQuery)); err != nil {
+	err = chromedp.Run(ctx, chromedp.Focus("#requests-tenant", chromedp.ByQuery),
+		chromedp.SendKeys("#requests-tenant", "bank", chromedp.ByQuery))
+	if err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, ctx, tenants+` === 'bank'`)
@@ -141,7 +150,8 @@ maintenance { bytes_per_second = 4000 }
 
 	// So much data that bytes_per_second keeps the migration from ending. The values are small, because the progress
 	// appears only after the first range of keys has been copied.
-	client(t, "bench", "-addr", grpc, "-tenant", "bank", "-mix", "write", "-workers", "2", "-count", "800", "-keys", "800", "-value-size", "4000", "-keep")
+	client(t, "bench", "-addr", grpc, "-tenant", "bank", "-mix", "write", "-workers", "2", "-count", "800",
+		"-keys", "800", "-value-size", "4000", "-keep")
 	storage(4)
 	verdict(t, ctx, "warn", "Data is moving: storage-4 joins.")
 	waitFor(t, ctx, `document.getElementById('migration').textContent.includes('storage-4 joins: ')`)
@@ -152,25 +162,30 @@ maintenance { bytes_per_second = 4000 }
 		t.Fatal(err)
 	}
 	ctx = browse(t, "http://"+ops+"/", 390, 844, "light")
-	waitFor(t, ctx, `['storage-2 is back', 'Postgres (metadata store) works again', 'storage-4 joins'].every((text) => document.getElementById('events').textContent.includes(text))`)
+	waitFor(t, ctx, `['storage-2 is back', 'Postgres (metadata store) works again', 'storage-4 joins'].every((text) `+
+		`=> document.getElementById('events').textContent.includes(text))`)
 	// The arrow keys show the values of the points, which are closer together in a longer period.
 	apart := func(seconds int) float64 {
 		var at [2]float64
-		if err := chromedp.Run(ctx, chromedp.Click(fmt.Sprintf(`#period [value="%d"] + span`, seconds), chromedp.ByQuery), chromedp.Focus("#latency", chromedp.ByQuery)); err != nil {
+		err := chromedp.Run(ctx, chromedp.Click(fmt.Sprintf(`#period [value="%d"] + span`, seconds), chromedp.ByQuery),
+			chromedp.Focus("#latency", chromedp.ByQuery))
+		if err != nil {
 			t.Fatal(err)
 		}
 		for i := range at {
 			if err := chromedp.Run(ctx, chromedp.KeyEvent(kb.ArrowLeft)); err != nil {
 				t.Fatal(err)
 			}
-			at[i] = evaluate[float64](t, ctx, `document.querySelector('#latency .u-cursor-x').getBoundingClientRect().right`)
+			at[i] = evaluate[float64](t, ctx,
+				`document.querySelector('#latency .u-cursor-x').getBoundingClientRect().right`)
 		}
 		return at[0] - at[1]
 	}
 	if short, long := apart(300), apart(900); long <= 0 || long >= short {
 		t.Errorf("points are %.1f pixels apart in 5 minutes, and %.1f in 15", short, long)
 	}
-	if text := evaluate[string](t, ctx, `document.querySelector('#latency .u-legend').textContent`); !regexp.MustCompile(`time\d\d:\d\d:\d\d`).MatchString(text) {
+	text := evaluate[string](t, ctx, `document.querySelector('#latency .u-legend').textContent`)
+	if !regexp.MustCompile(`time\d\d:\d\d:\d\d`).MatchString(text) {
 		t.Errorf("the legend shows %q", text)
 	}
 }

@@ -110,7 +110,9 @@ func (r *round) pad() {
 		value := make([]byte, 800)
 		rand.Read(value) // so that it cannot be compressed
 		key := fmt.Sprint("padding-", i)
-		harness.Eventually(r.t, harness.StartTimeout, func() error { return harness.Write(r.t, r.api(0), key, string(value), "all") })
+		harness.Eventually(r.t, harness.StartTimeout, func() error {
+			return harness.Write(r.t, r.api(0), key, string(value), "all")
+		})
 	}
 }
 

@@ -22,12 +22,17 @@ import (
 )
 
 var (
-	faultsFor   = flag.Duration("faults.for", 20*time.Second, "how long TestFaults starts rounds, of a minute or, if it is shorter, this time")
-	faultsSeed  = flag.Uint64("faults.seed", 1, "the seed of the first round of TestFaults; each further round adds one")
-	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; default: those except "clock", and in short runs "silent" and "frozen"`)
-	faultsRate  = flag.Uint("faults.rate", 1600, "operations per second that the clients of TestFaults make at most; fewer also mean fewer watches")
+	faultsFor = flag.Duration("faults.for", 20*time.Second,
+		"how long TestFaults starts rounds, of a minute or, if it is shorter, this time")
+	faultsSeed = flag.Uint64("faults.seed", 1,
+		"the seed of the first round of TestFaults; each further round adds one")
+	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; `+
+		`default: those except "clock", and in short runs "silent" and "frozen"`)
+	faultsRate = flag.Uint("faults.rate", 1600,
+		"operations per second that the clients of TestFaults make at most; fewer also mean fewer watches")
 	faultsShape = flag.String("faults.shape", "deployed", `the cluster of TestFaults: "deployed" or "separate"`)
-	faultsQuick = flag.Bool("faults.quick", false, "fail TestFaults if an operation takes more than 2 s although everything that it needs is available")
+	faultsQuick = flag.Bool("faults.quick", false,
+		"fail TestFaults if an operation takes more than 2 s although everything that it needs is available")
 )
 
 const (
@@ -89,10 +94,12 @@ func TestFaults(t *testing.T) {
 	}
 	t.Logf("\n%s", total.table(faults))
 	if total.avoidable > avoidableFew && total.avoidable*avoidableLimit > total.operations {
-		t.Errorf("more than one of %d operations failed although everything that it needed was available", avoidableLimit)
+		t.Errorf("more than one of %d operations failed although everything that it needed was available",
+			avoidableLimit)
 	}
 	if *faultsQuick && total.slow > 0 {
-		t.Errorf("%d operations took more than %v although everything that they needed was available", total.slow, slowAfter)
+		t.Errorf("%d operations took more than %v although everything that they needed was available",
+			total.slow, slowAfter)
 	}
 }
 
@@ -143,21 +150,46 @@ func TestExcusedFailures(t *testing.T) {
 		failure failure // from the 10th to the 12th second
 		want    bool
 	}{
-		"no fault":                     {nil, failure{}, false},
-		"one node":                     {[]*outage{{server: one, from: at(9)}}, failure{}, false},
-		"two nodes":                    {[]*outage{{server: one, from: at(9)}, {server: two, from: at(11)}}, failure{}, true},
-		"two nodes, one before":        {[]*outage{{server: one, from: at(1), to: at(9)}, {server: two, from: at(11)}}, failure{}, false},
-		"two nodes, one after another": {[]*outage{{server: one, from: at(1), to: at(11)}, {server: two, from: at(11), to: at(12)}}, failure{}, false},
-		"two nodes, one slow":          {[]*outage{{server: one, from: at(9), fault: fault{serving: true}}, {server: two, from: at(9)}}, failure{}, false},
-		"one node twice":               {[]*outage{{server: one, from: at(9)}, {server: one, from: at(10)}}, failure{}, false},
-		"Redis":                        {[]*outage{{server: store, from: at(9)}}, failure{write: true}, false},
-		"Redis, keyed":                 {[]*outage{{server: store, from: at(9)}}, failure{write: true, keyed: true}, true},
-		"Redis earlier, keyed":         {[]*outage{{server: store, from: at(8), to: at(9)}}, failure{write: true, keyed: true}, false},
-		"coordinator, read":            {[]*outage{{server: first, from: at(9)}}, failure{}, false},
-		"coordinator, in doubt":        {[]*outage{{server: first, from: at(9)}}, failure{write: true, err: failed(client.InDoubt)}, true},
-		"coordinator, not applied":     {[]*outage{{server: first, from: at(9)}}, failure{write: true, err: failed(client.NotApplied)}, false},
-		"coordinator, orderly":         {[]*outage{{server: first, from: at(9), fault: fault{orderly: true}}}, failure{write: true, err: failed(client.InDoubt)}, false},
-		"both coordinators":            {[]*outage{{server: first, from: at(9)}, {server: second, from: at(9)}}, failure{}, true},
+		"no fault": {nil, failure{}, false},
+		"one node": {[]*outage{{server: one, from: at(9)}}, failure{}, false},
+		"two nodes": {
+			[]*outage{{server: one, from: at(9)}, {server: two, from: at(11)}}, failure{}, true,
+		},
+		"two nodes, one before": {
+			[]*outage{{server: one, from: at(1), to: at(9)}, {server: two, from: at(11)}}, failure{}, false,
+		},
+		"two nodes, one after another": {
+			[]*outage{{server: one, from: at(1), to: at(11)}, {server: two, from: at(11), to: at(12)}},
+			failure{}, false,
+		},
+		"two nodes, one slow": {
+			[]*outage{{server: one, from: at(9), fault: fault{serving: true}}, {server: two, from: at(9)}},
+			failure{}, false,
+		},
+		"one node twice": {
+			[]*outage{{server: one, from: at(9)}, {server: one, from: at(10)}}, failure{}, false,
+		},
+		"Redis": {[]*outage{{server: store, from: at(9)}}, failure{write: true}, false},
+		"Redis, keyed": {
+			[]*outage{{server: store, from: at(9)}}, failure{write: true, keyed: true}, true,
+		},
+		"Redis earlier, keyed": {
+			[]*outage{{server: store, from: at(8), to: at(9)}}, failure{write: true, keyed: true}, false,
+		},
+		"coordinator, read": {[]*outage{{server: first, from: at(9)}}, failure{}, false},
+		"coordinator, in doubt": {
+			[]*outage{{server: first, from: at(9)}}, failure{write: true, err: failed(client.InDoubt)}, true,
+		},
+		"coordinator, not applied": {
+			[]*outage{{server: first, from: at(9)}}, failure{write: true, err: failed(client.NotApplied)}, false,
+		},
+		"coordinator, orderly": {
+			[]*outage{{server: first, from: at(9), fault: fault{orderly: true}}},
+			failure{write: true, err: failed(client.InDoubt)}, false,
+		},
+		"both coordinators": {
+			[]*outage{{server: first, from: at(9)}, {server: second, from: at(9)}}, failure{}, true,
+		},
 	} {
 		c.failure.from = at(10)
 		c.failure.to = at(12)

@@ -272,7 +272,8 @@ func (r *round) mixed(ctx context.Context, c caller, rng *rand.Rand) harness.Ste
 			r.count(c, failure{what: "repeated write", from: began, write: true, keyed: true, err: err})
 			same := again.Version == answer.Version && reflect.DeepEqual(again.Clock, answer.Clock)
 			if err == nil && (!again.Duplicate || !same) {
-				r.t.Errorf("a write with the idempotency key %s was acknowledged with %+v, and its repetition with %+v", keyed.IdempotencyKey, answer, again)
+				r.t.Errorf("a write with the idempotency key %s was acknowledged with %+v, and its repetition with %+v",
+					keyed.IdempotencyKey, answer, again)
 			}
 		case kind < 20:
 			r.change(c, id, req.Key, value)
@@ -300,7 +301,9 @@ func (r *round) change(c caller, id int, key, value string) {
 		return
 	}
 	began := time.Now()
-	_, err = c.Write(context.Background(), client.WriteRequest{Key: key, Value: []byte(value), IfAbsent: found.Version == "", IfVersion: found.Version})
+	_, err = c.Write(context.Background(), client.WriteRequest{
+		Key: key, Value: []byte(value), IfAbsent: found.Version == "", IfVersion: found.Version,
+	})
 	in := harness.Register{Write: true, Value: value, Conditional: true, Expected: string(found.Value)}
 	now := time.Since(r.load.History.Began).Nanoseconds()
 	failed := (*client.Error)(nil)
@@ -323,7 +326,9 @@ func (r *round) change(c caller, id int, key, value string) {
 
 func (r *round) increment(c caller, idempotencyKey string) {
 	began := time.Now()
-	_, err := c.Increment(context.Background(), client.IncrementRequest{Key: sumKey, Delta: 1, IdempotencyKey: idempotencyKey})
+	_, err := c.Increment(context.Background(), client.IncrementRequest{
+		Key: sumKey, Delta: 1, IdempotencyKey: idempotencyKey,
+	})
 	r.count(c, failure{what: "increment", from: began, write: true, keyed: idempotencyKey != "", err: err})
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -479,7 +484,9 @@ func (r *round) judge() {
 	for _, id := range r.tenants {
 		harness.Eventually(r.t, harness.StartTimeout, func() error {
 			stored, err := r.api(0).ListTenants(r.t.Context(), &pb.ListTenantsRequest{PageSize: 1000})
-			if err == nil && !slices.ContainsFunc(stored.GetTenants(), func(t *pb.GetTenantResponse) bool { return t.GetTenantId() == id }) {
+			if err == nil && !slices.ContainsFunc(stored.GetTenants(), func(t *pb.GetTenantResponse) bool {
+				return t.GetTenantId() == id
+			}) {
 				return fmt.Errorf("the promoted standby still lacks %s", id)
 			}
 			_, unread := r.api(0).ReadKeyValue(r.t.Context(), &pb.ReadKeyValueRequest{TenantId: id, Key: "k"})

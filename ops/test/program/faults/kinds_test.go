@@ -64,7 +64,13 @@ var allFaults = []fault{
 	{name: "clock", roles: anyProcess, orderly: true, rebuilds: true, strike: shiftClock},
 	{name: "descriptors", roles: anyProcess, orderly: true, strike: exhaustDescriptors},
 	{name: "old-disk", roles: roleStorage, unseats: true, strike: restoreOldDisk},
-	{name: "frozen", roles: roleStorage, long: true, lacks: func(*testing.T) error { return harness.CheckDisks() }, strike: freezeDisk},
+	{
+		name:   "frozen",
+		roles:  roleStorage,
+		long:   true,
+		lacks:  func(*testing.T) error { return harness.CheckDisks() },
+		strike: freezeDisk,
+	},
 	{name: "damage", roles: roleStorage, unseats: true, strike: damageTable},
 }
 

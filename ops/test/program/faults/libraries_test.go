@@ -150,7 +150,8 @@ func (r *round) judgeLibraries() {
 	for _, n := range l.passed {
 		passed += n
 	}
-	r.t.Logf("redislock: %d locks obtained, %d found taken; redis_rate: %d requests passed, %d users reached the limit of %d",
+	r.t.Logf("redislock: %d locks obtained, %d found taken; redis_rate: %d requests passed, "+
+		"%d users reached the limit of %d",
 		l.obtained, l.contended, passed, len(l.passed)-1, rateLimit)
 	if l.short() {
 		r.t.Error("no lock was contended, or no user has reached the limit")

@@ -23,7 +23,8 @@ func TestClocksAreSetBack(t *testing.T) {
 		for w := range clients {
 			all.Go(func() {
 				for i := range rounds {
-					if _, err := c.Increment(t.Context(), client.IncrementRequest{Key: "counter", Delta: 1}); err != nil {
+					_, err := c.Increment(t.Context(), client.IncrementRequest{Key: "counter", Delta: 1})
+					if err != nil {
 						t.Errorf("run %d: %v", run, err)
 					}
 					if err := c.Put(t.Context(), fmt.Sprint(run, w, i%5), nil); err != nil {

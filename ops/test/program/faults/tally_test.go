@@ -18,8 +18,9 @@ import (
 // tally adds up rounds.
 type tally struct {
 	operations, failed, overtaken, avoidable, slow int
-	struck, near                                   map[string]int  // by fault
-	took                                           []time.Duration // by the operations that had everything that they needed
+	struck, near                                   map[string]int // by fault
+	// by the operations that had everything that they needed
+	took []time.Duration
 
 	made, missed map[string]int       // These count each language's operations and avoidable failures.
 	kinds        map[string][]failure // kinds has all failures, by verdict and kind.
@@ -112,7 +113,9 @@ func (r *round) describe(f failure) string {
 
 // near returns the outages during an operation or shortly before it.
 func (r *round) near(f failure) []*outage {
-	return slices.DeleteFunc(slices.Clone(r.outages), func(o *outage) bool { return o.from.After(f.to) || o.to.Add(aftermath).Before(f.from) })
+	return slices.DeleteFunc(slices.Clone(r.outages), func(o *outage) bool {
+		return o.from.After(f.to) || o.to.Add(aftermath).Before(f.from)
+	})
 }
 
 // table shows how often each fault struck, and how many operations failed during it or
@@ -140,7 +143,8 @@ func (t *tally) table(faults []fault) string {
 	slices.Sort(t.took)
 	if len(t.took) > 0 {
 		percentile := func(p int) time.Duration { return t.took[(len(t.took)-1)*p/100].Round(time.Millisecond) }
-		fmt.Fprintf(&text, "\n%d operations had all that: median %v, 99th percentile %v, slowest %v; %d took more than %v",
+		fmt.Fprintf(&text, "\n%d operations had all that: median %v, 99th percentile %v, slowest %v; "+
+			"%d took more than %v",
 			len(t.took), percentile(50), percentile(99), percentile(100), t.slow, slowAfter)
 	}
 	return text.String()

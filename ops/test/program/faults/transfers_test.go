@@ -31,8 +31,9 @@ type bank struct {
 	deaths            []death
 	locksLeft         int // deaths after which an account was locked
 
-	highest         [accounts]int64 // highest has the highest serial number of each account.
-	owners, serials sync.Map        // These map accounts with serial numbers to the ids of transfers, and ids to serial numbers.
+	highest [accounts]int64 // highest has the highest serial number of each account.
+	// These map accounts with serial numbers to the ids of transfers, and ids to serial numbers.
+	owners, serials sync.Map
 }
 
 // death is a read of all accounts just after a coordinator was killed.
@@ -92,7 +93,10 @@ func (r *round) bankThrough(ctx context.Context, c caller, s *server, rng *rand.
 			default:
 				var balances *driver.SliceCmd
 				if withRedis(ctx, s, func(p driver.Pipeliner) { balances = p.MGet(ctx, allAccounts()...) }) == nil {
-					r.checkTotal(len(balances.Val()), func(i int) string { text, _ := balances.Val()[i].(string); return text })
+					r.checkTotal(len(balances.Val()), func(i int) string {
+						text, _ := balances.Val()[i].(string)
+						return text
+					})
 				}
 			}
 			return nil
@@ -129,7 +133,8 @@ func (r *round) commit(ctx context.Context, c caller, t transfer) error {
 	owner, _ := r.bank.owners.LoadOrStore([2]int64{int64(t.from), serial}, t.id)
 	first, _ := r.bank.serials.LoadOrStore(t.id, serial)
 	if owner != t.id || first != serial || serial <= t.earlier {
-		r.t.Errorf("the transfer %+v got the serial number %d, which %s has; its first response had %d", t, serial, owner, first)
+		r.t.Errorf("the transfer %+v got the serial number %d, which %s has; its first response had %d",
+			t, serial, owner, first)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -262,14 +267,16 @@ func (r *round) judgeBank() {
 			r.t.Errorf("%s", r.describe(read.failure))
 		}
 	}
-	r.t.Logf("%d transfers, %d audits; %d coordinators killed, %d with locks; %d times the accounts were read, within %v",
+	r.t.Logf("%d transfers, %d audits; %d coordinators killed, %d with locks; %d times the accounts were read, "+
+		"within %v",
 		r.bank.transfers, r.bank.audits, len(r.bank.deaths), r.bank.locksLeft, judged, slowest.Round(time.Millisecond))
 	var commits, grouped float64
 	for _, s := range r.coordinators() {
 		commits += harness.Metric(r.t, s.Process, "coordinator_transaction_commits_total")
 		grouped += harness.Metric(r.t, s.Process, "coordinator_transaction_group_commits_total")
 	}
-	r.t.Logf("%.0f of the %.0f commits since the coordinators last started had more than one transaction", grouped, commits)
+	r.t.Logf("%.0f of the %.0f commits since the coordinators last started had more than one transaction",
+		grouped, commits)
 	if r.bank.transfers == 0 {
 		r.t.Error("no transfer has succeeded")
 	}

@@ -87,7 +87,8 @@ func (w *faultWatch) knows(values map[string]string, c *client.Client) error {
 		}
 		values[key] = string(value)
 		if got != values[key] {
-			return fmt.Errorf("a client that watches was sent %q for %s last, and it holds %q; last error: %v", got, key, value, w.failed)
+			return fmt.Errorf("a client that watches was sent %q for %s last, and it holds %q; last error: %v",
+				got, key, value, w.failed)
 		}
 	}
 	return nil

@@ -33,7 +33,10 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 	// The fourth process is only a coordinator, and its configuration names no storage node.
 	m := append(slices.Clone(c.Coordinators), c.Apart().AddCoordinator("auto"))
 	start(m[3])
-	harness.Eventually(t, harness.StartTimeout, func() error { _, err := os.Stat(filepath.Join(m[3].Dir, "topology.json")); return err })
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		_, err := os.Stat(filepath.Join(m[3].Dir, "topology.json"))
+		return err
+	})
 	m[3].Kill()
 
 	// The number is odd while no majority is up. Only a request that overlaps such a time may fail.
@@ -50,7 +53,8 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 	advance()
 
 	step("Postgres stops")
-	postgres.Administer(t, database, "ALTER ROLE "+postgrestest.User+" SET default_transaction_read_only = on") // The setting applies to new connections.
+	// The setting applies to new connections.
+	postgres.Administer(t, database, "ALTER ROLE "+postgrestest.User+" SET default_transaction_read_only = on")
 	postgres.Stop(t)
 	advance()
 	harness.Eventually(t, harness.StartTimeout, func() error {
@@ -79,7 +83,8 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 	blackouts.Add(1)
 	serves(t, "unused", m...)
 	sharesLeasesAndWatches(t, m[0], m[1])
-	m[3].Expect(0, "storage-1", "node", "add", "storage-1", m[0].NodeAddress) // A node with -join sends this after a restart.
+	// A node with -join sends this after a restart.
+	m[3].Expect(0, "storage-1", "node", "add", "storage-1", m[0].NodeAddress)
 	advance()
 
 	step("backup")
@@ -152,7 +157,9 @@ func serves(t *testing.T, tenant string, members ...*harness.Member) {
 		c := dial(m, tenant)
 		key := fmt.Sprint("probe-", time.Now().UnixNano())
 		must.Succeed(t, c.Put(t.Context(), key, []byte("1")))
-		_, err := c.Commit(t.Context(), client.TransactRequest{IdempotencyKey: key, Then: []client.Step{{Kind: client.StepIncrement, Key: key, Delta: 1}}})
+		_, err := c.Commit(t.Context(), client.TransactRequest{
+			IdempotencyKey: key, Then: []client.Step{{Kind: client.StepIncrement, Key: key, Delta: 1}},
+		})
 		must.Succeed(t, err)
 		if got, err := c.Get(t.Context(), key); err != nil || string(got) != "2" {
 			t.Fatalf("%s reads %q, %v", m.ID, got, err)

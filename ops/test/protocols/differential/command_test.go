@@ -84,7 +84,8 @@ func (r *random) oneIn(n int) bool { return r.IntN(n) == 0 }
 // key returns any key of the test.
 func (r *random) key() string {
 	if r.oneIn(4) {
-		return r.pick("", "a\x00b", "\xff\xfe", "\x01db\x021string0", "\x01%\x02", "\x01lease\x02a", "ü %00\r\n", strings.Repeat("\x00", 1024))
+		return r.pick("", "a\x00b", "\xff\xfe", "\x01db\x021string0", "\x01%\x02", "\x01lease\x02a", "ü %00\r\n",
+			strings.Repeat("\x00", 1024))
 	}
 	return r.pick("string", "string", "hash", "set", "zset", "list") + r.pick("0", "1", "2")
 }
@@ -99,12 +100,14 @@ func (r *random) keyOf(valueType string) string {
 
 // value returns a string, which is often a number or almost one.
 func (r *random) value() string {
-	return r.pick("", "0", "1", "-5", "17", "word", "sword", "9223372036854775807", "-9223372036854775808", "007", " 1", "1.5", "\x00\xff\r\n", strings.Repeat("long", 30))
+	return r.pick("", "0", "1", "-5", "17", "word", "sword", "9223372036854775807", "-9223372036854775808", "007", " 1",
+		"1.5", "\x00\xff\r\n", strings.Repeat("long", 30))
 }
 
 // integer returns an argument that is usually a valid integer.
 func (r *random) integer() string {
-	return r.pick("1", "0", "-1", "2", "-3", "5", "100", "-100", "9223372036854775807", "-9223372036854775808", "x", "", "01")
+	return r.pick("1", "0", "-1", "2", "-3", "5", "100", "-100", "9223372036854775807",
+		"-9223372036854775808", "x", "", "01")
 }
 
 // some returns up to n of the options in any order, some in lower case. Spaces separate the words of an option.

@@ -115,7 +115,10 @@ func inBothProtocols(t *testing.T, test func(t *testing.T, p *pair)) {
 	for _, protocol := range []string{"2", "3"} {
 		t.Run("RESP"+protocol, func(t *testing.T) {
 			t.Parallel()
-			p := &pair{dial(t, pairdbtest.Start(t).Redis), dial(t, redistest.Start(t, redistest.Options{Binary: binary}).Addr()), protocol}
+			p := &pair{
+				dial(t, pairdbtest.Start(t).Redis),
+				dial(t, redistest.Start(t, redistest.Options{Binary: binary}).Addr()), protocol,
+			}
 			p.reset(t)
 			test(t, p)
 		})
@@ -133,7 +136,8 @@ func referenceBinary(t *testing.T) string {
 	if slices.Compare(version, []int{8, 8}) >= 0 {
 		return binary
 	}
-	problem := fmt.Sprintf("%s has version %d.%d (error: %v); set PAIRDB_TEST_REDIS to the redis-server of Redis 8.8 or later", binary, version[0], version[1], err)
+	problem := fmt.Sprintf("%s has version %d.%d (error: %v); set PAIRDB_TEST_REDIS to the redis-server of Redis 8.8 "+
+		"or later", binary, version[0], version[1], err)
 	if os.Getenv("CI") == "true" {
 		t.Fatal(problem)
 	}
@@ -191,7 +195,8 @@ func (p *pair) compare(t *testing.T, commands []command) (agree bool) {
 // related returns the last commands that have named the first argument of c, or have changed the connection.
 func related(earlier []command, c command) []command {
 	found := slices.DeleteFunc(slices.Clone(earlier), func(e command) bool {
-		return !slices.Contains([]string{"SELECT", "WATCH", "MULTI", "EXEC", "DISCARD"}, e.args[0]) && len(c.args) > 1 && !slices.Contains(e.args, c.args[1])
+		return !slices.Contains([]string{"SELECT", "WATCH", "MULTI", "EXEC", "DISCARD"}, e.args[0]) &&
+			len(c.args) > 1 && !slices.Contains(e.args, c.args[1])
 	})
 	return found[max(0, len(found)-8):]
 }

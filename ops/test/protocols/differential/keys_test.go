@@ -22,7 +22,8 @@ func keyCommand(r *random) command {
 	case 4, 5:
 		return cmd(r.pick("RENAME", "RENAMENX"), key, r.pick(key, r.key(), r.key()))
 	case 6:
-		return cmd("COPY", key, r.pick(key, r.key())).with(r.some(2, "REPLACE", "REPLACE", "DB "+r.database(), r.pick("DB", "REPLACE", "x"))...)
+		return cmd("COPY", key, r.pick(key, r.key())).
+			with(r.some(2, "REPLACE", "REPLACE", "DB "+r.database(), r.pick("DB", "REPLACE", "x"))...)
 	case 7:
 		return cmd("MOVE", key, r.database())
 	case 8:
@@ -75,7 +76,8 @@ func sameTime(unit time.Duration) comparison {
 		a, _ := strconv.ParseInt(got.text, 10, 64)
 		b, _ := strconv.ParseInt(want.text, 10, 64)
 		far := b > 7000*int64(year/unit) && a > 200*int64(year/unit)
-		return got.kind == ':' && want.kind == ':' && min(a, b) > 0 && (far || max(a, b)-min(a, b) < int64(2*time.Minute/unit))
+		return got.kind == ':' && want.kind == ':' && min(a, b) > 0 &&
+			(far || max(a, b)-min(a, b) < int64(2*time.Minute/unit))
 	}
 }
 
@@ -92,9 +94,11 @@ func keyspaceCommand(r *random) command {
 	case 4, 5, 6:
 		return cmd("KEYS", pattern).comparedBy(unordered(1))
 	}
-	return cmd("SCAN", "0", "COUNT", "1000", "MATCH", pattern).with(r.some(1, "TYPE "+r.pick("string", "hash", "set", "ZSET", "list", "x"), r.pick("COUNT 0", "x"))...).
+	return cmd("SCAN", "0", "COUNT", "1000", "MATCH", pattern).
+		with(r.some(1, "TYPE "+r.pick("string", "hash", "set", "ZSET", "list", "x"), r.pick("COUNT 0", "x"))...).
 		comparedBy(func(got, want reply) bool {
-			return len(got.items) == 2 && len(want.items) == 2 && equal(got.items[0], want.items[0]) && unordered(1)(got.items[1], want.items[1])
+			return len(got.items) == 2 && len(want.items) == 2 && equal(got.items[0], want.items[0]) &&
+				unordered(1)(got.items[1], want.items[1])
 		})
 }
 

@@ -12,7 +12,8 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-// TestDocumentedDifferences sends the commands in the table of ops/docs/redis.md, and checks the last reply of each row.
+// TestDocumentedDifferences sends the commands in the table of ops/docs/redis.md,
+// and checks the last reply of each row.
 func TestDocumentedDifferences(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/redis.md")
 	must.Succeed(t, err)

@@ -12,9 +12,11 @@ import (
 )
 
 var (
-	commandCount = flag.Int("redis.commands", 20_000, "how many random commands TestLikeRedis sends, half of them in each protocol")
+	commandCount = flag.Int("redis.commands", 20_000,
+		"how many random commands TestLikeRedis sends, half of them in each protocol")
 	seed         = flag.Uint64("redis.seed", 1, "the seed of the random commands")
-	onlyFamilies = flag.String("redis.families", "", "the families of TestLikeRedis, separated by commas; the default is all")
+	onlyFamilies = flag.String("redis.families", "",
+		"the families of TestLikeRedis, separated by commas; the default is all")
 )
 
 // families returns the generators by name.
@@ -84,7 +86,8 @@ func pipeline(r *random, generators []generator) (commands []command) {
 		if r.oneIn(3) {
 			// The change certainly changes its key, or certainly does not.
 			key := r.key()
-			commands = append(commands, cmd("WATCH", key, r.key(), r.key()), cmd(r.pick("GET", "DEL", "INCR"), r.pick(key, r.key())))
+			commands = append(commands, cmd("WATCH", key, r.key(), r.key()),
+				cmd(r.pick("GET", "DEL", "INCR"), r.pick(key, r.key())))
 		}
 		commands = append(commands, cmd("MULTI"))
 		add(r.IntN(4))

@@ -12,7 +12,8 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-var scriptCount = flag.Int("redis.scripts", 400, "how many random scripts TestScriptsLikeRedis sends, half of them in each protocol")
+var scriptCount = flag.Int("redis.scripts", 400,
+	"how many random scripts TestScriptsLikeRedis sends, half of them in each protocol")
 
 // TestProbesLikeRedis compares the corners of Lua in which an interpreter is most likely to differ.
 func TestProbesLikeRedis(t *testing.T) {
@@ -23,7 +24,10 @@ func TestProbesLikeRedis(t *testing.T) {
 		for line := range strings.Lines(string(probes)) {
 			line = strings.TrimSpace(line)
 			if line != "" && !strings.HasPrefix(line, "--") {
-				p.compare(t, []command{cmd("EVAL", controls.Replace(line), "2", "a", "b", "42", "text"), cmd("MGET", "a", "b"), cmd("DEL", "a", "b")})
+				p.compare(t, []command{
+					cmd("EVAL", controls.Replace(line), "2", "a", "b", "42", "text"), cmd("MGET", "a", "b"),
+					cmd("DEL", "a", "b"),
+				})
 			}
 		}
 	})
@@ -34,14 +38,22 @@ func TestScriptCommandsLikeRedis(t *testing.T) {
 	const incr, get = "return redis.call('incr', KEYS[1])", "return redis.call('mget', unpack(KEYS))"
 	inBothProtocols(t, func(t *testing.T, p *pair) {
 		p.compare(t, []command{
-			cmd("EVALSHA", sha, "0"), cmd("SCRIPT", "LOAD", source), cmd("EVALSHA", strings.ToUpper(sha), "0"), cmd("EVALSHA_RO", sha, "0"),
-			cmd("SCRIPT", "EXISTS", sha, "x"), cmd("SCRIPT", "FLUSH", "ASYNC"), cmd("SCRIPT", "EXISTS", sha), cmd("EVAL", source, "0"), cmd("EVALSHA", sha, "0"),
-			cmd("SCRIPT", "FLUSH"), cmd("MULTI"), cmd("EVALSHA", sha, "0"), cmd("SCRIPT", "LOAD", source), cmd("EVALSHA", sha, "0"), cmd("EXEC"),
-			cmd("SCRIPT", "FLUSH", "x"), cmd("SCRIPT", "KILL"), cmd("SCRIPT", "LOAD"), cmd("SCRIPT", "EXISTS"), cmd("SCRIPT", "x"),
+			cmd("EVALSHA", sha, "0"), cmd("SCRIPT", "LOAD", source), cmd("EVALSHA", strings.ToUpper(sha), "0"),
+			cmd("EVALSHA_RO", sha, "0"),
+			cmd("SCRIPT", "EXISTS", sha, "x"), cmd("SCRIPT", "FLUSH", "ASYNC"), cmd("SCRIPT", "EXISTS", sha),
+			cmd("EVAL", source, "0"), cmd("EVALSHA", sha, "0"),
+			cmd("SCRIPT", "FLUSH"), cmd("MULTI"), cmd("EVALSHA", sha, "0"), cmd("SCRIPT", "LOAD", source),
+			cmd("EVALSHA", sha, "0"), cmd("EXEC"),
+			cmd("SCRIPT", "FLUSH", "x"), cmd("SCRIPT", "KILL"), cmd("SCRIPT", "LOAD"), cmd("SCRIPT", "EXISTS"),
+			cmd("SCRIPT", "x"),
 			cmd("EVAL", source, "x"), cmd("EVAL", source, "-1"), cmd("EVAL", source, "1"), cmd("EVALSHA", "short", "x"),
-			cmd("EVAL_RO", incr, "1", "a"), cmd("EVAL_RO", "#!lua\n"+source, "0"), cmd("EVAL", incr, "1", "a"), cmd("EVAL_RO", get, "1", "a"), cmd("EVAL_RO", get, "2", "a", "b"),
-			cmd("SELECT", "2"), cmd("EVAL", incr, "1", "\x00"), cmd("EVAL", "return KEYS", "2", "\x00", strings.Repeat("long", 1000)), cmd("GET", "\x00"),
-			cmd("MULTI"), cmd("SET", "a", "5"), cmd("EVAL", "return redis.call('get', 'a') and redis.call('incr', 'b')", "0"), cmd("GET", "a"), cmd("EXEC"), cmd("GET", "b"),
+			cmd("EVAL_RO", incr, "1", "a"), cmd("EVAL_RO", "#!lua\n"+source, "0"), cmd("EVAL", incr, "1", "a"),
+			cmd("EVAL_RO", get, "1", "a"), cmd("EVAL_RO", get, "2", "a", "b"),
+			cmd("SELECT", "2"), cmd("EVAL", incr, "1", "\x00"),
+			cmd("EVAL", "return KEYS", "2", "\x00", strings.Repeat("long", 1000)), cmd("GET", "\x00"),
+			cmd("MULTI"), cmd("SET", "a", "5"),
+			cmd("EVAL", "return redis.call('get', 'a') and redis.call('incr', 'b')", "0"), cmd("GET", "a"), cmd("EXEC"),
+			cmd("GET", "b"),
 		})
 	})
 }
@@ -56,8 +68,10 @@ func TestMissingCommandsAbortScripts(t *testing.T) {
 				continue
 			}
 			// The flags of a command with subcommands are those of the subcommands. HELP does not count.
-			if subcommands := about.items[9].items; len(subcommands) > 0 && !slices.ContainsFunc(subcommands, func(sub reply) bool {
-				return !strings.HasSuffix(sub.items[0].text, "|help") && !strings.Contains(sub.items[2].String(), `"noscript"`)
+			subcommands := about.items[9].items
+			if len(subcommands) > 0 && !slices.ContainsFunc(subcommands, func(sub reply) bool {
+				return !strings.HasSuffix(sub.items[0].text, "|help") &&
+					!strings.Contains(sub.items[2].String(), `"noscript"`)
 			}) {
 				continue
 			}
@@ -111,9 +125,11 @@ func TestCommandsInScriptsLikeRedis(t *testing.T) {
 			var commands []command
 			for len(commands) < pipelineLength {
 				// A map or a set becomes a table, whose order Redis does not keep.
-				commands = append(commands, cmd("EVAL", wrapper, "0").with(plainCommand(r).args...).comparedBy(func(got, want reply) bool {
-					return (got.kind == '%' && unordered(2)(got, want)) || (got.kind == '~' && unordered(1)(got, want))
-				}))
+				commands = append(commands, cmd("EVAL", wrapper, "0").with(plainCommand(r).args...).
+					comparedBy(func(got, want reply) bool {
+						return (got.kind == '%' && unordered(2)(got, want)) ||
+							(got.kind == '~' && unordered(1)(got, want))
+					}))
 			}
 			if !p.compare(t, commands) {
 				differences++

@@ -13,8 +13,10 @@ func stringCommand(r *random) command {
 	case 0, 1, 2:
 		return cmd("SET", key, r.value())
 	case 3, 4, 5:
-		only := r.pick("NX", "XX", "IFEQ "+r.pick("", "1", "word"), "IFNE "+r.pick("", "1", "word")) // a difference: Redis accepts some mixtures
-		return cmd("SET", key, r.value()).with(r.some(3, only, only, "GET", "KEEPTTL", r.lifetime(), r.lifetime(), r.pick("nonsense", "GET", "PERSIST"))...)
+		// a difference: Redis accepts some mixtures
+		only := r.pick("NX", "XX", "IFEQ "+r.pick("", "1", "word"), "IFNE "+r.pick("", "1", "word"))
+		return cmd("SET", key, r.value()).with(r.some(3, only, only, "GET", "KEEPTTL", r.lifetime(), r.lifetime(),
+			r.pick("nonsense", "GET", "PERSIST"))...)
 	case 6, 7:
 		return cmd(r.pick("GET", "GET", "STRLEN", "GETDEL"), key)
 	case 8:
@@ -24,7 +26,8 @@ func stringCommand(r *random) command {
 	case 10:
 		return cmd("PSETEX", key, r.milliseconds(), r.value())
 	case 11:
-		return cmd("GETEX", key).with(r.some(2, r.lifetime(), r.lifetime(), "PERSIST", r.pick("KEEPTTL", "NX", "PERSIST"))...)
+		return cmd("GETEX", key).
+			with(r.some(2, r.lifetime(), r.lifetime(), "PERSIST", r.pick("KEEPTTL", "NX", "PERSIST"))...)
 	case 12:
 		return cmd("APPEND", key, r.value())
 	case 13:
@@ -44,11 +47,14 @@ func stringCommand(r *random) command {
 	case 22:
 		return cmd("MGET", key, r.key(), r.key())
 	case 23:
-		return cmd(r.pick("MSET", "MSETNX")).with([]string{key, r.value(), r.keyOf("string"), r.value()}[:2+r.IntN(3)]...)
+		return cmd(r.pick("MSET", "MSETNX")).
+			with([]string{key, r.value(), r.keyOf("string"), r.value()}[:2+r.IntN(3)]...)
 	case 24:
 		// With a moment in the past, Redis stores expired keys, and its DBSIZE counts them for a while.
-		return cmd("MSETEX", r.pick("2", "2", "2", "2", "1", "0", "9", "x"), key, r.value(), r.keyOf("string"), r.value()).
-			with(r.some(2, "NX", "XX", "KEEPTTL", r.pick("EX "+r.seconds(), "PX "+r.milliseconds(), "EXAT 4102444800", "PXAT 0"), r.pick("GET", "XX"))...)
+		return cmd("MSETEX", r.pick("2", "2", "2", "2", "1", "0", "9", "x"), key, r.value(),
+			r.keyOf("string"), r.value()).
+			with(r.some(2, "NX", "XX", "KEEPTTL",
+				r.pick("EX "+r.seconds(), "PX "+r.milliseconds(), "EXAT 4102444800", "PXAT 0"), r.pick("GET", "XX"))...)
 	case 25:
 		return cmd("DELEX", key).with(r.some(2, "IFEQ 1", "IFEQ word", "IFEQ ", "IFNE 1", "IFNE word")...)
 	}
@@ -56,7 +62,8 @@ func stringCommand(r *random) command {
 	a := r.keyOf("string")
 	b := r.keyOf("string")
 	return cmd("MSET", a, r.letters(), b, r.letters()).followedBy(
-		cmd("LCS", r.pick(a, a, a, "absent"), r.pick(b, b, a)).with(r.some(3, "LEN", "IDX", "IDX", "WITHMATCHLEN", "MINMATCHLEN "+r.integer())...))
+		cmd("LCS", r.pick(a, a, a, "absent"), r.pick(b, b, a)).
+			with(r.some(3, "LEN", "IDX", "IDX", "WITHMATCHLEN", "MINMATCHLEN "+r.integer())...))
 }
 
 // incrEX never has both a syntax error and an invalid increment, which Redis reports in their order.
@@ -84,7 +91,8 @@ func (r *random) longDouble() string {
 	if r.oneIn(2) {
 		return fmt.Sprintf("%.*g", 1+r.IntN(20), r.NormFloat64()*float64(int64(1)<<r.IntN(40))/1024)
 	}
-	return r.pick("0", "-0", "1", "0.1", "0.2", "1000.1", ".5", "5.", "+3", "1e3", "1E-17", "5e-18", "1e-30", "1e25", "0x1.8p1", "0X10", "010",
+	return r.pick("0", "-0", "1", "0.1", "0.2", "1000.1", ".5", "5.", "+3", "1e3", "1E-17", "5e-18", "1e-30", "1e25",
+		"0x1.8p1", "0X10", "010",
 		"inf", "-Infinity", "nan", "", "1e", "1_0", "1/2", "1e400", "1e-400", "1e5000", "1e-5000", "0e99999",
 		".", "1.2.3", "--1", "0x", "0b1", "1p3", "1e+2", "0x1e2", "1e99999999999999999999", "1e4932", "-1e4932")
 }

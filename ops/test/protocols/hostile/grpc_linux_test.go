@@ -39,11 +39,14 @@ func encode(m interface{ MarshalVT() ([]byte, error) }) []byte {
 }
 
 // call starts RPCs on a connection. Request returns the method and the message of each.
-func (grpcProtocol) call(ctx context.Context, conn net.Conn, token string, count int, request func(i int) (string, []byte)) {
+func (grpcProtocol) call(
+	ctx context.Context, conn net.Conn, token string, count int, request func(i int) (string, []byte),
+) {
 	once := make(chan net.Conn, 1)
 	once <- conn
 	channel, err := grpc.NewClient("passthrough:///target", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithStaticStreamWindowSize(64<<10), grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+		grpc.WithStaticStreamWindowSize(64<<10),
+		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			select {
 			case conn := <-once:
 				return conn, nil
@@ -57,7 +60,9 @@ func (grpcProtocol) call(ctx context.Context, conn net.Conn, token string, count
 	defer channel.Close()
 	for i := range count {
 		method, message := request(i)
-		kind := &grpc.StreamDesc{ServerStreams: true, ClientStreams: method == pb.CoordinatorService_Pipeline_FullMethodName}
+		kind := &grpc.StreamDesc{
+			ServerStreams: true, ClientStreams: method == pb.CoordinatorService_Pipeline_FullMethodName,
+		}
 		stream, err := channel.NewStream(withToken(ctx, token), kind, method, grpc.ForceCodecV2(encoded{}))
 		if err != nil {
 			break
@@ -69,7 +74,8 @@ func (grpcProtocol) call(ctx context.Context, conn net.Conn, token string, count
 
 func (p grpcProtocol) signIn(ctx context.Context, conn net.Conn, token string) {
 	p.call(ctx, conn, token, 1, func(int) (string, []byte) {
-		return pb.CoordinatorService_ReadKeyValue_FullMethodName, encode(&pb.ReadKeyValueRequest{TenantId: "bad", Key: "absent"})
+		return pb.CoordinatorService_ReadKeyValue_FullMethodName, encode(
+			&pb.ReadKeyValueRequest{TenantId: "bad", Key: "absent"})
 	})
 }
 
@@ -78,12 +84,16 @@ var grpcUpload = sync.OnceValue(func() []byte {
 })
 
 func (p grpcProtocol) upload(ctx context.Context, conn net.Conn, token string) {
-	p.call(ctx, conn, token, 4, func(int) (string, []byte) { return pb.CoordinatorService_WriteKeyValue_FullMethodName, grpcUpload() })
+	p.call(ctx, conn, token, 4, func(int) (string, []byte) {
+		return pb.CoordinatorService_WriteKeyValue_FullMethodName, grpcUpload()
+	})
 }
 
 func (p grpcProtocol) readEach(ctx context.Context, conn net.Conn, token string) {
 	p.call(ctx, conn, token, manyReads, func(i int) (string, []byte) {
-		return pb.CoordinatorService_ReadKeyValue_FullMethodName, encode(&pb.ReadKeyValueRequest{TenantId: "bad", Key: largeKey(i)})
+		return pb.CoordinatorService_ReadKeyValue_FullMethodName, encode(&pb.ReadKeyValueRequest{
+			TenantId: "bad", Key: largeKey(i),
+		})
 	})
 }
 
@@ -92,7 +102,9 @@ func (p grpcProtocol) readAll(ctx context.Context, conn net.Conn, token string) 
 	batch := &pb.BatchReadRequest{TenantId: "bad"}
 	for i := range manyReads {
 		batch.Keys = append(batch.Keys, largeKey(i))
-		pipeline.Operations = append(pipeline.Operations, &pb.PipelineOperation{Id: uint64(i), Kind: pb.PipelineOperation_KIND_READ, TenantId: "bad", Key: largeKey(i)})
+		pipeline.Operations = append(pipeline.Operations, &pb.PipelineOperation{
+			Id: uint64(i), Kind: pb.PipelineOperation_KIND_READ, TenantId: "bad", Key: largeKey(i),
+		})
 	}
 	p.call(ctx, conn, token, 2, func(i int) (string, []byte) {
 		if i == 0 {
@@ -104,12 +116,15 @@ func (p grpcProtocol) readAll(ctx context.Context, conn net.Conn, token string) 
 
 func (p grpcProtocol) watch(ctx context.Context, conn net.Conn, token string) {
 	p.call(ctx, conn, token, 32, func(int) (string, []byte) {
-		return pb.CoordinatorService_WatchKeys_FullMethodName, encode(&pb.WatchKeysRequest{TenantId: "bad", IncludeValues: true})
+		return pb.CoordinatorService_WatchKeys_FullMethodName, encode(&pb.WatchKeysRequest{
+			TenantId: "bad", IncludeValues: true,
+		})
 	})
 }
 
 func (grpcProtocol) connect(address, token string) (client, func(), error) {
-	channel, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDisableRetry())
+	channel, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDisableRetry())
 	return grpcClient{pb.NewCoordinatorServiceClient(channel), token}, func() { channel.Close() }, err
 }
 
@@ -119,11 +134,13 @@ type grpcClient struct {
 }
 
 func (c grpcClient) put(ctx context.Context, key string, value []byte) error {
-	_, err := c.service.WriteKeyValue(withToken(ctx, c.token), &pb.WriteKeyValueRequest{TenantId: "good", Key: key, Value: value})
+	_, err := c.service.WriteKeyValue(withToken(ctx, c.token),
+		&pb.WriteKeyValueRequest{TenantId: "good", Key: key, Value: value})
 	return err
 }
 
 func (c grpcClient) get(ctx context.Context, key string) ([]byte, error) {
-	response, err := c.service.ReadKeyValue(withToken(ctx, c.token), &pb.ReadKeyValueRequest{TenantId: "good", Key: key})
+	response, err := c.service.ReadKeyValue(withToken(ctx, c.token),
+		&pb.ReadKeyValueRequest{TenantId: "good", Key: key})
 	return response.GetValue(), err
 }

@@ -77,12 +77,14 @@ func TestHostileClients(t *testing.T) {
 				t.Logf("%-16s  peak so far %3d MiB (%d MiB when idle); the other tenant: %4d requests, the slowest %v",
 					a.name, peak>>20, idle>>20, requests, slowest.Round(time.Millisecond))
 				if peak-idle > maxHeldBytes*3/2 {
-					t.Errorf("%s: the coordinator grew by %d MiB, want at most %d", a.name, (peak-idle)>>20, maxHeldBytes*3/2>>20)
+					t.Errorf("%s: the coordinator grew by %d MiB, want at most %d",
+						a.name, (peak-idle)>>20, maxHeldBytes*3/2>>20)
 				}
 			}
 			// Otherwise the attacks were too weak, or the limits are invisible.
 			for _, reason := range []string{"CONNECTION_LIMIT", "OVERLOADED", "UNAUTHENTICATED"} {
-				n := harness.Metric(t, target.Process, fmt.Sprintf(`coordinator_rejections_total{protocol=%q,reason=%q}`, name, reason))
+				n := harness.Metric(t, target.Process,
+					fmt.Sprintf(`coordinator_rejections_total{protocol=%q,reason=%q}`, name, reason))
 				t.Logf("%s: %.0f", reason, n)
 			}
 		})
@@ -99,7 +101,9 @@ func TestHostileClients(t *testing.T) {
 }
 
 // withstand runs an attack on a protocol, while the tenant "good" uses all protocols.
-func (c *target) withstand(t *testing.T, name string, a attack, duration time.Duration) (requests int, slowest time.Duration) {
+func (c *target) withstand(
+	t *testing.T, name string, a attack, duration time.Duration,
+) (requests int, slowest time.Duration) {
 	good := c.newCustomer(t)
 	defer good.close()
 	ctx, stop := context.WithCancel(t.Context())

@@ -19,7 +19,8 @@ func (httpProtocol) request(conn net.Conn, token, method, path string, body int)
 	if token != "" {
 		token = "Authorization: Bearer " + token + "\r\n"
 	}
-	fmt.Fprintf(conn, "%s /v1/tenants/bad/%s HTTP/1.1\r\nHost: localhost\r\n%sContent-Length: %d\r\n\r\n", method, path, token, body)
+	fmt.Fprintf(conn, "%s /v1/tenants/bad/%s HTTP/1.1\r\nHost: localhost\r\n%sContent-Length: %d\r\n\r\n",
+		method, path, token, body)
 }
 
 func (p httpProtocol) signIn(_ context.Context, conn net.Conn, token string) {
@@ -63,7 +64,8 @@ type httpClient struct {
 }
 
 func (c httpClient) do(ctx context.Context, method, key string, body []byte) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, method, "http://localhost/v1/tenants/good/keys/"+key, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, method, "http://localhost/v1/tenants/good/keys/"+key,
+		bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

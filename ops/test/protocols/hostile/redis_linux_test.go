@@ -56,7 +56,9 @@ func (p redisProtocol) watch(ctx context.Context, conn net.Conn, token string) {
 }
 
 func (redisProtocol) connect(address, token string) (client, func(), error) {
-	pool := redis.NewClient(&redis.Options{Addr: address, Password: token, MaxRetries: -1, DialTimeout: patience, ReadTimeout: patience})
+	pool := redis.NewClient(&redis.Options{
+		Addr: address, Password: token, MaxRetries: -1, DialTimeout: patience, ReadTimeout: patience,
+	})
 	conn := pool.Conn()
 	return redisClient{conn}, func() { conn.Close(); pool.Close() }, nil
 }

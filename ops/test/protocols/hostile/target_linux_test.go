@@ -51,7 +51,9 @@ limits { max_held_bytes = %d }`, maxHeldBytes)
 	rand.Read(value)
 	for i := range largeKeys {
 		harness.Eventually(t, harness.StartTimeout, func() error {
-			_, err := admin.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "bad", Key: largeKey(i), Value: value, Consistency: "all"})
+			_, err := admin.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+				TenantId: "bad", Key: largeKey(i), Value: value, Consistency: "all",
+			})
 			return err
 		})
 	}

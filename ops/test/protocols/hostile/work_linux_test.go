@@ -37,9 +37,13 @@ func costlyRequests(r *redis.Client, g pb.CoordinatorServiceClient) []costly {
 		return &pb.TransactRequest{TenantId: "bad", Then: append(then, more...), IdempotencyKey: idempotencyKey}
 	}
 	return []costly{
-		{"computed values", false, func(ctx context.Context, i int) error { return r.SetRange(ctx, largeKey(i), 0, rand.Text()).Err() }},
+		{
+			"computed values", false,
+			func(ctx context.Context, i int) error { return r.SetRange(ctx, largeKey(i), 0, rand.Text()).Err() },
+		},
 		{"receipts", false, func(ctx context.Context, i int) error {
-			_, err := g.Transact(ctx, read("receipt", 1, rand.Text(), &pb.Step{Kind: pb.Step_KIND_DELETE, Key: fmt.Sprint("absent-", i)}))
+			_, err := g.Transact(ctx,
+				read("receipt", 1, rand.Text(), &pb.Step{Kind: pb.Step_KIND_DELETE, Key: fmt.Sprint("absent-", i)}))
 			return err
 		}},
 		{"set updates", false, func(ctx context.Context, _ int) error { return r.SAdd(ctx, "set", 0).Err() }},
@@ -48,9 +52,13 @@ func costlyRequests(r *redis.Client, g pb.CoordinatorServiceClient) []costly {
 			return err
 		}},
 		{"short scripts", false, func(ctx context.Context, i int) error {
-			return r.Eval(ctx, "for i = 1, 5000 do end return redis.call('INCR', KEYS[1])", []string{fmt.Sprint("counter-", i)}).Err()
+			return r.Eval(ctx, "for i = 1, 5000 do end return redis.call('INCR', KEYS[1])",
+				[]string{fmt.Sprint("counter-", i)}).Err()
 		}},
-		{"endless scripts", true, func(ctx context.Context, _ int) error { return r.Eval(ctx, "while true do end", nil).Err() }},
+		{
+			"endless scripts", true,
+			func(ctx context.Context, _ int) error { return r.Eval(ctx, "while true do end", nil).Err() },
+		},
 		// This request comes last, because its debt in the byte rate would get all later requests refused.
 		{"4,096 reads", true, func(ctx context.Context, _ int) error {
 			_, err := g.Transact(ctx, read("hash", 4096, ""))
@@ -64,7 +72,9 @@ func TestCostlyRequests(t *testing.T) {
 	target := startTarget(t)
 	service := target.Dial()
 	ctx := withToken(t.Context(), target.token("bad"))
-	r := redis.NewClient(&redis.Options{Addr: target.Redis, Password: target.token("bad"), MaxRetries: -1, ReadTimeout: patience, PoolSize: workers})
+	r := redis.NewClient(&redis.Options{
+		Addr: target.Redis, Password: target.token("bad"), MaxRetries: -1, ReadTimeout: patience, PoolSize: workers,
+	})
 	defer r.Close()
 	members := make([]any, setMembers)
 	for i := range members {
@@ -74,7 +84,10 @@ func TestCostlyRequests(t *testing.T) {
 	must.Succeed(t, r.HSet(ctx, "hash", "field", uploaded[:720_000]).Err())
 	must.Succeed(t, r.Set(ctx, "receipt", uploaded[:60_000], 0).Err())
 	_, err := service.SetTenantLimits(withToken(t.Context(), target.token("*", "admin")), &pb.SetTenantLimitsRequest{
-		TenantId: "bad", OperationsPerSecond: new(int64(500)), BytesPerSecond: new(int64(10 << 20)), StoredBytes: new(int64(64 << 20)),
+		TenantId:            "bad",
+		OperationsPerSecond: new(int64(500)),
+		BytesPerSecond:      new(int64(10 << 20)),
+		StoredBytes:         new(int64(64 << 20)),
 	})
 	must.Succeed(t, err)
 	good := target.newCustomer(t)
@@ -101,7 +114,8 @@ func TestCostlyRequests(t *testing.T) {
 		median := good.medianRead(t, duration)
 		stop()
 		running.Wait()
-		t.Logf("%-16s %5d served, %5d refused; the other tenant's median read: %v (%v when idle)", request.name, served.Load(), refused.Load(), median, idle)
+		t.Logf("%-16s %5d served, %5d refused; the other tenant's median read: %v (%v when idle)",
+			request.name, served.Load(), refused.Load(), median, idle)
 		if served.Load() == 0 && !request.overBudget {
 			t.Errorf("%s: all requests were refused, so the attack shows nothing", request.name)
 		}

@@ -20,10 +20,14 @@ func (c *redisClient) block(commands ...[]string) string {
 
 func TestCommandsThatMoveData(t *testing.T) {
 	withRedis(t, settings{}, func(_ *site, c *redisClient) {
-		c.expect("MSETNX a 1 b 2 -> 1", "MSETNX c 3 b 4 -> 0", "MGET a b c -> [1 2 <nil>]", "MSETEX 2 a 5 c 6 XX -> 0", "MSETEX 2 a 5 b 6 XX EX 100 -> 1")
-		c.expect("RENAME a c -> OK", "MGET a c -> [<nil> 5]", "TTL c -> 100", "RENAMENX c b -> 0", "RENAME a c -> ERR no such key")
-		c.expect("HSET h f v -> 1", "COPY h b -> 0", "COPY h b REPLACE -> 1", "EXPIRE b 50 -> 1", "RENAME b d -> OK", "PERSIST d -> 1", "HGET d f -> v", "GET d -> WRONGTYPE")
-		c.expect("MOVE d 3 -> 1", "COPY c e DB 3 -> 1", "EXISTS d e -> 0", "SELECT 3 -> OK", "TYPE d -> hash", "GET e -> 5", "DELIFEQ e 6 -> 0", "DELIFEQ e 5 -> 1", "DELIFEQ d v -> WRONGTYPE")
+		c.expect("MSETNX a 1 b 2 -> 1", "MSETNX c 3 b 4 -> 0", "MGET a b c -> [1 2 <nil>]", "MSETEX 2 a 5 c 6 XX -> 0",
+			"MSETEX 2 a 5 b 6 XX EX 100 -> 1")
+		c.expect("RENAME a c -> OK", "MGET a c -> [<nil> 5]", "TTL c -> 100", "RENAMENX c b -> 0",
+			"RENAME a c -> ERR no such key")
+		c.expect("HSET h f v -> 1", "COPY h b -> 0", "COPY h b REPLACE -> 1", "EXPIRE b 50 -> 1", "RENAME b d -> OK",
+			"PERSIST d -> 1", "HGET d f -> v", "GET d -> WRONGTYPE")
+		c.expect("MOVE d 3 -> 1", "COPY c e DB 3 -> 1", "EXISTS d e -> 0", "SELECT 3 -> OK", "TYPE d -> hash",
+			"GET e -> 5", "DELIFEQ e 6 -> 0", "DELIFEQ e 5 -> 1", "DELIFEQ d v -> WRONGTYPE")
 	})
 }
 
@@ -39,7 +43,8 @@ func TestAtomicCommandsFailAsAWhole(t *testing.T) {
 		kept := keys[slices.IndexFunc(keys, func(key string) bool { head := down.Head(key); return !head.Exists() })]
 		down.SetReach(cluster.Rejected)
 		for _, reply := range []any{
-			c.do("RENAME", kept, lost), c.do("MSETEX", "2", kept, "new", lost, "new"), c.block([]string{"DEL", kept}, []string{"DEL", lost}),
+			c.do("RENAME", kept, lost), c.do("MSETEX", "2", kept, "new", lost, "new"),
+			c.block([]string{"DEL", kept}, []string{"DEL", lost}),
 		} {
 			if !strings.HasSuffix(fmt.Sprint(reply), "(not_applied)") {
 				t.Errorf("got %v", reply)
@@ -64,7 +69,8 @@ func TestWatchOfSeveralKeys(t *testing.T) {
 
 func TestSelectInABlock(t *testing.T) {
 	withRedis(t, settings{}, func(_ *site, c *redisClient) {
-		c.expect("MULTI -> OK", "SET k 0 -> QUEUED", "SELECT 1 -> QUEUED", "SET k 1 -> QUEUED", "EXEC -> [OK OK OK]", "GET k -> 1")
+		c.expect("MULTI -> OK", "SET k 0 -> QUEUED", "SELECT 1 -> QUEUED", "SET k 1 -> QUEUED",
+			"EXEC -> [OK OK OK]", "GET k -> 1")
 		c.expect("MULTI -> OK", "SELECT 0 -> QUEUED", "DISCARD -> OK", "GET k -> 1")
 		c.expect("MULTI -> OK", "SELECT 0 -> QUEUED", "GET -> ERR", "EXEC -> EXECABORT", "GET k -> 1")
 		c.expect("MULTI -> OK", "SELECT 0 -> QUEUED", "EXEC -> [OK]", "GET k -> 0")
@@ -78,8 +84,12 @@ func TestBlockBeyondALimitChangesNothing(t *testing.T) {
 			many = append(many, []string{"SET", fmt.Sprint("k", i), "v"})
 		}
 		large := append([][]string{{"SETRANGE", "k", "1048576", "v"}}, slices.Repeat([][]string{{"GET", "k"}}, 64)...)
-		for limit, commands := range map[string][][]string{"at most 1000": many, "at most 67108864 bytes of replies": large} {
-			if reply := c.block(commands...); !strings.Contains(reply, limit) || !strings.HasSuffix(reply, "use a pipeline without MULTI (not_applied)") {
+		for limit, commands := range map[string][][]string{
+			"at most 1000": many, "at most 67108864 bytes of replies": large,
+		} {
+			reply := c.block(commands...)
+			if !strings.Contains(reply, limit) ||
+				!strings.HasSuffix(reply, "use a pipeline without MULTI (not_applied)") {
 				s.t.Errorf("want %s: got %.300s", limit, reply)
 			}
 			c.expect("DBSIZE -> 0")
@@ -101,11 +111,16 @@ func TestMuchWorkOnOneKeyIsATransaction(t *testing.T) {
 		}{
 			{append(add("a"), count, count), "[1 2 2]", 0},
 			{append(add("b"), slices.Repeat([][]string{scan}, 50)...), "[1 [0 []] ", 1},
-			{append(slices.Repeat([][]string{scan}, 50), eval("return redis.call('sadd', KEYS[1], 'c')", "s")), " [0 []] 1]", 1},
+			{
+				append(slices.Repeat([][]string{scan}, 50), eval("return redis.call('sadd', KEYS[1], 'c')", "s")),
+				" [0 []] 1]", 1,
+			},
 			{slices.Repeat([][]string{{"INCR", "n"}}, 4000), " 3999 4000]", 1},
 		} {
 			before := s.transactions()
-			if got, n := c.block(example.commands...), s.transactions()-before; !strings.Contains(got, example.want) || n != example.transactions {
+			got := c.block(example.commands...)
+			n := s.transactions() - before
+			if !strings.Contains(got, example.want) || n != example.transactions {
 				s.t.Errorf("%.80q: got %.100s with %d transactions", example.commands[0], got, n)
 			}
 		}
@@ -123,7 +138,8 @@ func TestLargeRepliesNeedMemory(t *testing.T) {
 			c.do(append([]string{"HSET", "h"}, numbered(part, 600)...)...)
 		}
 		c.expect("HGETALL h -> [a1 a2 ")
-		if got := c.block([]string{"HSET", "h", "new", "v"}, []string{"HGETALL", "h"}, []string{"HGETALL", "h"}); !strings.HasPrefix(got, "ERR OVERLOADED") {
+		got := c.block([]string{"HSET", "h", "new", "v"}, []string{"HGETALL", "h"}, []string{"HGETALL", "h"})
+		if !strings.HasPrefix(got, "ERR OVERLOADED") {
 			s.t.Errorf("got %.100s", got)
 		}
 		c.expect("HEXISTS h new -> 0")

@@ -35,7 +35,8 @@ func TestEachVersionIsChargedOnce(t *testing.T) {
 				t.Errorf("%s: %+v, want a charge of %d values", command, got, values)
 			}
 		}
-		if got := s.weigh(func() { c.block(slices.Repeat([][]string{{"STRLEN", "k"}, {"STRLEN", "b"}}, 5)...) }); got.charged < 5*largeBytes {
+		got := s.weigh(func() { c.block(slices.Repeat([][]string{{"STRLEN", "k"}, {"STRLEN", "b"}}, 5)...) })
+		if got.charged < 5*largeBytes {
 			t.Errorf("five steps that read a value: %+v", got)
 		}
 		if got := s.weigh(s.Converge); got.charged != 0 {
@@ -79,21 +80,29 @@ func TestConcurrentRequestsStayNearTheByteRate(t *testing.T) {
 
 		c := connectRedis(s.site, "").(*redisClient)
 		s.gate.Limiter().Forget()
-		if got := s.weigh(func() { c.expectReply(append([]string{"EXISTS"}, slices.Repeat(keys, 16)...), "RATE_LIMIT_EXCEEDED") }); got.charged > coord.MaxCollectedBytes+(slots+1)*largeBytes {
+		got := s.weigh(func() {
+			c.expectReply(append([]string{"EXISTS"}, slices.Repeat(keys, 16)...), "RATE_LIMIT_EXCEEDED")
+		})
+		if got.charged > coord.MaxCollectedBytes+(slots+1)*largeBytes {
 			t.Errorf("one request with many keys: %+v", got)
 		}
 		s.gate.Limiter().Forget()
-		if r := redisResult(c.pipeline(slices.Repeat([][]string{append([]string{"MGET"}, numbered("absent", 2*slots)...)}, 2*slots)...)); r.reason != "" {
+		r := redisResult(c.pipeline(slices.Repeat([][]string{append([]string{"MGET"}, numbered("absent", 2*slots)...)},
+			2*slots)...))
+		if r.reason != "" {
 			t.Errorf("cheap requests beyond the slots: %+v", r)
 		}
 	})
 }
 
 func TestFirstRequestAfterANewByteRateIsCharged(t *testing.T) {
-	for name, first := range map[string]string{"update": "SETRANGE k 999999 x -> 1000000", "write": "SET k " + largeText + " -> OK"} {
+	for name, first := range map[string]string{
+		"update": "SETRANGE k 999999 x -> 1000000", "write": "SET k " + largeText + " -> OK",
+	} {
 		t.Run(name, func(t *testing.T) {
 			withRedis(t, settings{}, func(s *site, c *redisClient) {
-				_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{BytesPerSecond: new(int64(slowRate))})
+				_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant,
+					coord.LimitsChange{BytesPerSecond: new(int64(slowRate))})
 				must.Succeed(t, err)
 				c.expect(first)
 				c.expectReply([]string{"GET", "other"}, "RATE_LIMIT_EXCEEDED")
@@ -135,7 +144,9 @@ func TestATenantThatWaitsDoesNotDelayItsStream(t *testing.T) {
 		must.Succeed(t, err)
 		var request pb.PipelineRequest
 		for id, tenant := range []string{"other", cluster.Tenant, "other"} {
-			request.Operations = append(request.Operations, &pb.PipelineOperation{Id: uint64(id), Kind: pb.PipelineOperation_KIND_READ, TenantId: tenant, Key: "k"})
+			request.Operations = append(request.Operations, &pb.PipelineOperation{
+				Id: uint64(id), Kind: pb.PipelineOperation_KIND_READ, TenantId: tenant, Key: "k",
+			})
 		}
 		must.Succeed(t, stream.Send(&request))
 		var order []uint64
@@ -158,7 +169,9 @@ func TestAPausedWatchSendsHeartbeats(t *testing.T) {
 		s.store(coord.TypeString, []byte(largeText), "k")
 		ctx, cancel := context.WithTimeout(s.Context(), 40*time.Second)
 		defer cancel()
-		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant, IncludeValues: true})
+		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(ctx, &pb.WatchKeysRequest{
+			TenantId: cluster.Tenant, IncludeValues: true,
+		})
 		must.Succeed(t, err)
 		for _, want := range []int{1, 0, 0} {
 			if update, err := stream.Recv(); err != nil || len(update.Changes) != want {
@@ -195,7 +208,9 @@ func TestWhatGoesOnInDebt(t *testing.T) {
 		must.Succeed(t, err)
 
 		for _, r := range grpc.costliest() {
-			if got := r.send([]string{"large"}, "")[0]; got.reason != "RATE_LIMIT_EXCEEDED" && (strings.HasPrefix(r.name, "Import") || strings.HasPrefix(r.name, "Watch")) {
+			got := r.send([]string{"large"}, "")[0]
+			if got.reason != "RATE_LIMIT_EXCEEDED" &&
+				(strings.HasPrefix(r.name, "Import") || strings.HasPrefix(r.name, "Watch")) {
 				t.Errorf("%s: %+v", r.name, got)
 			}
 		}
@@ -210,7 +225,9 @@ func TestWatchesKeepToTheByteRate(t *testing.T) {
 		var all sync.WaitGroup
 		var received, last [watches]int
 		for i := range watches {
-			stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant, IncludeValues: true})
+			stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(ctx, &pb.WatchKeysRequest{
+				TenantId: cluster.Tenant, IncludeValues: true,
+			})
 			must.Succeed(t, err)
 			all.Go(func() {
 				for update, err := stream.Recv(); err == nil; update, err = stream.Recv() {

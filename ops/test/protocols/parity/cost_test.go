@@ -87,7 +87,12 @@ func (s *scale) total() cost {
 	time.Sleep(20 * time.Millisecond)
 	allocated := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(allocated)
-	c := cost{charged: int64(s.gate.Limiter().Charged()), written: s.written.Load(), fetched: s.fetched.Load(), allocated: int64(allocated[0].Value.Uint64())}
+	c := cost{
+		charged:   int64(s.gate.Limiter().Charged()),
+		written:   s.written.Load(),
+		fetched:   s.fetched.Load(),
+		allocated: int64(allocated[0].Value.Uint64()),
+	}
 	tenant, _ := s.Engine().Tenants.KnownTenant(cluster.Tenant)
 	for _, n := range s.Nodes() {
 		sizes, err := n.Store().Sizes(s.Context(), []string{tenant.Keyspace})
@@ -101,7 +106,9 @@ func (s *scale) weigh(run func()) cost {
 	a := s.total()
 	run()
 	b := s.total()
-	return cost{b.charged - a.charged, b.written - a.written, b.fetched - a.fetched, b.kept - a.kept, b.allocated - a.allocated}
+	return cost{
+		b.charged - a.charged, b.written - a.written, b.fetched - a.fetched, b.kept - a.kept, b.allocated - a.allocated,
+	}
 }
 
 // store gives keys a value, past the gate.
@@ -128,7 +135,10 @@ func largeOf(t *testing.T, kind coord.ValueType) []byte {
 	var items []string
 	for i := range largeMembers {
 		name := "1" + strings.Repeat("m", min(i, 1)*largeBytes/largeMembers) + strings.Repeat("m", i)
-		items = append(items, fmt.Sprintf(map[coord.ValueType]string{coord.TypeHash: `%q:"1"`, coord.TypeSet: "%q", coord.TypeSortedSet: "%q:1", coord.TypeList: "%q"}[kind], name))
+		items = append(items,
+			fmt.Sprintf(map[coord.ValueType]string{
+				coord.TypeHash: `%q:"1"`, coord.TypeSet: "%q", coord.TypeSortedSet: "%q:1", coord.TypeList: "%q",
+			}[kind], name))
 	}
 	brackets := "[%s]"
 	if kind == coord.TypeHash || kind == coord.TypeSortedSet {
@@ -158,7 +168,9 @@ func TestCostIsBoundedByTheCharge(t *testing.T) {
 			withScale(t, 1<<40, func(s *scale) {
 				c := p.connect(s.site, "")
 				// Only administrators may send the omitted requests.
-				requests := slices.DeleteFunc(c.requests(), func(r request) bool { return r.scope == ofCluster || r.name == "Explain" })
+				requests := slices.DeleteFunc(c.requests(), func(r request) bool {
+					return r.scope == ofCluster || r.name == "Explain"
+				})
 				values := map[coord.ValueType][]byte{}
 				for _, r := range append(requests, c.costliest()...) {
 					kind := typeFor(p.name, r.name)
@@ -177,7 +189,9 @@ func TestCostIsBoundedByTheCharge(t *testing.T) {
 							var response result
 							got := s.weigh(func() { response = r.send(keys, value)[0] })
 							// An increment, for example, fails on a large value, but only after the fetch.
-							if response.reason != "" && (strings.HasSuffix(r.name, costliest) || strings.HasPrefix(response.message, "WRONGTYPE") || (r.scope == ofKeys && got.fetched == 0)) {
+							if response.reason != "" &&
+								(strings.HasSuffix(r.name, costliest) || strings.HasPrefix(response.message,
+									"WRONGTYPE") || (r.scope == ofKeys && got.fetched == 0)) {
 								t.Errorf("%s: %+v", r.name, response)
 							}
 							if !got.movesLittle() || (!got.allocatesLittle() && try == 4) {
@@ -197,13 +211,20 @@ func TestCostIsBoundedByTheCharge(t *testing.T) {
 // A charge would leave the tenant's clients with the debt of a restore.
 func TestRestoreIgnoresTheByteRate(t *testing.T) {
 	withScale(t, 1, func(s *scale) {
-		c := protocols[slices.IndexFunc(protocols, func(p protocol) bool { return p.name == rejections.GRPC })].connect(s.site, "").(*grpcClient)
+		c := protocols[slices.IndexFunc(protocols, func(p protocol) bool { return p.name == rejections.GRPC })].connect(
+			s.site, "").(*grpcClient)
 		for i, asNew := range []bool{false, true, false, true} {
-			head := coord.Head{Timestamp: time.Now().UnixNano(), Writer: coord.Writer{ID: "backup"}, Clock: coord.Clock{}.With("backup", 1, 1)}
+			head := coord.Head{
+				Timestamp: time.Now().UnixNano(),
+				Writer:    coord.Writer{ID: "backup"},
+				Clock:     coord.Clock{}.With("backup", 1, 1),
+			}
 			got := s.weigh(func() {
 				_, err := c.stub.ImportVersions(c.ctx, &pb.ImportVersionsRequest{
 					TenantId: cluster.Tenant, AsNew: asNew,
-					Versions: []*pb.StoredVersion{{Key: "k", Head: headcodec.AppendHead(nil, &head), Value: fmt.Append(nil, largeText, i)}},
+					Versions: []*pb.StoredVersion{
+						{Key: "k", Head: headcodec.AppendHead(nil, &head), Value: fmt.Append(nil, largeText, i)},
+					},
 				})
 				must.Succeed(s.t, err)
 			})
@@ -229,7 +250,9 @@ const costliest = " at its costliest"
 
 // costly returns a request that must succeed.
 func costly(name string, send func(key string) result) request {
-	return request{name: name + costliest, send: func(keys []string, _ string) []result { return []result{send(keys[0])} }}
+	return request{
+		name: name + costliest, send: func(keys []string, _ string) []result { return []result{send(keys[0])} },
+	}
 }
 
 func (c *redisClient) costliest() (all []request) {
@@ -246,14 +269,18 @@ func (c *redisClient) costliest() (all []request) {
 	keys := strings.Repeat(" KEY", repeats)
 	many := strconv.Itoa(-repeats * largeMembers)
 	for _, command := range []string{
-		"setrange KEY-absent 1000000 x", "copy KEY KEY-new REPLACE", "expire KEY 1000", "getex KEY PERSIST", "set KEY v GET",
+		"setrange KEY-absent 1000000 x", "copy KEY KEY-new REPLACE", "expire KEY 1000", "getex KEY PERSIST",
+		"set KEY v GET",
 		"mget" + keys, "exists" + keys, "touch" + keys, "del" + keys,
 		"hrandfield KEY " + many + " WITHVALUES", "srandmember KEY " + many, "zrandmember KEY " + many + " WITHSCORES",
-		"sunion" + keys, "sinter" + keys, "sdiff" + keys, "sunionstore KEY-new" + keys, "sinterstore KEY-new" + keys, "sintercard " + n + keys,
-		"zunion " + n + keys, "zinter " + n + keys, "zdiff " + n + keys, "zunionstore KEY-new " + n + keys, "zintercard " + n + keys,
+		"sunion" + keys, "sinter" + keys, "sdiff" + keys, "sunionstore KEY-new" + keys, "sinterstore KEY-new" + keys,
+		"sintercard " + n + keys,
+		"zunion " + n + keys, "zinter " + n + keys, "zdiff " + n + keys, "zunionstore KEY-new " + n + keys,
+		"zintercard " + n + keys,
 		"hgetdel KEY FIELDS 1 1", "hsetnx KEY new 1", "linsert KEY BEFORE 1 new", "zincrby KEY 1 1",
 		"lrange KEY 0 -1", "zrangestore KEY-new KEY 0 -1", "hscan KEY 0 MATCH *x COUNT 1000",
-		"eval return(redis.call('set','KEY',('x'):rep(1e6))) 1 KEY", "eval return(('x'):rep(1e6)) 1 KEY", "eval return(('x'):rep(1e6)) 0", "eval return(('x'):rep(9e5)) 0",
+		"eval return(redis.call('set','KEY',('x'):rep(1e6))) 1 KEY", "eval return(('x'):rep(1e6)) 1 KEY",
+		"eval return(('x'):rep(1e6)) 0", "eval return(('x'):rep(9e5)) 0",
 		"eval_ro " + strings.Repeat("redis.call('get','KEY');", repeats) + " 1 KEY",
 	} {
 		add(command[:min(len(command), 40)], command)
@@ -261,7 +288,9 @@ func (c *redisClient) costliest() (all []request) {
 	block := func(command string) []string {
 		return slices.Concat([]string{"multi"}, slices.Repeat([]string{command}, repeats), []string{"exec"})
 	}
-	for _, command := range []string{"get KEY", "append KEY x", "hincrby KEY 1 1", "hget KEY 1", "copy KEY KEY-new REPLACE"} {
+	for _, command := range []string{
+		"get KEY", "append KEY x", "hincrby KEY 1 1", "hget KEY 1", "copy KEY KEY-new REPLACE",
+	} {
 		add(command+" in a block", block(command)...)
 	}
 	return all
@@ -274,7 +303,8 @@ func (c *grpcClient) costliest() []request {
 	transact := func(name string, idempotent bool, step pb.Step_Kind, count int) request {
 		return costly("Transact that "+name, func(key string) result {
 			req := &pb.TransactRequest{TenantId: tenant, Then: slices.Repeat([]*pb.Step{{Kind: step, Key: key}}, count)}
-			req.Otherwise = []*pb.Step{{Kind: pb.Step_KIND_DELETE, Key: key}} // The key is locked although it does not change.
+			// The key is locked although it does not change.
+			req.Otherwise = []*pb.Step{{Kind: pb.Step_KIND_DELETE, Key: key}}
 			if idempotent {
 				req.IdempotencyKey = entry.RandomID()
 			}
@@ -282,19 +312,25 @@ func (c *grpcClient) costliest() []request {
 		})
 	}
 	return []request{
-		transact("changes nothing", false, pb.Step_KIND_READ, 0), transact("reads often", false, pb.Step_KIND_READ, repeats),
+		transact("changes nothing", false, pb.Step_KIND_READ, 0),
+		transact("reads often", false, pb.Step_KIND_READ, repeats),
 		transact("keeps a receipt", true, pb.Step_KIND_READ, 3),
 		costly("WriteKeyValue", func(key string) result {
-			return call(c.stub.WriteKeyValue(c.ctx, &pb.WriteKeyValueRequest{TenantId: tenant, Key: key, Condition: present, KeepTtl: true, IdempotencyKey: "once"}))
+			return call(c.stub.WriteKeyValue(c.ctx, &pb.WriteKeyValueRequest{
+				TenantId: tenant, Key: key, Condition: present, KeepTtl: true, IdempotencyKey: "once",
+			}))
 		}),
 		costly("BatchRead", func(key string) result {
-			return call(c.stub.BatchRead(c.ctx, &pb.BatchReadRequest{TenantId: tenant, Keys: slices.Repeat([]string{key}, repeats)}))
+			return call(c.stub.BatchRead(c.ctx, &pb.BatchReadRequest{
+				TenantId: tenant, Keys: slices.Repeat([]string{key}, repeats),
+			}))
 		}),
 		costly("ListKeys", func(key string) result {
 			return call(c.stub.ListKeys(c.ctx, &pb.ListKeysRequest{TenantId: tenant, Start: key, IncludeValues: true}))
 		}),
 		costly("ReadKeyValue that is cancelled", func(key string) result {
-			ctx, cancel := context.WithTimeout(c.ctx, 150*time.Microsecond) // The replica has received the call by then.
+			// The replica has received the call by then.
+			ctx, cancel := context.WithTimeout(c.ctx, 150*time.Microsecond)
 			defer cancel()
 			_, _ = c.stub.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: tenant, Key: key})
 			return result{}
@@ -302,7 +338,9 @@ func (c *grpcClient) costliest() []request {
 		costly("WatchKeys", func(key string) result {
 			ctx, cancel := context.WithCancel(c.ctx)
 			defer cancel()
-			stream, err := c.stub.WatchKeys(ctx, &pb.WatchKeysRequest{TenantId: tenant, Prefix: key, IncludeValues: true})
+			stream, err := c.stub.WatchKeys(ctx, &pb.WatchKeysRequest{
+				TenantId: tenant, Prefix: key, IncludeValues: true,
+			})
 			for update := (&pb.WatchKeysResponse{Resync: true}); err == nil && update.Resync; {
 				update, err = stream.Recv()
 			}

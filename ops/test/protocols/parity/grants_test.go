@@ -107,7 +107,8 @@ func TestGrantsDisplaceNoLoadedScript(t *testing.T) {
 			redis := connectRedis(s, s.sign(granting(c.grant))).(*redisClient)
 			reply := redis.do("EVALSHA", redis.do("SCRIPT", "LOAD", source).(string), "0")
 			if from := int((s.Get(bucket) + "\x00")[0] >> 3); from != c.from || reply != "1" {
-				s.t.Errorf("%s: the script is stored as field %d, want %d, and returns %v", c.grant, from, c.from, reply)
+				s.t.Errorf("%s: the script is stored as field %d, want %d, and returns %v",
+					c.grant, from, c.from, reply)
 			}
 		}
 	})
@@ -260,7 +261,9 @@ func TestCursorsNameNoForeignKey(t *testing.T) {
 
 func TestForeignResumeTokenKeepsThePrefix(t *testing.T) {
 	attack(t, func(s *site, token string) {
-		watch := func(token string, r *pb.WatchKeysRequest, done func(*pb.WatchKeysResponse) bool) *pb.WatchKeysResponse {
+		watch := func(
+			token string, r *pb.WatchKeysRequest, done func(*pb.WatchKeysResponse) bool,
+		) *pb.WatchKeysResponse {
 			c := connectGRPC(s, token).(*grpcClient)
 			ctx, cancel := context.WithCancel(c.ctx)
 			defer cancel()
@@ -291,7 +294,9 @@ func TestGrantsOnLeases(t *testing.T) {
 	attack(t, func(s *site, token string) {
 		c := connectGRPC(s, token).(*grpcClient)
 		for _, name := range []string{"ro/l", "out/l", keyname.Stored(1, "in/l")} {
-			_, err := c.stub.AcquireLease(c.ctx, &pb.AcquireLeaseRequest{TenantId: cluster.Tenant, Name: name, WaitMs: 100})
+			_, err := c.stub.AcquireLease(c.ctx, &pb.AcquireLeaseRequest{
+				TenantId: cluster.Tenant, Name: name, WaitMs: 100,
+			})
 			s.wantReason(name, err, forbidden)
 		}
 	})

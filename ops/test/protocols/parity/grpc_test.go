@@ -37,10 +37,11 @@ type grpcClient struct {
 }
 
 func dialGRPC(s *site, options ...grpc.DialOption) *grpc.ClientConn {
-	conn, err := grpc.NewClient("passthrough:///localhost", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			return s.listeners[rejections.GRPC].DialContext(ctx)
-		}))...)
+	conn, err := grpc.NewClient("passthrough:///localhost",
+		append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				return s.listeners[rejections.GRPC].DialContext(ctx)
+			}))...)
 	must.Succeed(s.t, err)
 	s.t.Cleanup(func() { conn.Close() })
 	return conn
@@ -79,8 +80,11 @@ func (c *grpcClient) requests() (all []request) {
 		fields := m.Input().Fields()
 		operation := entry.MethodNamed(name).Operation
 		r := request{
-			name: name, writes: operation == entry.OperationWrite || operation == entry.OperationDelete || name == "Pipeline" || name == "Transact",
-			stores:  (fields.ByName("value") != nil && name != "AcquireLease") || fields.ByName("items") != nil || name == "Pipeline" || name == "Transact",
+			name: name,
+			writes: operation == entry.OperationWrite || operation == entry.OperationDelete || name == "Pipeline" ||
+				name == "Transact",
+			stores: (fields.ByName("value") != nil && name != "AcquireLease") || fields.ByName("items") != nil ||
+				name == "Pipeline" || name == "Transact",
 			several: fields.ByName("items") != nil || fields.ByName("keys") != nil,
 			send:    func(keys []string, value string) []result { return c.call(m, keys, value) },
 		}
@@ -105,7 +109,9 @@ func (c *grpcClient) call(m protoreflect.MethodDescriptor, keys []string, value 
 	in := newMessage(m.Input())
 	out := newMessage(m.Output())
 	fill(in, keys, value)
-	stream, err := c.conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: m.IsStreamingClient(), ServerStreams: m.IsStreamingServer()},
+	stream, err := c.conn.NewStream(ctx, &grpc.StreamDesc{
+		ClientStreams: m.IsStreamingClient(), ServerStreams: m.IsStreamingServer(),
+	},
 		fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name()))
 	if err == nil {
 		_ = stream.SendMsg(in.Interface()) // RecvMsg returns its error
@@ -169,7 +175,14 @@ func fill(m protoreflect.Message, keys []string, value string) {
 			transaction.Then = []*pb.Step{{Kind: pb.Step_KIND_WRITE, Key: keys[0], Value: []byte(value)}}
 		case "operations":
 			if pipeline, ok := m.Interface().(*pb.PipelineRequest); ok {
-				pipeline.Operations = []*pb.PipelineOperation{{Kind: pb.PipelineOperation_KIND_WRITE, TenantId: cluster.Tenant, Key: keys[0], Value: []byte(value)}}
+				pipeline.Operations = []*pb.PipelineOperation{
+					{
+						Kind:     pb.PipelineOperation_KIND_WRITE,
+						TenantId: cluster.Tenant,
+						Key:      keys[0],
+						Value:    []byte(value),
+					},
+				}
 			}
 		}
 	}
@@ -178,24 +191,38 @@ func fill(m protoreflect.Message, keys []string, value string) {
 func (c *grpcClient) emptySafeguards(key string) map[string]result {
 	results := map[string]result{}
 	for name, condition := range map[string]*pb.Condition{
-		"no test": {}, "version": {Test: &pb.Condition_Version{}}, "absent": {Test: &pb.Condition_Absent{}}, "present": {Test: &pb.Condition_Present{}},
+		"no test": {},
+		"version": {Test: &pb.Condition_Version{}},
+		"absent":  {Test: &pb.Condition_Absent{}},
+		"present": {Test: &pb.Condition_Present{}},
 	} {
-		_, err := c.stub.WriteKeyValue(c.ctx, &pb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: key, Condition: condition})
+		_, err := c.stub.WriteKeyValue(c.ctx, &pb.WriteKeyValueRequest{
+			TenantId: cluster.Tenant, Key: key, Condition: condition,
+		})
 		results["write, "+name] = grpcResult(err)
-		_, err = c.stub.DeleteKeyValue(c.ctx, &pb.DeleteKeyValueRequest{TenantId: cluster.Tenant, Key: key, Condition: condition})
+		_, err = c.stub.DeleteKeyValue(c.ctx, &pb.DeleteKeyValueRequest{
+			TenantId: cluster.Tenant, Key: key, Condition: condition,
+		})
 		results["delete, "+name] = grpcResult(err)
-		batch, err := c.stub.BatchWrite(c.ctx, &pb.BatchWriteRequest{TenantId: cluster.Tenant, Items: []*pb.BatchWriteItem{{Key: key, Condition: condition}}})
+		batch, err := c.stub.BatchWrite(c.ctx, &pb.BatchWriteRequest{
+			TenantId: cluster.Tenant, Items: []*pb.BatchWriteItem{{Key: key, Condition: condition}},
+		})
 		results["batch, "+name] = grpcResult(err)
 		if err == nil {
 			results["batch, "+name] = statusResult(batch.Results[0].Status)
 		}
 	}
 	for name, comparison := range map[string]*pb.Comparison{
-		"no test": {}, "version": {Test: &pb.Comparison_Version{}}, "absent": {Test: &pb.Comparison_Absent{}}, "present": {Test: &pb.Comparison_Present{}},
+		"no test": {},
+		"version": {Test: &pb.Comparison_Version{}},
+		"absent":  {Test: &pb.Comparison_Absent{}},
+		"present": {Test: &pb.Comparison_Present{}},
 	} {
 		comparison.Key = key
 		_, err := c.stub.Transact(c.ctx, &pb.TransactRequest{
-			TenantId: cluster.Tenant, Compare: []*pb.Comparison{comparison}, Then: []*pb.Step{{Kind: pb.Step_KIND_DELETE, Key: key}},
+			TenantId: cluster.Tenant,
+			Compare:  []*pb.Comparison{comparison},
+			Then:     []*pb.Step{{Kind: pb.Step_KIND_DELETE, Key: key}},
 		})
 		results["transaction, "+name] = grpcResult(err)
 	}
@@ -228,7 +255,9 @@ func (c *grpcClient) Get(key string) (string, error) {
 func (c *grpcClient) Put(keys, values []string) (errs []error) {
 	batch := &pb.BatchWriteRequest{TenantId: cluster.Tenant}
 	for i, key := range keys {
-		batch.Items = append(batch.Items, &pb.BatchWriteItem{Key: key, Value: []byte(values[i]), Delete: values[i] == ""})
+		batch.Items = append(batch.Items, &pb.BatchWriteItem{
+			Key: key, Value: []byte(values[i]), Delete: values[i] == "",
+		})
 	}
 	response, err := c.stub.BatchWrite(c.ctx, batch)
 	for i := range keys {
@@ -250,7 +279,9 @@ func (c *grpcClient) Swap(key, value string) (expected string, err error) {
 	if found != nil {
 		condition.Test = &pb.Condition_Version{Version: found.Version}
 	}
-	_, err = c.stub.WriteKeyValue(c.ctx, &pb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: key, Value: []byte(value), Condition: condition})
+	_, err = c.stub.WriteKeyValue(c.ctx, &pb.WriteKeyValueRequest{
+		TenantId: cluster.Tenant, Key: key, Value: []byte(value), Condition: condition,
+	})
 	return string(found.GetValue()), grpcResult(err).err()
 }
 

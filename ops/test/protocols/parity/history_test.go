@@ -34,7 +34,9 @@ func shareKeys(t *testing.T, seed uint64) {
 	var sites []*site
 	var sessions []cluster.Session
 	for i, co := range c.Coordinators {
-		s := newSite(t, c, co.Engine(), settings{Options: entry.Options{MaxInFlight: []int{3, 0}[i], ReadTimeout: time.Second, WriteTimeout: time.Second}})
+		s := newSite(t, c, co.Engine(), settings{
+			Options: entry.Options{MaxInFlight: []int{3, 0}[i], ReadTimeout: time.Second, WriteTimeout: time.Second},
+		})
 		for _, p := range protocols {
 			sessions = append(sessions, p.connect(s, ""), p.connect(s, ""))
 		}
@@ -63,7 +65,8 @@ func shareKeys(t *testing.T, seed uint64) {
 		overloaded := sites[0].gate.Rejections().Of(p.name, rejections.Overloaded)
 		limited := sites[1].gate.Rejections().Of(p.name, "RATE_LIMIT_EXCEEDED")
 		if overloaded == 0 || limited == 0 {
-			t.Errorf("invalid run: %s met overload %d times, and the tenant's limits %d times", p.name, overloaded, limited)
+			t.Errorf("invalid run: %s met overload %d times, and the tenant's limits %d times",
+				p.name, overloaded, limited)
 		}
 	}
 }

@@ -17,7 +17,9 @@ func TestRedisTransactionsOnAHotKeyShareCommits(t *testing.T) {
 		return func(c *redisClient, own string) any { return c.do("EVAL", source, "2", "hot", own) }
 	}
 	for name, add := range map[string]func(c *redisClient, own string) any{
-		"block": func(c *redisClient, own string) any { return c.block([]string{"INCR", "hot"}, []string{"INCR", own}) },
+		"block": func(c *redisClient, own string) any {
+			return c.block([]string{"INCR", "hot"}, []string{"INCR", own})
+		},
 		"watched block": func(c *redisClient, own string) any {
 			c.do("WATCH", own)
 			return c.block([]string{"INCR", "hot"}, []string{"INCR", own})
@@ -25,7 +27,8 @@ func TestRedisTransactionsOnAHotKeyShareCommits(t *testing.T) {
 		"script": script(`redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])`),
 		"script that reads first": script(`local a, b = redis.call('GET', KEYS[1]) + 1, redis.call('GET', KEYS[2]) + 1
 			redis.call('SET', KEYS[1], a) return redis.call('SET', KEYS[2], b)`),
-		"script with a key outside KEYS": script(`redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2] .. '/n')`),
+		"script with a key outside KEYS": script(
+			`redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2] .. '/n')`),
 	} {
 		t.Run(name, func(t *testing.T) {
 			cluster.InVirtualTime(t, func(t *testing.T) {

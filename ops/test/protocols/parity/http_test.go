@@ -72,7 +72,13 @@ func (c *httpClient) do(method, path, body string, headers ...string) (r result,
 	}
 	var failure httpFailure
 	if json.Unmarshal(content, &failure) != nil { // HEAD
-		failure.Reason = map[int]string{401: "UNAUTHENTICATED", 403: "FORBIDDEN", 404: "KEY_NOT_FOUND", 429: "RATE_LIMIT_EXCEEDED", 504: "DEADLINE_EXCEEDED"}[response.StatusCode]
+		failure.Reason = map[int]string{
+			401: "UNAUTHENTICATED",
+			403: "FORBIDDEN",
+			404: "KEY_NOT_FOUND",
+			429: "RATE_LIMIT_EXCEEDED",
+			504: "DEADLINE_EXCEEDED",
+		}[response.StatusCode]
 	}
 	return result{cmp.Or(failure.Reason, "BROKEN"), failure.Outcome, response.Status + ": " + failure.Message}, "", ""
 }
@@ -94,19 +100,22 @@ var httpExamples = map[string]struct {
 	scope       scope
 	query, body string
 }{
-	"store-key-value":        {ofKeys, "", `{"tenant_id":"{tenant}","key":"{key}","value":"{value}"}`},
-	"load-key-value":         {ofKeys, "?tenant_id={tenant}&key={key}", ""},
-	"get-value":              {ofKeys, "", ""},
-	"head-value":             {ofKeys, "", ""},
-	"put-value":              {ofKeys, "", "{value}"},
-	"delete-value":           {ofKeys, "", ""},
-	"transact":               {ofKeys, "", `{"then":[{"kind":"KIND_WRITE","key":"{key}","value":"{value in base64}"}]}`},
-	"batch-read":             {ofKeys, "", `{"keys":["{key}"]}`},
-	"batch-write":            {ofKeys, "", `{"items":[{"key":"{key}","value":"{value in base64}"}]}`},
-	"batch-calls":            {ofKeys, "", `{"calls":[{"op":"put","key":"{key}","value":"{value in base64}"}]}`},
-	"list-keys":              {ofKeys, "?prefix={key}", ""},
-	"acquire-lease":          {ofKeys, "", `{"holder":"holder"}`},
-	"renew-lease":            {ofTenant, "", `{"holder":"holder","fencing_token":"1"}`}, // Renewals have their own allowance.
+	"store-key-value": {ofKeys, "", `{"tenant_id":"{tenant}","key":"{key}","value":"{value}"}`},
+	"load-key-value":  {ofKeys, "?tenant_id={tenant}&key={key}", ""},
+	"get-value":       {ofKeys, "", ""},
+	"head-value":      {ofKeys, "", ""},
+	"put-value":       {ofKeys, "", "{value}"},
+	"delete-value":    {ofKeys, "", ""},
+	"transact": {
+		ofKeys, "", `{"then":[{"kind":"KIND_WRITE","key":"{key}","value":"{value in base64}"}]}`,
+	},
+	"batch-read":    {ofKeys, "", `{"keys":["{key}"]}`},
+	"batch-write":   {ofKeys, "", `{"items":[{"key":"{key}","value":"{value in base64}"}]}`},
+	"batch-calls":   {ofKeys, "", `{"calls":[{"op":"put","key":"{key}","value":"{value in base64}"}]}`},
+	"list-keys":     {ofKeys, "?prefix={key}", ""},
+	"acquire-lease": {ofKeys, "", `{"holder":"holder"}`},
+	// Renewals have their own allowance.
+	"renew-lease":            {ofTenant, "", `{"holder":"holder","fencing_token":"1"}`},
 	"release-lease":          {ofKeys, "?fencing_token=1", ""},
 	"get-lease":              {ofKeys, "", ""},
 	"list-leases":            {ofKeys, "?prefix={key}", ""},
@@ -139,8 +148,10 @@ func (c *httpClient) requests() (all []request) {
 				c.site.t.Fatalf("%s %s: httpExamples lacks %s", method, path, name)
 			}
 			all = append(all, c.request(name, method, path+example.query, example.body, example.scope))
-			if inQuery := strings.NewReplacer("{key}", "?key={key}", "{name}", "?name={name}").Replace(path); inQuery != path {
-				all = append(all, c.request(name+" by the query", method, inQuery+strings.Replace(example.query, "?", "&", 1), example.body, example.scope))
+			inQuery := strings.NewReplacer("{key}", "?key={key}", "{name}", "?name={name}").Replace(path)
+			if inQuery != path {
+				all = append(all, c.request(name+" by the query", method,
+					inQuery+strings.Replace(example.query, "?", "&", 1), example.body, example.scope))
 			}
 		}
 	}
@@ -154,7 +165,8 @@ func (c *httpClient) request(name, method, path, body string, scope scope) reque
 		writes: scope == ofKeys && method != "get" && method != "head" && name != "batch-read",
 		send: func(keys []string, value string) []result {
 			fill := func(text, key string) string {
-				return strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", key, "{name}", key, "{value}", value, "{id}", "n9",
+				return strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", key, "{name}", key,
+					"{value}", value, "{id}", "n9",
 					"{value in base64}", base64.StdEncoding.EncodeToString([]byte(value))).Replace(text)
 			}
 			filled := fill(body, keys[0])
@@ -162,7 +174,8 @@ func (c *httpClient) request(name, method, path, body string, scope scope) reque
 				_, element, _ := strings.Cut(body, "[")
 				filled = strings.TrimSuffix(filled, "]}") + "," + fill(element, keys[i])
 			}
-			r, text, _ := c.do(strings.ToUpper(method), fill(path, keys[0]), filled, append(c.headers, "Content-Type", "application/json")...)
+			r, text, _ := c.do(strings.ToUpper(method), fill(path, keys[0]), filled,
+				append(c.headers, "Content-Type", "application/json")...)
 			if isBatch && r.reason == "" {
 				return c.batchResults(text)
 			}
@@ -181,7 +194,9 @@ func pathOf(key string) string {
 func (c *httpClient) emptySafeguards(key string) map[string]result {
 	results := map[string]result{}
 	for _, method := range []string{http.MethodPut, http.MethodDelete} {
-		for _, header := range [][]string{{"If-Match", ""}, {"If-Match", `""`}, {"If-None-Match", ""}, {"Idempotency-Key", ""}} {
+		for _, header := range [][]string{
+			{"If-Match", ""}, {"If-Match", `""`}, {"If-None-Match", ""}, {"Idempotency-Key", ""},
+		} {
 			results[method+" "+strings.Join(header, ": ")], _, _ = c.do(method, pathOf(key), "", header...)
 		}
 	}

@@ -39,7 +39,8 @@ func TestHTTPTimeoutEndsEveryRequest(t *testing.T) {
 				want = map[bool]string{false: "not_applied", true: "in_doubt"}[r.several]
 			}
 			got := r.send(keys, newValue)[0]
-			if took := time.Since(began); took != 20*time.Millisecond || got.reason != "DEADLINE_EXCEEDED" || got.outcome != want {
+			took := time.Since(began)
+			if took != 20*time.Millisecond || got.reason != "DEADLINE_EXCEEDED" || got.outcome != want {
 				s.t.Errorf("%s: %+v after %v of virtual time", r.name, got, took)
 			}
 		}
@@ -54,7 +55,8 @@ func TestHTTPTimeoutGivesACertainOutcome(t *testing.T) {
 		const tenant = "/v1/tenants/" + cluster.Tenant
 		r, _, _ := c.do(http.MethodPost, tenant+"/leases/?name=l", `{"holder":"a"}`)
 		must.Succeed(s.t, r.err())
-		r, _, _ = c.do(http.MethodPost, tenant+"/leases/?name=l", `{"holder":"b","wait_ms":60000}`, timeoutHeader, "100")
+		r, _, _ = c.do(http.MethodPost, tenant+"/leases/?name=l",
+			`{"holder":"b","wait_ms":60000}`, timeoutHeader, "100")
 		if r.reason != "DEADLINE_EXCEEDED" || r.outcome != "not_applied" {
 			s.t.Errorf("a wait for a lease: %+v", r)
 		}

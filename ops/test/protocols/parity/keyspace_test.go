@@ -18,18 +18,23 @@ func TestKeysAreAnyBytesUpToALimit(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		keys := []string{"", "\x00", "\xff", coord.LeaseKey("a"), strings.Repeat("\x00", coord.MaxKeyBytes)}
 		for _, key := range keys {
-			if reply := c.pipeline([]string{"SET", key, "v"}, []string{"KEYS", "*"}, []string{"DEL", key}); fmt.Sprint(reply) != "[OK ["+key+"] 1]" {
+			reply := c.pipeline([]string{"SET", key, "v"}, []string{"KEYS", "*"}, []string{"DEL", key})
+			if fmt.Sprint(reply) != "[OK ["+key+"] 1]" {
 				s.t.Errorf("%.20q: %.200q", key, reply)
 			}
 		}
 		long := strings.Repeat("k", coord.MaxKeyBytes+1)
-		c.expect("GET "+long+" -> ERR invalid request: key is 1025 bytes, want at most 1024", "MULTI -> OK", "SET k v -> QUEUED", "GET "+long+" -> ERR", "EXEC -> EXECABORT")
+		c.expect("GET "+long+" -> ERR invalid request: key is 1025 bytes, want at most 1024", "MULTI -> OK",
+			"SET k v -> QUEUED", "GET "+long+" -> ERR", "EXEC -> EXECABORT")
 	})
 }
 
 func TestFarExpiry(t *testing.T) {
 	withRedis(t, settings{}, func(_ *site, c *redisClient) {
-		for _, command := range []string{"SET k v EX 9999999999", "PSETEX k 99999999999999999 v", "SET k v PXAT 9223372036854775807", "EXPIREAT k 253402300799"} {
+		for _, command := range []string{
+			"SET k v EX 9999999999", "PSETEX k 99999999999999999 v", "SET k v PXAT 9223372036854775807",
+			"EXPIREAT k 253402300799",
+		} {
 			c.expect("SET k v -> OK", command+" -> ", "PEXPIRETIME k -> 9223372036854", "GET k -> v")
 		}
 	})
@@ -50,13 +55,17 @@ func TestFlushKeepsWhatIsNotItsOwn(t *testing.T) {
 			}
 		}
 		lease.send([]string{"lease"}, "")
-		c.expect("SET k v -> OK", "SELECT 1 -> OK", "SET k v -> OK", "SELECT 2 -> OK", "HSET k f v -> 1", "FLUSHDB -> OK", "DBSIZE -> 0", "SELECT 1 -> OK", "DBSIZE -> 1")
-		c.expect("MULTI -> OK", "SET l v -> QUEUED", "FLUSHALL ASYNC -> QUEUED", "EXEC -> [OK OK]", "DBSIZE -> 0", "SELECT 0 -> OK", "DBSIZE -> 0")
+		c.expect("SET k v -> OK", "SELECT 1 -> OK", "SET k v -> OK", "SELECT 2 -> OK", "HSET k f v -> 1",
+			"FLUSHDB -> OK", "DBSIZE -> 0", "SELECT 1 -> OK", "DBSIZE -> 1")
+		c.expect("MULTI -> OK", "SET l v -> QUEUED", "FLUSHALL ASYNC -> QUEUED", "EXEC -> [OK OK]", "DBSIZE -> 0",
+			"SELECT 0 -> OK", "DBSIZE -> 0")
 		other.expect("GET k -> v")
-		if page, err := s.Engine().Keys(s.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Leases: true, Limit: 10}); err != nil || len(page.Leases) != 1 {
+		page, err := s.Engine().Keys(s.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Leases: true, Limit: 10})
+		if err != nil || len(page.Leases) != 1 {
 			s.t.Errorf("leases: %v, %v", page.Leases, err)
 		}
-		if want := []string{"FlushKeys " + cluster.Tenant + ":2 ok", "FlushKeys " + cluster.Tenant + " ok"}; !slices.Equal(audited, want) {
+		want := []string{"FlushKeys " + cluster.Tenant + ":2 ok", "FlushKeys " + cluster.Tenant + " ok"}
+		if !slices.Equal(audited, want) {
 			s.t.Errorf("audited %q, want %q", audited, want)
 		}
 	})
@@ -100,7 +109,8 @@ func TestKeysAreCounted(t *testing.T) {
 		c.expect("DEL a -> 1", "DBSIZE -> 1001", "KEYS k99[9] -> [k999]")
 		reports("db11:keys=1002,expires=1,avg_ttl=0\r\n", "INFO")
 		reports("db11:keys=1001,expires=0,avg_ttl=0\r\n", "INFO", "keyspace")
-		c.expect("CONFIG GET maxmemory-* DATABASES -> [databases 16 maxmemory-policy noeviction]", "INFO memory -> # Memory")
+		c.expect("CONFIG GET maxmemory-* DATABASES -> [databases 16 maxmemory-policy noeviction]",
+			"INFO memory -> # Memory")
 	})
 }
 
@@ -110,7 +120,8 @@ func TestTimeIsThatOfExpiry(t *testing.T) {
 		s.Get("warm")
 		time.Sleep(time.Minute)
 		want := fmt.Sprint(" -> [", time.Now().Add(time.Hour).Unix(), " ")
-		c.expect("TIME"+want, "EVAL return(redis.call('time')) 0"+want, "EVAL redis.call('get','k')return(redis.call('time')) 0"+want)
+		c.expect("TIME"+want, "EVAL return(redis.call('time')) 0"+want,
+			"EVAL redis.call('get','k')return(redis.call('time')) 0"+want)
 	})
 }
 
@@ -121,7 +132,8 @@ func TestQuotaAndDeletionCoverAllDatabases(t *testing.T) {
 		s.limit(coord.LimitsChange{StoredBytes: new(int64(2500))})
 		c.expect("SET measures v -> OK")
 		time.Sleep(time.Second)
-		c.expect("SELECT 0 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED", "SELECT 1 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED")
+		c.expect("SELECT 0 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED",
+			"SELECT 1 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED")
 
 		_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
 		must.Succeed(s.t, err)

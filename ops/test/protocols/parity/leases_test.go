@@ -42,7 +42,9 @@ type leaseSite struct {
 	answering atomic.Pointer[func()]
 }
 
-func (s *leaseSite) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+func (s *leaseSite) StartUpdate(
+	ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error),
+) {
 	s.updates.Add(1)
 	s.Transactions.StartUpdate(ctx, req, func(r coord.UpdateResult, err error) {
 		if f := s.answering.Swap(nil); f != nil {
@@ -85,7 +87,8 @@ func (s *leaseSite) wait(ctx context.Context, holder string, ttl time.Duration) 
 	done := make(chan grant, 1)
 	go func() {
 		a, err := s.stub.AcquireLease(ctx, &pb.AcquireLeaseRequest{
-			TenantId: cluster.Tenant, Name: leaseName, Holder: holder, Value: "at " + holder, TtlMs: ttl.Milliseconds(), WaitMs: 60_000,
+			TenantId: cluster.Tenant, Name: leaseName, Holder: holder, Value: "at " + holder,
+			TtlMs: ttl.Milliseconds(), WaitMs: 60_000,
 		})
 		done <- grant{a, err, time.Now()}
 	}()
@@ -107,7 +110,9 @@ func (s *leaseSite) take(holder string, ttl time.Duration) grant {
 
 func (s *leaseSite) release(g grant) {
 	s.t.Helper()
-	_, err := s.stub.ReleaseLease(s.ctx, &pb.ReleaseLeaseRequest{TenantId: cluster.Tenant, Name: leaseName, FencingToken: g.FencingToken})
+	_, err := s.stub.ReleaseLease(s.ctx, &pb.ReleaseLeaseRequest{
+		TenantId: cluster.Tenant, Name: leaseName, FencingToken: g.FencingToken,
+	})
 	must.Succeed(s.t, err)
 }
 
@@ -285,7 +290,9 @@ func TestLeaseWaiterNeedsAValidToken(t *testing.T) {
 
 func TestWatchOfKeysShowsNoLease(t *testing.T) {
 	withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
-		stream, err := a.stub.WatchKeys(t.Context(), &pb.WatchKeysRequest{TenantId: cluster.Tenant, Prefix: coord.LeaseKey(leaseName), FromNow: true})
+		stream, err := a.stub.WatchKeys(t.Context(), &pb.WatchKeysRequest{
+			TenantId: cluster.Tenant, Prefix: coord.LeaseKey(leaseName), FromNow: true,
+		})
 		must.Succeed(t, err)
 		for range 2 {
 			m, err := stream.Recv()
@@ -315,7 +322,8 @@ func TestGoClientWaitsForALeaseAndFollowsIt(t *testing.T) {
 			for value != "" && h.Token == 0 { // A follower may or may not see the time between two holders.
 				h = <-seen
 			}
-			if read, err := c.LeaseHolder(ctx, "", leaseName); err != nil || h.Value != value || read.Value != value || read.Token != h.Token {
+			read, err := c.LeaseHolder(ctx, "", leaseName)
+			if err != nil || h.Value != value || read.Value != value || read.Token != h.Token {
 				t.Fatalf("the follower has %+v, and a read %+v, %v; want the value %q", h, read, err, value)
 			}
 		}
@@ -347,7 +355,8 @@ func TestGoClientWaitsForALeaseAndFollowsIt(t *testing.T) {
 
 func TestLeasesOverHTTP(t *testing.T) {
 	withLeaseSites(t, settings{}, func(t *testing.T, a, b *leaseSite) {
-		const all, path = "/v1/tenants/" + cluster.Tenant + "/leases", "/v1/tenants/" + cluster.Tenant + "/leases/" + leaseName
+		const all, path = "/v1/tenants/" + cluster.Tenant + "/leases", "/v1/tenants/" + cluster.Tenant +
+			"/leases/" + leaseName
 		c := connectHTTP(b.site, "").(*httpClient)
 		do := func(method, path, body, want string, headers ...string) (response map[string]any) {
 			t.Helper()
@@ -381,11 +390,13 @@ func TestLeasesOverHTTP(t *testing.T) {
 		do(http.MethodPut, path, renewal+`,"value":"v2"}`, got["fencing_token"].(string))
 		awaitEvent(`"value":"v2"`)
 		do(http.MethodPut, path, renewal+`}`, "")
-		do(http.MethodPost, path, fmt.Sprintf(`{"holder":%q,"wait_ms":50000}`, got["holder"]), got["fencing_token"].(string))
+		do(http.MethodPost, path, fmt.Sprintf(`{"holder":%q,"wait_ms":50000}`, got["holder"]),
+			got["fencing_token"].(string))
 		do(http.MethodGet, path, "", `"value":"v2"`)
 		do(http.MethodPost, all+"/z", "", `"ttl_ms":15000`)
 		do(http.MethodGet, all+"?reverse=true&page_size=1", "", `[{"name":"z"`)
-		do(http.MethodGet, all+"?start=j&end=k", "", fmt.Sprintf(`[{"name":%q,"held":true,"holder":%q,"value":"v2"`, leaseName, got["holder"]))
+		do(http.MethodGet, all+"?start=j&end=k",
+			"", fmt.Sprintf(`[{"name":%q,"held":true,"holder":%q,"value":"v2"`, leaseName, got["holder"]))
 		for _, bad := range [][]string{
 			{http.MethodPost, path, `{"wait_ms":60001}`},
 			{http.MethodPost, path, `{"ttl":5}`},

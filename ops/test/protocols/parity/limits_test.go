@@ -35,7 +35,9 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 					must.Succeed(t, err)
 					write := func() error {
 						time.Sleep(time.Second)
-						_, err := gate.Write(ctx, &entry.KeyRequest{Tenant: tenant, Key: "k", Value: make([]byte, 100_000)})
+						_, err := gate.Write(ctx, &entry.KeyRequest{
+							Tenant: tenant, Key: "k", Value: make([]byte, 100_000),
+						})
 						return err
 					}
 					_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
@@ -48,7 +50,8 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 					var want error
 					switch end {
 					case "raised":
-						_, err = e.Tenants.SetTenantLimits(ctx, tenant, coord.LimitsChange{StoredBytes: &none, BytesPerSecond: &none})
+						_, err = e.Tenants.SetTenantLimits(ctx, tenant,
+							coord.LimitsChange{StoredBytes: &none, BytesPerSecond: &none})
 					case "deleted":
 						err = e.Tenants.DeleteTenant(ctx, tenant)
 						want = coord.ErrTenantNotFound

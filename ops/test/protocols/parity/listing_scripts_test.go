@@ -31,14 +31,17 @@ func TestScriptsListKeys(t *testing.T) {
 		s.Fill("page", 300, "v") // more than one page
 		expect("[OK 300 1]", set("other"), eval(deleteByPattern, "page*"), []string{"DBSIZE"})
 		// The listing follows the earlier commands of a pipeline, also if the script reaches it late.
-		expect("[OK OK OK 2 OK 2]", set("a1"), set("a1"), set("a2"), eval(deleteByPattern, "a*", "other"), set("a3"), []string{"DBSIZE"})
+		expect("[OK OK OK 2 OK 2]", set("a1"), set("a1"), set("a2"), eval(deleteByPattern, "a*", "other"), set("a3"),
+			[]string{"DBSIZE"})
 		expect("[[other]]", eval("redis.call('DEL', 'a3') return redis.call('KEYS', '*')"))
 		expect("[[]]", eval("redis.call('SELECT', 1) return redis.call('KEYS', '*')"))
 		expect("[1]", eval("return redis.call('APPEND', redis.call('KEYS', '*')[1], '')"))
 
 		// None of these has an effect.
-		expect("cannot create keys", eval("redis.call('DEL', 'other') redis.call('SET', 'slot' .. #redis.call('KEYS', 'slot*'), 1)"))
-		expect("bound of 32 calls of KEYS and SCAN", eval("redis.call('DEL', 'other') for i = 1, 33 do redis.call('KEYS', i) end"))
+		expect("cannot create keys",
+			eval("redis.call('DEL', 'other') redis.call('SET', 'slot' .. #redis.call('KEYS', 'slot*'), 1)"))
+		expect("bound of 32 calls of KEYS and SCAN",
+			eval("redis.call('DEL', 'other') for i = 1, 33 do redis.call('KEYS', i) end"))
 		expect("not allowed from script within MULTI", []string{"MULTI"}, eval(deleteByPattern, "*"), []string{"EXEC"})
 		c.expect("KEYS * -> [other]")
 	})

@@ -54,8 +54,9 @@ func (c *grpcClient) page(r *pb.ListKeysRequest) (listedPage, result) {
 func (c *httpClient) page(r *pb.ListKeysRequest) (page listedPage, _ result) {
 	query := url.Values{
 		"prefix": {r.Prefix}, "start": {r.Start}, "end": {r.End}, "reverse": {fmt.Sprint(r.Reverse)},
-		"page_size": {fmt.Sprint(r.PageSize)}, "page_token": {r.PageToken}, "include_values": {fmt.Sprint(r.IncludeValues)},
-		"delimiter": {r.Delimiter}, "after": {r.After}, "include_metadata": {fmt.Sprint(r.IncludeMetadata)},
+		"page_size": {fmt.Sprint(r.PageSize)}, "page_token": {r.PageToken},
+		"include_values": {fmt.Sprint(r.IncludeValues)},
+		"delimiter":      {r.Delimiter}, "after": {r.After}, "include_metadata": {fmt.Sprint(r.IncludeMetadata)},
 	}
 	failed, body, _ := c.do(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/keys?"+query.Encode(), "")
 	if failed.reason == "" {
@@ -248,7 +249,9 @@ func TestRangesNeedTheIndex(t *testing.T) {
 func checkValues(s *site, c lister, reverse bool) {
 	want := map[string]string{"hash": `{"f":"v"}`, "empty": ""}
 	connectRedis(s, "").(*redisClient).expect("HSET hash f v -> 1")
-	_, err := s.Engine().KV.Write(s.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "empty", Level: coord.All})
+	_, err := s.Engine().KV.Write(s.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: "empty", Level: coord.All,
+	})
 	must.Succeed(s.t, err)
 	for i, size := range []int{1, 5000, 2 << 20, 10, 5000, 3<<20 + 1, 1 << 20, 5000, 5000, 5000, 20} {
 		key := fmt.Sprintf("k%02d", i)
@@ -261,7 +264,8 @@ func checkValues(s *site, c lister, reverse bool) {
 		bytes := 0
 		for i, key := range page.Keys {
 			bytes += len(page.Values[i])
-			if page.Values[i] == nil || string(page.Values[i]) != want[key] || (key == "hash" && page.Types[i] != "hash") {
+			if page.Values[i] == nil || string(page.Values[i]) != want[key] ||
+				(key == "hash" && page.Types[i] != "hash") {
 				s.t.Errorf("%s is %.20q, of the types %q", key, page.Values[i], page.Types)
 			}
 		}
@@ -273,7 +277,8 @@ func checkValues(s *site, c lister, reverse bool) {
 	if reverse {
 		slices.Reverse(keys)
 	}
-	if len(keys) != len(want) || (pages[0].Ordered && !slices.IsSorted(keys)) || len(slices.Compact(slices.Sorted(slices.Values(keys)))) != len(want) {
+	if len(keys) != len(want) || (pages[0].Ordered && !slices.IsSorted(keys)) ||
+		len(slices.Compact(slices.Sorted(slices.Values(keys)))) != len(want) {
 		s.t.Errorf("listed %q", keys)
 	}
 }

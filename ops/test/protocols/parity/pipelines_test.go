@@ -49,7 +49,8 @@ func TestPipelineBeyondTheSocketBuffers(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		var commands [][]string
 		for i := range 40 {
-			commands = append(commands, []string{"SET", "k", strings.Repeat(strconv.Itoa(i), socketBytes)}, []string{"GET", "k"})
+			commands = append(commands, []string{"SET", "k", strings.Repeat(strconv.Itoa(i), socketBytes)},
+				[]string{"GET", "k"})
 		}
 		for i, reply := range c.pipeline(commands...) {
 			if i%2 == 1 && reply != commands[i-1][2] {
@@ -90,10 +91,12 @@ func TestCommandsForOneKeyKeepTheirOrder(t *testing.T) {
 func TestCommandThatTheRateNeverPermits(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		// The limit applies to the first request, although the change has removed the tenant from the cache.
-		_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{OperationsPerSecond: new(int64(2))})
+		_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant,
+			coord.LimitsChange{OperationsPerSecond: new(int64(2))})
 		must.Succeed(s.t, err)
 		time.Sleep(time.Second)
-		c.expect("MGET"+strings.Repeat(" k", 21)+" -> ERR RATE_LIMIT_EXCEEDED: rate limit exceeded: the request has 21 operations, want at most 20", "GET k -> <nil>")
+		c.expect("MGET"+strings.Repeat(" k", 21)+" -> ERR RATE_LIMIT_EXCEEDED: rate limit exceeded: "+
+			"the request has 21 operations, want at most 20", "GET k -> <nil>")
 	})
 }
 
@@ -122,17 +125,22 @@ func TestTransactionIsBounded(t *testing.T) {
 		for i := range 10_000 {
 			watch = append(watch, fmt.Sprintf("%01000d", i))
 		}
-		c.expect(strings.Join(watch, " ")+" -> ERR invalid request: the transaction", "MULTI -> OK", "EXEC -> EXECABORT")
+		c.expect(strings.Join(watch, " ")+" -> ERR invalid request: the transaction", "MULTI -> OK",
+			"EXEC -> EXECABORT")
 	})
 }
 
 func TestKeysAreRejectedAfterAFailedSelectOrAuth(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
-		c.expect("SELECT 16 -> ERR", "SET k v -> ERR invalid request: the last SELECT", "SCAN 0 -> ERR", "PING -> PONG", "SELECT 0 -> OK", "GET k -> <nil>")
+		c.expect("SELECT 16 -> ERR", "SET k v -> ERR invalid request: the last SELECT", "SCAN 0 -> ERR", "PING -> PONG",
+			"SELECT 0 -> OK", "GET k -> <nil>")
 		c.expect("MULTI -> OK", "SELECT 16 -> QUEUED", "SET k v -> ERR", "EXEC -> EXECABORT", "SELECT 0 -> OK")
-		c.expect("AUTH absent p -> WRONGPASS", "SET k v -> ERR invalid request: the last AUTH", "AUTH "+cluster.Tenant+" p -> OK", "GET k -> <nil>")
-		c.expect("HELLO 4 AUTH other p -> NOPROTO", "SET k v -> ERR invalid request: the last AUTH", "AUTH "+cluster.Tenant+" p -> OK")
-		c.expect("MULTI -> OK", "SET k v -> QUEUED", "AUTH "+cluster.Tenant+" p -> ERR Command not allowed", "EXEC -> EXECABORT", "GET k -> <nil>")
+		c.expect("AUTH absent p -> WRONGPASS",
+			"SET k v -> ERR invalid request: the last AUTH", "AUTH "+cluster.Tenant+" p -> OK", "GET k -> <nil>")
+		c.expect("HELLO 4 AUTH other p -> NOPROTO",
+			"SET k v -> ERR invalid request: the last AUTH", "AUTH "+cluster.Tenant+" p -> OK")
+		c.expect("MULTI -> OK", "SET k v -> QUEUED", "AUTH "+cluster.Tenant+" p -> ERR Command not allowed",
+			"EXEC -> EXECABORT", "GET k -> <nil>")
 		c.expect("SELECT 16 -> ERR", "MULTI -> OK", "SELECT 0 -> QUEUED", "DISCARD -> OK", "SET k v -> ERR")
 	})
 }
@@ -160,7 +168,8 @@ func TestCursorsFitIntoAFloat(t *testing.T) {
 func TestUnknownCommandsAreCounted(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		c.expect("XADD a b -> ERR unknown command", "xadd a b -> ERR unknown command")
-		if got := s.gate.Rejections().UnknownCommands(); !slices.Equal(got, []rejections.Command{{Name: "xadd", N: 2}}) {
+		got := s.gate.Rejections().UnknownCommands()
+		if !slices.Equal(got, []rejections.Command{{Name: "xadd", N: 2}}) {
 			s.t.Errorf("counted %v", got)
 		}
 	})
@@ -181,7 +190,8 @@ func TestRepeatableErrors(t *testing.T) {
 		first := c.reply()
 		s.gate.Open(wiring.Gate(cl.Engine()))
 		fmt.Fprint(c.conn, "R b\r\n")
-		if second := c.reply(); !strings.HasPrefix(fmt.Sprint(first), "LOADING") || !strings.HasPrefix(fmt.Sprint(second), "LOADING") {
+		second := c.reply()
+		if !strings.HasPrefix(fmt.Sprint(first), "LOADING") || !strings.HasPrefix(fmt.Sprint(second), "LOADING") {
 			t.Errorf("a pipeline that arrives during the start: %v, %v", first, second)
 		}
 		c.expect("PING -> PONG", "INCR b -> 1")

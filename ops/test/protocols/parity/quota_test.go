@@ -49,7 +49,9 @@ func (r renter) want(what string, err error, reason string) {
 }
 
 func (r renter) write(key string, size int, idempotencyKey string) error {
-	_, err := r.api.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: key, Value: make([]byte, size), IdempotencyKey: idempotencyKey})
+	_, err := r.api.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
+		TenantId: cluster.Tenant, Key: key, Value: make([]byte, size), IdempotencyKey: idempotencyKey,
+	})
 	return err
 }
 
@@ -59,12 +61,16 @@ func (r renter) delete(key string) error {
 }
 
 func (r renter) transact(idempotencyKey string, steps ...*pb.Step) error {
-	_, err := r.api.Transact(r.Context(), &pb.TransactRequest{TenantId: cluster.Tenant, IdempotencyKey: idempotencyKey, Then: steps})
+	_, err := r.api.Transact(r.Context(), &pb.TransactRequest{
+		TenantId: cluster.Tenant, IdempotencyKey: idempotencyKey, Then: steps,
+	})
 	return err
 }
 
 func (r renter) acquire(name string, token int64) (*pb.AcquireLeaseResponse, error) {
-	return r.api.AcquireLease(r.Context(), &pb.AcquireLeaseRequest{TenantId: cluster.Tenant, Name: name, Holder: "me", TtlMs: 3_600_000, FencingToken: token})
+	return r.api.AcquireLease(r.Context(), &pb.AcquireLeaseRequest{
+		TenantId: cluster.Tenant, Name: name, Holder: "me", TtlMs: 3_600_000, FencingToken: token,
+	})
 }
 
 func (r renter) usage() *pb.GetTenantLimitsResponse {
@@ -102,7 +108,8 @@ func TestAWriteThatNeedsNoSpacePasses(t *testing.T) {
 				_, err := c.Swap("k", value)
 				must.Succeed(t, err)
 			}
-			r.want("a transaction", r.transact("", &pb.Step{Kind: pb.Step_KIND_WRITE, Key: "k", Value: []byte(value)}), "")
+			r.want("a transaction", r.transact("", &pb.Step{Kind: pb.Step_KIND_WRITE, Key: "k", Value: []byte(value)}),
+				"")
 			r.want("another key", r.write("other", len(value), ""), full)
 		}
 		r.limit(coord.LimitsChange{StoredBytes: new(int64(quota))})
@@ -125,10 +132,14 @@ func TestRetriesAtAFullQuota(t *testing.T) {
 		requests := map[string]func(id string) error{
 			"write": func(id string) error { return r.write("write", 10, id) },
 			"increment": func(id string) error {
-				_, err := r.api.IncrementKeyValue(r.Context(), &pb.IncrementKeyValueRequest{TenantId: cluster.Tenant, Key: "increment", Delta: 1, IdempotencyKey: id})
+				_, err := r.api.IncrementKeyValue(r.Context(), &pb.IncrementKeyValueRequest{
+					TenantId: cluster.Tenant, Key: "increment", Delta: 1, IdempotencyKey: id,
+				})
 				return err
 			},
-			"transaction": func(id string) error { return r.transact(id, &pb.Step{Kind: pb.Step_KIND_WRITE, Key: "transaction"}) },
+			"transaction": func(id string) error {
+				return r.transact(id, &pb.Step{Kind: pb.Step_KIND_WRITE, Key: "transaction"})
+			},
 		}
 		for name, send := range requests {
 			r.want(name, send("applied"), "")
@@ -166,7 +177,9 @@ func TestLeasesAndReceiptsAreBounded(t *testing.T) {
 		r.want("a deleting transaction", r.transact("deletes", deletion("k")), "")
 		_, err = r.acquire("held", held.FencingToken)
 		r.want("a renewal", err, "")
-		_, err = r.api.ReleaseLease(r.Context(), &pb.ReleaseLeaseRequest{TenantId: cluster.Tenant, Name: "held", FencingToken: held.FencingToken})
+		_, err = r.api.ReleaseLease(r.Context(), &pb.ReleaseLeaseRequest{
+			TenantId: cluster.Tenant, Name: "held", FencingToken: held.FencingToken,
+		})
 		r.want("a release", err, "")
 	})
 }
@@ -176,7 +189,9 @@ func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
 	set.RecordsCount = true
 	withQuotaAnd(t, set, func(r renter) {
 		increment := func(id string) error {
-			_, err := r.api.IncrementKeyValue(r.Context(), &pb.IncrementKeyValueRequest{TenantId: cluster.Tenant, Key: "n", Delta: 1, IdempotencyKey: id})
+			_, err := r.api.IncrementKeyValue(r.Context(), &pb.IncrementKeyValueRequest{
+				TenantId: cluster.Tenant, Key: "n", Delta: 1, IdempotencyKey: id,
+			})
 			return err
 		}
 		// The steps on a record must not need a second place in the tenant's limit.
@@ -192,7 +207,9 @@ func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
 		r.want("a retry of a write", r.write("k", 1, "0"), "")
 		r.want("a retry of an increment", increment("first"), "")
 		r.want("a write without an idempotency key", r.write("k", 1, ""), "")
-		_, err := r.api.DeleteKeyValue(r.Context(), &pb.DeleteKeyValueRequest{TenantId: cluster.Tenant, Key: "k", IdempotencyKey: "delete"})
+		_, err := r.api.DeleteKeyValue(r.Context(), &pb.DeleteKeyValueRequest{
+			TenantId: cluster.Tenant, Key: "k", IdempotencyKey: "delete",
+		})
 		r.want("a delete", err, "")
 		r.want("a transaction that names a record", r.transact(coord.RequestMark+"x", deletion("k")), "INVALID_REQUEST")
 		time.Sleep(cluster.IdempotencyTTL + 10*time.Second)
@@ -293,7 +310,8 @@ func TestReceiptsOfDeletionsAreBounded(t *testing.T) {
 			return r.transact(keys[i], deletion(keys[i]), &pb.Step{Kind: pb.Step_KIND_READ, Key: "large"})
 		})
 		r.want("a small receipt", r.transact("small", deletion(keys[89]), deletion("absent")), "")
-		r.want("a receipt with the deleted value", r.transact("large", &pb.Step{Kind: pb.Step_KIND_READ, Key: "large"}, deletion("large")), "")
+		r.want("a receipt with the deleted value",
+			r.transact("large", &pb.Step{Kind: pb.Step_KIND_READ, Key: "large"}, deletion("large")), "")
 	})
 }
 
@@ -302,7 +320,8 @@ func TestMSetAtTheQuotaIsAllOrNothing(t *testing.T) {
 		v := strings.Repeat("v", quota*4/10)
 		w := strings.Repeat("w", quota*4/10)
 		r.redis.expect("MSET a "+v+" b "+v+" c "+v+" -> ERR "+full, "EXISTS a b c -> 0", "MSET a "+v+" b "+v+" -> OK")
-		r.redis.expect("SET b "+v+" -> OK", "MSET a "+w+" b "+w+" -> OK", "GET b -> w", "MSET a 1 c "+v+v+" -> ERR "+full, "GET a -> w")
+		r.redis.expect("SET b "+v+" -> OK", "MSET a "+w+" b "+w+" -> OK",
+			"GET b -> w", "MSET a 1 c "+v+v+" -> ERR "+full, "GET a -> w")
 		many := []string{"MSET"}
 		for _, key := range numbered("k", coord.MaxTransactionKeys+1) {
 			many = append(many, key, v[:50])
@@ -317,7 +336,9 @@ func TestReceiptsOfAnOlderVersionDoNotCount(t *testing.T) {
 		_, err := r.Engine().Transactions.Update(r.Context(), coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: coord.ReceiptKey("old"),
 			Update: func(_ coord.State, now time.Time) (coord.Mutation, any) {
-				return coord.Mutation{Kind: coord.MutationSet, Value: make([]byte, 2*allowance), Expires: now.Add(time.Hour).UnixNano()}, nil
+				return coord.Mutation{
+					Kind: coord.MutationSet, Value: make([]byte, 2*allowance), Expires: now.Add(time.Hour).UnixNano(),
+				}, nil
 			},
 		})
 		must.Succeed(t, err)
@@ -357,7 +378,8 @@ func TestTombstonesAreBounded(t *testing.T) {
 		if got := r.usage().TombstoneBytes; got < 31*allowance {
 			t.Errorf("tombstones are full at %d bytes, want about %d", got, 32*allowance)
 		}
-		r.redis.expect("SET "+longName(-1)+" v PX 1 -> ERR "+full, "SET a longer -> OK", "MULTI -> OK", "DEL b "+longName(-1)+" -> QUEUED", "EXEC -> [1]")
+		r.redis.expect("SET "+longName(-1)+" v PX 1 -> ERR "+full, "SET a longer -> OK",
+			"MULTI -> OK", "DEL b "+longName(-1)+" -> QUEUED", "EXEC -> [1]")
 		r.want("a delete of an existing key", r.delete("c"), "")
 		_, err := r.acquire(longName(0), 0)
 		r.want("a new lease", err, "")
@@ -369,17 +391,22 @@ func TestAStoredRejectionIsMarked(t *testing.T) {
 		api := pb.NewCoordinatorServiceClient(connectGRPC(s, "").(*grpcClient).conn)
 		web := connectHTTP(s, "").(*httpClient)
 		for _, want := range []bool{false, true} {
-			_, err := api.IncrementKeyValue(s.Context(), &pb.IncrementKeyValueRequest{TenantId: cluster.Tenant, Key: "k", Delta: -1, Min: new(int64), IdempotencyKey: "once"})
-			if info := status.Convert(err).Details()[0].(*errdetails.ErrorInfo); info.Reason != "OUT_OF_BOUNDS" || (info.Metadata["is_duplicate"] == "true") != want {
+			_, err := api.IncrementKeyValue(s.Context(), &pb.IncrementKeyValueRequest{
+				TenantId: cluster.Tenant, Key: "k", Delta: -1, Min: new(int64), IdempotencyKey: "once",
+			})
+			info := status.Convert(err).Details()[0].(*errdetails.ErrorInfo)
+			if info.Reason != "OUT_OF_BOUNDS" || (info.Metadata["is_duplicate"] == "true") != want {
 				t.Errorf("gRPC: %v, want is_duplicate %t", info, want)
 			}
-			response, err := web.open("POST", "/v1/tenants/"+cluster.Tenant+"/transactions", `{"then": [{"kind": "KIND_INCREMENT", "key": "k", "delta": -1, "min": 0}]}`,
+			response, err := web.open("POST", "/v1/tenants/"+cluster.Tenant+"/transactions",
+				`{"then": [{"kind": "KIND_INCREMENT", "key": "k", "delta": -1, "min": 0}]}`,
 				"Content-Type", "application/json", "Idempotency-Key", "once")
 			must.Succeed(t, err)
 			body, err := io.ReadAll(response.Body)
 			must.Succeed(t, err)
 			response.Body.Close()
-			if !strings.Contains(string(body), "OUT_OF_BOUNDS") || strings.Contains(string(body), `"is_duplicate":true`) != want {
+			if !strings.Contains(string(body), "OUT_OF_BOUNDS") ||
+				strings.Contains(string(body), `"is_duplicate":true`) != want {
 				t.Errorf("HTTP: %s, want is_duplicate %t", body, want)
 			}
 		}
@@ -393,7 +420,10 @@ func TestRecordsOfFailedConditionsCountWithTheirValues(t *testing.T) {
 		r.want("a write", r.write("k", 4000, ""), "")
 		r.fill(1000, func(i int) error {
 			_, err := r.api.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
-				TenantId: cluster.Tenant, Key: "k", IdempotencyKey: fmt.Sprint(i), Condition: &pb.Condition{Test: &pb.Condition_Absent{Absent: true}},
+				TenantId:       cluster.Tenant,
+				Key:            "k",
+				IdempotencyKey: fmt.Sprint(i),
+				Condition:      &pb.Condition{Test: &pb.Condition_Absent{Absent: true}},
 			})
 			if grpcResult(err).reason == "CONDITION_NOT_MET" {
 				return nil

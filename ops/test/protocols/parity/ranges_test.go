@@ -86,7 +86,8 @@ func TestRangesInTransactions(t *testing.T) {
 		withRanges(t, overHTTP, func(s *rangeSite) {
 			s.Fill("d/", 4, "old")
 			s.Put("e", strings.Repeat("L", 100<<10))
-			all := s.expect("'then': [{LIST {'prefix': 'd/'}}]", "", "true d/0= d/1= d/2= d/3= deleted=0 last=d/3 version=true")
+			all := s.expect("'then': [{LIST {'prefix': 'd/'}}]", "",
+				"true d/0= d/1= d/2= d/3= deleted=0 last=d/3 version=true")
 			same := "'compare': [{'range': {'prefix': 'd/'}, 'version': '" + all.Version + "'}]"
 			for _, step := range [][3]string{
 				{same, "", "true"},
@@ -99,8 +100,11 @@ func TestRangesInTransactions(t *testing.T) {
 				{"'then': [{CLEAR {'prefix': 'd/', 'limit': 1}}]", "twice", "true deleted=1 last=d/0 version=true"},
 				{"'then': [{CLEAR {'prefix': 'd/', 'limit': 1}}]", "twice", "true deleted=1 last=d/0 version=true"},
 				{same, "", "false"},
-				{"'then': [{CLEAR {'end': 'd/3'}}, {PUT 'd/2'}, {PUT 'd/4'}, {LIST {'limit': 3}, 'include_values': true}]", "",
-					"true d/2=new d/3=old d/4=new deleted=0 last=d/4 version=false"},
+				{
+					"'then': [{CLEAR {'end': 'd/3'}}, {PUT 'd/2'}, {PUT 'd/4'}, {LIST {'limit': " +
+						"3}, 'include_values': true}]", "",
+					"true d/2=new d/3=old d/4=new deleted=0 last=d/4 version=false",
+				},
 				{"'then': [{PUT 'd/5'}, {CLEAR {'prefix': 'd/'}}]", "", "true deleted=4 last=d/5 version=false"},
 				{"'then': [{LIST {}}]", "", "true e= deleted=0 last=e version=true"},
 			} {
@@ -183,7 +187,8 @@ func TestLimitsOfRanges(t *testing.T) {
 		s.expectRefusal("'then': [{CLEAR {'prefix': 'live/'}}]", "", "at most 1000 changed keys")
 		most := "'then': [{PUT 'k'}, {LIST {'prefix': 'live/', 'limit': 10000}}]"
 		s.expectRefusal(most, "keyed", "at most 524288 bytes of names")
-		if response, r := s.send(most, ""); r.reason != "" || len(response.Results[1].Entries) != coord.MaxRangeEntries {
+		response, r := s.send(most, "")
+		if r.reason != "" || len(response.Results[1].Entries) != coord.MaxRangeEntries {
 			t.Errorf("the largest range: %+v", r)
 		}
 

@@ -120,21 +120,28 @@ func redisResult(reply any) (r result) {
 // redisExamples are arguments, and the commands that take them. What follows "..." is repeated for each key.
 // Commands that only concern the connection, and work without a token, have none.
 var redisExamples = map[string]string{
-	"KEY": "get getdel delex strlen incr decr increx type persist ttl pttl expiretime pexpiretime keys hlen hkeys hvals hgetall hrandfield " +
+	"KEY": "get getdel delex strlen incr decr increx type persist ttl pttl expiretime pexpiretime keys hlen hkeys " +
+		"hvals hgetall hrandfield " +
 		"spop scard smembers srandmember sunion sinter sdiff zpopmin zpopmax zcard zrandmember lpop rpop llen",
-	"KEY 1": "incrby decrby incrbyfloat delifeq expire pexpire expireat pexpireat move hdel hget hmget hexists hstrlen hscan " +
+	"KEY 1": "incrby decrby incrbyfloat delifeq expire pexpire expireat pexpireat move hdel hget hmget hexists " +
+		"hstrlen hscan " +
 		"srem sismember smismember sscan zrem zscore zmscore zrank zrevrank zscan lindex lpos lpushx rpushx",
-	"KEY 0 1": "getrange substr hincrby hincrbyfloat zincrby zremrangebyrank zremrangebyscore zcount zrange zrevrange zrangebyscore zrevrangebyscore " +
+	"KEY 0 1": "getrange substr hincrby hincrbyfloat zincrby zremrangebyrank zremrangebyscore zcount zrange " +
+		"zrevrange zrangebyscore zrevrangebyscore " +
 		"lset lrem ltrim lrange",
-	"KEY - +": "zremrangebylex zlexcount zrangebylex zrevrangebylex", "KEY EX 100": "getex", "KEY BEFORE a b": "linsert", "KEY FIELDS 1 a": "hgetdel",
+	"KEY - +": "zremrangebylex zlexcount zrangebylex zrevrangebylex", "KEY EX 100": "getex",
+	"KEY BEFORE a b": "linsert", "KEY FIELDS 1 a": "hgetdel",
 	"1 KEY": "sintercard zunion zinter zdiff zintercard", "1 KEY MIN": "zmpop", "1 KEY LEFT": "lmpop",
-	"KEY KEY-new": "rename renamenx copy lcs sunionstore sinterstore sdiffstore rpoplpush", "KEY KEY-new a": "smove", "KEY KEY-new LEFT LEFT": "lmove",
-	"KEY-new 1 KEY": "zunionstore zinterstore zdiffstore", "KEY-new KEY 0 1": "zrangestore",
+	"KEY KEY-new": "rename renamenx copy lcs sunionstore sinterstore sdiffstore rpoplpush", "KEY KEY-new a": "smove",
+	"KEY KEY-new LEFT LEFT": "lmove",
+	"KEY-new 1 KEY":         "zunionstore zinterstore zdiffstore", "KEY-new KEY 0 1": "zrangestore",
 
-	"KEY VALUE": "getset append", "KEY VALUE XX": "set", "KEY 100000 VALUE": "setex psetex", "KEY 0 VALUE": "setrange", "2 KEY VALUE KEY-new VALUE": "msetex",
-	"KEY-new VALUE": "setnx msetnx sadd lpush rpush", "KEY-new 1 VALUE": "hset hmset hsetnx zadd",
+	"KEY VALUE": "getset append", "KEY VALUE XX": "set", "KEY 100000 VALUE": "setex psetex", "KEY 0 VALUE": "setrange",
+	"2 KEY VALUE KEY-new VALUE": "msetex",
+	"KEY-new VALUE":             "setnx msetnx sadd lpush rpush", "KEY-new 1 VALUE": "hset hmset hsetnx zadd",
 	"... KEY": "mget del unlink exists touch watch", "... KEY VALUE": "mset",
-	"redis.call('set',ARGV[1],ARGV[2]) 0 KEY VALUE": "eval", "redis.call('get',ARGV[1]) 0 KEY": "eval_ro", "unknown 0": "evalsha evalsha_ro",
+	"redis.call('set',ARGV[1],ARGV[2]) 0 KEY VALUE": "eval", "redis.call('get',ARGV[1]) 0 KEY": "eval_ro",
+	"unknown 0": "evalsha evalsha_ro",
 
 	"":  "dbsize randomkey flushdb flushall multi exec discard unwatch ping info time readonly readwrite",
 	"0": "scan select echo", "ID": "client", "COUNT": "command", "GET save": "config", "EXISTS unknown": "script",
@@ -170,13 +177,22 @@ func (c *redisClient) requests() (all []request) {
 		flags := description[2].([]any)
 		example := c.example(name)
 		writes := slices.Contains(flags, "write")
-		r := request{name: name, scope: ofSession, stores: strings.Contains(example, "VALUE"), several: strings.Contains(example, "...")}
-		if strings.Contains(example, "KEY") || (!strings.HasPrefix(name, "eval") && (writes || slices.Contains(flags, "readonly"))) {
+		r := request{
+			name:    name,
+			scope:   ofSession,
+			stores:  strings.Contains(example, "VALUE"),
+			several: strings.Contains(example, "..."),
+		}
+		if strings.Contains(example, "KEY") ||
+			(!strings.HasPrefix(name, "eval") && (writes || slices.Contains(flags, "readonly"))) {
 			r.scope = ofKeys
 			r.writes = writes || r.stores
 		}
 		r.send = func(keys []string, value string) []result {
-			return []result{redisResult(c.pipeline(expand(name, example, keys, value), []string{"DISCARD"}, []string{"UNWATCH"})[0])}
+			return []result{
+				redisResult(c.pipeline(expand(name, example, keys, value), []string{"DISCARD"},
+					[]string{"UNWATCH"})[0]),
+			}
 		}
 		if example != "none" {
 			all = append(all, r)
@@ -192,13 +208,20 @@ func (c *redisClient) requests() (all []request) {
 	}
 	return append(all,
 		request{name: "transaction", writes: true, stores: true, send: transaction},
-		request{name: "transaction of one key", writes: true, stores: true, send: func(keys []string, value string) []result { return transaction(keys[:1], value) }},
+		request{
+			name:   "transaction of one key",
+			writes: true,
+			stores: true,
+			send:   func(keys []string, value string) []result { return transaction(keys[:1], value) },
+		},
 	)
 }
 
 func (c *redisClient) emptySafeguards(key string) map[string]result {
 	results := map[string]result{}
-	for _, command := range [][]string{{"SET", key, "new", "IFEQ", ""}, {"DELIFEQ", key, ""}, {"SET", key, "new", "EX", ""}, {"SET", key, "new", ""}} {
+	for _, command := range [][]string{
+		{"SET", key, "new", "IFEQ", ""}, {"DELIFEQ", key, ""}, {"SET", key, "new", "EX", ""}, {"SET", key, "new", ""},
+	} {
 		reply := c.do(command...)
 		r := redisResult(reply)
 		if reply == nil || reply == "0" { // it was compared with the empty value
@@ -206,7 +229,8 @@ func (c *redisClient) emptySafeguards(key string) map[string]result {
 		}
 		results[fmt.Sprintf("%q", command)] = r
 	}
-	results["WATCH"] = redisResult(c.pipeline([]string{"WATCH"}, []string{"MULTI"}, []string{"DEL", key}, []string{"EXEC"})[3])
+	results["WATCH"] = redisResult(
+		c.pipeline([]string{"WATCH"}, []string{"MULTI"}, []string{"DEL", key}, []string{"EXEC"})[3])
 	return results
 }
 

@@ -16,7 +16,10 @@ import (
 // catchers are the ways in which a script can try to ignore the error of the command in ARGV.
 func catchers() []string {
 	const call = "function() redis.call(unpack(ARGV)) end"
-	return []string{"redis.pcall(unpack(ARGV))", "pcall(" + call + ")", "xpcall(" + call + ", tostring)", "coroutine.resume(coroutine.create(" + call + "))"}
+	return []string{
+		"redis.pcall(unpack(ARGV))", "pcall(" + call + ")", "xpcall(" + call + ", tostring)",
+		"coroutine.resume(coroutine.create(" + call + "))",
+	}
 }
 
 func TestRefusalAbortsEverythingAndIsCounted(t *testing.T) {
@@ -47,11 +50,16 @@ func TestRefusalAbortsEverythingAndIsCounted(t *testing.T) {
 			args := strings.Fields(refused.command)
 			var attempts [][][]string
 			if !refused.onlyScripts {
-				attempts = append(attempts, [][]string{args}, [][]string{{"MULTI"}, {"INCR", "debit"}, args, {"INCR", "debit"}, {"EXEC"}})
+				attempts = append(attempts, [][]string{args}, [][]string{
+					{"MULTI"}, {"INCR", "debit"}, args, {"INCR", "debit"}, {"EXEC"},
+				})
 			}
 			for _, catcher := range catchers() {
-				if script := append(eval("redis.call('incr', 'debit') "+catcher+" return 1"), args...); !refused.noScripts {
-					attempts = append(attempts, [][]string{script}, [][]string{{"MULTI"}, {"INCR", "debit"}, script, {"EXEC"}})
+				script := append(eval("redis.call('incr', 'debit') "+catcher+" return 1"), args...)
+				if !refused.noScripts {
+					attempts = append(attempts, [][]string{script}, [][]string{
+						{"MULTI"}, {"INCR", "debit"}, script, {"EXEC"},
+					})
 				}
 			}
 			for _, commands := range attempts {
@@ -59,8 +67,10 @@ func TestRefusalAbortsEverythingAndIsCounted(t *testing.T) {
 				replies := c.pipeline(commands...)
 				last := fmt.Sprint(replies[len(replies)-1])
 				counted := s.gate.Rejections().Of(rejections.Redis, refused.reason) - before
-				if !strings.HasPrefix(last, "E") || !strings.Contains(fmt.Sprint(replies), refused.text) || counted != 1 {
-					s.t.Errorf("%.200q: got %.300s, counted %d times as %s", commands, fmt.Sprint(replies), counted, refused.reason)
+				if !strings.HasPrefix(last, "E") || !strings.Contains(fmt.Sprint(replies), refused.text) ||
+					counted != 1 {
+					s.t.Errorf("%.200q: got %.300s, counted %d times as %s",
+						commands, fmt.Sprint(replies), counted, refused.reason)
 				}
 				c.expect("EXISTS debit union -> 0", "SCARD full -> 2")
 			}
@@ -90,12 +100,14 @@ func TestLoopsOverACollectionFitIntoAScript(t *testing.T) {
 		for _, body := range []string{
 			"r('hset', 'h', m, m) * r('expire', 'h', 100)", "r('hexists', 'h', m)", "r('hdel', 'h', m)",
 			"r('sadd', 's', m)", "r('smove', 's', 't', m)", "r('spop', 't') and 1",
-			"r('zadd', 'z', i * 7919 % 1000, m)", "r('zadd', 'z', 'ch', -i, m)", "#r('zrevrangebyscore', 'z', -i, '-inf', 'limit', 0, 1)",
+			"r('zadd', 'z', i * 7919 % 1000, m)", "r('zadd', 'z', 'ch', -i, m)",
+			"#r('zrevrangebyscore', 'z', -i, '-inf', 'limit', 0, 1)",
 			"r('zrem', 'z', r('zrange', 'z', 0, 0)[1])",
 			"r('rpush', 'l', m) and 1", "r('rpoplpush', 'l', 'k') and 1", "r('lpop', 'k') and 1",
 			"r('rpush', 'q', m, m, m, m) and 1", "r('lrem', 'q', 4, m) / 4",
 		} {
-			c.expectReply(eval(fmt.Sprintf("local r, n = redis.call, 0 for i = 1, %d do local m = KEYS[1] .. i n = n + (%s) end return n", members, body), strings.Repeat("m", 40)), strconv.Itoa(members))
+			c.expectReply(eval(fmt.Sprintf("local r, n = redis.call, 0 for i = 1, %d do local m = KEYS[1] .. "+
+				"i n = n + (%s) end return n", members, body), strings.Repeat("m", 40)), strconv.Itoa(members))
 		}
 		c.expect("DBSIZE -> 0")
 	})
@@ -104,14 +116,17 @@ func TestLoopsOverACollectionFitIntoAScript(t *testing.T) {
 func TestCommandsOfABlockShareACollection(t *testing.T) {
 	withRedis(t, settings{}, func(_ *site, c *redisClient) {
 		c.expect("HSET h f " + strings.Repeat("v", 1<<20) + " -> 1")
-		c.expect(slices.Concat([]string{"MULTI -> OK"}, slices.Repeat([]string{"HINCRBY h n 1 -> QUEUED"}, 1100), []string{"EXEC -> [1 2 3 ", "HGET h n -> 1100"})...)
+		c.expect(slices.Concat([]string{"MULTI -> OK"}, slices.Repeat([]string{"HINCRBY h n 1 -> QUEUED"}, 1100),
+			[]string{"EXEC -> [1 2 3 ", "HGET h n -> 1100"})...)
 
 		var block [][]string
-		for line := range strings.SplitSeq("MULTI,RPUSH l a b,EXPIRE l 100,COPY l copy,LMOVE l h LEFT LEFT,RPUSH l c,RENAME l moved,RPUSH l d,EXEC", ",") {
+		for line := range strings.SplitSeq("MULTI,RPUSH l a b,EXPIRE l 100,COPY l copy,LMOVE l h LEFT LEFT,RPUSH l "+
+			"c,RENAME l moved,RPUSH l d,EXEC", ",") {
 			block = append(block, strings.Fields(line))
 		}
 		c.pipeline(block...)
-		c.expect("LRANGE copy 0 -1 -> [a b]", "LRANGE moved 0 -1 -> [a b c]", "TTL moved -> 100", "LRANGE l 0 -1 -> [d]", "TTL l -> -1")
+		c.expect("LRANGE copy 0 -1 -> [a b]", "LRANGE moved 0 -1 -> [a b c]", "TTL moved -> 100",
+			"LRANGE l 0 -1 -> [d]", "TTL l -> -1")
 	})
 }
 

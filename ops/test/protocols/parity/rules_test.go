@@ -114,23 +114,29 @@ var rules = []struct {
 		t.rejects(requests, newValue, nil, "FORBIDDEN", "UNAUTHENTICATED") // AUTH of Redis has failed
 	}},
 	{name: "a tenant does not administer", settings: settings{tokens: true}, check: func(t *trial) {
-		t.rejects(t.requests(t.token(time.Hour, "*"), func(r request) bool { return r.scope == ofCluster }), newValue, nil, "FORBIDDEN")
+		t.rejects(t.requests(t.token(time.Hour, "*"), func(r request) bool { return r.scope == ofCluster }), newValue,
+			nil, "FORBIDDEN")
 	}},
-	{name: "errors do not name storage nodes to a tenant", settings: settings{tokens: true}, replicas: 1, check: func(t *trial) {
-		keys := t.prepare(2)
-		requests := t.requests(t.token(time.Hour, cluster.Tenant), func(r request) bool { return r.several })
-		for _, id := range []string{"n1", "n2", "n3"} {
-			t.Node(id).SetReach(cluster.Rejected)
-		}
-		for _, r := range requests {
-			for _, result := range r.send(keys, newValue) {
-				if regexp.MustCompile(`\bn[1-3]\b`).MatchString(result.message) {
-					t.t.Errorf("%s: %+v", r.name, result)
+	{
+		name:     "errors do not name storage nodes to a tenant",
+		settings: settings{tokens: true},
+		replicas: 1,
+		check: func(t *trial) {
+			keys := t.prepare(2)
+			requests := t.requests(t.token(time.Hour, cluster.Tenant), func(r request) bool { return r.several })
+			for _, id := range []string{"n1", "n2", "n3"} {
+				t.Node(id).SetReach(cluster.Rejected)
+			}
+			for _, r := range requests {
+				for _, result := range r.send(keys, newValue) {
+					if regexp.MustCompile(`\bn[1-3]\b`).MatchString(result.message) {
+						t.t.Errorf("%s: %+v", r.name, result)
+					}
 				}
 			}
-		}
-		t.Heal()
-	}},
+			t.Heal()
+		},
+	},
 	{name: "a storage node only joins", settings: settings{tokens: true}, check: func(t *trial) {
 		requests := t.requests(t.token(time.Hour, "", "storage"), func(r request) bool {
 			return r.scope != ofSession && r.name != "AddStorageNode" && r.name != "add-storage-node"
@@ -144,7 +150,8 @@ var rules = []struct {
 		if t.name == rejections.Redis {
 			body = fmt.Sprintf("AUTH %s none\r\nDEL %s\r\n", cluster.Tenant, keys[0])
 		}
-		go fmt.Fprintf(conn, "POST /v1/key-value HTTP/1.1\r\nHost: localhost\r\nOrigin: https://example.com\r\nSec-Fetch-Site: cross-site\r\n"+
+		go fmt.Fprintf(conn, "POST /v1/key-value HTTP/1.1\r\nHost: localhost\r\nOrigin: https://example.com\r\n"+
+			"Sec-Fetch-Site: cross-site\r\n"+
 			"Content-Type: text/plain\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 		must.Succeed(t.t, conn.SetReadDeadline(time.Now().Add(time.Second)))
 		if response, err := io.ReadAll(conn); err != nil || len(t.changed(keys)) > 0 {
@@ -154,14 +161,21 @@ var rules = []struct {
 
 	{name: "the rate limit applies", check: func(t *trial) {
 		t.limit(coord.LimitsChange{OperationsPerSecond: new(int64(5))})
-		t.rejects(t.requests("", func(r request) bool { return r.scope == ofKeys && r.name != "ReleaseLease" }), newValue, t.exhaust, "RATE_LIMIT_EXCEEDED")
+		t.rejects(t.requests("", func(r request) bool { return r.scope == ofKeys && r.name != "ReleaseLease" }),
+			newValue, t.exhaust, "RATE_LIMIT_EXCEEDED")
 	}},
-	{name: "the size limit applies", settings: settings{Options: entry.Options{MaxValue: maxValue}}, check: func(t *trial) {
-		t.rejects(t.requests("", func(r request) bool { return r.stores }), strings.Repeat("v", maxValue+1), nil, "INVALID_REQUEST")
-	}},
+	{
+		name:     "the size limit applies",
+		settings: settings{Options: entry.Options{MaxValue: maxValue}},
+		check: func(t *trial) {
+			t.rejects(t.requests("", func(r request) bool { return r.stores }), strings.Repeat("v", maxValue+1), nil,
+				"INVALID_REQUEST")
+		},
+	},
 	{name: "the quota applies", check: func(t *trial) {
 		t.limit(coord.LimitsChange{StoredBytes: new(int64(maxValue))})
-		t.rejects(t.requests("", func(r request) bool { return r.stores }), strings.Repeat("v", 2*maxValue), nil, "QUOTA_EXCEEDED")
+		t.rejects(t.requests("", func(r request) bool { return r.stores }), strings.Repeat("v", 2*maxValue), nil,
+			"QUOTA_EXCEEDED")
 	}},
 	{name: "the connection limit rejects visibly", settings: settings{maxConnections: 2}, check: func(t *trial) {
 		for range 2 {
@@ -176,21 +190,25 @@ var rules = []struct {
 			t.t.Error("no rejection was counted")
 		}
 	}},
-	{name: "strangers get a few seconds, and keep nobody out", settings: settings{tokens: true, maxConnections: 4}, check: func(t *trial) {
-		var last io.Reader
-		for range 20 {
-			conn := t.dial(t.name)
-			must.Succeed(t.t, conn.SetReadDeadline(time.Now().Add(20*time.Second)))
-			last = conn
-			synctest.Wait()
-		}
-		if _, err := t.connect(t.site, t.token(time.Hour, cluster.Tenant)).Get("k"); err != nil {
-			t.t.Errorf("a client with a token: %v", err)
-		}
-		if _, err := io.Copy(io.Discard, last); err != nil {
-			t.t.Errorf("a silent connection was not closed: %v", err)
-		}
-	}},
+	{
+		name:     "strangers get a few seconds, and keep nobody out",
+		settings: settings{tokens: true, maxConnections: 4},
+		check: func(t *trial) {
+			var last io.Reader
+			for range 20 {
+				conn := t.dial(t.name)
+				must.Succeed(t.t, conn.SetReadDeadline(time.Now().Add(20*time.Second)))
+				last = conn
+				synctest.Wait()
+			}
+			if _, err := t.connect(t.site, t.token(time.Hour, cluster.Tenant)).Get("k"); err != nil {
+				t.t.Errorf("a client with a token: %v", err)
+			}
+			if _, err := io.Copy(io.Discard, last); err != nil {
+				t.t.Errorf("a silent connection was not closed: %v", err)
+			}
+		},
+	},
 }
 
 func TestRules(t *testing.T) {
@@ -200,7 +218,9 @@ func TestRules(t *testing.T) {
 			for _, p := range protocols {
 				t.Run(string(p.name), func(t *testing.T) {
 					cluster.InVirtualTime(t, func(t *testing.T) {
-						c := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond, ReplicationFactor: rule.replicas}, 1)
+						c := newCluster(t, cluster.Config{
+							Latency: 100 * time.Microsecond, ReplicationFactor: rule.replicas,
+						}, 1)
 						rule.check(&trial{site: newSite(t, c, c.Engine(), rule.settings), protocol: p})
 					})
 				})
@@ -237,7 +257,9 @@ func (t *trial) prepare(count int) []string {
 }
 
 func (t *trial) changed(keys []string) []string {
-	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return t.Get(key) == oldValue && t.Get(key+"-new") == "" })
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
+		return t.Get(key) == oldValue && t.Get(key+"-new") == ""
+	})
 }
 
 // checkOutcomes checks what the results say about each key.
@@ -245,7 +267,8 @@ func (t *trial) checkOutcomes(r request, keys []string, results []result) {
 	changed := t.changed(keys)
 	for i, key := range keys {
 		result := results[min(i, len(results)-1)]
-		if is := slices.Contains(changed, key); (is && result.outcome == "not_applied") || (!is && result.reason == "") {
+		is := slices.Contains(changed, key)
+		if (is && result.outcome == "not_applied") || (!is && result.reason == "") {
 			t.t.Errorf("%s: key %d has changed: %v, and the response is %+v", r.name, i, is, result)
 		}
 	}
@@ -267,7 +290,8 @@ func (t *trial) rejects(requests []request, value string, before func(), reasons
 		}
 		count := counted()
 		for _, result := range r.send(keys, value) {
-			if !slices.Contains(reasons, result.reason) || result.outcome == "in_doubt" || strings.HasPrefix(result.message, "TRYAGAIN") {
+			if !slices.Contains(reasons, result.reason) || result.outcome == "in_doubt" ||
+				strings.HasPrefix(result.message, "TRYAGAIN") {
 				t.t.Errorf("%s: %+v, want one of %v", r.name, result, reasons)
 			}
 		}

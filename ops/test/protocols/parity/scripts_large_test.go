@@ -13,15 +13,22 @@ func TestScriptBeyondABoundChangesNothing(t *testing.T) {
 	const write = "redis.call('set', 'a', 1) "
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		for want, command := range map[string][]string{
-			"20000000 steps (not_applied)":                   eval(write + "local s = ('a'):rep(1e6) pcall(function() while true do local _ = s < s end end)"),
-			"134217728 bytes of memory (not_applied)":        eval(write + "pcall(string.rep, 'a', 2e8)"),
-			"5000 nested calls (not_applied)":                eval(write + "local function f(n) if n > 0 then f(n - 1) end end f(6000)"),
-			"200 levels in its reply (not_applied)":          eval(write + "local t = {} for i = 1, 300 do t = {t} end return t"),
-			"32 keys that it has not declared (not_applied)": eval(write + "for i = 1, 33 do redis.call('set', i, i) end"),
-			"want at most 1024 (not_applied)":                eval(write + "return redis.pcall('get', ('k'):rep(1025))"),
-			"1000 keys (not_applied)":                        eval(write+"redis.call('del', unpack(KEYS))", numbered("k", 1000)...),
+			"20000000 steps (not_applied)": eval(write +
+				"local s = ('a'):rep(1e6) pcall(function() while true do local _ = s < s end end)"),
+			"134217728 bytes of memory (not_applied)": eval(write + "pcall(string.rep, 'a', 2e8)"),
+			"5000 nested calls (not_applied)": eval(write +
+				"local function f(n) if n > 0 then f(n - 1) end end f(6000)"),
+			"200 levels in its reply (not_applied)": eval(write +
+				"local t = {} for i = 1, 300 do t = {t} end return t"),
+			"32 keys that it has not declared (not_applied)": eval(write +
+				"for i = 1, 33 do redis.call('set', i, i) end"),
+			"want at most 1024 (not_applied)": eval(write +
+				"return redis.pcall('get', ('k'):rep(1025))"),
+			"1000 keys (not_applied)": eval(write+"redis.call('del', unpack(KEYS))",
+				numbered("k", 1000)...),
 			"steps in all its runs (not_applied)": eval(write +
-				"local s = ('a'):rep(1e6) for i = 1, 1200 do local _ = s < s end for i = 1, 30 do redis.call('get', i) end"),
+				"local s = ('a'):rep(1e6) for i = 1, 1200 do local _ = s < s end for i = 1, " +
+				"30 do redis.call('get', i) end"),
 		} {
 			c.expectReply(command, want)
 			c.expect("DBSIZE -> 0")
@@ -48,7 +55,8 @@ func TestScriptFindsManyKeysInFewRounds(t *testing.T) {
 		for _, source := range []string{
 			"for _, key in ipairs(KEYS) do redis.call('set', key, 1) end return #KEYS",
 			"local sum = 0 for _, key in ipairs(KEYS) do sum = sum + redis.call('get', key) end return sum",
-			"local n = 0 for _, key in ipairs(KEYS) do if redis.call('get', key) then n = n + redis.call('del', key) end end return n",
+			"local n = 0 for _, key in ipairs(KEYS) do if redis.call('get', key) then n = n + redis.call('del', " +
+				"key) end end return n",
 		} {
 			if rounds := roundTrip(eval(source, numbered("k", keys)...), strconv.Itoa(keys)) / read; rounds > keys/3 {
 				s.t.Errorf("%s: %d round trips", source, rounds)

@@ -41,7 +41,9 @@ func (c *redisClient) expectReply(command []string, want string) {
 // An error that recommends HELP leads to a list of subcommands.
 func TestHelpOfSubcommands(t *testing.T) {
 	withRedis(t, settings{}, func(_ *site, c *redisClient) {
-		for command, listed := range map[string]string{"SCRIPT": "LOAD <script>", "CLIENT": "SETNAME <name>", "COMMAND": "GETKEYS <command>"} {
+		for command, listed := range map[string]string{
+			"SCRIPT": "LOAD <script>", "CLIENT": "SETNAME <name>", "COMMAND": "GETKEYS <command>",
+		} {
 			c.expectReply([]string{command, "unknown"}, "Try "+command+" HELP.")
 			c.expectReply([]string{command, "help"}, listed)
 			c.expectReply([]string{command, "help", "x"}, "wrong number of arguments")
@@ -65,7 +67,8 @@ func TestScriptIsATransactionOnlyIfItMustBe(t *testing.T) {
 			want         string
 			transactions uint64
 		}{
-			{[][]string{eval("return #KEYS", "a", "b")}, "2", 1}, // The limits admit a script without keys as an empty transaction.
+			// The limits admit a script without keys as an empty transaction.
+			{[][]string{eval("return #KEYS", "a", "b")}, "2", 1},
 			{[][]string{eval(incr, "a", "1700000000", strings.Repeat("no key", 1000))}, "1", 0},
 			{[][]string{eval("redis.call('incr', 'a') return redis.call('expire', 'a', 100)")}, "1", 0},
 			{[][]string{{"EVAL_RO", "return redis.call('get', KEYS[2])", "2", "b", "a"}}, "2", 0},
@@ -74,12 +77,18 @@ func TestScriptIsATransactionOnlyIfItMustBe(t *testing.T) {
 			{[][]string{eval("redis.call('incr', KEYS[1])"+busy+incr, "a")}, "7", 1},
 			{[][]string{eval(busy+incr, "a")}, "8", 1},
 			{[][]string{eval(busy + "return 0")}, "0", 1},
-			{[][]string{{"MULTI"}, {"INCR", "a"}, eval("redis.call('get', 'a') return redis.call('incr', 'b')"), {"EXEC"}}, "[9 2]", 1},
+			{
+				[][]string{
+					{"MULTI"}, {"INCR", "a"}, eval("redis.call('get', 'a') return redis.call('incr', 'b')"), {"EXEC"},
+				}, "[9 2]", 1,
+			},
 			{[][]string{{"MGET", "a", "b"}}, "[9 2]", 0},
 		} {
 			before := s.transactions()
 			replies := c.pipeline(example.commands...)
-			if got, n := fmt.Sprint(replies[len(replies)-1]), s.transactions()-before; got != example.want || n != example.transactions {
+			got := fmt.Sprint(replies[len(replies)-1])
+			n := s.transactions() - before
+			if got != example.want || n != example.transactions {
 				s.t.Errorf("%.80q: got %s with %d transactions", example.commands, got, n)
 			}
 		}
@@ -101,7 +110,8 @@ func TestScriptsCanBeTurnedOff(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
 		_, c := s.connectWith(redis.Options{NoScripts: true})
 		const off = " -> ERR scripts are turned off by the setting redis.scripts"
-		c.expect("EVAL return 0"+off, "EVALSHA_RO x 0"+off, "MULTI -> OK", "SCRIPT LOAD return"+off, "EXEC -> EXECABORT")
+		c.expect("EVAL return 0"+off, "EVALSHA_RO x 0"+off, "MULTI -> OK", "SCRIPT LOAD return"+off,
+			"EXEC -> EXECABORT")
 	})
 }
 
@@ -109,8 +119,10 @@ func TestEachScriptCountsOnce(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
 		server, c := s.connectWith(redis.Options{})
 		c.pipeline(
-			eval("return 1"), eval("redis.call('incr', 'a')"), eval("redis.call('incr', 'a') redis.call('incr', 'b')"+busy),
-			eval("redis.call('get', 'a') error('x')"), eval("no Lua"), eval("string.rep('a', 2e8)"), []string{"EVALSHA", "unknown", "0"},
+			eval("return 1"), eval("redis.call('incr', 'a')"),
+			eval("redis.call('incr', 'a') redis.call('incr', 'b')"+busy),
+			eval("redis.call('get', 'a') error('x')"), eval("no Lua"), eval("string.rep('a', 2e8)"),
+			[]string{"EVALSHA", "unknown", "0"},
 		)
 		c.block(eval("return 1"), eval("error('x')"))
 		if got := fmt.Sprint(server.Scripts()); got != "map[bound_exceeded:1 error:3 noscript:1 ok:4]" {
@@ -122,7 +134,8 @@ func TestEachScriptCountsOnce(t *testing.T) {
 func TestFoundKeysCountInTheTenantsRate(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(10))})
-		c.expectReply(eval("redis.call('set', 'a', 1)"+busy+"redis.call('del', unpack(KEYS))", numbered("k", 200)...), "RATE_LIMIT_EXCEEDED")
+		c.expectReply(eval("redis.call('set', 'a', 1)"+busy+"redis.call('del', unpack(KEYS))", numbered("k", 200)...),
+			"RATE_LIMIT_EXCEEDED")
 		time.Sleep(time.Minute)
 		c.expect("EXISTS a -> 0")
 		c.expectReply(eval(busy+"return redis.call('del', unpack(KEYS))", numbered("k", 40)...), "0")
@@ -142,7 +155,8 @@ func TestArgumentsOfScriptsCountInTheTenantsRate(t *testing.T) {
 func TestScriptsInAPipeline(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		const add = "redis.call('append',KEYS[1],'s')return(redis.call('append',KEYS[2],'s'))"
-		c.expect("SET b x -> OK", "EVAL "+add+" 2 a b -> 2", "APPEND b y -> 3", "EVAL return(redis.call('get','b')) 0 -> xsy", "SET b z -> OK", "MGET a b -> [s z]")
+		c.expect("SET b x -> OK", "EVAL "+add+" 2 a b -> 2", "APPEND b y -> 3",
+			"EVAL return(redis.call('get','b')) 0 -> xsy", "SET b z -> OK", "MGET a b -> [s z]")
 
 		var scripts [][]string
 		for _, key := range numbered("k", 20) {
@@ -161,16 +175,19 @@ func TestScriptsInAPipeline(t *testing.T) {
 // TestScriptsAreAtomic moves units between accounts through two coordinators. No script may see another total.
 func TestScriptsAreAtomic(t *testing.T) {
 	const (
-		transfer = "if tonumber(redis.call('get', KEYS[1])) < 1 then return 0 end redis.call('decr', KEYS[1]) redis.call('incr', KEYS[2]) return 1"
-		total    = "local sum = 0 for _, key in ipairs(KEYS) do sum = sum + redis.call('get', key) end return sum"
-		count    = "local n = (redis.call('get', KEYS[1]) or 0) + 1 redis.call('set', KEYS[1], n) return n"
-		clients  = 4
-		rounds   = 10
+		transfer = "if tonumber(redis.call('get', KEYS[1])) < 1 then return 0 end redis.call('decr', " +
+			"KEYS[1]) redis.call('incr', KEYS[2]) return 1"
+		total   = "local sum = 0 for _, key in ipairs(KEYS) do sum = sum + redis.call('get', key) end return sum"
+		count   = "local n = (redis.call('get', KEYS[1]) or 0) + 1 redis.call('set', KEYS[1], n) return n"
+		clients = 4
+		rounds  = 10
 	)
 	t.Parallel()
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		cl := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond}, 1)
-		sites := []*site{newSite(t, cl, cl.Engine(), settings{}), newSite(t, cl, cl.AddCoordinator(nil).Engine(), settings{})}
+		sites := []*site{
+			newSite(t, cl, cl.Engine(), settings{}), newSite(t, cl, cl.AddCoordinator(nil).Engine(), settings{}),
+		}
 		accounts := cl.Fill("account", 3, "2")
 		var all sync.WaitGroup
 		moved := make([]int, clients)

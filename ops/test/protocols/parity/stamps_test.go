@@ -43,7 +43,9 @@ func stampedCalls(s *site) map[string]func(id string, stamp int64) result {
 		},
 		"transaction": func(id string, stamp int64) result {
 			then := []*pb.Step{{Kind: pb.Step_KIND_DELETE, Key: "k"}}
-			return of(rpc.Transact(ctx, &pb.TransactRequest{TenantId: tenant, Then: then, IdempotencyKey: id, StampMs: stamp}))
+			return of(rpc.Transact(ctx, &pb.TransactRequest{
+				TenantId: tenant, Then: then, IdempotencyKey: id, StampMs: stamp,
+			}))
 		},
 		"batch": func(id string, stamp int64) result {
 			items := []*pb.BatchWriteItem{{Key: "k", IdempotencyKey: id, StampMs: stamp}}

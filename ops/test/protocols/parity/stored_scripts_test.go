@@ -29,9 +29,11 @@ func TestScriptsAreKnownToAllCoordinators(t *testing.T) {
 		a.expect("SCRIPT LOAD return(1) -> "+one, "EVAL return(2) 0 -> 2", "DBSIZE -> 0", "FLUSHALL -> OK")
 		a.do("SCRIPT", "LOAD", "")
 		time.Sleep(time.Minute)
-		other.uncached().expect("SCRIPT EXISTS "+one+" "+sha("unknown")+" x "+two+" "+empty+" -> [1 0 0 1 1]", "EVALSHA "+sha("unknown")+" 0 -> NOSCRIPT")
+		other.uncached().expect("SCRIPT EXISTS "+one+" "+sha("unknown")+" x "+two+" "+empty+" -> [1 0 0 1 1]",
+			"EVALSHA "+sha("unknown")+" 0 -> NOSCRIPT")
 		b := other.uncached()
-		b.expect("EVALSHA_RO "+strings.ToUpper(one)+" 0 -> 1", "MULTI -> OK", "EVALSHA "+two+" 0 -> QUEUED", "EXEC -> [2]")
+		b.expect("EVALSHA_RO "+strings.ToUpper(one)+" 0 -> 1",
+			"MULTI -> OK", "EVALSHA "+two+" 0 -> QUEUED", "EXEC -> [2]")
 
 		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(10))})
 		a.expect("SCRIPT FLUSH -> OK")
@@ -51,7 +53,8 @@ func TestScriptsWithoutAQuorum(t *testing.T) {
 		s.Node("n2").Crash()
 		a.expect("SCRIPT EXISTS "+one+" -> [1]", "EVALSHA "+one+" 0 -> 1", "EVAL return(2) 0 -> 2")
 		const failed = " -> ERR QUORUM_NOT_REACHED"
-		s.uncached().expect("SCRIPT EXISTS "+one+failed, "MULTI -> OK", "EVALSHA "+one+" 0"+failed, "EXEC -> EXECABORT", "SCRIPT LOAD return(3)"+failed, "SCRIPT FLUSH"+failed)
+		s.uncached().expect("SCRIPT EXISTS "+one+failed, "MULTI -> OK", "EVALSHA "+one+" 0"+failed,
+			"EXEC -> EXECABORT", "SCRIPT LOAD return(3)"+failed, "SCRIPT FLUSH"+failed)
 	})
 }
 
@@ -67,7 +70,8 @@ func TestStoredScriptsCountInTheQuota(t *testing.T) {
 		large := "return 2" + strings.Repeat(" ", allowance/2)
 		r.redis.expectReply([]string{"SCRIPT", "LOAD", large}, full)
 		r.redis.expectReply(eval(large+" "), "2")
-		r.uncached().expect("SCRIPT EXISTS " + sha(generated[499][1]) + " " + sha(generated[550][1]) + " " + sha(large) + " -> [1 0 0]")
+		r.uncached().expect("SCRIPT EXISTS " + sha(generated[499][1]) + " " + sha(generated[550][1]) + " " +
+			sha(large) + " -> [1 0 0]")
 		r.redis.expect("SCRIPT FLUSH -> OK")
 		time.Sleep(time.Minute)
 		r.redis.expectReply([]string{"SCRIPT", "LOAD", large}, sha(large))
@@ -76,7 +80,8 @@ func TestStoredScriptsCountInTheQuota(t *testing.T) {
 
 func TestNoClientCanNameTheKeyOfScripts(t *testing.T) {
 	key := coord.ScriptsKey('0')
-	if check.Key(key, true) == nil || check.Text("idempotency_key", strings.TrimPrefix(key, coord.ReceiptKey("")), 0, coord.MaxIDBytes) == nil {
+	if check.Key(key, true) == nil ||
+		check.Text("idempotency_key", strings.TrimPrefix(key, coord.ReceiptKey("")), 0, coord.MaxIDBytes) == nil {
 		t.Errorf("a client can name %q", key)
 	}
 }

@@ -21,7 +21,8 @@ var costlyValue = strings.Repeat("v", 2*coord.CheapBytes)
 
 // transactOverHTTP runs steps, which are JSON objects.
 func transactOverHTTP(s *site, steps ...string) result {
-	r, _, _ := connectHTTP(s, "").(*httpClient).do("POST", "/v1/tenants/"+cluster.Tenant+"/transactions", `{"then":[`+strings.Join(steps, ",")+`]}`, "Content-Type", "application/json")
+	r, _, _ := connectHTTP(s, "").(*httpClient).do("POST", "/v1/tenants/"+cluster.Tenant+"/transactions",
+		`{"then":[`+strings.Join(steps, ",")+`]}`, "Content-Type", "application/json")
 	return r
 }
 
@@ -32,7 +33,8 @@ func TestOnlyCostlyWorkWaitsForTheTenantsTurn(t *testing.T) {
 		c.do("SADD", "large", costlyValue)
 		c.do("SET", "text", costlyValue[:2000])
 		// The comparisons make the compiled script larger than coord.CheapBytes.
-		cheap := "if false then return " + strings.Repeat("1 < 2, ", 50) + "0 end for _, k in ipairs(KEYS) do redis.call('incr', k) end return 1"
+		cheap := "if false then return " + strings.Repeat("1 < 2, ", 50) +
+			"0 end for _, k in ipairs(KEYS) do redis.call('incr', k) end return 1"
 		const grows = "for i = 1, redis.call('strlen', KEYS[1]) * 3 do end return 1"
 		c.do("SCRIPT", "LOAD", cheap)
 		c.do("SCRIPT", "LOAD", grows)
@@ -52,15 +54,20 @@ func TestOnlyCostlyWorkWaitsForTheTenantsTurn(t *testing.T) {
 		if r := transactOverHTTP(s, readStep("small"), readStep("m")); r != (result{}) {
 			t.Errorf("a small transaction: %v", r)
 		}
-		for _, command := range []string{"SMEMBERS large", "SUNIONSTORE small large", "LCS text text", "LCS text m", "KEYS *", "SCAN 0", "EVAL return 0"} {
-			if r := redisResult(c.do(strings.Fields(command)...)); r.reason != "OVERLOADED" || r.outcome != "not_applied" {
+		for _, command := range []string{
+			"SMEMBERS large", "SUNIONSTORE small large", "LCS text text", "LCS text m", "KEYS *", "SCAN 0",
+			"EVAL return 0",
+		} {
+			r := redisResult(c.do(strings.Fields(command)...))
+			if r.reason != "OVERLOADED" || r.outcome != "not_applied" {
 				t.Errorf("%s: %.200v", command, r)
 			}
 		}
 		if r := transactOverHTTP(s, readStep("large")); !strings.Contains(r.message, "waiting for a core") {
 			t.Errorf("a transaction: %v", r)
 		}
-		if _, err := s.gate.Read(s.Context(), &entry.KeyRequest{Tenant: cluster.Tenant, Key: "large"}); !errors.Is(err, coord.ErrOverloaded) {
+		_, err := s.gate.Read(s.Context(), &entry.KeyRequest{Tenant: cluster.Tenant, Key: "large"})
+		if !errors.Is(err, coord.ErrOverloaded) {
 			t.Errorf("a read as JSON: %v", err)
 		}
 	})
@@ -79,10 +86,17 @@ func TestCostlyUpdatesLeaveTheSharedGoroutines(t *testing.T) {
 			key            string
 			cost, held     int
 			inline, inTurn bool
-		}{{"small", 0, 0, true, false}, {"small", 2 * coord.CheapBytes, 0, false, true}, {"medium", 0, 0, false, false}, {"large", 0, len(costlyValue), false, true}} {
+		}{
+			{"small", 0, 0, true, false},
+			{"small", 2 * coord.CheapBytes, 0, false, true},
+			{"medium", 0, 0, false, false},
+			{"large", 0, len(costlyValue), false, true},
+		} {
 			o := &entry.Operation{Call: entry.Call{Began: time.Now()}}
 			done := make(ended)
-			s.gate.StartUpdate(context.Background(), o, &entry.KeyRequest{Tenant: cluster.Tenant, Key: c.key, Cost: c.cost}, func(coord.State, time.Time) (coord.Mutation, any) {
+			s.gate.StartUpdate(context.Background(), o, &entry.KeyRequest{
+				Tenant: cluster.Tenant, Key: c.key, Cost: c.cost,
+			}, func(coord.State, time.Time) (coord.Mutation, any) {
 				stack := string(debug.Stack())
 				inline := strings.Contains(stack, ".Done(")
 				inTurn := strings.Contains(stack, ".Compute(")
@@ -103,13 +117,18 @@ func TestTransactionsHaveABudget(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		c.do("HSET", "h", "f", strings.Repeat("\x01", 720_000))
 		write := `{"kind":"KIND_INCREMENT","key":"n","delta":1}`
-		if r := transactOverHTTP(s, append(slices.Repeat([]string{readStep("h")}, 4000), write)...); r.outcome != "not_applied" || !strings.Contains(r.message, fmt.Sprint(coord.MaxWorkBytes)) {
+		r := transactOverHTTP(s, append(slices.Repeat([]string{readStep("h")}, 4000), write)...)
+		if r.outcome != "not_applied" || !strings.Contains(r.message, fmt.Sprint(coord.MaxWorkBytes)) {
 			t.Errorf("steps: %v", r)
 		}
-		if got := c.block(append(slices.Repeat([][]string{{"HSCAN", "h", "0", "MATCH", "x"}}, 2000), []string{"INCR", "n"})...); !strings.Contains(got, fmt.Sprint(coord.MaxWorkBytes)) {
+		got := c.block(append(slices.Repeat([][]string{{"HSCAN", "h", "0", "MATCH", "x"}}, 2000),
+			[]string{"INCR", "n"})...)
+		if !strings.Contains(got, fmt.Sprint(coord.MaxWorkBytes)) {
 			t.Errorf("a block: %.200s", got)
 		}
-		for timeout, want := range map[time.Duration]error{time.Second: coord.ErrDeadlineExceeded, time.Minute: coord.ErrTransactionLimit} {
+		for timeout, want := range map[time.Duration]error{
+			time.Second: coord.ErrDeadlineExceeded, time.Minute: coord.ErrTransactionLimit,
+		} {
 			// Each transaction writes a key of its own, because one that has waited for another ends with contention.
 			slow := new(entry.Transaction)
 			own := timeout.String()

@@ -40,7 +40,9 @@ func TestFixturesForApplications(t *testing.T) {
 	shop := filepath.Join(dir, "shop_test.go")
 	waiting := filepath.Join(dir, "waiting_test.go")
 	must.Succeed(t, errors.Join(os.WriteFile(shop, code[1], 0o600), os.WriteFile(waiting, []byte(waitingTest), 0o600)))
-	if out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-c", "-o", program, shop, waiting).CombinedOutput(); err != nil {
+	out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-c", "-o", program, shop,
+		waiting).CombinedOutput()
+	if err != nil {
 		t.Fatalf("compile the tests: %v\n%s", err, out)
 	}
 	command := func(args ...string) *exec.Cmd {
@@ -49,7 +51,8 @@ func TestFixturesForApplications(t *testing.T) {
 		cmd.Env = append(os.Environ(), "TMPDIR="+temporary)
 		return cmd
 	}
-	if out, err := command("-test.v", "-test.skip", "Waiting").CombinedOutput(); err != nil || strings.Count(string(out), "--- PASS") != 4 {
+	if out, err := command("-test.v", "-test.skip", "Waiting").CombinedOutput(); err != nil ||
+		strings.Count(string(out), "--- PASS") != 4 {
 		t.Errorf("want four tests that pass, got %v:\n%s", err, out)
 	}
 	killWhileWaiting(t, command("-test.run", "Waiting"))

@@ -34,7 +34,8 @@ func expect(t *testing.T, cmd *exec.Cmd, want, program string) {
 func TestFirstGoExample(t *testing.T) {
 	t.Parallel()
 	files := token.NewFileSet()
-	file, err := parser.ParseFile(files, filepath.FromSlash("../../../../rpc/client/example_test.go"), nil, parser.ParseComments)
+	file, err := parser.ParseFile(files, filepath.FromSlash("../../../../rpc/client/example_test.go"), nil,
+		parser.ParseComments)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,12 +19,13 @@ func TestLinks(t *testing.T) {
 		must.Succeed(t, err)
 		pages = append(pages, found...)
 	}
-	must.Succeed(t, filepath.WalkDir(filepath.Join(root, "ops/docs"), func(path string, _ os.DirEntry, err error) error {
-		if filepath.Ext(path) == ".md" {
-			pages = append(pages, path)
-		}
-		return err
-	}))
+	must.Succeed(t, filepath.WalkDir(filepath.Join(root, "ops/docs"),
+		func(path string, _ os.DirEntry, err error) error {
+			if filepath.Ext(path) == ".md" {
+				pages = append(pages, path)
+			}
+			return err
+		}))
 	link := regexp.MustCompile(`\]\(([^)\s]*)\)`)
 	heading := regexp.MustCompile(`(?m)^#+ (.*)$`)
 	notInAnchor := regexp.MustCompile(`[^a-z0-9 _-]`)

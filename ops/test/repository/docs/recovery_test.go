@@ -162,7 +162,9 @@ func (d *disaster) awaitHealth() {
 				return fmt.Errorf("%s is %q: %w", key, value, err)
 			}
 		}
-		_, err = client.WriteKeyValue(d.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: "k", IdempotencyKey: "once"})
+		_, err = client.WriteKeyValue(d.Context(), &pb.WriteKeyValueRequest{
+			TenantId: "default", Key: "k", IdempotencyKey: "once",
+		})
 		return err
 	})
 }

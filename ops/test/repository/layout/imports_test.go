@@ -43,7 +43,8 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"rpc", contract + " rpc"},
 		{"ops/test", "coord ring rpc backends ops"}, // tests start servers and stores
 		{"ops/process", contract + " coord/engine rpc backends ops/config ops/internal"},
-		{"ops/config", tools + " coord/engine rpc/limit backends"}, // settings are decoded into the options of their users
+		// settings are decoded into the options of their users
+		{"ops/config", tools + " coord/engine rpc/limit backends"},
 		{"ops/internal/wiring", "coord/engine rpc/entry"},
 		{"ops/internal/scaffold", "rpc/auth ops/internal/certs ops/deploy/systemd"},
 		{"ops/internal/verdict", tools + " rpc/limit"},
@@ -52,7 +53,9 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"ops", tools},
 	}
 	theirs := map[string]string{
-		"google.golang.org/grpc":             "rpc ops/cli ops/process ops/internal/telemetry/metrics ops/test ops/internal/certs ops/internal/remote ops/internal/backup ops/internal/bulk ops/internal/loadgen ops/internal/telemetry/tracing",
+		"google.golang.org/grpc": "rpc ops/cli ops/process ops/internal/telemetry/metrics ops/test " +
+			"ops/internal/certs ops/internal/remote ops/internal/backup ops/internal/bulk ops/internal/loadgen " +
+			"ops/internal/telemetry/tracing",
 		"github.com/dgraph-io/badger":        "backends/badger",
 		"github.com/cockroachdb/pebble":      "backends/pebble ops/test",
 		"modernc.org/sqlite":                 "backends/sqlite",
@@ -65,10 +68,12 @@ func TestArrowsPointOneWay(t *testing.T) {
 		"filippo.io/age":                     "ops/internal/backup ops/test",
 		"github.com/urfave/cli":              "ops/cli",
 		"github.com/VictoriaMetrics/metrics": "ops/internal/telemetry/metrics",
-		"go.opentelemetry.io":                "ops/internal/telemetry/tracing rpc/client", // the client only reads the span of its caller
-		"database/sql":                       "backends/sqlite ops/test/cluster",
+		// the client only reads the span of its caller
+		"go.opentelemetry.io": "ops/internal/telemetry/tracing rpc/client",
+		"database/sql":        "backends/sqlite ops/test/cluster",
 	}
-	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, module+"...").Output()
+	out, err := exec.Command("go", "list",
+		"-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, module+"...").Output()
 	if err != nil {
 		t.Fatal(err)
 	}

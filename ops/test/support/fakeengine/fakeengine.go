@@ -34,8 +34,11 @@ type Engine interface {
 
 // Parts returns e as the engine of a gate.
 func Parts(e Engine) *entry.Engine {
-	return &entry.Engine{StartWrite: e.StartWrite, Transactions: e, Tenants: e, Keys: e.Keys, Watch: e.Watch, StoredSizes: e.StoredSizes, Now: e.Now,
-		Follow: func(string, ...string) string { return "" }}
+	return &entry.Engine{
+		StartWrite: e.StartWrite, Transactions: e, Tenants: e, Keys: e.Keys, Watch: e.Watch,
+		StoredSizes: e.StoredSizes, Now: e.Now,
+		Follow: func(string, ...string) string { return "" },
+	}
 }
 
 // Admin returns an administrative API on the fake that was passed to Parts.

@@ -105,8 +105,8 @@ func (c *Conn) receive(f frame) (ended <-chan struct{}) {
 	case f.kind == resetFrame:
 		s.end()
 	case f.kind == dataFrame:
-		// A stream's final frame is never rejected for lack of memory, because a handler that knows that the request has
-		// arrived (Stream.Complete) no longer expects a rejection.
+		// A stream's final frame is never rejected for lack of memory, because a handler that knows that the request
+		// has arrived (Stream.Complete) no longer expects a rejection.
 		last := f.last && !s.complete
 		if !last && !c.mayGrow(s.received, f.length) {
 			return s.reject()

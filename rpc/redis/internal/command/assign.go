@@ -163,7 +163,8 @@ func assignEach(env Env, pairs [][]byte, life entry.Expiry) Task {
 	return t
 }
 
-// allOrNone runs the writes of command t atomically if a condition holds for every key. The reply is 1 if so, or else 0.
+// allOrNone runs the writes of command t atomically if a condition holds for every key.
+// The reply is 1 if so, or else 0.
 func allOrNone(t Task, only condition) Task {
 	m := new(MultiKey)
 	m.Declare(&t)

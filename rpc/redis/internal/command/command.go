@@ -36,8 +36,9 @@ const (
 	NoScript                       // Scripts may not call the command, as in Redis.
 	NotInScripts                   // Scripts may not call the command here, although Redis allows the call.
 	BeforeAuth                     // The command is permitted before AUTH.
-	Session                        // The command changes the connection's state, like AUTH, so earlier commands run first.
-	Immediate                      // The command runs at once within MULTI, instead of being queued.
+	// The command changes the connection's state, like AUTH, so earlier commands run first.
+	Session
+	Immediate // The command runs at once within MULTI, instead of being queued.
 )
 
 // New returns a command without keys.

@@ -17,7 +17,8 @@ func connectionCommands() []Command {
 		New("readonly", 1, 0, parseNoOp).Except(noReplicas),
 		New("readwrite", 1, 0, parseNoOp).Except(noReplicas),
 		New("select", 2, 0, parseSelect).
-			Except("After it has failed, commands on keys fail until it succeeds, so that a client which ignores the error cannot use the wrong database."),
+			Except("After it has failed, commands on keys fail until it succeeds, so that a client which ignores the " +
+				"error cannot use the wrong database."),
 	}
 }
 

@@ -50,7 +50,8 @@ func add(by int64) Func {
 }
 
 func parseIncrByFloat(_ Env, args [][]byte) Task {
-	by, validIncrement := ParseLongDouble(args[2]) // An invalid increment is reported only after the key's type is checked.
+	// An invalid increment is reported only after the key's type is checked.
+	by, validIncrement := ParseLongDouble(args[2])
 	return OnKey(args[1], &Update{Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		n, valid := counterIn(found, ParseLongDouble)
 		if !valid || !validIncrement {

@@ -10,7 +10,8 @@ import (
 // Collection is a decoded collection with at least one member.
 type Collection interface{ Encode() []byte }
 
-// Meter counts a Lua script's work and memory against its budget. The methods abort the script if the budget is used up.
+// Meter counts a Lua script's work and memory against its budget.
+// The methods abort the script if the budget is used up.
 type Meter interface {
 	Spend(steps int)
 	Allocate(bytes int)
@@ -31,7 +32,8 @@ type Draft struct {
 	Allocated int
 
 	budget *coord.Budget
-	reread int // reread is the total size of the string values that Get has returned, without the first read of each key.
+	// reread is the total size of the string values that Get has returned, without the first read of each key.
+	reread int
 }
 
 // Atomically calls run with a new working copy of the keys, and returns the changes and the reply. There are no changes

@@ -39,7 +39,8 @@ func TestGlob(t *testing.T) {
 
 func TestGlobIsNoLargerThanAKey(t *testing.T) {
 	longest := strings.Repeat("***a", coord.MaxKeyBytes)
-	if g, _, _ := CompileGlob([]byte(longest)); len(g) != 2*coord.MaxKeyBytes || !g.Matches(strings.Repeat("a", coord.MaxKeyBytes)) {
+	g, _, _ := CompileGlob([]byte(longest))
+	if len(g) != 2*coord.MaxKeyBytes || !g.Matches(strings.Repeat("a", coord.MaxKeyBytes)) {
 		t.Errorf("the longest pattern that matches has %d elements", len(g))
 	}
 	if _, _, possible := CompileGlob([]byte(longest + "?")); possible {

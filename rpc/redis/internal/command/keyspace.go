@@ -14,7 +14,8 @@ import (
 // ClientKey decodes them. prefix is not encoded: a listing includes every key that begins with prefix as
 // the Redis client wrote the key, and may include more. The result failed is an error reply, or nil.
 type Keyspace interface {
-	// Page returns up to limit keys of a database, and the cursor of the next page. Cursor 0 is both the start and the end.
+	// Page returns up to limit keys of a database, and the cursor of the next page.
+	// Cursor 0 is both the start and the end.
 	// A page that continues an iteration waits for the tenant's rate, instead of being rejected.
 	Page(
 		db int, prefix string, cursor uint64, limit int, continues bool,
@@ -36,14 +37,16 @@ func keyspaceCommands() []Command {
 		listing  = "It is no snapshot. In a `MULTI` block it runs after the other commands."
 		walking  = listing + " It reads all keys, and fails after 2 minutes."
 		scripted = " A script that calls it cannot create keys or be part of a block."
-		flushing = "It deletes the tenant's keys one by one, also with `ASYNC`, and fails after 2 minutes; repeat it then. " +
+		flushing = "It deletes the tenant's keys one by one, also with `ASYNC`, and fails after 2 minutes; " +
+			"repeat it then. " +
 			"In a `MULTI` block it runs after the other commands, so no command on keys may follow it."
 	)
 	return []Command{
 		New("scan", -2, ReadOnly, parseScan).
 			Except(listing + " Order and cursors differ, and `COUNT` is at most 1,000." + scripted),
 		New("keys", 2, ReadOnly, parseKeys).
-			Except(walking + " A pattern that begins with plain text reads only the keys with that prefix. The order differs. The reply may take 64 MiB, which is about 500,000 keys." + scripted),
+			Except(walking + " A pattern that begins with plain text reads only the keys with that prefix. " +
+				"The order differs. The reply may take 64 MiB, which is about 500,000 keys." + scripted),
 		New("dbsize", 1, ReadOnly|NotInScripts, parseDBSize).Except(walking),
 		New("randomkey", 1, ReadOnly|NotInScripts, parseRandomKey).Except(listing),
 		New("flushdb", -1, Write|NotInScripts, parseFlush).Except(flushing),

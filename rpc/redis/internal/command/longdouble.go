@@ -30,13 +30,15 @@ func ParseLongDouble(text []byte) (n LongDouble, valid bool) {
 	switch lower {
 	case "inf", "+inf", "-inf", "infinity", "+infinity", "-infinity":
 		n.f.SetInf(lower[0] == '-')
-		return n, len(lower) == len(text) // A different length reveals a non-ASCII letter that ToLower has turned into i.
+		// A different length reveals a non-ASCII letter that ToLower has turned into i.
+		return n, len(lower) == len(text)
 	}
 	mantissa, scale, valid := splitNumber(lower)
 	switch {
 	case !valid || strings.Trim(mantissa, "0.") == "":
 		return n, valid
-	case scale > int64(maxExponent+len(text)) || scale < int64(minExponent-len(text)): // The exponent is out of range, and would be costly to apply.
+	case scale > int64(maxExponent+len(text)) || scale < int64(minExponent-len(text)):
+		// The exponent is out of range, and would be costly to apply.
 		return n, false
 	}
 	exact, valid := new(big.Rat).SetString(lower)
@@ -82,7 +84,8 @@ func (n LongDouble) Add(m LongDouble) (sum LongDouble, finite bool) {
 
 // Text returns a finite number with up to 17 decimals and no exponent.
 func (n LongDouble) Text() []byte {
-	if n.f.MantExp(nil) < -mantissaBits { // A tiny number prints as 0. Formatting it would compute thousands of decimals.
+	if n.f.MantExp(nil) < -mantissaBits {
+		// A tiny number prints as 0. Formatting it would compute thousands of decimals.
 		return []byte("0")
 	}
 	text := bytes.TrimSuffix(bytes.TrimRight(n.f.Append(nil, 'f', 17), "0"), []byte("."))

@@ -12,8 +12,9 @@ import (
 // MultiKey reads and changes several keys atomically, as RENAME or a MULTI block does.
 type MultiKey struct {
 	Reads, Writes []string
-	Bytes         int                          // Bytes is the size of the data that the client has sent, such as values and script arguments.
-	Run           func(keys *Draft) resp.Reply // Run must be pure, because Run may be called several times.
+	// Bytes is the size of the data that the client has sent, such as values and script arguments.
+	Bytes int
+	Run   func(keys *Draft) resp.Reply // Run must be pure, because Run may be called several times.
 }
 
 // Keys returns all keys, possibly repeated.

@@ -158,7 +158,8 @@ func parseGetRange(_ Env, args [][]byte) Task {
 		if from > to || (first < 0 && first > last) {
 			return Keep(resp.Bulk(nil))
 		}
-		return Keep(resp.Bulk(bytes.Clone(found.Value[from : to+1]))) // A subslice would keep the whole value in memory.
+		// A subslice would keep the whole value in memory.
+		return Keep(resp.Bulk(bytes.Clone(found.Value[from : to+1])))
 	}})
 }
 

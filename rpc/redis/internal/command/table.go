@@ -65,7 +65,8 @@ func (t *Table) serverCommands() []Command {
 	return []Command{
 		New("time", 1, 0, parseTime).Except("In a `MULTI` block, it is the time at which the command was queued."),
 		New("command", -1, NotInScripts, t.parseCommand).
-			Except("Only `COUNT`, `DOCS`, `GETKEYS`, `INFO` and `LIST` without a filter. The entries have no tips, key specifications or subcommands, and `DOCS` is empty."),
+			Except("Only `COUNT`, `DOCS`, `GETKEYS`, `INFO` and `LIST` without a filter. The entries have no tips, " +
+				"key specifications or subcommands, and `DOCS` is empty."),
 	}
 }
 

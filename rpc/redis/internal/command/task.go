@@ -84,7 +84,8 @@ func (t *Task) Result(replies []resp.Reply) resp.Reply {
 	return t.Join(replies)
 }
 
-// Op is an operation that a Redis command asks of the store: a *Read, *Put, *Update, *MultiKey, *Transaction or *Script.
+// Op is an operation that a Redis command asks of the store: a *Read, *Put, *Update, *MultiKey,
+// *Transaction or *Script.
 // An Op never changes, so one Op may be applied to several keys.
 type Op interface {
 	// Reply returns the reply for the client, given the result o of an operation that succeeded or found no key.
@@ -105,11 +106,12 @@ type Func func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
 
 // Read computes a reply from the result of a plain read, as GET does.
 type Read struct {
-	Run     Func            // Run computes the reply from the key's state, and must not change the key.
-	Type    coord.ValueType // Type is the type of value that Run expects. The zero Type is a string.
-	Other   OtherType
-	Bytes   int                     // Bytes is the size of the client's arguments, for the tenant's limits.
-	InDraft func(*Draft) resp.Reply // InDraft, if set, is called instead of Run when the command is part of a MULTI block or script.
+	Run   Func            // Run computes the reply from the key's state, and must not change the key.
+	Type  coord.ValueType // Type is the type of value that Run expects. The zero Type is a string.
+	Other OtherType
+	Bytes int // Bytes is the size of the client's arguments, for the tenant's limits.
+	// InDraft, if set, is called instead of Run when the command is part of a MULTI block or script.
+	InDraft func(*Draft) resp.Reply
 }
 
 // Request implements KeyOp.
@@ -147,14 +149,18 @@ func (*Put) Reply(*entry.Operation) resp.Reply { return resp.OK() }
 
 // Update atomically reads and changes a key, as INCR does.
 type Update struct {
-	Run       Func
-	Type      coord.ValueType // Type is the type of value that Run expects and stores. The zero Type is a string.
-	Other     OtherType
-	Value     []byte                  // Value is what the client has sent for Run to store, if anything.
-	Bytes     int                     // Bytes is the size of the data that the client has sent besides Value, for the tenant's limits.
-	Deletes   bool                    // Deletes is set if Run only deletes the key, and does not need the current value.
-	SkipQuota bool                    // SkipQuota allows the update although the tenant's storage quota is full. The value must not grow.
-	InDraft   func(*Draft) resp.Reply // InDraft, if set, is called instead of Run when the command is part of a MULTI block or script.
+	Run   Func
+	Type  coord.ValueType // Type is the type of value that Run expects and stores. The zero Type is a string.
+	Other OtherType
+	Value []byte // Value is what the client has sent for Run to store, if anything.
+	// Bytes is the size of the data that the client has sent besides Value, for the tenant's limits.
+	Bytes int
+	// Deletes is set if Run only deletes the key, and does not need the current value.
+	Deletes bool
+	// SkipQuota allows the update although the tenant's storage quota is full. The value must not grow.
+	SkipQuota bool
+	// InDraft, if set, is called instead of Run when the command is part of a MULTI block or script.
+	InDraft func(*Draft) resp.Reply
 }
 
 // Request implements KeyOp.
@@ -176,8 +182,9 @@ type OtherType uint8
 const (
 	RefuseOther   OtherType = iota // A key that holds another type than the command expects causes WrongTypeError.
 	PreserveOther                  // The command accepts a value of any type, and a new value keeps that type.
-	ReplaceOther                   // The command accepts a value of any type, and a new value has the command's own type.
-	anyType                        // The command accepts a value of any type, and chooses the type of a new value.
+	// The command accepts a value of any type, and a new value has the command's own type.
+	ReplaceOther
+	anyType // The command accepts a value of any type, and chooses the type of a new value.
 )
 
 // apply checks the type of the current value, calls run, and sets the type of the new value.

@@ -43,7 +43,8 @@ func isHTTP(line []byte) bool {
 
 func isSpace(c byte) bool { return c == ' ' || (c >= '\t' && c <= '\r') }
 
-// firstWord returns the argument at the start of a line. A quote may open anywhere; the closing quote ends the argument.
+// firstWord returns the argument at the start of a line.
+// A quote may open anywhere; the closing quote ends the argument.
 func firstWord(line []byte) (word, rest []byte, err error) {
 	word = []byte{}
 	for ; len(line) > 0 && !isSpace(line[0]); line = line[1:] {
@@ -74,7 +75,8 @@ func appendQuoted(word, text []byte, quote byte) (_, rest []byte, err error) {
 	return nil, nil, errQuotes
 }
 
-// unescape decodes the escape sequence at the start of text, which has at least two bytes. Size is the sequence's length.
+// unescape decodes the escape sequence at the start of text, which has at least two bytes.
+// Size is the sequence's length.
 func unescape(text []byte) (c byte, size int) {
 	var decoded [1]byte
 	if len(text) >= 4 && text[1] == 'x' {

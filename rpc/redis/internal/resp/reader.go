@@ -17,8 +17,9 @@ const (
 )
 
 const (
-	idleBuffer  = 1 << 10  // An idle connection keeps a buffer of this size.
-	largeBuffer = 32 << 10 // A read buffer of at least this size counts against the memory limit. An AUTH command fits into less.
+	idleBuffer = 1 << 10 // An idle connection keeps a buffer of this size.
+	// A read buffer of at least this size counts against the memory limit. An AUTH command fits into less.
+	largeBuffer = 32 << 10
 )
 
 // Memory limits the bytes that all clients together may occupy.
@@ -34,10 +35,11 @@ type Reader struct {
 	from   io.Reader
 	memory Memory
 
-	buf      []byte
-	start    int    // start is the offset in buf of the command that is being parsed.
-	at       int    // The bytes buf[:at] are parsed.
-	missing  int    // missing counts the current command's arguments that have not fully arrived, and is 0 between commands.
+	buf   []byte
+	start int // start is the offset in buf of the command that is being parsed.
+	at    int // The bytes buf[:at] are parsed.
+	// missing counts the current command's arguments that have not fully arrived, and is 0 between commands.
+	missing  int
 	spans    []span // spans holds the positions in buf of the current command's arguments that have fully arrived.
 	args     [][]byte
 	detached bool // detached is set if buf must not be reused, because Own has returned a slice of buf.

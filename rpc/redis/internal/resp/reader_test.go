@@ -80,7 +80,10 @@ func TestReaderTrustsNoLength(t *testing.T) {
 
 func TestReaderMemory(t *testing.T) {
 	memory := &room{left: 300_000}
-	r := Reader{from: io.MultiReader(strings.NewReader("*1\r\n$1000000\r\n"), bytes.NewReader(make([]byte, 1_000_000))), memory: memory}
+	r := Reader{
+		from:   io.MultiReader(strings.NewReader("*1\r\n$1000000\r\n"), bytes.NewReader(make([]byte, 1_000_000))),
+		memory: memory,
+	}
 	var err error
 	for err == nil {
 		if _, _, err = r.Next(); err == nil {

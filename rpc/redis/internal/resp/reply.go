@@ -12,7 +12,9 @@ type Reply struct {
 	kind  Kind
 	cause Cause
 	text  string // text is the content of a status or an error.
-	data  []byte // data is the content of a bulk string, a verbatim string, a double or a big number, or the name of a missing command.
+	// data is the content of a bulk string, a verbatim string, a double or a big number,
+	// or the name of a missing command.
+	data  []byte
 	n     int64
 	items []Reply
 }

@@ -32,9 +32,11 @@ func checkBounds(t *testing.T, source string, args ...string) {
 	reply, err := s.Run(&Input{Keys: []string{"key"}, Args: args}, echo{}, &account)
 	spent := allocated() - before
 	used := account.Used
-	if errors.Is(err, lua.ErrDefect) || used.Steps > budget.Steps || used.Bytes > budget.Bytes || reply.Size() > used.Bytes+256 ||
+	if errors.Is(err, lua.ErrDefect) || used.Steps > budget.Steps || used.Bytes > budget.Bytes ||
+		reply.Size() > used.Bytes+256 ||
 		spent > used.Bytes+garbagePerStep*used.Steps+noise {
-		t.Fatalf("the run has paid for %+v, allocated %d bytes, and replied with %d: %v", used, spent, reply.Size(), err)
+		t.Fatalf("the run has paid for %+v, allocated %d bytes, and replied with %d: %v",
+			used, spent, reply.Size(), err)
 	}
 }
 
@@ -46,12 +48,18 @@ func FuzzScript(f *testing.F) {
 		}
 	}
 	for _, source := range []string{
-		"#!lua flags=no-writes\nreturn {1, 'a', {ok = 'b'}, {map = {a = 1}}, {set = {1}}, {double = 1 / 3}, redis.error_reply('c')}",
-		"local a, b = ... local function f(x, ...) a, b = b, x return select('#', ...), ... end repeat local c = f(1, 2) until c return f(f())",
-		"local m = {__index = function(t, k) return k end, __call = rawequal, __concat = rawget, __lt = next} local t = setmetatable({}, m) return t.a .. t, t(1), t <= t",
-		"local t = {3, 1, nil, [5] = 2, a = 1} for k, v in pairs(t) do t[k] = v * 2 % 3 end table.sort(t) table.remove(t, 1) return unpack(t, 1, 5)",
-		"local c = coroutine.wrap(function(...) while true do coroutine.yield(pcall(error, ...)) end end) return c(1), c(), xpcall(c, tostring)",
-		"redis.setresp(3) return redis.pcall('echo', bit.tohex(bit.rol(7, 30), -2), math.random(5), math.fmod(7, 2), redis.sha1hex(_G.KEYS[1]))",
+		"#!lua flags=no-writes\nreturn {1, 'a', {ok = 'b'}, {map = {a = 1}}, {set = {1}}, {double = 1 / 3}, " +
+			"redis.error_reply('c')}",
+		"local a, b = ... local function f(x, ...) a, b = b, x return select('#', ...), ... " +
+			"end repeat local c = f(1, 2) until c return f(f())",
+		"local m = {__index = function(t, k) return k end, __call = rawequal, __concat = rawget, " +
+			"__lt = next} local t = setmetatable({}, m) return t.a .. t, t(1), t <= t",
+		"local t = {3, 1, nil, [5] = 2, a = 1} for k, v in pairs(t) do t[k] = v * 2 % 3 end table.sort(t) " +
+			"table.remove(t, 1) return unpack(t, 1, 5)",
+		"local c = coroutine.wrap(function(...) while true do coroutine.yield(pcall(error, " +
+			"...)) end end) return c(1), c(), xpcall(c, tostring)",
+		"redis.setresp(3) return redis.pcall('echo', bit.tohex(bit.rol(7, 30), -2), math.random(5), math.fmod(7, 2), " +
+			"redis.sha1hex(_G.KEYS[1]))",
 	} {
 		f.Add(source)
 	}

@@ -65,7 +65,8 @@ func Compile(source []byte, budget lua.Budget) (*Script, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	s.Size = account.Used.Bytes / 6 // The compiled code is about a sixth of what compiling allocates. The rest is garbage.
+	// The compiled code is about a sixth of what compiling allocates. The rest is garbage.
+	s.Size = account.Used.Bytes / 6
 	return s, nil
 }
 
@@ -114,8 +115,8 @@ type Meter interface {
 
 // Host executes the commands of a script.
 type Host interface {
-	// Call executes a command, and charges meter. Call may keep and change args. The script is aborted after a Go error,
-	// or after an error reply that Redis would not give (resp.Refusal).
+	// Call executes a command, and charges meter. Call may keep and change args. The script is aborted after a Go
+	// error, or after an error reply that Redis would not give (resp.Refusal).
 	Call(meter Meter, args [][]byte) (resp.Reply, error)
 	// Knows reports whether a command exists.
 	Knows(name []byte) bool

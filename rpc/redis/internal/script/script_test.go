@@ -46,7 +46,8 @@ func evaluate(source string, budget lua.Budget, seed uint64) (string, error) {
 }
 
 func run(s *Script, budget lua.Budget, seed uint64) (string, error) {
-	reply, err := s.Run(&Input{Keys: []string{"key"}, Args: []string{"argument"}, Seed: seed}, echo{}, &lua.Account{Limit: budget})
+	reply, err := s.Run(&Input{Keys: []string{"key"}, Args: []string{"argument"}, Seed: seed}, echo{},
+		&lua.Account{Limit: budget})
 	var text strings.Builder
 	w := bufio.NewWriter(&text)
 	reply.Encode(w, false)
@@ -115,19 +116,24 @@ func TestFixedBounds(t *testing.T) {
 		"local t = {} for i = 1, 200 do t = {t} end return t":               "200 levels in its reply",
 		"local s = ('a'):rep(2^22) return {s, s, s, s, s, s, s, s}":         "33554432 bytes in its reply",
 	} {
-		if _, err := evaluate(source, ample(), 0); err == nil || err.Error() != "the script exceeds its bound of "+want {
+		_, err := evaluate(source, ample(), 0)
+		if err == nil || err.Error() != "the script exceeds its bound of "+want {
 			t.Errorf("%.70s: got %v, want the bound of %s", source, err, want)
 		}
 	}
 	slow := ample()
 	slow.Time = time.Millisecond
-	if _, err := evaluate("for i = 1, 1e9 do end", slow, 0); err == nil || !strings.HasSuffix(err.Error(), " 1 milliseconds") {
+	_, err := evaluate("for i = 1, 1e9 do end", slow, 0)
+	if err == nil || !strings.HasSuffix(err.Error(), " 1 milliseconds") {
 		t.Errorf("got %v, want the bound of time", err)
 	}
 }
 
 func TestNoScriptCatchesTheHost(t *testing.T) {
-	for _, source := range []string{"redis.pcall('stop')", "pcall(redis.call, 'stop')", "coroutine.resume(coroutine.create(function() redis.call('stop') end))"} {
+	for _, source := range []string{
+		"redis.pcall('stop')", "pcall(redis.call, 'stop')",
+		"coroutine.resume(coroutine.create(function() redis.call('stop') end))",
+	} {
 		if _, err := evaluate(source, ample(), 0); !errors.Is(err, errStop) {
 			t.Errorf("%s: got %v", source, err)
 		}
@@ -195,7 +201,8 @@ func TestDifferencesFromRedis(t *testing.T) {
 }
 
 func BenchmarkRateLimiter(b *testing.B) {
-	s, err := Compile([]byte("local n = redis.call('incrby', KEYS[1], ARGV[1]) if n ~= 1 then redis.call('expire', KEYS[1], 60) end return n"), ample())
+	s, err := Compile([]byte("local n = redis.call('incrby', KEYS[1], ARGV[1]) if n ~= 1 then redis.call('expire', "+
+		"KEYS[1], 60) end return n"), ample())
 	if err != nil {
 		b.Fatal(err)
 	}

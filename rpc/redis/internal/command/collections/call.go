@@ -89,7 +89,8 @@ func (c *call) is(i int, word string) bool {
 	return c.has(i) && len(c.args[i]) == len(word) && bytes.EqualFold(c.args[i], []byte(word))
 }
 
-// either reports whether argument i equals the parameter first. Unless it equals first or second, the syntax is invalid.
+// either reports whether argument i equals the parameter first.
+// Unless it equals first or second, the syntax is invalid.
 func (c *call) either(i int, first, second string) bool {
 	c.require(c.is(i, first) || c.is(i, second), command.SyntaxError)
 	return c.is(i, first)

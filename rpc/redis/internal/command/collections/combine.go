@@ -84,11 +84,13 @@ func (c *combination) inputs(vs *values) []input {
 	return inputs
 }
 
-// members returns the union, intersection or difference of the input sets, in the order that the result's type requires.
+// members returns the union, intersection or difference of the input sets,
+// in the order that the result's type requires.
 func (c *combination) members(vs *values) []member {
 	inputs := c.inputs(vs)
 	if c.operator == intersection || (c.operator == union && vs.valueType == coord.TypeSortedSet) {
-		// The input sets are combined smallest first, as in Redis, because the order affects how sums of scores are rounded.
+		// The input sets are combined smallest first, as in Redis, because the order affects how sums of
+		// scores are rounded.
 		slices.SortStableFunc(inputs, func(a, b input) int { return cmp.Compare(len(a.members), len(b.members)) })
 	}
 	result := value{keys: vs.keys, valueType: vs.valueType, dirty: true}
@@ -184,7 +186,8 @@ func combineSorted(o operator, out output) parser {
 		return c.multiKey(sets.keys, to, func(vs *values) resp.Reply {
 			switch {
 			case rejection != "":
-				sets.inputs(vs) // Opening the keys makes a WRONGTYPE error take precedence over the invalid argument, as in Redis.
+				// Opening the keys makes a WRONGTYPE error take precedence over the invalid argument, as in Redis.
+				sets.inputs(vs)
 				return resp.Error(rejection)
 			case out == stored:
 				return vs.overwrite(to[0], sets.members(vs))

@@ -10,7 +10,8 @@ func parseLength(c *call) command.Task {
 	return c.read(func(v *value) resp.Reply { return count(len(v.members)) })
 }
 
-// lookUp returns the parser of a command like HGET or SISMEMBER, which looks up one member. The function p makes the reply.
+// lookUp returns the parser of a command like HGET or SISMEMBER, which looks up one member.
+// The function p makes the reply.
 func lookUp(p part) parser {
 	return func(c *call) command.Task {
 		name := c.env.Own(c.args[2])
@@ -18,7 +19,8 @@ func lookUp(p part) parser {
 	}
 }
 
-// lookUpEach returns the parser of a command like HMGET, which looks up several members. The function p makes each reply.
+// lookUpEach returns the parser of a command like HMGET, which looks up several members.
+// The function p makes each reply.
 func lookUpEach(p part) parser {
 	return func(c *call) command.Task {
 		wanted := c.own(2)
@@ -56,7 +58,8 @@ func parseRemove(c *call) command.Task {
 // keyCount returns the argument "numkeys" of SINTERCARD, LMPOP and ZMPOP.
 func (c *call) keyCount() int64 { return c.atLeast(1, 1, "ERR numkeys should be greater than 0") }
 
-// popFirst returns the parser of LMPOP or ZMPOP. frontWord and backWord are the options for the ends, such as MIN and MAX.
+// popFirst returns the parser of LMPOP or ZMPOP. frontWord and backWord are the options for the ends,
+// such as MIN and MAX.
 func popFirst(frontWord, backWord string, item part) parser {
 	return func(c *call) command.Task {
 		n := c.keyCount()

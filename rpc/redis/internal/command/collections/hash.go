@@ -30,7 +30,8 @@ func hashCommands() []command.Command {
 		one.reads("hkeys", 2, listAll(resp.Array, nameOf)),
 		one.reads("hvals", 2, listAll(resp.Array, valueOf)),
 		one.reads("hgetall", 2, listAll(resp.Map, nameOf, valueOf)).
-			Except("The fields are in the order in which they were added. Redis keeps that order only in a small hash."),
+			Except("The fields are in the order in which they were added. " +
+				"Redis keeps that order only in a small hash."),
 		one.reads("hrandfield", -2, sample("withvalues", valueOf)).Except(randomDiffers),
 		one.reads("hscan", -3, scan(nameOf, valueOf)).Except(scanDiffers),
 	}

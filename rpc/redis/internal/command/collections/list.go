@@ -210,7 +210,8 @@ func parseLPos(c *call) command.Task {
 		switch {
 		case c.is(i, "rank"):
 			rank = c.signedCount(i + 1)
-			c.require(rank != 0, "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list")
+			c.require(rank != 0, "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "+
+				"or use negative to start from the end of the list")
 		case c.is(i, "count"):
 			most = c.atLeast(i+1, 0, "ERR COUNT can't be negative")
 		case c.require(c.is(i, "maxlen"), command.SyntaxError):

@@ -70,7 +70,8 @@ func (c *call) nameBound(i int) bound {
 	return bound{func(m *member) int { return bytes.Compare(m.Name, text[1:]) }, exclusive}
 }
 
-// span parses the arguments i and i+1 as the ends of a range in a sorted set. If reverse is set, the greater end is first.
+// span parses the arguments i and i+1 as the ends of a range in a sorted set.
+// If reverse is set, the greater end is first.
 func (c *call) span(i int, by measure, reverse bool) span {
 	if by == byRank {
 		start := c.integer(i)

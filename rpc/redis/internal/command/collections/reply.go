@@ -39,7 +39,8 @@ func parts(members []member, which ...part) []resp.Reply {
 	return items
 }
 
-// listing returns a reply with the members' names. If paired is set, the function second adds each one's value or score.
+// listing returns a reply with the members' names.
+// If paired is set, the function second adds each one's value or score.
 func listing(members []member, paired bool, second part) resp.Reply {
 	if paired {
 		return resp.Pairs(parts(members, nameOf, second)...)

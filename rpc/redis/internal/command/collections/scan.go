@@ -11,7 +11,8 @@ import (
 )
 
 const scanDiffers = "One call returns all matches, whatever the cursor and `COUNT` are. " +
-	"A pattern is refused if it is longer than a key can be, or if it needs more than 16 comparisons for each stored byte."
+	"A pattern is refused if it is longer than a key can be, or if it needs more than 16 comparisons for each " +
+	"stored byte."
 
 // These constants limit the comparisons for a MATCH pattern. Most patterns need one or two comparisons per byte.
 const (

@@ -24,7 +24,9 @@ func sortedSetCommands() []command.Command {
 
 		one.reads("zcard", 2, parseLength),
 		one.reads("zscore", 3, lookUp(scoreOf)).
-			Except("All commands print the shortest digits of a score. For about one in a hundred long numbers, Redis prints other digits that mean the same. A score of -0 is stored as 0; Redis keeps the sign in a large set."),
+			Except("All commands print the shortest digits of a score. For about one in a hundred long numbers, " +
+				"Redis prints other digits that mean the same. A score of -0 is stored as 0; " +
+				"Redis keeps the sign in a large set."),
 		one.reads("zmscore", -3, lookUpEach(scoreOf)),
 		one.reads("zrank", -3, front.parseRank),
 		one.reads("zrevrank", -3, back.parseRank),
@@ -104,7 +106,8 @@ func (a *addition) apply(v *value, members []member) resp.Reply {
 	last := (*member)(nil)
 	var moved []int
 	var added []member
-	pending := map[string]int{} // pending maps each new name to its index in added, so that the set is reordered only once.
+	// pending maps each new name to its index in added, so that the set is reordered only once.
+	pending := map[string]int{}
 	for _, m := range members {
 		var old *member
 		k, again := pending[string(m.Name)]

@@ -58,11 +58,13 @@ type values struct {
 	keys      *command.Draft
 	valueType coord.ValueType
 	byKey     map[string]*value
-	work      int        // work is the total size of the collections accessed so far, limited by maxWorkBytes.
-	failure   resp.Reply // failure is the command's first error, such as WRONGTYPE, and is sent instead of the normal reply.
+	work      int // work is the total size of the collections accessed so far, limited by maxWorkBytes.
+	// failure is the command's first error, such as WRONGTYPE, and is sent instead of the normal reply.
+	failure resp.Reply
 }
 
-// onValues wraps run in a function that also enforces the limits on reply size and members, and stores changed collections.
+// onValues wraps run in a function that also enforces the limits on reply size and members,
+// and stores changed collections.
 func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.Reply {
 	t := c.valueType
 	maxMembers := c.env.MaxMembers()
@@ -78,7 +80,8 @@ func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.
 				fmt.Sprintf("the reply would have %d bytes, want at most %d", reply.Size(), maxWorkBytes))
 		}
 		for key, v := range vs.byKey {
-			// A collection that has more than redis.max_members members, because the setting was lowered, may change but not grow.
+			// A collection that has more than redis.max_members members, because the setting was lowered,
+			// may change but not grow.
 			if n := len(v.members); n > max(maxMembers, v.found) {
 				return resp.Refusal(resp.MemberLimit,
 					fmt.Sprintf("the %s would have %d members, want at most %d (redis.max_members)",

@@ -29,8 +29,9 @@ type value struct {
 	changed bool // changed is set if the current command has changed the members, which must then be stored.
 
 	searches int
-	// scores maps each member's name to its Score, and is built after many lookups. A lookup then finds the member by binary
-	// search for the Score, so a removal need not update the map. Members of a hash or set get serial numbers as Score.
+	// scores maps each member's name to its Score, and is built after many lookups. A lookup then finds the member by
+	// binary search for the Score, so a removal need not update the map.
+	// Members of a hash or set get serial numbers as Score.
 	scores map[string]float64
 }
 
@@ -65,7 +66,8 @@ func (v *value) store(key string, sent int) {
 	default:
 		v.bytes = min(v.bytes+sent, coord.MaxValueBytes)
 		if !v.dirty {
-			v.keys.Charge(v.bytes) // The cost of encoding the collection at the end is charged to the work budget in advance.
+			// The cost of encoding the collection at the end is charged to the work budget in advance.
+			v.keys.Charge(v.bytes)
 		}
 		v.dirty = true
 		v.keys.Allocate(max(len(v.members)-v.found, 0) * memberBytes)

@@ -22,8 +22,10 @@ type call struct {
 	commands   *command.Table
 	db         int
 	maxMembers int
-	listings   *listings     // listings holds the results of the script's KEYS and SCAN commands, and is nil within MULTI.
-	outcome    atomic.Uint32 // outcome is the Outcome of the script's last run, which may end after the request has failed.
+	// listings holds the results of the script's KEYS and SCAN commands, and is nil within MULTI.
+	listings *listings
+	// outcome is the Outcome of the script's last run, which may end after the request has failed.
+	outcome atomic.Uint32
 }
 
 // newCall copies args. keys says how many leading arguments become KEYS; the rest become ARGV.
@@ -49,7 +51,8 @@ var errFirstKey = errors.New("the script has reached a key")
 // host executes the Redis commands that one execution of a script calls, and implements script.Host and command.Env.
 type host struct {
 	*call
-	keys    *command.Draft   // keys is the script's working copy of the data, or nil in a run that only finds the first key.
+	// keys is the script's working copy of the data, or nil in a run that only finds the first key.
+	keys    *command.Draft
 	touched command.MultiKey // touched lists the keys of the Redis command that the script is calling.
 	now     time.Time
 	db      int

@@ -86,7 +86,9 @@ func (r *Runner) Family() command.Family {
 		eval("evalsha", command.Write, ""),
 		eval("evalsha_ro", command.ReadOnly, ""),
 		{Name: "script", Arity: -2, Flags: command.NoScript, Parser: r.parser(r.parseScript),
-			Differs: "`LOAD`, `EXISTS` and `FLUSH` concern the tenant's [stored scripts](redis.md#stored-scripts), and take effect at once within `MULTI`. After `FLUSH`, other coordinators still run the scripts that they have cached. `KILL` never finds a script."},
+			Differs: "`LOAD`, `EXISTS` and `FLUSH` concern the tenant's [stored scripts](redis.md#stored-scripts), " +
+				"and take effect at once within `MULTI`. After `FLUSH`, other coordinators still run the scripts " +
+				"that they have cached. `KILL` never finds a script."},
 	}}
 }
 
@@ -193,7 +195,8 @@ func outcomeOf(err error) Outcome {
 	return Failed
 }
 
-// failure returns the error reply for a script that did not compile or was aborted. Only compile errors exist in Redis too.
+// failure returns the error reply for a script that did not compile or was aborted.
+// Only compile errors exist in Redis too.
 func failure(err error) resp.Reply {
 	if refused, ok := errors.AsType[*resp.RefusalError](err); ok {
 		return refused.Reply

@@ -10,8 +10,9 @@
 //  3. The script runs as the function of a transaction, which discovers the further keys.
 //
 // For example, a rate limiter that calls INCR and EXPIRE ends in stage 2, and costs one round of Paxos.
-// A script runs at once, within cheapBudget. Once a call has exceeded that budget, the script is known to be costly, and
-// every run waits for the tenant's share of the CPU. Stage 2 holds up a round of Paxos, so only stage 3 gets fullBudget.
+// A script runs at once, within cheapBudget. Once a call has exceeded that budget, the script is known to be costly,
+// and every run waits for the tenant's share of the CPU.
+// Stage 2 holds up a round of Paxos, so only stage 3 gets fullBudget.
 //
 // A script that calls KEYS or SCAN repeats stage 3 for each such listing.
 // A MULTI block takes the same stages as a whole, even if the block has no scripts.

@@ -24,8 +24,8 @@ const (
 	maxListingTime = 2 * time.Minute
 )
 
-// scanMatches is how many matching keys a SCAN inside a script collects, if there are enough. The number is large because
-// each SCAN restarts the script, but small enough for the keys to fit into the script's transaction.
+// scanMatches is how many matching keys a SCAN inside a script collects, if there are enough. The number is large
+// because each SCAN restarts the script, but small enough for the keys to fit into the script's transaction.
 const scanMatches = coord.MaxTransactionKeys / 4
 
 var (

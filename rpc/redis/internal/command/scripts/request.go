@@ -12,7 +12,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// cheapBudget limits Lua code that runs without waiting for the tenant's share of the CPU. A lock or a rate limiter fits.
+// cheapBudget limits Lua code that runs without waiting for the tenant's share of the CPU.
+// A lock or a rate limiter fits.
 func cheapBudget() lua.Budget { return lua.Budget{Steps: 3000, Bytes: 128 << 10} }
 
 // smallBudget limits the Lua code of a request that runs outside a transaction, for all scripts together.
@@ -30,7 +31,8 @@ const (
 	fullSteps = 20_000_000
 	// totalSteps limits the Lua work of all attempts of a request together; see lua.Budget.Steps.
 	totalSteps = 5 * fullSteps
-	// smallBlockBytes is how many bytes a MULTI block may handle before it is restarted as a transaction with fullBudget.
+	// smallBlockBytes is how many bytes a MULTI block may handle before it is restarted as a transaction
+	// with fullBudget.
 	smallBlockBytes = 2 << 20
 )
 
@@ -44,11 +46,13 @@ type Request struct {
 	calls  []*call
 	names  names
 
-	block *command.MultiKey // block runs the script or the whole MULTI block, and lists the keys known before the first run.
+	// block runs the script or the whole MULTI block, and lists the keys known before the first run.
+	block *command.MultiKey
 	// alone is set if a script calls KEYS or SCAN, or touches keys that are not in its KEYS array. No other command of
 	// the connection may then run at the same time.
-	alone    bool
-	admitted bool // admitted is set once the tenant's limits have let the request in, so that a rerun is no new request.
+	alone bool
+	// admitted is set once the tenant's limits have let the request in, so that a rerun is no new request.
+	admitted bool
 	cheap    bool // cheap is set while the request has one script, which has never needed more than cheapBudget allows.
 	long     bool // long is set if the script or MULTI block exceeds smallBudget, and so must run with fullBudget.
 	spent    int  // spent is the Lua work of all runs of the request's scripts so far, in lua.Budget.Steps.
@@ -210,7 +214,8 @@ func (r *Request) transaction() command.Step {
 	t.Expected = func(key string) bool { return !r.names.lacks(key) }
 	if r.run != nil {
 		r.alone = r.alone || slices.ContainsFunc(r.run.missing, r.names.lacks)
-		// Only keys in the script's KEYS array are declared to the transaction. Others count against coord.MaxUndeclaredKeys.
+		// Only keys in the script's KEYS array are declared to the transaction.
+		// Others count against coord.MaxUndeclaredKeys.
 		t.Reads = slices.Concat(t.Reads, slices.DeleteFunc(r.run.missing, r.names.lacks))
 		for _, key := range t.Reads {
 			if _, changed := r.run.changes[key]; changed {
@@ -227,7 +232,9 @@ func (r *Request) transaction() command.Step {
 				r.end(failed)
 				return nil
 			}
-			if alone { // The script's KEYS or SCAN is fetched only once earlier commands have ended, so that their keys are listed.
+			if alone {
+				// The script's KEYS or SCAN is fetched only once earlier commands have ended,
+				// so that their keys are listed.
 				r.space.Continue(func() { r.calls[0].listings.err = r.fetchListing() })
 			}
 			r.alone = true

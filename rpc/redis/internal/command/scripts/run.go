@@ -60,9 +60,10 @@ type run struct {
 	account lua.Account
 	small   bool // small is set if this run of the script is limited by cheapBudget or smallBudget.
 
-	asked    int      // asked counts the keys that this run of the script or MULTI block has tried to read.
-	missing  []string // missing lists keys that the script needed before they were fetched. If any, the script runs again.
-	cutShort bool     // cutShort is set if a script or the MULTI block did not run to the end.
+	asked int // asked counts the keys that this run of the script or MULTI block has tried to read.
+	// missing lists keys that the script needed before they were fetched. If any, the script runs again.
+	missing  []string
+	cutShort bool // cutShort is set if a script or the MULTI block did not run to the end.
 	changes  map[string]coord.Mutation
 }
 

@@ -19,7 +19,8 @@ type Store interface {
 
 const (
 	shaBytes = 40
-	// evalTimeout limits how long EVAL waits for the script to be stored. storeTimeout limits SCRIPT LOAD and SCRIPT FLUSH.
+	// evalTimeout limits how long EVAL waits for the script to be stored.
+	// storeTimeout limits SCRIPT LOAD and SCRIPT FLUSH.
 	evalTimeout, storeTimeout = time.Second, time.Minute
 )
 

@@ -79,7 +79,8 @@ func xpcall(c lua.Call) []lua.Value {
 	if raised == nil {
 		return prepend(c, true, values)
 	}
-	// If xpcall's error handler itself raises an error, the handler is called again with the new error, up to this often.
+	// If xpcall's error handler itself raises an error, the handler is called again with the new error,
+	// up to this often.
 	const attempts = 20
 	for range attempts {
 		v := raised.Value

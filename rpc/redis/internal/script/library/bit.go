@@ -42,7 +42,8 @@ func bitLibrary() functions {
 	}
 }
 
-// word returns the low 32 bits of argument n, rounded. Adding 2^52 + 2^51 moves the integer into the mantissa's low bits.
+// word returns the low 32 bits of argument n, rounded.
+// Adding 2^52 + 2^51 moves the integer into the mantissa's low bits.
 func word(c lua.Call, n int) uint32 { return uint32(math.Float64bits(c.Number(n) + (1<<52 + 1<<51))) }
 
 func toHex(c lua.Call) []lua.Value {

@@ -152,7 +152,8 @@ type unpacker struct {
 }
 
 // unpackMessages decodes at most limit MessagePack values from Lua argument 1, starting at offset. If limit and offset
-// are 0, all values are decoded. Otherwise the values are preceded by the next offset, or by -1 at the end of the input.
+// are 0, all values are decoded. Otherwise the values are preceded by the next offset,
+// or by -1 at the end of the input.
 func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 	const tooMany = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)"
 	data := c.String(1)

@@ -31,7 +31,8 @@ func newLayout(c lua.Call) *layout {
 	return &layout{c: c, format: lua.BeforeNUL(format), alignment: 1}
 }
 
-// next advances to the next letter of the format string. A letter that sets byte order or alignment takes effect at once.
+// next advances to the next letter of the format string.
+// A letter that sets byte order or alignment takes effect at once.
 func (l *layout) next() bool {
 	if l.format == "" {
 		return false
@@ -119,7 +120,8 @@ func packStruct(c lua.Call) []lua.Value {
 	l := newLayout(c)
 	out := c.NewBuffer()
 	n := 1
-	c.Args = append(c.Args, nil) // The extra nil makes an error describe the first missing argument as nil, as in C Lua.
+	// The extra nil makes an error describe the first missing argument as nil, as in C Lua.
+	c.Args = append(c.Args, nil)
 	for l.next() {
 		for range l.padding(out.Len()) {
 			out.AddByte(0)

@@ -51,7 +51,8 @@ func (e *BoundError) Error() string {
 // Account is a limit on work, memory and time, and the amount that scripts have used so far.
 type Account struct{ Limit, Used Budget }
 
-// meter charges a Lua interpreter's work to an Account. Used.Steps includes work that is reserved but not yet done (fuel).
+// meter charges a Lua interpreter's work to an Account.
+// Used.Steps includes work that is reserved but not yet done (fuel).
 type meter struct {
 	Account
 	fuel  int // fuel is how many units of work the script may do before its Budget is checked again.

@@ -77,10 +77,11 @@ type compiler struct {
 
 // local is a local variable.
 type local struct {
-	name   string
-	slot   int
-	used   bool // used is set if any code names the variable.
-	shared bool // shared is set if a closure captures the variable, which then lives in a *cell. It is final only after compiling.
+	name string
+	slot int
+	used bool // used is set if any code names the variable.
+	// shared is set if a closure captures the variable, which then lives in a *cell. It is final only after compiling.
+	shared bool
 }
 
 // upvalue is a local variable of an outer function that a closure captures.

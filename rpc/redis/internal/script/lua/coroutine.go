@@ -25,10 +25,12 @@ var errStopped = errors.New("the run has ended")
 // Status returns what coroutine.status returns.
 func (c *Coroutine) Status() string { return c.status }
 
-// Coroutines creates the coroutines of one execution of a script, and switches the Lua interpreter (Machine) between them.
+// Coroutines creates the coroutines of one execution of a script,
+// and switches the Lua interpreter (Machine) between them.
 type Coroutines struct {
-	m       *Machine
-	started []*Coroutine // started lists the coroutines that have a goroutine, which must be stopped when the script ends.
+	m *Machine
+	// started lists the coroutines that have a goroutine, which must be stopped when the script ends.
+	started []*Coroutine
 }
 
 // New returns a suspended coroutine, or nil if the function is written in Go.

@@ -73,7 +73,8 @@ func longBracket(s string) string {
 	return ""
 }
 
-// restoreGoto puts the word goto back wherever respell has replaced it by alias, in the names and strings of a syntax tree.
+// restoreGoto puts the word goto back wherever respell has replaced it by alias,
+// in the names and strings of a syntax tree.
 func restoreGoto(tree any, alias string) {
 	for todo := []reflect.Value{reflect.ValueOf(tree)}; len(todo) > 0; {
 		v := todo[len(todo)-1]

@@ -294,7 +294,8 @@ func (c *compiler) numericLoop(s *ast.NumberForStmt) statement {
 		i := number(m, a, "initial value")
 		limit := number(m, b, "limit")
 		step := number(m, c, "step")
-		// Lua's C implementation subtracts the step and adds it again before the first iteration, which rounds fractions.
+		// Lua's C implementation subtracts the step and adds it again before the first iteration,
+		// which rounds fractions.
 		for i = i - step + step; (step > 0 && i <= limit) || (!(step > 0) && limit <= i); i += step {
 			m.Spend(2)
 			variable.declare(m, i)

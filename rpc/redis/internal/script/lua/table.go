@@ -9,8 +9,10 @@ import (
 
 // Table is a Lua table. Access goes through the methods of Machine, which charge the script's budget.
 type Table struct {
-	list    []Value       // list holds the values of the keys 1, 2, 3 and so on. The key len(list)+1 is never in entries.
-	entries []entry       // entries holds the keys that are not in list. A removed key stays with a nil value, so iteration can go on.
+	// list holds the values of the keys 1, 2, 3 and so on. The key len(list)+1 is never in entries.
+	list []Value
+	// entries holds the keys that are not in list. A removed key stays with a nil value, so iteration can go on.
+	entries []entry
 	index   map[Value]int // index maps keys to positions in entries, and is nil while there are few.
 	meta    *Table
 	frozen  bool
