@@ -212,6 +212,10 @@ func (p *promise) successor(b coord.Ballot, repeats bool, held *coord.Head) prom
 // Accept records that a version has passed Admit. A stored conditional version counts as a promise of the version's
 // ballot. If a plain write has overtaken the version, so that stored is false, other proposers may proceed at once.
 // The result is what the replica must store so that the promise survives a restart. It is zero if that needs nothing.
+//
+// A promise also has an undecided timestamp, which warns reads that a change up to that timestamp may be under way.
+// The warning must outlast the promise's eviction from memory, unless it is superseded: the replica has a version
+// at least as high, which tells reads all that the warning would.
 func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now time.Duration) Cover {
 	if !h.Conditional() {
 		return Cover{} // A plain write belongs to no Paxos round.
@@ -221,7 +225,6 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 
 	if !stored {
 		// The replica holds this version or a higher one, so other proposers need not wait for the round.
-		// superseded notes that the round's change is no longer in flight.
 		p.amend(key, h.Ballot(), func(known *promise) {
 			known.busyUntil = 0
 			known.superseded = true
@@ -234,9 +237,8 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 		// Only a repair may store a version below the promised ballot, and the promise stays.
 		return Cover{}
 	}
-	// The promise keeps its undecided timestamp, because reads do not see the accepted version until it is on disk.
-	// Release falls back to undecidedBefore, so that gets the same timestamp. superseded notes that the change has
-	// arrived, and so does not count as in flight when the promise is evicted.
+	// The warning stays for now, because reads do not see the accepted version until it is on disk. A Release of
+	// the ballot resets the warning to undecidedBefore, and must not withdraw it either.
 	return p.keep(key, promise{
 		ballot: h.Ballot(), undecided: known.undecided, undecidedBefore: known.undecided, superseded: true,
 	}, now)

@@ -143,8 +143,11 @@ func (l *listing) fill(ctx context.Context, scan coord.ScanRequest) (*coord.Posi
 			return nil, nil
 		}
 
+		// Beyond half the limit, the values of another scan would probably not fit any more.
 		full := l.room == 0 || l.bytes >= maxListedBytes/2
-		// A scan by token that has skipped nothing was cut short by other tenants' keys, whose number nothing bounds.
+		// In the order of tokens, a node also walks past other tenants' keys, and ends its page after too many.
+		// That has happened if the scan came back short without skipping a key. The visit limit counts only this
+		// tenant's keys, so it would not stop further scans of that kind.
 		stalled := !l.page.Ordered && l.skipped == skippedBefore
 		if full || stalled || l.members.Visited() >= l.visitLimit || time.Since(firstEnded) > skipTime {
 			return scan.After, nil

@@ -117,13 +117,14 @@ func (m *Manager) readAfterLock(
 			return found, err
 		}
 
-		// The value has expired by now, but may postdate the first read, so a read at the current time decides.
+		// The value has expired by now. It may have been written after the first read, so it cannot be returned as of
+		// that read. Nor is it absent yet: only a read at the current time makes the replicas agree on the expiry.
 		options.At = time.Time{}
 		found, err = m.store.Read(ctx, req, options)
 		if found.Lock == nil {
 			return found, err
 		}
-		first = found
+		first = found // The transaction with this new lock may be extending the TTL, so the wait begins again.
 	}
 }
 
