@@ -86,10 +86,10 @@ func increment(by Increment, expiry Expiry) coord.UpdateFunc {
 
 		sum := number + by.Delta
 		overflows := by.Delta > 0 && sum < number
-		if overflows || sum > most {
+		underflows := by.Delta < 0 && sum > number
+		if overflows || (sum > most && !underflows) {
 			return reject(&found, errOutOfBounds, fmt.Sprintf("%d%+d is more than %d", number, by.Delta, most))
 		}
-		underflows := by.Delta < 0 && sum > number
 		if underflows || sum < least {
 			return reject(&found, errOutOfBounds, fmt.Sprintf("%d%+d is less than %d", number, by.Delta, least))
 		}

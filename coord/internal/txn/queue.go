@@ -128,7 +128,7 @@ func (q *queue) add(tx *member) error {
 	conflicts := q.wanted.conflicts(tx) || q.conflictsWithRunning(tx, nil)
 	switch {
 	case conflicts:
-		q.reportConflicts(tx)
+		q.reportConflicts(tx) // The tracker of hot keys then leads the keys' clients to one coordinator.
 	case !tx.MayWrite():
 		q.start([]*member{tx}, nil) // A reader needs no record, and so gains nothing from a group.
 		return nil

@@ -170,13 +170,18 @@ func (p *poller) run() {
 	var current *verdict // current tracks the outcome of the transaction whose lock was found last.
 	defer func() { m.pollers.leave(current) }()
 
-	failures := 0 // failures counts the rounds in a row that have failed.
+	// failures counts the rounds in a row that have failed. After too many, a poller without waiters gives up.
+	failures := 0
 	for {
 		trip := m.store.Trip(p.tenant, p.key)
 		longestPause := trip
-		if current != nil { // The longer a lock has lasted, the less often its key is polled.
+		if current != nil {
+			// A pause of a fraction of the lock's age saves reads, and lengthens the wait only by that fraction.
+			// The pace stays if the lock is gone, until the next lock is found.
 			longestPause = max(trip, min(time.Since(current.found)/graceTrips, maxPause))
 		}
+
+		// While no request waits, polls only serve to remove a dead owner's lock, so they get an extra pause.
 		p.pauseWhileIdle(min(graceTrips*trip, maxPause))
 		backoff.Sleep(m.life, rand.N(longestPause))
 
