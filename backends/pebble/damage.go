@@ -35,6 +35,7 @@ func (n *Node) Probe() error {
 // scrub checks Pebble's SSTables until the node is closed. Damage to anything but users' data is repaired at once.
 func (n *Node) scrub() {
 	ctx := n.background
+	// Each table falls due at its own time in the period, and a tick checks those that are due since the last check.
 	tick := time.NewTicker(min(n.opts.ScrubPeriod/16, time.Minute))
 	defer tick.Stop()
 

@@ -67,6 +67,7 @@ const (
 func (o NodeOptions) withDefaults() NodeOptions {
 	o.Supports = cmp.Or(o.Supports, coord.SupportedVersions())
 	o.MemoryBytes = cmp.Or(o.MemoryBytes, DefaultMemoryBytes)
+	// The disk's reserve must have room to flush the memtables, which grow with the memory only up to workingBytes.
 	o.MinFreeBytes = cmp.Or(o.MinFreeBytes, 2*uint64(min(o.MemoryBytes, workingBytes)))
 	o.MaxQueuedCalls = cmp.Or(o.MaxQueuedCalls, defaultQueuedCalls)
 	o.MaxChangeBytes = cmp.Or(o.MaxChangeBytes, o.MemoryBytes)

@@ -217,6 +217,7 @@ func (b *pageBuilder) visit(at coord.Position, rec *record) (more bool, err erro
 	page := &b.page
 
 	// A full page ends only at the next record, so that the page with the very last record has no Next.
+	// A scan without values has a ValueBytes of 0, which must not make an empty page full.
 	valuesFull := b.valueBytes >= max(req.ValueBytes, 1)
 	if len(page.Items) == req.Limit || b.bytes > maxScanBytes || valuesFull {
 		page.Next = &page.Items[len(page.Items)-1].Position

@@ -88,6 +88,7 @@ func (o Options) withDefaults() (Options, error) {
 	o.Collections = cmp.Or(o.Collections, new(collection.Census))
 
 	var faults []error
+	// Gate.Open may supply the engine later, if Starting tells clients why their requests are rejected until then.
 	if o.Engine == nil && o.Starting == nil {
 		faults = append(faults, errors.New("no engine"))
 	}

@@ -85,6 +85,7 @@ func increment(by Increment, expiry Expiry) coord.UpdateFunc {
 		}
 
 		sum := number + by.Delta
+		// A sum beyond 64 bits wraps around, so one that is too low would otherwise be reported as too high.
 		overflows := by.Delta > 0 && sum < number
 		underflows := by.Delta < 0 && sum > number
 		if overflows || (sum > most && !underflows) {

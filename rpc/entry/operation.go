@@ -95,7 +95,7 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 
 	// The quota has no room for a new key. A full tenant may still replace or delete a value, so read the key first.
 	mayFetch := o.awaitSlot(r)
-	if mayFetch {
+	if mayFetch { // Otherwise awaitSlot has ended the operation with a rejection.
 		(&replacement{o, write}).start()
 	}
 }

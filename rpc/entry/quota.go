@@ -27,7 +27,7 @@ func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Ne
 	keyBytes := len(key)
 	if coord.IsInternalKey(key) {
 		valuePart = limit.Records
-		keyBytes += coord.HeadBytes
+		keyBytes += coord.HeadBytes // The nodes count the metadata of such a key too (see coord.Usage).
 	}
 	if isLease {
 		valuePart = limit.Leases

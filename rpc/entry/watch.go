@@ -166,6 +166,7 @@ func watchResponse(u *coord.WatchUpdate, includeValues bool) *pb.WatchKeysRespon
 			change.UpdatedAt = version.UpdatedAt().UnixMilli()
 		}
 		change.Deleted = !version.HasValue()
+		// A stripped version is one whose value was removed because it has expired.
 		change.Expired = version.Stripped
 		if change.Deleted {
 			continue

@@ -62,6 +62,7 @@ func (x *Executor) readCopies(
 		call := <-responses
 		out := &copies[call.index]
 		out.Took = time.Duration(x.cluster.Clock.Now() - started)
+		// With false, the call stays out of the latency estimates by which requests rank replicas and hedge.
 		peers[call.index].Responded(x.cluster.Clock.Now(), out.Took, false, call.Err)
 		out.Err = call.Err
 		if call.Err == nil {

@@ -57,6 +57,7 @@ func (o *operation) joinNext() {
 	// A request must reach the same replicas and data as in a round of its own. Since the update began, the ring may
 	// have changed, and the tenant may have been deleted or created again.
 	v, tenant, ok := o.x.cluster.Tenants.Ready(context.Background(), o.tenantID)
+	// A fault is a panic that has ended the update's state machine, which then serves no further request.
 	joinable := ok && o.fault == nil && tenant.Keyspace == o.route.keyspace && v.Topology.Epoch == o.update.Epoch
 
 	now := o.x.cluster.Clock.Now()

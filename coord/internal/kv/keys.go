@@ -330,6 +330,7 @@ func (l *listing) add(scan *scanResult, order coord.Order) *coord.Position {
 		if visible && l.Leases {
 			// A lease runs out by the nodes' running time, while its version stays live.
 			lease = leaseOf(key, order, scan.responses)
+			// The lease is nil if no replica could decode its newest version.
 			visible = lease != nil && lease.Left > 0
 		}
 		if !visible {
@@ -343,6 +344,7 @@ func (l *listing) add(scan *scanResult, order coord.Order) *coord.Position {
 			continue
 		}
 
+		// Skipped keys need no room, so a full page still passes them, and the next page need not scan them again.
 		if l.room == 0 {
 			// The next page begins with this key. A scan begins only while there is room, so i is not 0.
 			return &scan.found[i-1].Position

@@ -330,6 +330,7 @@ func (o *operation) buildCall(fx *protocol.Effects, send protocol.Send, now prot
 		if send.Phase == protocol.PhasePropose {
 			o.chargeProposal(&out.Version)
 		}
+		// A transfer is a read for a backup or a watch, whose write-backs do not count as read repairs.
 		isReadRepair := send.Phase == protocol.PhaseRepair && !o.transfers
 		if report := o.x.options.Events.Repair; report != nil && isReadRepair {
 			report(o.tenantID, o.key, out.peer.Node.ID)

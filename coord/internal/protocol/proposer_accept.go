@@ -8,6 +8,7 @@ func (p *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 	proposals.open(p.Targets, p.quorums(max(p.level, coord.Quorum))) // Paxos needs a quorum even at level one.
 	if proposals.tally.verdict() == lost {
 		// Too few replicas are reachable. Sending the proposal could only leave the outcome in doubt.
+		// The pause leaves this round, and lose then either waits for the replicas to come back, or fails.
 		p.pauseUntil(p.deadline)
 		p.lose(proposals, "change", now, fx)
 		return

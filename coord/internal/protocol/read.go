@@ -365,6 +365,7 @@ func (r *Read) settleIfReady(now Instant, fx *Effects) {
 // settle responds, fetches the value, writes back or starts Paxos, once enough replicas have reported their versions.
 func (r *Read) settle(now Instant, fx *Effects) {
 	// An expiry that is in doubt takes a proposal, which needs the value even if the caller does not.
+	// An import from a backup brings its own value.
 	headSuffices := r.restores() || (r.headOnly && !r.mayBeExtended())
 
 	switch {

@@ -66,6 +66,7 @@ func (g *group) wait() error {
 		}
 	}
 
+	// A delayed member gives up shortly before its deadline, so that its client learns that nothing was applied.
 	g.markDelayed()
 	g.noteContestedKeys()
 

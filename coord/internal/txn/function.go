@@ -231,6 +231,7 @@ func (d *decision) run(o *outcome) {
 
 	// Only an unlock applies a change, so each changed key must be locked first.
 	for name := range changes {
+		// A key that only other members use must become this member's too. k is nil until the group indexes the key.
 		_, known := tx.keys[name]
 		if k := d.g.byName[name]; !known || k == nil || !k.writable {
 			o.missing[name] = true

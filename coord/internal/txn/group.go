@@ -347,6 +347,8 @@ func (g *group) handleFailedCommit(d *decision, err error) error {
 		return nil
 	}
 
+	// Only here is the commit known to have had no effect. markDelayed lets the members end as "not applied" again,
+	// and ends those that are too close to their deadlines for another try.
 	g.markDelayed()
 	switch {
 	case err == nil:
@@ -358,10 +360,11 @@ func (g *group) handleFailedCommit(d *decision, err error) error {
 		return nil
 	case len(g.members) > 1:
 		// One member's change may be the reason, for example on a full disk, so all try again in smaller groups.
+		// The first of these groups has 1 member, and each further one may be as large as all before it.
 		g.postpone(everyMember, 1)
 		return nil
 	default:
-		return err
+		return err // No other member can have caused the failure, so a smaller group would not help.
 	}
 }
 

@@ -154,6 +154,7 @@ func (q *queue) add(tx *member) error {
 		q.startSoon() // The running groups may be stuck, and the member needs none of their keys.
 	}
 
+	// A delayed member gives up shortly before its deadline. A wait only to share a commit is no such delay.
 	tx.delayed = conflicts
 	q.waiting = append(q.waiting, tx)
 	q.wanted.include(tx)

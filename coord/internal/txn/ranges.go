@@ -48,8 +48,9 @@ func (all ranges) confirmed() bool {
 }
 
 // scanDuring scans all ranges while onKeys works on the group's keys. Each scan is compared with the previous one, so
-// a failed check also serves as the next collect.
+// a scan that finds a range changed before the commit also supplies the range's content for the next try.
 func (g *group) scanDuring(options protocol.ReadOptions, onKeys func() error) error {
+	// A member that has ended, for example at its deadline, is removed from the group, which may leave it empty.
 	if len(g.ranges) == 0 || len(g.members) == 0 {
 		return onKeys()
 	}
@@ -79,9 +80,10 @@ func (g *group) scanDuring(options protocol.ReadOptions, onKeys func() error) er
 	scanErr := scans.Wait() // The scans write to g.ranges, so they must end even if onKeys has failed.
 	g.m.count(&g.m.stats.ScannedNames, size.names)
 	if scanErr != nil {
-		return scanErr
+		return scanErr // A failed scan cancels the others, so the ranges are incomplete.
 	}
 
+	// The scans are valid even if onKeys has failed. Another transaction's lock in a range makes the group wait.
 	for _, s := range g.ranges {
 		g.observeRangeLocks(s)
 	}
