@@ -15,6 +15,7 @@ func (p *proposer) beginRound(now Instant, fx *Effects) {
 		return
 	}
 	if len(p.attempts) >= maxAttempts {
+		// Each attempt may still take effect, and so must be remembered. The limit bounds that list.
 		p.failInDoubt(fmt.Errorf("%w: %d attempts got no response", coord.ErrNoQuorum, len(p.attempts)))
 		return
 	}

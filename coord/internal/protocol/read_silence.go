@@ -10,7 +10,7 @@ import (
 func (r *Read) hedge(now Instant, fx *Effects) {
 	r.hedging.at = Never
 	if r.stage == readAsking && r.restores() {
-		// An import has asked every replica already. All it can do about a slow one is to stop waiting for it.
+		// A restore has asked every replica already. All it can do about a slow one is to stop waiting for it.
 		r.quorumSuffices = true
 		r.settleIfReady(now, fx)
 		return
@@ -18,8 +18,8 @@ func (r *Read) hedge(now Instant, fx *Effects) {
 
 	targets := r.hedgeTargets()
 	if targets == 0 {
-		// No other replica is known to have the value. A plain read may do without that version, whereas the other
-		// modes must commit it.
+		// No other replica is known to have the value. A plain read may do without that version: if a quorum of
+		// other replicas lacks it, no quorum has acknowledged it. The other modes exist to copy the highest version.
 		if r.stage == readFetching && r.mode == ModeRead {
 			r.bypassHolders(now, fx)
 		}

@@ -112,6 +112,7 @@ func (u *Update) recordDecision(fx *Effects) {
 	response := request.Request.Encode(u.results[0].Response)
 	if response == nil && !changes {
 		// By encoding no response, the request asks that a retry run the function again.
+		// A change is recorded all the same, or the retry would apply it twice.
 		p.stage = proposerEnded
 		fx.Store = StepRelease
 		return
