@@ -324,18 +324,23 @@ func (b *pageBuilder) deadFor(item *coord.ScanItem, storedAt time.Duration) (dea
 	key := item.Position.Key
 	head := &item.Head
 	// A drop raises the low-water mark to the version's timestamp. A mark in the future would preempt new writes.
+	// That does not concern a placeholder, whose drop raises no mark, or a lease, which first gets a tombstone.
 	inPast := head.Timestamp <= b.wall.UnixNano()
 
 	switch {
 	case coord.IsStampedKey(key):
-		return 0, false // Only the horizon ends a stamped key.
+		// The record of a short-lived idempotency key may go only once the nodes refuse its retries. Forget does both.
+		return 0, false
 	case item.Lease != nil:
 		return max(-item.Lease.Left, 0), item.Lease.Left <= 0 // A lease is garbage once it has run out.
 	case head.Lock != nil:
-		// An abandoned lock must be resolved. It is never dead, because its transaction may have committed.
+		// Only the caller can find out whether a lock is abandoned, and then resolves it. A lock is never dead,
+		// because its transaction may have committed.
 		return 0, true
 	case coord.IsRecordKey(key) && !head.Tombstone:
-		return 0, age >= min(req.DeadFor, coord.RecordLifetime) // A transaction may have left its record behind.
+		// A dead coordinator may have left a transaction's record behind. The caller applies and deletes it, which
+		// is safe at any age. So the record is not dead yet, and need not wait for a long grace period.
+		return 0, age >= min(req.DeadFor, coord.RecordLifetime)
 	case b.pins.MayDropEarly(&item.Position, head, storedAt):
 		return age, true // This placeholder hides no value, not even in a backup, and so needs no grace period.
 	case req.ReceiptTTL != 0 && coord.EndsByAge(key, head):

@@ -171,7 +171,8 @@ func (p *proposer) decide(now Instant, fx *Effects) {
 	p.decision.voiding = p.decision.mustRecord && p.hasOpenAttempt()
 	if len(p.attempts) == 0 {
 		// A decision is recorded before it is proposed, and a ring change in between leaves it unproposed. This round
-		// decides anew, so its decision must be recorded again.
+		// decides anew, so its decision must be recorded again. A recorded decision that was proposed is instead
+		// either applied or voided, and no new one is made.
 		p.decision.recorded = false
 	}
 
