@@ -30,17 +30,17 @@ func TestPromises(t *testing.T) {
 	}
 	clock := func() time.Time { return wall }
 	p := NewPromises(0, clock, time.Minute)
-	err := prepare(p, key, at(5, "a"), new(coord.Head), 0, 0)
-	if err != nil || p.Of(key) != at(5, "a") || p.Of(other) != (coord.Ballot{}) {
-		t.Fatalf("promised %v and %v, error %v", p.Of(key), p.Of(other), err)
+	preempted := prepare(p, key, at(5, "a"), new(coord.Head), 0, 0)
+	if preempted != nil || p.Of(key) != at(5, "a") || p.Of(other) != (coord.Ballot{}) {
+		t.Fatalf("promised %v and %v, error %v", p.Of(key), p.Of(other), preempted)
 	}
 	if err := prepare(p, key, at(9, "b"), new(coord.Head), 0, 5*time.Millisecond); err == nil || !err.Busy {
 		t.Errorf("a second ballot at the same time: %v, want busy", err)
 	}
 	p.Release(key, at(5, "a"))
-	err = prepare(p, key, at(4, "b"), new(coord.Head), 0, 5*time.Millisecond)
-	if err == nil || err.Busy || err.Above != at(5, "").Timestamp {
-		t.Errorf("a lower ballot: %+v", err)
+	preempted = prepare(p, key, at(4, "b"), new(coord.Head), 0, 5*time.Millisecond)
+	if preempted == nil || preempted.Busy || preempted.Above != at(5, "").Timestamp {
+		t.Errorf("a lower ballot: %+v", preempted)
 	}
 	held := &coord.Head{Timestamp: at(7, "").Timestamp, Writer: coord.Writer{ID: "c", Incarnation: 1}}
 	if err := prepare(p, key, at(7, "b"), held, 0, 5*time.Millisecond); err == nil {
@@ -49,7 +49,7 @@ func TestPromises(t *testing.T) {
 	if err := prepare(p, key, at(8, "b"), held, at(8, "").Timestamp, 5*time.Millisecond); err == nil {
 		t.Error("a ballot at the low-water mark is accepted")
 	}
-	_, err = p.Prepare(key, at(3600*second, "b"), coord.IntentWrite, false, held, 0, 5*time.Millisecond, 0)
+	_, err := p.Prepare(key, at(3600*second, "b"), coord.IntentWrite, false, held, 0, 5*time.Millisecond, 0)
 	if !errors.Is(err, coord.ErrReplicaRejected) || errors.As(err, new(*coord.PreemptedError)) {
 		t.Errorf("a ballot an hour ahead: %v", err)
 	}

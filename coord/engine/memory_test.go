@@ -82,10 +82,10 @@ func startOnMemory(tb testing.TB) *engine.Coordinator {
 	tb.Helper()
 	ctx := tb.Context()
 	metadata, err := sqlite.Open(ctx, sqlite.Options{Path: filepath.Join(tb.TempDir(), "m.db")})
-	must.Succeed(t, err)
-	tb.Cleanup(func() { must.Succeed(t, metadata.Close()) })
+	must.Succeed(tb, err)
+	tb.Cleanup(func() { must.Succeed(tb, metadata.Close()) })
 	identity, err := metadata.AcquireIdentity(ctx, "c1")
-	must.Succeed(t, err)
+	must.Succeed(tb, err)
 	nodes := map[string]*memory{}
 	for _, id := range []string{"n1", "n2", "n3"} {
 		nodes[id] = &memory{id: id, data: map[string]coord.Version{}}
@@ -95,14 +95,14 @@ func startOnMemory(tb testing.TB) *engine.Coordinator {
 		IdempotencyPlaces: engine.IdempotencyPlaces{IdempotencyPlace: coord.ClusterStore},
 		Connect:           func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
 	})
-	must.Succeed(t, err)
-	tb.Cleanup(func() { must.Succeed(t, e.Close(context.Background())) })
+	must.Succeed(tb, err)
+	tb.Cleanup(func() { must.Succeed(tb, e.Close(context.Background())) })
 	for id := range nodes {
 		_, err = e.Members.AddNode(ctx, coord.StorageNode{ID: id, Host: id, Port: 1, VirtualNodes: 32})
-		must.Succeed(t, err)
+		must.Succeed(tb, err)
 	}
 	_, err = e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
-	must.Succeed(t, err)
+	must.Succeed(tb, err)
 	return e
 }
 

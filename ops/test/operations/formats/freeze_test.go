@@ -185,7 +185,7 @@ func (r *recording) backUp(out string, change func()) {
 			r.Fatalf("the backup is not incremental: %s", output)
 		}
 	}
-	check(r.T, os.WriteFile(filepath.Join(bucket, identityFile), []byte(identity.String()+"\n"), 0o600))
+	must.Succeed(r.T, os.WriteFile(filepath.Join(bucket, identityFile), []byte(identity.String()+"\n"), 0o600))
 	pack(r.T, bucket, filepath.Join(out, bucketArchive))
 }
 
@@ -231,7 +231,7 @@ func (r *recording) crashInTransaction() {
 		if headsOf(r.T, node)[locked].Lock == nil {
 			r.Fatal("the coordinator has unlocked the key before it was killed; try again")
 		}
-		check(r.T, node.Close())
+		must.Succeed(r.T, node.Close())
 		p.Kill()
 	}
 }
