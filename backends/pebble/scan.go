@@ -266,7 +266,7 @@ func (b *pageBuilder) add(at *coord.Position, rec *record) {
 		item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, b.age(storedAt))
 	}
 	if req.Brief {
-		b.describeForListing(&item, rec)
+		b.describeForListing(&item, rec) // A client's listing needs the value's size, and where a folder ends.
 	}
 
 	listed := true

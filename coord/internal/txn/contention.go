@@ -48,6 +48,7 @@ func (g *group) wait() error {
 	g.reportNewConflicts()
 
 	// A few blocked members make way for the others, unless the group has started in order to wait for these keys.
+	// A group that has begun to wait keeps its members, and its turn, until the split below.
 	stuck := g.using((*key).isBlocked)
 	if firstWait && !g.expectsContention && g.mayPostpone(stuck) {
 		g.postpone(func(tx *member) bool { return stuck[tx] }, maxMembers)
