@@ -74,10 +74,10 @@ func reapStep(i int64) []*coord.Call {
 	key := fmt.Sprint("k", i)
 	return []*coord.Call{
 		{
-			Kind: coord.CallApply, Intent: coord.IntentRepair, Epoch: uint64(i), Keyspace: "t", Key: key,
+			Kind: coord.CallApply, Intent: coord.IntentRepair, Epoch: childEpoch(i), Keyspace: "t", Key: key,
 			Version: deletion(i),
 		},
-		{Kind: coord.CallDrop, Epoch: uint64(i), Keyspace: "t", Key: key, Version: deletion(i)},
+		{Kind: coord.CallDrop, Epoch: childEpoch(i), Keyspace: "t", Key: key, Version: deletion(i)},
 	}
 }
 
@@ -142,14 +142,17 @@ func TestKillKeepsAcknowledgedWrites(t *testing.T) {
 	}
 }
 
+// childEpoch returns the epoch of a step of the child process.
+func childEpoch(step int64) uint64 { return coord.NewestClusterVersion.FirstEpoch() + uint64(step) }
+
 func TestKillKeepsEpochsAndLowWaterMarks(t *testing.T) {
 	dir := t.TempDir()
 	began := uint64(time.Now().UnixMilli())
 	acknowledged := killChild(t, "reaper", dir, false, 500)
 	n := openTestNode(t, NodeOptions{Dir: dir, Wall: func() time.Time { return time.Unix(0, 0) }})
 	d, err := n.Describe(t.Context())
-	if err != nil || d.Epoch < uint64(acknowledged) || d.Epoch > uint64(acknowledged)+1 {
-		t.Errorf("the node knows epoch %d, %d were acknowledged, error %v", d.Epoch, acknowledged, err)
+	if err != nil || d.Epoch < childEpoch(acknowledged) || d.Epoch > childEpoch(acknowledged+1) {
+		t.Errorf("the node knows epoch %d, %d steps were acknowledged, error %v", d.Epoch, acknowledged, err)
 	}
 	if incarnation := n.Heartbeat().Incarnation; incarnation <= began {
 		t.Errorf("the node is in incarnation %d, the one before was at least %d", incarnation, began)

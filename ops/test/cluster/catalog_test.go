@@ -121,6 +121,11 @@ func TestQueuedMigrationIsRestored(t *testing.T) {
 	}
 }
 
+// awaitFounding waits for the last change that a new cluster makes to its topology by itself.
+func awaitFounding(c *cluster.Cluster) {
+	c.Until("the idempotency store is named", func() bool { return c.Topology().Idempotency.Current.ID != "" })
+}
+
 func TestRecoverFillsAnEmptyStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		changeEverything(c)
@@ -135,6 +140,7 @@ func TestRecoverFillsAnEmptyStore(t *testing.T) {
 		_, err = e.Tenants.CreateTenant(c.Context(), cluster.Tenant, 1)
 		expectError(c, "create a tenant on the nodes of another cluster", err, coord.ErrNoQuorum)
 
+		awaitFounding(c)
 		nodes := []coord.StorageNode{{Host: "n2", Port: 1}}
 		before := c.Topology().Version
 		plan, err := e.Cluster.Recover(c.Context(), nodes, true)
@@ -318,6 +324,7 @@ func TestRecoveryIncludesANodeThatJoinedTheEmptyStore(t *testing.T) {
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
 		n1.LoseDisk()
 		c.Add(n1)
+		awaitFounding(c)
 		_, err := c.Engine().Cluster.Recover(c.Context(),
 			[]coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
 		c.Must(err)
