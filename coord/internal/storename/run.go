@@ -26,6 +26,7 @@ const (
 func (s *Selector) Run(ctx context.Context) {
 	var seen coord.IdempotencyStores
 	var seenAt time.Time
+	retries := backoff.Backoff{First: 10 * time.Millisecond, Limit: checkInterval}
 	for {
 		v := s.cluster.View()
 		if v.Topology.Idempotency != seen {
@@ -46,8 +47,18 @@ func (s *Selector) Run(ctx context.Context) {
 				s.cluster.Report(ctx, "record the idempotency store", err)
 			}
 		}
-		if !backoff.Wait(ctx, checkInterval, v.Superseded()) {
+
+		pause := checkInterval
+		if unnamed(&v.Topology) {
+			// A new cluster may still be connecting to its nodes. Until the store is named, nothing stops a coordinator
+			// that has another one, so the first retries come quickly.
+			pause = retries.Next()
+		}
+		if !backoff.Wait(ctx, pause, v.Superseded()) {
 			return
+		}
+		if s.cluster.View().Topology.Version != v.Topology.Version {
+			retries.Reset()
 		}
 	}
 }
