@@ -37,7 +37,13 @@ type NodeStats struct {
 
 	KeyCache      KeyCacheStats
 	IndexedByName bool // IndexedByName is set once the node can list keys by name.
+
+	Jobs JobProgress
 }
+
+// JobProgress has, by the name of a background job, the part of its current pass that is done, from 0 to 1.
+// A job whose last pass is finished has 1.
+type JobProgress map[string]float64
 
 // KeyCacheStats describes a storage node's cache of versions and short values.
 type KeyCacheStats struct {

@@ -39,6 +39,7 @@ type MaintenanceStats struct {
 	// OldestDead is the age of the oldest tombstone, expired value or ended lease that the
 	// last garbage collection has left. OldestDead is 0 if nothing was left or no collection has finished yet.
 	OldestDead time.Duration
+	Jobs       JobProgress
 }
 
 // RepairStats counts what this coordinator has compared and repaired.

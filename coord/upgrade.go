@@ -16,7 +16,7 @@ type ClusterVersion uint32
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
 	OldestClusterVersion ClusterVersion = ClusterVersion3
-	NewestClusterVersion ClusterVersion = ClusterVersion3
+	NewestClusterVersion ClusterVersion = ClusterVersion4
 )
 
 // ClusterVersion2 is the version with which a data directory begins its index of the keys by name.
@@ -24,6 +24,10 @@ const ClusterVersion2 ClusterVersion = 2
 
 // ClusterVersion3 is the cluster version of release 0.3.0.
 const ClusterVersion3 ClusterVersion = 3
+
+// ClusterVersion4 is the cluster version of release 0.4.0. With it, a data directory has the indexes and the stored
+// hash tree by which background work follows the changes, and not the size of the data.
+const ClusterVersion4 ClusterVersion = 4
 
 const epochsPerVersion = 1_000_000_000
 

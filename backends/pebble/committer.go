@@ -636,15 +636,20 @@ func (c *committer) writeRecord(b *layout.Batch, ch *change) {
 
 // writeKeyIndexes updates the indexes by name and by keyspace, and returns by how much the number of keys grows.
 func (c *committer) writeKeyIndexes(b *layout.Batch, ch *change) (created int64) {
+	names := &c.node.names
+	key := &ch.after.key
+	existed := ch.before.head.Exists()
 	exists := ch.after.head.Exists()
-	if exists == ch.before.head.Exists() {
-		return 0 // The indexes hold no versions, so an overwrite does not change them.
+	if exists && (!existed || names.Heads.Begun()) { // An entry without a head is the same after an overwrite.
+		names.add(b, key, &record{ch.after.storedVersion, cmp.Or(ch.stored, c.now)})
+	}
+	if exists == existed {
+		return 0 // The index by keyspace holds no versions.
 	}
 
-	key := &ch.after.key
-	c.node.names.Update(b, key, exists)
 	c.key = layout.AppendIndexKey(c.key[:0], key)
 	if !exists {
+		names.Remove(b, key)
 		b.Remove(c.key)
 		return -1
 	}

@@ -64,20 +64,13 @@ func (n *Node) scrub() {
 	}
 }
 
-// repairLocally repairs what needs no other replica: it drops damaged ranges without records, and rebuilds indexes.
+// repairLocally drops the damaged ranges without records, which need no other replica.
 func (n *Node) repairLocally(ctx context.Context) error {
 	hasNoRecords := func(keys pebble.KeyRange) bool { return scrub.TokensOf(keys) == nil }
-	if slices.ContainsFunc(n.scrubber.Damaged(), hasNoRecords) {
-		if err := n.calls.run(ctx, 0, func() error { return n.dropDamaged(nil) }); err != nil {
-			return err
-		}
+	if !slices.ContainsFunc(n.scrubber.Damaged(), hasNoRecords) {
+		return nil
 	}
-	for n.records.unindexed.Load() {
-		if err := n.calls.run(ctx, 0, n.reindex); err != nil {
-			return err
-		}
-	}
-	return nil
+	return n.calls.run(ctx, 0, func() error { return n.dropDamaged(nil) })
 }
 
 // DropDamaged implements coord.Replica.
@@ -171,14 +164,15 @@ func (n *Node) deleteDependents(keys pebble.KeyRange) error {
 		b.RemoveAll(layout.Expiry)
 	}
 	if rebuildExpiries || scrub.Touches(keys, layout.Index) {
-		b.PutNumber(layout.UnindexedKey, 1)
-		n.records.unindexed.Store(true)
-		n.records.reindexFrom = nil
+		n.keyspaces.restart(b)
 	}
 	if scrub.Touches(keys, layout.Name) {
-		n.names.Rebuild(b)
-		n.names.signal()
+		n.names.LoseEntries(b)
 	}
+	if lostTokens != nil {
+		n.names.LoseRecords(b) // Otherwise listings would show versions that the node no longer has.
+	}
+	n.indexer.signal()
 
 	// A change log with a hole would hide changes. Without the log, watchers learn that changes were forgotten.
 	if scrub.Touches(keys, layout.Change) || scrub.Touches(keys, layout.Watch) {
@@ -205,9 +199,7 @@ func (n *Node) saveState(b *layout.Batch) {
 	b.PutNumber(layout.EpochKey, n.epoch.current.Load())
 	b.PutNumber(layout.PromiseKey, uint64(n.promises.Stored()))
 	b.PutNumber(layout.HorizonKey, uint64(n.forgetter.horizon.Load()))
-	if n.records.unindexed.Load() {
-		b.PutNumber(layout.UnindexedKey, 1)
-	}
+	n.keyspaces.save(b)
 	n.names.Save(b)
 	b.PutJSON([]byte(layout.CatalogKey), n.catalog.topology)
 	for _, r := range n.catalog.tenants {
@@ -237,45 +229,4 @@ func (c *committer) correctCount() error {
 	defer b.Close()
 	b.PutNumber(layout.KeyCountKey, uint64(totals.Keys))
 	return n.db.commit(b)
-}
-
-// reindexPage limits the work of one commit while the node rebuilds damaged indexes, in entries.
-const reindexPage = 4096
-
-// reindex rebuilds the next part of the indexes by keyspace and by expiry time. It runs on the committer goroutine.
-func (n *Node) reindex() error {
-	if err := n.space.Check(); err != nil {
-		return err // An index must not use up the reserve that deletions need.
-	}
-
-	b := n.db.newBatch()
-	defer b.Close()
-	next, err := b.IndexRecords(n.db, n.records.reindexFrom, reindexPage, func(at coord.Position, stored []byte) {
-		b.Put(layout.AppendIndexKey(nil, &at), nil)
-		// A record that cannot be decoded has no known expiry, and must not stop the rebuild.
-		if rec, err := decodeRecord(stored, n.records.ids.bytes); err == nil {
-			n.expiries.Update(b, &at, &coord.Head{}, &rec.head, rec.size)
-		}
-	})
-	if err != nil {
-		return err
-	}
-	if len(next) > 0 {
-		n.records.reindexFrom = next // The next call continues there, after the writes that are waiting.
-		return n.db.commit(b)
-	}
-
-	// All records are indexed. Without this marker, a restart does not begin the rebuild again.
-	b.Remove([]byte(layout.UnindexedKey))
-	if err := n.db.commit(b); err != nil {
-		return err
-	}
-	// The tenants' sizes are recounted, because values may have expired while the expiry index was incomplete.
-	n.running.Go(n.buildTree)
-
-	// The lock waits for running scans, whose iterators may still see the incomplete index.
-	n.content.Lock()
-	defer n.content.Unlock()
-	n.records.unindexed.Store(false)
-	return nil
 }

@@ -46,23 +46,32 @@ func (n *Node) adopt(epoch uint64, b *layout.Batch) error {
 		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
 	b.PutNumber(layout.EpochKey, epoch)
-	n.beginFormats(epoch, b)
-	if err := n.db.commit(b); err != nil {
+	if err := n.commitFormats(epoch, b); err != nil {
 		return err
 	}
-	n.names.Publish()
-	n.names.signal()
 	n.epoch.promised.Store(n.promises.Stored())
 	n.epoch.current.Store(epoch)
 	n.changes.WakeAll() // Clients that wait for key changes are woken, because the new epoch may have moved their keys.
 	return nil
 }
 
-// beginFormats adds to a batch the changes of the data directory that an epoch's cluster version brings.
-func (n *Node) beginFormats(epoch uint64, b *layout.Batch) {
-	if coord.ClusterVersionOf(epoch) >= coord.ClusterVersion2 {
-		n.names.Begin(b, n.records.count.Load() == 0)
+// commitFormats commits a batch together with the changes of the data directory that an epoch's cluster version brings.
+func (n *Node) commitFormats(epoch uint64, b *layout.Batch) error {
+	version := coord.ClusterVersionOf(epoch)
+	empty := n.records.count.Load() == 0
+	if version >= coord.ClusterVersion2 {
+		n.names.Entries.Begin(b, empty)
 	}
+	if version >= coord.ClusterVersion4 {
+		n.names.Heads.Begin(b, empty)
+	}
+
+	if err := n.db.commit(b); err != nil {
+		return err
+	}
+	n.indexer.publish()
+	n.indexer.signal()
+	return nil
 }
 
 // ensureEpoch raises the node's epoch to the given epoch, or rejects an epoch below the node's epoch.

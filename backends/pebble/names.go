@@ -2,9 +2,8 @@ package pebble
 
 import (
 	"context"
-	"fmt"
-	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/names"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -13,70 +12,32 @@ import (
 type nameIndex struct {
 	names.Index
 	node *Node
-	wake chan struct{} // wake is signalled when the index may need to be built.
+	head []byte // head is a reusable buffer of the committer.
 }
 
-func (x *nameIndex) signal() {
-	select {
-	case x.wake <- struct{}{}:
-	default:
+// add sets the entry of a record in a batch. add runs on the committer goroutine.
+func (x *nameIndex) add(b *layout.Batch, at *coord.Position, rec *record) {
+	x.head = x.head[:0]
+	if rec.head.Exists() { // If the record cannot be decoded, neither can its head, and a listing fails as a read does.
+		x.head = appendRecordHead(x.head, &rec.storedVersion, rec.stored)
 	}
+	x.Put(b, at, x.head)
 }
 
-// build adds the missing entries whenever the index is incomplete, until the node is closed.
-func (x *nameIndex) build() {
-	n := x.node
-	for {
-		began := time.Now()
-		more := make(chan bool, 1)
-		err := n.calls.run(n.background, 0, func() error {
-			defer func() { more <- x.Building() }()
-			return x.step()
-		})
-
-		var pause <-chan time.Time // It stays nil if the index is complete, or the node has stopped.
-		if err == nil {
-			incomplete := <-more
-			if incomplete {
-				pause = time.After(time.Since(began)) // Writes get at least half of the committer's time.
-			}
-		} else if n.Unavailable() == nil && n.background.Err() == nil {
-			n.warn(fmt.Errorf("build the index by name: %w", err))
-			pause = time.After(warnEvery) // The cause, such as a full disk, may pass.
-		}
-
-		select {
-		case <-n.background.Done():
-			return
-		case <-x.wake:
-		case <-pause:
-		}
+// decode returns the record of an entry's head, without the value, once that record is durable.
+func (x *nameIndex) decode(at *coord.Position, head []byte) (record, error) {
+	records := &x.node.records
+	rec, _, err := decodeRecordHead(head, records.ids.bytes)
+	if err == nil {
+		err = records.awaitDurable(rec.stored) // Pebble shows entries that a crash could still take back.
 	}
+	if err != nil {
+		return rec, readError(at.Token, at.Keyspace, err)
+	}
+	return rec, nil
 }
 
-// step commits the next part of the index. step runs on the committer goroutine.
-func (x *nameIndex) step() error {
-	if !x.Building() {
-		return nil
-	}
-	n := x.node
-	if err := n.space.Check(); err != nil {
-		return err
-	}
-	b := n.db.newBatch()
-	defer b.Close()
-	if err := x.Build(n.db, b); err != nil {
-		return err
-	}
-	n.space.Write(int64(b.Len()))
-	if err := n.db.commit(b); err != nil {
-		return err
-	}
-	x.Publish()
-	return nil
-}
-
-// walk passes the records of a scan by name to a visitor, and takes the records from the cache where possible.
+// walk passes the records of a scan by name to a visitor. It looks a key up only for a value, or for a missing head.
 // A placeholder, and a record whose index entry is stale, have the zero head.
 func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visitor) error {
 	n := x.node
@@ -86,7 +47,7 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visit
 	var rec record
 
 	visits := 0
-	return x.Walk(n.db, req, func(at coord.Position) (bool, error) {
+	return x.Walk(n.db, req, func(at coord.Position, head []byte) (more bool, err error) {
 		visits++
 		if visits%checkEvery == 0 && ctx.Err() != nil {
 			return false, ctx.Err()
@@ -97,14 +58,22 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visit
 		if req.ValueBytes > 0 || coord.IsLeaseKey(at.Key) {
 			valueLimit = inlineBytes
 		}
-		e = entry{key: at}
-		if err := n.records.load(&e, &buffer, valueLimit); err != nil {
-			return false, err
+		if head != nil {
+			rec, err = x.decode(&at, head)
+			if err != nil {
+				return false, err
+			}
+		}
+		if head == nil || (rec.size > 0 && rec.size <= valueLimit) {
+			e = entry{key: at}
+			if err := n.records.load(&e, &buffer, valueLimit); err != nil {
+				return false, err
+			}
+			rec = record{e.storedVersion, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changedAt}}
 		}
 
 		// Tombstones are passed on, because they outvote stale values of other replicas. A placeholder hides no value.
 		// It still counts as a visit, so that the work for a page stays limited.
-		rec = record{e.storedVersion, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changedAt}}
 		if coord.IsPlaceholder(at.Key, &rec.head) {
 			rec = record{}
 		}

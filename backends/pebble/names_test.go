@@ -105,7 +105,7 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 			var warnings atomic.Int64
 			disk := vfs.NewCrashableMem()
 			opts := NodeOptions{FS: disk, Sync: true, MinFreeBytes: reserve, Warn: func(message string) {
-				if strings.Contains(message, "build the index by name") {
+				if strings.Contains(message, "build indexes") {
 					warnings.Add(1)
 				}
 			}}
@@ -125,7 +125,11 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 				synctest.Wait()
 			}
 			step := func() {
-				if err := n.calls.run(t.Context(), 0, n.names.step); err != nil {
+				err := n.calls.run(t.Context(), 0, func() error {
+					_, err := n.indexer.step()
+					return err
+				})
+				if err != nil {
 					t.Fatal(err)
 				}
 			}

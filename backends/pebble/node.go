@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/diskstate"
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
+	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
@@ -38,14 +39,17 @@ type Node struct {
 	// A call waits in the backlog for the committer or a reader.
 	calls     backlog
 	committer *committer
+	jobs      *jobs.Set // jobs paces the background work, so that calls come first.
 
 	// The records, and what is derived from them.
-	records  records
-	names    nameIndex
-	tree     *hashtree.Tree
-	changes  *changelog.Log
-	expiries *expiry.Index
-	reporter expiry.Reporter
+	records   records
+	names     nameIndex
+	keyspaces keyspaceIndexes
+	indexer   indexer
+	tree      *hashtree.Tree
+	changes   *changelog.Log
+	expiries  *expiry.Index
+	reporter  expiry.Reporter
 
 	// The data directory and its health.
 	db       *database
@@ -157,7 +161,10 @@ func newNode(opts NodeOptions, m memory) *Node {
 		content:   newDiskLock(),
 		lifecycle: lifecycle{failed: make(chan error, 1)},
 	}
-	n.names = nameIndex{node: n, wake: make(chan struct{}, 1)}
+	n.names = nameIndex{node: n}
+	n.keyspaces = keyspaceIndexes{node: n}
+	n.indexer = newIndexer(n)
+	n.jobs = jobs.NewSet(func() uint64 { return n.records.cache.hits.Load() + n.records.cache.misses.Load() })
 	n.forgetter = forgetter{node: n, drops: make(chan coord.ForgetRequest, 1), oldest: map[string]string{}}
 	return n
 }
@@ -221,9 +228,7 @@ func (n *Node) loadState() error {
 
 	// The incarnation is stored before the node serves a call, so that the next start gets a higher one.
 	b.PutNumber(layout.IncarnationKey, incarnation)
-	n.beginFormats(n.epoch.current.Load(), b) // The stored state of the index may have been lost with a damaged table.
-	defer n.names.Publish()
-	return n.db.commit(b)
+	return n.commitFormats(n.epoch.current.Load(), b) // An index may have lost its cursor with a damaged table.
 }
 
 // loadNumbers reads the node's clock, counters and promises. A number that was never stored is 0.
@@ -241,7 +246,7 @@ func (n *Node) loadNumbers() (err error) {
 	n.clock = nodeClock{incarnation: incarnation, ranBefore: ranBefore, sinceOpen: n.opts.Clock}
 
 	n.records.count.Store(int64(number(layout.KeyCountKey)))
-	n.records.unindexed.Store(number(layout.UnindexedKey) != 0)
+	n.keyspaces.load(number(layout.UnindexedKey))
 	n.space.Deleted.Store(int64(number(layout.DeletedKey)))
 	n.forgetter.horizon.Store(int64(number(layout.HorizonKey)))
 	promiseBound := int64(number(layout.PromiseKey))
@@ -275,7 +280,7 @@ func (n *Node) start(m memory) {
 	n.running.Go(func() { keepCacheComplete(n) })
 	n.running.Go(n.reclaim)
 	n.running.Go(n.scrub)
-	n.running.Go(n.names.build)
+	n.running.Go(n.indexer.run)
 	n.running.Go(n.forgetter.run)
 	n.db.files.running.Store(true)
 }
@@ -468,6 +473,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.DiskStalled = n.committer.stalled()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	s.IndexedByName = n.names.Complete()
+	s.Jobs = n.jobs.Progress()
 	s.Snapshots = n.snapshots.Stats()
 
 	var readBytes, writeBytes int64

@@ -29,8 +29,7 @@ type records struct {
 	committing diskLock     // committing is locked while a commit is not durable yet.
 	committed  atomic.Int64 // committed is the node's running time at the last durable commit.
 
-	unindexed   atomic.Bool // unindexed is set while the keyspace index or the expiry index lacks entries.
-	reindexFrom []byte      // reindexFrom is the Pebble key of the record at which Node.reindex continues.
+	unindexed atomic.Bool // unindexed is set while the keyspace index or the expiry index lacks entries.
 }
 
 // keyOf returns a copy of the key of a call, which stays valid after the call is finished.

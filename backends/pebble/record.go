@@ -33,21 +33,26 @@ type record struct {
 }
 
 func appendRecord(dst []byte, v *storedVersion, value []byte, now coord.Moment) []byte {
-	dst = append(dst, recordFormat)
-	dst = binary.AppendUvarint(dst, now.Incarnation)
-	dst = binary.AppendUvarint(dst, uint64(now.Clock))
-	dst = binary.AppendUvarint(dst, uint64(v.size))
-	dst = headcodec.AppendHead(dst, &v.head)
+	dst = appendRecordHead(dst, v, now)
 	if v.size <= inlineBytes {
 		dst = append(dst, value...)
 	}
 	return dst
 }
 
-// decodeRecord is the inverse of appendRecord. The result's value points into b.
-func decodeRecord(b []byte, intern func([]byte) string) (r record, err error) {
+// appendRecordHead appends the part of a record that precedes the value.
+func appendRecordHead(dst []byte, v *storedVersion, now coord.Moment) []byte {
+	dst = append(dst, recordFormat)
+	dst = binary.AppendUvarint(dst, now.Incarnation)
+	dst = binary.AppendUvarint(dst, uint64(now.Clock))
+	dst = binary.AppendUvarint(dst, uint64(v.size))
+	return headcodec.AppendHead(dst, &v.head)
+}
+
+// decodeRecordHead is the inverse of appendRecordHead, and also returns what follows the head.
+func decodeRecordHead(b []byte, intern func([]byte) string) (r record, rest []byte, err error) {
 	if len(b) == 0 || b[0] != recordFormat {
-		return r, fmt.Errorf("decode record: %w: unknown format", coord.ErrCorrupt)
+		return r, nil, fmt.Errorf("decode record: %w: unknown format", coord.ErrCorrupt)
 	}
 	b = b[1:]
 
@@ -55,23 +60,30 @@ func decodeRecord(b []byte, intern func([]byte) string) (r record, err error) {
 	for i := range fields {
 		v, n := binary.Uvarint(b)
 		if n <= 0 {
-			return r, fmt.Errorf("decode record: %w: field %d", coord.ErrCorrupt, i)
+			return r, nil, fmt.Errorf("decode record: %w: field %d", coord.ErrCorrupt, i)
 		}
 		fields[i] = v
 		b = b[n:]
 	}
 	size := fields[2]
 	if size > maxValueBytes { // No write stores that much, and the number might not fit in an int.
-		return r, fmt.Errorf("decode record: %w: a value of %d bytes", coord.ErrCorrupt, size)
+		return r, nil, fmt.Errorf("decode record: %w: a value of %d bytes", coord.ErrCorrupt, size)
 	}
 	r.stored = coord.Moment{Incarnation: fields[0], Clock: time.Duration(fields[1])}
 	r.size = int(size)
-	r.loaded = r.size <= inlineBytes
+	r.loaded = r.size == 0
 
-	r.head, b, err = headcodec.DecodeHead(b, intern)
+	r.head, rest, err = headcodec.DecodeHead(b, intern)
+	return r, rest, err
+}
+
+// decodeRecord is the inverse of appendRecord. The result's value points into b.
+func decodeRecord(b []byte, intern func([]byte) string) (record, error) {
+	r, b, err := decodeRecordHead(b, intern)
 	if err != nil {
 		return r, err
 	}
+	r.loaded = r.size <= inlineBytes
 
 	// The rest is the whole value, or nothing if the value is stored under a separate key.
 	inline := 0

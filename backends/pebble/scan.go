@@ -167,7 +167,7 @@ func checkScan(req *coord.ScanRequest) error {
 		return nil
 	}
 
-	// A scan by name reads through the cache, which has neither snapshots nor the moment when a record was stored.
+	// A scan by name may read through the cache, which has no snapshots, and no moments of storing.
 	allCurrentKeys := req.Snapshot == 0 && req.DeadFor == 0 && req.Since == coord.Moment{}
 	if req.Order > coord.ByNameReversed || req.Keyspace == "" || !allCurrentKeys {
 		return fmt.Errorf("%w: %w: a scan by name needs a keyspace, and reads all current keys",

@@ -30,6 +30,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 	v := c.Cluster.View()
 	self := c.Cluster.Identity.Self()
 	maintenance := coord.MaintenanceStats{LeaseHolder: c.lease.held(), Repairs: c.Repairs.Stats()}
+	maintenance.Jobs = coord.JobProgress{}
 	c.Members.FillStats(&maintenance)
 	c.collector.FillStats(&maintenance)
 	nodes := c.Cluster.NodeStates(v, c.handoff.Backlogs())

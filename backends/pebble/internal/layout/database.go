@@ -64,25 +64,27 @@ func NewIter(r pebble.Reader, lower, upper []byte) (*pebble.Iterator, error) {
 	return it, Explain(err)
 }
 
-// IndexRecords passes the records from a Pebble key on to add, until add has filled the batch with limit entries.
+// EachRecord passes the records from a Pebble key on to visit, until visit returns false.
 // The result is the key at which to continue, and is empty but not nil after the last record.
-func (b *Batch) IndexRecords(
-	r pebble.Reader, from []byte, limit uint32, add func(at coord.Position, record []byte),
+func EachRecord(
+	r pebble.Reader, from []byte, visit func(at coord.Position, record []byte) (more bool),
 ) (next []byte, err error) {
 	it, err := r.NewIter(Bounds(Record))
 	if err != nil {
 		return nil, Explain(err)
 	}
 	defer it.Close()
+
+	more := true
 	for it.SeekGE(from); it.Valid(); it.Next() {
-		if b.Count() >= limit {
+		if !more {
 			return bytes.Clone(it.Key()), nil
 		}
 		token, keyspace, key, err := SplitKey(it.Key())
 		if err != nil {
 			return nil, err
 		}
-		add(coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}, it.Value())
+		more = visit(coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}, it.Value())
 	}
 	return []byte{}, Explain(it.Error())
 }

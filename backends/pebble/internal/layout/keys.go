@@ -45,6 +45,8 @@ const (
 	SyncedKey         = "msynced"
 	UnindexedKey      = "munindexed"
 	NamedKey          = "mnamed"
+	HeadsKey          = "mheads"
+	HeadGenerationKey = "mheadgeneration"
 )
 
 // ErrUnreleased is the error for a data directory whose format no release has used.
@@ -70,6 +72,13 @@ func AppendKey(dst []byte, ns byte, p *coord.Position) []byte {
 	dst = append(dst, p.Keyspace...)
 	dst = append(dst, 0)
 	return append(dst, p.Key...)
+}
+
+// TokenOf returns the token of a Pebble key that AppendKey has built, or the lowest token with a prefix of such a key.
+func TokenOf(key []byte) ring.Token {
+	var padded [9]byte
+	copy(padded[:], key)
+	return ring.Token(binary.BigEndian.Uint64(padded[1:]))
 }
 
 // LowWaterKey returns the Pebble key of a token range's low-water mark, the timestamp that new versions must exceed.

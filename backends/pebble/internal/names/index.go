@@ -1,20 +1,24 @@
 // Package names keeps a storage node's index of the keys by name, so that a listing costs only as much as its result.
 //
-// An entry is created and removed in the same commit as the key's record, and an overwrite changes nothing:
+// An entry changes in the same commit as the key's record:
 //
-//	namespace | keyspace | NUL | key  ->  token (8 bytes, big-endian)
+//	namespace | keyspace | NUL | key  ->  token (8 bytes, big-endian) | generation (varint) | head
 //
-// Release 0.1.0 does not maintain the index, so the index begins with cluster version 2, after which no such release
-// can open the directory. The records from before are added in the background, in steps that survive a restart.
+// The head is a copy of the record without its value, and saves a lookup of the record. Older releases would not keep
+// heads current, so entries have only the token before cluster version 4. Package backfill adds the heads later.
 //
-// The invariant: a complete index has an entry for every record, and an incomplete index is never read. An entry may
-// lack its record, because a damaged range of records is dropped without being read.
+// An entry may outlive its record, because a damaged range of records is dropped without being read. The node then
+// raises the generation, which voids all heads at once, and writes the heads again.
+//
+// The invariants: a complete index has an entry for every record, and an incomplete index is never read.
+// A head of the current generation equals its record.
 //
 // The command "go test ./backends/pebble" tests this package.
 package names
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -23,92 +27,96 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/backfill"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
 
-// buildStep is how many records one commit adds to the index. Writes wait for that commit.
-const buildStep = 1024
-
-// Index is the state of the index. Any goroutine may call Complete and Walk. The other methods belong to the goroutine
-// that commits, and take effect with the given batch: a node stops if a commit fails.
+// Index is the state of the index. Any goroutine may call Complete, Walk and WalkHeads. The other methods belong to the
+// goroutine that commits, and take effect with the given batch: a node stops if a commit fails.
 type Index struct {
-	// next is the Pebble key of the first record that may lack an entry. next is nil before the index has begun, and
-	// empty once the index is complete. layout.NamedKey stores next.
-	next     []byte
-	complete atomic.Bool
-	key      []byte // key is a reusable buffer.
+	Entries backfill.Cursor // Entries says which records have an entry.
+	Heads   backfill.Cursor // Heads says which records have an entry with a head.
+
+	generation atomic.Uint64
+	key        []byte // key is a reusable buffer.
 }
 
 // Load reads the state at a start of the node.
-func (x *Index) Load(r pebble.Reader) (err error) {
-	x.next, err = layout.Get(r, []byte(layout.NamedKey))
-	x.Publish()
-	return err
+func (x *Index) Load(r pebble.Reader) error {
+	generation, err := layout.Number(r, layout.HeadGenerationKey)
+	x.generation.Store(generation)
+	return cmp.Or(err, x.Entries.Load(r, layout.NamedKey), x.Heads.Load(r, layout.HeadsKey))
 }
 
 // Save adds the state to a batch.
 func (x *Index) Save(b *layout.Batch) {
-	if x.next != nil {
-		b.Put([]byte(layout.NamedKey), x.next)
+	x.Entries.Save(b)
+	x.Heads.Save(b)
+	if x.Heads.Begun() {
+		b.PutNumber(layout.HeadGenerationKey, x.generation.Load())
 	}
 }
 
-// Publish lets readers use an index that the last commit has completed.
-func (x *Index) Publish() { x.complete.Store(x.next != nil && len(x.next) == 0) }
+// Complete reports whether Walk may be called.
+func (x *Index) Complete() bool { return x.Entries.Complete() }
 
-// Complete reports whether the index may be read.
-func (x *Index) Complete() bool { return x.complete.Load() }
+// LoseEntries makes the index incomplete, because entries are about to be lost. No walk may be running.
+func (x *Index) LoseEntries(b *layout.Batch) {
+	x.Entries.Restart(b)
+	x.Heads.Restart(b)
+}
 
-// Building reports whether Build has work to do.
-func (x *Index) Building() bool { return len(x.next) > 0 }
-
-// Begin starts to maintain the index, unless that has happened before. The index of an empty node is complete at once.
-func (x *Index) Begin(b *layout.Batch, empty bool) {
-	if x.next == nil {
-		x.next = []byte{}
-		if !empty {
-			x.next = []byte{layout.Record}
-		}
+// LoseRecords voids all heads, because a batch removes records without their entries. No walk may be running.
+func (x *Index) LoseRecords(b *layout.Batch) {
+	if x.Heads.Begun() {
+		x.Heads.Restart(b)
+		x.generation.Add(1)
 		x.Save(b)
 	}
 }
 
-// Rebuild makes the index incomplete, because entries are about to be lost. No Walk may be running.
-func (x *Index) Rebuild(b *layout.Batch) {
-	if x.next != nil {
-		x.next = []byte{layout.Record}
-		x.Save(b)
-		x.Publish()
-	}
-}
-
-// Build adds the entries of the next records to a batch.
-func (x *Index) Build(r pebble.Reader, b *layout.Batch) error {
-	next, err := b.IndexRecords(r, x.next, buildStep, func(at coord.Position, _ []byte) { x.Update(b, &at, true) })
-	if err != nil {
-		return err
-	}
-	x.next = next
-	x.Save(b)
-	return nil
-}
-
-// Update adds or removes the entry of a record that a batch creates or removes.
-func (x *Index) Update(b *layout.Batch, p *coord.Position, exists bool) {
-	if x.next == nil {
+// Put sets the entry of a record that a batch writes. The head is ignored until the heads have begun.
+func (x *Index) Put(b *layout.Batch, p *coord.Position, head []byte) {
+	if !x.Entries.Begun() {
 		return
 	}
 	x.key = appendEntry(x.key[:0], p.Keyspace, p.Key)
-	if exists {
-		n := len(x.key)
-		x.key = binary.BigEndian.AppendUint64(x.key, uint64(p.Token))
-		b.Put(x.key[:n], x.key[n:])
-	} else {
+	keyEnd := len(x.key)
+	x.key = binary.BigEndian.AppendUint64(x.key, uint64(p.Token))
+	if x.Heads.Begun() {
+		x.key = binary.AppendUvarint(x.key, x.generation.Load())
+		x.key = append(x.key, head...)
+	}
+	b.Put(x.key[:keyEnd], x.key[keyEnd:])
+}
+
+// Remove removes the entry of a record that a batch removes.
+func (x *Index) Remove(b *layout.Batch, p *coord.Position) {
+	if x.Entries.Begun() {
+		x.key = appendEntry(x.key[:0], p.Keyspace, p.Key)
 		b.Remove(x.key)
 	}
 }
+
+// decode returns the position of an entry with the given value, and its head if that has the current generation.
+func (x *Index) decode(keyspace, key string, value []byte) (at coord.Position, head []byte, err error) {
+	const tokenBytes = 8
+	if len(value) < tokenBytes {
+		return at, nil, fmt.Errorf("decode an index entry of tenant %q: %w", keyspace, coord.ErrCorrupt)
+	}
+	at = coord.Position{Token: ring.Token(binary.BigEndian.Uint64(value)), Keyspace: keyspace, Key: key}
+
+	generation, n := binary.Uvarint(value[tokenBytes:])
+	if n <= 0 || generation != x.generation.Load() {
+		return at, nil, nil
+	}
+	return at, value[tokenBytes+n:], nil
+}
+
+// Visitor receives an entry. The head is valid only during the call, and is nil if only the record can tell.
+type Visitor func(at coord.Position, head []byte) (more bool, err error)
 
 func appendEntry(dst []byte, keyspace, key string) []byte {
 	return append(append(append(append(dst, layout.Name), keyspace...), 0), key...)
@@ -139,10 +147,10 @@ func bounds(req *coord.ScanRequest) (lower, upper []byte) {
 	return slices.MaxFunc(lowers, bytes.Compare), slices.MinFunc(uppers, bytes.Compare)
 }
 
-// Walk passes the positions of a scan by name to visit, in order, until visit returns false or fails.
+// Walk passes the entries of a scan by name to visit, in order, until visit returns false or fails.
 // A prefix that visit adds to req.Skip applies from the next key on.
 // Walk fails with coord.ErrIndexIncomplete unless the index is complete.
-func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit func(coord.Position) (more bool, err error)) error {
+func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit Visitor) error {
 	if !x.Complete() {
 		return coord.ErrIndexIncomplete
 	}
@@ -169,15 +177,56 @@ func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit func(coord.P
 			valid = pass(appendEntry(nil, req.Keyspace, req.Skip[i]))
 			continue
 		}
-		if len(it.Value()) != 8 {
-			return fmt.Errorf("decode an index entry of tenant %q: %w", req.Keyspace, coord.ErrCorrupt)
+		at, head, err := x.decode(req.Keyspace, key, it.Value())
+		if err != nil {
+			return err
 		}
-		if more, err := visit(coord.Position{
-			Token: ring.Token(binary.BigEndian.Uint64(it.Value())), Keyspace: req.Keyspace, Key: key,
-		}); err != nil || !more {
+		more, err := visit(at, head)
+		if err != nil || !more {
 			return err
 		}
 		valid = next()
+	}
+	return layout.Explain(it.Error())
+}
+
+// WalkHeads passes the entries of all keyspaces to visit, by keyspace and then by name, until visit returns false or
+// fails. The walk begins at the keyspace and key of from, and omits the entries that have outlived their records.
+//
+// WalkHeads fails with coord.ErrIndexIncomplete unless all records have heads, also if damage voids them meanwhile.
+// If r is a snapshot, the heads must have been complete since it was taken.
+func (x *Index) WalkHeads(r pebble.Reader, from coord.Position, visit Visitor) error {
+	generation := x.generation.Load()
+	if !x.Heads.Complete() {
+		return coord.ErrIndexIncomplete
+	}
+	it, err := layout.NewIter(r, appendEntry(nil, from.Keyspace, from.Key), []byte{layout.Name + 1})
+	if err != nil {
+		return err
+	}
+	defer it.Close()
+
+	keyspace := from.Keyspace
+	for it.First(); it.Valid(); it.Next() {
+		keyspaceBytes, key, _ := bytes.Cut(it.Key()[1:], []byte{0})
+		if keyspace != string(keyspaceBytes) { // Neighbours share the string, which saves allocations.
+			keyspace = string(keyspaceBytes)
+		}
+		at, head, err := x.decode(keyspace, string(key), it.Value())
+		if err != nil {
+			return err
+		}
+		if x.generation.Load() != generation {
+			return coord.ErrIndexIncomplete
+		}
+		if head == nil {
+			continue
+		}
+
+		more, err := visit(at, head)
+		if err != nil || !more {
+			return err
+		}
 	}
 	return layout.Explain(it.Error())
 }

@@ -199,6 +199,7 @@ func (w *Writer) maintenance(c coord.MaintenanceStats) {
 	w.Gauge("coordinator_oldest_dead_record_age_seconds",
 		"Age of the oldest tombstone, expired value or ended lease that the last collection has left.",
 		c.OldestDead.Seconds())
+	w.jobs("coordinator_job_progress_ratio", c.Jobs)
 }
 
 // ReportStatus sets the source of the metrics for operations in flight, storage nodes and maintenance.

@@ -1,6 +1,8 @@
 package metrics
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 	"time"
 
@@ -61,6 +63,7 @@ func (w *Writer) storage(s coord.NodeStats) {
 	w.Gauge("storage_tree_bytes", "Size of the tables in use.", float64(s.TableBytes))
 	w.Gauge("storage_name_index_complete", "1 once the node can list keys in the order of their names, else 0.",
 		oneIf(s.IndexedByName))
+	w.jobs("storage_job_progress_ratio", s.Jobs)
 	w.Gauge("storage_snapshots_open", "Snapshots that backups are reading.", float64(s.Snapshots.Open))
 	w.Counter("storage_snapshots_total", "Snapshots taken for backups.", s.Snapshots.Taken)
 	w.seconds("storage_snapshot_pause_seconds_total", "Time for which writes have waited while snapshots were taken.",
@@ -77,6 +80,14 @@ func (w *Writer) storage(s coord.NodeStats) {
 	w.Gauge("storage_block_cache_bytes", "Memory of cached blocks.", float64(s.BlockCacheBytes))
 	w.Counter("storage_block_cache_hits_total", "Blocks found in memory.", s.BlockCacheHits)
 	w.Counter("storage_block_cache_misses_total", "Blocks read from disk.", s.BlockCacheMisses)
+}
+
+// jobs writes a gauge with the progress of each background job. The label is not "job", which Prometheus sets itself.
+func (w *Writer) jobs(metric string, progress coord.JobProgress) {
+	family := w.family(metric, "gauge", "Part of a background job's current pass that is done, 0 to 1.")
+	for _, name := range slices.Sorted(maps.Keys(progress)) {
+		family.sample("", progress[name], label("name", name))
+	}
 }
 
 func oneIf(b bool) float64 {
