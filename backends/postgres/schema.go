@@ -11,10 +11,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/coord"
 )
 
 //go:embed migrations/1_tables.sql
 var tables string
+
+//go:embed migrations/2_drop_unused.sql
+var dropUnused string
 
 // schema returns the table definitions of this build, for the connection's current Postgres schema.
 func (s settings) schema() sqlstore.Schema {
@@ -22,6 +26,7 @@ func (s settings) schema() sqlstore.Schema {
 	return sqlstore.Schema{
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
+			{ClusterVersion: coord.ClusterVersion4, Script: dropUnused},
 		}, s.later...),
 		// Functions such as to_regclass use a cache, which may miss tables created while this process
 		// waited for the lock.

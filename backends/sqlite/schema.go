@@ -8,10 +8,14 @@ import (
 	sqlite3 "modernc.org/sqlite/lib"
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/coord"
 )
 
 //go:embed migrations/1_tables.sql
 var tables string
+
+//go:embed migrations/2_drop_unused.sql
+var dropUnused string
 
 // applicationID marks a file as PairDB metadata. The first migration stores the id, whose bytes spell "PRDB".
 const applicationID = 0x50524442
@@ -21,6 +25,7 @@ func newSchema(later ...sqlstore.Migration) sqlstore.Schema {
 	return sqlstore.Schema{
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
+			{ClusterVersion: coord.ClusterVersion4, Script: dropUnused},
 		}, later...),
 		Exists: "SELECT 1 FROM sqlite_schema WHERE name = $1",
 		Run:    func(tx sqlstore.Tx, script string) error { return tx.Exec(script) },

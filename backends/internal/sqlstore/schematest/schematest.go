@@ -36,12 +36,12 @@ func addition() sqlstore.Migration {
 
 // renaming is a migration with which this build cannot work.
 func renaming() sqlstore.Migration {
-	return sqlstore.Migration{ClusterVersion: next, Script: "ALTER TABLE hints RENAME COLUMN coordinator TO author"}
+	return sqlstore.Migration{ClusterVersion: next, Script: "ALTER TABLE backlogs RENAME COLUMN ranges TO bitmap"}
 }
 
 const (
 	added   = "SELECT owner, name FROM tenants, owners"
-	renamed = "SELECT author FROM hints"
+	renamed = "SELECT bitmap FROM backlogs"
 )
 
 // Run runs the tests. Each test calls database to get an empty database.
@@ -62,6 +62,17 @@ func Run(t *testing.T, database func(*testing.T) Build) {
 			test(f)
 		})
 	}
+
+	t.Run("the tables of release 0.3.0 stay until version 4", func(t *testing.T) {
+		f := fixture{T: t, build: database(t)}
+		f.store, f.db = f.open()
+		f.must(f.raise(f.store, coord.ClusterVersion3))
+		f.want("SELECT node FROM hints", true)
+		f.must(f.raise(f.store, coord.ClusterVersion4))
+		f.want("SELECT node FROM hints", false)
+		f.want("SELECT id FROM idempotency_records", false)
+		f.must(f.store.Ping(t.Context()))
+	})
 }
 
 // fixture is a database with a topology and a tenant, which this build has open.

@@ -1,0 +1,21 @@
+-- Removes what only releases up to 0.3.0 use.
+
+-- Dropping a trigger locks its table. Changes of tenants lock the topology first, and reads of tenants lock it last.
+-- So waiting for either table while holding the other could deadlock. The statement's timeout ends the loop.
+DO $lock$ BEGIN
+    LOOP
+        BEGIN
+            LOCK TABLE topology;
+            LOCK TABLE tenants NOWAIT;
+            EXIT;
+        EXCEPTION WHEN lock_not_available THEN
+            PERFORM pg_catalog.pg_sleep(0.02);
+        END;
+    END LOOP;
+END $lock$;
+
+DROP TRIGGER IF EXISTS announce ON topology;
+DROP TRIGGER IF EXISTS announce ON tenants;
+DROP FUNCTION IF EXISTS announce_topology(), announce_tenant();
+DROP TABLE IF EXISTS hints, idempotency_records;
+UPDATE backlogs SET hints = 0, size = 0;
