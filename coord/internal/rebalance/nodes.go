@@ -129,6 +129,11 @@ func (r *Rebalancer) addNode(
 		if err := cmp.Or(check(t), topology.CheckDescription(t, n, who)); err != nil {
 			return coord.TopologyStep{}, err
 		}
+		if t.Cluster == "" { // The first node must be able to join the cluster that this change founds.
+			if err := who.Supports.CheckEpoch(r.cluster.Identity.Self().Supports.Newest.FirstEpoch()); err != nil {
+				return step, fmt.Errorf("%w: node %q: %w", coord.ErrMigrationConflict, n.ID, err)
+			}
+		}
 		begun = coord.Migration{}
 		known := t.Node(n.ID)
 		switch {

@@ -69,6 +69,16 @@ func TestNodeOfANewClusterDoesNotJoinAnEmptyStore(t *testing.T) {
 	})
 }
 
+func TestNodeOfAnOlderReleaseFoundsNoCluster(t *testing.T) {
+	older := coord.ClusterVersions{Oldest: 1, Newest: coord.NewestClusterVersion - 1}
+	run(t, cluster.Config{Supports: older}, func(w world) {
+		_, err := w.start().Engine().Members.AddNode(w.Context(), w.Node("n1").Registration())
+		if !errors.Is(err, coord.ErrClusterVersion) || w.Topology().Version != 0 {
+			t.Errorf("got %v and the topology %+v, want ErrClusterVersion and none", err, w.Topology())
+		}
+	})
+}
+
 // overtaken is a metadata store that calls a function after each complete read of the catalog.
 type overtaken struct {
 	coord.Metadata
