@@ -17,6 +17,7 @@ import (
 const (
 	indexStepRecords = 1024
 	indexStepBytes   = 512 << 10
+	indexStepShare   = 512 // A node with little memory reads only this fraction of its memory.
 )
 
 // index is a structure on disk that can be built from the records. Its functions run on the committer goroutine.
@@ -139,6 +140,7 @@ func (x *indexer) step() (read int64, err error) {
 	b := n.db.newBatch()
 	defer b.Close()
 	records := 0
+	maxBytes := min(indexStepBytes, n.opts.MemoryBytes/indexStepShare)
 	next, err := layout.EachRecord(n.db, x.next(), func(at coord.Position, stored []byte) (more bool) {
 		rec, err := decodeRecord(stored, n.records.ids.bytes)
 		if err != nil {
@@ -149,7 +151,7 @@ func (x *indexer) step() (read int64, err error) {
 		}
 		records++
 		read += int64(len(at.Key) + len(stored))
-		return records < indexStepRecords && read < indexStepBytes
+		return records < indexStepRecords && read < maxBytes
 	})
 	if err != nil {
 		return read, err

@@ -106,7 +106,11 @@ func scanRanges(c *replicaCase) {
 }
 
 func scanOlderNames(c *replicaCase) {
-	c.open()
+	if c.suite.OpenOld != nil {
+		c.r = c.suite.OpenOld(c.t)
+	} else {
+		c.open()
+	}
 	want := c.fill("t", "key", 100)
 	slices.SortFunc(want, coord.ByName.Compare)
 	early := byName("t")

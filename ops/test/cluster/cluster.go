@@ -55,6 +55,8 @@ type Config struct {
 	ScrubPeriod time.Duration
 	// Supports are the cluster versions of new storage nodes; default: those of this build.
 	Supports coord.ClusterVersions
+	// BeforeUpgrade makes Run found the cluster with the oldest cluster version, as the previous release did.
+	BeforeUpgrade bool
 	// Latency is the delay of every message, so that none overtakes another. Default: random.
 	Latency time.Duration
 	// ClusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
@@ -77,6 +79,8 @@ type Cluster struct {
 	Metadata *sqlite.Store
 	// Rand is seeded from Config.Seed. It is safe for concurrent use.
 	Rand *rand.Rand
+	// InterruptedUpgrade is set once FinishUpgradeAndCrash has crashed its node at the intended moment.
+	InterruptedUpgrade bool
 
 	config      Config
 	ctx         context.Context
@@ -116,6 +120,9 @@ func Try(t *testing.T, config Config, scenario func(*Cluster)) (err error) {
 		var running sync.WaitGroup
 		running.Go(func() { // Fatalf ends this goroutine
 			c.open(dir)
+			if config.BeforeUpgrade {
+				c.foundWithOldestVersion()
+			}
 			for range c.config.Coordinators {
 				c.AddCoordinator(nil)
 			}

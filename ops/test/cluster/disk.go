@@ -167,6 +167,7 @@ func (n *Node) Damage(token ring.Token) {
 	n.Crash()
 	n.corruptTable(token)
 	n.Start()
+	_, _ = n.scan() // A start does not read the records, and the scrub would take minutes to get there.
 	n.cluster.Until(n.ID+" notices the damage", func() bool { return n.Store().Stats().DamagedTables > 0 })
 }
 

@@ -583,3 +583,14 @@ var listingsAvoidIncompleteIndex = scenario{cluster.WithoutIndex(cluster.Config{
 }}
 
 func TestListingsAvoidIncompleteIndex(t *testing.T) { listingsAvoidIncompleteIndex.run(t) }
+
+func TestUpgradeSurvivesACrashWithHalfBuiltIndexes(t *testing.T) {
+	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
+		c.Start(cluster.Listings(12), cluster.Expiries(6), cluster.Leases(2))
+		time.Sleep(time.Second)
+		c.FinishUpgradeAndCrash(c.Node("n2"))
+		expect(c, "the node has crashed halfway", c.InterruptedUpgrade, true)
+		time.Sleep(time.Second)
+		c.Verify()
+	}}.run(t)
+}

@@ -79,10 +79,14 @@ func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 			config := cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, ClusterStore: seed%2 == 0}
 			config.Combined = seed%5 < 2
 			config.Stamps = true
+			config.BeforeUpgrade = upgrades(seed)
 			cluster.Run(t, config, randomFaults(seed, workloads))
 		})
 	}
 }
+
+// upgrades reports whether a run begins with the previous cluster version, and finishes the upgrade after one round.
+func upgrades(seed uint64) bool { return seed%7 == 3 }
 
 // randomFaults runs workloads through rounds of one topology change and up
 // to three faults. A round ends when its change has completed, so that no two
@@ -100,6 +104,9 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 		// Some faults let hardly any request succeed.
 		for round := 0; round < rounds || (round < 2*rounds && !enough()); round++ {
 			n.pause(time.Second)
+			if round == 1 && upgrades(seed) {
+				c.FinishUpgradeAndCrash(oneOf(n, c.Members()...))
+			}
 			n.misconfigure()
 			await := n.changeTopology()
 			undo := n.startBeside()

@@ -62,6 +62,18 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		} else if kind == withBadger {
 			wantNewChain(t, coordinator, release)
 		}
+
+		// The nodes index the release's records, and the store drops its unused tables.
+		listed := &pb.ListKeysRequest{TenantId: tenant}
+		before := must.Value(client.ListKeys(t.Context(), listed))(t).Keys
+		harness.Eventually(t, harness.StartTimeout, func() error {
+			_, err := client.FinishUpgrade(t.Context(), &pb.FinishUpgradeRequest{})
+			return err
+		})
+		after := must.Value(client.ListKeys(t.Context(), listed))(t).Keys
+		if len(after) == 0 || !slices.Equal(slices.Sorted(slices.Values(before)), after) {
+			t.Errorf("the keys are %q after the upgrade, and were %q", after, before)
+		}
 	}, except...)
 }
 
