@@ -2,20 +2,14 @@ package pebble
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
-	"fmt"
 	"sync/atomic"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/headcodec"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // storedVersion is the version that a node stores for a key.
@@ -121,65 +115,4 @@ func (c *cache) commit(e *entry) { c.Commit(new(scratch).key(&e.key), new(scratc
 
 func (c *cache) load(l resident.Load, e *entry) {
 	l.Add(new(scratch).key(&e.key), new(scratch).record(e))
-}
-
-const (
-	reloadEvery = 5 * time.Second
-	// After a reload of the cache, the node rests reloadRest times as long as the reload took.
-	reloadRest = 20
-)
-
-// keepCacheComplete reloads a cache that has evicted keys whenever all keys fit again, until the node is closed.
-func keepCacheComplete(n *Node) {
-	var rest time.Duration
-	for backoff.Sleep(n.background, reloadEvery+rest) {
-		began := time.Now()
-		totals := n.tree.Totals() // While the tree is being built, buildTree loads the cache.
-		if totals.Counted && n.records.cache.HasRoom(n.records.count.Load()-totals.Receipts, totals.Receipts) {
-			n.records.cache.DropAbsent()
-			err := loadCache(n, func() {}, func(coord.Position, *record) {})
-			if err != nil && n.Unavailable() == nil {
-				n.warn(fmt.Errorf("reload the key cache: %w", err))
-			}
-		}
-		rest = reloadRest * time.Since(began)
-	}
-}
-
-// loadCache fills the cache from a snapshot of the database, and passes every record to each. The function begin runs
-// on the committer, at the moment of the snapshot.
-func loadCache(n *Node, begin func(), each func(coord.Position, *record)) error {
-	// The snapshot and the load begin between the same two commits. Otherwise the load could bring back a version
-	// that a commit has replaced or dropped.
-	var snapshot *pebble.Snapshot
-	var load resident.Load
-	err := n.calls.run(context.Background(), 0, func() error {
-		snapshot = n.db.NewSnapshot()
-		load = n.records.cache.BeginLoad()
-		begin()
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	defer snapshot.Close()
-
-	visits := 0
-	err = n.records.walk(n.background, snapshot, coord.ScanRequest{Span: ring.Everything()},
-		func(at coord.Position, rec *record) (bool, error) {
-			each(at, rec)
-			n.records.cache.load(load, new(n.records.entryOf(at, rec)))
-			visits++
-			if visits%checkEvery == 0 {
-				time.Sleep(time.Millisecond) // The pause leaves processor time for reads and writes.
-			}
-			return true, nil
-		})
-	if err != nil {
-		return err
-	}
-
-	// Only a cache that has seen every record may conclude that a key which it lacks is absent.
-	load.Finish()
-	return nil
 }

@@ -29,7 +29,7 @@ type catalog struct {
 	checksum uint64
 }
 
-// storedTopology leaves the topology encoded, because only coordinators need to understand the topology.
+// storedTopology leaves the topology encoded, so that fields which this release does not know are kept.
 type storedTopology struct {
 	Stamp   coord.TopologyStamp `json:"stamp"`
 	Encoded []byte              `json:"encoded"`
@@ -209,6 +209,9 @@ func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if topology.Stamp.Epoch != c.topology.Stamp.Epoch || topology.Stamp.Cluster != c.topology.Stamp.Cluster {
+		n.treeKeeper.signal() // The ring may have changed.
+	}
 	c.topology = topology
 	for _, r := range updates {
 		c.put(r)

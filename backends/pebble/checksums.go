@@ -3,7 +3,6 @@ package pebble
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
@@ -17,6 +16,7 @@ const maxChecksumWork = 64 << 10
 
 // Checksums implements coord.Replica. The hash tree supplies the checksums of leaves that lie wholly in a token range.
 // The rest of each range is read from the database, and so is everything while the tree is still being built.
+// A range of the ring has no such rest.
 func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted",
@@ -75,20 +75,4 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		}
 	}
 	return all, n.epoch.check(req.Epoch) // Keys may have left the node meanwhile, if the ring has changed.
-}
-
-// buildTree builds the hash tree and fills the cache from a snapshot of the database, in the background.
-func (n *Node) buildTree() {
-	var counted *hashtree.Tree
-	begin := func() { counted = n.tree.Begin(time.Duration(n.records.committed.Load())) }
-	err := loadCache(n, begin, func(at coord.Position, rec *record) {
-		counted.Count(&at, &rec.head, rec.size)
-		n.forgetter.note(&at)
-	})
-	if err == nil {
-		n.tree.Complete(counted)
-		n.calls.post(n.committer.correctCount)
-	} else if n.Unavailable() == nil {
-		n.warn(fmt.Errorf("count the hash tree: %w", err))
-	}
 }

@@ -41,7 +41,7 @@ type committer struct {
 type batch struct {
 	changes     []change
 	byKey       map[coord.Position]int // byKey has the index in changes of each key that a call has changed.
-	treeChanges []hashtree.Change      // treeChanges go to the hash tree after the commit.
+	treeChanges []hashtree.Change      // treeChanges go to the hash tree and its log.
 
 	waiting   []*coord.Call // waiting has the calls that are finished after the commit.
 	responses []response    // responses[i] is what waiting[i] receives.
@@ -491,7 +491,7 @@ func (c *committer) commit() {
 	}
 	if err == nil { // Repair and watchers must see only what a crash cannot take back.
 		n.records.count.Add(created)
-		n.tree.Apply(c.batch.treeChanges, c.now.Clock)
+		n.tree.Apply(c.batch.treeChanges)
 		n.changes.Publish()
 	}
 
@@ -517,6 +517,7 @@ func (c *committer) writeBatch(b *layout.Batch) (created int64) {
 	for i := range c.batch.changes {
 		created += c.writeChange(b, &c.batch.changes[i])
 	}
+	n.tree.Log(b, c.batch.treeChanges)
 	n.changes.Trim(b)
 	if created != 0 {
 		b.PutNumber(layout.KeyCountKey, uint64(n.records.count.Load()+created))

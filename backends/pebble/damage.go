@@ -113,7 +113,7 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 			return err
 		}
 		err := n.excise(keys)
-		n.running.Go(n.buildTree) // The hash tree was emptied with the dependents, even if the excision has failed.
+		n.auditor.signal() // The hash tree was emptied with the dependents, even if the excision has failed.
 		if err != nil {
 			return layout.Explain(err)
 		}
@@ -179,17 +179,17 @@ func (n *Node) deleteDependents(keys pebble.KeyRange) error {
 		b.RemoveAll(layout.Change, layout.Watch)
 		n.changes.Clear()
 	}
+
+	// The deleted keys cannot be listed, so the hash tree and the cache start over.
+	n.tree.Invalidate(b)
 	if err := n.db.commit(b); err != nil {
 		return err
 	}
-
-	// The deleted keys cannot be listed, so the cache and the hash tree start over.
 	n.records.cache.Reset(false)
-	n.tree.Begin(time.Duration(n.records.committed.Load()))
 	return nil
 }
 
-// saveState writes everything that loadState reads, except the change log. saveState runs on the committer goroutine.
+// saveState writes everything that loadState reads, except the logs. saveState runs on the committer goroutine.
 func (n *Node) saveState(b *layout.Batch) {
 	n.disk.Write(b, n.disk.State())
 	b.PutNumber(layout.KeyCountKey, uint64(n.records.count.Load()))
@@ -199,6 +199,7 @@ func (n *Node) saveState(b *layout.Batch) {
 	b.PutNumber(layout.EpochKey, n.epoch.current.Load())
 	b.PutNumber(layout.PromiseKey, uint64(n.promises.Stored()))
 	b.PutNumber(layout.HorizonKey, uint64(n.forgetter.horizon.Load()))
+	n.auditor.save(b)
 	n.keyspaces.save(b)
 	n.names.Save(b)
 	b.PutJSON([]byte(layout.CatalogKey), n.catalog.topology)
@@ -210,23 +211,4 @@ func (n *Node) saveState(b *layout.Batch) {
 			b.PutNumber(string(layout.LowWaterKey(uint16(at))), uint64(mark))
 		}
 	}
-}
-
-// correctCount takes the number of keys from the hash tree, because dropDamaged cannot count the keys of
-// an unreadable range. Only the committer calls correctCount.
-func (c *committer) correctCount() error {
-	n := c.node
-	totals := n.tree.Totals()
-	if !totals.Counted {
-		return nil // Another rebuild of the tree has begun, and corrects the count at its end.
-	}
-	previous := n.records.count.Swap(totals.Keys)
-	if previous == totals.Keys {
-		return nil
-	}
-
-	b := n.db.newBatch()
-	defer b.Close()
-	b.PutNumber(layout.KeyCountKey, uint64(totals.Keys))
-	return n.db.commit(b)
 }

@@ -63,6 +63,7 @@ func (n *Node) commitFormats(epoch uint64, b *layout.Batch) error {
 		n.names.Entries.Begin(b, empty)
 	}
 	if version >= coord.ClusterVersion4 {
+		n.auditor.beginStoring(b)
 		n.names.Heads.Begin(b, empty)
 	}
 

@@ -19,18 +19,21 @@ func (n *Node) countExpired() {
 		return // The index has no entry between the two times, even if the clock was set back.
 	}
 
-	step := func() error {
-		reached, growth, err := n.expiries.Move(n.tree.Horizon(), to)
-		if err == nil {
-			n.tree.MoveHorizon(reached, growth)
-		}
-		return err
-	}
+	step := func() error { return n.moveHorizon(to) }
 	for n.tree.Horizon() != to {
 		if err := n.calls.run(context.Background(), 0, step); err != nil {
 			return // Pebble's event listener already reports a damaged file, so the error is dropped here.
 		}
 	}
+}
+
+// moveHorizon moves the hash tree's horizon one step towards a position. It runs on the committer goroutine.
+func (n *Node) moveHorizon(to expiry.Position) error {
+	reached, growth, err := n.expiries.Move(n.tree.Horizon(), to)
+	if err == nil {
+		n.tree.MoveHorizon(reached, growth)
+	}
+	return err
 }
 
 // reportExpired adds the values whose expiry is due to the change logs, in commits between which writes can run.

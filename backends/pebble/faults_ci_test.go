@@ -33,6 +33,7 @@ func storedState(t *testing.T, n *Node) map[string]string {
 		ns := it.Key()[0]
 		if !slices.Contains([]byte{
 			layout.Record, layout.Value, layout.Index, layout.Name, layout.Expiry, layout.Change, layout.Watch,
+			layout.Tree,
 		}, ns) {
 			state[string(it.Key())] = string(it.Value())
 		}
@@ -117,7 +118,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			for name, was := range before {
 				now, kept := after[name]
 				if !kept || (now != was && name != layout.KeyCountKey && name != layout.RunningKey &&
-					name != layout.DeletedKey) {
+					name != layout.DeletedKey && name != layout.AuditedKey) {
 					t.Errorf("damage at byte %d: state %q is %q, was %q", at, name, now, was)
 				}
 			}

@@ -110,6 +110,14 @@ func (f *forgetter) note(key *coord.Position) {
 	}
 }
 
+// noteKeyspaces learns from a hash tree that was just loaded or counted which keyspaces have stamped keys.
+func (f *forgetter) noteKeyspaces() {
+	keyspaces, _ := f.node.tree.StampedKeyspaces()
+	for _, keyspace := range keyspaces {
+		f.note(&coord.Position{Keyspace: keyspace, Key: coord.StampedPrefix})
+	}
+}
+
 func (f *forgetter) keyspaces() (names []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -100,6 +100,7 @@ func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 	b.RemoveAll(layout.LowWater, layout.Expiry, layout.Index, layout.Name,
 		layout.Record, layout.Value, layout.Change, layout.Watch)
 	b.PutNumber(layout.KeyCountKey, 0)
+	n.tree.Invalidate(b)
 	n.invalidateBackups(b)
 	if err := n.commitDisk(b, s.Wipe(uuid)); err != nil {
 		return false, err

@@ -213,6 +213,9 @@ func (k *keyspaceIndexes) Advance(b *layout.Batch, next []byte) {
 	k.save(b)
 	if len(next) == 0 {
 		b.Remove([]byte(layout.UnindexedKey))
+		// The tenants' sizes are recounted, because values may have expired while the expiry index was incomplete.
+		k.node.tree.Invalidate(b)
+		k.node.auditor.signal()
 	}
 }
 
@@ -222,8 +225,6 @@ func (k *keyspaceIndexes) Publish() {
 	if len(k.next) > 0 || !n.records.unindexed.Load() {
 		return
 	}
-	// The tenants' sizes are recounted, because values may have expired while the expiry index was incomplete.
-	n.running.Go(n.buildTree)
 
 	// The lock waits for running scans, whose iterators may still see the incomplete index.
 	n.content.Lock()

@@ -51,6 +51,10 @@ type Node struct {
 	expiries  *expiry.Index
 	reporter  expiry.Reporter
 
+	// The background work on the hash tree.
+	treeKeeper treeKeeper
+	auditor    auditor
+
 	// The data directory and its health.
 	db       *database
 	disk     *diskstate.Disk
@@ -156,11 +160,13 @@ func newNode(opts NodeOptions, m memory) *Node {
 			reads:  newQueue(opts.MaxQueuedCalls, m.readQueue),
 			scans:  scanslots.New(),
 		},
-		tree:      hashtree.New(m.treeBits(), m.treeEntries),
+		tree:      hashtree.New(m.treeLimits()),
 		space:     space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
 		content:   newDiskLock(),
 		lifecycle: lifecycle{failed: make(chan error, 1)},
 	}
+	n.treeKeeper = treeKeeper{node: n, wake: make(chan struct{}, 1)}
+	n.auditor = auditor{node: n, wake: make(chan struct{}, 1), requests: make(chan func())}
 	n.names = nameIndex{node: n}
 	n.keyspaces = keyspaceIndexes{node: n}
 	n.indexer = newIndexer(n)
@@ -225,6 +231,7 @@ func (n *Node) loadState() error {
 	if err != nil {
 		return err
 	}
+	n.treeKeeper.load(b)
 
 	// The incarnation is stored before the node serves a call, so that the next start gets a higher one.
 	b.PutNumber(layout.IncarnationKey, incarnation)
@@ -246,6 +253,7 @@ func (n *Node) loadNumbers() (err error) {
 	n.clock = nodeClock{incarnation: incarnation, ranBefore: ranBefore, sinceOpen: n.opts.Clock}
 
 	n.records.count.Store(int64(number(layout.KeyCountKey)))
+	n.auditor.load(number(layout.AuditedKey))
 	n.keyspaces.load(number(layout.UnindexedKey))
 	n.space.Deleted.Store(int64(number(layout.DeletedKey)))
 	n.forgetter.horizon.Store(int64(number(layout.HorizonKey)))
@@ -276,8 +284,10 @@ func (n *Node) start(m memory) {
 
 	n.running.Go(n.keepTime)
 	n.running.Go(n.maintain)
-	n.running.Go(n.buildTree)
-	n.running.Go(func() { keepCacheComplete(n) })
+	treeLoaded := n.tree.Totals().Counted
+	n.running.Go(func() { keepCacheComplete(n, treeLoaded) })
+	n.running.Go(n.auditor.run)
+	n.running.Go(n.treeKeeper.run)
 	n.running.Go(n.reclaim)
 	n.running.Go(n.scrub)
 	n.running.Go(n.indexer.run)

@@ -42,7 +42,7 @@ type NodeOptions struct {
 	// MaxClockOffset is how far a new write's timestamp may be ahead of Wall; default coord.DefaultMaxClockOffset.
 	MaxClockOffset time.Duration
 
-	// ScrubPeriod is how often each SSTable is read and checked for damage; default: a week.
+	// ScrubPeriod is how often each SSTable is checked for damage, and how often Node.Audit runs; default: a week.
 	ScrubPeriod time.Duration
 
 	// Wall is the wall clock; default time.Now.
@@ -145,8 +145,15 @@ func divideMemory(total int64) memory {
 	}
 }
 
-// treeBits chooses the number of leaves of the hash tree so that each leaf has room for about 16 keyspaces.
-func (m memory) treeBits() uint8 { return uint8(bits.Len(uint(m.treeEntries / 16))) }
+// treeLimits gives each leaf of the hash tree's grid room for about 16 keyspaces. To keep the ring's ranges apart,
+// the tree may borrow half of the key cache: a range without its own leaf is read in every round of repair.
+func (m memory) treeLimits() hashtree.Limits {
+	return hashtree.Limits{
+		Bits:        uint8(bits.Len(uint(m.treeEntries / 16))),
+		GridEntries: m.treeEntries,
+		MaxEntries:  m.treeEntries + int(m.keyCache/2/hashtree.EntryBytes),
+	}
+}
 
 // randomMemTable returns 60 to 100 % of the memtable size. Replicas get the same writes,
 // so replicas with equal memtables would all flush at the same moment.

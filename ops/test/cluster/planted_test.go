@@ -64,6 +64,8 @@ func TestPlantedBugs(t *testing.T) {
 		{"ReadCoversLaterReports", mutant.ReadCoversLaterReports, watchSeesLateCommit},
 		{"NewestIsCommitted", mutant.NewestIsCommitted, resyncOutlivesFailedDelete},
 		{"EvictedIsAbsent", mutant.EvictedIsAbsent, evictedKeysAreFound},
+		{"EdgeMovesNoKeys", mutant.EdgeMovesNoKeys, treeFollowsTheRing},
+		{"OverwriteNotLogged", mutant.OverwriteNotLogged, treeSurvivesPowerLoss},
 		{"LoadOverwrites", mutant.LoadOverwrites, loadYieldsToCommits},
 		{"MinorityIsCopied", mutant.MinorityIsCopied, copyHonoursPromises},
 		{"StoreTrusted", mutant.StoreTrusted, olderMetadataIsRestored},

@@ -1,44 +1,49 @@
-// Package hashtree keeps the checksums and sizes of a storage node's keys in memory, for anti-entropy and quotas.
+// Package hashtree keeps the checksums and sizes of a storage node's keys, for anti-entropy and quotas.
 //
-// A leaf covers the tokens that share a prefix. For each keyspace, a leaf stores the number of keys and the
-// exclusive or of their coord.VersionChecksum. Both can be added up in any order. So a commit updates a leaf
-// without reading other keys, and a snapshot can be counted in the background while commits continue.
+// A leaf covers a span of tokens. For each keyspace, a leaf stores the number of keys and the exclusive or of their
+// coord.VersionChecksum. Both can be added up in any order. So a commit updates a leaf without reading other keys,
+// and a Recount can run in the background while commits continue.
 //
-// A tree with too many entries merges the leaves in pairs. More of a narrow span must then be read from the database.
+// A leaf begins at each edge, which is the first token of a range of the ring. The checksums of a range therefore need
+// no record. A regular grid divides the leaves further, which helps repair to narrow a difference down.
+// A tree that outgrows its Limits gives up the grid first, and then the edges, one by one.
+//
+// The tree is in memory, and a log on disk restores it after a restart (see log.go).
+//
+// The invariant: after every commit, a counted tree and a complete log both equal a recount of the records.
 package hashtree
 
 import (
 	"slices"
-	"strings"
 	"sync"
-	"time"
-	"unique"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Tree is the hash tree of one node. Tree is safe for concurrent use.
+// Tree is the hash tree of one node. Any goroutine may read it. Only the goroutine that commits may change it, or use
+// its log. A method that takes a batch has its effect at once, because a node stops if a commit fails.
 type Tree struct {
-	maxEntries int
+	mu sync.Mutex
+	counts
+	recounts []*Recount // recounts are in progress, and receive the commits too.
 
-	mu      sync.Mutex
-	bits    uint8 // bits is the length of the prefix that the tokens of a leaf share.
-	leaves  [][]leafEntry
-	spare   []leafEntry // spare is preallocated room, from which each empty leaf takes its first entry.
-	entries int
-	totals  Totals
-	// sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
-	sizes map[string]*coord.Usage
-	// Values that expire before this position in the expiry index do not count as live bytes.
-	horizon expiry.Position
-
-	since    time.Duration // since is the node's uptime at the last commit in the snapshot that the tree is built from.
-	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
+	log log
 }
 
-// Totals describes all keys of a node. The numbers are too low, or even negative, while the tree is being built.
+// Limits bound the memory of a tree. An entry is one keyspace in one leaf.
+type Limits struct {
+	Bits        uint8 // The finest grid has 2^Bits leaves.
+	GridEntries int   // With more entries than GridEntries, the grid becomes coarser.
+	MaxEntries  int   // With more entries than MaxEntries, the last ranges of the ring share one leaf.
+}
+
+// EntryBytes is the memory that one keyspace takes in one leaf.
+const EntryBytes = 24
+
+// Totals describes all keys of a node. The numbers are too low, or even negative, until the tree is counted.
 type Totals struct {
 	Counted  bool // Counted is set once the tree covers all keys of the database.
 	Keys     int64
@@ -47,29 +52,11 @@ type Totals struct {
 	Internal int64 // Internal counts the keys for which coord.IsInternalKey holds.
 }
 
-type leafEntry struct {
-	keyspace unique.Handle[string]
-	keys     int64
-	sum      uint64
-}
-
-// EntryBytes is the memory that one keyspace takes in one leaf.
-const EntryBytes = 24
-
-// New returns a hash tree with 2^bits leaves, which reports no sizes or checksums until Complete or Empty is called.
-func New(bits uint8, maxEntries int) *Tree {
-	t := &Tree{maxEntries: maxEntries, bits: bits}
-	t.clear()
-	return t
-}
-
-// clear removes all entries and makes the tree incomplete. The caller holds t.mu.
-func (t *Tree) clear() {
-	t.totals = Totals{}
-	t.leaves = make([][]leafEntry, 1<<t.bits)
-	t.sizes = make(map[string]*coord.Usage)
-	t.spare = nil
-	t.entries = 0
+func (t *Totals) add(other Totals) {
+	t.Keys += other.Keys
+	t.Bytes += other.Bytes
+	t.Receipts += other.Receipts
+	t.Internal += other.Internal
 }
 
 // KeyBytes estimates the disk space of a key with its metadata and a value of the given length.
@@ -77,10 +64,28 @@ func KeyBytes(key *coord.Position, value int) int64 {
 	return int64(coord.HeadBytes + len(key.Keyspace) + len(key.Key) + value)
 }
 
-// usage returns what a version adds to the size of the keyspace. The caller holds t.mu.
-func (t *Tree) usage(key *coord.Position, h *coord.Head, value int) coord.Usage {
-	return expiry.Usage(key.Key, h, value, h.Expires != 0 &&
-		(expiry.Position{At: h.Expires, Key: *key}).Compare(t.horizon) < 0)
+// Change is what a commit does to one key. A zero coord.Head stands for an absent key. The sizes are lengths of values.
+type Change struct {
+	Key                   *coord.Position
+	Before, After         *coord.Head
+	SizeBefore, SizeAfter int
+}
+
+// New returns a tree that is not counted yet. It reports no sizes or checksums until Load, Adopt or Empty.
+func New(limits Limits) *Tree {
+	return &Tree{counts: oneLeaf(limits), log: log{due: make(chan struct{}, 1), moved: sizes{}}}
+}
+
+// Apply adds the changes of a commit that is durable. The commit has included them by Log.
+func (t *Tree) Apply(changes []Change) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range changes {
+		t.apply(&changes[i])
+	}
+	for _, r := range t.recounts {
+		r.follow(changes)
+	}
 }
 
 // MoveHorizon sets the point before which values count as expired, and adds the given bytes to the keyspaces' sizes.
@@ -88,8 +93,9 @@ func (t *Tree) MoveHorizon(to expiry.Position, by map[string]coord.Usage) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.horizon = to
-	for name, bytes := range by {
-		t.resize(name, bytes)
+	t.sizes.addAll(by)
+	if t.log.active {
+		t.log.moved.addAll(by)
 	}
 }
 
@@ -100,183 +106,56 @@ func (t *Tree) Horizon() expiry.Position {
 	return t.horizon
 }
 
-// resize adds a change in usage, which may be negative, to the named keyspace's totals. The caller holds t.mu.
-func (t *Tree) resize(name string, by coord.Usage) {
-	if by == (coord.Usage{}) {
-		return
-	}
-	size := t.sizes[name]
-	if size == nil {
-		size = new(coord.Usage)
-		t.sizes[strings.Clone(name)] = size
-	}
-	size.Add(by, 1)
-	if *size == (coord.Usage{}) {
-		delete(t.sizes, name)
-	}
-}
-
-// add adds keys and a checksum to a keyspace's entry in the leaf of a token. The caller holds t.mu.
-func (t *Tree) add(token ring.Token, name string, keys int64, sum uint64) {
-	t.addToLeaf(t.leaf(token), name, keys, sum)
-	for t.entries > t.maxEntries && t.bits > 0 {
-		t.widen()
-	}
-}
-
-func (t *Tree) addToLeaf(at int, name string, keys int64, sum uint64) {
-	leaf := t.leaves[at]
-	i, found := find(leaf, name)
-	if !found {
-		if cap(leaf) == 0 {
-			leaf = t.firstEntry()
-		}
-		leaf = slices.Insert(leaf, i, leafEntry{keyspace: unique.Make(name)})
-		t.leaves[at] = leaf
-		t.entries++
-	}
-	e := &leaf[i]
-	e.keys += keys
-	e.sum ^= sum
-	if e.keys == 0 && e.sum == 0 {
-		t.entries--
-		t.leaves[at] = slices.Delete(leaf, i, i+1)
-	}
-}
-
-// firstEntry returns room for a leaf's first keyspace. Most leaves never need more, so many share one allocation.
-func (t *Tree) firstEntry() []leafEntry {
-	if len(t.spare) == 0 {
-		t.spare = make([]leafEntry, 256)
-	}
-	room := t.spare[:0:1]
-	t.spare = t.spare[1:]
-	return room
-}
-
-func (t *Tree) leaf(token ring.Token) int { return int(uint64(token) >> (64 - t.bits)) }
-
-// span returns the tokens of a leaf.
-func (t *Tree) span(leaf int) ring.Span {
-	shift := 64 - t.bits
-	first := uint64(leaf) << shift
-	return ring.Span{First: ring.Token(first), Last: ring.Token(first + (1<<shift - 1))}
-}
-
-// widen merges the hash tree's leaves in pairs, so that each leaf covers twice as many tokens.
-func (t *Tree) widen() {
-	narrow := t.leaves
-	t.bits--
-	t.leaves = make([][]leafEntry, 1<<t.bits)
-	for i := range t.leaves {
-		t.leaves[i] = narrow[2*i]
-		for _, e := range narrow[2*i+1] {
-			t.entries--
-			t.addToLeaf(i, e.keyspace.Value(), e.keys, e.sum)
-		}
-	}
-}
-
-// Change is what a commit does to one key. A zero coord.Head stands for an absent key. The sizes are lengths of values.
-type Change struct {
-	Key                   *coord.Position
-	Before, After         *coord.Head
-	SizeBefore, SizeAfter int
-}
-
-// Apply adds the changes of a commit, given with the node's running time at the commit. A commit is ignored if the
-// snapshot that the tree is built from contains the commit.
-func (t *Tree) Apply(changes []Change, at time.Duration) {
+// Invalidate forgets all counts, also on disk, and cancels all recounts. It belongs into every batch that removes
+// records without a Change.
+func (t *Tree) Invalidate(b *layout.Batch) {
+	t.DiscardLog(b)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if at <= t.since {
-		return
-	}
-	for i := range changes {
-		t.apply(&changes[i])
-	}
+	t.counts = t.blank()
+	t.recounts = nil
 }
 
-// Count adds a stored key to the temporary tree of a rebuild (see Begin). Count is not safe for concurrent use.
-func (t *Tree) Count(key *coord.Position, head *coord.Head, size int) {
-	t.apply(&Change{Key: key, Before: &coord.Head{}, After: head, SizeAfter: size})
-}
-
-func (t *Tree) apply(c *Change) {
-	var keys int64
-	var sum uint64
-	if c.Before.Exists() {
-		keys--
-		sum ^= coord.VersionChecksum(c.Key.Key, c.Before)
-		t.totals.Bytes -= KeyBytes(c.Key, c.SizeBefore)
-	}
-	if c.After.Exists() {
-		keys++
-		sum ^= coord.VersionChecksum(c.Key.Key, c.After)
-		t.totals.Bytes += KeyBytes(c.Key, c.SizeAfter)
-	}
-	t.totals.Keys += keys
-	if !coord.IsStampedKey(c.Key.Key) { // Replicas drop stamped keys at different times, and need no repair for that.
-		t.add(c.Key.Token, c.Key.Keyspace, keys, sum)
-	}
-	growth := t.usage(c.Key, c.After, c.SizeAfter)
-	growth.Add(t.usage(c.Key, c.Before, c.SizeBefore), -1)
-	t.resize(c.Key.Keyspace, growth)
-	if coord.IsReceiptKey(c.Key.Key) {
-		t.totals.Receipts += keys
-	}
-	if coord.IsInternalKey(c.Key.Key) {
-		t.totals.Internal += keys
-	}
-}
-
-// Begin starts to rebuild the tree from a database snapshot, given the node's running time at the
-// snapshot's last commit.
-// The caller adds the snapshot's records to the returned tree with Count, and then passes that tree to Complete.
-func (t *Tree) Begin(since time.Duration) *Tree {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.clear()
-	t.since = since
-	t.snapshot = New(t.bits, t.maxEntries)
-	t.snapshot.horizon = t.horizon
-	return t.snapshot
-}
-
-// Empty resets the tree to an empty database.
+// Empty follows Invalidate if no record is left, and makes the tree counted.
 func (t *Tree) Empty() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.clear()
-	t.snapshot = nil
 	t.totals.Counted = true
+	t.log.signal()
 }
 
-// Complete ends a rebuild by adding the tree that Begin has returned, unless Begin or Empty has been called since.
-func (t *Tree) Complete(counted *Tree) {
+// SetEdges replaces the edges, which are sorted and distinct. The leaves on both sides of a former edge are merged.
+// A new edge within an empty leaf takes effect at once, and the others are left to NextSplit.
+func (t *Tree) SetEdges(b *layout.Batch, edges []ring.Token) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if counted != t.snapshot {
-		return
+	t.edges = edges[:min(len(edges), t.limits.GridEntries)] // Even an empty leaf takes memory.
+	t.mergeLeaves()
+	cuts := t.cutEmptyLeaves(t.edges)
+	if len(cuts) > 0 && t.log.active {
+		t.beginRecord().cuts(cuts)
+		t.log.put(b)
 	}
-	t.snapshot = nil
-	for t.bits > counted.bits {
-		t.widen()
+}
+
+// NextSplit finds the first edge above a token that still lies within a leaf, and for which there is memory.
+// It returns the part of that leaf before the edge. The caller recounts that span, and calls Split.
+func (t *Tree) NextSplit(above ring.Token) (span ring.Span, found bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.totals.Counted {
+		return span, false
 	}
-	for at, leaf := range counted.leaves {
-		first := counted.span(at).First
-		for _, e := range leaf {
-			t.add(first, e.keyspace.Value(), e.keys, e.sum)
+
+	from, _ := slices.BinarySearch(t.edges, above)
+	for _, edge := range t.edges[from:] {
+		leaf := &t.leaves[t.leafOf(edge)]
+		fits := t.entries+len(leaf.entries) <= t.limits.MaxEntries
+		if edge > above && leaf.first != edge && fits {
+			return ring.Span{First: leaf.first, Last: edge - 1}, true
 		}
 	}
-	for name, size := range counted.sizes {
-		t.resize(name, *size)
-	}
-	t.totals.Keys += counted.totals.Keys
-	t.totals.Bytes += counted.totals.Bytes
-	t.totals.Receipts += counted.totals.Receipts
-	t.totals.Internal += counted.totals.Internal
-	t.totals.Counted = true
+	return span, false
 }
 
 // Totals returns the current totals.
@@ -286,33 +165,48 @@ func (t *Tree) Totals() Totals {
 	return t.totals
 }
 
-// LiveKeyspaces returns the keyspaces that have live keys. Keyspaces may be missing while the tree is being built.
-func (t *Tree) LiveKeyspaces() (names []string) {
+// ExcessBytes returns the memory that the tree takes beyond Limits.GridEntries.
+func (t *Tree) ExcessBytes() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for name, size := range t.sizes {
-		if size.Live != 0 {
-			names = append(names, name)
-		}
-	}
+	return int64(max(t.entries-t.limits.GridEntries, 0)) * EntryBytes
+}
+
+// LiveKeyspaces returns the keyspaces that have live keys. Keyspaces may be missing until the tree is counted.
+func (t *Tree) LiveKeyspaces() []string {
+	names, _ := t.keyspaces(func(size *coord.Usage) bool { return size.Live != 0 })
 	return names
 }
 
-// Sizes returns what each keyspace holds, or false while the tree is being built.
+// StampedKeyspaces returns the keyspaces that have stamped keys, or false if the tree is not counted.
+func (t *Tree) StampedKeyspaces() (names []string, known bool) {
+	return t.keyspaces(func(size *coord.Usage) bool { return size.Stamped != 0 })
+}
+
+func (t *Tree) keyspaces(match func(*coord.Usage) bool) (names []string, known bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, size := range t.sizes {
+		if match(size) {
+			names = append(names, name)
+		}
+	}
+	return names, t.totals.Counted
+}
+
+// Sizes returns what each keyspace holds, or false if the tree is not counted.
 func (t *Tree) Sizes(keyspaces []string) (sizes []coord.Usage, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	sizes = make([]coord.Usage, len(keyspaces))
 	for i, name := range keyspaces {
-		if size := t.sizes[name]; size != nil {
-			sizes[i] = *size
-		}
+		sizes[i] = t.sizes.of(name)
 	}
 	return sizes, t.totals.Counted
 }
 
 // Checksums adds the leaves that lie wholly within a token range to a Table, and returns the uncovered ends of the
-// range. While the tree is being built, the result is the whole range.
+// range. Until the tree is counted, the result is the whole range.
 func (t *Tree) Checksums(span ring.Span, into *Table) (rest []ring.Span) {
 	for from, more := span.First, true; more; {
 		from, rest, more = t.addLeaves(from, span.Last, into, rest)
@@ -320,23 +214,24 @@ func (t *Tree) Checksums(span ring.Span, into *Table) (rest []ring.Span) {
 	return rest
 }
 
-// leavesAtOnce is how many leaves Checksums adds up before releasing the lock for waiting commits.
-const leavesAtOnce = 1024
+// workAtOnce is about how many leaves and entries Checksums adds up before releasing the lock for waiting commits.
+const workAtOnce = 4096
 
-// addLeaves adds at most leavesAtOnce leaves to a Table, and returns the token at which to continue, if any.
+// addLeaves adds some leaves to a Table, and returns the token at which to continue, if any.
 func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (ring.Token, []ring.Span, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.totals.Counted {
 		return 0, append(rest, ring.Span{First: from, Last: last}), false
 	}
-	for range leavesAtOnce {
-		at := t.leaf(from)
+
+	work := 0
+	for at := t.leafOf(from); work < workAtOnce; at++ {
 		leaf := t.span(at)
 		if leaf.First < from || leaf.Last > last {
 			rest = append(rest, ring.Span{First: from, Last: min(leaf.Last, last)})
 		} else {
-			for _, e := range t.leaves[at] {
+			for _, e := range t.leaves[at].entries {
 				into.Add(e.keyspace.Value(), e.keys, e.sum)
 			}
 		}
@@ -344,50 +239,7 @@ func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (
 			return 0, rest, false
 		}
 		from = leaf.Last + 1
+		work += 1 + len(t.leaves[at].entries)
 	}
 	return from, rest, true
-}
-
-// find returns the index of a keyspace in a leaf, or the index at which to insert the keyspace.
-func find(leaf []leafEntry, name string) (int, bool) {
-	if len(leaf) == 1 && leaf[0].keyspace.Value() == name {
-		return 0, true // Most leaves have a single entry.
-	}
-	return slices.BinarySearchFunc(leaf, name, func(e leafEntry, name string) int {
-		return strings.Compare(e.keyspace.Value(), name)
-	})
-}
-
-// Table adds up the number of keys and the checksum of a token range, for each keyspace.
-type Table struct {
-	only      string
-	checksums map[string]coord.KeyspaceChecksum
-}
-
-// NewTable returns an empty table for the named keyspace, or for all keyspaces if the name is "".
-func NewTable(only string) *Table {
-	return &Table{only, map[string]coord.KeyspaceChecksum{}}
-}
-
-// Add adds a number of keys and the exclusive or of their checksums.
-func (t *Table) Add(keyspace string, keys int64, sum uint64) {
-	if t.only == "" || keyspace == t.only {
-		s := t.checksums[keyspace]
-		t.checksums[keyspace] = coord.KeyspaceChecksum{
-			Keyspace: keyspace, Keys: s.Keys + keys, Checksum: s.Checksum ^ sum,
-		}
-	}
-}
-
-// Take returns the checksums, sorted, and empties the table.
-func (t *Table) Take() coord.SpanChecksums {
-	checksums := make(coord.SpanChecksums, 0, len(t.checksums))
-	for _, s := range t.checksums {
-		if s.Keys != 0 {
-			checksums = append(checksums, s)
-		}
-	}
-	clear(t.checksums)
-	slices.SortFunc(checksums, func(a, b coord.KeyspaceChecksum) int { return strings.Compare(a.Keyspace, b.Keyspace) })
-	return checksums
 }

@@ -6,9 +6,13 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -49,108 +53,199 @@ func keyChange(p coord.Position, before, after coord.Head) Change {
 	return Change{&p, &before, &after, 10, 10}
 }
 
-// TestTreeAgainstNaive changes keys before and after the tree is completed from a snapshot,
-// with so little room that leaves are merged.
+// model drives a tree with its log, and a naive tree, by the same random changes.
+type model struct {
+	t    *testing.T
+	rng  *rand.Rand
+	db   *pebble.DB
+	tree *Tree
+	all  naiveTree
+}
+
+func newModel(t *testing.T, limits Limits) *model {
+	db := must.Value(pebble.Open("", &pebble.Options{FS: vfs.NewMem()}))(t)
+	t.Cleanup(func() { must.Succeed(t, db.Close()) })
+	m := &model{t: t, rng: rand.New(rand.NewPCG(1, 2)), db: db, tree: New(limits), all: naiveTree{}}
+	m.tree.EnableLog()
+	m.write(100)
+	r := m.recount(ring.Everything())
+	m.commit(func(b *layout.Batch) { m.tree.Adopt(b, r) })
+	m.checkpoint()
+	return m
+}
+
+func (m *model) commit(fill func(*layout.Batch)) {
+	b := layout.NewBatch(m.db)
+	defer b.Close()
+	fill(b)
+	must.Succeed(m.t, b.Commit(pebble.NoSync))
+}
+
+func (m *model) checkpoint() (steps int) {
+	for ; m.tree.CheckpointDue(); steps++ {
+		m.commit(func(b *layout.Batch) { m.tree.Checkpoint(b) })
+	}
+	return steps
+}
+
+// write creates, overwrites or removes keys in one commit.
+func (m *model) write(keys int) {
+	var changes []Change
+	for range keys {
+		p := coord.Position{Keyspace: fmt.Sprint("s", m.rng.IntN(4)), Key: fmt.Sprint("k", m.rng.IntN(300))}
+		p.Token = ring.KeyToken(p.Keyspace, p.Key)
+		before := m.all[p]
+		m.all[p] = head(1 + m.rng.Int64N(1<<40))
+		if m.rng.IntN(3) == 0 {
+			delete(m.all, p)
+		}
+		changes = append(changes, keyChange(p, before, m.all[p]))
+	}
+	m.commit(func(b *layout.Batch) { m.tree.Log(b, changes) })
+	m.tree.Apply(changes)
+}
+
+// recount counts a span in two parts, during writes.
+func (m *model) recount(span ring.Span) *Recount {
+	r := m.tree.Begin(span)
+	middle := span.First + (span.Last-span.First)/2
+	for _, part := range []ring.Span{{First: span.First, Last: middle}, {First: middle + 1, Last: span.Last}} {
+		snapshot := maps.Clone(m.all)
+		r.Cover(part.Last)
+		m.write(10)
+		for p, h := range snapshot {
+			if part.Contains(p.Token) {
+				r.Count(&p, &h, 10)
+			}
+		}
+	}
+	return r
+}
+
+// changeRing replaces all edges by new ones.
+func (m *model) changeRing(count int) {
+	edges := make([]ring.Token, count)
+	for i := range edges {
+		edges[i] = ring.Token(m.rng.Uint64())
+	}
+	slices.Sort(edges)
+	m.commit(func(b *layout.Batch) { m.tree.SetEdges(b, edges) })
+	for span, found := m.tree.NextSplit(0); found; span, found = m.tree.NextSplit(0) {
+		r := m.recount(span)
+		m.commit(func(b *layout.Batch) { m.tree.Split(b, r) })
+		m.tree.End(r)
+	}
+}
+
+func (m *model) restart() {
+	old := m.tree
+	m.tree = New(old.limits)
+	m.tree.EnableLog()
+	m.commit(func(b *layout.Batch) {
+		m.tree.SetEdges(b, old.edges)
+		must.Succeed(m.t, m.tree.Load(m.db, b, int64(len(m.all))))
+	})
+}
+
+// checkRanges compares the ranges before the edges with the naive tree, and returns how many have needed records.
+func (m *model) checkRanges() (uncovered int) {
+	var first ring.Token
+	for _, edge := range m.tree.edges {
+		span := ring.Span{First: first, Last: edge - 1}
+		keyspace := []string{"", "s1"}[m.rng.IntN(2)]
+		got, left := checksumsOf(m.tree, span, keyspace, m.all)
+		if want := m.all.checksums(span, keyspace); !slices.Equal(got, want) {
+			m.t.Fatalf("span %x, keyspace %q: got %+v, want %+v", span, keyspace, got, want)
+		}
+		uncovered += min(len(left), 1)
+		first = edge
+	}
+	return uncovered
+}
+
+func (m *model) checkCounts() {
+	tree := m.tree
+	var bytes, live int64
+	for p := range m.all {
+		bytes += KeyBytes(&p, 10)
+		if p.Keyspace == "s1" {
+			live += int64(len(p.Key) + 10)
+		}
+	}
+	if sizes, known := tree.Sizes([]string{"s1"}); !known || sizes[0].Live != live || tree.totals.Bytes != bytes {
+		m.t.Fatalf("size %+v and totals %+v, want %d and %d bytes", sizes, tree.totals, live, bytes)
+	}
+
+	entries := 0
+	for _, leaf := range tree.leaves {
+		entries += len(leaf.entries)
+	}
+	if entries != tree.entries || entries > tree.limits.MaxEntries || len(tree.leaves) > 1<<tree.bits+len(tree.edges) {
+		m.t.Fatalf("%d leaves have %d entries, of which %d are counted", len(tree.leaves), entries, tree.entries)
+	}
+}
+
+// TestTreeAgainstNaive mixes writes, new rings, steps of checkpoints and restarts, with less and less room.
 func TestTreeAgainstNaive(t *testing.T) {
-	const seed = 20_261_125
-	t.Logf("seed %d", seed)
-	for _, maxEntries := range []int{1 << 20, 300, 8} {
-		t.Run(fmt.Sprint("entries ", maxEntries), func(t *testing.T) {
-			rng := rand.New(rand.NewPCG(seed, uint64(maxEntries)))
-			live := New(12, maxEntries)
-			all := naiveTree{}
-			at := time.Duration(0)
-			apply := func() {
-				at++
-				keyspace := fmt.Sprint("s", rng.IntN(4))
-				key := fmt.Sprint("k", rng.IntN(1000))
-				p := coord.Position{Token: ring.KeyToken(keyspace, key), Keyspace: keyspace, Key: key}
-				before := all[p]
-				after := head(int64(at))
-				if before.Exists() && rng.IntN(3) == 0 {
-					after = coord.Head{}
-					delete(all, p)
-				} else {
-					all[p] = after
+	const edges = 10
+	for _, tc := range []struct {
+		name      string
+		limits    Limits
+		uncovered int
+	}{
+		{"a checkpoint takes several steps", Limits{Bits: 15, GridEntries: 650, MaxEntries: 1000}, 0},
+		{"the grid is coarse", Limits{Bits: 8, GridEntries: 200, MaxEntries: 1000}, 0},
+		{"only the ranges fit", Limits{Bits: 8, GridEntries: edges, MaxEntries: 4 * (edges + 1)}, 0},
+		{"most ranges fit", Limits{Bits: 8, GridEntries: edges, MaxEntries: 4 * (edges - 2)}, 3},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			m := newModel(t, tc.limits)
+			for range 60 {
+				m.write(40)
+				switch m.rng.IntN(6) {
+				case 0:
+					m.changeRing(edges)
+				case 1:
+					m.restart()
+				default:
+					m.commit(func(b *layout.Batch) { m.tree.Checkpoint(b) })
 				}
-				live.Apply([]Change{keyChange(p, before, after)}, at)
-			}
-			check := func() {
-				t.Helper()
-				for range 50 {
-					a := ring.Token(rng.Uint64())
-					b := ring.Token(rng.Uint64())
-					span := ring.Span{First: min(a, b), Last: max(a, b)}
-					if rng.IntN(4) == 0 {
-						span = ring.Everything()
-					}
-					keyspace := []string{"", "s1", "none"}[rng.IntN(3)]
-					got, left := checksumsOf(live, span, keyspace, all)
-					if want := all.checksums(span, keyspace); !slices.Equal(got, want) {
-						t.Fatalf("span %x, keyspace %q: got %+v, want %+v", span, keyspace, got, want)
-					}
-					if len(left) > 2 || (span == ring.Everything() && len(left) > 0) {
-						t.Fatalf("span %x: %x are left", span, left)
-					}
+
+				if uncovered := m.checkRanges(); uncovered > tc.uncovered {
+					t.Fatalf("%d ranges need records, want at most %d", uncovered, tc.uncovered)
 				}
+				m.checkCounts()
+				must.Succeed(t, VerifyLog(m.db, m.tree.LogSummary()))
 			}
-			for range 500 {
-				apply()
-			}
-			snapshot := maps.Clone(all)
-			counted := live.Begin(at)
-			// A commit in the snapshot may be reported late.
-			live.Apply([]Change{
-				keyChange(coord.Position{Token: 1, Keyspace: "late", Key: "late"}, coord.Head{}, head(1)),
-			}, at)
-			for range 500 {
-				apply()
-			}
-			_, left := checksumsOf(live, ring.Everything(), "", nil)
-			if len(left) != 1 || left[0] != ring.Everything() {
-				t.Fatalf("before it is complete, %x of everything are left", left)
-			}
-			for p, h := range snapshot {
-				counted.Count(&p, &h, 10)
-			}
-			live.Complete(counted)
-			check()
-			for range 500 {
-				apply()
-			}
-			check()
-			var bytes int64
-			want := map[string]int64{"none": 0}
-			for p := range all {
-				bytes += KeyBytes(&p, 10)
-				want[p.Keyspace] += int64(len(p.Key) + 10)
-			}
-			names := slices.Collect(maps.Keys(want))
-			got, known := live.Sizes(names)
-			if !known || !slices.EqualFunc(names, got, func(name string, size coord.Usage) bool {
-				return size.Live == want[name]
-			}) {
-				t.Errorf("the keyspaces %q have the sizes %d, want %v", names, got, want)
-			}
-			if got := live.Totals(); got.Bytes != bytes || !got.Counted {
-				t.Errorf("%d bytes are counted, want %d", got.Bytes, bytes)
-			}
-			entries := 0
-			for _, leaf := range live.leaves {
-				entries += len(leaf)
-			}
-			if entries != live.entries || entries > max(maxEntries, len(live.sizes)) {
-				t.Errorf("%d entries, %d are counted, of %d keyspaces, at most %d are wanted",
-					entries, live.entries, len(live.sizes), maxEntries)
-			}
-			for p, h := range all {
-				at++
-				live.Apply([]Change{keyChange(p, h, coord.Head{})}, at)
-			}
-			if live.entries != 0 || live.totals.Bytes != 0 || len(live.sizes) != 0 {
-				t.Errorf("without keys there are %d entries, %d bytes and %d sizes",
-					live.entries, live.totals.Bytes, len(live.sizes))
-			}
+			r := m.recount(ring.Everything())
+			must.Succeed(t, m.tree.Summary().Compare(r.Summary()))
 		})
+	}
+}
+
+func TestCheckpointsFollowTheChanges(t *testing.T) {
+	m := newModel(t, Limits{Bits: 4, GridEntries: 100, MaxEntries: 100})
+	checkpoints := 0
+	for range 300 {
+		m.write(100)
+		checkpoints += m.checkpoint()
+	}
+	m.restart()
+	if checkpoints < 2 || checkpoints > 4 || m.tree.CheckpointDue() {
+		t.Errorf("%d checkpoints have left a log of %d bytes", checkpoints, m.tree.log.bytes)
+	}
+}
+
+func TestMalformedRecordsCauseNoPanic(t *testing.T) {
+	m := newModel(t, Limits{Bits: 2, GridEntries: 100, MaxEntries: 100})
+	m.tree.log.record.cuts([]ring.Token{1, 2})
+	record := m.tree.log.record.bytes
+	for at := range record {
+		flipped := slices.Clone(record)
+		flipped[at] ^= byte(1 + m.rng.IntN(255))
+		for _, malformed := range [][]byte{record[:at], flipped} {
+			d := decoder{counts: oneLeaf(m.tree.limits)}
+			_ = d.replay(malformed) // Some changes give another valid record.
+		}
 	}
 }

@@ -24,6 +24,7 @@ const (
 	Index    = 'k' // Index lists the keys of each keyspace, so that one tenant can be scanned alone.
 	Name     = 'n' // Name lists the keys of each keyspace in the order of names.
 	Expiry   = 'e' // Expiry lists the values by expiry time.
+	Tree     = 'h' // Tree holds the log from which a start restores the hash tree.
 	Watch    = 'w' // Watch holds the sequence number at which the change log of each watched keyspace begins.
 	Change   = 'c' // Change holds the change logs.
 	Mark     = 'b' // Mark holds the marks of backups, and which tombstones were dropped.
@@ -42,6 +43,7 @@ const (
 	LostGenerationKey = "mforfeited"
 	RunningKey        = "mrunning"
 	DeletedKey        = "mdeleted"
+	AuditedKey        = "maudited"
 	SyncedKey         = "msynced"
 	UnindexedKey      = "munindexed"
 	NamedKey          = "mnamed"

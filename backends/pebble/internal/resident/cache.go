@@ -34,6 +34,8 @@ type Cache struct {
 	seed   maphash.Seed
 	shards []shard
 	loads  atomic.Uint64
+	bytes  int64
+	lent   atomic.Int64 // lent is the part of bytes that the shards must leave unused.
 }
 
 // shardBytes is the largest size of a shard, and so limits how long compacting a shard's memory blocks the shard.
@@ -42,7 +44,7 @@ const shardBytes = 256 << 10
 // New returns an empty cache that grows up to the given size. Every lookup misses at first.
 // The function rank must always give the same result for a key.
 func New(bytes int64, rank func(key []byte) Rank) *Cache {
-	c := &Cache{seed: maphash.MakeSeed(), shards: make([]shard, bytes/shardBytes+1)}
+	c := &Cache{seed: maphash.MakeSeed(), shards: make([]shard, bytes/shardBytes+1), bytes: bytes}
 	for i := range c.shards {
 		c.shards[i].seed = c.seed
 		c.shards[i].limit = int(bytes / int64(len(c.shards)))
@@ -50,6 +52,25 @@ func New(bytes int64, rank func(key []byte) Rank) *Cache {
 		c.shards[i].lacks = everything()
 	}
 	return c
+}
+
+// Capacity returns the size up to which the cache may grow.
+func (c *Cache) Capacity() int64 { return c.bytes - c.lent.Load() }
+
+// Lend sets how much of its memory the cache leaves to others, up to a half. Calls must not overlap.
+func (c *Cache) Lend(bytes int64) {
+	step := c.bytes/32 + 1 // Rounding up to a step saves repacking the shards for each small change.
+	bytes = min((bytes+step-1)/step*step, c.bytes/2)
+	before := c.lent.Swap(bytes)
+	if before == bytes {
+		return
+	}
+	c.each(func(s *shard) {
+		s.limit = int(c.Capacity() / int64(len(c.shards)))
+		if cap(s.cells)+slotBytes*len(s.slots) > s.limit {
+			s.repack(0)
+		}
+	})
 }
 
 // lock returns the locked shard of a key, and the key's hash.

@@ -1,16 +1,15 @@
 package resident
 
-// Load fills a cache from a snapshot of the database, while commits continue.
+// Load fills a cache from the database, while commits continue.
 //
-// A key that was committed after the snapshot is in the shard, even if the commit removed the key, so Add ignores the
-// snapshot's outdated record. An eviction breaks that guarantee, so Add also ignores what may have been evicted.
+// A key that was committed after BeginLoad is in the shard, even if the commit removed the key, so Add ignores an
+// outdated record. An eviction breaks that guarantee, so Add also ignores what may have been evicted.
 type Load struct {
 	cache *Cache
 	id    uint64
 }
 
-// BeginLoad starts to fill the cache from a snapshot, and cancels any earlier Load. No commit may happen between
-// the snapshot and this call.
+// BeginLoad starts to fill the cache, and cancels any earlier Load. No commit may be in progress.
 func (c *Cache) BeginLoad() Load {
 	l := Load{c, c.loads.Add(1)}
 	c.each(func(s *shard) {
@@ -20,7 +19,7 @@ func (c *Cache) BeginLoad() Load {
 	return l
 }
 
-// Add adds a record of the snapshot.
+// Add adds a record that was read after BeginLoad.
 func (l Load) Add(key []byte, r Record) {
 	s, hash := l.cache.lock(key)
 	defer s.mu.Unlock()
@@ -33,12 +32,37 @@ func (l Load) Add(key []byte, r Record) {
 	}
 }
 
-// Finish tells the shards that they lack only what they have evicted. The caller must have added the whole snapshot.
+// Finish tells the shards that they lack only what they have evicted. The caller must have added all records,
+// or have called Omit.
 func (l Load) Finish() {
 	l.cache.each(func(s *shard) {
 		if s.load == l.id {
 			s.load = 0
 			s.lacks = s.evicted
+		}
+	})
+}
+
+// Full reports whether no shard accepts further ordinary keys, because it has evicted some or the Load is cancelled.
+func (l Load) Full() bool {
+	for i := range l.cache.shards {
+		s := &l.cache.shards[i]
+		s.mu.Lock()
+		full := s.load != l.id || s.evicted.ordinary
+		s.mu.Unlock()
+		if !full {
+			return false
+		}
+	}
+	return true
+}
+
+// Omit records that the caller will not add the remaining ordinary keys, nor the guests, which have at most a rank.
+func (l Load) Omit(guests Rank) {
+	l.cache.each(func(s *shard) {
+		if s.load == l.id {
+			s.evicted.ordinary = true
+			s.evicted.add(guests)
 		}
 	})
 }

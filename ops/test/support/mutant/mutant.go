@@ -107,6 +107,8 @@ const (
 	ReadCoversLaterReports
 	NewestIsCommitted
 	LoadOverwrites
+	EdgeMovesNoKeys
+	OverwriteNotLogged
 	EvictedIsAbsent
 	MinorityIsCopied
 	NoHold

@@ -1,0 +1,32 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// With this many keys and virtual nodes, some ranges of the new ring begin within a leaf that has keys.
+var treeFollowsTheRing = scenario{
+	cluster.Config{Nodes: 1, ReplicationFactor: 1, VirtualNodes: 64, ScrubPeriod: 1000 * time.Hour},
+	func(c *cluster.Cluster) {
+		c.Fill("k", 400, "v")
+		c.Await(c.Add(c.NewNode()))
+		c.Must(c.Node("n1").Store().Audit(c.Context()))
+	},
+}
+
+func TestTreeFollowsTheRing(t *testing.T) { treeFollowsTheRing.run(t) }
+
+var treeSurvivesPowerLoss = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
+	n := c.Node("n1")
+	c.Fill("k", 10, "old")
+	c.Fill("k", 10, "new")
+	n.Restart()
+	_, err := n.Store().Sizes(c.Context(), []string{cluster.Tenant})
+	c.Must(err)
+	c.Must(n.Store().Audit(c.Context()))
+}}
+
+func TestTreeSurvivesPowerLoss(t *testing.T) { treeSurvivesPowerLoss.run(t) }
