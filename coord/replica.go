@@ -359,6 +359,13 @@ type ScanRequest struct {
 	// transaction in Keyspace, even those that arrive later.
 	Claim    Since
 	ClaimFor time.Duration
+
+	// Journal makes a scan by token return up to Limit entries of ScanPage.Journal for Keyspace and Span, and no items.
+	// That reads nothing from the disk. Nodes of release 0.3.0 ignore Journal and Tokens.
+	Journal bool
+	// Tokens, unless empty, lets a scan by token of one Keyspace leave out the keys at all other tokens.
+	// There are at most MaxScanPage tokens, in ascending order.
+	Tokens []ring.Token
 }
 
 // Skips reports whether a key begins with a prefix in r.Skip.
@@ -394,6 +401,20 @@ type ScanPage struct {
 	// Visited is how many names of ScanRequest.Keyspace the node has looked at, listed or not.
 	// Nodes of release 0.3.0 and earlier report 0.
 	Visited int
+	// ReadBytes is the size of the records that a scan by token has visited. Nodes of release 0.3.0 report 0.
+	ReadBytes int64
+
+	// Journal has the recent changes that the node still remembers, in any order (see ScanRequest.Journal).
+	// It is valid only if HasJournal is set. The node then also honours ScanRequest.Tokens.
+	Journal    []JournalEntry
+	HasJournal bool
+}
+
+// JournalEntry is a node's latest change at a token. It only suggests where replicas differ, and proves nothing.
+type JournalEntry struct {
+	Token    ring.Token
+	Checksum uint32        // Checksum is the lower half of the VersionChecksum.
+	Age      time.Duration // Age is the node's running time since the change.
 }
 
 // ScanItem is one key that a replica holds, possibly as a tombstone.

@@ -66,4 +66,6 @@ type SnapshotStats struct {
 	Taken  uint64
 	Lost   uint64        // Lost counts the snapshots that the node has ended without being asked to.
 	Paused time.Duration // Paused is how long the node has held its commits, in total.
+	// JournalMisses counts the incremental scans of a keyspace that had to read unchanged records too.
+	JournalMisses uint64
 }

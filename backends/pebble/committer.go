@@ -596,6 +596,7 @@ func (c *committer) writeChange(b *layout.Batch, ch *change) (created int64) {
 		c.noteDrop(b, ch)
 	}
 	n.pins.NoteChange(key, &before.head, &after.head, before.changedAt, c.now.Clock)
+	n.journal.note(ch, c.now)
 	c.writeRecord(b, ch)
 	created = c.writeKeyIndexes(b, ch)
 

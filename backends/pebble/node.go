@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
+	"github.com/pairdb/coordinator/backends/pebble/internal/journal"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
@@ -65,6 +66,7 @@ type Node struct {
 	snapshots snapshot.Table
 	history   snapshot.History
 	pins      *snapshot.Pins
+	journal   nodeJournal
 
 	// What coordinators have told the node, and what the node has promised them.
 	epoch         epochState
@@ -147,6 +149,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		return nil, err
 	}
 
+	n.journal = nodeJournal{Journal: journal.New(n.clock.incarnation, m.journal), records: &n.records}
 	n.start(m)
 	return n, nil
 }
@@ -485,6 +488,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.IndexedByName = n.names.Complete()
 	s.Jobs = n.jobs.Progress()
 	s.Snapshots = n.snapshots.Stats()
+	s.Snapshots.JournalMisses = n.journal.misses.Load()
 
 	var readBytes, writeBytes int64
 	s.QueuedReads, readBytes = n.calls.reads.length()

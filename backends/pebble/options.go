@@ -127,6 +127,7 @@ type memory struct {
 	memTable    uint64 // memTable is the size of one memtable. The block cache borrows the room of unused memtables.
 	blockCache  int64
 	keyCache    int64
+	journal     int64
 	writeQueue  int64
 	readQueue   int64
 	treeEntries int
@@ -135,10 +136,12 @@ type memory struct {
 func divideMemory(total int64) memory {
 	working := min(total, workingBytes)
 	rest := total - working
+	journal := total / 32
 	return memory{
 		memTable:    uint64(working / 4 / memTables),
 		blockCache:  working/32 + rest/4,
-		keyCache:    working/2 + rest/4*3,
+		keyCache:    working/2 + rest/4*3 - journal,
+		journal:     journal,
 		writeQueue:  max(working/8, MinMemoryBytes/4),
 		readQueue:   working / 16,
 		treeEntries: int(working / 32 / hashtree.EntryBytes),

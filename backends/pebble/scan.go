@@ -163,6 +163,10 @@ func checkScan(req *coord.ScanRequest) error {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Limit)
 	}
+	if len(req.Tokens) > coord.MaxScanPage || !ascending(req.Tokens) {
+		return fmt.Errorf("%w: %w: a scan takes at most %d tokens, in ascending order",
+			coord.ErrReplicaRejected, coord.ErrInvalidRequest, coord.MaxScanPage)
+	}
 	if req.Order == coord.ByToken {
 		return nil
 	}
@@ -188,7 +192,7 @@ func (n *Node) scan(
 	b.page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
 
 	if req.Order == coord.ByToken {
-		err := n.records.walk(ctx, r, b.walk, b.visit)
+		err := n.journal.fillPage(ctx, r, &b)
 		return b.page, err
 	}
 	err := n.names.walk(ctx, &b.walk, b.visit)
@@ -233,6 +237,9 @@ func (b *pageBuilder) visit(at coord.Position, rec *record) (more bool, err erro
 
 	// Records that are not listed cost work too. Without this limit, a page with few matches could read the whole disk.
 	b.visits++
+	if req.Order == coord.ByToken {
+		page.ReadBytes += int64(coord.HeadBytes + len(at.Key) + len(rec.value))
+	}
 	if at.Keyspace == req.Keyspace {
 		page.Visited++ // A tenant must neither pay for the keys of others, nor learn their number.
 	}

@@ -70,6 +70,7 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 		{"a scan stops when its context ends", scanCancelled},
 		{"a scan includes short values on request", scanValues},
 		{"a scan since a moment finds what was stored after it", scanSince},
+		{"the journal names a changed key, and a scan finds it by its token", scanJournal},
 		{"a call whose deadline has passed gets no response", deadlinePassed},
 		{"what does not fit in the queue is rejected and has no effect", fullQueue},
 		{"describe says who the node is", describe},

@@ -172,6 +172,24 @@ func scanCancelled(c *replicaCase) {
 	}
 }
 
+func scanJournal(c *replicaCase) {
+	c.open()
+	v := version(now(), "c1", "value")
+	c.apply("t", "first", v)
+	c.apply("other", "first", v)
+	page := c.scanned(coord.ScanRequest{Keyspace: "t", Journal: true})
+	checksum := uint32(coord.VersionChecksum("first", &v.Head))
+	if !page.HasJournal || len(page.Journal) != 1 || page.Journal[0].Checksum != checksum {
+		c.t.Fatalf("scan of the journal: %+v", page)
+	}
+
+	c.apply("t", "second", v)
+	page = c.scanned(coord.ScanRequest{Keyspace: "t", Tokens: []ring.Token{page.Journal[0].Token}})
+	if len(page.Items) != 1 || page.Items[0].Position.Key != "first" || page.ReadBytes == 0 {
+		c.t.Errorf("scan of one token: %+v", page)
+	}
+}
+
 // scanSince stores old versions late, because only the time of storing counts.
 func scanSince(c *replicaCase) {
 	c.open()

@@ -289,6 +289,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		Brief: req.Brief, Delimiter: req.Delimiter, ForClient: req.ForClient, MaxVisited: uint32(req.MaxVisited),
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: int64(req.Claim), ClaimFor: int64(req.ClaimFor),
+		Journal: req.Journal, Tokens: convertTokens[uint64](req.Tokens),
 	})
 	if err != nil {
 		return coord.ScanPage{}, err
@@ -298,6 +299,10 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 	}
 	page.OldestUnlisted = time.Duration(resp.OldestUnlisted)
 	page.Visited = int(resp.Visited)
+	page.ReadBytes = resp.ReadBytes
+	if err := readJournal(&page, resp.Journal); err != nil {
+		return coord.ScanPage{}, malformed("scan %s: %v", c.opts.name(), err)
+	}
 	shared := new(stream.Strings)
 	for i, m := range resp.Items {
 		if m.Position == nil || m.Head == nil {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
@@ -309,6 +310,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		Snapshot: coord.SnapshotID(req.Snapshot), ForClient: req.ForClient, MaxVisited: int(req.MaxVisited),
 		Order: coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: coord.Since(req.Claim), ClaimFor: time.Duration(req.ClaimFor),
+		Journal: req.Journal, Tokens: convertTokens[ring.Token](req.Tokens),
 	})
 	if epoch := epochOf(err); epoch != 0 {
 		return &storagepb.ScanResponse{StaleEpoch: epoch}, nil
@@ -318,6 +320,8 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	}
 	resp := &storagepb.ScanResponse{Next: positionMessage(page.Next), At: momentMessage(page.At)}
 	resp.Visited = uint32(page.Visited)
+	resp.ReadBytes = page.ReadBytes
+	resp.Journal = journalMessage(&page)
 	if req.Brief {
 		resp.Brief = briefMessage(req, page.Items)
 		if sent := len(resp.Brief.Keys); sent < len(page.Items) {

@@ -70,6 +70,8 @@ func (w *Writer) storage(s coord.NodeStats) {
 		s.Snapshots.Paused.Seconds())
 	w.Counter("storage_snapshots_lost_total", "Snapshots that the node has ended before their backup did.",
 		s.Snapshots.Lost)
+	w.Counter("storage_journal_misses_total", "Incremental scans of a tenant that had to read unchanged keys too.",
+		s.Snapshots.JournalMisses)
 	w.Gauge("storage_key_cache_bytes", "Memory of cached heads and short values.", float64(s.KeyCache.Bytes))
 	w.Gauge("storage_key_cache_complete_ratio",
 		"Part of the key cache that has all its heads, 0 to 1. Below 1, writes read from tables.", s.KeyCache.Complete)
