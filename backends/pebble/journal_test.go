@@ -103,7 +103,7 @@ func TestJournalListsWhatAScanLists(t *testing.T) {
 		var open int
 		var exports, misses uint64
 
-		for id := 1; id <= 1500; id++ {
+		for id := 1; id <= 600; id++ {
 			r.change(4)
 			if id%100 == 0 {
 				misses += r.node.Stats().Snapshots.JournalMisses

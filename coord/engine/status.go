@@ -31,6 +31,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 	self := c.Cluster.Identity.Self()
 	maintenance := coord.MaintenanceStats{LeaseHolder: c.lease.held(), Repairs: c.Repairs.Stats()}
 	maintenance.Jobs = coord.JobProgress{}
+	c.Repairs.FillStats(&maintenance)
 	c.Members.FillStats(&maintenance)
 	c.collector.FillStats(&maintenance)
 	nodes := c.Cluster.NodeStates(v, c.handoff.Backlogs())

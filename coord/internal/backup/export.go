@@ -60,7 +60,7 @@ func (s *Service) reader(ctx context.Context, req *coord.ExportRequest) (reader,
 			return nil, err
 		}
 	}
-	return newSnapshotReader(req, s.options.Commit)
+	return newSnapshotReader(req, s.options.Commit, cluster.NewThrottle(s.options.CopyRate))
 }
 
 // checkCluster returns ErrInvalidRequest unless id is the cluster's id.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"golang.org/x/time/rate"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/ring"
@@ -20,6 +22,8 @@ type snapshotReader struct {
 	judge
 	cut  *coord.Snapshot
 	base *coord.BackupMark // base is nil unless the export is incremental.
+	// reads limits what the nodes read for an incremental export, which can be far more than they send.
+	reads *rate.Limiter
 
 	current, view *cluster.View    // view has the ring of the cut, and the connections of the View current.
 	nodes         []*cluster.Peer  // nodes have served the listing of the current page.
@@ -36,9 +40,10 @@ var (
 	errLeft     = fmt.Errorf("%w: it has left the cluster", coord.ErrSnapshotLost)
 )
 
-func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder) (*snapshotReader, error) {
+func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder, reads *rate.Limiter) (*snapshotReader, error) {
 	r := &snapshotReader{cut: req.Snapshot, judge: newJudge(decode, req.Verdicts), excluded: map[string]error{}}
 	r.snapshot = r.cut.Snapshot
+	r.reads = reads
 	if req.Since != nil {
 		r.base = r.cut.Base
 		if r.base == nil || r.base.Snapshot != req.Since.Snapshot {
@@ -68,10 +73,13 @@ func (r *snapshotReader) list(
 		return nil, nil, err
 	}
 	found, next := r.merge(r.view, tenant, responses)
-	if r.base != nil {
-		err = r.askUnchanged(tenant, found)
+	if r.base == nil {
+		return found, next, nil
 	}
-	return found, next, err
+	if err := cluster.Spend(ctx, r.reads, cluster.MostRead(responses)); err != nil {
+		return nil, nil, cluster.AbandonError(ctx)
+	}
+	return found, next, r.askUnchanged(tenant, found)
 }
 
 // scan asks the usable nodes for a page, and sets r.nodes.

@@ -149,6 +149,14 @@ const (
 	ScanValueBytes = 1 << 20
 )
 
+// MostRead returns the highest number of bytes that one node has read for its response.
+func MostRead(responses []ScanResponse) (bytes int64) {
+	for i := range responses {
+		bytes = max(bytes, responses[i].Page.ReadBytes)
+	}
+	return bytes
+}
+
 // Responders returns the nodes that have sent the responses.
 func Responders(responses []ScanResponse) (peers []*Peer) {
 	for _, r := range responses {

@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"math/bits"
 	"slices"
-
-	"golang.org/x/time/rate"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -23,7 +22,7 @@ type comparison struct {
 	keyspace string // keyspace restricts the comparison to one tenant, unless empty.
 	progress *coord.RepairProgress
 	silent   map[*cluster.Peer]bool // silent contains the replicas that did not respond to every call.
-	throttle *rate.Limiter
+	resumed  time.Time              // resumed is when the last pause ended.
 }
 
 func newComparison(r *Repairer, v *cluster.View, progress *coord.RepairProgress) *comparison {
@@ -32,6 +31,7 @@ func newComparison(r *Repairer, v *cluster.View, progress *coord.RepairProgress)
 
 // compare repairs the ranges of a batch whose replicas have different checksums.
 func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) error {
+	p.resumed = time.Now()
 	for i, responded := range p.v.Checksums(ctx, batch, p.keyspace, p.silent) {
 		s := &batch[i]
 		p.progress.Compared++
@@ -51,73 +51,124 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 			if keys, equal := cluster.CompareChecksums(responded, replicas, keyspace); !equal {
 				p.progress.Differed++
 				p.r.differed.Add(1)
-				if err := p.narrow(ctx, cluster.ReplicaRange{Span: s.Span, Replicas: replicas},
-					tenant, keys); err != nil {
+				// A silent replica would delay each further call. The range counts as skipped already.
+				replicas = slices.DeleteFunc(slices.Clone(replicas), func(replica *cluster.Peer) bool {
+					_, ok := responded[replica]
+					return !ok
+				})
+				stale := cluster.ReplicaRange{Span: s.Span, Replicas: replicas}
+				if err := p.repairRange(ctx, stale, tenant, keys); err != nil {
 					return err
 				}
 			}
 		}
 	}
-	return nil
+	return p.pace(ctx, 0)
+}
+
+// agree reports whether all replicas of a range respond with the same checksum for a tenant.
+func (p *comparison) agree(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) bool {
+	agreed := false
+	for _, responded := range p.v.Checksums(ctx, []cluster.ReplicaRange{s}, t.Keyspace, p.silent) {
+		_, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace)
+		agreed = equal && len(responded) == len(s.Replicas)
+	}
+	return agreed
 }
 
 // narrow recursively splits a token range whose replicas differ, until the parts can be compared key by key.
 func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant, keys int64) error {
+	// The nodes read a small range from disk to compute its checksums. Most of a large one is in their hash trees.
+	if err := p.pace(ctx, min(keys, splitInto*leafKeys)*assumedRecordBytes); err != nil {
+		return err
+	}
 	if keys <= leafKeys || s.Last-s.First < splitInto {
-		// The checksums are compared again, because the difference may have been a write in flight.
-		for _, responded := range p.v.Checksums(ctx, []cluster.ReplicaRange{s}, t.Keyspace, p.silent) {
-			if _, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace); equal &&
-				len(responded) == len(s.Replicas) {
-				return nil
-			}
+		if p.agree(ctx, s, t) {
+			return nil // The difference was a write in flight.
 		}
-		return p.reconcile(ctx, s, t)
+		return p.reconcile(ctx, s, t, p.scanOf(s, t))
 	}
-	parts := make([]cluster.ReplicaRange, 0, splitInto)
-	step := (s.Last-s.First)/splitInto + 1
-	for at := s.First; ; at += step {
-		last := min(at+step-1, s.Last)
-		if last < at { // The end of this part has overflowed past the highest token.
-			last = s.Last
-		}
-		parts = append(parts, cluster.ReplicaRange{Span: ring.Span{First: at, Last: last}, Replicas: s.Replicas})
-		if last == s.Last {
-			break
-		}
-	}
-	differing := map[int]int64{} // differing has the number of keys of each part that differs.
-	for i, responded := range p.v.Checksums(ctx, parts, t.Keyspace, p.silent) {
-		if keys, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace); !equal {
-			differing[i] = keys
-		}
-	}
+
+	parts := split(s)
+	differing := p.differing(ctx, parts, t)
 	if len(differing) == len(parts) && keys <= splitInto*leafKeys {
-		return p.reconcile(ctx, s, t) // Every key must be listed anyway, and full pages need fewer round trips.
+		// Every key must be listed anyway, and full pages need fewer round trips.
+		return p.reconcile(ctx, s, t, p.scanOf(s, t))
 	}
-	for _, i := range slices.Sorted(maps.Keys(differing)) {
-		if err := p.narrow(ctx, parts[i], t, differing[i]); err != nil {
+	for _, part := range differing {
+		if err := p.narrow(ctx, part.ReplicaRange, t, part.keys); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// reconcile lists a tenant's keys in a span on all replicas, and repairs the keys whose versions differ.
-func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) error {
-	req := coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, Limit: cluster.ScanPage}
+// split divides a range into about splitInto parts. It cuts at multiples of a power of two, where the leaves of the
+// nodes' hash trees end too. A cut within a leaf would make the nodes read that leaf's records.
+func split(s cluster.ReplicaRange) (parts []cluster.ReplicaRange) {
+	mask := ring.Token(1)<<bits.Len64(uint64(s.Last-s.First)/splitInto) - 1
+	for first := s.First; ; {
+		last := min(first|mask, s.Last)
+		parts = append(parts, cluster.ReplicaRange{Span: ring.Span{First: first, Last: last}, Replicas: s.Replicas})
+		if last == s.Last {
+			return parts
+		}
+		first = last + 1
+	}
+}
+
+// difference is a range whose replicas differ, with the highest number of keys that one of them has.
+type difference struct {
+	cluster.ReplicaRange
+	keys int64
+}
+
+// differing returns the parts in which a tenant's checksums differ.
+func (p *comparison) differing(ctx context.Context, parts []cluster.ReplicaRange, t *coord.Tenant) (all []difference) {
+	incomplete := false
+	for i, responded := range p.v.Checksums(ctx, parts, t.Keyspace, p.silent) {
+		incomplete = incomplete || len(responded) < len(parts[i].Replicas)
+		if keys, equal := cluster.CompareChecksums(responded, parts[i].Replicas, t.Keyspace); !equal {
+			all = append(all, difference{parts[i], keys})
+		}
+	}
+	if incomplete {
+		p.skip() // The stale replica may be the one that has not responded.
+	}
+	return all
+}
+
+// scanOf returns the request for the first page of a tenant's keys in a range.
+func (p *comparison) scanOf(s cluster.ReplicaRange, t *coord.Tenant) coord.ScanRequest {
+	return coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, Limit: cluster.ScanPage}
+}
+
+// reconcile runs a scan on all replicas of a range, and repairs the keys whose versions differ.
+func (p *comparison) reconcile(
+	ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant, req coord.ScanRequest,
+) error {
+	var read int64
 	for {
+		// The previous page is paid for only now, because nodes reject versions that were read too long ago.
+		if err := p.pace(ctx, read); err != nil {
+			return err
+		}
 		offerer := cluster.NewOfferer(p.v, s.Replicas)
 		responses, failure := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
 		for _, replica := range cluster.Without(s.Replicas, cluster.Responders(responses)) {
 			p.silent[replica] = true
 		}
-		if len(responses) < 2 {
+		if len(responses) < len(s.Replicas) {
 			p.skip()
+		}
+		if len(responses) < 2 {
 			return ctx.Err()
 		}
 		if errors.As(failure, new(*coord.StaleRingError)) {
 			return failure
 		}
+
+		read = cluster.MostRead(responses)
 		found, next := cluster.MergeScans(responses)
 		stale := slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return len(k.Holders) == len(responses) })
 		if len(stale) > repairWindow && req.ValueBytes == 0 {
@@ -135,7 +186,7 @@ func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *c
 		}
 		req.After = next
 		if req.After == nil {
-			return nil
+			return p.pace(ctx, read)
 		}
 	}
 }
@@ -198,7 +249,15 @@ func (p *comparison) count(ctx context.Context, repaired, bytes int64) error {
 	p.progress.Keys += repaired
 	p.progress.Bytes += bytes
 	p.r.repaired.Add(repaired)
-	return cluster.Spend(ctx, p.throttle, bytes)
+	return cluster.Spend(ctx, p.r.copies, bytes)
+}
+
+// pace lets busy clients go first, and waits as Options.CopyRate requires for bytes that a node reads.
+func (p *comparison) pace(ctx context.Context, bytes int64) error {
+	p.r.cluster.InFlight.Yield(ctx, time.Since(p.resumed))
+	err := cluster.Spend(ctx, p.r.reads, bytes)
+	p.resumed = time.Now()
+	return err
 }
 
 // skip counts a span that could not be compared or repaired completely.

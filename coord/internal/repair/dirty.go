@@ -19,6 +19,16 @@ func dirtySpan(r uint16) ring.Span {
 	return ring.Span{First: firstToken, Last: firstToken | (1<<width - 1)}
 }
 
+// widen extends a span to whole ranges of the ring, whose checksums the nodes have in memory.
+func widen(v *cluster.View, span ring.Span) ring.Span {
+	for _, r := range v.ReplicaRanges(ring.Everything(), 1) {
+		if r.Overlaps(span) {
+			span = ring.Span{First: min(span.First, r.First), Last: max(span.Last, r.Last)}
+		}
+	}
+	return span
+}
+
 // repairDirty repairs the ranges in which nodes have missed writes. A node's range is marked as clean only if that node
 // has taken part in the comparison. The ranges are in the metadata store, so in an outage the rounds must suffice.
 func (r *Repairer) repairDirty(ctx context.Context) error {
@@ -53,7 +63,7 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 			if p.Unavailable() != nil || v.Migration != nil {
 				return nil
 			}
-			span := ring.Span{First: dirtySpan(dirty[0]).First, Last: dirtySpan(dirty[n-1]).Last}
+			span := widen(v, ring.Span{First: dirtySpan(dirty[0]).First, Last: dirtySpan(dirty[n-1]).Last})
 			var progress coord.RepairProgress
 			silent, err := r.round(ctx, coord.RepairRequest{Span: span}, 0, &progress, func() {})
 			switch {

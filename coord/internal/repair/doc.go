@@ -6,6 +6,11 @@
 // the Repairer splits the range into 16 twice, lists about 400 keys, and repairs one key.
 // Dirty ranges, in which a node has missed writes, come first.
 //
+// If a node has missed one key in a hundred, nearly all parts differ, and splitting would read everything. So the
+// Repairer first compares the replicas' journals of recent changes, and repairs the keys on which those disagree, the
+// newest first. Journals are only a hint, because a restart empties them. The checksums decide whether a range is
+// repaired, and splitting finds whatever is left.
+//
 // The invariant: a repair copies a version that a majority holds, or is a quorum read with write-back. So it
 // never creates a version, and never overrules a Paxos promise with a version that
 // is not committed. Any number of coordinators may repair at once.

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -24,7 +26,7 @@ type Options struct {
 	Handoff *handoff.Handoff
 
 	RepairInterval time.Duration // RepairInterval is the time over which one comparison of all replicas is spread.
-	CopyRate       int64         // CopyRate limits repairs, in bytes per second.
+	CopyRate       int64         // CopyRate limits the reads and, separately, the copies, in bytes per second.
 }
 
 // Repairer compares replicas and repairs the differences. Repairer is safe for concurrent use.
@@ -32,6 +34,9 @@ type Repairer struct {
 	options Options
 	cluster *cluster.Cluster
 	kv      *kv.Executor
+
+	reads, copies *rate.Limiter           // All rounds share these limits.
+	done          atomic.Pointer[float64] // done is the finished share of the periodic round, or nil outside Run.
 
 	compared atomic.Int64
 	differed atomic.Int64
@@ -42,7 +47,17 @@ type Repairer struct {
 
 // New returns a Repairer that repairs keys through x.
 func New(c *cluster.Cluster, x *kv.Executor, options Options) *Repairer {
-	return &Repairer{options: options, cluster: c, kv: x}
+	return &Repairer{
+		options: options, cluster: c, kv: x,
+		reads: cluster.NewThrottle(options.CopyRate), copies: cluster.NewThrottle(options.CopyRate),
+	}
+}
+
+// FillStats adds the progress of the periodic round, if this coordinator runs it.
+func (r *Repairer) FillStats(stats *coord.MaintenanceStats) {
+	if done := r.done.Load(); done != nil {
+		stats.Jobs["repair"] = *done
+	}
 }
 
 // Stats returns the totals since the start.
@@ -56,19 +71,23 @@ func (r *Repairer) Stats() coord.RepairStats {
 const (
 	// leafKeys is the maximum number of keys in a span that is compared key by key. A larger span is split.
 	leafKeys = 512
-	// splitInto is the number of parts that a span is split into.
+	// splitInto is about the number of parts that a span is split into.
 	splitInto    = 16
 	repairWindow = 32
+	// assumedRecordBytes is charged for each key of a checksum, because nodes do not report what they read for it.
+	assumedRecordBytes = 1 << 10
 )
 
 // Run compares all replicas continuously until ctx ends.
 func (r *Repairer) Run(ctx context.Context) {
+	defer r.done.Store(nil)
 	for ctx.Err() == nil {
 		r.cluster.Report(ctx, "repair dirty ranges", r.repairDirty(ctx))
 		began := time.Now()
 		var progress coord.RepairProgress
+		report := func() { r.done.Store(new(float64(progress.Compared) / float64(progress.Spans))) }
 		_, err := r.round(ctx, coord.RepairRequest{Span: ring.Everything()},
-			r.options.RepairInterval, &progress, func() {})
+			r.options.RepairInterval, &progress, report)
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -92,7 +111,7 @@ func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 	}
 }
 
-// Repair compares replicas now, as fast as possible. callback receives the progress from time to time, and once
+// Repair compares replicas now, within Options.CopyRate. callback receives the progress from time to time, and once
 // at the end. Repair fails with ErrMigrationConflict while the topology changes.
 func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, callback func(coord.RepairProgress)) error {
 	if req.Tenant != "" {
@@ -104,6 +123,14 @@ func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, callback
 	_, err := r.round(ctx, req, 0, &progress, func() { callback(progress) })
 	callback(progress)
 	return err
+}
+
+// dueFirst rotates the ranges of a periodic round, so that each range has a fixed time within the interval.
+// A coordinator that restarts or takes over thus continues about where the last one stopped, without stored state.
+func dueFirst(all []cluster.ReplicaRange, now time.Time, interval time.Duration) []cluster.ReplicaRange {
+	elapsed := now.Sub(now.Truncate(interval))
+	first := int(float64(len(all)) * float64(elapsed) / float64(interval))
+	return slices.Concat(all[first:], all[:first])
 }
 
 // round compares the replicas of a span once. The argument "in" is the time to spread the work over, or 0 for full
@@ -128,9 +155,11 @@ func (r *Repairer) round(
 		return nil, err
 	}
 	all := v.ReplicaRanges(req.Span, slices.Max(factors))
+	if in > 0 {
+		all = dueFirst(all, r.cluster.Clock.Wall(), in)
+	}
 	progress.Spans = int64(len(all))
 	pass := newComparison(r, v, progress)
-	pass.throttle = cluster.NewThrottle(r.options.CopyRate)
 	if req.Tenant != "" {
 		t, err := r.cluster.Tenants.Cached(ctx, req.Tenant, v.Topology.TenantsEpoch)
 		if err != nil {
@@ -141,6 +170,9 @@ func (r *Repairer) round(
 	began := time.Now()
 	done := 0
 	for batch := range slices.Chunk(all, cluster.ChecksumBatch) {
+		if in > 0 && done == 0 {
+			callback() // The progress of the previous round must not stand for this one.
+		}
 		if err := pass.compare(ctx, batch); err != nil {
 			return nil, err
 		}

@@ -49,7 +49,8 @@ func TestOnlyWhatStaysDifferentIsListed(t *testing.T) {
 			r.listed = &listed
 			span.Replicas = append(span.Replicas, &cluster.Peer{Replica: r})
 		}
-		p := newComparison(&Repairer{}, &cluster.View{}, &coord.RepairProgress{})
+		r := New(new(cluster.Cluster), nil, Options{CopyRate: 1 << 30})
+		p := newComparison(r, &cluster.View{}, &coord.RepairProgress{})
 		err := p.narrow(t.Context(), span, &coord.Tenant{Keyspace: "space"}, 1)
 		if err != nil || listed.Load() != c.listed {
 			t.Errorf("%s: %d replicas were listed, want %d; error %v", name, listed.Load(), c.listed, err)

@@ -24,6 +24,7 @@ import (
 type disk struct {
 	vfs.FS
 	size atomic.Pointer[diskSize] // size is nil until Node.LimitDisk.
+	read atomic.Int64             // read counts the bytes that were read from tables.
 
 	mu      sync.Mutex
 	resumed chan struct{} // nil unless the disk is stalled
@@ -88,6 +89,27 @@ func (d *disk) endOfStall() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.resumed
+}
+
+// TableBytesRead returns how much the node has read from its tables since it started.
+func (n *Node) TableBytesRead() int64 { return n.running.Load().disk.read.Load() }
+
+func (d *disk) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := d.FS.Open(name, opts...)
+	if err != nil || !strings.HasSuffix(name, ".sst") {
+		return f, err
+	}
+	return tableFile{f, d}, nil
+}
+
+type tableFile struct {
+	vfs.File
+	disk *disk
+}
+
+func (f tableFile) ReadAt(b []byte, offset int64) (int, error) {
+	f.disk.read.Add(int64(len(b)))
+	return f.File.ReadAt(b, offset)
 }
 
 func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {

@@ -182,6 +182,9 @@ const (
 	LiveRecord
 	VerdictTwice
 	SkipsLocked
+	IgnoresRestart
+	IgnoresOverflow
+	ForgetsLocks
 	DropsEmpty
 	ScansFew
 	ScansOldRing
