@@ -352,8 +352,12 @@ type ScanRequest struct {
 	// Nodes of release 0.3.0 ignore MaxVisited.
 	MaxVisited int
 	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes.
-	// The page ends once the included values add up to ValueBytes.
+	// The page ends once these values add up to ValueBytes, even if ValueFilter leaves them out.
+	// A scan by name may also leave out a value that is replaced during the scan.
 	ValueBytes int
+	// ValueFilter lets a scan by name leave out values that another replica can supply.
+	// Nodes of release 0.3.0 ignore ValueFilter.
+	ValueFilter ValueFilter
 	// A nonzero Claim makes a scan by name claim its range up to the end of the page, for the time ClaimFor, as the
 	// exclusive Priority of a transaction. With a ClaimFor of 0, the scan lists nothing, and ends the claims of that
 	// transaction in Keyspace, even those that arrive later.
@@ -367,6 +371,18 @@ type ScanRequest struct {
 	// There are at most MaxScanPage tokens, in ascending order.
 	Tokens []ring.Token
 }
+
+// ValueFilter selects the values that a page of a scan includes.
+type ValueFilter uint8
+
+const (
+	// AllValues selects every value of up to ShortValueBytes.
+	AllValues ValueFilter = iota
+	// CheapValues selects the values that need no further read of the disk, as long as they are few or very short.
+	CheapValues
+	// NoValues selects none.
+	NoValues
+)
 
 // Skips reports whether a key begins with a prefix in r.Skip.
 func (r *ScanRequest) Skips(key string) bool {

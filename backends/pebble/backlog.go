@@ -14,7 +14,7 @@ import (
 // backlog holds the calls that a node has accepted and not finished yet.
 type backlog struct {
 	writes, reads *queue
-	inFlight      []*inFlight // inFlight has the calls in progress of the committer and of each reader.
+	inFlight      []*inFlight // inFlight has the calls in progress of the committer and of the readers.
 	scans         *scanslots.Slots
 }
 
@@ -88,6 +88,12 @@ type inFlight struct {
 func (f *inFlight) set(calls []*coord.Call) {
 	f.mu.Lock()
 	f.calls = calls
+	f.mu.Unlock()
+}
+
+func (f *inFlight) put(i int, call *coord.Call) {
+	f.mu.Lock()
+	f.calls[i] = call
 	f.mu.Unlock()
 }
 

@@ -28,6 +28,8 @@ type committer struct {
 	now   coord.Moment
 	batch batch
 
+	prefetcher prefetcher
+
 	key, record []byte // key and record are reusable buffers.
 
 	// Other goroutines read the following fields.
@@ -206,7 +208,9 @@ func (c *committer) process(calls []*coord.Call) {
 	c.tick()
 
 	var size int64
-	for _, call := range calls {
+	c.prefetcher.now = now
+	for i, call := range calls {
+		c.prefetcher.remaining = calls[i:]
 		switch {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
 			// The read was queued here only to have its epoch stored, which is done. read checks the deadline itself.
@@ -220,6 +224,7 @@ func (c *committer) process(calls []*coord.Call) {
 			}
 		}
 	}
+	c.prefetcher = prefetcher{}
 
 	if len(c.batch.waiting) > 0 {
 		n.space.Write(size) // A burst of writes could fill the disk between two periodic measurements.
@@ -304,8 +309,8 @@ func (c *committer) stateOf(call *coord.Call, key *coord.Position) (keyState, er
 		return keyState{current: ch.after, lowWater: max(lowWater, ch.lowWater), staged: true, change: at}, nil
 	}
 
-	current := &entry{key: c.node.records.keyOf(call)}
-	if err := c.load(current, valueLimitOf(call)); err != nil {
+	current, err := c.prefetcher.committed(c, call)
+	if err != nil {
 		return keyState{}, fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
 	return keyState{current: current, lowWater: lowWater}, nil

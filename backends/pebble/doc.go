@@ -2,7 +2,8 @@
 //
 // One goroutine, the committer, decides on all writes and commits the waiting writes together (group commit).
 // The heads of all keys, and then short values, stay in memory as far as the memory allows. A pool of readers
-// serves the remaining reads. The package internal/layout lists the stored keys.
+// serves the remaining reads. The uncached keys of one batch or page are read concurrently too.
+// The package internal/layout lists the stored keys.
 //
 // # Failures
 //

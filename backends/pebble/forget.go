@@ -188,7 +188,7 @@ func (f *forgetter) stage(keyspace string, end int64) {
 
 	firstKept := ""
 	scan := coord.ScanRequest{Keyspace: keyspace, Order: coord.ByName, Prefix: coord.StampedPrefix, Start: from}
-	err := n.names.Walk(n.db, &scan, func(at coord.Position, _ []byte) (bool, error) {
+	err := n.names.Walk(n.db, &scan, func(at coord.Position, head []byte) (bool, error) {
 		// The order by name is the order by end, so no key after a key that is too young may be dropped.
 		tooYoung := coord.StampOf(at.Key).End() > end
 		if tooYoung || len(c.batch.changes) == forgetBatch {
@@ -198,7 +198,7 @@ func (f *forgetter) stage(keyspace string, end int64) {
 
 		c.progress()
 		current := &entry{key: at}
-		if err := n.records.load(current, &c.key, headOnly); err != nil {
+		if err := n.names.resolve(current, head, &c.key, headOnly); err != nil {
 			return true, nil // A key that cannot be read is skipped, because its damaged range is deleted as a whole.
 		}
 		if current.head.Exists() { // The index entry may be stale.

@@ -37,7 +37,54 @@ func (x *nameIndex) decode(at *coord.Position, head []byte) (record, error) {
 	return rec, nil
 }
 
-// walk passes the records of a scan by name to a visitor. It looks a key up only for a value, or for a missing head.
+// Sending a cached value is cheaper than a further call if the value has at most tinyValueBytes, or as long as the
+// page has fewer than cheapPageBytes of values.
+const (
+	tinyValueBytes = 256
+	cheapPageBytes = 16 << 10
+)
+
+// valueLimitOfScan returns the size up to which a scan by name wants the next value, after some bytes of values.
+func valueLimitOfScan(req *coord.ScanRequest, valueBytes int) int {
+	switch {
+	case req.ValueBytes == 0 || req.ValueFilter == coord.NoValues:
+		return headOnly
+	case req.ValueFilter == coord.CheapValues && valueBytes >= cheapPageBytes:
+		return tinyValueBytes
+	}
+	return inlineBytes
+}
+
+// resolve fills in e with the durable version of e.key, given the head of the key's index entry. A value of up to
+// valueLimit bytes is included if it needs no further read of the database. A lease always has its value.
+func (x *nameIndex) resolve(e *entry, head []byte, buffer *[]byte, valueLimit int) error {
+	records := &x.node.records
+	isLease := coord.IsLeaseKey(e.key.Key)
+	if isLease {
+		valueLimit = inlineBytes // A scan reports the state of a lease, which is in the value.
+	}
+	if head == nil {
+		return records.load(e, buffer, valueLimit)
+	}
+	if valueLimit != headOnly {
+		if _, cached := records.cache.get(e, valueLimit); cached {
+			return nil
+		}
+	}
+
+	rec, _, err := decodeRecordHead(head, records.ids.bytes)
+	if err != nil {
+		return readError(e.key.Token, e.key.Keyspace, err)
+	}
+	// Pebble shows an entry before it is synced. The cache then has the previous version, which spares the wait.
+	if !records.isDurable(rec.stored) || (isLease && !rec.loaded) {
+		return records.load(e, buffer, valueLimit)
+	}
+	*e = records.entryOf(e.key, &rec)
+	return nil
+}
+
+// walk passes the records of a scan by name to a visitor, with the values that resolve finds.
 // A placeholder, and a record whose index entry is stale, have the zero head.
 func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visitor) error {
 	n := x.node
@@ -47,30 +94,19 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visit
 	var rec record
 
 	visits := 0
+	valueBytes := 0
 	return x.Walk(n.db, req, func(at coord.Position, head []byte) (more bool, err error) {
 		visits++
 		if visits%checkEvery == 0 && ctx.Err() != nil {
 			return false, ctx.Err()
 		}
 
-		// A scan reports the state of a lease, which is in the value, even if no values are asked for.
-		valueLimit := headOnly
-		if req.ValueBytes > 0 || coord.IsLeaseKey(at.Key) {
-			valueLimit = inlineBytes
+		e = entry{key: at}
+		if err := x.resolve(&e, head, &buffer, valueLimitOfScan(req, valueBytes)); err != nil {
+			return false, err
 		}
-		if head != nil {
-			rec, err = x.decode(&at, head)
-			if err != nil {
-				return false, err
-			}
-		}
-		if head == nil || (rec.size > 0 && rec.size <= valueLimit) {
-			e = entry{key: at}
-			if err := n.records.load(&e, &buffer, valueLimit); err != nil {
-				return false, err
-			}
-			rec = record{e.storedVersion, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changedAt}}
-		}
+		rec = record{e.storedVersion, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changedAt}}
+		valueBytes += len(rec.value)
 
 		// Tombstones are passed on, because they outvote stale values of other replicas. A placeholder hides no value.
 		// It still counts as a visit, so that the work for a page stays limited.
@@ -79,6 +115,28 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visit
 		}
 		return each(at, &rec)
 	})
+}
+
+// readValues concurrently reads the short values of the items with the given indexes.
+func (x *nameIndex) readValues(ctx context.Context, items []coord.ScanItem, unread []int) error {
+	lookups := make([]*lookup, len(unread))
+	for i, at := range unread {
+		lookups[i] = newLookup(items[at].Position, inlineBytes)
+	}
+	x.node.records.loadAll(lookups, ctx.Err)
+
+	for i, l := range lookups {
+		if l.err != nil {
+			return l.err
+		}
+		// The key may have changed since the walk, and the page must not pair a head with another version's value.
+		item := &items[unread[i]]
+		if l.loaded && !l.head.Stripped && l.head.Compare(&item.Head) == 0 {
+			item.Value = l.value
+			item.Valued = true
+		}
+	}
+	return nil
 }
 
 // finishPage does for a page what Node.finishRead does for a key: it consults the promises, and records the claim.

@@ -135,7 +135,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 
 	ids := newInternTable()
 	n.records = records{
-		db: n.db, clock: &n.clock, ids: ids, committing: newDiskLock(),
+		db: n.db, clock: &n.clock, ids: ids, committing: newDiskLock(), longReads: make(chan struct{}, maxLongReads),
 		cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache), rank), intern: ids.bytes},
 	}
 
@@ -276,11 +276,7 @@ func (n *Node) start(m memory) {
 	n.background, n.stop = context.WithCancel(context.Background())
 	n.closeOnce = sync.OnceValue(n.close)
 
-	for range readers {
-		r := &reader{node: n}
-		n.calls.inFlight = append(n.calls.inFlight, &r.inFlight)
-		n.running.Go(r.run)
-	}
+	n.calls.inFlight = append(n.calls.inFlight, &startReaders(n).inFlight)
 	n.committer = newCommitter(n, int64(m.memTable/4))
 	n.calls.inFlight = append(n.calls.inFlight, &n.committer.inFlight)
 	n.running.Go(n.committer.run)

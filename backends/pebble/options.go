@@ -58,10 +58,7 @@ type NodeOptions struct {
 	Warn func(message string)
 }
 
-const (
-	defaultQueuedCalls = 16 << 10
-	readers            = 8
-)
+const defaultQueuedCalls = 16 << 10
 
 // withDefaults returns the options with the default in place of each zero value.
 func (o NodeOptions) withDefaults() NodeOptions {

@@ -29,6 +29,8 @@ type records struct {
 	committing diskLock     // committing is locked while a commit is not durable yet.
 	committed  atomic.Int64 // committed is the node's running time at the last durable commit.
 
+	longReads chan struct{} // longReads has an element for each running call of longValue.
+
 	unindexed atomic.Bool // unindexed is set while the keyspace index or the expiry index lacks entries.
 }
 
@@ -112,13 +114,16 @@ func (s *records) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
 	if err != nil || e.loaded {
 		return err
 	}
-	e.value, err = longValue(snapshot, key, e.size)
+	e.value, err = s.longValue(snapshot, key, e.size)
 	e.loaded = err == nil
 	return err
 }
 
 // longValue reads a value that is stored apart from its record. key is the record's Pebble key, and is changed.
-func longValue(r pebble.Reader, key []byte, size int) ([]byte, error) {
+func (s *records) longValue(r pebble.Reader, key []byte, size int) ([]byte, error) {
+	s.longReads <- struct{}{}
+	defer func() { <-s.longReads }()
+
 	key[0] = layout.Value
 	value, err := layout.Get(r, key)
 	if err == nil && len(value) != size {
@@ -136,9 +141,14 @@ func (s *records) get(r pebble.Reader, key []byte) (record, error) {
 	return decodeRecord(b, s.ids.bytes)
 }
 
+// isDurable reports whether the commit that stored a record is durable.
+func (s *records) isDurable(stored coord.Moment) bool {
+	return stored.Incarnation != s.clock.incarnation || int64(stored.Clock) <= s.committed.Load()
+}
+
 // awaitDurable waits until the commit that stored a record is durable, because Pebble shows records earlier.
 func (s *records) awaitDurable(stored coord.Moment) error {
-	if stored.Incarnation != s.clock.incarnation || int64(stored.Clock) <= s.committed.Load() {
+	if s.isDurable(stored) {
 		return nil
 	}
 	s.committing.RLock()
@@ -169,14 +179,44 @@ func (s *records) retain(call *coord.Call) storedVersion {
 	return v
 }
 
-// readBatch is how many queued reads a reader goroutine takes at a time.
-const readBatch = 64
+const (
+	// maxReaders is how many queued reads may use the database at once.
+	maxReaders = 32
+	// maxLongReads is how many values above inlineBytes are read at once. It limits the memory for their blocks.
+	maxLongReads = 8
+)
 
-// reader serves reads that need the database.
-type reader struct {
+// readerPool serves the reads that need the database. Each reader takes one call at a time, so no call waits behind a
+// slow read while another reader is free. The pool begins with one reader, and grows when all are busy.
+type readerPool struct {
 	node     *Node
-	inFlight inFlight
-	key      []byte // key is a reusable buffer.
+	inFlight inFlight // inFlight has one slot for each reader.
+	started  atomic.Int64
+	idle     atomic.Int64
+}
+
+func startReaders(n *Node) *readerPool {
+	p := &readerPool{node: n}
+	p.inFlight.set(make([]*coord.Call, maxReaders))
+	p.grow()
+	return p
+}
+
+// grow starts a reader, unless the pool is at its limit.
+func (p *readerPool) grow() {
+	slot := p.started.Add(1) - 1
+	if slot < maxReaders {
+		p.idle.Add(1)
+		r := &reader{readerPool: p, slot: int(slot)}
+		p.node.running.Go(r.run)
+	}
+}
+
+// reader is one goroutine of a readerPool.
+type reader struct {
+	*readerPool
+	slot int
+	key  []byte // key is a reusable buffer.
 }
 
 // read finishes a read from the cache, or queues the read for the readers.
@@ -214,41 +254,37 @@ func (r *reader) run() {
 	q := r.node.calls.reads
 	var calls []*coord.Call
 	for {
-		calls = q.take(calls[:0], readBatch, q.maxBytes)
+		calls = q.take(emptied(calls), 1, q.maxBytes)
 		if len(calls) == 0 {
 			return
 		}
-		r.inFlight.set(calls)
-		now := time.Now()
-		r.node.content.RLock()
-		for i := range calls {
-			r.read(i, now)
+
+		idle := r.idle.Add(-1)
+		if idle == 0 {
+			r.grow()
 		}
-		r.node.content.RUnlock()
-		r.inFlight.set(nil)
+		r.read(calls[0])
+		r.idle.Add(1)
 	}
 }
 
-// read serves call i of the reader's calls in flight.
-func (r *reader) read(i int, now time.Time) {
-	r.inFlight.mu.Lock()
-	call := r.inFlight.calls[i]
-	if call == nil { // The call's deadline, or the node's failure, has finished it already.
-		r.inFlight.mu.Unlock()
+// read serves one call.
+func (r *reader) read(call *coord.Call) {
+	if expired(call, time.Now()) {
+		call.Finish(errLate)
 		return
 	}
-	// Once inFlight.mu is unlocked, another goroutine may finish the call, so the call's fields are copied first.
+
+	// Once the call is in flight, its deadline or the node's failure may finish it, so its fields are copied first.
 	e := entry{key: r.node.records.keyOf(call)}
 	valueLimit := valueLimitOf(call)
-	late := expired(call, now)
 	snapshot := call.Snapshot
-	r.inFlight.mu.Unlock()
+	r.inFlight.put(r.slot, call)
 
-	err := errLate
-	if !late {
-		err = r.load(&e, snapshot, valueLimit)
-	}
-	call = r.inFlight.take(i)
+	r.node.content.RLock()
+	defer r.node.content.RUnlock()
+	err := r.load(&e, snapshot, valueLimit)
+	call = r.inFlight.take(r.slot)
 	if call != nil {
 		r.node.finishRead(call, &e, err)
 	}

@@ -26,10 +26,10 @@ const (
 	maxScanBytes  = 4 << 20
 )
 
-// A listing that has found growAtItems keys gets room for up to growToItems at once, which saves copying the items.
+// A listing that has found growAtItems keys grows its room by growFactor each time, which saves copying the items.
 const (
-	growAtItems = 64
-	growToItems = 1024
+	growAtItems = 16
+	growFactor  = 8
 )
 
 // checkEvery is the number of records that a scan reads between two checks whether its context has ended.
@@ -197,6 +197,9 @@ func (n *Node) scan(
 	}
 	err := n.names.walk(ctx, &b.walk, b.visit)
 	n.names.finishPage(req, &b.page)
+	if err == nil && len(b.unread) > 0 {
+		err = n.names.readValues(ctx, b.page.Items, b.unread)
+	}
 	return b.page, err
 }
 
@@ -212,7 +215,9 @@ type pageBuilder struct {
 	page       coord.ScanPage
 	visits     int // visits counts the records of all keyspaces, listed or not.
 	bytes      int // bytes estimates the size of the items.
-	valueBytes int // valueBytes is the size of the included values.
+	valueBytes int // valueBytes is the size of the short values, even if the request filters them out.
+
+	unread []int // unread has the indexes of the items whose values are wanted, but were not in the cache.
 }
 
 // visit is the visitor of the walk. It lists a record if the request asks for it, and ends the page at a limit.
@@ -231,8 +236,8 @@ func (b *pageBuilder) visit(at coord.Position, rec *record) (more bool, err erro
 	if rec.head.Exists() && b.matches(&at) {
 		b.add(&at, rec)
 	}
-	if req.Brief && len(page.Items) == growAtItems { // A long listing grows in one step, which saves copying.
-		page.Items = slices.Grow(page.Items, min(req.Limit, growToItems)-growAtItems)
+	if listed := len(page.Items); req.Brief && listed >= growAtItems && listed == cap(page.Items) {
+		page.Items = slices.Grow(page.Items, min(req.Limit, growFactor*listed)-listed)
 	}
 
 	// Records that are not listed cost work too. Without this limit, a page with few matches could read the whole disk.
@@ -290,9 +295,8 @@ func (b *pageBuilder) add(at *coord.Position, rec *record) {
 		b.includeValue(&item, rec)
 	}
 	b.page.Items = append(b.page.Items, item)
-	b.valueBytes += len(item.Value)
 	const metadataBytes = 64 // This is an estimate for the head, and for each entry of its clock.
-	b.bytes += len(at.Keyspace) + len(at.Key) + len(item.Value) + metadataBytes*(1+len(rec.head.Clock))
+	b.bytes += len(at.Keyspace) + len(at.Key) + metadataBytes*(1+len(rec.head.Clock))
 }
 
 // describeForListing sets the fields of coord.ScanRequest.Brief.
@@ -310,7 +314,17 @@ func (b *pageBuilder) describeForListing(item *coord.ScanItem, rec *record) {
 
 // includeValue gives an item the record's value, if that is short and needs no further read.
 func (b *pageBuilder) includeValue(item *coord.ScanItem, rec *record) {
-	item.Valued = rec.size <= min(inlineBytes, coord.ShortValueBytes)
+	if rec.size > min(inlineBytes, coord.ShortValueBytes) {
+		return
+	}
+	// A value that is left out counts too, so that the pages of all replicas end at the same key.
+	b.valueBytes += rec.size
+	b.bytes += rec.size
+
+	item.Valued = rec.loaded
+	if !rec.loaded && b.req.ValueFilter == coord.AllValues {
+		b.unread = append(b.unread, len(b.page.Items))
+	}
 	if !item.Valued || rec.size == 0 {
 		return
 	}

@@ -105,7 +105,7 @@ func (s *records) loadFromSnapshot(snapshots *snapshot.Table, id coord.SnapshotI
 		e.size = rec.size
 		e.loaded = rec.size <= valueLimit
 		if e.loaded && rec.size > inlineBytes {
-			e.value, err = longValue(snap, key, rec.size)
+			e.value, err = s.longValue(snap, key, rec.size)
 		} else if e.loaded {
 			e.value = rec.value
 		}

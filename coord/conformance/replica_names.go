@@ -141,6 +141,16 @@ func scanNamedVersions(c *replicaCase) {
 		c.apply("t", key, version(at-1, "c1", "replaced"))
 		c.apply("t", key, v)
 	}
+
+	filtered := byName("t")
+	filtered.ValueBytes = 1 << 20
+	filtered.ValueFilter = coord.NoValues
+	for _, item := range c.scanNames(filtered) {
+		if item.Valued && len(held[item.Position.Key].Value) > 0 {
+			c.t.Errorf("key %s has a value despite the filter", item.Position.Key)
+		}
+	}
+
 	for _, bytes := range []int{1 << 20, 0, 1 << 20} {
 		req := byName("t")
 		req.ValueBytes = bytes

@@ -285,7 +285,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span),
 		DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
 		Since:      momentMessage(req.Since),
-		ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
+		ValueBytes: uint32(req.ValueBytes), ValueFilter: uint32(req.ValueFilter), Snapshot: uint64(req.Snapshot),
 		Brief: req.Brief, Delimiter: req.Delimiter, ForClient: req.ForClient, MaxVisited: uint32(req.MaxVisited),
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: int64(req.Claim), ClaimFor: int64(req.ClaimFor),

@@ -306,7 +306,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		Keyspace: req.Keyspace, Prefix: req.Prefix, Brief: req.Brief, Delimiter: req.Delimiter,
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor),
 		ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
-		Since: readMoment(req.Since), ValueBytes: int(req.ValueBytes),
+		Since: readMoment(req.Since), ValueBytes: int(req.ValueBytes), ValueFilter: coord.ValueFilter(req.ValueFilter),
 		Snapshot: coord.SnapshotID(req.Snapshot), ForClient: req.ForClient, MaxVisited: int(req.MaxVisited),
 		Order: coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: coord.Since(req.Claim), ClaimFor: time.Duration(req.ClaimFor),

@@ -1537,19 +1537,20 @@ func (x *Position) GetKey() string {
 }
 
 type ScanRequest struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Keyspace   string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                         // empty: all
-	Prefix     string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`                             // of the keys
-	After      *Position              `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`                               // absent: from the start
-	Limit      uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                              // maximum number of keys in the response, 1 to 10000
-	Epoch      uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`                              // as in Operation
-	Span       *Span                  `protobuf:"bytes,6,opt,name=span,proto3" json:"span,omitempty"`                                 // absent: all tokens
-	DeadFor    int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"`           // nanoseconds; if not 0, only versions that have been dead for that long, leases that have run out, locks and idle transaction records
-	Generation uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                    // as in Operation
-	Since      *Moment                `protobuf:"bytes,9,opt,name=since,proto3" json:"since,omitempty"`                               // if set, only versions that the node has stored after it
-	Unchanged  bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`                     // unused
-	ValueBytes uint32                 `protobuf:"varint,11,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"` // if not 0, include short values, and end the page when they have this size
-	Snapshot   uint64                 `protobuf:"fixed64,12,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                      // A scan with a snapshot reads from that snapshot.
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace    string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                            // empty: all
+	Prefix      string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`                                // of the keys
+	After       *Position              `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`                                  // absent: from the start
+	Limit       uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                                 // maximum number of keys in the response, 1 to 10000
+	Epoch       uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`                                 // as in Operation
+	Span        *Span                  `protobuf:"bytes,6,opt,name=span,proto3" json:"span,omitempty"`                                    // absent: all tokens
+	DeadFor     int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"`              // nanoseconds; if not 0, only versions that have been dead for that long, leases that have run out, locks and idle transaction records
+	Generation  uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                       // as in Operation
+	Since       *Moment                `protobuf:"bytes,9,opt,name=since,proto3" json:"since,omitempty"`                                  // if set, only versions that the node has stored after it
+	Unchanged   bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`                        // unused
+	ValueBytes  uint32                 `protobuf:"varint,11,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"`    // if not 0, include short values, and end the page when they have this size
+	ValueFilter uint32                 `protobuf:"varint,40,opt,name=value_filter,json=valueFilter,proto3" json:"value_filter,omitempty"` // a coord.ValueFilter, which lets a scan by name leave out values
+	Snapshot    uint64                 `protobuf:"fixed64,12,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                         // A scan with a snapshot reads from that snapshot.
 	// The order is a coord.Order, and the next three fields are those of coord.ScanRequest. The status FAILED_PRECONDITION
 	// means that the index by name is incomplete.
 	Order         uint32   `protobuf:"varint,13,opt,name=order,proto3" json:"order,omitempty"`
@@ -1672,6 +1673,13 @@ func (x *ScanRequest) GetUnchanged() bool {
 func (x *ScanRequest) GetValueBytes() uint32 {
 	if x != nil {
 		return x.ValueBytes
+	}
+	return 0
+}
+
+func (x *ScanRequest) GetValueFilter() uint32 {
+	if x != nil {
+		return x.ValueFilter
 	}
 	return 0
 }
@@ -4179,7 +4187,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xe0\x05\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\x83\x06\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -4195,7 +4203,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tunchanged\x18\n" +
 	" \x01(\bR\tunchanged\x12\x1f\n" +
 	"\vvalue_bytes\x18\v \x01(\rR\n" +
-	"valueBytes\x12\x1a\n" +
+	"valueBytes\x12!\n" +
+	"\fvalue_filter\x18( \x01(\rR\vvalueFilter\x12\x1a\n" +
 	"\bsnapshot\x18\f \x01(\x06R\bsnapshot\x12\x14\n" +
 	"\x05order\x18\r \x01(\rR\x05order\x12\x14\n" +
 	"\x05start\x18\x0e \x01(\tR\x05start\x12\x10\n" +

@@ -1245,6 +1245,13 @@ func (m *ScanRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ValueFilter != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ValueFilter))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xc0
+	}
 	if len(m.Tokens) > 0 {
 		for iNdEx := len(m.Tokens) - 1; iNdEx >= 0; iNdEx-- {
 			i -= 8
@@ -4282,6 +4289,9 @@ func (m *ScanRequest) SizeVT() (n int) {
 	}
 	if len(m.Tokens) > 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(len(m.Tokens)*8)) + len(m.Tokens)*8
+	}
+	if m.ValueFilter != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.ValueFilter))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -8686,6 +8696,25 @@ func (m *ScanRequest) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			} else {
 				return fmt.Errorf("proto: wrong wireType = %d for field Tokens", wireType)
+			}
+		case 40:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ValueFilter", wireType)
+			}
+			m.ValueFilter = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ValueFilter |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
 			}
 		default:
 			iNdEx = preIndex

@@ -164,7 +164,7 @@ func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit Visitor) err
 	}
 	defer it.Close()
 	first := it.First
-	next := it.Next
+	next := it.NextPrefix // Next would step through every overwritten entry of a hot key that Pebble still holds.
 	pass := func(prefix []byte) bool { return it.SeekGE(above(prefix)) }
 	if req.Order == coord.ByNameReversed {
 		first = it.Last
@@ -205,9 +205,12 @@ func (x *Index) WalkHeads(r pebble.Reader, from coord.Position, visit Visitor) e
 		return err
 	}
 	defer it.Close()
+	if !x.Heads.Complete() { // Damaged entries may have been cut out just before the iterator was opened.
+		return coord.ErrIndexIncomplete
+	}
 
 	keyspace := from.Keyspace
-	for it.First(); it.Valid(); it.Next() {
+	for it.First(); it.Valid(); it.NextPrefix() {
 		keyspaceBytes, key, _ := bytes.Cut(it.Key()[1:], []byte{0})
 		if keyspace != string(keyspaceBytes) { // Neighbours share the string, which saves allocations.
 			keyspace = string(keyspaceBytes)
