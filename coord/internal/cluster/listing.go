@@ -78,9 +78,6 @@ func (s *MemberScan) Page(ctx context.Context, req coord.ScanRequest) ([]ScanRes
 	}
 }
 
-// largePage is the number of keys from which sparing a node's work is worth the risk of a second round trip.
-const largePage = 256
-
 func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResponse, error) {
 	if ctx.Err() != nil {
 		return nil, AbandonError(ctx) // No node has worked yet, so nothing is charged.
@@ -92,11 +89,13 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 
 	// Each node is asked for twice an average node's share of the page, which is enough for most nodes.
 	shareOf := func(all int) int { return min(2*all*s.ReplicationFactor/max(len(s.Nodes), 1)+1, all) }
+	values := s.planValues(&req)
 	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req
 		req.After = after
 		req.Limit = limit
 		req.ValueBytes = shareOf(req.ValueBytes)
+		req.ValueFilter = values.filterOf(p)
 		req.MaxVisited = shareOf(req.MaxVisited)
 		page, err := s.Ask(p, ctx, req)
 		work.add(&page)
@@ -104,7 +103,9 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	}
 	share := shareOf(req.Limit)
 	var fallBack atomic.Bool
-	covered := func(responded []*Peer) bool { return fallBack.Load() || s.View.Covers(s.ReplicationFactor, responded) }
+	covered := func(responded []*Peer) bool {
+		return fallBack.Load() || (s.View.Covers(s.ReplicationFactor, responded) && !values.awaitsSource(responded))
+	}
 	ask := func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
 		page, err := scan(ctx, p, req.After, share)
 		if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
@@ -112,7 +113,7 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 		}
 		return page, err
 	}
-	if req.Brief && req.Claim == 0 && req.Limit >= largePage {
+	if req.Brief && req.Claim == 0 && req.Limit >= mediumPage {
 		ask = s.sparing(&req, ask)
 	}
 	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, ask)
@@ -120,6 +121,9 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 
 	var responses []ScanResponse
 	for i, err := range errs {
+		if s.Nodes[i] == values.source {
+			values.source.noteValues(err)
+		}
 		if errors.As(err, new(*coord.StaleRingError)) {
 			return nil, err
 		}

@@ -27,6 +27,7 @@ type Peer struct {
 
 	// A node whose disk hangs may serve scans but no writes, or the reverse, so each has its own record of timeouts.
 	queries Lag // queries remembers timeouts of scans and other requests to several nodes (AskEnough).
+	values  Lag // values remembers timeouts of reads of listed values, which need the disk more often than heads.
 	Repairs Lag // Repairs remembers timeouts of bulk writes (Offerer.Send), and of reads that wait for all replicas.
 
 	described atomic.Pointer[coord.NodeDescription] // described is the last result of Describe, or nil.

@@ -11,6 +11,13 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
+const (
+	// mediumPage is the number of keys from which sparing a node's work is worth the risk of a second round trip.
+	mediumPage = 100
+	// largePage is the number of keys from which the majority gets more time before the other nodes are asked.
+	largePage = 256
+)
+
 // errSpared is the result of a node whose scan was not needed.
 var errSpared = errors.New("not asked, because a majority agrees")
 
@@ -41,14 +48,24 @@ func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
 	if !s.View.FullyReplicated(s.ReplicationFactor) || slices.ContainsFunc(s.Nodes, troubled) {
 		return scan
 	}
-	// Listings are spread over the nodes by their range, as reads are by their key.
-	ranked := s.View.Natural(ring.KeyToken(req.Keyspace, req.Prefix+req.Start), s.ReplicationFactor)
-	Rank(ranked, ranked[0].clock.Now(), coord.Quorum, make([]error, len(ranked)))
+
+	ranked := s.ranked(req)
 	r := &reserve{
 		scan: scan, majority: ranked[:coord.Majority(len(ranked))],
-		delay: s.SilentAfter / 2, decided: make(chan struct{}),
+		delay: s.SilentAfter / 8, decided: make(chan struct{}),
+	}
+	if req.Limit >= largePage {
+		r.delay = s.SilentAfter / 2
 	}
 	return r.ask
+}
+
+// ranked returns the nodes of a fully replicated cluster, in the order in which a page prefers them.
+func (s *MemberScan) ranked(req *coord.ScanRequest) []*Peer {
+	// Listings are spread over the nodes by their range, as reads are by their key.
+	peers := s.View.Natural(ring.KeyToken(req.Keyspace, req.Prefix+req.Start), s.ReplicationFactor)
+	rankSources(peers)
+	return peers
 }
 
 func (r *reserve) ask(ctx context.Context, p *Peer) (coord.ScanPage, error) {

@@ -190,10 +190,33 @@ func (l *listing) scanOnce(ctx context.Context, scan coord.ScanRequest) (scanRes
 		next = &found[end-1].Position
 		found = found[:end]
 	}
+	if l.Values {
+		l.members.FetchValues(ctx, l.lackingValues(found, now))
+	}
 	if err := l.settle(ctx, unsettled); err != nil {
 		return scanResult{}, err
 	}
 	return scanResult{responses: responses, found: found, next: next, now: now}, nil
+}
+
+// lackingValues returns the keys that the page will list with a value, but whose value no node has sent.
+func (l *listing) lackingValues(found []cluster.FoundKey, now time.Time) (keys []*cluster.FoundKey) {
+	room := l.room
+	bytes := l.bytes
+	for i := 0; i < len(found) && room > 0 && bytes < maxListedBytes; i++ {
+		key := &found[i]
+		if !l.selects(key) || !key.Newest.Live(now) || l.folders.of(key.Key) != "" {
+			continue
+		}
+
+		room--
+		bytes += len(key.Value)
+		if key.LacksShortValue() && !l.undecided(key) {
+			keys = append(keys, key)
+			bytes += int(key.Size)
+		}
+	}
+	return keys
 }
 
 // firstScan returns the scan with which the page begins.

@@ -189,6 +189,9 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 		next = &found[n-1].Position
 		found = found[:n]
 	}
+	if page.ValueBytes > 0 {
+		members.FetchValues(ctx, s.lackingValues(found))
+	}
 	entries, err := s.settle(ctx, found, func(k *cluster.FoundKey) bool {
 		// A version on a minority may vanish again, and the extension of an expired value may be under way.
 		return k.Committed(view, tenant) && (k.Decided || !k.Newest.Expired(s.At))
@@ -207,6 +210,22 @@ func (s *scan) needed(found []cluster.FoundKey) (n int) {
 		}
 	}
 	return n
+}
+
+// lackingValues returns the live keys whose short values no node has sent, as far as the span has room for values.
+func (s *scan) lackingValues(found []cluster.FoundKey) (keys []*cluster.FoundKey) {
+	room := s.room.Load()
+	for i := range found {
+		k := &found[i]
+		if !k.Newest.Live(s.At) || int64(k.Size) > room {
+			continue
+		}
+		room -= int64(k.Size)
+		if k.LacksShortValue() {
+			keys = append(keys, k)
+		}
+	}
+	return keys
 }
 
 // settle returns the state of each key. It reads the keys that are not certain, and those whose value is missing.

@@ -84,6 +84,8 @@ func TestPlantedBugs(t *testing.T) {
 		{"ReverseRepeatsBoundary", mutant.ReverseRepeatsBoundary, listingsOutvoteStaleReplica},
 		{"IncompleteIndexAnswers", mutant.IncompleteIndexAnswers, listingsAvoidIncompleteIndex},
 		{"StaleEntryFailsScan", mutant.StaleEntryFailsScan, damageIsHealed},
+		{"OverwriteKeepsHead", mutant.OverwriteKeepsHead, listingsOutvoteStaleReplica},
+		{"HeadsOutliveRecords", mutant.HeadsOutliveRecords, damageIsHealed},
 		{"IsolationIgnored", mutant.IsolationIgnored, isolatedCoordinatorStepsDown},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -128,6 +128,8 @@ const (
 	ReverseRepeatsBoundary
 	IncompleteIndexAnswers
 	StaleEntryFailsScan
+	OverwriteKeepsHead
+	HeadsOutliveRecords
 	LockRenames
 	LockTicksClock
 	BatchHidesLock
