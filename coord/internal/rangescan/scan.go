@@ -190,7 +190,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 		found = found[:n]
 	}
 	if page.ValueBytes > 0 {
-		members.FetchValues(ctx, s.lackingValues(found))
+		members.FetchValues(ctx, s.lackingValues(view, tenant, found))
 	}
 	entries, err := s.settle(ctx, found, func(k *cluster.FoundKey) bool {
 		// A version on a minority may vanish again, and the extension of an expired value may be under way.
@@ -213,7 +213,7 @@ func (s *scan) needed(found []cluster.FoundKey) (n int) {
 }
 
 // lackingValues returns the live keys whose short values no node has sent, as far as the span has room for values.
-func (s *scan) lackingValues(found []cluster.FoundKey) (keys []*cluster.FoundKey) {
+func (s *scan) lackingValues(v *cluster.View, t *coord.Tenant, found []cluster.FoundKey) (keys []*cluster.FoundKey) {
 	room := s.room.Load()
 	for i := range found {
 		k := &found[i]
@@ -221,7 +221,7 @@ func (s *scan) lackingValues(found []cluster.FoundKey) (keys []*cluster.FoundKey
 			continue
 		}
 		room -= int64(k.Size)
-		if k.LacksShortValue() {
+		if k.LacksShortValue() && k.Committed(v, t) { // Any other version is read at quorum anyway.
 			keys = append(keys, k)
 		}
 	}
