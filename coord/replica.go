@@ -136,6 +136,7 @@ type Replica interface {
 	NodeReporter
 	Scanner
 	NodeMaintainer
+	Pruner
 	Snapshotter
 	Forgetter
 	// Closer finishes all calls in flight with ErrReplicaUnavailable. No method may be called after Close.

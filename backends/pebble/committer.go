@@ -91,6 +91,8 @@ func (b *batch) persistPromise(key *coord.Position, cover acceptor.Cover) {
 // change is what a batch does to one key.
 type change struct {
 	before, after *entry
+	// beforeStored, if not zero, is when the node stored the version before. That saves a drop the read of the record.
+	beforeStored coord.Moment
 	// value is the key's new value. It points into the call's buffer, so it is valid only until that call ends.
 	value []byte
 	// lowWater is the highest timestamp of a tombstone or expired version that the batch drops for the key, or 0.
@@ -329,6 +331,10 @@ func (c *committer) load(e *entry, valueLimit int) error {
 func (c *committer) accept(call *coord.Call, key *coord.Position, state keyState, wall time.Time) (bool, error) {
 	n := c.node
 	current := &state.current.head
+	if !current.Exists() && n.refusesNewKeys(key.Keyspace) {
+		return false, errTenantDeleted // A late write would stay on the disk after the tenant's keys were pruned.
+	}
+
 	incoming := &call.Version.Head
 	replaces, err := acceptor.Admit(
 		current, state.lowWater, n.promises.Of(key), incoming, call.Intent, wall, n.opts.MaxClockOffset)

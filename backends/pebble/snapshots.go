@@ -129,6 +129,10 @@ func (c *committer) noteDrop(b *layout.Batch, ch *change) {
 	if coord.IsInternalKey(key.Key) || n.catalog.deleted(key.Keyspace) {
 		return
 	}
+	if ch.beforeStored != (coord.Moment{}) {
+		n.history.Drop(b, ch.beforeStored)
+		return
+	}
 
 	c.key = layout.AppendKey(c.key[:0], layout.Record, key)
 	stored := c.now // The present moment is an upper bound if this batch has written the version, or the read fails.

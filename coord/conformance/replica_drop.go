@@ -62,6 +62,39 @@ func dropExactly(c *replicaCase) {
 	}
 }
 
+func pruneSelected(c *replicaCase) {
+	c.open()
+	ctx := c.t.Context()
+	// The first call gives the empty node the cluster version.
+	req := coord.PruneRequest{Topology: coord.TopologyStamp{Epoch: coord.ClusterVersion4.FirstEpoch() + 1}}
+	if resp, err := c.r.Prune(ctx, req); err != nil || resp.Keyspace != "" {
+		c.t.Fatalf("prune an empty node: got %+v and error %v", resp, err)
+	}
+	v := version(now(), "c1", "value")
+	for _, key := range []string{"before", "moved", "owned"} {
+		c.apply("t", key, v)
+	}
+	c.apply("u", "moved", v)
+
+	owned := ring.KeyToken("t", "owned")
+	req.Keyspace = "t"
+	req.Start = "c"
+	req.Spans = []ring.Span{{Last: owned - 1}, {First: owned + 1, Last: ring.Everything().Last}}
+	resp, err := c.r.Prune(ctx, req)
+	if err != nil || resp.Keyspace != "u" || resp.Visited != 2 || resp.Dropped != 1 || resp.Incarnation == 0 {
+		c.t.Errorf("got %+v and error %v, want 1 of 2 keys dropped, and the next keyspace", resp, err)
+	}
+	c.holds("t", "before", v)
+	c.holds("t", "moved", coord.Version{})
+	c.holds("t", "owned", v)
+	c.holds("u", "moved", v)
+
+	req.Topology.Epoch--
+	if _, err := c.r.Prune(ctx, req); !errors.As(err, new(*coord.StaleRingError)) {
+		c.t.Errorf("prune at an older epoch: got error %v", err)
+	}
+}
+
 func dropPlaceholder(c *replicaCase) {
 	c.open()
 	at := now()

@@ -23,6 +23,7 @@ var topologyCases = []struct {
 	{"calls without an epoch are not checked", epochUnknown},
 	{"what is read at an epoch holds all that lower ones did", epochFence},
 	{"a drop forgets just the version that it names", dropExactly},
+	{"pruning drops the selected keys of one keyspace", pruneSelected},
 	{"a drop of any size of value lets another one take its place", dropSizes},
 	{"a dropped placeholder leaves its promise, and no low-water mark", dropPlaceholder},
 	{"a dropped tombstone leaves a low-water mark", dropMark},

@@ -62,6 +62,10 @@ func (*memory) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResp
 func (*memory) RaiseGeneration(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*memory) DropExpiredValues(context.Context, int64) (bool, error)          { return false, nil }
 func (*memory) Wipe(context.Context, uint64, string) (bool, error)              { return false, nil }
+func (*memory) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
+	return coord.PruneResponse{}, coord.ErrIndexIncomplete
+}
+
 func (*memory) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
 	return coord.ForgetResponse{}, nil
 }

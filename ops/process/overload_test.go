@@ -105,6 +105,10 @@ func (*capped) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResp
 func (*capped) RaiseGeneration(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*capped) DropExpiredValues(context.Context, int64) (bool, error)          { return false, nil }
 func (*capped) Wipe(context.Context, uint64, string) (bool, error)              { return false, nil }
+func (*capped) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
+	return coord.PruneResponse{}, coord.ErrIndexIncomplete
+}
+
 func (*capped) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
 	return coord.ForgetResponse{}, nil
 }

@@ -22,6 +22,7 @@ import (
 type memoryReplica struct {
 	coord.Snapshotter
 	coord.Forgetter
+	coord.Pruner
 	id, uuid string
 
 	mu          sync.Mutex

@@ -16,6 +16,7 @@ import (
 type idleReplica struct {
 	coord.Snapshotter
 	coord.Forgetter
+	coord.Pruner
 	down error
 }
 

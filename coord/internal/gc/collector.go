@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/prune"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 )
 
@@ -44,6 +45,7 @@ type Collector struct {
 	metadata  Metadata
 	updater   Updater
 	sweeper   Sweeper
+	purges    *prune.Job
 	collected atomic.Int64
 	// oldestDeath is the earliest deletion or expiry among the versions that the last collection left, or nil.
 	oldestDeath atomic.Pointer[time.Time]
@@ -51,7 +53,10 @@ type Collector struct {
 
 // New returns a Collector.
 func New(c *cluster.Cluster, metadata Metadata, updater Updater, sweeper Sweeper, options Options) *Collector {
-	return &Collector{options: options, cluster: c, metadata: metadata, updater: updater, sweeper: sweeper}
+	return &Collector{
+		options: options, cluster: c, metadata: metadata, updater: updater, sweeper: sweeper,
+		purges: prune.New(c, metadata),
+	}
 }
 
 // Run collects garbage until ctx ends. One coordinator is enough, but several may safely collect at once.
@@ -62,6 +67,7 @@ func (k *Collector) Run(ctx context.Context) {
 
 // FillStats sets the fields of s that describe garbage collection.
 func (k *Collector) FillStats(s *coord.MaintenanceStats) {
+	k.purges.Report(s.Jobs, "purge")
 	s.Collected = k.collected.Load()
 	if death := k.oldestDeath.Load(); death != nil {
 		s.OldestDead = time.Since(*death) // The age keeps rising if no garbage collection finishes.

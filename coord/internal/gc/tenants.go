@@ -3,13 +3,15 @@ package gc
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 const purgeInterval = time.Second
@@ -24,6 +26,52 @@ func (k *Collector) purgeOnce(ctx context.Context) error {
 	if k.cluster.StoreDown() {
 		return nil
 	}
+	return k.eachDeleted(ctx, k.purge)
+}
+
+// Purge removes the keys of all deleted tenants from all nodes now. Any coordinator may call it.
+// The error names a tenant, and the nodes that may still have its keys.
+//
+// Before cluster version 4, nodes accept late writes of a deleted tenant, so Purge also waits for Options.PurgeDelay.
+func (k *Collector) Purge(ctx context.Context) error {
+	if k.cluster.StoreDown() {
+		return fmt.Errorf("list the deleted tenants: %w", coord.ErrMetadataUnavailable)
+	}
+	lateWrites := false
+	err := k.eachDeleted(ctx, func(ctx context.Context, keyspace string) error {
+		lateWrites = lateWrites || k.cluster.View().Topology.ClusterVersion() < coord.ClusterVersion4
+		return k.purgeNow(ctx, keyspace)
+	})
+	if err != nil || !lateWrites {
+		return err
+	}
+
+	if !backoff.Sleep(ctx, k.options.PurgeDelay) {
+		return fmt.Errorf("wait %v for late writes of deleted tenants: %w", k.options.PurgeDelay, ctx.Err())
+	}
+	return k.eachDeleted(ctx, k.purgeNow)
+}
+
+// purgeNow removes the keys of a keyspace from all nodes, and follows the ring if that changes meanwhile.
+func (k *Collector) purgeNow(ctx context.Context, keyspace string) error {
+	for {
+		v := k.cluster.View()
+		err := k.purgeNodes(ctx, v, holdersOf(v), keyspace)
+		if !errors.As(err, new(*coord.StaleRingError)) {
+			return err
+		}
+
+		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+		err = errors.Join(err, k.cluster.Refresh(bounded))
+		cancel()
+		if k.cluster.View().Topology.Epoch == v.Topology.Epoch {
+			return err
+		}
+	}
+}
+
+// eachDeleted calls visit with each deleted tenant's keyspace whose purge is not complete, until visit fails.
+func (k *Collector) eachDeleted(ctx context.Context, visit func(context.Context, string) error) error {
 	for after := ""; ; {
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 		keyspaces, err := k.metadata.DeletedKeyspaces(bounded, after, 100)
@@ -32,7 +80,7 @@ func (k *Collector) purgeOnce(ctx context.Context) error {
 			return err
 		}
 		for _, keyspace := range keyspaces {
-			if err := k.purge(ctx, keyspace); err != nil {
+			if err := visit(ctx, keyspace); err != nil {
 				return fmt.Errorf("tenant %q: %w", coord.TenantOfKeyspace(keyspace), err)
 			}
 		}
@@ -47,7 +95,8 @@ type purged struct {
 }
 
 // purge removes the keys of a keyspace from all nodes. The purge is complete once every node was found empty after
-// Options.PurgeDelay, when no request can write to the keyspace any more.
+// Options.PurgeDelay, when no request can write to the keyspace any more. Nodes that know the deletion may refuse
+// such writes, but a new disk may not know it yet.
 func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	name := "purge/" + strings.ToValidUTF8(keyspace, "")
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
@@ -70,25 +119,15 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	if !state.Empty.IsZero() && !final {
 		return nil // The nodes had none of the tenant's keys, and are checked once more after PurgeDelay.
 	}
-	// A deletion that only the metadata store has is invisible to a coordinator that reads the tenant from the nodes.
-	if err := k.cluster.Catalog().Replicate(bounded, coord.TenantOfKeyspace(keyspace)); err != nil {
+
+	v := k.cluster.View()
+	holders := holdersOf(v)
+	available := slices.DeleteFunc(slices.Clone(holders), func(p *cluster.Peer) bool { return p.Unavailable() != nil })
+	if err := k.purgeNodes(ctx, v, available, keyspace); err != nil {
 		return err
 	}
-	v := k.cluster.View()
-	whole := true
-	holders := v.Members // A node that waits to join has no keys, or drops them before it joins.
-	if len(v.NextMembers) > len(holders) {
-		holders = v.NextMembers
-	}
-	for _, peer := range holders {
-		if peer.Unavailable() != nil {
-			whole = false
-			continue
-		}
-		if err := k.purgeNode(ctx, v, peer, keyspace); err != nil {
-			return err
-		}
-	}
+	whole := len(available) == len(holders)
+
 	bounded, cancel2 := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel2()
 	if whole && final {
@@ -110,23 +149,17 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	return k.metadata.SaveCheckpoint(bounded, name, saved)
 }
 
-func (k *Collector) purgeNode(ctx context.Context, v *cluster.View, peer *cluster.Peer, keyspace string) error {
-	req := coord.ScanRequest{
-		Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: keyspace, Limit: cluster.DropPage,
+// holdersOf returns the nodes that may have keys. A node that waits to join has none, or drops them before it joins.
+func holdersOf(v *cluster.View) []*cluster.Peer {
+	return cluster.Union(slices.Clone(v.Members), v.NextMembers)
+}
+
+func (k *Collector) purgeNodes(ctx context.Context, v *cluster.View, peers []*cluster.Peer, keyspace string) error {
+	// A deletion that only the metadata store has is invisible to a coordinator that reads the tenant from the nodes.
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	if err := k.cluster.Catalog().Replicate(bounded, coord.TenantOfKeyspace(keyspace)); err != nil {
+		return err
 	}
-	for {
-		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-		page, err := peer.Scan(bounded, req)
-		cancel()
-		if err != nil {
-			return fmt.Errorf("scan storage node %s: %w", peer.Node.ID, err)
-		}
-		if err := v.DropAll(ctx, peer, page.Items); err != nil {
-			return err
-		}
-		req.After = page.Next
-		if req.After == nil {
-			return nil
-		}
-	}
+	return k.purges.Purge(ctx, v, peers, keyspace)
 }

@@ -96,8 +96,8 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 // start prepares the nodes for a pending migration, or begins the migration. The results are those of step.
 func (r *Rebalancer) start(ctx context.Context, v *cluster.View, next *coord.Migration) (more bool, err error) {
 	if must := topology.NodesToClean(&v.Topology, next); len(must) > 0 {
-		for _, id := range must {
-			err := r.cleanUp(ctx, v, id)
+		for i, err := range r.cleanUp(ctx, v, must) {
+			id := must[i]
 			if err != nil && v.Peers[id].Unavailable() != nil && r.giveUp(ctx, id) == nil {
 				err = nil
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
+	"github.com/pairdb/coordinator/coord/internal/prune"
 )
 
 // Metadata is the part of coord.Metadata that this package uses.
@@ -20,7 +21,7 @@ type Metadata interface {
 
 // Options configures a Rebalancer.
 type Options struct {
-	Checkpoints  coord.Checkpoints // Checkpoints keeps the progress of migrations.
+	Checkpoints  coord.Checkpoints // Checkpoints keeps the progress of migrations and cleanups.
 	CopyRate     int64             // CopyRate limits how fast a migration copies data, in bytes per second.
 	CleanupDelay time.Duration     // CleanupDelay is how long a node keeps ranges that have moved away.
 }
@@ -33,6 +34,7 @@ type Rebalancer struct {
 	kv       *kv.Executor
 	metadata Metadata
 	ready    readiness
+	cleanup  *prune.Job
 
 	wake     chan struct{} // wake makes Rebalancer.migrate look for work now, and has capacity 1.
 	polled   time.Time     // polled is when Rebalancer.migrate last read the topology from the metadata store.
@@ -49,7 +51,7 @@ type Rebalancer struct {
 // New returns a Rebalancer that copies keys through x.
 func New(c *cluster.Cluster, x *kv.Executor, metadata Metadata, options Options) *Rebalancer {
 	return &Rebalancer{
-		options: options, cluster: c, kv: x, metadata: metadata,
+		options: options, cluster: c, kv: x, metadata: metadata, cleanup: prune.New(c, options.Checkpoints),
 		ready: readiness{c, metadata}, wake: make(chan struct{}, 1), stuck: map[string]string{},
 	}
 }
@@ -64,6 +66,14 @@ func (r *Rebalancer) Run(ctx context.Context) {
 func (r *Rebalancer) FillStats(s *coord.MaintenanceStats) {
 	s.KeysCopied = r.keys.Load()
 	s.BytesCopied = r.bytes.Load()
+	r.cleanup.Report(s.Jobs, "cleanup")
+
+	if last := r.copied.Load(); last != nil && s.LeaseHolder {
+		s.Jobs["migration"] = 1
+		if m, running := r.RunningMigration(); running {
+			s.Jobs["migration"] = m.Part
+		}
+	}
 }
 
 // now returns the cluster's time in the form that the topology stores.

@@ -99,6 +99,10 @@ func (n *node) Wipe(ctx context.Context, below uint64, uuid string) (bool, error
 	return ask(n, func() (bool, error) { return n.replica.Wipe(ctx, below, uuid) })
 }
 
+func (n *node) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
+	return ask(n, func() (coord.PruneResponse, error) { return n.replica.Prune(ctx, req) })
+}
+
 func (n *node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	if n.stopped.Load() {
 		return stoppedError{}

@@ -240,6 +240,12 @@ func (l *link) Wipe(ctx context.Context, below uint64, uuid string) (bool, error
 	})
 }
 
+func (l *link) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.PruneResponse, error) {
+		return r.Prune(ctx, req)
+	})
+}
+
 func (l *link) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	_, err := exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (struct{}, error) {
 		return struct{}{}, r.DropDamaged(ctx, epoch, spans)

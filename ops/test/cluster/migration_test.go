@@ -184,6 +184,7 @@ func TestRemovalThatLosesDataNeedsConsent(t *testing.T) {
 		expectError(c, "removal below the replication factor", err, coord.ErrNodeInUse)
 		c.Await(c.Add(c.NewNode()))
 		c.Converge()
+		awaitCleanup(c) // A node gains no ranges until its cleanup is recorded.
 		c.Node("n1").Crash()
 		c.Node("n2").Crash()
 		_, err = e.Members.RemoveNode(ctx, "n1", coord.Removal{Force: true})

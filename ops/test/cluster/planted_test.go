@@ -31,6 +31,8 @@ func TestPlantedBugs(t *testing.T) {
 		{"CollectAtMajority", mutant.CollectAtMajority, tombstonesWaitForAllReplicas},
 		{"LowWaterMarksLeft", mutant.LowWaterMarksLeft, lowWaterMarksMove},
 		{"JoinWithoutCleanup", mutant.JoinWithoutCleanup, formerOwnerIsCleaned},
+		{"LatePrune", mutant.LatePrune, latePruneDropsNothing},
+		{"CursorOutlivesRestart", mutant.CursorOutlivesRestart, restartRepeatsCleanup},
 		{"SharedCheckpoint", mutant.SharedCheckpoint, cancelledMigrationStartsAfresh},
 		{"StaleFactor", mutant.StaleFactor, resizeReachesCachedTenants},
 		{"ReplacementVotes", mutant.ReplacementVotes, rebuildWaitsForIntactReplica},

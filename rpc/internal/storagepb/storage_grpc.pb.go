@@ -32,6 +32,7 @@ const (
 	StorageService_Advance_FullMethodName       = "/pairdb.storage.v1.StorageService/Advance"
 	StorageService_Changes_FullMethodName       = "/pairdb.storage.v1.StorageService/Changes"
 	StorageService_Clear_FullMethodName         = "/pairdb.storage.v1.StorageService/Clear"
+	StorageService_Prune_FullMethodName         = "/pairdb.storage.v1.StorageService/Prune"
 	StorageService_Discard_FullMethodName       = "/pairdb.storage.v1.StorageService/Discard"
 	StorageService_Forget_FullMethodName        = "/pairdb.storage.v1.StorageService/Forget"
 	StorageService_Hold_FullMethodName          = "/pairdb.storage.v1.StorageService/Hold"
@@ -76,6 +77,8 @@ type StorageServiceClient interface {
 	Changes(ctx context.Context, in *ChangesRequest, opts ...grpc.CallOption) (*ChangesResponse, error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error)
+	// Prune drops some keys of a deleted tenant, or of ranges that have moved away. Prune needs cluster version 4.
+	Prune(ctx context.Context, in *PruneRequest, opts ...grpc.CallOption) (*PruneResponse, error)
 	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
 	Discard(ctx context.Context, in *DiscardRequest, opts ...grpc.CallOption) (*DiscardResponse, error)
 	// Forget raises the horizon, and drops stamped keys. Forget needs cluster version 3.
@@ -209,6 +212,16 @@ func (c *storageServiceClient) Clear(ctx context.Context, in *ClearRequest, opts
 	return out, nil
 }
 
+func (c *storageServiceClient) Prune(ctx context.Context, in *PruneRequest, opts ...grpc.CallOption) (*PruneResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PruneResponse)
+	err := c.cc.Invoke(ctx, StorageService_Prune_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *storageServiceClient) Discard(ctx context.Context, in *DiscardRequest, opts ...grpc.CallOption) (*DiscardResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DiscardResponse)
@@ -296,6 +309,8 @@ type StorageServiceServer interface {
 	Changes(context.Context, *ChangesRequest) (*ChangesResponse, error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(context.Context, *ClearRequest) (*ClearResponse, error)
+	// Prune drops some keys of a deleted tenant, or of ranges that have moved away. Prune needs cluster version 4.
+	Prune(context.Context, *PruneRequest) (*PruneResponse, error)
 	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
 	Discard(context.Context, *DiscardRequest) (*DiscardResponse, error)
 	// Forget raises the horizon, and drops stamped keys. Forget needs cluster version 3.
@@ -347,6 +362,9 @@ func (UnimplementedStorageServiceServer) Changes(context.Context, *ChangesReques
 }
 func (UnimplementedStorageServiceServer) Clear(context.Context, *ClearRequest) (*ClearResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Clear not implemented")
+}
+func (UnimplementedStorageServiceServer) Prune(context.Context, *PruneRequest) (*PruneResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Prune not implemented")
 }
 func (UnimplementedStorageServiceServer) Discard(context.Context, *DiscardRequest) (*DiscardResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Discard not implemented")
@@ -570,6 +588,24 @@ func _StorageService_Clear_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _StorageService_Prune_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PruneRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).Prune(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_Prune_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).Prune(ctx, req.(*PruneRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _StorageService_Discard_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DiscardRequest)
 	if err := dec(in); err != nil {
@@ -706,6 +742,10 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Clear",
 			Handler:    _StorageService_Clear_Handler,
+		},
+		{
+			MethodName: "Prune",
+			Handler:    _StorageService_Prune_Handler,
 		},
 		{
 			MethodName: "Discard",

@@ -100,6 +100,30 @@ func (x *Index) Remove(b *layout.Batch, p *coord.Position) {
 	}
 }
 
+// RemoveRange removes a keyspace's entries from one name up to but not including another. None may have a record.
+func (x *Index) RemoveRange(b *layout.Batch, keyspace, start, end string) {
+	b.Keep(b.DeleteRange(appendEntry(nil, keyspace, start), appendEntry(nil, keyspace, end), nil))
+}
+
+// KeyspaceAfter returns the next higher keyspace that has entries, or "".
+// It fails with coord.ErrIndexIncomplete unless the index is complete.
+func (x *Index) KeyspaceAfter(r pebble.Reader, keyspace string) (string, error) {
+	if !x.Complete() {
+		return "", coord.ErrIndexIncomplete
+	}
+	it, err := layout.NewIter(r, above(appendEntry(nil, keyspace, "")), []byte{layout.Name + 1})
+	if err != nil {
+		return "", err
+	}
+	defer it.Close()
+
+	if !it.First() {
+		return "", layout.Explain(it.Error())
+	}
+	next, _, _ := bytes.Cut(it.Key()[1:], []byte{0})
+	return string(next), nil
+}
+
 // decode returns the position of an entry with the given value, and its head if that has the current generation.
 func (x *Index) decode(keyspace, key string, value []byte) (at coord.Position, head []byte, err error) {
 	const tokenBytes = 8

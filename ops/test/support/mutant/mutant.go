@@ -57,6 +57,8 @@ const (
 	LowWaterMarkIgnored
 	LowWaterMarksLeft
 	JoinWithoutCleanup
+	LatePrune
+	CursorOutlivesRestart
 	NoFence
 	CopyFromOne
 	SalvageFromFormerOwners
