@@ -339,6 +339,7 @@ type ScanRequest struct {
 	//   - all leases that have run out, and all locked versions,
 	//   - younger placeholders (see IsPlaceholder), unless a snapshot may hold an earlier version of their key,
 	//   - transaction records that the node has held for DeadFor or for RecordLifetime.
+	// A node may leave out a tombstone or receipt until its timestamp is old enough by the wall clock too.
 	DeadFor time.Duration
 	// A nonzero ReceiptTTL adds to those candidates the versions that end by age (see EndsByAge), and that the node has
 	// held for at least ReceiptTTL.
@@ -416,6 +417,7 @@ type ScanPage struct {
 	// OldestUnlisted is the age of the oldest tombstone or expired value that was too young for ScanRequest.DeadFor.
 	OldestUnlisted time.Duration
 	// Visited is how many names of ScanRequest.Keyspace the node has looked at, listed or not.
+	// A scan with DeadFor and without a Keyspace counts the records of all keyspaces.
 	// Nodes of release 0.3.0 and earlier report 0.
 	Visited int
 	// ReadBytes is the size of the records that a scan by token has visited. Nodes of release 0.3.0 report 0.

@@ -610,6 +610,7 @@ func (c *committer) writeChange(b *layout.Batch, ch *change) (created int64) {
 	n.journal.note(ch, c.now)
 	c.writeRecord(b, ch)
 	created = c.writeKeyIndexes(b, ch)
+	n.garbage.Update(b, key, &before.head, &after.head)
 
 	if before.head.Expires != 0 || after.head.Expires != 0 {
 		n.expiries.Update(b, key, &before.head, &after.head, after.size)

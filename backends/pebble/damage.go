@@ -172,6 +172,9 @@ func (n *Node) deleteDependents(keys pebble.KeyRange) error {
 	if lostTokens != nil {
 		n.names.LoseRecords(b) // Otherwise listings would show versions that the node no longer has.
 	}
+	if lostTokens != nil || scrub.Touches(keys, layout.Garbage) {
+		n.garbage.Clear(b) // Nothing else would remove the entries of the lost records.
+	}
 	n.indexer.signal()
 
 	// A change log with a hole would hide changes. Without the log, watchers learn that changes were forgotten.
@@ -201,6 +204,7 @@ func (n *Node) saveState(b *layout.Batch) {
 	b.PutNumber(layout.HorizonKey, uint64(n.forgetter.horizon.Load()))
 	n.auditor.save(b)
 	n.keyspaces.save(b)
+	n.garbage.Save(b)
 	n.names.Save(b)
 	b.PutJSON([]byte(layout.CatalogKey), n.catalog.topology)
 	for _, r := range n.catalog.tenants {

@@ -65,6 +65,7 @@ func (n *Node) commitFormats(epoch uint64, b *layout.Batch) error {
 	if version >= coord.ClusterVersion4 {
 		n.auditor.beginStoring(b)
 		n.names.Heads.Begin(b, empty)
+		n.garbage.Begin(b, empty)
 	}
 
 	if err := n.db.commit(b); err != nil {

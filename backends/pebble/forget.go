@@ -7,14 +7,19 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 const (
 	// forgetBatch is how many stamped keys one commit drops. Writes run between these commits.
 	forgetBatch = 256
+	// minForgetStep limits the rate of those commits. A longer rest for the sake of writes would let them add stamped
+	// keys faster than those are dropped.
+	minForgetStep = 2 * time.Millisecond
 	// maxForgetKeyspaces limits coord.ForgetResponse.Keyspaces.
 	maxForgetKeyspaces = 4096
 )
@@ -148,12 +153,20 @@ func (f *forgetter) drop(keyspaces []string, end int64) {
 		keyspaces = f.dropBatch(keyspaces, end)
 		return nil
 	}
+
+	job := n.jobs.Begin("forget")
+	total := len(keyspaces)
 	for len(keyspaces) > 0 {
+		began := time.Now()
 		if err := n.space.CheckSmall(); err != nil {
 			return
 		}
 		if err := n.calls.run(n.background, 0, step); err != nil {
 			return
+		}
+		job.Report(1 - float64(len(keyspaces))/float64(total))
+		if len(keyspaces) > 0 {
+			backoff.Sleep(n.background, minForgetStep-time.Since(began))
 		}
 	}
 }

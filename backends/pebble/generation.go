@@ -97,7 +97,7 @@ func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 
 	// The data and the UUID change in one commit, so that an empty disk never votes under the old UUID.
 	b := n.db.newBatch()
-	b.RemoveAll(layout.LowWater, layout.Expiry, layout.Index, layout.Name,
+	b.RemoveAll(layout.LowWater, layout.Expiry, layout.Index, layout.Name, layout.Garbage,
 		layout.Record, layout.Value, layout.Change, layout.Watch)
 	b.PutNumber(layout.KeyCountKey, 0)
 	n.tree.Invalidate(b)

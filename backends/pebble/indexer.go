@@ -48,6 +48,7 @@ func newIndexer(n *Node) indexer {
 		{&n.keyspaces, n.keyspaces.add},
 		{&n.names.Entries, n.names.add},
 		{&n.names.Heads, n.names.add},
+		{&n.garbage, n.garbage.add},
 	}}
 }
 

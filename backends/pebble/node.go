@@ -46,6 +46,7 @@ type Node struct {
 	records   records
 	names     nameIndex
 	keyspaces keyspaceIndexes
+	garbage   garbageIndex
 	indexer   indexer
 	tree      *hashtree.Tree
 	changes   *changelog.Log
@@ -228,6 +229,9 @@ func (n *Node) loadState() error {
 	}
 	n.changes, err = changelog.Open(db, incarnation, n.opts.MaxChangeBytes)
 	if err != nil {
+		return err
+	}
+	if err := n.garbage.Load(db, layout.GarbageKey); err != nil {
 		return err
 	}
 	n.expiries, err = expiry.Open(db)

@@ -191,6 +191,11 @@ func (n *Node) scan(
 	}
 	b.page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
 
+	if isCollection(req) {
+		err := n.garbage.scan(ctx, &n.records, &b)
+		b.page.Visited = b.visits // The coordinator paces the collection by this number.
+		return b.page, err
+	}
 	if req.Order == coord.ByToken {
 		err := n.journal.fillPage(ctx, r, &b)
 		return b.page, err
@@ -338,7 +343,7 @@ func (b *pageBuilder) includeValue(item *coord.ScanItem, rec *record) {
 func (b *pageBuilder) age(storedAt time.Duration) time.Duration { return max(b.now-storedAt, 0) }
 
 // deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see
-// coord.ScanRequest.DeadFor) lists the item.
+// coord.ScanRequest.DeadFor) lists the item. Package garbage must index whatever can be listed.
 func (b *pageBuilder) deadFor(item *coord.ScanItem, storedAt time.Duration) (dead time.Duration, listed bool) {
 	req := &b.req
 	age := b.age(storedAt)

@@ -36,6 +36,8 @@ type Sweeper interface {
 	// Sweep ends the transactions that have locked the found keys, and deletes the found transaction records
 	// that have not changed since the scan.
 	Sweep(ctx context.Context, found []cluster.FoundKey) error
+	// AwaitUnlocked waits until the locks of the found keys are gone.
+	AwaitUnlocked(ctx context.Context, found []cluster.FoundKey) error
 }
 
 // Collector removes tombstones, expired values, ended leases and the keys of deleted tenants.
@@ -49,6 +51,8 @@ type Collector struct {
 	collected atomic.Int64
 	// oldestDeath is the earliest deletion or expiry among the versions that the last collection left, or nil.
 	oldestDeath atomic.Pointer[time.Time]
+	// collectProgress and stripProgress go from 0 to 1, and are nil unless this coordinator runs these jobs.
+	collectProgress, stripProgress atomic.Pointer[float64]
 }
 
 // New returns a Collector.
@@ -63,6 +67,8 @@ func New(c *cluster.Cluster, metadata Metadata, updater Updater, sweeper Sweeper
 func (k *Collector) Run(ctx context.Context) {
 	cluster.RunAll(ctx, k.purgeAll, k.stripAll, k.collectAll)
 	k.oldestDeath.Store(nil) // A stopped Collector reports no age of garbage, as another coordinator takes over.
+	k.collectProgress.Store(nil)
+	k.stripProgress.Store(nil)
 }
 
 // FillStats sets the fields of s that describe garbage collection.
@@ -71,5 +77,11 @@ func (k *Collector) FillStats(s *coord.MaintenanceStats) {
 	s.Collected = k.collected.Load()
 	if death := k.oldestDeath.Load(); death != nil {
 		s.OldestDead = time.Since(*death) // The age keeps rising if no garbage collection finishes.
+	}
+	if done := k.collectProgress.Load(); done != nil {
+		s.Jobs["garbage"] = *done
+	}
+	if done := k.stripProgress.Load(); done != nil {
+		s.Jobs["strip"] = *done
 	}
 }

@@ -34,5 +34,8 @@
 // A locked version is never dropped or stripped, because the lock's transaction may have committed a
 // change. The Sweeper receives locked versions, and the transaction records that have long been idle.
 //
-// The command "go test ./ops/test/cluster ./ops/test/engine/transactions" tests this package.
+// A collection goes once around the ring, and works on several ranges at a time. The nodes find their candidates in an
+// index. An interrupted collection leaves a checkpoint, at which the next one begins.
+//
+// The command "go test ./coord/engine ./ops/test/cluster ./ops/test/engine/transactions" tests this package.
 package gc

@@ -4,10 +4,16 @@ import (
 	"context"
 	"time"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-const stripInterval = 5 * time.Second
+const (
+	stripInterval = 5 * time.Second
+	// minStripStep limits the rate of a node's steps. Writes run between the steps. A longer rest for their sake would
+	// let them add expiring values faster than those are stripped.
+	minStripStep = 20 * time.Millisecond
+)
 
 // stripAll periodically tells the nodes to drop the bytes of expired values, until ctx ends.
 func (k *Collector) stripAll(ctx context.Context) {
@@ -24,11 +30,23 @@ func (k *Collector) stripOnce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stripInterval)
 	defer cancel()
 	// Errors are ignored: a node's status shows that the node is down or full, and the node logs other errors.
-	cluster.AskEach(k.cluster.View().AllPeers(), func(p *cluster.Peer) (more bool, err error) {
+	_, errs := cluster.AskEach(k.cluster.View().AllPeers(), func(p *cluster.Peer) (more bool, err error) {
 		for more = true; more && err == nil; {
+			began := time.Now()
 			more, err = p.Replica.DropExpiredValues(ctx, before)
+			if more {
+				backoff.Sleep(ctx, minStripStep-time.Since(began))
+			}
 		}
 		return more, err
 	})
+
+	finished := 0
+	for _, err := range errs {
+		if err == nil {
+			finished++
+		}
+	}
+	k.stripProgress.Store(new(float64(finished) / float64(max(len(errs), 1))))
 	return nil
 }

@@ -1,51 +1,18 @@
 package gc
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
-// collectAll collects tombstones periodically until ctx ends.
-func (k *Collector) collectAll(ctx context.Context) {
-	k.cluster.Repeat(ctx, min(max(k.options.TombstoneGrace/24, 5*time.Second), time.Hour), "collect tombstones", k.pass)
-}
-
-func (k *Collector) pass(ctx context.Context) error {
-	v := k.cluster.View()
-	if v.Migration != nil && !k.cluster.StoreDown() {
-		return nil // Collection waits for a migration, unless the migration itself waits for the metadata store.
-	}
-	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	factors, err := k.cluster.Catalog().Reader().ReplicationFactors(bounded)
-	cancel()
-	if err != nil || len(factors) == 0 {
-		return err
-	}
-	var left oldest
-	ranges := v.ReplicaRanges(ring.Everything(), slices.Max(factors))
-	if k.cluster.StoreDown() {
-		// All coordinators are collecting. In different orders, they share the deletions instead of contending.
-		rand.Shuffle(len(ranges), func(i, j int) { ranges[i], ranges[j] = ranges[j], ranges[i] })
-	}
-	for _, s := range ranges {
-		if err := k.collectRange(ctx, v, &s, &left); err != nil {
-			return err
-		}
-		if k.cluster.View().Topology.Epoch != v.Topology.Epoch {
-			return nil
-		}
-	}
-	k.oldestDeath.Store(left.death)
-	return nil
-}
+// unlockTimeout limits how long Collect waits for the locks of one page.
+const unlockTimeout = time.Minute
 
 // oldest finds the earliest deletion or expiry among the tombstones and expired values that a collection leaves.
 type oldest struct{ death *time.Time }
@@ -63,82 +30,134 @@ func (o *oldest) note(page *coord.ScanPage, next *coord.Position, removed map[co
 	}
 }
 
-func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluster.ReplicaRange, left *oldest) error {
-	for after := (*coord.Position)(nil); ; {
-		responses, _ := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), coord.ScanRequest{
-			Epoch: v.Topology.Epoch, Span: s.Span, After: after, Limit: cluster.ScanPage,
-			DeadFor: k.options.TombstoneGrace, ReceiptTTL: k.options.Receipts.TTL,
-		})
-		if len(responses) == 0 {
-			return ctx.Err()
-		}
-		found, next := cluster.MergeScans(responses)
-		drops := map[*cluster.Peer][]coord.ScanItem{}
-		removed := map[coord.Position]bool{}
-		mayDrop := v.Migration == nil && !k.cluster.StoreDown()
-		var ended []coord.Position
-		var abandoned []cluster.FoundKey
-		for i := range found {
-			key := &found[i]
-			tenant, err := k.cluster.Tenants.OfKeyspace(ctx, v, key.Keyspace)
-			if err != nil {
-				return err
-			}
-			if tenant == nil || tenant.Unrecorded {
-				continue
-			}
-			if key.Newest.Lock != nil || (coord.IsRecordKey(key.Key) && !key.Newest.Tombstone) {
-				abandoned = append(abandoned, *key)
-				continue
-			}
-			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)
-			droppable := mayDrop && len(natural) == tenant.ReplicationFactor && collectable(key, natural)
-			if (coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone) ||
-				(!droppable && coord.EndsByAge(key.Key, &key.Newest)) {
-				if cluster.Common(natural, key.Holders) >= coord.Majority(tenant.ReplicationFactor) {
-					ended = append(ended, key.Position)
-				}
-				continue
-			}
-			if !droppable {
-				continue
-			}
-			for _, p := range natural {
-				drops[p] = append(drops[p], coord.ScanItem{Position: key.Position, Head: key.Newest})
-			}
-			removed[key.Position] = true
-			k.collected.Add(1)
-		}
-		for i := range responses {
-			left.note(&responses[i].Page, next, removed)
-		}
-		if err := k.exposeSnapshots(ctx, slices.Collect(maps.Keys(drops))); err != nil {
-			return err
-		}
-		for p, items := range drops {
-			if err := v.DropAll(ctx, p, items); err != nil {
-				return fmt.Errorf("collect tombstones: %w", err)
-			}
-		}
-		k.cluster.Report(ctx, "delete ended leases and receipts", k.deleteEnded(ctx, ended))
-		k.cluster.Report(ctx, "end abandoned transactions", k.sweeper.Sweep(ctx, abandoned))
-		after = next
-		if after == nil {
-			return nil
-		}
-	}
+// pageWork is what a collection does with the keys of one page.
+type pageWork struct {
+	drops     map[*cluster.Peer][]coord.ScanItem
+	dropped   map[coord.Position]bool // dropped has the keys in drops.
+	ended     []coord.Position        // ended has the leases and receipts that get a tombstone.
+	abandoned []cluster.FoundKey      // abandoned has locks and the records of transactions.
 }
 
-// exposeSnapshots raises the counters of the peers' disks, because a snapshot of a disk could revive keys whose
-// tombstones are dropped. A majority must have the counters, or a coordinator that starts from the nodes
-// could miss them.
-func (k *Collector) exposeSnapshots(ctx context.Context, peers []*cluster.Peer) error {
-	if err := k.cluster.RaiseDueGenerations(ctx, peers); err != nil || len(peers) == 0 {
-		return err
+// collectPage removes the garbage in the replicas' responses to one scan.
+// It returns the position after which the scan continues, or nil.
+func (c *collection) collectPage(
+	ctx context.Context, replicas []*cluster.Peer, responses []cluster.ScanResponse,
+) (*coord.Position, error) {
+	k := c.collector
+	found, next := cluster.MergeScans(responses)
+	work, err := c.classify(ctx, replicas, found)
+	if err != nil {
+		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+
+	complete, err := c.drop(ctx, &work)
+	if err != nil {
+		return nil, err
+	}
+	if !complete {
+		clear(work.dropped)
+	}
+	c.mu.Lock()
+	for i := range responses {
+		c.left.note(&responses[i].Page, next, work.dropped)
+	}
+	c.mu.Unlock()
+
+	c.report(ctx, "delete ended leases and receipts", k.deleteEnded(ctx, work.ended))
+	c.report(ctx, "end abandoned transactions", k.sweeper.Sweep(ctx, work.abandoned))
+	if !c.awaitsLocks {
+		return next, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, unlockTimeout)
 	defer cancel()
-	return k.cluster.Catalog().Replicate(ctx, "")
+	return next, k.sweeper.AwaitUnlocked(ctx, work.abandoned)
+}
+
+// classify decides what happens to each key of a page.
+func (c *collection) classify(
+	ctx context.Context, replicas []*cluster.Peer, found []cluster.FoundKey,
+) (pageWork, error) {
+	work := pageWork{drops: map[*cluster.Peer][]coord.ScanItem{}, dropped: map[coord.Position]bool{}}
+	mayDrop := c.view.Migration == nil && !c.cluster.StoreDown()
+	for i := range found {
+		key := &found[i]
+		tenant, err := c.cluster.Tenants.OfKeyspace(ctx, c.view, key.Keyspace)
+		if err != nil {
+			return pageWork{}, err
+		}
+		if tenant == nil || tenant.Unrecorded {
+			continue
+		}
+
+		natural := cluster.First(replicas, tenant.ReplicationFactor)
+		allAgree := len(natural) == tenant.ReplicationFactor && collectable(key, natural)
+		droppable := mayDrop && allAgree && c.writable(natural)
+		isLease := coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone
+		isRecord := coord.IsRecordKey(key.Key) && !key.Newest.Tombstone
+
+		switch {
+		case key.Newest.Lock != nil || isRecord:
+			work.abandoned = append(work.abandoned, *key)
+		case isLease || (!droppable && coord.EndsByAge(key.Key, &key.Newest)):
+			if cluster.Common(natural, key.Holders) >= coord.Majority(tenant.ReplicationFactor) {
+				work.ended = append(work.ended, key.Position)
+			}
+		case droppable:
+			for _, p := range natural {
+				work.drops[p] = append(work.drops[p], coord.ScanItem{Position: key.Position, Head: key.Newest})
+			}
+			work.dropped[key.Position] = true
+		}
+	}
+	return work, nil
+}
+
+// drop removes versions from all their nodes side by side, and reports whether every node has done so.
+func (c *collection) drop(ctx context.Context, work *pageWork) (complete bool, err error) {
+	peers := slices.Collect(maps.Keys(work.drops))
+	if len(peers) == 0 {
+		return true, nil
+	}
+
+	// A snapshot of a disk could revive keys whose tombstones are dropped, so the disks' counters rise first.
+	// A majority must have the counters, or a coordinator that starts from the nodes could miss them.
+	if !c.raiseGenerations(ctx, peers) {
+		return false, nil
+	}
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	if err := c.cluster.Catalog().Replicate(bounded, ""); err != nil {
+		return false, err
+	}
+
+	c.collector.collected.Add(int64(len(work.dropped)))
+	_, errs := cluster.AskEach(peers, func(p *cluster.Peer) (struct{}, error) {
+		return struct{}{}, c.view.DropAll(ctx, p, work.drops[p])
+	})
+	for i, p := range peers {
+		c.noteWrite(ctx, p, errs[i])
+	}
+	return cmp.Or(errs...) == nil, nil
+}
+
+// raiseGenerations raises the counters of the peers' disks if they are due, and reports whether that has succeeded.
+func (c *collection) raiseGenerations(ctx context.Context, peers []*cluster.Peer) bool {
+	c.raising <- struct{}{}
+	defer func() { <-c.raising }()
+	if !c.writable(peers) {
+		return false // A node has failed in another range meanwhile.
+	}
+	err := c.cluster.RaiseDueGenerations(ctx, slices.Clone(peers))
+	if err == nil {
+		return true
+	}
+	c.report(ctx, "collect tombstones", err)
+
+	// Only the nodes that have failed are still due, so asking each one alone tells them from the others.
+	for _, p := range peers {
+		c.noteWrite(ctx, p, c.cluster.RaiseDueGenerations(ctx, []*cluster.Peer{p}))
+	}
+	return false
 }
 
 // collectable reports whether a tombstone or expired value can be dropped. Every replica of the key must have

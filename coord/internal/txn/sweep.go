@@ -2,12 +2,15 @@ package txn
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 // sweepWindow limits how many abandoned transaction records are deleted concurrently.
@@ -27,6 +30,36 @@ func (m *Manager) Sweep(ctx context.Context, found []cluster.FoundKey) error {
 		group.Go(func() error { return m.deleteRecord(ctx, tenant, k.Key, k.Newest.Change()) })
 	}
 	return group.Wait()
+}
+
+// AwaitUnlocked waits until a quorum read finds none of the locks of the found keys. Later locks do not matter.
+func (m *Manager) AwaitUnlocked(ctx context.Context, found []cluster.FoundKey) error {
+	for _, k := range found {
+		if k.Newest.Lock == nil {
+			continue
+		}
+		tenant := coord.TenantOfKeyspace(k.Keyspace)
+		err := m.awaitUnlocked(ctx, address{tenant, k.Key}, k.Newest.Lock.ID)
+		if err != nil && !errors.Is(err, coord.ErrTenantNotFound) {
+			return fmt.Errorf("wait for a lock of tenant %q: %w", tenant, err)
+		}
+	}
+	return nil
+}
+
+func (m *Manager) awaitUnlocked(ctx context.Context, a address, lock coord.TransactionID) error {
+	req := coord.ReadRequest{Tenant: a.tenant, Key: a.key, Level: coord.Quorum}
+	request := waiter{lock: lock, began: time.Now()}
+	for {
+		// A wait also ends if a poll fails, so only a read shows that the lock is gone.
+		head, err := m.store.Read(ctx, req, protocol.ReadOptions{HeadOnly: true})
+		if err = unlessAbsent(err); err != nil || !request.blockedBy(&head) {
+			return err
+		}
+		if err := m.await(ctx, a, request); err != nil {
+			return err
+		}
+	}
 }
 
 // deleteRecord deletes a transaction record that still has the scanned version. A commit in it is applied first.

@@ -55,6 +55,15 @@ func TestExpiredValuesAreCollected(t *testing.T) {
 	}}.run(t)
 }
 
+// The tombstone is due long before the value would have expired.
+var deletionBeforeExpiryIsCollected = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	c.Must(putFor(c, "k", []byte("v"), 24*time.Hour))
+	c.Put("k", "")
+	awaitEmpty(c, c.Nodes()...)
+}}
+
+func TestDeletionBeforeExpiryIsCollected(t *testing.T) { deletionBeforeExpiryIsCollected.run(t) }
+
 type finished chan struct{}
 
 func (f finished) Done(*coord.Call) { close(f) }

@@ -29,6 +29,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"NewestSampleOnly", mutant.NewestSampleOnly, lostRecordsAreNoticed},
 		{"SameIncarnation", mutant.SameIncarnation, restartIssuesOtherVersions},
 		{"CollectAtMajority", mutant.CollectAtMajority, tombstonesWaitForAllReplicas},
+		{"GarbageEntryStays", mutant.GarbageEntryStays, deletionBeforeExpiryIsCollected},
 		{"LowWaterMarksLeft", mutant.LowWaterMarksLeft, lowWaterMarksMove},
 		{"JoinWithoutCleanup", mutant.JoinWithoutCleanup, formerOwnerIsCleaned},
 		{"LatePrune", mutant.LatePrune, latePruneDropsNothing},

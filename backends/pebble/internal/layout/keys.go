@@ -25,6 +25,7 @@ const (
 	Name     = 'n' // Name lists the keys of each keyspace in the order of names.
 	Expiry   = 'e' // Expiry lists the values by expiry time.
 	Tree     = 'h' // Tree holds the log from which a start restores the hash tree.
+	Garbage  = 'g' // Garbage lists the records that can become garbage.
 	Watch    = 'w' // Watch holds the sequence number at which the change log of each watched keyspace begins.
 	Change   = 'c' // Change holds the change logs.
 	Mark     = 'b' // Mark holds the marks of backups, and which tombstones were dropped.
@@ -46,6 +47,7 @@ const (
 	AuditedKey        = "maudited"
 	SyncedKey         = "msynced"
 	UnindexedKey      = "munindexed"
+	GarbageKey        = "mgarbage"
 	NamedKey          = "mnamed"
 	HeadsKey          = "mheads"
 	HeadGenerationKey = "mheadgeneration"

@@ -53,6 +53,7 @@ const (
 	ReplacementVotes
 	StaleFactor
 	CollectAtMajority
+	GarbageEntryStays
 	NoMessageBound
 	LowWaterMarkIgnored
 	LowWaterMarksLeft

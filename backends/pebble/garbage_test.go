@@ -1,0 +1,230 @@
+package pebble
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/garbage"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// agingNode is a node whose wall clock and running time the test advances together.
+type agingNode struct {
+	*Node
+	t       *testing.T
+	elapsed testClock
+	skew    testClock // skew moves only the wall clock.
+}
+
+func openAgingNode(t *testing.T) *agingNode {
+	n := &agingNode{t: t}
+	n.Node = openTestNode(t, NodeOptions{Clock: n.elapsed.read, Wall: func() time.Time {
+		return time.Unix(1e9, 0).Add(n.elapsed.read() + n.skew.read())
+	}})
+	return n
+}
+
+func (n *agingNode) now() int64 { return n.opts.Wall().UnixNano() }
+
+func (n *agingNode) awaitIndex() {
+	upgrade(n.t, n.Node)
+	must.Eventually(n.t, "the garbage index is complete", n.garbage.Complete)
+}
+
+func (n *agingNode) entries() (count int) {
+	must.Succeed(n.t, layout.Each(n.db, layout.Garbage, func(_, _ []byte) error {
+		count++
+		return nil
+	}))
+	return count
+}
+
+func (n *agingNode) send(kind coord.CallKind, at coord.Position, v coord.Version) {
+	done := make(finished, 1)
+	n.Do(&coord.Call{
+		Kind: kind, Intent: coord.IntentRepair, Token: at.Token, Keyspace: "t", Key: at.Key, Version: v, Caller: done,
+	})
+	must.Succeed(n.t, (<-done).Err)
+}
+
+// writeMixture writes and overwrites keys of all kinds for five hours. Many of them share a bucket.
+func (n *agingNode) writeMixture(r *rand.Rand) {
+	lease, _ := coord.AcquireLease("holder", "", time.Hour)(coord.State{}, time.Now())
+	for range 300 {
+		n.elapsed.advance(time.Minute)
+		name := fmt.Sprint(r.IntN(40))
+		keys := []string{name, "k" + name, coord.LeaseKey(name), coord.RecordKey(name), coord.ReceiptKey(name)}
+		key := keys[r.IntN(len(keys))]
+
+		v := testVersion(n.now(), lease.Value)
+		switch r.IntN(6) {
+		case 0:
+			v = deletion(n.now())
+		case 1:
+			v.Expires = n.now() + int64(time.Hour)
+		case 2:
+			v.History = v.Repeated()
+			v.Lock = &coord.Lock{Record: "c1/0", Since: 1}
+		case 3:
+			v = deletion(n.now())
+			v.History = &coord.History{} // This makes a placeholder.
+		}
+		n.send(coord.CallApply, coord.Position{Token: ring.KeyToken("t", key) >> 8, Key: key}, v)
+	}
+	n.elapsed.advance(time.Second)
+}
+
+// wantNoEntriesAfterDrops drops all records, and checks that no entry outlives them.
+func (n *agingNode) wantNoEntriesAfterDrops() {
+	page := must.Value(n.Scan(n.t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(n.t)
+	for _, item := range page.Items {
+		n.send(coord.CallDrop, item.Position, coord.Version{Head: item.Head})
+	}
+	if left := n.entries(); left != 0 {
+		n.t.Errorf("%d entries have no record", left)
+	}
+}
+
+func garbageScan() coord.ScanRequest {
+	return coord.ScanRequest{Span: ring.Everything(), DeadFor: 2 * time.Hour, ReceiptTTL: time.Hour, Limit: 100}
+}
+
+// wantSameAsWalk compares a collection with a scan that names the keyspace, and so reads all records.
+func (n *agingNode) wantSameAsWalk() {
+	n.t.Helper()
+	for _, span := range []ring.Span{ring.Everything(), {First: 1 << 53, Last: 7 << 53}} {
+		for _, limit := range []int{1, 7, 1000} {
+			req := garbageScan()
+			req.Span = span
+			req.Limit = limit
+			got, _ := scanToEnd(n.t, n.Node, req)
+			req.Keyspace = "t"
+			want, _ := scanToEnd(n.t, n.Node, req)
+			if !slices.Equal(got, want) || len(want) == 0 {
+				n.t.Errorf("span %v in pages of %d: got %d keys, want %d", span, limit, len(got), len(want))
+			}
+		}
+	}
+}
+
+func TestGarbageIndexFindsWhatAWalkFinds(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	n := openAgingNode(t)
+	n.writeMixture(r)
+	n.wantSameAsWalk()
+	if n.entries() != 0 {
+		t.Error("the index has entries before cluster version 4")
+	}
+
+	n.awaitIndex()
+	n.wantSameAsWalk()
+	n.writeMixture(r)
+	n.wantSameAsWalk()
+	n.wantNoEntriesAfterDrops()
+}
+
+func TestGarbageIndexIsRebuiltAfterDamage(t *testing.T) {
+	for _, lost := range []pebble.KeyRange{
+		{Start: []byte{layout.Garbage}, End: []byte{layout.Garbage, 0, 2}},
+		{Start: []byte{layout.Record}, End: []byte{layout.Record, 0, 0x80}},
+	} {
+		n := openAgingNode(t)
+		n.awaitIndex()
+		n.writeMixture(rand.New(rand.NewPCG(1, 2)))
+		must.Succeed(t, n.calls.run(t.Context(), 0, func() error {
+			if err := n.deleteDependents(lost); err != nil {
+				return err
+			}
+			return n.db.DeleteRange(lost.Start, lost.End, nil)
+		}))
+		n.awaitIndex()
+		n.wantSameAsWalk()
+		n.wantNoEntriesAfterDrops()
+	}
+}
+
+func TestCollectionReadsOnlyDueRecords(t *testing.T) {
+	n := openAgingNode(t)
+	n.awaitIndex()
+	mustApply(t, n.Node, "due", deletion(n.now()))
+	n.elapsed.advance(3 * time.Hour)
+	for i := range 50 {
+		v := testVersion(n.now(), nil)
+		mustApply(t, n.Node, fmt.Sprint("live", i), v)
+		mustApply(t, n.Node, coord.ReceiptKey(fmt.Sprint(i)), v)
+		v.Expires = n.now() + int64(time.Hour)
+		mustApply(t, n.Node, fmt.Sprint("expiring", i), v)
+		mustApply(t, n.Node, fmt.Sprint("deleted", i), deletion(n.now()))
+	}
+	n.elapsed.advance(time.Minute)
+
+	page := must.Value(n.Scan(t.Context(), garbageScan()))(t)
+	if len(page.Items) != 1 || page.Visited != 1 || page.Next != nil || page.OldestUnlisted != time.Minute {
+		t.Errorf("got %+v, want one visited record, and tombstones of one minute", page)
+	}
+}
+
+func TestWrongClockCollectsNothingEarly(t *testing.T) {
+	for _, skew := range []time.Duration{-100 * time.Hour, 100 * time.Hour} {
+		n := openAgingNode(t)
+		n.awaitIndex()
+		mustApply(t, n.Node, "k", deletion(n.now()))
+		n.elapsed.advance(time.Hour)
+		n.skew.advance(skew)
+
+		page := must.Value(n.Scan(t.Context(), garbageScan()))(t)
+		if len(page.Items) != 0 || page.OldestUnlisted.Round(time.Second) != time.Hour {
+			t.Errorf("with a skew of %v: got %+v, want an unlisted tombstone of one hour", skew, page)
+		}
+	}
+}
+
+// The entries have no records, so the number of visited records shows which way the scan has taken.
+func TestCollectionWalksOnlyWhereManyEntriesAreDue(t *testing.T) {
+	n := openAgingNode(t)
+	n.awaitIndex()
+	fillKeyspace(t, n.Node, "t", 3)
+	must.Succeed(t, n.calls.run(t.Context(), 0, func() error {
+		b := n.db.newBatch()
+		defer b.Close()
+		head := deletion(n.now()).Head
+		for token := range ring.Token(garbage.MaxVisits + 1) {
+			n.garbage.Update(b, &coord.Position{Token: token, Keyspace: "t", Key: "k"}, &coord.Head{}, &head)
+		}
+		return n.db.commit(b)
+	}))
+
+	if page := must.Value(n.Scan(t.Context(), garbageScan()))(t); page.Visited != 0 {
+		t.Errorf("%d records were visited while the entries are young", page.Visited)
+	}
+	n.elapsed.advance(3 * time.Hour)
+	if page := must.Value(n.Scan(t.Context(), garbageScan()))(t); page.Visited != 3 || len(page.Items) != 0 {
+		t.Errorf("got %+v, want a walk over the three live records", page)
+	}
+}
+
+func TestStaleGarbageEntryListsNothing(t *testing.T) {
+	n := openAgingNode(t)
+	n.awaitIndex()
+	mustApply(t, n.Node, "k", deletion(n.now()))
+	stale := []byte{layout.Garbage}
+	must.Succeed(t, layout.Each(n.db, layout.Garbage, func(key, _ []byte) error {
+		stale = append(stale, key...)
+		return nil
+	}))
+	n.elapsed.advance(3 * time.Hour)
+	mustApply(t, n.Node, "k", deletion(n.now()))
+	storeRaw(t, n.Node, stale, nil)
+
+	if page := must.Value(n.Scan(t.Context(), garbageScan()))(t); page.Visited != 1 || len(page.Items) != 0 {
+		t.Errorf("got %+v, want the young tombstone visited but not listed", page)
+	}
+}

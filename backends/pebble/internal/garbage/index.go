@@ -1,0 +1,129 @@
+// Package garbage indexes the records of a storage node that can become garbage, so that a collection reads only those
+// that are due. An entry has no value, and changes in the same commit as its record:
+//
+//	namespace | bucket (2 bytes) | kind | time (8 bytes) | token (8 bytes) | keyspace | NUL | key
+//
+// A bucket is a fixed range of tokens. Within a bucket, the order of time lets a search skip all entries that must
+// still wait. The buckets let it return pages in the order of tokens, in which a coordinator compares the replicas.
+//
+// The time is the version's timestamp or expiry. So a write knows the entry of the replaced version from its head.
+// The index only proposes candidates, and the record's age in the node's running time decides. A wrong wall clock or a
+// wrong entry can therefore delay a collection, but cannot make it drop anything early.
+//
+// The invariant: a complete index has exactly one entry for each record that can become garbage.
+//
+// The command "go test ./backends/pebble" tests this package.
+package garbage
+
+import (
+	"encoding/binary"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/backfill"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// bucketBits is part of the format. A collection seeks in each bucket, and a page reads all due entries of its buckets.
+const bucketBits = 10
+
+func bucketOf(token ring.Token) uint16 { return uint16(token >> (64 - bucketBits)) }
+
+// kind says when an entry is due. The numbers are part of the format.
+type kind byte
+
+const (
+	unlisted  kind = iota // The record has no entry.
+	untimed               // The entry is always due, because the head does not tell when the record ends.
+	receipt               // The entry is due once the receipts' TTL has passed since the timestamp.
+	tombstone             // The entry is due once the grace period has passed since the timestamp.
+	expiring              // The entry is due once the grace period has passed since the expiry.
+)
+
+// schedule is the part of an entry that depends on the version.
+type schedule struct {
+	kind kind
+	time int64 // time is in Unix nanoseconds, and is not negative.
+}
+
+// scheduleOf must give an entry to every version that a scan with coord.ScanRequest.DeadFor may list.
+func scheduleOf(key string, head *coord.Head) schedule {
+	switch {
+	case !head.Exists() || coord.IsStampedKey(key):
+		return schedule{} // Stamped keys are dropped in the order of their names.
+	case head.Lock != nil || coord.IsPlaceholder(key, head):
+		return schedule{kind: untimed}
+	case head.Tombstone:
+		return schedule{tombstone, head.Timestamp}
+	case coord.IsLeaseKey(key) || coord.IsRecordKey(key):
+		return schedule{kind: untimed} // These keys are rewritten all the time, and their entries stay.
+	case coord.EndsByAge(key, head):
+		return schedule{receipt, head.Timestamp}
+	case head.Expires != 0:
+		return schedule{expiring, max(head.Expires, 0)}
+	}
+	return schedule{}
+}
+
+// prefixBytes is the length of an entry before its token.
+const prefixBytes = 12
+
+func appendPrefix(dst []byte, bucket uint16, s schedule) []byte {
+	dst = append(dst, layout.Garbage)
+	dst = binary.BigEndian.AppendUint16(dst, bucket)
+	dst = append(dst, byte(s.kind))
+	return binary.BigEndian.AppendUint64(dst, uint64(s.time))
+}
+
+// decodePrefix is the inverse of appendPrefix. The entry has at least prefixBytes.
+func decodePrefix(entry []byte) (bucket uint16, s schedule) {
+	return binary.BigEndian.Uint16(entry[1:]), schedule{kind(entry[3]), int64(binary.BigEndian.Uint64(entry[4:]))}
+}
+
+// appendPosition appends the rest of an entry. These bytes have the order of coord.Position.
+func appendPosition(dst []byte, at *coord.Position) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, uint64(at.Token))
+	dst = append(dst, at.Keyspace...)
+	dst = append(dst, 0)
+	return append(dst, at.Key...)
+}
+
+// Index is the state of the index. Update and Clear belong to the goroutine that commits.
+type Index struct {
+	backfill.Cursor
+	buffer []byte
+}
+
+// Update makes a batch replace the entry of a key whose version changes. A zero head means that there is no record.
+func (x *Index) Update(b *layout.Batch, at *coord.Position, before, after *coord.Head) {
+	if !x.Begun() {
+		return
+	}
+	old := scheduleOf(at.Key, before)
+	next := scheduleOf(at.Key, after)
+	if old == next {
+		return
+	}
+
+	if old.kind != unlisted {
+		b.Remove(x.entry(at, old))
+	}
+	if next.kind != unlisted {
+		b.Put(x.entry(at, next), nil)
+	}
+}
+
+// entry returns a Pebble key that is valid until the next call.
+func (x *Index) entry(at *coord.Position, s schedule) []byte {
+	x.buffer = appendPrefix(x.buffer[:0], bucketOf(at.Token), s)
+	x.buffer = appendPosition(x.buffer, at)
+	return x.buffer
+}
+
+// Clear makes a batch remove all entries, so that the index is built again. No search may be running.
+func (x *Index) Clear(b *layout.Batch) {
+	if x.Begun() {
+		b.RemoveAll(layout.Garbage)
+		x.Restart(b)
+	}
+}
