@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -64,4 +65,19 @@ func (c *Cluster) diverged() error {
 		}
 	}
 	return nil
+}
+
+// Recount checks on every member that the hash tree, the sizes and the indexes agree with the records.
+// It needs a cluster without faults.
+func (c *Cluster) Recount() {
+	for _, n := range c.Members() {
+		var indexes error
+		c.Until(n.ID+" has built its indexes", func() bool {
+			indexes = n.Store().VerifyIndexes(c.ctx)
+			return !errors.Is(indexes, coord.ErrIndexIncomplete)
+		})
+		if err := errors.Join(indexes, n.Store().Audit(c.ctx)); err != nil {
+			c.Errorf("recount of %s: %v", n.ID, err)
+		}
+	}
 }

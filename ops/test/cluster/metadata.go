@@ -57,6 +57,9 @@ func (c *Cluster) NewStore(dump Dump) *sqlite.Store {
 func (c *Cluster) restoreDump(path string, dump Dump) {
 	c.inMetadata(path, func(tx *sql.Tx) (err error) {
 		for table, rows := range dump {
+			if table == "hints" {
+				continue // The table is always empty, and cluster version 4 drops it.
+			}
 			_, failed := tx.Exec("DELETE FROM " + table)
 			err = errors.Join(err, failed)
 			for _, row := range rows {

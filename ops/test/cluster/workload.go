@@ -89,6 +89,7 @@ func (c *Cluster) Verify() {
 	c.Stop()
 	c.Heal()
 	c.Converge()
+	c.Recount()
 	for _, check := range c.clients.checks {
 		check()
 	}

@@ -2,15 +2,15 @@ package jobs
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // stepsInAMinute counts the steps of a job in a minute of virtual time. Each step takes 100 ms.
 func stepsInAMinute(t *testing.T, bytes int64, callsPerStep uint64) (steps int) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var calls uint64
 		job := NewSet(func() uint64 { return calls }).Begin("test")
 		for began := time.Now(); time.Since(began) < time.Minute; steps++ {

@@ -139,6 +139,12 @@ func (x *Index) decode(keyspace, key string, value []byte) (at coord.Position, h
 	return at, value[tokenBytes+n:], nil
 }
 
+// HasHead reports whether the value of an entry has a head of the current generation.
+func (x *Index) HasHead(value []byte) bool {
+	_, head, _ := x.decode("", "", value)
+	return head != nil
+}
+
 // Visitor receives an entry. The head is valid only during the call, and is nil if only the record can tell.
 type Visitor func(at coord.Position, head []byte) (more bool, err error)
 
