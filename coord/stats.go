@@ -18,6 +18,8 @@ type NodeStats struct {
 
 	Commits    uint64        // Commits counts group commits, each of which contains all waiting writes.
 	CommitTime time.Duration // CommitTime is the total duration of all commits.
+	// WriteStalls counts how often commits had to wait, because flushes or compactions had fallen behind.
+	WriteStalls uint64
 
 	Snapshots SnapshotStats
 

@@ -63,6 +63,8 @@ type Node struct {
 	space    *space.Monitor
 	scrubber *scrub.Scrubber
 
+	writeStalls atomic.Uint64 // writeStalls counts how often Pebble has made commits wait for its background work.
+
 	// The backups in progress, and the past ones.
 	snapshots snapshot.Table
 	history   snapshot.History
@@ -190,6 +192,7 @@ func (n *Node) openFiles(m memory) (err error) {
 
 	o := options(files, m, n.opts.MaxOpenFiles, log)
 	n.scrubber = scrub.New(n.opts.Dir, o, n.opts.ScrubPeriod)
+	o.EventListener.WriteStallBegin = func(pebble.WriteStallBeginInfo) { n.writeStalls.Add(1) }
 	o.EventListener.DataCorruption = func(info pebble.DataCorruptionInfo) {
 		n.scrubber.Suspect(info.Path)
 		log.background(info.Details)
@@ -483,6 +486,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.KeyCache = n.records.cache.Stats()
 	s.KeyCache.Hits = n.records.cache.hits.Load()
 	s.KeyCache.Misses = n.records.cache.misses.Load()
+	s.WriteStalls = n.writeStalls.Load()
 	s.DiskStalled = n.committer.stalled()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	s.IndexedByName = n.names.Complete()

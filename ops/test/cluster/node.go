@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -73,10 +74,19 @@ func (n *Node) open() *nodeProcess {
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now,
 		ScrubPeriod:   n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
-		Warn: func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
+		Warn: n.warn,
 	})
 	n.cluster.Must(err)
 	return &nodeProcess{process: newProcess(), store: store, disk: d}
+}
+
+// warn logs a warning of the node. A wrong count fails the run, because the node's audit would hide it from Recount.
+func (n *Node) warn(message string) {
+	report := n.cluster.Logf
+	if strings.Contains(message, pebble.ErrMiscounted.Error()) {
+		report = n.cluster.Errorf
+	}
+	report("%s: %s", n.ID, message)
 }
 
 // Crash cuts the node's power, so that it loses all data that was not synced.

@@ -44,6 +44,7 @@ func (w *Writer) storage(s coord.NodeStats) {
 	w.Counter("storage_commits_total",
 		"Group commits of keys and promises. Commits of the node's own state do not count.", s.Commits)
 	w.seconds("storage_commit_seconds_total", "Time that group commits took.", s.CommitTime.Seconds())
+	w.Counter("storage_write_stalls_total", "Times that commits have waited for flushes or compactions.", s.WriteStalls)
 	w.Gauge("storage_file_bytes",
 		"Size of the tables, closed logs and manifest, including obsolete files. "+
 			"The ballast file and the growth of the current log do not count.",
