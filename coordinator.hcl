@@ -268,6 +268,11 @@ maintenance {
   # Default: the minimum plus 1/24 of it, but at most an hour more.
   # Below 4m plus write_timeout, the clients' automatic idempotency keys last as long as others.
   # tombstone_grace = "25h"
+
+  # How long a deleted, overwritten or expired value may stay in the files of a storage
+  # node, 1m to 8760h. A busy node rewrites all its data in three quarters of this time.
+  # The command coordinator compact erases at once.
+  erasure_deadline = "192h"
 }
 
 # How many replicas must respond, and how fast.

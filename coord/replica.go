@@ -139,6 +139,7 @@ type Replica interface {
 	Pruner
 	Snapshotter
 	Forgetter
+	Eraser
 	// Closer finishes all calls in flight with ErrReplicaUnavailable. No method may be called after Close.
 	io.Closer
 }
@@ -269,6 +270,8 @@ type NodeDescription struct {
 	// require at least this generation until the disk is wiped or an operator accepts the loss, because coordinators
 	// and the metadata store can forget generations.
 	LostGeneration uint64
+	// ErasedBefore is a time in Unix nanoseconds, or 0. No file of the node holds a value that has died before it.
+	ErasedBefore int64
 }
 
 // Position is a place in a replica's key order, which is by token, then keyspace, then key.

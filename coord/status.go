@@ -27,6 +27,9 @@ type Counters struct {
 	LostSnapshots  uint64        // LostSnapshots counts the exports that have failed with ErrSnapshotLost.
 	// LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
 	LastBackup int64
+	// ErasedBefore is Status.ErasedBefore, which should be at most ErasureDeadline ago.
+	ErasedBefore    int64
+	ErasureDeadline time.Duration
 }
 
 // MaintenanceStats counts the maintenance work of this coordinator.
@@ -133,6 +136,8 @@ type Status struct {
 	// ClockCorrection is added to this coordinator's wall clock, to agree with most storage nodes.
 	ClockCorrection time.Duration
 	LastBackup      int64 // LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
+	// ErasedBefore is a time in Unix seconds, or 0. No file of a member holds a value that has died before it.
+	ErasedBefore int64
 }
 
 // RepairRequest asks for a comparison of replicas.

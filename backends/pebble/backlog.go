@@ -73,11 +73,6 @@ func (b *backlog) start(ctx context.Context, epoch uint64, do func() error) <-ch
 	return t.done
 }
 
-// barrier waits for the commits that are queued or in progress.
-func (b *backlog) barrier() error {
-	return <-b.start(context.Background(), 0, func() error { return nil })
-}
-
 // inFlight holds the calls that a goroutine is working on, so that another goroutine can finish the calls
 // while the disk hangs. Only the goroutine that takes a call first may finish the call.
 type inFlight struct {

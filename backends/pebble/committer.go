@@ -624,8 +624,9 @@ func (c *committer) writeChange(b *layout.Batch, ch *change) (created int64) {
 	}
 
 	if freed := ch.freedBytes(); freed != 0 {
-		n.space.Deleted.Add(freed) // Node.reclaim compacts when enough has added up.
+		n.space.Deleted.Add(freed) // The eraser frees the space when enough has added up.
 	}
+	n.eraser.noteChange(b, ch)
 	return created
 }
 

@@ -36,10 +36,15 @@ func (n *Node) Probe() error {
 func (n *Node) scrub() {
 	ctx := n.background
 	// Each table falls due at its own time in the period, and a tick checks those that are due since the last check.
-	tick := time.NewTicker(min(n.opts.ScrubPeriod/16, time.Minute))
+	period := n.opts.ScrubPeriod
+	every := min(period/16, time.Minute)
+	tick := time.NewTicker(every)
 	defer tick.Stop()
 
 	lastCheck := n.opts.Wall()
+	if stored := n.scrubbed.Load(); stored != 0 {
+		lastCheck = time.Unix(stored, 0) // Tables have also fallen due while the node was down.
+	}
 	for {
 		// The repair comes first, because a restart may have interrupted one. A node that has stopped needs no warning.
 		if err := n.repairLocally(ctx); err != nil && n.Unavailable() == nil {
@@ -56,11 +61,31 @@ func (n *Node) scrub() {
 		}
 
 		now := n.opts.Wall()
-		n.scrubber.Check(ctx, n.db.DB, lastCheck, now, func(err error) {
+		behind := min(max(now.Sub(lastCheck), 0), period) // One period includes every table.
+		from := now.Add(-behind)
+		to := from.Add(min(behind, scrubCatchUp*every))
+		job := n.jobs.Begin("scrub")
+		n.scrubber.Check(ctx, n.db.DB, from, to, job.Rest, func(err error) {
 			line, _, _ := strings.Cut(err.Error(), "\n") // A warning is one line.
 			n.opts.Warn(line)
 		})
-		lastCheck = now
+		if ctx.Err() != nil {
+			return // The check is incomplete, and the next start repeats it.
+		}
+
+		lastCheck = to
+		n.scrubbed.Store(to.Unix())
+		job.Report(float64(to.Sub(to.Truncate(period))) / float64(period))
+	}
+}
+
+// scrubCatchUp is how many times faster than usual the scrub works while it is behind its schedule.
+const scrubCatchUp = 4
+
+// saveScrubbed writes where the scrub continues after a restart. Like the ledger, that needs cluster version 4.
+func (n *Node) saveScrubbed(b *layout.Batch) {
+	if at := n.scrubbed.Load(); at != 0 && n.eraser.ledger.Stored() {
+		b.PutNumber(layout.ScrubbedKey, uint64(at))
 	}
 }
 
@@ -149,6 +174,7 @@ func (n *Node) deleteDependents(keys pebble.KeyRange) error {
 	// A record and its separately stored value go together, whichever of them is damaged.
 	lostTokens := scrub.TokensOf(keys)
 	for _, span := range lostTokens {
+		n.eraser.ledger.NoteSpan(b, span)
 		first, end := recordsOf(span, nil)
 		b.Keep(b.DeleteRange(first, end, nil))
 		first[0] = layout.Value
@@ -199,6 +225,8 @@ func (n *Node) saveState(b *layout.Batch) {
 	b.PutNumber(layout.IncarnationKey, n.clock.incarnation)
 	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
 	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
+	n.saveScrubbed(b)
+	n.eraser.ledger.Save(b)
 	b.PutNumber(layout.EpochKey, n.epoch.current.Load())
 	b.PutNumber(layout.PromiseKey, uint64(n.promises.Stored()))
 	b.PutNumber(layout.HorizonKey, uint64(n.forgetter.horizon.Load()))

@@ -35,7 +35,7 @@ func options(fs *files, m memory, maxOpenFiles int, log *logger) *pebble.Options
 		MaxOpenFiles:                maxOpenFiles,
 		Logger:                      log,
 		// Pebble would read table statistics from a damaged table in a busy loop. The statistics only help
-		// to free the space of deleted data, and Node.reclaim frees that space instead.
+		// to free the space of deleted data, and the eraser frees that space instead.
 		DisableTableStats: true,
 		EventListener:     &pebble.EventListener{BackgroundError: log.background},
 	}

@@ -66,6 +66,7 @@ func (n *Node) commitFormats(epoch uint64, b *layout.Batch) error {
 		n.auditor.beginStoring(b)
 		n.names.Heads.Begin(b, empty)
 		n.garbage.Begin(b, empty)
+		n.eraser.ledger.Begin(b)
 	}
 
 	if err := n.db.commit(b); err != nil {

@@ -149,7 +149,7 @@ func TestStrippedBytesAreReclaimedAfterRestart(t *testing.T) {
 		w.wall.Store(200)
 		w.strip(200)
 		w.Node = reopen(t, w.Node)
-		time.Sleep(3 * reclaimEvery)
+		time.Sleep(3 * eraseEvery)
 		if size := w.Stats().TableBytes; size > 1<<20 {
 			t.Errorf("the tables have %d bytes", size)
 		}

@@ -118,7 +118,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			for name, was := range before {
 				now, kept := after[name]
 				if !kept || (now != was && name != layout.KeyCountKey && name != layout.RunningKey &&
-					name != layout.DeletedKey && name != layout.AuditedKey) {
+					name != layout.DeletedKey && name != layout.AuditedKey && name != layout.ScrubbedKey) {
 					t.Errorf("damage at byte %d: state %q is %q, was %q", at, name, now, was)
 				}
 			}

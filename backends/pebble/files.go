@@ -28,6 +28,8 @@ type files struct {
 	sync bool
 	// forceSync makes the commit in progress wait for an fsync, even on a node that does not sync commits.
 	forceSync atomic.Bool
+	// noReuse replaces an old log by a new file. A reused one keeps its old values until they are overwritten.
+	noReuse atomic.Bool
 	// running is false while the node opens or closes. A full disk is then a fatal error, not a reason to wait.
 	running atomic.Bool
 	onFull  func(error) // onFull is called each time that the disk has no space for a write.
@@ -148,7 +150,17 @@ func (fs *files) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 
 // ReuseForWrite implements vfs.FS.
 func (fs *files) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return fs.create(name, func() (vfs.File, error) { return fs.FS.ReuseForWrite(old, name, c) })
+	reuse := !fs.noReuse.Load()
+	return fs.create(name, func() (vfs.File, error) {
+		if reuse {
+			return fs.FS.ReuseForWrite(old, name, c)
+		}
+		// An earlier attempt may have removed the file, and then found the disk full.
+		if err := fs.FS.Remove(old); err != nil && !errors.Is(err, iofs.ErrNotExist) {
+			return nil, err
+		}
+		return fs.FS.Create(name, c)
+	})
 }
 
 // OpenDir implements vfs.FS. Pebble opens a directory only to sync the directory.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/diskstate"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // CheckLostCommits implements coord.LostCommitChecker. An empty UUID means the node's current disk,
@@ -101,6 +102,7 @@ func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 		layout.Record, layout.Value, layout.Change, layout.Watch)
 	b.PutNumber(layout.KeyCountKey, 0)
 	n.tree.Invalidate(b)
+	n.eraser.ledger.NoteSpan(b, ring.Everything())
 	n.invalidateBackups(b)
 	if err := n.commitDisk(b, s.Wipe(uuid)); err != nil {
 		return false, err

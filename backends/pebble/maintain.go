@@ -2,14 +2,11 @@ package pebble
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/pebble/internal/compaction"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 const (
@@ -93,7 +90,7 @@ func (c *nodeClock) heldSince(stored coord.Moment) time.Duration {
 // saveEvery is how often the node stores its running time. A crash loses at most this much of the count.
 const saveEvery = 5 * time.Second
 
-// saveProgress stores the running time and the count of deleted bytes, unless the disk is full or the node
+// saveProgress stores the running time, the deleted bytes and the scrub's place, unless the disk is full or the node
 // has failed. saveProgress runs on the committer goroutine, or after that goroutine has ended.
 func (n *Node) saveProgress() error {
 	if n.db.failure() != nil || n.space.CheckSmall() != nil {
@@ -103,6 +100,7 @@ func (n *Node) saveProgress() error {
 	defer b.Close()
 	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
 	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
+	n.saveScrubbed(b)
 	// These numbers are not user data, so this commit is no reason to raise the disk's generation.
 	defer n.db.changed.Store(n.db.changed.Load())
 	return n.db.commit(b)
@@ -125,29 +123,6 @@ func (n *Node) keepTime() {
 			n.countExpired()
 		case <-save.C:
 			_ = n.calls.run(context.Background(), 0, n.saveProgress)
-		}
-	}
-}
-
-const reclaimEvery = 5 * time.Second
-
-// reclaim compacts the database of an idle node to free the space of deleted data. On a busy node, new writes
-// cause the compactions. A node with a full disk rejects writes, and would otherwise stay full.
-func (n *Node) reclaim() {
-	for backoff.Sleep(n.background, reclaimEvery) {
-		deleted := n.space.Reclaimable(func() uint64 { return n.Stats().FileBytes })
-		if deleted == 0 || n.db.Metrics().Snapshots.Count > 0 { // A snapshot would keep the deleted values.
-			continue
-		}
-		start := []byte{layout.Expiry}
-		end := []byte{layout.Value + 1}
-		err := compaction.InSteps(n.background, n.db.DB, start, end, n.space.Free()/4, n.calls.barrier)
-		if n.Unavailable() != nil || errors.Is(err, errQueueFull) {
-			continue // The count of deleted bytes stays, so that the node compacts later, or after a restart.
-		}
-		n.space.Deleted.Add(-deleted)
-		if err != nil {
-			n.warn(fmt.Errorf("reclaim disk space: %w", layout.Explain(err)))
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/changelog"
 	"github.com/pairdb/coordinator/backends/pebble/internal/claims"
 	"github.com/pairdb/coordinator/backends/pebble/internal/diskstate"
+	"github.com/pairdb/coordinator/backends/pebble/internal/erasure"
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
@@ -62,6 +63,8 @@ type Node struct {
 	disk     *diskstate.Disk
 	space    *space.Monitor
 	scrubber *scrub.Scrubber
+	scrubbed atomic.Int64 // scrubbed is the Unix time up to which the tables that were due have been checked.
+	eraser   eraser
 
 	writeStalls atomic.Uint64 // writeStalls counts how often Pebble has made commits wait for its background work.
 
@@ -177,6 +180,7 @@ func newNode(opts NodeOptions, m memory) *Node {
 	n.keyspaces = keyspaceIndexes{node: n}
 	n.indexer = newIndexer(n)
 	n.jobs = jobs.NewSet(func() uint64 { return n.records.cache.hits.Load() + n.records.cache.misses.Load() })
+	n.eraser = eraser{node: n, wake: make(chan struct{}, 1)}
 	n.forgetter = forgetter{node: n, drops: make(chan coord.ForgetRequest, 1), oldest: map[string]string{}}
 	return n
 }
@@ -242,6 +246,8 @@ func (n *Node) loadState() error {
 		return err
 	}
 	n.treeKeeper.load(b)
+	unused := n.epoch.current.Load() == 0 && n.records.count.Load() == 0 && n.space.Deleted.Load() == 0
+	n.eraser.ledger = erasure.Load(db, n.opts.Wall, unused)
 
 	// The incarnation is stored before the node serves a call, so that the next start gets a higher one.
 	b.PutNumber(layout.IncarnationKey, incarnation)
@@ -266,6 +272,7 @@ func (n *Node) loadNumbers() (err error) {
 	n.auditor.load(number(layout.AuditedKey))
 	n.keyspaces.load(number(layout.UnindexedKey))
 	n.space.Deleted.Store(int64(number(layout.DeletedKey)))
+	n.scrubbed.Store(int64(number(layout.ScrubbedKey)))
 	n.forgetter.horizon.Store(int64(number(layout.HorizonKey)))
 	promiseBound := int64(number(layout.PromiseKey))
 	if err != nil {
@@ -294,7 +301,7 @@ func (n *Node) start(m memory) {
 	n.running.Go(func() { keepCacheComplete(n, treeLoaded) })
 	n.running.Go(n.auditor.run)
 	n.running.Go(n.treeKeeper.run)
-	n.running.Go(n.reclaim)
+	n.running.Go(n.eraser.run)
 	n.running.Go(n.scrub)
 	n.running.Go(n.indexer.run)
 	n.running.Go(n.forgetter.run)
@@ -403,6 +410,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Keys: n.records.count.Load(), Bytes: totals.Bytes, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
 		Damaged: n.scrubber.DamagedSpans(), Stalled: n.committer.stalled(),
+		ErasedBefore: n.eraser.ledger.ErasedBefore(),
 		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(), InternalKeys: max(totals.Internal, 0),
 	}, nil
 }

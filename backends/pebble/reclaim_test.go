@@ -64,9 +64,9 @@ func TestFullDiskFreesASmallShareWithinItsReserve(t *testing.T) {
 		for i := range keys / 10 {
 			mustApply(t, n, fmt.Sprint(i), deletion(2))
 		}
-		time.Sleep(3 * reclaimEvery)
+		time.Sleep(3 * eraseEvery)
 		backup.Close()
-		time.Sleep(3 * reclaimEvery)
+		time.Sleep(3 * eraseEvery)
 		if after, peak := disk.measure(false); after > before-12*mib || peak > before+reserve {
 			t.Errorf("the tables had %d MiB, then up to %d, and now %d", before/mib, peak/mib, after/mib)
 		}
@@ -97,7 +97,7 @@ func TestReclaimOnHangingDisk(t *testing.T) {
 				}
 				setFree(disk, mib) // A full disk gets no periodic commits.
 				n.space.Deleted.Store(100 * mib)
-				time.Sleep(2 * reclaimEvery)
+				time.Sleep(2 * eraseEvery)
 				<-hang.reached
 
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -107,7 +107,7 @@ func TestReclaimOnHangingDisk(t *testing.T) {
 					t.Errorf("a commit during the hang: got error %v, want success %t", err, tc.commits)
 				}
 				close(hang.release)
-				time.Sleep(reclaimEvery)
+				time.Sleep(eraseEvery)
 				if left := n.space.Deleted.Load(); left != 0 {
 					t.Errorf("%d deleted bytes were not reclaimed after the hang", left)
 				}

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/backup"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/erase"
 	"github.com/pairdb/coordinator/coord/internal/gc"
 	"github.com/pairdb/coordinator/coord/internal/handoff"
 	"github.com/pairdb/coordinator/coord/internal/horizon"
@@ -38,6 +39,7 @@ type Coordinator struct {
 	Transactions *txn.Manager
 	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and moves the data between them.
 	Repairs      *repair.Repairer
+	Erasure      *erase.Service
 	HotKeys      *hotkey.Tracker
 	Watches      *watch.Hub
 	Backups      *backup.Service
@@ -122,10 +124,15 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Checkpoints: o.Metadata,
 		CopyRate:    o.CopyRate, CleanupDelay: o.CleanupDelay,
 	})
+	stripDelay := max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
 		Receipts:       receipts,
-		StripDelay:     max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset,
+		StripDelay:     stripDelay,
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
+	})
+	c.Erasure = erase.New(state, erase.Options{
+		Deadline: o.ErasureDeadline, StripDelay: stripDelay,
+		Repair: c.Repairs.RepairAll, Purge: c.collector.Purge, Collect: c.collector.Collect,
 	})
 	c.Watches = watch.New(state, c.KV, c.Transactions)
 	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{
@@ -136,7 +143,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.lease = &maintenanceLease{
 		metadata: state.Catalog(), report: state.Report, isolated: detector.Isolated,
 		holder:  state.Identity.Writer().ID + "/" + rand.Text(),
-		changes: taskGroup{tasks: []task{c.Members.Run}},
+		changes: taskGroup{tasks: []task{c.Members.Run, c.Erasure.Run}},
 		upkeep:  taskGroup{tasks: []task{c.Repairs.Run, c.collector.Run}},
 	}
 

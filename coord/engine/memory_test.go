@@ -23,6 +23,7 @@ import (
 // memory is a replica without a disk, to measure the engine alone.
 type memory struct {
 	coord.Snapshotter
+	coord.Eraser
 	mu   sync.Mutex
 	data map[string]coord.Version
 	id   string

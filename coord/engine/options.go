@@ -66,6 +66,8 @@ type Options struct {
 	// TombstoneGrace is how long all replicas must have held a tombstone before garbage collection. The default exceeds
 	// the minimum, LeastTombstoneGrace, by 1/24 and at most an hour, so that daily backups can be incremental.
 	TombstoneGrace time.Duration
+	// ErasureDeadline is how long a dead value may stay in a node's files. The default is coord.DefaultErasureDeadline.
+	ErasureDeadline time.Duration
 
 	HintLifetime    time.Duration // The default is coord.DefaultHintLifetime.
 	ReplayInterval  time.Duration // ReplayInterval is the time between checks for hint backlogs. The default is 1 s.
@@ -118,6 +120,7 @@ func (o *Options) SetDefaults() {
 	o.CopyRate = cmp.Or(o.CopyRate, 64<<20)
 	o.CleanupDelay = cmp.Or(o.CleanupDelay, time.Minute)
 	o.RepairInterval = cmp.Or(o.RepairInterval, time.Minute)
+	o.ErasureDeadline = cmp.Or(o.ErasureDeadline, coord.DefaultErasureDeadline)
 	o.IdempotencyTTL = cmp.Or(o.IdempotencyTTL, coord.DefaultIdempotencyTTL)
 	o.TenantTTL = cmp.Or(o.TenantTTL, 5*time.Minute)
 	o.TenantCacheSize = cmp.Or(o.TenantCacheSize, coord.DefaultTenantCacheSize)

@@ -22,6 +22,7 @@ func (c *Coordinator) Counters() coord.Counters {
 		WatchResyncs: watches.Resyncs, WatchExpiries: watches.Expiries, StampsOffered: c.StampTime() != 0,
 		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(), BackupPause: pause, LostSnapshots: lost,
 		HotKeyRequests: c.HotKeys.Reports(),
+		ErasedBefore:   c.Cluster.View().ErasedBefore(), ErasureDeadline: c.Erasure.Deadline(),
 	}
 }
 
@@ -60,6 +61,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		TargetVersion:   target,
 		ClockCorrection: c.Cluster.Clock.Correction(),
 		LastBackup:      c.Backups.Last(),
+		ErasedBefore:    v.ErasedBefore(),
 	}
 }
 

@@ -98,7 +98,8 @@ func (in *invocation) root() *cli.Command {
 	usage := &usageCommands{conn: conn, out: out}
 	root.Commands = slices.Concat(
 		category("Cluster", cluster.statusCommand(), tenants.command(), nodes.command(), cluster.migrationCommand(),
-			cluster.repairCommand(), nodes.recoverCommand(), cluster.upgradeCommand(), cluster.idempotencyCommand()),
+			cluster.repairCommand(), cluster.compactCommand(), nodes.recoverCommand(), cluster.upgradeCommand(),
+			cluster.idempotencyCommand()),
 		category("Data", keys.putCommand(), keys.getCommand(), keys.deleteCommand(), keys.incrementCommand(),
 			keys.transactCommand(), keys.keysCommand(), keys.watchCommand(), keys.explainCommand(), leases.command(),
 			usage.topCommand(), usage.duCommand()),

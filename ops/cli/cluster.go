@@ -16,7 +16,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// clusterCommands are the commands about the whole cluster: "status", "migration", "repair" and "upgrade".
+// clusterCommands are the commands about the whole cluster, such as "status", "repair" and "upgrade".
 type clusterCommands struct {
 	conn *connection
 	out  *terminal
@@ -89,6 +89,9 @@ func (g *clusterCommands) formatStatus(
 	if at := a.GetLastBackupAt(); at > 0 {
 		notes = append(notes, fmt.Sprintf("The last backup of all tenants began %s ago, at %s.",
 			age(at), human.Time(at)))
+	}
+	if at := a.GetErasedBefore(); at > 0 {
+		notes = append(notes, fmt.Sprintf("Values deleted before %s are erased from all nodes.", human.Time(at)))
 	}
 	return text + g.out.table(rows) + paragraphs(notes...)
 }

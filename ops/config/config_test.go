@@ -222,7 +222,7 @@ func TestGoodFiles(t *testing.T) {
 			DefaultLevel: coord.All, WriteTimeout: time.Second, ReadTimeout: 500 * time.Millisecond, AwaitRepair: true,
 			TenantTTL: 10 * time.Second, TenantCacheSize: 5,
 			CopyRate: 1 << 20, CleanupDelay: 2 * time.Second, RepairInterval: time.Hour, HintLifetime: time.Hour,
-			TombstoneGrace: 72 * time.Hour,
+			TombstoneGrace: 72 * time.Hour, ErasureDeadline: 48 * time.Hour,
 		},
 		Gate: entry.Options{
 			ReadTimeout: 250 * time.Millisecond, WriteTimeout: 90 * time.Second, MaxMembers: 100,

@@ -182,6 +182,7 @@ func (b *block) maintenance(c *engine.Options) {
 		b.duration(&c.CleanupDelay, "cleanup_delay", time.Second, 24*time.Hour)
 		b.duration(&c.RepairInterval, "repair_interval", time.Second, 7*24*time.Hour)
 		b.duration(&c.HintLifetime, "hint_lifetime", time.Second, 30*24*time.Hour)
+		b.duration(&c.ErasureDeadline, "erasure_deadline", time.Minute, 365*24*time.Hour)
 		b.duration(&c.TombstoneGrace, "tombstone_grace", time.Second, 365*24*time.Hour)
 		least := c.LeastTombstoneGrace()
 		if b.attr("tombstone_grace") != nil && c.TombstoneGrace != 0 && c.TombstoneGrace < least {

@@ -81,6 +81,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"CancelMigration":         {admin: true},
 	"ApplyZones":              {admin: true},
 	"PlanNodeChange":          {admin: true},
+	"CompactNodes":            {admin: true},
 	"RepairReplicas":          {admin: true},
 	"BeginBackup":             {admin: true},
 	"EndBackup":               {admin: true},

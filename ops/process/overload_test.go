@@ -38,6 +38,7 @@ var overloadFor = flag.Duration("overload.for", 30*time.Second, "how long each p
 // as many in its queue as a storage node's link does.
 type capped struct {
 	coord.Snapshotter
+	coord.Eraser
 	id    string
 	queue chan *coord.Call
 	stop  chan struct{}

@@ -7440,6 +7440,134 @@ func (x *PlannedNode) GetShareAfter() float64 {
 	return 0
 }
 
+type CompactNodesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeIds       []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"` // none: all members
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompactNodesRequest) Reset() {
+	*x = CompactNodesRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompactNodesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompactNodesRequest) ProtoMessage() {}
+
+func (x *CompactNodesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompactNodesRequest.ProtoReflect.Descriptor instead.
+func (*CompactNodesRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *CompactNodesRequest) GetNodeIds() []string {
+	if x != nil {
+		return x.NodeIds
+	}
+	return nil
+}
+
+type CompactNodesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Activity      string                 `protobuf:"bytes,1,opt,name=activity,proto3" json:"activity,omitempty"`                      // what is being done, for people
+	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`            // the node that is being compacted, if any
+	NodeShare     float64                `protobuf:"fixed64,3,opt,name=node_share,json=nodeShare,proto3" json:"node_share,omitempty"` // the part of that node's work that is done, from 0 to 1
+	Nodes         int32                  `protobuf:"varint,4,opt,name=nodes,proto3" json:"nodes,omitempty"`
+	NodesDone     int32                  `protobuf:"varint,5,opt,name=nodes_done,json=nodesDone,proto3" json:"nodes_done,omitempty"`
+	Done          bool                   `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"` // set in the last message
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompactNodesResponse) Reset() {
+	*x = CompactNodesResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompactNodesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompactNodesResponse) ProtoMessage() {}
+
+func (x *CompactNodesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompactNodesResponse.ProtoReflect.Descriptor instead.
+func (*CompactNodesResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
+}
+
+func (x *CompactNodesResponse) GetActivity() string {
+	if x != nil {
+		return x.Activity
+	}
+	return ""
+}
+
+func (x *CompactNodesResponse) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *CompactNodesResponse) GetNodeShare() float64 {
+	if x != nil {
+		return x.NodeShare
+	}
+	return 0
+}
+
+func (x *CompactNodesResponse) GetNodes() int32 {
+	if x != nil {
+		return x.Nodes
+	}
+	return 0
+}
+
+func (x *CompactNodesResponse) GetNodesDone() int32 {
+	if x != nil {
+		return x.NodesDone
+	}
+	return 0
+}
+
+func (x *CompactNodesResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 type RepairReplicasRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`        // empty: all tenants
@@ -7451,7 +7579,7 @@ type RepairReplicasRequest struct {
 
 func (x *RepairReplicasRequest) Reset() {
 	*x = RepairReplicasRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7463,7 +7591,7 @@ func (x *RepairReplicasRequest) String() string {
 func (*RepairReplicasRequest) ProtoMessage() {}
 
 func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7476,7 +7604,7 @@ func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasRequest.ProtoReflect.Descriptor instead.
 func (*RepairReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RepairReplicasRequest) GetTenantId() string {
@@ -7515,7 +7643,7 @@ type RepairReplicasResponse struct {
 
 func (x *RepairReplicasResponse) Reset() {
 	*x = RepairReplicasResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7527,7 +7655,7 @@ func (x *RepairReplicasResponse) String() string {
 func (*RepairReplicasResponse) ProtoMessage() {}
 
 func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7540,7 +7668,7 @@ func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasResponse.ProtoReflect.Descriptor instead.
 func (*RepairReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RepairReplicasResponse) GetSpans() int64 {
@@ -7600,7 +7728,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7612,7 +7740,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7625,7 +7753,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
 }
 
 // Verdict says whether the requests of one coordinator work.
@@ -7639,7 +7767,7 @@ type Verdict struct {
 
 func (x *Verdict) Reset() {
 	*x = Verdict{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7651,7 +7779,7 @@ func (x *Verdict) String() string {
 func (*Verdict) ProtoMessage() {}
 
 func (x *Verdict) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7664,7 +7792,7 @@ func (x *Verdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
 func (*Verdict) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Verdict) GetState() string {
@@ -7693,7 +7821,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7705,7 +7833,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7718,7 +7846,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Finding) GetSeverity() int32 {
@@ -7768,18 +7896,21 @@ type GetStatusResponse struct {
 	DivergedReason       string `protobuf:"bytes,11,opt,name=diverged_reason,json=divergedReason,proto3" json:"diverged_reason,omitempty"` // why tenants and nodes cannot be changed; empty if they can
 	// Tenants whose keys are on storage nodes, although neither they nor their deletion is
 	// recorded.
-	UnrecordedTenants    []string           `protobuf:"bytes,12,rep,name=unrecorded_tenants,json=unrecordedTenants,proto3" json:"unrecorded_tenants,omitempty"`
-	ClusterVersion       uint32             `protobuf:"varint,13,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
-	TargetClusterVersion uint32             `protobuf:"varint,14,opt,name=target_cluster_version,json=targetClusterVersion,proto3" json:"target_cluster_version,omitempty"` // the newest that this coordinator or a storage node supports
-	LastBackupAt         int64              `protobuf:"varint,15,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`                         // when the last verified backup of all tenants began; 0: none is known
-	Idempotency          *IdempotencyStores `protobuf:"bytes,20,opt,name=idempotency,proto3" json:"idempotency,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	UnrecordedTenants    []string `protobuf:"bytes,12,rep,name=unrecorded_tenants,json=unrecordedTenants,proto3" json:"unrecorded_tenants,omitempty"`
+	ClusterVersion       uint32   `protobuf:"varint,13,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
+	TargetClusterVersion uint32   `protobuf:"varint,14,opt,name=target_cluster_version,json=targetClusterVersion,proto3" json:"target_cluster_version,omitempty"` // the newest that this coordinator or a storage node supports
+	LastBackupAt         int64    `protobuf:"varint,15,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`                         // when the last verified backup of all tenants began; 0: none is known
+	// No file of a storage node holds a value that was deleted, overwritten or expired before
+	// this time, in seconds since 1970. 0: no such time is known.
+	ErasedBefore  int64              `protobuf:"varint,50,opt,name=erased_before,json=erasedBefore,proto3" json:"erased_before,omitempty"`
+	Idempotency   *IdempotencyStores `protobuf:"bytes,20,opt,name=idempotency,proto3" json:"idempotency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7791,7 +7922,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7804,7 +7935,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *GetStatusResponse) GetVerdict() *Verdict {
@@ -7919,6 +8050,13 @@ func (x *GetStatusResponse) GetLastBackupAt() int64 {
 	return 0
 }
 
+func (x *GetStatusResponse) GetErasedBefore() int64 {
+	if x != nil {
+		return x.ErasedBefore
+	}
+	return 0
+}
+
 func (x *GetStatusResponse) GetIdempotency() *IdempotencyStores {
 	if x != nil {
 		return x.Idempotency
@@ -7939,7 +8077,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7951,7 +8089,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7964,7 +8102,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *StoreStatus) GetName() string {
@@ -8018,7 +8156,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8030,7 +8168,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8043,7 +8181,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *NodeStatus) GetNode() *StorageNodeInfo {
@@ -8138,7 +8276,7 @@ type ListCoordinatorsRequest struct {
 
 func (x *ListCoordinatorsRequest) Reset() {
 	*x = ListCoordinatorsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8150,7 +8288,7 @@ func (x *ListCoordinatorsRequest) String() string {
 func (*ListCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8163,7 +8301,7 @@ func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
 }
 
 type ListCoordinatorsResponse struct {
@@ -8175,7 +8313,7 @@ type ListCoordinatorsResponse struct {
 
 func (x *ListCoordinatorsResponse) Reset() {
 	*x = ListCoordinatorsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8187,7 +8325,7 @@ func (x *ListCoordinatorsResponse) String() string {
 func (*ListCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8200,7 +8338,7 @@ func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ListCoordinatorsResponse) GetCoordinators() []*CoordinatorInfo {
@@ -8223,7 +8361,7 @@ type CoordinatorInfo struct {
 
 func (x *CoordinatorInfo) Reset() {
 	*x = CoordinatorInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8235,7 +8373,7 @@ func (x *CoordinatorInfo) String() string {
 func (*CoordinatorInfo) ProtoMessage() {}
 
 func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8248,7 +8386,7 @@ func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorInfo.ProtoReflect.Descriptor instead.
 func (*CoordinatorInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CoordinatorInfo) GetNodeId() string {
@@ -8294,7 +8432,7 @@ type GetUpgradeStatusRequest struct {
 
 func (x *GetUpgradeStatusRequest) Reset() {
 	*x = GetUpgradeStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8306,7 +8444,7 @@ func (x *GetUpgradeStatusRequest) String() string {
 func (*GetUpgradeStatusRequest) ProtoMessage() {}
 
 func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8319,7 +8457,7 @@ func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
 }
 
 type GetUpgradeStatusResponse struct {
@@ -8335,7 +8473,7 @@ type GetUpgradeStatusResponse struct {
 
 func (x *GetUpgradeStatusResponse) Reset() {
 	*x = GetUpgradeStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8347,7 +8485,7 @@ func (x *GetUpgradeStatusResponse) String() string {
 func (*GetUpgradeStatusResponse) ProtoMessage() {}
 
 func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8360,7 +8498,7 @@ func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GetUpgradeStatusResponse) GetClusterVersion() uint32 {
@@ -8399,7 +8537,7 @@ type ProcessBuild struct {
 
 func (x *ProcessBuild) Reset() {
 	*x = ProcessBuild{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8411,7 +8549,7 @@ func (x *ProcessBuild) String() string {
 func (*ProcessBuild) ProtoMessage() {}
 
 func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8424,7 +8562,7 @@ func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessBuild.ProtoReflect.Descriptor instead.
 func (*ProcessBuild) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ProcessBuild) GetNodeId() string {
@@ -8477,7 +8615,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8489,7 +8627,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8502,7 +8640,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
 }
 
 type FinishUpgradeResponse struct {
@@ -8515,7 +8653,7 @@ type FinishUpgradeResponse struct {
 
 func (x *FinishUpgradeResponse) Reset() {
 	*x = FinishUpgradeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8527,7 +8665,7 @@ func (x *FinishUpgradeResponse) String() string {
 func (*FinishUpgradeResponse) ProtoMessage() {}
 
 func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8540,7 +8678,7 @@ func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *FinishUpgradeResponse) GetClusterVersion() uint32 {
@@ -8567,7 +8705,7 @@ type SwitchIdempotencyStoreRequest struct {
 
 func (x *SwitchIdempotencyStoreRequest) Reset() {
 	*x = SwitchIdempotencyStoreRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8579,7 +8717,7 @@ func (x *SwitchIdempotencyStoreRequest) String() string {
 func (*SwitchIdempotencyStoreRequest) ProtoMessage() {}
 
 func (x *SwitchIdempotencyStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8592,7 +8730,7 @@ func (x *SwitchIdempotencyStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchIdempotencyStoreRequest.ProtoReflect.Descriptor instead.
 func (*SwitchIdempotencyStoreRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SwitchIdempotencyStoreRequest) GetDiscardRecords() bool {
@@ -8612,7 +8750,7 @@ type SwitchIdempotencyStoreResponse struct {
 
 func (x *SwitchIdempotencyStoreResponse) Reset() {
 	*x = SwitchIdempotencyStoreResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8624,7 +8762,7 @@ func (x *SwitchIdempotencyStoreResponse) String() string {
 func (*SwitchIdempotencyStoreResponse) ProtoMessage() {}
 
 func (x *SwitchIdempotencyStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8637,7 +8775,7 @@ func (x *SwitchIdempotencyStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchIdempotencyStoreResponse.ProtoReflect.Descriptor instead.
 func (*SwitchIdempotencyStoreResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SwitchIdempotencyStoreResponse) GetStores() *IdempotencyStores {
@@ -8666,7 +8804,7 @@ type IdempotencyStores struct {
 
 func (x *IdempotencyStores) Reset() {
 	*x = IdempotencyStores{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8678,7 +8816,7 @@ func (x *IdempotencyStores) String() string {
 func (*IdempotencyStores) ProtoMessage() {}
 
 func (x *IdempotencyStores) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8691,7 +8829,7 @@ func (x *IdempotencyStores) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyStores.ProtoReflect.Descriptor instead.
 func (*IdempotencyStores) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *IdempotencyStores) GetCurrent() string {
@@ -8726,7 +8864,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8738,7 +8876,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8751,7 +8889,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{116}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ExplainRequest) GetTenantId() string {
@@ -8793,7 +8931,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8805,7 +8943,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8818,7 +8956,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{117}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ExplainResponse) GetTenantId() string {
@@ -8904,7 +9042,7 @@ type ExplainedLock struct {
 
 func (x *ExplainedLock) Reset() {
 	*x = ExplainedLock{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8916,7 +9054,7 @@ func (x *ExplainedLock) String() string {
 func (*ExplainedLock) ProtoMessage() {}
 
 func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8929,7 +9067,7 @@ func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLock.ProtoReflect.Descriptor instead.
 func (*ExplainedLock) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{118}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ExplainedLock) GetTransactionId() string {
@@ -8980,7 +9118,7 @@ type ExplainedReplica struct {
 
 func (x *ExplainedReplica) Reset() {
 	*x = ExplainedReplica{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8992,7 +9130,7 @@ func (x *ExplainedReplica) String() string {
 func (*ExplainedReplica) ProtoMessage() {}
 
 func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9005,7 +9143,7 @@ func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedReplica.ProtoReflect.Descriptor instead.
 func (*ExplainedReplica) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{119}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ExplainedReplica) GetNodeId() string {
@@ -9103,7 +9241,7 @@ type ExplainedLevel struct {
 
 func (x *ExplainedLevel) Reset() {
 	*x = ExplainedLevel{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9115,7 +9253,7 @@ func (x *ExplainedLevel) String() string {
 func (*ExplainedLevel) ProtoMessage() {}
 
 func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9128,7 +9266,7 @@ func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLevel.ProtoReflect.Descriptor instead.
 func (*ExplainedLevel) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{120}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ExplainedLevel) GetConsistency() string {
@@ -9165,7 +9303,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9177,7 +9315,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9190,7 +9328,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{121}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Trace) GetSteps() []*TraceStep {
@@ -9233,7 +9371,7 @@ type TraceStep struct {
 
 func (x *TraceStep) Reset() {
 	*x = TraceStep{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9245,7 +9383,7 @@ func (x *TraceStep) String() string {
 func (*TraceStep) ProtoMessage() {}
 
 func (x *TraceStep) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9258,7 +9396,7 @@ func (x *TraceStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceStep.ProtoReflect.Descriptor instead.
 func (*TraceStep) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{122}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *TraceStep) GetAtUs() int64 {
@@ -9341,7 +9479,7 @@ type StoredVersion struct {
 
 func (x *StoredVersion) Reset() {
 	*x = StoredVersion{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9353,7 +9491,7 @@ func (x *StoredVersion) String() string {
 func (*StoredVersion) ProtoMessage() {}
 
 func (x *StoredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9366,7 +9504,7 @@ func (x *StoredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredVersion.ProtoReflect.Descriptor instead.
 func (*StoredVersion) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{123}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *StoredVersion) GetKey() string {
@@ -9407,7 +9545,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9419,7 +9557,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9432,7 +9570,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{124}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *BeginBackupRequest) GetPreviousMark() []byte {
@@ -9465,7 +9603,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9477,7 +9615,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9490,7 +9628,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{125}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *BeginBackupResponse) GetMark() []byte {
@@ -9538,7 +9676,7 @@ type EndBackupRequest struct {
 
 func (x *EndBackupRequest) Reset() {
 	*x = EndBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9550,7 +9688,7 @@ func (x *EndBackupRequest) String() string {
 func (*EndBackupRequest) ProtoMessage() {}
 
 func (x *EndBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9563,7 +9701,7 @@ func (x *EndBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBackupRequest.ProtoReflect.Descriptor instead.
 func (*EndBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{126}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *EndBackupRequest) GetSnapshot() []byte {
@@ -9589,7 +9727,7 @@ type EndBackupResponse struct {
 
 func (x *EndBackupResponse) Reset() {
 	*x = EndBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9601,7 +9739,7 @@ func (x *EndBackupResponse) String() string {
 func (*EndBackupResponse) ProtoMessage() {}
 
 func (x *EndBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9614,7 +9752,7 @@ func (x *EndBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBackupResponse.ProtoReflect.Descriptor instead.
 func (*EndBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{127}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *EndBackupResponse) GetMark() []byte {
@@ -9635,7 +9773,7 @@ type TransactionVerdict struct {
 
 func (x *TransactionVerdict) Reset() {
 	*x = TransactionVerdict{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9647,7 +9785,7 @@ func (x *TransactionVerdict) String() string {
 func (*TransactionVerdict) ProtoMessage() {}
 
 func (x *TransactionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9660,7 +9798,7 @@ func (x *TransactionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionVerdict.ProtoReflect.Descriptor instead.
 func (*TransactionVerdict) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{128}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *TransactionVerdict) GetTransactionId() []byte {
@@ -9687,7 +9825,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9699,7 +9837,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9712,7 +9850,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{129}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *RecordBackupRequest) GetClusterId() string {
@@ -9737,7 +9875,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9749,7 +9887,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9762,7 +9900,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{130}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{132}
 }
 
 type ExportVersionsRequest struct {
@@ -9788,7 +9926,7 @@ type ExportVersionsRequest struct {
 
 func (x *ExportVersionsRequest) Reset() {
 	*x = ExportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9800,7 +9938,7 @@ func (x *ExportVersionsRequest) String() string {
 func (*ExportVersionsRequest) ProtoMessage() {}
 
 func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9813,7 +9951,7 @@ func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{131}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ExportVersionsRequest) GetTenantId() string {
@@ -9891,7 +10029,7 @@ type ExportVersionsResponse struct {
 
 func (x *ExportVersionsResponse) Reset() {
 	*x = ExportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9903,7 +10041,7 @@ func (x *ExportVersionsResponse) String() string {
 func (*ExportVersionsResponse) ProtoMessage() {}
 
 func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9916,7 +10054,7 @@ func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{132}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ExportVersionsResponse) GetVersions() []*StoredVersion {
@@ -9963,7 +10101,7 @@ type ImportVersionsRequest struct {
 
 func (x *ImportVersionsRequest) Reset() {
 	*x = ImportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9975,7 +10113,7 @@ func (x *ImportVersionsRequest) String() string {
 func (*ImportVersionsRequest) ProtoMessage() {}
 
 func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9988,7 +10126,7 @@ func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{133}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ImportVersionsRequest) GetTenantId() string {
@@ -10042,7 +10180,7 @@ type ImportVersionsResponse struct {
 
 func (x *ImportVersionsResponse) Reset() {
 	*x = ImportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10054,7 +10192,7 @@ func (x *ImportVersionsResponse) String() string {
 func (*ImportVersionsResponse) ProtoMessage() {}
 
 func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10067,7 +10205,7 @@ func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{134}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ImportVersionsResponse) GetSuccess() bool {
@@ -10740,7 +10878,18 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"keys_after\x18\x03 \x01(\x03R\tkeysAfter\x12!\n" +
 	"\fshare_before\x18\x04 \x01(\x01R\vshareBefore\x12\x1f\n" +
 	"\vshare_after\x18\x05 \x01(\x01R\n" +
-	"shareAfter\"t\n" +
+	"shareAfter\"0\n" +
+	"\x13CompactNodesRequest\x12\x19\n" +
+	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\"\xb3\x01\n" +
+	"\x14CompactNodesResponse\x12\x1a\n" +
+	"\bactivity\x18\x01 \x01(\tR\bactivity\x12\x17\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1d\n" +
+	"\n" +
+	"node_share\x18\x03 \x01(\x01R\tnodeShare\x12\x14\n" +
+	"\x05nodes\x18\x04 \x01(\x05R\x05nodes\x12\x1d\n" +
+	"\n" +
+	"nodes_done\x18\x05 \x01(\x05R\tnodesDone\x12\x12\n" +
+	"\x04done\x18\x06 \x01(\bR\x04done\"t\n" +
 	"\x15RepairReplicasRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x1f\n" +
 	"\vfirst_token\x18\x02 \x01(\x04R\n" +
@@ -10763,7 +10912,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\bseverity\x18\x01 \x01(\x05R\bseverity\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\x14\n" +
 	"\x05means\x18\x03 \x01(\tR\x05means\x12\x0e\n" +
-	"\x02do\x18\x04 \x01(\tR\x02do\"\xf7\x05\n" +
+	"\x02do\x18\x04 \x01(\tR\x02do\"\x9c\x06\n" +
 	"\x11GetStatusResponse\x128\n" +
 	"\averdict\x18\x10 \x01(\v2\x1e.pairdb.coordinator.v1.VerdictR\averdict\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
@@ -10782,7 +10931,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x12unrecorded_tenants\x18\f \x03(\tR\x11unrecordedTenants\x12'\n" +
 	"\x0fcluster_version\x18\r \x01(\rR\x0eclusterVersion\x124\n" +
 	"\x16target_cluster_version\x18\x0e \x01(\rR\x14targetClusterVersion\x12$\n" +
-	"\x0elast_backup_at\x18\x0f \x01(\x03R\flastBackupAt\x12J\n" +
+	"\x0elast_backup_at\x18\x0f \x01(\x03R\flastBackupAt\x12#\n" +
+	"\rerased_before\x182 \x01(\x03R\ferasedBefore\x12J\n" +
 	"\vidempotency\x18\x14 \x01(\v2(.pairdb.coordinator.v1.IdempotencyStoresR\vidempotency\"\x88\x01\n" +
 	"\vStoreStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
@@ -10958,7 +11108,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04kept\x18\x03 \x01(\x03R\x04kept\x12\x14\n" +
 	"\x05newer\x18\x04 \x01(\x03R\x05newer\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\x03R\askipped\x12!\n" +
-	"\fchanged_keys\x18\x06 \x03(\tR\vchangedKeys2\xb3(\n" +
+	"\fchanged_keys\x18\x06 \x03(\tR\vchangedKeys2\x9e)\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -11000,7 +11150,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\n" +
 	"ApplyZones\x12(.pairdb.coordinator.v1.ApplyZonesRequest\x1a).pairdb.coordinator.v1.ApplyZonesResponse\x12m\n" +
 	"\x0ePlanNodeChange\x12,.pairdb.coordinator.v1.PlanNodeChangeRequest\x1a-.pairdb.coordinator.v1.PlanNodeChangeResponse\x12o\n" +
-	"\x0eRepairReplicas\x12,.pairdb.coordinator.v1.RepairReplicasRequest\x1a-.pairdb.coordinator.v1.RepairReplicasResponse0\x01\x12^\n" +
+	"\x0eRepairReplicas\x12,.pairdb.coordinator.v1.RepairReplicasRequest\x1a-.pairdb.coordinator.v1.RepairReplicasResponse0\x01\x12i\n" +
+	"\fCompactNodes\x12*.pairdb.coordinator.v1.CompactNodesRequest\x1a+.pairdb.coordinator.v1.CompactNodesResponse0\x01\x12^\n" +
 	"\tGetStatus\x12'.pairdb.coordinator.v1.GetStatusRequest\x1a(.pairdb.coordinator.v1.GetStatusResponse\x12s\n" +
 	"\x10ListCoordinators\x12..pairdb.coordinator.v1.ListCoordinatorsRequest\x1a/.pairdb.coordinator.v1.ListCoordinatorsResponse\x12s\n" +
 	"\x10GetUpgradeStatus\x12..pairdb.coordinator.v1.GetUpgradeStatusRequest\x1a/.pairdb.coordinator.v1.GetUpgradeStatusResponse\x12j\n" +
@@ -11027,7 +11178,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 137)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
 	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
@@ -11128,44 +11279,46 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*PlanNodeChangeResponse)(nil),          // 96: pairdb.coordinator.v1.PlanNodeChangeResponse
 	(*PlannedMove)(nil),                     // 97: pairdb.coordinator.v1.PlannedMove
 	(*PlannedNode)(nil),                     // 98: pairdb.coordinator.v1.PlannedNode
-	(*RepairReplicasRequest)(nil),           // 99: pairdb.coordinator.v1.RepairReplicasRequest
-	(*RepairReplicasResponse)(nil),          // 100: pairdb.coordinator.v1.RepairReplicasResponse
-	(*GetStatusRequest)(nil),                // 101: pairdb.coordinator.v1.GetStatusRequest
-	(*Verdict)(nil),                         // 102: pairdb.coordinator.v1.Verdict
-	(*Finding)(nil),                         // 103: pairdb.coordinator.v1.Finding
-	(*GetStatusResponse)(nil),               // 104: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 105: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 106: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 107: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 108: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 109: pairdb.coordinator.v1.CoordinatorInfo
-	(*GetUpgradeStatusRequest)(nil),         // 110: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*GetUpgradeStatusResponse)(nil),        // 111: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*ProcessBuild)(nil),                    // 112: pairdb.coordinator.v1.ProcessBuild
-	(*FinishUpgradeRequest)(nil),            // 113: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*FinishUpgradeResponse)(nil),           // 114: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*SwitchIdempotencyStoreRequest)(nil),   // 115: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	(*SwitchIdempotencyStoreResponse)(nil),  // 116: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*IdempotencyStores)(nil),               // 117: pairdb.coordinator.v1.IdempotencyStores
-	(*ExplainRequest)(nil),                  // 118: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 119: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedLock)(nil),                   // 120: pairdb.coordinator.v1.ExplainedLock
-	(*ExplainedReplica)(nil),                // 121: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 122: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 123: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 124: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 125: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 126: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 127: pairdb.coordinator.v1.BeginBackupResponse
-	(*EndBackupRequest)(nil),                // 128: pairdb.coordinator.v1.EndBackupRequest
-	(*EndBackupResponse)(nil),               // 129: pairdb.coordinator.v1.EndBackupResponse
-	(*TransactionVerdict)(nil),              // 130: pairdb.coordinator.v1.TransactionVerdict
-	(*RecordBackupRequest)(nil),             // 131: pairdb.coordinator.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),            // 132: pairdb.coordinator.v1.RecordBackupResponse
-	(*ExportVersionsRequest)(nil),           // 133: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 134: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 135: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 136: pairdb.coordinator.v1.ImportVersionsResponse
+	(*CompactNodesRequest)(nil),             // 99: pairdb.coordinator.v1.CompactNodesRequest
+	(*CompactNodesResponse)(nil),            // 100: pairdb.coordinator.v1.CompactNodesResponse
+	(*RepairReplicasRequest)(nil),           // 101: pairdb.coordinator.v1.RepairReplicasRequest
+	(*RepairReplicasResponse)(nil),          // 102: pairdb.coordinator.v1.RepairReplicasResponse
+	(*GetStatusRequest)(nil),                // 103: pairdb.coordinator.v1.GetStatusRequest
+	(*Verdict)(nil),                         // 104: pairdb.coordinator.v1.Verdict
+	(*Finding)(nil),                         // 105: pairdb.coordinator.v1.Finding
+	(*GetStatusResponse)(nil),               // 106: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 107: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 108: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 109: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 110: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 111: pairdb.coordinator.v1.CoordinatorInfo
+	(*GetUpgradeStatusRequest)(nil),         // 112: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*GetUpgradeStatusResponse)(nil),        // 113: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*ProcessBuild)(nil),                    // 114: pairdb.coordinator.v1.ProcessBuild
+	(*FinishUpgradeRequest)(nil),            // 115: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*FinishUpgradeResponse)(nil),           // 116: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*SwitchIdempotencyStoreRequest)(nil),   // 117: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*SwitchIdempotencyStoreResponse)(nil),  // 118: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*IdempotencyStores)(nil),               // 119: pairdb.coordinator.v1.IdempotencyStores
+	(*ExplainRequest)(nil),                  // 120: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 121: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedLock)(nil),                   // 122: pairdb.coordinator.v1.ExplainedLock
+	(*ExplainedReplica)(nil),                // 123: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 124: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 125: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 126: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 127: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 128: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 129: pairdb.coordinator.v1.BeginBackupResponse
+	(*EndBackupRequest)(nil),                // 130: pairdb.coordinator.v1.EndBackupRequest
+	(*EndBackupResponse)(nil),               // 131: pairdb.coordinator.v1.EndBackupResponse
+	(*TransactionVerdict)(nil),              // 132: pairdb.coordinator.v1.TransactionVerdict
+	(*RecordBackupRequest)(nil),             // 133: pairdb.coordinator.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),            // 134: pairdb.coordinator.v1.RecordBackupResponse
+	(*ExportVersionsRequest)(nil),           // 135: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 136: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 137: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 138: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	2,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -11191,7 +11344,7 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	34,  // 20: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
 	30,  // 21: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
 	3,   // 22: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	123, // 23: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	125, // 23: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
 	36,  // 24: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
 	4,   // 25: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
 	38,  // 26: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
@@ -11216,28 +11369,28 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	79,  // 45: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
 	92,  // 46: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
 	87,  // 47: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	106, // 48: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	108, // 48: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
 	74,  // 49: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
 	76,  // 50: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
 	97,  // 51: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
 	98,  // 52: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	103, // 53: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
-	102, // 54: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
-	106, // 55: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	105, // 56: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	117, // 57: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	105, // 53: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
+	104, // 54: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
+	108, // 55: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	107, // 56: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	119, // 57: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
 	92,  // 58: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	109, // 59: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	112, // 60: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
-	117, // 61: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	121, // 62: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	122, // 63: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	120, // 64: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
-	124, // 65: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	130, // 66: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	125, // 67: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	130, // 68: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	125, // 69: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	111, // 59: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	114, // 60: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
+	119, // 61: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	123, // 62: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	124, // 63: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	122, // 64: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
+	126, // 65: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	132, // 66: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	127, // 67: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	132, // 68: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	127, // 69: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
 	6,   // 70: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
 	8,   // 71: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
 	10,  // 72: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
@@ -11274,68 +11427,70 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	83,  // 103: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
 	94,  // 104: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
 	93,  // 105: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	99,  // 106: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	101, // 107: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	107, // 108: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	110, // 109: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	113, // 110: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	115, // 111: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	118, // 112: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	126, // 113: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	128, // 114: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	131, // 115: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	133, // 116: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	135, // 117: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	7,   // 118: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	9,   // 119: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	11,  // 120: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	13,  // 121: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	19,  // 122: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	22,  // 123: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	24,  // 124: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	26,  // 125: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	29,  // 126: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	29,  // 127: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	33,  // 128: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	37,  // 129: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	40,  // 130: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	44,  // 131: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	58,  // 132: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	47,  // 133: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	49,  // 134: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	52,  // 135: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	54,  // 136: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	56,  // 137: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	61,  // 138: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	63,  // 139: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	65,  // 140: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	67,  // 141: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	71,  // 142: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	73,  // 143: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	75,  // 144: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	77,  // 145: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	86,  // 146: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	91,  // 147: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	89,  // 148: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	79,  // 149: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	82,  // 150: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	84,  // 151: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	95,  // 152: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	96,  // 153: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	100, // 154: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	104, // 155: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	108, // 156: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	111, // 157: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	114, // 158: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	116, // 159: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	119, // 160: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	127, // 161: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	129, // 162: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	132, // 163: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	134, // 164: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	136, // 165: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	118, // [118:166] is the sub-list for method output_type
-	70,  // [70:118] is the sub-list for method input_type
+	101, // 106: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	99,  // 107: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
+	103, // 108: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	109, // 109: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	112, // 110: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	115, // 111: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	117, // 112: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	120, // 113: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	128, // 114: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	130, // 115: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	133, // 116: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	135, // 117: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	137, // 118: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	7,   // 119: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	9,   // 120: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	11,  // 121: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	13,  // 122: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	19,  // 123: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	22,  // 124: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	24,  // 125: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	26,  // 126: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	29,  // 127: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	29,  // 128: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	33,  // 129: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	37,  // 130: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	40,  // 131: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	44,  // 132: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	58,  // 133: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	47,  // 134: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	49,  // 135: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	52,  // 136: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	54,  // 137: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	56,  // 138: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	61,  // 139: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	63,  // 140: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	65,  // 141: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	67,  // 142: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	71,  // 143: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	73,  // 144: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	75,  // 145: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	77,  // 146: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	86,  // 147: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	91,  // 148: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	89,  // 149: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	79,  // 150: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	82,  // 151: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	84,  // 152: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	95,  // 153: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	96,  // 154: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	102, // 155: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	100, // 156: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	106, // 157: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	110, // 158: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	113, // 159: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	116, // 160: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	118, // 161: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	121, // 162: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	129, // 163: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	131, // 164: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	134, // 165: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	136, // 166: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	138, // 167: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	119, // [119:168] is the sub-list for method output_type
+	70,  // [70:119] is the sub-list for method input_type
 	70,  // [70:70] is the sub-list for extension type_name
 	70,  // [70:70] is the sub-list for extension extendee
 	0,   // [0:70] is the sub-list for field type_name
@@ -11363,14 +11518,14 @@ func file_coordinatorpb_coordinator_proto_init() {
 	file_coordinatorpb_coordinator_proto_msgTypes[54].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[69].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[70].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[104].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[106].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   135,
+			NumMessages:   137,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

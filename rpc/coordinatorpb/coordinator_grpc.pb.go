@@ -68,6 +68,7 @@ const (
 	CoordinatorService_ApplyZones_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/ApplyZones"
 	CoordinatorService_PlanNodeChange_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/PlanNodeChange"
 	CoordinatorService_RepairReplicas_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/RepairReplicas"
+	CoordinatorService_CompactNodes_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/CompactNodes"
 	CoordinatorService_GetStatus_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/GetStatus"
 	CoordinatorService_ListCoordinators_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/ListCoordinators"
 	CoordinatorService_GetUpgradeStatus_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/GetUpgradeStatus"
@@ -189,6 +190,9 @@ type CoordinatorServiceClient interface {
 	// RepairReplicas compares the replicas of keys and repairs those that differ. It
 	// reports its progress from time to time. The last message is the result.
 	RepairReplicas(ctx context.Context, in *RepairReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RepairReplicasResponse], error)
+	// CompactNodes erases the values that are deleted, overwritten or expired from the files of
+	// storage nodes, one node at a time. It reports its progress. The last message is the result.
+	CompactNodes(ctx context.Context, in *CompactNodesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CompactNodesResponse], error)
 	// GetStatus returns the state of the coordinator that responds, and of the storage nodes
 	// as it sees them.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
@@ -644,6 +648,25 @@ func (c *coordinatorServiceClient) RepairReplicas(ctx context.Context, in *Repai
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CoordinatorService_RepairReplicasClient = grpc.ServerStreamingClient[RepairReplicasResponse]
 
+func (c *coordinatorServiceClient) CompactNodes(ctx context.Context, in *CompactNodesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CompactNodesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[5], CoordinatorService_CompactNodes_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[CompactNodesRequest, CompactNodesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_CompactNodesClient = grpc.ServerStreamingClient[CompactNodesResponse]
+
 func (c *coordinatorServiceClient) GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetStatusResponse)
@@ -736,7 +759,7 @@ func (c *coordinatorServiceClient) RecordBackup(ctx context.Context, in *RecordB
 
 func (c *coordinatorServiceClient) ExportVersions(ctx context.Context, in *ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVersionsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[5], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[6], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -871,6 +894,9 @@ type CoordinatorServiceServer interface {
 	// RepairReplicas compares the replicas of keys and repairs those that differ. It
 	// reports its progress from time to time. The last message is the result.
 	RepairReplicas(*RepairReplicasRequest, grpc.ServerStreamingServer[RepairReplicasResponse]) error
+	// CompactNodes erases the values that are deleted, overwritten or expired from the files of
+	// storage nodes, one node at a time. It reports its progress. The last message is the result.
+	CompactNodes(*CompactNodesRequest, grpc.ServerStreamingServer[CompactNodesResponse]) error
 	// GetStatus returns the state of the coordinator that responds, and of the storage nodes
 	// as it sees them.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
@@ -1026,6 +1052,9 @@ func (UnimplementedCoordinatorServiceServer) PlanNodeChange(context.Context, *Pl
 }
 func (UnimplementedCoordinatorServiceServer) RepairReplicas(*RepairReplicasRequest, grpc.ServerStreamingServer[RepairReplicasResponse]) error {
 	return status.Error(codes.Unimplemented, "method RepairReplicas not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) CompactNodes(*CompactNodesRequest, grpc.ServerStreamingServer[CompactNodesResponse]) error {
+	return status.Error(codes.Unimplemented, "method CompactNodes not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetStatus not implemented")
@@ -1707,6 +1736,17 @@ func _CoordinatorService_RepairReplicas_Handler(srv interface{}, stream grpc.Ser
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CoordinatorService_RepairReplicasServer = grpc.ServerStreamingServer[RepairReplicasResponse]
 
+func _CoordinatorService_CompactNodes_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(CompactNodesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(CoordinatorServiceServer).CompactNodes(m, &grpc.GenericServerStream[CompactNodesRequest, CompactNodesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_CompactNodesServer = grpc.ServerStreamingServer[CompactNodesResponse]
+
 func _CoordinatorService_GetStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetStatusRequest)
 	if err := dec(in); err != nil {
@@ -2099,6 +2139,11 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "RepairReplicas",
 			Handler:       _CoordinatorService_RepairReplicas_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "CompactNodes",
+			Handler:       _CoordinatorService_CompactNodes_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -79,6 +79,7 @@ var methods = slices.Concat(
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
 		{Name: "Explain", Operation: OperationRead, access: accessAdmin, readOnly: true},
+		{Name: "CompactNodes", Operation: OperationAdmin, access: accessAdmin, longRunning: true, metadataOnly: true},
 		{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, longRunning: true, metadataOnly: true},
 		{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, roles: backupRoles, longRunning: true},
 		{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin, roles: backupRoles},

@@ -130,6 +130,7 @@ func goodRequests() map[string]proto.Message {
 		"ListCoordinators":       &coordinatorpb.ListCoordinatorsRequest{},
 		"GetUpgradeStatus":       &coordinatorpb.GetUpgradeStatusRequest{},
 		"RevokeTokens":           &coordinatorpb.RevokeTokensRequest{TenantId: "t"},
+		"CompactNodes":           &coordinatorpb.CompactNodesRequest{},
 		"ListRevocations":        &coordinatorpb.ListRevocationsRequest{},
 		"SwitchIdempotencyStore": &coordinatorpb.SwitchIdempotencyStoreRequest{},
 		"FinishUpgrade":          &coordinatorpb.FinishUpgradeRequest{},

@@ -238,6 +238,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Damaged:          ring.Union(convert.Each(resp.Damaged, readSpan), coord.MaxDamagedSpans),
 		Stalled:          time.Duration(resp.Stalled),
 		LostGeneration:   resp.Forfeited,
+		ErasedBefore:     resp.ErasedBefore,
 		DiskFull:         resp.DiskFull,
 	}, nil
 }

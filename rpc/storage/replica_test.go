@@ -21,6 +21,7 @@ import (
 // memoryReplica is a replica in memory whose responses a test can hold back.
 type memoryReplica struct {
 	coord.Snapshotter
+	coord.Eraser
 	coord.Forgetter
 	coord.Pruner
 	id, uuid string

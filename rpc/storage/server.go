@@ -221,7 +221,7 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 		InternalKeys: d.InternalKeys,
 		Generation:   d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
 		Damaged: convert.Each(d.Damaged, spanMessage), Stalled: int64(d.Stalled),
-		Forfeited: d.LostGeneration, DiskFull: d.DiskFull, Version: d.Version,
+		Forfeited: d.LostGeneration, DiskFull: d.DiskFull, Version: d.Version, ErasedBefore: d.ErasedBefore,
 		OldestClusterVersion: uint32(d.Supports.Oldest), NewestClusterVersion: uint32(d.Supports.Newest),
 	}, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -137,6 +138,22 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 		states = append(states, s)
 	}
 	return states
+}
+
+// ErasedBefore returns coord.Status.ErasedBefore, without I/O. A member that is down counts with its last report.
+func (v *View) ErasedBefore() int64 {
+	var times []int64
+	for _, p := range slices.Concat(v.Members, v.NextMembers) {
+		who := p.described.Load()
+		if who == nil {
+			return 0
+		}
+		times = append(times, who.ErasedBefore)
+	}
+	if times == nil {
+		return 0
+	}
+	return time.Unix(0, slices.Min(times)).Unix()
 }
 
 func addDescription(s *coord.NodeState, who *coord.NodeDescription, t *coord.Topology) {

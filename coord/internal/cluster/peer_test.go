@@ -15,6 +15,7 @@ import (
 // matters.
 type idleReplica struct {
 	coord.Snapshotter
+	coord.Eraser
 	coord.Forgetter
 	coord.Pruner
 	down error

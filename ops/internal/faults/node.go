@@ -110,6 +110,10 @@ func (n *node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 	return n.replica.DropDamaged(ctx, epoch, spans)
 }
 
+func (n *node) Erase(ctx context.Context, req coord.EraseRequest) (coord.EraseResponse, error) {
+	return ask(n, func() (coord.EraseResponse, error) { return n.replica.Erase(ctx, req) })
+}
+
 func (n *node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.ForgetResponse, error) {
 	return ask(n, func() (coord.ForgetResponse, error) { return n.replica.Forget(ctx, req) })
 }

@@ -27,7 +27,7 @@ func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members,
 		Cluster: e.Cluster, Status: e, Backups: e.Backups,
 		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate,
-		Explain: e.KV.Explain, Repair: e.Repairs.Repair,
+		Explain: e.KV.Explain, Repair: e.Repairs.Repair, Compact: e.Erasure.Compact,
 		SwitchIdempotency: e.Idempotency.Switch, Revocations: e.Cluster.Revocations(),
 	}
 }

@@ -233,6 +233,20 @@ func (n *Node) DiskBytes() (size int64) {
 	return size
 }
 
+// FilesContain reports whether any file of the node contains some bytes.
+func (n *Node) FilesContain(part []byte) bool {
+	return slices.ContainsFunc(n.filesEndingIn(""), func(name string) bool {
+		f, err := n.files.Open(name)
+		if err != nil {
+			return false // A compaction has removed the file.
+		}
+		defer f.Close()
+		content, err := io.ReadAll(f)
+		n.cluster.Must(err)
+		return bytes.Contains(content, part)
+	})
+}
+
 func (n *Node) filesEndingIn(suffix string) []string {
 	names, err := n.files.List("/")
 	n.cluster.Must(err)

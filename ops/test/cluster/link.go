@@ -253,6 +253,12 @@ func (l *link) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 	return err
 }
 
+func (l *link) Erase(ctx context.Context, req coord.EraseRequest) (coord.EraseResponse, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.EraseResponse, error) {
+		return r.Erase(ctx, req)
+	})
+}
+
 func (l *link) Forget(ctx context.Context, req coord.ForgetRequest) (coord.ForgetResponse, error) {
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.ForgetResponse, error) {
 		return r.Forget(ctx, req)

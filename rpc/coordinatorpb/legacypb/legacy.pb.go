@@ -28,7 +28,7 @@ var File_coordinatorpb_legacypb_legacy_proto protoreflect.FileDescriptor
 
 const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\n" +
-	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xb3(\n" +
+	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\x9e)\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -70,7 +70,8 @@ const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\x0eListMigrations\x12,.pairdb.coordinator.v1.ListMigrationsRequest\x1a-.pairdb.coordinator.v1.ListMigrationsResponse\x12p\n" +
 	"\x0fCancelMigration\x12-.pairdb.coordinator.v1.CancelMigrationRequest\x1a..pairdb.coordinator.v1.CancelMigrationResponse\x12m\n" +
 	"\x0ePlanNodeChange\x12,.pairdb.coordinator.v1.PlanNodeChangeRequest\x1a-.pairdb.coordinator.v1.PlanNodeChangeResponse\x12o\n" +
-	"\x0eRepairReplicas\x12,.pairdb.coordinator.v1.RepairReplicasRequest\x1a-.pairdb.coordinator.v1.RepairReplicasResponse0\x01\x12^\n" +
+	"\x0eRepairReplicas\x12,.pairdb.coordinator.v1.RepairReplicasRequest\x1a-.pairdb.coordinator.v1.RepairReplicasResponse0\x01\x12i\n" +
+	"\fCompactNodes\x12*.pairdb.coordinator.v1.CompactNodesRequest\x1a+.pairdb.coordinator.v1.CompactNodesResponse0\x01\x12^\n" +
 	"\tGetStatus\x12'.pairdb.coordinator.v1.GetStatusRequest\x1a(.pairdb.coordinator.v1.GetStatusResponse\x12s\n" +
 	"\x10ListCoordinators\x12..pairdb.coordinator.v1.ListCoordinatorsRequest\x1a/.pairdb.coordinator.v1.ListCoordinatorsResponse\x12s\n" +
 	"\x10GetUpgradeStatus\x12..pairdb.coordinator.v1.GetUpgradeStatusRequest\x1a/.pairdb.coordinator.v1.GetUpgradeStatusResponse\x12j\n" +
@@ -120,64 +121,66 @@ var file_coordinatorpb_legacypb_legacy_proto_goTypes = []any{
 	(*coordinatorpb.CancelMigrationRequest)(nil),          // 33: pairdb.coordinator.v1.CancelMigrationRequest
 	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 34: pairdb.coordinator.v1.PlanNodeChangeRequest
 	(*coordinatorpb.RepairReplicasRequest)(nil),           // 35: pairdb.coordinator.v1.RepairReplicasRequest
-	(*coordinatorpb.GetStatusRequest)(nil),                // 36: pairdb.coordinator.v1.GetStatusRequest
-	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 37: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*coordinatorpb.GetUpgradeStatusRequest)(nil),         // 38: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*coordinatorpb.FinishUpgradeRequest)(nil),            // 39: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*coordinatorpb.SwitchIdempotencyStoreRequest)(nil),   // 40: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	(*coordinatorpb.ExplainRequest)(nil),                  // 41: pairdb.coordinator.v1.ExplainRequest
-	(*coordinatorpb.BeginBackupRequest)(nil),              // 42: pairdb.coordinator.v1.BeginBackupRequest
-	(*coordinatorpb.EndBackupRequest)(nil),                // 43: pairdb.coordinator.v1.EndBackupRequest
-	(*coordinatorpb.RecordBackupRequest)(nil),             // 44: pairdb.coordinator.v1.RecordBackupRequest
-	(*coordinatorpb.ExportVersionsRequest)(nil),           // 45: pairdb.coordinator.v1.ExportVersionsRequest
-	(*coordinatorpb.ImportVersionsRequest)(nil),           // 46: pairdb.coordinator.v1.ImportVersionsRequest
-	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 47: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 48: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 49: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 50: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*coordinatorpb.TransactResponse)(nil),                // 51: pairdb.coordinator.v1.TransactResponse
-	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 52: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 53: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*coordinatorpb.ListLeasesResponse)(nil),              // 54: pairdb.coordinator.v1.ListLeasesResponse
-	(*coordinatorpb.GetLeaseResponse)(nil),                // 55: pairdb.coordinator.v1.GetLeaseResponse
-	(*coordinatorpb.PipelineResponse)(nil),                // 56: pairdb.coordinator.v1.PipelineResponse
-	(*coordinatorpb.BatchWriteResponse)(nil),              // 57: pairdb.coordinator.v1.BatchWriteResponse
-	(*coordinatorpb.BatchReadResponse)(nil),               // 58: pairdb.coordinator.v1.BatchReadResponse
-	(*coordinatorpb.ListKeysResponse)(nil),                // 59: pairdb.coordinator.v1.ListKeysResponse
-	(*coordinatorpb.ListHotKeysResponse)(nil),             // 60: pairdb.coordinator.v1.ListHotKeysResponse
-	(*coordinatorpb.ScanKeysResponse)(nil),                // 61: pairdb.coordinator.v1.ScanKeysResponse
-	(*coordinatorpb.WatchKeysResponse)(nil),               // 62: pairdb.coordinator.v1.WatchKeysResponse
-	(*coordinatorpb.CreateTenantResponse)(nil),            // 63: pairdb.coordinator.v1.CreateTenantResponse
-	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 64: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*coordinatorpb.GetTenantResponse)(nil),               // 65: pairdb.coordinator.v1.GetTenantResponse
-	(*coordinatorpb.ListTenantsResponse)(nil),             // 66: pairdb.coordinator.v1.ListTenantsResponse
-	(*coordinatorpb.DeleteTenantResponse)(nil),            // 67: pairdb.coordinator.v1.DeleteTenantResponse
-	(*coordinatorpb.RevokeTokensResponse)(nil),            // 68: pairdb.coordinator.v1.RevokeTokensResponse
-	(*coordinatorpb.ListRevocationsResponse)(nil),         // 69: pairdb.coordinator.v1.ListRevocationsResponse
-	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 70: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 71: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 72: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 73: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 74: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 75: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*coordinatorpb.ApplyZonesResponse)(nil),              // 76: pairdb.coordinator.v1.ApplyZonesResponse
-	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 77: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 78: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*coordinatorpb.ListMigrationsResponse)(nil),          // 79: pairdb.coordinator.v1.ListMigrationsResponse
-	(*coordinatorpb.CancelMigrationResponse)(nil),         // 80: pairdb.coordinator.v1.CancelMigrationResponse
-	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 81: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*coordinatorpb.RepairReplicasResponse)(nil),          // 82: pairdb.coordinator.v1.RepairReplicasResponse
-	(*coordinatorpb.GetStatusResponse)(nil),               // 83: pairdb.coordinator.v1.GetStatusResponse
-	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 84: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 85: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 86: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 87: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*coordinatorpb.ExplainResponse)(nil),                 // 88: pairdb.coordinator.v1.ExplainResponse
-	(*coordinatorpb.BeginBackupResponse)(nil),             // 89: pairdb.coordinator.v1.BeginBackupResponse
-	(*coordinatorpb.EndBackupResponse)(nil),               // 90: pairdb.coordinator.v1.EndBackupResponse
-	(*coordinatorpb.RecordBackupResponse)(nil),            // 91: pairdb.coordinator.v1.RecordBackupResponse
-	(*coordinatorpb.ExportVersionsResponse)(nil),          // 92: pairdb.coordinator.v1.ExportVersionsResponse
-	(*coordinatorpb.ImportVersionsResponse)(nil),          // 93: pairdb.coordinator.v1.ImportVersionsResponse
+	(*coordinatorpb.CompactNodesRequest)(nil),             // 36: pairdb.coordinator.v1.CompactNodesRequest
+	(*coordinatorpb.GetStatusRequest)(nil),                // 37: pairdb.coordinator.v1.GetStatusRequest
+	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 38: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*coordinatorpb.GetUpgradeStatusRequest)(nil),         // 39: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*coordinatorpb.FinishUpgradeRequest)(nil),            // 40: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*coordinatorpb.SwitchIdempotencyStoreRequest)(nil),   // 41: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*coordinatorpb.ExplainRequest)(nil),                  // 42: pairdb.coordinator.v1.ExplainRequest
+	(*coordinatorpb.BeginBackupRequest)(nil),              // 43: pairdb.coordinator.v1.BeginBackupRequest
+	(*coordinatorpb.EndBackupRequest)(nil),                // 44: pairdb.coordinator.v1.EndBackupRequest
+	(*coordinatorpb.RecordBackupRequest)(nil),             // 45: pairdb.coordinator.v1.RecordBackupRequest
+	(*coordinatorpb.ExportVersionsRequest)(nil),           // 46: pairdb.coordinator.v1.ExportVersionsRequest
+	(*coordinatorpb.ImportVersionsRequest)(nil),           // 47: pairdb.coordinator.v1.ImportVersionsRequest
+	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 48: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 49: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 50: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 51: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*coordinatorpb.TransactResponse)(nil),                // 52: pairdb.coordinator.v1.TransactResponse
+	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 53: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 54: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*coordinatorpb.ListLeasesResponse)(nil),              // 55: pairdb.coordinator.v1.ListLeasesResponse
+	(*coordinatorpb.GetLeaseResponse)(nil),                // 56: pairdb.coordinator.v1.GetLeaseResponse
+	(*coordinatorpb.PipelineResponse)(nil),                // 57: pairdb.coordinator.v1.PipelineResponse
+	(*coordinatorpb.BatchWriteResponse)(nil),              // 58: pairdb.coordinator.v1.BatchWriteResponse
+	(*coordinatorpb.BatchReadResponse)(nil),               // 59: pairdb.coordinator.v1.BatchReadResponse
+	(*coordinatorpb.ListKeysResponse)(nil),                // 60: pairdb.coordinator.v1.ListKeysResponse
+	(*coordinatorpb.ListHotKeysResponse)(nil),             // 61: pairdb.coordinator.v1.ListHotKeysResponse
+	(*coordinatorpb.ScanKeysResponse)(nil),                // 62: pairdb.coordinator.v1.ScanKeysResponse
+	(*coordinatorpb.WatchKeysResponse)(nil),               // 63: pairdb.coordinator.v1.WatchKeysResponse
+	(*coordinatorpb.CreateTenantResponse)(nil),            // 64: pairdb.coordinator.v1.CreateTenantResponse
+	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 65: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*coordinatorpb.GetTenantResponse)(nil),               // 66: pairdb.coordinator.v1.GetTenantResponse
+	(*coordinatorpb.ListTenantsResponse)(nil),             // 67: pairdb.coordinator.v1.ListTenantsResponse
+	(*coordinatorpb.DeleteTenantResponse)(nil),            // 68: pairdb.coordinator.v1.DeleteTenantResponse
+	(*coordinatorpb.RevokeTokensResponse)(nil),            // 69: pairdb.coordinator.v1.RevokeTokensResponse
+	(*coordinatorpb.ListRevocationsResponse)(nil),         // 70: pairdb.coordinator.v1.ListRevocationsResponse
+	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 71: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 72: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 73: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 74: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 75: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 76: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*coordinatorpb.ApplyZonesResponse)(nil),              // 77: pairdb.coordinator.v1.ApplyZonesResponse
+	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 78: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 79: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*coordinatorpb.ListMigrationsResponse)(nil),          // 80: pairdb.coordinator.v1.ListMigrationsResponse
+	(*coordinatorpb.CancelMigrationResponse)(nil),         // 81: pairdb.coordinator.v1.CancelMigrationResponse
+	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 82: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*coordinatorpb.RepairReplicasResponse)(nil),          // 83: pairdb.coordinator.v1.RepairReplicasResponse
+	(*coordinatorpb.CompactNodesResponse)(nil),            // 84: pairdb.coordinator.v1.CompactNodesResponse
+	(*coordinatorpb.GetStatusResponse)(nil),               // 85: pairdb.coordinator.v1.GetStatusResponse
+	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 86: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 87: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 88: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 89: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*coordinatorpb.ExplainResponse)(nil),                 // 90: pairdb.coordinator.v1.ExplainResponse
+	(*coordinatorpb.BeginBackupResponse)(nil),             // 91: pairdb.coordinator.v1.BeginBackupResponse
+	(*coordinatorpb.EndBackupResponse)(nil),               // 92: pairdb.coordinator.v1.EndBackupResponse
+	(*coordinatorpb.RecordBackupResponse)(nil),            // 93: pairdb.coordinator.v1.RecordBackupResponse
+	(*coordinatorpb.ExportVersionsResponse)(nil),          // 94: pairdb.coordinator.v1.ExportVersionsResponse
+	(*coordinatorpb.ImportVersionsResponse)(nil),          // 95: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	0,  // 0: proto.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
@@ -217,67 +220,69 @@ var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	33, // 34: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
 	34, // 35: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
 	35, // 36: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	36, // 37: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	37, // 38: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	38, // 39: proto.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	39, // 40: proto.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	40, // 41: proto.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	41, // 42: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	42, // 43: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	43, // 44: proto.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	44, // 45: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	45, // 46: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	46, // 47: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	47, // 48: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	48, // 49: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	49, // 50: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	50, // 51: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	51, // 52: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	52, // 53: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	53, // 54: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	54, // 55: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	55, // 56: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	55, // 57: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	56, // 58: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	57, // 59: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	58, // 60: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	59, // 61: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	60, // 62: proto.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	61, // 63: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	62, // 64: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	63, // 65: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	64, // 66: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	65, // 67: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	66, // 68: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	67, // 69: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	68, // 70: proto.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	69, // 71: proto.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	70, // 72: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	71, // 73: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	72, // 74: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	73, // 75: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	74, // 76: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	75, // 77: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	76, // 78: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	77, // 79: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	78, // 80: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	79, // 81: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	80, // 82: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	81, // 83: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	82, // 84: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	83, // 85: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	84, // 86: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	85, // 87: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	86, // 88: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	87, // 89: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	88, // 90: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	89, // 91: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	90, // 92: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	91, // 93: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	92, // 94: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	93, // 95: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	48, // [48:96] is the sub-list for method output_type
-	0,  // [0:48] is the sub-list for method input_type
+	36, // 37: proto.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
+	37, // 38: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	38, // 39: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	39, // 40: proto.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	40, // 41: proto.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	41, // 42: proto.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	42, // 43: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	43, // 44: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	44, // 45: proto.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	45, // 46: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	46, // 47: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	47, // 48: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	48, // 49: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	49, // 50: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	50, // 51: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	51, // 52: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	52, // 53: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	53, // 54: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	54, // 55: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	55, // 56: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	56, // 57: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	56, // 58: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	57, // 59: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	58, // 60: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	59, // 61: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	60, // 62: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	61, // 63: proto.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	62, // 64: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	63, // 65: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	64, // 66: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	65, // 67: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	66, // 68: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	67, // 69: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	68, // 70: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	69, // 71: proto.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	70, // 72: proto.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	71, // 73: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	72, // 74: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	73, // 75: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	74, // 76: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	75, // 77: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	76, // 78: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	77, // 79: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	78, // 80: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	79, // 81: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	80, // 82: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	81, // 83: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	82, // 84: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	83, // 85: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	84, // 86: proto.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	85, // 87: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	86, // 88: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	87, // 89: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	88, // 90: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	89, // 91: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	90, // 92: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	91, // 93: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	92, // 94: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	93, // 95: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	94, // 96: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	95, // 97: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	49, // [49:98] is the sub-list for method output_type
+	0,  // [0:49] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -60,6 +60,7 @@ const (
 	CoordinatorService_CancelMigration_FullMethodName         = "/proto.CoordinatorService/CancelMigration"
 	CoordinatorService_PlanNodeChange_FullMethodName          = "/proto.CoordinatorService/PlanNodeChange"
 	CoordinatorService_RepairReplicas_FullMethodName          = "/proto.CoordinatorService/RepairReplicas"
+	CoordinatorService_CompactNodes_FullMethodName            = "/proto.CoordinatorService/CompactNodes"
 	CoordinatorService_GetStatus_FullMethodName               = "/proto.CoordinatorService/GetStatus"
 	CoordinatorService_ListCoordinators_FullMethodName        = "/proto.CoordinatorService/ListCoordinators"
 	CoordinatorService_GetUpgradeStatus_FullMethodName        = "/proto.CoordinatorService/GetUpgradeStatus"
@@ -114,6 +115,7 @@ type CoordinatorServiceClient interface {
 	CancelMigration(ctx context.Context, in *coordinatorpb.CancelMigrationRequest, opts ...grpc.CallOption) (*coordinatorpb.CancelMigrationResponse, error)
 	PlanNodeChange(ctx context.Context, in *coordinatorpb.PlanNodeChangeRequest, opts ...grpc.CallOption) (*coordinatorpb.PlanNodeChangeResponse, error)
 	RepairReplicas(ctx context.Context, in *coordinatorpb.RepairReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.RepairReplicasResponse], error)
+	CompactNodes(ctx context.Context, in *coordinatorpb.CompactNodesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.CompactNodesResponse], error)
 	GetStatus(ctx context.Context, in *coordinatorpb.GetStatusRequest, opts ...grpc.CallOption) (*coordinatorpb.GetStatusResponse, error)
 	ListCoordinators(ctx context.Context, in *coordinatorpb.ListCoordinatorsRequest, opts ...grpc.CallOption) (*coordinatorpb.ListCoordinatorsResponse, error)
 	GetUpgradeStatus(ctx context.Context, in *coordinatorpb.GetUpgradeStatusRequest, opts ...grpc.CallOption) (*coordinatorpb.GetUpgradeStatusResponse, error)
@@ -544,6 +546,25 @@ func (c *coordinatorServiceClient) RepairReplicas(ctx context.Context, in *coord
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CoordinatorService_RepairReplicasClient = grpc.ServerStreamingClient[coordinatorpb.RepairReplicasResponse]
 
+func (c *coordinatorServiceClient) CompactNodes(ctx context.Context, in *coordinatorpb.CompactNodesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.CompactNodesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[5], CoordinatorService_CompactNodes_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[coordinatorpb.CompactNodesRequest, coordinatorpb.CompactNodesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_CompactNodesClient = grpc.ServerStreamingClient[coordinatorpb.CompactNodesResponse]
+
 func (c *coordinatorServiceClient) GetStatus(ctx context.Context, in *coordinatorpb.GetStatusRequest, opts ...grpc.CallOption) (*coordinatorpb.GetStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.GetStatusResponse)
@@ -636,7 +657,7 @@ func (c *coordinatorServiceClient) RecordBackup(ctx context.Context, in *coordin
 
 func (c *coordinatorServiceClient) ExportVersions(ctx context.Context, in *coordinatorpb.ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.ExportVersionsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[5], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[6], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -704,6 +725,7 @@ type CoordinatorServiceServer interface {
 	CancelMigration(context.Context, *coordinatorpb.CancelMigrationRequest) (*coordinatorpb.CancelMigrationResponse, error)
 	PlanNodeChange(context.Context, *coordinatorpb.PlanNodeChangeRequest) (*coordinatorpb.PlanNodeChangeResponse, error)
 	RepairReplicas(*coordinatorpb.RepairReplicasRequest, grpc.ServerStreamingServer[coordinatorpb.RepairReplicasResponse]) error
+	CompactNodes(*coordinatorpb.CompactNodesRequest, grpc.ServerStreamingServer[coordinatorpb.CompactNodesResponse]) error
 	GetStatus(context.Context, *coordinatorpb.GetStatusRequest) (*coordinatorpb.GetStatusResponse, error)
 	ListCoordinators(context.Context, *coordinatorpb.ListCoordinatorsRequest) (*coordinatorpb.ListCoordinatorsResponse, error)
 	GetUpgradeStatus(context.Context, *coordinatorpb.GetUpgradeStatusRequest) (*coordinatorpb.GetUpgradeStatusResponse, error)
@@ -834,6 +856,9 @@ func (UnimplementedCoordinatorServiceServer) PlanNodeChange(context.Context, *co
 }
 func (UnimplementedCoordinatorServiceServer) RepairReplicas(*coordinatorpb.RepairReplicasRequest, grpc.ServerStreamingServer[coordinatorpb.RepairReplicasResponse]) error {
 	return status.Error(codes.Unimplemented, "method RepairReplicas not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) CompactNodes(*coordinatorpb.CompactNodesRequest, grpc.ServerStreamingServer[coordinatorpb.CompactNodesResponse]) error {
+	return status.Error(codes.Unimplemented, "method CompactNodes not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) GetStatus(context.Context, *coordinatorpb.GetStatusRequest) (*coordinatorpb.GetStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetStatus not implemented")
@@ -1515,6 +1540,17 @@ func _CoordinatorService_RepairReplicas_Handler(srv interface{}, stream grpc.Ser
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CoordinatorService_RepairReplicasServer = grpc.ServerStreamingServer[coordinatorpb.RepairReplicasResponse]
 
+func _CoordinatorService_CompactNodes_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(coordinatorpb.CompactNodesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(CoordinatorServiceServer).CompactNodes(m, &grpc.GenericServerStream[coordinatorpb.CompactNodesRequest, coordinatorpb.CompactNodesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_CompactNodesServer = grpc.ServerStreamingServer[coordinatorpb.CompactNodesResponse]
+
 func _CoordinatorService_GetStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(coordinatorpb.GetStatusRequest)
 	if err := dec(in); err != nil {
@@ -1907,6 +1943,11 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "RepairReplicas",
 			Handler:       _CoordinatorService_RepairReplicas_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "CompactNodes",
+			Handler:       _CoordinatorService_CompactNodes_Handler,
 			ServerStreams: true,
 		},
 		{

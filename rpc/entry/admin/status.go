@@ -35,6 +35,7 @@ func (e *Engine) Describe(ctx context.Context, version string, judge Judge) (*pb
 		TargetClusterVersion: uint32(status.TargetVersion),
 		Idempotency:          storesMessage(&status.Idempotency),
 		LastBackupAt:         status.LastBackup,
+		ErasedBefore:         status.ErasedBefore,
 		UnrecordedTenants:    convert.Each(status.Catalog.Unrecorded, coord.TenantOfKeyspace),
 		DivergedReason:       errorText(cmp.Or(status.Catalog.Diverged, status.Catalog.Fenced)),
 	}

@@ -1058,6 +1058,7 @@ type DescribeResponse struct {
 	Stalled              int64                  `protobuf:"varint,11,opt,name=stalled,proto3" json:"stalled,omitempty"`                                                         // nanoseconds for which a commit has been waiting for a frozen disk
 	Forfeited            uint64                 `protobuf:"varint,20,opt,name=forfeited,proto3" json:"forfeited,omitempty"`                                                     // the generation that the disk had when it was found to lack writes
 	DiskFull             bool                   `protobuf:"varint,21,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`                                       // the node rejects writes for lack of space
+	ErasedBefore         int64                  `protobuf:"varint,50,opt,name=erased_before,json=erasedBefore,proto3" json:"erased_before,omitempty"`                           // no file holds a value that has died earlier; nanoseconds since 1970, or 0
 	Version              string                 `protobuf:"bytes,12,opt,name=version,proto3" json:"version,omitempty"`                                                          // of its software
 	OldestClusterVersion uint32                 `protobuf:"varint,13,opt,name=oldest_cluster_version,json=oldestClusterVersion,proto3" json:"oldest_cluster_version,omitempty"` // that it supports
 	NewestClusterVersion uint32                 `protobuf:"varint,14,opt,name=newest_cluster_version,json=newestClusterVersion,proto3" json:"newest_cluster_version,omitempty"`
@@ -1186,6 +1187,13 @@ func (x *DescribeResponse) GetDiskFull() bool {
 	return false
 }
 
+func (x *DescribeResponse) GetErasedBefore() int64 {
+	if x != nil {
+		return x.ErasedBefore
+	}
+	return 0
+}
+
 func (x *DescribeResponse) GetVersion() string {
 	if x != nil {
 		return x.Version
@@ -1207,6 +1215,142 @@ func (x *DescribeResponse) GetNewestClusterVersion() uint32 {
 	return 0
 }
 
+type EraseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"` // of the disk, at least
+	Deadline      int64                  `protobuf:"varint,2,opt,name=deadline,proto3" json:"deadline,omitempty"`     // how long a dead value may stay, in nanoseconds; 0: unchanged
+	Settled       int64                  `protobuf:"varint,3,opt,name=settled,proto3" json:"settled,omitempty"`       // the node has missed no earlier deletion or overwrite; nanoseconds since 1970, or 0
+	Compact       bool                   `protobuf:"varint,4,opt,name=compact,proto3" json:"compact,omitempty"`       // erase at once, for the next 5 s
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EraseRequest) Reset() {
+	*x = EraseRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EraseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EraseRequest) ProtoMessage() {}
+
+func (x *EraseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EraseRequest.ProtoReflect.Descriptor instead.
+func (*EraseRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *EraseRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *EraseRequest) GetDeadline() int64 {
+	if x != nil {
+		return x.Deadline
+	}
+	return 0
+}
+
+func (x *EraseRequest) GetSettled() int64 {
+	if x != nil {
+		return x.Settled
+	}
+	return 0
+}
+
+func (x *EraseRequest) GetCompact() bool {
+	if x != nil {
+		return x.Compact
+	}
+	return false
+}
+
+type EraseResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HoldsExpired  bool                   `protobuf:"varint,1,opt,name=holds_expired,json=holdsExpired,proto3" json:"holds_expired,omitempty"` // the node has ignored settled, because it may store a value that had expired by then
+	Left          uint32                 `protobuf:"varint,2,opt,name=left,proto3" json:"left,omitempty"`                                     // segments that compact still has to rewrite
+	Waiting       bool                   `protobuf:"varint,3,opt,name=waiting,proto3" json:"waiting,omitempty"`                               // for a snapshot
+	Failure       string                 `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`                                // of the last attempt
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EraseResponse) Reset() {
+	*x = EraseResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EraseResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EraseResponse) ProtoMessage() {}
+
+func (x *EraseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EraseResponse.ProtoReflect.Descriptor instead.
+func (*EraseResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *EraseResponse) GetHoldsExpired() bool {
+	if x != nil {
+		return x.HoldsExpired
+	}
+	return false
+}
+
+func (x *EraseResponse) GetLeft() uint32 {
+	if x != nil {
+		return x.Left
+	}
+	return 0
+}
+
+func (x *EraseResponse) GetWaiting() bool {
+	if x != nil {
+		return x.Waiting
+	}
+	return false
+}
+
+func (x *EraseResponse) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
 type SizesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keyspaces     []string               `protobuf:"bytes,1,rep,name=keyspaces,proto3" json:"keyspaces,omitempty"` // at most 1000
@@ -1216,7 +1360,7 @@ type SizesRequest struct {
 
 func (x *SizesRequest) Reset() {
 	*x = SizesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1372,7 @@ func (x *SizesRequest) String() string {
 func (*SizesRequest) ProtoMessage() {}
 
 func (x *SizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1385,7 @@ func (x *SizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesRequest.ProtoReflect.Descriptor instead.
 func (*SizesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{10}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SizesRequest) GetKeyspaces() []string {
@@ -1261,7 +1405,7 @@ type SizesResponse struct {
 
 func (x *SizesResponse) Reset() {
 	*x = SizesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1417,7 @@ func (x *SizesResponse) String() string {
 func (*SizesResponse) ProtoMessage() {}
 
 func (x *SizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1430,7 @@ func (x *SizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesResponse.ProtoReflect.Descriptor instead.
 func (*SizesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{11}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SizesResponse) GetBytes() []int64 {
@@ -1318,7 +1462,7 @@ type Overhead struct {
 
 func (x *Overhead) Reset() {
 	*x = Overhead{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1474,7 @@ func (x *Overhead) String() string {
 func (*Overhead) ProtoMessage() {}
 
 func (x *Overhead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1487,7 @@ func (x *Overhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overhead.ProtoReflect.Descriptor instead.
 func (*Overhead) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Overhead) GetLeasesAndReceipts() int64 {
@@ -1397,7 +1541,7 @@ type StripRequest struct {
 
 func (x *StripRequest) Reset() {
 	*x = StripRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1553,7 @@ func (x *StripRequest) String() string {
 func (*StripRequest) ProtoMessage() {}
 
 func (x *StripRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1566,7 @@ func (x *StripRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripRequest.ProtoReflect.Descriptor instead.
 func (*StripRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StripRequest) GetBefore() int64 {
@@ -1441,7 +1585,7 @@ type StripResponse struct {
 
 func (x *StripResponse) Reset() {
 	*x = StripResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1453,7 +1597,7 @@ func (x *StripResponse) String() string {
 func (*StripResponse) ProtoMessage() {}
 
 func (x *StripResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1466,7 +1610,7 @@ func (x *StripResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripResponse.ProtoReflect.Descriptor instead.
 func (*StripResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StripResponse) GetMore() bool {
@@ -1487,7 +1631,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1643,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1656,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Position) GetToken() uint64 {
@@ -1572,7 +1716,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +1728,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,7 +1741,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ScanRequest) GetKeyspace() string {
@@ -1793,7 +1937,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1949,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1962,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Moment) GetIncarnation() uint64 {
@@ -1846,7 +1990,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1858,7 +2002,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1871,7 +2015,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -1905,7 +2049,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +2061,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +2074,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ScanResponse) GetItems() []*ScanItem {
@@ -2008,7 +2152,7 @@ type Journal struct {
 
 func (x *Journal) Reset() {
 	*x = Journal{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2164,7 @@ func (x *Journal) String() string {
 func (*Journal) ProtoMessage() {}
 
 func (x *Journal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2177,7 @@ func (x *Journal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Journal.ProtoReflect.Descriptor instead.
 func (*Journal) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Journal) GetTokens() []uint64 {
@@ -2073,7 +2217,7 @@ type BriefItems struct {
 
 func (x *BriefItems) Reset() {
 	*x = BriefItems{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2085,7 +2229,7 @@ func (x *BriefItems) String() string {
 func (*BriefItems) ProtoMessage() {}
 
 func (x *BriefItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2098,7 +2242,7 @@ func (x *BriefItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BriefItems.ProtoReflect.Descriptor instead.
 func (*BriefItems) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BriefItems) GetKeys() []string {
@@ -2165,7 +2309,7 @@ type ScanItem struct {
 
 func (x *ScanItem) Reset() {
 	*x = ScanItem{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2177,7 +2321,7 @@ func (x *ScanItem) String() string {
 func (*ScanItem) ProtoMessage() {}
 
 func (x *ScanItem) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2190,7 +2334,7 @@ func (x *ScanItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanItem.ProtoReflect.Descriptor instead.
 func (*ScanItem) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ScanItem) GetPosition() *Position {
@@ -2254,7 +2398,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2266,7 +2410,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2279,7 +2423,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Lease) GetHolder() string {
@@ -2321,7 +2465,7 @@ type ChecksumsRequest struct {
 
 func (x *ChecksumsRequest) Reset() {
 	*x = ChecksumsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2477,7 @@ func (x *ChecksumsRequest) String() string {
 func (*ChecksumsRequest) ProtoMessage() {}
 
 func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2490,7 @@ func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ChecksumsRequest) GetEpoch() uint64 {
@@ -2381,7 +2525,7 @@ type ChecksumsResponse struct {
 
 func (x *ChecksumsResponse) Reset() {
 	*x = ChecksumsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2537,7 @@ func (x *ChecksumsResponse) String() string {
 func (*ChecksumsResponse) ProtoMessage() {}
 
 func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2550,7 @@ func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsResponse.ProtoReflect.Descriptor instead.
 func (*ChecksumsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ChecksumsResponse) GetKeyspaces() []string {
@@ -2442,7 +2586,7 @@ type SpanChecksums struct {
 
 func (x *SpanChecksums) Reset() {
 	*x = SpanChecksums{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2598,7 @@ func (x *SpanChecksums) String() string {
 func (*SpanChecksums) ProtoMessage() {}
 
 func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2611,7 @@ func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanChecksums.ProtoReflect.Descriptor instead.
 func (*SpanChecksums) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SpanChecksums) GetKeyspace() []uint32 {
@@ -2504,7 +2648,7 @@ type TopologyStamp struct {
 
 func (x *TopologyStamp) Reset() {
 	*x = TopologyStamp{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2660,7 @@ func (x *TopologyStamp) String() string {
 func (*TopologyStamp) ProtoMessage() {}
 
 func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2673,7 @@ func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyStamp.ProtoReflect.Descriptor instead.
 func (*TopologyStamp) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TopologyStamp) GetCluster() string {
@@ -2580,7 +2724,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2736,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2749,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TenantRecord) GetId() string {
@@ -2700,7 +2844,7 @@ type CatalogRequest struct {
 
 func (x *CatalogRequest) Reset() {
 	*x = CatalogRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2856,7 @@ func (x *CatalogRequest) String() string {
 func (*CatalogRequest) ProtoMessage() {}
 
 func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2869,7 @@ func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
 func (*CatalogRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CatalogRequest) GetNodeId() string {
@@ -2793,7 +2937,7 @@ type CatalogResponse struct {
 
 func (x *CatalogResponse) Reset() {
 	*x = CatalogResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +2949,7 @@ func (x *CatalogResponse) String() string {
 func (*CatalogResponse) ProtoMessage() {}
 
 func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +2962,7 @@ func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
 func (*CatalogResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CatalogResponse) GetNodeId() string {
@@ -2890,7 +3034,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2902,7 +3046,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2915,7 +3059,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -2943,7 +3087,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2955,7 +3099,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2968,7 +3112,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -3002,7 +3146,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3014,7 +3158,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3027,7 +3171,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -3054,7 +3198,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3066,7 +3210,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3079,7 +3223,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -3105,7 +3249,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3117,7 +3261,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3130,7 +3274,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -3155,7 +3299,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +3311,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +3324,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -3238,7 +3382,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3250,7 +3394,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3263,7 +3407,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -3315,7 +3459,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3327,7 +3471,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3340,7 +3484,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -3388,7 +3532,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3400,7 +3544,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3413,7 +3557,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -3439,7 +3583,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3451,7 +3595,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3464,7 +3608,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -3490,7 +3634,7 @@ type PruneRequest struct {
 
 func (x *PruneRequest) Reset() {
 	*x = PruneRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3502,7 +3646,7 @@ func (x *PruneRequest) String() string {
 func (*PruneRequest) ProtoMessage() {}
 
 func (x *PruneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3515,7 +3659,7 @@ func (x *PruneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRequest.ProtoReflect.Descriptor instead.
 func (*PruneRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PruneRequest) GetTopology() *TopologyStamp {
@@ -3584,7 +3728,7 @@ type PruneResponse struct {
 
 func (x *PruneResponse) Reset() {
 	*x = PruneResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3740,7 @@ func (x *PruneResponse) String() string {
 func (*PruneResponse) ProtoMessage() {}
 
 func (x *PruneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3609,7 +3753,7 @@ func (x *PruneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneResponse.ProtoReflect.Descriptor instead.
 func (*PruneResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PruneResponse) GetKeyspace() string {
@@ -3678,7 +3822,7 @@ type DiscardRequest struct {
 
 func (x *DiscardRequest) Reset() {
 	*x = DiscardRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3690,7 +3834,7 @@ func (x *DiscardRequest) String() string {
 func (*DiscardRequest) ProtoMessage() {}
 
 func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3703,7 +3847,7 @@ func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DiscardRequest) GetEpoch() uint64 {
@@ -3728,7 +3872,7 @@ type DiscardResponse struct {
 
 func (x *DiscardResponse) Reset() {
 	*x = DiscardResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3740,7 +3884,7 @@ func (x *DiscardResponse) String() string {
 func (*DiscardResponse) ProtoMessage() {}
 
 func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3753,7 +3897,7 @@ func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
 func (*DiscardResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
 }
 
 // ForgetRequest is a coord.ForgetRequest.
@@ -3770,7 +3914,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3782,7 +3926,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3795,7 +3939,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ForgetRequest) GetEpoch() uint64 {
@@ -3845,7 +3989,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +4001,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +4014,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ForgetResponse) GetHorizon() int64 {
@@ -3907,7 +4051,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +4063,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +4076,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *HoldRequest) GetSnapshot() uint64 {
@@ -3973,7 +4117,7 @@ type HoldResponse struct {
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3985,7 +4129,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +4142,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HoldResponse) GetAt() *Moment {
@@ -4026,7 +4170,7 @@ type NodeMark struct {
 
 func (x *NodeMark) Reset() {
 	*x = NodeMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +4182,7 @@ func (x *NodeMark) String() string {
 func (*NodeMark) ProtoMessage() {}
 
 func (x *NodeMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +4195,7 @@ func (x *NodeMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
 func (*NodeMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *NodeMark) GetSnapshot() uint64 {
@@ -4078,7 +4222,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4090,7 +4234,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4103,7 +4247,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReleaseRequest) GetSnapshot() uint64 {
@@ -4129,7 +4273,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4141,7 +4285,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4154,7 +4298,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReleaseResponse) GetLineage() uint32 {
@@ -4174,7 +4318,7 @@ type CloseSnapshotRequest struct {
 
 func (x *CloseSnapshotRequest) Reset() {
 	*x = CloseSnapshotRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4186,7 +4330,7 @@ func (x *CloseSnapshotRequest) String() string {
 func (*CloseSnapshotRequest) ProtoMessage() {}
 
 func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4199,7 +4343,7 @@ func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CloseSnapshotRequest) GetMark() *NodeMark {
@@ -4224,7 +4368,7 @@ type CloseSnapshotResponse struct {
 
 func (x *CloseSnapshotResponse) Reset() {
 	*x = CloseSnapshotResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4236,7 +4380,7 @@ func (x *CloseSnapshotResponse) String() string {
 func (*CloseSnapshotResponse) ProtoMessage() {}
 
 func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4249,7 +4393,7 @@ func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
 }
 
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
@@ -4339,7 +4483,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\x91\x04\n" +
+	"\x0fDescribeRequest\"\xb6\x04\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
@@ -4356,10 +4500,23 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	" \x03(\v2\x17.pairdb.storage.v1.SpanR\adamaged\x12\x18\n" +
 	"\astalled\x18\v \x01(\x03R\astalled\x12\x1c\n" +
 	"\tforfeited\x18\x14 \x01(\x04R\tforfeited\x12\x1b\n" +
-	"\tdisk_full\x18\x15 \x01(\bR\bdiskFull\x12\x18\n" +
+	"\tdisk_full\x18\x15 \x01(\bR\bdiskFull\x12#\n" +
+	"\rerased_before\x182 \x01(\x03R\ferasedBefore\x12\x18\n" +
 	"\aversion\x18\f \x01(\tR\aversion\x124\n" +
 	"\x16oldest_cluster_version\x18\r \x01(\rR\x14oldestClusterVersion\x124\n" +
-	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersion\",\n" +
+	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersion\"~\n" +
+	"\fEraseRequest\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x1a\n" +
+	"\bdeadline\x18\x02 \x01(\x03R\bdeadline\x12\x18\n" +
+	"\asettled\x18\x03 \x01(\x03R\asettled\x12\x18\n" +
+	"\acompact\x18\x04 \x01(\bR\acompact\"|\n" +
+	"\rEraseResponse\x12#\n" +
+	"\rholds_expired\x18\x01 \x01(\bR\fholdsExpired\x12\x12\n" +
+	"\x04left\x18\x02 \x01(\rR\x04left\x12\x18\n" +
+	"\awaiting\x18\x03 \x01(\bR\awaiting\x12\x18\n" +
+	"\afailure\x18\x04 \x01(\tR\afailure\",\n" +
 	"\fSizesRequest\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\"`\n" +
 	"\rSizesResponse\x12\x14\n" +
@@ -4644,8 +4801,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0fCODE_STALE_RING\x10\x06\x12\x12\n" +
 	"\x0eCODE_NOT_READY\x10\a\x12\x0f\n" +
 	"\vCODE_OUTBID\x10\b\x12\x16\n" +
-	"\x12CODE_SNAPSHOT_LOST\x10\t2\xf4\n" +
-	"\n" +
+	"\x12CODE_SNAPSHOT_LOST\x10\t2\xc0\v\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12J\n" +
@@ -4660,7 +4816,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05Clear\x12\x1f.pairdb.storage.v1.ClearRequest\x1a .pairdb.storage.v1.ClearResponse\x12J\n" +
 	"\x05Prune\x12\x1f.pairdb.storage.v1.PruneRequest\x1a .pairdb.storage.v1.PruneResponse\x12P\n" +
 	"\aDiscard\x12!.pairdb.storage.v1.DiscardRequest\x1a\".pairdb.storage.v1.DiscardResponse\x12M\n" +
-	"\x06Forget\x12 .pairdb.storage.v1.ForgetRequest\x1a!.pairdb.storage.v1.ForgetResponse\x12G\n" +
+	"\x06Forget\x12 .pairdb.storage.v1.ForgetRequest\x1a!.pairdb.storage.v1.ForgetResponse\x12J\n" +
+	"\x05Erase\x12\x1f.pairdb.storage.v1.EraseRequest\x1a .pairdb.storage.v1.EraseResponse\x12G\n" +
 	"\x04Hold\x12\x1e.pairdb.storage.v1.HoldRequest\x1a\x1f.pairdb.storage.v1.HoldResponse\x12P\n" +
 	"\aRelease\x12!.pairdb.storage.v1.ReleaseRequest\x1a\".pairdb.storage.v1.ReleaseResponse\x12b\n" +
 	"\rCloseSnapshot\x12'.pairdb.storage.v1.CloseSnapshotRequest\x1a(.pairdb.storage.v1.CloseSnapshotResponseB6Z4github.com/pairdb/coordinator/rpc/internal/storagepbb\x06proto3"
@@ -4678,7 +4835,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
@@ -4693,50 +4850,52 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*ClockEntry)(nil),            // 10: pairdb.storage.v1.ClockEntry
 	(*DescribeRequest)(nil),       // 11: pairdb.storage.v1.DescribeRequest
 	(*DescribeResponse)(nil),      // 12: pairdb.storage.v1.DescribeResponse
-	(*SizesRequest)(nil),          // 13: pairdb.storage.v1.SizesRequest
-	(*SizesResponse)(nil),         // 14: pairdb.storage.v1.SizesResponse
-	(*Overhead)(nil),              // 15: pairdb.storage.v1.Overhead
-	(*StripRequest)(nil),          // 16: pairdb.storage.v1.StripRequest
-	(*StripResponse)(nil),         // 17: pairdb.storage.v1.StripResponse
-	(*Position)(nil),              // 18: pairdb.storage.v1.Position
-	(*ScanRequest)(nil),           // 19: pairdb.storage.v1.ScanRequest
-	(*Moment)(nil),                // 20: pairdb.storage.v1.Moment
-	(*Span)(nil),                  // 21: pairdb.storage.v1.Span
-	(*ScanResponse)(nil),          // 22: pairdb.storage.v1.ScanResponse
-	(*Journal)(nil),               // 23: pairdb.storage.v1.Journal
-	(*BriefItems)(nil),            // 24: pairdb.storage.v1.BriefItems
-	(*ScanItem)(nil),              // 25: pairdb.storage.v1.ScanItem
-	(*Lease)(nil),                 // 26: pairdb.storage.v1.Lease
-	(*ChecksumsRequest)(nil),      // 27: pairdb.storage.v1.ChecksumsRequest
-	(*ChecksumsResponse)(nil),     // 28: pairdb.storage.v1.ChecksumsResponse
-	(*SpanChecksums)(nil),         // 29: pairdb.storage.v1.SpanChecksums
-	(*TopologyStamp)(nil),         // 30: pairdb.storage.v1.TopologyStamp
-	(*TenantRecord)(nil),          // 31: pairdb.storage.v1.TenantRecord
-	(*CatalogRequest)(nil),        // 32: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),       // 33: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),          // 34: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),         // 35: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),        // 36: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),        // 37: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),       // 38: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),        // 39: pairdb.storage.v1.ChangesRequest
-	(*ChangesResponse)(nil),       // 40: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),             // 41: pairdb.storage.v1.KeyChange
-	(*ClearRequest)(nil),          // 42: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),         // 43: pairdb.storage.v1.ClearResponse
-	(*PruneRequest)(nil),          // 44: pairdb.storage.v1.PruneRequest
-	(*PruneResponse)(nil),         // 45: pairdb.storage.v1.PruneResponse
-	(*DiscardRequest)(nil),        // 46: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),       // 47: pairdb.storage.v1.DiscardResponse
-	(*ForgetRequest)(nil),         // 48: pairdb.storage.v1.ForgetRequest
-	(*ForgetResponse)(nil),        // 49: pairdb.storage.v1.ForgetResponse
-	(*HoldRequest)(nil),           // 50: pairdb.storage.v1.HoldRequest
-	(*HoldResponse)(nil),          // 51: pairdb.storage.v1.HoldResponse
-	(*NodeMark)(nil),              // 52: pairdb.storage.v1.NodeMark
-	(*ReleaseRequest)(nil),        // 53: pairdb.storage.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 54: pairdb.storage.v1.ReleaseResponse
-	(*CloseSnapshotRequest)(nil),  // 55: pairdb.storage.v1.CloseSnapshotRequest
-	(*CloseSnapshotResponse)(nil), // 56: pairdb.storage.v1.CloseSnapshotResponse
+	(*EraseRequest)(nil),          // 13: pairdb.storage.v1.EraseRequest
+	(*EraseResponse)(nil),         // 14: pairdb.storage.v1.EraseResponse
+	(*SizesRequest)(nil),          // 15: pairdb.storage.v1.SizesRequest
+	(*SizesResponse)(nil),         // 16: pairdb.storage.v1.SizesResponse
+	(*Overhead)(nil),              // 17: pairdb.storage.v1.Overhead
+	(*StripRequest)(nil),          // 18: pairdb.storage.v1.StripRequest
+	(*StripResponse)(nil),         // 19: pairdb.storage.v1.StripResponse
+	(*Position)(nil),              // 20: pairdb.storage.v1.Position
+	(*ScanRequest)(nil),           // 21: pairdb.storage.v1.ScanRequest
+	(*Moment)(nil),                // 22: pairdb.storage.v1.Moment
+	(*Span)(nil),                  // 23: pairdb.storage.v1.Span
+	(*ScanResponse)(nil),          // 24: pairdb.storage.v1.ScanResponse
+	(*Journal)(nil),               // 25: pairdb.storage.v1.Journal
+	(*BriefItems)(nil),            // 26: pairdb.storage.v1.BriefItems
+	(*ScanItem)(nil),              // 27: pairdb.storage.v1.ScanItem
+	(*Lease)(nil),                 // 28: pairdb.storage.v1.Lease
+	(*ChecksumsRequest)(nil),      // 29: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil),     // 30: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),         // 31: pairdb.storage.v1.SpanChecksums
+	(*TopologyStamp)(nil),         // 32: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),          // 33: pairdb.storage.v1.TenantRecord
+	(*CatalogRequest)(nil),        // 34: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),       // 35: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),          // 36: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),         // 37: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),        // 38: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),        // 39: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),       // 40: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),        // 41: pairdb.storage.v1.ChangesRequest
+	(*ChangesResponse)(nil),       // 42: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 43: pairdb.storage.v1.KeyChange
+	(*ClearRequest)(nil),          // 44: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 45: pairdb.storage.v1.ClearResponse
+	(*PruneRequest)(nil),          // 46: pairdb.storage.v1.PruneRequest
+	(*PruneResponse)(nil),         // 47: pairdb.storage.v1.PruneResponse
+	(*DiscardRequest)(nil),        // 48: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 49: pairdb.storage.v1.DiscardResponse
+	(*ForgetRequest)(nil),         // 50: pairdb.storage.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 51: pairdb.storage.v1.ForgetResponse
+	(*HoldRequest)(nil),           // 52: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 53: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 54: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 55: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 56: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 57: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 58: pairdb.storage.v1.CloseSnapshotResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -4749,71 +4908,73 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	2,  // 7: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
 	9,  // 8: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
 	10, // 9: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	21, // 10: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
-	15, // 11: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
-	18, // 12: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	21, // 13: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	20, // 14: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	25, // 15: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	18, // 16: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	20, // 17: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	24, // 18: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
-	23, // 19: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
-	18, // 20: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	23, // 10: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
+	17, // 11: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
+	20, // 12: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	23, // 13: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	22, // 14: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	27, // 15: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	20, // 16: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	22, // 17: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	26, // 18: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
+	25, // 19: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
+	20, // 20: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
 	9,  // 21: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	26, // 22: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	21, // 23: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	29, // 24: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	30, // 25: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	31, // 26: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	30, // 27: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	31, // 28: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	34, // 29: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	34, // 30: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	41, // 31: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	30, // 32: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	21, // 33: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	21, // 34: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	20, // 35: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	20, // 36: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	52, // 37: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	52, // 38: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	28, // 22: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	23, // 23: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	31, // 24: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	32, // 25: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	33, // 26: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	32, // 27: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	33, // 28: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	36, // 29: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	36, // 30: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	43, // 31: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	32, // 32: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	23, // 33: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	23, // 34: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	22, // 35: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	22, // 36: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	54, // 37: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	54, // 38: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
 	3,  // 39: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
 	11, // 40: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	13, // 41: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	16, // 42: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	19, // 43: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	27, // 44: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	32, // 45: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	35, // 46: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	37, // 47: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	39, // 48: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	42, // 49: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	44, // 50: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	46, // 51: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	48, // 52: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	50, // 53: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	53, // 54: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	55, // 55: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	4,  // 56: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	12, // 57: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	14, // 58: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	17, // 59: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	22, // 60: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	28, // 61: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	33, // 62: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	36, // 63: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	38, // 64: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	40, // 65: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	43, // 66: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	45, // 67: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	47, // 68: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	49, // 69: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	51, // 70: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	54, // 71: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	56, // 72: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	56, // [56:73] is the sub-list for method output_type
-	39, // [39:56] is the sub-list for method input_type
+	15, // 41: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	18, // 42: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	21, // 43: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	29, // 44: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	34, // 45: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	37, // 46: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	39, // 47: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	41, // 48: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	44, // 49: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	46, // 50: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	48, // 51: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	50, // 52: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	13, // 53: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	52, // 54: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	55, // 55: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	57, // 56: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	4,  // 57: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	12, // 58: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	16, // 59: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	19, // 60: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	24, // 61: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	30, // 62: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	35, // 63: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	38, // 64: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	40, // 65: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	42, // 66: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	45, // 67: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	47, // 68: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	49, // 69: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	51, // 70: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	14, // 71: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	53, // 72: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	56, // 73: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	58, // 74: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	57, // [57:75] is the sub-list for method output_type
+	39, // [39:57] is the sub-list for method input_type
 	39, // [39:39] is the sub-list for extension type_name
 	39, // [39:39] is the sub-list for extension extendee
 	0,  // [0:39] is the sub-list for field type_name
@@ -4830,7 +4991,7 @@ func file_internal_storagepb_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   54,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

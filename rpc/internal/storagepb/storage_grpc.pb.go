@@ -35,6 +35,7 @@ const (
 	StorageService_Prune_FullMethodName         = "/pairdb.storage.v1.StorageService/Prune"
 	StorageService_Discard_FullMethodName       = "/pairdb.storage.v1.StorageService/Discard"
 	StorageService_Forget_FullMethodName        = "/pairdb.storage.v1.StorageService/Forget"
+	StorageService_Erase_FullMethodName         = "/pairdb.storage.v1.StorageService/Erase"
 	StorageService_Hold_FullMethodName          = "/pairdb.storage.v1.StorageService/Hold"
 	StorageService_Release_FullMethodName       = "/pairdb.storage.v1.StorageService/Release"
 	StorageService_CloseSnapshot_FullMethodName = "/pairdb.storage.v1.StorageService/CloseSnapshot"
@@ -83,6 +84,8 @@ type StorageServiceClient interface {
 	Discard(ctx context.Context, in *DiscardRequest, opts ...grpc.CallOption) (*DiscardResponse, error)
 	// Forget raises the horizon, and drops stamped keys. Forget needs cluster version 3.
 	Forget(ctx context.Context, in *ForgetRequest, opts ...grpc.CallOption) (*ForgetResponse, error)
+	// Erase steers the removal of dead values from the node's files. Erase needs cluster version 4.
+	Erase(ctx context.Context, in *EraseRequest, opts ...grpc.CallOption) (*EraseResponse, error)
 	// Hold takes a snapshot, and stops the node's commits. Hold needs cluster version 2.
 	Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*HoldResponse, error)
 	// Release lets the node commit again. The status NOT_FOUND means, here and elsewhere, that the snapshot is lost.
@@ -242,6 +245,16 @@ func (c *storageServiceClient) Forget(ctx context.Context, in *ForgetRequest, op
 	return out, nil
 }
 
+func (c *storageServiceClient) Erase(ctx context.Context, in *EraseRequest, opts ...grpc.CallOption) (*EraseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EraseResponse)
+	err := c.cc.Invoke(ctx, StorageService_Erase_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *storageServiceClient) Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*HoldResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HoldResponse)
@@ -315,6 +328,8 @@ type StorageServiceServer interface {
 	Discard(context.Context, *DiscardRequest) (*DiscardResponse, error)
 	// Forget raises the horizon, and drops stamped keys. Forget needs cluster version 3.
 	Forget(context.Context, *ForgetRequest) (*ForgetResponse, error)
+	// Erase steers the removal of dead values from the node's files. Erase needs cluster version 4.
+	Erase(context.Context, *EraseRequest) (*EraseResponse, error)
 	// Hold takes a snapshot, and stops the node's commits. Hold needs cluster version 2.
 	Hold(context.Context, *HoldRequest) (*HoldResponse, error)
 	// Release lets the node commit again. The status NOT_FOUND means, here and elsewhere, that the snapshot is lost.
@@ -371,6 +386,9 @@ func (UnimplementedStorageServiceServer) Discard(context.Context, *DiscardReques
 }
 func (UnimplementedStorageServiceServer) Forget(context.Context, *ForgetRequest) (*ForgetResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Forget not implemented")
+}
+func (UnimplementedStorageServiceServer) Erase(context.Context, *EraseRequest) (*EraseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Erase not implemented")
 }
 func (UnimplementedStorageServiceServer) Hold(context.Context, *HoldRequest) (*HoldResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Hold not implemented")
@@ -642,6 +660,24 @@ func _StorageService_Forget_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _StorageService_Erase_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EraseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).Erase(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_Erase_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).Erase(ctx, req.(*EraseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _StorageService_Hold_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(HoldRequest)
 	if err := dec(in); err != nil {
@@ -754,6 +790,10 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Forget",
 			Handler:    _StorageService_Forget_Handler,
+		},
+		{
+			MethodName: "Erase",
+			Handler:    _StorageService_Erase_Handler,
 		},
 		{
 			MethodName: "Hold",

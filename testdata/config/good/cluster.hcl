@@ -53,6 +53,7 @@ maintenance {
   repair_interval  = "1h"
   hint_lifetime    = "1h"
   tombstone_grace  = "72h"
+  erasure_deadline = "48h"
 }
 
 cache {

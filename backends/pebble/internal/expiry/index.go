@@ -116,6 +116,8 @@ type Index struct {
 	first  Position
 	last   atomic.Int64
 	buffer []byte
+	// earliest is a lower bound for the expiry times of all entries, so that HasBefore passes deleted ones only once.
+	earliest int64
 }
 
 // Open returns the index in a database.
@@ -152,6 +154,7 @@ func (x *Index) Update(b *layout.Batch, key *coord.Position, before, after *coor
 	x.buffer = binary.AppendVarint(x.buffer, LiveBytes(key.Key, after, size))
 	b.Put(x.buffer[:keyEnd], x.buffer[keyEnd:])
 	x.last.Store(max(x.last.Load(), p.At))
+	x.earliest = min(x.earliest, p.At)
 	if p.Compare(x.first) < 0 {
 		x.first = p
 	}
@@ -201,6 +204,29 @@ func (x *Index) Move(from, to Position) (reached Position, growth map[string]coo
 // until the next Open.
 func (x *Index) Drain(end Position, drop func(Position) error) (more bool, failure error) {
 	return x.Visit(&x.first, end, drop)
+}
+
+// HasBefore reports whether a value that has expired before a time is not dropped yet, even one that Drain has skipped.
+func (x *Index) HasBefore(at int64) (bool, error) {
+	if at <= x.earliest {
+		return false, nil
+	}
+	it, err := layout.NewIter(x.db, Position{At: x.earliest}.Append(nil), Position{At: at}.Append(nil))
+	if err != nil {
+		return false, err
+	}
+	defer it.Close()
+
+	if it.First() {
+		first, err := decode(it.Key())
+		x.earliest = first.At
+		return true, err
+	}
+	if err := it.Error(); err != nil {
+		return false, layout.Explain(err)
+	}
+	x.earliest = at
+	return false, nil
 }
 
 // Visit passes the next entries from a cursor up to end to the callback, advances the cursor, and reports whether

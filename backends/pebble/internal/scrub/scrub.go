@@ -75,9 +75,12 @@ func (s *Scrubber) isDamaged(name string) bool {
 func (s *Scrubber) Suspected() <-chan struct{} { return s.wake }
 
 // Check reads the SSTables that are suspected or known to be damaged, and those whose periodic check fell due between
-// two times. The schedule depends only on the table and the wall clock, so restarts do not delay a check. The callback
-// receives new damage, and the errors that prevented a check. Calls must not overlap.
-func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time, report func(error)) {
+// two times. The schedule depends only on the table and the wall clock, so restarts do not delay a check. rest pauses
+// after a table. report receives new damage, and the errors that prevented a check. Calls must not overlap.
+func (s *Scrubber) Check(
+	ctx context.Context, db *pebble.DB, from, to time.Time,
+	rest func(ctx context.Context, bytes int64) error, report func(error),
+) {
 	s.mu.Lock()
 	suspects := s.suspects
 	s.suspects = map[string]bool{}
@@ -107,6 +110,11 @@ func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time,
 			}
 		}
 		s.checked.Add(1)
+
+		// Damage is repaired only after this call, so a rest would prolong the failures of reads.
+		if len(suspects) == 0 && len(found) == 0 {
+			_ = rest(ctx, t.size) // The next check notices the end of ctx.
+		}
 	}
 	s.damaged.Store(&found)
 }

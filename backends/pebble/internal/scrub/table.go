@@ -21,6 +21,7 @@ type table struct {
 	number uint64
 	name   string // name is the name of the file.
 	keys   pebble.KeyRange
+	size   int64
 }
 
 func list(db *pebble.DB) (tables []table, err error) {
@@ -33,7 +34,8 @@ func list(db *pebble.DB) (tables []table, err error) {
 		if !info.Largest.IsExclusiveSentinel() {
 			keys.End = after(keys.End)
 		}
-		tables = append(tables, table{uint64(info.FileNum), info.BackingSSTNum.String() + ".sst", keys})
+		name := info.BackingSSTNum.String() + ".sst"
+		tables = append(tables, table{uint64(info.FileNum), name, keys, int64(info.Size)})
 	}
 	return tables, nil
 }
@@ -107,11 +109,18 @@ func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) 
 	if first == nil {
 		first = last
 	}
-	// Damage in the Bloom filter or the range deletions affects all keys of the table.
+	// Damage in the Bloom filter or the deletions of ranges and of range keys affects all keys of the table.
 	if err := s.read(t, func(r *sstable.Reader, it sstable.Iterator) error {
 		deletions, err := r.NewRawRangeDelIter(ctx, sstable.NoFragmentTransforms, sstable.NoReadEnv)
 		if deletions != nil {
 			deletions.Close()
+		}
+		if err != nil {
+			return err
+		}
+		rangeKeys, err := r.NewRawRangeKeyIter(ctx, sstable.NoFragmentTransforms, sstable.NoReadEnv)
+		if rangeKeys != nil {
+			rangeKeys.Close()
 		}
 		if err == nil && first != nil {
 			it.SeekPrefixGE(first, first, 0)

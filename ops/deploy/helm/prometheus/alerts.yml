@@ -281,6 +281,15 @@ groups:
           summary: "Coordinators do not agree on the ring"
           description: "One of them has not received a change for five minutes."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#ringdiffers
+      - alert: ErasureOverdue
+        expr: time() - (max by (job) (coordinator_erased_before_timestamp_seconds) > 0) > max by (job) (coordinator_erasure_deadline_seconds)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Values that were deleted {{ $value | humanizeDuration }} ago may still be on disk"
+          description: "A storage node is down, or cannot rewrite its files in time."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#erasureoverdue
       - alert: BackupTooOld
         expr: time() - (max by (job) (coordinator_last_backup_timestamp_seconds) > 0) > 30 * 3600
         for: 5m

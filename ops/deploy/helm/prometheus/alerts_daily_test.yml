@@ -39,6 +39,28 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="UpgradeUnfinished", alertstate="firing"}))
         eval_time: 73h
         exp_samples: []
+  - name: ErasureOverdue fires
+    interval: 5m
+    input_series:
+      - series: 'coordinator_erased_before_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x384'
+      - series: 'coordinator_erasure_deadline_seconds{instance="c1:9090", job="coordinator"}'
+        values: '86400x384'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="ErasureOverdue", alertstate="firing"}))
+        eval_time: 32h
+        exp_samples: [{value: 1}]
+  - name: ErasureOverdue is quiet
+    interval: 5m
+    input_series:
+      - series: 'coordinator_erased_before_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x200 50000x184'
+      - series: 'coordinator_erasure_deadline_seconds{instance="c1:9090", job="coordinator"}'
+        values: '86400x384'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="ErasureOverdue", alertstate="firing"}))
+        eval_time: 32h
+        exp_samples: []
   - name: BackupTooOld fires
     interval: 5m
     input_series:

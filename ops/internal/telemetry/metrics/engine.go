@@ -31,6 +31,11 @@ func (w *Writer) engine(s coord.Counters) {
 		float64(len(s.Catalog.Unrecorded)))
 	w.Gauge("coordinator_last_backup_timestamp_seconds",
 		"When the last verified backup of all tenants began, in Unix time; 0 if none is known.", float64(s.LastBackup))
+	w.Gauge("coordinator_erased_before_timestamp_seconds",
+		"Values that were deleted, overwritten or expired before this Unix time are in no node's files; 0 if unknown.",
+		float64(s.ErasedBefore))
+	w.Gauge("coordinator_erasure_deadline_seconds", "How long a dead value may stay in the files of a storage node.",
+		s.ErasureDeadline.Seconds())
 	w.Gauge("coordinator_snapshot_pause_seconds",
 		"How long this coordinator's last backup has made the storage nodes hold their commits.",
 		s.BackupPause.Seconds())

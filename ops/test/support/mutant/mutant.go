@@ -217,6 +217,10 @@ const (
 	IgnoresPins
 	SnapshotPinsNothing
 	RestartUnpins
+	DirtyInMemory
+	ReusesLogs
+	ErasesUnderSnapshot
+	SettlesUnrepaired
 	PlainAssignment
 	ReserveAtOne
 	RecordsVisible

@@ -1,0 +1,25 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// RepairAll compares all replicas now. It fails if any replica may still lack a version from before the call.
+func (r *Repairer) RepairAll(ctx context.Context) error {
+	var progress coord.RepairProgress
+	silent, err := r.round(ctx, coord.RepairRequest{Span: ring.Everything()}, 0, &progress, func() {})
+	if err != nil {
+		return err
+	}
+	for p := range silent {
+		return fmt.Errorf("%w: storage node %s has not responded to every call", coord.ErrReplicaUnavailable, p.Node.ID)
+	}
+	if progress.Skipped > 0 {
+		return fmt.Errorf("%w: in %d ranges, a node did not respond", coord.ErrReplicaUnavailable, progress.Skipped)
+	}
+	return nil
+}
