@@ -17,6 +17,8 @@ const (
 	// The journals of a span may name spareLookups keys in vain, and one more for each keysPerSpareLookup keys.
 	spareLookups       = 16
 	keysPerSpareLookup = 256
+	// maxSuspects limits the memory for one range.
+	maxSuspects = 256 << 10
 )
 
 // repairRange repairs a tenant's range whose checksums differ, and which has the given number of keys.
@@ -29,36 +31,59 @@ func (p *comparison) repairRange(ctx context.Context, s cluster.ReplicaRange, t 
 		return nil // The difference was a write in flight.
 	}
 
-	req := p.scanOf(s, t)
-	req.Journal = true
-	req.Limit = coord.MaxScanPage
-	// A node of release 0.3.0 lists its keys instead, and this ends its page at the first value.
-	req.ValueBytes = 1
-	journals, _ := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req) // narrow deals with failures.
-	missing := func(r cluster.ScanResponse) bool { return !r.Page.HasJournal }
-	if len(journals) < len(s.Replicas) || slices.ContainsFunc(journals, missing) {
-		return p.narrow(ctx, s, t, keys)
-	}
-
-	truncated := func(r cluster.ScanResponse) bool { return len(r.Page.Journal) == req.Limit }
-	if slices.ContainsFunc(journals, truncated) {
-		for _, part := range p.differing(ctx, split(s), t) {
-			if err := p.repairRange(ctx, part.ReplicaRange, t, part.keys); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-
-	agreed, err := p.repairSuspects(ctx, s, t, suspectsOf(journals), spareLookups+keys/keysPerSpareLookup)
+	suspects, _ := p.findSuspects(ctx, s, t) // Without journals there are no suspects, and narrow deals with failures.
+	agreed, err := p.repairSuspects(ctx, s, t, suspects, spareLookups+keys/keysPerSpareLookup)
 	if err != nil || agreed {
 		return err
 	}
 	return p.narrow(ctx, s, t, keys)
 }
 
-// suspectsOf returns the tokens for which not all journals have the same version, with the latest change first.
-func suspectsOf(journals []cluster.ScanResponse) []ring.Token {
+// findSuspects returns the latest changes in a range on which the replicas' journals disagree, the latest first.
+// It returns nil and false unless all replicas supply their journals.
+func (p *comparison) findSuspects(
+	ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant,
+) (suspects []coord.JournalEntry, ok bool) {
+	req := p.scanOf(s, t)
+	req.Journal = true
+	req.Limit = coord.MaxScanPage
+	// A node of release 0.3.0 lists its keys instead, and this ends its page at the first value.
+	req.ValueBytes = 1
+	journals, _ := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
+	missing := func(r cluster.ScanResponse) bool { return !r.Page.HasJournal }
+	if len(journals) < len(s.Replicas) || slices.ContainsFunc(journals, missing) {
+		return nil, false
+	}
+
+	truncated := func(r cluster.ScanResponse) bool { return len(r.Page.Journal) == req.Limit }
+	if !slices.ContainsFunc(journals, truncated) {
+		return latestFirst(suspectsOf(journals)), true
+	}
+	if s.Last-s.First < splitInto {
+		return nil, false // No real journal has so many entries for so few tokens.
+	}
+
+	// Only the journals are fetched in parts. For the checksum of a part, the nodes might have to read all its records.
+	for _, part := range split(s) {
+		more, ok := p.findSuspects(ctx, part, t)
+		if !ok || p.pace(ctx, 0) != nil {
+			return nil, false
+		}
+		suspects = latestFirst(append(suspects, more...))
+	}
+	return suspects, true
+}
+
+// latestFirst sorts suspects by age, and keeps at most maxSuspects.
+func latestFirst(suspects []coord.JournalEntry) []coord.JournalEntry {
+	slices.SortFunc(suspects, func(a, b coord.JournalEntry) int {
+		return cmp.Or(cmp.Compare(a.Age, b.Age), cmp.Compare(a.Token, b.Token))
+	})
+	return suspects[:min(len(suspects), maxSuspects)]
+}
+
+// suspectsOf returns the latest change of each token for which not all journals have the same version.
+func suspectsOf(journals []cluster.ScanResponse) []coord.JournalEntry {
 	latest := map[ring.Token]coord.JournalEntry{}
 	matches := map[ring.Token]int{}
 	for _, journal := range journals {
@@ -75,17 +100,15 @@ func suspectsOf(journals []cluster.ScanResponse) []ring.Token {
 		}
 	}
 
-	maps.DeleteFunc(matches, func(_ ring.Token, count int) bool { return count == len(journals) })
-	return slices.SortedFunc(maps.Keys(matches), func(a, b ring.Token) int {
-		return cmp.Or(cmp.Compare(latest[a].Age, latest[b].Age), cmp.Compare(a, b))
-	})
+	maps.DeleteFunc(latest, func(at ring.Token, _ coord.JournalEntry) bool { return matches[at] == len(journals) })
+	return slices.Collect(maps.Values(latest))
 }
 
 // repairSuspects repairs the keys at some tokens in growing steps, and reports whether the range's checksums agree.
 // A node that has restarted has an empty journal, so the suspects go on with many keys that it has never missed.
 // Therefore the search ends as soon as the checksums agree, or if the useless lookups exceed the repairs by spare.
 func (p *comparison) repairSuspects(
-	ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant, suspects []ring.Token, spare int64,
+	ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant, suspects []coord.JournalEntry, spare int64,
 ) (agreed bool, err error) {
 	before := *p.progress
 	req := p.scanOf(s, t)
@@ -93,8 +116,13 @@ func (p *comparison) repairSuspects(
 
 	for done := 0; done < len(suspects); {
 		step := min(max(done/3, minStep), cluster.ScanPage, len(suspects)-done)
-		req.Tokens = slices.Sorted(slices.Values(suspects[done : done+step]))
+		req.Tokens = nil // A slow replica may still be reading the previous ones.
+		for _, suspect := range suspects[done : done+step] {
+			req.Tokens = append(req.Tokens, suspect.Token)
+		}
+		slices.Sort(req.Tokens)
 		done += step
+
 		if err := p.reconcile(ctx, s, t, req); err != nil {
 			return false, err
 		}

@@ -3,8 +3,10 @@ package repair
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -55,5 +57,56 @@ func TestOnlyWhatStaysDifferentIsListed(t *testing.T) {
 		if err != nil || listed.Load() != c.listed {
 			t.Errorf("%s: %d replicas were listed, want %d; error %v", name, listed.Load(), c.listed, err)
 		}
+	}
+}
+
+// crowded is a replica with a long journal. Its checksum differs until a scan has asked for the latest change.
+type crowded struct {
+	summed
+	journal  []coord.JournalEntry // journal has the latest change last.
+	repaired *atomic.Bool
+	parts    *atomic.Int64 // parts counts the requests for checksums of less than the whole range.
+}
+
+func (r crowded) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	if req.Spans[0] != ring.Everything() {
+		r.parts.Add(1)
+	}
+	if r.repaired.Load() {
+		r.sum = 0
+	}
+	return r.summed.Checksums(ctx, req)
+}
+
+func (r crowded) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	page := coord.ScanPage{HasJournal: req.Journal}
+	for _, e := range r.journal {
+		if req.Journal && req.Span.Contains(e.Token) && len(page.Journal) < req.Limit {
+			page.Journal = append(page.Journal, e)
+		}
+	}
+	if len(r.journal) > 0 && slices.Contains(req.Tokens, r.journal[len(r.journal)-1].Token) {
+		r.repaired.Store(true)
+	}
+	return page, nil
+}
+
+// A node has the checksum of a range in memory, but may have to read the records for that of a part.
+func TestLongJournalNeedsNoChecksumsOfParts(t *testing.T) {
+	restarted := crowded{repaired: new(atomic.Bool), parts: new(atomic.Int64)}
+	peer := restarted
+	peer.sum = 7
+	const changes = 1 << 14
+	for i := range changes {
+		change := coord.JournalEntry{Token: ring.Token(i) << 50, Age: time.Duration(changes - i)}
+		peer.journal = append(peer.journal, change)
+	}
+
+	r := New(new(cluster.Cluster), nil, Options{CopyRate: 1 << 30})
+	p := newComparison(r, &cluster.View{}, &coord.RepairProgress{})
+	s := cluster.ReplicaRange{Span: ring.Everything(), Replicas: []*cluster.Peer{{Replica: peer}, {Replica: restarted}}}
+	err := p.repairRange(t.Context(), s, &coord.Tenant{Keyspace: "space"}, changes)
+	if err != nil || !peer.repaired.Load() || peer.parts.Load() != 0 {
+		t.Errorf("repaired %t after %d checksums of parts; error %v", peer.repaired.Load(), peer.parts.Load(), err)
 	}
 }
