@@ -102,16 +102,26 @@ func (a *auditor) untilDue() time.Duration {
 	return max(wait, 0)
 }
 
+// After a failed count of a missing tree, the node rests for recountAfter, plus recountRest times as long as it took.
+const (
+	recountAfter = time.Minute
+	recountRest  = 4
+)
+
 // run makes the passes that are due or requested, until the node is closed.
 func (a *auditor) run() {
 	n := a.node
 	for {
 		var pause time.Duration
 		if !n.tree.Totals().Counted || a.untilDue() == 0 {
+			began := time.Now()
 			if err := a.audit(n.background); err != nil && n.Unavailable() == nil {
 				n.warn(err)
 			}
 			pause = n.opts.ScrubPeriod / 16 // A pass that keeps failing must not keep the disk busy.
+			if !n.tree.Totals().Counted {
+				pause = min(pause, recountAfter+recountRest*time.Since(began)) // Quotas and repair wait for the tree.
+			}
 		}
 		if n.tree.Totals().Counted {
 			pause = max(pause, a.untilDue())

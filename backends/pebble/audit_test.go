@@ -188,6 +188,23 @@ func TestUnusableLogIsReplaced(t *testing.T) {
 	}
 }
 
+func TestFailedCountIsRepeatedSoon(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := openTestNode(t, NodeOptions{})
+		unreadable := layout.AppendKey(nil, layout.Record, &coord.Position{Keyspace: "t", Key: "k"})
+		storeRaw(t, n, unreadable, nil)
+		n = reopen(t, n)
+		time.Sleep(time.Second)
+		if n.tree.Totals().Counted {
+			t.Fatal("the count has not failed")
+		}
+
+		must.Succeed(t, n.db.Delete(unreadable, nil))
+		time.Sleep(2 * time.Minute)
+		must.Value(n.Sizes(t.Context(), []string{"t"}))(t)
+	})
+}
+
 func TestAuditCorrectsDifferences(t *testing.T) {
 	overwrite := []hashtree.Change{{
 		Key:    &coord.Position{Keyspace: "t", Key: "k"},
