@@ -125,6 +125,23 @@ var compactWaitsForBackup = scenario{erasing(0), func(c *cluster.Cluster) {
 
 func TestCompactWaitsForBackup(t *testing.T) { compactWaitsForBackup.run(t) }
 
+var deadValuesAreKnownAfterCrash = scenario{erasing(0), func(c *cluster.Cluster) {
+	dead := secrets{}
+	dead.write(c, cluster.Tenant, "k", 0)
+	c.Node("n1").Restart() // The values move from the log into a table.
+	c.AwaitHealthy()
+	secrets{}.write(c, cluster.Tenant, "k", 0)
+	c.Node("n1").Restart()
+	c.AwaitHealthy()
+
+	c.Must(compact(c, "n2", "n3"))
+	expect(c, "erased, without n1", erasedBefore(c, time.Now().Add(-time.Minute)), false)
+	c.Must(compact(c))
+	expect(c, "dead values", dead.found(c), "")
+}}
+
+func TestDeadValuesAreKnownAfterCrash(t *testing.T) { deadValuesAreKnownAfterCrash.run(t) }
+
 func TestDeadValuesAreErasedByTheDeadline(t *testing.T) {
 	const deadline = 8 * time.Minute
 	scenario{erasing(deadline), func(c *cluster.Cluster) {

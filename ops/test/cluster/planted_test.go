@@ -40,7 +40,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"NoFence", mutant.NoFence, rebuildWaitsForIntactReplica},
 		{"CopyFromOne", mutant.CopyFromOne, rebuildWaitsForIntactReplica},
 		{"SalvageFromFormerOwners", mutant.SalvageFromFormerOwners, salvageIgnoresFormerOwners},
-		{"DirtyInMemory", mutant.DirtyInMemory, compactErasesDeadValues},
+		{"DirtyInMemory", mutant.DirtyInMemory, deadValuesAreKnownAfterCrash},
 		{"SettlesUnrepaired", mutant.SettlesUnrepaired, compactErasesDeadValues},
 		{"ReusesLogs", mutant.ReusesLogs, compactWaitsForBackup},
 		{"ErasesUnderSnapshot", mutant.ErasesUnderSnapshot, compactWaitsForBackup},
