@@ -263,3 +263,23 @@ func TestRestartsNeitherPostponeNorCauseAudits(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeNodeReadsNoChecksumsWhileItCounts(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := openTestNode(t, NodeOptions{MemoryBytes: MinMemoryBytes})
+		value := make([]byte, inlineBytes)
+		random := rand.NewChaCha8([32]byte{})
+		for i := range MinMemoryBytes / inlineBytes * 9 / 8 {
+			must.Value(random.Read(value))(t)
+			mustApply(t, n, fmt.Sprint(i), testVersion(1, value))
+		}
+
+		n = reopen(t, n)
+		req := coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}}
+		if _, err := n.Checksums(t.Context(), req); !errors.Is(err, coord.ErrReplicaUnavailable) {
+			t.Errorf("during the count: got %v, want ErrReplicaUnavailable", err)
+		}
+		must.Eventually(t, "the keys are counted", func() bool { return n.tree.Totals().Counted })
+		must.Value(n.Checksums(t.Context(), req))(t)
+	})
+}

@@ -14,9 +14,12 @@ import (
 // maxChecksumWork limits the records read plus the checksums returned. At the limit, further token ranges are omitted.
 const maxChecksumWork = 64 << 10
 
+// checksumWorkBytes is how many bytes of a value count as much as one more record.
+const checksumWorkBytes = 256
+
 // Checksums implements coord.Replica. The hash tree supplies the checksums of leaves that lie wholly in a token range.
-// The rest of each range is read from the database, and so is everything while the tree is still being built.
-// A range of the ring has no such rest.
+// The rest of each range is read from the database. A range of the ring has no such rest.
+// While the tree is being built, a small node reads everything, and a large one fails the call.
 func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted",
@@ -28,6 +31,11 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 	}
 	defer end()
 
+	// Each round of repair would read all records, without a rate limit, and so delay the count that it needs.
+	if !n.tree.Totals().Counted && n.recordsExceedMemory() {
+		return nil, fmt.Errorf("%w: node %s is still counting its keys", coord.ErrReplicaUnavailable, n.opts.ID)
+	}
+
 	// All token ranges share one iterator, because separate iterators would each read the same large block again.
 	it, err := n.db.NewIter(layout.Bounds(layout.Record))
 	if err != nil {
@@ -38,7 +46,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 	table := hashtree.NewTable(req.Keyspace)
 	work := 0
 	addRecord := func(at coord.Position, rec *record) (more bool, err error) {
-		work++
+		work += 1 + len(rec.value)/checksumWorkBytes
 		// Replicas drop stamped keys at different times, which must not look like a difference to repair.
 		if !coord.IsStampedKey(at.Key) {
 			table.Add(at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
@@ -75,4 +83,10 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		}
 	}
 	return all, n.epoch.check(req.Epoch) // Keys may have left the node meanwhile, if the ring has changed.
+}
+
+// recordsExceedMemory reports whether the tables with records are known to be larger than the node's memory.
+func (n *Node) recordsExceedMemory() bool {
+	bytes, err := n.db.EstimateDiskUsage([]byte{layout.Record}, []byte{layout.Record + 1})
+	return err == nil && int64(bytes) > n.opts.MemoryBytes
 }
