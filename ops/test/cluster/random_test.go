@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -80,6 +81,9 @@ func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 			config.Combined = seed%5 < 2
 			config.Stamps = true
 			config.BeforeUpgrade = upgrades(seed)
+			if seed%11 == 5 { // The nodes rewrite their files all the time.
+				config.Options = func(o *engine.Options) { o.ErasureDeadline = time.Minute }
+			}
 			cluster.Run(t, config, randomFaults(seed, workloads))
 		})
 	}
