@@ -3,11 +3,16 @@ package pebble
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/garbage"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
+
+// maxLookupTime ends the page of a collection, whose records lie scattered on the disk. A coordinator does not wait
+// long for a slow replica, and drops nothing without it.
+const maxLookupTime = 250 * time.Millisecond
 
 // garbageIndex connects the index of the records that can become garbage to a Node.
 type garbageIndex struct{ garbage.Index }
@@ -38,6 +43,7 @@ func (x *garbageIndex) scan(ctx context.Context, s *records, b *pageBuilder) err
 	b.page.OldestUnlisted = candidates.OldestWaiting
 
 	var key []byte
+	began := time.Now()
 	for _, at := range candidates.Due {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -53,6 +59,10 @@ func (x *garbageIndex) scan(ctx context.Context, s *records, b *pageBuilder) err
 		}
 		if more, err := b.visit(at, &rec); err != nil || !more {
 			return err
+		}
+		if time.Since(began) >= maxLookupTime {
+			b.page.Next = new(at)
+			return nil
 		}
 	}
 

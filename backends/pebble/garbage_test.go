@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -170,6 +171,31 @@ func TestCollectionReadsOnlyDueRecords(t *testing.T) {
 	if len(page.Items) != 1 || page.Visited != 1 || page.Next != nil || page.OldestUnlisted != time.Minute {
 		t.Errorf("got %+v, want one visited record, and tombstones of one minute", page)
 	}
+}
+
+func TestSlowDiskShortensThePagesOfACollection(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		const keys = 50
+		n, disk := openColdNode(t, 0, 0)
+		v := testVersion(2, make([]byte, inlineBytes))
+		v.Expires = 3
+		for i := range keys {
+			mustApply(t, n, coldKey(i), v)
+		}
+		must.Succeed(t, n.db.Flush())
+		time.Sleep(time.Second)
+
+		disk.delay.Store(int64(maxLookupTime / 10))
+		defer disk.delay.Store(0)
+		req := garbageScan()
+		req.DeadFor = time.Millisecond
+		if page := must.Value(n.Scan(t.Context(), req))(t); len(page.Items) == keys {
+			t.Error("one page has waited for all records")
+		}
+		if found, _ := scanToEnd(t, n, req); len(found) != keys {
+			t.Errorf("the pages have %d keys, want %d", len(found), keys)
+		}
+	})
 }
 
 func TestWrongClockCollectsNothingEarly(t *testing.T) {

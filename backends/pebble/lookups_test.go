@@ -23,6 +23,7 @@ type gatedDisk struct {
 	closed         atomic.Bool
 	pass           chan struct{} // While closed is set, each read waits to receive from pass.
 	waiting, bytes atomic.Int64
+	delay          atomic.Int64 // delay is how many nanoseconds each read takes.
 }
 
 func (d *gatedDisk) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
@@ -44,6 +45,7 @@ func (f gatedTable) ReadAt(p []byte, offset int64) (int, error) {
 		<-f.disk.pass
 		f.disk.waiting.Add(-1)
 	}
+	time.Sleep(time.Duration(f.disk.delay.Load()))
 	f.disk.bytes.Add(int64(len(p)))
 	return f.File.ReadAt(p, offset)
 }
