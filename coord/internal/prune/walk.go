@@ -37,6 +37,7 @@ type walk struct {
 
 	purged     string // purged is the only keyspace that a purge visits. It is empty in a cleanup.
 	mostBytes  int64  // mostBytes is the highest size of that keyspace that the node has reported.
+	scannedIn  uint64 // scannedIn is the node's incarnation during a walk of the records, or 0.
 	cursor     cursor
 	checkpoint *checkpoint   // checkpoint is nil in a purge.
 	done       atomic.Uint64 // done has the bits of the progress, which other goroutines read.
@@ -152,16 +153,13 @@ func (w *walk) send(ctx context.Context, req coord.PruneRequest) (coord.PruneRes
 
 // walkRecords scans the node's records, and drops the selected ones.
 func (w *walk) walkRecords(ctx context.Context) error {
-	scan := coord.ScanRequest{
-		Epoch: w.view.Topology.Epoch, Span: ring.Everything(), Keyspace: w.purged, Limit: cluster.DropPage,
-	}
+	scan := coord.ScanRequest{Span: ring.Everything(), Keyspace: w.purged, Limit: cluster.DropPage}
 	for {
 		began := time.Now()
-		responses, err := cluster.ScanAll(ctx, []*cluster.Peer{w.peer}, cluster.AtLeast(1), scan)
+		page, err := w.scan(ctx, scan)
 		if err != nil {
 			return err
 		}
-		page := responses[0].Page
 
 		var drops []coord.ScanItem
 		for _, item := range page.Items {
@@ -185,6 +183,22 @@ func (w *walk) walkRecords(ctx context.Context) error {
 	}
 }
 
+// scan reads a page of records. It fails with errRestarted if the node has restarted since an earlier page.
+func (w *walk) scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	req.Epoch = w.view.Topology.Epoch
+	responses, err := cluster.ScanAll(ctx, []*cluster.Peer{w.peer}, cluster.AtLeast(1), req)
+	if err != nil {
+		return coord.ScanPage{}, err
+	}
+
+	page := responses[0].Page
+	if w.scannedIn != 0 && w.scannedIn != page.At.Incarnation {
+		return coord.ScanPage{}, errRestarted
+	}
+	w.scannedIn = page.At.Incarnation
+	return page, nil
+}
+
 // rest pauses after a step, for the clients and for the rate limit.
 func (w *walk) rest(ctx context.Context, began time.Time, entries int64) error {
 	w.job.cluster.InFlight.Yield(ctx, time.Since(began))
@@ -199,6 +213,11 @@ func (w *walk) confirm(ctx context.Context) error {
 	}
 
 	// The counter proves nothing if the node went back in time just before it was raised.
+	if w.scannedIn != 0 {
+		if _, err := w.scan(ctx, coord.ScanRequest{Limit: 1}); err != nil {
+			return err
+		}
+	}
 	if w.cursor.Incarnation != 0 {
 		resp, err := w.send(ctx, coord.PruneRequest{})
 		if err != nil {

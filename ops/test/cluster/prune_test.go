@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // prunes replaces a node's Prune.
@@ -125,6 +126,39 @@ var restartRepeatsCleanup = scenario{cluster.Config{}, func(c *cluster.Cluster) 
 }}
 
 func TestRestartRepeatsCleanup(t *testing.T) { restartRepeatsCleanup.run(t) }
+
+// losesScannedDrops is a node without an index. It seems to lose the drops of its first cleanup in a restart.
+type losesScannedDrops struct {
+	coord.Replica
+	cleaning, restarted atomic.Bool
+}
+
+func (l *losesScannedDrops) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
+	l.cleaning.Store(true)
+	return coord.PruneResponse{}, coord.ErrIndexIncomplete
+}
+
+func (l *losesScannedDrops) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	page, err := l.Replica.Scan(ctx, req)
+	isCleanup := l.cleaning.Load() && req.Span == ring.Everything() && req.Keyspace == "" && req.DeadFor == 0
+	if isCleanup && !l.restarted.Swap(true) {
+		page.Items = nil
+		page.At.Incarnation++
+	}
+	return page, err
+}
+
+func TestRestartRepeatsCleanupByScan(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		fillTenants(c)
+		for _, n := range c.Nodes() {
+			n.Intercept(&losesScannedDrops{Replica: n.Store()})
+		}
+		c.Await(c.Add(c.NewNode()))
+		awaitCleanup(c)
+		expectOnlyOwnedKeys(c)
+	}}.run(t)
+}
 
 // A request of an earlier cleanup arrives after the node has regained the ranges.
 var latePruneDropsNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) {
