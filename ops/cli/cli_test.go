@@ -45,6 +45,7 @@ type server struct {
 	delete  func(*pb.DeleteKeyValueRequest) (*pb.DeleteKeyValueResponse, error)
 	keys    func(*pb.ListKeysRequest) (*pb.ListKeysResponse, error)
 	watch   func(*pb.WatchKeysRequest) ([]*pb.WatchKeysResponse, error)
+	compact func(*pb.CompactNodesRequest) (*pb.CompactNodesResponse, error)     // the last message
 	export  func(*pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) // the next message
 	other   func(request any) (any, error)                                      // the rest
 
