@@ -35,6 +35,10 @@ type eraser struct {
 	wake   chan struct{}
 	own    *erasePass // own is the unfinished pass that the node has begun by itself, or nil. Only run uses it.
 
+	// Only the committer goroutine uses these two fields.
+	prepared     *erasePass // prepared is the pass that was cut when a time was last settled, or nil.
+	requestedFor int64      // requestedFor is the settled time that identifies the latest compaction.
+
 	mu sync.Mutex
 	// requested is the pass for coord.EraseRequest.Compact, or nil. It runs only until requestEnds.
 	requested   *erasePass
@@ -91,6 +95,10 @@ func (e *eraser) serve(ctx context.Context, req coord.EraseRequest) (resp coord.
 
 // accept stores what a request tells, and prepares the requested pass. It runs on the committer goroutine.
 func (e *eraser) accept(req coord.EraseRequest) (holdsExpired bool, err error) {
+	if req.Compact {
+		return false, e.request(req.Settled)
+	}
+
 	n := e.node
 	if req.Settled > 0 {
 		holdsExpired, err = n.expiries.HasBefore(req.Settled)
@@ -108,19 +116,40 @@ func (e *eraser) accept(req coord.EraseRequest) (holdsExpired bool, err error) {
 		}
 	}
 
-	// The cut is made now, although the node's turn may come much later. So no later snapshot delays the pass.
-	// Only this goroutine sets e.requested, and so reads it without the lock.
-	lostByRestart := req.Compact && e.requested == nil
-	if req.Settled > 0 || lostByRestart {
-		pass := new(erasePass)
-		if err := e.begin(pass); err != nil {
-			return false, err
-		}
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		e.requested = pass
+	if req.Settled <= 0 {
+		return holdsExpired, nil
 	}
-	return holdsExpired, nil
+	// The cut is made now, although the node's turn may come much later. So no later snapshot delays the pass.
+	return false, e.prepare()
+}
+
+// prepare makes the pass for the next compaction. It runs on the committer goroutine.
+func (e *eraser) prepare() error {
+	pass := new(erasePass)
+	if err := e.begin(pass); err != nil {
+		return err
+	}
+	e.prepared = pass
+	return nil
+}
+
+// request chooses the pass for the compaction that has settled the given time. It runs on the committer goroutine.
+func (e *eraser) request(settled int64) error {
+	// A running compaction keeps its pass. On a busy node, it would otherwise start over whenever a time is settled.
+	if settled > 0 && settled == e.requestedFor {
+		return nil
+	}
+	if e.prepared == nil { // A restart has lost the pass.
+		if err := e.prepare(); err != nil {
+			return err
+		}
+	}
+
+	e.requestedFor = settled
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.requested = e.prepared
+	return nil
 }
 
 // renewRequest lets the requested pass run for some more time, and returns its state.

@@ -201,6 +201,30 @@ func TestCompactionWaitsOnlyForOlderReaders(t *testing.T) {
 	})
 }
 
+func TestRunningCompactionDoesNotStartOver(t *testing.T) {
+	withErasingNode(t, func(n *erasingNode) {
+		left := func(settled int64) int {
+			return must.Value(n.Erase(n.t.Context(), coord.EraseRequest{Compact: true, Settled: settled}))(n.t).Left
+		}
+		upgrade(n.t, n.Node)
+		dead := n.fill(10, 1)
+		n.fill(10, 2)
+		first := n.settle()
+		left(first)
+		time.Sleep(coord.CompactLease)
+		n.wantReadable(dead, 0)
+
+		n.fill(10, 3)
+		second := n.settle()
+		if got := left(first); got != 0 {
+			n.t.Errorf("a later settled time has added %d segments to a running compaction", got)
+		}
+		if left(second) == 0 {
+			n.t.Error("a later compaction ignores the later deaths")
+		}
+	})
+}
+
 func TestDeadlineOfErasureHoldsAcrossCrashes(t *testing.T) {
 	for _, upgraded := range []bool{true, false} {
 		t.Run(fmt.Sprint("version 4 at the deaths: ", upgraded), func(t *testing.T) {

@@ -71,7 +71,7 @@ func (s *Service) Run(ctx context.Context) {
 		if checkNodes(v) != nil {
 			continue // The cluster's status shows the reason.
 		}
-		err := s.settle(ctx, v, func(string) {})
+		err := s.settle(ctx, v, s.cluster.Clock.Wall(), func(string) {})
 		s.cluster.Report(ctx, "confirm that all replicas know the dead values", err)
 		if err == nil {
 			pause = interval
@@ -87,7 +87,8 @@ func (s *Service) Compact(ctx context.Context, ids []string, report func(coord.C
 	if err = cmp.Or(err, checkVersion(v), checkNodes(v)); err != nil {
 		return err
 	}
-	err = s.settle(ctx, v, func(activity string) {
+	began := s.cluster.Clock.Wall()
+	err = s.settle(ctx, v, began, func(activity string) {
 		report(coord.CompactProgress{Activity: activity, Nodes: len(chosen)})
 	})
 	if err != nil {
@@ -96,7 +97,7 @@ func (s *Service) Compact(ctx context.Context, ids []string, report func(coord.C
 
 	for i, p := range chosen {
 		progress := coord.CompactProgress{Node: p.Node.ID, Nodes: len(chosen), NodesDone: i}
-		if err := compactNode(ctx, p, progress, report); err != nil {
+		if err := compactNode(ctx, p, began, progress, report); err != nil {
 			return fmt.Errorf("compact storage node %s: %w", p.Node.ID, err)
 		}
 	}
@@ -142,9 +143,8 @@ func checkNodes(v *cluster.View) error {
 	return nil
 }
 
-// settle makes all members apply the deaths up to now, and tells them so.
-func (s *Service) settle(ctx context.Context, v *cluster.View, report func(activity string)) error {
-	began := s.cluster.Clock.Wall()
+// settle makes all members apply the deaths from before began, and tells them so.
+func (s *Service) settle(ctx context.Context, v *cluster.View, began time.Time, report func(activity string)) error {
 	patience := time.Now().Add(s.options.StripDelay + stripPatience)
 	for _, step := range []struct {
 		activity string
@@ -213,13 +213,14 @@ func ask(ctx context.Context, p *cluster.Peer, req coord.EraseRequest) (coord.Er
 	return p.Replica.Erase(ctx, req)
 }
 
-// compactNode keeps a node compacting until it has nothing left.
+// compactNode keeps a node compacting until it has nothing left. The settled time identifies the compaction.
 func compactNode(
-	ctx context.Context, p *cluster.Peer, progress coord.CompactProgress, report func(coord.CompactProgress),
+	ctx context.Context, p *cluster.Peer, settled time.Time,
+	progress coord.CompactProgress, report func(coord.CompactProgress),
 ) error {
 	total := 0
 	for {
-		resp, err := ask(ctx, p, coord.EraseRequest{Compact: true})
+		resp, err := ask(ctx, p, coord.EraseRequest{Compact: true, Settled: settled.UnixNano()})
 		if err != nil || resp.Left == 0 {
 			return err
 		}
