@@ -26,7 +26,7 @@ type EraseRequest struct {
 	// NodeDescription.ErasedBefore reaches this time once the node has erased the values that are dead now.
 	Settled int64
 	// Compact makes the node erase at once the values that were dead when it last accepted a time as Settled.
-	Compact bool
+	Compact bool // With Compact, Settled only identifies the compaction, and Deadline is ignored.
 }
 
 // EraseResponse is the result of Eraser.Erase.
