@@ -205,6 +205,7 @@ var chainSurvivesRestart = scenario{oneReplica, func(c *cluster.Cluster) {
 	c.Put("k", "v")
 	c.Node("n1").Restart()
 	c.Heal()
+	time.Sleep(10 * time.Second) // The crash has set the node's running time back, which must pass the mark again.
 	for range 2 {
 		expect(c, "value from before the restart", takeBackup(c, full).Values()["k"], "v")
 	}

@@ -133,6 +133,13 @@ const (
 	StaleEntryFailsScan
 	OverwriteKeepsHead
 	HeadsOutliveRecords
+	IgnoresRestart
+	IgnoresOverflow
+	ForgetsLocks
+	DirtyInMemory
+	ReusesLogs
+	ErasesUnderSnapshot
+	SettlesUnrepaired
 	LockRenames
 	LockTicksClock
 	BatchHidesLock
@@ -187,9 +194,6 @@ const (
 	LiveRecord
 	VerdictTwice
 	SkipsLocked
-	IgnoresRestart
-	IgnoresOverflow
-	ForgetsLocks
 	DropsEmpty
 	ScansFew
 	ScansOldRing
@@ -217,10 +221,6 @@ const (
 	IgnoresPins
 	SnapshotPinsNothing
 	RestartUnpins
-	DirtyInMemory
-	ReusesLogs
-	ErasesUnderSnapshot
-	SettlesUnrepaired
 	PlainAssignment
 	ReserveAtOne
 	RecordsVisible
