@@ -210,8 +210,8 @@ func TestRunningCompactionDoesNotStartOver(t *testing.T) {
 		dead := n.fill(10, 1)
 		n.fill(10, 2)
 		first := n.settle()
-		left(first)
-		time.Sleep(coord.CompactLease)
+		// Like a coordinator, the test keeps asking. The first attempt may meet a snapshot of the node's own audit.
+		must.Eventually(n.t, "the compaction ends", func() bool { return left(first) == 0 })
 		n.wantReadable(dead, 0)
 
 		n.fill(10, 3)
