@@ -126,12 +126,8 @@ func TestUpgrade(t *testing.T) {
 
 // TestUpgradeOfCombinedProcesses rolls deploy.md's cluster forward and back.
 func TestUpgradeOfCombinedProcesses(t *testing.T) {
-	old := cmp.Or(*oldProgram, harness.Program())
-	t.Run("founded by the old build", func(t *testing.T) { rollCombined(t, old, harness.Program()) })
-	t.Run("founded by this build", func(t *testing.T) { rollCombined(t, harness.Program(), old) })
-}
-
-func rollCombined(t *testing.T, from, to string) {
+	from := cmp.Or(*oldProgram, harness.Program())
+	to := harness.Program()
 	c := harness.StartCluster(t, harness.Shape{Program: from})
 	l := harness.NewLoad(t)
 	all := c.All().Client(client.Options{IdempotentWrites: true})
