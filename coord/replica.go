@@ -360,7 +360,7 @@ type ScanRequest struct {
 	// The page ends once these values add up to ValueBytes, even if ValueFilter leaves them out.
 	// A scan by name may also leave out a value that is replaced during the scan.
 	ValueBytes int
-	// ValueFilter lets a scan by name leave out values that another replica can supply.
+	// ValueFilter lets a scan leave out values that another replica can supply.
 	// Nodes of release 0.3.0 ignore ValueFilter.
 	ValueFilter ValueFilter
 	// A nonzero Claim makes a scan by name claim its range up to the end of the page, for the time ClaimFor, as the
