@@ -24,6 +24,23 @@ func IntervalOf(prefix, start, end string) Interval {
 	return Interval{max(prefix, start), min(above, cmp.Or(end, above))}
 }
 
+// CommonPrefix returns a prefix of all names that begin with prefix and lie in [start, end). An empty end is no limit.
+// It decides both which grant a range needs, and in which partition the range lies.
+func CommonPrefix(prefix, start, end string) string {
+	n := 0
+	for n < min(len(start), len(end)) && start[n] == end[n] {
+		n++
+	}
+	endIsSuccessor := n < len(start) && n == len(end)-1 && start[n]+1 == end[n]
+	if endIsSuccessor {
+		n++ // All names in ["a/", "a0") begin with "a/".
+	}
+	if n > len(prefix) {
+		return start[:n]
+	}
+	return prefix
+}
+
 // Contains reports whether a name is in the interval.
 func (i Interval) Contains(name string) bool { return i.Low <= name && name < i.High }
 
@@ -49,6 +66,9 @@ type RangeAccess struct {
 
 // Interval returns the names in the range.
 func (r *RangeAccess) Interval() Interval { return IntervalOf(r.Prefix, r.Start, r.End) }
+
+// CommonPrefix returns a prefix of all names in the range.
+func (r *RangeAccess) CommonPrefix() string { return CommonPrefix(r.Prefix, r.Start, r.End) }
 
 func (r *RangeAccess) compare(a, b string) int {
 	if r.Reverse {
