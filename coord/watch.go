@@ -24,14 +24,17 @@ type ChangesRequest struct {
 	// Now is the coordinator's wall clock in Unix nanoseconds, or 0. The replica logs a version again when the value
 	// has expired by that clock.
 	Now int64
+	// Filter selects the changes that the replica returns and waits for. A node of release 0.3.0 ignores it.
+	Filter KeyFilter
 }
 
 // ChangesPage is a part of a change log, in the order in which the replica stored the versions.
 type ChangesPage struct {
 	Changes []KeyChange
-	// Next is the log position after Changes. Positions belong to one disk, rise, and are never 0.
+	// Next is the log position after Changes, and after the changes that the filter has left out.
+	// Positions belong to one disk, rise, and are never 0.
 	Next uint64
-	More bool // More is set if the log has further changes, which ChangesRequest.Limit kept out of this page.
+	More bool // More is set if the log continues after Next. With a filter, such a page can be empty.
 	// Epoch is the highest epoch that the replica knew when responding. Unless More is set, the page includes all
 	// versions that the replica has stored at lower epochs.
 	Epoch uint64

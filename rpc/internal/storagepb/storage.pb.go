@@ -3286,13 +3286,16 @@ func (x *AdvanceResponse) GetGeneration() uint64 {
 
 // ChangesRequest asks which keys of a keyspace have changed.
 type ChangesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
-	After         uint64                 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`                 // a position in the change log; 0: return its end only
-	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                 // maximum number of changes in the response, 1 to 10000
-	WaitMs        uint32                 `protobuf:"varint,4,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // how long to wait for the first change
-	Generation    uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`       // as in Operation
-	Now           int64                  `protobuf:"varint,6,opt,name=now,proto3" json:"now,omitempty"`                     // The node logs expiries by this clock of the coordinator, in Unix nanoseconds; 0: not given.
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace   string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	After      uint64                 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`                 // a position in the change log; 0: return its end only
+	Limit      uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                 // maximum number of changes in the response, 1 to 10000
+	WaitMs     uint32                 `protobuf:"varint,4,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // how long to wait for the first change
+	Generation uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`       // as in Operation
+	Now        int64                  `protobuf:"varint,6,opt,name=now,proto3" json:"now,omitempty"`                     // The node logs expiries by this clock of the coordinator, in Unix nanoseconds; 0: not given.
+	// Only keys with one of these prefixes are returned and awaited; none: all keys. There are at most 64, of at most
+	// 128 bytes each. They are sorted, and none begins with another.
+	Prefixes      []string `protobuf:"bytes,65,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3369,6 +3372,230 @@ func (x *ChangesRequest) GetNow() int64 {
 	return 0
 }
 
+func (x *ChangesRequest) GetPrefixes() []string {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
+// PollsRequest starts and cancels calls of Changes.
+type PollsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Polls         []*Poll                `protobuf:"bytes,1,rep,name=polls,proto3" json:"polls,omitempty"`
+	Cancelled     []uint64               `protobuf:"varint,2,rep,packed,name=cancelled,proto3" json:"cancelled,omitempty"` // ids of polls from earlier messages
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PollsRequest) Reset() {
+	*x = PollsRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PollsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PollsRequest) ProtoMessage() {}
+
+func (x *PollsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PollsRequest.ProtoReflect.Descriptor instead.
+func (*PollsRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *PollsRequest) GetPolls() []*Poll {
+	if x != nil {
+		return x.Polls
+	}
+	return nil
+}
+
+func (x *PollsRequest) GetCancelled() []uint64 {
+	if x != nil {
+		return x.Cancelled
+	}
+	return nil
+}
+
+type Poll struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // unique within the stream
+	Request       *ChangesRequest        `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Poll) Reset() {
+	*x = Poll{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Poll) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Poll) ProtoMessage() {}
+
+func (x *Poll) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Poll.ProtoReflect.Descriptor instead.
+func (*Poll) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *Poll) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Poll) GetRequest() *ChangesRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type PollsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Results       []*PollResult          `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PollsResponse) Reset() {
+	*x = PollsResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PollsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PollsResponse) ProtoMessage() {}
+
+func (x *PollsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PollsResponse.ProtoReflect.Descriptor instead.
+func (*PollsResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *PollsResponse) GetResults() []*PollResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+type PollResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Response      *ChangesResponse       `protobuf:"bytes,2,opt,name=response,proto3" json:"response,omitempty"` // absent after an error
+	Code          uint32                 `protobuf:"varint,3,opt,name=code,proto3" json:"code,omitempty"`        // the gRPC status code of the error
+	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PollResult) Reset() {
+	*x = PollResult{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PollResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PollResult) ProtoMessage() {}
+
+func (x *PollResult) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PollResult.ProtoReflect.Descriptor instead.
+func (*PollResult) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *PollResult) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *PollResult) GetResponse() *ChangesResponse {
+	if x != nil {
+		return x.Response
+	}
+	return nil
+}
+
+func (x *PollResult) GetCode() uint32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *PollResult) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 type ChangesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Changes       []*KeyChange           `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
@@ -3382,7 +3609,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3621,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3634,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -3459,7 +3686,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3471,7 +3698,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3484,7 +3711,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -3532,7 +3759,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3544,7 +3771,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3557,7 +3784,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -3583,7 +3810,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3822,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3835,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -3634,7 +3861,7 @@ type PruneRequest struct {
 
 func (x *PruneRequest) Reset() {
 	*x = PruneRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3646,7 +3873,7 @@ func (x *PruneRequest) String() string {
 func (*PruneRequest) ProtoMessage() {}
 
 func (x *PruneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3659,7 +3886,7 @@ func (x *PruneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRequest.ProtoReflect.Descriptor instead.
 func (*PruneRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PruneRequest) GetTopology() *TopologyStamp {
@@ -3728,7 +3955,7 @@ type PruneResponse struct {
 
 func (x *PruneResponse) Reset() {
 	*x = PruneResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3740,7 +3967,7 @@ func (x *PruneResponse) String() string {
 func (*PruneResponse) ProtoMessage() {}
 
 func (x *PruneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3753,7 +3980,7 @@ func (x *PruneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneResponse.ProtoReflect.Descriptor instead.
 func (*PruneResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PruneResponse) GetKeyspace() string {
@@ -3822,7 +4049,7 @@ type DiscardRequest struct {
 
 func (x *DiscardRequest) Reset() {
 	*x = DiscardRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3834,7 +4061,7 @@ func (x *DiscardRequest) String() string {
 func (*DiscardRequest) ProtoMessage() {}
 
 func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3847,7 +4074,7 @@ func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DiscardRequest) GetEpoch() uint64 {
@@ -3872,7 +4099,7 @@ type DiscardResponse struct {
 
 func (x *DiscardResponse) Reset() {
 	*x = DiscardResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3884,7 +4111,7 @@ func (x *DiscardResponse) String() string {
 func (*DiscardResponse) ProtoMessage() {}
 
 func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3897,7 +4124,7 @@ func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
 func (*DiscardResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
 }
 
 // ForgetRequest is a coord.ForgetRequest.
@@ -3914,7 +4141,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3926,7 +4153,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3939,7 +4166,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ForgetRequest) GetEpoch() uint64 {
@@ -3989,7 +4216,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4001,7 +4228,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4014,7 +4241,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ForgetResponse) GetHorizon() int64 {
@@ -4051,7 +4278,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4063,7 +4290,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4076,7 +4303,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *HoldRequest) GetSnapshot() uint64 {
@@ -4117,7 +4344,7 @@ type HoldResponse struct {
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4129,7 +4356,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4142,7 +4369,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HoldResponse) GetAt() *Moment {
@@ -4170,7 +4397,7 @@ type NodeMark struct {
 
 func (x *NodeMark) Reset() {
 	*x = NodeMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4182,7 +4409,7 @@ func (x *NodeMark) String() string {
 func (*NodeMark) ProtoMessage() {}
 
 func (x *NodeMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4195,7 +4422,7 @@ func (x *NodeMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
 func (*NodeMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *NodeMark) GetSnapshot() uint64 {
@@ -4222,7 +4449,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4234,7 +4461,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4247,7 +4474,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReleaseRequest) GetSnapshot() uint64 {
@@ -4273,7 +4500,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4285,7 +4512,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4298,7 +4525,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReleaseResponse) GetLineage() uint32 {
@@ -4318,7 +4545,7 @@ type CloseSnapshotRequest struct {
 
 func (x *CloseSnapshotRequest) Reset() {
 	*x = CloseSnapshotRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4330,7 +4557,7 @@ func (x *CloseSnapshotRequest) String() string {
 func (*CloseSnapshotRequest) ProtoMessage() {}
 
 func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4343,7 +4570,7 @@ func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CloseSnapshotRequest) GetMark() *NodeMark {
@@ -4368,7 +4595,7 @@ type CloseSnapshotResponse struct {
 
 func (x *CloseSnapshotResponse) Reset() {
 	*x = CloseSnapshotResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4380,7 +4607,7 @@ func (x *CloseSnapshotResponse) String() string {
 func (*CloseSnapshotResponse) ProtoMessage() {}
 
 func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4393,7 +4620,7 @@ func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
 }
 
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
@@ -4691,7 +4918,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0fAdvanceResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
-	"generation\"\xa3\x01\n" +
+	"generation\"\xbf\x01\n" +
 	"\x0eChangesRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x14\n" +
@@ -4700,7 +4927,22 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x05 \x01(\x04R\n" +
 	"generation\x12\x10\n" +
-	"\x03now\x18\x06 \x01(\x03R\x03now\"\xa5\x01\n" +
+	"\x03now\x18\x06 \x01(\x03R\x03now\x12\x1a\n" +
+	"\bprefixes\x18A \x03(\tR\bprefixes\"[\n" +
+	"\fPollsRequest\x12-\n" +
+	"\x05polls\x18\x01 \x03(\v2\x17.pairdb.storage.v1.PollR\x05polls\x12\x1c\n" +
+	"\tcancelled\x18\x02 \x03(\x04R\tcancelled\"S\n" +
+	"\x04Poll\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12;\n" +
+	"\arequest\x18\x02 \x01(\v2!.pairdb.storage.v1.ChangesRequestR\arequest\"H\n" +
+	"\rPollsResponse\x127\n" +
+	"\aresults\x18\x01 \x03(\v2\x1d.pairdb.storage.v1.PollResultR\aresults\"\x86\x01\n" +
+	"\n" +
+	"PollResult\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12>\n" +
+	"\bresponse\x18\x02 \x01(\v2\".pairdb.storage.v1.ChangesResponseR\bresponse\x12\x12\n" +
+	"\x04code\x18\x03 \x01(\rR\x04code\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xa5\x01\n" +
 	"\x0fChangesResponse\x126\n" +
 	"\achanges\x18\x01 \x03(\v2\x1c.pairdb.storage.v1.KeyChangeR\achanges\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x12\n" +
@@ -4801,7 +5043,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0fCODE_STALE_RING\x10\x06\x12\x12\n" +
 	"\x0eCODE_NOT_READY\x10\a\x12\x0f\n" +
 	"\vCODE_OUTBID\x10\b\x12\x16\n" +
-	"\x12CODE_SNAPSHOT_LOST\x10\t2\xc0\v\n" +
+	"\x12CODE_SNAPSHOT_LOST\x10\t2\x90\f\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12J\n" +
@@ -4812,7 +5054,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\aCatalog\x12!.pairdb.storage.v1.CatalogRequest\x1a\".pairdb.storage.v1.CatalogResponse\x12M\n" +
 	"\x06Floors\x12 .pairdb.storage.v1.FloorsRequest\x1a!.pairdb.storage.v1.FloorsResponse\x12P\n" +
 	"\aAdvance\x12!.pairdb.storage.v1.AdvanceRequest\x1a\".pairdb.storage.v1.AdvanceResponse\x12P\n" +
-	"\aChanges\x12!.pairdb.storage.v1.ChangesRequest\x1a\".pairdb.storage.v1.ChangesResponse\x12J\n" +
+	"\aChanges\x12!.pairdb.storage.v1.ChangesRequest\x1a\".pairdb.storage.v1.ChangesResponse\x12N\n" +
+	"\x05Polls\x12\x1f.pairdb.storage.v1.PollsRequest\x1a .pairdb.storage.v1.PollsResponse(\x010\x01\x12J\n" +
 	"\x05Clear\x12\x1f.pairdb.storage.v1.ClearRequest\x1a .pairdb.storage.v1.ClearResponse\x12J\n" +
 	"\x05Prune\x12\x1f.pairdb.storage.v1.PruneRequest\x1a .pairdb.storage.v1.PruneResponse\x12P\n" +
 	"\aDiscard\x12!.pairdb.storage.v1.DiscardRequest\x1a\".pairdb.storage.v1.DiscardResponse\x12M\n" +
@@ -4835,7 +5078,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
@@ -4879,23 +5122,27 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*AdvanceRequest)(nil),        // 39: pairdb.storage.v1.AdvanceRequest
 	(*AdvanceResponse)(nil),       // 40: pairdb.storage.v1.AdvanceResponse
 	(*ChangesRequest)(nil),        // 41: pairdb.storage.v1.ChangesRequest
-	(*ChangesResponse)(nil),       // 42: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),             // 43: pairdb.storage.v1.KeyChange
-	(*ClearRequest)(nil),          // 44: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),         // 45: pairdb.storage.v1.ClearResponse
-	(*PruneRequest)(nil),          // 46: pairdb.storage.v1.PruneRequest
-	(*PruneResponse)(nil),         // 47: pairdb.storage.v1.PruneResponse
-	(*DiscardRequest)(nil),        // 48: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),       // 49: pairdb.storage.v1.DiscardResponse
-	(*ForgetRequest)(nil),         // 50: pairdb.storage.v1.ForgetRequest
-	(*ForgetResponse)(nil),        // 51: pairdb.storage.v1.ForgetResponse
-	(*HoldRequest)(nil),           // 52: pairdb.storage.v1.HoldRequest
-	(*HoldResponse)(nil),          // 53: pairdb.storage.v1.HoldResponse
-	(*NodeMark)(nil),              // 54: pairdb.storage.v1.NodeMark
-	(*ReleaseRequest)(nil),        // 55: pairdb.storage.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 56: pairdb.storage.v1.ReleaseResponse
-	(*CloseSnapshotRequest)(nil),  // 57: pairdb.storage.v1.CloseSnapshotRequest
-	(*CloseSnapshotResponse)(nil), // 58: pairdb.storage.v1.CloseSnapshotResponse
+	(*PollsRequest)(nil),          // 42: pairdb.storage.v1.PollsRequest
+	(*Poll)(nil),                  // 43: pairdb.storage.v1.Poll
+	(*PollsResponse)(nil),         // 44: pairdb.storage.v1.PollsResponse
+	(*PollResult)(nil),            // 45: pairdb.storage.v1.PollResult
+	(*ChangesResponse)(nil),       // 46: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 47: pairdb.storage.v1.KeyChange
+	(*ClearRequest)(nil),          // 48: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 49: pairdb.storage.v1.ClearResponse
+	(*PruneRequest)(nil),          // 50: pairdb.storage.v1.PruneRequest
+	(*PruneResponse)(nil),         // 51: pairdb.storage.v1.PruneResponse
+	(*DiscardRequest)(nil),        // 52: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 53: pairdb.storage.v1.DiscardResponse
+	(*ForgetRequest)(nil),         // 54: pairdb.storage.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 55: pairdb.storage.v1.ForgetResponse
+	(*HoldRequest)(nil),           // 56: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 57: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 58: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 59: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 60: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 61: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 62: pairdb.storage.v1.CloseSnapshotResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -4929,55 +5176,61 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	33, // 28: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
 	36, // 29: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
 	36, // 30: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	43, // 31: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	32, // 32: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	23, // 33: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	23, // 34: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	22, // 35: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	22, // 36: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	54, // 37: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	54, // 38: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	3,  // 39: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	11, // 40: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	15, // 41: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	18, // 42: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	21, // 43: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	29, // 44: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	34, // 45: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	37, // 46: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	39, // 47: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	41, // 48: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	44, // 49: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	46, // 50: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	48, // 51: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	50, // 52: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	13, // 53: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
-	52, // 54: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	55, // 55: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	57, // 56: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	4,  // 57: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	12, // 58: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	16, // 59: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	19, // 60: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	24, // 61: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	30, // 62: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	35, // 63: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	38, // 64: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	40, // 65: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	42, // 66: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	45, // 67: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	47, // 68: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	49, // 69: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	51, // 70: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	14, // 71: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
-	53, // 72: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	56, // 73: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	58, // 74: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	57, // [57:75] is the sub-list for method output_type
-	39, // [39:57] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	43, // 31: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
+	41, // 32: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
+	45, // 33: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
+	46, // 34: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
+	47, // 35: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	32, // 36: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	23, // 37: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	23, // 38: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	22, // 39: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	22, // 40: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	58, // 41: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	58, // 42: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	3,  // 43: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	11, // 44: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	15, // 45: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	18, // 46: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	21, // 47: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	29, // 48: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	34, // 49: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	37, // 50: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	39, // 51: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	41, // 52: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	42, // 53: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
+	48, // 54: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	50, // 55: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	52, // 56: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	54, // 57: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	13, // 58: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	56, // 59: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	59, // 60: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	61, // 61: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	4,  // 62: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	12, // 63: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	16, // 64: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	19, // 65: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	24, // 66: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	30, // 67: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	35, // 68: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	38, // 69: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	40, // 70: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	46, // 71: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	44, // 72: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
+	49, // 73: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	51, // 74: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	53, // 75: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	55, // 76: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	14, // 77: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	57, // 78: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	60, // 79: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	62, // 80: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	62, // [62:81] is the sub-list for method output_type
+	43, // [43:62] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -4991,7 +5244,7 @@ func file_internal_storagepb_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   56,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,6 +31,7 @@ const (
 	StorageService_Floors_FullMethodName        = "/pairdb.storage.v1.StorageService/Floors"
 	StorageService_Advance_FullMethodName       = "/pairdb.storage.v1.StorageService/Advance"
 	StorageService_Changes_FullMethodName       = "/pairdb.storage.v1.StorageService/Changes"
+	StorageService_Polls_FullMethodName         = "/pairdb.storage.v1.StorageService/Polls"
 	StorageService_Clear_FullMethodName         = "/pairdb.storage.v1.StorageService/Clear"
 	StorageService_Prune_FullMethodName         = "/pairdb.storage.v1.StorageService/Prune"
 	StorageService_Discard_FullMethodName       = "/pairdb.storage.v1.StorageService/Discard"
@@ -76,6 +77,9 @@ type StorageServiceClient interface {
 	Advance(ctx context.Context, in *AdvanceRequest, opts ...grpc.CallOption) (*AdvanceResponse, error)
 	// Changes lists which keys have changed, and waits for the next change.
 	Changes(ctx context.Context, in *ChangesRequest, opts ...grpc.CallOption) (*ChangesResponse, error)
+	// Polls carries the waiting calls of Changes for all keyspaces. The node sends one result for each poll, in any
+	// order. Release 0.3.0 lacks this method.
+	Polls(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PollsRequest, PollsResponse], error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error)
 	// Prune drops some keys of a deleted tenant, or of ranges that have moved away. Prune needs cluster version 4.
@@ -205,6 +209,19 @@ func (c *storageServiceClient) Changes(ctx context.Context, in *ChangesRequest, 
 	return out, nil
 }
 
+func (c *storageServiceClient) Polls(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PollsRequest, PollsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &StorageService_ServiceDesc.Streams[1], StorageService_Polls_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[PollsRequest, PollsResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type StorageService_PollsClient = grpc.BidiStreamingClient[PollsRequest, PollsResponse]
+
 func (c *storageServiceClient) Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClearResponse)
@@ -320,6 +337,9 @@ type StorageServiceServer interface {
 	Advance(context.Context, *AdvanceRequest) (*AdvanceResponse, error)
 	// Changes lists which keys have changed, and waits for the next change.
 	Changes(context.Context, *ChangesRequest) (*ChangesResponse, error)
+	// Polls carries the waiting calls of Changes for all keyspaces. The node sends one result for each poll, in any
+	// order. Release 0.3.0 lacks this method.
+	Polls(grpc.BidiStreamingServer[PollsRequest, PollsResponse]) error
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(context.Context, *ClearRequest) (*ClearResponse, error)
 	// Prune drops some keys of a deleted tenant, or of ranges that have moved away. Prune needs cluster version 4.
@@ -374,6 +394,9 @@ func (UnimplementedStorageServiceServer) Advance(context.Context, *AdvanceReques
 }
 func (UnimplementedStorageServiceServer) Changes(context.Context, *ChangesRequest) (*ChangesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Changes not implemented")
+}
+func (UnimplementedStorageServiceServer) Polls(grpc.BidiStreamingServer[PollsRequest, PollsResponse]) error {
+	return status.Error(codes.Unimplemented, "method Polls not implemented")
 }
 func (UnimplementedStorageServiceServer) Clear(context.Context, *ClearRequest) (*ClearResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Clear not implemented")
@@ -587,6 +610,13 @@ func _StorageService_Changes_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _StorageService_Polls_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(StorageServiceServer).Polls(&grpc.GenericServerStream[PollsRequest, PollsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type StorageService_PollsServer = grpc.BidiStreamingServer[PollsRequest, PollsResponse]
 
 func _StorageService_Clear_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClearRequest)
@@ -812,6 +842,12 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Exchange",
 			Handler:       _StorageService_Exchange_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "Polls",
+			Handler:       _StorageService_Polls_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},
