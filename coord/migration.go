@@ -97,7 +97,7 @@ type MigrationProgress struct {
 	Keys  int64 `json:"keys"`  // Keys counts the keys examined so far.
 	Total int64 `json:"total"` // Total is the number of keys to examine, as estimated when the migration began.
 	Bytes int64 `json:"bytes"` // Bytes is the size of the copied values.
-	// Part is the fraction, from 0 to 1, of the moving token ranges that the migration has copied.
+	// Part estimates the fraction, from 0 to 1, of the copy that is done.
 	Part float64 `json:"part"`
 	// MarksMoved is set once the new replicas have stored the timestamps that new versions must exceed (LowWaterMark).
 	MarksMoved bool `json:"marks_moved,omitempty"`
