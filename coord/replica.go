@@ -251,6 +251,7 @@ const MessageLifetime = time.Minute
 type NodeDescription struct {
 	ID               string
 	UUID             string // UUID identifies the data directory, so a replaced disk has a new UUID.
+	Zone             string // Zone is the zone of the node's process. Nodes before 0.4.0 report none.
 	Version          string // Version is the node's software release.
 	Supports         ClusterVersions
 	Keys             int64 // Keys is an estimate that includes tombstones.

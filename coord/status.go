@@ -98,6 +98,12 @@ type Outage struct {
 	Level  Level
 	// Reads and Writes are the shares of the keys that cannot be read and cannot be written, from 0 to 1.
 	Reads, Writes float64
+	// Listings is set if listings and ranges fail, unless they stay within a partition that has enough replicas.
+	Listings bool
+	// Partitioned is set if some of the tenants have partitions. The shares say little about such a tenant.
+	Partitioned bool
+	// Tenants are the sorted ids of the tenants that are a single partition, which cannot be written.
+	Tenants []string
 }
 
 // RunningCoordinator is what a coordinator announces to the other coordinators of the cluster.

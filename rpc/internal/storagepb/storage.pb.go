@@ -1047,6 +1047,7 @@ type DescribeResponse struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
 	Id                   string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Uuid                 string                 `protobuf:"bytes,2,opt,name=uuid,proto3" json:"uuid,omitempty"`                                       // created together with the data directory
+	Zone                 string                 `protobuf:"bytes,80,opt,name=zone,proto3" json:"zone,omitempty"`                                      // of its process
 	Keys                 int64                  `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"`                                      // estimate, including tombstones
 	InternalKeys         int64                  `protobuf:"varint,22,opt,name=internal_keys,json=internalKeys,proto3" json:"internal_keys,omitempty"` // the part of keys that belongs to leases, transactions and idempotency records
 	DiskUsedFraction     float64                `protobuf:"fixed64,4,opt,name=disk_used_fraction,json=diskUsedFraction,proto3" json:"disk_used_fraction,omitempty"`
@@ -1106,6 +1107,13 @@ func (x *DescribeResponse) GetId() string {
 func (x *DescribeResponse) GetUuid() string {
 	if x != nil {
 		return x.Uuid
+	}
+	return ""
+}
+
+func (x *DescribeResponse) GetZone() string {
+	if x != nil {
+		return x.Zone
 	}
 	return ""
 }
@@ -4710,10 +4718,11 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xb6\x04\n" +
+	"\x0fDescribeRequest\"\xca\x04\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
+	"\x04zone\x18P \x01(\tR\x04zone\x12\x12\n" +
 	"\x04keys\x18\x03 \x01(\x03R\x04keys\x12#\n" +
 	"\rinternal_keys\x18\x16 \x01(\x03R\finternalKeys\x12,\n" +
 	"\x12disk_used_fraction\x18\x04 \x01(\x01R\x10diskUsedFraction\x12\x14\n" +
