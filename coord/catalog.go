@@ -129,6 +129,9 @@ type CatalogRequest struct {
 	// The response has the first Limit records whose ids are not below From. Limit is at most MaxCatalogPage.
 	From  string
 	Limit int
+	// ChangedSince, if not nil, asks for the records that have changed since the node had this checksum.
+	// A node that does not remember the checksum ignores ChangedSince.
+	ChangedSince *uint64
 }
 
 // CatalogResponse is a storage node's copy of the topology and tenant records, after the request's changes are durable.
@@ -140,9 +143,25 @@ type CatalogResponse struct {
 	Topology []byte
 	Tenants  []TenantRecord // Tenants are sorted by id.
 	Checksum uint64         // Checksum covers all of the node's tenant records, not only those in Tenants.
+	// OnlyChanges means that Tenants has all the records for CatalogRequest.ChangedSince, whatever From and Limit are.
+	OnlyChanges bool
 	// Unrecorded names up to 100 keyspaces that have keys on the node, but no record of their tenant or its deletion.
 	// A node may omit Unrecorded if the request's Limit is 1, or if Tenants is a full page.
 	Unrecorded []string
+}
+
+// ChangeMark is a position in a metadata store's log of changed tenant records. The zero value is no position.
+type ChangeMark struct {
+	Number int64
+	Nonce  int64 // Nonce is random, because a store that has gone back in time uses a number again.
+}
+
+// RecordChanges is what has changed in a metadata store since a ChangeMark.
+type RecordChanges struct {
+	Mark ChangeMark // Mark is the end of the log. It is zero before cluster version 4, which begins the log.
+	// Complete is false if the log lacks the given mark, or if a record has vanished. Records is then empty.
+	Complete bool
+	Records  []TenantRecord // Records are sorted by id, and at least as new as Mark.
 }
 
 // Restoration writes a topology and tenant records back to a metadata store that has lost them.

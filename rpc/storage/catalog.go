@@ -15,6 +15,7 @@ func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 	m, err := unary(ctx, c, "catalog of", c.waits(), c.stub.Catalog, &storagepb.CatalogRequest{
 		NodeId: req.NodeID, Uuid: req.UUID, Stamp: stampMessage(req.Stamp), Topology: req.Topology,
 		Tenants: convert.Each(req.Tenants, tenantMessage), From: req.From, Limit: int32(req.Limit),
+		ChangedSince: req.ChangedSince,
 	})
 	if err != nil {
 		return coord.CatalogResponse{}, err
@@ -22,7 +23,7 @@ func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 	return coord.CatalogResponse{
 		NodeID: strings.Clone(m.NodeId), UUID: strings.Clone(m.Uuid), Epoch: m.Epoch, Stamp: readStamp(m.Stamp),
 		Topology: bytes.Clone(m.Topology), Tenants: convert.Each(m.Tenants, readTenant), Checksum: m.Checksum,
-		Unrecorded: convert.Each(m.Unrecorded, strings.Clone),
+		Unrecorded: convert.Each(m.Unrecorded, strings.Clone), OnlyChanges: m.OnlyChanges,
 	}, nil
 }
 
@@ -30,7 +31,7 @@ func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 func (s *service) Catalog(ctx context.Context, m *storagepb.CatalogRequest) (*storagepb.CatalogResponse, error) {
 	resp, err := s.replica.Catalog(ctx, coord.CatalogRequest{
 		NodeID: m.NodeId, UUID: m.Uuid, Stamp: readStamp(m.Stamp), Topology: m.Topology,
-		Tenants: convert.Each(m.Tenants, readTenant), From: m.From, Limit: int(m.Limit),
+		Tenants: convert.Each(m.Tenants, readTenant), From: m.From, Limit: int(m.Limit), ChangedSince: m.ChangedSince,
 	})
 	if err != nil {
 		return nil, unaryStatus(err)
@@ -39,6 +40,7 @@ func (s *service) Catalog(ctx context.Context, m *storagepb.CatalogRequest) (*st
 		NodeId: resp.NodeID, Uuid: resp.UUID, Epoch: resp.Epoch,
 		Stamp: stampMessage(resp.Stamp), Topology: resp.Topology,
 		Tenants: convert.Each(resp.Tenants, tenantMessage), Checksum: resp.Checksum, Unrecorded: resp.Unrecorded,
+		OnlyChanges: resp.OnlyChanges,
 	}, nil
 }
 

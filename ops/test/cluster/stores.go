@@ -125,6 +125,12 @@ func (l metadataLink) TenantRecords(ctx context.Context, from string, limit int)
 	})
 }
 
+func (l metadataLink) ChangedRecords(ctx context.Context, since coord.ChangeMark) (coord.RecordChanges, error) {
+	return query(ctx, l.storeLink, func(ctx context.Context) (coord.RecordChanges, error) {
+		return l.store.ChangedRecords(ctx, since)
+	})
+}
+
 func (l metadataLink) Revoke(ctx context.Context, r coord.Revocation) error {
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.Revoke(ctx, r) })
 }

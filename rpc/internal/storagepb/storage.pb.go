@@ -2839,13 +2839,14 @@ func (x *TenantRecord) GetStoredBytes() int64 {
 
 type CatalogRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // of the node that is meant; empty: any
-	Uuid          string                 `protobuf:"bytes,2,opt,name=uuid,proto3" json:"uuid,omitempty"`                   // likewise
-	Stamp         *TopologyStamp         `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`                 // of the caller's topology
-	Topology      []byte                 `protobuf:"bytes,4,opt,name=topology,proto3" json:"topology,omitempty"`           // that of stamp, or empty; kept if it is later than the node's
-	Tenants       []*TenantRecord        `protobuf:"bytes,5,rep,name=tenants,proto3" json:"tenants,omitempty"`             // at most 1000; each is kept unless the node's is later
-	From          string                 `protobuf:"bytes,6,opt,name=from,proto3" json:"from,omitempty"`                   // the lowest id of the records to return
-	Limit         int32                  `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`                // how many, at most 1000
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`                            // of the node that is meant; empty: any
+	Uuid          string                 `protobuf:"bytes,2,opt,name=uuid,proto3" json:"uuid,omitempty"`                                              // likewise
+	Stamp         *TopologyStamp         `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`                                            // of the caller's topology
+	Topology      []byte                 `protobuf:"bytes,4,opt,name=topology,proto3" json:"topology,omitempty"`                                      // that of stamp, or empty; kept if it is later than the node's
+	Tenants       []*TenantRecord        `protobuf:"bytes,5,rep,name=tenants,proto3" json:"tenants,omitempty"`                                        // at most 1000; each is kept unless the node's is later
+	From          string                 `protobuf:"bytes,6,opt,name=from,proto3" json:"from,omitempty"`                                              // the lowest id of the records to return
+	Limit         int32                  `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`                                           // how many, at most 1000
+	ChangedSince  *uint64                `protobuf:"fixed64,75,opt,name=changed_since,json=changedSince,proto3,oneof" json:"changed_since,omitempty"` // an earlier checksum of the node; ignored unless the node remembers it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2929,6 +2930,13 @@ func (x *CatalogRequest) GetLimit() int32 {
 	return 0
 }
 
+func (x *CatalogRequest) GetChangedSince() uint64 {
+	if x != nil && x.ChangedSince != nil {
+		return *x.ChangedSince
+	}
+	return 0
+}
+
 type CatalogResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -2937,8 +2945,9 @@ type CatalogResponse struct {
 	Stamp         *TopologyStamp         `protobuf:"bytes,4,opt,name=stamp,proto3" json:"stamp,omitempty"`       // of the node's topology
 	Topology      []byte                 `protobuf:"bytes,5,opt,name=topology,proto3" json:"topology,omitempty"` // empty if the caller's is the same or later
 	Tenants       []*TenantRecord        `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	Checksum      uint64                 `protobuf:"fixed64,7,opt,name=checksum,proto3" json:"checksum,omitempty"`   // of all records
-	Unrecorded    []string               `protobuf:"bytes,8,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"` // up to 100 keyspaces that have keys but no record
+	Checksum      uint64                 `protobuf:"fixed64,7,opt,name=checksum,proto3" json:"checksum,omitempty"`                          // of all records
+	Unrecorded    []string               `protobuf:"bytes,8,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"`                        // up to 100 keyspaces that have keys but no record
+	OnlyChanges   bool                   `protobuf:"varint,75,opt,name=only_changes,json=onlyChanges,proto3" json:"only_changes,omitempty"` // tenants has all records that have changed since changed_since, whatever the limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3027,6 +3036,13 @@ func (x *CatalogResponse) GetUnrecorded() []string {
 		return x.Unrecorded
 	}
 	return nil
+}
+
+func (x *CatalogResponse) GetOnlyChanges() bool {
+	if x != nil {
+		return x.OnlyChanges
+	}
+	return false
 }
 
 // LowWaterMark is the highest timestamp of all tombstones that the node has
@@ -4888,7 +4904,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x10bytes_per_second\x18\t \x01(\x12R\x0ebytesPerSecond\x12 \n" +
 	"\vconcurrency\x18\n" +
 	" \x01(\x12R\vconcurrency\x12!\n" +
-	"\fstored_bytes\x18\v \x01(\x12R\vstoredBytes\"\xf6\x01\n" +
+	"\fstored_bytes\x18\v \x01(\x12R\vstoredBytes\"\xb2\x02\n" +
 	"\x0eCatalogRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x126\n" +
@@ -4896,7 +4912,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\btopology\x18\x04 \x01(\fR\btopology\x129\n" +
 	"\atenants\x18\x05 \x03(\v2\x1f.pairdb.storage.v1.TenantRecordR\atenants\x12\x12\n" +
 	"\x04from\x18\x06 \x01(\tR\x04from\x12\x14\n" +
-	"\x05limit\x18\a \x01(\x05R\x05limit\"\x9f\x02\n" +
+	"\x05limit\x18\a \x01(\x05R\x05limit\x12(\n" +
+	"\rchanged_since\x18K \x01(\x06H\x00R\fchangedSince\x88\x01\x01B\x10\n" +
+	"\x0e_changed_since\"\xc2\x02\n" +
 	"\x0fCatalogResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x14\n" +
@@ -4907,7 +4925,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bchecksum\x18\a \x01(\x06R\bchecksum\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\b \x03(\tR\n" +
-	"unrecorded\"B\n" +
+	"unrecorded\x12!\n" +
+	"\fonly_changes\x18K \x01(\bR\vonlyChanges\"B\n" +
 	"\fLowWaterMark\x12\x14\n" +
 	"\x05range\x18\x01 \x01(\rR\x05range\x12\x1c\n" +
 	"\ttimestamp\x18\x02 \x01(\x10R\ttimestamp\"|\n" +
@@ -5247,6 +5266,7 @@ func file_internal_storagepb_storage_proto_init() {
 	if File_internal_storagepb_storage_proto != nil {
 		return
 	}
+	file_internal_storagepb_storage_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

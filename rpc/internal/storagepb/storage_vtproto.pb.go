@@ -2514,6 +2514,14 @@ func (m *CatalogRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ChangedSince != nil {
+		i -= 8
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(*m.ChangedSince))
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xd9
+	}
 	if m.Limit != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Limit))
 		i--
@@ -2601,6 +2609,18 @@ func (m *CatalogResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.OnlyChanges {
+		i--
+		if m.OnlyChanges {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xd8
 	}
 	if len(m.Unrecorded) > 0 {
 		for iNdEx := len(m.Unrecorded) - 1; iNdEx >= 0; iNdEx-- {
@@ -5259,6 +5279,9 @@ func (m *CatalogRequest) SizeVT() (n int) {
 	if m.Limit != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Limit))
 	}
+	if m.ChangedSince != nil {
+		n += 10
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -5302,6 +5325,9 @@ func (m *CatalogResponse) SizeVT() (n int) {
 			l = len(s)
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	if m.OnlyChanges {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -12530,6 +12556,17 @@ func (m *CatalogRequest) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 75:
+			if wireType != 1 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ChangedSince", wireType)
+			}
+			var v uint64
+			if (iNdEx + 8) > l {
+				return io.ErrUnexpectedEOF
+			}
+			v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			iNdEx += 8
+			m.ChangedSince = &v
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -12819,6 +12856,26 @@ func (m *CatalogResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.Unrecorded = append(m.Unrecorded, stringValue)
 			iNdEx = postIndex
+		case 75:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OnlyChanges", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.OnlyChanges = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -141,6 +141,7 @@ func RunPlans(t *testing.T, d Database, rows int, metadata coord.Metadata, hints
 		Call{"Checkpoint", middle}, Call{"SaveCheckpoint", middle, []byte("x")},
 		Call{"SaveCheckpoint", middle, []byte(nil)},
 		Call{"Tenant", middle}, Call{"Tenants", middle, page}, Call{"TenantRecords", middle, page},
+		Call{"ChangedRecords", coord.ChangeMark{}},
 		Call{"SetTenantLimits", middle, coord.LimitsChange{}},
 		Call{"CreateTenant", "new", 3, 0}, Call{"DeleteTenant", "new"},
 		Call{"Revoke", coord.Revocation{Subject: "new", Before: 1}},
