@@ -115,6 +115,9 @@ const MaxCatalogPage = 1000
 
 // CatalogRequest first updates and then reads a storage node's copy of the topology and the tenant records.
 type CatalogRequest struct {
+	// Summary asks only for the node's UUID, Stamp and Checksum, and never waits for the disk. The other fields of the
+	// request are then ignored. A node of release 0.3.0 gives an empty response.
+	Summary bool
 	// NodeID and UUID name the intended node; any other node rejects the request. Empty strings match every node.
 	NodeID, UUID string
 	// Stamp identifies the topology that the calling coordinator has.

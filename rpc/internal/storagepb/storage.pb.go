@@ -488,12 +488,13 @@ type Operation struct {
 	HoldUs     uint32 `protobuf:"varint,17,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // of a prepare: how long the node rejects other ballots as busy; with claim: how long that lasts
 	Repeats    bool   `protobuf:"varint,18,opt,name=repeats,proto3" json:"repeats,omitempty"`             // of a prepare: the ballot proposes no change, at most the version that it finds
 	// Of a head or read: claims the key for a request that began at this time. Absent: no claim.
-	Claim         int64  `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
-	Exclusive     bool   `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // the claim is that of a transaction
-	Reserve       uint32 `protobuf:"varint,21,opt,name=reserve,proto3" json:"reserve,omitempty"`     // why an apply may use the reserve of a full disk: 1 for a deletion, 2 for a read
-	Snapshot      uint64 `protobuf:"fixed64,22,opt,name=snapshot,proto3" json:"snapshot,omitempty"`  // A head or read with a snapshot reads from that snapshot.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Claim          int64  `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
+	Exclusive      bool   `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                                 // the claim is that of a transaction
+	Reserve        uint32 `protobuf:"varint,21,opt,name=reserve,proto3" json:"reserve,omitempty"`                                     // why an apply may use the reserve of a full disk: 1 for a deletion, 2 for a read
+	Snapshot       uint64 `protobuf:"fixed64,22,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                                  // A head or read with a snapshot reads from that snapshot.
+	CatalogSummary bool   `protobuf:"varint,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // asks for Reply.catalog_summary instead of a key; the kind is KIND_HEAD
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Operation) Reset() {
@@ -680,6 +681,13 @@ func (x *Operation) GetSnapshot() uint64 {
 	return 0
 }
 
+func (x *Operation) GetCatalogSummary() bool {
+	if x != nil {
+		return x.CatalogSummary
+	}
+	return false
+}
+
 type Reply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Id     uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the operation
@@ -696,10 +704,11 @@ type Reply struct {
 	// up to this one. Absent unless it is above that of held.
 	Undecided int64 `protobuf:"fixed64,11,opt,name=undecided,proto3" json:"undecided,omitempty"`
 	// Of a head, read or prepare: the oldest claim of the key, as in Operation.
-	Claim         int64 `protobuf:"fixed64,12,opt,name=claim,proto3" json:"claim,omitempty"`
-	Exclusive     bool  `protobuf:"varint,13,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Claim          int64            `protobuf:"fixed64,12,opt,name=claim,proto3" json:"claim,omitempty"`
+	Exclusive      bool             `protobuf:"varint,13,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	CatalogSummary *CatalogResponse `protobuf:"bytes,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // only uuid, stamp and checksum, as of after the operation has arrived
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Reply) Reset() {
@@ -821,6 +830,13 @@ func (x *Reply) GetExclusive() bool {
 		return x.Exclusive
 	}
 	return false
+}
+
+func (x *Reply) GetCatalogSummary() *CatalogResponse {
+	if x != nil {
+		return x.CatalogSummary
+	}
+	return nil
 }
 
 type Version struct {
@@ -4670,7 +4686,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06synced\x18\x04 \x01(\x06R\x06synced\"/\n" +
 	"\tNodeHello\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
-	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xaf\x05\n" +
+	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xd8\x05\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -4700,7 +4716,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05claim\x18\x13 \x01(\x10R\x05claim\x12\x1c\n" +
 	"\texclusive\x18\x14 \x01(\bR\texclusive\x12\x18\n" +
 	"\areserve\x18\x15 \x01(\rR\areserve\x12\x1a\n" +
-	"\bsnapshot\x18\x16 \x01(\x06R\bsnapshot\"\xda\x02\n" +
+	"\bsnapshot\x18\x16 \x01(\x06R\bsnapshot\x12'\n" +
+	"\x0fcatalog_summary\x18F \x01(\bR\x0ecatalogSummary\"\xa7\x03\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12\x12\n" +
@@ -4715,7 +4732,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	" \x01(\bR\x04busy\x12\x1c\n" +
 	"\tundecided\x18\v \x01(\x10R\tundecided\x12\x14\n" +
 	"\x05claim\x18\f \x01(\x10R\x05claim\x12\x1c\n" +
-	"\texclusive\x18\r \x01(\bR\texclusive\"\xd4\x02\n" +
+	"\texclusive\x18\r \x01(\bR\texclusive\x12K\n" +
+	"\x0fcatalog_summary\x18F \x01(\v2\".pairdb.storage.v1.CatalogResponseR\x0ecatalogSummary\"\xd4\x02\n" +
 	"\aVersion\x12\x1c\n" +
 	"\ttimestamp\x18\x01 \x01(\x10R\ttimestamp\x12\x1b\n" +
 	"\twriter_id\x18\x02 \x01(\tR\bwriterId\x12-\n" +
@@ -5182,83 +5200,84 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	9,  // 6: pairdb.storage.v1.Operation.version:type_name -> pairdb.storage.v1.Version
 	2,  // 7: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
 	9,  // 8: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
-	10, // 9: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	23, // 10: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
-	17, // 11: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
-	20, // 12: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	23, // 13: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	22, // 14: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	27, // 15: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	20, // 16: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	22, // 17: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	26, // 18: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
-	25, // 19: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
-	20, // 20: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
-	9,  // 21: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	28, // 22: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	23, // 23: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	31, // 24: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	32, // 25: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	33, // 26: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	32, // 27: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	33, // 28: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	36, // 29: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	36, // 30: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	43, // 31: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
-	41, // 32: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
-	45, // 33: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
-	46, // 34: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
-	47, // 35: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	32, // 36: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	23, // 37: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	23, // 38: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	22, // 39: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	22, // 40: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	58, // 41: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	58, // 42: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	3,  // 43: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	11, // 44: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	15, // 45: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	18, // 46: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	21, // 47: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	29, // 48: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	34, // 49: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	37, // 50: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	39, // 51: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	41, // 52: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	42, // 53: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
-	48, // 54: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	50, // 55: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	52, // 56: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	54, // 57: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	13, // 58: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
-	56, // 59: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	59, // 60: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	61, // 61: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	4,  // 62: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	12, // 63: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	16, // 64: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	19, // 65: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	24, // 66: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	30, // 67: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	35, // 68: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	38, // 69: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	40, // 70: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	46, // 71: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	44, // 72: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
-	49, // 73: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	51, // 74: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	53, // 75: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	55, // 76: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	14, // 77: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
-	57, // 78: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	60, // 79: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	62, // 80: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	62, // [62:81] is the sub-list for method output_type
-	43, // [43:62] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	35, // 9: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
+	10, // 10: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
+	23, // 11: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
+	17, // 12: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
+	20, // 13: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	23, // 14: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	22, // 15: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	27, // 16: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	20, // 17: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	22, // 18: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	26, // 19: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
+	25, // 20: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
+	20, // 21: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	9,  // 22: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
+	28, // 23: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	23, // 24: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	31, // 25: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	32, // 26: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	33, // 27: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	32, // 28: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	33, // 29: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	36, // 30: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	36, // 31: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	43, // 32: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
+	41, // 33: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
+	45, // 34: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
+	46, // 35: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
+	47, // 36: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	32, // 37: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	23, // 38: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	23, // 39: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	22, // 40: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	22, // 41: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	58, // 42: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	58, // 43: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	3,  // 44: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	11, // 45: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	15, // 46: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	18, // 47: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	21, // 48: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	29, // 49: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	34, // 50: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	37, // 51: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	39, // 52: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	41, // 53: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	42, // 54: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
+	48, // 55: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	50, // 56: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	52, // 57: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	54, // 58: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	13, // 59: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	56, // 60: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	59, // 61: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	61, // 62: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	4,  // 63: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	12, // 64: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	16, // 65: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	19, // 66: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	24, // 67: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	30, // 68: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	35, // 69: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	38, // 70: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	40, // 71: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	46, // 72: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	44, // 73: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
+	49, // 74: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	51, // 75: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	53, // 76: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	55, // 77: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	14, // 78: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	57, // 79: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	60, // 80: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	62, // 81: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	63, // [63:82] is the sub-list for method output_type
+	44, // [44:63] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
