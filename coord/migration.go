@@ -90,6 +90,11 @@ type Migration struct {
 	StartedAt time.Time `json:"started_at,omitzero"`
 	EndedAt   time.Time `json:"ended_at,omitzero"`
 	Error     string    `json:"error,omitempty"` // Error is why the migration failed.
+	// PausedFor is the id of the node whose lack of disk space has paused the copy. It is stored from cluster
+	// version 4 on.
+	PausedFor string `json:"paused_for,omitempty"`
+	// Warning tells the operator who has requested the migration about its risks. It is not stored.
+	Warning string `json:"-"`
 }
 
 // MigrationProgress says how far a migration has copied the data.
@@ -147,6 +152,10 @@ type Plan struct {
 	Bytes  int64
 	Moves  []PlanMove // Moves are sorted by node ids.
 	Nodes  []PlanNode // Nodes are sorted by id, and include the added or removed node.
+	// Zones are the zones after the change, sorted by name. A cluster without zones has none.
+	Zones    []PlanZone
+	Refusal  string // Refusal says why the change would be refused, or is empty.
+	Warnings []string
 }
 
 // PlanMove is the data that one node would receive from another in a topology change.
@@ -163,4 +172,25 @@ type PlanNode struct {
 	ID                      string
 	KeysBefore, KeysAfter   int64
 	ShareBefore, ShareAfter float64
+	// Disk is the node's space now, or zero if that is unknown.
+	Disk DiskSpace
+	// UsedAtPeak is Disk.Used at the end of the copy, and UsedAfter once the ranges that have moved away are removed.
+	UsedAtPeak, UsedAfter int64
 }
+
+// PlanZone says what the failure of a zone would cost after a topology change.
+type PlanZone struct {
+	Name string
+	// LostShare is the fraction of the ring, from 0 to 1, that would have no majority. The zone may fail if it is 0.
+	LostShare float64
+}
+
+// DiskSpace describes the file system of a storage node, in bytes.
+type DiskSpace struct {
+	Used    int64 // Used includes the files of other programs.
+	Free    int64
+	Reserve int64 // Reserve is the free space below which the node rejects new data.
+}
+
+// Known reports whether the node has reported its space.
+func (d DiskSpace) Known() bool { return d != DiskSpace{} }

@@ -261,6 +261,8 @@ type NodeDescription struct {
 	DiskFull         bool   // DiskFull is set while the node rejects writes for lack of space.
 	Generation       uint64 // Generation is the disk generation (see Replica.RaiseGeneration).
 	Epoch            uint64 // Epoch is the highest epoch that the node knows.
+	// Space is zero if the node does not know it, or has a release before 0.4.0.
+	Space DiskSpace
 	// Cluster is the id of the node's cluster, or empty on a node without keys and tenant records.
 	Cluster string
 	// Damaged are the sorted, disjoint spans of tokens that the node cannot read completely.
@@ -464,6 +466,9 @@ type ChecksumRequest struct {
 	Epoch    uint64      // Epoch is checked like ScanRequest.Epoch.
 	Spans    []ring.Span // Spans has at most MaxChecksumSpans entries.
 	Keyspace string      // An empty Keyspace selects all keyspaces.
+	// Sizes asks for sizes instead of checksums. The node reads no record, and so estimates the ends of a span that
+	// is not a range of the ring. Nodes before release 0.4.0 ignore Sizes.
+	Sizes bool
 }
 
 // MaxChecksumSpans is the maximum number of spans in a ChecksumRequest.
@@ -479,6 +484,9 @@ type KeyspaceChecksum struct {
 	Keyspace string
 	Keys     int64
 	Checksum uint64 // Checksum is the exclusive or of VersionChecksum over all keys.
+	// Bytes is the size of the keys with their values and heads. DiskBytes estimates the space that they take, with
+	// indexes and compression. Both are 0 unless ChecksumRequest.Sizes is set.
+	Bytes, DiskBytes int64
 }
 
 // LowWaterMark is a timestamp that new versions of all keys in one range must exceed (see Call.LowWaterMark, RangeOf).

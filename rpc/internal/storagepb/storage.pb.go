@@ -1079,8 +1079,12 @@ type DescribeResponse struct {
 	Version              string                 `protobuf:"bytes,12,opt,name=version,proto3" json:"version,omitempty"`                                                          // of its software
 	OldestClusterVersion uint32                 `protobuf:"varint,13,opt,name=oldest_cluster_version,json=oldestClusterVersion,proto3" json:"oldest_cluster_version,omitempty"` // that it supports
 	NewestClusterVersion uint32                 `protobuf:"varint,14,opt,name=newest_cluster_version,json=newestClusterVersion,proto3" json:"newest_cluster_version,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Bytes of the file system. All three are 0 if they are unknown.
+	DiskUsed      int64 `protobuf:"varint,85,opt,name=disk_used,json=diskUsed,proto3" json:"disk_used,omitempty"`
+	DiskFree      int64 `protobuf:"varint,86,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`
+	DiskReserve   int64 `protobuf:"varint,87,opt,name=disk_reserve,json=diskReserve,proto3" json:"disk_reserve,omitempty"` // with less free space, the node rejects new data
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DescribeResponse) Reset() {
@@ -1235,6 +1239,27 @@ func (x *DescribeResponse) GetOldestClusterVersion() uint32 {
 func (x *DescribeResponse) GetNewestClusterVersion() uint32 {
 	if x != nil {
 		return x.NewestClusterVersion
+	}
+	return 0
+}
+
+func (x *DescribeResponse) GetDiskUsed() int64 {
+	if x != nil {
+		return x.DiskUsed
+	}
+	return 0
+}
+
+func (x *DescribeResponse) GetDiskFree() int64 {
+	if x != nil {
+		return x.DiskFree
+	}
+	return 0
+}
+
+func (x *DescribeResponse) GetDiskReserve() int64 {
+	if x != nil {
+		return x.DiskReserve
 	}
 	return 0
 }
@@ -2483,6 +2508,7 @@ type ChecksumsRequest struct {
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`      // as in Operation
 	Spans         []*Span                `protobuf:"bytes,2,rep,name=spans,proto3" json:"spans,omitempty"`       // at most 4096
 	Keyspace      string                 `protobuf:"bytes,3,opt,name=keyspace,proto3" json:"keyspace,omitempty"` // empty: all
+	Sizes         bool                   `protobuf:"varint,85,opt,name=sizes,proto3" json:"sizes,omitempty"`     // return sizes instead of checksums, and read no record
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2536,6 +2562,13 @@ func (x *ChecksumsRequest) GetKeyspace() string {
 		return x.Keyspace
 	}
 	return ""
+}
+
+func (x *ChecksumsRequest) GetSizes() bool {
+	if x != nil {
+		return x.Sizes
+	}
+	return false
 }
 
 type ChecksumsResponse struct {
@@ -2600,10 +2633,13 @@ func (x *ChecksumsResponse) GetStaleEpoch() uint64 {
 
 // SpanChecksums contains one element per list for each keyspace that has keys in the span.
 type SpanChecksums struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keyspace      []uint32               `protobuf:"varint,1,rep,packed,name=keyspace,proto3" json:"keyspace,omitempty"`
-	Keys          []int64                `protobuf:"varint,2,rep,packed,name=keys,proto3" json:"keys,omitempty"`          // their number
-	Checksum      []uint64               `protobuf:"fixed64,3,rep,packed,name=checksum,proto3" json:"checksum,omitempty"` // exclusive or of a hash of each key and the identity of its version
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace []uint32               `protobuf:"varint,1,rep,packed,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Keys     []int64                `protobuf:"varint,2,rep,packed,name=keys,proto3" json:"keys,omitempty"`          // their number
+	Checksum []uint64               `protobuf:"fixed64,3,rep,packed,name=checksum,proto3" json:"checksum,omitempty"` // exclusive or of a hash of each key and the identity of its version
+	// The sizes are empty unless they were requested.
+	Bytes         []int64 `protobuf:"varint,85,rep,packed,name=bytes,proto3" json:"bytes,omitempty"`                          // of keys, values and heads
+	DiskBytes     []int64 `protobuf:"varint,86,rep,packed,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"` // estimate, with indexes and compression
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2655,6 +2691,20 @@ func (x *SpanChecksums) GetKeys() []int64 {
 func (x *SpanChecksums) GetChecksum() []uint64 {
 	if x != nil {
 		return x.Checksum
+	}
+	return nil
+}
+
+func (x *SpanChecksums) GetBytes() []int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return nil
+}
+
+func (x *SpanChecksums) GetDiskBytes() []int64 {
+	if x != nil {
+		return x.DiskBytes
 	}
 	return nil
 }
@@ -4752,7 +4802,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xca\x04\n" +
+	"\x0fDescribeRequest\"\xa7\x05\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
@@ -4774,7 +4824,10 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\rerased_before\x182 \x01(\x03R\ferasedBefore\x12\x18\n" +
 	"\aversion\x18\f \x01(\tR\aversion\x124\n" +
 	"\x16oldest_cluster_version\x18\r \x01(\rR\x14oldestClusterVersion\x124\n" +
-	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersion\"~\n" +
+	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersion\x12\x1b\n" +
+	"\tdisk_used\x18U \x01(\x03R\bdiskUsed\x12\x1b\n" +
+	"\tdisk_free\x18V \x01(\x03R\bdiskFree\x12!\n" +
+	"\fdisk_reserve\x18W \x01(\x03R\vdiskReserve\"~\n" +
 	"\fEraseRequest\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -4887,20 +4940,24 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x10R\ffencingToken\x12\x12\n" +
 	"\x04left\x18\x03 \x01(\x12R\x04left\x12\x14\n" +
-	"\x05value\x18\x04 \x01(\tR\x05value\"s\n" +
+	"\x05value\x18\x04 \x01(\tR\x05value\"\x89\x01\n" +
 	"\x10ChecksumsRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12-\n" +
 	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\x12\x1a\n" +
-	"\bkeyspace\x18\x03 \x01(\tR\bkeyspace\"\x92\x01\n" +
+	"\bkeyspace\x18\x03 \x01(\tR\bkeyspace\x12\x14\n" +
+	"\x05sizes\x18U \x01(\bR\x05sizes\"\x92\x01\n" +
 	"\x11ChecksumsResponse\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\x12>\n" +
 	"\tchecksums\x18\x02 \x03(\v2 .pairdb.storage.v1.SpanChecksumsR\tchecksums\x12\x1f\n" +
 	"\vstale_epoch\x18\x03 \x01(\x04R\n" +
-	"staleEpoch\"[\n" +
+	"staleEpoch\"\x90\x01\n" +
 	"\rSpanChecksums\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x03(\rR\bkeyspace\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\x03R\x04keys\x12\x1a\n" +
-	"\bchecksum\x18\x03 \x03(\x06R\bchecksum\"m\n" +
+	"\bchecksum\x18\x03 \x03(\x06R\bchecksum\x12\x14\n" +
+	"\x05bytes\x18U \x03(\x03R\x05bytes\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x18V \x03(\x03R\tdiskBytes\"m\n" +
 	"\rTopologyStamp\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
