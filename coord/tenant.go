@@ -74,6 +74,7 @@ func (u *Usage) Add(v Usage, n int64) {
 // StoredSizes is how much tenants store.
 type StoredSizes struct {
 	// Usage has an entry for each tenant, counted once whatever the replication factor.
+	// Live is -1 if the size of that tenant is unknown.
 	Usage []Usage
 	// Above means that Usage may be too high, because a topology change has left keys on former replicas.
 	Above bool

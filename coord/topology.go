@@ -213,6 +213,8 @@ type StorageNode struct {
 	// CleanupEpoch is the epoch since which the node may hold keys of ranges that have moved away, or 0.
 	// The node receives no new range until the leftover keys are dropped.
 	CleanupEpoch uint64 `json:"cleanup_epoch,omitempty"`
+	// CleanupKeyspace is the only keyspace with such keys, or empty if any keyspace may have some.
+	CleanupKeyspace string `json:"cleanup_keyspace,omitempty"`
 	// Generation is the highest known counter of the node's disk (see Replica.RaiseGeneration). A disk with a lower
 	// counter is an outdated copy, and does not count for quorums.
 	Generation uint64 `json:"generation,omitempty"`

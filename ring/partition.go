@@ -102,19 +102,26 @@ func (r *Ring) ReplicaSets(span Span, rf int) (sets [][]uint32) {
 	if len(r.vnodes) == 0 {
 		return nil
 	}
-	for token := span.First; ; {
-		set := r.Replicas(nil, token, rf)
+	for _, piece := range r.Pieces(span) {
+		set := r.Replicas(nil, piece.First, rf)
 		if !slices.ContainsFunc(sets, func(known []uint32) bool { return sameNodes(known, set) }) {
 			sets = append(sets, set)
 		}
-
-		// The set holds all tokens up to the next virtual node's.
-		next := r.successor(token)
-		if next == len(r.vnodes) || r.vnodes[next].token >= span.Last {
-			return sets
-		}
-		token = r.vnodes[next].token + 1
 	}
+	return sets
+}
+
+// Pieces divides a span at the virtual nodes, so that all tokens of a piece have the same replicas.
+func (r *Ring) Pieces(span Span) (pieces []Span) {
+	for len(r.vnodes) > 0 {
+		next := r.successor(span.First)
+		if next == len(r.vnodes) || r.vnodes[next].token >= span.Last {
+			break
+		}
+		pieces = append(pieces, Span{span.First, r.vnodes[next].token})
+		span.First = r.vnodes[next].token + 1
+	}
+	return append(pieces, span)
 }
 
 // sameNodes reports whether two replica sets of the same size have the same nodes, in any order.
