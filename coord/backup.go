@@ -82,6 +82,8 @@ type ExportPage struct {
 	// Missing has the sorted ids of the nodes that an export of a Snapshot, or with AcceptLoss,
 	// has done without so far.
 	Missing []string
+	// PartitionBy is the rule of Keyspace, which decides the order of Versions.
+	PartitionBy ring.PartitionRule
 }
 
 // ImportResult counts the versions of an import.

@@ -5,6 +5,9 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/ring"
 )
 
 // The catalog is the topology, plus a record of every tenant id that was ever used. The metadata store orders the
@@ -23,21 +26,41 @@ type TenantRecord struct {
 	CreatedAt         int64        `json:"created_at,omitempty"` // CreatedAt is in Unix seconds.
 	UpdatedAt         int64        `json:"updated_at,omitempty"` // UpdatedAt is in Unix seconds.
 	Limits            TenantLimits `json:"limits,omitzero"`
+	// PartitionBy is fixed for a Generation.
+	PartitionBy ring.PartitionRule `json:"partition_by,omitempty"`
 }
 
 // Record returns the tenant's record.
 func (t *Tenant) Record() TenantRecord {
 	return TenantRecord{
 		ID: t.ID, Generation: generationOfKeyspace(t.Keyspace), ReplicationFactor: t.ReplicationFactor, Since: t.Since,
-		CreatedAt: t.CreatedAt.Unix(), UpdatedAt: t.UpdatedAt.Unix(), Limits: t.Limits,
+		CreatedAt: t.CreatedAt.Unix(), UpdatedAt: t.UpdatedAt.Unix(), Limits: t.Limits, PartitionBy: t.PartitionBy,
 	}
 }
 
+// Tenant is the inverse of Tenant.Record, for a record that is not Deleted. The result has no AsOf.
+func (r TenantRecord) Tenant() Tenant {
+	return Tenant{
+		ID: r.ID, Keyspace: TenantKeyspace(r.ID, r.Generation), PartitionBy: r.PartitionBy,
+		ReplicationFactor: r.ReplicationFactor, Since: r.Since, Limits: r.Limits,
+		CreatedAt: time.Unix(r.CreatedAt, 0).UTC(), UpdatedAt: time.Unix(r.UpdatedAt, 0).UTC(),
+	}
+}
+
+// Conflicts reports whether two records give one keyspace different partition rules. That happens only if the metadata
+// store has lost a creation that no majority of the nodes knew, and the tenant was then created again.
+func (r TenantRecord) Conflicts(o TenantRecord) bool {
+	return r.ID == o.ID && r.Generation == o.Generation && !r.Deleted && !o.Deleted && r.PartitionBy != o.PartitionBy
+}
+
 // After reports whether r is a later state of the same tenant id than o. Every change of a tenant makes the record
-// later, and every record is later than the zero record.
+// later, and every record is later than the zero record. Of two records in conflict, neither is later.
 func (r TenantRecord) After(o TenantRecord) bool {
 	if r.ID == "" || o.ID == "" {
 		return r.ID != ""
+	}
+	if r.Conflicts(o) {
+		return false
 	}
 	return cmp.Or(cmp.Compare(r.Deletions(), o.Deletions()), cmp.Compare(r.Generation, o.Generation),
 		cmp.Compare(r.Since, o.Since), cmp.Compare(r.UpdatedAt, o.UpdatedAt)) > 0
@@ -64,9 +87,13 @@ func (r TenantRecord) Deletes(keyspace string) bool {
 // Checksum returns a hash of all fields. The checksum of a set of records is the exclusive or of the hashes.
 func (r TenantRecord) Checksum() uint64 {
 	l := r.Limits
-	return hashOf(fmt.Appendln(nil, r.ID, r.Generation, r.Deleted,
+	text := fmt.Appendln(nil, r.ID, r.Generation, r.Deleted,
 		r.ReplicationFactor, r.Since, r.CreatedAt, r.UpdatedAt,
-		l.OperationsPerSecond, l.BytesPerSecond, l.Concurrency, l.StoredBytes))
+		l.OperationsPerSecond, l.BytesPerSecond, l.Concurrency, l.StoredBytes)
+	if r.PartitionBy != ring.ByKey { // Release 0.3.0 must arrive at the same hash for the records that it knows.
+		text = fmt.Appendln(text, r.PartitionBy)
+	}
+	return hashOf(text)
 }
 
 // TopologyStamp identifies a topology.

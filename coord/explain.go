@@ -48,6 +48,7 @@ type ExplainedLevel struct {
 type Explanation struct {
 	Epoch             uint64
 	Token             ring.Token
+	PartitionBy       ring.PartitionRule
 	ReplicationFactor int
 	Level             Level              // Level is the requested level, or the default.
 	Replicas          []ExplainedReplica // Replicas are in the order in which an operation at Level would ask.

@@ -80,7 +80,7 @@ type TenantStore interface {
 	// CreateTenant creates a tenant, or returns ErrTenantExists. If epoch is
 	// neither 0 nor the current epoch of the topology, the decision to create
 	// the tenant is outdated, and the call fails with ErrMigrationConflict.
-	CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (Tenant, error)
+	CreateTenant(ctx context.Context, spec TenantSpec, epoch uint64) (Tenant, error)
 	// SetTenantLimits changes a tenant's limits and returns the changed tenant, or ErrTenantNotFound.
 	SetTenantLimits(ctx context.Context, id string, change LimitsChange) (Tenant, error)
 	// DeleteTenant deletes a tenant, or returns ErrTenantNotFound.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/pairdb/coordinator/ring"
 )
 
 // Level is a consistency level: how many replicas must respond before an operation succeeds.
@@ -177,6 +179,8 @@ type KeysPage struct {
 	Values   []ListedValue
 	Metadata []KeyMetadata // Metadata[i] describes Keys[i], if KeysRequest.Metadata is set.
 	Prefixes []string      // Prefixes has the folders with a live key, in the order of the listing.
+	// PartitionBy is the tenant's rule, with which a caller can compute the position of a listed key.
+	PartitionBy ring.PartitionRule
 }
 
 // KeyMetadata describes a value.

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/pairdb/coordinator/ring"
 )
 
 // LimitsDelay is how long a rate limiter may use the limits that it has read from the cache of tenants.
@@ -80,6 +82,13 @@ type StoredSizes struct {
 	Above bool
 }
 
+// TenantSpec is what the creator of a tenant chooses.
+type TenantSpec struct {
+	ID                string
+	ReplicationFactor int
+	PartitionBy       ring.PartitionRule // A rule other than ring.ByKey needs ClusterVersion4.
+}
+
 // Tenant is a tenant as kept in the metadata store.
 type Tenant struct {
 	ID                string
@@ -90,13 +99,27 @@ type Tenant struct {
 	// Keyspace is the name under which storage nodes keep the tenant's keys. Keyspace equals ID unless a tenant
 	// with the same id was deleted before. A new keyspace hides the old keys that are still being removed.
 	Keyspace string
+	// PartitionBy never changes for a keyspace. With a second rule, a key would have two tokens, and so two values.
+	PartitionBy ring.PartitionRule
 	// Since is the epoch at which the tenant got the current replication factor.
 	Since uint64
 	// AsOf is the epoch of the topology when the tenant was read.
 	AsOf uint64
 	// Unrecorded marks a placeholder for a keyspace that has neither a tenant nor a recorded deletion.
 	// The placeholder's replication factor is a guess, so no key of the keyspace may be dropped.
+	// Its partition rule is unknown, so only the tokens that the nodes report may be used.
 	Unrecorded bool
+}
+
+// Token returns the position on the ring of the key with a stored name.
+func (t *Tenant) Token(key string) ring.Token {
+	return ring.Partitioner{Tenant: t.ID, Rule: t.PartitionBy}.Token(key)
+}
+
+// Span returns the tokens that stored names with a prefix can have, and reports whether they lie in one partition.
+// If they do not, the span is the whole ring.
+func (t *Tenant) Span(prefix string) (ring.Span, bool) {
+	return ring.Partitioner{Tenant: t.ID, Rule: t.PartitionBy}.Span(prefix)
 }
 
 // CheckEpoch returns ErrMigrationConflict unless the tenant was read at the given epoch. Epoch 0 is not checked.

@@ -35,7 +35,7 @@ func TestKeyTokenGolden(t *testing.T) {
 		{strings.Repeat("t", 256), strings.Repeat("k", 1024), 0x3bcd8d7ab5bc6e61},
 		{"t", strings.Repeat("k", 2000), 0x5f9eb8c600e16651}, // longer than any valid key
 	} {
-		if got := KeyToken(test.tenant, test.key); got != test.want {
+		if got := hashKey(test.tenant, test.key); got != test.want {
 			t.Errorf("token of %.20q, %.20q is %016x, want %016x",
 				test.tenant, test.key, uint64(got), uint64(test.want))
 		}
@@ -82,7 +82,7 @@ func TestPlacementGolden(t *testing.T) {
 		{"just after it", 0x4970e9b81a33590f, 3, "storage-3 storage-2 storage-1"},
 		{"at the last of a run", 0x6fa8dc83c3cdeaf7, 3, "storage-3 storage-2 storage-1"},
 		{"just after the run", 0x6fa8dc83c3cdeaf8, 3, "storage-2 storage-1 storage-3"},
-		{"a key whose replicas wrap", KeyToken("default", "greeting"), 3, "storage-2 storage-1 storage-3"},
+		{"a key whose replicas wrap", hashKey("default", "greeting"), 3, "storage-2 storage-1 storage-3"},
 		{"at the last virtual node", 0xf5688bf331e618c3, 3, "storage-2 storage-1 storage-3"},
 		{"after the last", 0xf5688bf331e618c4, 3, "storage-1 storage-3 storage-2"},
 		{"the greatest token", math.MaxUint64, 3, "storage-1 storage-3 storage-2"},
@@ -126,7 +126,7 @@ func TestZones(t *testing.T) {
 		slices.Sort(distinct)
 		distinct = slices.Compact(distinct)
 		for i := range 500 {
-			token := KeyToken("t", fmt.Sprint(i))
+			token := hashKey("t", fmt.Sprint(i))
 			rf := 1 + i%6
 			all := plain.Replicas(nil, token, len(zones))
 			var want []uint32
@@ -337,7 +337,7 @@ func FuzzReplicas(f *testing.F) {
 func TestReplicasAppends(t *testing.T) {
 	r := mustNew(t, named("a", 8), named("b", 8), named("c", 8))
 	for i := range 100 {
-		token := KeyToken("t", strconv.Itoa(i))
+		token := hashKey("t", strconv.Itoa(i))
 		alone := r.Replicas(nil, token, 2)
 		if got := r.Replicas([]uint32{0, 1, 2}, token, 2); !slices.Equal(got, append([]uint32{0, 1, 2}, alone...)) {
 			t.Fatalf("appended to 0 1 2: %v, want %v behind them", got, alone)
@@ -354,7 +354,7 @@ func TestOneMoreNode(t *testing.T) {
 	moved := 0
 	const keys, rf = 2000, 3
 	for i := range keys {
-		token := KeyToken("t", strconv.Itoa(i))
+		token := hashKey("t", strconv.Itoa(i))
 		before := ids(small, token, rf)
 		after := ids(large, token, rf)
 		if at := slices.Index(after, "bb"); at >= 0 {
@@ -381,7 +381,7 @@ func TestShares(t *testing.T) {
 	held := make([]float64, r.Len())
 	const keys = 20_000
 	for i := range keys {
-		held[r.Replicas(nil, KeyToken("t", strconv.Itoa(i)), 1)[0]]++
+		held[r.Replicas(nil, hashKey("t", strconv.Itoa(i)), 1)[0]]++
 	}
 	for i, n := range r.Nodes() {
 		fair := keys * float64(n.VirtualNodes) / float64(10*DefaultVirtualNodes)
@@ -397,7 +397,7 @@ func TestNoAllocations(t *testing.T) {
 	for _, size := range []int{0, 20, 100, 192, 1024} {
 		tenant := strings.Repeat("t", size/4)
 		key := strings.Repeat("k", size)
-		if n := testing.AllocsPerRun(100, func() { dst = r.Replicas(dst[:0], KeyToken(tenant, key), 3) }); n != 0 {
+		if n := testing.AllocsPerRun(100, func() { dst = r.Replicas(dst[:0], hashKey(tenant, key), 3) }); n != 0 {
 			t.Errorf("placing a key of %d bytes allocates %v times", size, n)
 		}
 	}
@@ -438,7 +438,7 @@ func BenchmarkReplicas(b *testing.B) {
 	dst := make([]uint32, 0, 3)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		dst = r.Replicas(dst[:0], KeyToken("default", keys[i%len(keys)]), 3)
+		dst = r.Replicas(dst[:0], hashKey("default", keys[i%len(keys)]), 3)
 	}
 }
 

@@ -16,10 +16,6 @@ const (
 	tokenBufferLarge = 1536
 )
 
-// KeyToken returns the token of a tenant's key: the first 8 bytes, big-endian,
-// of SHA-256 over tenant + ":" + key. KeyToken does not allocate for valid keys.
-func KeyToken(tenant, key string) Token { return hashKey(tenant, key) }
-
 // hashKey hashes tenant + ":" + key. It does not allocate for valid keys.
 func hashKey(tenant, key string) Token {
 	size := len(tenant) + 1 + len(key)

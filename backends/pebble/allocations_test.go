@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 )
 
 type ignored struct{}
@@ -21,7 +20,7 @@ func (ignored) Done(*coord.Call) {}
 func TestAllocations(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "k", testVersion(1, []byte("value")))
-	call := coord.Call{Keyspace: "t", Key: "k", Token: ring.KeyToken("t", "k"), Caller: ignored{}}
+	call := coord.Call{Keyspace: "t", Key: "k", Token: plainToken("t", "k"), Caller: ignored{}}
 	for kind, most := range map[coord.CallKind]float64{coord.CallHead: 1, coord.CallRead: 2} {
 		call.Kind = kind
 		if allocs := testing.AllocsPerRun(1000, func() { n.Do(&call) }); allocs > most {

@@ -65,7 +65,7 @@ func TestChecksumsOfRangesReadNothing(t *testing.T) {
 		for i := range positions {
 			keyspace := fmt.Sprint("t", i%tenants)
 			key := userKey(i)
-			positions[i] = coord.Position{Token: ring.KeyToken(keyspace, key), Keyspace: keyspace, Key: key}
+			positions[i] = coord.Position{Token: plainToken(keyspace, key), Keyspace: keyspace, Key: key}
 		}
 		offerRing(t, n, 99)
 		mutate(t, n, coord.CallApply, positions)

@@ -24,7 +24,7 @@ func benchmarkDo(b *testing.B, opts NodeOptions, total int, prepare func(call *c
 	var loaded sync.WaitGroup
 	for i := range keys {
 		keys[i] = fmt.Sprintf("key-%06d", i)
-		tokens[i] = ring.KeyToken("default", keys[i])
+		tokens[i] = plainToken("default", keys[i])
 		loaded.Add(1)
 		n.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "default", Key: keys[i], Token: tokens[i],

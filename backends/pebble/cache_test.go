@@ -90,7 +90,7 @@ func TestCachedReadsFinishAtOnce(t *testing.T) {
 	for key, want := range map[string]string{"k": "value", "deleted": "", "absent": ""} {
 		var caller answered
 		call := &coord.Call{
-			Kind: coord.CallRead, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key), Caller: &caller,
+			Kind: coord.CallRead, Keyspace: "t", Key: key, Token: plainToken("t", key), Caller: &caller,
 		}
 		n.Do(call)
 		if !caller.done || call.Err != nil || string(call.Held.Value) != want ||
@@ -226,3 +226,6 @@ func TestScanReadsFewSkippedRecords(t *testing.T) {
 		t.Errorf("%d of 2000 records were read, error %v; want a few, at which a page can end", visits, err)
 	}
 }
+
+// plainToken returns the token of a key whose tenant has no partitions.
+func plainToken(tenant, key string) ring.Token { return ring.Partitioner{Tenant: tenant}.Token(key) }

@@ -127,7 +127,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			left := int64(0)
 			live := int64(0)
 			for i := range keys {
-				token := ring.KeyToken("t", key(i))
+				token := plainToken("t", key(i))
 				lost := slices.ContainsFunc(who.Damaged, func(s ring.Span) bool { return s.Contains(token) })
 				call := read(n, key(i))
 				if call.Err != nil || call.Held.Exists() == lost ||

@@ -153,7 +153,7 @@ func FuzzDecodeRecord(f *testing.F) {
 // FuzzSplitKey checks that a key that can be split is the one that its parts make.
 func FuzzSplitKey(f *testing.F) {
 	f.Add(layout.AppendKey(nil, layout.Record, &coord.Position{
-		Token: ring.KeyToken("t", "k"), Keyspace: "t", Key: "k",
+		Token: plainToken("t", "k"), Keyspace: "t", Key: "k",
 	}))
 	f.Add([]byte{layout.Record})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -237,7 +237,7 @@ func fillKeyspace(t *testing.T, n *Node, keyspace string, keys int) (positions [
 	t.Helper()
 	for i := range keys {
 		key := fmt.Sprint("k", i)
-		positions = append(positions, coord.Position{Token: ring.KeyToken(keyspace, key), Keyspace: keyspace, Key: key})
+		positions = append(positions, coord.Position{Token: plainToken(keyspace, key), Keyspace: keyspace, Key: key})
 	}
 	mutate(t, n, coord.CallApply, positions)
 	slices.SortFunc(positions, coord.Position.Compare)

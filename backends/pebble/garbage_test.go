@@ -78,7 +78,7 @@ func (n *agingNode) writeMixture(r *rand.Rand) {
 			v = deletion(n.now())
 			v.History = &coord.History{} // This makes a placeholder.
 		}
-		n.send(coord.CallApply, coord.Position{Token: ring.KeyToken("t", key) >> 8, Key: key}, v)
+		n.send(coord.CallApply, coord.Position{Token: plainToken("t", key) >> 8, Key: key}, v)
 	}
 	n.elapsed.advance(time.Second)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // gatedDisk counts the bytes that are read from tables, and can make those reads wait.
@@ -68,7 +67,7 @@ func startCalls(n *Node, kind coord.CallKind, keys int, timestamp int64, valueBy
 		rand.Read(value)
 		n.Do(&coord.Call{
 			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: coldKey(i),
-			Token: ring.KeyToken("t", coldKey(i)), Version: testVersion(timestamp, value), Caller: done,
+			Token: plainToken("t", coldKey(i)), Version: testVersion(timestamp, value), Caller: done,
 		})
 	}
 	return done

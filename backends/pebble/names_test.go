@@ -76,7 +76,7 @@ func TestNameIndexChangesOnlyWithCreationAndRemoval(t *testing.T) {
 		}
 	}
 	mustApply(t, n, "k", testVersion(1, nil))
-	wantEntry("after the creation", binary.BigEndian.AppendUint64(nil, uint64(ring.KeyToken("t", "k"))))
+	wantEntry("after the creation", binary.BigEndian.AppendUint64(nil, uint64(plainToken("t", "k"))))
 	storeRaw(t, n, entry, []byte("mark"))
 	mustApply(t, n, "k", testVersion(2, make([]byte, 2*inlineBytes)))
 	mustApply(t, n, "k", deletion(3))

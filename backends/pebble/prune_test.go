@@ -89,7 +89,7 @@ func TestPruneReadsNoValues(t *testing.T) {
 					if i%4 == 0 {
 						mustApply(t, n, userKey(i), deletion(2))
 					}
-					if !req.Selects(ring.KeyToken("t", userKey(i))) {
+					if !req.Selects(plainToken("t", userKey(i))) {
 						kept++
 					}
 				}

@@ -53,7 +53,7 @@ func TestOpensBeforeTheServer(t *testing.T) {
 	server.Start(t)
 	awaitPings(t, s)
 	held := must.Value(s.AcquireIdentity(t.Context(), "c1"))(t)
-	must.Value(s.CreateTenant(t.Context(), "t", 1, 0))(t)
+	must.Value(s.CreateTenant(t.Context(), coord.TenantSpec{ID: "t", ReplicationFactor: 1}, 0))(t)
 	for end := time.Now().Add(time.Minute); !strings.Contains(refused.Ping(t.Context()).Error(),
 		"password authentication failed"); {
 		if !backoff.Sleep(t.Context(), 20*time.Millisecond) || time.Now().After(end) {
@@ -65,7 +65,7 @@ func TestOpensBeforeTheServer(t *testing.T) {
 	server.Empty(t, address)
 	awaitPings(t, s)
 	must.Eventually(t, "the node id of the former database is lost", func() bool { return isLost(held) })
-	must.Value(s.CreateTenant(t.Context(), "t", 1, 0))(t)
+	must.Value(s.CreateTenant(t.Context(), coord.TenantSpec{ID: "t", ReplicationFactor: 1}, 0))(t)
 }
 
 func TestOpensWithoutAUsableServer(t *testing.T) {

@@ -52,7 +52,10 @@ func TestThirtyStartTogether(t *testing.T) {
 			var calls sync.WaitGroup
 			results := make([]error, 4)
 			for j := range results {
-				calls.Go(func() { _, results[j] = stores[i].CreateTenant(t.Context(), fmt.Sprintf("t%d", j), 3, 0) })
+				calls.Go(func() {
+					_, results[j] = stores[i].CreateTenant(t.Context(),
+						coord.TenantSpec{ID: fmt.Sprintf("t%d", j), ReplicationFactor: 3}, 0)
+				})
 			}
 			calls.Wait()
 			for _, err := range results {
@@ -120,7 +123,7 @@ func TestSchemasAreApart(t *testing.T) {
 		stores = append(stores, s)
 	}
 	for _, s := range stores {
-		must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+		must.Value(s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0))(t)
 	}
 }
 
@@ -260,7 +263,8 @@ func TestServerDownAtStart(t *testing.T) {
 		t.Errorf("open while the server is down: got %v, want ErrMetadataUnavailable", err)
 	}
 	server.Start(t)
-	must.Value(opened(t, Options{URL: address}).CreateTenant(t.Context(), "shop", 3, 0))(t)
+	must.Value(opened(t, Options{URL: address}).CreateTenant(t.Context(),
+		coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0))(t)
 }
 
 func TestSettings(t *testing.T) {
@@ -289,7 +293,7 @@ func TestHeldLock(t *testing.T) {
 	address := postgrestest.Shared(t).Database(t)
 	s := opened(t, Options{URL: address, LockTimeout: 50 * time.Millisecond})
 	patient := opened(t, Options{URL: address})
-	must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+	must.Value(s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0))(t)
 	conn := must.Value(pgx.Connect(t.Context(), address))(t)
 	defer hangUp(conn)
 	tx := must.Value(conn.Begin(t.Context()))(t)
@@ -350,16 +354,17 @@ func TestPoolStats(t *testing.T) {
 
 func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 	s := opened(t, Options{URL: postgrestest.Shared(t).Database(t)})
-	_, err := s.CreateTenant(t.Context(), "shop", 0, 0)
+	_, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 0}, 0)
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrTenantExists) {
 		t.Errorf("replication factor 0: got %v, want a plain error", err)
 	}
 	for _, id := range []string{"a\x00b", "a\xff"} {
-		if _, err := s.CreateTenant(t.Context(), id, 3, 0); err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
+		_, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: id, ReplicationFactor: 3}, 0)
+		if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
 			t.Errorf("tenant %q: got %v, want a plain error", id, err)
 		}
 	}
-	must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+	must.Value(s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0))(t)
 	err = s.SetTopology(t.Context(), coord.TopologyStep{
 		Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop"},
 	})

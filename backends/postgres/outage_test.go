@@ -25,7 +25,7 @@ func TestServerRestarts(t *testing.T) {
 	address := server.Database(t)
 	s := opened(t, Options{URL: address})
 	ctx := t.Context()
-	must.Value(s.CreateTenant(ctx, "shop", 3, 0))(t)
+	must.Value(s.CreateTenant(ctx, coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0))(t)
 	held := must.Value(s.AcquireIdentity(ctx, "c1"))(t)
 	version := uint64(0)
 	for what, end := range map[string]func(testing.TB){"killed": server.Kill, "stopped": server.Stop} {
@@ -34,7 +34,7 @@ func TestServerRestarts(t *testing.T) {
 		hasty, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		_, tenant := s.Tenant(hasty, "shop")
 		_, topology := s.Topology(hasty)
-		_, create := s.CreateTenant(hasty, "other", 3, 0)
+		_, create := s.CreateTenant(hasty, coord.TenantSpec{ID: "other", ReplicationFactor: 3}, 0)
 		_, acquire := s.AcquireIdentity(hasty, "c3")
 		_, lease := s.AcquireLease(hasty, "l", "c1", time.Minute)
 		for call, err := range map[string]error{
@@ -58,7 +58,7 @@ func TestServerRestarts(t *testing.T) {
 		awaitPings(t, s)
 		must.Value(s.Tenant(ctx, "shop"))(t)
 		other := opened(t, Options{URL: address})
-		must.Value(other.CreateTenant(ctx, what, 3, 0))(t)
+		must.Value(other.CreateTenant(ctx, coord.TenantSpec{ID: what, ReplicationFactor: 3}, 0))(t)
 		version++
 		err := other.SetTopology(ctx, coord.TopologyStep{Next: coord.Topology{Version: version, Epoch: version}})
 		if err != nil {
@@ -160,7 +160,7 @@ func TestCallsWaitForTheServer(t *testing.T) {
 	})
 	for what, call := range map[string]func() error{
 		"an update": func() error {
-			_, err := s.CreateTenant(t.Context(), "shop", 3, 0)
+			_, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0)
 			return err
 		},
 		"a read": func() error {

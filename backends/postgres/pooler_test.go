@@ -74,7 +74,7 @@ func TestPoolerForQueries(t *testing.T) {
 	if len(backlogs) != 3 || backlogs[0].DirtyRanges != 20 {
 		t.Errorf("after 60 ranges: %+v", backlogs)
 	}
-	must.Value(stores[1].CreateTenant(t.Context(), "shop", 3, 0))(t)
+	must.Value(stores[1].CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0))(t)
 	if !must.Value(stores[0].AcquireLease(t.Context(), "l", "c1", time.Minute))(t) ||
 		must.Value(stores[1].AcquireLease(t.Context(), "l", "c2", time.Minute))(t) {
 		t.Error("a lease is not the first one's alone")

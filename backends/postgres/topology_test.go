@@ -64,7 +64,7 @@ func TestTenantsAndTopologyTakeTurns(t *testing.T) {
 	setup := func(t *testing.T) (*Store, string) {
 		address := postgrestest.Shared(t).Database(t)
 		s := opened(t, Options{URL: address})
-		must.Value(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+		must.Value(s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0))(t)
 		return s, address
 	}
 	first := coord.Topology{Version: 1, Epoch: 1}
@@ -81,7 +81,7 @@ func TestTenantsAndTopologyTakeTurns(t *testing.T) {
 		s, address := setup(t)
 		var tenant coord.Tenant
 		err := hold(t, address, changes).meet(t, func(ctx context.Context) (err error) {
-			tenant, err = s.CreateTenant(ctx, "late", 2, 0)
+			tenant, err = s.CreateTenant(ctx, coord.TenantSpec{ID: "late", ReplicationFactor: 2}, 0)
 			return err
 		})
 		if err != nil || tenant.Since != 5 || tenant.AsOf != 5 {
@@ -101,7 +101,7 @@ func TestTenantsAndTopologyTakeTurns(t *testing.T) {
 		s, address := setup(t)
 		var tenant coord.Tenant
 		err := hold(t, address, deletes).meet(t, func(ctx context.Context) (err error) {
-			tenant, err = s.CreateTenant(ctx, "shop", 2, 0)
+			tenant, err = s.CreateTenant(ctx, coord.TenantSpec{ID: "shop", ReplicationFactor: 2}, 0)
 			return err
 		})
 		if err != nil || tenant.Keyspace != coord.TenantKeyspace("shop", 1) {

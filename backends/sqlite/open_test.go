@@ -56,7 +56,7 @@ func TestOpenRelativePath(t *testing.T) {
 	t.Chdir(t.TempDir())
 	s := opened(t, Options{Path: "m.db"})
 	t.Chdir(t.TempDir())
-	if _, err := s.CreateTenant(t.Context(), "shop", 3, 0); err != nil {
+	if _, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0); err != nil {
 		t.Fatal(err)
 	}
 	identity, err := s.AcquireIdentity(t.Context(), "c1")
@@ -226,7 +226,7 @@ func TestReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "m.db")
 	for i := range 3 {
 		s := mustOpen(t, Options{Path: path})
-		_, err := s.CreateTenant(t.Context(), "shop", 3, 0)
+		_, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0)
 		if err != nil && (i == 0 || !errors.Is(err, coord.ErrTenantExists)) {
 			t.Error(err)
 		}

@@ -58,7 +58,7 @@ func closed(t *testing.T, s *Store) {
 // A tenant's time of change does not fall if the clock was set back.
 func TestUpdatedAtNeverDecreases(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db")})
-	if _, err := s.CreateTenant(t.Context(), "shop", 3, 0); err != nil {
+	if _, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0); err != nil {
 		t.Fatal(err)
 	}
 	later := time.Now().Add(time.Hour).Truncate(time.Second)
@@ -84,7 +84,7 @@ func TestIDsMayHoldAnyByte(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db")})
 	ids := []string{"a", "a\x00", "a\x00b", "a\x01", "a\xff\xfe"}
 	for i, id := range ids {
-		if _, err := s.CreateTenant(t.Context(), id, i+1, 0); err != nil {
+		if _, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: id, ReplicationFactor: i + 1}, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -105,14 +105,15 @@ func TestBusy(t *testing.T) {
 	holder := opened(t, Options{Path: path})
 	s := opened(t, Options{Path: path, BusyTimeout: 50 * time.Millisecond})
 	patient := opened(t, Options{Path: path, BusyTimeout: time.Hour})
-	if _, err := s.CreateTenant(t.Context(), "shop", 3, 0); err != nil {
+	if _, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0); err != nil {
 		t.Fatal(err)
 	}
 	tx, err := holder.db.write.BeginTx(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.CreateTenant(t.Context(), "late", 3, 0); !errors.Is(err, coord.ErrMetadataUnavailable) {
+	if _, err := s.CreateTenant(t.Context(),
+		coord.TenantSpec{ID: "late", ReplicationFactor: 3}, 0); !errors.Is(err, coord.ErrMetadataUnavailable) {
 		t.Errorf("write while another process writes: got %v, want ErrMetadataUnavailable", err)
 	}
 	if _, err := s.AcquireIdentity(t.Context(), "c1"); !errors.Is(err, coord.ErrMetadataUnavailable) {
@@ -120,7 +121,7 @@ func TestBusy(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	_, err = patient.CreateTenant(ctx, "late", 3, 0)
+	_, err = patient.CreateTenant(ctx, coord.TenantSpec{ID: "late", ReplicationFactor: 3}, 0)
 	if !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("write with a deadline while another process writes: "+
 			"got %v, want ErrMetadataUnavailable and the deadline", err)
@@ -131,7 +132,7 @@ func TestBusy(t *testing.T) {
 	if err := tx.Rollback(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := patient.CreateTenant(t.Context(), "late", 3, 0); err != nil {
+	if _, err := patient.CreateTenant(t.Context(), coord.TenantSpec{ID: "late", ReplicationFactor: 3}, 0); err != nil {
 		t.Errorf("write after the other process's: %v", err)
 	}
 	// The failed acquisition has released its lock and counted no incarnation.
@@ -149,11 +150,11 @@ func TestBusy(t *testing.T) {
 
 func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db")})
-	_, err := s.CreateTenant(t.Context(), "shop", 0, 0)
+	_, err := s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 0}, 0)
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrTenantExists) {
 		t.Errorf("replication factor 0: got %v, want a plain error", err)
 	}
-	if _, err = s.CreateTenant(t.Context(), "shop", 3, 0); err != nil {
+	if _, err = s.CreateTenant(t.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 0); err != nil {
 		t.Fatal(err)
 	}
 	err = s.SetTopology(t.Context(), coord.TopologyStep{

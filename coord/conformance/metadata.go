@@ -132,7 +132,7 @@ func wantErr(t *testing.T, what string, err error, kinds ...error) {
 
 func mustCreate(t *testing.T, m *metadataTest, h coord.Metadata, id string, rf int) coord.Tenant {
 	t.Helper()
-	tenant, err := h.CreateTenant(m.ctx, id, rf, 0)
+	tenant, err := h.CreateTenant(m.ctx, coord.TenantSpec{ID: id, ReplicationFactor: rf}, 0)
 	if err != nil {
 		t.Fatalf("create tenant %q: %v", id, err)
 	}
@@ -235,7 +235,7 @@ func everyCall(ctx context.Context, h coord.Metadata, call func(name string, err
 	call("AcquireIdentity", err)
 	_, err = h.Tenant(ctx, "shop")
 	call("Tenant", err)
-	_, err = h.CreateTenant(ctx, "new", 3, 0)
+	_, err = h.CreateTenant(ctx, coord.TenantSpec{ID: "new", ReplicationFactor: 3}, 0)
 	call("CreateTenant", err)
 	call("DeleteTenant", h.DeleteTenant(ctx, "shop"))
 	_, err = h.Tenants(ctx, "", 10)

@@ -30,7 +30,7 @@ func createTenant(t *testing.T, m *metadataTest) {
 	}
 	wantTenant(t, m, tenant, a, b)
 	for _, h := range []coord.Metadata{a, b} {
-		got, err := h.CreateTenant(m.ctx, "shop", 1, 0)
+		got, err := h.CreateTenant(m.ctx, coord.TenantSpec{ID: "shop", ReplicationFactor: 1}, 0)
 		wantErr(t, "create it again", err, coord.ErrTenantExists)
 		if got != (coord.Tenant{}) {
 			t.Errorf("create it again: got %+v with the error, want nothing", got)
@@ -44,7 +44,8 @@ func createTenantConcurrently(t *testing.T, m *metadataTest) {
 	const callers = 12
 	created := make([]coord.Tenant, callers)
 	errs := concurrently(callers, func(i int) (err error) {
-		created[i], err = handles[i%2].CreateTenant(m.ctx, "contended", i+1, 0)
+		created[i], err = handles[i%2].CreateTenant(m.ctx,
+			coord.TenantSpec{ID: "contended", ReplicationFactor: i + 1}, 0)
 		return err
 	})
 	winner := -1

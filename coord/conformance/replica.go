@@ -112,7 +112,7 @@ func (c *replicaCase) do(call *coord.Call) *coord.Call {
 	if call.Deadline.IsZero() {
 		call.Deadline = time.Now().Add(responseTimeout)
 	}
-	call.Token = ring.KeyToken(call.Keyspace, call.Key)
+	call.Token = plainToken(call.Keyspace, call.Key)
 	c.r.Do(call)
 	select {
 	case <-done:
@@ -304,7 +304,7 @@ func fullQueue(c *replicaCase) {
 	at := now()
 	for i := range calls {
 		key := fmt.Sprint("k", i)
-		token := ring.KeyToken("t", key)
+		token := plainToken("t", key)
 		deadline := time.Now().Add(responseTimeout)
 		c.r.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: token,
@@ -431,3 +431,6 @@ func reopenKeeps(c *replicaCase) {
 		c.t.Errorf("after reopening with 103 keys: %d are estimated", after.Keys)
 	}
 }
+
+// plainToken returns the token of a key whose tenant has no partitions.
+func plainToken(tenant, key string) ring.Token { return ring.Partitioner{Tenant: tenant}.Token(key) }

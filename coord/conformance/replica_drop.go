@@ -76,7 +76,7 @@ func pruneSelected(c *replicaCase) {
 	}
 	c.apply("u", "moved", v)
 
-	owned := ring.KeyToken("t", "owned")
+	owned := plainToken("t", "owned")
 	req.Keyspace = "t"
 	req.Start = "c"
 	req.Spans = []ring.Span{{Last: owned - 1}, {First: owned + 1, Last: ring.Everything().Last}}
@@ -152,7 +152,7 @@ func dropMark(c *replicaCase) {
 	// A key in another range has no low-water mark.
 	for i := 0; ; i++ {
 		key := fmt.Sprint("other", i)
-		if coord.RangeOf(ring.KeyToken("t", key)) != coord.RangeOf(ring.KeyToken("t", "k")) {
+		if coord.RangeOf(plainToken("t", key)) != coord.RangeOf(plainToken("t", "k")) {
 			c.markOf("t", key, 0)
 			return
 		}
@@ -230,7 +230,7 @@ func (c *replicaCase) marks(raise []coord.LowWaterMark, want ...coord.LowWaterMa
 	}
 }
 
-func markRange(key string) uint16 { return coord.RangeOf(ring.KeyToken("t", key)) }
+func markRange(key string) uint16 { return coord.RangeOf(plainToken("t", key)) }
 
 func marksRaised(c *replicaCase) {
 	c.open()

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // nameCases are the cases about scans by name.
@@ -78,7 +77,7 @@ func scanRanges(c *replicaCase) {
 	for range 80 {
 		key := name(1, 3)
 		c.apply("t", key, []coord.Version{version(now(), "c1", "v"), deletion(now(), "c1")}[random.IntN(2)])
-		all = append(all, coord.Position{Token: ring.KeyToken("t", key), Keyspace: "t", Key: key})
+		all = append(all, coord.Position{Token: plainToken("t", key), Keyspace: "t", Key: key})
 	}
 	for _, neighbour := range []string{"s", "t\x01", "ta"} {
 		c.fill(neighbour, "a", 3)
@@ -205,7 +204,7 @@ func scanBrief(c *replicaCase) {
 	var got []string
 	for _, item := range c.scanNames(req) {
 		at := item.Position
-		if !item.Sized || at.Token != ring.KeyToken(at.Keyspace, at.Key) {
+		if !item.Sized || at.Token != plainToken(at.Keyspace, at.Key) {
 			c.t.Errorf("%+v lacks its size or position", item)
 		}
 		got = append(got, fmt.Sprintf("%s %d %t %t %s",

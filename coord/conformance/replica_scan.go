@@ -25,7 +25,7 @@ func (c *replicaCase) fill(tenant, prefix string, n int) []coord.Position {
 		if i%3 == 0 {
 			v = deletion(at+int64(i), "c1")
 		}
-		positions[i] = coord.Position{Token: ring.KeyToken(tenant, key), Keyspace: tenant, Key: key}
+		positions[i] = coord.Position{Token: plainToken(tenant, key), Keyspace: tenant, Key: key}
 		c.r.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: tenant, Key: key,
 			Token: positions[i].Token, Deadline: time.Now().Add(responseTimeout), Version: v, Caller: done,

@@ -89,7 +89,7 @@ func holdDelaysWrites(c *replicaCase) {
 		next := version(now(), "c1", "v")
 		done := make(responses, 1)
 		c.r.Do(&coord.Call{
-			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Token: ring.KeyToken("t", "k"),
+			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Token: plainToken("t", "k"),
 			Deadline: time.Now().Add(responseTimeout), Version: next, Caller: done,
 		})
 		for range 5 {

@@ -176,7 +176,7 @@ func epochFence(c *replicaCase) {
 		for w := range writers {
 			c.r.Do(&coord.Call{
 				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key,
-				Token: ring.KeyToken("t", key),
+				Token: plainToken("t", key),
 				Epoch: round, Deadline: time.Now().Add(responseTimeout),
 				Version: version(at+int64(w), "c1", "v"), Caller: done,
 			})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
-	"github.com/pairdb/coordinator/ring"
 )
 
 func absentKey(c *replicaCase) {
@@ -233,7 +232,7 @@ func concurrentApplies(c *replicaCase) {
 				v := version(at+int64(i*writers+w), fmt.Sprint("c", w), fmt.Sprint(i, "/", w))
 				c.r.Do(&coord.Call{
 					Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k",
-					Token: ring.KeyToken("t", "k"), Deadline: time.Now().Add(responseTimeout), Version: v, Caller: done,
+					Token: plainToken("t", "k"), Deadline: time.Now().Add(responseTimeout), Version: v, Caller: done,
 				})
 			}
 		})
@@ -276,7 +275,7 @@ func readsNeverFall(c *replicaCase) {
 				}
 				key := fmt.Sprint("k", k)
 				c.r.Do(&coord.Call{
-					Kind: kind, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
+					Kind: kind, Keyspace: "t", Key: key, Token: plainToken("t", key),
 					Deadline: time.Now().Add(responseTimeout), Caller: done,
 				})
 				call := <-done

@@ -73,7 +73,8 @@ func leastReplicasConcurrently(t *testing.T, m *metadataTest) {
 		created := make([]coord.Tenant, creators)
 		errs := concurrently(1+creators, func(i int) (err error) {
 			if i < creators {
-				created[i], err = handles[i%2].CreateTenant(m.ctx, fmt.Sprintf("t%d", i), 2, 0)
+				created[i], err = handles[i%2].CreateTenant(m.ctx,
+					coord.TenantSpec{ID: fmt.Sprintf("t%d", i), ReplicationFactor: 2}, 0)
 				return err
 			}
 			next := coord.Topology{Version: round + 1, Epoch: round + 1}
@@ -140,17 +141,17 @@ func createAtEpoch(t *testing.T, m *metadataTest) {
 	b := m.open(t)
 	step(t, m, a, func(s *coord.TopologyStep) { s.Next.Epoch = 5 })
 	for _, epoch := range []uint64{1, 4, 6, math.MaxUint64} {
-		_, err := b.CreateTenant(m.ctx, "shop", 3, epoch)
+		_, err := b.CreateTenant(m.ctx, coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, epoch)
 		wantErr(t, fmt.Sprintf("created as of epoch %d, at 5", epoch), err, coord.ErrMigrationConflict)
 		_, err = a.Tenant(m.ctx, "shop")
 		wantErr(t, "it was not created", err, coord.ErrTenantNotFound)
 	}
-	shop, err := b.CreateTenant(m.ctx, "shop", 3, 5)
+	shop, err := b.CreateTenant(m.ctx, coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 5)
 	if err != nil || shop.Since != 5 {
 		t.Fatalf("created as of epoch 5: %+v, %v", shop, err)
 	}
 	wantTenant(t, m, shop, a, b)
-	_, err = a.CreateTenant(m.ctx, "shop", 3, 4)
+	_, err = a.CreateTenant(m.ctx, coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, 4)
 	wantErr(t, "one that exists, as of an outdated epoch", err, coord.ErrTenantExists)
 }
 
@@ -164,7 +165,8 @@ func removalAgainstCreation(t *testing.T, m *metadataTest) {
 		now := mustTopology(t, m, handles[0])
 		errs := concurrently(1+creators, func(i int) (err error) {
 			if i < creators {
-				_, err = handles[i%2].CreateTenant(m.ctx, fmt.Sprintf("t%d", i), 3, now.Epoch)
+				_, err = handles[i%2].CreateTenant(m.ctx,
+					coord.TenantSpec{ID: fmt.Sprintf("t%d", i), ReplicationFactor: 3}, now.Epoch)
 				return err
 			}
 			next := coord.Topology{Version: now.Version + 1, Epoch: now.Epoch + 1}

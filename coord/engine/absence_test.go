@@ -11,7 +11,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // observe reads a key, and returns a function that reports whether the observation
@@ -207,7 +206,7 @@ func TestAbandonedExtensionNeverReturns(t *testing.T) {
 			done := make(finishedCalls, 1)
 			n.Store().Do(&coord.Call{
 				Kind: kind, Intent: coord.IntentPropose, Keyspace: tenant.Keyspace, Key: "k",
-				Token:   ring.KeyToken(tenant.ID, "k"),
+				Token:   plainToken(tenant.ID, "k"),
 				Version: next, Deadline: time.Now().Add(time.Second), Caller: done,
 			})
 			if call := <-done; call.Err != nil {

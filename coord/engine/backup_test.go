@@ -324,7 +324,8 @@ func TestExportOfADeletedTenantFails(t *testing.T) {
 		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("export of a deleted tenant: %v", err)
 		}
-		if _, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 3); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(),
+			coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3}); err != nil {
 			t.Fatal(err)
 		}
 		err = e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Keyspace: keyspace}, nothing)

@@ -19,7 +19,7 @@ func TestExplainListsReplicas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.Token != ring.KeyToken(cluster.Tenant, "cart") || got.ReplicationFactor != 3 ||
+		if got.Token != plainToken(cluster.Tenant, "cart") || got.ReplicationFactor != 3 ||
 			got.Level != coord.Quorum || got.Epoch != coordinator.Status(t.Context()).Epoch {
 			t.Errorf("got %+v", got)
 		}
@@ -139,3 +139,6 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 		}
 	})
 }
+
+// plainToken returns the token of a key whose tenant has no partitions.
+func plainToken(tenant, key string) ring.Token { return ring.Partitioner{Tenant: tenant}.Token(key) }

@@ -165,7 +165,8 @@ func TestHintsOfADeletedTenant(t *testing.T) {
 		away := c.Node("n2")
 		away.SetReach(cluster.Rejected)
 		put(t, e, "kept", "v", coord.Quorum)
-		if _, err := e.Tenants.CreateTenant(t.Context(), "gone", 3); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(),
+			coord.TenantSpec{ID: "gone", ReplicationFactor: 3}); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 10 {

@@ -12,7 +12,6 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // observedStore calls cleaning before ranges are marked clean.
@@ -31,7 +30,7 @@ func TestDirtyRangesReachTheStore(t *testing.T) {
 		c := newCluster(t, 3)
 		e := startHinted(c, nil)
 		route := c.Coordinators[0].Metadata
-		ranges := []uint16{coord.RangeOf(ring.KeyToken(cluster.Tenant, "k"))}
+		ranges := []uint16{coord.RangeOf(plainToken(cluster.Tenant, "k"))}
 		stored := func() bool {
 			dirty, err := c.Metadata.DirtyRanges(t.Context(), "n2")
 			return err == nil && slices.Equal(dirty, ranges)
@@ -75,7 +74,7 @@ func TestRangeIsDirtyUntilCompared(t *testing.T) {
 		hints.cleaning = func(node string, ranges []uint16) {
 			for i := range keys {
 				key := fmt.Sprint(i)
-				if !slices.Contains(ranges, coord.RangeOf(ring.KeyToken(cluster.Tenant, key))) {
+				if !slices.Contains(ranges, coord.RangeOf(plainToken(cluster.Tenant, key))) {
 					continue
 				}
 				cleaned.Add(1)

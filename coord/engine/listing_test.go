@@ -14,7 +14,6 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/test/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 func TestKeysAcrossNodes(t *testing.T) {
@@ -77,7 +76,8 @@ func TestKeysOfARecreatedTenant(t *testing.T) {
 		if err := e.Tenants.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 3); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(),
+			coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3}); err != nil {
 			t.Fatal(err)
 		}
 		want := map[string]bool{}
@@ -211,14 +211,14 @@ func TestListingOfManyNodes(t *testing.T) {
 		// Half of the keys are so close together that a few nodes have whole pages.
 		var want []string
 		for i := 0; len(want) < 8*limit; i++ {
-			if key := fmt.Sprint("k", i); len(want)%2 == 0 || ring.KeyToken(cluster.Tenant, key) < 1<<56 {
+			if key := fmt.Sprint("k", i); len(want)%2 == 0 || plainToken(cluster.Tenant, key) < 1<<56 {
 				put(t, e, key, "value", coord.All)
 				want = append(want, key)
 			}
 		}
 		for _, order := range []coord.Order{coord.ByToken, coord.ByName, coord.ByNameReversed} {
 			position := func(key string) coord.Position {
-				return coord.Position{Token: ring.KeyToken(cluster.Tenant, key), Key: key}
+				return coord.Position{Token: plainToken(cluster.Tenant, key), Key: key}
 			}
 			slices.SortFunc(want, func(a, b string) int { return order.Compare(position(a), position(b)) })
 			list := func() (pages int) {
@@ -334,7 +334,7 @@ func applyToAll(t *testing.T, c *cluster.Cluster, kind coord.CallKind, prefix st
 				key := queueKey(prefix, first+i)
 				n.Store().Do(&coord.Call{
 					Kind: kind, Intent: coord.IntentWrite, Keyspace: cluster.Tenant, Key: key,
-					Token: ring.KeyToken(cluster.Tenant, key), Version: tombstone, Caller: done,
+					Token: plainToken(cluster.Tenant, key), Version: tombstone, Caller: done,
 				})
 			}
 			for range size {

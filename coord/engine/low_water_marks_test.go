@@ -9,14 +9,13 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // raiseLowWaterMark makes all nodes reject proposals for a key up to the present time.
 func raiseLowWaterMark(t *testing.T, c *cluster.Cluster, key string) {
 	t.Helper()
 	mark := coord.LowWaterMark{
-		Range: coord.RangeOf(ring.KeyToken(cluster.Tenant, key)), Timestamp: time.Now().UnixNano(),
+		Range: coord.RangeOf(plainToken(cluster.Tenant, key)), Timestamp: time.Now().UnixNano(),
 	}
 	for _, n := range c.Nodes() {
 		if _, err := n.Store().LowWaterMarks(t.Context(), 0, 0, []coord.LowWaterMark{mark}); err != nil {

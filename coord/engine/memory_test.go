@@ -106,7 +106,7 @@ func startOnMemory(tb testing.TB) *engine.Coordinator {
 		_, err = e.Members.AddNode(ctx, coord.StorageNode{ID: id, Host: id, Port: 1, VirtualNodes: 32})
 		must.Succeed(tb, err)
 	}
-	_, err = e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
+	_, err = e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3})
 	must.Succeed(tb, err)
 	return e
 }

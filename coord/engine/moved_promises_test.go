@@ -87,7 +87,7 @@ func (downAt) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMar
 // move makes these nodes a quorum of the key.
 func (r *conflict) move(t *testing.T) {
 	n2 := r.cluster.Node("n2")
-	n2.Intercept(downAt{n2.Store(), ring.KeyToken(cluster.Tenant, r.key)})
+	n2.Intercept(downAt{n2.Store(), plainToken(cluster.Tenant, r.key)})
 	n2.SetReach(cluster.Up)
 	begun, err := r.coordinator.Members.RemoveNode(t.Context(), "n1", coord.Removal{})
 	if err != nil {

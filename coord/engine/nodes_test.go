@@ -231,7 +231,7 @@ func TestNewClusterIsFoundedWithTheFirstTenant(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		late.Start()
-		_, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 3)
+		_, err := e.Tenants.CreateTenant(t.Context(), coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3})
 		c.Must(err)
 		if got := c.Topology(); got.Node(late.ID).UUID == "" || got.Idempotency.Current.ID == "" {
 			t.Errorf("the topology lacks a disk or the idempotency store: %+v", got)

@@ -82,7 +82,8 @@ func TestPlanWithANodeDown(t *testing.T) {
 func TestPlanOfSeveralReplicationFactors(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 4), nil)
-		if _, err := e.Tenants.CreateTenant(t.Context(), "four", 4); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(),
+			coord.TenantSpec{ID: "four", ReplicationFactor: 4}); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 50 {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // held returns what a node holds for a key.
@@ -28,7 +27,7 @@ func ask(t testing.TB, n *cluster.Node, call coord.Call) coord.Call {
 	t.Helper()
 	done := make(finishedCall, 1)
 	call.Keyspace = cluster.Tenant
-	call.Token = ring.KeyToken(cluster.Tenant, call.Key)
+	call.Token = plainToken(cluster.Tenant, call.Key)
 	call.Deadline = time.Now().Add(10 * time.Second)
 	call.Caller = done
 	n.Store().Do(&call)

@@ -36,7 +36,7 @@ func TestTenants(t *testing.T) {
 			t.Errorf("unknown tenant: %v", err)
 		}
 		for _, rf := range []int{0, 11, 4} {
-			_, err := e.Tenants.CreateTenant(t.Context(), "other", rf)
+			_, err := e.Tenants.CreateTenant(t.Context(), coord.TenantSpec{ID: "other", ReplicationFactor: rf})
 			if !errors.Is(err, coord.ErrInvalidReplicationFactor) {
 				t.Errorf("replication factor %d on three nodes: %v", rf, err)
 			}
@@ -134,7 +134,8 @@ func TestStoredSizes(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
-		if _, err := e.Tenants.CreateTenant(t.Context(), "single", 1); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(),
+			coord.TenantSpec{ID: "single", ReplicationFactor: 1}); err != nil {
 			t.Fatal(err)
 		}
 		for _, tenant := range []string{cluster.Tenant, "single"} {
@@ -201,7 +202,8 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 		if err := e.Tenants.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 1); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(),
+			coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 1}); err != nil {
 			t.Fatal(err)
 		}
 		for _, n := range c.Nodes() {
@@ -237,14 +239,15 @@ func TestCreationAfterARemovalElsewhere(t *testing.T) {
 			t.Fatal(err)
 		}
 		completed(t, e, begun)
-		_, err = deaf.Tenants.CreateTenant(t.Context(), "wide", 4)
+		_, err = deaf.Tenants.CreateTenant(t.Context(), coord.TenantSpec{ID: "wide", ReplicationFactor: 4})
 		if !errors.Is(err, coord.ErrInvalidReplicationFactor) {
 			t.Errorf("four replicas on three nodes: %v", err)
 		}
 		if _, err := e.Tenants.Tenant(t.Context(), "wide"); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("the tenant that was rejected: %v", err)
 		}
-		if _, err := deaf.Tenants.CreateTenant(t.Context(), "fits", 3); err != nil {
+		if _, err := deaf.Tenants.CreateTenant(t.Context(),
+			coord.TenantSpec{ID: "fits", ReplicationFactor: 3}); err != nil {
 			t.Errorf("three replicas on three nodes: %v", err)
 		}
 	})
@@ -263,7 +266,10 @@ func (o *overtaken) ReplicationFactors(ctx context.Context) ([]int, error) {
 	topology, topologyErr := o.Metadata.Topology(ctx)
 	if err == nil && topologyErr == nil && len(topology.Migrations) > 0 &&
 		topology.Migrations[0].Status == coord.MigrationPending {
-		o.once.Do(func() { _, o.err = o.Metadata.CreateTenant(ctx, "wide", 4, 0) })
+		o.once.Do(func() {
+			_, o.err = o.Metadata.CreateTenant(ctx,
+				coord.TenantSpec{ID: "wide", ReplicationFactor: 4}, 0)
+		})
 	}
 	return factors, err
 }

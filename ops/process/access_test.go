@@ -155,7 +155,7 @@ func (e *countingEngine) Export(context.Context, coord.ExportRequest, func(coord
 func (e *countingEngine) Import(context.Context, string, []coord.KeyVersion) (coord.ImportResult, error) {
 	return coord.ImportResult{}, e.note()
 }
-func (e *countingEngine) CreateTenant(context.Context, string, int) (coord.Tenant, error) {
+func (e *countingEngine) CreateTenant(context.Context, coord.TenantSpec) (coord.Tenant, error) {
 	return coord.Tenant{}, e.note()
 }
 func (e *countingEngine) Tenant(context.Context, string) (coord.Tenant, error) {

@@ -31,7 +31,8 @@ const joinPoll = 50 * time.Millisecond
 func (k *core) createDevTenant(ctx context.Context) error {
 	rf := min(cmp.Or(len(k.nodes), devReplicationFactor), devReplicationFactor)
 	create := func(ctx context.Context) error {
-		if _, err := k.engine.Tenants.CreateTenant(ctx, devTenant, rf); err != nil &&
+		if _, err := k.engine.Tenants.CreateTenant(ctx,
+			coord.TenantSpec{ID: devTenant, ReplicationFactor: rf}); err != nil &&
 			!errors.Is(err, coord.ErrTenantExists) {
 			return fmt.Errorf("create tenant %q: %w", devTenant, err)
 		}

@@ -184,7 +184,7 @@ func startLoadTest(t *testing.T) *loadTest {
 		fail(err)
 	}
 	for _, tenant := range []string{"good", "noisy"} {
-		_, err := coordinator.Tenants.CreateTenant(ctx, tenant, 3)
+		_, err := coordinator.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
 		fail(err)
 	}
 	gate, err := entry.New(entry.Options{Engine: wiring.Gate(coordinator)})

@@ -157,7 +157,7 @@ func TestPostgresOverTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	if _, err := s.CreateTenant(within(t), "before", 3, 0); err != nil {
+	if _, err := s.CreateTenant(within(t), coord.TenantSpec{ID: "before", ReplicationFactor: 3}, 0); err != nil {
 		t.Fatal(err)
 	}
 	// All sides get certificates of another authority, in the same files. Open
@@ -165,13 +165,13 @@ func TestPostgresOverTLS(t *testing.T) {
 	next := newCA(t)
 	files.write("good-", next, postgrestest.User)
 	server.ReplaceTLS(t, serverTLS(next))
-	if _, err := s.CreateTenant(within(t), "between", 3, 0); err != nil {
+	if _, err := s.CreateTenant(within(t), coord.TenantSpec{ID: "between", ReplicationFactor: 3}, 0); err != nil {
 		t.Errorf("connections that were open: %v", err)
 	}
 	server.Administer(t, database, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = "+
 		"current_database() AND pid <> pg_backend_pid()")
 	awaited(t, "connections with the new certificates", func() error {
-		_, err := s.CreateTenant(within(t), "after", 3, 0)
+		_, err := s.CreateTenant(within(t), coord.TenantSpec{ID: "after", ReplicationFactor: 3}, 0)
 		if errors.Is(err, coord.ErrTenantExists) {
 			err = nil // an attempt whose response was lost
 		}

@@ -4437,8 +4437,11 @@ type CreateTenantRequest struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	TenantId          string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
 	ReplicationFactor int32                  `protobuf:"varint,2,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"` // 1 to 10; 0: 3
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Which keys share their replicas: key (none; the default), tag or tenant. The rule never changes.
+	// Release 0.3.0 ignores this field, so send tag or tenant only once the cluster has version 4.
+	PartitionBy   string `protobuf:"bytes,3,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateTenantRequest) Reset() {
@@ -4485,6 +4488,13 @@ func (x *CreateTenantRequest) GetReplicationFactor() int32 {
 	return 0
 }
 
+func (x *CreateTenantRequest) GetPartitionBy() string {
+	if x != nil {
+		return x.PartitionBy
+	}
+	return ""
+}
+
 type CreateTenantResponse struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Success           bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
@@ -4492,6 +4502,7 @@ type CreateTenantResponse struct {
 	ReplicationFactor int32                  `protobuf:"varint,3,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
 	CreatedAt         int64                  `protobuf:"varint,4,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	ErrorMessage      string                 `protobuf:"bytes,5,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
+	PartitionBy       string                 `protobuf:"bytes,6,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // key, tag or tenant; empty from release 0.3.0, which means key
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -4557,6 +4568,13 @@ func (x *CreateTenantResponse) GetCreatedAt() int64 {
 func (x *CreateTenantResponse) GetErrorMessage() string {
 	if x != nil {
 		return x.ErrorMessage
+	}
+	return ""
+}
+
+func (x *CreateTenantResponse) GetPartitionBy() string {
+	if x != nil {
+		return x.PartitionBy
 	}
 	return ""
 }
@@ -4759,6 +4777,7 @@ type GetTenantResponse struct {
 	ErrorMessage      string                 `protobuf:"bytes,6,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
 	Keyspace          string                 `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                                 // opaque; differs from those of the cluster's earlier tenants with this id
 	StoredBytes       *int64                 `protobuf:"varint,8,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"` // of keys and values; only with include_sizes, and if enough storage nodes respond
+	PartitionBy       string                 `protobuf:"bytes,9,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`        // key, tag or tenant; empty from release 0.3.0, which means key
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -4847,6 +4866,13 @@ func (x *GetTenantResponse) GetStoredBytes() int64 {
 		return *x.StoredBytes
 	}
 	return 0
+}
+
+func (x *GetTenantResponse) GetPartitionBy() string {
+	if x != nil {
+		return x.PartitionBy
+	}
+	return ""
 }
 
 type ListHotKeysRequest struct {
@@ -9041,6 +9067,8 @@ type ExplainResponse struct {
 	Levels            []*ExplainedLevel      `protobuf:"bytes,8,rep,name=levels,proto3" json:"levels,omitempty"`
 	HedgeAfterUs      int64                  `protobuf:"varint,9,opt,name=hedge_after_us,json=hedgeAfterUs,proto3" json:"hedge_after_us,omitempty"` // how long a read would wait before it asks one more replica, in microseconds
 	Lock              *ExplainedLock         `protobuf:"bytes,10,opt,name=lock,proto3" json:"lock,omitempty"`                                       // absent if the key is not locked, or no replica responds
+	PartitionBy       string                 `protobuf:"bytes,11,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`      // the tenant's rule: key, tag or tenant
+	PartitionTag      string                 `protobuf:"bytes,12,opt,name=partition_tag,json=partitionTag,proto3" json:"partition_tag,omitempty"`   // with the rule tag, the key's hash tag; empty if the key is in no partition
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -9143,6 +9171,20 @@ func (x *ExplainResponse) GetLock() *ExplainedLock {
 		return x.Lock
 	}
 	return nil
+}
+
+func (x *ExplainResponse) GetPartitionBy() string {
+	if x != nil {
+		return x.PartitionBy
+	}
+	return ""
+}
+
+func (x *ExplainResponse) GetPartitionTag() string {
+	if x != nil {
+		return x.PartitionTag
+	}
+	return ""
 }
 
 // ExplainedLock is the lock of a transaction.
@@ -10760,17 +10802,19 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rvalue_omitted\x18\x06 \x01(\bR\fvalueOmitted\x12\"\n" +
 	"\rexpires_at_ms\x18\a \x01(\x03R\vexpiresAtMs\x12\x12\n" +
 	"\x04type\x18\b \x01(\tR\x04type\x12\x18\n" +
-	"\aexpired\x18\t \x01(\bR\aexpired\"a\n" +
+	"\aexpired\x18\t \x01(\bR\aexpired\"\x84\x01\n" +
 	"\x13CreateTenantRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12-\n" +
-	"\x12replication_factor\x18\x02 \x01(\x05R\x11replicationFactor\"\xc0\x01\n" +
+	"\x12replication_factor\x18\x02 \x01(\x05R\x11replicationFactor\x12!\n" +
+	"\fpartition_by\x18\x03 \x01(\tR\vpartitionBy\"\xe3\x01\n" +
 	"\x14CreateTenantResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x12-\n" +
 	"\x12replication_factor\x18\x03 \x01(\x05R\x11replicationFactor\x12\x1d\n" +
 	"\n" +
 	"created_at\x18\x04 \x01(\x03R\tcreatedAt\x12#\n" +
-	"\rerror_message\x18\x05 \x01(\tR\ferrorMessage\"s\n" +
+	"\rerror_message\x18\x05 \x01(\tR\ferrorMessage\x12!\n" +
+	"\fpartition_by\x18\x06 \x01(\tR\vpartitionBy\"s\n" +
 	"\x1eUpdateReplicationFactorRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x124\n" +
 	"\x16new_replication_factor\x18\x02 \x01(\x05R\x14newReplicationFactor\"\xab\x02\n" +
@@ -10784,7 +10828,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"updated_at\x18\x06 \x01(\x03R\tupdatedAt\x12#\n" +
 	"\rerror_message\x18\a \x01(\tR\ferrorMessage\"/\n" +
 	"\x10GetTenantRequest\x12\x1b\n" +
-	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xb1\x02\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xd4\x02\n" +
 	"\x11GetTenantResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x12-\n" +
@@ -10795,7 +10839,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"updated_at\x18\x05 \x01(\x03R\tupdatedAt\x12#\n" +
 	"\rerror_message\x18\x06 \x01(\tR\ferrorMessage\x12\x1a\n" +
 	"\bkeyspace\x18\a \x01(\tR\bkeyspace\x12&\n" +
-	"\fstored_bytes\x18\b \x01(\x03H\x00R\vstoredBytes\x88\x01\x01B\x0f\n" +
+	"\fstored_bytes\x18\b \x01(\x03H\x00R\vstoredBytes\x88\x01\x01\x12!\n" +
+	"\fpartition_by\x18\t \x01(\tR\vpartitionByB\x0f\n" +
 	"\r_stored_bytes\"I\n" +
 	"\x12ListHotKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
@@ -11127,7 +11172,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0eExplainRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12 \n" +
-	"\vconsistency\x18\x03 \x01(\tR\vconsistency\"\xa1\x03\n" +
+	"\vconsistency\x18\x03 \x01(\tR\vconsistency\"\xe9\x03\n" +
 	"\x0fExplainResponse\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -11139,7 +11184,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x06levels\x18\b \x03(\v2%.pairdb.coordinator.v1.ExplainedLevelR\x06levels\x12$\n" +
 	"\x0ehedge_after_us\x18\t \x01(\x03R\fhedgeAfterUs\x128\n" +
 	"\x04lock\x18\n" +
-	" \x01(\v2$.pairdb.coordinator.v1.ExplainedLockR\x04lock\"\x7f\n" +
+	" \x01(\v2$.pairdb.coordinator.v1.ExplainedLockR\x04lock\x12!\n" +
+	"\fpartition_by\x18\v \x01(\tR\vpartitionBy\x12#\n" +
+	"\rpartition_tag\x18\f \x01(\tR\fpartitionTag\"\x7f\n" +
 	"\rExplainedLock\x12%\n" +
 	"\x0etransaction_id\x18\x01 \x01(\tR\rtransactionId\x12\x16\n" +
 	"\x06record\x18\x02 \x01(\tR\x06record\x12\x19\n" +

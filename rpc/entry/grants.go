@@ -204,7 +204,8 @@ func concealEnd(r *coord.KeysRequest, page *coord.KeysPage) (coord.Position, err
 
 	if last := lastListed(page); last != "" {
 		// A start before the last listed key would list that key twice.
-		if token := ring.KeyToken(r.Tenant, last); token >= round {
+		token := ring.Partitioner{Tenant: r.Tenant, Rule: page.PartitionBy}.Token(last)
+		if token >= round {
 			return coord.Position{Token: token, Keyspace: r.Tenant, Key: last}, nil
 		}
 	}

@@ -57,6 +57,5 @@ func (g *Gate) tenantToMeasure(id string) (t coord.Tenant, known bool) {
 		return t, known
 	}
 	r := e.Records.KnownRecord(id)
-	t = coord.Tenant{ID: id, Keyspace: coord.TenantKeyspace(id, r.Generation), ReplicationFactor: r.ReplicationFactor}
-	return t, r.ID != "" && !r.Deleted
+	return r.Tenant(), r.ID != "" && !r.Deleted
 }

@@ -98,8 +98,8 @@ func (s *script) LockOf(context.Context, string, string) (*coord.LockStatus, err
 func (s *script) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 	return s.keys(r)
 }
-func (s *script) CreateTenant(_ context.Context, id string, rf int) (coord.Tenant, error) {
-	return s.create(id, rf)
+func (s *script) CreateTenant(_ context.Context, spec coord.TenantSpec) (coord.Tenant, error) {
+	return s.create(spec.ID, spec.ReplicationFactor)
 }
 func (s *script) Tenant(_ context.Context, id string) (coord.Tenant, error) {
 	if s.tenant == nil { // batches ask for its limits

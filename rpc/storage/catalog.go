@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
@@ -58,7 +59,7 @@ func readStamp(m *storagepb.TopologyStamp) coord.TopologyStamp {
 func tenantMessage(r coord.TenantRecord) *storagepb.TenantRecord {
 	return &storagepb.TenantRecord{
 		Id: r.ID, Generation: r.Generation, Deleted: r.Deleted, ReplicationFactor: int32(r.ReplicationFactor),
-		Since: r.Since, CreatedAt: r.CreatedAt, UpdatedAt: r.UpdatedAt,
+		Since: r.Since, CreatedAt: r.CreatedAt, UpdatedAt: r.UpdatedAt, PartitionBy: uint32(r.PartitionBy),
 		OperationsPerSecond: r.Limits.OperationsPerSecond, BytesPerSecond: r.Limits.BytesPerSecond,
 		Concurrency: r.Limits.Concurrency, StoredBytes: r.Limits.StoredBytes,
 	}
@@ -67,8 +68,8 @@ func tenantMessage(r coord.TenantRecord) *storagepb.TenantRecord {
 func readTenant(m *storagepb.TenantRecord) coord.TenantRecord {
 	return coord.TenantRecord{
 		ID: strings.Clone(m.Id), Generation: m.Generation, Deleted: m.Deleted,
-		ReplicationFactor: int(m.ReplicationFactor),
-		Since:             m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,
+		ReplicationFactor: int(m.ReplicationFactor), PartitionBy: ring.PartitionRule(m.PartitionBy),
+		Since: m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,
 		Limits: coord.TenantLimits{
 			OperationsPerSecond: m.OperationsPerSecond, BytesPerSecond: m.BytesPerSecond,
 			Concurrency: m.Concurrency, StoredBytes: m.StoredBytes,

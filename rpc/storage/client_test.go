@@ -34,13 +34,13 @@ func version(timestamp int64, value []byte) coord.Version {
 
 func applyCall(key string, v coord.Version, caller coord.Caller) *coord.Call {
 	return &coord.Call{
-		Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
+		Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: plainToken("t", key),
 		Deadline: time.Now().Add(10 * time.Second), Version: v, Caller: caller,
 	}
 }
 
 func readCall(key string, in time.Duration, caller coord.Caller) *coord.Call {
-	return &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
+	return &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: plainToken("t", key),
 		Deadline: time.Now().Add(in), Caller: caller}
 }
 
@@ -317,7 +317,7 @@ func TestLargeValuesHaveTheirOwnStream(t *testing.T) {
 
 	s := greet(t, node.address)
 	op := &storagepb.Operation{Id: 1, Kind: storagepb.Kind_KIND_READ, Keyspace: "t", Key: "large",
-		Token: uint64(ring.KeyToken("t", "large")), TimeoutMs: 5000}
+		Token: uint64(plainToken("t", "large")), TimeoutMs: 5000}
 	if err := s.Send(&storagepb.ExchangeRequest{Operations: []*storagepb.Operation{op}}); err != nil {
 		t.Fatal(err)
 	}
@@ -442,7 +442,7 @@ func TestScanPagesAreCut(t *testing.T) {
 	const keys = 6000
 	for i := range keys {
 		key := fmt.Sprintf("%s%06d", pad, i)
-		replica.held[coord.Position{Token: ring.KeyToken("t", key), Keyspace: "t", Key: key}] = version(int64(i+1), nil)
+		replica.held[coord.Position{Token: plainToken("t", key), Keyspace: "t", Key: key}] = version(int64(i+1), nil)
 	}
 	client := startNode(t, replica).connect(Options{})
 	var after *coord.Position
@@ -683,3 +683,6 @@ func TestNodeLearnsWhomAScanServes(t *testing.T) {
 		}
 	}
 }
+
+// plainToken returns the token of a key whose tenant has no partitions.
+func plainToken(tenant, key string) ring.Token { return ring.Partitioner{Tenant: tenant}.Token(key) }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
-	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
@@ -47,7 +46,7 @@ func (s *stuckStream) RecvMsg(m any) error {
 	request := m.(*codec.Inbound).Message.(*storagepb.ExchangeRequest)
 	request.Operations = append(request.Operations, &storagepb.Operation{
 		Id: uint64(n + 1), Kind: storagepb.Kind_KIND_READ,
-		Keyspace: "t", Key: "k", Token: uint64(ring.KeyToken("t", "k")), TimeoutMs: 30_000,
+		Keyspace: "t", Key: "k", Token: uint64(plainToken("t", "k")), TimeoutMs: 30_000,
 	})
 	return nil
 }
@@ -66,7 +65,7 @@ func (s *stuckStream) SendMsg(m any) error {
 
 func replicaWithValue(size int) *memoryReplica {
 	r := newMemoryReplica()
-	r.held[coord.Position{Token: ring.KeyToken("t", "k"), Keyspace: "t", Key: "k"}] = version(1, make([]byte, size))
+	r.held[coord.Position{Token: plainToken("t", "k"), Keyspace: "t", Key: "k"}] = version(1, make([]byte, size))
 	return r
 }
 

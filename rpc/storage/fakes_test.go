@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"google.golang.org/grpc"
 )
@@ -77,7 +76,7 @@ func budgetCalls(kind coord.CallKind, n int) []*coord.Call {
 	for i := range calls {
 		key := fmt.Sprint("some-key-", i)
 		calls[i] = &coord.Call{
-			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
+			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: plainToken("t", key),
 			Deadline: time.Now().Add(time.Hour), Caller: forgetful{},
 		}
 		if kind == coord.CallApply {

@@ -6,17 +6,27 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
+// partitionBy is the partition rule of a row of tenants. The column exists only from migration 2, which another process
+// may apply, or a restore of the database undo, between any two statements. So the statement itself decides: SQL looks
+// for a name in the innermost query first, and finds the outer 0 only if the table has no such column.
+const partitionBy = `(SELECT coalesce((SELECT partition_by FROM tenants AS same WHERE same.id = tenants.id), 0)
+	FROM (SELECT 0 AS partition_by) AS before_migration)`
+
+// setPartitionBy completes a new row of tenants. It fails before migration 2, and so is left out for ring.ByKey.
+const setPartitionBy = "UPDATE tenants SET partition_by = $2 WHERE id = $1"
+
 // tenantColumns are the columns of a coord.Tenant, including the topology's epoch at the time of the read.
-const tenantColumns = `id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second, concurrency, stored_bytes,
-	keyspace, since, (SELECT epoch FROM topology)`
+const tenantColumns = `id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second,
+	concurrency, stored_bytes, keyspace, since, (SELECT epoch FROM topology), ` + partitionBy
 
 func scanTenant(r Row) (t coord.Tenant, err error) {
 	var created, updated int64
 	err = r.Scan(&t.ID, &t.ReplicationFactor, &created, &updated,
 		&t.Limits.OperationsPerSecond, &t.Limits.BytesPerSecond, &t.Limits.Concurrency,
-		&t.Limits.StoredBytes, &t.Keyspace, &t.Since, &t.AsOf)
+		&t.Limits.StoredBytes, &t.Keyspace, &t.Since, &t.AsOf, &t.PartitionBy)
 	t.CreatedAt = time.Unix(created, 0).UTC()
 	t.UpdatedAt = time.Unix(updated, 0).UTC()
 	return t, err
@@ -45,9 +55,8 @@ func (s *Store) Tenant(ctx context.Context, id string) (t coord.Tenant, err erro
 
 // CreateTenant implements coord.Metadata. Topology changes and deletions of tenants wait for the creation, so that
 // the tenant gets the current epoch and a keyspace that no tenant had before.
-func (s *Store) CreateTenant(
-	ctx context.Context, id string, replicationFactor int, epoch uint64,
-) (coord.Tenant, error) {
+func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch uint64) (coord.Tenant, error) {
+	id := spec.ID
 	var t coord.Tenant
 	err := s.update(ctx, fmt.Sprintf("create tenant %q", id), func(tx Tx) (err error) {
 		if err := tx.Exec("SELECT epoch FROM topology" + s.dialect.ForShare); err != nil {
@@ -62,12 +71,16 @@ func (s *Store) CreateTenant(
 			`INSERT INTO tenants (id, replication_factor, created_at, updated_at, keyspace, since)
 			SELECT $1, $2, now, now, $3, epoch FROM topology, (SELECT `+
 				s.dialect.seconds()+` AS now) AS clock WHERE true
-			ON CONFLICT (id) DO NOTHING RETURNING `+tenantColumns, id, replicationFactor,
+			ON CONFLICT (id) DO NOTHING RETURNING `+tenantColumns, id, spec.ReplicationFactor,
 			coord.TenantKeyspace(id, generation))
 		if err != nil {
 			return err
 		}
-		return t.CheckEpoch(epoch)
+		if err := t.CheckEpoch(epoch); err != nil || spec.PartitionBy == ring.ByKey {
+			return err
+		}
+		t.PartitionBy = spec.PartitionBy
+		return tx.Exec(setPartitionBy, id, int(spec.PartitionBy))
 	})
 	if err != nil {
 		return coord.Tenant{}, err

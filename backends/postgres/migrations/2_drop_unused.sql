@@ -1,4 +1,4 @@
--- Removes what only releases up to 0.3.0 use.
+-- Removes what only releases up to 0.3.0 use, and adds the tenants' partition rule.
 
 -- Dropping a trigger locks its table. Changes of tenants lock the topology first, and reads of tenants lock it last.
 -- So waiting for either table while holding the other could deadlock. The statement's timeout ends the loop.
@@ -19,3 +19,6 @@ DROP TRIGGER IF EXISTS announce ON tenants;
 DROP FUNCTION IF EXISTS announce_topology(), announce_tenant();
 DROP TABLE IF EXISTS hints, idempotency_records;
 UPDATE backlogs SET hints = 0, size = 0;
+
+-- 0: key, 1: tag, 2: tenant.
+ALTER TABLE tenants ADD COLUMN partition_by INTEGER NOT NULL DEFAULT 0 CHECK (partition_by BETWEEN 0 AND 2);

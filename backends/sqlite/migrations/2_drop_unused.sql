@@ -1,3 +1,6 @@
--- Removes what only releases up to 0.3.0 use.
+-- Removes what only releases up to 0.3.0 use, and adds the tenants' partition rule.
 DROP TABLE IF EXISTS hints;
 UPDATE backlogs SET hints = 0, size = 0;
+
+-- 0: key, 1: tag, 2: tenant.
+ALTER TABLE tenants ADD COLUMN partition_by INTEGER NOT NULL DEFAULT 0 CHECK (partition_by BETWEEN 0 AND 2);

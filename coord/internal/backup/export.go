@@ -185,6 +185,7 @@ func (x *export) read(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, found []cluster.FoundKey, next *coord.Position,
 ) (coord.ExportPage, error) {
 	page := coord.ExportPage{Keyspace: x.Keyspace, After: next, Versions: make([]coord.KeyVersion, 0, len(found))}
+	page.PartitionBy = tenant.PartitionBy
 	size := 0
 	for at := 0; at < len(found); {
 		window := found[at:min(at+x.window, len(found))]

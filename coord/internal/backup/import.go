@@ -10,7 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // Import writes versions from a backup to all replicas of the keys, and returns once a quorum holds each version
@@ -64,7 +63,7 @@ func offer(
 	offers := make([]cluster.Offer, len(versions))
 	peers := make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
 	for i, k := range versions {
-		at := coord.Position{Token: ring.KeyToken(tenant.ID, k.Key), Keyspace: tenant.Keyspace, Key: k.Key}
+		at := coord.Position{Token: tenant.Token(k.Key), Keyspace: tenant.Keyspace, Key: k.Key}
 		offers[i] = cluster.Offer{Position: at, Version: backdated(k.Version), Intent: coord.IntentPropose}
 		var where cluster.Placement
 		v.Place(&where, at.Keyspace, at.Token, tenant.ReplicationFactor)

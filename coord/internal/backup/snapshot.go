@@ -10,7 +10,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // snapshotReader reads a tenant from the snapshots of a cut, with the ring of the cut.
@@ -260,7 +259,7 @@ func (r *snapshotReader) versions(
 
 // copies returns the versions of a key in the snapshots of all replicas that serve the current page.
 func (r *snapshotReader) copies(tenant *coord.Tenant, key string) (copies []coord.Version, err error) {
-	at := coord.Position{Token: ring.KeyToken(tenant.ID, key), Keyspace: tenant.Keyspace, Key: key}
+	at := coord.Position{Token: tenant.Token(key), Keyspace: tenant.Keyspace, Key: key}
 	questions := r.questions(nil, tenant, coord.CallRead, &cluster.FoundKey{Position: at})
 	err = r.ask(questions)
 	for _, q := range questions {

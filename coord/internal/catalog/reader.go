@@ -69,12 +69,9 @@ func (s *state) tenant(id string) (coord.Tenant, error) {
 	for i := range s.topology.Migrations {
 		r = resized(r, &s.topology.Migrations[i])
 	}
-	return coord.Tenant{
-		ID: id, Keyspace: coord.TenantKeyspace(id, r.Generation),
-		ReplicationFactor: r.ReplicationFactor, Limits: r.Limits,
-		CreatedAt: time.Unix(r.CreatedAt, 0).UTC(), UpdatedAt: time.Unix(r.UpdatedAt, 0).UTC(),
-		Since: r.Since, AsOf: s.topology.Epoch,
-	}, nil
+	t := r.Tenant()
+	t.AsOf = s.topology.Epoch
+	return t, nil
 }
 
 // resized returns r with the replication factor that m has given to the tenant. The nodes may have received the

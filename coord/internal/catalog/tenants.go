@@ -154,11 +154,9 @@ func (c *Catalog) KnownTenants() (tenants []coord.TenantRecord) {
 }
 
 // CreateTenant creates a tenant in the store, and replicates the record to a majority of the nodes.
-func (c *Catalog) CreateTenant(
-	ctx context.Context, id string, replicationFactor int, epoch uint64,
-) (t coord.Tenant, err error) {
-	err = c.changeTenant(ctx, id, func() (err error) {
-		t, err = c.fence.CreateTenant(ctx, id, replicationFactor, epoch)
+func (c *Catalog) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch uint64) (t coord.Tenant, err error) {
+	err = c.changeTenant(ctx, spec.ID, func() (err error) {
+		t, err = c.fence.CreateTenant(ctx, spec, epoch)
 		return err
 	})
 	return t, err

@@ -11,7 +11,6 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // MemberScan scans a tenant's keys on so many nodes that every majority of any key's replicas includes a node that
@@ -44,7 +43,7 @@ func (v *View) ScanInBackground(rf int) *MemberScan {
 // OnlyReplicasOf spares the nodes that cannot hold a key, for a scan whose range has no other name.
 func (s *MemberScan) OnlyReplicasOf(t *coord.Tenant, key string) {
 	var where Placement
-	s.View.Place(&where, t.Keyspace, ring.KeyToken(t.ID, key), s.ReplicationFactor)
+	s.View.Place(&where, t.Keyspace, t.Token(key), s.ReplicationFactor)
 	s.Ask = func(p *Peer, ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 		if !where.IsCurrent(p) && !where.isPending(p) {
 			return coord.ScanPage{}, nil

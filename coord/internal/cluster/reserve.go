@@ -63,7 +63,8 @@ func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
 // ranked returns the nodes of a fully replicated cluster, in the order in which a page prefers them.
 func (s *MemberScan) ranked(req *coord.ScanRequest) []*Peer {
 	// Listings are spread over the nodes by their range, as reads are by their key.
-	peers := s.View.Natural(ring.KeyToken(req.Keyspace, req.Prefix+req.Start), s.ReplicationFactor)
+	spread := ring.Partitioner{Tenant: req.Keyspace}.Token(req.Prefix + req.Start)
+	peers := s.View.Natural(spread, s.ReplicationFactor)
 	rankSources(peers)
 	return peers
 }

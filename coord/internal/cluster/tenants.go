@@ -55,19 +55,19 @@ func (t *Tenants) Tenants(ctx context.Context, after string, limit int) ([]coord
 
 // CreateTenant creates a tenant. The error is ErrTenantExists if the id is taken, and
 // ErrInvalidReplicationFactor if there are too few nodes.
-func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor int) (coord.Tenant, error) {
+func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coord.Tenant, error) {
 	for attempt := 1; ; attempt++ {
 		v := t.view.Load()
-		if err := v.CheckReplicationFactor(replicationFactor); err != nil {
+		if err := cmp.Or(v.CheckReplicationFactor(spec.ReplicationFactor), v.checkRule(spec.PartitionBy)); err != nil {
 			if attempt == 1 && t.refreshView(ctx) == nil {
-				continue // Another coordinator may just have founded the cluster.
+				continue // Another coordinator may just have founded or upgraded the cluster.
 			}
 			if s := t.catalog.Stats(); v.Ring.Len() == 0 {
 				err = cmp.Or(s.Fenced, s.NotFounded, err)
 			}
 			return coord.Tenant{}, err
 		}
-		tenant, err := t.catalog.CreateTenant(ctx, id, replicationFactor, v.Topology.Epoch)
+		tenant, err := t.catalog.CreateTenant(ctx, spec, v.Topology.Epoch)
 		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
 			// The topology has changed, perhaps in the number of nodes, so it is reloaded before the next attempt.
 			if err := t.refreshView(ctx); err != nil {
@@ -76,11 +76,11 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 			continue
 		}
 		if err == nil {
-			t.cache.Invalidate(id)
+			t.cache.Invalidate(spec.ID)
 			t.awaitFounding(ctx)
-			if tenant.Keyspace != id {
+			if tenant.Keyspace != spec.ID {
 				// Coordinators may still write to the former tenant, whose deletion may be waiting.
-				err = t.publish(ctx, id, nil)
+				err = t.publish(ctx, spec.ID, nil)
 			}
 		}
 		return tenant, err

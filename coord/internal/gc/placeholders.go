@@ -90,7 +90,7 @@ func (p *Placeholders) drop(ctx context.Context, noted placeholder) error {
 	if v.Migration != nil {
 		return nil
 	}
-	token := ring.KeyToken(tenant.ID, noted.key)
+	token := tenant.Token(noted.key)
 	replicas := v.Natural(token, tenant.ReplicationFactor)
 	if slices.ContainsFunc(replicas, func(peer *cluster.Peer) bool { return peer.Unavailable() != nil }) {
 		return nil

@@ -12,7 +12,8 @@ import (
 func hint(key string, timestamp int64, value []byte) coord.Hint {
 	version := coord.Version{Head: coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "c1"}}, Value: value}
 	return coord.Hint{
-		Node: "n1", Key: key, Token: ring.KeyToken("t", key), Version: version, Since: time.Unix(timestamp, 0),
+		Node: "n1", Key: key, Token: ring.Partitioner{Tenant: "t"}.Token(key),
+		Version: version, Since: time.Unix(timestamp, 0),
 	}
 }
 
@@ -27,7 +28,7 @@ func TestOnlyDroppedHintsNeedARepair(t *testing.T) {
 			t.Errorf("got %+v, want %+v", m.stats, want)
 		}
 		got := m.unstored()["n1"]
-		want := coord.RangeOf(ring.KeyToken("t", fmt.Sprint(fit)))
+		want := coord.RangeOf(ring.Partitioner{Tenant: "t"}.Token(fmt.Sprint(fit)))
 		if len(got) != 1 || got[0] != want {
 			t.Errorf("got the dirty ranges %v, want only %d", got, want)
 		}

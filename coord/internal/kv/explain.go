@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // Explain describes where a key is stored, and in which order the replicas would be asked now. No replica is asked.
@@ -26,7 +25,7 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	level = cmp.Or(level, x.options.DefaultLevel)
 
 	// Rank sorts the replicas as a request would. A replica's Place refers to the order on the ring.
-	token := ring.KeyToken(tenant, key)
+	token := t.Token(key)
 	peers := v.Natural(token, t.ReplicationFactor)
 	ringOrder := slices.Clone(peers)
 	now := x.cluster.Clock.Now()
@@ -37,6 +36,7 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	e := coord.Explanation{
 		Epoch:             v.Topology.Epoch,
 		Token:             token,
+		PartitionBy:       t.PartitionBy,
 		ReplicationFactor: t.ReplicationFactor,
 		Level:             level,
 		HedgeAfter:        cluster.HedgeAfter(peers, protocol.Needed(level, t.ReplicationFactor)),
@@ -75,7 +75,7 @@ func (x *Executor) Trip(tenant, key string) time.Duration {
 	if !ok {
 		return cluster.HedgeAfter(nil, 0)
 	}
-	peers := v.Natural(ring.KeyToken(tenant, key), t.ReplicationFactor)
+	peers := v.Natural(t.Token(key), t.ReplicationFactor)
 	cluster.Rank(peers, x.cluster.Clock.Now(), coord.Quorum, make([]error, len(peers)))
 	return cluster.HedgeAfter(peers, coord.Majority(t.ReplicationFactor))
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // Inspect reads a key from each replica, in the ring's order, and changes and repairs nothing. Inspect waits for all
@@ -22,7 +21,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	if err != nil {
 		return nil, err
 	}
-	position := coord.Position{Token: ring.KeyToken(tenant, key), Keyspace: t.Keyspace, Key: key}
+	position := coord.Position{Token: t.Token(key), Keyspace: t.Keyspace, Key: key}
 	peers := v.Natural(position.Token, t.ReplicationFactor)
 	deadline := time.Now().Add(x.options.ReadTimeout)
 	if callerDeadline, ok := ctx.Deadline(); ok && callerDeadline.Before(deadline) {

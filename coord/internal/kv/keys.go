@@ -87,6 +87,7 @@ func (x *Executor) keys(
 	l.room = min(max(req.Limit, 1), coord.MaxScanPage, l.visitLimit)
 
 	scan := l.firstScan()
+	l.page.PartitionBy = tenant.PartitionBy
 	l.page.Ordered = scan.Order != coord.ByToken
 	if !req.Leases && req.End == req.Prefix+"\x01" { // No key contains NUL, so only the prefix itself is in the range.
 		members.OnlyReplicasOf(tenant, req.Prefix)

@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/panics"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // StartWrite starts to write a value or to delete a key, and returns at once. The waiter receives the response
@@ -137,7 +136,7 @@ func (x *Executor) open(
 	o.key = key
 
 	o.route.keyspace = t.Keyspace
-	o.route.token = ring.KeyToken(t.ID, key)
+	o.route.token = t.Token(key)
 	o.route.level = level
 	respondBy := min(o.callerDeadline, o.deadline)
 	*o.machine.Plan() = protocol.NewReplicaPlan(o.route.keyspace, key, o.route.token, level, respondBy)

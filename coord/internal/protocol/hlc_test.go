@@ -130,7 +130,7 @@ func BenchmarkIssue(b *testing.B) {
 			tokens := make([]ring.Token, keys)
 			for i := range names {
 				names[i] = fmt.Sprintf("key-%07d", i)
-				tokens[i] = ring.KeyToken("default", names[i])
+				tokens[i] = ring.Partitioner{Tenant: "default"}.Token(names[i])
 			}
 			clock := coord.Clock{{ID: "c1", Counter: 5}}
 			b.ReportAllocs()

@@ -116,7 +116,7 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 			updaters: map[*protocol.UpdateRequest]*simRequest{}, owned: make([]bool, maxSimNodes),
 		}
 		k.name = k.tenant + "/" + k.key
-		k.token = ring.KeyToken(k.tenant, k.key)
+		k.token = ring.Partitioner{Tenant: k.tenant}.Token(k.key)
 		k.position = coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
 		if i == 0 && w.leases {
 			k.leased = true

@@ -171,6 +171,6 @@ func (f *cursor) take() { f.continueWith(f.rest[1:]) }
 func (f *cursor) continueWith(rest []*Version) {
 	f.rest = rest
 	if len(rest) > 0 {
-		f.token = ring.KeyToken(f.tenant.ID, rest[0].Key)
+		f.token = ring.Partitioner{Tenant: f.tenant.ID}.Token(rest[0].Key)
 	}
 }

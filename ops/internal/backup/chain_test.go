@@ -33,7 +33,8 @@ func fileAt(t *testing.T, moment int64, created map[string]int64, all ...stored)
 	}
 	slices.Sort(ids)
 	slices.SortFunc(all, func(a, b stored) int {
-		return cmp.Compare(ring.KeyToken(a.tenant, a.key), ring.KeyToken(b.tenant, b.key))
+		return cmp.Compare(ring.Partitioner{Tenant: a.tenant}.Token(a.key),
+			ring.Partitioner{Tenant: b.tenant}.Token(b.key))
 	})
 	var steps []step
 	for _, id := range ids {

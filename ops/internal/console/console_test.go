@@ -534,7 +534,7 @@ func TestRingPictureAgreesWithTheRing(t *testing.T) {
 	count := map[string]int{}
 	const keys = 3000
 	for i := range keys {
-		token := ring.KeyToken("t", fmt.Sprint(i))
+		token := ring.Partitioner{Tenant: "t"}.Token(fmt.Sprint(i))
 		want := r.Nodes()[r.Replicas(nil, token, 1)[0]].ID
 		if got := owner(fraction(token)); got != want {
 			t.Fatalf("token %x is drawn on %s, and lives on %s", uint64(token), got, want)

@@ -92,10 +92,7 @@ func findFull(
 	var tenants []coord.Tenant
 	for _, r := range records {
 		if !r.Deleted && limiter.InForce(r.Limits).StoredBytes != coord.NoLimit {
-			tenants = append(tenants, coord.Tenant{
-				ID: r.ID, Keyspace: coord.TenantKeyspace(r.ID, r.Generation),
-				ReplicationFactor: r.ReplicationFactor, Limits: r.Limits,
-			})
+			tenants = append(tenants, r.Tenant())
 		}
 	}
 

@@ -40,7 +40,7 @@ func TestIncrementalBackupAndRestore(t *testing.T) {
 		expect(c, "a backup after a migration is incremental", takeBackup(c, third).Incremental, false)
 
 		c.Must(e.Tenants.DeleteTenant(ctx, cluster.Tenant))
-		_, err := e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
+		_, err := e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3})
 		c.Must(err)
 		c.Put("k2", "newer")
 		result, err := third.Restore(ctx, e, cluster.Tenant)
@@ -80,7 +80,7 @@ func giveVersion(c *cluster.Cluster, key, value string, timestamp int64, nodes .
 	}
 	for _, n := range nodes {
 		callDirectly(c, n, coord.CallApply, coord.Position{
-			Token: ring.KeyToken(cluster.Tenant, key), Keyspace: cluster.Tenant, Key: key,
+			Token: plainToken(cluster.Tenant, key), Keyspace: cluster.Tenant, Key: key,
 		}, v)
 	}
 }
@@ -202,7 +202,7 @@ func TestBackupCoversTheRing(t *testing.T) { backupCoversTheRing.run(t) }
 
 func TestBackupPassesATenantWithoutReplicas(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
-		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "single", 1)
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "single", ReplicationFactor: 1})
 		c.Must(err)
 		c.Put("k", "v")
 		c.Node("n1").Crash()
@@ -359,7 +359,7 @@ func TestChainEndsWithAPlaceholderThatOneNodeHasPinned(t *testing.T) {
 		giveVersion(c, "k", "undecided", time.Now().UnixNano(), c.Node("n1"))
 		full := takeBackup(c, nil)
 
-		key := coord.Position{Token: ring.KeyToken(cluster.Tenant, "k"), Keyspace: cluster.Tenant, Key: "k"}
+		key := coord.Position{Token: plainToken(cluster.Tenant, "k"), Keyspace: cluster.Tenant, Key: "k"}
 		placeholder := coord.Head{
 			Timestamp: time.Now().UnixNano(), Writer: coord.Writer{ID: "elsewhere", Incarnation: 1},
 			Tombstone: true, History: new(coord.Head).Repeated(),
@@ -479,7 +479,7 @@ func TestSalvagePassesDamagedBlocks(t *testing.T) {
 		c.Must(err)
 		expect(c, "missing nodes", missing, "n1 n2 n3")
 		for _, key := range keys {
-			near := (ring.KeyToken(cluster.Tenant, key)^ring.KeyToken(cluster.Tenant, keys[0]))>>52 == 0
+			near := (plainToken(cluster.Tenant, key)^plainToken(cluster.Tenant, keys[0]))>>52 == 0
 			expect(c, key+" is exported", values[key] == "v", !near && key != keys[1])
 		}
 	}}.run(t)
@@ -619,7 +619,7 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 
 		backup, err := cluster.TakeBackup(ctx, e, nil)
 		c.Must(err)
-		_, err = e.Tenants.CreateTenant(ctx, "copy", 3)
+		_, err = e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: "copy", ReplicationFactor: 3})
 		c.Must(err)
 		_, err = backup.Restore(ctx, e, "copy")
 		c.Must(err)
@@ -630,3 +630,6 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 		}
 	}}.run(t)
 }
+
+// plainToken returns the token of a key whose tenant has no partitions.
+func plainToken(tenant, key string) ring.Token { return ring.Partitioner{Tenant: tenant}.Token(key) }

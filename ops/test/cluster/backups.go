@@ -78,7 +78,8 @@ func (b *Backup) Export(ctx context.Context, e *engine.Coordinator, limit int) e
 			b.Exported++
 			limit--
 			if limit == 0 {
-				b.next.After = &coord.Position{Token: ring.KeyToken(Tenant, k.Key), Keyspace: page.Keyspace, Key: k.Key}
+				token := ring.Partitioner{Tenant: Tenant, Rule: page.PartitionBy}.Token(k.Key)
+				b.next.After = &coord.Position{Token: token, Keyspace: page.Keyspace, Key: k.Key}
 				return errInterrupted
 			}
 		}
@@ -225,7 +226,7 @@ func (c *Cluster) checkBackup(b *Backup) error {
 
 // CheckRestore restores a backup into a new tenant, which must then have exactly the backup's values.
 func (c *Cluster) CheckRestore(b *Backup, tenant string) {
-	_, err := c.Engine().Tenants.CreateTenant(c.ctx, tenant, 1)
+	_, err := c.Engine().Tenants.CreateTenant(c.ctx, coord.TenantSpec{ID: tenant, ReplicationFactor: 1})
 	c.Must(err)
 	_, err = b.Restore(c.ctx, c.Engine(), tenant)
 	c.Must(err)

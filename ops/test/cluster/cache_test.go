@@ -79,7 +79,7 @@ func TestBulkWorkNeedsNoReads(t *testing.T) {
 		expect(c, "calls to n1", lookups(n1)-before, 0)
 
 		c.Refresh()
-		_, err = c.Engine().Tenants.CreateTenant(c.Context(), "copy", 3)
+		_, err = c.Engine().Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "copy", ReplicationFactor: 3})
 		c.Must(err)
 		for _, want := range []coord.ImportResult{{Written: keys}, {Kept: keys}} {
 			before = lookups(n1)

@@ -41,7 +41,8 @@ func getFrom(c *cluster.Cluster, tenant string) string {
 }
 
 func createTenant(c *cluster.Cluster, id string, replicationFactor int) {
-	_, err := c.Engine().Tenants.CreateTenant(c.Context(), id, replicationFactor)
+	_, err := c.Engine().Tenants.CreateTenant(c.Context(),
+		coord.TenantSpec{ID: id, ReplicationFactor: replicationFactor})
 	c.Must(err)
 	putInto(c, id, "v")
 }
@@ -137,7 +138,7 @@ func TestRecoverFillsAnEmptyStore(t *testing.T) {
 		// A node from the configuration starts another cluster.
 		_, err = e.Members.RegisterNode(c.Context(), n1.Registration())
 		c.Must(err)
-		_, err = e.Tenants.CreateTenant(c.Context(), cluster.Tenant, 1)
+		_, err = e.Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 1})
 		expectError(c, "create a tenant on the nodes of another cluster", err, coord.ErrNoQuorum)
 
 		awaitFounding(c)
@@ -168,7 +169,7 @@ func TestChangesWaitForAMajority(t *testing.T) {
 			c.Node("n2").Crash()
 			c.Node("n3").Start()
 		})
-		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "shop", 1)
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 1})
 		expectError(c, "create a tenant", err, coord.ErrNoQuorum)
 		n4 := c.NewNode()
 		epoch := c.Topology().Epoch
@@ -198,7 +199,7 @@ func TestDivergedCatalogRejectsChanges(t *testing.T) {
 				c.Must(err)
 			}
 		})
-		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "shop", 3)
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "shop", ReplicationFactor: 3})
 		expectError(c, "create a tenant", err, coord.ErrDiverged)
 		expect(c, "the status names the way out",
 			strings.Contains(fmt.Sprint(c.Engine().Status(c.Context()).Catalog.Diverged), "coordinator recover"), true)
@@ -222,7 +223,7 @@ var unrecordedKeyspaceIsKept = scenario{cluster.Config{}, func(c *cluster.Cluste
 			n.Store().Do(&coord.Call{
 				Kind: coord.CallApply, Intent: coord.IntentRepair, Caller: done, Keyspace: "shop",
 				Key:     item.Position.Key,
-				Token:   ring.KeyToken("shop", item.Position.Key),
+				Token:   plainToken("shop", item.Position.Key),
 				Version: coord.Version{Head: item.Head, Value: []byte("v")},
 			})
 			<-done
@@ -406,7 +407,7 @@ func startsFromTheNodes(reach cluster.Reach, seeded bool) scenario {
 		expect(c, "tenants", fmt.Sprint(listed), fmt.Sprint(stored))
 		ctx, cancel := context.WithTimeout(c.Context(), 5*time.Second)
 		defer cancel()
-		_, err = e.Tenants.CreateTenant(ctx, "other", 3)
+		_, err = e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: "other", ReplicationFactor: 3})
 		expectError(c, "create a tenant", err, coord.ErrMetadataUnavailable)
 		c.Heal()
 		createTenant(c, "other", 3)
@@ -472,7 +473,7 @@ func TestCoordinatorWithoutStoreFollowsChanges(t *testing.T) {
 		createTenant(c, "deleted", 3)
 		keys := c.Fill("k", 10, "v")
 		c1.Metadata.Set(cluster.Silent)
-		_, err := e2.Tenants.CreateTenant(c.Context(), "new", 3)
+		_, err := e2.Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "new", ReplicationFactor: 3})
 		c.Must(err)
 		putInto(c, "new", "v")
 		c.Must(e2.Tenants.DeleteTenant(c.Context(), "deleted"))
@@ -625,7 +626,7 @@ func (readOnly) AcquireLease(context.Context, string, string, time.Duration) (bo
 	return false, errReadOnly
 }
 
-func (readOnly) CreateTenant(context.Context, string, int, uint64) (coord.Tenant, error) {
+func (readOnly) CreateTenant(context.Context, coord.TenantSpec, uint64) (coord.Tenant, error) {
 	return coord.Tenant{}, errReadOnly
 }
 
@@ -647,7 +648,7 @@ func TestReadOnlyStoreCountsAsDown(t *testing.T) {
 		expect(c, "a new tenant", getFrom(c, "new"), "v")
 		expect(c, "a deleted tenant is gone", strings.Contains(getFrom(c, "deleted"), "tenant not found"), true)
 		expect(c, "value", c.Get("k0"), "v")
-		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "other", 3)
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "other", ReplicationFactor: 3})
 		expectError(c, "create a tenant", err, coord.ErrMetadataUnavailable)
 		_, err = c.Engine().Members.AddNode(c.Context(), c.NewNode().Registration())
 		expectError(c, "add a node", err, coord.ErrMetadataUnavailable)

@@ -22,6 +22,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // Tenant is the tenant that every cluster starts with, and that workloads use.
@@ -47,6 +48,8 @@ type Config struct {
 	VirtualNodes      int // of each node; default 4
 	Coordinators      int // that Run starts, named c1, c2, ...; default 2
 	ReplicationFactor int // of Tenant; default 3
+	// PartitionBy is the partition rule of Tenant. Only the default works with BeforeUpgrade.
+	PartitionBy ring.PartitionRule
 	// MemoryBytes is the memory of each node; default: the least possible.
 	MemoryBytes int64
 	// KeyCacheBytes is the size of each node's cache of keys; default: enough for every test.
@@ -201,12 +204,20 @@ func (c *Cluster) open(dir string) {
 	}
 }
 
+// Token returns the token of a key of Tenant.
+func (c *Cluster) Token(key string) ring.Token {
+	return ring.Partitioner{Tenant: Tenant, Rule: c.config.PartitionBy}.Token(key)
+}
+
 // Bootstrap makes all storage nodes members, and creates Tenant. It needs a coordinator.
 func (c *Cluster) Bootstrap() {
 	for _, n := range c.Nodes() {
 		c.Await(c.Add(n))
 	}
-	_, err := c.Engine().Tenants.CreateTenant(c.ctx, Tenant, c.config.ReplicationFactor)
+	spec := coord.TenantSpec{
+		ID: Tenant, ReplicationFactor: c.config.ReplicationFactor, PartitionBy: c.config.PartitionBy,
+	}
+	_, err := c.Engine().Tenants.CreateTenant(c.ctx, spec)
 	c.Must(err)
 	c.Refresh()
 	// Requests need the first heartbeats, and the first generations of the disks.

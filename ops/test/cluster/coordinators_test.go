@@ -41,7 +41,8 @@ func TestRecreatedTenantReplacesTheOldOneEverywhere(t *testing.T) {
 		there := c.Coordinators[1].Engine().Tenants
 		for range 3 {
 			c.Must(c.Engine().Cluster.Catalog().DeleteTenant(ctx, cluster.Tenant)) // Nobody waits for this deletion.
-			created, err := c.Engine().Tenants.CreateTenant(ctx, cluster.Tenant, 3)
+			created, err := c.Engine().Tenants.CreateTenant(ctx,
+				coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3})
 			c.Must(err)
 			cached, err := there.Cached(ctx, cluster.Tenant, 0)
 			c.Must(err)

@@ -362,7 +362,7 @@ func nodeState(c *cluster.Cluster, n *cluster.Node) (state coord.NodeState) {
 // unreadableKeys returns the keys that a node fails to read.
 func unreadableKeys(c *cluster.Cluster, n *cluster.Node, values map[string]string) (keys []string) {
 	for key := range values {
-		token := ring.KeyToken(cluster.Tenant, key)
+		token := plainToken(cluster.Tenant, key)
 		_, err := n.Store().Scan(c.Context(), coord.ScanRequest{Span: ring.Span{First: token, Last: token}, Limit: 1})
 		if errors.Is(err, coord.ErrCorrupt) {
 			keys = append(keys, key)
@@ -500,7 +500,7 @@ func TestDamageDoesNotStopARebuildForGood(t *testing.T) {
 				c.AwaitHealthy()
 				if rf == 2 { // no replica is left of the damaged range
 					maps.DeleteFunc(values, func(key, _ string) bool {
-						return who.Damaged[0].Contains(ring.KeyToken(cluster.Tenant, key))
+						return who.Damaged[0].Contains(plainToken(cluster.Tenant, key))
 					})
 				}
 				expectAll(c, values)

@@ -45,7 +45,7 @@ func (s secrets) found(c *cluster.Cluster) (found string) {
 // killValues lets values die in every way. n3 misses some deletions, loses their hints, and is left down.
 func killValues(c *cluster.Cluster) secrets {
 	dead := secrets{}
-	_, err := c.Engine().Tenants.CreateTenant(c.Context(), "leaves", 3)
+	_, err := c.Engine().Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "leaves", ReplicationFactor: 3})
 	c.Must(err)
 	dead.write(c, "leaves", "k", 0)
 	dead.write(c, cluster.Tenant, "expired", time.Second)

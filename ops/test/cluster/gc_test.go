@@ -133,7 +133,7 @@ func TestDeletedTenantIsPurged(t *testing.T) {
 		c.Must(e.Tenants.DeleteTenant(ctx, cluster.Tenant))
 		_, err := readKey(c, "k0")
 		expectError(c, "read of a deleted tenant", err, coord.ErrTenantNotFound)
-		_, err = e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
+		_, err = e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3})
 		c.Must(err)
 		expect(c, "key of the former tenant", c.Get("k0"), "")
 		awaitEmpty(c, c.Node("n1"), c.Node("n2"))

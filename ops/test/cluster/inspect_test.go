@@ -62,7 +62,7 @@ func TestTenantSizesAndLimits(t *testing.T) {
 		tenant, err := c.Coordinators[1].Engine().Tenants.Tenant(ctx, cluster.Tenant)
 		c.Must(err)
 		expect(c, "limit at the other coordinator", tenant.Limits.Concurrency, 7)
-		_, err = e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
+		_, err = e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3})
 		expectError(c, "second creation", err, coord.ErrTenantExists)
 	}}.run(t)
 }

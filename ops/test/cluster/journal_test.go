@@ -39,7 +39,7 @@ func loadKeys(c *cluster.Cluster, first, end, size int, nodes ...*cluster.Node) 
 			load.Add(1)
 			n.Store().Do(&coord.Call{
 				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: cluster.Tenant, Key: key,
-				Token: ring.KeyToken(cluster.Tenant, key), Version: coord.Version{Head: head, Value: value},
+				Token: plainToken(cluster.Tenant, key), Version: coord.Version{Head: head, Value: value},
 				Caller: load,
 			})
 		}
@@ -100,7 +100,7 @@ func TestBackupsAndRepairsReadWhatHasChanged(t *testing.T) {
 		readsAtMost("a repair of dirty ranges", 15, func() {
 			var dirty []uint16
 			for i := range keys / 100 {
-				dirty = append(dirty, coord.RangeOf(ring.KeyToken(cluster.Tenant, fmt.Sprint("loaded", i))))
+				dirty = append(dirty, coord.RangeOf(plainToken(cluster.Tenant, fmt.Sprint("loaded", i))))
 			}
 			slices.Sort(dirty)
 			c.Must(c.Metadata.MarkDirty(c.Context(), "n3", slices.Compact(dirty)))

@@ -116,7 +116,8 @@ func (p *listedPage) check(exists map[string]bool) error {
 		}
 	}
 	position := func(key string) coord.Position {
-		return coord.Position{Token: ring.KeyToken(Tenant, key), Keyspace: Tenant, Key: key}
+		token := ring.Partitioner{Tenant: Tenant, Rule: p.PartitionBy}.Token(key)
+		return coord.Position{Token: token, Keyspace: Tenant, Key: key}
 	}
 	covers := func(key string) bool {
 		return strings.HasPrefix(key, req.Prefix) && key >= req.Start && (req.End == "" || key < req.End) &&

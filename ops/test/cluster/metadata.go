@@ -117,7 +117,7 @@ func Tenants() Workload {
 		c.Client(4*time.Second, func() {
 			id := c.uniqueID()
 			c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-				_, err := e.Tenants.CreateTenant(ctx, id, 3)
+				_, err := e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: id, ReplicationFactor: 3})
 				return err
 			})
 			if c.send(false, func(ctx context.Context, e *engine.Coordinator) error {

@@ -48,7 +48,8 @@ func copiesIn(c *cluster.Cluster, keyspace string) (count int) {
 // fillTenants creates the tenants rf1, rf2 and rf3 with those replication factors, and 20 keys each.
 func fillTenants(c *cluster.Cluster) {
 	for factor := 1; factor <= 3; factor++ {
-		tenant, err := c.Engine().Tenants.CreateTenant(c.Context(), fmt.Sprint("rf", factor), factor)
+		tenant, err := c.Engine().Tenants.CreateTenant(c.Context(),
+			coord.TenantSpec{ID: fmt.Sprint("rf", factor), ReplicationFactor: factor})
 		c.Must(err)
 		for i := range 20 {
 			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{

@@ -73,11 +73,9 @@ func (l metadataLink) Tenant(ctx context.Context, id string) (coord.Tenant, erro
 	})
 }
 
-func (l metadataLink) CreateTenant(
-	ctx context.Context, id string, replicationFactor int, epoch uint64,
-) (coord.Tenant, error) {
+func (l metadataLink) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch uint64) (coord.Tenant, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) (coord.Tenant, error) {
-		return l.store.CreateTenant(ctx, id, replicationFactor, epoch)
+		return l.store.CreateTenant(ctx, spec, epoch)
 	})
 }
 

@@ -46,7 +46,7 @@ type Tenants interface {
 	Tenant(ctx context.Context, id string) (coord.Tenant, error)
 	// Tenants returns at most limit tenants with ids greater than after, ordered by id.
 	Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
-	CreateTenant(ctx context.Context, id string, replicationFactor int) (coord.Tenant, error)
+	CreateTenant(ctx context.Context, spec coord.TenantSpec) (coord.Tenant, error)
 	DeleteTenant(ctx context.Context, id string) error
 	SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error)
 }

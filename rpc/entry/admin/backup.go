@@ -123,7 +123,8 @@ func sendParts(tenant string, page coord.ExportPage, send func(*pb.ExportVersion
 		bytes := len(v.Key) + len(v.Version.Value)
 		if i > 0 && (size+bytes > exportBytes || len(m.Versions) == entry.MaxBatchItems) {
 			last := page.Versions[i-1].Key
-			next := &coord.Position{Token: ring.KeyToken(tenant, last), Keyspace: page.Keyspace, Key: last}
+			token := ring.Partitioner{Tenant: tenant, Rule: page.PartitionBy}.Token(last)
+			next := &coord.Position{Token: token, Keyspace: page.Keyspace, Key: last}
 			m.ResumeToken = pagetoken.ForExport(page.Keyspace, next)
 			if err := send(m); err != nil {
 				return err

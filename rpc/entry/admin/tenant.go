@@ -3,10 +3,12 @@ package admin
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/guard"
+	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -23,7 +25,13 @@ func (s *Service) CreateTenant(ctx context.Context, req *pb.CreateTenantRequest)
 	if err := cmp.Or(check.Tenant(req.TenantId), check.ReplicationFactor("replication_factor", factor)); err != nil {
 		return nil, err
 	}
-	tenant, err := s.Engine().Tenants.CreateTenant(ctx, req.TenantId, int(factor))
+	rule, err := ring.ParsePartitionRule(req.PartitionBy)
+	if err != nil {
+		return nil, fmt.Errorf("%w: partition_by: %w", coord.ErrInvalidRequest, err)
+	}
+
+	spec := coord.TenantSpec{ID: req.TenantId, ReplicationFactor: int(factor), PartitionBy: rule}
+	tenant, err := s.Engine().Tenants.CreateTenant(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -31,6 +39,7 @@ func (s *Service) CreateTenant(ctx context.Context, req *pb.CreateTenantRequest)
 		Success:           true,
 		TenantId:          tenant.ID,
 		ReplicationFactor: int32(tenant.ReplicationFactor),
+		PartitionBy:       tenant.PartitionBy.String(),
 		CreatedAt:         tenant.CreatedAt.Unix(),
 	}, nil
 }
@@ -71,6 +80,7 @@ func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 		Success:           true,
 		TenantId:          t.ID,
 		ReplicationFactor: int32(t.ReplicationFactor),
+		PartitionBy:       t.PartitionBy.String(),
 		CreatedAt:         t.CreatedAt.Unix(),
 		UpdatedAt:         t.UpdatedAt.Unix(),
 		Keyspace:          t.Keyspace,

@@ -190,7 +190,7 @@ func (r *Range) Check() (request coord.KeysRequest, err error) {
 	if err != nil || r.After == "" {
 		return request, err
 	}
-	first := cursorAt(&request, true, r.After)
+	first := cursorAt(&request, &coord.KeysPage{Ordered: true}, r.After)
 	first.PastFolder = !r.Reverse // The name of a folder is below the keys in the folder.
 	request.After = cmp.Or(request.After, first)
 	if request.After.Order != first.Order || first.Order.Compare(request.After.Position, first.Position) < 0 {

@@ -38,7 +38,7 @@ func (*tenant) list(_ context.Context, r coord.KeysRequest) (coord.KeysPage, err
 	n := min(r.Limit, len(keys), 4)
 	page := coord.KeysPage{Keys: keys[:n], Types: make([]coord.ValueType, n), Ordered: true}
 	if n < len(keys) {
-		page.Next = cursorAt(&r, true, keys[n-1])
+		page.Next = cursorAt(&r, &page, keys[n-1])
 	}
 	return page, nil
 }

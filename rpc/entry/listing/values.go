@@ -76,7 +76,9 @@ func (l *Lister) complete(ctx context.Context, r *coord.KeysRequest, listed coor
 		return coord.KeysPage{}, err
 	}
 	values := knownValues(r, &listed)
-	page := coord.KeysPage{Ordered: listed.Ordered, Next: listed.Next, Prefixes: listed.Prefixes}
+	page := coord.KeysPage{
+		Ordered: listed.Ordered, Next: listed.Next, Prefixes: listed.Prefixes, PartitionBy: listed.PartitionBy,
+	}
 	late := time.Now().Add(time.Until(limit.Within(ctx, l.Timeout)) / 2)
 	room := maxPageBytes
 	largest := 1
@@ -96,7 +98,7 @@ func (l *Lister) complete(ctx context.Context, r *coord.KeysRequest, listed coor
 		case v != nil && errors.Is(v.err, coord.ErrKeyNotFound):
 			continue
 		case i > 0 && (v == nil || v.err != nil || len(key)+len(v.Value) > room):
-			page.Next = cursorAt(r, listed.Ordered, listed.Keys[i-1])
+			page.Next = cursorAt(r, &listed, listed.Keys[i-1])
 			page.Prefixes = slices.DeleteFunc(page.Prefixes, func(folder string) bool {
 				return page.Next.Order.Compare(coord.Position{Key: folder}, page.Next.Position) > 0
 			})
@@ -144,12 +146,13 @@ func (l *Lister) readValues(
 	return func() { account.Hold(-int(held.Load())) }
 }
 
-// cursorAt returns the cursor that continues a listing after a key.
-func cursorAt(r *coord.KeysRequest, ordered bool, key string) *coord.Cursor {
-	at := &coord.Cursor{Position: coord.Position{Token: ring.KeyToken(r.Tenant, key), Keyspace: r.Tenant, Key: key}}
+// cursorAt returns the cursor that continues a listing after a key of a page.
+func cursorAt(r *coord.KeysRequest, page *coord.KeysPage, key string) *coord.Cursor {
+	token := ring.Partitioner{Tenant: r.Tenant, Rule: page.PartitionBy}.Token(key)
+	at := &coord.Cursor{Position: coord.Position{Token: token, Keyspace: r.Tenant, Key: key}}
 	if r.Reverse {
 		at.Order = coord.ByNameReversed
-	} else if ordered {
+	} else if page.Ordered {
 		at.Order = coord.ByName
 	}
 	return at

@@ -2792,6 +2792,7 @@ type TenantRecord struct {
 	BytesPerSecond      int64                  `protobuf:"zigzag64,9,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	Concurrency         int64                  `protobuf:"zigzag64,10,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
 	StoredBytes         int64                  `protobuf:"zigzag64,11,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
+	PartitionBy         uint32                 `protobuf:"varint,12,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // 0: key, 1: tag, 2: tenant; always 0 before cluster version 4
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -2899,6 +2900,13 @@ func (x *TenantRecord) GetConcurrency() int64 {
 func (x *TenantRecord) GetStoredBytes() int64 {
 	if x != nil {
 		return x.StoredBytes
+	}
+	return 0
+}
+
+func (x *TenantRecord) GetPartitionBy() uint32 {
+	if x != nil {
+		return x.PartitionBy
 	}
 	return 0
 }
@@ -4962,7 +4970,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x12\n" +
-	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\xfe\x02\n" +
+	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\xa1\x03\n" +
 	"\fTenantRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
@@ -4979,7 +4987,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x10bytes_per_second\x18\t \x01(\x12R\x0ebytesPerSecond\x12 \n" +
 	"\vconcurrency\x18\n" +
 	" \x01(\x12R\vconcurrency\x12!\n" +
-	"\fstored_bytes\x18\v \x01(\x12R\vstoredBytes\"\xb2\x02\n" +
+	"\fstored_bytes\x18\v \x01(\x12R\vstoredBytes\x12!\n" +
+	"\fpartition_by\x18\f \x01(\rR\vpartitionBy\"\xb2\x02\n" +
 	"\x0eCatalogRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x126\n" +

@@ -2522,6 +2522,11 @@ func (m *TenantRecord) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.PartitionBy != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PartitionBy))
+		i--
+		dAtA[i] = 0x60
+	}
 	if m.StoredBytes != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64((uint64(m.StoredBytes)<<1)^uint64((m.StoredBytes>>63))))
 		i--
@@ -5375,6 +5380,9 @@ func (m *TenantRecord) SizeVT() (n int) {
 	}
 	if m.StoredBytes != 0 {
 		n += 1 + protohelpers.SizeOfZigzag(uint64(m.StoredBytes))
+	}
+	if m.PartitionBy != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.PartitionBy))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -12698,6 +12706,25 @@ func (m *TenantRecord) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			v = (v >> 1) ^ uint64((int64(v&1)<<63)>>63)
 			m.StoredBytes = int64(v)
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PartitionBy", wireType)
+			}
+			m.PartitionBy = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PartitionBy |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

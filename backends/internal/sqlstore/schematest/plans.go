@@ -143,7 +143,7 @@ func RunPlans(t *testing.T, d Database, rows int, metadata coord.Metadata, hints
 		Call{"Tenant", middle}, Call{"Tenants", middle, page}, Call{"TenantRecords", middle, page},
 		Call{"ChangedRecords", coord.ChangeMark{}},
 		Call{"SetTenantLimits", middle, coord.LimitsChange{}},
-		Call{"CreateTenant", "new", 3, 0}, Call{"DeleteTenant", "new"},
+		Call{"CreateTenant", coord.TenantSpec{ID: "new", ReplicationFactor: 3}, 0}, Call{"DeleteTenant", "new"},
 		Call{"Revoke", coord.Revocation{Subject: "new", Before: 1}},
 		Call{"DeletedKeyspaces", middle, page}, Call{"ForgetKeyspace", middle},
 		Call{"NewerTopology", 0}, Call{"SetTopology", coord.TopologyStep{Next: next}},

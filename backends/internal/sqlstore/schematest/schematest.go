@@ -57,7 +57,8 @@ func Run(t *testing.T, database func(*testing.T) Build) {
 			f := fixture{T: t, build: database(t)}
 			f.store, f.db = f.open()
 			f.must(f.raise(f.store, current))
-			_, err := f.store.CreateTenant(t.Context(), "shop", 3, current.FirstEpoch()+1)
+			_, err := f.store.CreateTenant(t.Context(),
+				coord.TenantSpec{ID: "shop", ReplicationFactor: 3}, current.FirstEpoch()+1)
 			f.must(err)
 			test(f)
 		})
@@ -139,7 +140,8 @@ func rollback(f fixture) {
 	f.want(renamed, false)
 	older, _ := f.open()
 	for i, store := range []coord.Metadata{f.store, older, newer} {
-		_, err := store.CreateTenant(f.Context(), fmt.Sprint("t", i), 3, current.FirstEpoch()+1)
+		_, err := store.CreateTenant(f.Context(),
+			coord.TenantSpec{ID: fmt.Sprint("t", i), ReplicationFactor: 3}, current.FirstEpoch()+1)
 		f.must(errors.Join(err, f.raise(store, current)))
 	}
 	f.want(renamed, false)

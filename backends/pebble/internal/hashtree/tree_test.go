@@ -93,7 +93,7 @@ func (m *model) write(keys int) {
 	var changes []Change
 	for range keys {
 		p := coord.Position{Keyspace: fmt.Sprint("s", m.rng.IntN(4)), Key: fmt.Sprint("k", m.rng.IntN(300))}
-		p.Token = ring.KeyToken(p.Keyspace, p.Key)
+		p.Token = ring.Partitioner{Tenant: p.Keyspace}.Token(p.Key)
 		before := m.all[p]
 		m.all[p] = head(1 + m.rng.Int64N(1<<40))
 		if m.rng.IntN(3) == 0 {

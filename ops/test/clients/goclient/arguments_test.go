@@ -85,7 +85,7 @@ func TestAbsentZeroAndEmptyArguments(t *testing.T) {
 	decodeStrictly(t, string(text), &table)
 
 	// The table also says which tenant a client without one uses.
-	_, err = coordinators[0].Tenants.CreateTenant(t.Context(), "default", 3)
+	_, err = coordinators[0].Tenants.CreateTenant(t.Context(), coord.TenantSpec{ID: "default", ReplicationFactor: 3})
 	if err != nil && !errors.Is(err, coord.ErrTenantExists) {
 		t.Fatal(err)
 	}

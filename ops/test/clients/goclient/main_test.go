@@ -99,7 +99,8 @@ func (shared) Close() error { return nil }
 func newTenant(tb testing.TB) string {
 	tb.Helper()
 	id := fmt.Sprint("tenant-", tenants.Add(1))
-	if _, err := coordinators[0].Tenants.CreateTenant(tb.Context(), id, 3); err != nil {
+	if _, err := coordinators[0].Tenants.CreateTenant(tb.Context(),
+		coord.TenantSpec{ID: id, ReplicationFactor: 3}); err != nil {
 		tb.Fatal(err)
 	}
 	return id

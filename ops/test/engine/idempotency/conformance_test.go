@@ -21,7 +21,8 @@ func TestClusterStoreConforms(t *testing.T) {
 			c.AddCoordinator(nil)
 			c.Bootstrap()
 			for _, tenant := range []string{"a", "ab", "a:b"} {
-				_, err := c.Engine().Tenants.CreateTenant(c.Context(), tenant, 3)
+				_, err := c.Engine().Tenants.CreateTenant(c.Context(),
+					coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
 				c.Must(err)
 			}
 			return c.Engine().Records, time.Sleep

@@ -109,7 +109,7 @@ var recoveryScenarios = []scenario{
 		e := w.a.Engine()
 		_, err := w.a.transact(afterCheck(transfer(), func() {
 			w.Must(e.Tenants.DeleteTenant(w.Context(), cluster.Tenant))
-			_, err := e.Tenants.CreateTenant(w.Context(), cluster.Tenant, 3)
+			_, err := e.Tenants.CreateTenant(w.Context(), coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3})
 			w.Must(err)
 		}))
 		w.expectFailure("the transfer", err, coord.ErrTenantNotFound, coord.NotApplied)

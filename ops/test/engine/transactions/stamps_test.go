@@ -107,7 +107,7 @@ var stampScenarios = []scenario{
 		w.expectNoStampedKeys(w.Nodes()...)
 	}},
 	{withStamps + "a tenant without a quorum does not keep a new process from offering its time", nil, func(w *world) {
-		_, err := w.a.Engine().Tenants.CreateTenant(w.Context(), "single", 1)
+		_, err := w.a.Engine().Tenants.CreateTenant(w.Context(), coord.TenantSpec{ID: "single", ReplicationFactor: 1})
 		w.Must(err)
 		w.firstAttempts()
 		time.Sleep(15 * time.Second)

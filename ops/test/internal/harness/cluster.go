@@ -231,7 +231,8 @@ func (c *Cluster) Converged(keys ...string) error {
 		for k, key := range keys {
 			done := make(answer, 1)
 			node.Do(&coord.Call{
-				Kind: coord.CallHead, Keyspace: "default", Key: key, Token: ring.KeyToken("default", key),
+				Kind: coord.CallHead, Keyspace: "default", Key: key,
+				Token:    ring.Partitioner{Tenant: "default"}.Token(key),
 				Deadline: time.Now().Add(time.Second), Caller: done,
 			})
 			switch call := <-done; {

@@ -112,7 +112,7 @@ func wantDirtyRange(t *testing.T, s *stores) {
 	metadata := s.openMetadata(t)
 	defer metadata.Close()
 	dirty := must.Value(metadata.DirtyRanges(t.Context(), "storage-3"))(t)
-	if !slices.Contains(dirty, coord.RangeOf(ring.KeyToken(tenant, hinted))) {
+	if !slices.Contains(dirty, coord.RangeOf(plainToken(tenant, hinted))) {
 		t.Errorf("the dirty ranges are %v", dirty)
 	}
 }
@@ -210,7 +210,7 @@ func TestDataDirectory(t *testing.T) {
 		done := make(caller, 1)
 		call := &coord.Call{
 			Kind: coord.CallPrepare, Intent: coord.IntentPropose, Keyspace: tenant, Key: "new",
-			Token: ring.KeyToken(tenant, "new"), Caller: done,
+			Token: plainToken(tenant, "new"), Caller: done,
 		}
 		call.Version.Timestamp = heads[locked].Timestamp - 1
 		call.Version.Writer = heads[locked].Writer
@@ -267,3 +267,6 @@ func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
 		}
 	})
 }
+
+// plainToken returns the token of a key whose tenant has no partitions.
+func plainToken(tenant, key string) ring.Token { return ring.Partitioner{Tenant: tenant}.Token(key) }

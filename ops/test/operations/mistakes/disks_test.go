@@ -167,7 +167,7 @@ func TestReplacementWithoutItsNewDiskBlocksNothing(t *testing.T) {
 func TestStatusNamesTenantsThatLostData(t *testing.T) {
 	runFilled(t, cluster.Config{}, func(f filled) {
 		create := func(id string, factor int) {
-			_, err := f.Engine().Tenants.CreateTenant(f.Context(), id, factor)
+			_, err := f.Engine().Tenants.CreateTenant(f.Context(), coord.TenantSpec{ID: id, ReplicationFactor: factor})
 			f.Must(err)
 		}
 		create("single", 1)

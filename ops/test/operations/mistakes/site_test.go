@@ -77,7 +77,7 @@ func (s site) anotherCluster() []cluster.Setup {
 // wantChanges waits until a coordinator has created a tenant, and written to all of its replicas.
 func (s site) wantChanges(co *cluster.Coordinator, tenant string) {
 	s.Eventually(co.ID+" is healthy", func() error {
-		_, err := co.Engine().Tenants.CreateTenant(s.Context(), tenant, 3)
+		_, err := co.Engine().Tenants.CreateTenant(s.Context(), coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
 		if err == nil || errors.Is(err, coord.ErrTenantExists) {
 			_, err = co.Engine().KV.Write(s.Context(), coord.WriteRequest{Tenant: tenant, Key: "k", Level: coord.All})
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // world is a cluster of three nodes, whose coordinators know nothing about the nodes unless a test says so.
@@ -100,7 +101,7 @@ func together(fault func(), coordinators ...*cluster.Coordinator) {
 func (w world) loseStore() { w.RevertMetadata(w.EmptyDump()) }
 
 func (w world) create(co *cluster.Coordinator, id string) error {
-	_, err := co.Engine().Tenants.CreateTenant(w.Context(), id, 3)
+	_, err := co.Engine().Tenants.CreateTenant(w.Context(), coord.TenantSpec{ID: id, ReplicationFactor: 3})
 	return err
 }
 

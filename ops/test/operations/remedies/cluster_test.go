@@ -313,7 +313,8 @@ var clusterStories = []story[*site]{
 			done := make(received)
 			n.Store().Do(&coord.Call{
 				Kind: coord.CallApply, Intent: coord.IntentRepair, Caller: done, Keyspace: "shop", Key: "k",
-				Token: ring.KeyToken("shop", "k"), Version: coord.Version{Head: n.Head("pad0"), Value: []byte("v")},
+				Token:   ring.Partitioner{Tenant: "shop"}.Token("k"),
+				Version: coord.Version{Head: n.Head("pad0"), Value: []byte("v")},
 			})
 			<-done
 		}

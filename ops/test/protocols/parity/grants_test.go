@@ -237,7 +237,7 @@ func TestCursorsNameNoForeignKey(t *testing.T) {
 			after, err = pagetoken.ParseKeys(request, page.NextPageToken)
 			must.Succeed(s.t, err)
 			reveals := func(key string) bool {
-				return after != nil && (after.Key == key || after.Token == ring.KeyToken(cluster.Tenant, key))
+				return after != nil && (after.Key == key || after.Token == plainToken(cluster.Tenant, key))
 			}
 			if slices.ContainsFunc(foreign, reveals) {
 				s.t.Errorf("a page token names %v", after)
@@ -344,3 +344,6 @@ func TestGateRefusesOperationsWithoutACaller(t *testing.T) {
 		}
 	})
 }
+
+// plainToken returns the token of a key whose tenant has no partitions.
+func plainToken(tenant, key string) ring.Token { return ring.Partitioner{Tenant: tenant}.Token(key) }

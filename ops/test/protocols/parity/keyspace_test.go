@@ -44,7 +44,7 @@ func TestFlushKeepsWhatIsNotItsOwn(t *testing.T) {
 	var audited []string
 	audit := func(a *entry.Admin) { audited = append(audited, a.Method.Name+" "+a.Target+" "+a.Outcome()) }
 	withRedis(t, settings{Options: entry.Options{Audit: audit}}, func(s *site, c *redisClient) {
-		_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
+		_, err := s.Engine().Tenants.CreateTenant(s.Context(), coord.TenantSpec{ID: "other", ReplicationFactor: 3})
 		must.Succeed(s.t, err)
 		other := dialRedis(s)
 		other.expect("AUTH other p -> OK", "SET k v -> OK")
@@ -135,12 +135,12 @@ func TestQuotaAndDeletionCoverAllDatabases(t *testing.T) {
 		c.expect("SELECT 0 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED",
 			"SELECT 1 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED")
 
-		_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
+		_, err := s.Engine().Tenants.CreateTenant(s.Context(), coord.TenantSpec{ID: "other", ReplicationFactor: 3})
 		must.Succeed(s.t, err)
 		c.expect("AUTH other p -> OK", "SELECT 15 -> OK", "HSET h f v -> 1")
 		must.Succeed(s.t, s.Engine().Tenants.DeleteTenant(s.Context(), "other"))
 		s.Eventually("the name is free", func() error {
-			_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
+			_, err := s.Engine().Tenants.CreateTenant(s.Context(), coord.TenantSpec{ID: "other", ReplicationFactor: 3})
 			return err
 		})
 		c.expect("HGETALL h -> []", "DBSIZE -> 0")

@@ -40,7 +40,7 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 						})
 						return err
 					}
-					_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
+					_, err = e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
 					must.Succeed(t, err)
 					_, err = e.Tenants.SetTenantLimits(ctx, tenant, limited.change)
 					must.Succeed(t, err)
@@ -57,7 +57,7 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 						want = coord.ErrTenantNotFound
 					default:
 						must.Succeed(t, e.Tenants.DeleteTenant(ctx, tenant))
-						_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
+						_, err = e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
 					}
 					must.Succeed(t, err)
 					if err := write(); !errors.Is(err, want) {

@@ -13,7 +13,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
-	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -149,7 +148,7 @@ func (s *rangeSite) seed(prefix string, count int, deleted bool) {
 			calls.running.Add(1)
 			n.Store().Do(&coord.Call{
 				Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: model.Position.Keyspace, Key: key,
-				Token: ring.KeyToken(cluster.Tenant, key), Epoch: epoch, Deadline: time.Now().Add(time.Minute),
+				Token: plainToken(cluster.Tenant, key), Epoch: epoch, Deadline: time.Now().Add(time.Minute),
 				Version: coord.Version{Head: model.Head}, Caller: calls,
 			})
 		}

@@ -16,7 +16,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
-	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -339,7 +338,7 @@ func TestPageOfARestrictedTokenIsOneScan(t *testing.T) {
 		s.seedKeys("out/", foreign)
 		hashes := map[uint64]bool{}
 		for i := range foreign {
-			hashes[uint64(ring.KeyToken(cluster.Tenant, fmt.Sprintf("out/%05d", i)))>>11] = true
+			hashes[uint64(plainToken(cluster.Tenant, fmt.Sprintf("out/%05d", i)))>>11] = true
 		}
 		var counts scanCounts
 		s.countScans(&counts, s.Nodes()[0])
