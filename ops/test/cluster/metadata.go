@@ -56,6 +56,7 @@ func (c *Cluster) NewStore(dump Dump) *sqlite.Store {
 
 func (c *Cluster) restoreDump(path string, dump Dump) {
 	c.inMetadata(path, func(tx *sql.Tx) (err error) {
+		err = restoreRuleColumn(tx, dump)
 		for table, rows := range dump {
 			if table == "hints" {
 				continue // The table is always empty, and cluster version 4 drops it.
@@ -70,6 +71,19 @@ func (c *Cluster) restoreDump(path string, dump Dump) {
 		}
 		return err
 	})
+}
+
+// restoreRuleColumn applies or undoes the part of migration 2 that cannot run twice, so that the tables fit a dump.
+func restoreRuleColumn(tx *sql.Tx, dump Dump) error {
+	found, err := selectRows(tx, "SELECT 1 FROM pragma_table_info('tenants') WHERE name = 'partition_by'")
+	switch migrated := len(dump["pairdb_migrations"]) >= 2; {
+	case err != nil:
+	case migrated && len(found) == 0:
+		_, err = tx.Exec("ALTER TABLE tenants ADD COLUMN partition_by INTEGER NOT NULL DEFAULT 0")
+	case !migrated && len(found) > 0:
+		_, err = tx.Exec("ALTER TABLE tenants DROP COLUMN partition_by")
+	}
+	return err
 }
 
 // EmptyDump returns the metadata store at the moment of its creation.
