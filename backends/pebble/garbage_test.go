@@ -254,3 +254,15 @@ func TestStaleGarbageEntryListsNothing(t *testing.T) {
 		t.Errorf("got %+v, want the young tombstone visited but not listed", page)
 	}
 }
+
+func TestGarbageIndexSeparatesKeysWithOneToken(t *testing.T) {
+	n := openAgingNode(t)
+	n.awaitIndex()
+	for _, key := range []string{"a", "ab", "b"} {
+		n.send(coord.CallApply, coord.Position{Token: 1 << 54, Key: key}, deletion(n.now()))
+	}
+	n.elapsed.advance(3 * time.Hour)
+	n.send(coord.CallApply, coord.Position{Token: 1 << 54, Key: "b"}, testVersion(n.now(), nil))
+	n.wantSameAsWalk()
+	n.wantNoEntriesAfterDrops()
+}

@@ -18,7 +18,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// treeKeeper writes the checkpoints of the hash tree, and makes its leaves end where the ring's ranges end.
+// treeKeeper writes the checkpoints of the hash tree, makes its leaves end where the ring's ranges end, and divides
+// crowded leaves.
 type treeKeeper struct {
 	node *Node
 	wake chan struct{} // wake is signalled when the leaves may no longer match the ring.
@@ -82,6 +83,8 @@ func (k *treeKeeper) run() {
 			err = k.checkpoint()
 		case <-k.wake:
 			err = k.followRing()
+		case <-n.tree.CrowdedSignal():
+			err = k.divideCrowded(&recordPacer{job: n.jobs.Begin("split")})
 		}
 
 		if err == nil || n.Unavailable() != nil {
@@ -123,7 +126,7 @@ func (k *treeKeeper) checkpoint() error {
 	}
 }
 
-// followRing gives the tree the ring's edges. It reads only records of those leaves that a new edge divides.
+// followRing gives the tree the ring's edges. It reads only records of those leaves that it divides.
 func (k *treeKeeper) followRing() error {
 	n := k.node
 	edges := k.edges()
@@ -146,8 +149,7 @@ func (k *treeKeeper) followRing() error {
 		}
 		span, found := n.tree.NextSplit(done)
 		if !found {
-			pace.job.Report(1)
-			return nil
+			return k.divideCrowded(pace)
 		}
 
 		err := k.split(span, pace)
@@ -158,6 +160,30 @@ func (k *treeKeeper) followRing() error {
 			return err
 		}
 		done = span.Last + 1
+	}
+}
+
+// divideCrowded halves the crowded leaves until none is left.
+func (k *treeKeeper) divideCrowded(pace *recordPacer) error {
+	for from := ring.Token(0); ; {
+		half, found := k.node.tree.NextCrowded(from)
+		if !found {
+			pace.job.Report(1)
+			return nil
+		}
+
+		err := k.split(half, pace)
+		switch {
+		case errors.Is(err, coord.ErrCorrupt):
+			from = half.Last + 1 // Damage must not hold up the other leaves.
+		case err == nil || errors.Is(err, errRecountCancelled):
+			from = half.First // Either half may still be crowded.
+		default:
+			return err
+		}
+		if err := k.checkpoint(); err != nil {
+			return err
+		}
 	}
 }
 
@@ -194,6 +220,7 @@ func (n *Node) recount(ctx context.Context, r *hashtree.Recount, pace *recordPac
 	width := ^ring.Token(0) / ring.Token(parts)
 	for first := r.Span.First; ; {
 		part := ring.Span{First: first, Last: first + min(width, r.Span.Last-first)}
+		part = n.tree.Shorten(part, 2*recordsPerSnapshot) // A partition has far more keys than its share of the ring.
 		pace.job.Report(ring.Span{Last: first}.Share())
 		err := n.recountPart(ctx, r, part, pace, hook)
 		if !n.tree.Running(r) {

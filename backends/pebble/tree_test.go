@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -64,4 +66,46 @@ func TestChecksumsReadABlockOnce(t *testing.T) {
 	if missed := n.db.Metrics().BlockCache.Misses - before; keys != 1 || missed > 100 {
 		t.Errorf("%d keys, and %d blocks were read; want 1 key and a few blocks", keys, missed)
 	}
+}
+
+func TestLeavesOfALargePartitionAreDivided(t *testing.T) {
+	withStoredTree(t, NodeOptions{}, func(t *testing.T, n *Node) {
+		partitioner := ring.Partitioner{Tenant: "t", Rule: ring.ByTenant}
+		partition, _ := partitioner.Span("")
+		positions := make([]coord.Position, 12_000)
+		for i := range positions {
+			key := fmt.Sprint(i)
+			positions[i] = coord.Position{Token: partitioner.Token(key), Keyspace: "t", Key: key}
+		}
+		wantEighths := func(when string, want int) {
+			time.Sleep(time.Minute) // Virtual time advances only when the node's background work has settled.
+			const width = 1 << (64 - ring.PartitionBits - 3)
+			inMemory := 0
+			for first := partition.First; partition.Contains(first); first += width {
+				if len(n.tree.Checksums(ring.Span{First: first, Last: first + width - 1}, hashtree.NewTable(""))) == 0 {
+					inMemory++
+				}
+			}
+			if inMemory != want {
+				t.Errorf("%s: the checksums of %d eighths need no record, want %d", when, inMemory, want)
+			}
+			must.Succeed(t, n.Audit(t.Context()))
+		}
+
+		mutate(t, n, coord.CallApply, positions)
+		wantEighths("after the writes", 8)
+		if part := n.tree.Shorten(ring.Everything(), 4000); part.Last >= partition.Last {
+			t.Error("a recount reads the whole partition from one snapshot")
+		}
+
+		n = reopen(t, n)
+		if _, crowded := n.tree.NextCrowded(0); crowded {
+			t.Error("a restart has merged the leaves")
+		}
+		wantEighths("after a restart", 8)
+
+		mutate(t, n, coord.CallDrop, positions[100:])
+		offerRing(t, n, 3)
+		wantEighths("after most keys are gone", 0)
+	})
 }

@@ -126,18 +126,20 @@ func (c *counts) addVersion(d *delta, key *coord.Position, h *coord.Head, value 
 	}
 }
 
-func (c *counts) apply(ch *Change) {
+// apply adds a change. Now and then, it reports that the key's leaf is crowded.
+func (c *counts) apply(ch *Change) (crowded bool) {
 	d := c.deltaOf(ch)
 	c.totals.add(d.totals)
 	c.sizes.add(ch.Key.Keyspace, d.size, 1)
 	if d.keys != 0 || d.sum != 0 {
-		c.add(ch.Key.Token, ch.Key.Keyspace, d.keys, d.sum)
+		crowded = c.add(ch.Key.Token, ch.Key.Keyspace, d.keys, d.sum)
 		c.fit()
 	}
+	return crowded
 }
 
-// add adds keys and a checksum to a keyspace's entry in the leaf of a token.
-func (c *counts) add(token ring.Token, name string, keys int64, sum uint64) {
+// add adds keys and a checksum to a keyspace's entry in the leaf of a token. The result is that of apply.
+func (c *counts) add(token ring.Token, name string, keys int64, sum uint64) (crowded bool) {
 	leaf := &c.leaves[c.leafOf(token)]
 	i, found := slices.BinarySearchFunc(leaf.entries, name, func(e entry, name string) int {
 		return strings.Compare(e.keyspace.Value(), name)
@@ -156,7 +158,9 @@ func (c *counts) add(token ring.Token, name string, keys int64, sum uint64) {
 	if e.empty() {
 		leaf.entries = slices.Delete(leaf.entries, i, i+1)
 		c.entries--
+		return false
 	}
+	return keys > 0 && e.keys%checkLeafEvery == 0 && e.keys > c.capacity(len(leaf.entries))
 }
 
 // firstEntry returns room for a leaf's first keyspace. Most leaves never need more, so many share one allocation.
@@ -189,6 +193,10 @@ func (c *counts) fit() {
 		c.mergeLeaves()
 	}
 
+	if c.entries > c.limits.MaxEntries {
+		c.mergeLeaves()
+	}
+
 	// Repair reads every range that shares a leaf. One growing leaf affects the fewest ranges.
 	for c.entries > c.limits.MaxEntries && len(c.leaves) > 1 {
 		last := len(c.leaves) - 1
@@ -197,14 +205,16 @@ func (c *counts) fit() {
 	}
 }
 
-// mergeLeaves merges each leaf that begins neither on the grid nor at an edge into the leaf before it.
+// mergeLeaves merges each leaf that begins neither on the grid nor at an edge into the leaf before it,
+// unless the two have too many keys.
 func (c *counts) mergeLeaves() {
 	kept := c.leaves[:1]
 	for _, leaf := range c.leaves[1:] {
-		if onGrid := leaf.first<<c.bits == 0; onGrid || c.isEdge(leaf.first) {
+		previous := &kept[len(kept)-1]
+		if onGrid := leaf.first<<c.bits == 0; onGrid || c.isEdge(leaf.first) || c.staysDivided(previous, &leaf) {
 			kept = append(kept, leaf)
 		} else {
-			c.merge(&kept[len(kept)-1], leaf)
+			c.merge(previous, leaf)
 		}
 	}
 	clear(c.leaves[len(kept):])

@@ -24,7 +24,7 @@ type Recount struct {
 	covered ring.Span // covered has the parts that have begun.
 }
 
-// Begin starts a recount, either of all tokens or of a result of NextSplit. The caller must call End.
+// Begin starts a recount, either of all tokens or of a result of NextSplit or NextCrowded. The caller must call End.
 // Any goroutine may call Begin, Running and End.
 func (t *Tree) Begin(span ring.Span) *Recount {
 	t.mu.Lock()
@@ -33,6 +33,7 @@ func (t *Tree) Begin(span ring.Span) *Recount {
 	r := &Recount{Span: span, counts: oneLeaf(t.limits), covered: nothing}
 	if span == ring.Everything() {
 		r.counts = t.blank()
+		r.cutEmptyLeaves(t.boundaries()) // An audit must check the halves of crowded leaves too.
 	}
 	t.recounts = append(t.recounts, r)
 	return r

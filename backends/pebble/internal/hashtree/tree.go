@@ -6,7 +6,8 @@
 //
 // A leaf begins at each edge, which is the first token of a range of the ring. The checksums of a range therefore need
 // no record. A regular grid divides the leaves further, which helps repair to narrow a difference down.
-// A tree that outgrows its Limits gives up the grid first, and then the edges, one by one.
+// A large partition lies within one cell of the grid, so a leaf with too many keys is halved (see crowded.go).
+// A tree that outgrows its Limits gives up the grid first, then those halves, and then the edges, one by one.
 //
 // The tree is in memory, and a log on disk restores it after a restart (see log.go).
 //
@@ -29,6 +30,7 @@ type Tree struct {
 	mu sync.Mutex
 	counts
 	recounts []*Recount // recounts are in progress, and receive the commits too.
+	crowded  chan struct{}
 
 	log log
 }
@@ -73,7 +75,11 @@ type Change struct {
 
 // New returns a tree that is not counted yet. It reports no sizes or checksums until Load, Adopt or Empty.
 func New(limits Limits) *Tree {
-	return &Tree{counts: oneLeaf(limits), log: log{due: make(chan struct{}, 1), moved: sizes{}}}
+	return &Tree{
+		counts:  oneLeaf(limits),
+		crowded: make(chan struct{}, 1),
+		log:     log{due: make(chan struct{}, 1), moved: sizes{}},
+	}
 }
 
 // Apply adds the changes of a commit that is durable. The commit has included them by Log.
@@ -81,7 +87,9 @@ func (t *Tree) Apply(changes []Change) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range changes {
-		t.apply(&changes[i])
+		if crowded := t.apply(&changes[i]); crowded {
+			t.signalCrowded()
+		}
 	}
 	for _, r := range t.recounts {
 		r.follow(changes)
@@ -124,7 +132,7 @@ func (t *Tree) Empty() {
 	t.log.signal()
 }
 
-// SetEdges replaces the edges, which are sorted and distinct. The leaves on both sides of a former edge are merged.
+// SetEdges replaces the edges, which are sorted and distinct. Leaves that need not be apart any more are merged.
 // A new edge within an empty leaf takes effect at once, and the others are left to NextSplit.
 func (t *Tree) SetEdges(b *layout.Batch, edges []ring.Token) {
 	t.mu.Lock()

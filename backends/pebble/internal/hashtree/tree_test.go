@@ -249,3 +249,20 @@ func TestMalformedRecordsCauseNoPanic(t *testing.T) {
 		}
 	}
 }
+
+// No division can separate keys that share a token, and none may take the memory of the ring's edges.
+func TestDivisionOfCrowdedLeavesEnds(t *testing.T) {
+	for room, want := range map[int]int{1000: 64, 1: 0} {
+		tree := New(Limits{GridEntries: room, MaxEntries: room})
+		tree.Empty()
+		tree.add(lastToken, "s", 2*maxLeafKeys, 1)
+		divisions := 0
+		for half, found := tree.NextCrowded(0); found && divisions <= want; half, found = tree.NextCrowded(0) {
+			tree.Split(nil, tree.Begin(half))
+			divisions++
+		}
+		if divisions != want {
+			t.Errorf("room for %d entries: %d divisions, want %d", room, divisions, want)
+		}
+	}
+}
