@@ -89,7 +89,7 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 		return p.reconcile(ctx, s, t, p.scanOf(s, t))
 	}
 
-	parts := split(s)
+	parts := split(s, splitInto)
 	differing := p.differing(ctx, parts, t)
 	if len(differing) == len(parts) && keys <= splitInto*leafKeys {
 		// Every key must be listed anyway, and full pages need fewer round trips.
@@ -103,10 +103,10 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 	return nil
 }
 
-// split divides a range into about splitInto parts. It cuts at multiples of a power of two, where the leaves of the
+// split divides a range into about n parts. It cuts at multiples of a power of two, where the leaves of the
 // nodes' hash trees end too. A cut within a leaf would make the nodes read that leaf's records.
-func split(s cluster.ReplicaRange) (parts []cluster.ReplicaRange) {
-	mask := ring.Token(1)<<bits.Len64(uint64(s.Last-s.First)/splitInto) - 1
+func split(s cluster.ReplicaRange, n uint64) (parts []cluster.ReplicaRange) {
+	mask := ring.Token(1)<<bits.Len64(uint64(s.Last-s.First)/n) - 1
 	for first := s.First; ; {
 		last := min(first|mask, s.Last)
 		parts = append(parts, cluster.ReplicaRange{Span: ring.Span{First: first, Last: last}, Replicas: s.Replicas})

@@ -9,7 +9,8 @@
 // If a node has missed one key in a hundred, nearly all parts differ, and splitting would read everything. So the
 // Repairer first compares the replicas' journals of recent changes, and repairs the keys on which those disagree, the
 // newest first. Journals are only a hint, because a restart empties them. The checksums decide whether a range is
-// repaired, and splitting finds whatever is left.
+// repaired, and splitting finds whatever is left. A range with a large partition is first halved by checksums, until
+// its parts are as small as other ranges.
 //
 // The invariant: a repair copies a version that a majority holds, or is a quorum read with write-back. So it
 // never creates a version, and never overrules a Paxos promise with a version that

@@ -19,6 +19,8 @@ const (
 	keysPerSpareLookup = 256
 	// maxSuspects limits the memory for one range.
 	maxSuspects = 256 << 10
+	// A range with more than bisectKeys keys in partitions is halved before its journals are fetched.
+	bisectKeys = 4 << 10
 )
 
 // repairRange repairs a tenant's range whose checksums differ, and which has the given number of keys.
@@ -26,6 +28,9 @@ const (
 func (p *comparison) repairRange(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant, keys int64) error {
 	if keys <= 2*minStep || s.Last-s.First < splitInto {
 		return p.narrow(ctx, s, t, keys) // The journals could save next to nothing.
+	}
+	if t.PartitionBy != ring.ByKey && keys > bisectKeys {
+		return p.bisect(ctx, s, t)
 	}
 	if p.agree(ctx, s, t) {
 		return nil // The difference was a write in flight.
@@ -37,6 +42,22 @@ func (p *comparison) repairRange(ctx context.Context, s cluster.ReplicaRange, t 
 		return err
 	}
 	return p.narrow(ctx, s, t, keys)
+}
+
+// bisect repairs those halves of a range whose checksums differ.
+//
+// A busy partition always has a write in flight, so its checksums never agree, and its journals are as long as the
+// nodes' memory allows. Each half has half of the writes, and the nodes have its checksum in their hash trees.
+func (p *comparison) bisect(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) error {
+	if err := p.pace(ctx, 0); err != nil {
+		return err
+	}
+	for _, half := range p.differing(ctx, split(s, 2), t) {
+		if err := p.repairRange(ctx, half.ReplicaRange, t, half.keys); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // findSuspects returns the latest changes in a range on which the replicas' journals disagree, the latest first.
@@ -64,7 +85,7 @@ func (p *comparison) findSuspects(
 	}
 
 	// Only the journals are fetched in parts. For the checksum of a part, the nodes might have to read all its records.
-	for _, part := range split(s) {
+	for _, part := range split(s, splitInto) {
 		more, ok := p.findSuspects(ctx, part, t)
 		if !ok || p.pace(ctx, 0) != nil {
 			return nil, false
