@@ -326,6 +326,9 @@ func (b *pageBuilder) includeValue(item *coord.ScanItem, rec *record) {
 	b.valueBytes += rec.size
 	b.bytes += rec.size
 
+	if b.req.ValueFilter == coord.NoValues && rec.size > 0 {
+		return
+	}
 	item.Valued = rec.loaded
 	if !rec.loaded && b.req.ValueFilter == coord.AllValues {
 		b.unread = append(b.unread, len(b.page.Items))

@@ -27,11 +27,18 @@ type ScanResponse struct {
 func ScanAll(
 	ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRequest,
 ) (responses []ScanResponse, failure error) {
+	return ScanEach(ctx, peers, enough, func(*Peer) coord.ScanRequest { return req })
+}
+
+// ScanEach is like ScanAll, but each node has its own request. requestOf is called concurrently.
+func ScanEach(
+	ctx context.Context, peers []*Peer, enough Enough, requestOf func(*Peer) coord.ScanRequest,
+) (responses []ScanResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	pages, errs := AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
 		func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-			return p.Scan(ctx, req)
+			return p.Scan(ctx, requestOf(p))
 		})
 	for i, p := range peers {
 		if errs[i] == nil {

@@ -43,6 +43,26 @@ func (r *Rebalancer) saveProgress(ctx context.Context, m *coord.Migration, p *co
 	return r.options.Checkpoints.SaveCheckpoint(ctx, checkpointName(m), saved)
 }
 
+// partDone estimates which fraction of a copy is done. The fraction of the moving tokens serves only if the number of
+// keys is unknown, because one partition can have most of the keys.
+func partDone(p *coord.MigrationProgress, ofTokens float64) float64 {
+	const almostDone = 0.99 // Keys may have been added since they were counted.
+	if p.Total == 0 || ofTokens >= 1 {
+		return ofTokens
+	}
+	return min(float64(p.Keys)/float64(p.Total), almostDone)
+}
+
+// countedKeys returns how many keys count as progress. The total comes from checksums, which leave out stamped keys.
+func countedKeys(found []cluster.FoundKey) (keys int64) {
+	for i := range found {
+		if !coord.IsStampedKey(found[i].Key) {
+			keys++
+		}
+	}
+	return keys
+}
+
 // CancelMigration cancels a migration. The error is ErrMigrationNotFound for an unknown id, and
 // ErrMigrationConflict if the migration has ended or cannot be cancelled.
 func (r *Rebalancer) CancelMigration(ctx context.Context, id string) error {

@@ -23,6 +23,7 @@ type streaming struct {
 	keyspace string // keyspace restricts the copy to one tenant's keys, or is empty.
 	factors  []int
 	targets  []*cluster.Peer
+	sources  sources
 	window   int
 	throttle *rate.Limiter
 	saved    time.Time
@@ -75,7 +76,7 @@ func (cp *streaming) run(ctx context.Context) error {
 			if !more {
 				cp.After = &coord.Position{Token: s.Last, Keyspace: lastKeyspace}
 			}
-			cp.Part = share(moves, cp.After) / whole
+			cp.Part = partDone(&cp.MigrationProgress, share(moves, cp.After)/whole)
 			if err := cp.checkpoint(ctx, i == len(moves)-1 && !more); err != nil {
 				return err
 			}
@@ -122,11 +123,10 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		Limit: cluster.ScanPage, ValueBytes: cluster.ScanValueBytes,
 	}
 	offerer := cluster.NewOfferer(cp.v, s.new)
-	responses, failure := cluster.ScanAll(ctx, s.asked(), fences(cp.m, *s), req)
-	if err := s.fenced(cluster.Among(cluster.Responders(responses))); err != nil {
-		return nil, errors.Join(err, failure)
+	found, next, err := cp.sources.scan(ctx, s, req)
+	if err != nil {
+		return nil, err
 	}
-	found, next := cluster.MergeScans(responses)
 	var keys []kv.Key
 	offers := make([]cluster.Offer, 0, len(found))
 	var offered []kv.Key // offered[i] is the key of offers[i].
@@ -160,7 +160,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 	if err := cluster.Spend(ctx, cp.throttle, unused); err != nil {
 		return nil, err
 	}
-	err := cp.inWindows(ctx, s, len(offers), offersPerRead, func(from, to int) (copied int, bytes int64, err error) {
+	err = cp.inWindows(ctx, s, len(offers), offersPerRead, func(from, to int) (copied int, bytes int64, err error) {
 		offerer.Send(offers[from:to], protocol.MaintenanceStragglerWait)
 		for i := from; i < to; i++ {
 			if offers[i].Accepted {
@@ -188,7 +188,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 			}
 		}
 	}
-	cp.Keys += int64(len(found))
+	cp.Keys += countedKeys(found)
 	cp.r.copied.Store(&copied{cp.m.ID, cp.MigrationProgress})
 	return next, ctx.Err()
 }
