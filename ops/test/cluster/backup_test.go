@@ -80,7 +80,7 @@ func giveVersion(c *cluster.Cluster, key, value string, timestamp int64, nodes .
 	}
 	for _, n := range nodes {
 		callDirectly(c, n, coord.CallApply, coord.Position{
-			Token: plainToken(cluster.Tenant, key), Keyspace: cluster.Tenant, Key: key,
+			Token: c.Token(key), Keyspace: cluster.Tenant, Key: key,
 		}, v)
 	}
 }

@@ -36,17 +36,18 @@ func TestCacheLoadYieldsToCommits(t *testing.T) { loadYieldsToCommits.run(t) }
 var copyHonoursPromises = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 	c.Put("k", "old")
 	c.Converge()
-	item := c.Node("n1").Contents()[0]
+	replicas := inRingOrder(c, "k")
+	item := replicas[0].Contents()[0]
 	lonely := item.Head
 	promised := item.Head
 	lonely.Timestamp++
 	promised.Timestamp += 2
-	callDirectly(c, c.Node("n1"), coord.CallApply, item.Position, coord.Version{Head: lonely, Value: []byte("new")})
-	callDirectly(c, c.Node("n2"), coord.CallPrepare, item.Position, coord.Version{Head: promised})
-	c.Node("n3").LoseDisk()
-	c.Await(c.Add(c.Node("n3")))
-	if held := c.Node("n2").Head("k"); held.Compare(&lonely) == 0 {
-		c.Errorf("n2 has accepted %s, below its promise", &held)
+	callDirectly(c, replicas[0], coord.CallApply, item.Position, coord.Version{Head: lonely, Value: []byte("new")})
+	callDirectly(c, replicas[1], coord.CallPrepare, item.Position, coord.Version{Head: promised})
+	replicas[2].LoseDisk()
+	c.Await(c.Add(replicas[2]))
+	if held := replicas[1].Head("k"); held.Compare(&lonely) == 0 {
+		c.Errorf("a replica has accepted %s, below its promise", &held)
 	}
 }}
 

@@ -39,7 +39,7 @@ func loadKeys(c *cluster.Cluster, first, end, size int, nodes ...*cluster.Node) 
 			load.Add(1)
 			n.Store().Do(&coord.Call{
 				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: cluster.Tenant, Key: key,
-				Token: plainToken(cluster.Tenant, key), Version: coord.Version{Head: head, Value: value},
+				Token: c.Token(key), Version: coord.Version{Head: head, Value: value},
 				Caller: load,
 			})
 		}
