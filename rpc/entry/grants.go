@@ -91,22 +91,6 @@ func (s scope) permit(space namespace, name string, write bool) error {
 // hidesKeys reports whether the caller must not see some of the tenant's keys.
 func (s scope) hidesKeys() bool { return s.permit(ofKeys, "", false) != nil }
 
-// commonPrefix returns a prefix of all names that begin with prefix and lie in [start, end). An empty end is no limit.
-func commonPrefix(prefix, start, end string) string {
-	n := 0
-	for n < min(len(start), len(end)) && start[n] == end[n] {
-		n++
-	}
-	endIsSuccessor := n < len(start) && n == len(end)-1 && start[n]+1 == end[n]
-	if endIsSuccessor {
-		n++ // All names in ["a/", "a0") begin with "a/".
-	}
-	if n > len(prefix) {
-		return start[:n]
-	}
-	return prefix
-}
-
 // permitTransaction checks all that a transaction declares, in both branches, before any receipt is read.
 func (s scope) permitTransaction(t *Transaction) error {
 	err := s.err
@@ -117,7 +101,7 @@ func (s scope) permitTransaction(t *Transaction) error {
 		err = cmp.Or(err, s.permit(ofKeys, key, true))
 	}
 	for _, r := range t.Ranges {
-		err = cmp.Or(err, s.permit(ofKeys, commonPrefix(r.Prefix, r.Start, r.End), r.Deletes))
+		err = cmp.Or(err, s.permit(ofKeys, r.CommonPrefix(), r.Deletes))
 	}
 	for _, name := range t.Leases {
 		err = cmp.Or(err, s.permit(ofLeases, name, false))
@@ -147,7 +131,7 @@ func firstWritten(t *Transaction) string {
 	}
 	for _, r := range t.Ranges {
 		if r.Deletes {
-			return commonPrefix(r.Prefix, r.Start, r.End)
+			return r.CommonPrefix()
 		}
 	}
 	return ""
@@ -159,7 +143,7 @@ func (s scope) list(ctx context.Context, e *Engine, r coord.KeysRequest) (coord.
 	if r.Leases {
 		space = ofLeases
 	}
-	if err := s.permit(space, commonPrefix(r.Prefix, r.Start, r.End), false); err != nil {
+	if err := s.permit(space, coord.CommonPrefix(r.Prefix, r.Start, r.End), false); err != nil {
 		return coord.KeysPage{}, err
 	}
 
@@ -194,9 +178,12 @@ func concealEnd(r *coord.KeysRequest, page *coord.KeysPage) (coord.Position, err
 	}
 
 	// The next page begins at a round token shortly before the end, and so repeats at most an eighth of the work.
-	var start ring.Token
+	// A listing within a partition has passed no token before that partition.
+	partitioner := ring.Partitioner{Tenant: r.Tenant, Rule: page.PartitionBy}
+	span, _ := partitioner.Span(prefix)
+	start := span.First
 	if r.After != nil {
-		start = r.After.Token
+		start = max(start, r.After.Token)
 	}
 	// Rounding clears the token's low bits, so that it no longer identifies a name.
 	hidden := max(bits.Len64(uint64(end.Token-start))-endBits, 0)
@@ -204,7 +191,7 @@ func concealEnd(r *coord.KeysRequest, page *coord.KeysPage) (coord.Position, err
 
 	if last := lastListed(page); last != "" {
 		// A start before the last listed key would list that key twice.
-		token := ring.Partitioner{Tenant: r.Tenant, Rule: page.PartitionBy}.Token(last)
+		token := partitioner.Token(last)
 		if token >= round {
 			return coord.Position{Token: token, Keyspace: r.Tenant, Key: last}, nil
 		}

@@ -12,18 +12,13 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/panics"
-	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
-	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 const (
-	// cursorShift shortens a ring token to a SCAN cursor of 53 bits, because some clients keep a cursor
-	// in a floating-point number.
-	cursorShift = 64 - command.CursorBits
 	// walkTimeout limits the duration of a command that visits all keys. maxWalkBytes limits the size of the reply.
 	walkTimeout  = 2 * time.Minute
 	maxWalkBytes = 64 << 20
@@ -37,30 +32,24 @@ var errWalkBytes = check.Invalid("the keys take more than %d bytes; use SCAN", m
 func (s *session) Page(
 	db int, prefix string, cursor uint64, limit int, continues bool,
 ) (page coord.KeysPage, next uint64, failed *resp.Reply) {
-	after := &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}
 	call := entry.Call{Method: entry.MethodNamed("ListKeys")}
-	failed = s.serveCall(&call, walkTimeout, func(ctx context.Context) error {
-		list := func() (err error) {
-			page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, after, limit, s.debt)
-			return err
-		}
-		if !continues {
-			return list()
-		}
-		// Redis libraries do not retry. A rejected iteration would begin again, and so never end.
-		return retryLimited(ctx, list)
+	failed = s.serveCall(&call, walkTimeout, func(ctx context.Context) (err error) {
+		page, next, err = pageAt(s.tenant, cursor, func(after *coord.Cursor) (listed coord.KeysPage, err error) {
+			list := func() (err error) {
+				listed, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, after, limit, s.debt)
+				return err
+			}
+			if continues {
+				// Redis libraries do not retry. A rejected iteration would begin again, and so never end.
+				err = retryLimited(ctx, list)
+			} else {
+				err = list()
+			}
+			return listed, err
+		})
+		return err
 	})
-	if failed != nil || page.Next == nil {
-		return page, 0, failed
-	}
-	next = uint64(page.Next.Token) >> cursorShift
-	switch n := len(page.Keys); {
-	case next <= cursor:
-		next = (cursor + 1) % (1 << command.CursorBits)
-	case n > 0 && page.Keys[n-1] == page.Next.Key:
-		page.Keys = page.Keys[:n-1]
-	}
-	return page, next, nil
+	return page, next, failed
 }
 
 // Walk implements command.Keyspace.

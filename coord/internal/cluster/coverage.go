@@ -27,10 +27,15 @@ func (v *View) CheckCoverage(phase string, rf int, asked []*Peer, errs []error) 
 	if gap == nil {
 		return nil
 	}
-	failed := &coord.QuorumError{Phase: phase, Level: coord.Quorum, Need: protocol.Fence(len(gap), rf)}
+	return quorumError(phase, gap, protocol.Fence(len(gap), rf), asked, errs)
+}
+
+// quorumError describes a replica set of which fewer nodes have responded than needed.
+func quorumError(phase string, set []*Peer, need int, asked []*Peer, errs []error) error {
+	failed := &coord.QuorumError{Phase: phase, Level: coord.Quorum, Need: need}
 	for i, p := range asked {
 		switch {
-		case !slices.Contains(gap, p):
+		case !slices.Contains(set, p):
 		case errs[i] == nil:
 			failed.Have++
 		default:

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 // MemberScan scans a tenant's keys on so many nodes that every majority of any key's replicas includes a node that
 // responds. So the responses have every write that was acknowledged at quorum.
+// A scan within a partition asks, and needs, only the replicas of that partition.
 type MemberScan struct {
 	View              *View
 	ReplicationFactor int
@@ -25,6 +27,9 @@ type MemberScan struct {
 	// CanFallBack makes Page fail with coord.ErrIndexIncomplete, instead of waiting until enough nodes
 	// have their index.
 	CanFallBack bool
+
+	span       *spanReplicas // span is nil if the keys can be anywhere on the ring.
+	acrossTags bool          // acrossTags is set if the scan passes several partitions, and so keys spread unevenly.
 
 	client  string // client is the tenant whose request the scan serves, or empty for background work.
 	charge  *func(ctx context.Context, tenant string, names int)
@@ -37,18 +42,6 @@ func (v *View) ScanInBackground(rf int) *MemberScan {
 	return &MemberScan{
 		View: v, ReplicationFactor: rf, Nodes: v.IntactMembers(),
 		SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan,
-	}
-}
-
-// OnlyReplicasOf spares the nodes that cannot hold a key, for a scan whose range has no other name.
-func (s *MemberScan) OnlyReplicasOf(t *coord.Tenant, key string) {
-	var where Placement
-	s.View.Place(&where, t.Keyspace, t.Token(key), s.ReplicationFactor)
-	s.Ask = func(p *Peer, ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-		if !where.IsCurrent(p) && !where.isPending(p) {
-			return coord.ScanPage{}, nil
-		}
-		return p.Scan(ctx, req)
 	}
 }
 
@@ -88,25 +81,24 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 
 	// Each node is asked for twice an average node's share of the page, which is enough for most nodes.
 	shareOf := func(all int) int { return min(2*all*s.ReplicationFactor/max(len(s.Nodes), 1)+1, all) }
+	share := req
+	share.Limit = shareOf(req.Limit)
+	share.ValueBytes = shareOf(req.ValueBytes)
+	share.MaxVisited = shareOf(req.MaxVisited)
+
 	values := s.planValues(&req)
-	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
-		req := req
-		req.After = after
-		req.Limit = limit
-		req.ValueBytes = shareOf(req.ValueBytes)
+	send := func(ctx context.Context, p *Peer, req coord.ScanRequest) (coord.ScanPage, error) {
 		req.ValueFilter = values.filterOf(p)
-		req.MaxVisited = shareOf(req.MaxVisited)
 		page, err := s.Ask(p, ctx, req)
 		work.add(&page)
 		return page, err
 	}
-	share := shareOf(req.Limit)
 	var fallBack atomic.Bool
 	covered := func(responded []*Peer) bool {
-		return fallBack.Load() || (s.View.Covers(s.ReplicationFactor, responded) && !values.awaitsSource(responded))
+		return fallBack.Load() || (s.covers(responded) && !values.awaitsSource(responded))
 	}
 	ask := func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-		page, err := scan(ctx, p, req.After, share)
+		page, err := send(ctx, p, share)
 		if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
 			fallBack.Store(true)
 		}
@@ -133,12 +125,16 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	if ctx.Err() != nil {
 		return nil, AbandonError(ctx)
 	}
-	if err := s.View.CheckCoverage("list keys", s.ReplicationFactor, s.Nodes, errs); err != nil && fallBack.Load() {
+	if err := s.checkCoverage(errs); err != nil && fallBack.Load() {
 		return nil, coord.ErrIndexIncomplete
 	} else if err != nil {
 		return nil, err
 	}
-	extendScans(ctx, req.Order, responses, share, req.Limit, scan)
+
+	if s.acrossTags && share.Limit < req.Limit {
+		extendPartition(ctx, &req, &share, responses, send)
+	}
+	extendScans(ctx, &share, req.Limit, responses, send)
 	return responses, nil
 }
 
@@ -146,13 +142,13 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 // limit keys. Asking every node for limit keys at once would mostly fetch keys of later pages in a large cluster.
 // If a node fails or is silent, that node's response stays unchanged, and the page is shorter.
 func extendScans(
-	ctx context.Context, order coord.Order, responses []ScanResponse, asked, limit int,
-	scan func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error),
+	ctx context.Context, share *coord.ScanRequest, limit int, responses []ScanResponse,
+	send func(context.Context, *Peer, coord.ScanRequest) (coord.ScanPage, error),
 ) {
-	for asked < limit {
+	order := share.Order
+	for asked := share.Limit; asked < limit; {
 		end := nthPosition(order, responses, limit)
 		more := min(3*asked, limit-asked)
-		var peers []*Peer
 		short := map[*Peer]*coord.ScanPage{}
 		for i := range responses {
 			page := &responses[i].Page
@@ -161,23 +157,30 @@ func extendScans(
 			if page.Next == nil || len(page.Items) < asked || (end != nil && order.Compare(*page.Next, *end) >= 0) {
 				continue
 			}
-			peers = append(peers, responses[i].Peer)
 			short[responses[i].Peer] = page
 		}
-		if len(peers) == 0 {
+		if len(short) == 0 {
 			return
 		}
-		rest, errs := AskEnough(ctx, peers, AtLeast(0), protocol.RequestStragglerWait,
-			func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-				return scan(ctx, p, short[p].Next, more)
-			})
-		for i, p := range peers {
-			if page := short[p]; errs[i] == nil {
-				page.Items = append(page.Items, rest[i].Items...)
-				page.Next = rest[i].Next
-			}
-		}
+		appendPages(ctx, short, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+			rest := *share
+			rest.After = short[p].Next
+			rest.Limit = more
+			return send(ctx, p, rest)
+		})
 		asked += more
+	}
+}
+
+// appendPages asks nodes for the continuations of their pages, and appends those that arrive.
+func appendPages(ctx context.Context, pages map[*Peer]*coord.ScanPage, scan scanFunc) {
+	peers := slices.Collect(maps.Keys(pages))
+	rest, errs := AskEnough(ctx, peers, AtLeast(0), protocol.RequestStragglerWait, scan)
+	for i, p := range peers {
+		if page := pages[p]; errs[i] == nil {
+			page.Items = append(page.Items, rest[i].Items...)
+			page.Next = rest[i].Next
+		}
 	}
 }
 

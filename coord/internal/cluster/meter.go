@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // ChargeScansTo makes the Cluster report the names that each scan for a client visits (see ScanForClient). Dead names
@@ -15,10 +16,15 @@ func (c *Cluster) ChargeScansTo(charge func(ctx context.Context, tenant string, 
 	c.chargeScan.Store(&charge)
 }
 
-// ScanForClient returns a scan of a tenant's current keys for a client's request.
+// ScanForClient returns a scan of a tenant's current keys for a client's request, whose names all have the prefix.
 // The tenant is charged for the scan, and the scan takes the tenant's turns on the nodes.
-func (c *Cluster) ScanForClient(v *View, t *coord.Tenant) *MemberScan {
+func (c *Cluster) ScanForClient(v *View, t *coord.Tenant, prefix string) *MemberScan {
 	s := v.ScanInBackground(t.ReplicationFactor)
+	if span, ok := t.Span(prefix); ok {
+		s.limitTo(t, span)
+	} else {
+		s.acrossTags = t.PartitionBy == ring.ByTag
+	}
 	s.client = t.ID
 	s.charge = c.chargeScan.Load()
 	return s

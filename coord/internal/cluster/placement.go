@@ -142,3 +142,16 @@ func (p *Placement) Sets(targets []*Peer) (sets [2]protocol.ReplicaSet) {
 	}
 	return sets
 }
+
+// Reachable reports whether a quorum of a key's replicas is expected to respond. No node is asked.
+func (v *View) Reachable(t *coord.Tenant, key string, now protocol.Instant) bool {
+	var where Placement
+	v.Place(&where, t.Keyspace, t.Token(key), t.ReplicationFactor)
+	var responsive protocol.Set
+	for i, p := range where.Peers() {
+		if p.Unavailable() == nil && p.frozen(now) == nil {
+			responsive = responsive.With(i)
+		}
+	}
+	return protocol.Meets(where.Sets(where.Peers()), coord.Quorum, responsive)
+}

@@ -24,7 +24,7 @@ var errSpared = errors.New("not asked, because a majority agrees")
 // scanFunc asks one node for a page.
 type scanFunc func(context.Context, *Peer) (coord.ScanPage, error)
 
-// reserve holds back the scans of a minority, in a cluster where every node has every key. If the nodes of a majority
+// reserve holds back the scans of a minority, if every node has every key of the scan. If the nodes of a majority
 // send the same versions, those versions are committed, and further pages would change nothing that was acknowledged at
 // quorum. The minority is asked after a difference, a failure, or a delay.
 type reserve struct {
@@ -39,13 +39,10 @@ type reserve struct {
 	differs bool
 }
 
-// FullyReplicated reports whether every member is a replica of every key, and no key moves.
-func (v *View) FullyReplicated(rf int) bool { return len(v.Members) == rf && v.Migration == nil }
-
 // sparing wraps the scans of one page in a reserve, if all nodes are healthy replicas of every key.
 func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
 	troubled := func(p *Peer) bool { return p.Unavailable() != nil || p.Behind.Load() || p.queries.Waited() > 0 }
-	if !s.View.FullyReplicated(s.ReplicationFactor) || slices.ContainsFunc(s.Nodes, troubled) {
+	if !s.FullyReplicated() || slices.ContainsFunc(s.Nodes, troubled) {
 		return scan
 	}
 
@@ -60,10 +57,13 @@ func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
 	return r.ask
 }
 
-// ranked returns the nodes of a fully replicated cluster, in the order in which a page prefers them.
+// ranked returns the nodes of a fully replicated scan, in the order in which a page prefers them.
 func (s *MemberScan) ranked(req *coord.ScanRequest) []*Peer {
 	// Listings are spread over the nodes by their range, as reads are by their key.
 	spread := ring.Partitioner{Tenant: req.Keyspace}.Token(req.Prefix + req.Start)
+	if s.span != nil {
+		spread = s.span.First
+	}
 	peers := s.View.Natural(spread, s.ReplicationFactor)
 	rankSources(peers)
 	return peers

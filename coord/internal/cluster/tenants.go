@@ -120,16 +120,13 @@ func (t *Tenants) Ready(ctx context.Context, id string) (*View, *coord.Tenant, b
 	return v, tenant, ok && v.Serves(tenant) && guard.Of(ctx).Check(tenant) == nil
 }
 
-// Keyspace returns the keyspace of the tenant that Await returns.
-func (t *Tenants) Keyspace(ctx context.Context, id string) (string, error) {
+// Resolve returns the tenant that Await returns.
+func (t *Tenants) Resolve(ctx context.Context, id string) (*coord.Tenant, error) {
 	if _, tenant, ok := t.Ready(ctx, id); ok {
-		return tenant.Keyspace, nil
+		return tenant, nil
 	}
 	_, tenant, err := t.Await(ctx, id, time.Time{})
-	if err != nil {
-		return "", err
-	}
-	return tenant.Keyspace, nil
+	return tenant, err
 }
 
 // Await loads a tenant and a View that fits the tenant (View.Serves). due is the deadline, or zero for no deadline.

@@ -14,8 +14,8 @@ import (
 // valuePlan says which nodes send values with one page of a scan. The heads of all nodes decide which version of a
 // key counts, and any single holder of that version can supply the value.
 //
-// If every node has every key, one node sends all values. Otherwise no node knows which keys are its turn. Each then
-// sends only the values that cost less than a further call, and MemberScan.FetchValues gets the others.
+// If every scanned node has every key, one node sends all values. Otherwise no node knows which keys are its turn. Each
+// then sends only the values that cost less than a further call, and MemberScan.FetchValues gets the others.
 type valuePlan struct {
 	source *Peer // source is the node that sends all values, or nil.
 	others coord.ValueFilter
@@ -26,7 +26,7 @@ func (s *MemberScan) planValues(req *coord.ScanRequest) valuePlan {
 	switch {
 	case req.ValueBytes == 0 || !req.Brief || s.ReplicationFactor == 1:
 		return valuePlan{others: coord.AllValues}
-	case s.View.FullyReplicated(s.ReplicationFactor):
+	case s.FullyReplicated():
 		return valuePlan{source: s.ranked(req)[0], others: coord.NoValues, began: time.Now()}
 	}
 	return valuePlan{others: coord.CheapValues}

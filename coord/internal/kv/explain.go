@@ -69,6 +69,12 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	return e, nil
 }
 
+// Reachable reports whether a quorum of a key's replicas is expected to respond. It is true if that is unknown.
+func (x *Executor) Reachable(tenant, key string) bool {
+	v, t, ok := x.cluster.Tenants.Ready(context.Background(), tenant)
+	return !ok || v.Reachable(t, key, x.cluster.Clock.Now())
+}
+
 // Trip returns the expected round-trip time to the faster majority of a key's replicas.
 func (x *Executor) Trip(tenant, key string) time.Duration {
 	v, t, ok := x.cluster.Tenants.Ready(context.Background(), tenant)

@@ -10,7 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/keyname"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // Locks waits for the locks of transactions.
@@ -24,6 +23,7 @@ type Locks interface {
 // expired keys are omitted. Keys may ask every node, and works as long as every majority of each key's replicas
 // includes a node that responds. A key that is written or deleted at the same time may or may not be listed. A key that
 // the responses leave undecided is read at quorum, so that no later request contradicts the page.
+// A listing within a partition asks only the replicas of that partition.
 func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		return coord.KeysPage{}, err
@@ -72,14 +72,11 @@ const (
 func (x *Executor) keys(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks,
 ) (coord.KeysPage, error) {
-	members := x.cluster.ScanForClient(v, tenant)
-	members.CanFallBack = acceptsAnyOrder(&req)
 	l := listing{
 		KeysRequest: req,
 		cluster:     x.cluster,
 		view:        v,
 		tenant:      tenant,
-		members:     members,
 		locks:       locks,
 		visitLimit:  min(cmp.Or(req.MaxVisited, maxVisited), maxVisited),
 		folders:     newFolders(&req),
@@ -89,8 +86,16 @@ func (x *Executor) keys(
 	scan := l.firstScan()
 	l.page.PartitionBy = tenant.PartitionBy
 	l.page.Ordered = scan.Order != coord.ByToken
+
+	prefix := coord.CommonPrefix(scan.Prefix, scan.Start, scan.End)
+	scan.Span, _ = tenant.Span(prefix)
+	if scan.Order == coord.ByToken && scan.After.Token > scan.Span.Last {
+		return l.page, nil // A cursor of SCAN can be any number.
+	}
+	l.members = x.cluster.ScanForClient(v, tenant, prefix)
+	l.members.CanFallBack = acceptsAnyOrder(&req)
 	if !req.Leases && req.End == req.Prefix+"\x01" { // No key contains NUL, so only the prefix itself is in the range.
-		members.OnlyReplicasOf(tenant, req.Prefix)
+		l.members.OnlyReplicasOf(tenant, req.Prefix)
 	}
 
 	next, err := l.fill(ctx, scan)
@@ -223,7 +228,7 @@ func (l *listing) lackingValues(found []cluster.FoundKey, now time.Time) (keys [
 // firstScan returns the scan with which the page begins.
 func (l *listing) firstScan() coord.ScanRequest {
 	scan := coord.ScanRequest{
-		Epoch: l.view.Topology.Epoch, Span: ring.Everything(), Keyspace: l.tenant.Keyspace,
+		Epoch: l.view.Topology.Epoch, Keyspace: l.tenant.Keyspace,
 		Prefix: l.Prefix, Limit: l.room, MaxVisited: l.MaxVisited,
 		Order: coord.ByName, Start: l.Start, End: l.End,
 	}
@@ -273,7 +278,7 @@ func (l *listing) undecided(key *cluster.FoundKey) bool {
 // committed is key.Committed, but needs no search of the ring if any majority will do.
 func (l *listing) committed(key *cluster.FoundKey) bool {
 	rf := l.tenant.ReplicationFactor
-	if l.view.FullyReplicated(rf) && len(key.Holders) >= coord.Majority(rf) {
+	if l.members.FullyReplicated() && len(key.Holders) >= coord.Majority(rf) {
 		return true
 	}
 	return key.Committed(l.view, l.tenant)

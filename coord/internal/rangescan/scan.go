@@ -127,7 +127,7 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 
 // EndClaims asks the nodes to forget the claims that the scans of a transaction have made. since is the start time of
 // the transaction. Failures are ignored, because claims also expire.
-func (x Scanner) EndClaims(ctx context.Context, tenant string, since coord.Since) {
+func (x Scanner) EndClaims(ctx context.Context, tenant string, since coord.Since, ranges []*coord.RangeAccess) {
 	ctx, cancel := context.WithTimeout(ctx, protocol.RequestStragglerWait)
 	defer cancel()
 	view, t, err := x.Cluster.Tenants.Await(ctx, tenant, time.Time{})
@@ -140,7 +140,11 @@ func (x Scanner) EndClaims(ctx context.Context, tenant string, since coord.Since
 		Keyspace: t.Keyspace, ForClient: true, Span: ring.Everything(), Order: coord.ByName,
 		Skip: []string{""}, Limit: 1, Claim: since,
 	}
-	cluster.ScanAll(ctx, view.IntactMembers(), cluster.AtLeast(0), req)
+	var scanned []*cluster.Peer
+	for _, r := range ranges {
+		scanned = cluster.Union(scanned, x.Cluster.ScanForClient(view, t, r.CommonPrefix()).Nodes)
+	}
+	cluster.ScanAll(ctx, scanned, cluster.AtLeast(0), req)
 }
 
 func (s *scan) firstPage() coord.ScanRequest {
@@ -178,8 +182,8 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 	if s.Previous == nil {
 		page.ValueBytes = min(max(int(s.room.Load()), 0), cluster.ScanValueBytes)
 	}
-	members := s.Cluster.ScanForClient(view, tenant)
-	members.SilentAfter = s.Keys.Trip(s.Tenant, s.Prefix)
+	members := s.Cluster.ScanForClient(view, tenant, s.CommonPrefix())
+	members.SilentAfter = s.Keys.Trip(s.Tenant, s.CommonPrefix())
 	responses, err := members.Page(ctx, page)
 	if err != nil {
 		return nil, err

@@ -66,7 +66,11 @@ func (g *group) endClaims() {
 
 	m := g.m
 	if g.claims.ranges && len(g.ranges) > 0 {
-		m.background(func() { m.options.EndClaims(m.life, g.tenant, g.since) })
+		var claimed []*coord.RangeAccess
+		for _, s := range g.ranges {
+			claimed = append(claimed, new(*s.access)) // The client's request may end before the claims.
+		}
+		m.background(func() { m.options.EndClaims(m.life, g.tenant, g.since, claimed) })
 	}
 
 	// A short claim on a key is not worth a further read.

@@ -16,7 +16,7 @@ const maxBadRecords = 3
 
 // open begins an attempt by taking a transaction record from the pool. The record usually is marked as open already.
 func (g *group) open() error {
-	r, err := g.m.pools.take(g.ctx, g.tenant, g.m.options.NodeID)
+	r, err := g.takeRecord()
 	if err != nil {
 		return err
 	}

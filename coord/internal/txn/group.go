@@ -424,11 +424,7 @@ func (g *group) needsLocks() bool {
 
 // trip returns the usual round-trip time to the replicas of the first key, as an estimate for all keys.
 func (g *group) trip() time.Duration {
-	name := ""
-	if len(g.keys) > 0 {
-		name = g.keys[0].name
-	}
-	return g.m.store.Trip(g.tenant, name)
+	return g.m.store.Trip(g.tenant, g.anyName())
 }
 
 // phase runs a part of the protocol, and records the duration in the members' traces.

@@ -25,6 +25,8 @@ type Store interface {
 	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
 	// Trip returns the usual round trip to the replicas of a key.
 	Trip(tenant, key string) time.Duration
+	// Reachable reports whether a quorum of a key's replicas is expected to respond.
+	Reachable(tenant, key string) bool
 	// Charge bills a tenant for bytes of values, in addition to what the operations have billed.
 	Charge(tenant string, bytes int)
 }
@@ -42,12 +44,12 @@ type Options struct {
 
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
-	// Keyspace is cluster.Tenants.Keyspace.
-	Keyspace func(ctx context.Context, tenant string) (string, error)
+	// Tenant is cluster.Tenants.Resolve.
+	Tenant func(ctx context.Context, id string) (*coord.Tenant, error)
 	// Scan is rangescan.Scanner.Scan.
 	Scan func(context.Context, rangescan.Request) (*rangescan.Span, error)
 	// EndClaims is rangescan.Scanner.EndClaims.
-	EndClaims func(ctx context.Context, tenant string, since coord.Since)
+	EndClaims func(ctx context.Context, tenant string, since coord.Since, ranges []*coord.RangeAccess)
 	// Placeholder is gc.Placeholders.Add.
 	Placeholder func(tenant, key string)
 	// Conflict is hotkey.Tracker.Conflict.

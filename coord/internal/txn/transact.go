@@ -56,12 +56,13 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 	if err := cmp.Or(tx.declare(), m.options.AdmitStamp(tx.Stamp)); err != nil {
 		return err
 	}
-	keyspace, err := m.options.Keyspace(ctx, tx.Tenant)
+	tenant, err := m.options.Tenant(ctx, tx.Tenant)
 	if err != nil {
 		return tx.timedOut(err)
 	}
+	tx.placeReceipt(tenant.PartitionBy)
 
-	q := m.queues.enter(m, keyspace)
+	q := m.queues.enter(m, tenant.Keyspace)
 	defer m.queues.leave(q)
 	if err := q.add(tx); err != nil {
 		return err

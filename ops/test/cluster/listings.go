@@ -20,9 +20,10 @@ const listedPrefix = "listed/"
 // In the end, each node's index by name must agree with the node's records. Listings needs a quorum to start.
 func Listings(keys int) Workload {
 	return func(c *Cluster) func() {
-		names := c.Fill(listedPrefix, keys, "listed")
+		names := tagged(listedPrefix, c.clients.tags, keys)
 		exists := map[string]bool{}
 		for i, key := range names {
+			c.Put(key, "listed")
 			exists[key] = i%4 > 0
 			if !exists[key] {
 				c.Put(key, "")
@@ -53,7 +54,11 @@ func Listings(keys int) Workload {
 			return p.attempt
 		}
 		req := c.randomListing(names)
-		c.Client(time.Second, func() { next(&req) })
+		pause := time.Second
+		if c.clients.tags != nil {
+			pause /= 4 // There are more kinds of listings.
+		}
+		c.Client(pause, func() { next(&req) })
 		return func() {
 			if a := next(&coord.KeysRequest{Tenant: Tenant, Limit: coord.MaxScanPage}); a.outcome != succeeded {
 				c.Errorf("the final listing failed: %v", a)
@@ -77,6 +82,14 @@ func (c *Cluster) randomListing(names []string) coord.KeysRequest {
 		Tenant: Tenant,
 		Limit:  2 + c.Rand.IntN(6),
 		Prefix: pick(c.Rand, []string{"", "", "", listedPrefix, registerPrefix}),
+	}
+	if prefix := c.tagPrefix(listedPrefix, registerPrefix); prefix != "" {
+		req.Prefix = prefix
+		if c.Rand.IntN(2) == 0 {
+			req.Limit = 100 // Such a page asks a majority first.
+			req.Values = c.Rand.IntN(2) == 0
+			return req
+		}
 	}
 	if c.Rand.IntN(8) == 0 {
 		req.After = new(coord.Cursor)

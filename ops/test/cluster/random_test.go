@@ -60,6 +60,23 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 	eachSeed(t, append(workloads, count)...)
 }
 
+// TestRandomFaultsWithPartitions has more nodes than a partition has replicas. Half of the runs partition by tag.
+func TestRandomFaultsWithPartitions(t *testing.T) {
+	withPartitions := func(run *randomRun) {
+		choices := rand.New(rand.NewPCG(run.Seed, 4))
+		run.PartitionBy = [...]ring.PartitionRule{ring.ByKey, ring.ByTag, ring.ByTenant, ring.ByTag}[run.Seed%4]
+		run.Nodes = 5 + choices.IntN(2)
+		run.fewestNodes = 5
+		run.ClusterStore = choices.IntN(2) == 0
+		run.restartsInOutage = choices.IntN(2) == 0
+		run.BeforeUpgrade = run.BeforeUpgrade && run.PartitionBy == ring.ByKey
+		run.rounds = 3
+		run.lateAttempts = choices.IntN(8) == 0
+	}
+	eachRun(t, withPartitions, cluster.Tags(), cluster.Listings(18), cluster.Ranges(), cluster.Registers(2, 9),
+		cluster.Watch(), sometimes(cluster.Backups()))
+}
+
 // sometimes runs a workload in every fourth run.
 func sometimes(w cluster.Workload) cluster.Workload {
 	return func(c *cluster.Cluster) func() {
@@ -70,7 +87,21 @@ func sometimes(w cluster.Workload) cluster.Workload {
 	}
 }
 
+// randomRun describes one run with random faults.
+type randomRun struct {
+	cluster.Config
+	rounds           int
+	fewestNodes      int // fewestNodes is the number of members from which none is removed.
+	restartsInOutage bool
+	lateAttempts     bool // lateAttempts ends the run with Cluster.VerifyLateAttempts.
+}
+
 func eachSeed(t *testing.T, workloads ...cluster.Workload) {
+	eachRun(t, func(*randomRun) {}, workloads...)
+}
+
+// eachRun is like eachSeed, but lets adjust change each run.
+func eachRun(t *testing.T, adjust func(*randomRun), workloads ...cluster.Workload) {
 	for i := range uint64(*runs) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -84,7 +115,11 @@ func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 			if seed%11 == 5 { // The nodes rewrite their files all the time.
 				config.Options = func(o *engine.Options) { o.ErasureDeadline = time.Minute }
 			}
-			cluster.Run(t, config, randomFaults(seed, workloads))
+			run := randomRun{
+				Config: config, rounds: 4, fewestNodes: 3, restartsInOutage: seed/2%2 == 1, lateAttempts: true,
+			}
+			adjust(&run)
+			cluster.Run(t, run.Config, randomFaults(&run, workloads))
 		})
 	}
 }
@@ -95,10 +130,12 @@ func upgrades(seed uint64) bool { return seed%7 == 3 }
 // randomFaults runs workloads through rounds of one topology change and up
 // to three faults. A round ends when its change has completed, so that no two
 // disks are lost at the same time.
-func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Cluster) {
-	const rounds, minSucceeded = 4, 60
+func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cluster) {
+	const minSucceeded = 60
+	seed := run.Seed
 	return func(c *cluster.Cluster) {
 		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2)), slips: rand.New(rand.NewPCG(seed, 3))}
+		n.fewestNodes = run.fewestNodes
 		c.Start(workloads...)
 		n.dumps = []cluster.Dump{c.EmptyDump(), c.DumpMetadata()}
 		enough := func() bool {
@@ -106,9 +143,9 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 			return succeeded >= minSucceeded
 		}
 		// Some faults let hardly any request succeed.
-		for round := 0; round < rounds || (round < 2*rounds && !enough()); round++ {
+		for round := 0; round < run.rounds || (round < 2*run.rounds && !enough()); round++ {
 			n.pause(time.Second)
-			if round == 1 && upgrades(seed) {
+			if round == 1 && run.BeforeUpgrade {
 				c.FinishUpgradeAndCrash(oneOf(n, c.Members()...))
 			}
 			n.misconfigure()
@@ -119,7 +156,7 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 				n.dumps = append(n.dumps, c.DumpMetadata())
 				n.pause(time.Second)
 			}
-			if seed/2%2 == 1 {
+			if run.restartsInOutage {
 				n.restartInOutage()
 			}
 			undo()
@@ -133,7 +170,9 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 			c.Errorf("invalid run: only %d requests succeeded, and %d failed", succeeded, failed)
 		}
 		c.Verify()
-		c.VerifyLateAttempts(seed%3 > 0)
+		if run.lateAttempts {
+			c.VerifyLateAttempts(seed%3 > 0)
+		}
 	}
 }
 
@@ -145,7 +184,8 @@ type nemesis struct {
 	slips *rand.Rand     // slips chooses the mistakes of operators.
 	dumps []cluster.Dump // of the metadata store, at earlier moments
 	// reverted is the topology that the metadata store had when it last went back.
-	reverted coord.Topology
+	reverted    coord.Topology
+	fewestNodes int
 }
 
 func oneOf[T any](n *nemesis, from ...T) T { return from[n.rand.IntN(len(from))] }
@@ -250,7 +290,10 @@ func (n *nemesis) changeTopology() (await func()) {
 	node := oneOf(n, members...)
 	tenant, err := c.Metadata.Tenant(c.Context(), cluster.Tenant)
 	c.Must(err)
-	spare := len(members) > max(tenant.ReplicationFactor, 3)
+	if tenant.PartitionBy == ring.ByTenant {
+		node = c.Node(oneOf(n, replicaIDs(c, "k")...)) // The other nodes have no key that could move or be damaged.
+	}
+	spare := len(members) > max(tenant.ReplicationFactor, n.fewestNodes)
 	var submit func() coord.Migration
 	switch kind := n.rand.IntN(8); {
 	case kind == 0 && spare:

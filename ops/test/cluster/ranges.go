@@ -65,7 +65,7 @@ func Ranges() Workload {
 
 // operateOnRanges reads or deletes the names as one range, or as two that are scanned at different times.
 func (c *Cluster) operateOnRanges(coordinator int, names []string) (o jointOperation) {
-	prefix := names[0][:len(names[0])-1]
+	prefix := coord.CommonPrefix("", names[0], names[len(names)-1]+"\x01")
 	ranges := []*coord.RangeAccess{Folder(prefix, 1+c.Rand.IntN(len(names)+1))}
 	first := ranges[0]
 	first.Reverse = c.Rand.IntN(2) == 0

@@ -20,7 +20,7 @@ const registerPrefix = "register/"
 // The history of each key must be linearizable.
 func Registers(clients, keys int) Workload {
 	return func(c *Cluster) func() {
-		names := numbered(registerPrefix, keys)
+		names := tagged(registerPrefix, c.clients.tags, keys)
 		for range clients {
 			known := map[string]string{}
 			c.Client(150*time.Millisecond, func() {

@@ -269,7 +269,7 @@ func Transactions(clients int) Workload {
 // jointly starts clients on a few keys with a prefix, and checks the history that they record.
 func jointly(prefix string, start func(c *Cluster, names []string, record func(jointOperation))) Workload {
 	return func(c *Cluster) func() {
-		names := numbered(prefix, jointKeys)
+		names := tagged(prefix, c.someTags(), jointKeys)
 		var mu sync.Mutex
 		var history []jointOperation
 		record := func(o jointOperation) {

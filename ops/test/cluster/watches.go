@@ -62,17 +62,20 @@ func (m *mirror) snapshot() map[string]string {
 // Watch mirrors Tenant with a watch that often moves to another coordinator.
 // The mirror reads no clock, and must end at the tenant's final state. A client writes values that expire soon, and
 // renews some at the last moment. The watch must never send the expiry of a renewed value, unless a clock was ahead.
+// After Tags, the watch usually covers only the registers of one tag.
 func Watch() Workload {
 	return func(c *Cluster) func() {
 		m := &mirror{values: map[string]string{}}
+		prefix := c.tagPrefix(registerPrefix)
 		var expired sync.Map
-		c.Client(time.Second, func() { c.writeBeacon("beacon/" + c.uniqueID()) })
+		c.Client(time.Second, func() { c.writeBeacon(prefix + "beacon/" + c.uniqueID()) })
 		c.observe(func(ctx context.Context) {
 			for sleep(ctx, upTo(c.Rand, 200*time.Millisecond)) {
 				connection, cancel := context.WithTimeout(ctx, upTo(c.Rand, 8*time.Second))
 				co := pick(c.Rand, c.Coordinators)
 				err := co.Call(connection, func(ctx context.Context, e *engine.Coordinator) error {
-					return e.Watches.Watch(ctx, coord.WatchRequest{Tenant: Tenant, Token: m.reconnect()},
+					req := coord.WatchRequest{Tenant: Tenant, Prefix: prefix, Token: m.reconnect()}
+					return e.Watches.Watch(ctx, req,
 						func(u coord.WatchUpdate) error {
 							for _, k := range u.Keys {
 								if k.Version.Stripped && !c.wasAhead.Load() {
@@ -95,7 +98,7 @@ func Watch() Workload {
 		return func() {
 			time.Sleep(beaconTTL)
 			c.Eventually("the watch reaches the final state", func() error {
-				keys, err := list(c.ctx, c.Engine(), Tenant, "")
+				keys, err := list(c.ctx, c.Engine(), Tenant, prefix)
 				c.Must(err)
 				final := map[string]string{}
 				for _, key := range keys {

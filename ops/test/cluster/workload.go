@@ -30,6 +30,7 @@ type clients struct {
 	observers []*process
 	checks    []func()
 	history   history
+	tags      []string // tags are the hash tags of the keys, with their braces (see Tags).
 
 	backupChecks []backupCheck
 	stamped      sync.Map // stamped has a request that has succeeded, for each stamp.

@@ -305,7 +305,7 @@ func TestNewCustomerDoesNotReachTheRevokedTenant(t *testing.T) {
 		g.cutOff(cluster.Up)
 
 		onlyNew := guard.With(g.Context(), guard.Keyspace(coord.TenantKeyspace(cluster.Tenant, 1)))
-		_, err := g.co.Engine().Tenants.Keyspace(onlyNew, cluster.Tenant)
+		_, err := g.co.Engine().Tenants.Resolve(onlyNew, cluster.Tenant)
 		g.Must(err)
 	})
 }

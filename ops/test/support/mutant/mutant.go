@@ -126,6 +126,9 @@ const (
 	UnknownIsEmpty
 	ConfirmsAnyMark
 	ForgetsDrops
+	CoordinatorIgnoresRule
+	ScanOmitsSet
+	ScanNeedsTooFew
 	MergesBeyondLastKey
 	NodesFilterTombstones
 	ReverseRepeatsBoundary

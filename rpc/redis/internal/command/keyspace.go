@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
@@ -14,7 +15,7 @@ import (
 // ClientKey decodes them. prefix is not encoded: a listing includes every key that begins with prefix as
 // the Redis client wrote the key, and may include more. The result failed is an error reply, or nil.
 type Keyspace interface {
-	// Page returns up to limit keys of a database, and the cursor of the next page.
+	// Page returns about limit keys of a database, and the cursor of the next page.
 	// Cursor 0 is both the start and the end.
 	// A page that continues an iteration waits for the tenant's rate, instead of being rejected.
 	Page(
@@ -156,7 +157,7 @@ func parseRandomKey(env Env, _ [][]byte) Task {
 	db := env.Database()
 	return Task{Serial: func(space Keyspace) (reply resp.Reply) {
 		take := func(stored string) (int, bool) { reply = resp.String(ClientKey(stored)); return 0, false }
-		page, _, failed := space.Page(db, "", rand.Uint64N(1<<CursorBits), scanPage, false)
+		page, failed := randomPage(space, db)
 		if len(page.Keys) > 0 {
 			take(page.Keys[rand.IntN(len(page.Keys))])
 		} else if failed == nil {
@@ -168,6 +169,27 @@ func parseRandomKey(env Env, _ [][]byte) Task {
 		}
 		return reply
 	}}
+}
+
+// randomPage returns the keys after a random cursor, which may be none.
+func randomPage(space Keyspace, db int) (coord.KeysPage, *resp.Reply) {
+	page, next, failed := space.Page(db, "", rand.Uint64N(1<<CursorBits), scanPage, false)
+	if failed != nil || page.PartitionBy == ring.ByKey {
+		return page, failed
+	}
+
+	// A random cursor hardly ever lies inside a partition, so only the first keys of each would be picked.
+	if len(page.Keys) == 0 {
+		page, next, failed = space.Page(db, "", 0, scanPage, true)
+	}
+	if failed != nil || next == 0 {
+		return page, failed
+	}
+	inside, _, failed := space.Page(db, "", next^rand.Uint64N(1<<(CursorBits-ring.PartitionBits)), scanPage, true)
+	if len(inside.Keys) == 0 {
+		return page, failed
+	}
+	return inside, failed
 }
 
 // parseFlush is the parser of FLUSHDB and FLUSHALL.
