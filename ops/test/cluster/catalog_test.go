@@ -12,7 +12,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // restartOn starts all coordinators again after a fault of the metadata store, so that only
