@@ -19,6 +19,7 @@ import (
 // database is a pool of connections that implements sqlstore.DB.
 type database struct {
 	pool     *pgxpool.Pool
+	size     *poolSize
 	settings settings
 	timeout  time.Duration // timeout bounds each call.
 	target   atomic.Pointer[target]
@@ -53,6 +54,7 @@ func openPool(opts *Options) (*database, error) {
 	config.MaxConnLifetimeJitter = opts.ConnMaxLifetime / 10
 	config.PingTimeout = opts.ConnectTimeout
 	d := &database{settings: opts.settings(), timeout: opts.ConnectTimeout + opts.StatementTimeout}
+	d.size = newPoolSize(max(opts.MinConnections, 1), opts.MaxConnections)
 	d.target.Store(&target{err: errDisconnected})
 	config.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
 		to := d.target.Load()
@@ -102,7 +104,17 @@ const (
 func (d *database) retrying(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	return retryWhileUnreachable(ctx, f)
+	return retryWhileUnreachable(ctx, func(ctx context.Context) error { return d.withPermit(ctx, f) })
+}
+
+// withPermit calls f once the size of the pool allows another call.
+func (d *database) withPermit(ctx context.Context, f func(context.Context) error) error {
+	release, err := d.size.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	return f(ctx)
 }
 
 // retryWhileUnreachable retries f for at most retryWindow, and for at most half of the time that ctx has left,
@@ -131,8 +143,14 @@ func (d *database) Read(ctx context.Context, f func(sqlstore.Tx) error) error {
 func (d *database) Update(ctx context.Context, f func(sqlstore.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
+	release, err := d.size.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+
 	var tx pgx.Tx
-	err := retryWhileUnreachable(ctx, func(ctx context.Context) (err error) {
+	err = retryWhileUnreachable(ctx, func(ctx context.Context) (err error) {
 		tx, err = d.pool.BeginTx(ctx, d.settings.transaction(d.target.Load().pooled))
 		return err
 	})

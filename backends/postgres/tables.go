@@ -38,6 +38,7 @@ func openDatabase(ctx context.Context, o *Options) (*database, error) {
 		return nil, sqlstore.Unavailable(ctx, doing, err)
 	}
 	d.background.Go(d.watchTables)
+	d.background.Go(d.closeUnused)
 	return d, nil
 }
 
@@ -47,7 +48,9 @@ func (d *database) watchTables() {
 	for backoff.Sleep(d.life, tablesInterval) {
 		ctx, cancel := context.WithTimeout(d.life, d.settings.connect)
 		var store string
-		err := d.pool.QueryRow(ctx, selectStore).Scan(&store)
+		err := d.withPermit(ctx, func(ctx context.Context) error {
+			return d.pool.QueryRow(ctx, selectStore).Scan(&store)
+		})
 		cancel()
 		if (err != nil || store != d.target.Load().store) && d.prepareTables(d.life, prepareTimeout) == nil {
 			d.pool.Reset() // The other connections may lead to a server that has gone silent.

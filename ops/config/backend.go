@@ -138,6 +138,7 @@ func (b *block) metadata(c *Config) (address postgresAddress) {
 				b.report(attr.Range, "Removed session url", "Delete session_url: url alone works behind any pooler.")
 			}
 			b.integer(&p.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
+			p.Pool.MinConnections = min(p.Pool.MinConnections, p.Pool.MaxConnections) // Only the default yields.
 			b.integer(&p.Pool.MinConnections, "min_connections", 0, maxPoolSize)
 			b.duration(&p.Pool.ConnMaxLifetime, "conn_max_lifetime", time.Second, 24*time.Hour)
 			b.clientTLS(&address.tls)
