@@ -1,7 +1,10 @@
 package verdict
 
 import (
+	"cmp"
 	"context"
+	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,9 +12,12 @@ import (
 
 const (
 	probeTimeout = 3 * time.Second
-	// The pause between rounds is probePause, or pausePerPeer for each peer if that is longer.
 	probePause   = 10 * time.Second
-	pausePerPeer = 500 * time.Millisecond
+	// nodesPerRound is how many healthy nodes a round tries, so that its cost does not grow with the cluster.
+	nodesPerRound = 3
+	// After a failure, the pause is retryPause, or pausePerFailure for each failure if that is longer.
+	retryPause      = time.Second
+	pausePerFailure = 50 * time.Millisecond
 )
 
 // Peer is a store or a storage node to which the process connects.
@@ -31,39 +37,80 @@ type Probe struct {
 // Prober tries new connections, because open ones hide an expired certificate or a changed password until the next
 // restart. The zero value is ready.
 type Prober struct {
-	failed map[[2]string]bool // failed has the store and the node of each failure in the last round.
+	latest map[[2]string]*attempt // latest has the last attempt for each store and node.
+	rounds int
 	last   atomic.Pointer[[]Probe]
 }
 
-// Round connects to all peers, and returns the pause until the next round. A failure counts only the second time in
-// a row, because the peer may be restarting. Calls must not be concurrent.
+// attempt is the latest new connection to a peer.
+type attempt struct {
+	peer     Peer
+	round    int // round is 0 before the first connection.
+	expires  time.Time
+	err      error
+	repeated bool // repeated is set if the attempt before this one has failed.
+}
+
+// Round connects to the peers that are due, and returns the pause until the next round. A failure counts only the
+// second time in a row, because the peer may be restarting. Calls must not be concurrent.
 func (p *Prober) Round(ctx context.Context, peers []Peer) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	probes := make([]Probe, len(peers))
+	p.rounds++
+	attempts := p.track(peers)
 	var connecting sync.WaitGroup
-	for i, peer := range peers {
-		connecting.Go(func() {
-			expires, err := peer.Connect(ctx)
-			probes[i] = Probe{peer.Store, peer.Node, expires, err}
-		})
+	for _, a := range dueAttempts(attempts) {
+		a.round = p.rounds
+		a.repeated = a.err != nil
+		connecting.Go(func() { a.expires, a.err = a.peer.Connect(ctx) })
 	}
 	connecting.Wait()
-	failed := map[[2]string]bool{}
-	pause := max(probePause, time.Duration(len(peers))*pausePerPeer)
-	for i, probe := range probes {
-		who := [2]string{probe.Store, probe.Node}
-		if probe.Err != nil {
-			failed[who] = true
+
+	probes := make([]Probe, len(attempts))
+	failures := 0
+	for i, a := range attempts {
+		probes[i] = Probe{Store: a.peer.Store, Node: a.peer.Node, Expires: a.expires}
+		if a.repeated {
+			probes[i].Err = a.err
 		}
-		if !p.failed[who] {
-			probes[i].Err = nil
+		if a.err != nil {
+			failures++
 		}
 	}
-	p.failed = failed
 	p.last.Store(&probes)
-	if len(failed) > 0 {
-		return pause / 10
+	if failures > 0 {
+		return max(retryPause, time.Duration(failures)*pausePerFailure)
 	}
-	return pause
+	return probePause
+}
+
+// track returns the latest attempt for each of the peers, and forgets all other peers.
+func (p *Prober) track(peers []Peer) []*attempt {
+	attempts := make([]*attempt, len(peers))
+	latest := map[[2]string]*attempt{}
+	for i, peer := range peers {
+		who := [2]string{peer.Store, peer.Node}
+		attempts[i] = cmp.Or(p.latest[who], new(attempt))
+		attempts[i].peer = peer
+		latest[who] = attempts[i]
+	}
+	p.latest = latest
+	return attempts
+}
+
+// dueAttempts selects the stores, the nodes that are new or have failed, and the nodesPerRound other nodes that have
+// waited longest.
+func dueAttempts(attempts []*attempt) (due []*attempt) {
+	var healthy []*attempt
+	for _, a := range attempts {
+		if a.peer.Store != "" || a.round == 0 || a.err != nil {
+			due = append(due, a)
+		} else {
+			healthy = append(healthy, a)
+		}
+	}
+	// The shuffle gives each coordinator its own order, so that one of them soon tries any given node.
+	rand.Shuffle(len(healthy), func(i, j int) { healthy[i], healthy[j] = healthy[j], healthy[i] })
+	slices.SortStableFunc(healthy, func(a, b *attempt) int { return cmp.Compare(a.round, b.round) })
+	return append(due, healthy[:min(nodesPerRound, len(healthy))]...)
 }
