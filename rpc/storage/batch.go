@@ -47,6 +47,8 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 		TraceSpan:   call.Trace.Span,
 	}
 	switch call.Kind {
+	case coord.CallHead:
+		_, op.CatalogSummary = call.Caller.(*summaryCaller)
 	case coord.CallApply:
 		op.Version = b.versions[n].set(&call.Version.Head, call.Version.Value)
 	case coord.CallDrop, coord.CallPrepare, coord.CallRelease:

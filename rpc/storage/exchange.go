@@ -196,6 +196,8 @@ func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strin
 			t.call.Finish(err)
 		case stopping:
 			t.call.Finish(errRejectedStopping)
+		case op.CatalogSummary:
+			t.summarize(x.stream.Context(), x.server.opts.Replica)
 		default:
 			x.server.opts.Replica.Do(&t.call)
 		}
@@ -259,6 +261,7 @@ type task struct {
 	bytes    int       // bytes is the request's size, as counted against the stream's memory limit.
 	began    time.Time // began is set only if the operation is traced.
 	err      error
+	summary  *storagepb.CatalogResponse // summary is set only if the operation asks for it.
 }
 
 // reject replaces the operation's response by errNoRoom, because too many bytes wait to be sent.
@@ -349,6 +352,7 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 		}
 		return
 	}
+	m.CatalogSummary = t.summary
 	m.Floor = t.call.LowWaterMark
 	m.Valued = t.call.Valued
 	m.Age = int64(t.call.Age)

@@ -38,6 +38,7 @@ type link struct {
 	done   chan struct{} // done is closed when the goroutine that connects and receives (link.run) has ended.
 	wake   stream.Signal // wake tells the sending goroutine (link.send) that calls are queued.
 	redial *stream.Redial
+	pings  *time.Ticker // pings ticks when the node's clock is due.
 
 	// full is the error for a call that is rejected because too many calls or bytes are waiting.
 	full error
@@ -76,6 +77,10 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 	l.down.Store(new(notSent("%s: not connected yet", opts.name())))
 	l.timer = time.AfterFunc(math.MaxInt64, l.expire)
 	l.timer.Stop()
+	l.pings = time.NewTicker(pingInterval)
+	if limits.large {
+		l.pings.Stop() // The other stream brings the clock, and gRPC's keepalive checks this connection.
+	}
 	go l.run(ctx)
 	return l
 }
@@ -216,5 +221,6 @@ func (l *link) close() {
 	l.mu.Unlock()
 	l.cancel()
 	<-l.done
+	l.pings.Stop()
 	l.timer.Stop()
 }

@@ -170,12 +170,10 @@ func (l *link) disconnected(cause error) {
 // node for the node's clock.
 func (l *link) send(s messageStream) error {
 	b := new(batch)
-	ping := time.NewTicker(pingInterval)
-	defer ping.Stop()
 	for {
 		select {
 		case <-l.wake:
-		case <-ping.C:
+		case <-l.pings.C:
 			l.ping()
 			continue
 		case <-s.Context().Done():
@@ -275,6 +273,9 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 			call.Finish(inDoubt("%s: the node did not send a large value", l.opts.name()))
 		}
 		return false
+	}
+	if caller, ok := call.Caller.(*summaryCaller); ok {
+		caller.summary = readSummary(r.CatalogSummary)
 	}
 	err := errorOf(r)
 	call.Held = coord.Version{}

@@ -2,8 +2,8 @@
 // coord.Replica for a node in another process, and Server serves a coord.Replica.
 //
 // Operations on single keys travel in batches over a long-lived gRPC stream
-// (link.go and exchange.go), or over a pipe within one process (pipe.go). All other
-// calls are unary. storagepb/storage.proto describes the protocol.
+// (link.go and exchange.go), or over a pipe within one process (pipe.go). So do the polls
+// of the catalog (summary.go). All other calls are unary. storagepb/storage.proto describes the protocol.
 package storage
 
 import (
@@ -32,10 +32,12 @@ const (
 	maxCallTime = 30 * time.Second
 	// maxUnaryTime is the timeout of each unary call.
 	maxUnaryTime = 30 * time.Second
-	// pingInterval is how often the client asks an idle node for the node's clock.
+	// pingInterval is how often the client asks an idle node for the node's clock, unless a summary brings it.
 	pingInterval = 5 * time.Second
 	// gRPC pings a peer that has been silent for keepaliveTime, and closes the connection if there is no response
 	// within keepaliveTimeout.
 	keepaliveTime    = 10 * time.Second
 	keepaliveTimeout = 5 * time.Second
+	// serverKeepaliveTime is longer, so that the client's pings spare the server its own.
+	serverKeepaliveTime = 3 * keepaliveTime
 )

@@ -118,7 +118,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 	settings := append(stream.ServerOptions(s.connections.Secure(opts.TLS)),
 		grpc.MaxConcurrentStreams(4096),
 		grpc.UnaryInterceptor(s.interceptUnary),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: serverKeepaliveTime, Timeout: keepaliveTimeout}),
 	)
 	if opts.Tracing != nil {
 		settings = append(settings, grpc.StatsHandler(opts.Tracing.Handler()))

@@ -19,18 +19,32 @@ func PollInterval(nodes int) time.Duration {
 // Follow polls the storage nodes for the changes of other coordinators, until ctx ends. After each poll that a
 // majority has answered, polled receives its duration. Options.Changed has by then been called for every change that
 // was acknowledged before the poll began. Follow needs no metadata store.
+//
+// While nothing changes, a summaryPoll suffices. Otherwise a full poll asks all nodes, and writes the topology back.
 func (r Reader) Follow(ctx context.Context, polled func(took time.Duration)) {
 	c := r.catalog
 	f := follower{copies: c.copies, memory: &c.memory}
+	summaries := newSummaryPoll(c)
+	quiet := false
+	poll := func(before *coord.Topology) (current bool) {
+		if quiet && summaries.unchanged(ctx, before) {
+			return c.options.Learned(*before) == nil // Memory may have a topology that is not in use yet.
+		}
+		began := time.Now()
+		probed, err := c.fromNodes(ctx, probe, lookup) // Other tasks report outages of the nodes.
+		if otherStore(before, &probed.stored.topology) {
+			c.Compare() // An idle coordinator would otherwise not notice the fence until the next periodic comparison.
+		}
+		current = f.fetch(ctx, probed.replies) && err == nil
+		quiet = current && summaries.worthTrying(probed.replies, time.Since(began))
+		return current
+	}
+
 	for ctx.Err() == nil {
 		began := time.Now()
 		reading := c.lease.begin()
 		before := c.memory.recall(onlyTopology).topology
-		probed, err := c.fromNodes(ctx, probe, lookup) // Other tasks report outages of the nodes.
-		if otherStore(&before, &probed.stored.topology) {
-			c.Compare() // An idle coordinator would otherwise not notice the fence until the next periodic comparison.
-		}
-		if f.fetch(ctx, probed.replies) && err == nil {
+		if poll(&before) {
 			c.lease.finish(reading)
 			polled(time.Since(began))
 		}

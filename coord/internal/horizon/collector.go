@@ -13,6 +13,8 @@ import (
 
 const (
 	passEvery = 5 * time.Second
+	// idlePeers is how many nodes a pass asks while no stamps are in use.
+	idlePeers = 3
 	// maxLead is how far ballots may be ahead of the clock, so that a call's retries still end within coord.StampLife.
 	maxLead = 65 * time.Second
 )
@@ -23,9 +25,12 @@ type Collector struct {
 	cluster *cluster.Cluster
 	refusal error
 	polled  atomic.Bool  // polled is set once a node has responded in a pass, so that highest is known.
-	highest atomic.Int64 // highest is the highest coord.ForgetResponse.Highest of the last pass.
+	highest atomic.Int64 // highest is the highest coord.ForgetResponse.Highest since all nodes were last asked.
+	used    atomic.Bool  // used is set if a request has had a stamp since the last pass.
 
 	// The following fields are the result of the last pass.
+	epoch     uint64
+	next      int  // next is the position among the nodes at which the rotation continues.
 	found     bool // found is set if a node has stamped keys. Otherwise no horizon is raised, and disks stay idle.
 	promised  int64
 	droppable map[*cluster.Peer][]string // droppable has the keyspaces whose majorities have stored promised.
@@ -51,6 +56,9 @@ func (k *Collector) Admit(stamp coord.Stamp) error {
 	if stamp == 0 {
 		return nil
 	}
+	if !k.used.Load() { // A store in each request would make the cores contend.
+		k.used.Store(true)
+	}
 	return k.refusal
 }
 
@@ -65,6 +73,22 @@ func (k *Collector) Run(ctx context.Context) {
 	}
 }
 
+// choose returns the nodes for a pass. While no stamps are in use, a pass neither raises nor drops anything. A few
+// nodes in rotation then suffice to find the keys that another coordinator has left behind.
+func (k *Collector) choose(v *cluster.View) []*cluster.Peer {
+	used := k.used.Swap(false)
+	nodes := v.Topology.Nodes
+	if used || k.found || k.epoch != v.Topology.Epoch || len(nodes) <= idlePeers {
+		return v.AllPeers()
+	}
+	peers := make([]*cluster.Peer, idlePeers)
+	for i := range peers {
+		k.next = (k.next + 1) % len(nodes)
+		peers[i] = v.Peers[nodes[k.next].ID]
+	}
+	return peers
+}
+
 // pass lets the nodes drop what the last pass has made safe, and gathers the promises for the next pass.
 func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	ctx, cancel := context.WithTimeout(ctx, passEvery)
@@ -73,8 +97,8 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	if median, known := k.cluster.Clock.MedianWall(); known && k.found {
 		raise = median.UnixNano()
 	}
-	peers := v.AllPeers()
-	enough := cluster.AtLeast(coord.Majority(len(v.Members)))
+	peers := k.choose(v)
+	enough := cluster.AtLeast(coord.Majority(min(len(v.Members), len(peers))))
 	responses, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
 		func(ctx context.Context, p *cluster.Peer) (coord.ForgetResponse, error) {
 			return p.Replica.Forget(ctx, coord.ForgetRequest{
@@ -86,11 +110,15 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	if len(responded) == 0 {
 		return
 	}
+	k.epoch = v.Topology.Epoch
 	k.found = false
 	k.promised = raise
 	k.droppable = map[*cluster.Peer][]string{}
 	promises := quorums{view: v, tenants: k.cluster.Tenants, peers: responded, known: map[[2]int]bool{}}
 	var highest int64
+	if len(peers) < len(v.Peers) {
+		highest = k.highest.Load()
+	}
 	for i, r := range responses {
 		highest = max(highest, r.Highest)
 		for _, keyspace := range r.Keyspaces {

@@ -36,6 +36,7 @@ const (
 	// timeout limits each call on the store or a node.
 	timeout = time.Second
 	// heartbeatLifetime is how long after a heartbeat a node counts as reachable without a probe.
+	// The polls of the catalog bring heartbeats from a majority more often, so a healthy coordinator sends no probe.
 	heartbeatLifetime = 2 * time.Second
 	// reportLifetime is how long this coordinator counts as isolated after another has reported reaching a majority.
 	reportLifetime = 8 * time.Second

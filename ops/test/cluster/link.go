@@ -73,6 +73,7 @@ func exchange[T any](
 	if p == nil {
 		return none, errNoConnection
 	}
+	l.route.calls.Add(1)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()

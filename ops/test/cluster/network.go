@@ -25,6 +25,7 @@ type Route struct {
 	cluster  *Cluster
 	from, to string
 	distance atomic.Int64 // distance is added to the latency of each message, in nanoseconds.
+	calls    atomic.Int64
 
 	mu      sync.Mutex
 	reach   Reach
@@ -34,6 +35,9 @@ type Route struct {
 func newRoute(c *Cluster, from, to string) *Route {
 	return &Route{cluster: c, from: from, to: to, reach: Up, changed: make(chan struct{})}
 }
+
+// Calls returns how many calls were sent to the storage node at the end of the route.
+func (r *Route) Calls() int { return int(r.calls.Load()) }
 
 // Set changes the state of the route. Calls whose messages have vanished fail
 // then, as if their connection was reset.

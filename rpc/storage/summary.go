@@ -1,0 +1,51 @@
+package storage
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
+)
+
+// summaryCaller is the coord.Caller of a request for the summary of a node's catalog. The request travels on the
+// stream of operations. So it shares a message with those, or else replaces the ping of an idle node.
+type summaryCaller struct {
+	summary coord.CatalogResponse
+	done    chan struct{}
+}
+
+// Done wakes the goroutine that waits for the summary.
+func (s *summaryCaller) Done(*coord.Call) { close(s.done) }
+
+// summary serves coord.CatalogRequest.Summary. A node of release 0.3.0 takes the request for a ping.
+func (l *link) summary(ctx context.Context) (coord.CatalogResponse, error) {
+	caller := &summaryCaller{done: make(chan struct{})}
+	call := &coord.Call{Kind: coord.CallHead, Caller: caller}
+	call.Deadline, _ = ctx.Deadline()
+	l.do(call)
+	select {
+	case <-caller.done:
+	case <-ctx.Done():
+		return coord.CatalogResponse{}, fmt.Errorf("%w: catalog of %s: %w",
+			coord.ErrReplicaUnavailable, l.opts.name(), ctx.Err())
+	}
+	if call.Err == nil {
+		l.pings.Reset(pingInterval) // The response has brought the node's clock.
+	}
+	return caller.summary, call.Err
+}
+
+// summarize responds to a request for the summary of the catalog.
+func (t *task) summarize(ctx context.Context, replica coord.Replica) {
+	resp, err := replica.Catalog(ctx, coord.CatalogRequest{Summary: true})
+	t.summary = &storagepb.CatalogResponse{Uuid: resp.UUID, Stamp: stampMessage(resp.Stamp), Checksum: resp.Checksum}
+	t.call.Finish(err)
+}
+
+func readSummary(m *storagepb.CatalogResponse) coord.CatalogResponse {
+	return coord.CatalogResponse{
+		UUID: strings.Clone(m.GetUuid()), Stamp: readStamp(m.GetStamp()), Checksum: m.GetChecksum(),
+	}
+}

@@ -1,0 +1,36 @@
+package storage
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/pairdb/coordinator/backends/pebble"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+)
+
+func TestSummaryIsCurrentAndBringsAHeartbeat(t *testing.T) {
+	s := servePebble(t, pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1}, Options{})
+	for i, id := range []string{"shop", "blog"} {
+		topology := coord.Topology{Cluster: "c", Epoch: 1, Version: uint64(i + 1)}
+		full := must.Value(s.Catalog(t.Context(), coord.CatalogRequest{
+			Stamp: topology.Stamp(), Topology: must.Value(topology.Encode())(t),
+			Tenants: []coord.TenantRecord{{ID: id, ReplicationFactor: 1}},
+		}))(t)
+		before := s.Heartbeat()
+
+		got := must.Value(s.Catalog(t.Context(), coord.CatalogRequest{Summary: true}))(t)
+		want := coord.CatalogResponse{UUID: full.UUID, Stamp: topology.Stamp(), Checksum: full.Checksum}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+		if s.Heartbeat().Clock <= before.Clock {
+			t.Error("the summary has brought no heartbeat")
+		}
+	}
+
+	s.stop(t)
+	if _, err := s.Catalog(t.Context(), coord.CatalogRequest{Summary: true}); err == nil {
+		t.Error("a closed client has returned a summary")
+	}
+}
