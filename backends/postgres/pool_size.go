@@ -9,7 +9,7 @@ import (
 
 const (
 	// growAfter is how long a call waits for a busy connection before the pool may open another. It is also the
-	// least time between two such steps, so that hosts which start together do not fill the server.
+	// least time between two such steps, so that a short stall adds only a few connections.
 	growAfter = 100 * time.Millisecond
 	// shrinkInterval is how often a pool that has not grown for that long gives up half of its unused connections.
 	shrinkInterval = 2 * time.Second

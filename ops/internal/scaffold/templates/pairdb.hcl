@@ -7,8 +7,8 @@ data_dir = ${DATA_DIR}
 metadata "postgres" {
   url             = ${POSTGRES}
   password_file   = "postgres.password"
-  max_connections = 15 # By default, Postgres allows 100 for all hosts together.
-  min_connections = 1  # An idle host keeps only these.
+  max_connections = 5 # By default, Postgres allows 100 for all hosts together.
+  min_connections = 1 # An idle host keeps only these.
 }
 
 # The records that make retries safe. "cluster" keeps them on the storage nodes.
