@@ -30,6 +30,7 @@ func newOwnNode(p *process, cfg *config.Config) *storageNode {
 	s := &storageNode{process: p, health: health.New(dependencyLog(p.log)), joins: true}
 	s.opts = config.StorageProcess{
 		ID: own.ID, DataDir: filepath.Join(cfg.DataDir, own.ID), Sync: true, WatchLog: config.DefaultWatchLog,
+		Join: config.Join{Zone: own.Zone},
 	}
 	s.opts.Memory, s.storeBytes = budgetBothRoles(p.log, own.Memory, cfg.Gate.MaxHeldBytes)
 	s.connections = min(maxCoordinators, p.descriptors.Clients/4)

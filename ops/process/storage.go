@@ -154,6 +154,9 @@ func (s *storageNode) open(
 		return err
 	}
 	serving := storage.ServerOptions{Replica: s.store, TLS: tls, MaxConnections: s.connections, Panicked: s.reportPanic}
+	if s.joins {
+		serving.Zone = s.opts.Join.Zone
+	}
 	if traces != nil {
 		serving.Tracing = traces
 	}

@@ -223,6 +223,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	return coord.NodeDescription{
 		ID:      resp.Id,
 		UUID:    resp.Uuid,
+		Zone:    strings.Clone(resp.Zone),
 		Version: strings.Clone(resp.Version),
 		Supports: coord.ClusterVersions{
 			Oldest: coord.ClusterVersion(resp.OldestClusterVersion),

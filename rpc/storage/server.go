@@ -41,6 +41,8 @@ type ServerOptions struct {
 	// coord.LostCommitChecker checks for lost writes whenever a coordinator connects,
 	// before any of its operations start.
 	Replica coord.Replica
+	// Zone is reported in the node's description, and may be empty.
+	Zone string
 	// TLS secures connections; nil means plaintext.
 	TLS credentials.TransportCredentials
 
@@ -218,8 +220,8 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 	}
 	return &storagepb.DescribeResponse{
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
-		InternalKeys: d.InternalKeys,
-		Generation:   d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
+		InternalKeys: d.InternalKeys, Zone: s.server.opts.Zone,
+		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
 		Damaged: convert.Each(d.Damaged, spanMessage), Stalled: int64(d.Stalled),
 		Forfeited: d.LostGeneration, DiskFull: d.DiskFull, Version: d.Version, ErasedBefore: d.ErasedBefore,
 		OldestClusterVersion: uint32(d.Supports.Oldest), NewestClusterVersion: uint32(d.Supports.Newest),

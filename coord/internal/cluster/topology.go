@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,6 +84,8 @@ func (c *Cluster) learnUUID(ctx context.Context, n coord.StorageNode) error {
 		}
 		known := *now
 		known.UUID = who.UUID
+		// The UUID lets the node's migration begin, which places the node by the zone that is recorded by then.
+		known.Zone = cmp.Or(known.Zone, who.Zone)
 		return coord.TopologyStep{Next: topology.WithNode(t, known)}, nil
 	})
 }

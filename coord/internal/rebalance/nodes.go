@@ -138,6 +138,7 @@ func (r *Rebalancer) addNode(
 		known := t.Node(n.ID)
 		switch {
 		case known == nil:
+			n.Zone = cmp.Or(n.Zone, who.Zone)
 			if who.Keys > 0 {
 				if !t.Known(n.ID) {
 					return coord.TopologyStep{},
@@ -162,7 +163,7 @@ func (r *Rebalancer) addNode(
 			same.UUID = who.UUID
 			same.Host = n.Host
 			same.Port = n.Port
-			same.Zone = cmp.Or(n.Zone, known.Zone)
+			same.Zone = cmp.Or(n.Zone, known.Zone, who.Zone)
 			if same == *known {
 				return coord.TopologyStep{}, registered
 			}
@@ -251,6 +252,9 @@ func (r *Rebalancer) join(
 	if direct && n.UUID == "" && t.Version > 0 { // The catalog checks the nodes before it stores the first topology.
 		who, err := r.cluster.Identify(ctx, n)
 		direct = err == nil && topology.CheckDescription(t, n, who) == nil
+		if direct {
+			n.Zone = cmp.Or(n.Zone, who.Zone)
+		}
 	}
 	if direct {
 		return coord.TopologyStep{Next: topology.WithMember(t, n), LeastReplicas: members + 1}, coord.Migration{}, nil
