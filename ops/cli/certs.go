@@ -31,7 +31,7 @@ type credentialCommands struct {
 
 func (g *credentialCommands) initCommand() *cli.Command {
 	return &cli.Command{
-		Name: "init", ArgsUsage: "HOST...", Usage: "Write the files of a new cluster",
+		Name: "init", ArgsUsage: "HOST...", Usage: "Write the files of a new cluster, or of further hosts",
 		Description: `Writes an authority, an administrator's token, a folder for each HOST (a name or
 an address) and pairdb.env into the current directory, and prints the next
 commands. It contacts nothing, and overwrites nothing.
@@ -39,9 +39,15 @@ commands. It contacts nothing, and overwrites nothing.
   coordinator init -postgres postgres://coordinator@db.example.net/pairdb \
     a.example.net b.example.net c.example.net
 
-For a trial on this machine, name the hosts 127.0.0.2 127.0.0.3 127.0.0.4.`,
+For a trial on this machine, name the hosts 127.0.0.2 127.0.0.3 127.0.0.4.
+
+To grow the cluster, run this in the same directory. It writes the new folders,
+and adds the hosts to the other folders and to pairdb.env. Your edits stay.
+
+  coordinator init -add d.example.net e.example.net`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "postgres", Usage: "`URL` of Postgres; the password comes from $DATABASE_PASSWORD"},
+			&cli.BoolFlag{Name: "add", Usage: "add the hosts to the cluster whose files are in this directory"},
 		},
 		Action: g.writeCluster,
 	}
@@ -52,6 +58,10 @@ func (g *credentialCommands) writeCluster(_ context.Context, cmd *cli.Command) e
 	if err != nil {
 		return err
 	}
+	if cmd.Bool("add") {
+		return g.addHosts(dir, cmd)
+	}
+
 	cluster := scaffold.Cluster{
 		Dir: dir, Postgres: cmd.String("postgres"), Password: os.Getenv("DATABASE_PASSWORD"), Hosts: args(cmd),
 	}
@@ -68,6 +78,24 @@ func (g *credentialCommands) writeCluster(_ context.Context, cmd *cli.Command) e
 		fmt.Fprintln(g.out.stderr, "warning: with fewer than three hosts, requests fail while any host is down")
 	}
 	_, err = fmt.Fprint(g.out.stdout, cluster.NextSteps())
+	return err
+}
+
+func (g *credentialCommands) addHosts(dir string, cmd *cli.Command) error {
+	if cmd.IsSet("postgres") {
+		return wrongUsage("-add takes no -postgres, because new hosts get the settings of the others")
+	}
+	if err := scaffold.CheckHosts(args(cmd)); err != nil {
+		return wrongUsage("%v", err)
+	}
+	added, err := scaffold.Add(dir, args(cmd))
+	if err != nil {
+		return err
+	}
+	for _, warning := range added.Warnings() {
+		fmt.Fprintln(g.out.stderr, "warning:", warning)
+	}
+	_, err = fmt.Fprint(g.out.stdout, added.NextSteps())
 	return err
 }
 

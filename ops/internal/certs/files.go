@@ -96,3 +96,8 @@ func SavePublic(path string, text []byte) error {
 func Create(dir, name, text string, mode os.FileMode) error {
 	return write(filepath.Join(dir, name), []byte(text), mode, os.Link)
 }
+
+// Replace writes a file in one step, whether or not it exists.
+func Replace(path, text string, mode os.FileMode) error {
+	return write(path, []byte(text), mode, os.Rename)
+}

@@ -1,7 +1,9 @@
 // Package scaffold writes the files of a new cluster, for "coordinator init": an authority, an administrator's token,
 // a folder for each host, and the environment of clients.
 //
-// The package uses no network, resolves no name, and replaces no file. A write that fails leaves nothing behind.
+// The package uses no network, and resolves no name. Cluster.Write replaces no file, and leaves nothing behind if it
+// fails. Add extends those files by further hosts. It only inserts text into the operator's files, one file in one
+// step, so it can be repeated after an interruption.
 package scaffold
 
 import (
@@ -41,28 +43,47 @@ func (c Cluster) Check() error {
 		return errors.New("-postgres contains a password; remove it there, and set $DATABASE_PASSWORD")
 	case c.Password == "" || strings.ContainsAny(c.Password, "\r\n"):
 		return errors.New("$DATABASE_PASSWORD must hold the password of Postgres, in one line")
-	case len(c.Hosts) == 0:
+	}
+	return CheckHosts(c.Hosts)
+}
+
+// CheckHosts returns the first mistake in a list of hosts.
+func CheckHosts(hosts []string) error {
+	if len(hosts) == 0 {
 		return errors.New("a cluster needs a host")
 	}
 	seen := map[string]bool{}
-	for _, host := range c.Hosts {
-		canonical := strings.ToLower(strings.TrimSuffix(host, "."))
-		ip := net.ParseIP(host)
-		if ip != nil {
-			canonical = ip.String()
-		}
+	for _, host := range hosts {
 		switch {
 		case !isHost(host):
 			return fmt.Errorf("%q is no host; want one DNS name or IP address, without a port or brackets", host)
-		case seen[canonical]:
+		case seen[canonical(host)]:
 			return fmt.Errorf("the host %s is given twice; for a trial, use 127.0.0.2 127.0.0.3 127.0.0.4", host)
-		case isLoopback(host) != isLoopback(c.Hosts[0]):
-			return fmt.Errorf("%s and %s cannot reach each other: only one is a loopback address", c.Hosts[0], host)
 		}
-		seen[canonical] = true
+		if err := checkReach(hosts[0], host); err != nil {
+			return err
+		}
+		seen[canonical(host)] = true
 	}
 	return nil
 }
+
+func checkReach(a, b string) error {
+	if isLoopback(a) != isLoopback(b) {
+		return fmt.Errorf("%s and %s cannot reach each other: only one is a loopback address", a, b)
+	}
+	return nil
+}
+
+// canonical returns the same text for all spellings of a host.
+func canonical(host string) string {
+	if ip := net.ParseIP(host); ip != nil {
+		return ip.String()
+	}
+	return strings.ToLower(strings.TrimSuffix(host, "."))
+}
+
+func sameHost(a, b string) bool { return canonical(a) == canonical(b) }
 
 // isHost reports whether a name or an address can lead to one machine.
 func isHost(host string) bool {
@@ -78,5 +99,7 @@ func isHost(host string) bool {
 
 func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
+const nodePrefix = "storage-"
+
 // nodeID returns the id of the storage node on the host with an index in Cluster.Hosts.
-func nodeID(index int) string { return fmt.Sprint("storage-", index+1) }
+func nodeID(index int) string { return fmt.Sprint(nodePrefix, index+1) }

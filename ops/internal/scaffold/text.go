@@ -19,22 +19,37 @@ var (
 )
 
 const startWithSystemd = `start the hosts, which need the program as /usr/local/bin/coordinator:
-  for h in $(ls hosts); do tar -cC hosts/$h . | ssh $h 'sudo mkdir -p /etc/pairdb &&
+  for h in %s; do tar -cC hosts/$h . | ssh $h 'sudo mkdir -p /etc/pairdb &&
     sudo tar -xoC /etc/pairdb && sudo systemctl enable --now /etc/pairdb/pairdb.service'; done`
+
+const awaitMembers = `  for n in %s; do
+    until coordinator node list | grep "^$n .* active"; do sleep 1; done; done
+`
+
+// startCommands says how to start hosts, which run the storage nodes with the ids. A shell expands words to the hosts.
+func startCommands(words string, hosts, ids []string) string {
+	if !isLoopback(hosts[0]) {
+		return fmt.Sprintf(startWithSystemd, words)
+	}
+	text := "start the hosts on this machine, without systemd; their folders get the data and the logs:"
+	for i, host := range hosts {
+		flag := ""
+		if ids[i] != "" {
+			flag = " -storage-node " + ids[i]
+		}
+		text += fmt.Sprintf("\n  coordinator -config hosts/%s/pairdb.hcl%s >>hosts/%[1]s/log 2>&1 &", host, flag)
+	}
+	return text
+}
 
 // NextSteps says what Write has created, and which commands start and use the cluster.
 func (c Cluster) NextSteps() string {
-	start := startWithSystemd
-	if isLoopback(c.Hosts[0]) {
-		start = "start the hosts on this machine, without systemd; their folders get the data and the logs:"
-		for i, host := range c.Hosts {
-			start += fmt.Sprintf(
-				"\n  coordinator -config hosts/%s/pairdb.hcl -storage-node %s >>hosts/%[1]s/log 2>&1 &",
-				host, nodeID(i))
-		}
+	var ids []string
+	for i := range c.Hosts {
+		ids = append(ids, nodeID(i))
 	}
 	return fill(nextTemplate,
-		"${START}", start,
+		"${START}", startCommands("$(ls hosts)", c.Hosts, ids),
 		"${REPLICAS}", strconv.Itoa(min(Replicas, len(c.Hosts))),
 		"${CONSOLE}", net.JoinHostPort(c.Hosts[0], "9090"))
 }
@@ -48,8 +63,8 @@ func (c Cluster) configuration(host string) string {
 		dataDir = filepath.Join(c.Dir, hostsDir, host, "data")
 	}
 	var nodes []string
-	for i, address := range c.addresses("", "7000") {
-		nodes = append(nodes, fmt.Sprintf("storage_node %q { address = %q }", nodeID(i), address))
+	for i, peer := range c.Hosts {
+		nodes = append(nodes, nodeBlock{nodeID(i), peer, "7000"}.String())
 	}
 	return fill(configurationTemplate,
 		"${DATA_DIR}", quoteHCL(dataDir),

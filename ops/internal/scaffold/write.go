@@ -21,6 +21,9 @@ const (
 	environmentFile = "pairdb.env"
 )
 
+// lastNodeFile is in authorityDir, and has the last id that a storage node was given. Release 0.3.0 wrote none.
+const lastNodeFile = "last-node"
+
 const tokenTTL = 30 * 24 * time.Hour
 
 // Write creates the files of a cluster that has passed Check, and fails if any of them exists.
@@ -30,7 +33,8 @@ func (c Cluster) Write() error {
 	for _, name := range entries {
 		if _, err := os.Lstat(c.path(name)); err == nil {
 			return fmt.Errorf("%s already exists, and init overwrites nothing; a new cluster needs an empty directory "+
-				`and an empty database, and "coordinator certs" adds or renews a certificate`, c.path(name))
+				`and an empty database, "init -add" adds hosts, and "coordinator certs" renews a certificate`,
+				c.path(name))
 		}
 	}
 	// Only one of several concurrent calls creates this directory, so no call removes the files of another.
@@ -60,8 +64,8 @@ func (c Cluster) writeAll() error {
 		}
 		unit := fill(systemd.CombinedUnit, "${STORAGE_NODE}", nodeID(i))
 		err = errors.Join(
-			certs.Create(folder.Dir, "pairdb.hcl", c.configuration(host), certs.PublicFile),
-			certs.Create(folder.Dir, "pairdb.service", unit, certs.PublicFile),
+			certs.Create(folder.Dir, configurationFile, c.configuration(host), certs.PublicFile),
+			certs.Create(folder.Dir, unitFile, unit, certs.PublicFile),
 			certs.Create(folder.Dir, "postgres.password", c.Password+"\n", certs.SecretFile),
 		)
 		if err != nil {
@@ -81,6 +85,7 @@ func (c Cluster) writeAll() error {
 		return err
 	}
 	return errors.Join(
+		recordLastNode(c.Dir, len(c.Hosts)),
 		certs.Create(c.Dir, caFile, string(ca), certs.PublicFile),
 		certs.Create(c.Dir, tokenFile, token+"\n", certs.SecretFile),
 		certs.Create(c.Dir, environmentFile, c.environment(token), certs.SecretFile),

@@ -87,18 +87,37 @@ func expectMatches(t *testing.T, output string, patterns ...string) {
 	}
 }
 
-// The commands of deploy.md reach a Python call, add a machine, and renew the certificates.
+// The commands of deploy.md reach a Python call, and renew the certificates.
 func TestDocumentedCluster(t *testing.T) {
 	t.Parallel()
 	prepare, start := firstCommands(t)
-	output := deploy(t, prepare, start, deploySection(t, "A fourth machine"), start[:1],
-		[]string{`until coordinator node list | grep 'storage-4 .* active'; do sleep 0.2; done`},
-		deploySection(t, "Renew the certificates"),
+	output := deploy(t, prepare, start, deploySection(t, "Renew the certificates"),
 		[]string{
 			`for h in $(ls hosts); do cmp hosts/$h/host.pem machines/$h/credentials/host.pem; done`,
-			`echo "visits: $(coordinator get visits -addr d.example.net:50051)"`,
+			`echo "visits: $(coordinator get visits -addr c.example.net:50051)"`,
 		})
 	expectMatches(t, output, `^1$`, `^renewed `, `^visits: 1$`, `"CreateTenant","outcome":"ok".*"subject":"admin"`)
+}
+
+// The commands of deploy.md grow a cluster from three to six machines, while no request fails.
+func TestDocumentedGrowth(t *testing.T) {
+	t.Parallel()
+	prepare, start := firstCommands(t)
+	output := deploy(t, prepare, start,
+		[]string{
+			`for h in $(ls hosts); do until coordinator health -ops https://$h:9090; do sleep 0.2; done; done`,
+			`coordinator bench -mix write -keys 2000 -count 2000 -workers 8 -keep`,
+			`coordinator keys -values > before`,
+			`python3 CLONE/ops/test/repository/docs/testdata/load.py & load=$!`,
+			`until [ -e loaded ]; do kill -0 $load; sleep 0.2; done`,
+		},
+		deploySection(t, "More machines"),
+		[]string{
+			`rm loaded; wait $load`,
+			`coordinator keys -values -addr f.example.net:50051 | grep -av '^load/' | cmp - before`,
+			`echo "members: $(coordinator node list | grep -c ' active')"`,
+		})
+	expectMatches(t, output, `^members: 6$`, `^\d+ rounds without a failure$`)
 }
 
 func TestDocumentedClusterWithRedis(t *testing.T) {

@@ -63,7 +63,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		"github.com/jackc/pgx":               "backends/postgres backends/postgrestest ops/internal/bulk",
 		"github.com/redis/go-redis":          "backends/redis backends/redistest ops/internal/bulk",
 		"github.com/yuin/gopher-lua":         "rpc/redis/internal/script/lua",
-		"github.com/hashicorp/hcl":           "ops/config",
+		"github.com/hashicorp/hcl":           "ops/config ops/internal/scaffold",
 		"github.com/hashicorp/go-hclog":      "ops/process ops/internal/telemetry/logging",
 		"github.com/minio/minio-go":          "ops/internal/backup ops/test",
 		"filippo.io/age":                     "ops/internal/backup ops/test",
