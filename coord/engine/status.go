@@ -73,7 +73,12 @@ func (c *Coordinator) Outages(nodes []coord.NodeState) []coord.Outage {
 	if len(factors) == 0 && v.Ring.Len() > 0 {
 		factors = []int{min(coord.UsualReplicationFactor, v.Ring.Len())}
 	}
-	return v.Votes(nodes).Outages(factors, max(c.level, coord.Quorum))
+	votes := v.Votes(nodes)
+	outages := votes.Outages(factors, max(c.level, coord.Quorum))
+	for i := range outages {
+		votes.NotePartitions(&outages[i], c.Cluster.Catalog().KnownTenants())
+	}
+	return outages
 }
 
 // ReplicationFactors returns the factors of the tenants that this coordinator has seen, ascending and without I/O.

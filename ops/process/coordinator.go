@@ -224,6 +224,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	}
 	c.joinOwnNode(k)
 	c.keepInspecting()
+	c.background(c.findOutsiders)
 	c.background(c.judge.measureChangedQuotas)
 	c.server.Ready()
 	where := []any{

@@ -62,6 +62,17 @@ func (j *judge) measureChangedQuotas(ctx context.Context) {
 	}
 }
 
+// outsiderCheckPause is the time between two comparisons of the topology with the nodes that the process knows.
+const outsiderCheckPause = time.Second
+
+// findOutsiders looks for storage nodes that run but are no members, until ctx ends. The engine must have started.
+func (c *coordinator) findOutsiders(ctx context.Context) {
+	for pause := time.Duration(0); backoff.Sleep(ctx, pause); pause = outsiderCheckPause {
+		cluster := c.core.Load().engine.Cluster
+		c.judge.Outsiders.Probe(ctx, &cluster.View().Topology, c.cfg.StorageNodes, cluster)
+	}
+}
+
 // tenantChanged updates what the verdict and the metrics say about a tenant (see entry.Gate.ObserveTenants).
 func (c *coordinator) tenantChanged(change entry.TenantChange) {
 	c.judge.Quotas.Changed(change.TenantRecord)

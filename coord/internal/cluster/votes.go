@@ -73,7 +73,7 @@ func (s Votes) Meet(keyspace string, token ring.Token, rf int, level coord.Level
 	return protocol.Meets(sets, level, readers), protocol.Meets(sets, level, writers)
 }
 
-// Outages returns the replication factors for which some keys cannot meet a level.
+// Outages returns the replication factors for which some keys cannot meet a level, or listings fail.
 func (s Votes) Outages(factors []int, level coord.Level) (outages []coord.Outage) {
 	v := s.view
 	healthy := v.Migration == nil
@@ -90,7 +90,7 @@ func (s Votes) Outages(factors []int, level coord.Level) (outages []coord.Outage
 			keyspace = m.Keyspace
 			next = m.To
 		}
-		outage := coord.Outage{Factor: rf, Level: level}
+		outage := coord.Outage{Factor: rf, Level: level, Listings: !v.Covers(rf, s.scannable())}
 		first := ring.Token(0)
 		for _, last := range v.borders(rf, next) {
 			share := ring.Span{First: first, Last: last}.Share()
@@ -103,11 +103,47 @@ func (s Votes) Outages(factors []int, level coord.Level) (outages []coord.Outage
 			}
 			first = last + 1
 		}
-		if outage.Writes > 0 {
+		if outage.Writes > 0 || outage.Listings {
 			outages = append(outages, outage)
 		}
 	}
 	return outages
+}
+
+// scannable returns the members that would respond to a listing.
+func (s Votes) scannable() (peers []*Peer) {
+	for _, p := range s.view.IntactMembers() {
+		if state := s.states[p.Node.ID]; state == nil || state.Unavailable == nil {
+			peers = append(peers, p)
+		}
+	}
+	return peers
+}
+
+// NotePartitions adds to an outage what it means for the tenants with partitions.
+func (s Votes) NotePartitions(o *coord.Outage, records []coord.TenantRecord) {
+	borders := s.view.borders(o.Factor, o.Factor)
+	for _, record := range records {
+		if record.ReplicationFactor != o.Factor || record.PartitionBy == ring.ByKey {
+			continue
+		}
+		o.Partitioned = true
+		tenant := record.Tenant()
+		if span, single := tenant.Span(""); single && !s.writable(&tenant, span, o.Level, borders) {
+			o.Tenants = append(o.Tenants, tenant.ID)
+		}
+	}
+	slices.Sort(o.Tenants)
+}
+
+// writable reports whether writes meet a level in each replica set of a partition.
+func (s Votes) writable(t *coord.Tenant, span ring.Span, level coord.Level, borders []ring.Token) bool {
+	from, _ := slices.BinarySearch(borders, span.First)
+	to, _ := slices.BinarySearch(borders, span.Last) // The last border is the last token of the ring.
+	return !slices.ContainsFunc(borders[from:to+1], func(last ring.Token) bool {
+		_, writes := s.Meet(t.Keyspace, last, t.ReplicationFactor, level)
+		return !writes
+	})
 }
 
 // borders divides the ring into spans whose tokens have the same usable replicas, and returns each span's last token.

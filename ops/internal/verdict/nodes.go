@@ -66,6 +66,9 @@ func (j *judgement) judgeNodes() {
 			add("rejects writes: disk full.", FreeDisk)
 		case rejects != nil:
 			add(fmt.Sprintf("rejects new writes: its clock is %s the others.", apart(n.ClockOffset)), CheckClock)
+		case n.Status == coord.NodeInactive && j.Status.Migration == nil:
+			j.add(Degraded, "Node "+n.ID+" runs, but is not a member yet.",
+				"The migration that adds it has not begun.", AwaitMigration)
 		}
 		if n.DiskUsedFraction > diskFilling && !n.DiskFull {
 			filling = append(filling, fmt.Sprintf("%s (%.0f %%)", n.ID, 100*n.DiskUsedFraction))
@@ -134,7 +137,7 @@ func (j *judgement) judgeDown(how Severity, means string) {
 
 // reach returns a severity, and a sentence on what share of the keys cannot be read or written in the worst case.
 func (f *Facts) reach() (Severity, string) {
-	if len(f.Outages) == 0 {
+	if !slices.ContainsFunc(f.Outages, func(o coord.Outage) bool { return o.Writes > 0 }) {
 		if slices.ContainsFunc(f.Status.Nodes, func(n coord.NodeState) bool {
 			return n.Unavailable != nil || n.DamagedShare > 0 || n.RejectsWrites() != nil
 		}) {
@@ -145,13 +148,17 @@ func (f *Facts) reach() (Severity, string) {
 	o := slices.MaxFunc(f.Outages, func(a, b coord.Outage) int {
 		return cmp.Or(cmp.Compare(a.Reads, b.Reads), cmp.Compare(a.Writes, b.Writes), a.Factor-b.Factor)
 	})
+	units := "keys"
+	if o.Partitioned {
+		units = "keys or whole partitions"
+	}
 	lost := func(share float64, verb string) string {
 		rest := fmt.Sprintf("be %s at level %s by tenants with %s.",
 			verb, o.Level, human.Count(int64(o.Factor), "replica"))
 		if share > 0.995 {
 			return "No key can " + rest
 		}
-		return fmt.Sprintf("About %.0f %% of the keys cannot %s", max(100*share, 1), rest)
+		return fmt.Sprintf("About %.0f %% of the %s cannot %s", max(100*share, 1), units, rest)
 	}
 	switch o.Reads {
 	case 0:

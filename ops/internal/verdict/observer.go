@@ -29,6 +29,9 @@ type Observer struct {
 	Prober   Prober
 	Quotas   Quotas
 
+	Outsiders Outsiders
+	zoneRisks zoneRisks
+
 	mu     sync.Mutex
 	totals []total // totals holds the failure counts seen within failureWindow, oldest first, at most one per second.
 }
@@ -62,6 +65,8 @@ func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 			f.Status.Nodes = nodes
 		}
 		f.Outages = engine.Outages(f.Status.Nodes)
+		f.ZoneRisks = o.zoneRisks.find(f.Status.Nodes, f.Factors)
+		f.Outsiders = o.Outsiders.list(f.Status.Nodes)
 	}
 	return f
 }

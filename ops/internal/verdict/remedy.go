@@ -30,6 +30,9 @@ const (
 	StartOrReplace
 	StartWithDisks
 	AddNode
+	AddOrStop
+	AddZone
+	ApplyZones
 	CheckDirectory
 	AcceptOlder
 	FindOldDisk
@@ -81,6 +84,11 @@ func (r Remedy) Template() string {
 			"Only if a disk is lost for good, start its node on an empty one.",
 		AddNode: "Start a storage node with an empty disk, and add it: `coordinator node add ID " +
 			"HOST:PORT`",
+		AddOrStop: "If it was removed on purpose, stop it, and delete any storage_node block for it. " +
+			"Otherwise add it: `coordinator node add %s %s`",
+		AddZone: "Give every node a zone, and use as many zones as a tenant has replicas. " +
+			"Start a node in a further zone, and add it: `coordinator node add -zone ZONE ID HOST:PORT`",
+		ApplyZones:     "Once every node has its zone, spread the replicas: `coordinator node zones -apply`",
 		CheckDirectory: "Check its address and its data directory: %s",
 		AcceptOlder: "It is rebuilt by itself if enough other nodes are up. If the whole cluster was " +
 			"restored from copies: `coordinator node accept-older %s`",

@@ -2,6 +2,7 @@
 // the command "status", the health page and the metric coordinator_verdict all show the result of Judge.
 //
 // "All is well" means that tenants with three replicas survive the restart of any one process.
+// In a cluster with several zones, they also survive the loss of any one zone.
 package verdict
 
 import (
@@ -61,6 +62,8 @@ type Facts struct {
 	Files        Files
 	Probes       []Probe
 	FullQuotas   FullQuotas
+	ZoneRisks    []ZoneRisk
+	Outsiders    []Outsider
 }
 
 // Store returns the display name of a store that the process depends on, such as "Redis (idempotency store)".
@@ -114,7 +117,7 @@ func (j *judgement) failing() bool {
 	return slices.ContainsFunc(j.findings, func(f Finding) bool { return f.Severity == Failing })
 }
 
-// Judge diagnoses the cluster's health from observations, without I/O. A healthy cluster yields only "All is well."
+// Judge diagnoses the cluster's health from observations, without I/O. A good verdict begins with "All is well."
 func Judge(f Facts) Verdict {
 	j := judgement{Facts: &f}
 	j.judgeProcess()
@@ -123,6 +126,9 @@ func Judge(f Facts) Verdict {
 	}
 	if f.Running && !f.starting() { // A starting coordinator has yet to register the nodes, and to connect to them.
 		j.judgeNodes()
+		j.judgeOutages()
+		j.judgeOutsiders()
+		j.judgeZones()
 		j.judgeLosses()
 		j.judgeClocks()
 		j.judgeQuotas()
@@ -139,9 +145,11 @@ func Judge(f Facts) Verdict {
 			human.Count(int64(f.Failed), "request"), failureWindow.Seconds()),
 			"Other requests work.", ReadLog)
 	}
-	if n := len(f.Status.Nodes); len(j.findings) == 0 {
-		j.add(OK, "All is well.", fmt.Sprintf("%s %s up. All keys can be read and written.",
-			human.Count(int64(n), "storage node"), choose(n, "is", "are")), NoRemedy)
+	if !slices.ContainsFunc(j.findings, func(f Finding) bool { return f.Severity != OK }) {
+		n := len(f.Status.Nodes)
+		means := fmt.Sprintf("%s %s up. All keys can be read and written.",
+			human.Count(int64(n), "storage node"), choose(n, "is", "are"))
+		j.findings = slices.Insert(j.findings, 0, Finding{What: "All is well.", Means: means})
 	}
 	slices.SortStableFunc(j.findings, func(a, b Finding) int { return int(b.Severity - a.Severity) })
 	return Verdict{j.findings[0].Severity.String(), j.findings}

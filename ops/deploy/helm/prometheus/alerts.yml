@@ -30,6 +30,15 @@ groups:
           summary: "Requests to coordinator {{ $labels.instance }} fail"
           description: "The command coordinator status says which, why, and what helps."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorfailing
+      - alert: CoordinatorDegraded
+        expr: coordinator_verdict == 1
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Coordinator {{ $labels.instance }} has been degraded for six hours"
+          description: "The command coordinator status says why, and what helps."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatordegraded
       - alert: CoordinatorRestarting
         expr: changes(process_start_time_seconds{job=~"coordinator|storage"}[15m]) > 2
         labels:

@@ -296,6 +296,24 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorFailing", alertstate="firing"}))
         eval_time: 3m
         exp_samples: []
+  - name: CoordinatorDegraded fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_verdict{instance="c1:9090", job="coordinator"}'
+        values: '0 1x370'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorDegraded", alertstate="firing"}))
+        eval_time: 365m
+        exp_samples: [{value: 1}]
+  - name: CoordinatorDegraded is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_verdict{instance="c1:9090", job="coordinator"}'
+        values: '1x300 0x70'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorDegraded", alertstate="firing"}))
+        eval_time: 365m
+        exp_samples: []
   - name: DependencyDown fires
     interval: 1m
     input_series:

@@ -62,6 +62,23 @@ var clusterStories = []story[*site]{
 			s.obeys("node add", "ID HOST:PORT", id+" "+id+":1")
 		}
 	}},
+	{verdict.AddOrStop, "a node that is no member is stopped", func(s *site) { s.removeConfigured().Crash() }},
+	{verdict.AddOrStop, "a node that is no member is added", func(s *site) {
+		s.removeConfigured()
+		s.obeys("node add")
+	}},
+	{verdict.AddZone, "two zones get a third", func(s *site) {
+		s.setZones("a", "a", "b")
+		s.runs("node", "zones", "-apply")
+		s.reads(degraded, "Zone a holds a majority")
+		s.obeys("node add", "ZONE ID HOST:PORT", "c "+s.NewNode().ID+" n4:1")
+	}},
+	{verdict.ApplyZones, "replicas are spread over the zones", func(s *site) {
+		s.Await(s.Add(s.NewNode()))
+		s.setZones("a", "a", "b", "c")
+		s.reads(degraded, "Zone a holds a majority")
+		s.obeys("node zones")
+	}},
 	{verdict.CheckDirectory, "the disk of another cluster is taken out", func(s *site) {
 		other := cluster.New(s.t, cluster.Config{Nodes: 4})
 		other.AddCoordinator(nil)

@@ -33,6 +33,7 @@ type site struct {
 	co         *cluster.Coordinator
 	configure  func(*engine.Options) // configure applies to the next start of the coordinator.
 	values     map[string]string     // values must be there in the end.
+	blocks     []coord.StorageNode   // blocks are the nodes of the configuration.
 	input      string                // input is the standard input of commands.
 
 	health   *health.Health
@@ -89,6 +90,7 @@ func (s *site) serve() {
 		Gate: gate, Admin: admin.New(gate, func() *admin.Engine { return wiring.Admin(e, parts) }),
 		Judge: func(nodes []coord.NodeState) (*coordinatorpb.Verdict, []*coordinatorpb.StoreStatus) {
 			observer.Quotas.Measure(s.Context(), e.Cluster.Catalog().KnownTenants(), e.Cluster, gate.Limiter())
+			observer.Outsiders.Probe(s.Context(), &e.Cluster.View().Topology, s.blocks, e.Cluster)
 			return verdict.Judge(observer.Facts(e, nodes)).Message(), nil
 		},
 	})
@@ -141,4 +143,21 @@ func (s *site) store(mebibytes int) {
 		s.Put(fmt.Sprint("big", i), string(value))
 	}
 	time.Sleep(time.Second)
+}
+
+// removeConfigured adds a fourth node with a storage_node block, and removes it again. The node keeps running.
+func (s *site) removeConfigured() *cluster.Node {
+	n := s.NewNode()
+	s.blocks = append(s.blocks, n.Registration())
+	s.Await(s.Add(n))
+	s.Await(s.Remove(n, coord.Removal{}))
+	s.reads(degraded, "n4 runs, but is not a member")
+	return n
+}
+
+// setZones records a zone for each node.
+func (s *site) setZones(zones ...string) {
+	for i, n := range s.Nodes() {
+		s.runs("node", "add", "-zone", zones[i], n.ID, n.ID+":1")
+	}
 }

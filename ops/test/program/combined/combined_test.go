@@ -93,6 +93,14 @@ func TestLifeOfACluster(t *testing.T) {
 	d.Terminate()
 	d.Start()
 	harness.Eventually(t, harness.StartTimeout, d.Logged("stays removed"))
+	for _, p := range []*harness.Member{a, d} {
+		harness.Eventually(t, harness.StartTimeout, func() error {
+			if out, _, _ := p.Command("status"); !strings.Contains(out, "Node d runs, but is not a member") {
+				return fmt.Errorf("the verdict does not name d:\n%s", out)
+			}
+			return nil
+		})
+	}
 	expectCart(d)
 	b.AwaitNodes(3, harness.StartTimeout)
 }
