@@ -30,6 +30,9 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		return nil, fmt.Errorf("checksums: %w", err)
 	}
 	defer end()
+	if req.Sizes {
+		return n.spanSizes(req)
+	}
 
 	// Each round of repair would read all records, without a rate limit, and so delay the count that it needs.
 	if !n.tree.Totals().Counted && n.recordsExceedMemory() {

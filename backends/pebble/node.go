@@ -410,6 +410,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Keys: n.records.count.Load(), Bytes: totals.Bytes, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
 		Damaged: n.scrubber.DamagedSpans(), Stalled: n.committer.stalled(),
+		Space:          n.space.Space(),
 		ErasedBefore:   n.eraser.ledger.ErasedBefore(),
 		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(), InternalKeys: max(totals.Internal, 0),
 	}, nil

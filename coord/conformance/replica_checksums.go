@@ -228,3 +228,23 @@ func checksumsReopened(c *replicaCase) {
 	c.fill("t", "more", 200)
 	c.wantChecksums(sumSpans, "")
 }
+
+func spanSizes(c *replicaCase) {
+	c.open()
+	at := now()
+	c.apply("t", "key", version(at, "c1", "overwritten"))
+	c.apply("t", "key", version(at+1, "c1", strings.Repeat("v", 5000)))
+	c.apply("u", "key", version(at, "c1", ""))
+
+	req := coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}, Sizes: true}
+	got, err := c.r.Checksums(context.Background(), req)
+	if err != nil || len(got) != 1 || len(got[0]) != 2 {
+		c.t.Fatalf("got %+v and error %v, want the sizes of two keyspaces", got, err)
+	}
+	for i, value := range []int{5000, 0} {
+		want := int64(coord.HeadBytes + len("t") + len("key") + value)
+		if s := got[0][i]; s.Keys != 1 || s.Bytes != want || s.DiskBytes <= 0 {
+			c.t.Errorf("got %+v, want one key of %d bytes", s, want)
+		}
+	}
+}

@@ -42,6 +42,7 @@ var topologyCases = []struct {
 	{"a message for another incarnation of the node is rejected", otherIncarnation},
 	{"the node's clock continues and its incarnations are counted", clockGoesOn},
 	{"a scan keeps to its span, of one keyspace or all", scanSpan},
+	{"the sizes of a span follow overwrites", spanSizes},
 	{"a scan for old tombstones omits values and recent tombstones", scanDead},
 	{"checksums are those of what is held", checksumsOfHeld},
 	{"checksums of many keyspaces", checksumsOfManyKeyspaces},

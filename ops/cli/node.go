@@ -149,7 +149,7 @@ func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeReque
 			strconv.FormatInt(n.GetKeysAfter(), 10),
 			percent(float32(100 * n.GetShareBefore())), percent(float32(100 * n.GetShareAfter()))})
 	}
-	return g.out.message(a, text+g.out.table(nodes))
+	return g.out.message(a, text+g.out.table(nodes)+g.consequences(a))
 }
 
 func (g *nodeCommands) acceptOlderCommand() *cli.Command {

@@ -69,7 +69,8 @@ func (g *usageCommands) duCommand() *cli.Command {
 	return &cli.Command{
 		Name: "du", Usage: "Show keys and bytes by folder",
 		Description: `Lists all keys under the prefix in database 0, and adds up their names and
-values. Shows the 1,000 largest folders, and the total of all keys.`,
+values. Shows the 1,000 largest folders, and the total of all keys. If the
+tenant is partitioned by tag, also shows the 20 largest partitions.`,
 		Flags: g.flags(&cli.StringFlag{
 			Name: "delimiter", Destination: &g.delimiter, Value: "/", Usage: "`TEXT` that ends a folder's name",
 		}),
@@ -86,5 +87,14 @@ func (g *usageCommands) du(ctx context.Context, _ *cli.Command, conn *remote.Con
 	for _, f := range append(total.Folders, bulk.Folder{Prefix: "total", Keys: total.Keys, Bytes: total.Bytes}) {
 		rows = append(rows, []string{human.Word(f.Prefix), fmt.Sprint(f.Keys), human.Size(f.Bytes)})
 	}
-	return g.out.object(total, g.out.table(rows))
+	text := g.out.table(rows)
+
+	if len(total.Partitions) > 0 {
+		rows = [][]string{{"PARTITION", "KEYS", "SIZE"}}
+		for _, p := range total.Partitions {
+			rows = append(rows, []string{human.Word("{" + p.Tag + "}"), fmt.Sprint(p.Keys), human.Size(p.Bytes)})
+		}
+		text += "\n" + g.out.table(rows)
+	}
+	return g.out.object(total, text)
 }

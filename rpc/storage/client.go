@@ -233,6 +233,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		InternalKeys:     resp.InternalKeys,
 		Bytes:            resp.Bytes,
 		DiskUsedFraction: resp.DiskUsedFraction,
+		Space:            coord.DiskSpace{Used: resp.DiskUsed, Free: resp.DiskFree, Reserve: resp.DiskReserve},
 		Generation:       resp.Generation,
 		Epoch:            resp.Epoch,
 		Cluster:          strings.Clone(resp.Cluster),
@@ -341,7 +342,7 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 			c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
 	}
 	m := &storagepb.ChecksumsRequest{
-		Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: convert.Each(req.Spans, spanMessage),
+		Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: convert.Each(req.Spans, spanMessage), Sizes: req.Sizes,
 	}
 	resp, err := unary(ctx, c, "checksums of", c.waits(), c.stub.Checksums, m)
 	if err != nil {

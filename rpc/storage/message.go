@@ -224,6 +224,16 @@ func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsRespo
 	return resp
 }
 
+// addSizes completes a result of checksumsMessage for a request that asks for sizes.
+func addSizes(resp *storagepb.ChecksumsResponse, sizes []coord.SpanChecksums) {
+	for i, m := range resp.Checksums {
+		for _, s := range sizes[i] {
+			m.Bytes = append(m.Bytes, s.Bytes)
+			m.DiskBytes = append(m.DiskBytes, s.DiskBytes)
+		}
+	}
+}
+
 // readChecksums decodes the response to a checksum request. spans is how many token ranges were requested.
 func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanChecksums, error) {
 	if n := len(resp.Checksums); n > spans || n < min(spans, 1) {
@@ -242,6 +252,10 @@ func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanCh
 				return nil, corrupt("span %d has keyspace %d of %d", i, at, len(names))
 			}
 			checksums[i][j] = coord.KeyspaceChecksum{Keyspace: names[at], Keys: m.Keys[j], Checksum: m.Checksum[j]}
+			if j < len(m.Bytes) && j < len(m.DiskBytes) {
+				checksums[i][j].Bytes = m.Bytes[j]
+				checksums[i][j].DiskBytes = m.DiskBytes[j]
+			}
 		}
 	}
 	return checksums, nil

@@ -220,6 +220,7 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 	}
 	return &storagepb.DescribeResponse{
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
+		DiskUsed: d.Space.Used, DiskFree: d.Space.Free, DiskReserve: d.Space.Reserve,
 		InternalKeys: d.InternalKeys, Zone: s.server.opts.Zone,
 		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
 		Damaged: convert.Each(d.Damaged, spanMessage), Stalled: int64(d.Stalled),
@@ -395,7 +396,7 @@ func (s *service) Checksums(
 			len(req.Spans), coord.MaxChecksumSpans)
 	}
 	checksums, err := s.replica.Checksums(ctx, coord.ChecksumRequest{
-		Epoch: req.Epoch, Spans: convert.Each(req.Spans, readSpan), Keyspace: req.Keyspace,
+		Epoch: req.Epoch, Spans: convert.Each(req.Spans, readSpan), Keyspace: req.Keyspace, Sizes: req.Sizes,
 	})
 	if epoch := epochOf(err); epoch != 0 {
 		return &storagepb.ChecksumsResponse{StaleEpoch: epoch}, nil
@@ -404,6 +405,10 @@ func (s *service) Checksums(
 		return nil, unaryStatus(err)
 	}
 	resp := checksumsMessage(checksums)
+	if req.Sizes {
+		addSizes(resp, checksums)
+		return resp, nil
+	}
 	s.server.compared.Add(int64(req.SizeVT() + resp.SizeVT()))
 	return resp, nil
 }

@@ -17,10 +17,25 @@ import (
 func (v *View) Checksums(
 	ctx context.Context, replicaRanges []ReplicaRange, keyspace string, silent map[*Peer]bool,
 ) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
+	return v.checksums(ctx, replicaRanges, coord.ChecksumRequest{Keyspace: keyspace}, nil, silent)
+}
+
+// RangeSizes is like Checksums, but asks for the sizes of all keyspaces, and leaves out the skipped replicas.
+func (v *View) RangeSizes(
+	ctx context.Context, replicaRanges []ReplicaRange, skipped map[*Peer]bool,
+) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
+	return v.checksums(ctx, replicaRanges, coord.ChecksumRequest{Sizes: true}, skipped, nil)
+}
+
+// checksums sends requests like query, to which it adds the epoch and the spans.
+func (v *View) checksums(
+	ctx context.Context, replicaRanges []ReplicaRange, query coord.ChecksumRequest, skipped, silent map[*Peer]bool,
+) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
 	return func(yield func(int, map[*Peer]coord.SpanChecksums) bool) {
 		failed := map[*Peer]bool{}
+		maps.Copy(failed, skipped)
 		for done, window := 0, ChecksumBatch; done < len(replicaRanges); {
-			part := v.firstChecksums(ctx, replicaRanges[done:min(done+window, len(replicaRanges))], keyspace, failed)
+			part := v.firstChecksums(ctx, replicaRanges[done:min(done+window, len(replicaRanges))], query, failed)
 			if silent != nil {
 				maps.Copy(silent, failed)
 			}
@@ -39,7 +54,7 @@ func (v *View) Checksums(
 // The result ends where the shortest response ends, because checksums from different times would differ.
 // Replicas in failed are skipped, and replicas that fail now are added to failed.
 func (v *View) firstChecksums(
-	ctx context.Context, replicaRanges []ReplicaRange, keyspace string, failed map[*Peer]bool,
+	ctx context.Context, replicaRanges []ReplicaRange, query coord.ChecksumRequest, failed map[*Peer]bool,
 ) []map[*Peer]coord.SpanChecksums {
 	checksums := make([]map[*Peer]coord.SpanChecksums, len(replicaRanges))
 	held := map[*Peer][]int{}
@@ -56,7 +71,8 @@ func (v *View) firstChecksums(
 	replicas := slices.Collect(maps.Keys(held))
 	responses, errs := AskEnough(ctx, replicas, AtLeast(1), protocol.MaintenanceStragglerWait,
 		func(ctx context.Context, replica *Peer) ([]coord.SpanChecksums, error) {
-			req := coord.ChecksumRequest{Epoch: v.Topology.Epoch, Keyspace: keyspace}
+			req := query
+			req.Epoch = v.Topology.Epoch
 			for _, i := range held[replica] {
 				req.Spans = append(req.Spans, replicaRanges[i].Span)
 			}

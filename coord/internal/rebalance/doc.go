@@ -21,6 +21,10 @@
 // a replacement retires the old disk for good, and so waits until the other replicas suffice.
 // A migration that waits for step 1 changes no vote, and is overtaken by the others.
 //
+// A migration must not take the disk space of clients. One forecast, from the sizes in the nodes' hash trees, serves
+// plans, the check of a request, and the check before step 1. A forecast can be wrong, and a rebuild is never refused.
+// So step 2 also pauses while a receiver is short of room, by the same rule (disk.room).
+//
 // Every step can be repeated, so another coordinator continues from the last
 // checkpoint if the lease holder dies.
 //

@@ -81,7 +81,8 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 		err := withWayOut(next, r.ready.check(ctx, v, next))
 		if err == nil {
 			more, err = r.start(ctx, v, next)
-			if err == nil || next.Kind != coord.MigrationReplace {
+			overtaken := next.Kind == coord.MigrationReplace || errors.As(err, new(*roomError))
+			if err == nil || !overtaken {
 				return more, r.note(next.ID, err)
 			}
 		}
@@ -106,6 +107,9 @@ func (r *Rebalancer) start(ctx context.Context, v *cluster.View, next *coord.Mig
 			}
 		}
 		return true, nil
+	}
+	if err := r.checkRoom(ctx, &v.Topology, next); err != nil {
+		return false, err
 	}
 	if next.Older != 0 {
 		wiped, err := r.wipe(ctx, v, next)
@@ -248,8 +252,10 @@ func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 	if v.Migration.Discarding {
 		return r.discard(ctx, v)
 	}
-	cp := &streaming{r: r, v: v, m: v.Migration, window: 4}
-	if err := cp.run(ctx); err != nil {
+	cp := &streaming{r: r, v: v, m: v.Migration, window: 4, guard: newRoomGuard(v)}
+	if err := cp.run(ctx); errors.Is(err, errSuperseded) {
+		return nil
+	} else if err != nil {
 		return fmt.Errorf("copy for migration %s: %w", v.Migration.ID, errors.Join(err, r.includeDamage(ctx, v, err)))
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)

@@ -73,7 +73,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 				r.cluster.Catalog().Reader().CatchUp(ctx))
 		}
 	}
-	return r.addNode(ctx, n, keepsWeight, cluster.ErrRepeated)
+	return r.addNode(ctx, n, keepsWeight, cluster.ErrRepeated, refuseShortage)
 }
 
 // checkWeight fails if a member, which may be nil, has another weight than a request names.
@@ -109,12 +109,13 @@ func heldBy(n *coord.StorageNode) error {
 func (r *Rebalancer) AddNodeIf(
 	ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error,
 ) (begun coord.Migration, err error) {
-	return r.addNode(ctx, n, check, cluster.ErrUnchanged)
+	return r.addNode(ctx, n, check, cluster.ErrUnchanged, awaitRoom)
 }
 
 // addNode passes the error registered to ChangeTopology if the topology has the node already.
 func (r *Rebalancer) addNode(
 	ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error, registered error,
+	policy shortagePolicy,
 ) (begun coord.Migration, err error) {
 	if err := topology.CheckNode(n); err != nil {
 		return coord.Migration{}, err
@@ -125,7 +126,7 @@ func (r *Rebalancer) addNode(
 	}
 	n.UUID = who.UUID
 	vacated := n.Address() // The check of a move takes seconds, and so is not repeated after a conflict.
-	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+	err = r.submit(ctx, &begun, policy, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if err := cmp.Or(check(t), topology.CheckDescription(t, n, who)); err != nil {
 			return coord.TopologyStep{}, err
 		}
@@ -273,7 +274,7 @@ func (r *Rebalancer) newMigration(kind coord.MigrationKind, node string) coord.M
 // RemoveNode starts to remove a member. The returned migration copies the member's ranges to the new replicas.
 // The forced removal of a node that is still being added cancels that migration, and returns it.
 func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Removal) (begun coord.Migration, err error) {
-	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+	err = r.submit(ctx, &begun, refuseShortage, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		n := t.Node(id)
 		if n == nil {
 			return coord.TopologyStep{}, fmt.Errorf("%w: %q", coord.ErrNodeNotFound, id)
@@ -393,7 +394,7 @@ func (r *Rebalancer) SetReplicationFactor(
 	if err := r.cluster.View().CheckReplicationFactor(replicationFactor); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}
-	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+	err = r.submit(ctx, &begun, refuseShortage, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		begun = r.newMigration(coord.MigrationResize, "")
 		begun.Tenant = id
 		begun.Keyspace = before.Keyspace

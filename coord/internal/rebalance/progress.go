@@ -89,7 +89,7 @@ func (r *Rebalancer) RunningMigration() (m coord.MigrationState, ok bool) {
 		m.MigrationProgress = p.MigrationProgress
 	}
 	m.Total = max(m.Total, m.Keys)
-	m.Waiting = r.waiting(m.ID)
+	r.explainWait(&m)
 	return m, true
 }
 
@@ -134,14 +134,14 @@ func (r *Rebalancer) stateOf(ctx context.Context, m *coord.Migration) (coord.Mig
 	s := coord.MigrationState{Migration: *m, MigrationProgress: p, Ends: m.EndedAt}
 	s.Total = max(s.Total, s.Keys)
 	if m.EndedAt.IsZero() {
-		s.Waiting = r.waiting(m.ID)
+		r.explainWait(&s)
 	}
 	switch m.Status {
 	case coord.MigrationCompleted:
 		s.Part = 1
 		s.Total = s.Keys
 	case coord.MigrationInProgress:
-		if elapsed := r.now().Sub(m.StartedAt); s.Part > 0 && elapsed > 0 {
+		if elapsed := r.now().Sub(m.StartedAt); s.Part > 0 && elapsed > 0 && s.PausedFor == "" {
 			s.Ends = m.StartedAt.Add(time.Duration(float64(elapsed) / s.Part))
 		}
 	}

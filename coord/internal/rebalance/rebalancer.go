@@ -43,6 +43,9 @@ type Rebalancer struct {
 	keys   atomic.Int64 // keys counts the keys that migrations have copied.
 	bytes  atomic.Int64
 	copied atomic.Pointer[copied] // copied is the progress of the last migration that this coordinator has run.
+	paused atomic.Pointer[pausedCopy]
+
+	postponed map[string]postponement // postponed has ids of migrations as keys, and belongs to Rebalancer.migrate.
 
 	mu    sync.Mutex
 	stuck map[string]string // stuck maps a migration's id to the reason why the migration waits.
@@ -53,6 +56,7 @@ func New(c *cluster.Cluster, x *kv.Executor, metadata Metadata, options Options)
 	return &Rebalancer{
 		options: options, cluster: c, kv: x, metadata: metadata, cleanup: prune.New(c, options.Checkpoints),
 		ready: readiness{c, metadata}, wake: make(chan struct{}, 1), stuck: map[string]string{},
+		postponed: map[string]postponement{},
 	}
 }
 

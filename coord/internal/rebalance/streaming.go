@@ -27,6 +27,7 @@ type streaming struct {
 	window   int
 	throttle *rate.Limiter
 	saved    time.Time
+	guard    *roomGuard
 
 	coord.MigrationProgress
 }
@@ -41,6 +42,11 @@ func (cp *streaming) run(ctx context.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	if cp.m.PausedFor != "" { // An earlier attempt has paused. This one pauses again if the node still lacks room.
+		if err := cp.r.recordPause(ctx, cp.m.ID, ""); err != nil {
+			return err
+		}
 	}
 	cp.throttle = cluster.NewThrottle(cp.r.options.CopyRate)
 	moves := rangeMoves(cp.v, cp.factors)
@@ -65,11 +71,9 @@ func (cp *streaming) run(ctx context.Context) error {
 			after = nil
 		}
 		for more := true; more; {
-			began := time.Now()
-			if after, err = cp.page(ctx, s, after); err != nil {
+			if after, err = cp.pageWithRoom(ctx, s, after); err != nil {
 				return err
 			}
-			cp.r.cluster.InFlight.Yield(ctx, time.Since(began))
 			more = after != nil
 			// The checkpoint records the position after which the copy continues.
 			cp.After = after
@@ -203,7 +207,11 @@ func (cp *streaming) noteOwed(owed map[*cluster.Peer][]*cluster.FoundKey, k *clu
 	}
 	for _, p := range at.Pending[:at.PendingCount] {
 		gains := !at.IsCurrent(p) || topology.LostAt(cp.m, p.Node.ID, k.Token)
-		if gains && slices.Contains(cp.targets, p) && !slices.Contains(k.Holders, p) {
+		if !gains || slices.Contains(k.Holders, p) {
+			continue
+		}
+		cp.guard.expect(p)
+		if slices.Contains(cp.targets, p) {
 			owed[p] = append(owed[p], k)
 		}
 	}
@@ -219,7 +227,11 @@ func (cp *streaming) inWindows(
 	copyKeys func(from, to int) (copied int, bytes int64, err error),
 ) error {
 	for from := 0; from < keys; {
-		to := min(from+scale*cp.window, keys)
+		admitted, err := cp.guard.admit(ctx, cp.Bytes)
+		if err != nil {
+			return err
+		}
+		to := min(from+scale*min(cp.window, admitted), keys)
 		started := time.Now()
 		copied, bytes, err := copyKeys(from, to)
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 // ApplyZones starts to spread the replicas of all keys over the recorded zones of the storage nodes.
 // The returned migration has no id if placement already uses the recorded zones.
 func (r *Rebalancer) ApplyZones(ctx context.Context) (begun coord.Migration, err error) {
-	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+	err = r.submit(ctx, &begun, refuseShortage, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		begun = coord.Migration{}
 		if !topology.ZonesPending(t) {
 			return step, cluster.ErrRepeated

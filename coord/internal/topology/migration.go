@@ -77,6 +77,7 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	m.Status = coord.MigrationInProgress
 	m.Joint = next.Epoch
 	m.StartedAt = now
+	m.PausedFor = ""
 	switch n := next.Node(m.Node); m.Kind {
 	case coord.MigrationAdd:
 		n.PlacedZone = zoneOfJoining(t, n)
@@ -194,6 +195,7 @@ func Withdraw(
 	}
 	m.Status = status
 	m.Error = reason
+	m.PausedFor = ""
 	m.EndedAt = now
 	if m.Kind == coord.MigrationAdd {
 		dropNode(&next, m.Node)
@@ -230,6 +232,7 @@ func endMigration(
 	ended := *m
 	m.Zones = nil // An ended migration need not keep the zones, which each StorageNode has.
 	m.Damaged = nil
+	m.PausedFor = ""
 	return next, ended, nil
 }
 

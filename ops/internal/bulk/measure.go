@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -22,13 +23,16 @@ type Folder struct {
 	Keys    int64    `json:"keys"`
 	Bytes   int64    `json:"bytes"`             // Bytes counts names and values, like a quota.
 	Folders []Folder `json:"folders,omitempty"` // Folders are the largest folders one level down, by size.
+	// Partitions are the largest partitions of a tenant that is partitioned by tag. Only the total has them.
+	Partitions []*Partition `json:"partitions,omitempty"`
 }
 
-// Measure lists the keys with a prefix, and adds up their sizes by folder.
+// Measure lists the keys with a prefix, and adds up their sizes by folder and by partition.
 func Measure(
 	ctx context.Context, conn *remote.Conn, out progress.Reporter, tenant, prefix, delimiter string,
 ) (Folder, error) {
 	total := Folder{Prefix: prefix}
+	partitions := newPartitionCounter(countedPartitions)
 	tally := progress.Tally{Start: time.Now()}
 	defer out.Show(&tally)()
 	req := &pb.ListKeysRequest{TenantId: tenant, Prefix: prefix, PageSize: 1000, IncludeMetadata: true}
@@ -46,7 +50,9 @@ func Measure(
 				return progressed, errors.New("the cluster cannot list sizes in order yet; finish its upgrade")
 			}
 			for i, key := range page.Keys {
-				total.add(key, delimiter, int64(len(key))+page.Metadata[i].Size)
+				bytes := int64(len(key)) + page.Metadata[i].Size
+				total.add(key, delimiter, bytes)
+				partitions.add(key, bytes)
 			}
 			tally.Records.Store(total.Keys)
 			tally.Bytes.Store(total.Bytes)
@@ -55,7 +61,20 @@ func Measure(
 		return true, nil
 	})
 	total.keepLargest()
+	if largest := partitions.largest(); err == nil && len(largest) > 0 && partitionedByTag(ctx, conn, tenant) {
+		total.Partitions = largest
+	}
 	return total, err
+}
+
+// partitionedByTag reports whether a tenant is known to have that rule. The folders are useful even if it is unknown.
+func partitionedByTag(ctx context.Context, conn *remote.Conn, tenant string) bool {
+	var found *pb.GetTenantResponse
+	err := conn.Once(ctx, func(ctx context.Context) (err error) {
+		found, err = conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: tenant})
+		return err
+	})
+	return err == nil && found.GetPartitionBy() == ring.ByTag.String()
 }
 
 // add counts a key. Keys must come in order, so that a folder is complete when the next one begins.

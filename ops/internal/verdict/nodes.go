@@ -76,9 +76,14 @@ func (j *judgement) judgeNodes() {
 	}
 	if m := j.Status.Migration; m != nil {
 		what := fmt.Sprintf("Data is moving: %s.", Describe(&m.Migration))
-		if m.Waiting != "" {
+		switch {
+		case m.PausedFor != "":
+			what = fmt.Sprintf("A copy is paused for lack of disk space on %s: %s.",
+				m.PausedFor, Describe(&m.Migration))
+			j.add(how, what, means+" Repair and garbage collection wait for the copy.", UnblockMigration, m.Waiting)
+		case m.Waiting != "":
 			j.add(how, what, means, UnblockMigration, m.Waiting)
-		} else {
+		default:
 			j.add(how, what, means, AwaitMigration)
 		}
 	}

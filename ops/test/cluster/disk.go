@@ -33,10 +33,13 @@ type disk struct {
 // diskSize is the room for the node's files, and what other programs use, in bytes.
 type diskSize struct{ room, others int64 }
 
+// Reserve returns the free space below which the node rejects new data.
+func (n *Node) Reserve() int64 { return 2 * n.cluster.config.MemoryBytes }
+
 // LimitDisk gives the disk a size until the node crashes, so that the free space follows the node's files. The
 // arguments are the bytes that are now free beyond the node's reserve, and the share of the disk that is now used.
 func (n *Node) LimitDisk(spare int64, used float64) {
-	free := 2*n.cluster.config.MemoryBytes + spare
+	free := n.Reserve() + spare
 	own := n.DiskBytes()
 	n.running.Load().disk.size.Store(&diskSize{own + free, max(int64(float64(free)*used/(1-used))-own, 0)})
 }

@@ -57,9 +57,18 @@ func (s *Service) AddStorageNode(
 			message += "; its zone " + node.Zone + " places replicas only after: coordinator node zones -apply"
 		}
 	}
+	message += warningOf(&begun)
 	return &pb.AddStorageNodeResponse{
 		Success: true, NodeId: node.ID, MigrationId: begun.ID, Message: "storage node " + node.ID + " " + message,
 	}, nil
+}
+
+// warningOf returns the end of the message about a requested migration.
+func warningOf(m *coord.Migration) string {
+	if m.Warning == "" {
+		return ""
+	}
+	return "; warning: " + m.Warning
 }
 
 // member returns what this coordinator knows of a registered storage node, or nil.
@@ -143,6 +152,7 @@ func (s *Service) RemoveStorageNode(
 	case req.Force:
 		message = "is given up: what it held is being rebuilt from the others"
 	}
+	message += warningOf(&begun)
 	return &pb.RemoveStorageNodeResponse{
 		Success: true, NodeId: req.NodeId, MigrationId: begun.ID, Message: "storage node " + req.NodeId + " " + message,
 	}, nil
@@ -247,7 +257,13 @@ func (s *Service) PlanNodeChange(
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.PlanNodeChangeResponse{Ranges: int64(plan.Ranges), Keys: plan.Keys, Bytes: plan.Bytes}
+	resp := &pb.PlanNodeChangeResponse{
+		Ranges: int64(plan.Ranges), Keys: plan.Keys, Bytes: plan.Bytes, Refusal: plan.Refusal, Warnings: plan.Warnings,
+	}
+	for _, z := range plan.Zones {
+		zone := &pb.PlannedZone{Zone: z.Name, MayFail: z.LostShare == 0, LostShare: z.LostShare}
+		resp.Zones = append(resp.Zones, zone)
+	}
 	for _, m := range plan.Moves {
 		resp.Moves = append(resp.Moves, &pb.PlannedMove{
 			FromNodeId: m.From, ToNodeId: m.To, Ranges: int64(m.Ranges), Keys: m.Keys, Bytes: m.Bytes,
@@ -257,6 +273,8 @@ func (s *Service) PlanNodeChange(
 		resp.Nodes = append(resp.Nodes, &pb.PlannedNode{
 			NodeId: n.ID, KeysBefore: n.KeysBefore, KeysAfter: n.KeysAfter,
 			ShareBefore: n.ShareBefore, ShareAfter: n.ShareAfter,
+			DiskBytes: n.Disk.Used + n.Disk.Free, DiskUsedBefore: n.Disk.Used,
+			DiskUsedAtPeak: n.UsedAtPeak, DiskUsedAfter: n.UsedAfter,
 		})
 	}
 	return resp, nil

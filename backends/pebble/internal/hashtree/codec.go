@@ -21,7 +21,7 @@ const (
 	opHorizon = 3 // time, token, keyspace, key: sets the horizon.
 	opTotals  = 4 // the numbers of Totals: adds to the totals.
 	opSize    = 5 // keyspace, the numbers of coord.Usage: adds to a size.
-	opDelta   = 6 // token, keyspace, keys, checksum: adds to a leaf.
+	opDelta   = 6 // token, keyspace, keys, checksum, bytes: adds to a leaf.
 	opLeaves  = 7 // last token, count, and each leaf's offset, count and entries: replaces leaves.
 	opCuts    = 8 // count, tokens: divides empty leaves.
 )
@@ -111,19 +111,20 @@ func (e *encoder) size(keyspace string, size coord.Usage) {
 	}
 }
 
-func (e *encoder) delta(key *coord.Position, keys int64, sum uint64) {
-	if keys == 0 && sum == 0 {
+func (e *encoder) delta(key *coord.Position, keys int64, sum uint64, bytes int64) {
+	if keys == 0 && sum == 0 && bytes == 0 {
 		return
 	}
 	e.op(opDelta)
 	e.word(uint64(key.Token))
-	e.entry(key.Keyspace, keys, sum)
+	e.entry(key.Keyspace, keys, sum, bytes)
 }
 
-func (e *encoder) entry(keyspace string, keys int64, sum uint64) {
+func (e *encoder) entry(keyspace string, keys int64, sum uint64, bytes int64) {
 	e.name(keyspace)
 	e.number(keys)
 	e.word(sum)
+	e.number(bytes)
 }
 
 func (e *encoder) leaves(leaves []leaf, last ring.Token) {
@@ -138,7 +139,7 @@ func (e *encoder) leaves(leaves []leaf, last ring.Token) {
 		previous = leaf.first
 		e.number(int64(len(leaf.entries)))
 		for _, entry := range leaf.entries {
-			e.entry(entry.keyspace.Value(), entry.keys, entry.sum)
+			e.entry(entry.keyspace.Value(), entry.keys, entry.sum, entry.bytes)
 		}
 	}
 }
@@ -229,7 +230,7 @@ func (d *decoder) replay(record []byte) error {
 		case opSize:
 			d.size()
 		case opDelta:
-			c.add(d.token(), d.name(), d.number(), d.word())
+			c.add(d.token(), d.name(), d.number(), d.word(), d.number())
 		case opLeaves:
 			d.leaves()
 		case opCuts:
@@ -275,7 +276,7 @@ func (d *decoder) leaves() {
 
 		entries := make([]entry, d.length(d.number()))
 		for i := range entries {
-			entries[i] = entry{keyspace: unique.Make(d.name()), keys: d.number(), sum: d.word()}
+			entries[i] = entry{keyspace: unique.Make(d.name()), keys: d.number(), sum: d.word(), bytes: d.number()}
 		}
 		leaves[at] = leaf{first: first, entries: entries}
 	}

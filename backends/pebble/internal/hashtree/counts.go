@@ -38,9 +38,10 @@ type entry struct {
 	keyspace unique.Handle[string]
 	keys     int64
 	sum      uint64
+	bytes    int64 // bytes is the sum of KeyBytes.
 }
 
-func (e *entry) empty() bool { return e.keys == 0 && e.sum == 0 }
+func (e *entry) empty() bool { return e.keys == 0 && e.sum == 0 && e.bytes == 0 }
 
 // sizes holds what each keyspace stores, as counted for quotas. A size of zero has no entry.
 type sizes map[string]*coord.Usage
@@ -92,8 +93,9 @@ func (c *counts) blank() counts {
 
 // delta is what a Change adds to the counts.
 type delta struct {
-	keys   int64 // keys and sum go to the key's leaf.
+	keys   int64 // keys, sum and bytes go to the key's leaf.
 	sum    uint64
+	bytes  int64
 	size   coord.Usage
 	totals Totals
 }
@@ -122,6 +124,7 @@ func (c *counts) addVersion(d *delta, key *coord.Position, h *coord.Head, value 
 
 	if !coord.IsStampedKey(key.Key) { // Replicas drop stamped keys at different times, and need no repair for that.
 		d.keys += sign
+		d.bytes += sign * KeyBytes(key, value)
 		d.sum ^= coord.VersionChecksum(key.Key, h)
 	}
 }
@@ -131,15 +134,15 @@ func (c *counts) apply(ch *Change) (crowded bool) {
 	d := c.deltaOf(ch)
 	c.totals.add(d.totals)
 	c.sizes.add(ch.Key.Keyspace, d.size, 1)
-	if d.keys != 0 || d.sum != 0 {
-		crowded = c.add(ch.Key.Token, ch.Key.Keyspace, d.keys, d.sum)
+	if d.keys != 0 || d.sum != 0 || d.bytes != 0 {
+		crowded = c.add(ch.Key.Token, ch.Key.Keyspace, d.keys, d.sum, d.bytes)
 		c.fit()
 	}
 	return crowded
 }
 
-// add adds keys and a checksum to a keyspace's entry in the leaf of a token. The result is that of apply.
-func (c *counts) add(token ring.Token, name string, keys int64, sum uint64) (crowded bool) {
+// add adds keys, a checksum and bytes to a keyspace's entry in the leaf of a token. The result is that of apply.
+func (c *counts) add(token ring.Token, name string, keys int64, sum uint64, bytes int64) (crowded bool) {
 	leaf := &c.leaves[c.leafOf(token)]
 	i, found := slices.BinarySearchFunc(leaf.entries, name, func(e entry, name string) int {
 		return strings.Compare(e.keyspace.Value(), name)
@@ -155,6 +158,7 @@ func (c *counts) add(token ring.Token, name string, keys int64, sum uint64) (cro
 	e := &leaf.entries[i]
 	e.keys += keys
 	e.sum ^= sum
+	e.bytes += bytes
 	if e.empty() {
 		leaf.entries = slices.Delete(leaf.entries, i, i+1)
 		c.entries--
@@ -245,8 +249,10 @@ func combine(a, b []entry, sign int64) []entry {
 			a = a[1:]
 		}
 		e.keys *= sign
+		e.bytes *= sign
 		if len(a) > 0 && a[0].keyspace == e.keyspace {
 			e.keys += a[0].keys
+			e.bytes += a[0].bytes
 			e.sum ^= a[0].sum
 			a = a[1:]
 		}

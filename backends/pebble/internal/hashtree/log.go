@@ -142,7 +142,7 @@ func (t *Tree) Log(b *layout.Batch, changes []Change) {
 	for i := range changes {
 		key := changes[i].Key
 		d := t.deltaOf(&changes[i])
-		record.delta(key, d.keys, d.sum)
+		record.delta(key, d.keys, d.sum, d.bytes)
 		totals.add(d.totals)
 		size.Add(d.size, 1)
 		if i == len(changes)-1 || changes[i+1].Key.Keyspace != key.Keyspace { // Neighbours share one operation.

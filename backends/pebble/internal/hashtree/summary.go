@@ -20,8 +20,8 @@ type Summary struct {
 
 // prefix is a digest of all keys up to a token. It does not depend on how those keys are divided into leaves.
 type prefix struct {
-	last      ring.Token
-	keys, sum uint64
+	last             ring.Token
+	keys, sum, bytes uint64
 }
 
 // Summary returns the current summary. It belongs to the goroutine that commits.
@@ -39,6 +39,7 @@ func (c *counts) Summary() *Summary {
 			// The weight exposes keys that were counted for the wrong keyspace.
 			weight := coord.VersionChecksum(e.keyspace.Value(), &coord.Head{})
 			p.keys += uint64(e.keys) * (weight | 1)
+			p.bytes += uint64(e.bytes) * (weight | 1)
 			p.sum ^= bits.RotateLeft64(e.sum, int(weight%64))
 		}
 		p.last = c.span(at).Last

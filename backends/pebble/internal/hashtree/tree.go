@@ -1,8 +1,8 @@
-// Package hashtree keeps the checksums and sizes of a storage node's keys, for anti-entropy and quotas.
+// Package hashtree keeps the checksums and sizes of a storage node's keys, for anti-entropy, quotas and plans.
 //
-// A leaf covers a span of tokens. For each keyspace, a leaf stores the number of keys and the exclusive or of their
-// coord.VersionChecksum. Both can be added up in any order. So a commit updates a leaf without reading other keys,
-// and a Recount can run in the background while commits continue.
+// A leaf covers a span of tokens. For each keyspace, a leaf stores the number of keys, their size, and the exclusive
+// or of their coord.VersionChecksum. All can be added up in any order. So a commit updates a leaf without reading other
+// keys, and a Recount can run in the background while commits continue.
 //
 // A leaf begins at each edge, which is the first token of a range of the ring. The checksums of a range therefore need
 // no record. A regular grid divides the leaves further, which helps repair to narrow a difference down.
@@ -43,7 +43,7 @@ type Limits struct {
 }
 
 // EntryBytes is the memory that one keyspace takes in one leaf.
-const EntryBytes = 24
+const EntryBytes = 32
 
 // Totals describes all keys of a node. The numbers are too low, or even negative, until the tree is counted.
 type Totals struct {

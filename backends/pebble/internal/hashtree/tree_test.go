@@ -255,7 +255,7 @@ func TestDivisionOfCrowdedLeavesEnds(t *testing.T) {
 	for room, want := range map[int]int{1000: 64, 1: 0} {
 		tree := New(Limits{GridEntries: room, MaxEntries: room})
 		tree.Empty()
-		tree.add(lastToken, "s", 2*maxLeafKeys, 1)
+		tree.add(lastToken, "s", 2*maxLeafKeys, 1, 0)
 		divisions := 0
 		for half, found := tree.NextCrowded(0); found && divisions <= want; half, found = tree.NextCrowded(0) {
 			tree.Split(nil, tree.Begin(half))

@@ -39,6 +39,19 @@ func NewMonitor(fs vfs.FS, dir string, minFree uint64) *Monitor {
 // Free returns the free bytes at the last measurement.
 func (m *Monitor) Free() uint64 { return m.free.Load() }
 
+// Space describes the disk, or is zero if the file system reports no size. Near the reserve, Space measures anew,
+// because a migration decides by the result whether to write more.
+func (m *Monitor) Space() coord.DiskSpace {
+	if m.Free()/2 < m.minFree {
+		_ = m.Measure() // The periodic measurement reports errors.
+	}
+	free := m.Free()
+	if free > math.MaxInt64/2 {
+		return coord.DiskSpace{}
+	}
+	return coord.DiskSpace{Used: int64(m.used.Load()), Free: int64(free), Reserve: int64(m.minFree)}
+}
+
 // Full reports whether less than minFree bytes of the disk were free at the last measurement.
 func (m *Monitor) Full() bool { return m.free.Load() < m.minFree }
 

@@ -199,6 +199,12 @@ var clusterStories = []story[*site]{
 		s.loseTarget()
 		s.obeys("migration cancel")
 	}},
+	{verdict.UnblockMigration, "a paused copy gets room", func(s *site) { s.pauseCopy().LimitDisk(300*mib, 0) }},
+	{verdict.UnblockMigration, "a paused copy is cancelled", func(s *site) {
+		n := s.pauseCopy()
+		s.obeys("migration cancel")
+		n.Crash()
+	}},
 	{verdict.UnblockMigration, "a rebuild does without a lost source", func(s *site) {
 		s.n3.LoseDisk()
 		s.stall(s.n3)
@@ -380,6 +386,16 @@ func (s *site) loseTarget() *cluster.Node {
 	s.stall(n)
 	n.Crash()
 	s.reads(degraded, "migration cancel")
+	return n
+}
+
+// pauseCopy adds a node whose disk another program fills after the migration has begun.
+func (s *site) pauseCopy() *cluster.Node {
+	n := s.NewNode()
+	s.stall(n)
+	n.LimitDisk(mib, 0)
+	s.reads(degraded, "A copy is paused for lack of disk space on "+n.ID)
+	n.Intercept(n.Store())
 	return n
 }
 

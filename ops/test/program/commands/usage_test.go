@@ -45,4 +45,10 @@ func TestWhatIsHotAndWhatIsLarge(t *testing.T) {
 	p.Run("put", "z/last", "larger than a")
 	shows(`SIZE z/ 1 19 bytes a/ 2 14 bytes f0000/ 1 7 bytes .* f0997/ 1 7 bytes total 2103 `, "du")
 	shows(`SIZE a/b/ 1 10 bytes total 2 14 bytes$`, "du", "-prefix", "a/")
+
+	p.Run("tenant", "create", "shop", "-partition-by", "tag")
+	for _, key := range []string{"a/{1}", "a/{7}", "b/{7}"} {
+		p.Run("put", "-tenant", "shop", key, "12345")
+	}
+	shows(`PARTITION KEYS SIZE \{7\} 2 20 bytes \{1\} 1 10 bytes$`, "du", "-tenant", "shop")
 }

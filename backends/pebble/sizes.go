@@ -1,0 +1,50 @@
+package pebble
+
+import (
+	"fmt"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/coord"
+)
+
+// spanSizes responds to coord.ChecksumRequest.Sizes from the hash tree. The caller has begun a scan.
+func (n *Node) spanSizes(req coord.ChecksumRequest) (all []coord.SpanChecksums, err error) {
+	totals := n.tree.Totals()
+	if !totals.Counted {
+		return nil, fmt.Errorf("%w: node %s is still counting its keys", coord.ErrReplicaUnavailable, n.opts.ID)
+	}
+	diskPerByte := float64(n.liveDiskBytes(totals.Bytes)) / float64(max(totals.Bytes, 1))
+
+	for i, work := 0, 0; i < len(req.Spans) && work < maxChecksumWork; i++ {
+		span := req.Spans[i]
+		if span.First > span.Last {
+			return nil, fmt.Errorf("%w: sizes: span %d ends before it begins", coord.ErrReplicaRejected, i)
+		}
+		sizes := n.tree.SpanSizes(span, req.Keyspace)
+		for at := range sizes {
+			sizes[at].DiskBytes = int64(diskPerByte * float64(sizes[at].Bytes))
+		}
+		all = append(all, sizes)
+		work += len(sizes)
+	}
+	return all, n.epoch.check(req.Epoch)
+}
+
+// liveDiskBytes estimates the space that this node's records, of the given size, would take on another node.
+// It is the lower of two upper bounds: the files include dead values, and the records' size ignores compression.
+func (n *Node) liveDiskBytes(records int64) int64 {
+	metrics := n.db.Metrics()
+	files := int64(metrics.WAL.Size)
+	for _, level := range metrics.Levels {
+		files += level.TablesSize
+	}
+
+	uncompressed := records
+	for _, index := range []byte{layout.Index, layout.Name, layout.Expiry, layout.Garbage} {
+		// A damaged table must not prevent an estimate.
+		if bytes, err := n.db.EstimateDiskUsage([]byte{index}, []byte{index + 1}); err == nil {
+			uncompressed += int64(bytes)
+		}
+	}
+	return min(files, uncompressed)
+}
