@@ -14,7 +14,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // world is a cluster of three nodes, whose coordinators know nothing about the nodes unless a test says so.
