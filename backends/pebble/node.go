@@ -51,6 +51,7 @@ type Node struct {
 	indexer   indexer
 	tree      *hashtree.Tree
 	changes   *changelog.Log
+	readers   chan struct{} // readers has an element for each running read of a change log.
 	expiries  *expiry.Index
 	reporter  expiry.Reporter
 
@@ -234,6 +235,7 @@ func (n *Node) loadState() error {
 	if err != nil {
 		return err
 	}
+	n.readers = make(chan struct{}, maxLogReaders)
 	n.changes, err = changelog.Open(db, incarnation, n.opts.MaxChangeBytes)
 	if err != nil {
 		return err

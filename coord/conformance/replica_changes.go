@@ -21,6 +21,7 @@ var changesCases = []struct {
 	{"changes survive reopening", changesSurvive},
 	{"a position from another log is rejected", strangePosition},
 	{"a call waits for a change", changesAwaited},
+	{"a filter leaves out other keys, and passes them", changesFiltered},
 }
 
 func (c *replicaCase) changes(keyspace string, after uint64, limit int) (coord.ChangesPage, error) {
@@ -165,5 +166,25 @@ func changesAwaited(c *replicaCase) {
 	_, err = c.r.Changes(ctx, coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: responseTimeout})
 	if !errors.Is(err, coord.ErrReplicaUnavailable) {
 		c.t.Errorf("with a context that has ended: error %v", err)
+	}
+}
+
+func changesFiltered(c *replicaCase) {
+	c.open()
+	req := coord.ChangesRequest{Keyspace: "t", After: c.end("t"), Limit: 10, Filter: coord.KeyFilter{"b/", "d\xc3"}}
+	for _, key := range []string{"a", "b", "b/1", "c", "dé", "e"} {
+		c.apply("t", key, version(now(), "c1", "value"))
+	}
+	for _, wait := range []time.Duration{0, responseTimeout} {
+		req.Wait = wait
+		page, err := c.r.Changes(context.Background(), req)
+		if err != nil || len(page.Changes) != 2 || page.Changes[0].Key != "b/1" || page.Next != c.end("t") {
+			c.t.Errorf("with a wait of %v: got %+v, error %v", wait, page, err)
+		}
+	}
+
+	req.Filter = coord.KeyFilter{"b", "a"}
+	if _, err := c.r.Changes(context.Background(), req); err == nil {
+		c.t.Error("an unsorted filter is accepted")
 	}
 }

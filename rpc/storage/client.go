@@ -106,8 +106,9 @@ type Client struct {
 	clock *nodeClock
 	small *link
 	large *link
-	conn  *grpc.ClientConn // conn carries the unary calls.
+	conn  *grpc.ClientConn // conn carries the unary calls and the polls.
 	stub  storagepb.StorageServiceClient
+	polls poller
 }
 
 var _ coord.Replica = (*Client)(nil)
@@ -127,9 +128,11 @@ func Dial(opts Options) (*Client, error) {
 		inFlight: opts.MaxLargeInFlight, hungAfter: 10 * opts.HungAfter, large: true}, nil)
 	small := newLink(&opts, clock, linkLimits{calls: opts.MaxCalls, bytes: opts.MaxBytes,
 		inFlight: opts.MaxCalls, hungAfter: opts.HungAfter}, large.do)
-	return &Client{
+	c := &Client{
 		opts: opts, clock: clock, small: small, large: large, conn: conn, stub: storagepb.NewStorageServiceClient(conn),
-	}, nil
+	}
+	c.polls.client = c
+	return c, nil
 }
 
 // newConn returns a gRPC connection to the node, which connects at the first use.
@@ -191,6 +194,14 @@ func (c *Client) waits() grpc.CallOption {
 // the check at the start of a stream does not cover them.
 const diskHeader = "pairdb-disk"
 
+// namingDisk adds diskHeader to the context of a call.
+func (c *Client) namingDisk(ctx context.Context) context.Context {
+	if c.opts.UUID == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, diskHeader, c.opts.UUID)
+}
+
 // failFast is the option of a unary call that never waits for a connection in backoff.
 var failFast = grpc.WaitForReady(false)
 
@@ -201,10 +212,7 @@ func unary[Request, Response any](ctx context.Context, c *Client, action string,
 	method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), req *Request) (*Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	if c.opts.UUID != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, diskHeader, c.opts.UUID)
-	}
-	resp, err := method(ctx, req, wait)
+	resp, err := method(c.namingDisk(ctx), req, wait)
 	if err != nil {
 		return nil, unaryError(ctx, action+" "+c.opts.name(), err)
 	}
@@ -379,8 +387,8 @@ func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.C
 		return coord.ChangesPage{}, notSent("changes of %s: limit is %d, want 1 to %d",
 			c.opts.name(), req.Limit, coord.MaxScanPage)
 	}
-	resp, err := unary(ctx, c, "changes of", c.waits(), c.stub.Changes, &storagepb.ChangesRequest{
-		Keyspace: req.Keyspace, After: req.After, Limit: uint32(req.Limit),
+	resp, err := c.askForChanges(ctx, req.Wait > 0, &storagepb.ChangesRequest{
+		Keyspace: req.Keyspace, After: req.After, Limit: uint32(req.Limit), Prefixes: req.Filter,
 		WaitMs: uint32(req.Wait.Milliseconds()), Generation: req.Generation, Now: req.Now,
 	})
 	if err != nil {
@@ -393,12 +401,30 @@ func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.C
 		Next: resp.Next, More: resp.More, Epoch: resp.Epoch, Changes: make([]coord.KeyChange, len(resp.Changes)),
 	}
 	for i, m := range resp.Changes {
-		writer := coord.Writer{ID: m.WriterId, Incarnation: m.WriterIncarnation}
+		// A change may be kept for long, and must not hold on to a message with the pages of other keyspaces.
+		writer := coord.Writer{ID: strings.Clone(m.WriterId), Incarnation: m.WriterIncarnation}
 		page.Changes[i] = coord.KeyChange{
-			Key: m.Key, Version: coord.Ballot{Timestamp: m.Timestamp, Writer: writer}, At: m.At,
+			Key: strings.Clone(m.Key), Version: coord.Ballot{Timestamp: m.Timestamp, Writer: writer}, At: m.At,
 		}
 	}
 	return page, nil
+}
+
+// askForChanges sends a request that waits over the stream of polls. The other requests are from single watches that
+// begin or catch up. They are unary, so that the many watches of one tenant cannot fill the stream.
+func (c *Client) askForChanges(
+	ctx context.Context, waits bool, req *storagepb.ChangesRequest,
+) (*storagepb.ChangesResponse, error) {
+	if !waits {
+		return unary(ctx, c, "changes of", c.waits(), c.stub.Changes, req)
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
+	defer cancel()
+	resp, err := c.polls.poll(ctx, req)
+	if err != nil {
+		return nil, unaryError(ctx, "changes of "+c.opts.name(), err)
+	}
+	return resp, nil
 }
 
 // RaiseGeneration raises the counter on the node's disk by which an outdated copy of the disk is recognized.

@@ -191,17 +191,26 @@ func (s *Server) interceptUnary(
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	if want := metadata.ValueFromIncomingContext(ctx, diskHeader); len(want) > 0 {
-		who, err := s.opts.Replica.Describe(ctx)
-		if err != nil {
-			return nil, unaryStatus(err)
-		}
-		if who.UUID != want[0] {
-			return nil, status.Errorf(codes.Unavailable, "the data directory there is %s, want %.64s",
-				who.UUID, want[0])
-		}
+	if err := s.checkDisk(ctx); err != nil {
+		return nil, err
 	}
 	return handle(ctx, req)
+}
+
+// checkDisk fails if a call is meant for another disk (see diskHeader).
+func (s *Server) checkDisk(ctx context.Context) error {
+	want := metadata.ValueFromIncomingContext(ctx, diskHeader)
+	if len(want) == 0 {
+		return nil
+	}
+	who, err := s.opts.Replica.Describe(ctx)
+	if err != nil {
+		return unaryStatus(err)
+	}
+	if who.UUID != want[0] {
+		return status.Errorf(codes.Unavailable, "the data directory there is %s, want %.64s", who.UUID, want[0])
+	}
+	return nil
 }
 
 // service contains the gRPC handlers.
@@ -355,16 +364,20 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 
 // Changes returns which keys have changed, or waits for the next change.
 func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*storagepb.ChangesResponse, error) {
-	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, want 1 to %d", req.Limit, coord.MaxScanPage)
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// A shutdown ends this long poll, instead of waiting for a key to change.
 	stop := context.AfterFunc(s.server.life, cancel)
 	defer stop()
+	return s.readChanges(ctx, req)
+}
+
+func (s *service) readChanges(ctx context.Context, req *storagepb.ChangesRequest) (*storagepb.ChangesResponse, error) {
+	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
+		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, want 1 to %d", req.Limit, coord.MaxScanPage)
+	}
 	page, err := s.replica.Changes(ctx, coord.ChangesRequest{
-		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit),
+		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit), Filter: req.Prefixes,
 		Wait: time.Duration(req.WaitMs) * time.Millisecond, Generation: req.Generation, Now: req.Now,
 	})
 	switch {

@@ -243,12 +243,12 @@ func (p *Peer) NodeClock() NodeClock {
 
 // Changes asks the node which keys of a keyspace have changed.
 func (p *Peer) Changes(
-	ctx context.Context, keyspace string, after uint64, wait time.Duration,
+	ctx context.Context, keyspace string, filter coord.KeyFilter, after uint64, wait time.Duration,
 ) (coord.ChangesPage, error) {
 	ctx, cancel := context.WithTimeout(ctx, wait+changesTimeout)
 	defer cancel()
 	return p.Replica.Changes(ctx, coord.ChangesRequest{
-		Keyspace: keyspace, After: after, Limit: ChangesPage, Wait: wait,
+		Keyspace: keyspace, Filter: filter, After: after, Limit: ChangesPage, Wait: wait,
 		Generation: p.Disk.Generation(), Now: p.clock.Wall().UnixNano(),
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
@@ -16,10 +17,17 @@ const minWindow = 8
 
 // audience is the set of a keyspace's watches that have the same prefix. feed.mu guards an audience.
 type audience struct {
+	prefix  string
 	watches map[*watch]struct{}
 	// windows has the part of each tail that concerns the prefix. A watch that reads a window passes
 	// the changes of other keys without visiting them, even after the tail has dropped them.
 	windows map[*tail]*window
+}
+
+func (a *audience) wake() {
+	for w := range a.watches {
+		w.signal()
+	}
 }
 
 // window holds changes from one node's change log, oldest first.
@@ -50,7 +58,9 @@ func (w *window) dropThrough(position uint64) {
 // audiences finds the watches of a key, with one lookup for each length of prefix that is in use.
 type audiences struct {
 	byPrefix map[string]*audience
-	lengths  map[int]int // lengths counts the prefixes of each length.
+	lengths  map[int]int     // lengths counts the prefixes of each length.
+	filter   coord.KeyFilter // filter selects at least the keys of all audiences.
+	shrunk   time.Time       // shrunk is when the first audience left that filter still includes, or zero.
 }
 
 // add enters a watch into the audience of its prefix. The windows of a new audience begin at the ends of the tails.
@@ -58,10 +68,11 @@ func (s *audiences) add(w *watch, tails map[uint64]*tail) {
 	prefix := w.req.Prefix
 	w.audience = s.byPrefix[prefix]
 	if w.audience == nil {
-		w.audience = &audience{watches: map[*watch]struct{}{}, windows: map[*tail]*window{}}
+		w.audience = &audience{prefix: prefix, watches: map[*watch]struct{}{}, windows: map[*tail]*window{}}
 		for _, t := range tails {
-			w.audience.windows[t] = &window{begin: t.end}
+			t.admit(w.audience)
 		}
+		s.filter = widen(s.filter, prefix)
 		s.byPrefix[prefix] = w.audience
 		s.lengths[len(prefix)]++
 	}
@@ -73,6 +84,12 @@ func (s *audiences) remove(w *watch) {
 	delete(w.audience.watches, w)
 	if len(w.audience.watches) > 0 {
 		return
+	}
+	for t := range w.audience.windows {
+		delete(t.newcomers, w.audience)
+	}
+	if s.shrunk.IsZero() {
+		s.shrunk = time.Now()
 	}
 	delete(s.byPrefix, prefix)
 	s.lengths[len(prefix)]--
@@ -104,18 +121,14 @@ func (s *audiences) of(key string) iter.Seq[*audience] {
 // wake tells the watches of a key that there is something new.
 func (s *audiences) wake(key string) {
 	for a := range s.of(key) {
-		for w := range a.watches {
-			w.signal()
-		}
+		a.wake()
 	}
 }
 
 // wakeAll makes each watch look at the ring and the change logs again.
 func (s *audiences) wakeAll() {
 	for _, a := range s.byPrefix {
-		for w := range a.watches {
-			w.signal()
-		}
+		a.wake()
 	}
 }
 

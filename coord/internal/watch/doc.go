@@ -1,8 +1,8 @@
 // Package watch streams the changes of a tenant's keys to clients.
 //
 // Each storage node logs the keys of which the node has stored new versions. A watch
-// follows the logs of all nodes, reads each reported key at quorum, and sends the
-// result. The resume token is the watch's position in each log.
+// follows the logs of all nodes, or of the replicas of its prefix's partition. It reads each reported
+// key at quorum, and sends the result. The resume token is the watch's position in each log.
 //
 // The invariant: a token is sent only after, for each change before the token, that version
 // or a higher version was sent. A committed version is in the logs of a quorum, so
@@ -19,4 +19,9 @@
 //
 // The watches of a keyspace share a feed, which sorts the logs' changes by watched prefix, reads
 // each changed key once, and then wakes only that key's watches. A slow client delays no other client.
+//
+// The feed names the watched prefixes in its requests, and the nodes leave out all other keys. The logs stay complete,
+// so a position is valid for every prefix. A response counts only for the prefixes that its request has named.
+// A watch with a new prefix cancels the waiting request. The feed then advances to the end of the log with the old
+// filter, and continues with the new one. The watch itself asks the node for what lies between its position and there.
 package watch

@@ -15,6 +15,10 @@ import (
 const (
 	// tailWait is how long a storage node may hold a request for changes open while there are none.
 	tailWait = coord.WatchLag / 2
+	// tailGrid rounds the ends of those waits, so that the requests of quiet tenants share messages.
+	tailGrid = tailWait / 20
+	// shortestWait makes a node respond at once. Unlike no wait, it keeps the request on the stream of long polls.
+	shortestWait = time.Nanosecond
 	// maxTail limits how many of a node's newest changes are kept in memory for the watches of a keyspace.
 	maxTail = 4 * cluster.ChangesPage
 	// maxReads and maxReadBytes limit the results of key reads that are cached for other watches of the keyspace.
@@ -37,9 +41,8 @@ type feed struct {
 	fault    atomic.Pointer[error] // fault is the panic that has ended the feed, or nil.
 
 	mu        sync.Mutex
-	version   uint64        // version identifies the topology whose nodes' change logs are read.
-	quorum    int           // quorum is the least number of replicas that store a committed version.
-	seen      *cluster.View // seen is the newest view for which all watches have been woken.
+	version   uint64 // version identifies the topology whose nodes' change logs are read.
+	quorum    int    // quorum is the least number of replicas that store a committed version.
 	audiences audiences
 	announced map[string]*announced // announced has the changed keys that the feed is about to read.
 	// tails has each node's newest changes, by the hash of the node's disk UUID (diskKey).
@@ -69,15 +72,49 @@ func (f *feed) fail(fault error) {
 	f.audiences.wakeAll()
 }
 
-// follow starts to fetch the change log of each of the peers (see tail), and stops fetching all other logs.
-func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer, quorum int) {
+// announceViews wakes all watches at each view after v, because a watch must follow a change of the ring even if none
+// of its keys changes.
+func (f *feed) announceViews(v *cluster.View) {
+	defer panics.Handle(f.fail)
+	for {
+		select {
+		case <-v.Superseded():
+		case <-f.ctx.Done():
+			return
+		}
+		v = f.hub.cluster.View()
+		f.mu.Lock()
+		f.audiences.wakeAll()
+		f.mu.Unlock()
+	}
+}
+
+// follow makes the feed fetch the changes of an audience from each of the peers (see tail).
+func (f *feed) follow(v *cluster.View, tenant *coord.Tenant, a *audience, peers map[uint64]*cluster.Peer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if v.Topology.Version < f.version {
 		return // The caller's topology is older than the one whose change logs are already being fetched.
 	}
+	if v.Topology.Version > f.version {
+		f.adopt(v, tenant)
+	}
+
+	for id, p := range peers {
+		switch t := f.tails[id]; {
+		case t == nil:
+			f.tails[id] = f.startTail(p)
+		case t.newcomers[a] && t.interrupt != nil:
+			t.interrupt()
+		}
+	}
+}
+
+// adopt stops the tails of the nodes that hold none of the tenant's keys in a new view. The caller holds mu.
+func (f *feed) adopt(v *cluster.View, tenant *coord.Tenant) {
+	ring, peers := logsOf(v, tenant, "")
 	f.version = v.Topology.Version
-	f.quorum = quorum
+	f.quorum = ring.quorum
 	for id, t := range f.tails {
 		if peers[id] != t.peer {
 			t.stop()
@@ -87,18 +124,16 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer, quorum in
 			}
 		}
 	}
-	for id, p := range peers {
-		if f.tails[id] == nil {
-			t := &tail{feed: f, peer: p}
-			ctx, stop := context.WithCancel(f.ctx)
-			t.stop = stop
-			f.tails[id] = t
-			f.hub.spawn(func() {
-				defer panics.Handle(f.fail)
-				t.run(ctx)
-			})
-		}
-	}
+}
+
+func (f *feed) startTail(p *cluster.Peer) *tail {
+	ctx, stop := context.WithCancel(f.ctx)
+	t := &tail{feed: f, peer: p, stop: stop, newcomers: map[*audience]bool{}}
+	f.hub.spawn(func() {
+		defer panics.Handle(f.fail)
+		t.run(ctx)
+	})
+	return t
 }
 
 // read returns the entries of a node's change log after a position, from memory or else from the node. The page may
@@ -108,38 +143,37 @@ func (f *feed) read(ctx context.Context, a *audience, id, after uint64, othersSu
 	f.mu.Lock()
 	t := f.tails[id]
 	if t == nil || t.begin == 0 || after > t.end {
-		// A watch that resumes from another coordinator may be ahead of the cached log.
+		// A watch may be ahead of the tail, which passes unwatched keys only when a request ends.
 		f.mu.Unlock()
 		return coord.ChangesPage{}, nil
 	}
-	for _, w := range [...]*window{a.windows[t], &t.window} {
-		if after >= w.begin {
-			defer f.mu.Unlock()
-			return coord.ChangesPage{Changes: w.after(after), Next: t.end, Epoch: t.epoch}, nil
-		}
+	if w := t.windowOf(a, after); w != nil {
+		defer f.mu.Unlock()
+		return coord.ChangesPage{Changes: w.after(after), Next: t.end, Epoch: t.epoch}, nil
 	}
 	f.mu.Unlock()
 	enough := func([]*cluster.Peer) bool { return othersSuffice }
 	pages, errs := cluster.AskEnough(ctx, []*cluster.Peer{t.peer}, enough, protocol.RequestStragglerWait,
 		func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
-			return p.Changes(ctx, f.keyspace, after, 0)
+			return p.Changes(ctx, f.keyspace, filterOf(a.prefix), after, 0)
 		})
 	return pages[0], errs[0]
 }
 
-// current reports whether a watch, at the positions in logs, has read all changes of its keys that were committed
-// more than coord.WatchLag ago. That is the case if every quorum includes a node whose log has no more such changes.
-func (f *feed) current(a *audience, logs map[uint64]*followedLog, quorum int) bool {
+// current reports whether a watch has read all changes of its keys that were committed more than coord.WatchLag ago.
+// That is the case if every quorum includes a node whose log has no more such changes.
+func (f *feed) current(w *watch) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	missing := 0
-	for id, t := range f.tails {
-		l := logs[id]
-		w := a.windows[t]
-		if l == nil || t.begin == 0 || l.at < w.begin || len(w.after(l.at)) > 0 ||
-			time.Since(t.respondedAt) > coord.WatchLag {
-			missing++
+	missing := w.nodes
+	for id, l := range w.follower.logs {
+		t := f.tails[id]
+		if t == nil || t.begin == 0 || t.newcomers[w.audience] || time.Since(t.respondedAt) > coord.WatchLag {
+			continue
+		}
+		if own := w.audience.windows[t]; l.at >= own.begin && len(own.after(l.at)) == 0 {
+			missing--
 		}
 	}
-	return missing < quorum
+	return missing < w.quorum
 }

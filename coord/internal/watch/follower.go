@@ -71,6 +71,8 @@ type followedRing struct {
 	epoch  uint64
 	disks  map[uint64]diskRole // disks tells whether each node stays, joins or leaves, by diskKey of the node's disk.
 	quorum int                 // quorum is the least number of replicas that store a committed version.
+	// outdated is the newest epoch since which two migrations have moved keys, or 0.
+	outdated uint64
 }
 
 // follow switches to the change logs of a ring's nodes. ends contains the current end of each log that is new to f and
@@ -80,6 +82,9 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	begins := f.logs == nil
 	if begins {
 		f.logs = make(map[uint64]*followedLog, len(r.disks))
+	}
+	if !begins && r.outdated != 0 && f.epoch <= r.outdated {
+		return false // The keys may have moved away and back, and have changed on nodes that the watch never knew.
 	}
 	f.alone = r.quorum == 1
 	for id, l := range f.logs {
@@ -108,6 +113,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 			return false // The new node's earlier changes may be in no other change log that is still to be read.
 		case responded:
 			f.logs[id] = &followedLog{at: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
+			f.logs[id].done = role == diskLeaves && end.Epoch >= r.epoch
 		case role != diskJoins:
 			absent++
 		}

@@ -87,6 +87,8 @@ func (h *Hub) join(w *watch) *feed {
 	if f == nil {
 		f = newFeed(h, w.req.Tenant, w.keyspace)
 		h.feeds[w.keyspace] = f
+		v := h.cluster.View()
+		h.spawn(func() { f.announceViews(v) })
 	}
 	f.mu.Lock()
 	f.audiences.add(w, f.tails)

@@ -3,6 +3,7 @@ package watch
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -11,33 +12,89 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// tail keeps the newest entries of one storage node's change log in memory.
+// tail keeps the newest entries of one storage node's change log in memory. feed.mu guards a tail.
 type tail struct {
 	feed        *feed
 	peer        *cluster.Peer
 	stop        context.CancelFunc
-	window      // window has the changes of all keys. Its begin is 0 before the first response.
+	window      // window has the changes that the node has sent. Its begin is 0 before the first response.
 	end         uint64
 	epoch       uint64 // epoch is the node's ring epoch when its change log was last read to the end.
 	respondedAt time.Time
+
+	filter      coord.KeyFilter // filter belongs to the newest request.
+	filterSince uint64          // filterSince is the position from which all requests have had that filter.
+	// lags is set while many changes of unwatched keys may follow end. The filter then stays as it is,
+	// because a wider one would fetch changes from before the new watch.
+	lags bool
+	// newcomers are the audiences for whose keys the node's log has yet to be read to its end.
+	newcomers map[*audience]bool
+	// interrupt cancels the newest request. It is nil if that request does not wait,
+	// so that a flood of new watches cannot keep the tail from advancing.
+	interrupt context.CancelFunc
+}
+
+// admit gives a new audience a window at the end of the tail. The caller holds feed.mu.
+func (t *tail) admit(a *audience) {
+	a.windows[t] = &window{begin: t.end}
+	if !t.filter.Matches(a.prefix) || len(t.newcomers) > 0 {
+		t.newcomers[a] = true
+	}
+}
+
+// windowOf returns a window with all changes of an audience after a position, or nil. The caller holds feed.mu.
+func (t *tail) windowOf(a *audience, after uint64) *window {
+	if own := a.windows[t]; after >= own.begin {
+		return own
+	}
+	if after >= max(t.begin, t.filterSince) && t.filter.Matches(a.prefix) {
+		return &t.window
+	}
+	return nil
+}
+
+// nextRequest returns the arguments of the next request for changes, which cancel can end.
+func (t *tail) nextRequest(cancel context.CancelFunc) (filter coord.KeyFilter, after uint64, wait time.Duration) {
+	f := t.feed
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if current := f.audiences.currentFilter(); !t.lags && !slices.Equal(current, t.filter) {
+		t.filter = current
+		t.filterSince = t.end
+	}
+	if len(t.newcomers) > 0 {
+		t.interrupt = nil
+		return t.filter, t.end, shortestWait
+	}
+	t.interrupt = cancel
+	t.lags = true
+	now := time.Now()
+	return t.filter, t.end, now.Add(tailWait).Round(tailGrid).Sub(now)
 }
 
 // run fetches new changes from the node until ctx ends.
 func (t *tail) run(ctx context.Context) {
 	f := t.feed
-	for {
-		f.mu.Lock()
-		end := t.end
-		f.mu.Unlock()
-		page, err := t.peer.Changes(ctx, f.keyspace, end, tailWait)
+	for ctx.Err() == nil {
+		request, cancel := context.WithCancel(ctx)
+		filter, end, wait := t.nextRequest(cancel)
+		page, err := t.peer.Changes(request, f.keyspace, filter, end, wait)
+		interrupted := err != nil && request.Err() != nil
+		cancel()
+		if interrupted {
+			continue
+		}
+
 		again := err != nil
 		// If the node has discarded unread entries of its change log, fetching continues at the log's end.
 		if errors.Is(err, coord.ErrChangesForgotten) {
-			page, err = t.peer.Changes(ctx, f.keyspace, 0, 0)
+			page, err = t.peer.Changes(ctx, f.keyspace, nil, 0, 0)
 			end = 0
 		}
-		if !t.take(ctx, &page, err == nil, end == 0) {
-			return
+		if err == nil {
+			for _, key := range t.store(ctx, &page, end == 0) {
+				f.prefetch(key)
+			}
 		}
 		if again && !backoff.Sleep(ctx, protocol.PollMax) {
 			return
@@ -45,42 +102,38 @@ func (t *tail) run(ctx context.Context) {
 	}
 }
 
-// take handles the outcome of a request for changes, and returns false once the tail has been stopped.
-func (t *tail) take(ctx context.Context, page *coord.ChangesPage, responded, first bool) bool {
-	due, running := t.store(ctx, page, responded, first)
-	for _, key := range due {
-		t.feed.prefetch(key)
-	}
-	return running
-}
-
-// store is the part of take that needs the lock. It returns the keys for feed.prefetch.
-func (t *tail) store(ctx context.Context, page *coord.ChangesPage, responded, first bool) (due []string, running bool) {
-	f := t.feed
-	f.mu.Lock()
-	defer f.mu.Unlock()
+// store takes a response, and returns the keys for feed.prefetch.
+func (t *tail) store(ctx context.Context, page *coord.ChangesPage, first bool) (due []string) {
+	t.feed.mu.Lock()
+	defer t.feed.mu.Unlock()
 	if ctx.Err() != nil { // The check needs the lock, because feed.follow removes the windows of a stopped tail.
-		return nil, false
+		return nil
 	}
-	// A watch must follow a change of the ring even if none of its keys changes.
-	if v := f.hub.cluster.View(); v != f.seen {
-		f.seen = v
-		f.audiences.wakeAll()
+	t.respondedAt = time.Now()
+	t.lags = page.More && len(page.Changes) == 0
+	if first {
+		t.reset(page)
+	} else {
+		due = t.add(page)
 	}
-	if responded {
-		t.respondedAt = time.Now()
-		if first {
-			t.reset(page)
-		} else {
-			due = t.add(page)
+
+	for a := range t.newcomers {
+		switch {
+		case !t.filter.Matches(a.prefix):
+			// The page may lack the audience's keys, so its watches must ask the node for this part of the log.
+			a.windows[t] = &window{begin: t.end}
+		case !page.More:
+			delete(t.newcomers, a)
+			a.wake()
 		}
 	}
-	return due, true
+	return due
 }
 
 // reset makes the tail begin at the end of the node's change log. The caller holds feed.mu.
 func (t *tail) reset(page *coord.ChangesPage) {
 	t.window = window{begin: page.Next}
+	t.filterSince = page.Next
 	t.end = page.Next
 	t.epoch = page.Epoch
 	for _, a := range t.feed.audiences.byPrefix {

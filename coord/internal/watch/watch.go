@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
 const (
@@ -50,6 +48,7 @@ type watch struct {
 
 	follower   *follower
 	view       *cluster.View // view contains the nodes whose change logs are read.
+	nodes      int           // nodes counts those nodes.
 	quorum     int           // quorum is the least number of replicas that store a committed version.
 	incomplete bool          // incomplete is set if the change logs of some nodes could not be reached.
 	checked    time.Time
@@ -200,7 +199,7 @@ func (w *watch) follow(ctx context.Context) error {
 		if v == w.view && !(w.incomplete && time.Since(w.checked) > watchComplete) {
 			return nil
 		}
-		ring, peers := logsOf(v, tenant)
+		ring, peers := logsOf(v, tenant, w.req.Prefix)
 		fresh := make([]*cluster.Peer, 0, len(peers))
 		for id, p := range peers {
 			if w.follower.logs[id] == nil {
@@ -210,7 +209,7 @@ func (w *watch) follow(ctx context.Context) error {
 		enough := func(responded []*cluster.Peer) bool { return w.follower.logs != nil || ring.coveredBy(responded) }
 		pages, errs := cluster.AskEnough(ctx, fresh, enough, protocol.RequestStragglerWait,
 			func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
-				return p.Changes(ctx, w.keyspace, 0, 0)
+				return p.Changes(ctx, w.keyspace, nil, 0, 0)
 			})
 		ends := map[uint64]coord.ChangesPage{}
 		newest := v.Topology.Epoch
@@ -245,55 +244,12 @@ func (w *watch) follow(ctx context.Context) error {
 		}
 		w.quorum = ring.quorum
 		w.view = v
+		w.nodes = len(peers)
 		w.incomplete = len(w.follower.logs) < len(peers)
 		w.checked = time.Now()
-		w.feed.follow(v, peers, ring.quorum)
+		w.feed.follow(v, tenant, w.audience, peers)
 		return nil
 	}
-}
-
-// coveredBy reports whether every committed version is in the change log of at least one of the peers.
-func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
-	absent := maps.Clone(r.disks)
-	maps.DeleteFunc(absent, func(_ uint64, role diskRole) bool { return role == diskJoins })
-	for _, p := range peers {
-		delete(absent, diskKey(p.Node.UUID))
-	}
-	return len(absent) < r.quorum
-}
-
-// logsOf returns what a watch must know about the ring, and the nodes whose change logs the watch reads.
-func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster.Peer) {
-	r := followedRing{
-		epoch: v.Topology.Epoch, disks: map[uint64]diskRole{}, quorum: coord.Majority(t.ReplicationFactor),
-	}
-	peers := map[uint64]*cluster.Peer{}
-	add := func(members []*cluster.Peer, role diskRole) {
-		for _, p := range members {
-			id := diskKey(p.Node.UUID)
-			peers[id] = p
-			if r.disks[id] == 0 {
-				r.disks[id] = role
-			} else { // The node is a member both before and after the migration.
-				r.disks[id] = diskStays
-			}
-		}
-	}
-	if v.Migration != nil && v.Migration.Kind == coord.MigrationResize && v.Migration.Keyspace == t.Keyspace {
-		r.quorum = min(r.quorum, coord.Majority(v.Migration.To))
-	}
-	if v.Next == nil {
-		add(v.Members, diskStays)
-	} else {
-		add(v.Members, diskLeaves)
-		add(v.NextMembers, diskJoins)
-	}
-	for _, p := range v.Members {
-		if topology.Lost(v.Migration, p.Node.ID) {
-			r.disks[diskKey(p.Node.UUID)] = diskJoins // A replaced disk is empty until the rebuild ends.
-		}
-	}
-	return r, peers
 }
 
 // read passes new entries of the nodes' change logs to follower.read, until maxPending keys wait to be read.
@@ -402,7 +358,7 @@ func (w *watch) update() error {
 			return err
 		}
 	}
-	if !w.due || len(f.pending) > 0 || overdue || !w.feed.current(w.audience, f.logs, w.quorum) {
+	if !w.due || len(f.pending) > 0 || overdue || !w.feed.current(w) {
 		return nil
 	}
 	w.due = false

@@ -84,6 +84,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"RebuildsWaitForEachOther", mutant.RebuildsWaitForEachOther, lostDisksAreRebuiltTogether},
 		{"AbsenceDeletes", mutant.AbsenceDeletes, unrecordedKeyspaceIsKept},
 		{"GapsIgnored", mutant.GapsIgnored, watchResyncsAfterGap},
+		{"FilterMissesNewWatch", mutant.FilterMissesNewWatch, addedWatchMissesNothing},
 		{"WriteBackUnhedged", mutant.WriteBackUnhedged, silenceCostsLittle(silences["stalled disk"], false)},
 		{"AwaitsSilentNodes", mutant.AwaitsSilentNodes, silenceCostsLittle(silences["silent node"], false)},
 		{"CoordinatorIgnoresRule", mutant.CoordinatorIgnoresRule, coordinatorsShareTheRule},

@@ -69,6 +69,7 @@ func Watch() Workload {
 		prefix := c.tagPrefix(registerPrefix)
 		var expired sync.Map
 		c.Client(time.Second, func() { c.writeBeacon(prefix + "beacon/" + c.uniqueID()) })
+		c.observe(c.watchQuietPrefix)
 		c.observe(func(ctx context.Context) {
 			for sleep(ctx, upTo(c.Rand, 200*time.Millisecond)) {
 				connection, cancel := context.WithTimeout(ctx, upTo(c.Rand, 8*time.Second))
@@ -113,6 +114,18 @@ func Watch() Workload {
 				return nil
 			})
 		}
+	}
+}
+
+// watchQuietPrefix watches keys that nobody writes, so that the mirror's watch often has to widen the nodes' filter.
+func (c *Cluster) watchQuietPrefix(ctx context.Context) {
+	req := coord.WatchRequest{Tenant: Tenant, Prefix: "{quiet}", FromNow: true}
+	for sleep(ctx, time.Second) {
+		co := pick(c.Rand, c.Coordinators)
+		err := co.Call(ctx, func(ctx context.Context, e *engine.Coordinator) error {
+			return e.Watches.Watch(ctx, req, func(coord.WatchUpdate) error { return nil })
+		})
+		c.Logf("the quiet watch via %s ends: %v", co.ID, err)
 	}
 }
 

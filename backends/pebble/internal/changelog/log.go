@@ -17,7 +17,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Log holds the change logs of one node. Ask and Read may be called from any goroutine.
+// Log holds the change logs of one node. Ask, Await and Read may be called from any goroutine.
 // Only the node's one writing goroutine may call the other methods.
 type Log struct {
 	db     *pebble.DB
@@ -28,8 +28,9 @@ type Log struct {
 	fresh []*watchedKeyspace // fresh lists the keyspaces whose change logs have entries that are not committed yet.
 	// periods divides the logs into time slices, oldest first. The last slice is the current one.
 	periods []period
+	entry   []byte // entry is the buffer in which Add encodes a change.
 
-	// mu guards what Ask uses. The writing goroutine alone changes the map, and so reads it without the lock.
+	// mu guards what Ask and Await use. The writing goroutine alone changes the map, and reads it without the lock.
 	mu        sync.Mutex
 	keyspaces map[string]*watchedKeyspace
 }
@@ -37,10 +38,12 @@ type Log struct {
 // watchedKeyspace is the change log of one keyspace. The log contains the changes numbered above since.
 type watchedKeyspace struct {
 	since   uint64
-	written uint64        // written is the sequence number of the newest change, committed or not.
-	durable uint64        // durable is the sequence number of the newest committed change.
-	asked   time.Time     // asked is when a watcher last asked for this keyspace's changes.
-	changed chan struct{} // changed is closed at the keyspace's next committed change, and is nil if no watcher waits.
+	written uint64    // written is the sequence number of the newest change, committed or not.
+	durable uint64    // durable is the sequence number of the newest committed change.
+	asked   time.Time // asked is when a watcher last asked for this keyspace's changes.
+	waiters []*Waiter
+	// unpublished has the keys and positions of the changes after durable.
+	unpublished []coord.KeyChange
 }
 
 // period is a time slice of the change logs, removed as a whole. last is its final change's sequence number.
@@ -55,11 +58,18 @@ const (
 	// changePeriods is the number of time slices into which the change logs' size limit is divided.
 	// Trim drops whole slices.
 	changePeriods = 16
+	// maxVisited limits the changes that one Read visits, however few of them match.
+	maxVisited = 2 * coord.MaxScanPage
+	// maxKeptRoom is for how many unpublished changes a keyspace keeps room between commits.
+	maxKeptRoom = 128
 )
 
-func changeKey(keyspace string, at uint64) []byte {
-	key := append([]byte{layout.Change}, keyspace...)
-	return binary.BigEndian.AppendUint64(append(key, 0), at)
+func changeKey(keyspace string, at uint64) []byte { return appendChangeKey(nil, keyspace, at) }
+
+func appendChangeKey(dst []byte, keyspace string, at uint64) []byte {
+	dst = append(dst, layout.Change)
+	dst = append(dst, keyspace...)
+	return binary.BigEndian.AppendUint64(append(dst, 0), at)
 }
 
 func positionOf(key []byte) uint64 { return binary.BigEndian.Uint64(key[len(key)-8:]) }
@@ -141,42 +151,42 @@ func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
 	}
 	l.last++
 	k.written = l.last
-	stored := changeKey(key.Keyspace, l.last)
-	value := appendChange(nil, &coord.KeyChange{Key: key.Key, Version: head.Ballot()})
-	b.Put(stored, value)
+	k.unpublished = append(k.unpublished, coord.KeyChange{Key: key.Key, At: l.last})
+
+	stored := appendChangeKey(l.entry[:0], key.Keyspace, l.last)
+	l.entry = appendChange(stored, &coord.KeyChange{Key: key.Key, Version: head.Ballot()})
+	b.Put(stored, l.entry[len(stored):])
 	current := &l.periods[len(l.periods)-1]
 	current.last = l.last
-	current.bytes += int64(len(stored) + len(value))
+	current.bytes += int64(len(l.entry))
 }
 
 // Publish lets watchers read the key changes that Add has logged. The batch with those changes must be durable.
 func (l *Log) Publish() {
-	if !l.Watching() {
+	if len(l.fresh) == 0 {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, k := range l.fresh {
 		k.durable = k.written
-		k.notify()
+		k.wakeIf(func(w *Waiter) bool { return w.pass(k.unpublished) })
+		clear(k.unpublished)
+		k.unpublished = k.unpublished[:0]
+		if cap(k.unpublished) > maxKeptRoom {
+			k.unpublished = nil
+		}
 	}
 	clear(l.fresh)
 	l.fresh = l.fresh[:0]
 }
 
-func (k *watchedKeyspace) notify() {
-	if k.changed != nil {
-		close(k.changed)
-		k.changed = nil
-	}
-}
-
-// WakeAll wakes all watchers that wait for a change, by closing the channels that Ask has returned.
+// WakeAll wakes every Waiter.
 func (l *Log) WakeAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, k := range l.keyspaces {
-		k.notify()
+		k.wakeAll()
 	}
 }
 
@@ -208,9 +218,11 @@ func (l *Log) Trim(b *layout.Batch) {
 			b.Remove([]byte(watchKey(keyspace)))
 			k.dropUpTo(b, keyspace, k.written)
 			delete(l.keyspaces, keyspace)
-			k.notify()
+			k.wakeAll()
 			continue
 		}
+		// Watchers learn their positions in each time slice, so that other keys never push a position out of the log.
+		k.wakeIf(func(w *Waiter) bool { return w.passed != w.Began })
 		if forgotten > k.since {
 			l.forget(b, keyspace, k, forgotten)
 		}
@@ -243,7 +255,7 @@ func (l *Log) Clear() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, k := range l.keyspaces {
-		k.notify()
+		k.wakeAll()
 	}
 	clear(l.keyspaces)
 }
@@ -266,24 +278,20 @@ func (l *Log) Watch(keyspace string, commit func(*layout.Batch) error) error {
 	return nil
 }
 
-// Ask returns where the log of a keyspace begins and ends, and a channel that is closed at the next change.
-// Ask reports false if the keyspace is not watched.
-func (l *Log) Ask(keyspace string) (since, end uint64, changed <-chan struct{}, ok bool) {
+// Ask returns where the log of a keyspace begins and ends. Ask reports false if the keyspace is not watched.
+func (l *Log) Ask(keyspace string) (since, end uint64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := l.keyspaces[keyspace]
 	if k == nil {
-		return 0, 0, nil, false
+		return 0, 0, false
 	}
 	k.asked = time.Now()
-	if k.changed == nil {
-		k.changed = make(chan struct{})
-	}
-	return k.since, k.durable, k.changed, true
+	return k.since, k.durable, true
 }
 
-// Read returns a page of the changes up to end. Read fails with coord.ErrChangesForgotten unless req.After is
-// the start of the log or the position of a stored change.
+// Read returns a page of the matching changes up to end. Read fails with coord.ErrChangesForgotten unless
+// req.After is the start of the log or the position of a stored change.
 func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.ChangesPage, err error) {
 	forgotten := fmt.Errorf("%w: position %d of keyspace %q", coord.ErrChangesForgotten, req.After, req.Keyspace)
 	if req.After > end {
@@ -295,7 +303,7 @@ func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.Cha
 	}
 	defer it.Close()
 	// The log's start is looked up after the iterator was opened, so the iterator sees every change after that start.
-	since, _, _, ok := l.Ask(req.Keyspace)
+	since, _, ok := l.Ask(req.Keyspace)
 	if !ok || req.After < since {
 		return page, forgotten
 	}
@@ -307,18 +315,23 @@ func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.Cha
 	}
 	page.Next = end
 	page.Epoch = epoch
-	for ; more; more = it.Next() {
-		if len(page.Changes) == req.Limit {
-			page.Next = page.Changes[req.Limit-1].At
+	previous := req.After
+	for visited := 0; more; more = it.Next() {
+		if len(page.Changes) == req.Limit || visited == maxVisited {
+			page.Next = previous
 			page.More = true
 			break
 		}
+		visited++
 		change, err := decodeChange(it.Value())
 		if err != nil {
 			return coord.ChangesPage{}, err
 		}
 		change.At = positionOf(it.Key())
-		page.Changes = append(page.Changes, change)
+		previous = change.At
+		if req.Filter.Matches(change.Key) {
+			page.Changes = append(page.Changes, change)
+		}
 	}
 	if err := it.Error(); err != nil {
 		return coord.ChangesPage{}, fmt.Errorf("%w: read the change log: %w",

@@ -69,7 +69,7 @@ func (l *testLog) change(key string, after time.Duration) {
 }
 
 func (l *testLog) read(after uint64, limit int) (coord.ChangesPage, error) {
-	_, end, _, _ := l.Ask("t")
+	_, end, _ := l.Ask("t")
 	return l.Read(&coord.ChangesRequest{Keyspace: "t", After: after, Limit: limit}, end, 1)
 }
 
@@ -77,7 +77,8 @@ func TestChangesAreShownOnceDurable(t *testing.T) {
 	l := newTestLog(t)
 	l.change("unwatched", 0)
 	l.check(l.Watch("t", l.commit))
-	since, _, changed, _ := l.Ask("t")
+	since, _, _ := l.Ask("t")
+	changed := l.Await("t", nil).Woken()
 	l.change("a", 0)
 	l.change("b", 0)
 	if page, err := l.read(since, 10); err != nil || len(page.Changes) != 0 {
@@ -98,12 +99,12 @@ func TestChangesAreShownOnceDurable(t *testing.T) {
 func TestOldAndUnknownPositionsAreForgotten(t *testing.T) {
 	l := newTestLog(t)
 	l.check(l.Watch("t", l.commit))
-	first, _, _, _ := l.Ask("t")
+	first, _, _ := l.Ask("t")
 	for range 6 {
 		l.change("k", coord.ChangeMemory/2)
 		l.Publish()
 	}
-	since, end, _, _ := l.Ask("t")
+	since, end, _ := l.Ask("t")
 	for after, forgotten := range map[uint64]bool{
 		first: true, since - 1: true, since: false, end: false, end + 1: true,
 	} {
@@ -133,5 +134,40 @@ func TestRangeDeletionsDoNotOverlap(t *testing.T) {
 	}
 	if l.deletions < 10 {
 		t.Errorf("only %d deletions were seen", l.deletions)
+	}
+}
+
+func TestWaiterSleepsThroughOtherKeys(t *testing.T) {
+	l := newTestLog(t)
+	l.check(l.Watch("t", l.commit))
+	matched := l.Await("t", coord.KeyFilter{"own"})
+	quiet := l.Await("t", coord.KeyFilter{"quiet"})
+	for _, step := range []struct {
+		key     string
+		after   time.Duration
+		waiting int
+	}{{"other", 0, 2}, {"own/1", 0, 1}, {"other", 0, 1}, {"other", changePeriod, 0}} {
+		l.change(step.key, step.after)
+		l.Publish()
+		if waiting := len(l.keyspaces["t"].waiters); waiting != step.waiting {
+			t.Errorf("%d wait after %+v", waiting, step)
+		}
+	}
+	if matched.Stop() != matched.Began+1 || quiet.Stop() != quiet.Began+3 {
+		t.Errorf("from position %d, the waiters have reached %d and %d", quiet.Began, matched.Stop(), quiet.Stop())
+	}
+}
+
+func TestFilteredReadIsBounded(t *testing.T) {
+	l := newTestLog(t)
+	l.check(l.Watch("t", l.commit))
+	for range maxVisited + 1 {
+		l.change("k", 0)
+	}
+	l.Publish()
+	since, end, _ := l.Ask("t")
+	page, err := l.Read(&coord.ChangesRequest{Keyspace: "t", After: since, Limit: 1, Filter: []string{"own"}}, end, 1)
+	if err != nil || len(page.Changes) > 0 || !page.More || page.Next != end-1 {
+		t.Errorf("in a log up to %d: got %+v, error %v", end, page, err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // A stream lasts for minutes or longer, and each operation on a stream gets a separate span.
 func isRequest(method string) bool {
 	return !strings.HasPrefix(method, "/grpc.") && !strings.HasSuffix(method, "/Pipeline") &&
-		!strings.HasSuffix(method, "/Exchange")
+		!strings.HasSuffix(method, "/Exchange") && !strings.HasSuffix(method, "/Polls")
 }
 
 // requests is a sampler that starts traces for incoming requests, but not for

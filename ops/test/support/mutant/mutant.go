@@ -90,6 +90,7 @@ const (
 	TokenAhead
 	ExpiryByClock
 	GapsIgnored
+	FilterMissesNewWatch
 	WriteBackUnhedged
 	AwaitsSilentNodes
 	IsolationIgnored

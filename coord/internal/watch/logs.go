@@ -1,0 +1,82 @@
+package watch
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// logsOf returns what a watch of a prefix must know about the ring, and the nodes whose change logs the watch reads.
+// Those are the replicas of the prefix's partition, or else all members, before and after the running migration.
+func logsOf(v *cluster.View, t *coord.Tenant, prefix string) (followedRing, map[uint64]*cluster.Peer) {
+	span, partitioned := t.Span(prefix)
+	holders := func(placement *ring.Ring, members []*cluster.Peer, factor int) []*cluster.Peer {
+		if !partitioned {
+			return members
+		}
+		return cluster.Pick(members, slices.Concat(placement.ReplicaSets(span, factor)...))
+	}
+
+	r := followedRing{
+		epoch: v.Topology.Epoch, disks: map[uint64]diskRole{}, quorum: coord.Majority(t.ReplicationFactor),
+		outdated: outdatedEpoch(&v.Topology, t.Keyspace, partitioned),
+	}
+	before := holders(v.Ring, v.Members, t.ReplicationFactor)
+	after := before
+	switch m := v.Migration; {
+	case v.Next != nil:
+		after = holders(v.Next, v.NextMembers, t.ReplicationFactor)
+	case m != nil && m.Kind == coord.MigrationResize && m.Keyspace == t.Keyspace:
+		after = holders(v.Ring, v.Members, m.To)
+		r.quorum = min(r.quorum, coord.Majority(m.To))
+	}
+
+	peers := map[uint64]*cluster.Peer{}
+	for _, p := range slices.Concat(before, after) {
+		id := diskKey(p.Node.UUID)
+		peers[id] = p
+		switch {
+		case topology.Lost(v.Migration, p.Node.ID): // A replaced disk is empty until the rebuild ends.
+			r.disks[id] = diskJoins
+		case !slices.Contains(before, p):
+			r.disks[id] = diskJoins
+		case !slices.Contains(after, p):
+			r.disks[id] = diskLeaves
+		default:
+			r.disks[id] = diskStays
+		}
+	}
+	return r, peers
+}
+
+// outdatedEpoch returns the epoch at which the second newest migration began, among the completed ones that can
+// change which logs a watch reads. The result is 0 if there are fewer.
+func outdatedEpoch(t *coord.Topology, keyspace string, partitioned bool) uint64 {
+	var newest, second uint64
+	for i := range t.Migrations {
+		m := &t.Migrations[i]
+		moves := m.Kind == coord.MigrationAdd || m.Kind == coord.MigrationRemove
+		if partitioned && (m.Kind == coord.MigrationZones || m.Keyspace == keyspace) {
+			moves = true
+		}
+		if moves && m.Status == coord.MigrationCompleted {
+			second = max(second, min(newest, m.Joint))
+			newest = max(newest, m.Joint)
+		}
+	}
+	return second
+}
+
+// coveredBy reports whether every committed version is in the change log of at least one of the peers.
+func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
+	absent := maps.Clone(r.disks)
+	maps.DeleteFunc(absent, func(_ uint64, role diskRole) bool { return role == diskJoins })
+	for _, p := range peers {
+		delete(absent, diskKey(p.Node.UUID))
+	}
+	return len(absent) < r.quorum
+}
