@@ -27,6 +27,7 @@ type catalog struct {
 	topology storedTopology
 	tenants  []coord.TenantRecord // tenants is sorted by ID.
 	checksum uint64
+	history  catalogHistory
 }
 
 // storedTopology leaves the topology encoded, so that fields which this release does not know are kept.
@@ -130,6 +131,12 @@ func (c *catalog) read(req *coord.CatalogRequest, keys int64) coord.CatalogRespo
 		Stamp: c.topology.Stamp, Checksum: c.checksum,
 		Tenants: slices.Clone(c.tenants[from:min(from+req.Limit, len(c.tenants))]),
 	}
+	if req.ChangedSince != nil {
+		if changed, known := c.changedSince(*req.ChangedSince); known {
+			resp.Tenants = changed
+			resp.OnlyChanges = true
+		}
+	}
 
 	if resp.Stamp.Foreign(req.Stamp) && c.vacant(keys) {
 		resp.Stamp = coord.TopologyStamp{} // A node without data is free to join the caller's cluster.
@@ -224,6 +231,7 @@ func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord
 	}
 	c.topology = topology
 	for _, r := range updates {
+		c.history.add(r.ID, c.checksum)
 		c.put(r)
 	}
 	return nil

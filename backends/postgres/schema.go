@@ -20,13 +20,16 @@ var tables string
 //go:embed migrations/2_drop_unused.sql
 var dropUnused string
 
+//go:embed migrations/2_tenant_changes.sql
+var tenantChanges string
+
 // schema returns the table definitions of this build, for the connection's current Postgres schema.
 func (s settings) schema() sqlstore.Schema {
 	const current = "SELECT oid::bigint FROM pg_catalog.pg_namespace WHERE nspname = current_schema()"
 	return sqlstore.Schema{
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
-			{ClusterVersion: coord.ClusterVersion4, Script: dropUnused},
+			{ClusterVersion: coord.ClusterVersion4, Script: dropUnused + tenantChanges},
 		}, s.later...),
 		// Functions such as to_regclass use a cache, which may miss tables created while this process
 		// waited for the lock.
@@ -54,9 +57,9 @@ func (s settings) schema() sqlstore.Schema {
 	}
 }
 
-// tableNames returns the names of the tables that the first migration creates.
+// tableNames returns the names of the tables that the migrations create.
 func tableNames() (names []string) {
-	for _, definition := range strings.Split(tables, "CREATE TABLE ")[1:] {
+	for _, definition := range strings.Split(tables+tenantChanges, "CREATE TABLE ")[1:] {
 		name, _, _ := strings.Cut(definition, " ")
 		names = append(names, name)
 	}

@@ -74,7 +74,7 @@ func TestTriggersAreDroppedBesideAReadOfTenants(t *testing.T) {
 	must.Succeed(t, read.Commit(ctx))
 
 	must.Succeed(t, <-migrated)
-	if n := count("pg_trigger WHERE tgrelid IN ('tenants'::regclass, 'topology'::regclass)"); n != 0 {
+	if n := count("pg_trigger WHERE tgname = 'announce'"); n != 0 {
 		t.Errorf("%d triggers are left", n)
 	}
 }

@@ -17,6 +17,9 @@ var tables string
 //go:embed migrations/2_drop_unused.sql
 var dropUnused string
 
+//go:embed migrations/2_tenant_changes.sql
+var tenantChanges string
+
 // applicationID marks a file as PairDB metadata. The first migration stores the id, whose bytes spell "PRDB".
 const applicationID = 0x50524442
 
@@ -25,7 +28,7 @@ func newSchema(later ...sqlstore.Migration) sqlstore.Schema {
 	return sqlstore.Schema{
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
-			{ClusterVersion: coord.ClusterVersion4, Script: dropUnused},
+			{ClusterVersion: coord.ClusterVersion4, Script: dropUnused + tenantChanges},
 		}, later...),
 		Exists: "SELECT 1 FROM sqlite_schema WHERE name = $1",
 		Run:    func(tx sqlstore.Tx, script string) error { return tx.Exec(script) },

@@ -40,6 +40,7 @@ func Metadata(t *testing.T, newStore func(t *testing.T) OpenMetadata) {
 		{"tenant/epochs", tenantEpochs},
 		{"tenant/replication factors", replicationFactors},
 		{"catalog/tenant records", tenantRecords},
+		{"catalog/changed records", changedRecords},
 		{"catalog/revocations", revocations},
 		{"catalog/restore", restoreCatalog},
 		{"topology/empty", emptyTopology},

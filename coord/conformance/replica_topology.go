@@ -20,6 +20,7 @@ var topologyCases = []struct {
 	{"an epoch and its topology are kept", epochKept},
 	{"an older, conflicting or foreign topology is not kept", topologyOnlyAdvances},
 	{"the latest record of each tenant is kept", tenantRecordsOnlyAdvance},
+	{"only the changed tenant records are sent", recordsSinceChecksum},
 	{"calls without an epoch are not checked", epochUnknown},
 	{"what is read at an epoch holds all that lower ones did", epochFence},
 	{"a drop forgets just the version that it names", dropExactly},

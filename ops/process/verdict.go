@@ -49,7 +49,11 @@ func (j *judge) status(nodes []coord.NodeState) (_ *coordinatorpb.Verdict, store
 
 func (j *judge) measureQuotas(ctx context.Context) {
 	cluster := j.engine.Load().Cluster
-	j.Quotas.Measure(ctx, cluster.Catalog().KnownTenants(), cluster, j.limiter)
+	withQuota := cluster.Catalog().KnownQuotas
+	if j.limiter.InForce(coord.TenantLimits{}).StoredBytes != coord.NoLimit {
+		withQuota = cluster.Catalog().KnownTenants // The configuration gives every tenant a quota.
+	}
+	j.Quotas.Measure(ctx, withQuota(), cluster, j.limiter)
 }
 
 // changedQuotaPause is the time between two measurements of the tenants whose records have changed.

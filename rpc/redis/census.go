@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -24,27 +25,60 @@ const (
 )
 
 // census counts a tenant's keys at the beginning of the ring. The keys are a random sample, because tokens are hashes.
+// If the count ends within a partition, that partition's keys are a sample of only the partition.
 type census struct {
-	databases [keyname.Databases]struct{ keys, expiring int }
+	databases [keyname.Databases]struct{ keys, expiring tally }
 	share     float64 // share is the fraction of the token ring whose keys were counted.
+
+	partition      ring.Token // partition has the leading bits of the token at which the count has ended.
+	partitionShare float64    // partitionShare is the fraction of the tokens with those bits that were counted.
 }
 
-func (s *census) add(page *coord.KeysPage) {
-	for i, key := range page.Keys {
-		db := &s.databases[keyname.Database(key)]
-		db.keys++
-		if page.Expiring[i] {
-			db.expiring++
+// tally is a count of keys, and how many of those are in census.partition.
+type tally struct{ all, inPartition int }
+
+func (t *tally) add(inPartition bool) {
+	t.all++
+	if inPartition {
+		t.inPartition++
+	}
+}
+
+// partitionTokens is the number of tokens in a partition's span.
+const partitionTokens = 1 << (64 - ring.PartitionBits)
+
+func (s *census) add(tenant string, page *coord.KeysPage) {
+	end := ring.Everything().Last
+	if page.Next != nil {
+		end = page.Next.Token
+	}
+	s.share = (float64(end) + 1) / (1 << 64)
+	s.partitionShare = float64(end%partitionTokens+1) / partitionTokens
+	if s.partition != end/partitionTokens {
+		s.partition = end / partitionTokens
+		for i := range s.databases {
+			s.databases[i].keys.inPartition = 0
+			s.databases[i].expiring.inPartition = 0
 		}
 	}
-	s.share = 1
-	if page.Next != nil {
-		s.share = (float64(page.Next.Token) + 1) / (1 << 64)
+
+	partitioner := ring.Partitioner{Tenant: tenant, Rule: page.PartitionBy}
+	for i, key := range page.Keys {
+		span, partitioned := partitioner.Span(key)
+		inPartition := partitioned && span.First/partitionTokens == s.partition
+		db := &s.databases[keyname.Database(key)]
+		db.keys.add(inPartition)
+		if page.Expiring[i] {
+			db.expiring.add(inPartition)
+		}
 	}
 }
 
 // estimate extrapolates n, a count of keys in the sampled part of the token ring, to the whole ring.
-func (s *census) estimate(n int) int64 { return int64(math.Round(float64(n) / s.share)) }
+func (s *census) estimate(n tally) int64 {
+	elsewhere := float64(n.all-n.inPartition) / s.share
+	return int64(math.Round(elsewhere + float64(n.inPartition)/s.partitionShare))
+}
 
 // censuses caches each tenant's count of keys, if counting was expensive. The methods are safe for concurrent use.
 type censuses struct {
@@ -99,7 +133,7 @@ func (s *session) countKeys(fresh bool) census {
 	failed := s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")},
 		censusTimeout, func(ctx context.Context) error {
 			return s.eachPage(ctx, coord.AllDatabases, "", false, func(page *coord.KeysPage) (bool, error) {
-				counted.add(page)
+				counted.add(s.tenant, page)
 				pages++
 				if pages == 1 && page.Next == nil {
 					known.forget(s.tenant)

@@ -68,7 +68,7 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 		counted := c.session.countKeys(fresh)
 		keyspace := &sections[len(sections)-1]
 		for db, n := range counted.databases {
-			if n.keys > 0 {
+			if n.keys.all > 0 {
 				keyspace.lines = append(keyspace.lines, fmt.Sprintf("db%d:keys=%d,expires=%d,avg_ttl=0",
 					db, counted.estimate(n.keys), counted.estimate(n.expiring)))
 			}

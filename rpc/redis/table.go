@@ -39,7 +39,7 @@ func newTable(runner *scripts.Runner) *command.Table {
 			own("info", -1, command.NotInScripts, parseInfo).
 				Except("It has few fields, and reports version " + redisVersion +
 					". `# Keyspace` counts up to 10,000 keys of the tenant within half a second. If there are more, " +
-					"it estimates from these, and may miss a small database. " +
+					"it estimates from these, and may miss a small database or a large partition. " +
 					"Above 1,000 keys, or after many deletes, the count may be 10 s old, except with `INFO keyspace`."),
 			own("config", -2, 0, parseConfig).
 				Except("Only `GET`, for the few settings that clients and tools ask for."),

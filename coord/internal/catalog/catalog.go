@@ -59,6 +59,9 @@ type Catalog struct {
 	restorations atomic.Uint64
 	// outage is set if a call has failed since the last successful AcquireLease, so the metadata store may be down.
 	outage atomic.Bool
+
+	confirming    chan struct{} // confirming is a lock (capacity 1) for Confirmed's comparison, and confirmFailed.
+	confirmFailed time.Time
 }
 
 // New returns a Catalog, whose first call must be Load.
@@ -66,13 +69,15 @@ func New(options Options) *Catalog {
 	guard := &versionGuard{Metadata: options.Store, supports: options.Supports, outdated: options.Outdated}
 	c := &Catalog{
 		fence: &fence{Metadata: guard}, guard: guard, copies: &copies{options.Call, guard}, options: options,
-		wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1), confirming: make(chan struct{}, 1),
 	}
 	c.leads.copies = c.copies
 	c.leads.ownership = options.Ownership
 	c.memory.changed = options.Changed
 	c.memory.seen = state{tenants: map[string]coord.TenantRecord{}}
 	c.memory.replicated = map[string]bool{}
+	c.memory.fetched = map[string]uint64{}
+	c.memory.index = newIndex()
 	c.memory.sight = c.lease.sight
 
 	c.lease = revocationLease{
@@ -115,7 +120,7 @@ func (c *Catalog) Run(ctx context.Context) {
 func (c *Catalog) compareAll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
-	r, err := c.compare(ctx, everything, thorough)
+	r, err := c.compareChanges(ctx, thorough)
 	if err != nil {
 		return err
 	}
@@ -181,6 +186,13 @@ type memory struct {
 	checked    time.Time                              // checked is when dueForCheck has last returned true.
 	diverged   error
 	unrecorded []string
+
+	index     index
+	fetched   map[string]uint64 // fetched has the last checksum of each node whose records were brought into seen.
+	confirmed confirmation
+	baseline  *baseline // baseline is nil until everything was compared, and before cluster version 4.
+	// superseded has the baseline's record, or the zero record, of each id for which seen has another.
+	superseded map[string]coord.TenantRecord
 }
 
 // recall returns a copy of the remembered topology and of the remembered tenant records that s selects.
@@ -211,12 +223,23 @@ func (m *memory) note(r *round) {
 			m.put(record, replicated || (seen == record && m.replicated[id]))
 		}
 	}
-	if r.scope.all {
-		// A comparison that reached no node confirms nothing: the metadata store may have lost its list of nodes.
-		m.complete = m.complete || (replicated && len(r.replies) > 0)
-		m.unrecorded = r.unrecorded()
-	}
 	m.diverged = nil
+	if !r.scope.coversAll() {
+		return
+	}
+
+	m.unrecorded = r.unrecorded(m.seen.tenants)
+	// A comparison that reached no node confirms nothing: the metadata store may have lost its list of nodes.
+	if !replicated || len(r.replies) == 0 {
+		return
+	}
+	m.confirmed = confirmation{stamp.Epoch, time.Now()}
+	if r.scope.all {
+		m.complete = true
+		m.resetBaseline(&r.stored)
+	} else {
+		m.advanceBaseline(r)
+	}
 }
 
 // put is the only way by which a tenant's record changes. The caller holds m.mu.
@@ -227,6 +250,10 @@ func (m *memory) put(r coord.TenantRecord, replicated bool) {
 	if old == r {
 		return
 	}
+	if _, noted := m.superseded[r.ID]; !noted && m.baseline != nil {
+		m.superseded[r.ID] = old
+	}
+	m.index.replace(old, r)
 	m.sum ^= r.Checksum()
 	if _, ok := r.Revocation(); ok {
 		m.revocations.Add(1)
@@ -254,6 +281,7 @@ func (m *memory) distrust() {
 	defer m.mu.Unlock()
 	clear(m.replicated)
 	m.complete = false
+	m.dropBaseline()
 }
 
 func (m *memory) diverge(err error) error {

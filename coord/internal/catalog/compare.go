@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -54,6 +53,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			return nil, c.fenceOff(ctx, "it is empty;")
 		case otherStore(&k.known.topology, &stored.topology) && k.known.topology.Stamp().After(stored.topology.Stamp()):
 			return nil, c.fenceOff(ctx, replacedStore)
+		case lost && s.since != nil:
+			return nil, errNoBaseline
 		case lost && !s.all:
 			err = c.escalate(ctx, p, k, restorations)
 			k = comparison{known: c.memory.recall(s)}
@@ -76,7 +77,11 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			if last, err = c.copies.exchange(ctx, s, stored, p); err != nil {
 				return nil, err
 			}
-			if epoch, disputed := k.absorb(last); disputed {
+			epoch, disputed := k.absorb(last)
+			if s.since != nil && (disputed || slices.ContainsFunc(last.replies, lacksBaseline)) {
+				return nil, errNoBaseline
+			}
+			if disputed {
 				err = c.arbitrate(ctx, k, last, epoch)
 				last = nil
 			} else if !k.known.ahead(&stored) {
@@ -126,7 +131,7 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored *state) error {
 	k.known.merge(stored)
 	k.consulted = k.known.topology.Stamp()
-	r, err := c.copies.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
+	r, err := c.copies.exchange(ctx, everything, k.known.clone(), p)
 	if err == nil {
 		k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
 	}

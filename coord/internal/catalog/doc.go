@@ -21,6 +21,10 @@
 // successive epochs intersect, because an epoch changes at most one member (Ongaro,
 // "Consensus: Bridging Theory and Practice", 2014, section 4.1).
 //
+// A change of one record costs one record. The store and the nodes each keep a short log of changes, from which polls
+// and comparisons continue (see baseline). Whoever has gone back in time does not find the position in its log, and
+// all records are then compared.
+//
 // If an epoch was issued twice, the ring that a majority holds is issued again with a higher
 // epoch. Without such a majority the catalog has diverged: changes fail until more nodes
 // respond, or an operator chooses with Recover.

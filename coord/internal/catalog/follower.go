@@ -2,8 +2,6 @@ package catalog
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -50,29 +48,4 @@ func (r Reader) Follow(ctx context.Context, polled func(took time.Duration)) {
 		}
 		backoff.Sleep(ctx, PollInterval(len(before.Nodes))-time.Since(began))
 	}
-}
-
-// follower reads the tenant records only of nodes with a new checksum, and so of one node for each change.
-type follower struct {
-	copies *copies
-	memory *memory
-	read   map[uint64]bool // read has the checksums in the last poll whose records are in memory.
-}
-
-// fetch reports whether memory has all records of the nodes that have replied.
-func (f *follower) fetch(ctx context.Context, replies []reply) (complete bool) {
-	read := map[uint64]bool{}
-	for _, r := range replies {
-		if r.err == nil && !read[r.Checksum] {
-			read[r.Checksum] = f.read[r.Checksum] || f.memory.equals(r.Checksum) || f.learn(ctx, r.node)
-		}
-	}
-	f.read = read
-	return !slices.Contains(slices.Collect(maps.Values(read)), false)
-}
-
-func (f *follower) learn(ctx context.Context, n coord.StorageNode) bool {
-	held := f.copies.readNode(ctx, n, everything)
-	f.memory.adopt(&state{tenants: held.tenants})
-	return held.err == nil
 }

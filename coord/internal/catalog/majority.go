@@ -3,7 +3,6 @@ package catalog
 import (
 	"context"
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -30,7 +29,7 @@ func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, e
 		return new(round), fmt.Errorf("%w, and no storage node is known", coord.ErrMetadataUnavailable)
 	}
 	for retry := (backoff.Backoff{First: retryMin / 2, Limit: 4 * retryMin}); ; {
-		r, err := c.copies.exchange(ctx, s, state{known.topology, maps.Clone(known.tenants)}, p)
+		r, err := c.copies.exchange(ctx, s, known.clone(), p)
 		if err != nil {
 			return new(round), err
 		}

@@ -216,7 +216,7 @@ func (c *Catalog) readRecords(ctx context.Context) error {
 			results <- ctx.Err()
 			return
 		}
-		_, err := c.compare(ctx, everything, brief)
+		_, err := c.compareChanges(ctx, brief)
 		results <- err
 	}()
 

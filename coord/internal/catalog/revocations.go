@@ -32,14 +32,20 @@ func (v Revocations) Revoke(ctx context.Context, r coord.Revocation) (coord.Revo
 
 // Admit fails if r would exceed coord.MaxRevocations.
 func (v Revocations) Admit(r coord.Revocation) error {
-	known := v.Catalog.memory.recall(everything)
+	m := &v.Catalog.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if _, listed := m.index.revocations[r.Record().ID]; listed || len(m.index.revocations) < coord.MaxRevocations {
+		return nil
+	}
+
 	count := 0
-	for _, other := range known.revocations() {
-		if known.tenants[other.Tenant].Deletions() == 0 {
+	for _, other := range m.index.revocations {
+		if m.seen.tenants[other.Tenant].Deletions() == 0 {
 			count++
 		}
 	}
-	if _, listed := known.tenants[r.Record().ID]; !listed && count >= coord.MaxRevocations {
+	if count >= coord.MaxRevocations {
 		return fmt.Errorf("%w: the list of revocations is full with %d entries; replace the signing key instead",
 			coord.ErrInvalidRequest, count)
 	}

@@ -59,7 +59,7 @@ func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts
 		return nil, err
 	}
 	o := offer{
-		copies: c, scope: s, state: &stored,
+		copies: c, scope: s, state: &stored, narrow: !s.coversAll(),
 		stamp: stored.topology.Stamp(), encoded: encoded, checksum: stored.checksum(),
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.majority)
@@ -143,11 +143,11 @@ func (r *round) shortfall(have, need int) error {
 	return failed
 }
 
-// unrecorded returns the sorted keyspaces that have keys on the nodes, but no tenant record in the metadata store.
-func (r *round) unrecorded() (keyspaces []string) {
+// unrecorded returns the sorted keyspaces that have keys on the nodes, but none of the given records.
+func (r *round) unrecorded(records map[string]coord.TenantRecord) (keyspaces []string) {
 	for _, reply := range r.replies {
 		for _, keyspace := range reply.Unrecorded {
-			if !r.stored.tenants[coord.TenantOfKeyspace(keyspace)].Covers(keyspace) {
+			if !records[coord.TenantOfKeyspace(keyspace)].Covers(keyspace) {
 				keyspaces = append(keyspaces, keyspace)
 			}
 		}
@@ -164,6 +164,7 @@ type offer struct {
 	stamp    coord.TopologyStamp
 	encoded  []byte
 	checksum uint64
+	narrow   bool // narrow is set if the replies need not name the keyspaces without a record.
 }
 
 type caller = func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
@@ -205,6 +206,9 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 
 // read fills r with r.node's copy of the topology and tenant records.
 func (o *offer) read(ctx context.Context, r *reply) (err error) {
+	if o.scope.since != nil {
+		return o.readChanges(ctx, r)
+	}
 	if o.scope.tenant == "" {
 		if err := o.send(ctx, r, coord.CatalogRequest{}); err != nil {
 			return err
@@ -228,6 +232,9 @@ func (o *offer) send(ctx context.Context, r *reply, req coord.CatalogRequest) er
 	req.NodeID = r.node.ID
 	req.UUID = r.node.UUID
 	req.Stamp = o.stamp
+	if o.narrow {
+		req.Limit = 1 // This limit spares the node a search of all its keyspaces.
+	}
 	resp, err := o.copies.call(ctx, r.node, req)
 	if err != nil {
 		return err

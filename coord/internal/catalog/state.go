@@ -9,17 +9,22 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// scope selects which tenant records are compared: all, one or none. The topology is always compared.
+// scope selects which tenant records are compared: all, the changed ones, one or none.
+// The topology is always compared.
 type scope struct {
 	all    bool
 	tenant string // tenant is the id of the only selected tenant, or empty.
+	// A non-nil since selects the records that differ from a baseline. Only compareChanges uses such a scope.
+	since *baseline
 }
+
+// coversAll reports whether a comparison in s finds every difference between the tenant records.
+func (s scope) coversAll() bool { return s.all || s.since != nil }
 
 var (
 	everything   = scope{all: true}
 	onlyTopology = scope{}
-	// The scope probe gets the nodes' topologies and checksums. With onlyTopology, each node would also search all
-	// of its keyspaces for those without a record.
+	// The scope probe gets the nodes' topologies and checksums.
 	probe = scope{tenant: "probe"}
 )
 
@@ -27,7 +32,10 @@ var (
 type state struct {
 	topology coord.Topology
 	tenants  map[string]coord.TenantRecord
+	mark     coord.ChangeMark // mark is set if the store has sent the records, for a scope that covers all.
 }
+
+func (s *state) clone() state { return state{topology: s.topology, tenants: maps.Clone(s.tenants)} }
 
 // learn stores r unless s has the same or a later record of the tenant.
 func (s *state) learn(r coord.TenantRecord) {
@@ -95,7 +103,7 @@ func (c *Catalog) load(ctx context.Context, s scope) (stored state, err error) {
 		return stored, err
 	}
 	for {
-		if stored.tenants, err = s.list(ctx, c.guard.TenantRecords); err != nil || s == onlyTopology {
+		if err = c.loadRecords(ctx, s, &stored); err != nil || s == onlyTopology {
 			return stored, err
 		}
 		t, newer, err := c.guard.NewerTopology(ctx, stored.topology.Version)

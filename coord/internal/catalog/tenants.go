@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -129,16 +130,17 @@ func (c *Catalog) ReplicationFactors(ctx context.Context) ([]int, error) {
 }
 
 // KnownFactors returns the replication factors of the remembered tenants in ascending order, without I/O.
-func (c *Catalog) KnownFactors() (factors []int) {
+func (c *Catalog) KnownFactors() []int {
 	c.memory.mu.Lock()
 	defer c.memory.mu.Unlock()
-	for _, r := range c.memory.seen.tenants {
-		if r.ID != "" && !r.Deleted && !slices.Contains(factors, r.ReplicationFactor) {
-			factors = append(factors, r.ReplicationFactor)
-		}
-	}
-	slices.Sort(factors)
-	return factors
+	return slices.Sorted(maps.Keys(c.memory.index.factors))
+}
+
+// KnownQuotas is like KnownTenants, for only the tenants with a storage quota of their own.
+func (c *Catalog) KnownQuotas() []coord.TenantRecord {
+	c.memory.mu.Lock()
+	defer c.memory.mu.Unlock()
+	return slices.Collect(maps.Values(c.memory.index.quotas))
 }
 
 // KnownTenants returns the records of the remembered tenants that are not deleted, in any order, without I/O.

@@ -82,7 +82,14 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	} else if queues {
 		p = decisive
 	}
-	r, err := c.compare(ctx, s, p)
+	var r *round
+	var err error
+	if s.all && (resizes(&seen) || resizes(&step.Next)) {
+		// Only one tenant's keys move. A change of the members moves those of all, and relies on no log of changes.
+		r, err = c.compareChanges(ctx, p)
+	} else {
+		r, err = c.compare(ctx, s, p)
+	}
 	if err != nil {
 		return err
 	}
@@ -114,6 +121,12 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 		return fmt.Errorf("the topology was changed, but too few storage nodes know it yet: %w", err)
 	}
 	return nil
+}
+
+// resizes reports whether a tenant's replication factor is being changed.
+func resizes(t *coord.Topology) bool {
+	m := t.Current()
+	return m != nil && m.Kind == coord.MigrationResize
 }
 
 // CheckMajority fails like SetTopology if too few nodes respond for the new epoch of next. It changes no topology.

@@ -2,53 +2,176 @@ package cluster
 
 import (
 	"context"
+	"maps"
 	"math"
+	"slices"
+	"sync"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
 )
 
-// StoredSizes asks the storage nodes how many bytes each of at most coord.MaxSizes tenants stores.
-// At least half of the nodes must respond. The share of the remaining nodes is extrapolated.
+// StoredSizes asks the storage nodes how many bytes each of at most coord.MaxSizes tenants stores. A tenant that is one
+// partition needs responses from half of its replicas, and any other tenant from half of all nodes.
+// A tenant without those has a Usage.Live of -1. If that is so for all tenants, the call fails.
 func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
 	if err := c.InFlight.Begin(); err != nil {
 		return coord.StoredSizes{}, err
 	}
 	defer c.InFlight.End()
-	keyspaces := make([]string, len(tenants))
-	for i := range tenants {
-		keyspaces[i] = tenants[i].Keyspace
-	}
 	v := c.View()
-	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(v.Members) + 1) / 2}
-	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestStragglerWait,
-		func(ctx context.Context, p *Peer) ([]coord.Usage, error) {
-			return p.Replica.Sizes(ctx, keyspaces)
-		})
-	sizes := coord.StoredSizes{Usage: make([]coord.Usage, len(tenants)), Above: v.Migration != nil ||
-		topology.NeedsCleanup(&v.Topology)}
-	for n, err := range errs {
-		if err != nil {
-			failed.Add(v.Members[n].Node.ID, err)
-			continue
-		}
-		failed.Have++
-		for i, usage := range responses[n] {
-			sizes.Usage[i].Add(usage, 1)
+	spreads := make([]spread, len(tenants))
+	keyspaces := map[*Peer][]string{}
+	for i := range tenants {
+		spreads[i] = v.spreadOf(&tenants[i])
+		for _, p := range spreads[i].holders {
+			keyspaces[p] = append(keyspaces[p], tenants[i].Keyspace)
 		}
 	}
-	if failed.Have < failed.Need || failed.Have == 0 {
+
+	// One tenant whose replicas are silent must not hold up the others.
+	enough := func(responded []*Peer) bool {
+		return slices.ContainsFunc(spreads, func(s spread) bool { return s.measurable(responded) })
+	}
+	asked := slices.DeleteFunc(slices.Clone(v.Members), func(p *Peer) bool { return keyspaces[p] == nil })
+	responses, errs := AskEnough(ctx, asked, enough, protocol.RequestStragglerWait,
+		func(ctx context.Context, p *Peer) ([]coord.Usage, error) {
+			return p.Replica.Sizes(ctx, keyspaces[p])
+		})
+	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(asked) + 1) / 2}
+	unread := map[*Peer][]coord.Usage{}
+	for n, p := range asked {
+		if errs[n] != nil {
+			failed.Add(p.Node.ID, errs[n])
+		} else {
+			failed.Have++
+			unread[p] = responses[n]
+		}
+	}
+	responded := slices.Collect(maps.Keys(unread))
+	if len(tenants) > 0 && !enough(responded) {
 		return coord.StoredSizes{}, failed
 	}
-	for i := range tenants {
-		copies := float64(tenants[i].ReplicationFactor) * float64(failed.Have) / float64(len(v.Members))
-		u := &sizes.Usage[i]
-		for _, size := range []*int64{
-			&u.Live, &u.LeasesAndReceipts, &u.Tombstones, &u.Transient, &u.Leases, &u.EndedLeases, &u.Stamped,
-		} {
-			*size = int64(math.Round(float64(*size) / copies))
+
+	sizes := coord.StoredSizes{
+		Usage: slices.Repeat([]coord.Usage{{Live: -1}}, len(tenants)),
+		Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology),
+	}
+	reported := map[*Peer]coord.Usage{}
+	for i, s := range spreads {
+		clear(reported)
+		for _, p := range s.holders {
+			if rest := unread[p]; len(rest) > 0 {
+				reported[p] = rest[0]
+				unread[p] = rest[1:]
+			}
 		}
+		if !s.measurable(responded) {
+			continue
+		}
+		// Tags spread unevenly, so other nodes say little about a silent one, unless every node has every key.
+		if t := &tenants[i]; t.PartitionBy == ring.ByTag && t.ReplicationFactor < len(s.holders) {
+			c.lastSizes.complete(t, s.holders, reported)
+		}
+		sizes.Usage[i] = s.extrapolate(reported)
 	}
 	return sizes, nil
+}
+
+// spread says how the copies of a tenant's keys are expected to be divided among the nodes.
+type spread struct {
+	factor  int // factor is the replication factor.
+	holders []*Peer
+	weights map[*Peer]uint64 // weights counts each holder's tokens in the tenant's partition. Nil means equal shares.
+}
+
+func (v *View) spreadOf(t *coord.Tenant) spread {
+	span, onePartition := t.Span("")
+	if !onePartition || len(v.Members) == 0 {
+		return spread{factor: t.ReplicationFactor, holders: v.Members}
+	}
+
+	// Within a partition, keys spread evenly over the tokens.
+	s := spread{factor: t.ReplicationFactor, weights: map[*Peer]uint64{}}
+	for _, piece := range v.Ring.Pieces(span) {
+		replicas := v.Natural(piece.First, t.ReplicationFactor)
+		s.holders = Union(s.holders, replicas)
+		for _, p := range replicas {
+			s.weights[p] += uint64(piece.Last-piece.First) + 1
+		}
+	}
+	return s
+}
+
+// weight returns the share of some members, relative to that of all holders.
+func (s spread) weight(members []*Peer) (sum uint64) {
+	if s.weights == nil {
+		return uint64(len(members))
+	}
+	for _, p := range members {
+		sum += s.weights[p]
+	}
+	return sum
+}
+
+// measurable reports whether some members hold at least half of the copies.
+func (s spread) measurable(members []*Peer) bool {
+	return len(members) > 0 && 2*s.weight(members) >= s.weight(s.holders)
+}
+
+// extrapolate returns the size of one copy of the tenant, from the sizes on some holders.
+func (s spread) extrapolate(reported map[*Peer]coord.Usage) (u coord.Usage) {
+	for _, usage := range reported {
+		u.Add(usage, 1)
+	}
+	known := s.weight(slices.Collect(maps.Keys(reported)))
+	copies := float64(s.factor) * float64(known) / float64(s.weight(s.holders))
+	for _, size := range []*int64{
+		&u.Live, &u.LeasesAndReceipts, &u.Tombstones, &u.Transient, &u.Leases, &u.EndedLeases, &u.Stamped,
+	} {
+		*size = int64(math.Round(float64(*size) / copies))
+	}
+	return u
+}
+
+// lastSizes remembers what each node has last reported of tenants. It has at most one entry for each record of the
+// catalog. The zero value is ready, and safe for concurrent use.
+type lastSizes struct {
+	mu      sync.Mutex
+	tenants map[string]nodeSizes
+}
+
+// nodeSizes has the sizes of one keyspace by node id. It omits the nodes that hold nothing, which may be most.
+type nodeSizes struct {
+	keyspace string
+	sizes    map[string]coord.Usage
+	unknown  []string // unknown names the nodes that have never reported.
+}
+
+// complete remembers the reported sizes of a tenant, and adds the last known sizes of the other members to them.
+func (l *lastSizes) complete(t *coord.Tenant, members []*Peer, reported map[*Peer]coord.Usage) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	last := l.tenants[t.ID]
+	next := nodeSizes{keyspace: t.Keyspace, sizes: map[string]coord.Usage{}}
+	for _, p := range members {
+		id := p.Node.ID
+		if _, responded := reported[p]; !responded {
+			if last.keyspace != t.Keyspace || slices.Contains(last.unknown, id) {
+				next.unknown = append(next.unknown, id)
+				continue
+			}
+			reported[p] = last.sizes[id]
+		}
+		if reported[p] != (coord.Usage{}) {
+			next.sizes[id] = reported[p]
+		}
+	}
+
+	if l.tenants == nil {
+		l.tenants = map[string]nodeSizes{}
+	}
+	l.tenants[t.ID] = next
 }

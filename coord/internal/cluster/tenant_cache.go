@@ -141,14 +141,21 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 }
 
 // applyResizes updates a cached tenant with the later changes of replication factor that the topology "to" records.
-// The result counts as outdated, and so is used only if the metadata store does not respond.
+// A tenant whose own factor has changed counts as outdated, and so is used only if the metadata store does not respond.
 func (t *Tenants) applyResizes(id string, to *coord.Topology) {
 	t.cache.ComputeIfPresent(id, func(old *cachedTenant) (*cachedTenant, otter.ComputeOp) {
 		resized, ok := topology.Resized(to, *old.tenant)
 		if !ok {
 			return old, otter.CancelOp
 		}
-		return &cachedTenant{tenant: &resized}, otter.WriteOp
+		next := &cachedTenant{tenant: &resized}
+		if resized.Since == old.tenant.Since && !old.extended.Load() {
+			// The changes were those of other tenants.
+			next.freshUntil.Store(old.freshUntil.Load())
+			next.leasedUntil.Store(old.leasedUntil.Load())
+			next.changes.Store(old.changes.Load())
+		}
+		return next, otter.WriteOp
 	})
 }
 

@@ -203,6 +203,16 @@ func (t *Tenants) OfKeyspace(ctx context.Context, v *View, keyspace string) (*co
 	id := coord.TenantOfKeyspace(keyspace)
 	tenant, ok := t.ifFresh(id)
 	if !ok || !v.Serves(tenant) {
+		// Background work visits all tenants. Loading each would burden the store, and push busy ones out of the cache.
+		r, epoch, confirmed := t.catalog.Confirmed(ctx, id, v.Topology.TenantsEpoch, t.options.TenantTTL)
+		if confirmed && r.Deletes(keyspace) {
+			return nil, nil
+		}
+		tenant = new(r.Tenant())
+		tenant.AsOf = epoch
+		ok = confirmed && r.Covers(keyspace)
+	}
+	if !ok || !v.Serves(tenant) {
 		var err error
 		tenant, err = t.Cached(ctx, id, v.Topology.TenantsEpoch)
 		if errors.Is(err, coord.ErrTenantNotFound) {

@@ -1,6 +1,7 @@
 package prune
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ type walk struct {
 	owners   *ownership
 	throttle *rate.Limiter
 
+	only       string // only is the one keyspace to visit in the index, or empty for all.
 	purged     string // purged is the only keyspace that a purge visits. It is empty in a cleanup.
 	mostBytes  int64  // mostBytes is the highest size of that keyspace that the node has reported.
 	scannedIn  uint64 // scannedIn is the node's incarnation during a walk of the records, or 0.
@@ -52,6 +54,7 @@ func (w *walk) purge(ctx context.Context, keyspace string) error {
 		return fmt.Errorf("%w: no keyspace is given", coord.ErrInvalidRequest)
 	}
 	w.purged = keyspace
+	w.only = keyspace
 	w.cursor.Keyspace = keyspace
 	return w.run(ctx)
 }
@@ -61,11 +64,13 @@ func (w *walk) cleanUp(ctx context.Context) (err error) {
 	if m := w.view.Migration; m != nil { // The node may be receiving keys that it does not own yet.
 		return fmt.Errorf("%w: migration %s is in progress", coord.ErrMigrationConflict, m.ID)
 	}
+	w.only = w.view.Topology.Node(w.peer.Node.ID).CleanupKeyspace
 	w.checkpoint = newCheckpoint(w.job.checkpoints, w.view, w.peer)
 	w.cursor, err = w.checkpoint.load(ctx)
 	if err != nil {
 		return err
 	}
+	w.cursor.Keyspace = cmp.Or(w.cursor.Keyspace, w.only)
 	return w.run(ctx)
 }
 
@@ -94,12 +99,12 @@ func (w *walk) walkIndex(ctx context.Context) error {
 			return err
 		}
 		if w.cursor.outdatedBy(&resp) {
-			w.cursor = cursor{Keyspace: w.purged}
+			w.cursor = cursor{Keyspace: w.only}
 			continue
 		}
 
 		w.cursor.advance(&resp)
-		if resp.Keyspace == "" || (w.purged != "" && resp.Keyspace != w.purged) {
+		if resp.Keyspace == "" || (w.only != "" && resp.Keyspace != w.only) {
 			return nil
 		}
 		if w.checkpoint != nil {

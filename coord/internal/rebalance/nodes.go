@@ -150,6 +150,7 @@ func (r *Rebalancer) addNode(
 				// A former member must first drop the keys on its disk,
 				// which clients may have deleted since the node left.
 				n.CleanupEpoch = max(t.Epoch, 1)
+				n.CleanupKeyspace = ""
 			}
 			step, begun, err = r.join(ctx, t, n, true)
 			return step, err

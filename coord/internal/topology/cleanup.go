@@ -58,6 +58,7 @@ func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, er
 	}
 	cleaned := *n
 	cleaned.CleanupEpoch = 0
+	cleaned.CleanupKeyspace = ""
 	return WithNode(t, cleaned), nil
 }
 
@@ -66,6 +67,22 @@ func markForCleanup(t *coord.Topology, except string) {
 	for i := range t.Nodes {
 		if n := &t.Nodes[i]; n.ID != except && n.Status != coord.NodeInactive {
 			n.CleanupEpoch = t.Epoch
+			n.CleanupKeyspace = ""
+		}
+	}
+}
+
+// markKeyspaceForCleanup is like markForCleanup for all members, but only keys of one keyspace have moved.
+func markKeyspaceForCleanup(t *coord.Topology, keyspace string) {
+	before := slices.Clone(t.Nodes)
+	markForCleanup(t, "")
+	if t.ClusterVersion() < coord.ClusterVersion4 {
+		return
+	}
+	for i, n := range before {
+		othersAreClean := n.CleanupEpoch == 0 || n.CleanupKeyspace == keyspace
+		if othersAreClean && n.Status != coord.NodeInactive {
+			t.Nodes[i].CleanupKeyspace = keyspace
 		}
 	}
 }

@@ -27,6 +27,7 @@ func installDisk(t *coord.Topology, joining *coord.StorageNode) {
 	n.Host = joining.Host
 	n.Port = joining.Port
 	n.CleanupEpoch = 0
+	n.CleanupKeyspace = ""
 	n.Generation = 0
 	n.Zone = cmp.Or(joining.Zone, n.Zone)
 }

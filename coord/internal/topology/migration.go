@@ -117,7 +117,7 @@ func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, er
 		resize = &coord.Resize{Tenant: m.Tenant, Keyspace: m.Keyspace, ReplicationFactor: m.To}
 		next.TenantsEpoch = next.Epoch
 		if m.To < m.From {
-			markForCleanup(&next, "")
+			markKeyspaceForCleanup(&next, m.Keyspace)
 		}
 	}
 	for _, id := range m.AlsoLost {
@@ -164,7 +164,7 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 	case coord.MigrationResize:
 		next.TenantsEpoch = next.Epoch
 		if ended.To > ended.From {
-			markForCleanup(&next, "")
+			markKeyspaceForCleanup(&next, ended.Keyspace)
 		}
 	}
 	forgetEndedMigrations(&next)
@@ -213,6 +213,7 @@ func WithLostDisk(t *coord.Topology, id string) (coord.Topology, error) {
 	n := *t.Node(id)
 	n.UUID = uuid.NewString()
 	n.CleanupEpoch = 0
+	n.CleanupKeyspace = ""
 	n.Generation = 0
 	return WithNode(t, n), nil
 }

@@ -43,7 +43,7 @@ func (q *Quotas) Changed(r coord.TenantRecord) {
 // Measure asks the nodes for the sizes of the tenants that have a quota. The previous
 // result stays while the nodes do not respond.
 func (q *Quotas) Measure(ctx context.Context, all []coord.TenantRecord, nodes Sizer, limiter *limit.Limiter) {
-	full, err := findFull(ctx, all, nodes, limiter)
+	full, err := q.findFull(ctx, all, nodes, limiter)
 	if err != nil {
 		return
 	}
@@ -62,7 +62,7 @@ func (q *Quotas) MeasureChanged(ctx context.Context, nodes Sizer, limiter *limit
 	q.mu.Lock()
 	records := slices.Collect(maps.Values(q.changed))
 	q.mu.Unlock()
-	full, err := findFull(ctx, records, nodes, limiter)
+	full, err := q.findFull(ctx, records, nodes, limiter)
 	if err != nil {
 		return
 	}
@@ -84,7 +84,7 @@ func (q *Quotas) MeasureChanged(ctx context.Context, nodes Sizer, limiter *limit
 }
 
 // findFull returns the full part of the quota for each tenant that has one.
-func findFull(
+func (q *Quotas) findFull(
 	ctx context.Context, records []coord.TenantRecord, nodes Sizer, limiter *limit.Limiter,
 ) (map[string]int, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -103,12 +103,26 @@ func findFull(
 			return nil, err
 		}
 		for i, t := range some {
-			if part := limiter.FullPart(&t, sizes.Usage[i]); part >= 0 {
+			part := limiter.FullPart(&t, sizes.Usage[i])
+			if sizes.Usage[i].Live < 0 {
+				part = q.lastFull(t.ID) // The replicas of this tenant do not respond.
+			}
+			if part >= 0 {
 				full[t.ID] = part
 			}
 		}
 	}
 	return full, nil
+}
+
+// lastFull returns the part of a tenant's quota that was last found full, or -1.
+func (q *Quotas) lastFull(id string) int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if part, found := q.full[id]; found {
+		return part
+	}
+	return -1
 }
 
 // list returns the tenants that are known to be at their quota.

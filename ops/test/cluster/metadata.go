@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -50,20 +51,31 @@ func (c *Cluster) NewStore(dump Dump) *sqlite.Store {
 	store, err := sqlite.Open(c.ctx, sqlite.Options{Path: path})
 	c.Must(err)
 	c.extras = append(c.extras, func() { c.Must(store.Close()) })
+	if _, migrated := dump[changeLog]; migrated {
+		first := coord.Topology{Version: 1, Epoch: coord.ClusterVersion4.FirstEpoch()}
+		c.Must(store.SetTopology(c.ctx, coord.TopologyStep{Next: first})) // This creates the log and its triggers.
+	}
 	c.restoreDump(path, dump)
 	return store
 }
 
+// changeLog is the table that triggers fill while other tables are restored, and that is therefore restored last.
+const changeLog = "tenant_changes"
+
 func (c *Cluster) restoreDump(path string, dump Dump) {
 	c.inMetadata(path, func(tx *sql.Tx) (err error) {
 		err = restoreRuleColumn(tx, dump)
-		for table, rows := range dump {
+		tables := slices.Sorted(maps.Keys(dump))
+		if at := slices.Index(tables, changeLog); at >= 0 {
+			tables = append(slices.Delete(tables, at, at+1), changeLog)
+		}
+		for _, table := range tables {
 			if table == "hints" {
 				continue // The table is always empty, and cluster version 4 drops it.
 			}
 			_, failed := tx.Exec("DELETE FROM " + table)
 			err = errors.Join(err, failed)
-			for _, row := range rows {
+			for _, row := range dump[table] {
 				_, failed := tx.Exec(fmt.Sprintf("INSERT INTO %s VALUES (%s)",
 					table, strings.Join(slices.Repeat([]string{"?"}, len(row)), ",")), row...)
 				err = errors.Join(err, failed)
@@ -77,7 +89,7 @@ func (c *Cluster) restoreDump(path string, dump Dump) {
 func restoreRuleColumn(tx *sql.Tx, dump Dump) error {
 	found, err := selectRows(tx, "SELECT 1 FROM pragma_table_info('tenants') WHERE name = 'partition_by'")
 	switch migrated := len(dump["pairdb_migrations"]) >= 2; {
-	case err != nil:
+	case err != nil, dump["pairdb_migrations"] == nil: // A dump of single tables leaves the schema alone.
 	case migrated && len(found) == 0:
 		_, err = tx.Exec("ALTER TABLE tenants ADD COLUMN partition_by INTEGER NOT NULL DEFAULT 0")
 	case !migrated && len(found) > 0:

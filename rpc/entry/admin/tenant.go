@@ -124,7 +124,9 @@ func (s *Service) ListTenants(ctx context.Context, req *pb.ListTenantsRequest) (
 		// Tenants can be listed while the storage nodes are down.
 		sizes, _ := s.Engine().Cluster.StoredSizes(ctx, tenants)
 		for i, u := range sizes.Usage {
-			resp.Tenants[i].StoredBytes = &u.Live
+			if u.Live >= 0 {
+				resp.Tenants[i].StoredBytes = &u.Live
+			}
 		}
 	}
 	return resp, nil

@@ -33,6 +33,7 @@ var sampleRows = map[string]string{
 	"deleted_keyspaces":  "id",
 	"checkpoints":        "id, BLOB",
 	"hints":              "", // No statement uses this table.
+	"tenant_changes":     "", // Triggers fill this table.
 
 	"backlogs": "", "coordinators": "", "identities": "", "topology": "", "pairdb_migrations": "", "pairdb_schema": "",
 }
