@@ -238,6 +238,10 @@ func spanSizes(c *replicaCase) {
 
 	req := coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}, Sizes: true}
 	got, err := c.r.Checksums(context.Background(), req)
+	for began := time.Now(); err != nil && time.Since(began) < time.Minute; {
+		time.Sleep(10 * time.Millisecond) // A node that has just started is still counting its keys.
+		got, err = c.r.Checksums(context.Background(), req)
+	}
 	if err != nil || len(got) != 1 || len(got[0]) != 2 {
 		c.t.Fatalf("got %+v and error %v, want the sizes of two keyspaces", got, err)
 	}
