@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 func (c *replicaCase) catalog(req coord.CatalogRequest) coord.CatalogResponse {
@@ -95,13 +96,14 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 	c.apply("orphan", "k", version(now(), "c1", "v"))
 	first := coord.TenantRecord{
 		ID: "a", ReplicationFactor: 3, Since: 1, CreatedAt: 5, UpdatedAt: 6, Limits: coord.TenantLimits{Concurrency: 7},
+		PartitionBy: ring.ByTag,
 	}
 	want := []coord.TenantRecord{
 		first, {ID: "b", Generation: 1, Deleted: true}, {ID: "c", Generation: 1, ReplicationFactor: 1},
 	}
 	c.catalog(coord.CatalogRequest{Stamp: stampAt(1), Tenants: []coord.TenantRecord{want[2], want[1], first}})
 	c.catalog(coord.CatalogRequest{Stamp: stampAt(1), Tenants: []coord.TenantRecord{
-		{ID: "a", ReplicationFactor: 1, UpdatedAt: 9},
+		{ID: "a", ReplicationFactor: 1, UpdatedAt: 9, PartitionBy: ring.ByTag},
 		{ID: "b", Generation: 1, ReplicationFactor: 3, Since: 9},
 		{ID: "c", Deleted: true},
 	}})

@@ -75,7 +75,7 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 	var replaced, tenants, rules, generations, keyspaces [][]any
 	for _, r := range records {
 		old := stored[r.ID]
-		if !r.After(old) {
+		if !r.After(old) && !r.Conflicts(old) {
 			continue
 		}
 		replaced = append(replaced, []any{r.ID})

@@ -223,6 +223,10 @@ func (m *memory) note(r *round) {
 			m.put(record, replicated || (seen == record && m.replicated[id]))
 		}
 	}
+	for _, id := range r.contested {
+		m.replicated[id] = false
+		m.dropBaseline()
+	}
 	m.diverged = nil
 	if !r.scope.coversAll() {
 		return
@@ -230,7 +234,7 @@ func (m *memory) note(r *round) {
 
 	m.unrecorded = r.unrecorded(m.seen.tenants)
 	// A comparison that reached no node confirms nothing: the metadata store may have lost its list of nodes.
-	if !replicated || len(r.replies) == 0 {
+	if !replicated || len(r.replies) == 0 || len(r.contested) > 0 {
 		return
 	}
 	m.confirmed = confirmation{stamp.Epoch, time.Now()}

@@ -78,11 +78,14 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 				return nil, err
 			}
 			epoch, disputed := k.absorb(last)
-			if s.since != nil && (disputed || slices.ContainsFunc(last.replies, lacksBaseline)) {
+			if s.since != nil && (disputed || len(last.contested) > 0 || slices.ContainsFunc(last.replies, lacksBaseline)) {
 				return nil, errNoBaseline
 			}
 			if disputed {
 				err = c.arbitrate(ctx, k, last, epoch)
+				last = nil
+			} else if len(last.overruling) > 0 {
+				err = c.overrule(ctx, &k, last)
 				last = nil
 			} else if !k.known.ahead(&stored) {
 				return c.accept(last), nil

@@ -41,7 +41,10 @@ func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, e
 		for _, reply := range r.replies {
 			known.learnAll(reply.tenants)
 		}
-		if known.ahead(&r.stored) {
+		for _, record := range r.overruling {
+			known.tenants[record.ID] = record
+		}
+		if known.ahead(&r.stored) || len(r.overruling) > 0 {
 			continue // The next exchange asks the members of the newer topology, and is the write-back.
 		}
 		// A member without a UUID does not count, because any data directory may respond for such a member.
@@ -72,6 +75,11 @@ func (m *memory) adopt(held *state) {
 	for id, record := range held.tenants {
 		if record.After(m.seen.tenants[id]) {
 			m.put(record, false)
+		} else if record.Conflicts(m.seen.tenants[id]) {
+			// One node does not decide the rule, so the tenant's next request asks a majority.
+			m.replicated[id] = false
+			m.dropBaseline()
+			m.changed(id)
 		}
 	}
 }

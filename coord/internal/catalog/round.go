@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,6 +31,10 @@ type round struct {
 	scope   scope
 	stored  state
 	replies []reply
+	// contested has the ids of the stored tenants whose partition rule a node contradicts, and no majority confirms.
+	contested []string
+	// overruling has a record for each of them for which a majority holds another rule.
+	overruling []coord.TenantRecord
 }
 
 // reply is one node's copy of the topology and tenant records. A reply may have data even if a later call has failed.
@@ -39,6 +44,7 @@ type reply struct {
 	coord.CatalogResponse
 	topology *coord.Topology // topology is nil if the node's topology equals the metadata store's or is older.
 	tenants  map[string]coord.TenantRecord
+	rivals   []coord.TenantRecord // rivals are the records that conflict with the offered ones.
 }
 
 // copies calls the storage nodes about their copies of the catalog. It is safe for concurrent use.
@@ -81,7 +87,8 @@ func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts
 			defer cutoff.Stop()
 		}
 	}
-	return r, c.guard.note(nil)
+	o.settleRules(ctx, r)
+	return r, cmp.Or(c.guard.note(nil), r.checkRule())
 }
 
 func succeeded(r *reply) bool { return r.err == nil }
@@ -183,7 +190,9 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 	again := r.Stamp.Epoch < o.stamp.Epoch && o.scope != onlyTopology
 	var lacking []coord.TenantRecord
 	for id, record := range o.state.tenants {
-		if held := r.tenants[id]; held != record && !held.After(record) {
+		if held := r.tenants[id]; held.Conflicts(record) {
+			r.rivals = append(r.rivals, held)
+		} else if held != record && !held.After(record) {
 			lacking = append(lacking, record)
 		}
 	}

@@ -156,8 +156,16 @@ func (c *Catalog) KnownTenants() (tenants []coord.TenantRecord) {
 }
 
 // CreateTenant creates a tenant in the store, and replicates the record to a majority of the nodes.
-func (c *Catalog) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch uint64) (t coord.Tenant, err error) {
+// An error from admit, which gets the new tenant's keyspace, prevents the creation.
+func (c *Catalog) CreateTenant(
+	ctx context.Context, spec coord.TenantSpec, epoch uint64, admit func(keyspace string) error,
+) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, spec.ID, func() (err error) {
+		if last, _ := c.memory.tenant(spec.ID); last.ID == "" || last.Deleted {
+			if err := admit(coord.TenantKeyspace(spec.ID, last.Deletions())); err != nil {
+				return err
+			}
+		}
 		t, err = c.fence.CreateTenant(ctx, spec, epoch)
 		return err
 	})

@@ -67,7 +67,9 @@ func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coor
 			}
 			return coord.Tenant{}, err
 		}
-		tenant, err := t.catalog.CreateTenant(ctx, spec, v.Topology.Epoch)
+		tenant, err := t.catalog.CreateTenant(ctx, spec, v.Topology.Epoch, func(keyspace string) error {
+			return t.checkUnrecordedKeys(ctx, v, spec, keyspace)
+		})
 		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
 			// The topology has changed, perhaps in the number of nodes, so it is reloaded before the next attempt.
 			if err := t.refreshView(ctx); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
 )
 
 type readResult struct {
@@ -25,7 +26,7 @@ func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key)
 		if err = x.cluster.InFlight.Begin(); err != nil {
 			break
 		}
-		o := x.open(opRead, v, k.Tenant, k.Name, coord.Quorum, time.Time{})
+		o := x.openAt(opRead, v, k.Tenant, k.Name, k.token(), coord.Quorum, time.Time{})
 		o.waiter = resultWaiter(results)
 		o.prepareRead(nil, protocol.ReadOptions{Mode: mode, AwaitRepair: true, Transfer: k.Transfer})
 		o.start()
@@ -45,8 +46,17 @@ func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key)
 type Key struct {
 	Tenant *coord.Tenant
 	Name   string
+	// Token is where a node has reported the key, or nil. It is required if the tenant may be Unrecorded.
+	Token *ring.Token
 	// Transfer receives the version that is found, and may provide a version to import from a backup. It may be nil.
 	Transfer *protocol.Transfer
+}
+
+func (k *Key) token() ring.Token {
+	if k.Token != nil {
+		return *k.Token
+	}
+	return k.Tenant.Token(k.Name)
 }
 
 // resultWaiter is a channel for the results of background reads. Its capacity must be the number of reads.

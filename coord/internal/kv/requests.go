@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/panics"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // StartWrite starts to write a value or to delete a key, and returns at once. The waiter receives the response
@@ -120,6 +121,14 @@ func (x *Executor) startRead(
 func (x *Executor) open(
 	kind operationKind, v *cluster.View, t *coord.Tenant, key string, level coord.Level, due time.Time,
 ) *operation {
+	return x.openAt(kind, v, t, key, t.Token(key), level, due)
+}
+
+// openAt is like open, for a key whose token is known.
+func (x *Executor) openAt(
+	kind operationKind, v *cluster.View, t *coord.Tenant, key string, token ring.Token, level coord.Level,
+	due time.Time,
+) *operation {
 	level = cmp.Or(level, x.options.DefaultLevel)
 	timeout := x.options.ReadTimeout
 	if kind != opRead {
@@ -136,7 +145,7 @@ func (x *Executor) open(
 	o.key = key
 
 	o.route.keyspace = t.Keyspace
-	o.route.token = t.Token(key)
+	o.route.token = token
 	o.route.level = level
 	respondBy := min(o.callerDeadline, o.deadline)
 	*o.machine.Plan() = protocol.NewReplicaPlan(o.route.keyspace, key, o.route.token, level, respondBy)

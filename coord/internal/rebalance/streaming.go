@@ -148,7 +148,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		var where cluster.Placement
 		cp.v.Place(&where, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
 		pending := where.Pending[:where.PendingCount]
-		key := kv.Key{Tenant: tenant, Name: k.Key}
+		key := kv.Key{Tenant: tenant, Name: k.Key, Token: &k.Token}
 		cp.noteOwed(owed, k, &where)
 		switch {
 		case !k.Lacking(pending):

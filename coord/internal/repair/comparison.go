@@ -219,7 +219,7 @@ func (p *comparison) repairKeys(
 ) error {
 	keys := make([]kv.Key, len(stale))
 	for i := range stale {
-		keys[i] = kv.Key{Tenant: t, Name: stale[i].Key, Transfer: new(protocol.Transfer)}
+		keys[i] = kv.Key{Tenant: t, Name: stale[i].Key, Token: &stale[i].Token, Transfer: new(protocol.Transfer)}
 	}
 	bytes, err := p.r.kv.ReadKeys(protocol.ModeRepair, p.v, keys)
 	if err != nil {

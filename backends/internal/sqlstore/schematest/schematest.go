@@ -64,6 +64,12 @@ func Run(t *testing.T, database func(*testing.T) Build) {
 		})
 	}
 
+	t.Run("a store notices when the partition rules come and go", func(t *testing.T) {
+		f := fixture{T: t, build: database(t)}
+		f.store, f.db = f.open()
+		partitionRules(f)
+	})
+
 	t.Run("the tables of release 0.3.0 stay until version 4", func(t *testing.T) {
 		f := fixture{T: t, build: database(t)}
 		f.store, f.db = f.open()

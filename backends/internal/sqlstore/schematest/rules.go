@@ -1,0 +1,53 @@
+package schematest
+
+import (
+	"errors"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// partitionRules repeats the same statements while another process adds the column, and after the column is gone.
+func partitionRules(f fixture) {
+	ctx := f.Context()
+	f.must(f.raise(f.store, coord.ClusterVersion3))
+	_, err := f.store.CreateTenant(ctx, coord.TenantSpec{ID: "old", ReplicationFactor: 3}, 0)
+	f.must(err)
+	f.wantRule("old", ring.ByKey)
+	spec := coord.TenantSpec{ID: "new", ReplicationFactor: 3, PartitionBy: ring.ByTag}
+	if _, err := f.store.CreateTenant(ctx, spec, 0); err == nil {
+		f.Fatal("a rule was accepted that cannot be stored")
+	}
+
+	other, _ := f.open()
+	f.must(f.raise(other, coord.ClusterVersion4))
+	created, err := other.CreateTenant(ctx, spec, 0)
+	f.must(err)
+	f.wantRule("new", ring.ByTag)
+	f.wantRule("old", ring.ByKey)
+	topology, err := f.store.Topology(ctx)
+	f.must(err)
+
+	f.want("DELETE FROM tenants WHERE id = 'new'", true)
+	f.want("ALTER TABLE tenants DROP COLUMN partition_by", true)
+	f.want("DELETE FROM pairdb_migrations WHERE number = 2", true)
+	f.wantRule("old", ring.ByKey)
+
+	topology.Version++
+	f.must(f.store.Restore(ctx, coord.Restoration{
+		Replaces: topology.Version - 1, Topology: topology, Tenants: []coord.TenantRecord{created.Record()},
+	}))
+	f.wantRule("new", ring.ByTag)
+}
+
+// wantRule checks a tenant's rule, as each kind of statement returns it.
+func (f fixture) wantRule(id string, want ring.PartitionRule) {
+	f.Helper()
+	read, readErr := f.store.Tenant(f.Context(), id)
+	records, listErr := f.store.TenantRecords(f.Context(), id, 1)
+	changed, changeErr := f.store.SetTenantLimits(f.Context(), id, coord.LimitsChange{})
+	f.must(errors.Join(readErr, listErr, changeErr))
+	if read.PartitionBy != want || records[0].PartitionBy != want || changed.PartitionBy != want {
+		f.Fatalf("got %+v, %+v and %+v, want the rule %v", read, records, changed, want)
+	}
+}
