@@ -229,7 +229,9 @@ func TestBlocksInAnotherOrderAreFound(t *testing.T) {
 }
 
 func TestUnknownFormatsAreRejected(t *testing.T) {
-	for other, want := range map[uint32]string{1: "a build before 0.1.0", formatMoment + 1: "use the newer release"} {
+	for other, want := range map[uint32]string{
+		1: "a build before 0.1.0", formatPartitioned + 1: "use the newer release",
+	} {
 		file := exampleFile(t)
 		binary.LittleEndian.PutUint32(file[len(magic):], other)
 		binary.LittleEndian.PutUint32(file[len(magic)+4:], crc32.Checksum(file[:len(magic)+4], castagnoli))

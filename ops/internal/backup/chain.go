@@ -88,6 +88,10 @@ func (c *Chain) least() (least *cursor, err error) {
 		if err := f.fill(); err != nil {
 			return nil, err
 		}
+		if f.unordered && len(c.open) > 1 {
+			return nil, fmt.Errorf("the keys of tenant %q are out of order, as when release 0.3.0 backs up a tenant "+
+				"with partitions; only the full backup can be restored", f.tenant.ID)
+		}
 		if len(f.rest) == 0 {
 			continue
 		}
@@ -127,8 +131,11 @@ type cursor struct {
 	r      *Reader
 	tenant *Tenant // tenant is the tenant that the cursor is in.
 	ended  bool    // ended is set once the backup file has no more blocks of the current tenant.
+	rule   ring.PartitionRule
 	rest   []*Version
 	token  ring.Token // token is the ring token of the next unread key, rest[0].
+	// unordered is set once a token of the current tenant was lower than the one before.
+	unordered bool
 }
 
 // seek advances to the first tenant whose id is at least id. At the end of the file, f.tenant becomes nil.
@@ -143,9 +150,10 @@ func (f *cursor) seek(id string) error {
 			return err
 		}
 		if block.Kind == KindTenant {
-			f.tenant = block.Tenant
-			f.ended = false
-			f.rest = nil
+			*f = cursor{r: f.r, tenant: block.Tenant}
+			if f.rule, err = ring.ParsePartitionRule(f.tenant.PartitionBy); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -171,6 +179,8 @@ func (f *cursor) take() { f.continueWith(f.rest[1:]) }
 func (f *cursor) continueWith(rest []*Version) {
 	f.rest = rest
 	if len(rest) > 0 {
-		f.token = ring.Partitioner{Tenant: f.tenant.ID}.Token(rest[0].Key)
+		token := ring.Partitioner{Tenant: f.tenant.ID, Rule: f.rule}.Token(rest[0].Key)
+		f.unordered = f.unordered || token < f.token
+		f.token = token
 	}
 }

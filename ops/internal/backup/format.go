@@ -20,6 +20,8 @@
 // A reader rejects files with unknown formats, kinds or fields, because the unknown data might be important.
 //
 // A backup of one moment has format 3. Every other backup has format 2, as do all backups of release 0.1.0.
+// But if a tenant has partitions, the header says 4, because earlier releases would merge the keys in the wrong order.
+// The blocks of such a file are those of format 3 or 2, as Contents.Moment decides.
 package backup
 
 import (
@@ -34,6 +36,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -42,6 +45,8 @@ const (
 
 	formatQuorum = 2 // A file of formatQuorum has read each key at another time. Release 0.1.0 knows only this format.
 	formatMoment = 3 // A file of formatMoment comes from a snapshot.
+	// A file of formatPartitioned has the blocks of one of the other formats, and may have Tenant.PartitionBy.
+	formatPartitioned = 4
 
 	flagUndecided = 1 // The bit flagUndecided of a version's flags stores Version.Undecided.
 
@@ -133,8 +138,19 @@ type Contents struct {
 	Mark []byte `json:"mark,omitempty"`
 	// Previous is the backup that an incremental backup builds on, and nil for a full backup.
 	Previous *Previous `json:"previous,omitempty"`
+	// Partitioned is set if a tenant has a PartitionBy.
+	Partitioned bool `json:"partitioned,omitempty"`
 }
 
+// headerFormat returns the format in the file's header.
+func (c *Contents) headerFormat() uint32 {
+	if c.Partitioned {
+		return formatPartitioned
+	}
+	return c.format()
+}
+
+// format returns the format of the blocks.
 func (c *Contents) format() uint32 {
 	if c.Moment != 0 {
 		return formatMoment
@@ -166,12 +182,23 @@ type Tenant struct {
 	Keyspace          string `json:"keyspace,omitempty"`
 	// Whole means that an incremental backup has all keys of the tenant, so that earlier files do not count.
 	Whole bool `json:"whole,omitempty"`
+	// PartitionBy is "tag", "tenant", or empty for the rule "key". It decides the order of the tenant's keys.
+	PartitionBy string `json:"partition_by,omitempty"`
+}
+
+// partitionByOf returns a tenant's rule as in Tenant.PartitionBy.
+func partitionByOf(t *pb.GetTenantResponse) string {
+	if t.GetPartitionBy() == ring.ByKey.String() {
+		return ""
+	}
+	return t.GetPartitionBy()
 }
 
 // same reports whether t and other are the same tenant, and not a deleted tenant and a successor with the
 // same id. The argument may be nil.
 func (t *Tenant) same(other *Tenant) bool {
-	return other != nil && t.ID == other.ID && t.CreatedAt == other.CreatedAt && t.Keyspace == other.Keyspace
+	return other != nil && t.ID == other.ID && t.CreatedAt == other.CreatedAt && t.Keyspace == other.Keyspace &&
+		t.PartitionBy == other.PartitionBy
 }
 
 // Limits are a tenant's own rate limits and quota. The value 0 selects the configured default, and -1 means no limit.

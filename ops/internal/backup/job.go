@@ -101,7 +101,8 @@ type attempt struct {
 	missing  remote.MissingNodes
 	unread   []string // unread lists the tenants that could not be read.
 	// keyspaces has the keyspace that each tenant had at the cut, by the tenant's id.
-	keyspaces map[string]string
+	keyspaces   map[string]string
+	partitioned bool // partitioned is set if one of the keyspaces has partitions.
 }
 
 func (b *backupJob) String() string {

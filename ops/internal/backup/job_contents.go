@@ -16,17 +16,20 @@ import (
 // The backup calls pinKeyspaces on both sides of the cut. The first call keeps a tenant that is created again after the
 // cut from passing for the one in the snapshot. The second call adds the tenants that were created just before the cut.
 func (b *backupJob) pinKeyspaces(ctx context.Context) error {
-	pin := func(id, keyspace string) { b.keyspaces[id] = cmp.Or(b.keyspaces[id], keyspace) }
+	pin := func(id, keyspace, partitionBy string) {
+		b.keyspaces[id] = cmp.Or(b.keyspaces[id], keyspace)
+		b.partitioned = b.partitioned || partitionBy != ""
+	}
 	if b.opts.Tenant != "" {
 		t, err := b.tenant(ctx, b.opts.Tenant)
 		if err == nil {
-			pin(t.ID, t.Keyspace)
+			pin(t.ID, t.Keyspace, t.PartitionBy)
 		}
 		return err
 	}
 	tenants, err := b.conn.Tenants(ctx, false)
 	for _, t := range tenants {
-		pin(t.GetTenantId(), t.GetKeyspace())
+		pin(t.GetTenantId(), t.GetKeyspace(), partitionByOf(t))
 	}
 	return err
 }
@@ -37,6 +40,7 @@ func (b *backupJob) list(ctx context.Context, c *Contents) error {
 		return err
 	}
 	c.Tenants = slices.Sorted(maps.Keys(b.keyspaces))
+	c.Partitioned = b.partitioned
 	known, err := call(ctx, b.conn, b.conn.GetStatus, &pb.GetStatusRequest{})
 	if err != nil {
 		return err

@@ -150,6 +150,7 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	}
 	m.Base = &Base{ID: c.ID, CreatedAt: c.CreatedAt}
 	m.Time = s.now().Truncate(time.Millisecond)
+	m.Partitioned = c.Partitioned
 	m.Missing = s.unread
 	m.OneMoment = c.Moment != 0
 	if m.OneMoment {

@@ -21,7 +21,7 @@ func (b *backupJob) tenant(ctx context.Context, id string) (*Tenant, error) {
 	}
 	limits, err := call(ctx, b.conn, b.conn.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: id})
 	return &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
-		Keyspace: known.GetKeyspace(), Limits: limitsOf(limits)}, err
+		Keyspace: known.GetKeyspace(), Limits: limitsOf(limits), PartitionBy: partitionByOf(known)}, err
 }
 
 // limitsOf returns the tenant's own limits in a response.

@@ -19,10 +19,11 @@ import (
 )
 
 const (
-	// A backup that release 0.1.0 cannot restore has manifestFormat, so that 0.1.0 neither continues nor removes the
-	// backup. All other backups have firstManifestFormat.
-	firstManifestFormat = 1
-	manifestFormat      = 2
+	// A manifest has the lowest format whose releases can restore the backup, so that earlier releases neither continue
+	// nor remove the backup.
+	firstManifestFormat  = 1
+	momentManifestFormat = 2 // since release 0.2.0
+	manifestFormat       = 3 // since release 0.4.0, for partitions
 
 	maxNumber      = 1 << 53 // maxNumber limits Place.Number, so that the next number cannot overflow.
 	manifestSuffix = ".json"
@@ -48,6 +49,8 @@ type Manifest struct {
 
 	OneMoment bool     `json:"one_moment,omitempty"`      // OneMoment is set if the backup comes from a snapshot.
 	Missing   []string `json:"missing_tenants,omitempty"` // Missing lists the tenants that could not be read.
+	// Partitioned is set if a tenant has partitions.
+	Partitioned bool `json:"partitioned,omitempty"`
 
 	Cluster  string `json:"cluster"`
 	Only     string `json:"only,omitempty"` // Only names the tenant of a single-tenant backup.
@@ -151,6 +154,9 @@ func writeManifest(ctx context.Context, store Store, m *Manifest) error {
 	}
 	format := firstManifestFormat
 	if m.OneMoment || len(m.Missing) > 0 {
+		format = momentManifestFormat
+	}
+	if m.Partitioned {
 		format = manifestFormat
 	}
 	return store.Put(ctx, m.Name+manifestSuffix, func(w io.Writer) error {

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"github.com/pairdb/coordinator/ring"
 )
 
 // Block is a decoded block. Only the field that corresponds to Kind is set.
@@ -60,10 +62,10 @@ func NewReader(r io.Reader) (*Reader, error) {
 	switch {
 	case b.format < formatQuorum:
 		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.format)
-	case b.format > formatMoment:
+	case b.format > formatPartitioned:
 		return nil, fmt.Errorf(
 			"%w: %d, but this release supports formats up to %d; use the newer release that wrote the file",
-			ErrUnknownFormat, b.format, formatMoment)
+			ErrUnknownFormat, b.format, formatPartitioned)
 	}
 	b.sum.Write(header)
 	b.offset = int64(headerBytes)
@@ -212,11 +214,15 @@ func (b *Reader) follow(x *Block) error {
 	switch x.Kind {
 	case KindContents:
 		b.contents = x.Contents
-		if b.contents.format() != b.format {
-			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.format()),
+		if b.contents.headerFormat() != b.format {
+			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.headerFormat()),
 				"those of format %d", b.format)
 		}
+		b.format = b.contents.format()
 	case KindTenant:
+		if _, err := ring.ParsePartitionRule(x.Tenant.PartitionBy); err != nil {
+			return fmt.Errorf("%w: tenant %q: %w", ErrUnknownFormat, x.Tenant.ID, err)
+		}
 		want := "the end"
 		if b.tenants < len(b.contents.Tenants) {
 			want = fmt.Sprintf("tenant %q", b.contents.Tenants[b.tenants])

@@ -34,6 +34,10 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 	if err != nil {
 		return err
 	}
+	if tenant != nil && partitionByOf(tenant) != settings.PartitionBy {
+		r.reporter.Printf("tenant %q keeps its partition rule %s; the backup has the rule %s",
+			id, cmp.Or(tenant.GetPartitionBy(), "key"), cmp.Or(settings.PartitionBy, "key"))
+	}
 	if err := r.sendTenant(ctx, id, tenant != nil, chain); err != nil {
 		return fmt.Errorf("restore tenant %q: %w", id, err)
 	}
@@ -95,12 +99,16 @@ func (r *restoreJob) tenant(
 			return nil, Limits{}, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
 				id, err)
 		}
+		err = r.conn.Retry(ctx, func(ctx context.Context) error { return r.conn.CheckRule(ctx, t.PartitionBy) })
+		if err != nil {
+			return nil, Limits{}, fmt.Errorf("restore tenant %q: %w", id, err)
+		}
 		if r.opts.Plan {
 			r.reporter.Printf("tenant %q does not exist and would be created", id)
 			return nil, Limits{}, nil
 		}
 		_, err = call(ctx, r.conn, r.conn.CreateTenant,
-			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
+			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor, PartitionBy: t.PartitionBy})
 		if remote.Reason(err) == "INVALID_REPLICATION_FACTOR" {
 			return nil, Limits{}, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
 				"does not support; create it with another one (tenant create %s -rf N) and restore again: %w",

@@ -43,10 +43,10 @@ func (l *ledger) end(mark []byte) *End {
 	return &end
 }
 
-// NewWriter writes the file header and the first block. Contents.Moment selects the format.
+// NewWriter writes the file header and the first block. The contents select the format.
 func NewWriter(w io.Writer, c *Contents) (*Writer, error) {
 	b := &Writer{w: w, buffer: make([]byte, blockHeader), ledger: ledger{format: c.format(), sum: sha256.New()}}
-	header := binary.LittleEndian.AppendUint32([]byte(magic), b.format)
+	header := binary.LittleEndian.AppendUint32([]byte(magic), c.headerFormat())
 	header = binary.LittleEndian.AppendUint32(header, crc32.Checksum(header, castagnoli))
 	if err := b.write(header); err != nil {
 		return nil, err
