@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -34,9 +35,23 @@ func (g *keyCommands) explainKey(ctx context.Context, cmd *cli.Command) error {
 	return g.out.message(a, g.formatExplanation(a))
 }
 
+// partitionNote names the tenant's rule and the key's partition.
+func partitionNote(a *pb.ExplainResponse) string {
+	switch rule := a.GetPartitionBy(); {
+	case rule == "": // Release 0.3.0 has no rules.
+		return ""
+	case a.GetPartitionTag() != "":
+		return ", partition by tag: " + human.Text("{"+a.GetPartitionTag()+"}")
+	case rule == ring.ByTag.String():
+		return ", partition by tag: the key has none"
+	default:
+		return ", partition by " + rule
+	}
+}
+
 func (g *keyCommands) formatExplanation(a *pb.ExplainResponse) string {
-	text := g.out.properties("key", human.Text(a.GetKey()), "tenant", fmt.Sprintf("%s, replication factor %d",
-		a.GetTenantId(), a.GetReplicationFactor()),
+	text := g.out.properties("key", human.Text(a.GetKey()), "tenant", fmt.Sprintf("%s, replication factor %d%s",
+		a.GetTenantId(), a.GetReplicationFactor(), partitionNote(a)),
 		"token", fmt.Sprintf("%016x, at %.2f%% of the ring of epoch %d",
 			a.GetToken(), float64(a.GetToken())/(1<<64)*100, a.GetEpoch()))
 	rows := [][]string{{"#", "NODE", "ADDRESS", "PLACE", "STANDING", "LATENCY", "P95", "CALLS"}}

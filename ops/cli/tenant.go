@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
@@ -20,6 +22,7 @@ type tenantCommands struct {
 	out  *terminal
 
 	replicationFactor int32
+	partitionBy       string
 	limits            struct{ operations, bytes, concurrency, stored string }
 	yes               bool
 }
@@ -48,22 +51,46 @@ func (g *tenantCommands) command() *cli.Command {
 func (g *tenantCommands) createCommand() *cli.Command {
 	return &cli.Command{
 		Name: "create", ArgsUsage: "ID", Usage: "Create a tenant",
+		Description: `The keys of a partition share their replicas, so listing them asks few nodes.
+With -partition-by tag, order/{7}/1 and cart/{7} form a partition. With tenant,
+all keys do. With key, there are no partitions. The rule cannot be changed.`,
 		Flags: g.conn.flags("", &cli.Int32Flag{Name: "rf", Destination: &g.replicationFactor,
 			DefaultText: strconv.Itoa(admin.DefaultReplicationFactor),
 			Usage:       "replication `FACTOR`: number of storage nodes that store each key",
-			Validator:   between[int32](1, math.MaxInt32, "a key needs at least 1 replica")}),
-		Action: func(ctx context.Context, cmd *cli.Command) error {
-			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.CreateTenant, &pb.CreateTenantRequest{
-				TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor,
-			})
-			if err != nil {
-				return err
-			}
-			return g.out.messagef(a, "created tenant %s, replication factor %d\n",
-				a.GetTenantId(), a.GetReplicationFactor())
-		},
+			Validator:   between[int32](1, math.MaxInt32, "a key needs at least 1 replica")},
+			&cli.StringFlag{Name: "partition-by", Destination: &g.partitionBy, DefaultText: "key",
+				Usage: "`RULE` for which keys share their replicas: key, tag or tenant",
+				Validator: func(text string) error {
+					_, err := ring.ParsePartitionRule(text)
+					return err
+				}}),
+		Action: g.conn.connected(g.create),
 	}
 }
+
+func (g *tenantCommands) create(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, g.conn.endpoint.Timeout)
+	defer cancel()
+	if err := conn.CheckRule(ctx, g.partitionBy); err != nil {
+		return err
+	}
+	a, err := conn.CreateTenant(ctx, &pb.CreateTenantRequest{
+		TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor, PartitionBy: g.partitionBy,
+	})
+	if err != nil {
+		return err
+	}
+
+	var rule string
+	if g.partitionBy != "" {
+		rule = ", partition by " + ruleName(a.GetPartitionBy())
+	}
+	return g.out.messagef(a, "created tenant %s, replication factor %d%s\n",
+		a.GetTenantId(), a.GetReplicationFactor(), rule)
+}
+
+// ruleName returns the partition rule in a response. Release 0.3.0 sends none.
+func ruleName(partitionBy string) string { return cmp.Or(partitionBy, ring.ByKey.String()) }
 
 func (g *tenantCommands) get(ctx context.Context, cmd *cli.Command) error {
 	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetTenant, &pb.GetTenantRequest{TenantId: args(cmd)[0]})
@@ -74,10 +101,10 @@ func (g *tenantCommands) get(ctx context.Context, cmd *cli.Command) error {
 }
 
 func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
-	rows := [][]string{{"TENANT", "REPLICAS", "CREATED", "UPDATED"}}
+	rows := [][]string{{"TENANT", "REPLICAS", "PARTITION", "CREATED", "UPDATED"}}
 	for _, t := range tenants {
 		rows = append(rows, []string{t.GetTenantId(), strconv.Itoa(int(t.GetReplicationFactor())),
-			human.Time(t.GetCreatedAt()), human.Time(t.GetUpdatedAt())})
+			ruleName(t.GetPartitionBy()), human.Time(t.GetCreatedAt()), human.Time(t.GetUpdatedAt())})
 	}
 	return rows
 }

@@ -15,6 +15,7 @@ type tenantBody struct {
 	ReplicationFactor int    `json:"replication_factor"`
 	CreatedAt         int64  `json:"created_at" doc:"in seconds since 1970"`
 	UpdatedAt         int64  `json:"updated_at" doc:"in seconds since 1970"`
+	PartitionBy       string `json:"partition_by" enum:"key,tag,tenant"`
 }
 
 type tenantOutput struct{ Body tenantBody }
@@ -32,6 +33,7 @@ type createTenantInput struct {
 	Body struct {
 		TenantID          string `json:"tenant_id,omitempty"`
 		ReplicationFactor int32  `json:"replication_factor,omitempty" doc:"default 3"`
+		PartitionBy       string `json:"partition_by,omitempty" doc:"key (default), tag or tenant; never changes"`
 	}
 }
 
@@ -87,11 +89,14 @@ func (s *service) tenants(api huma.API) {
 		served(s, "CreateTenant", func(ctx context.Context, in *createTenantInput, out *tenantOutput) error {
 			t, err := s.admin.CreateTenant(ctx, &pb.CreateTenantRequest{
 				TenantId: in.Body.TenantID, ReplicationFactor: in.Body.ReplicationFactor,
+				PartitionBy: in.Body.PartitionBy,
 			})
 			if err != nil {
 				return err
 			}
-			out.Body = tenantBody{"success", t.TenantId, int(t.ReplicationFactor), t.CreatedAt, t.CreatedAt}
+			out.Body = tenantBody{
+				"success", t.TenantId, int(t.ReplicationFactor), t.CreatedAt, t.CreatedAt, t.PartitionBy,
+			}
 			return nil
 		}))
 	huma.Register(api, route("get-tenant", http.MethodGet, "/v1/tenants/{tenant}", "Get a tenant", 0),
@@ -100,7 +105,9 @@ func (s *service) tenants(api huma.API) {
 			if err != nil {
 				return err
 			}
-			out.Body = tenantBody{"success", t.TenantId, int(t.ReplicationFactor), t.CreatedAt, t.UpdatedAt}
+			out.Body = tenantBody{
+				"success", t.TenantId, int(t.ReplicationFactor), t.CreatedAt, t.UpdatedAt, t.PartitionBy,
+			}
 			return nil
 		}))
 	huma.Register(api, route("set-replication-factor", http.MethodPut, "/v1/tenants/{tenant}/replication-factor",

@@ -42,6 +42,7 @@ type keyResponse struct {
 	Place  float64    `json:"place"` // Place is the key's position on the ring, from 0 to 1.
 	Token  string     `json:"token"`
 	Factor int        `json:"replication_factor"`
+	Rule   string     `json:"partition_by"`
 	// Replicas lists the key's replicas in the order in which a read would ask them.
 	Replicas []shownReplica `json:"replicas"`
 	Copies   []shownCopy    `json:"copies"` // Copies holds what each replica stores for the key, in ring order.
@@ -126,6 +127,7 @@ func inspectKey(ctx context.Context, engine *Engine, q keyRequest) (keyResponse,
 	}
 	a := keyResponse{
 		Place: fraction(e.Token), Token: fmt.Sprintf("%016x", uint64(e.Token)), Factor: e.ReplicationFactor,
+		Rule: e.PartitionBy.String(),
 	}
 	for _, r := range e.Replicas {
 		a.Replicas = append(a.Replicas, shownReplica{r.Node.ID, r.Place, r.Standing.String()})

@@ -29,7 +29,10 @@ func (s *Service) Explain(ctx context.Context, req *pb.ExplainRequest) (*pb.Expl
 		TenantId: req.TenantId, Key: req.Key,
 		Epoch: e.Epoch, Token: uint64(e.Token),
 		ReplicationFactor: int32(e.ReplicationFactor), Consistency: e.Level.String(),
-		HedgeAfterUs: e.HedgeAfter.Microseconds(),
+		HedgeAfterUs: e.HedgeAfter.Microseconds(), PartitionBy: e.PartitionBy.String(),
+	}
+	if e.PartitionBy == ring.ByTag {
+		resp.PartitionTag, _ = ring.HashTag(req.Key)
 	}
 	// The error is ignored, because the explanation shows failing replicas.
 	if lock, _ := s.Engine().Reads.LockOf(ctx, req.TenantId, req.Key); lock != nil {

@@ -131,7 +131,7 @@ function showTenants(tenants) {
   tenants.sort((a, b) => (b.reads + b.writes) - (a.reads + a.writes) || a.id.localeCompare(b.id));
   table.tBodies[0].replaceChildren(...tenants.map((t) => row(table, [
     name(t.id), ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)),
-    t.replication_factor || '–', number(t.reads), number(t.writes),
+    t.replication_factor || '–', t.partition_by || '–', number(t.reads), number(t.writes),
     [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''],
     t.replication_factor ? limits(t.limits) : '–'])));
   if (!tenants.length) {

@@ -93,7 +93,7 @@ function showKey(a) {
   $('key-where').textContent = `A read asks ${
     a.replicas.map((r) => (r.standing === 'preferred' ? r.node : `${r.node} (${r.standing})`)).join(', then ')
   }. ` +
-    `The position on the ring follows from the key (token ${a.token}).`;
+    `The position on the ring follows from the key (token ${a.token}, partition by ${a.partition_by}).`;
   $('copies').replaceChildren(...a.copies.map((c, i) => {
     const list = element('dl');
     const add = (name, value, style) =>
