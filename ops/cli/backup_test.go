@@ -315,7 +315,7 @@ func (o *origin) server() *server {
 			case q.GetResumeToken() == "":
 				return &pb.ExportVersionsResponse{Versions: []*pb.StoredVersion{v}, ResumeToken: "a"}, nil
 			}
-			v.Key = "b"
+			v.Key = "b44" // Exports are in the order of tokens, and this key has a high one.
 			return &pb.ExportVersionsResponse{Versions: []*pb.StoredVersion{v}}, nil
 		},
 	}
@@ -518,7 +518,7 @@ func TestBackupBeginsAgainTwice(t *testing.T) {
 			t.Errorf("%+v: exit %d, %s", c, o.code, o.stderr)
 		}
 		s.expect(t, c.counted, c.ended...)
-		if _, err := os.Stat("f"); err == nil && (c.code != ExitDone || keysOf(t, "cache", "f") != "b cache3?") {
+		if _, err := os.Stat("f"); err == nil && (c.code != ExitDone || keysOf(t, "cache", "f") != "b44 cache3?") {
 			t.Errorf("%+v: the file has %s", c, keysOf(t, "cache", "f"))
 		}
 	}
@@ -548,7 +548,7 @@ func TestChainAfterAMissingTenant(t *testing.T) {
 	}
 	run(t, addr, "", "backup", "-out", "3", "-since", "2")
 	s.expect(t, 2, "1[n1]", "2[n1]", "3[n1]")
-	if got := keysOf(t, "cache", "1", "2", "3"); got != "b cache3?" {
+	if got := keysOf(t, "cache", "1", "2", "3"); got != "b44 cache3?" {
 		t.Errorf("the tenant that was missing has %s", got)
 	}
 	if got := keysOf(t, "shop", "1", "2", "3"); !strings.Contains(got, "shop1? shop2? shop3?") {
@@ -595,7 +595,7 @@ func TestPartialFileIsReplacedOnlyIfItIsABackup(t *testing.T) {
 	run(t, addr, "", "backup", "-out", "f").expect(t, ExitFailed, "",
 		"error: f.partial is not a backup; choose another file, or remove it\n")
 	stored(t, "f.partial", saved(t, "1", "old")[:200])
-	if o := run(t, addr, "", "backup", "-out", "f"); o.code != ExitDone || keysOf(t, "shop", "f") != "b shop1?" {
+	if o := run(t, addr, "", "backup", "-out", "f"); o.code != ExitDone || keysOf(t, "shop", "f") != "b44 shop1?" {
 		t.Errorf("%+v", o)
 	}
 }
@@ -638,7 +638,7 @@ func TestBackupFailsForATenantThatIsCreatedAgain(t *testing.T) {
 				t.Errorf("%s, after %s: %+v", line, after, o)
 			}
 		}
-		if got := keysOf(t, "cache", "all"); got != "a b" {
+		if got := keysOf(t, "cache", "all"); got != "a b44" {
 			t.Errorf("the other tenant has %q", got)
 		}
 		if o := run(t, "", "", "restore", "-check", "-tenant", "shop", "all"); o.code != ExitFailed {
