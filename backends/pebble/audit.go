@@ -77,6 +77,7 @@ func (a *auditor) beginStoring(b *layout.Batch) {
 func (a *auditor) save(b *layout.Batch) {
 	if a.stored {
 		b.PutNumber(layout.AuditedKey, uint64(max(a.audited.Load(), 1)))
+		b.PutNumber(layout.AuditResumeKey, 0)
 	}
 }
 
@@ -115,7 +116,7 @@ func (a *auditor) run() {
 		var pause time.Duration
 		if !n.tree.Totals().Counted || a.untilDue() == 0 {
 			began := time.Now()
-			if err := a.audit(n.background); err != nil && n.Unavailable() == nil {
+			if err := a.resume(n.background); err != nil && n.Unavailable() == nil {
 				n.warn(err)
 			}
 			pause = n.opts.ScrubPeriod / 16 // A pass that keeps failing must not keep the disk busy.
@@ -135,6 +136,84 @@ func (a *auditor) run() {
 		case audit := <-a.requests:
 			audit()
 		}
+	}
+}
+
+// resume finishes the pass that a restart has interrupted, or else makes a complete one.
+func (a *auditor) resume(ctx context.Context) error {
+	n := a.node
+	next, err := layout.Number(n.db, layout.AuditResumeKey)
+	if err != nil || next == 0 || !n.tree.Totals().Counted {
+		return a.audit(ctx)
+	}
+
+	err = a.checkRemainder(ctx, ring.Token(next))
+	if errors.Is(err, errRemainderDiffers) || errors.Is(err, errRecountCancelled) {
+		return a.audit(ctx) // Only a count of all records can replace the tree.
+	}
+	if err == nil {
+		err = a.checkDisk()
+	}
+	if err != nil {
+		return fmt.Errorf("audit: %w", err)
+	}
+	return nil
+}
+
+var errRemainderDiffers = errors.New("the remaining records differ from the hash tree")
+
+// checkRemainder compares the tree's checksums with the records from a token on. The sizes wait for the next pass.
+func (a *auditor) checkRemainder(ctx context.Context, next ring.Token) error {
+	n := a.node
+	r := n.tree.Begin(n.tree.Remainder(next))
+	defer n.tree.End(r)
+	pace := a.pacer(r)
+	if err := n.recount(ctx, r, pace, nil); err != nil {
+		return err
+	}
+
+	return n.commitDerived(func(b *layout.Batch) error {
+		if _, ok := n.tree.Confirm(r); !ok {
+			return errRemainderDiffers
+		}
+		a.finish(b)
+		pace.job.Report(1)
+		return nil
+	})
+}
+
+// auditCheckpoints is how often a pass records at most where it would resume.
+const auditCheckpoints = 64
+
+// pacer begins the job of a pass, which records its progress on disk.
+func (a *auditor) pacer(r *hashtree.Recount) *recordPacer {
+	n := a.node
+	pace := &recordPacer{job: n.jobs.Begin("audit")}
+	var recordedAt int64
+	pace.betweenParts = func() error {
+		if pace.records-recordedAt < n.records.count.Load()/auditCheckpoints {
+			return nil
+		}
+		recordedAt = pace.records
+
+		return n.commitDerived(func(b *layout.Batch) error {
+			if !a.stored || !n.tree.Totals().Counted || n.space.CheckSmall() != nil {
+				return nil
+			}
+			// After a difference, next is 0, so that a restart cannot skip the correction.
+			next, _ := n.tree.Confirm(r)
+			b.PutNumber(layout.AuditResumeKey, uint64(next))
+			return nil
+		})
+	}
+	return pace
+}
+
+// finish records the end of a pass.
+func (a *auditor) finish(b *layout.Batch) {
+	a.audited.Store(a.node.opts.Wall().UnixNano())
+	if a.node.space.CheckSmall() == nil {
+		a.save(b)
 	}
 }
 
@@ -180,8 +259,8 @@ func (a *auditor) checkMemory(ctx context.Context) error {
 		}
 		return nil
 	}
-	job := n.jobs.Begin("audit")
-	if err := n.recount(ctx, r, &recordPacer{job: job}, eachRecord); err != nil {
+	pace := a.pacer(r)
+	if err := n.recount(ctx, r, pace, eachRecord); err != nil {
 		return err
 	}
 	if building {
@@ -205,7 +284,7 @@ func (a *auditor) checkMemory(ctx context.Context) error {
 			return err
 		}
 	}
-	job.Report(1)
+	pace.job.Report(1)
 	return difference
 }
 
@@ -232,10 +311,7 @@ func (a *auditor) settle(b *layout.Batch, r *hashtree.Recount) (difference error
 		difference = cmp.Or(difference, fmt.Errorf("the number of keys is %d, want %d", previous, keys))
 	}
 
-	a.audited.Store(n.opts.Wall().UnixNano())
-	if n.space.CheckSmall() == nil {
-		a.save(b)
-	}
+	a.finish(b)
 	if !trusted || difference == nil {
 		return nil
 	}

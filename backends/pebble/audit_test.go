@@ -248,6 +248,47 @@ func TestAuditDuringWritesAndExpiries(t *testing.T) {
 	})
 }
 
+func TestAuditContinuesAfterARestart(t *testing.T) {
+	var weeks, warnings atomic.Int64
+	opts := NodeOptions{
+		Wall: func() time.Time { return time.Now().AddDate(0, 0, 7*int(weeks.Load())) },
+		Warn: func(string) { warnings.Add(1) },
+	}
+	withStoredTree(t, opts, func(t *testing.T, n *Node) {
+		fillKeyspace(t, n, "t", recordsPerSnapshot*3/2)
+		resumesAt := func() uint64 { return must.Value(layout.Number(n.db, layout.AuditResumeKey))(t) }
+
+		// An audit warns of an error that appears during the restart only if it reads that part of the ring.
+		for want, token := range []ring.Token{0, ring.Everything().Last} {
+			weeks.Add(1)
+			n.auditor.signal()
+			for resumesAt() == 0 {
+				if n.auditor.untilDue() > 0 {
+					t.Fatal("the audit has ended without recording its progress")
+				}
+				time.Sleep(100 * time.Microsecond)
+			}
+			must.Succeed(t, n.commitDerived(func(b *layout.Batch) error {
+				n.tree.Log(b, []hashtree.Change{{
+					Key:    &coord.Position{Token: token, Keyspace: "t", Key: "k"},
+					Before: new(testVersion(1, nil).Head), After: new(testVersion(2, nil).Head),
+				}})
+				return nil
+			}))
+
+			n = reopen(t, n)
+			time.Sleep(time.Second)
+			if warnings.Load() != int64(want) || n.auditor.untilDue() == 0 || resumesAt() != 0 {
+				t.Fatalf("token %x: %d warnings, want %d and a finished audit", token, warnings.Load(), want)
+			}
+			if err := n.Audit(t.Context()); errors.Is(err, ErrMiscounted) != (want == 0) {
+				t.Fatalf("token %x: a complete audit then returned %v", token, err)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 func TestRestartsNeitherPostponeNorCauseAudits(t *testing.T) {
 	const period = 8 * time.Second
 	var warnings atomic.Int64

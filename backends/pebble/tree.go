@@ -229,6 +229,11 @@ func (n *Node) recount(ctx context.Context, r *hashtree.Recount, pace *recordPac
 		if err != nil || part.Last == r.Span.Last {
 			return err
 		}
+		if pace.betweenParts != nil {
+			if err := pace.betweenParts(); err != nil {
+				return err
+			}
+		}
 		first = part.Last + 1
 	}
 }
@@ -264,6 +269,8 @@ type recordPacer struct {
 	job     *jobs.Job
 	records int64
 	bytes   int64 // bytes were read since the last rest.
+	// betweenParts, unless nil, is called after each part of a recount but the last.
+	betweenParts func() error
 }
 
 // step counts a record that was read. It fails only if ctx ends.

@@ -24,19 +24,51 @@ type Recount struct {
 	covered ring.Span // covered has the parts that have begun.
 }
 
-// Begin starts a recount, either of all tokens or of a result of NextSplit or NextCrowded. The caller must call End.
+// Begin starts a recount of all tokens, or of a span from Remainder, NextSplit or NextCrowded. End must follow.
 // Any goroutine may call Begin, Running and End.
 func (t *Tree) Begin(span ring.Span) *Recount {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	nothing := ring.Span{First: 1, Last: 0}
 	r := &Recount{Span: span, counts: oneLeaf(t.limits), covered: nothing}
-	if span == ring.Everything() {
+	if span.Last == lastToken { // A split never ends there, and needs only one leaf.
 		r.counts = t.blank()
 		r.cutEmptyLeaves(t.boundaries()) // An audit must check the halves of crowded leaves too.
 	}
 	t.recounts = append(t.recounts, r)
 	return r
+}
+
+// Remainder returns the span with which an audit continues, if Confirm has accepted the tokens below next.
+func (t *Tree) Remainder(next ring.Token) ring.Span {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return ring.Span{First: t.span(t.leafOf(next)).First, Last: lastToken}
+}
+
+// Confirm compares the tree's checksums with the parts that a recount has finished. If they agree, next is the first
+// token that was not compared. The sizes are not kept by token, so only a recount of all tokens can check them.
+func (t *Tree) Confirm(r *Recount) (next ring.Token, ok bool) {
+	next = r.Span.First
+	var before prefix // before has the keys that precede the recount.
+	counted := r.Summary().prefixes
+	for _, p := range t.Summary().prefixes {
+		if p.last < r.Span.First {
+			before = p
+		}
+		for counted[0].last < p.last {
+			counted = counted[1:]
+		}
+		if !r.covered.Contains(p.last) || counted[0].last != p.last {
+			continue
+		}
+
+		if counted[0].keys != p.keys-before.keys || counted[0].sum != p.sum^before.sum {
+			return 0, false
+		}
+		next = p.last + 1
+	}
+	return next, true
 }
 
 // Running reports whether a recount has neither ended nor been cancelled by Invalidate.

@@ -45,6 +45,7 @@ const (
 	RunningKey        = "mrunning"
 	DeletedKey        = "mdeleted"
 	AuditedKey        = "maudited"
+	AuditResumeKey    = "mauditresume"
 	ErasureKey        = "merasure"
 	DirtyPrefix       = "mdirty"
 	ScrubbedKey       = "mscrubbed"
