@@ -198,7 +198,7 @@ type RecordChanges struct {
 type Restoration struct {
 	Replaces uint64   // Replaces is the topology version that the metadata store must still have.
 	Topology Topology // Topology has a higher version than Replaces.
-	// Tenants replace those of the metadata store's tenant records that are older (see TenantRecord.After).
+	// Tenants replace the store's records that are older or in conflict (see TenantRecord.After and Conflicts).
 	Tenants []TenantRecord
 }
 
