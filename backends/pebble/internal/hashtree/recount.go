@@ -47,7 +47,7 @@ func (t *Tree) Remainder(next ring.Token) ring.Span {
 }
 
 // Confirm compares the tree's checksums with the parts that a recount has finished. If they agree, next is the first
-// token that was not compared. The sizes are not kept by token, so only a recount of all tokens can check them.
+// token that was not compared. Only a recount of all tokens can check the keyspaces' coord.Usage.
 func (t *Tree) Confirm(r *Recount) (next ring.Token, ok bool) {
 	next = r.Span.First
 	var before prefix // before has the keys that precede the recount.
@@ -63,7 +63,8 @@ func (t *Tree) Confirm(r *Recount) (next ring.Token, ok bool) {
 			continue
 		}
 
-		if counted[0].keys != p.keys-before.keys || counted[0].sum != p.sum^before.sum {
+		want := prefix{last: p.last, keys: p.keys - before.keys, sum: p.sum ^ before.sum, bytes: p.bytes - before.bytes}
+		if counted[0] != want {
 			return 0, false
 		}
 		next = p.last + 1
