@@ -89,8 +89,8 @@ func (c *Chain) least() (least *cursor, err error) {
 			return nil, err
 		}
 		if f.unordered && len(c.open) > 1 {
-			return nil, fmt.Errorf("the keys of tenant %q are out of order, as when release 0.3.0 backs up a tenant "+
-				"with partitions; only the full backup can be restored", f.tenant.ID)
+			return nil, fmt.Errorf("the keys of tenant %q are out of order; only the full backup can be restored",
+				f.tenant.ID)
 		}
 		if len(f.rest) == 0 {
 			continue

@@ -27,6 +27,8 @@ type backupFile struct {
 	tenants  map[string]*TenantEnd
 	settings map[string]*Tenant
 	refused  map[string]error // refused says for a tenant why a coordinator would refuse one of the versions.
+	// orders has the order of each tenant's keys. Only a restore sets orders.
+	orders map[string]*keyOrder
 }
 
 // has reports whether a tenant can be restored from the backup.
@@ -141,12 +143,15 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
 	tenant := ""
 	refused := map[string]error{}
+	orders := map[string]*keyOrder{}
 	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
 		switch b.Kind {
 		case KindTenant:
 			tenant = b.Tenant.ID
 			selected = 0
+			orders[tenant] = newKeyOrder(tenant)
 		case KindVersions:
+			orders[tenant].add(b.Versions.Versions)
 			versions := r.selected(b.Versions.Versions)
 			selected += int64(len(versions))
 			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
@@ -164,6 +169,7 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 	}
 	b.again = again
 	b.refused = refused
+	b.orders = orders
 	return b, nil
 }
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -29,6 +31,38 @@ func taggedFile(t *testing.T, partitionBy string, moment, value int64, keys []st
 	})
 }
 
+// Release 0.3.0 receives the keys in the order of the rule, but does not store the rule.
+func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
+	keys := []string{"a", "a{1}", "a{2}", "b{1}", "b{2}", "c{3}", "d{3}", "e{4}"}
+	files := [][]byte{taggedFile(t, "", 1, 1, keys), taggedFile(t, "", 2, 2, keys[2:3])}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := &restoreJob{reporter: unreported{}}
+	for _, file := range files {
+		path := filepath.Join(t.TempDir(), "backup")
+		must(os.WriteFile(path, file, 0o600))
+		r.paths = append(r.paths, path)
+		checked, err := r.read(t.Context(), path)
+		must(err)
+		r.files = append(r.files, checked)
+	}
+
+	chain, err := NewChain(readers(files)...)
+	must(err)
+	_, err = r.openTenant(chain, "t")
+	must(err)
+	merged, err := chain.Next()
+	must(err)
+	wrong := func(v *Version) bool { return (string(v.Value) == "2") != (v.Key == keys[2]) }
+	if len(merged) != len(keys) || slices.ContainsFunc(merged, wrong) {
+		t.Errorf("got %v", merged)
+	}
+}
+
 func TestChainMergesInTheOrderOfTheRule(t *testing.T) {
 	// The last two keys have the same token.
 	keys := []string{"a", "a{1}", "a{2}", "b{1}", "b{2}", "c{3}", "{p}701cee2164b2", "{p}87cfed9f395c"}
@@ -45,7 +79,6 @@ func TestChainMergesInTheOrderOfTheRule(t *testing.T) {
 		}
 	}
 
-	// Release 0.3.0 receives the keys in that order too, but does not store the rule.
 	c, err := NewChain(readers([][]byte{taggedFile(t, "", 1, 1, keys), taggedFile(t, "", 2, 2, keys[:3])})...)
 	if err == nil {
 		_, err = c.Tenant("t")

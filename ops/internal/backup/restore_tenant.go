@@ -25,7 +25,7 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 			return err
 		}
 	}
-	settings, err := chain.Tenant(id)
+	settings, err := r.openTenant(chain, id)
 	if err != nil {
 		return fatalError{err}
 	}

@@ -1,0 +1,66 @@
+package backup
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/pairdb/coordinator/ring"
+)
+
+// keyOrder finds the partition rules by which a tenant's keys in one file are sorted. Release 0.3.0 backs up a tenant
+// with partitions in the order of the tenant's rule, but does not store that rule.
+type keyOrder struct {
+	tenant string
+	last   map[ring.PartitionRule]ring.Token // last has the latest key's token, for each rule that fits so far.
+}
+
+func newKeyOrder(tenant string) *keyOrder {
+	return &keyOrder{tenant, map[ring.PartitionRule]ring.Token{ring.ByKey: 0, ring.ByTag: 0, ring.ByTenant: 0}}
+}
+
+// add takes the file's next keys.
+func (o *keyOrder) add(versions []*Version) {
+	for rule := range o.last {
+		for _, v := range versions {
+			token := ring.Partitioner{Tenant: o.tenant, Rule: rule}.Token(v.Key)
+			if token < o.last[rule] {
+				delete(o.last, rule)
+				break
+			}
+			o.last[rule] = token
+		}
+	}
+}
+
+// commonRule returns the first rule that sorts a tenant in all of the files, or else ring.ByKey.
+// Any such rule merges the files correctly, even if the tenant had another one.
+func commonRule(files []*backupFile, tenant string) ring.PartitionRule {
+	for _, rule := range slices.Sorted(maps.Keys(files[0].orders[tenant].last)) {
+		contradicts := func(b *backupFile) bool {
+			_, fits := b.orders[tenant].last[rule]
+			return !fits
+		}
+		if !slices.ContainsFunc(files, contradicts) {
+			return rule
+		}
+	}
+	return ring.ByKey
+}
+
+// openTenant is like Chain.Tenant, but can also merge files that lack the tenant's rule.
+func (r *restoreJob) openTenant(chain *Chain, id string) (*Tenant, error) {
+	settings, err := chain.Tenant(id)
+	if err != nil || settings.PartitionBy != "" {
+		return settings, err
+	}
+
+	rule := commonRule(r.files[len(r.files)-len(chain.open):], id)
+	for _, f := range chain.open {
+		f.rule = rule
+	}
+	if rule != ring.ByKey {
+		r.reporter.Printf("warning: tenant %q had partitions, probably by %v, but release 0.3.0 has not stored "+
+			"the rule; to keep them, restore into a tenant that you have created with -partition-by", id, rule)
+	}
+	return settings, nil
+}
