@@ -42,6 +42,8 @@ func mebibytes(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
 
 func wayToRoom(m *coord.Migration) string {
 	switch {
+	case m.Force:
+		return "the copy will pause until you add a node, enlarge these disks or free some space"
 	case topology.Rebuilds(m):
 		return "the copy will pause until you enlarge these disks or free some space"
 	case m.Kind == coord.MigrationAdd:

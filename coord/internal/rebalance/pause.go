@@ -30,6 +30,7 @@ func (e *roomError) Error() string { return e.reason }
 type roomGuard struct {
 	v           *cluster.View
 	receivers   []*cluster.Peer
+	spared      []*cluster.Peer // spared are the nodes without room for which the copy no longer waits.
 	readings    map[*cluster.Peer]reading
 	silentUntil map[*cluster.Peer]time.Time
 }
@@ -49,9 +50,19 @@ func newRoomGuard(v *cluster.View) *roomGuard {
 func (g *roomGuard) expect(p *cluster.Peer) {
 	// A damaged or outdated disk only gets back what it has just dropped.
 	refill := g.v.Migration.Partial || g.v.Migration.Older != 0
-	if !refill && !slices.Contains(g.receivers, p) {
+	if !refill && !slices.Contains(g.receivers, p) && !slices.Contains(g.spared, p) {
 		g.receivers = append(g.receivers, p)
 	}
+}
+
+// leavesOut reports whether only spared nodes lack a key, and both of its majorities can do without them.
+func (g *roomGuard) leavesOut(k *cluster.FoundKey, at *cluster.Placement) bool {
+	if len(g.spared) == 0 || !at.IsMajority(k.Holders) || !at.IsNextMajority(k.Holders) {
+		return false
+	}
+	return !slices.ContainsFunc(at.Pending[:at.PendingCount], func(p *cluster.Peer) bool {
+		return !slices.Contains(k.Holders, p) && !slices.Contains(g.spared, p)
+	})
 }
 
 // admit returns how many values of unknown size may be copied at once, or a *roomError.
@@ -129,7 +140,7 @@ func (cp *streaming) pageWithRoom(ctx context.Context, s *rangeMove, after *coor
 	}
 }
 
-// pause tells all coordinators that the copy waits for a node, until that node has room.
+// pause tells all coordinators that the copy waits for a node, until that node has room or is spared.
 func (cp *streaming) pause(ctx context.Context, p *cluster.Peer) error {
 	r := cp.r
 	r.paused.Store(&pausedCopy{cp.m.ID, p.Node.ID})
@@ -145,8 +156,25 @@ func (cp *streaming) pause(ctx context.Context, p *cluster.Peer) error {
 		if cp.guard.ask(ctx, p) >= 0 {
 			return r.recordPause(ctx, cp.m.ID, "")
 		}
+		// A forced removal cannot be cancelled, so it must not hold up the addition that brings the room.
+		// It needs only quorums, and repair supplies the rest, as for a receiver that is down.
+		if cp.m.Force && additionWaits(ctx, r.cluster.View()) {
+			cp.guard.spared = append(cp.guard.spared, p)
+			return r.recordPause(ctx, cp.m.ID, "")
+		}
 	}
 	return ctx.Err()
+}
+
+// additionWaits reports whether a running node waits to be added, and is not known to lack room itself.
+func additionWaits(ctx context.Context, v *cluster.View) bool {
+	return slices.ContainsFunc(topology.Pending(&v.Topology), func(m *coord.Migration) bool {
+		p := v.Peers[m.Node]
+		if m.Kind != coord.MigrationAdd || m.PausedFor != "" || p == nil {
+			return false
+		}
+		return checkTargets(ctx, []*cluster.Peer{p}) == nil
+	})
 }
 
 // pausedCopy is a pause of this coordinator's copy. Before cluster version 4, the topology does not record it.
@@ -163,6 +191,19 @@ func (r *Rebalancer) recordPause(ctx context.Context, id, node string) error {
 		next.Migration(id).PausedFor = node
 		return next, nil
 	})
+}
+
+// Postponed returns the pending migrations that did not fit on the disks when they were to begin, without I/O.
+// Before cluster version 4, the topology does not record that.
+func (r *Rebalancer) Postponed() (all []coord.MigrationState) {
+	for _, m := range topology.Pending(&r.cluster.View().Topology) {
+		if m.PausedFor != "" {
+			s := coord.MigrationState{Migration: *m}
+			s.Waiting = lackOfRoom(m, m.PausedFor)
+			all = append(all, s)
+		}
+	}
+	return all
 }
 
 // explainWait fills in what an unfinished migration waits for.

@@ -85,7 +85,7 @@ func (f *forecast) plan() coord.Plan {
 		plan.Warnings = append(plan.Warnings, "this plan assumes that the pending migrations complete first")
 	}
 	if short := f.shortage(); short != nil && topology.Rebuilds(f.m) {
-		plan.Warnings = append(plan.Warnings, short.reason, "add a node first, because none can join during the pause")
+		plan.Warnings = append(plan.Warnings, short.reason)
 	} else if short != nil {
 		plan.Refusal = short.reason
 	}

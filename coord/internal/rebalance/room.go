@@ -87,7 +87,7 @@ func lackOfRoom(m *coord.Migration, node string) string {
 	case m.Kind == coord.MigrationReplace:
 		return text + "; or start " + node + " on a larger, empty disk"
 	case topology.Rebuilds(m):
-		return text
+		return text + "; or add a storage node"
 	}
 	return text + "; or run: coordinator migration cancel " + m.ID
 }

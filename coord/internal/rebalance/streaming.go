@@ -147,6 +147,10 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		}
 		var where cluster.Placement
 		cp.v.Place(&where, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
+		if cp.guard.leavesOut(k, &where) {
+			unused += int64(len(k.Value))
+			continue
+		}
 		pending := where.Pending[:where.PendingCount]
 		key := kv.Key{Tenant: tenant, Name: k.Key, Token: &k.Token}
 		cp.noteOwed(owed, k, &where)

@@ -86,6 +86,7 @@ func (e *engine) Status(context.Context) coord.Status {
 func (e *engine) ReplicationFactors() []int { return nil }
 
 func (e *engine) Outages([]coord.NodeState) []coord.Outage { return nil }
+func (e *engine) Postponed() []coord.MigrationState        { return nil }
 func (e *engine) Counters() coord.Counters                 { return coord.Counters{HintsReplayed: 3, HintsGivenUp: 4} }
 func (e *engine) Explain(_ context.Context, tenant, key string, _ coord.Level) (coord.Explanation, error) {
 	if tenant != "shop" || key != "cart" {

@@ -74,6 +74,11 @@ func (j *judgement) judgeNodes() {
 			filling = append(filling, fmt.Sprintf("%s (%.0f %%)", n.ID, 100*n.DiskUsedFraction))
 		}
 	}
+	for _, m := range j.Postponed {
+		what := fmt.Sprintf("A migration cannot begin for lack of disk space on %s: %s.",
+			m.PausedFor, Describe(&m.Migration))
+		j.add(Degraded, what, "Repair and other migrations go on.", UnblockMigration, m.Waiting)
+	}
 	if m := j.Status.Migration; m != nil {
 		what := fmt.Sprintf("Data is moving: %s.", Describe(&m.Migration))
 		switch {

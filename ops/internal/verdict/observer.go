@@ -17,6 +17,7 @@ type Engine interface {
 	Status(context.Context) coord.Status
 	Outages([]coord.NodeState) []coord.Outage
 	ReplicationFactors() []int
+	Postponed() []coord.MigrationState
 }
 
 // Observer collects this process's inputs for a diagnosis of the cluster's health, and is safe for concurrent use.
@@ -65,6 +66,7 @@ func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 			f.Status.Nodes = nodes
 		}
 		f.Outages = engine.Outages(f.Status.Nodes)
+		f.Postponed = engine.Postponed()
 		f.ZoneRisks = o.zoneRisks.find(f.Status.Nodes, f.Factors)
 		f.Outsiders = o.Outsiders.list(f.Status.Nodes)
 	}

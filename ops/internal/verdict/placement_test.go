@@ -65,6 +65,16 @@ func TestOutagesOfListingsAndPartitions(t *testing.T) {
 func TestNodeThatWaitsToJoinIsNamed(t *testing.T) {
 	f := cluster(4, func(f *Facts) { f.Status.Nodes[3].Status = coord.NodeInactive })
 	expectVerdict(t, f, Degraded, "storage-4 runs, but is not a member yet")
+
+	stop(4)(&f)
+	expectVerdict(t, f, Degraded, "storage-4 is to join", "All keys can be read and written.")
+}
+
+func TestMigrationWithoutRoomIsNamed(t *testing.T) {
+	m := coord.Migration{Kind: coord.MigrationRemove, Node: "storage-4", PausedFor: "storage-1"}
+	f := cluster(4, func(f *Facts) { f.Postponed = []coord.MigrationState{{Migration: m}} })
+	f.Postponed[0].Waiting = "enlarge its disk"
+	expectVerdict(t, f, Degraded, "disk space on storage-1: storage-4 leaves", "enlarge its disk")
 }
 
 // machine responds as any node of a cluster, and counts the calls.

@@ -64,6 +64,7 @@ type Facts struct {
 	FullQuotas   FullQuotas
 	ZoneRisks    []ZoneRisk
 	Outsiders    []Outsider
+	Postponed    []coord.MigrationState // Postponed are the pending migrations that wait for disk space.
 }
 
 // Store returns the display name of a store that the process depends on, such as "Redis (idempotency store)".

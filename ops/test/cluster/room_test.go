@@ -174,6 +174,7 @@ func TestRegisteredNodeWaitsForRoom(t *testing.T) {
 
 		m := c.Topology().Migrations[0]
 		expect(c, "the addition", m.Status, coord.MigrationPending)
+		expect(c, "postponed migrations", len(c.Engine().Postponed()), 1)
 		leaveRoom(c, ampleRoom, joining)
 		c.Await(m)
 	}}.run(t)
@@ -194,6 +195,22 @@ func TestForcedRemovalWarnsAndPausesUntilThereIsRoom(t *testing.T) {
 		leaveRoom(c, ampleRoom, n)
 		c.Await(m)
 		expect(c, "keys", len(n.Contents()), 80)
+	}}.run(t)
+}
+
+func TestPausedForcedRemovalMakesWayForAnAddition(t *testing.T) {
+	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
+		fillBulky(c, cluster.Tenant, "k", 80)
+		n := emptiest(c.Nodes()[:3])
+		leaveRoom(c, bulkyValue, n)
+		c.Node("n4").Crash()
+		removal := c.Remove(c.Node("n4"), coord.Removal{Force: true})
+		awaitPause(c, n.ID)
+
+		addition := c.Add(c.NewNode())
+		c.Await(removal)
+		expect(c, "the node without room is spared", len(n.Contents()) < 80, true)
+		c.Await(addition)
 	}}.run(t)
 }
 
