@@ -149,6 +149,9 @@ func (j *judgement) judgeDown(how Severity, means string) {
 func (f *Facts) reach() (Severity, string) {
 	if !slices.ContainsFunc(f.Outages, func(o coord.Outage) bool { return o.Writes > 0 }) {
 		if slices.ContainsFunc(f.Status.Nodes, func(n coord.NodeState) bool {
+			if m := f.Status.Migration; n.Status == coord.NodeInactive && (m == nil || m.Node != n.ID) {
+				return false // The node is no replica before its migration begins.
+			}
 			return n.Unavailable != nil || n.DamagedShare > 0 || n.RejectsWrites() != nil
 		}) {
 			return Degraded, "All keys can be read and written, except at level all."
