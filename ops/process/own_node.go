@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/rpc/storage"
 )
 
 // newOwnNode returns the storage node that the flag -storage-node adds to a coordinator's process, not yet open, or
@@ -33,7 +34,7 @@ func newOwnNode(p *process, cfg *config.Config) *storageNode {
 		Join: config.Join{Zone: own.Zone},
 	}
 	s.opts.Memory, s.storeBytes = budgetBothRoles(p.log, own.Memory, cfg.Gate.MaxHeldBytes)
-	s.connections = min(maxCoordinators, p.descriptors.Clients/4)
+	s.connections = min(storage.DefaultMaxConnections, p.descriptors.Clients/4)
 	p.descriptors.Clients -= s.connections
 	return s
 }

@@ -25,12 +25,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
-const (
-	// storageShutdownTimeout limits how long the shutdown of a storage node waits for operations in flight.
-	storageShutdownTimeout = 10 * time.Second
-	// maxCoordinators limits the connections of coordinators to a storage node.
-	maxCoordinators = 256
-)
+// storageShutdownTimeout limits how long the shutdown of a storage node waits for operations in flight.
+const storageShutdownTimeout = 10 * time.Second
 
 // storageNode is a storage node, in a process of its own or in a coordinator's.
 type storageNode struct {
@@ -53,7 +49,7 @@ func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Write
 	}
 	p := newProcess(log)
 	s := &storageNode{
-		process: p, health: p.health, opts: opts, connections: p.maxConnections(maxCoordinators, 1),
+		process: p, health: p.health, opts: opts, connections: p.maxConnections(storage.DefaultMaxConnections, 1),
 		joins: opts.Join.Coordinator != "",
 	}
 	s.opts.Memory, s.storeBytes = budgetMemory(log, opts.Memory)

@@ -574,6 +574,22 @@ func TestConnectionsAreLimited(t *testing.T) {
 	}
 }
 
+func TestNodeHasConnectionsForAHundredCoordinators(t *testing.T) {
+	server := must.Value(NewServer(ServerOptions{Replica: newMemoryReplica()}))(t)
+	lis := listen(t)
+	go server.Serve(lis)
+	t.Cleanup(func() { server.Stop(context.Background()) })
+
+	const connections = 4 * 100
+	for range connections {
+		client := storagepb.NewStorageServiceClient(dial(t, lis.Addr().String()))
+		must.Value(client.Describe(t.Context(), &storagepb.DescribeRequest{}))(t)
+	}
+	if open := server.Connections(); open != connections {
+		t.Errorf("got %d open connections, want %d", open, connections)
+	}
+}
+
 // tally counts finished calls.
 type tally struct {
 	sync.WaitGroup

@@ -35,6 +35,9 @@ import (
 // scanPageBytes bounds the response to a scan. A larger page ends early, but always keeps at least one item.
 const scanPageBytes = 4 << 20
 
+// DefaultMaxConnections suffices for 256 coordinators. Each keeps up to three connections, and probes with a fourth.
+const DefaultMaxConnections = 1024
+
 // ServerOptions configure a Server.
 type ServerOptions struct {
 	// Replica is served to coordinators, and is required. The caller closes Replica after Stop. A Replica that is a
@@ -51,7 +54,7 @@ type ServerOptions struct {
 	// Panicked receives each panic that has failed a call or a stream, and may be nil.
 	Panicked func(error)
 
-	// MaxConnections bounds the open connections (default 256). Further connections are closed on arrival.
+	// MaxConnections bounds the open connections (default 1024). Further connections are closed on arrival.
 	MaxConnections int
 	// MaxOperations (default 8192) and MaxBytes (default 32 MiB) bound what one stream may have in flight: operations,
 	// and bytes of values that were received or wait to be sent. At either limit, the server stops reading the stream.
@@ -68,7 +71,7 @@ type Tracing interface {
 }
 
 func (o ServerOptions) withDefaults() (ServerOptions, error) {
-	o.MaxConnections = cmp.Or(o.MaxConnections, 256)
+	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxOperations = cmp.Or(o.MaxOperations, 8192)
 	o.MaxBytes = cmp.Or(o.MaxBytes, 32<<20)
 	var faults []error
