@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -21,6 +22,10 @@ var errNoBaseline = errors.New("the changes since the last comparison are unknow
 
 // maxLag is the number of changed records at which the baseline stops waiting for a node that lacks them.
 const maxLag = 100
+
+// baselineIntervals is after how many times Options.Interval everything is compared again. The store's log misses
+// what is changed while its triggers are off, for example by the restore of a single table.
+const baselineIntervals = 120
 
 // compareChanges is like compare for everything, but reads only the changed records if it can.
 func (c *Catalog) compareChanges(ctx context.Context, p timeouts) (*round, error) {
@@ -142,6 +147,15 @@ func (m *memory) advanceBaseline(r *round) {
 		} else {
 			m.superseded[id] = record
 		}
+	}
+}
+
+// expireBaseline drops the baseline if everything was last compared more than maxAge ago.
+func (m *memory) expireBaseline(maxAge time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(m.comparedAll) > maxAge {
+		m.dropBaseline()
 	}
 }
 

@@ -120,6 +120,7 @@ func (c *Catalog) Run(ctx context.Context) {
 func (c *Catalog) compareAll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
+	c.memory.expireBaseline(baselineIntervals * c.options.Interval)
 	r, err := c.compareChanges(ctx, thorough)
 	if err != nil {
 		return err
@@ -187,10 +188,11 @@ type memory struct {
 	diverged   error
 	unrecorded []string
 
-	index     index
-	fetched   map[string]uint64 // fetched has the last checksum of each node whose records were brought into seen.
-	confirmed confirmation
-	baseline  *baseline // baseline is nil until everything was compared, and before cluster version 4.
+	index       index
+	fetched     map[string]uint64 // fetched has each node's last checksum whose records were brought into seen.
+	confirmed   confirmation
+	comparedAll time.Time // comparedAll is when complete was last set.
+	baseline    *baseline // baseline is nil until everything was compared, and before cluster version 4.
 	// superseded has the baseline's record, or the zero record, of each id for which seen has another.
 	superseded map[string]coord.TenantRecord
 }
@@ -240,6 +242,7 @@ func (m *memory) note(r *round) {
 	m.confirmed = confirmation{stamp.Epoch, time.Now()}
 	if r.scope.all {
 		m.complete = true
+		m.comparedAll = time.Now()
 		m.resetBaseline(&r.stored)
 	} else {
 		m.advanceBaseline(r)

@@ -63,7 +63,7 @@ func (o *offer) correct(ctx context.Context, r *round, record coord.TenantRecord
 }
 
 // checkRule fails if the exchange is about one tenant, and no rule of that tenant has a majority.
-// Exchanges about all tenants go on, so that other tenants work, and the missing nodes can be replaced.
+// Exchanges about all tenants go on, so that the requests of other tenants work.
 func (r *round) checkRule() error {
 	if len(r.overruling) > 0 || !slices.Contains(r.contested, r.scope.tenant) {
 		return nil

@@ -215,6 +215,21 @@ func TestComparisonOfChangesMissesNothing(t *testing.T) {
 	}}.run(t)
 }
 
+// One table is restored while the triggers are off. Backups would omit the tenant, because they list the store.
+func TestLossThatTheLogMissesIsRepaired(t *testing.T) {
+	scenario{cluster.Config{Coordinators: 1, Options: comparesOften}, func(c *cluster.Cluster) {
+		before := c.DumpMetadata()
+		c.Must(createWithRule(c, "shop", ring.ByKey))
+		awaitComparisons()
+		log := c.DumpMetadata()["tenant_changes"]
+		c.RevertMetadata(cluster.Dump{"tenants": before["tenants"], "tenant_changes": log})
+
+		time.Sleep(125 * comparisonInterval)
+		_, err := c.Metadata.Tenant(c.Context(), "shop")
+		c.Must(err)
+	}}.run(t)
+}
+
 // All keys lie on three of seven nodes.
 func TestSizeOfAPartitionWithSilentNodes(t *testing.T) {
 	for _, rule := range []ring.PartitionRule{ring.ByTag, ring.ByTenant} {
