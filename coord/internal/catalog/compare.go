@@ -78,7 +78,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 				return nil, err
 			}
 			epoch, disputed := k.absorb(last)
-			if s.since != nil && (disputed || len(last.contested) > 0 || slices.ContainsFunc(last.replies, lacksBaseline)) {
+			needsAll := disputed || len(last.contested) > 0 || slices.ContainsFunc(last.replies, lacksBaseline)
+			if s.since != nil && needsAll {
 				return nil, errNoBaseline
 			}
 			if disputed {
