@@ -71,7 +71,7 @@ type followedRing struct {
 	epoch  uint64
 	disks  map[uint64]diskRole // disks tells whether each node stays, joins or leaves, by diskKey of the node's disk.
 	quorum int                 // quorum is the least number of replicas that store a committed version.
-	// outdated is the newest epoch since which two migrations have moved keys, or 0.
+	// outdated is the newest epoch since which two migrations have ended, or 0.
 	outdated uint64
 }
 
@@ -87,6 +87,9 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		return false // The keys may have moved away and back, and have changed on nodes that the watch never knew.
 	}
 	f.alone = r.quorum == 1
+	// A change of zones can replace most replicas of a partition. No log that remains need then have a version from
+	// before the watch has reached the joining nodes, so the watch is never done with the leaving ones.
+	dispensable := !r.bypassesStayers()
 	for id, l := range f.logs {
 		role, known := r.disks[id]
 		if l.joining && role != diskJoins && f.alone {
@@ -96,7 +99,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		if !known && !l.done {
 			return false // A node has left the ring before the watch read its change log to the end.
 		}
-		l.leaving = role == diskLeaves
+		l.leaving = role == diskLeaves && dispensable
 		l.done = l.done && l.leaving
 		if !known {
 			delete(f.logs, id)
@@ -112,8 +115,9 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		case responded && !begins && role != diskJoins:
 			return false // The new node's earlier changes may be in no other change log that is still to be read.
 		case responded:
-			f.logs[id] = &followedLog{at: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
-			f.logs[id].done = role == diskLeaves && end.Epoch >= r.epoch
+			l := &followedLog{at: end.Next, leaving: role == diskLeaves && dispensable, joining: role == diskJoins}
+			l.done = l.leaving && end.Epoch >= r.epoch
+			f.logs[id] = l
 		case role != diskJoins:
 			absent++
 		}

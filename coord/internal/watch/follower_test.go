@@ -2,6 +2,7 @@ package watch
 
 import (
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -32,6 +33,43 @@ func TestFollowerOfAJoiningNode(t *testing.T) {
 			if continues := f.follow(ring(3, diskStays), end); continues != (quorum > 1) {
 				t.Errorf("quorum %d: %s continues: %t", quorum, name, continues)
 			}
+		}
+	}
+}
+
+// A version may be on the two leaving nodes after the watch's positions, and on the two joining ones before them.
+func TestFollowerOfAPartitionWhoseMajorityMoves(t *testing.T) {
+	ends := map[uint64]coord.ChangesPage{1: {Next: 5}, 2: {Next: 5}, 3: {Next: 5}, 4: {Next: 5}, 5: {Next: 5}}
+	var f follower
+	follow := func(epoch uint64, disks map[uint64]diskRole) bool {
+		return f.follow(&followedRing{epoch: epoch, disks: disks, quorum: 2}, ends)
+	}
+	follow(1, map[uint64]diskRole{1: diskStays, 2: diskStays, 3: diskStays})
+	if !follow(2, map[uint64]diskRole{1: diskLeaves, 2: diskLeaves, 3: diskStays, 4: diskJoins, 5: diskJoins}) {
+		t.Fatal("the watch begins again before the partition has moved")
+	}
+
+	for id := range f.logs {
+		f.read(id, &coord.ChangesPage{Next: 5, Epoch: 2}, nil, time.Now())
+	}
+	if follow(3, map[uint64]diskRole{3: diskStays, 4: diskStays, 5: diskStays}) {
+		t.Error("the watch continues")
+	}
+}
+
+// Between a cancelled removal and a second one, the node has logged versions that no other log has.
+func TestFollowerFromACancelledRemoval(t *testing.T) {
+	history := coord.Topology{Migrations: []coord.Migration{
+		{Kind: coord.MigrationRemove, Status: coord.MigrationCancelled, Joint: 2},
+		{Kind: coord.MigrationRemove, Status: coord.MigrationCompleted, Joint: 4},
+	}}
+	now := followedRing{
+		epoch: 5, disks: map[uint64]diskRole{1: diskStays}, quorum: 1, outdated: outdatedEpoch(&history, "shop", false),
+	}
+	for epoch, want := range map[uint64]bool{2: false, 4: true} {
+		f := follower{epoch: epoch, logs: map[uint64]*followedLog{1: {at: 5}, 2: {at: 5, done: true}}}
+		if continues := f.follow(&now, nil); continues != want {
+			t.Errorf("a watch from epoch %d continues: %t", epoch, continues)
 		}
 	}
 }

@@ -53,8 +53,9 @@ func logsOf(v *cluster.View, t *coord.Tenant, prefix string) (followedRing, map[
 	return r, peers
 }
 
-// outdatedEpoch returns the epoch at which the second newest migration began, among the completed ones that can
-// change which logs a watch reads. The result is 0 if there are fewer.
+// outdatedEpoch returns the epoch at which the second newest migration began, among the ended ones that can
+// change which logs a watch reads. The result is 0 if there are fewer. A cancelled migration counts, because a token
+// from its time may say that the watch is done with the log of a node which then stayed.
 func outdatedEpoch(t *coord.Topology, keyspace string, partitioned bool) uint64 {
 	var newest, second uint64
 	for i := range t.Migrations {
@@ -63,7 +64,7 @@ func outdatedEpoch(t *coord.Topology, keyspace string, partitioned bool) uint64 
 		if partitioned && (m.Kind == coord.MigrationZones || m.Keyspace == keyspace) {
 			moves = true
 		}
-		if moves && m.Status == coord.MigrationCompleted {
+		if moves && m.Status != coord.MigrationInProgress {
 			second = max(second, min(newest, m.Joint))
 			newest = max(newest, m.Joint)
 		}
@@ -79,4 +80,13 @@ func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
 		delete(absent, diskKey(p.Node.UUID))
 	}
 	return len(absent) < r.quorum
+}
+
+// bypassesStayers reports whether a version can be committed without any node that stays.
+func (r *followedRing) bypassesStayers() bool {
+	count := map[diskRole]int{}
+	for _, role := range r.disks {
+		count[role]++
+	}
+	return min(count[diskJoins], count[diskLeaves]) >= r.quorum
 }
