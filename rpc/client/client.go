@@ -263,10 +263,13 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(call.due) {
 		call.due = deadline
 	}
-	_, transaction := call.unary.(*commitCall)
+	commit, transaction := call.unary.(*commitCall)
 	if call.mutates() && (call.unary == nil || transaction) && c.opts.addsKey(ctx, call.idempotencyKey) {
 		call.idempotencyKey = newIdempotencyKey()
 		call.stampMs = c.clock.stamp(call)
+		if transaction && call.stampMs == 0 {
+			call.idempotencyKey += receiptTag(commit.request)
+		}
 	}
 	var caches []*Cache
 	if call.mutates() && call.unary == nil {

@@ -4,8 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"slices"
+	"strings"
 	"sync"
 	"time"
+
+	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 const (
@@ -21,6 +26,8 @@ const (
 	latePause = 10 * time.Minute
 	// refreshInterval is how often a client asks for the time if the responses to its writes cannot carry it.
 	refreshInterval = 10 * time.Second
+	// maxReceiptTag limits the hash tag in an automatic idempotency key.
+	maxReceiptTag = 200
 )
 
 type withoutIdempotency struct{}
@@ -40,6 +47,21 @@ func newIdempotencyKey() string {
 	var id [16]byte
 	rand.Read(id[:])
 	return hex.EncodeToString(id[:])
+}
+
+// receiptTag returns the first hash tag of a step that fits into an idempotency key, with its braces, or "".
+// A receipt without a stamp is placed by that key alone. With the tag, it needs no nodes beyond those of the step.
+func receiptTag(req *coordinatorpb.TransactRequest) string {
+	unprintable := func(r rune) bool { return r < ' ' || r > '~' }
+	for _, step := range slices.Concat(req.Then, req.Otherwise) {
+		for _, name := range []string{step.Key, step.Range.GetPrefix(), step.Range.GetStart()} {
+			tag, ok := ring.HashTag(name)
+			if ok && len(tag) <= maxReceiptTag && !strings.ContainsFunc(tag, unprintable) {
+				return "{" + tag + "}"
+			}
+		}
+	}
+	return ""
 }
 
 // advice is what a response says beside the result of its call.

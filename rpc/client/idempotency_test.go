@@ -1,10 +1,12 @@
 package client
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 func TestStamps(t *testing.T) {
@@ -40,5 +42,19 @@ func TestStamps(t *testing.T) {
 				t.Errorf("after %s, the stamp is %d, want %d", name, got, c.want)
 			}
 		})
+	}
+}
+
+func TestReceiptTag(t *testing.T) {
+	long := "{" + strings.Repeat("x", maxReceiptTag+1) + "}"
+	for name, want := range map[string]string{"a/{7}/{8}": "{7}", "a": "", "{}{7}": "", "{\n}": "", long: ""} {
+		for _, step := range []*coordinatorpb.Step{
+			{Key: name}, {Range: &coordinatorpb.KeyRange{Prefix: name}}, {Range: &coordinatorpb.KeyRange{Start: name}},
+		} {
+			req := &coordinatorpb.TransactRequest{Then: []*coordinatorpb.Step{{Key: "plain"}, step}}
+			if got := receiptTag(req); got != want {
+				t.Errorf("the tag for %v is %q, want %q", step, got, want)
+			}
+		}
 	}
 }

@@ -51,6 +51,15 @@ def test_stamps(pairdb_cluster: Cluster, connect: Connect, relay: Relay) -> None
     assert not relay.take(STAMP)
 
 
+def test_automatic_key_without_a_stamp_has_a_tag(connect: Connect, relay: Relay) -> None:
+    db = connect(relay.address)
+    db.increment("n/{7}/{8}")
+    db.commit(then=[pairdb.DeleteRange(pairdb.Range(prefix="n/{9}/"))])
+    db.increment("n/{}{7}")
+    db.increment("n/{7}", idempotency_key="abc")
+    assert relay.take(rb'"idempotency_key": ?"[0-9a-f]+([^"]*)"') == [b"{7}", b"{9}", b"", b""]
+
+
 def test_late_stamp(connect: Connect, relay: Relay) -> None:
     offer_time(relay, error=-1000)
     for write in WRITES:

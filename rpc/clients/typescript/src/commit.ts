@@ -96,7 +96,7 @@ export async function commit(transport: Transport, program: Program, options: Wr
   const then = Array.from(program.then ?? [], (step) => encodeStep(values, step));
   const otherwise = Array.from(program.otherwise ?? [], (step) => encodeStep(values, step));
   const write = [...then, ...otherwise].some((step) => !step.kind.startsWith("KIND_READ"));
-  const guard = write ? transport.guard(options) : undefined;
+  const guard = write ? transport.guard(options, undefined, receiptTag([...then, ...otherwise])) : undefined;
   const contends = [...new Set([...then, ...otherwise, ...compare].flatMap(({ key }) => key ?? []))];
 
   function read(response: Reply): Committed {
@@ -115,6 +115,15 @@ export async function commit(transport: Transport, program: Program, options: Wr
   return transport.send({ method: "POST", path: "transactions", guard, contends, body, call, write, read }, options);
 }
 
+/**
+ * Returns the first hash tag of a step that is short and printable ASCII, with its braces.
+ * A receipt without a stamp is placed by its idempotency key. With the tag, it needs only the nodes of the step.
+ */
+function receiptTag(steps: EncodedStep[]): string | undefined {
+  const names = steps.flatMap(({ key, range }) => [key, range?.prefix, range?.start]);
+  return names.map((name) => /^[^{]*(\{[ -|~]{1,200}\})/.exec(name ?? "")?.[1]).find(Boolean);
+}
+
 function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepResult {
   const entries = (body.entries ?? []).map(({ key, value_omitted = false, ...rest }) => {
     const entry = Object.assign(values.entry(key, rest), { omitted: namesOnly || value_omitted });
@@ -127,7 +136,7 @@ function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepR
   return { entry: undefined, omitted: false, entries, version, deleted, lastKey };
 }
 
-type Encoded = { key?: string; [field: string]: unknown };
+type Encoded = { key?: string; range?: KeyRange; [field: string]: unknown };
 
 function encodeRange(given: KeyRange): KeyRange {
   const range = checked("range of a commit", given);

@@ -76,12 +76,12 @@ export class Transport {
     return options.timeout ?? this.#options.timeout ?? 10_000;
   }
 
-  /** Returns the guard for all attempts of a new write. */
-  guard(options: WriteOptions, consistency?: Consistency): Guard {
+  /** Returns the guard for all attempts of a new write. An automatic key without a stamp ends with `tag`. */
+  guard(options: WriteOptions, consistency?: Consistency, tag = ""): Guard {
     if (options.idempotencyKey) return { idempotency_key: options.idempotencyKey };
     if ((options.idempotent ?? this.#options.idempotent) === false) return {};
     const stamp_ms = consistency === "one" ? undefined : this.#connections.stamps.next(this.timeout(options));
-    return { idempotency_key: randomUUID(), stamp_ms };
+    return { idempotency_key: randomUUID() + (stamp_ms ? "" : tag), stamp_ms };
   }
 
   /** Tries a request until it succeeds, fails for good, or has no time left for another attempt. */

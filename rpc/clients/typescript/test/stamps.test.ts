@@ -72,3 +72,13 @@ test("without automatic keys, a write in doubt is not repeated", async () => {
   await cluster.loseResponses(1);
   assert.equal(await client.increment("n", { idempotent: true }), 3n);
 });
+
+test("the automatic key of a transaction without a stamp has the tag of a step", async () => {
+  const { client, seen } = proxied((pass) => pass());
+  await client.increment("n/{7}/{8}");
+  await client.commit({ then: [{ deleteRange: { prefix: "n/{9}/" } }] });
+  await client.increment("n/{}{7}");
+  await client.increment("n/{é}");
+  const tags = seen.map(({ headers }) => String(headers["Idempotency-Key"]).slice(36));
+  assert.deepEqual(tags, ["{7}", "{9}", "", ""]);
+});

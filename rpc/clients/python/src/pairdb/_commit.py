@@ -1,5 +1,6 @@
 """Declared transactions: comparisons and steps that the coordinator runs at one moment."""
 
+import re
 from collections.abc import Iterable
 from dataclasses import KW_ONLY, dataclass
 from typing import Any
@@ -234,10 +235,25 @@ async def commit(
     }
     writes = not all(isinstance(step, Get | GetRange) for step in then + otherwise)
     identity = session.identify(idempotency_key, idempotent if writes else False, None, due)
+    if identity and not idempotency_key and "stamp_ms" not in identity:
+        identity["idempotency_key"] = f"{identity['idempotency_key']}{_receipt_tag(then + otherwise)}"
     request = Request("POST", "transactions", body=to_json(parts | identity), writes=writes)
     request.contends = list(dict.fromkeys(part.key for part in compare + then + otherwise if hasattr(part, "key")))
     request.repeatable = bool(identity) or not writes
     return await session.call(request, due, parse)
+
+
+def _receipt_tag(steps: list[Step]) -> str:
+    """Return the first hash tag of a step that is short and printable ASCII, with its braces, or "".
+
+    A receipt without a stamp is placed by its idempotency key. With the tag, it needs only the nodes of the step.
+    """
+    for step in steps:
+        names = [step.range.prefix, step.range.start] if isinstance(step, GetRange | DeleteRange) else [step.key]
+        for name in names:
+            if found := re.match(r"[^{]*(\{[ -|~]{1,200}\})", name or ""):
+                return found[1]
+    return ""
 
 
 def _decode(codec: Codec, step: Step, result: Any) -> Entry | RangeResult | None:
