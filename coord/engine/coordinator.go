@@ -101,7 +101,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
 	steps := kv.New(state, hints, keys)
 	receipts := receipt.Lifetime{TTL: o.IdempotencyTTL}
-	records := receipt.NewStore(steps, receipts)
+	records := receipt.NewStore(steps, state.Tenants, receipts)
 	c.Records = records
 	c.horizon = horizon.New(state, o.checkStamps())
 	c.Idempotency = storename.New(state, o.stores(records, c.horizon))

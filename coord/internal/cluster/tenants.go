@@ -122,6 +122,9 @@ func (t *Tenants) Ready(ctx context.Context, id string) (*View, *coord.Tenant, b
 	return v, tenant, ok && v.Serves(tenant) && guard.Of(ctx).Check(tenant) == nil
 }
 
+// Peek returns a tenant if it is cached and fresh.
+func (t *Tenants) Peek(id string) (*coord.Tenant, bool) { return t.ifFresh(id) }
+
 // Resolve returns the tenant that Await returns.
 func (t *Tenants) Resolve(ctx context.Context, id string) (*coord.Tenant, error) {
 	if _, tenant, ok := t.Ready(ctx, id); ok {

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/idempotency"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // Keys runs operations on keys. The operations are steps of a request that was already admitted, so they must not wait
@@ -22,10 +23,17 @@ type Keys interface {
 	Prepare(coord.UpdateRequest)
 }
 
+// Tenants looks tenants up. Peek never waits.
+type Tenants interface {
+	Resolve(ctx context.Context, id string) (*coord.Tenant, error)
+	Peek(id string) (*coord.Tenant, bool)
+}
+
 // Store implements coord.Idempotency on the storage nodes, for any number of coordinators. Every step needs a quorum
 // of the record's replicas, whatever the consistency level of the request. An error also wraps the cause.
 type Store struct {
 	keys     Keys
+	tenants  Tenants
 	lifetime Lifetime
 }
 
@@ -35,9 +43,11 @@ func inKeyspace(ctx context.Context, request *coord.IdempotentRequest) context.C
 }
 
 // NewStore returns a Store.
-func NewStore(keys Keys, lifetime Lifetime) *Store { return &Store{keys, lifetime} }
+func NewStore(keys Keys, tenants Tenants, lifetime Lifetime) *Store {
+	return &Store{keys, tenants, lifetime}
+}
 
-// Key returns the internal key of a request's record.
+// Key returns the internal key of a request's record, without a hash tag.
 // A request without a Key names the stamped receipt of a transaction.
 func Key(request *coord.IdempotentRequest) string {
 	hash := idempotency.Hash(request)
@@ -46,6 +56,29 @@ func Key(request *coord.IdempotentRequest) string {
 		return request.Stamp.Key(name)
 	}
 	return coord.ReceiptKey(coord.RequestMark + name)
+}
+
+// maxTagBytes keeps the name of a record with a hash tag short enough for coord.EndsByAge.
+const maxTagBytes = 200
+
+// keyIn returns Key with the tag of the request's key, if the rule has tags, so that the record needs no further nodes.
+func keyIn(rule ring.PartitionRule, request *coord.IdempotentRequest) string {
+	if tag, ok := ring.HashTag(request.Key); ok && rule == ring.ByTag && len(tag) <= maxTagBytes {
+		return Key(request) + "{" + tag + "}"
+	}
+	return Key(request)
+}
+
+// locate returns the key of a request's record. It looks the tenant up only if the partition rule matters.
+func (s *Store) locate(ctx context.Context, request *coord.IdempotentRequest) (string, error) {
+	if _, tagged := ring.HashTag(request.Key); !tagged {
+		return Key(request), nil
+	}
+	tenant, err := s.tenants.Resolve(inKeyspace(ctx, request), coord.TenantOfKeyspace(request.Tenant))
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
+	}
+	return keyIn(tenant.PartitionBy, request), nil
 }
 
 // Reserve implements coord.Idempotency with a quorum read, and keeps no reservation. The read must find every
@@ -67,8 +100,12 @@ func (s *Store) find(ctx context.Context, request *coord.IdempotentRequest) (coo
 	if request.Stamp != 0 { // A read has no ballot, and so could not tell a dropped record from none.
 		return s.change(ctx, request, keep)
 	}
+	key, err := s.locate(ctx, request)
+	if err != nil {
+		return coord.IdempotencyRecord{}, err
+	}
 	read, err := s.keys.Read(inKeyspace(ctx, request), coord.ReadRequest{
-		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(request), Level: coord.Quorum,
+		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: key, Level: coord.Quorum,
 	}, protocol.ReadOptions{})
 	switch found := read.State(err == nil); {
 	case errors.Is(err, coord.ErrKeyNotFound):
@@ -85,8 +122,12 @@ func (s *Store) find(ctx context.Context, request *coord.IdempotentRequest) (coo
 // Prepare starts the first phase of an attempt's AssignVersion, and returns at once. The assignment then finds what a
 // Reserve in place of Prepare would have found, and takes effect only if the record has not changed since.
 func (s *Store) Prepare(request coord.IdempotentRequest, attempt coord.AttemptID) {
+	tenant, ready := s.tenants.Peek(coord.TenantOfKeyspace(request.Tenant))
+	if !ready {
+		return // The assignment runs both phases.
+	}
 	s.keys.Prepare(coord.UpdateRequest{
-		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(&request), Fence: request.Stamp.End(),
+		Tenant: tenant.ID, Key: keyIn(tenant.PartitionBy, &request), Fence: request.Stamp.End(),
 		Invites: coord.Invitation(attempt),
 	})
 }
@@ -166,9 +207,14 @@ func (s *Store) changeIn(
 	ctx context.Context, round coord.Invitation, request *coord.IdempotentRequest,
 	step func(*coord.IdempotencyRecord) bool,
 ) (coord.IdempotencyRecord, error) {
+	key, err := s.locate(ctx, request)
+	if err != nil {
+		return coord.IdempotencyRecord{}, err
+	}
+
 	lifetime := s.lifetime.Of(request.Stamp)
 	result, err := s.keys.Update(inKeyspace(ctx, request), coord.UpdateRequest{
-		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(request), NeedsValue: true, Fence: request.Stamp.End(),
+		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: key, NeedsValue: true, Fence: request.Stamp.End(),
 		Joins: round,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			var record coord.IdempotencyRecord

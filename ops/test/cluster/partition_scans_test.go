@@ -208,6 +208,34 @@ func TestRangesSurviveTheLossOfTheirRecord(t *testing.T) {
 	}}.run(t)
 }
 
+func TestIdempotencyKeysNeedOnlyTheirPartition(t *testing.T) {
+	config := taggedCluster(12)
+	config.ClusterStore = true
+	scenario{config, func(c *cluster.Cluster) {
+		c.Fill("{7}/", 2, "v")
+		c.Until("the coordinator sends its time", func() bool { return c.Engine().StampTime() != 0 })
+		reachOnly(c, replicaIDs(c, "{7}")[:2], cluster.Rejected)
+
+		first := cluster.Folder("{7}/", 1)
+		first.Deletes = true
+		unstamped := cluster.OnRanges(nil, nil, first)
+		unstamped.IdempotencyKey = "random{7}"
+		now := c.Engine().StampTime()
+		for i, co := range c.Coordinators {
+			_, err := co.Engine().Transactions.Transact(c.Context(), unstamped)
+			c.Must(err)
+			for n, stamp := range []coord.Stamp{now, now, now, 0, 0, 0} {
+				written, err := co.Engine().KV.Write(c.Context(), coord.WriteRequest{
+					Tenant: cluster.Tenant, Key: "other/{7}", IdempotencyKey: fmt.Sprint(n), Stamp: stamp,
+				})
+				c.Must(err)
+				expect(c, "the write is a duplicate", written.Duplicate, i > 0)
+			}
+		}
+		scanInEveryWay(c, "{7}", 1)
+	}}.run(t)
+}
+
 func TestCostsOfListingALargePartition(t *testing.T) {
 	scenario{taggedCluster(12), func(c *cluster.Cluster) {
 		c.Fill("{7}/", 120, strings.Repeat("v", 300))
