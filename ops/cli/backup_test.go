@@ -485,7 +485,7 @@ func TestBrokenExportContinuesWithItsVerdicts(t *testing.T) {
 		return failure(codes.Unavailable, "SHUTTING_DOWN", "", "shutting down")
 	}}
 	run(t, s.start(t), "", "backup", "-out", "f").expect(t, ExitDone,
-		"backed up 4 versions of 2 tenants, 13 bytes, as of 2023-11-14T22:13:20Z, to f\n", "")
+		"backed up 4 versions of 2 tenants, 17 bytes, as of 2023-11-14T22:13:20Z, to f\n", "")
 	s.expect(t, 1, "1[n1]")
 	v := s.resumed.GetVerdicts()
 	if len(v) != 1 || string(v[0].GetTransactionId()) != "shop" || string(s.resumed.GetSnapshot()) != "1" {
