@@ -113,7 +113,7 @@ func TestExplain(t *testing.T) {
 	got, err := client.Explain(ctx, &pb.ExplainRequest{TenantId: "shop", Key: "cart", Consistency: "all"})
 	want := &pb.ExplainResponse{
 		TenantId: "shop", Key: "cart", Epoch: 7, Token: 1 << 63, ReplicationFactor: 3, Consistency: "all",
-		HedgeAfterUs: 2000,
+		HedgeAfterUs: 2000, PartitionBy: "key",
 		Replicas: []*pb.ExplainedReplica{
 			{
 				NodeId: "storage-2", Address: "[::1]:7000", Place: 2, Standing: "preferred", LatencyUs: 1000,
