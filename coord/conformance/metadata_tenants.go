@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 )
 
 func createTenant(t *testing.T, m *metadataTest) {
@@ -100,6 +101,9 @@ func deleteTenant(t *testing.T, m *metadataTest) {
 	}
 	wantTenant(t, m, other, a, b)
 	again := mustCreate(t, m, a, "shop", 2)
+	late := guard.With(m.ctx, guard.Keyspace("shop"))
+	wantErr(t, "a late deletion of the former tenant", b.DeleteTenant(late, "shop"), coord.ErrTenantNotFound)
+	wantTenant(t, m, again, a, b)
 	if again.ReplicationFactor != 2 || !again.UpdatedAt.Equal(again.CreatedAt) {
 		t.Errorf("created again: %+v, want a new tenant", again)
 	}

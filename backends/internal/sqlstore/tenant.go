@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -121,6 +122,10 @@ func (s *Store) DeleteTenant(ctx context.Context, id string) error {
 		t, err := oneTenant(tx, coord.ErrTenantNotFound, id,
 			"DELETE FROM tenants WHERE id = $1 RETURNING "+tenantColumns, id)
 		if err != nil {
+			return err
+		}
+		// A deletion that was delayed must not hit a new tenant with the same id. The error undoes the statement.
+		if err := guard.Of(ctx).Check(&t); err != nil {
 			return err
 		}
 		if err := tx.Exec("INSERT INTO deleted_keyspaces (keyspace) VALUES ($1)", t.Keyspace); err != nil {

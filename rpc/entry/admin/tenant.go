@@ -148,17 +148,30 @@ func (s *Service) ListHotKeys(ctx context.Context, req *pb.ListHotKeysRequest) (
 // DeleteTenant revokes the tokens that name a tenant, and deletes the tenant. In that order, no failure lets a token
 // outlive its tenant. The tenant's data is removed in the background. The warnings are for the operator.
 func (s *Service) DeleteTenant(ctx context.Context, req *pb.DeleteTenantRequest) (*pb.DeleteTenantResponse, error) {
+	return s.DeleteTenantIf(ctx, req.TenantId, "")
+}
+
+// DeleteTenantIf is like DeleteTenant, but fails with coord.ErrTenantNotFound if the tenant has another keyspace.
+// The empty keyspace stands for that of the tenant that has the id when the call begins.
+func (s *Service) DeleteTenantIf(ctx context.Context, id, keyspace string) (*pb.DeleteTenantResponse, error) {
 	e := s.Engine()
-	if _, err := e.tenant(ctx, req.TenantId); err != nil {
+	t, err := e.tenant(ctx, id)
+	if err != nil {
 		return nil, err
 	}
-	r, wait, err := e.Revocations.Revoke(ctx, coord.Revocation{Tenant: req.TenantId})
+	same := guard.Keyspace(cmp.Or(keyspace, t.Keyspace))
+	if err := same.Check(&t); err != nil {
+		return nil, err
+	}
+
+	r, wait, err := e.Revocations.Revoke(ctx, coord.Revocation{Tenant: id})
 	if err != nil {
 		return nil, err
 	}
 	cut := time.After(wait)
 	resp := &pb.DeleteTenantResponse{Success: true}
-	if err := e.Tenants.DeleteTenant(ctx, req.TenantId); err != nil || !s.gate.NeedsTokens() {
+	// The caller's guard is replaced, because the revocation may include the caller's own token.
+	if err := e.Tenants.DeleteTenant(guard.With(ctx, same), id); err != nil || !s.gate.NeedsTokens() {
 		return resp, err
 	}
 	resp.Warnings = standingGrants(s.gate.Tokens(), r)
