@@ -171,6 +171,7 @@ func (s *service) ScanKeys(
 func metadataOf(m coord.KeyMetadata) *coordinatorpb.KeyMetadata {
 	return &coordinatorpb.KeyMetadata{
 		Version: m.Change.String(), Size: int64(m.Size), ExpiresAtMs: entry.Milliseconds(m.Expires),
+		UpdatedAt: entry.Milliseconds(m.Change.Timestamp),
 	}
 }
 

@@ -52,6 +52,7 @@ type readResult struct {
 	Value       []byte   `json:"value,omitzero"`
 	Version     string   `json:"version,omitempty"`
 	ExpiresAtMs *int64   `json:"expires_at_ms,omitempty" doc:"in milliseconds since 1970; 0: never"`
+	UpdatedAt   int64    `json:"updated_at,omitempty" doc:"of the last write, in milliseconds since 1970"`
 	Type        string   `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
 }
 
@@ -92,7 +93,7 @@ func (s *service) readBatch(ctx context.Context, in *MessageInput, out *batchOut
 			room -= len(found.Value)
 			out.Body.Results[i] = readResult{
 				nil, notNull(found.Value), found.Change.String(), new(entry.Milliseconds(found.Expires)),
-				entry.TypeName(found.Type),
+				found.UpdatedAt.UnixMilli(), entry.TypeName(found.Type),
 			}
 		}
 		o.Release()

@@ -33,6 +33,7 @@ type callResult struct {
 	Value        []byte   `json:"value,omitzero"`
 	ValueOmitted bool     `json:"value_omitted,omitempty" doc:"the value has more than 64 KiB: get it separately"`
 	ExpiresAtMs  int64    `json:"expires_at_ms,omitempty"`
+	UpdatedAt    int64    `json:"updated_at,omitempty" doc:"of the last write, in milliseconds since 1970"`
 	Type         string   `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string"`
 	IsDuplicate  bool     `json:"is_duplicate,omitempty"`
 	Follow       string   `json:"follow,omitempty" doc:"as the header PairDB-Follow"`
@@ -215,6 +216,7 @@ func (o *gathered) result() (r *callResult) {
 		r.Type = entry.TypeName(o.Read.Type)
 		r.Version = o.Read.Change.String()
 		r.ExpiresAtMs = entry.Milliseconds(o.Read.Expires)
+		r.UpdatedAt = o.Read.UpdatedAt.UnixMilli()
 	default:
 		r.Version = o.Write.Change.String()
 		r.IsDuplicate = o.Write.Duplicate

@@ -98,7 +98,10 @@ type loadInput struct {
 
 func (in *loadInput) about() about { return about{tenant: in.TenantID, key: in.Key} }
 
-type loadOutput struct{ Body loadOutputBody }
+type loadOutput struct {
+	UpdatedAtMs int64 `header:"PairDB-Updated-At-Ms" doc:"of the last write, in milliseconds since 1970"`
+	Body        loadOutputBody
+}
 
 type loadOutputBody struct {
 	Status      string           `json:"status" enum:"success"`
@@ -143,6 +146,7 @@ func (s *service) keyValue(api huma.API) {
 			if !utf8.Valid(found.Value) { // JSON would corrupt a value that is not UTF-8.
 				return errNotText
 			}
+			out.UpdatedAtMs = found.UpdatedAt.UnixMilli()
 			out.Body = loadOutputBody{
 				Status: "success", Key: in.Key, Value: string(found.Value),
 				Type: entry.TypeName(found.Type), VectorClock: counters(found.Clock),

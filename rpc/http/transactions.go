@@ -7,6 +7,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -89,6 +90,7 @@ type StepValue struct {
 	ValueOmitted bool   `json:"value_omitted" doc:"the response is full"`
 	Version      string `json:"version" doc:"of a read; empty if an earlier step has changed the key or the range"`
 	ExpiresAtMs  int64  `json:"expires_at_ms"`
+	UpdatedAt    int64  `json:"updated_at,omitempty" doc:"of the last write, in milliseconds since 1970"`
 	Type         string `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
 }
 
@@ -117,13 +119,23 @@ func transactBody(m *pb.TransactResponse) transactOutputBody {
 	for i, r := range m.Results {
 		entries := make([]rangeEntry, len(r.Entries))
 		for j, e := range r.Entries {
-			value := StepValue{notNull(e.Value), e.ValueOmitted, e.Version, e.ExpiresAtMs, e.Type}
+			value := StepValue{notNull(e.Value), e.ValueOmitted, e.Version, e.ExpiresAtMs, updatedAt(e.Version), e.Type}
 			entries[j] = rangeEntry{e.Key, value}
 		}
-		value := StepValue{notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
+		value := StepValue{notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, updatedAt(r.Version), r.Type}
 		results[i] = stepResult{r.Absent, value, entries, r.Deleted, r.LastKey}
 	}
 	return transactOutputBody{Success: true, Matched: m.Matched, Results: results, IsDuplicate: m.IsDuplicate}
+}
+
+// updatedAt returns the time of the write that has made a key's version, or 0 for any other text, such as the version
+// of a range. The stored response of a transaction has only the version.
+func updatedAt(version string) int64 {
+	if version == "" {
+		return 0
+	}
+	change, _ := coord.ParseChangeID(version)
+	return entry.Milliseconds(change.Timestamp)
 }
 
 // prepare decodes and validates the transaction, in the tenant's turn if the body is large.

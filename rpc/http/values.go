@@ -54,6 +54,7 @@ type getOutput struct {
 	Status        int
 	Type          string `header:"PairDB-Type" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
 	ExpiresAtMs   *int64 `header:"PairDB-Expires-At-Ms" doc:"in milliseconds since 1970; absent: never"`
+	UpdatedAtMs   int64  `header:"PairDB-Updated-At-Ms" doc:"of the last write, in milliseconds since 1970"`
 	ContentType   string `header:"Content-Type"`
 	ContentLength string `header:"Content-Length"`
 	CacheControl  string `header:"Cache-Control"`
@@ -140,6 +141,7 @@ func (s *service) get(ctx context.Context, in *Address, out *getOutput) error {
 	out.ContentType = "application/octet-stream"
 	out.CacheControl = noCache
 	out.ExpiresAtMs = optional(entry.Milliseconds(found.Expires))
+	out.UpdatedAtMs = found.UpdatedAt.UnixMilli()
 	out.Type = entry.TypeName(found.Type)
 	if out.Type != "" {
 		out.ContentType = "application/json"
@@ -215,13 +217,14 @@ type listInput struct {
 
 	Delimiter       string `query:"delimiter" doc:"keys that contain it after the prefix are listed as folders"`
 	After           string `query:"after" doc:"only keys and folders after this name, in the listing's direction"`
-	IncludeMetadata bool   `query:"include_metadata" doc:"the version, size and expiry of each key"`
+	IncludeMetadata bool   `query:"include_metadata" doc:"the version, size, expiry and time of the last write"`
 }
 
 type keyMetadata struct {
 	Version     string `json:"version"`
 	Size        int    `json:"size" doc:"of the value, in bytes"`
 	ExpiresAtMs int64  `json:"expires_at_ms" doc:"in milliseconds since 1970; 0: never"`
+	UpdatedAt   int64  `json:"updated_at" doc:"of the last write, in milliseconds since 1970"`
 }
 
 type listOutput struct {
@@ -254,6 +257,7 @@ func (s *service) list(ctx context.Context, in *listInput, out *listOutput) erro
 	for _, m := range page.Metadata {
 		out.Body.Metadata = append(out.Body.Metadata, keyMetadata{
 			Version: m.Change.String(), Size: m.Size, ExpiresAtMs: entry.Milliseconds(m.Expires),
+			UpdatedAt: entry.Milliseconds(m.Change.Timestamp),
 		})
 	}
 	typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })

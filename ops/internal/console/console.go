@@ -128,6 +128,7 @@ var files = map[string]string{
 	"/console/ring.js":   "ring.js",
 	"/console/trace.js":  "trace.js",
 	"/console/faults.js": "faults.js",
+	"/console/tenant.js": "tenant.js",
 	"/console/dom.js":    "dom.js",
 	"/console/style.css": "style.css",
 	"/console/uplot.js":  "uplot/uPlot.js",

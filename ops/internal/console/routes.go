@@ -31,6 +31,8 @@ func (c *Console) routes() map[string]route {
 		"POST /console/changes": {auth.AdminRole, c.forKey(c.serveChanges)},
 		"POST /console/trace":   {auth.AdminRole, c.forKey(c.serveTrace)},
 
+		"POST /console/v1/tenants":                          api,
+		"PUT /console/v1/tenants/{tenant}/limits":           api,
 		"GET /console/v1/tenants/{tenant}/limits":           api,
 		"GET /console/v1/tenants/{tenant}/hot-keys":         api,
 		"GET /console/v1/tenants/{tenant}/leases":           api,
@@ -50,7 +52,8 @@ func (c *Console) withKeys(h http.HandlerFunc) http.HandlerFunc {
 		return h
 	}
 	return func(w http.ResponseWriter, _ *http.Request) {
-		web.WriteError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
+		web.WriteError(w, http.StatusForbidden,
+			"keys are shown, and tenants changed, only with authentication, or with -dev")
 	}
 }
 
@@ -76,6 +79,7 @@ func (c *Console) forKey(h func(http.ResponseWriter, *http.Request, *Engine, key
 type session struct {
 	Status   bool         `json:"status"`
 	Replicas bool         `json:"replicas"` // Replicas is set if the diagnosis may show the keys of all tenants.
+	Manages  bool         `json:"manages"`  // Manages is set if the user may create and limit tenants.
 	Grants   []auth.Grant `json:"grants"`
 }
 
@@ -84,6 +88,7 @@ func (c *Console) sessionOf(r *http.Request) session {
 	s := session{Status: caller.Has(auth.MonitorRole)}
 	if c.options.showsKeys() {
 		s.Replicas = caller.Has(auth.AdminRole)
+		s.Manages = caller.Has(auth.AdminRole)
 		s.Grants = caller.Grants()
 	}
 	return s

@@ -26,6 +26,12 @@ export const query = (parameters) => `${new URLSearchParams(Object.entries(param
 export const api = (tenant, route, parameters = {}) =>
   `console/v1/tenants/${encodeURIComponent(tenant)}/${route}?${query(parameters)}`;
 
+// explainFailure returns the message of a change that has failed, and says if the change is in doubt.
+export function explainFailure(error) {
+  const refused = error.outcome ? error.outcome === 'not_applied' : error.status < 500;
+  return refused ? error.message : `The change may have taken effect, or not. ${error.message}`;
+}
+
 export const signedOut = () => !$('login').hidden;
 
 export function askForToken(message) {

@@ -6,6 +6,7 @@ import { link, offer } from './views.js';
 import { addPoints } from './chart.js';
 import { showFaults } from './faults.js';
 import { askForToken, read, request, signedOut } from './api.js';
+import './tenant.js';
 
 const severities = ['good', 'warn', 'bad'];
 const rest = 15; // rows that a table shows at most
@@ -230,6 +231,7 @@ async function begin() {
   useSession(session);
   $('verdict').hidden = $('footer').hidden = !session.status;
   $('key-card').hidden = !session.replicas;
+  $('create-card').hidden = $('limit-card').hidden = !session.manages;
   $('no-data').hidden = session.grants.length > 0;
   const streamed = () => {};
   offer({

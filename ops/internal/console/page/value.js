@@ -1,5 +1,5 @@
 // One key of the data view, and its editor. Every change is conditional on the version that is shown.
-import { api, request } from './api.js';
+import { api, explainFailure, request } from './api.js';
 import { $, bytes, element, fromVisible, timeLeft, visible } from './dom.js';
 import { formatJSON } from './json.js';
 import { link } from './views.js';
@@ -119,8 +119,7 @@ function explain(error) {
     return 'The key has changed since it was shown, and was left alone. ' +
       `${editor.hidden ? 'Reload' : 'Cancel'} to see it.`;
   }
-  const refused = error.outcome ? error.outcome === 'not_applied' : error.status < 500;
-  return refused ? error.message : `The change may have taken effect, or not. ${error.message}`;
+  return explainFailure(error);
 }
 
 editor.addEventListener('submit', (event) => {

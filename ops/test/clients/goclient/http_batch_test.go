@@ -12,7 +12,7 @@ import (
 const httpBatchRead, httpBatchWrite = "POST /v1/tenants/TENANT/batch/read", "POST /v1/tenants/TENANT/batch/write"
 
 // batch sends a batch, and returns each result as text. An error is reduced to its reason and outcome,
-// and a version to "V".
+// a version to "V", and the time of a write to "T".
 func (s *httpServer) batch(line, body string) (results []string) {
 	s.t.Helper()
 	var response struct{ Results []map[string]any }
@@ -28,6 +28,9 @@ func (s *httpServer) batch(line, body string) (results []string) {
 		}
 		if r["version"] != nil {
 			r["version"] = "V"
+		}
+		if r["updated_at"] != nil {
+			r["updated_at"] = "T"
 		}
 		results = append(results, fmt.Sprint(r))
 	}
@@ -54,8 +57,9 @@ func TestHTTPBatches(t *testing.T) {
 		},
 		{httpBatchWrite, `{"items":[` + once + `]}`, []string{"map[is_duplicate:true version:V]"}},
 		{httpBatchRead, `{"keys":["..","empty","gone","old"],"consistency":"all"}`, []string{
-			"map[expires_at_ms:0 value:/w== version:V]", "map[expires_at_ms:4000000000000 value: version:V]",
-			"map[error:[KEY_NOT_FOUND <nil>]]", "map[expires_at_ms:0 value:dg== version:V]"}},
+			"map[expires_at_ms:0 updated_at:T value:/w== version:V]",
+			"map[expires_at_ms:4000000000000 updated_at:T value: version:V]",
+			"map[error:[KEY_NOT_FOUND <nil>]]", "map[expires_at_ms:0 updated_at:T value:dg== version:V]"}},
 	} {
 		if got := s.batch(c.line, c.body); fmt.Sprint(got) != fmt.Sprint(c.want) {
 			t.Errorf("%s:\n got %v\nwant %v", c.body, got, c.want)

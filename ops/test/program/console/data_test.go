@@ -148,11 +148,31 @@ storage { embedded = 3 }
 	tabTo(t, ctx, "a[data-view=tenants]", "\r")
 	says(t, ctx, "#tenants", "bank")
 	lacks("secret/")
+	waitFor(t, ctx, `!document.getElementById('create-tenant').checkVisibility()`)
 
 	reloadBy("#logout")
 	signIn(admin, "Overview,Data,Tenants,Diagnosis")
 	says(t, ctx, "#collections", "secret/queue")
+
+	// A new tenant replaces none.
+	tabTo(t, ctx, "#create-tenant [name=tenant]", "bank\r")
+	says(t, ctx, "#create-error", "exists")
+	tabTo(t, ctx, "#create-tenant [name=tenant]", "2\t\tta\t\r")
+	says(t, ctx, "#tenants tr:has([href$=bank2])", "tag")
+
+	// An edit touches neither other limits, nor a limit that was not shown.
+	tabTo(t, ctx, "#choose-tenant button", "\r")
+	tabTo(t, ctx, "#limit-tenant [name=concurrency]", "7")
+	run("tenant", "set-limits", "bank2", "-stored-bytes", "2000000")
+	tabTo(t, ctx, "#limit-tenant [name=concurrency]", "\r")
+	says(t, ctx, "#tenants", "7 at once, 2.0 MB stored")
+	tabTo(t, ctx, "#choose-tenant button", "\r")
+	tabTo(t, ctx, "#limit-tenant [name=stored_bytes]", "5")
+	run("tenant", "set-limits", "bank2", "-stored-bytes", "3000000")
+	tabTo(t, ctx, "#limit-tenant [name=stored_bytes]", "\r")
+	says(t, ctx, "#limit-error", "has changed")
 	inspect(t, ctx, "tenants")
+
 	tabTo(t, ctx, "#tenants a[href$=shop]", "\r")
 	tabTo(t, ctx, "#keys .folder", "\r")
 	tabTo(t, ctx, "#keys [data-key]", "\r")

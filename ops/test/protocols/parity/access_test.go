@@ -26,7 +26,7 @@ var accessRules = map[string]string{
 	"tenant": "multi exec discard unwatch ping info time readonly readwrite select echo client command config " +
 		"script evalsha evalsha_ro",
 	"admin monitor backup tenant": "GetTenant GetTenantLimits get-tenant get-tenant-limits GET:limits",
-	"admin monitor backup":        "GetStatus ListTenants",
+	"admin monitor backup":        "GetStatus ListTenants list-tenants",
 	"admin monitor": "ListStorageNodes ListCoordinators ListMigrations GetMigrationStatus GetUpgradeStatus " +
 		"list-storage-nodes get-migration GET:events",
 	"admin backup":  "BeginBackup ExportVersions EndBackup RecordBackup",
@@ -34,6 +34,7 @@ var accessRules = map[string]string{
 	"admin": "CreateTenant UpdateReplicationFactor DeleteTenant SetTenantLimits RemoveStorageNode PlanNodeChange " +
 		"AcceptOlderDisks RecoverMetadata ApplyZones CancelMigration FinishUpgrade SwitchIdempotencyStore " +
 		"RepairReplicas CompactNodes ImportVersions Explain RevokeTokens ListRevocations " +
+		"delete-tenant set-tenant-limits POST:v1/tenants PUT:limits " +
 		"create-tenant set-replication-factor remove-storage-node POST:key POST:changes POST:trace",
 	"anyone": "GET:session",
 }

@@ -39,6 +39,7 @@ func (s *site) consoleRequests(token string) (all []request) {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
 	}
 	reasons := map[int]string{400: "BROKEN", 401: "UNAUTHENTICATED", 403: "FORBIDDEN", 500: "INTERNAL"}
+	bodies := map[string]string{"POST:v1/tenants": `{"tenant_id":"new"}`, "PUT:limits": `{"concurrency":0}`}
 	for _, pattern := range console.Routes() {
 		method, path, _ := strings.Cut(pattern, " ")
 		name := method + ":" + strings.TrimPrefix(strings.TrimPrefix(path, "/console/"), "v1/tenants/{tenant}/")
@@ -47,7 +48,7 @@ func (s *site) consoleRequests(token string) (all []request) {
 		}
 		all = append(all, request{name: name, send: func(keys []string, _ string) []result {
 			filled := strings.NewReplacer("{tenant}", cluster.Tenant, "{key...}", keys[0]).Replace(path)
-			response, err := c.open(method, filled, "")
+			response, err := c.open(method, filled, bodies[name])
 			must.Succeed(s.t, err)
 			response.Body.Close()
 			return []result{{reason: reasons[response.StatusCode], message: response.Status}}
