@@ -59,6 +59,12 @@ def calls(db: Any, connect: Connect) -> dict[str, Callable[..., Any]]:
 
     return {
         "client": lambda **given: names([connect(**{"tenant": None, **given}).get("b")]),
+        "create_tenant": lambda tenant_id="new", **given: db.create_tenant(tenant_id, **given),
+        "get_tenant": lambda tenant_id="new", **given: db.get_tenant(tenant_id, **given),
+        "list_tenants": lambda **given: list(db.list_tenants(**given)),
+        "get_tenant_limits": lambda tenant_id="new", **given: db.get_tenant_limits(tenant_id, **given),
+        "set_tenant_limits": lambda tenant_id="new", **given: db.set_tenant_limits(tenant_id, **given),
+        "delete_tenant": lambda tenant_id="new", **given: db.delete_tenant(tenant_id, **given),
         "get": lambda **given: names([db.get("b", **given)]),
         "stat": lambda **given: names([db.stat("b", **given)]),
         "put": lambda **given: db.put("b", "2", **given),

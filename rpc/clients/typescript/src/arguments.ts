@@ -12,6 +12,8 @@ export const TEXT: Rule = ["well-formed text", (v) => typeof v === "string" && v
 export const FUNCTION: Rule = ["a function", (v) => typeof v === "function"];
 export const ITERABLE: Rule = ["an iterable other than text", (v) => typeof v === "object" && v?.[Symbol.iterator]];
 export const PAIR: Rule = ["[key, value]", (v) => Array.isArray(v) && v.length === 2];
+// A URL cannot have these segments, even with escapes.
+export const TENANT: Rule = ['text other than "", "." and ".."', (v) => TEXT[1](v) && !["", ".", ".."].includes(v)];
 const optional = ([want, holds]: Rule): Rule => [want, (v) => v === undefined || holds(v)];
 const either = (a: Rule, b: Rule): Rule => [`${a[0]}, or ${b[0]}`, (v) => a[1](v) || b[1](v)];
 const text = optional(TEXT);
@@ -34,6 +36,9 @@ const version: Rule = ["the version of an entry", (v) => TEXT[1](v) && /^[^"]+$/
 const value: Rule = ["a value", (v) => v !== undefined];
 // HTTP drops outer spaces, which would make two keys the same.
 const idempotencyKey = optional(["printable text without outer spaces", (v) => name[1](v) && fitsHeader(v)]);
+const positive = optional(["a positive integer", (v) => Number.isSafeInteger(v) && v > 0]);
+const allowance = either(positive, ["unlimited or default", (v) => v === "unlimited" || v === "default"]);
+const partitionBy = optional(["key, tag or tenant", (v) => ["key", "tag", "tenant"].includes(v)]);
 const yes: Rule = ["true", (v) => v === true];
 
 const call = { signal: optional(["an AbortSignal", (v) => typeof v?.aborted === "boolean"]), timeout };
@@ -68,6 +73,8 @@ export const FIELDS = {
   watch: { ...call, fromNow: flag, resumeToken: name },
   mirror: { ...call, onChange: callback },
   lease: { ...call, ttl, margin, holder: name, value: text, wait: flag },
+  createTenant: { ...call, replicationFactor: positive, partitionBy },
+  limits: { operationsPerSecond: allowance, bytesPerSecond: allowance, concurrency: allowance, storedBytes: allowance },
   program: { compare: list, then: list, otherwise: list },
   comparison: { key: TEXT, absent: yes, present: yes, version, value },
   "range comparison": { range: value, absent: yes, present: yes, version },

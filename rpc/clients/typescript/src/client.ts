@@ -8,6 +8,8 @@ import type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Writte
 import { followLease, type Lease, leaseHolder, type LeaseHolder, type LeaseOptions, withLease } from "./lease.js";
 import { Mirror, type MirrorOptions } from "./mirror.js";
 import type { CallOptions, ClientOptions, KeyOptions, WriteOptions } from "./options.js";
+import { createTenant, deleteTenant, getTenant, getTenantLimits, listTenants, setTenantLimits } from "./tenants.js";
+import type { CreateTenantOptions, Limits, Tenant, TenantLimits } from "./tenants.js";
 import { type Transaction, type TransactOptions, Transactor } from "./transact.js";
 import { Transport } from "./transport.js";
 import type { Entry, Item, Value } from "./value.js";
@@ -185,6 +187,43 @@ export class Client implements Disposable {
   /** Yields what `leaseHolder` returns: at once, and after each change. A short tenure may be skipped. */
   async *followLease(name: string, options: CallOptions = {}): AsyncGenerator<LeaseHolder | undefined, void> {
     yield* followLease(this.#transport, expect("the name", name), checked("call", options));
+  }
+
+  /**
+   * Creates a tenant, or fails with `TENANT_EXISTS`. So does a retry whose first response was lost, because the client
+   * cannot tell its own tenant from another's. The outcome is then `in_doubt`.
+   */
+  async createTenant(id: string, options: CreateTenantOptions = {}): Promise<Tenant> {
+    return createTenant(this.#transport, id, checked("createTenant", options, arguments[2]));
+  }
+
+  /** Returns a tenant, or undefined if it does not exist. */
+  async getTenant(id: string, options: CallOptions = {}): Promise<Tenant | undefined> {
+    return getTenant(this.#transport, id, checked("call", options));
+  }
+
+  /** Yields all tenants in the order of their ids, and fetches pages as needed. */
+  async *listTenants(options: CallOptions = {}): AsyncGenerator<Tenant, void> {
+    yield* listTenants(this.#transport, checked("call", options));
+  }
+
+  /** Returns the limits of a tenant, and how much it stores. */
+  async getTenantLimits(id: string, options: CallOptions = {}): Promise<TenantLimits> {
+    return getTenantLimits(this.#transport, id, checked("call", options));
+  }
+
+  /** Changes the given limits of a tenant, and keeps the others. 0 is refused: pass `unlimited` or `default`. */
+  async setTenantLimits(id: string, limits: Partial<Limits>, options: CallOptions = {}): Promise<TenantLimits> {
+    return setTenantLimits(this.#transport, id, checked("limits", limits), checked("call", options, arguments[3]));
+  }
+
+  /**
+   * Deletes a tenant with all its data, revokes its tokens, and returns warnings about access that remains.
+   * Fails with `TENANT_NOT_FOUND` if the tenant does not exist when the call begins. No retry, and no copy of the
+   * request from a proxy, deletes a later tenant with the same id. If a response is lost, so are its warnings.
+   */
+  async deleteTenant(id: string, options: CallOptions = {}): Promise<string[]> {
+    return deleteTenant(this.#transport, id, checked("call", options, arguments[2]));
   }
 
   /**

@@ -39,7 +39,7 @@ export class Connections {
 
   /** Returns a response of any status. Aborting the scope ends the request and the response. */
   async send(to: Coordinator, message: Message, envelope: Envelope, scope: Scope, onChunk?: () => void) {
-    const url = to.url + this.#root + targetOf(message);
+    const url = to.url + (message.path.startsWith("/") ? "" : this.#root) + targetOf(message);
     const body = typeof message.body === "string" ? Buffer.from(message.body) : message.body;
     const outgoing = { method: message.method, headers: headersOf(message, envelope), body };
     const sent = new Instant();

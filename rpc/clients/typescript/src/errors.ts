@@ -30,12 +30,14 @@ export type Reason =
   | "FORBIDDEN"
   | "IDEMPOTENCY_KEY_CONFLICT"
   | "INTERNAL"
+  | "INVALID_REPLICATION_FACTOR"
   | "INVALID_REQUEST"
   | "KEY_NOT_FOUND"
   | "LEASE_HELD"
   | "LEASE_LOST" // The lease has ended before its callback.
   | "OUTCOME_UNKNOWN"
   | "QUOTA_EXCEEDED"
+  | "TENANT_EXISTS"
   | "TENANT_NOT_FOUND"
   | "UNAUTHENTICATED"
   | "UPGRADE_UNFINISHED";

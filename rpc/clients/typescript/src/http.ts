@@ -11,6 +11,7 @@ export type Guard = { idempotency_key?: string; stamp_ms?: number };
 /** A request to a tenant's routes, and how to read the response. */
 export interface Request<T> {
   method: "GET" | "PUT" | "POST" | "DELETE";
+  /** The path below the client's tenant, unless it begins with a slash. */
   path: string;
   query?: Record<string, string | number | boolean | undefined>;
   headers?: Record<string, string | undefined>;
@@ -120,6 +121,7 @@ export function replyOf(response: Incoming, body: Buffer): Reply {
     error: error?.reason && error,
     version: header("pairdb-version"),
     expires_at_ms: Number(header("pairdb-expires-at-ms")),
+    updated_at: Number(header("pairdb-updated-at-ms")),
     type: header("pairdb-type") as Reply["type"],
     is_duplicate: header("pairdb-duplicate") === "true",
     follow: header("pairdb-follow"),

@@ -3,7 +3,7 @@ import { hasReason, invalid } from "./errors.js";
 import { readJson, type Reply, requireNoContent, versioned } from "./http.js";
 import type { CallOptions, Expiry, KeyOptions, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
-import type { Entry, EntryBody, Item, Value } from "./value.js";
+import { dateOf, type Entry, type EntryBody, type Item, type Value } from "./value.js";
 
 /** A condition that does not hold fails the call with `CONDITION_NOT_MET`. */
 export interface DeleteOptions extends KeyOptions, WriteOptions {
@@ -51,6 +51,8 @@ export interface Stat {
   /** The length of the value in bytes. */
   size: number;
   expiresAt: Date | undefined;
+  /** When the key was last written. Undefined if `version` is empty, and possibly from a coordinator of 0.3.0. */
+  updatedAt: Date | undefined;
 }
 
 /** What a page says about a key or folder. */
@@ -61,7 +63,7 @@ interface Page {
   prefixes?: string[];
   values?: string[];
   types?: Item["type"][];
-  metadata?: Pick<Row, "version" | "size" | "expires_at_ms">[];
+  metadata?: Pick<Row, "version" | "size" | "expires_at_ms" | "updated_at">[];
   next_page_token?: string;
 }
 
@@ -130,8 +132,8 @@ export function order(a: string, b: string): number {
 
 export async function* stats(transport: Transport, options: KeysOptions): AsyncGenerator<Stat, void> {
   for await (const row of list(transport, options, { metadata: true })) {
-    const { key, folder = false, version = "", size = 0, expires_at_ms } = row;
-    yield { key, folder, version, size, expiresAt: expires_at_ms ? new Date(expires_at_ms) : undefined };
+    const { key, folder = false, version = "", size = 0, expires_at_ms, updated_at } = row;
+    yield { key, folder, version, size, expiresAt: dateOf(expires_at_ms), updatedAt: dateOf(updated_at) };
   }
 }
 

@@ -112,7 +112,8 @@ export class Transport {
         const hasTime = !scope.reason && scope.left - pause > reserve;
         const unsafe = call.inDoubt && request.guard && !request.guard.idempotency_key;
         if (!(error.temporary || refresh) || !hasTime || unsafe) {
-          if (!this.#options.tenant && hasReason(error, "TENANT_NOT_FOUND", "FORBIDDEN")) error.message += NO_TENANT;
+          const usesDefault = !this.#options.tenant && !request.path.startsWith("/");
+          if (usesDefault && hasReason(error, "TENANT_NOT_FOUND", "FORBIDDEN")) error.message += NO_TENANT;
           if (!hasReason(error, "KEY_NOT_FOUND", "CONDITION_NOT_MET", "LEASE_HELD")) span.fail(reason);
           const outcome = call.inDoubt ? "in_doubt" : "not_applied";
           throw amend(error, { attempts, outcome: request.write ? outcome : undefined });

@@ -56,11 +56,19 @@ export class Entry extends Item {
   /** Identifies this state of the key, for `ifVersion`. */
   readonly version: string;
   readonly expiresAt: Date | undefined;
+  /** When the key was last written. Undefined if `version` is empty, and possibly from a coordinator of 0.3.0. */
+  readonly updatedAt: Date | undefined;
 
-  constructor(key: string, bytes: Uint8Array, { version = "", expires_at_ms, type }: EntryBody, codec?: Codec) {
+  constructor(
+    key: string,
+    bytes: Uint8Array,
+    { version = "", expires_at_ms, updated_at, type }: EntryBody,
+    codec?: Codec,
+  ) {
     super(key, bytes, type, codec);
     this.version = version;
-    this.expiresAt = expires_at_ms ? new Date(expires_at_ms) : undefined;
+    this.expiresAt = dateOf(expires_at_ms);
+    this.updatedAt = dateOf(updated_at);
   }
 }
 
@@ -70,6 +78,7 @@ export interface EntryBody {
   value?: string | Uint8Array;
   version?: string;
   expires_at_ms?: number;
+  updated_at?: number;
   type?: Item["type"];
 }
 
@@ -90,6 +99,10 @@ export class Values {
   entry(key: string, body: EntryBody): Entry {
     return new Entry(key, bytesOf(body.value), body, this.codec);
   }
+}
+
+export function dateOf(unixMs: number | undefined): Date | undefined {
+  return unixMs ? new Date(unixMs) : undefined;
 }
 
 function viewOf(value: Value): Uint8Array | undefined {

@@ -59,6 +59,12 @@ const CALLS: Record<string, (given: any) => Promise<unknown>> = {
   tx_range: async (range) => names(await db.transact((tx) => tx.range(range))),
   lease: (given) => db.lease("l", () => {}, given),
   lease_holder: (given) => db.leaseHolder("l", given),
+  create_tenant: ({ tenantId = "new", ...given }) => db.createTenant(tenantId, given),
+  get_tenant: ({ tenantId = "new", ...given }) => db.getTenant(tenantId, given),
+  list_tenants: (given) => collect(db.listTenants(given)),
+  get_tenant_limits: ({ tenantId = "new", ...given }) => db.getTenantLimits(tenantId, given),
+  set_tenant_limits: ({ timeout, ...limits }) => db.setTenantLimits("new", limits, { timeout }),
+  delete_tenant: ({ tenantId = "new", ...given }) => db.deleteTenant(tenantId, given),
   async watch({ prefix = "", ...given }) {
     const keys: string[] = [];
     for await (const { changes, resync } of db.watch(prefix, given)) {

@@ -109,13 +109,22 @@ test("counters are exact at the ends of 64 bits", async () => {
   await assert.rejects(db.increment("zero", { by: -1, min: 0 }), { reason: "OUT_OF_BOUNDS" });
 });
 
+test("all reads have the time of the write", async () => {
+  await db.put("k", "v", { ttl: 3_600_000 });
+  const gathered = await Promise.all(Array.from({ length: 20 }, () => db.get("k")));
+  const { results } = await db.commit({ then: [{ get: "k" }] });
+  const reads = [await db.get("k"), await db.stat("k"), (await db.getMany(["k"])).get("k"), results[0]!.entry];
+  for (const found of [...reads, ...gathered]) assert.equal(+found!.expiresAt! - +found!.updatedAt!, 3_600_000);
+});
+
 test("listings have metadata", async () => {
   const tenant = await cluster.newTenant();
   await tenant.put("a/1", "v");
   const { version } = await tenant.put("b", "vv");
+  const { updatedAt } = (await tenant.get("b"))!;
   assert.deepEqual(await collect(tenant.stats({ delimiter: "/" })), [
-    { key: "a/", folder: true, version: "", size: 0, expiresAt: undefined },
-    { key: "b", folder: false, version, size: 2, expiresAt: undefined },
+    { key: "a/", folder: true, version: "", size: 0, expiresAt: undefined, updatedAt: undefined },
+    { key: "b", folder: false, version, size: 2, expiresAt: undefined, updatedAt },
   ]);
   assert.deepEqual(await collect(tenant.range({ after: "a/1", metadata: true })), [await tenant.get("b")]);
   await assert.rejects(tenant.stat(""), { reason: "INVALID_REQUEST" });

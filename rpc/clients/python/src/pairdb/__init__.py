@@ -48,6 +48,7 @@ from ._errors import (
     PairDBError,
     QuotaExceeded,
     RateLimited,
+    TenantExists,
     TenantNotFound,
     Unauthenticated,
     Unavailable,
@@ -56,6 +57,7 @@ from ._keys import WriteResult
 from ._lease import AsyncLease, LeaseHolder
 from ._listing import Stat
 from ._session import Consistency
+from ._tenants import Limit, Limits, PartitionRule, Tenant, TenantLimits
 from ._transact import AsyncTransaction
 from ._watch import Change, Mirror, WatchUpdate
 
@@ -95,6 +97,8 @@ __all__ = [
     "LeaseHeld",
     "LeaseHolder",
     "LeaseLost",
+    "Limit",
+    "Limits",
     "ManyError",
     "Mirror",
     "NotANumber",
@@ -102,6 +106,7 @@ __all__ = [
     "Outcome",
     "OutcomeUnknown",
     "PairDBError",
+    "PartitionRule",
     "Put",
     "QuotaExceeded",
     "Range",
@@ -109,6 +114,9 @@ __all__ = [
     "RateLimited",
     "Stat",
     "Step",
+    "Tenant",
+    "TenantExists",
+    "TenantLimits",
     "TenantNotFound",
     "Transaction",
     "Unauthenticated",

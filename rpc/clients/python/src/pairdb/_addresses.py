@@ -19,6 +19,10 @@ _MAX_KEYS, _MAX_KEYS_OF_CALL = 1024, 16
 _MEMORY_SECONDS = 10
 
 
+def tenant_path(tenant: str) -> str:
+    return "/v1/tenants/" + quote(tenant, safe="").replace(".", "%2E")
+
+
 class Address:
     """A coordinator, or a proxy in front of some, with its health."""
 
@@ -35,10 +39,14 @@ class Address:
         if url.scheme not in schemes or not self.host or " " in text or url.query or url.fragment or url.username:
             raise InvalidRequest(f"the address is {text!r}, want HOST:PORT or a URL with {' or '.join(schemes)}")
         self.url = f"{url.scheme}://{url.netloc}"
-        segment = quote(tenant, safe="").replace(".", "%2E")
-        self.root = f"{quote(url.path.rstrip('/'), safe='/%')}/v1/tenants/{segment}/"
+        self._prefix = quote(url.path.rstrip("/"), safe="/%")
+        self.root = f"{self._prefix}{tenant_path(tenant)}/"
         self.avoided_until = 0.0
         self.has_responded = False
+
+    def resolve(self, target: str) -> str:
+        """Return the full path of a target, which is below the client's tenant unless it begins with a slash."""
+        return (self._prefix if target.startswith("/") else self.root) + target
 
     def use(self) -> None:
         """Note that a request begins. Only one request finds out whether an avoided coordinator is back."""

@@ -88,7 +88,7 @@ class AsyncioDriver:
         target, headers, body = request.encode()
         response = await self._http.request(
             request.method,
-            URL(address.url + address.root + target, encoded=True),
+            URL(address.url + address.resolve(target), encoded=True),
             headers=headers,
             data=BytesIO(body) if body and len(body) > _LARGE_BYTES else body,
             ssl=self._tls.context() if address.secure else True,

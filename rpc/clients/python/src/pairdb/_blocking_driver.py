@@ -68,7 +68,7 @@ class Connection(io.RawIOBase):
     def exchange(self, request: Request) -> HTTPResponse:
         self.due, self._used = request.due, monotonic()
         target, headers, body = request.encode()
-        self._http.putrequest(request.method, self._address.root + target, skip_host=True, skip_accept_encoding=True)
+        self._http.putrequest(request.method, self._address.resolve(target), skip_host=True, skip_accept_encoding=True)
         self._http.putheader("Host", self._address.authority)
         for name, value in headers.items():
             self._http.putheader(name, value.encode())

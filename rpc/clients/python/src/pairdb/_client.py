@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, cont
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from . import _batches, _commit, _keys, _lease, _listing, _transact, _watch
+from . import _batches, _commit, _keys, _lease, _listing, _tenants, _transact, _watch
 from ._addresses import TLS, Address, File
 from ._arguments import check
 from ._blocking_driver import BlockingDriver, run
@@ -138,6 +138,12 @@ class AsyncClient(_Base):
     lease = _method(_lease.lease)
     lease_holder = _awaiting(_lease.lease_holder)
     follow_lease = _method(_lease.follow_lease)
+    create_tenant = _awaiting(_tenants.create_tenant)
+    get_tenant = _awaiting(_tenants.get_tenant)
+    get_tenant_limits = _awaiting(_tenants.get_tenant_limits)
+    set_tenant_limits = _awaiting(_tenants.set_tenant_limits)
+    delete_tenant = _awaiting(_tenants.delete_tenant)
+    list_tenants = _method(_tenants.list_tenants)
     close = _awaiting(Session.close)
 
     async def __aenter__(self: Self) -> Self:
@@ -237,6 +243,12 @@ class Client(_Base):
     lease = _entering(_lease.lease, Lease)
     lease_holder = _blocking(_lease.lease_holder)
     follow_lease = _adapted(_lease.follow_lease, _iterate)
+    create_tenant = _blocking(_tenants.create_tenant)
+    get_tenant = _blocking(_tenants.get_tenant)
+    get_tenant_limits = _blocking(_tenants.get_tenant_limits)
+    set_tenant_limits = _blocking(_tenants.set_tenant_limits)
+    delete_tenant = _blocking(_tenants.delete_tenant)
+    list_tenants = _adapted(_tenants.list_tenants, _iterate)
     close = _blocking(Session.close)
 
     def transact(

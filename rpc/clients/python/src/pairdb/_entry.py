@@ -32,6 +32,8 @@ class Entry:
     type: str = "string"
     """Either "string", or a collection of the Redis protocol, shown as JSON: "hash", "set", "zset" or "list"."""
     _codec: Codec = field(default_factory=Codec, compare=False)
+    updated_at: datetime | None = field(default=None, compare=False)
+    """When the key was last written. None if `version` is empty, and possibly from a coordinator of 0.3.0."""
 
     @property
     def value(self) -> bytes:
@@ -59,11 +61,11 @@ class Entry:
 
 def decode_entry(codec: Codec, key: str, body: Mapping[str, Any]) -> Entry:
     value = None if body.get("value_omitted") else b64decode(body.get("value") or "")
-    expires_at, kind = expiry(body.get("expires_at_ms")), body.get("type") or "string"
-    return Entry(key, value, body.get("version", ""), expires_at, kind, codec)
+    expires_at, kind = moment(body.get("expires_at_ms")), body.get("type") or "string"
+    return Entry(key, value, body.get("version", ""), expires_at, kind, codec, moment(body.get("updated_at")))
 
 
-def expiry(unix_ms: int | str | None) -> datetime | None:
+def moment(unix_ms: int | str | None) -> datetime | None:
     ms = int(unix_ms or 0)
     return _EPOCH + timedelta(milliseconds=min(ms, _LAST_MS)) if ms else None
 

@@ -105,6 +105,12 @@ class TenantNotFound(PairDBError):
     reason = "TENANT_NOT_FOUND"
 
 
+class TenantExists(PairDBError):
+    """The id is taken. If the outcome is "in_doubt", an earlier attempt of this call may have created the tenant."""
+
+    reason = "TENANT_EXISTS"
+
+
 class QuotaExceeded(PairDBError):
     """The tenant stores as much as it may. Reads and deletes still work."""
 

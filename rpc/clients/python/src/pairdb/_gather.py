@@ -20,6 +20,7 @@ _MAX_REQUESTS = 64
 _REFUSAL_SECONDS = 60
 _HEADERS = {name: f"pairdb-{name}" for name in ["follow", "version", "type"]}
 _HEADERS |= {"is_duplicate": "pairdb-duplicate", "expires_at_ms": "pairdb-expires-at-ms"}
+_HEADERS |= {"updated_at": "pairdb-updated-at-ms"}
 
 
 class Alone(Exception):

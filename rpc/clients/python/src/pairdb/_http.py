@@ -35,7 +35,7 @@ _HEADERS = {
 class Request:
     method: str
     path: str
-    """The path below the tenant."""
+    """The path below the client's tenant, unless it begins with a slash."""
     fields: dict[str, Any] = field(default_factory=dict)
     """The parameters, for the query or _HEADERS. Those that are empty, 0 or False are left out."""
     headers: dict[str, str] = field(default_factory=dict)
@@ -61,7 +61,7 @@ class Request:
     """Whether a failed attempt may have taken effect."""
 
     def encode(self) -> tuple[str, dict[str, str], bytes | None]:
-        """Return the target below the tenant, the headers and the body."""
+        """Return the target, the headers and the body."""
         query, headers, body = [], self.headers.copy(), self.body
         for name, value in self.fields.items():
             if not value:

@@ -7,7 +7,7 @@ from datetime import datetime
 
 from ._arguments import header
 from ._codec import T, encode
-from ._entry import Duration, Entry, expiry, seconds
+from ._entry import Duration, Entry, moment, seconds
 from ._errors import InvalidRequest, PairDBError
 from ._http import Request, Response
 from ._session import Consistency, Receive, Session
@@ -33,8 +33,9 @@ async def get(
 async def read(session: Session, key: str, consistency: Consistency | None, due: float) -> Entry | None:
     async def parse(response: Response) -> Entry:
         headers = response.headers
-        expires_at, kind = expiry(headers.get("pairdb-expires-at-ms")), headers.get("pairdb-type") or "string"
-        return Entry(key, response.content, headers["pairdb-version"], expires_at, kind, session.codec)
+        expires_at, kind = moment(headers.get("pairdb-expires-at-ms")), headers.get("pairdb-type") or "string"
+        updated_at = moment(headers.get("pairdb-updated-at-ms"))
+        return Entry(key, response.content, headers["pairdb-version"], expires_at, kind, session.codec, updated_at)
 
     try:
         return await session.call(Request("GET", "keys/", {"key": key, "consistency": consistency}), due, parse)

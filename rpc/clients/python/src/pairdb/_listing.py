@@ -2,14 +2,14 @@
 
 import math
 from collections.abc import AsyncGenerator, Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import partial
 from typing import Any
 
 from ._codec import T
 from ._commit import GetRange, Range, RangeResult, commit
-from ._entry import Duration, Entry, decode_entry, expiry
+from ._entry import Duration, Entry, decode_entry, moment
 from ._errors import InvalidRequest, error_for
 from ._http import Request, Response
 from ._session import Session
@@ -29,6 +29,8 @@ class Stat:
     """The length of the value in bytes."""
     expires_at: datetime | None = None
     folder: bool = False
+    updated_at: datetime | None = field(default=None, compare=False)
+    """When the key was last written. None if `version` is empty, and possibly from a coordinator of 0.3.0."""
 
 
 def range_(
@@ -136,7 +138,10 @@ async def _atomic_keys(session: Session, r: Range, timeout: Duration | None) -> 
 
 
 def _stat(name: str, body: Any) -> Stat:
-    return Stat(name, body["version"], body["size"], expiry(body["expires_at_ms"])) if body else Stat(name, folder=True)
+    if not body:
+        return Stat(name, folder=True)
+    updated_at = moment(body.get("updated_at"))
+    return Stat(name, body["version"], body["size"], moment(body["expires_at_ms"]), updated_at=updated_at)
 
 
 def _rows(query: dict[str, object], page: Any) -> list[tuple[str, Any]]:

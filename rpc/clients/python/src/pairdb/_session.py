@@ -229,7 +229,8 @@ class Session:
             address.report(healthy=not isinstance(error, Unavailable | DeadlineExceeded))
             if error._late_stamp:
                 self.clock.suspend()
-            if self.tenant is None and error.reason in ("FORBIDDEN", "TENANT_NOT_FOUND"):
+            uses_default = self.tenant is None and not request.path.startswith("/")
+            if uses_default and error.reason in ("FORBIDDEN", "TENANT_NOT_FOUND"):
                 error.args = (f'{error.args[0]}; the client was given no tenant, so it uses "default"',)
             raise
         address.report(healthy=True)
