@@ -15,7 +15,7 @@ CLUSTER   = ./ops/test/cluster
 # The large packages whose quick tests run in virtual time, with the longest first.
 VIRTUAL   = $(CLUSTER) ./ops/test/protocols/parity ./ops/test/engine/... ./coord/engine \
 	$(addprefix ./ops/test/operations/,mistakes remedies recovery) $(SIM)
-FIND_BUGS = $(CLUSTER) ./ops/test/engine/transactions $(SIM) ./ops/test/operations/recovery
+FIND_BUGS = $(CLUSTER) ./ops/test/engine/transactions $(SIM) ./ops/test/operations/recovery ./ops/internal/backup
 RACE     ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient \
 	./ops/test/support/virtualtime
 PARALLEL ?= 3

@@ -22,13 +22,12 @@ type backupCommands struct {
 	conn *connection
 	out  *terminal
 
-	saving     backup.Options
-	policy     backup.Policy
-	place      string // place is the file, directory or bucket for the backup, or "-" for standard output.
-	restoring  backup.RestoreOptions
-	at         string
-	check      bool
-	allTenants bool
+	saving    backup.Options
+	policy    backup.Policy
+	place     string // place is the file, directory or bucket for the backup, or "-" for standard output.
+	restoring backup.RestoreOptions
+	at        string
+	check     bool
 }
 
 func (g *backupCommands) backupCommand() *cli.Command {
@@ -234,21 +233,13 @@ moment is not later than -at:
 Of files, name the full backup and the incremental ones after it, oldest first.
 One FILE can be - for standard input, which is first copied to a temporary file.
 
-Without -as-new, restore rebuilds lost data: each version is written to a quorum
-of its replicas, and a newer version is never replaced.
+A restore rebuilds lost data: each version is written to a quorum of its
+replicas, and a newer version is never replaced. To take back a mistake, use
+coordinator undo.
 
 With -into, one tenant is restored under another name, beside the live one:
 
   coordinator restore -tenant shop -into shop-copy FILE
-
-With -as-new, restore undoes a mistake: keys that were deleted or changed since
-the backup get their old values back, as new versions. Keys that were created
-since the backup stay, and values that have expired are skipped. Use -plan
-first, which shows what would change:
-
-  coordinator restore -as-new -tenant shop -prefix cart/ -plan FILE
-
-With -deleted, keys that exist now are left alone, whatever their value is.
 
 A tenant that fails does not stop the others; the exit code is then 1. If a
 restore was interrupted, run the command again to continue it.`,
@@ -258,39 +249,26 @@ restore was interrupted, run the command again to continue it.`,
 			stringFlag(&g.restoring.Into, "into",
 				"with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, "+
 					"into any that exists"),
-			&cli.GenericFlag{
-				Name: "identity", Value: (*texts)(&g.restoring.IdentityFiles),
-				Usage: "`FILE` with a secret key of age or SSH, for encrypted backups; can be repeated",
-			},
+			identityFlag(&g.restoring.IdentityFiles),
 			stringFlag(&g.restoring.Cluster, "cluster", "choose among the backups of the cluster with this `ID`"),
 			&cli.GenericFlag{
 				Name: "prefix", Value: (*texts)(&g.restoring.Prefixes),
 				Usage: "restore only keys that begin with `TEXT`; can be repeated",
 			},
-			boolFlag(&g.restoring.AsNew, "as-new",
-				"write old values as new versions, which replace newer ones; needs -tenant or -all-tenants"),
-			boolFlag(&g.allTenants, "all-tenants", "let -as-new overwrite keys of all tenants"),
-			boolFlag(&g.restoring.Plan, "plan", "with -as-new: show what would change, and change nothing"),
-			boolFlag(&g.restoring.Deleted, "deleted", "with -as-new: restore only keys that do not exist now"),
+			replacedByUndo("as-new"), replacedByUndo("all-tenants"), replacedByUndo("plan"), replacedByUndo("deleted"),
 			&cli.BoolFlag{
 				Name: "create", Destination: &g.restoring.Create, Value: true,
 				Usage: "create tenants that do not exist, which is the default; -create=false: fail instead",
 			},
 			boolFlag(&g.check, "check", "check the files and describe their contents, without a coordinator")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
-			for _, name := range []string{"into", "prefix", "as-new", "plan", "deleted", "create"} {
+			for _, name := range []string{"into", "prefix", "create"} {
 				if g.check && cmd.IsSet(name) {
 					return wrongUsage("-check only verifies the backup, and restores nothing: leave out -%s", name)
 				}
 			}
 			if err := g.checkTenantFlags(); err != nil {
 				return err
-			}
-			if g.restoring.Plan && !g.restoring.AsNew {
-				return wrongUsage("-plan needs -as-new: without it, newer versions are never replaced")
-			}
-			if g.restoring.Deleted && !g.restoring.AsNew {
-				return wrongUsage("-deleted needs -as-new: without it, deleted keys stay deleted")
 			}
 			if i := slices.Index(args(cmd), "-"); i >= 0 && slices.Contains(args(cmd)[i+1:], "-") {
 				return wrongUsage("only one FILE can be standard input")
@@ -313,19 +291,30 @@ restore was interrupted, run the command again to continue it.`,
 	}
 }
 
+func identityFlag(files *[]string) cli.Flag {
+	return &cli.GenericFlag{
+		Name: "identity", Value: (*texts)(files),
+		Usage: "`FILE` with a secret key of age or SSH, for encrypted backups; can be repeated",
+	}
+}
+
+// replacedByUndo returns a former flag of restore, which fails with the name of its replacement.
+func replacedByUndo(name string) cli.Flag {
+	return &cli.BoolFlag{Name: name, Hidden: true, Action: func(context.Context, *cli.Command, bool) error {
+		return wrongUsage("restore -%s was removed; make a backup, and then use: "+
+			"coordinator undo PLACE -tenant ID -from TIME -to TIME -plan", name)
+	}}
+}
+
 // checkTenantFlags validates the flags that say which tenants a restore writes to.
 func (g *backupCommands) checkTenantFlags() error {
 	switch o, into := &g.restoring, g.restoring.Into != ""; {
-	case g.allTenants && o.Tenant != "":
-		return wrongUsage("-tenant and -all-tenants exclude each other")
 	case into && o.Tenant == "":
 		return wrongUsage("-into needs -tenant, which names the tenant in the backup")
 	case into && o.Into == o.Tenant:
 		return wrongUsage("-into needs another name than -tenant; leave it out to restore the tenant in place")
 	case into && check.Tenant(o.Into) != nil:
 		return wrongUsage("-into: %w", check.Tenant(o.Into))
-	case o.AsNew && o.Tenant == "" && !g.allTenants:
-		return wrongUsage("-as-new overwrites keys, so it needs -tenant ID or -all-tenants")
 	}
 	return nil
 }
@@ -348,19 +337,12 @@ func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error
 }
 
 func (g *backupCommands) restore(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
-	opts := g.restoring
 	defer saveMemory()()
-	result, err := backup.Restore(ctx, conn, args(cmd), opts, g.out)
+	result, err := backup.Restore(ctx, conn, args(cmd), g.restoring, g.out)
 	if err != nil {
 		return err
 	}
-	replace := ""
-	if !opts.AsNew {
-		opts.AsNew = true
-		opts.Plan = true
-		replace = opts.CommandLine(args(cmd))
-	}
-	err = g.out.object(result, g.formatRestore(result, replace))
+	err = g.out.object(result, formatRestore(result))
 	if err == nil && len(result.Missing) > 0 {
 		err = fmt.Errorf("%s could not be restored completely: %s",
 			human.Count(int64(len(result.Missing)), "tenant"), human.Enumerate("and", result.Missing...))
@@ -377,49 +359,20 @@ func (t *texts) String() string { return strings.Join(*t, " ") }
 
 func (t *texts) Get() any { return []string(*t) }
 
-// formatRestore describes the result of a restore. replace is a command line that previews the same restore
-// with -as-new (overwriting later changes), and is empty if this restore had that flag.
-func (g *backupCommands) formatRestore(r *backup.RestoreResult, replace string) string {
-	done := "written"
-	newer := "kept because they are newer"
-	if r.Plan {
-		done = "would be written"
+// formatRestore describes the result of a restore.
+func formatRestore(r *backup.RestoreResult) string {
+	what := fmt.Sprintf("%s of %s: %d written",
+		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), r.Written)
+	if r.Newer > 0 {
+		what += fmt.Sprintf(", %d kept because they are newer", r.Newer)
 	}
-	if replace == "" {
-		newer = "kept because they exist with another value"
+	if r.Kept > r.Newer {
+		what += fmt.Sprintf(", %d already there", r.Kept-r.Newer)
 	}
-	what := fmt.Sprintf("%s of %s: %d %s",
-		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), r.Written, done)
-	for _, part := range []struct {
-		n    int64
-		text string
-	}{
-		{r.Newer, newer},
-		{r.Kept - r.Newer, "already there"},
-		{r.Skipped, "skipped because they were deleted or have expired"},
-	} {
-		if part.n > 0 {
-			what += fmt.Sprintf(", %d %s", part.n, part.text)
-		}
-	}
-	if r.Newer > 0 && replace != "" {
-		what += "\n-as-new replaces newer values with those of the backup. To see what would change:\n  " + replace
-	}
-	for i := range r.Changes {
-		what += g.formatChange(&r.Changes[i])
-	}
-	if more := r.Written - int64(len(r.Changes)); r.Plan && more > 0 {
-		what += fmt.Sprintf("\n  and %d more", more)
+	if r.Newer > 0 {
+		what += "\nTo take back newer changes, see: coordinator undo -h"
 	}
 	return what + "\n"
-}
-
-func (g *backupCommands) formatChange(c *backup.Change) string {
-	text := fmt.Sprintf("\n  %s %s: %s", c.Tenant, human.Text(c.Key), c.Now)
-	if c.Value != "" {
-		text += "\n    now    " + c.Value
-	}
-	return text + "\n    backup " + c.Backup
 }
 
 // formatCheck describes what a backup file contains.

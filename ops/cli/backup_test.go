@@ -70,8 +70,7 @@ func stored(t *testing.T, name string, data []byte) {
 
 // restores is a coordinator for restores. It keeps all versions that are newer.
 type restores struct {
-	exists  bool              // the tenant shop
-	values  map[string]string // of its keys
+	exists  bool // the tenant shop
 	imports []*pb.ImportVersionsRequest
 }
 
@@ -84,59 +83,22 @@ func (r *restores) start(t *testing.T) string {
 				return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "", "no such tenant")
 			}
 			return &pb.GetTenantResponse{TenantId: "shop", ReplicationFactor: 3}, nil
-		case *pb.ReadKeyValueRequest:
-			if value, ok := r.values[q.GetKey()]; ok {
-				return &pb.ReadKeyValueResponse{Value: []byte(value), UpdatedAt: 1_700_000_000_000}, nil
-			}
-			return nil, failure(codes.NotFound, "KEY_NOT_FOUND", "", "no such key")
 		case *pb.ImportVersionsRequest:
 			r.imports = append(r.imports, q)
 			n := int64(len(q.GetVersions()))
-			if !q.GetPlan() {
-				return &pb.ImportVersionsResponse{Kept: n, Newer: n}, nil
-			}
-			plan := &pb.ImportVersionsResponse{Written: n}
-			for _, v := range q.GetVersions() {
-				plan.ChangedKeys = append(plan.ChangedKeys, v.GetKey())
-			}
-			return plan, nil
+			return &pb.ImportVersionsResponse{Kept: n, Newer: n}, nil
 		}
 		t.Errorf("unexpected %T", request)
 		return nil, failure(codes.Unimplemented, "", "", "")
 	}}).start(t)
 }
 
-func TestPlanOfATenantThatDoesNotExist(t *testing.T) {
+func TestRestoreOfATenantThatDoesNotExist(t *testing.T) {
 	t.Chdir(t.TempDir())
-	stored(t, "a", saved(t, "1", "cart/1", "cart/2", "cart/deleted", "cart/expired", "other"))
-	addr := new(restores).start(t)
-	run(t, addr, "", "restore", "-as-new", "-all-tenants", "-plan", "-prefix", "cart/", "a").expect(t, ExitDone,
-		`4 versions of 1 tenant: 2 would be written, 2 skipped because they were deleted or have expired
-  shop cart/1: deleted
-    backup "value of cart/1"
-  shop cart/2: deleted
-    backup "value of cart/2"
-`, "tenant \"shop\" does not exist and would be created\n")
-	for _, flags := range [][]string{{"-as-new", "-all-tenants", "-plan"}, {"-as-new", "-all-tenants"}, nil} {
-		run(t, addr, "", append([]string{"restore", "-create=false", "a"}, flags...)...).expect(t, ExitNotFound, "",
-			"error: tenant \"shop\" of the backup does not exist here, and -create=false: "+
-				"no such tenant (TENANT_NOT_FOUND)\n")
-	}
-}
-
-func TestPlanShowsValues(t *testing.T) {
-	t.Chdir(t.TempDir())
-	stored(t, "a", saved(t, "1", "k", "same"))
-	r := &restores{exists: true, values: map[string]string{"k": `{"n": 1}`, "same": "value of same"}}
-	run(t, r.start(t), "", "restore", "-as-new", "-all-tenants", "-plan", "a").
-		expect(t, ExitDone, `2 versions of 1 tenant: 2 would be written
-  shop k: changed at 2023-11-14T22:13:20Z
-    now    `+"`{\"n\": 1}`"+`
-    backup "value of k"
-  shop same: changed at 2023-11-14T22:13:20Z, same value with another expiry
-    now    "value of same"
-    backup "value of same"
-`, "")
+	stored(t, "a", saved(t, "1", "cart/1", "cart/deleted", "cart/expired"))
+	run(t, new(restores).start(t), "", "restore", "-create=false", "a").expect(t, ExitNotFound, "",
+		"error: tenant \"shop\" of the backup does not exist here, and -create=false: "+
+			"no such tenant (TENANT_NOT_FOUND)\n")
 }
 
 func TestRestoreSelectsKeys(t *testing.T) {
@@ -144,7 +106,7 @@ func TestRestoreSelectsKeys(t *testing.T) {
 	stored(t, "a", saved(t, "1", "a,b1", "a2", "b3", "c4"))
 	r := &restores{exists: true}
 	addr := r.start(t)
-	o := run(t, addr, "", "restore", "-as-new", "-all-tenants", "-deleted", "-prefix", "a,b", "-prefix", "c", "a")
+	o := run(t, addr, "", "restore", "-prefix", "a,b", "-prefix", "c", "a")
 	if o.code != ExitDone {
 		t.Fatalf("%+v", o)
 	}
@@ -153,23 +115,21 @@ func TestRestoreSelectsKeys(t *testing.T) {
 		keys = append(keys, v.GetKey())
 	}
 	slices.Sort(keys)
-	if !slices.Equal(keys, []string{"a,b1", "c4"}) || !r.imports[0].GetOnlyAbsent() {
-		t.Errorf("restored %q, only absent ones: %t", keys, r.imports[0].GetOnlyAbsent())
-	}
-	if o := run(t, addr, "", "restore", "-deleted", "a"); o.code != ExitUsage ||
-		!strings.Contains(o.stderr, "-deleted needs -as-new") {
-		t.Errorf("%+v", o)
+	if !slices.Equal(keys, []string{"a,b1", "c4"}) {
+		t.Errorf("restored %q", keys)
 	}
 }
 
 func TestRestoreNeedsAClearTarget(t *testing.T) {
 	for line, want := range map[string]string{
-		"-as-new":                   "needs -tenant ID or -all-tenants",
-		"-tenant shop -all-tenants": "exclude each other",
-		"-into copy":                "-into needs -tenant",
-		"-tenant shop -into shop":   "another name",
-		"-tenant shop -into=":       "is empty",
-		"-tenant shop -into a:b":    "holds a ':'",
+		"-as-new":                 "coordinator undo",
+		"-all-tenants":            "coordinator undo",
+		"-plan":                   "coordinator undo",
+		"-deleted":                "coordinator undo",
+		"-into copy":              "-into needs -tenant",
+		"-tenant shop -into shop": "another name",
+		"-tenant shop -into=":     "is empty",
+		"-tenant shop -into a:b":  "holds a ':'",
 	} {
 		o := run(t, "127.0.0.1:1", "", strings.Fields("restore a "+line)...)
 		if o.code != ExitUsage || !strings.Contains(o.stderr, want) {
@@ -191,14 +151,13 @@ func TestInvalidVersionIsFoundBeforeTheFirstWrite(t *testing.T) {
 	}
 }
 
-func TestRestoreSuggestsAPlan(t *testing.T) {
+func TestRestoreSuggestsAnUndo(t *testing.T) {
 	t.Chdir(t.TempDir())
 	stored(t, "my shop", saved(t, "1", "it's", "other"))
 	r := &restores{exists: true}
 	run(t, r.start(t), "", "restore", "-tenant", "shop", "-prefix", "it's", "my shop").expect(t, ExitDone,
 		`1 version of 1 tenant: 0 written, 1 kept because they are newer
--as-new replaces newer values with those of the backup. To see what would change:
-  coordinator restore -as-new -plan -tenant shop -prefix 'it'\''s' 'my shop'
+To take back newer changes, see: coordinator undo -h
 `, "")
 }
 
@@ -223,8 +182,8 @@ func TestWrongFilesAreNamed(t *testing.T) {
 		"restore -":                     "standard input is empty",
 		"restore a.zst": "a.zst is not a backup but a file compressed with zstd; " +
 			"decompress it first: zstd -dc a.zst | coordinator restore -",
-		"restore -as-new -all-tenants -plan a a.zst": "a.zst is not a backup but a file compressed with zstd; " +
-			"decompress it first: zstd -dc a.zst | coordinator restore -as-new -all-tenants -plan a -",
+		"restore -tenant shop a a.zst": "a.zst is not a backup but a file compressed with zstd; " +
+			"decompress it first: zstd -dc a.zst | coordinator restore -tenant shop a -",
 		"backup -out c -since a.zst": "a.zst is not a backup but a file compressed with zstd; " +
 			"decompress it first: zstd -dc a.zst | coordinator backup -out c -since -",
 		"backup -out - -since text":         "text is not a backup",

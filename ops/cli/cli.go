@@ -89,6 +89,7 @@ func (in *invocation) root() *cli.Command {
 	bench := &benchCommand{conn: conn, out: out}
 	files := &bulkCommands{conn: conn, out: out}
 	backups := &backupCommands{conn: conn, out: out}
+	undo := &undoCommand{conn: conn, out: out}
 	processes := &processCommands{env: in.env, out: out}
 	health := &healthCommand{out: out}
 	revoke := &revokeCommand{conn: conn, out: out}
@@ -104,7 +105,7 @@ func (in *invocation) root() *cli.Command {
 			keys.transactCommand(), keys.keysCommand(), keys.watchCommand(), keys.explainCommand(), leases.command(),
 			usage.topCommand(), usage.duCommand()),
 		category("Files", files.dumpCommand(), files.loadCommand(), backups.backupCommand(),
-			backups.restoreCommand(), files.importCommand()),
+			backups.restoreCommand(), undo.command(), files.importCommand()),
 		category("Processes", processes.storageCommand(), processes.validateCommand(), health.command()),
 		category("Tools", credentials.initCommand(), bench.command(), credentials.certsCommand(),
 			credentials.tokenCommand(), revoke.command(), processes.versionCommand()),

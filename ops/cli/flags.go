@@ -59,7 +59,9 @@ func fromEnv(name string) cli.ValueSourceChain { return cli.NewValueSourceChain(
 
 // selectors are the flags that choose what a command applies to. Someone who repeats one means both values, but the
 // parser keeps only the last. Any other flag may be repeated, so that a script can override its own defaults.
-var selectors = []string{"tenant", "prefix", "subject", "role", "node", "hosts", "range", "db", "into", "cluster"}
+var selectors = []string{
+	"tenant", "prefix", "subject", "role", "node", "hosts", "range", "db", "into", "cluster", "from", "to",
+}
 
 // rejectIgnoredFlags rejects a flag that the parser has accepted, but whose value the command c would never see.
 func rejectIgnoredFlags(c *cli.Command) error {

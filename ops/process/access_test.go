@@ -87,6 +87,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"EndBackup":               {admin: true},
 	"RecordBackup":            {admin: true},
 	"ExportVersions":          {admin: true},
+	"UndoChanges":             {admin: true},
 	"ImportVersions":          {admin: true},
 	"GetStatus":               {admin: true},
 	"GetUpgradeStatus":        {admin: true},
@@ -335,7 +336,7 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		f := d.Fields().Get(i)
 		text := map[protoreflect.Name]string{
 			"tenant_id": ours, "key": "k", "keys": "k", "node_id": "n", "node_ids": "n", "migration_id": "m",
-			"host": "10.0.0.1", "name": "n", "cluster_id": "c",
+			"host": "10.0.0.1", "name": "n", "cluster_id": "c", "keyspace": ours,
 		}[f.Name()]
 		switch {
 		case d.Name() == "PlanNodeChangeRequest" && f.Name() == "remove": // one of the two is asked for

@@ -149,6 +149,61 @@ func (PipelineOperation_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{30, 0}
 }
 
+type UndoChangesResponse_Outcome int32
+
+const (
+	UndoChangesResponse_OUTCOME_UNSPECIFIED    UndoChangesResponse_Outcome = 0
+	UndoChangesResponse_OUTCOME_RESTORED       UndoChangesResponse_Outcome = 1
+	UndoChangesResponse_OUTCOME_DELETED        UndoChangesResponse_Outcome = 2 // The earlier backup has no value, or one that has expired by now.
+	UndoChangesResponse_OUTCOME_ALREADY_UNDONE UndoChangesResponse_Outcome = 3 // The key had the earlier content already.
+	UndoChangesResponse_OUTCOME_CONFLICT       UndoChangesResponse_Outcome = 4 // The key stays as it is.
+)
+
+// Enum value maps for UndoChangesResponse_Outcome.
+var (
+	UndoChangesResponse_Outcome_name = map[int32]string{
+		0: "OUTCOME_UNSPECIFIED",
+		1: "OUTCOME_RESTORED",
+		2: "OUTCOME_DELETED",
+		3: "OUTCOME_ALREADY_UNDONE",
+		4: "OUTCOME_CONFLICT",
+	}
+	UndoChangesResponse_Outcome_value = map[string]int32{
+		"OUTCOME_UNSPECIFIED":    0,
+		"OUTCOME_RESTORED":       1,
+		"OUTCOME_DELETED":        2,
+		"OUTCOME_ALREADY_UNDONE": 3,
+		"OUTCOME_CONFLICT":       4,
+	}
+)
+
+func (x UndoChangesResponse_Outcome) Enum() *UndoChangesResponse_Outcome {
+	p := new(UndoChangesResponse_Outcome)
+	*p = x
+	return p
+}
+
+func (x UndoChangesResponse_Outcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (UndoChangesResponse_Outcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_coordinatorpb_coordinator_proto_enumTypes[2].Descriptor()
+}
+
+func (UndoChangesResponse_Outcome) Type() protoreflect.EnumType {
+	return &file_coordinatorpb_coordinator_proto_enumTypes[2]
+}
+
+func (x UndoChangesResponse_Outcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use UndoChangesResponse_Outcome.Descriptor instead.
+func (UndoChangesResponse_Outcome) EnumDescriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{140, 0}
+}
+
 type VectorClockEntry struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	CoordinatorNodeId string                 `protobuf:"bytes,1,opt,name=coordinator_node_id,json=coordinatorNodeId,proto3" json:"coordinator_node_id,omitempty"`
@@ -10252,15 +10307,12 @@ func (x *ExportVersionsResponse) GetVerdicts() []*TransactionVerdict {
 }
 
 type ImportVersionsRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	TenantId string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
-	Versions []*StoredVersion       `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"` // at most 1000, of different keys
-	// Write the values as new versions, which replace newer ones. Versions that are
-	// deletions or have expired are skipped, and keys that have the same value stay
-	// as they are.
-	AsNew         bool `protobuf:"varint,3,opt,name=as_new,json=asNew,proto3" json:"as_new,omitempty"`
-	Plan          bool `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`                               // with as_new: change nothing, and return what would change
-	OnlyAbsent    bool `protobuf:"varint,5,opt,name=only_absent,json=onlyAbsent,proto3" json:"only_absent,omitempty"` // with as_new: write only keys that do not exist
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Versions      []*StoredVersion       `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`                        // at most 1000, of different keys
+	AsNew         bool                   `protobuf:"varint,3,opt,name=as_new,json=asNew,proto3" json:"as_new,omitempty"`                // refused: use UndoChanges
+	Plan          bool                   `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`                               // refused: use UndoChanges
+	OnlyAbsent    bool                   `protobuf:"varint,5,opt,name=only_absent,json=onlyAbsent,proto3" json:"only_absent,omitempty"` // refused: use UndoChanges
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10331,15 +10383,13 @@ func (x *ImportVersionsRequest) GetOnlyAbsent() bool {
 }
 
 type ImportVersionsResponse struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Success bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
-	Written int64                  `protobuf:"varint,2,opt,name=written,proto3" json:"written,omitempty"` // versions that at least one replica did not have
-	Kept    int64                  `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`       // versions that all replicas had already, or newer ones
-	// Of those that were kept: keys with a newer version. With only_absent: keys with
-	// another value or expiry.
-	Newer         int64    `protobuf:"varint,4,opt,name=newer,proto3" json:"newer,omitempty"`
-	Skipped       int64    `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`                           // with as_new: deletions and expired values
-	ChangedKeys   []string `protobuf:"bytes,6,rep,name=changed_keys,json=changedKeys,proto3" json:"changed_keys,omitempty"` // with plan: the keys that would be written
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Success       bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
+	Written       int64                  `protobuf:"varint,2,opt,name=written,proto3" json:"written,omitempty"`                           // versions that at least one replica did not have
+	Kept          int64                  `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`                                 // versions that all replicas had already, or newer ones
+	Newer         int64                  `protobuf:"varint,4,opt,name=newer,proto3" json:"newer,omitempty"`                               // of those that were kept: keys with a newer version
+	Skipped       int64                  `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`                           // always 0
+	ChangedKeys   []string               `protobuf:"bytes,6,rep,name=changed_keys,json=changedKeys,proto3" json:"changed_keys,omitempty"` // always empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10412,6 +10462,211 @@ func (x *ImportVersionsResponse) GetSkipped() int64 {
 func (x *ImportVersionsResponse) GetChangedKeys() []string {
 	if x != nil {
 		return x.ChangedKeys
+	}
+	return nil
+}
+
+// UndoChange is a key in two backups. A head is that of a StoredVersion, or empty if the backup lacks the key.
+type UndoChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	FromHead      []byte                 `protobuf:"bytes,2,opt,name=from_head,json=fromHead,proto3" json:"from_head,omitempty"`
+	FromValue     []byte                 `protobuf:"bytes,3,opt,name=from_value,json=fromValue,proto3" json:"from_value,omitempty"`
+	ToHead        []byte                 `protobuf:"bytes,4,opt,name=to_head,json=toHead,proto3" json:"to_head,omitempty"`
+	ToUndecided   bool                   `protobuf:"varint,5,opt,name=to_undecided,json=toUndecided,proto3" json:"to_undecided,omitempty"`
+	ToSha256      []byte                 `protobuf:"bytes,6,opt,name=to_sha256,json=toSha256,proto3" json:"to_sha256,omitempty"` // of the value in the later backup; needed with to_undecided
+	Keep          bool                   `protobuf:"varint,7,opt,name=keep,proto3" json:"keep,omitempty"`                        // Never write this key: it conflicts unless it has the earlier content.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UndoChange) Reset() {
+	*x = UndoChange{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndoChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndoChange) ProtoMessage() {}
+
+func (x *UndoChange) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndoChange.ProtoReflect.Descriptor instead.
+func (*UndoChange) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{138}
+}
+
+func (x *UndoChange) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *UndoChange) GetFromHead() []byte {
+	if x != nil {
+		return x.FromHead
+	}
+	return nil
+}
+
+func (x *UndoChange) GetFromValue() []byte {
+	if x != nil {
+		return x.FromValue
+	}
+	return nil
+}
+
+func (x *UndoChange) GetToHead() []byte {
+	if x != nil {
+		return x.ToHead
+	}
+	return nil
+}
+
+func (x *UndoChange) GetToUndecided() bool {
+	if x != nil {
+		return x.ToUndecided
+	}
+	return false
+}
+
+func (x *UndoChange) GetToSha256() []byte {
+	if x != nil {
+		return x.ToSha256
+	}
+	return nil
+}
+
+func (x *UndoChange) GetKeep() bool {
+	if x != nil {
+		return x.Keep
+	}
+	return false
+}
+
+type UndoChangesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Keyspace      string                 `protobuf:"bytes,2,opt,name=keyspace,proto3" json:"keyspace,omitempty"` // of GetTenant, and required; with another one the tenant counts as not found
+	Changes       []*UndoChange          `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`   // at most 1000, of different keys
+	Plan          bool                   `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`        // change nothing, and return what would happen
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UndoChangesRequest) Reset() {
+	*x = UndoChangesRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndoChangesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndoChangesRequest) ProtoMessage() {}
+
+func (x *UndoChangesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndoChangesRequest.ProtoReflect.Descriptor instead.
+func (*UndoChangesRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{139}
+}
+
+func (x *UndoChangesRequest) GetTenantId() string {
+	if x != nil {
+		return x.TenantId
+	}
+	return ""
+}
+
+func (x *UndoChangesRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *UndoChangesRequest) GetChanges() []*UndoChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *UndoChangesRequest) GetPlan() bool {
+	if x != nil {
+		return x.Plan
+	}
+	return false
+}
+
+type UndoChangesResponse struct {
+	state         protoimpl.MessageState        `protogen:"open.v1"`
+	Outcomes      []UndoChangesResponse_Outcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=pairdb.coordinator.v1.UndoChangesResponse_Outcome" json:"outcomes,omitempty"` // one for each change, in the same order
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UndoChangesResponse) Reset() {
+	*x = UndoChangesResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndoChangesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndoChangesResponse) ProtoMessage() {}
+
+func (x *UndoChangesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndoChangesResponse.ProtoReflect.Descriptor instead.
+func (*UndoChangesResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{140}
+}
+
+func (x *UndoChangesResponse) GetOutcomes() []UndoChangesResponse_Outcome {
+	if x != nil {
+		return x.Outcomes
 	}
 	return nil
 }
@@ -11294,7 +11549,30 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04kept\x18\x03 \x01(\x03R\x04kept\x12\x14\n" +
 	"\x05newer\x18\x04 \x01(\x03R\x05newer\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\x03R\askipped\x12!\n" +
-	"\fchanged_keys\x18\x06 \x03(\tR\vchangedKeys2\x9e)\n" +
+	"\fchanged_keys\x18\x06 \x03(\tR\vchangedKeys\"\xc7\x01\n" +
+	"\n" +
+	"UndoChange\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
+	"\tfrom_head\x18\x02 \x01(\fR\bfromHead\x12\x1d\n" +
+	"\n" +
+	"from_value\x18\x03 \x01(\fR\tfromValue\x12\x17\n" +
+	"\ato_head\x18\x04 \x01(\fR\x06toHead\x12!\n" +
+	"\fto_undecided\x18\x05 \x01(\bR\vtoUndecided\x12\x1b\n" +
+	"\tto_sha256\x18\x06 \x01(\fR\btoSha256\x12\x12\n" +
+	"\x04keep\x18\a \x01(\bR\x04keep\"\x9e\x01\n" +
+	"\x12UndoChangesRequest\x12\x1b\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x1a\n" +
+	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12;\n" +
+	"\achanges\x18\x03 \x03(\v2!.pairdb.coordinator.v1.UndoChangeR\achanges\x12\x12\n" +
+	"\x04plan\x18\x04 \x01(\bR\x04plan\"\xe6\x01\n" +
+	"\x13UndoChangesResponse\x12N\n" +
+	"\boutcomes\x18\x01 \x03(\x0e22.pairdb.coordinator.v1.UndoChangesResponse.OutcomeR\boutcomes\"\x7f\n" +
+	"\aOutcome\x12\x17\n" +
+	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10OUTCOME_RESTORED\x10\x01\x12\x13\n" +
+	"\x0fOUTCOME_DELETED\x10\x02\x12\x1a\n" +
+	"\x16OUTCOME_ALREADY_UNDONE\x10\x03\x12\x14\n" +
+	"\x10OUTCOME_CONFLICT\x10\x042\x84*\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -11348,7 +11626,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tEndBackup\x12'.pairdb.coordinator.v1.EndBackupRequest\x1a(.pairdb.coordinator.v1.EndBackupResponse\x12g\n" +
 	"\fRecordBackup\x12*.pairdb.coordinator.v1.RecordBackupRequest\x1a+.pairdb.coordinator.v1.RecordBackupResponse\x12o\n" +
 	"\x0eExportVersions\x12,.pairdb.coordinator.v1.ExportVersionsRequest\x1a-.pairdb.coordinator.v1.ExportVersionsResponse0\x01\x12m\n" +
-	"\x0eImportVersions\x12,.pairdb.coordinator.v1.ImportVersionsRequest\x1a-.pairdb.coordinator.v1.ImportVersionsResponseBg\n" +
+	"\x0eImportVersions\x12,.pairdb.coordinator.v1.ImportVersionsRequest\x1a-.pairdb.coordinator.v1.ImportVersionsResponse\x12d\n" +
+	"\vUndoChanges\x12).pairdb.coordinator.v1.UndoChangesRequest\x1a*.pairdb.coordinator.v1.UndoChangesResponseBg\n" +
 	" com.github.pairdb.coordinator.v1B\x10CoordinatorProtoP\x01Z/github.com/pairdb/coordinator/rpc/coordinatorpbb\x06proto3"
 
 var (
@@ -11363,325 +11642,333 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 	return file_coordinatorpb_coordinator_proto_rawDescData
 }
 
-var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
+var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
 	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
-	(*VectorClockEntry)(nil),                // 2: pairdb.coordinator.v1.VectorClockEntry
-	(*VectorClock)(nil),                     // 3: pairdb.coordinator.v1.VectorClock
-	(*Condition)(nil),                       // 4: pairdb.coordinator.v1.Condition
-	(*CurrentValue)(nil),                    // 5: pairdb.coordinator.v1.CurrentValue
-	(*WriteKeyValueRequest)(nil),            // 6: pairdb.coordinator.v1.WriteKeyValueRequest
-	(*WriteKeyValueResponse)(nil),           // 7: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*ReadKeyValueRequest)(nil),             // 8: pairdb.coordinator.v1.ReadKeyValueRequest
-	(*ReadKeyValueResponse)(nil),            // 9: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*DeleteKeyValueRequest)(nil),           // 10: pairdb.coordinator.v1.DeleteKeyValueRequest
-	(*DeleteKeyValueResponse)(nil),          // 11: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*IncrementKeyValueRequest)(nil),        // 12: pairdb.coordinator.v1.IncrementKeyValueRequest
-	(*IncrementKeyValueResponse)(nil),       // 13: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*TransactRequest)(nil),                 // 14: pairdb.coordinator.v1.TransactRequest
-	(*Comparison)(nil),                      // 15: pairdb.coordinator.v1.Comparison
-	(*KeyRange)(nil),                        // 16: pairdb.coordinator.v1.KeyRange
-	(*RangeEntry)(nil),                      // 17: pairdb.coordinator.v1.RangeEntry
-	(*Step)(nil),                            // 18: pairdb.coordinator.v1.Step
-	(*TransactResponse)(nil),                // 19: pairdb.coordinator.v1.TransactResponse
-	(*StepResult)(nil),                      // 20: pairdb.coordinator.v1.StepResult
-	(*AcquireLeaseRequest)(nil),             // 21: pairdb.coordinator.v1.AcquireLeaseRequest
-	(*AcquireLeaseResponse)(nil),            // 22: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*ReleaseLeaseRequest)(nil),             // 23: pairdb.coordinator.v1.ReleaseLeaseRequest
-	(*ReleaseLeaseResponse)(nil),            // 24: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*ListLeasesRequest)(nil),               // 25: pairdb.coordinator.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),              // 26: pairdb.coordinator.v1.ListLeasesResponse
-	(*HeldLease)(nil),                       // 27: pairdb.coordinator.v1.HeldLease
-	(*GetLeaseRequest)(nil),                 // 28: pairdb.coordinator.v1.GetLeaseRequest
-	(*GetLeaseResponse)(nil),                // 29: pairdb.coordinator.v1.GetLeaseResponse
-	(*OperationStatus)(nil),                 // 30: pairdb.coordinator.v1.OperationStatus
-	(*PipelineRequest)(nil),                 // 31: pairdb.coordinator.v1.PipelineRequest
-	(*PipelineOperation)(nil),               // 32: pairdb.coordinator.v1.PipelineOperation
-	(*PipelineResponse)(nil),                // 33: pairdb.coordinator.v1.PipelineResponse
-	(*PipelineAnswer)(nil),                  // 34: pairdb.coordinator.v1.PipelineAnswer
-	(*BatchWriteRequest)(nil),               // 35: pairdb.coordinator.v1.BatchWriteRequest
-	(*BatchWriteItem)(nil),                  // 36: pairdb.coordinator.v1.BatchWriteItem
-	(*BatchWriteResponse)(nil),              // 37: pairdb.coordinator.v1.BatchWriteResponse
-	(*BatchWriteResult)(nil),                // 38: pairdb.coordinator.v1.BatchWriteResult
-	(*BatchReadRequest)(nil),                // 39: pairdb.coordinator.v1.BatchReadRequest
-	(*BatchReadResponse)(nil),               // 40: pairdb.coordinator.v1.BatchReadResponse
-	(*BatchReadResult)(nil),                 // 41: pairdb.coordinator.v1.BatchReadResult
-	(*ListKeysRequest)(nil),                 // 42: pairdb.coordinator.v1.ListKeysRequest
-	(*KeyMetadata)(nil),                     // 43: pairdb.coordinator.v1.KeyMetadata
-	(*ListKeysResponse)(nil),                // 44: pairdb.coordinator.v1.ListKeysResponse
-	(*ScanKeysRequest)(nil),                 // 45: pairdb.coordinator.v1.ScanKeysRequest
-	(*ScannedValue)(nil),                    // 46: pairdb.coordinator.v1.ScannedValue
-	(*ScanKeysResponse)(nil),                // 47: pairdb.coordinator.v1.ScanKeysResponse
-	(*WatchKeysRequest)(nil),                // 48: pairdb.coordinator.v1.WatchKeysRequest
-	(*WatchKeysResponse)(nil),               // 49: pairdb.coordinator.v1.WatchKeysResponse
-	(*KeyChange)(nil),                       // 50: pairdb.coordinator.v1.KeyChange
-	(*CreateTenantRequest)(nil),             // 51: pairdb.coordinator.v1.CreateTenantRequest
-	(*CreateTenantResponse)(nil),            // 52: pairdb.coordinator.v1.CreateTenantResponse
-	(*UpdateReplicationFactorRequest)(nil),  // 53: pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	(*UpdateReplicationFactorResponse)(nil), // 54: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*GetTenantRequest)(nil),                // 55: pairdb.coordinator.v1.GetTenantRequest
-	(*GetTenantResponse)(nil),               // 56: pairdb.coordinator.v1.GetTenantResponse
-	(*ListHotKeysRequest)(nil),              // 57: pairdb.coordinator.v1.ListHotKeysRequest
-	(*ListHotKeysResponse)(nil),             // 58: pairdb.coordinator.v1.ListHotKeysResponse
-	(*HotKey)(nil),                          // 59: pairdb.coordinator.v1.HotKey
-	(*ListTenantsRequest)(nil),              // 60: pairdb.coordinator.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),             // 61: pairdb.coordinator.v1.ListTenantsResponse
-	(*DeleteTenantRequest)(nil),             // 62: pairdb.coordinator.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),            // 63: pairdb.coordinator.v1.DeleteTenantResponse
-	(*RevokeTokensRequest)(nil),             // 64: pairdb.coordinator.v1.RevokeTokensRequest
-	(*RevokeTokensResponse)(nil),            // 65: pairdb.coordinator.v1.RevokeTokensResponse
-	(*ListRevocationsRequest)(nil),          // 66: pairdb.coordinator.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),         // 67: pairdb.coordinator.v1.ListRevocationsResponse
-	(*Revocation)(nil),                      // 68: pairdb.coordinator.v1.Revocation
-	(*TenantLimits)(nil),                    // 69: pairdb.coordinator.v1.TenantLimits
-	(*GetTenantLimitsRequest)(nil),          // 70: pairdb.coordinator.v1.GetTenantLimitsRequest
-	(*GetTenantLimitsResponse)(nil),         // 71: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*SetTenantLimitsRequest)(nil),          // 72: pairdb.coordinator.v1.SetTenantLimitsRequest
-	(*SetTenantLimitsResponse)(nil),         // 73: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*AddStorageNodeRequest)(nil),           // 74: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*AddStorageNodeResponse)(nil),          // 75: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*RemoveStorageNodeRequest)(nil),        // 76: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*RemoveStorageNodeResponse)(nil),       // 77: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*GetMigrationStatusRequest)(nil),       // 78: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*GetMigrationStatusResponse)(nil),      // 79: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*MigrationProgress)(nil),               // 80: pairdb.coordinator.v1.MigrationProgress
-	(*ListMigrationsRequest)(nil),           // 81: pairdb.coordinator.v1.ListMigrationsRequest
-	(*ListMigrationsResponse)(nil),          // 82: pairdb.coordinator.v1.ListMigrationsResponse
-	(*CancelMigrationRequest)(nil),          // 83: pairdb.coordinator.v1.CancelMigrationRequest
-	(*CancelMigrationResponse)(nil),         // 84: pairdb.coordinator.v1.CancelMigrationResponse
-	(*ListStorageNodesRequest)(nil),         // 85: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*ListStorageNodesResponse)(nil),        // 86: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*NodeAddress)(nil),                     // 87: pairdb.coordinator.v1.NodeAddress
-	(*RecoverMetadataRequest)(nil),          // 88: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*RecoverMetadataResponse)(nil),         // 89: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*AcceptOlderDisksRequest)(nil),         // 90: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*AcceptOlderDisksResponse)(nil),        // 91: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*StorageNodeInfo)(nil),                 // 92: pairdb.coordinator.v1.StorageNodeInfo
-	(*PlanNodeChangeRequest)(nil),           // 93: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*ApplyZonesRequest)(nil),               // 94: pairdb.coordinator.v1.ApplyZonesRequest
-	(*ApplyZonesResponse)(nil),              // 95: pairdb.coordinator.v1.ApplyZonesResponse
-	(*PlanNodeChangeResponse)(nil),          // 96: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*PlannedZone)(nil),                     // 97: pairdb.coordinator.v1.PlannedZone
-	(*PlannedMove)(nil),                     // 98: pairdb.coordinator.v1.PlannedMove
-	(*PlannedNode)(nil),                     // 99: pairdb.coordinator.v1.PlannedNode
-	(*CompactNodesRequest)(nil),             // 100: pairdb.coordinator.v1.CompactNodesRequest
-	(*CompactNodesResponse)(nil),            // 101: pairdb.coordinator.v1.CompactNodesResponse
-	(*RepairReplicasRequest)(nil),           // 102: pairdb.coordinator.v1.RepairReplicasRequest
-	(*RepairReplicasResponse)(nil),          // 103: pairdb.coordinator.v1.RepairReplicasResponse
-	(*GetStatusRequest)(nil),                // 104: pairdb.coordinator.v1.GetStatusRequest
-	(*Verdict)(nil),                         // 105: pairdb.coordinator.v1.Verdict
-	(*Finding)(nil),                         // 106: pairdb.coordinator.v1.Finding
-	(*GetStatusResponse)(nil),               // 107: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 108: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 109: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 110: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 111: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 112: pairdb.coordinator.v1.CoordinatorInfo
-	(*GetUpgradeStatusRequest)(nil),         // 113: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*GetUpgradeStatusResponse)(nil),        // 114: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*ProcessBuild)(nil),                    // 115: pairdb.coordinator.v1.ProcessBuild
-	(*FinishUpgradeRequest)(nil),            // 116: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*FinishUpgradeResponse)(nil),           // 117: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*SwitchIdempotencyStoreRequest)(nil),   // 118: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	(*SwitchIdempotencyStoreResponse)(nil),  // 119: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*IdempotencyStores)(nil),               // 120: pairdb.coordinator.v1.IdempotencyStores
-	(*ExplainRequest)(nil),                  // 121: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 122: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedLock)(nil),                   // 123: pairdb.coordinator.v1.ExplainedLock
-	(*ExplainedReplica)(nil),                // 124: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 125: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 126: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 127: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 128: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 129: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 130: pairdb.coordinator.v1.BeginBackupResponse
-	(*EndBackupRequest)(nil),                // 131: pairdb.coordinator.v1.EndBackupRequest
-	(*EndBackupResponse)(nil),               // 132: pairdb.coordinator.v1.EndBackupResponse
-	(*TransactionVerdict)(nil),              // 133: pairdb.coordinator.v1.TransactionVerdict
-	(*RecordBackupRequest)(nil),             // 134: pairdb.coordinator.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),            // 135: pairdb.coordinator.v1.RecordBackupResponse
-	(*ExportVersionsRequest)(nil),           // 136: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 137: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 138: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 139: pairdb.coordinator.v1.ImportVersionsResponse
+	(UndoChangesResponse_Outcome)(0),        // 2: pairdb.coordinator.v1.UndoChangesResponse.Outcome
+	(*VectorClockEntry)(nil),                // 3: pairdb.coordinator.v1.VectorClockEntry
+	(*VectorClock)(nil),                     // 4: pairdb.coordinator.v1.VectorClock
+	(*Condition)(nil),                       // 5: pairdb.coordinator.v1.Condition
+	(*CurrentValue)(nil),                    // 6: pairdb.coordinator.v1.CurrentValue
+	(*WriteKeyValueRequest)(nil),            // 7: pairdb.coordinator.v1.WriteKeyValueRequest
+	(*WriteKeyValueResponse)(nil),           // 8: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*ReadKeyValueRequest)(nil),             // 9: pairdb.coordinator.v1.ReadKeyValueRequest
+	(*ReadKeyValueResponse)(nil),            // 10: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*DeleteKeyValueRequest)(nil),           // 11: pairdb.coordinator.v1.DeleteKeyValueRequest
+	(*DeleteKeyValueResponse)(nil),          // 12: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*IncrementKeyValueRequest)(nil),        // 13: pairdb.coordinator.v1.IncrementKeyValueRequest
+	(*IncrementKeyValueResponse)(nil),       // 14: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*TransactRequest)(nil),                 // 15: pairdb.coordinator.v1.TransactRequest
+	(*Comparison)(nil),                      // 16: pairdb.coordinator.v1.Comparison
+	(*KeyRange)(nil),                        // 17: pairdb.coordinator.v1.KeyRange
+	(*RangeEntry)(nil),                      // 18: pairdb.coordinator.v1.RangeEntry
+	(*Step)(nil),                            // 19: pairdb.coordinator.v1.Step
+	(*TransactResponse)(nil),                // 20: pairdb.coordinator.v1.TransactResponse
+	(*StepResult)(nil),                      // 21: pairdb.coordinator.v1.StepResult
+	(*AcquireLeaseRequest)(nil),             // 22: pairdb.coordinator.v1.AcquireLeaseRequest
+	(*AcquireLeaseResponse)(nil),            // 23: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*ReleaseLeaseRequest)(nil),             // 24: pairdb.coordinator.v1.ReleaseLeaseRequest
+	(*ReleaseLeaseResponse)(nil),            // 25: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*ListLeasesRequest)(nil),               // 26: pairdb.coordinator.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),              // 27: pairdb.coordinator.v1.ListLeasesResponse
+	(*HeldLease)(nil),                       // 28: pairdb.coordinator.v1.HeldLease
+	(*GetLeaseRequest)(nil),                 // 29: pairdb.coordinator.v1.GetLeaseRequest
+	(*GetLeaseResponse)(nil),                // 30: pairdb.coordinator.v1.GetLeaseResponse
+	(*OperationStatus)(nil),                 // 31: pairdb.coordinator.v1.OperationStatus
+	(*PipelineRequest)(nil),                 // 32: pairdb.coordinator.v1.PipelineRequest
+	(*PipelineOperation)(nil),               // 33: pairdb.coordinator.v1.PipelineOperation
+	(*PipelineResponse)(nil),                // 34: pairdb.coordinator.v1.PipelineResponse
+	(*PipelineAnswer)(nil),                  // 35: pairdb.coordinator.v1.PipelineAnswer
+	(*BatchWriteRequest)(nil),               // 36: pairdb.coordinator.v1.BatchWriteRequest
+	(*BatchWriteItem)(nil),                  // 37: pairdb.coordinator.v1.BatchWriteItem
+	(*BatchWriteResponse)(nil),              // 38: pairdb.coordinator.v1.BatchWriteResponse
+	(*BatchWriteResult)(nil),                // 39: pairdb.coordinator.v1.BatchWriteResult
+	(*BatchReadRequest)(nil),                // 40: pairdb.coordinator.v1.BatchReadRequest
+	(*BatchReadResponse)(nil),               // 41: pairdb.coordinator.v1.BatchReadResponse
+	(*BatchReadResult)(nil),                 // 42: pairdb.coordinator.v1.BatchReadResult
+	(*ListKeysRequest)(nil),                 // 43: pairdb.coordinator.v1.ListKeysRequest
+	(*KeyMetadata)(nil),                     // 44: pairdb.coordinator.v1.KeyMetadata
+	(*ListKeysResponse)(nil),                // 45: pairdb.coordinator.v1.ListKeysResponse
+	(*ScanKeysRequest)(nil),                 // 46: pairdb.coordinator.v1.ScanKeysRequest
+	(*ScannedValue)(nil),                    // 47: pairdb.coordinator.v1.ScannedValue
+	(*ScanKeysResponse)(nil),                // 48: pairdb.coordinator.v1.ScanKeysResponse
+	(*WatchKeysRequest)(nil),                // 49: pairdb.coordinator.v1.WatchKeysRequest
+	(*WatchKeysResponse)(nil),               // 50: pairdb.coordinator.v1.WatchKeysResponse
+	(*KeyChange)(nil),                       // 51: pairdb.coordinator.v1.KeyChange
+	(*CreateTenantRequest)(nil),             // 52: pairdb.coordinator.v1.CreateTenantRequest
+	(*CreateTenantResponse)(nil),            // 53: pairdb.coordinator.v1.CreateTenantResponse
+	(*UpdateReplicationFactorRequest)(nil),  // 54: pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	(*UpdateReplicationFactorResponse)(nil), // 55: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*GetTenantRequest)(nil),                // 56: pairdb.coordinator.v1.GetTenantRequest
+	(*GetTenantResponse)(nil),               // 57: pairdb.coordinator.v1.GetTenantResponse
+	(*ListHotKeysRequest)(nil),              // 58: pairdb.coordinator.v1.ListHotKeysRequest
+	(*ListHotKeysResponse)(nil),             // 59: pairdb.coordinator.v1.ListHotKeysResponse
+	(*HotKey)(nil),                          // 60: pairdb.coordinator.v1.HotKey
+	(*ListTenantsRequest)(nil),              // 61: pairdb.coordinator.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),             // 62: pairdb.coordinator.v1.ListTenantsResponse
+	(*DeleteTenantRequest)(nil),             // 63: pairdb.coordinator.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),            // 64: pairdb.coordinator.v1.DeleteTenantResponse
+	(*RevokeTokensRequest)(nil),             // 65: pairdb.coordinator.v1.RevokeTokensRequest
+	(*RevokeTokensResponse)(nil),            // 66: pairdb.coordinator.v1.RevokeTokensResponse
+	(*ListRevocationsRequest)(nil),          // 67: pairdb.coordinator.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),         // 68: pairdb.coordinator.v1.ListRevocationsResponse
+	(*Revocation)(nil),                      // 69: pairdb.coordinator.v1.Revocation
+	(*TenantLimits)(nil),                    // 70: pairdb.coordinator.v1.TenantLimits
+	(*GetTenantLimitsRequest)(nil),          // 71: pairdb.coordinator.v1.GetTenantLimitsRequest
+	(*GetTenantLimitsResponse)(nil),         // 72: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*SetTenantLimitsRequest)(nil),          // 73: pairdb.coordinator.v1.SetTenantLimitsRequest
+	(*SetTenantLimitsResponse)(nil),         // 74: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*AddStorageNodeRequest)(nil),           // 75: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*AddStorageNodeResponse)(nil),          // 76: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*RemoveStorageNodeRequest)(nil),        // 77: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*RemoveStorageNodeResponse)(nil),       // 78: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*GetMigrationStatusRequest)(nil),       // 79: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*GetMigrationStatusResponse)(nil),      // 80: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*MigrationProgress)(nil),               // 81: pairdb.coordinator.v1.MigrationProgress
+	(*ListMigrationsRequest)(nil),           // 82: pairdb.coordinator.v1.ListMigrationsRequest
+	(*ListMigrationsResponse)(nil),          // 83: pairdb.coordinator.v1.ListMigrationsResponse
+	(*CancelMigrationRequest)(nil),          // 84: pairdb.coordinator.v1.CancelMigrationRequest
+	(*CancelMigrationResponse)(nil),         // 85: pairdb.coordinator.v1.CancelMigrationResponse
+	(*ListStorageNodesRequest)(nil),         // 86: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*ListStorageNodesResponse)(nil),        // 87: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*NodeAddress)(nil),                     // 88: pairdb.coordinator.v1.NodeAddress
+	(*RecoverMetadataRequest)(nil),          // 89: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*RecoverMetadataResponse)(nil),         // 90: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*AcceptOlderDisksRequest)(nil),         // 91: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*AcceptOlderDisksResponse)(nil),        // 92: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*StorageNodeInfo)(nil),                 // 93: pairdb.coordinator.v1.StorageNodeInfo
+	(*PlanNodeChangeRequest)(nil),           // 94: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*ApplyZonesRequest)(nil),               // 95: pairdb.coordinator.v1.ApplyZonesRequest
+	(*ApplyZonesResponse)(nil),              // 96: pairdb.coordinator.v1.ApplyZonesResponse
+	(*PlanNodeChangeResponse)(nil),          // 97: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*PlannedZone)(nil),                     // 98: pairdb.coordinator.v1.PlannedZone
+	(*PlannedMove)(nil),                     // 99: pairdb.coordinator.v1.PlannedMove
+	(*PlannedNode)(nil),                     // 100: pairdb.coordinator.v1.PlannedNode
+	(*CompactNodesRequest)(nil),             // 101: pairdb.coordinator.v1.CompactNodesRequest
+	(*CompactNodesResponse)(nil),            // 102: pairdb.coordinator.v1.CompactNodesResponse
+	(*RepairReplicasRequest)(nil),           // 103: pairdb.coordinator.v1.RepairReplicasRequest
+	(*RepairReplicasResponse)(nil),          // 104: pairdb.coordinator.v1.RepairReplicasResponse
+	(*GetStatusRequest)(nil),                // 105: pairdb.coordinator.v1.GetStatusRequest
+	(*Verdict)(nil),                         // 106: pairdb.coordinator.v1.Verdict
+	(*Finding)(nil),                         // 107: pairdb.coordinator.v1.Finding
+	(*GetStatusResponse)(nil),               // 108: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 109: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 110: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 111: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 112: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 113: pairdb.coordinator.v1.CoordinatorInfo
+	(*GetUpgradeStatusRequest)(nil),         // 114: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*GetUpgradeStatusResponse)(nil),        // 115: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*ProcessBuild)(nil),                    // 116: pairdb.coordinator.v1.ProcessBuild
+	(*FinishUpgradeRequest)(nil),            // 117: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*FinishUpgradeResponse)(nil),           // 118: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*SwitchIdempotencyStoreRequest)(nil),   // 119: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*SwitchIdempotencyStoreResponse)(nil),  // 120: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*IdempotencyStores)(nil),               // 121: pairdb.coordinator.v1.IdempotencyStores
+	(*ExplainRequest)(nil),                  // 122: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 123: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedLock)(nil),                   // 124: pairdb.coordinator.v1.ExplainedLock
+	(*ExplainedReplica)(nil),                // 125: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 126: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 127: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 128: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 129: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 130: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 131: pairdb.coordinator.v1.BeginBackupResponse
+	(*EndBackupRequest)(nil),                // 132: pairdb.coordinator.v1.EndBackupRequest
+	(*EndBackupResponse)(nil),               // 133: pairdb.coordinator.v1.EndBackupResponse
+	(*TransactionVerdict)(nil),              // 134: pairdb.coordinator.v1.TransactionVerdict
+	(*RecordBackupRequest)(nil),             // 135: pairdb.coordinator.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),            // 136: pairdb.coordinator.v1.RecordBackupResponse
+	(*ExportVersionsRequest)(nil),           // 137: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 138: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 139: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 140: pairdb.coordinator.v1.ImportVersionsResponse
+	(*UndoChange)(nil),                      // 141: pairdb.coordinator.v1.UndoChange
+	(*UndoChangesRequest)(nil),              // 142: pairdb.coordinator.v1.UndoChangesRequest
+	(*UndoChangesResponse)(nil),             // 143: pairdb.coordinator.v1.UndoChangesResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
-	2,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
-	4,   // 1: pairdb.coordinator.v1.WriteKeyValueRequest.condition:type_name -> pairdb.coordinator.v1.Condition
-	3,   // 2: pairdb.coordinator.v1.WriteKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	3,   // 3: pairdb.coordinator.v1.ReadKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	4,   // 4: pairdb.coordinator.v1.DeleteKeyValueRequest.condition:type_name -> pairdb.coordinator.v1.Condition
-	3,   // 5: pairdb.coordinator.v1.DeleteKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	15,  // 6: pairdb.coordinator.v1.TransactRequest.compare:type_name -> pairdb.coordinator.v1.Comparison
-	18,  // 7: pairdb.coordinator.v1.TransactRequest.then:type_name -> pairdb.coordinator.v1.Step
-	18,  // 8: pairdb.coordinator.v1.TransactRequest.otherwise:type_name -> pairdb.coordinator.v1.Step
-	16,  // 9: pairdb.coordinator.v1.Comparison.range:type_name -> pairdb.coordinator.v1.KeyRange
+	3,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
+	5,   // 1: pairdb.coordinator.v1.WriteKeyValueRequest.condition:type_name -> pairdb.coordinator.v1.Condition
+	4,   // 2: pairdb.coordinator.v1.WriteKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	4,   // 3: pairdb.coordinator.v1.ReadKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	5,   // 4: pairdb.coordinator.v1.DeleteKeyValueRequest.condition:type_name -> pairdb.coordinator.v1.Condition
+	4,   // 5: pairdb.coordinator.v1.DeleteKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	16,  // 6: pairdb.coordinator.v1.TransactRequest.compare:type_name -> pairdb.coordinator.v1.Comparison
+	19,  // 7: pairdb.coordinator.v1.TransactRequest.then:type_name -> pairdb.coordinator.v1.Step
+	19,  // 8: pairdb.coordinator.v1.TransactRequest.otherwise:type_name -> pairdb.coordinator.v1.Step
+	17,  // 9: pairdb.coordinator.v1.Comparison.range:type_name -> pairdb.coordinator.v1.KeyRange
 	0,   // 10: pairdb.coordinator.v1.Step.kind:type_name -> pairdb.coordinator.v1.Step.Kind
-	16,  // 11: pairdb.coordinator.v1.Step.range:type_name -> pairdb.coordinator.v1.KeyRange
-	20,  // 12: pairdb.coordinator.v1.TransactResponse.results:type_name -> pairdb.coordinator.v1.StepResult
-	17,  // 13: pairdb.coordinator.v1.StepResult.entries:type_name -> pairdb.coordinator.v1.RangeEntry
-	27,  // 14: pairdb.coordinator.v1.ListLeasesResponse.leases:type_name -> pairdb.coordinator.v1.HeldLease
-	27,  // 15: pairdb.coordinator.v1.GetLeaseResponse.lease:type_name -> pairdb.coordinator.v1.HeldLease
-	5,   // 16: pairdb.coordinator.v1.OperationStatus.current:type_name -> pairdb.coordinator.v1.CurrentValue
-	32,  // 17: pairdb.coordinator.v1.PipelineRequest.operations:type_name -> pairdb.coordinator.v1.PipelineOperation
+	17,  // 11: pairdb.coordinator.v1.Step.range:type_name -> pairdb.coordinator.v1.KeyRange
+	21,  // 12: pairdb.coordinator.v1.TransactResponse.results:type_name -> pairdb.coordinator.v1.StepResult
+	18,  // 13: pairdb.coordinator.v1.StepResult.entries:type_name -> pairdb.coordinator.v1.RangeEntry
+	28,  // 14: pairdb.coordinator.v1.ListLeasesResponse.leases:type_name -> pairdb.coordinator.v1.HeldLease
+	28,  // 15: pairdb.coordinator.v1.GetLeaseResponse.lease:type_name -> pairdb.coordinator.v1.HeldLease
+	6,   // 16: pairdb.coordinator.v1.OperationStatus.current:type_name -> pairdb.coordinator.v1.CurrentValue
+	33,  // 17: pairdb.coordinator.v1.PipelineRequest.operations:type_name -> pairdb.coordinator.v1.PipelineOperation
 	1,   // 18: pairdb.coordinator.v1.PipelineOperation.kind:type_name -> pairdb.coordinator.v1.PipelineOperation.Kind
-	4,   // 19: pairdb.coordinator.v1.PipelineOperation.condition:type_name -> pairdb.coordinator.v1.Condition
-	34,  // 20: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
-	30,  // 21: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	3,   // 22: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	126, // 23: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
-	36,  // 24: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
-	4,   // 25: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
-	38,  // 26: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
-	30,  // 27: pairdb.coordinator.v1.BatchWriteResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	7,   // 28: pairdb.coordinator.v1.BatchWriteResult.response:type_name -> pairdb.coordinator.v1.WriteKeyValueResponse
-	41,  // 29: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
-	30,  // 30: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	9,   // 31: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
-	46,  // 32: pairdb.coordinator.v1.ListKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	43,  // 33: pairdb.coordinator.v1.ListKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
-	46,  // 34: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	43,  // 35: pairdb.coordinator.v1.ScanKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
-	50,  // 36: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
-	59,  // 37: pairdb.coordinator.v1.ListHotKeysResponse.keys:type_name -> pairdb.coordinator.v1.HotKey
-	56,  // 38: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
-	68,  // 39: pairdb.coordinator.v1.ListRevocationsResponse.revocations:type_name -> pairdb.coordinator.v1.Revocation
-	69,  // 40: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	69,  // 41: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	69,  // 42: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	69,  // 43: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	80,  // 44: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
-	79,  // 45: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	92,  // 46: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	87,  // 47: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	109, // 48: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	74,  // 49: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
-	76,  // 50: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	98,  // 51: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
-	99,  // 52: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	97,  // 53: pairdb.coordinator.v1.PlanNodeChangeResponse.zones:type_name -> pairdb.coordinator.v1.PlannedZone
-	106, // 54: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
-	105, // 55: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
-	109, // 56: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	108, // 57: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	120, // 58: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	92,  // 59: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	112, // 60: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	115, // 61: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
-	120, // 62: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	124, // 63: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	125, // 64: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	123, // 65: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
-	127, // 66: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	133, // 67: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	128, // 68: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	133, // 69: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	128, // 70: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	6,   // 71: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	8,   // 72: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	10,  // 73: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	12,  // 74: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	14,  // 75: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
-	21,  // 76: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	23,  // 77: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	25,  // 78: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	28,  // 79: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	28,  // 80: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	31,  // 81: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	35,  // 82: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	39,  // 83: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	42,  // 84: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	57,  // 85: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
-	45,  // 86: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	48,  // 87: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	51,  // 88: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	53,  // 89: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	55,  // 90: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	60,  // 91: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	62,  // 92: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	64,  // 93: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
-	66,  // 94: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
-	70,  // 95: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	72,  // 96: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	74,  // 97: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	76,  // 98: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	85,  // 99: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	90,  // 100: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	88,  // 101: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	78,  // 102: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	81,  // 103: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	83,  // 104: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	94,  // 105: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	93,  // 106: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	102, // 107: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	100, // 108: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
-	104, // 109: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	110, // 110: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	113, // 111: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	116, // 112: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	118, // 113: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	121, // 114: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	129, // 115: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	131, // 116: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	134, // 117: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	136, // 118: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	138, // 119: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	7,   // 120: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	9,   // 121: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	11,  // 122: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	13,  // 123: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	19,  // 124: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	22,  // 125: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	24,  // 126: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	26,  // 127: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	29,  // 128: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	29,  // 129: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	33,  // 130: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	37,  // 131: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	40,  // 132: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	44,  // 133: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	58,  // 134: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	47,  // 135: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	49,  // 136: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	52,  // 137: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	54,  // 138: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	56,  // 139: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	61,  // 140: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	63,  // 141: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	65,  // 142: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	67,  // 143: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	71,  // 144: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	73,  // 145: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	75,  // 146: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	77,  // 147: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	86,  // 148: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	91,  // 149: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	89,  // 150: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	79,  // 151: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	82,  // 152: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	84,  // 153: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	95,  // 154: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	96,  // 155: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	103, // 156: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	101, // 157: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
-	107, // 158: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	111, // 159: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	114, // 160: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	117, // 161: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	119, // 162: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	122, // 163: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	130, // 164: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	132, // 165: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	135, // 166: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	137, // 167: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	139, // 168: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	120, // [120:169] is the sub-list for method output_type
-	71,  // [71:120] is the sub-list for method input_type
-	71,  // [71:71] is the sub-list for extension type_name
-	71,  // [71:71] is the sub-list for extension extendee
-	0,   // [0:71] is the sub-list for field type_name
+	5,   // 19: pairdb.coordinator.v1.PipelineOperation.condition:type_name -> pairdb.coordinator.v1.Condition
+	35,  // 20: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
+	31,  // 21: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	4,   // 22: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	127, // 23: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	37,  // 24: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
+	5,   // 25: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
+	39,  // 26: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
+	31,  // 27: pairdb.coordinator.v1.BatchWriteResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	8,   // 28: pairdb.coordinator.v1.BatchWriteResult.response:type_name -> pairdb.coordinator.v1.WriteKeyValueResponse
+	42,  // 29: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
+	31,  // 30: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	10,  // 31: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
+	47,  // 32: pairdb.coordinator.v1.ListKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	44,  // 33: pairdb.coordinator.v1.ListKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	47,  // 34: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	44,  // 35: pairdb.coordinator.v1.ScanKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	51,  // 36: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
+	60,  // 37: pairdb.coordinator.v1.ListHotKeysResponse.keys:type_name -> pairdb.coordinator.v1.HotKey
+	57,  // 38: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
+	69,  // 39: pairdb.coordinator.v1.ListRevocationsResponse.revocations:type_name -> pairdb.coordinator.v1.Revocation
+	70,  // 40: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	70,  // 41: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	70,  // 42: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	70,  // 43: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	81,  // 44: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
+	80,  // 45: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	93,  // 46: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	88,  // 47: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
+	110, // 48: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	75,  // 49: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
+	77,  // 50: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	99,  // 51: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
+	100, // 52: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
+	98,  // 53: pairdb.coordinator.v1.PlanNodeChangeResponse.zones:type_name -> pairdb.coordinator.v1.PlannedZone
+	107, // 54: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
+	106, // 55: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
+	110, // 56: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	109, // 57: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	121, // 58: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	93,  // 59: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	113, // 60: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	116, // 61: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
+	121, // 62: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	125, // 63: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	126, // 64: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	124, // 65: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
+	128, // 66: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	134, // 67: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	129, // 68: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	134, // 69: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	129, // 70: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	141, // 71: pairdb.coordinator.v1.UndoChangesRequest.changes:type_name -> pairdb.coordinator.v1.UndoChange
+	2,   // 72: pairdb.coordinator.v1.UndoChangesResponse.outcomes:type_name -> pairdb.coordinator.v1.UndoChangesResponse.Outcome
+	7,   // 73: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	9,   // 74: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	11,  // 75: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	13,  // 76: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	15,  // 77: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
+	22,  // 78: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	24,  // 79: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	26,  // 80: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	29,  // 81: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	29,  // 82: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	32,  // 83: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	36,  // 84: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	40,  // 85: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	43,  // 86: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	58,  // 87: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
+	46,  // 88: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	49,  // 89: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	52,  // 90: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	54,  // 91: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	56,  // 92: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	61,  // 93: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	63,  // 94: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	65,  // 95: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
+	67,  // 96: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
+	71,  // 97: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	73,  // 98: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	75,  // 99: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	77,  // 100: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	86,  // 101: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	91,  // 102: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	89,  // 103: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	79,  // 104: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	82,  // 105: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	84,  // 106: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	95,  // 107: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	94,  // 108: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	103, // 109: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	101, // 110: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
+	105, // 111: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	111, // 112: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	114, // 113: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	117, // 114: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	119, // 115: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	122, // 116: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	130, // 117: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	132, // 118: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	135, // 119: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	137, // 120: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	139, // 121: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	142, // 122: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
+	8,   // 123: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	10,  // 124: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	12,  // 125: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	14,  // 126: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	20,  // 127: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	23,  // 128: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	25,  // 129: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	27,  // 130: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	30,  // 131: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	30,  // 132: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	34,  // 133: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	38,  // 134: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	41,  // 135: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	45,  // 136: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	59,  // 137: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	48,  // 138: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	50,  // 139: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	53,  // 140: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	55,  // 141: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	57,  // 142: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	62,  // 143: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	64,  // 144: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	66,  // 145: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	68,  // 146: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	72,  // 147: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	74,  // 148: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	76,  // 149: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	78,  // 150: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	87,  // 151: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	92,  // 152: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	90,  // 153: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	80,  // 154: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	83,  // 155: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	85,  // 156: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	96,  // 157: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	97,  // 158: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	104, // 159: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	102, // 160: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	108, // 161: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	112, // 162: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	115, // 163: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	118, // 164: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	120, // 165: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	123, // 166: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	131, // 167: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	133, // 168: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	136, // 169: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	138, // 170: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	140, // 171: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	143, // 172: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
+	123, // [123:173] is the sub-list for method output_type
+	73,  // [73:123] is the sub-list for method input_type
+	73,  // [73:73] is the sub-list for extension type_name
+	73,  // [73:73] is the sub-list for extension extendee
+	0,   // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -11712,8 +11999,8 @@ func file_coordinatorpb_coordinator_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   138,
+			NumEnums:      3,
+			NumMessages:   141,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -80,6 +80,7 @@ const (
 	CoordinatorService_RecordBackup_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/RecordBackup"
 	CoordinatorService_ExportVersions_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/ExportVersions"
 	CoordinatorService_ImportVersions_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/ImportVersions"
+	CoordinatorService_UndoChanges_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/UndoChanges"
 )
 
 // CoordinatorServiceClient is the client API for CoordinatorService service.
@@ -229,6 +230,10 @@ type CoordinatorServiceClient interface {
 	// newer version, and sending versions again has no effect. If it fails, some
 	// versions may have been written: send all of them again.
 	ImportVersions(ctx context.Context, in *ImportVersionsRequest, opts ...grpc.CallOption) (*ImportVersionsResponse, error)
+	// UndoChanges gives keys their content from an earlier backup, as new versions, if they are still
+	// as in a later backup. Each key is decided atomically, but not the request. If it fails, some
+	// keys may have been written: send all of them again.
+	UndoChanges(ctx context.Context, in *UndoChangesRequest, opts ...grpc.CallOption) (*UndoChangesResponse, error)
 }
 
 type coordinatorServiceClient struct {
@@ -786,6 +791,16 @@ func (c *coordinatorServiceClient) ImportVersions(ctx context.Context, in *Impor
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) UndoChanges(ctx context.Context, in *UndoChangesRequest, opts ...grpc.CallOption) (*UndoChangesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UndoChangesResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_UndoChanges_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // CoordinatorServiceServer is the server API for CoordinatorService service.
 // All implementations should embed UnimplementedCoordinatorServiceServer
 // for forward compatibility.
@@ -933,6 +948,10 @@ type CoordinatorServiceServer interface {
 	// newer version, and sending versions again has no effect. If it fails, some
 	// versions may have been written: send all of them again.
 	ImportVersions(context.Context, *ImportVersionsRequest) (*ImportVersionsResponse, error)
+	// UndoChanges gives keys their content from an earlier backup, as new versions, if they are still
+	// as in a later backup. Each key is decided atomically, but not the request. If it fails, some
+	// keys may have been written: send all of them again.
+	UndoChanges(context.Context, *UndoChangesRequest) (*UndoChangesResponse, error)
 }
 
 // UnimplementedCoordinatorServiceServer should be embedded to have
@@ -1088,6 +1107,9 @@ func (UnimplementedCoordinatorServiceServer) ExportVersions(*ExportVersionsReque
 }
 func (UnimplementedCoordinatorServiceServer) ImportVersions(context.Context, *ImportVersionsRequest) (*ImportVersionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ImportVersions not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) UndoChanges(context.Context, *UndoChangesRequest) (*UndoChangesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UndoChanges not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) testEmbeddedByValue() {}
 
@@ -1938,6 +1960,24 @@ func _CoordinatorService_ImportVersions_Handler(srv interface{}, ctx context.Con
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_UndoChanges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UndoChangesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).UndoChanges(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_UndoChanges_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).UndoChanges(ctx, req.(*UndoChangesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // CoordinatorService_ServiceDesc is the grpc.ServiceDesc for CoordinatorService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -2112,6 +2152,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ImportVersions",
 			Handler:    _CoordinatorService_ImportVersions_Handler,
+		},
+		{
+			MethodName: "UndoChanges",
+			Handler:    _CoordinatorService_UndoChanges_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -98,11 +98,11 @@ func (a *audit) record(c *Call) {
 		return // The request has changed nothing, and has seen no tenant's data.
 	}
 
-	// Each change has its own entry, because two changes of one target may differ. The exception is an import, which
-	// consists of thousands of requests.
+	// Each change has its own entry, because two changes of one target may differ. The exceptions are imports and
+	// undos, which consist of thousands of requests.
 	e := newAuditEntry(c, c.Target)
 	changesNothing := forbidden || c.Code == InvalidArgument || c.NoEffect || c.Method.readOnly
-	if changesNothing || c.Method == importVersions {
+	if changesNothing || c.Method == importVersions || c.Method == undoChanges {
 		a.writeUnlessRepeated(e)
 	} else {
 		a.report(e)

@@ -74,7 +74,7 @@ var (
 var methods = slices.Concat(
 	[]*Method{
 		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
-		BatchCalls, acquireLease, importVersions,
+		BatchCalls, acquireLease, importVersions, undoChanges,
 		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true},
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
@@ -118,6 +118,8 @@ func (m Method) named(names ...string) (all []*Method) {
 var acquireLease = &Method{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true}
 
 var importVersions = &Method{Name: "ImportVersions", Operation: OperationAdmin, access: accessAdmin}
+
+var undoChanges = &Method{Name: "UndoChanges", Operation: OperationAdmin, access: accessAdmin}
 
 // MethodNamed returns the method with a name, or nil.
 // A request without a Method has no access rule and cannot be served.

@@ -145,9 +145,9 @@ func TestAuditNamesEveryTenantOfARestore(t *testing.T) {
 	withAudit(t, func(s *auditSite) {
 		for i := range 20 {
 			tenant := fmt.Sprint("shop-", i)
-			s.ImportVersions(s.admin, &coordinatorpb.ImportVersionsRequest{TenantId: tenant, AsNew: true, Plan: true})
+			s.UndoChanges(s.admin, &coordinatorpb.UndoChangesRequest{TenantId: tenant, Keyspace: tenant, Plan: true})
 			s.ImportVersions(s.admin, &coordinatorpb.ImportVersionsRequest{TenantId: tenant})
-			s.expect("root ImportVersions "+tenant+" planned", "root ImportVersions "+tenant+" ok")
+			s.expect("root UndoChanges "+tenant+" planned", "root ImportVersions "+tenant+" ok")
 		}
 	})
 }

@@ -140,6 +140,9 @@ func goodRequests() map[string]proto.Message {
 		},
 		"RecordBackup":   &coordinatorpb.RecordBackupRequest{ClusterId: "c"},
 		"ExportVersions": &coordinatorpb.ExportVersionsRequest{TenantId: "t"},
+		"UndoChanges": &coordinatorpb.UndoChangesRequest{
+			TenantId: "t", Keyspace: "t", Changes: []*coordinatorpb.UndoChange{{Key: "k"}},
+		},
 		"ImportVersions": &coordinatorpb.ImportVersionsRequest{
 			TenantId: "t", Versions: []*coordinatorpb.StoredVersion{storedExample()},
 		},
@@ -309,11 +312,12 @@ func badRequests() []badRequest {
 		"too many versions": func(m *coordinatorpb.ImportVersionsRequest) {
 			m.Versions = make([]*coordinatorpb.StoredVersion, entry.MaxBatchItems+1)
 		},
-		"value too large":       func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Value = large },
-		"plan without as_new":   func(m *coordinatorpb.ImportVersionsRequest) { m.Plan = true },
-		"only_absent, likewise": func(m *coordinatorpb.ImportVersionsRequest) { m.OnlyAbsent = true },
-		"no head":               func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head = nil },
-		"head of another form":  func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head[0]++ },
+		"value too large":      func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Value = large },
+		"as_new":               func(m *coordinatorpb.ImportVersionsRequest) { m.AsNew = true },
+		"plan":                 func(m *coordinatorpb.ImportVersionsRequest) { m.Plan = true },
+		"only_absent":          func(m *coordinatorpb.ImportVersionsRequest) { m.OnlyAbsent = true },
+		"no head":              func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head = nil },
+		"head of another form": func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head[0]++ },
 		"bytes behind the head": func(m *coordinatorpb.ImportVersionsRequest) {
 			m.Versions[0].Head = append(m.Versions[0].Head, 0)
 		},
@@ -327,6 +331,19 @@ func badRequests() []badRequest {
 		},
 	} {
 		add(name, "ImportVersions", invalid, func(m proto.Message) { change(m.(*coordinatorpb.ImportVersionsRequest)) })
+	}
+	for name, change := range map[string]func(*coordinatorpb.UndoChangesRequest){
+		"no keyspace": func(m *coordinatorpb.UndoChangesRequest) { m.Keyspace = "" },
+		"no head":     func(m *coordinatorpb.UndoChangesRequest) { m.Changes[0].FromValue = []byte("v") },
+		"bad head":    func(m *coordinatorpb.UndoChangesRequest) { m.Changes[0].ToHead = []byte("?") },
+		"no checksum": func(m *coordinatorpb.UndoChangesRequest) { m.Changes[0].ToUndecided = true },
+		"too many changes": func(m *coordinatorpb.UndoChangesRequest) {
+			for range entry.MaxBatchItems {
+				m.Changes = append(m.Changes, m.Changes[0])
+			}
+		},
+	} {
+		add(name, "UndoChanges", invalid, func(m proto.Message) { change(m.(*coordinatorpb.UndoChangesRequest)) })
 	}
 	for _, kind := range []coordinatorpb.PipelineOperation_Kind{0, 5, -1} {
 		add(fmt.Sprint("kind ", kind), "Pipeline", invalid, func(m proto.Message) {

@@ -50,6 +50,8 @@ func checkOf(message any) func([]byte) error {
 		return atMost(3*steps.MaxElements, "comparisons and steps", 2, 3, 4)
 	case *coordinatorpb.ImportVersionsRequest:
 		return atMost(entry.MaxBatchItems, "versions", 2)
+	case *coordinatorpb.UndoChangesRequest:
+		return atMost(entry.MaxBatchItems, "changes", 3)
 	}
 	return nil
 }

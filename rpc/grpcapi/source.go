@@ -80,7 +80,7 @@ func describe(c *entry.Call, request any) {
 		// Access checks and logs treat the name of a lease as the request's key.
 		c.Key = convert.Shorten(r.GetName(), coord.MaxKeyBytes)
 	}
-	if r, ok := request.(*coordinatorpb.ImportVersionsRequest); ok {
+	if r, ok := request.(*coordinatorpb.UndoChangesRequest); ok {
 		c.Plan = r.Plan
 	}
 	switch r := request.(type) {

@@ -2,15 +2,12 @@ package grpcapi
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -292,67 +289,5 @@ func TestImportVersions(t *testing.T) {
 	failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "")
 	if err == nil || !strings.Contains(err.Error(), "versions[1]") {
 		t.Errorf("a bad version is told as %v", err)
-	}
-}
-
-// With only_absent, a restore leaves existing keys alone. A plan foresees that.
-func TestImportOfAbsentKeys(t *testing.T) {
-	states := map[string]coord.State{
-		"same": {Exists: true, Value: []byte("old")}, "recreated": {Exists: true, Value: []byte("new")},
-	}
-	written := map[string]string{}
-	var mu sync.Mutex
-	client := startClient(t, &script{
-		read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
-			if found := states[r.Key]; found.Exists {
-				return coord.ReadResult{Value: found.Value}, nil
-			}
-			return coord.ReadResult{}, coord.ErrKeyNotFound
-		},
-		update: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
-			next, answer := r.Update(states[r.Key], time.Now())
-			if next.Kind == coord.MutationSet {
-				mu.Lock()
-				defer mu.Unlock()
-				written[r.Key] = string(next.Value)
-			}
-			return coord.UpdateResult{Response: answer}, nil
-		},
-	})
-	req := &coordinatorpb.ImportVersionsRequest{TenantId: "acme", AsNew: true}
-	head := coord.Head{Timestamp: 7, Writer: coord.Writer{ID: "c", Incarnation: 2}}
-	for _, key := range []string{"absent", "same", "recreated"} {
-		req.Versions = append(req.Versions, &coordinatorpb.StoredVersion{
-			Key: key, Head: headcodec.AppendHead(nil, &head), Value: []byte("old"),
-		})
-	}
-	for _, test := range []struct {
-		onlyAbsent bool
-		want       map[string]string
-		newer      int64
-	}{
-		{true, map[string]string{"absent": "old"}, 1},
-		{false, map[string]string{"absent": "old", "recreated": "old"}, 0},
-	} {
-		req.OnlyAbsent = test.onlyAbsent
-		for _, req.Plan = range []bool{true, false} {
-			clear(written)
-			resp, err := client.ImportVersions(testContext(t), req)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if resp.Written != int64(len(test.want)) || resp.Kept != int64(3-len(test.want)) ||
-				resp.Newer != test.newer {
-				t.Errorf("only_absent %t, plan %t: %v", req.OnlyAbsent, req.Plan, resp)
-			}
-			if req.Plan {
-				slices.Sort(resp.ChangedKeys)
-				if len(written) > 0 || !slices.Equal(resp.ChangedKeys, slices.Sorted(maps.Keys(test.want))) {
-					t.Errorf("only_absent %t: planned %q, wrote %q", req.OnlyAbsent, resp.ChangedKeys, written)
-				}
-			} else if !maps.Equal(written, test.want) {
-				t.Errorf("only_absent %t: wrote %q, want %q", req.OnlyAbsent, written, test.want)
-			}
-		}
 	}
 }

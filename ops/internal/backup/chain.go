@@ -97,7 +97,7 @@ func (c *Chain) least() (least *cursor, err error) {
 		}
 		order := -1
 		if least != nil {
-			order = cmp.Or(cmp.Compare(f.token, least.token), strings.Compare(f.rest[0].Key, least.rest[0].Key))
+			order = f.compare(least)
 		}
 		if order == 0 && f.r.format == formatMoment {
 			f.take()
@@ -173,6 +173,13 @@ func (f *cursor) fill() error {
 	}
 	return nil
 }
+
+// compare orders two cursors by their next keys, which must exist.
+func (f *cursor) compare(other *cursor) int {
+	return cmp.Or(cmp.Compare(f.token, other.token), strings.Compare(f.rest[0].Key, other.rest[0].Key))
+}
+
+func (f *cursor) isAt(key string) bool { return len(f.rest) > 0 && f.rest[0].Key == key }
 
 func (f *cursor) take() { f.continueWith(f.rest[1:]) }
 

@@ -21,7 +21,7 @@ import (
 // backupFile is a backup that was read completely and is valid.
 type backupFile struct {
 	path     string
-	again    func() (io.Reader, error) // again reopens the backup from the start. Only a restore sets again.
+	again    func() (io.Reader, error) // again reopens the backup from the start. A restore or an undo sets it.
 	contents *Contents
 	end      *End
 	tenants  map[string]*TenantEnd

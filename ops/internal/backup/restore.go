@@ -9,10 +9,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"filippo.io/age"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -28,10 +26,6 @@ type RestoreOptions struct {
 	Tenant   string   // Tenant selects one tenant. An empty Tenant selects all tenants.
 	Into     string   // Into, together with Tenant, is the id under which the tenant is restored.
 	Prefixes []string // Prefixes select keys. Without prefixes, all keys are restored.
-	AsNew    bool     // AsNew writes the values as new versions, which replace later changes.
-	Deleted  bool     // Deleted, together with AsNew, restores only the keys that the cluster no longer has.
-	// Plan selects a dry run, which lists the keys that a restore with AsNew would overwrite or create.
-	Plan bool
 	// Create creates missing tenants instead of failing. With Into, Create also refuses a tenant that has keys.
 	Create bool
 	Stdin  io.Reader // Stdin is read for the path "-".
@@ -53,10 +47,6 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 			words = append(words, flag...)
 		}
 	}
-	add(o.AsNew, "-as-new")
-	add(o.AsNew && o.Tenant == "", "-all-tenants")
-	add(o.Deleted, "-deleted")
-	add(o.Plan, "-plan")
 	add(!o.Create, "-create=false")
 	add(o.check, "-check")
 	add(o.Tenant != "", "-tenant", o.Tenant)
@@ -75,26 +65,21 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 // restoreJob is a restore in progress.
 type restoreJob struct {
 	progress.Tally
-	opts       RestoreOptions
-	paths      []string
-	identities []age.Identity
-	store      Store                // store is nil if the paths name plain files.
-	manifests  map[string]*Manifest // manifests maps the paths of the store's backups to the manifests.
+	archive
+	opts  RestoreOptions
+	paths []string
 	// others has the store's other backups of the chosen cluster: the earlier backups, nearest first,
 	// and then the later ones.
 	others   []*Entry
-	opened   []io.Closer
 	conn     *remote.Conn
 	reporter progress.Reporter
 	files    []*backupFile // files is sorted oldest first.
 	// versions is how many versions will be restored, or an upper bound if there are several files.
 	versions int64
 	limiting errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
-	// listed counts all keys that a dry run would write, including those omitted from the report.
-	listed atomic.Int64
 
 	mu     sync.Mutex
-	result RestoreResult // While versions are imported, mu guards the counts and the changes in result.
+	result RestoreResult // While versions are imported, mu guards the counts in result.
 }
 
 func (r *restoreJob) String() string {
@@ -122,19 +107,15 @@ type RestoreResult struct {
 	Written  int64  `json:"written"`
 	// Kept counts keys that the cluster had in the backup's version or a newer one.
 	Kept int64 `json:"kept"`
-	// Newer counts the keys not restored because the cluster has a newer version or, with -deleted, another value.
+	// Newer counts the keys not restored because the cluster has a newer version.
 	Newer int64 `json:"newer"`
-	// Skipped counts the backup's tombstones and expired values, which RestoreOptions.AsNew does not restore.
-	Skipped int64 `json:"skipped,omitempty"`
-	Bytes   int64 `json:"bytes"`
+	Bytes int64 `json:"bytes"`
 
 	// Missing lists the tenants that were not restored completely. The reporter has received the reasons.
 	Missing []string `json:"missing_tenants,omitempty"`
 
 	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
 
-	Plan    bool     `json:"plan,omitempty"`    // Plan is set for a dry run, which writes nothing.
-	Changes []Change `json:"changes,omitempty"` // Changes lists the first keys that a dry run would write.
 }
 
 // Check verifies backup files without a coordinator. Several files must be a full backup and its incremental
@@ -184,7 +165,7 @@ func Restore(
 		return nil, err
 	}
 	last := r.last()
-	r.result = RestoreResult{File: last.path, Plan: opts.Plan, DataLoss: last.contents.DataLoss}
+	r.result = RestoreResult{File: last.path, DataLoss: last.contents.DataLoss}
 	if last.contents.DataLoss {
 		reporter.Printf("warning: %s was %s", last.path, remote.DataLoss)
 	}
@@ -195,9 +176,6 @@ func Restore(
 	if err != nil {
 		return nil, r.interrupted(err)
 	}
-	slices.SortFunc(r.result.Changes, func(a, b Change) int {
-		return cmp.Or(strings.Compare(a.Tenant, b.Tenant), strings.Compare(a.Key, b.Key))
-	})
 	r.result.Versions = r.Records.Load()
 	r.result.Bytes = r.Bytes.Load()
 	return &r.result, nil
@@ -205,12 +183,9 @@ func Restore(
 
 // readAll opens and verifies the files.
 func (r *restoreJob) readAll(ctx context.Context) error {
-	for _, file := range r.opts.IdentityFiles {
-		identities, err := readIdentities(file)
-		if err != nil {
-			return err
-		}
-		r.identities = append(r.identities, identities...)
+	r.stdin = r.opts.Stdin
+	if err := r.readIdentities(r.opts.IdentityFiles); err != nil {
+		return err
 	}
 	if len(r.paths) == 1 && IsLocation(r.paths[0]) {
 		if err := r.locate(ctx, r.paths[0]); err != nil {
@@ -231,12 +206,6 @@ func (r *restoreJob) readAll(ctx context.Context) error {
 		return nil
 	}
 	return belongTogether(r.files)
-}
-
-func (r *restoreJob) close() {
-	for _, f := range r.opened {
-		_ = f.Close() // Closing a file that was only read loses nothing.
-	}
 }
 
 // checkSelection fails if the files lack the selected tenant or prefixes.
@@ -275,7 +244,7 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 func (r *restoreJob) interrupted(err error) error {
 	done := r.Records.Load()
 	again := ""
-	if done == 0 || r.opts.Plan {
+	if done == 0 {
 		return err
 	}
 	if remote.Transient(err) {

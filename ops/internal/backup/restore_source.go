@@ -4,51 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
-
-// open returns a reader for verifying a backup, and a function that reopens the backup for the restore.
-// An object is downloaded twice, so that a restore needs no disk space.
-func (r *restoreJob) open(
-	ctx context.Context, path string,
-) (first io.Reader, again func() (io.Reader, error), err error) {
-	plain := func(source io.Reader) (io.Reader, error) {
-		p, err := decrypt(source, r.identities)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
-		}
-		return p, nil
-	}
-	if m := r.manifests[path]; m != nil {
-		again = func() (io.Reader, error) {
-			object, err := openVerified(ctx, r.store, m)
-			if err != nil {
-				return nil, err
-			}
-			r.opened = append(r.opened, object)
-			return plain(object)
-		}
-		first, err = again()
-		return first, again, err
-	}
-	f, source, err := open(path, r.opts.Stdin)
-	if err != nil {
-		return nil, nil, err
-	}
-	r.opened = append(r.opened, f)
-	first, err = plain(source)
-	return first, func() (io.Reader, error) {
-		if _, err := f.Seek(0, io.SeekStart); err != nil {
-			return nil, err
-		}
-		return plain(f)
-	}, err
-}
 
 // locate replaces r.paths by the full backup and the incremental backups that the options choose in a store.
 func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
@@ -92,7 +53,7 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 // checkNotOwn fails if a cluster would be rebuilt from its own backup although the store also has backups of
 // another cluster. A nightly backup may have saved the replacement for a lost cluster before the data was restored.
 func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) error {
-	if r.opts.check || r.opts.AsNew || r.opts.Into != "" {
+	if r.opts.check || r.opts.Into != "" {
 		return nil
 	}
 	begun, err := beginBackup(ctx, r.conn, new(pb.BeginBackupRequest))

@@ -30,25 +30,22 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 		return fatalError{err}
 	}
 	id = cmp.Or(r.opts.Into, id)
-	tenant, limits, err := r.tenant(ctx, id, settings)
+	tenant, err := r.tenant(ctx, id, settings)
 	if err != nil {
 		return err
 	}
-	if tenant != nil && partitionByOf(tenant) != settings.PartitionBy {
+	if partitionByOf(tenant) != settings.PartitionBy {
 		r.reporter.Printf("tenant %q keeps its partition rule %s; the backup has the rule %s",
 			id, cmp.Or(tenant.GetPartitionBy(), "key"), cmp.Or(settings.PartitionBy, "key"))
 	}
-	if err := r.sendTenant(ctx, id, tenant != nil, chain); err != nil {
+	if err := r.sendTenant(ctx, id, chain); err != nil {
 		return fmt.Errorf("restore tenant %q: %w", id, err)
-	}
-	if tenant == nil {
-		return nil
 	}
 	if err := r.stillThere(ctx, tenant); err != nil {
 		return err
 	}
 	r.limiting.Go(func() error {
-		if err := r.limits(ctx, id, limits); err != nil {
+		if err := r.limits(ctx, id, settings.Limits); err != nil {
 			return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
 		}
 		return nil
@@ -56,8 +53,8 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 	return nil
 }
 
-// sendTenant restores the versions of a tenant. The tenant may be missing (exists is false) only in a dry run.
-func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, chain *Chain) error {
+// sendTenant restores the versions of a tenant.
+func (r *restoreJob) sendTenant(ctx context.Context, id string, chain *Chain) error {
 	imports, of := errgroup.WithContext(ctx)
 	imports.SetLimit(importsAtOnce)
 	for of.Err() == nil {
@@ -70,47 +67,35 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 		}
 		part = r.selected(part)
 		if len(part) > 0 {
-			imports.Go(func() error { return r.restore(of, id, exists, part) })
+			imports.Go(func() error { return r.restore(of, id, part) })
 		}
 	}
 	return cmp.Or(imports.Wait(), ctx.Err())
 }
 
-// tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow, except in a
-// dry run, which returns nil for a missing tenant. The result limits holds the rate limits and quota that the caller
-// must still restore, and is zero if RestoreOptions.AsNew is set and the tenant existed.
-func (r *restoreJob) tenant(
-	ctx context.Context, id string, t *Tenant,
-) (made *pb.GetTenantResponse, limits Limits, err error) {
+// tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow.
+func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb.GetTenantResponse, err error) {
 	get := &pb.GetTenantRequest{TenantId: id}
 	made, err = call(ctx, r.conn, r.conn.GetTenant, get)
 	if err != nil && status.Code(err) != codes.NotFound {
-		return nil, Limits{}, fatalError{fmt.Errorf("restore tenant %q: %w", id, err)}
+		return nil, fatalError{fmt.Errorf("restore tenant %q: %w", id, err)}
 	}
 	if err == nil && r.opts.Into != "" && r.opts.Create {
 		err = r.conn.Retry(ctx, func(ctx context.Context) error { return r.checkEmpty(ctx, id) })
 	}
-	if r.opts.AsNew && err == nil {
-		// A restore with -as-new only rewrites keys, so an existing tenant keeps its current limits.
-		return made, Limits{}, nil
-	}
 	if status.Code(err) == codes.NotFound {
 		if !r.opts.Create {
-			return nil, Limits{}, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
+			return nil, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
 				id, err)
 		}
 		err = r.conn.Retry(ctx, func(ctx context.Context) error { return r.conn.CheckRule(ctx, t.PartitionBy) })
 		if err != nil {
-			return nil, Limits{}, fmt.Errorf("restore tenant %q: %w", id, err)
-		}
-		if r.opts.Plan {
-			r.reporter.Printf("tenant %q does not exist and would be created", id)
-			return nil, Limits{}, nil
+			return nil, fmt.Errorf("restore tenant %q: %w", id, err)
 		}
 		_, err = call(ctx, r.conn, r.conn.CreateTenant,
 			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor, PartitionBy: t.PartitionBy})
 		if remote.Reason(err) == "INVALID_REPLICATION_FACTOR" {
-			return nil, Limits{}, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
+			return nil, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
 				"does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
 				id, t.ReplicationFactor, id, err)
 		}
@@ -120,9 +105,9 @@ func (r *restoreJob) tenant(
 		}
 	}
 	if err != nil {
-		return nil, Limits{}, fmt.Errorf("restore tenant %q: %w", id, err)
+		return nil, fmt.Errorf("restore tenant %q: %w", id, err)
 	}
-	return made, t.Limits, nil
+	return made, nil
 }
 
 // checkEmpty fails if a tenant has any version, so that a mistyped RestoreOptions.Into cannot merge two tenants.
@@ -173,15 +158,9 @@ func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) er
 	return err
 }
 
-// restore imports one batch of a tenant's versions. A dry run only records what the import would change.
-func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, versions []*Version) error {
-	var done *pb.ImportVersionsResponse
-	var err error
-	if exists {
-		done, err = r.importVersions(ctx, tenant, versions)
-	} else {
-		done, err = planCreated(versions)
-	}
+// restore imports one batch of a tenant's versions.
+func (r *restoreJob) restore(ctx context.Context, tenant string, versions []*Version) error {
+	done, err := r.importVersions(ctx, tenant, versions)
 	if err != nil {
 		return err
 	}
@@ -193,19 +172,15 @@ func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, ve
 	r.result.Written += done.GetWritten()
 	r.result.Kept += done.GetKept()
 	r.result.Newer += done.GetNewer()
-	r.result.Skipped += done.GetSkipped()
 	r.mu.Unlock()
-	return r.list(ctx, tenant, versions, done.GetChangedKeys())
+	return nil
 }
 
 // importVersions sends versions, and retries after transient errors.
 func (r *restoreJob) importVersions(
 	ctx context.Context, tenant string, versions []*Version,
 ) (done *pb.ImportVersionsResponse, err error) {
-	req := &pb.ImportVersionsRequest{
-		TenantId: tenant, Versions: versions, AsNew: r.opts.AsNew,
-		Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
-	}
+	req := &pb.ImportVersionsRequest{TenantId: tenant, Versions: versions}
 	err = r.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
 		done, err = r.conn.ImportVersions(ctx, req)
 		return err

@@ -31,16 +31,14 @@ func TestExcerpts(t *testing.T) {
 func TestInterruptedRestore(t *testing.T) {
 	for _, test := range []struct {
 		done int64
-		plan bool
 		code codes.Code
 		want string
 	}{
-		{0, false, codes.Unavailable, "no"},
-		{2, false, codes.NotFound, "no (2 of 5 versions were restored)"},
-		{2, false, codes.Unavailable, "no (2 of 5 versions were restored; run it again to continue)"},
-		{2, true, codes.Unavailable, "no"},
+		{0, codes.Unavailable, "no"},
+		{2, codes.NotFound, "no (2 of 5 versions were restored)"},
+		{2, codes.Unavailable, "no (2 of 5 versions were restored; run it again to continue)"},
 	} {
-		r := &restoreJob{versions: 5, opts: RestoreOptions{Plan: test.plan}}
+		r := &restoreJob{versions: 5}
 		r.Records.Store(test.done)
 		failure, err := status.New(test.code, "no").WithDetails(&errdetails.ErrorInfo{Reason: "REASON"})
 		if err != nil {

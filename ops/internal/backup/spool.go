@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -19,12 +18,8 @@ func open(path string, stdin io.Reader) (f *os.File, source io.Reader, err error
 		f, err = os.Open(path)
 		return f, f, err
 	}
-	if f, err = os.CreateTemp("", "restore-*.backup"); err != nil {
+	if f, err = createUnlinked(); err != nil {
 		return nil, nil, fmt.Errorf("copy standard input: %w", err)
-	}
-	// The unlinked file stays usable, and disappears when the process ends, even after a crash.
-	if err := os.Remove(f.Name()); err != nil {
-		return nil, nil, errors.Join(fmt.Errorf("copy standard input: %w", err), f.Close())
 	}
 	return f, io.TeeReader(stdin, &spool{f, maxSpool}), nil
 }
@@ -42,8 +37,5 @@ func (s *spool) Write(b []byte) (int, error) {
 			human.Size(maxSpool))
 	}
 	n, err := s.f.Write(b)
-	if err != nil {
-		err = fmt.Errorf("%w (the directory for temporary files is %s; $TMPDIR changes it)", err, os.TempDir())
-	}
-	return n, err
+	return n, withTempDir(err)
 }

@@ -28,7 +28,7 @@ var File_coordinatorpb_legacypb_legacy_proto protoreflect.FileDescriptor
 
 const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\n" +
-	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\x9e)\n" +
+	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\x84*\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -82,7 +82,8 @@ const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\tEndBackup\x12'.pairdb.coordinator.v1.EndBackupRequest\x1a(.pairdb.coordinator.v1.EndBackupResponse\x12g\n" +
 	"\fRecordBackup\x12*.pairdb.coordinator.v1.RecordBackupRequest\x1a+.pairdb.coordinator.v1.RecordBackupResponse\x12o\n" +
 	"\x0eExportVersions\x12,.pairdb.coordinator.v1.ExportVersionsRequest\x1a-.pairdb.coordinator.v1.ExportVersionsResponse0\x01\x12m\n" +
-	"\x0eImportVersions\x12,.pairdb.coordinator.v1.ImportVersionsRequest\x1a-.pairdb.coordinator.v1.ImportVersionsResponseB:Z8github.com/pairdb/coordinator/rpc/coordinatorpb/legacypbb\x06proto3"
+	"\x0eImportVersions\x12,.pairdb.coordinator.v1.ImportVersionsRequest\x1a-.pairdb.coordinator.v1.ImportVersionsResponse\x12d\n" +
+	"\vUndoChanges\x12).pairdb.coordinator.v1.UndoChangesRequest\x1a*.pairdb.coordinator.v1.UndoChangesResponseB:Z8github.com/pairdb/coordinator/rpc/coordinatorpb/legacypbb\x06proto3"
 
 var file_coordinatorpb_legacypb_legacy_proto_goTypes = []any{
 	(*coordinatorpb.WriteKeyValueRequest)(nil),            // 0: pairdb.coordinator.v1.WriteKeyValueRequest
@@ -133,54 +134,56 @@ var file_coordinatorpb_legacypb_legacy_proto_goTypes = []any{
 	(*coordinatorpb.RecordBackupRequest)(nil),             // 45: pairdb.coordinator.v1.RecordBackupRequest
 	(*coordinatorpb.ExportVersionsRequest)(nil),           // 46: pairdb.coordinator.v1.ExportVersionsRequest
 	(*coordinatorpb.ImportVersionsRequest)(nil),           // 47: pairdb.coordinator.v1.ImportVersionsRequest
-	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 48: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 49: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 50: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 51: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*coordinatorpb.TransactResponse)(nil),                // 52: pairdb.coordinator.v1.TransactResponse
-	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 53: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 54: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*coordinatorpb.ListLeasesResponse)(nil),              // 55: pairdb.coordinator.v1.ListLeasesResponse
-	(*coordinatorpb.GetLeaseResponse)(nil),                // 56: pairdb.coordinator.v1.GetLeaseResponse
-	(*coordinatorpb.PipelineResponse)(nil),                // 57: pairdb.coordinator.v1.PipelineResponse
-	(*coordinatorpb.BatchWriteResponse)(nil),              // 58: pairdb.coordinator.v1.BatchWriteResponse
-	(*coordinatorpb.BatchReadResponse)(nil),               // 59: pairdb.coordinator.v1.BatchReadResponse
-	(*coordinatorpb.ListKeysResponse)(nil),                // 60: pairdb.coordinator.v1.ListKeysResponse
-	(*coordinatorpb.ListHotKeysResponse)(nil),             // 61: pairdb.coordinator.v1.ListHotKeysResponse
-	(*coordinatorpb.ScanKeysResponse)(nil),                // 62: pairdb.coordinator.v1.ScanKeysResponse
-	(*coordinatorpb.WatchKeysResponse)(nil),               // 63: pairdb.coordinator.v1.WatchKeysResponse
-	(*coordinatorpb.CreateTenantResponse)(nil),            // 64: pairdb.coordinator.v1.CreateTenantResponse
-	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 65: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*coordinatorpb.GetTenantResponse)(nil),               // 66: pairdb.coordinator.v1.GetTenantResponse
-	(*coordinatorpb.ListTenantsResponse)(nil),             // 67: pairdb.coordinator.v1.ListTenantsResponse
-	(*coordinatorpb.DeleteTenantResponse)(nil),            // 68: pairdb.coordinator.v1.DeleteTenantResponse
-	(*coordinatorpb.RevokeTokensResponse)(nil),            // 69: pairdb.coordinator.v1.RevokeTokensResponse
-	(*coordinatorpb.ListRevocationsResponse)(nil),         // 70: pairdb.coordinator.v1.ListRevocationsResponse
-	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 71: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 72: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 73: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 74: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 75: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 76: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*coordinatorpb.ApplyZonesResponse)(nil),              // 77: pairdb.coordinator.v1.ApplyZonesResponse
-	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 78: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 79: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*coordinatorpb.ListMigrationsResponse)(nil),          // 80: pairdb.coordinator.v1.ListMigrationsResponse
-	(*coordinatorpb.CancelMigrationResponse)(nil),         // 81: pairdb.coordinator.v1.CancelMigrationResponse
-	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 82: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*coordinatorpb.RepairReplicasResponse)(nil),          // 83: pairdb.coordinator.v1.RepairReplicasResponse
-	(*coordinatorpb.CompactNodesResponse)(nil),            // 84: pairdb.coordinator.v1.CompactNodesResponse
-	(*coordinatorpb.GetStatusResponse)(nil),               // 85: pairdb.coordinator.v1.GetStatusResponse
-	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 86: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 87: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 88: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 89: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*coordinatorpb.ExplainResponse)(nil),                 // 90: pairdb.coordinator.v1.ExplainResponse
-	(*coordinatorpb.BeginBackupResponse)(nil),             // 91: pairdb.coordinator.v1.BeginBackupResponse
-	(*coordinatorpb.EndBackupResponse)(nil),               // 92: pairdb.coordinator.v1.EndBackupResponse
-	(*coordinatorpb.RecordBackupResponse)(nil),            // 93: pairdb.coordinator.v1.RecordBackupResponse
-	(*coordinatorpb.ExportVersionsResponse)(nil),          // 94: pairdb.coordinator.v1.ExportVersionsResponse
-	(*coordinatorpb.ImportVersionsResponse)(nil),          // 95: pairdb.coordinator.v1.ImportVersionsResponse
+	(*coordinatorpb.UndoChangesRequest)(nil),              // 48: pairdb.coordinator.v1.UndoChangesRequest
+	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 49: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 50: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 51: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 52: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*coordinatorpb.TransactResponse)(nil),                // 53: pairdb.coordinator.v1.TransactResponse
+	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 54: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 55: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*coordinatorpb.ListLeasesResponse)(nil),              // 56: pairdb.coordinator.v1.ListLeasesResponse
+	(*coordinatorpb.GetLeaseResponse)(nil),                // 57: pairdb.coordinator.v1.GetLeaseResponse
+	(*coordinatorpb.PipelineResponse)(nil),                // 58: pairdb.coordinator.v1.PipelineResponse
+	(*coordinatorpb.BatchWriteResponse)(nil),              // 59: pairdb.coordinator.v1.BatchWriteResponse
+	(*coordinatorpb.BatchReadResponse)(nil),               // 60: pairdb.coordinator.v1.BatchReadResponse
+	(*coordinatorpb.ListKeysResponse)(nil),                // 61: pairdb.coordinator.v1.ListKeysResponse
+	(*coordinatorpb.ListHotKeysResponse)(nil),             // 62: pairdb.coordinator.v1.ListHotKeysResponse
+	(*coordinatorpb.ScanKeysResponse)(nil),                // 63: pairdb.coordinator.v1.ScanKeysResponse
+	(*coordinatorpb.WatchKeysResponse)(nil),               // 64: pairdb.coordinator.v1.WatchKeysResponse
+	(*coordinatorpb.CreateTenantResponse)(nil),            // 65: pairdb.coordinator.v1.CreateTenantResponse
+	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 66: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*coordinatorpb.GetTenantResponse)(nil),               // 67: pairdb.coordinator.v1.GetTenantResponse
+	(*coordinatorpb.ListTenantsResponse)(nil),             // 68: pairdb.coordinator.v1.ListTenantsResponse
+	(*coordinatorpb.DeleteTenantResponse)(nil),            // 69: pairdb.coordinator.v1.DeleteTenantResponse
+	(*coordinatorpb.RevokeTokensResponse)(nil),            // 70: pairdb.coordinator.v1.RevokeTokensResponse
+	(*coordinatorpb.ListRevocationsResponse)(nil),         // 71: pairdb.coordinator.v1.ListRevocationsResponse
+	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 72: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 73: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 74: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 75: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 76: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 77: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*coordinatorpb.ApplyZonesResponse)(nil),              // 78: pairdb.coordinator.v1.ApplyZonesResponse
+	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 79: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 80: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*coordinatorpb.ListMigrationsResponse)(nil),          // 81: pairdb.coordinator.v1.ListMigrationsResponse
+	(*coordinatorpb.CancelMigrationResponse)(nil),         // 82: pairdb.coordinator.v1.CancelMigrationResponse
+	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 83: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*coordinatorpb.RepairReplicasResponse)(nil),          // 84: pairdb.coordinator.v1.RepairReplicasResponse
+	(*coordinatorpb.CompactNodesResponse)(nil),            // 85: pairdb.coordinator.v1.CompactNodesResponse
+	(*coordinatorpb.GetStatusResponse)(nil),               // 86: pairdb.coordinator.v1.GetStatusResponse
+	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 87: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 88: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 89: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 90: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*coordinatorpb.ExplainResponse)(nil),                 // 91: pairdb.coordinator.v1.ExplainResponse
+	(*coordinatorpb.BeginBackupResponse)(nil),             // 92: pairdb.coordinator.v1.BeginBackupResponse
+	(*coordinatorpb.EndBackupResponse)(nil),               // 93: pairdb.coordinator.v1.EndBackupResponse
+	(*coordinatorpb.RecordBackupResponse)(nil),            // 94: pairdb.coordinator.v1.RecordBackupResponse
+	(*coordinatorpb.ExportVersionsResponse)(nil),          // 95: pairdb.coordinator.v1.ExportVersionsResponse
+	(*coordinatorpb.ImportVersionsResponse)(nil),          // 96: pairdb.coordinator.v1.ImportVersionsResponse
+	(*coordinatorpb.UndoChangesResponse)(nil),             // 97: pairdb.coordinator.v1.UndoChangesResponse
 }
 var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	0,  // 0: proto.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
@@ -232,57 +235,59 @@ var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	45, // 46: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
 	46, // 47: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
 	47, // 48: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	48, // 49: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	49, // 50: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	50, // 51: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	51, // 52: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	52, // 53: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	53, // 54: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	54, // 55: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	55, // 56: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	56, // 57: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	56, // 58: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	57, // 59: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	58, // 60: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	59, // 61: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	60, // 62: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	61, // 63: proto.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	62, // 64: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	63, // 65: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	64, // 66: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	65, // 67: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	66, // 68: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	67, // 69: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	68, // 70: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	69, // 71: proto.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	70, // 72: proto.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	71, // 73: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	72, // 74: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	73, // 75: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	74, // 76: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	75, // 77: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	76, // 78: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	77, // 79: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	78, // 80: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	79, // 81: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	80, // 82: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	81, // 83: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	82, // 84: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	83, // 85: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	84, // 86: proto.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
-	85, // 87: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	86, // 88: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	87, // 89: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	88, // 90: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	89, // 91: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	90, // 92: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	91, // 93: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	92, // 94: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	93, // 95: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	94, // 96: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	95, // 97: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	49, // [49:98] is the sub-list for method output_type
-	0,  // [0:49] is the sub-list for method input_type
+	48, // 49: proto.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
+	49, // 50: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	50, // 51: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	51, // 52: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	52, // 53: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	53, // 54: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	54, // 55: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	55, // 56: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	56, // 57: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	57, // 58: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	57, // 59: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	58, // 60: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	59, // 61: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	60, // 62: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	61, // 63: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	62, // 64: proto.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	63, // 65: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	64, // 66: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	65, // 67: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	66, // 68: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	67, // 69: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	68, // 70: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	69, // 71: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	70, // 72: proto.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	71, // 73: proto.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	72, // 74: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	73, // 75: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	74, // 76: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	75, // 77: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	76, // 78: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	77, // 79: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	78, // 80: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	79, // 81: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	80, // 82: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	81, // 83: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	82, // 84: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	83, // 85: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	84, // 86: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	85, // 87: proto.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	86, // 88: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	87, // 89: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	88, // 90: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	89, // 91: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	90, // 92: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	91, // 93: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	92, // 94: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	93, // 95: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	94, // 96: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	95, // 97: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	96, // 98: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	97, // 99: proto.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
+	50, // [50:100] is the sub-list for method output_type
+	0,  // [0:50] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

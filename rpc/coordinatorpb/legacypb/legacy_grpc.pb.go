@@ -72,6 +72,7 @@ const (
 	CoordinatorService_RecordBackup_FullMethodName            = "/proto.CoordinatorService/RecordBackup"
 	CoordinatorService_ExportVersions_FullMethodName          = "/proto.CoordinatorService/ExportVersions"
 	CoordinatorService_ImportVersions_FullMethodName          = "/proto.CoordinatorService/ImportVersions"
+	CoordinatorService_UndoChanges_FullMethodName             = "/proto.CoordinatorService/UndoChanges"
 )
 
 // CoordinatorServiceClient is the client API for CoordinatorService service.
@@ -127,6 +128,7 @@ type CoordinatorServiceClient interface {
 	RecordBackup(ctx context.Context, in *coordinatorpb.RecordBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.RecordBackupResponse, error)
 	ExportVersions(ctx context.Context, in *coordinatorpb.ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.ExportVersionsResponse], error)
 	ImportVersions(ctx context.Context, in *coordinatorpb.ImportVersionsRequest, opts ...grpc.CallOption) (*coordinatorpb.ImportVersionsResponse, error)
+	UndoChanges(ctx context.Context, in *coordinatorpb.UndoChangesRequest, opts ...grpc.CallOption) (*coordinatorpb.UndoChangesResponse, error)
 }
 
 type coordinatorServiceClient struct {
@@ -684,6 +686,16 @@ func (c *coordinatorServiceClient) ImportVersions(ctx context.Context, in *coord
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) UndoChanges(ctx context.Context, in *coordinatorpb.UndoChangesRequest, opts ...grpc.CallOption) (*coordinatorpb.UndoChangesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.UndoChangesResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_UndoChanges_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // CoordinatorServiceServer is the server API for CoordinatorService service.
 // All implementations should embed UnimplementedCoordinatorServiceServer
 // for forward compatibility.
@@ -737,6 +749,7 @@ type CoordinatorServiceServer interface {
 	RecordBackup(context.Context, *coordinatorpb.RecordBackupRequest) (*coordinatorpb.RecordBackupResponse, error)
 	ExportVersions(*coordinatorpb.ExportVersionsRequest, grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error
 	ImportVersions(context.Context, *coordinatorpb.ImportVersionsRequest) (*coordinatorpb.ImportVersionsResponse, error)
+	UndoChanges(context.Context, *coordinatorpb.UndoChangesRequest) (*coordinatorpb.UndoChangesResponse, error)
 }
 
 // UnimplementedCoordinatorServiceServer should be embedded to have
@@ -892,6 +905,9 @@ func (UnimplementedCoordinatorServiceServer) ExportVersions(*coordinatorpb.Expor
 }
 func (UnimplementedCoordinatorServiceServer) ImportVersions(context.Context, *coordinatorpb.ImportVersionsRequest) (*coordinatorpb.ImportVersionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ImportVersions not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) UndoChanges(context.Context, *coordinatorpb.UndoChangesRequest) (*coordinatorpb.UndoChangesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UndoChanges not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) testEmbeddedByValue() {}
 
@@ -1742,6 +1758,24 @@ func _CoordinatorService_ImportVersions_Handler(srv interface{}, ctx context.Con
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_UndoChanges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.UndoChangesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).UndoChanges(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_UndoChanges_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).UndoChanges(ctx, req.(*coordinatorpb.UndoChangesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // CoordinatorService_ServiceDesc is the grpc.ServiceDesc for CoordinatorService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1916,6 +1950,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ImportVersions",
 			Handler:    _CoordinatorService_ImportVersions_Handler,
+		},
+		{
+			MethodName: "UndoChanges",
+			Handler:    _CoordinatorService_UndoChanges_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
@@ -11,26 +10,27 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
-// maxImports is how many imports a coordinator runs at once. Further imports wait.
+// maxImports is how many imports and undos a coordinator runs at once. Further ones wait.
 const maxImports = 4
 
-// ImportVersions writes each version from a backup to a quorum. Without AsNew, a replica that holds a higher version
+// ImportVersions writes each version from a backup to a quorum. A replica that holds a higher version
 // keeps the higher version. No limit for clients applies, because whatever a cluster has held must be restorable.
 func (s *Service) ImportVersions(
 	ctx context.Context, req *pb.ImportVersionsRequest,
 ) (*pb.ImportVersionsResponse, error) {
+	if req.AsNew || req.Plan || req.OnlyAbsent {
+		// These fields cannot be ignored, because a plan would then write.
+		return nil, check.Invalid("as_new, plan and only_absent were removed: use UndoChanges, or coordinator undo")
+	}
 	versions := make([]coord.KeyVersion, len(req.Versions))
 	for i, m := range req.Versions {
-		head, err := decodeHead(m)
+		head, err := decodeHead(m.GetHead())
 		if err != nil {
 			return nil, check.Invalid("versions[%d]: %w", i, err)
 		}
 		versions[i] = coord.KeyVersion{
 			Key: m.Key, Version: coord.Version{Head: head, Value: m.Value}, Undecided: m.Undecided,
 		}
-	}
-	if !req.AsNew && (req.Plan || req.OnlyAbsent) {
-		return nil, check.Invalid("plan and only_absent need as_new")
 	}
 	if err := check.Tenant(req.TenantId); err != nil {
 		return nil, err
@@ -40,15 +40,10 @@ func (s *Service) ImportVersions(
 			return nil, check.Invalid("versions[%d]: %w", i, err)
 		}
 	}
-	select {
-	case s.imports <- struct{}{}:
-		defer func() { <-s.imports }()
-	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %d imports are in progress", coord.ErrOverloaded, maxImports)
+	if err := s.beginImport(ctx); err != nil {
+		return nil, err
 	}
-	if req.AsNew {
-		return s.Engine().rewriteAll(ctx, req, versions)
-	}
+	defer s.endImport()
 	result, err := s.Engine().Backups.Import(ctx, req.TenantId, versions)
 	if err != nil {
 		return nil, err
@@ -58,11 +53,20 @@ func (s *Service) ImportVersions(
 	}, nil
 }
 
-func decodeHead(m *pb.StoredVersion) (coord.Head, error) {
-	if m == nil {
-		return coord.Head{}, errors.New("it is absent")
+// beginImport waits until fewer than maxImports are running. After a success, the caller must call endImport.
+func (s *Service) beginImport(ctx context.Context) error {
+	select {
+	case s.imports <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %d imports are in progress", coord.ErrOverloaded, maxImports)
 	}
-	head, rest, err := headcodec.DecodeHead(m.Head, nil)
+}
+
+func (s *Service) endImport() { <-s.imports }
+
+func decodeHead(encoded []byte) (coord.Head, error) {
+	head, rest, err := headcodec.DecodeHead(encoded, nil)
 	if err == nil && len(rest) > 0 {
 		err = fmt.Errorf("head has %d trailing bytes", len(rest))
 	}

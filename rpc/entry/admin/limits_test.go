@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -58,10 +59,19 @@ func (e *fullTenant) Import(_ context.Context, _ string, versions []coord.KeyVer
 }
 
 func TestLimitsApplyToWhatClientsStore(t *testing.T) {
-	restore := func(a *admin.Service, text string, asNew bool) error {
+	restore := func(a *admin.Service, text string, undo bool) error {
 		head := headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1"}})
+		if undo {
+			sum := sha256.Sum256([]byte("10"))
+			_, err := a.UndoChanges(context.Background(), &pb.UndoChangesRequest{
+				TenantId: "t", Keyspace: "t", Changes: []*pb.UndoChange{
+					{Key: "k", FromHead: head, FromValue: []byte(text), ToHead: head, ToSha256: sum[:]},
+				},
+			})
+			return err
+		}
 		_, err := a.ImportVersions(context.Background(), &pb.ImportVersionsRequest{
-			TenantId: "t", AsNew: asNew, Versions: []*pb.StoredVersion{{Key: "k", Head: head, Value: []byte(text)}},
+			TenantId: "t", Versions: []*pb.StoredVersion{{Key: "k", Head: head, Value: []byte(text)}},
 		})
 		return err
 	}
@@ -90,7 +100,7 @@ func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 		"import": func(g *entry.Gate, a *admin.Service, text string) error {
 			return restore(a, text, false)
 		},
-		"rewrite": func(g *entry.Gate, a *admin.Service, text string) error {
+		"undo": func(g *entry.Gate, a *admin.Service, text string) error {
 			return restore(a, text, true)
 		},
 	}
@@ -116,7 +126,7 @@ func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 				}
 			}
 			check(1000, "999", nil)
-			if name == "import" || name == "rewrite" {
+			if name == "import" || name == "undo" {
 				check(100, "1000", nil)
 				return
 			}

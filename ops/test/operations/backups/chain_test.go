@@ -13,6 +13,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/pairdb/coordinator/ops/internal/backup"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
@@ -70,12 +71,21 @@ func TestNightlyBackups(t *testing.T) {
 		}
 	}
 
+	undo := []string{
+		"undo", location, "-identity", identity, "-tenant", "shop",
+		"-from", backup.FormatMoment(all[1].Time), "-to", backup.FormatMoment(all[2].Time),
+	}
+	source.fails("$TMPDIR changes it", undo...)
+	source.with("TMPDIR=" + t.TempDir()).run(undo...)
+	if got := strings.TrimSpace(source.run("get", "-tenant", "shop", "weekday")); got != "monday" {
+		t.Errorf("the undo of tuesday has left %q", got)
+	}
+
 	// Retention leaves alone the backups of the restored cluster and of one tenant, and other objects.
 	target.run(nightly...)
 	// its restore may have been incomplete
 	target.fails("of this cluster itself", "restore", location, "-identity", identity)
 	target.run("restore", location, "-identity", identity, "-cluster", all[0].Cluster)
-	target.run("restore", location, "-identity", identity, "-as-new", "-all-tenants", "-plan")
 	source.run("backup", "-out", location, "-tenant", "shop")
 	must.Succeed(t, s.put("night ly/notes.json", []byte("{}")))
 	source.run("backup", "-out", location, "-keep", "1ns")

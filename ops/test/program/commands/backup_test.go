@@ -391,11 +391,14 @@ func TestLimitsDoNotStopARestore(t *testing.T) {
 		t.Errorf("limits after the restore:\n%s", limits)
 	}
 	target.Run("restore", file)
+	store := t.TempDir() + "/"
+	from := momentOf(t, target.Run("backup", "-json", "-out", store))
 	target.Run("delete", "-tenant", "slow", "a")
-	target.Run("restore", "-as-new", "-tenant", "slow", file)
+	to := momentOf(t, target.Run("backup", "-json", "-out", store))
+	target.Run("undo", store, "-tenant", "slow", "-from", from, "-to", to)
 	if got := target.Run("get", "-tenant", "slow", "a"); got != value {
 		t.Errorf("the restored value has %d bytes", len(got))
 	}
 	// The read has overdrawn the byte rate.
-	target.Run("restore", "-as-new", "-tenant", "slow", file)
+	target.Run("undo", store, "-tenant", "slow", "-from", from, "-to", to)
 }

@@ -4,6 +4,7 @@ package commands
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"io"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/ops/internal/backup"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
@@ -111,11 +113,18 @@ func TestIncrementalBackups(t *testing.T) {
 		t.Errorf("the tenant that was deleted in between: exit %d, want 3", code)
 	}
 
-	// The state of the second backup comes back as new versions. What had been deleted by then
-	// stays deleted.
-	planned := on(other, "", "restore", "-as-new", "-tenant", "default", "-plan", full, second)
-	says(planned, "2 would be written", "default changed: changed at ", "default deleted-late: deleted")
-	on(other, "", "restore", "-as-new", "-all-tenants", "-prefix", "changed", full, second)
+	// A restore keeps the ids of changes, so the backups of the first cluster can undo them in the second.
+	moment := func(path string) string {
+		var contents backup.Contents
+		if err := json.Unmarshal([]byte(p.Run("restore", "-check", "-json", path)), &contents); err != nil {
+			t.Fatal(err)
+		}
+		return backup.FormatMoment(time.UnixMilli(contents.Moment))
+	}
+	undo := []string{"undo", "-tenant", "default", "-from", moment(second), "-to", moment(third), second}
+	fails("which is missing", append(undo, third)...)
+	says(on(other, streamed, append(undo, "-plan", full, "-")...), "2 to restore", "1 to delete")
+	other.Expect(0, "warning: the backups are of cluster", append(undo, full, third, "-prefix", "changed")...)
 	want["changed"] = "2"
 	has(other, want)
 }

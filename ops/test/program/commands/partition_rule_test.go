@@ -27,8 +27,6 @@ func TestRestoreKeepsOrChangesThePartitionRule(t *testing.T) {
 	for tenant, rule := range map[string]string{"copy": "tag", "whole": "tenant", "default": "key"} {
 		p.Run("restore", store, "-tenant", "shop", "-into", tenant)
 		p.Expect(0, `"partition_by": "`+rule+`"`, "tenant", "get", tenant, "-json")
-		p.Run("put", "-tenant", tenant, keys[0], "mistake")
-		p.Run("restore", store, "-tenant", "shop", "-into", tenant, "-create=false", "-as-new")
 		for _, key := range keys {
 			p.Expect(0, "second", "get", "-tenant", tenant, key)
 		}

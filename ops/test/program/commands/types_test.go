@@ -82,13 +82,20 @@ func TestTypesAndDatabasesAreCopied(t *testing.T) {
 	other.Run("restore", full, incremental)
 	check("a restore", other, "default")
 
-	sendRedis(t, other, "default", 15, []any{"SET", "list", "a string"})
-	plan := other.Run("restore", "-as-new", "-all-tenants", "-plan", full, incremental)
+	store := t.TempDir() + "/"
+	from := momentOf(t, other.Run("backup", "-json", "-out", store))
+	sendRedis(t, other, "default", 15, []any{"SET", "list", "a string"}, []any{"SET", "", "bad"},
+		[]any{"DEL", "p:\x00set", longest})
+	to := momentOf(t, other.Run("backup", "-json", "-out", store))
+	undo := []string{"undo", store, "-tenant", "default", "-from", from, "-to", to}
+	other.Expect(0, "nothing to write", append(undo, "-plan", "-prefix", "list")...)
+	plan := other.Run(append(undo, "-plan")...)
 	if !strings.Contains(plan, `list [`) {
 		t.Errorf("the plan does not show the list: %s", plan)
 	}
-	other.Run("restore", "-as-new", "-all-tenants", full, incremental)
-	check("a restore as new versions", other, "default")
+	keys := other.Run(append(undo, "-plan", "-json")...)
+	other.Feed(strings.NewReader(keys), append(undo, "-keys", "-")...)
+	check("an undo", other, "default")
 
 	dev.Run("dump", "-out", dump)
 	dev.Run("tenant", "create", "copy")

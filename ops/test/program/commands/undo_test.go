@@ -3,148 +3,205 @@
 package commands
 
 import (
+	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/ops/internal/backup"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// A backup undoes a mistake: restore -as-new writes old values over newer ones. The
-// backup passes through standard streams.
-func TestRestoreUndoesAMistake(t *testing.T) {
-	p := harness.StartDev(t)
-	ran := func(stdin string, args ...string) string {
-		t.Helper()
-		stdout, stderr, code := harness.RunCommand(t, strings.NewReader(stdin), append(args, "-addr", p.GRPC)...)
-		if code != 0 {
-			t.Fatalf("%v: exit %d, %s%s", args, code, stdout, stderr)
-		}
-		return stdout
+// momentOf returns the moment in the output of backup -json.
+func momentOf(t *testing.T, output string) string {
+	t.Helper()
+	var result struct{ Moment time.Time }
+	must.Succeed(t, json.Unmarshal([]byte(output), &result))
+	return backup.FormatMoment(result.Moment)
+}
+
+// undoSite is a cluster with the tenant shop, and a directory for its backups.
+type undoSite struct {
+	harness.Endpoint
+	store string
+}
+
+func newUndoSite(t *testing.T, rule string) undoSite {
+	s := undoSite{harness.StartDev(t).Endpoint, t.TempDir() + "/"}
+	s.Run("tenant", "create", "shop", "-partition-by", rule)
+	return s
+}
+
+func (s undoSite) backUp(flags ...string) string {
+	return momentOf(s.T, s.Run(append([]string{"backup", "-json", "-out", s.store}, flags...)...))
+}
+
+func (s undoSite) undo(from, to string, flags ...string) []string {
+	return append([]string{"undo", s.store, "-tenant", "shop", "-from", from, "-to", to}, flags...)
+}
+
+func (s undoSite) file(text string) string {
+	path := filepath.Join(s.T.TempDir(), "keys.jsonl")
+	must.Succeed(s.T, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// orderKey is so long that the lines of one request fill a pipe.
+func orderKey(i int) string { return fmt.Sprintf("order/{%d}/%0400d", i%50, i) }
+
+// load writes a value to a range of orders, and returns a file that names them.
+func (s undoSite) load(first, end int, value string) string {
+	var lines strings.Builder
+	for i := first; i < end; i++ {
+		fmt.Fprintf(&lines, `{"key":%q,"value":%q}`+"\n", orderKey(i), value)
 	}
-	says := func(got string, parts ...string) {
-		t.Helper()
-		for _, part := range parts {
-			if !strings.Contains(got, part) {
-				t.Errorf("%q does not contain %q", got, part)
+	path := s.file(lines.String())
+	s.Run("load", "-tenant", "shop", path)
+	return path
+}
+
+func (s undoSite) values() map[string]string {
+	values := map[string]string{}
+	for line := range strings.Lines(s.Run("dump", "-tenant", "shop")) {
+		var record struct{ Key, Value string }
+		must.Succeed(s.T, json.Unmarshal([]byte(line), &record))
+		values[record.Key] = record.Value
+	}
+	return values
+}
+
+// killHalfway kills an undo that has written its first keys, and waits for the reader of its output.
+func (s undoSite) killHalfway(args []string) {
+	cmd := exec.Command(harness.Program(), slices.Concat(args, []string{"-json", "-addr", s.GRPC})...)
+	output, err := cmd.StdoutPipe()
+	must.Succeed(s.T, err)
+	must.Succeed(s.T, cmd.Start())
+	_, err = output.Read(make([]byte, 1))
+	must.Succeed(s.T, err)
+	must.Succeed(s.T, cmd.Process.Kill())
+	_ = cmd.Wait() // The process was killed.
+}
+
+func TestUndoOfBadWritesAmongGoodOnes(t *testing.T) {
+	t.Parallel()
+	for _, rule := range []string{"key", "tag", "tenant"} {
+		t.Run(rule, func(t *testing.T) {
+			s := newUndoSite(t, rule)
+			s.load(100, 1300, "first")
+			s.backUp()
+			s.load(500, 600, "second")
+			from := s.backUp()
+			s.load(1000, 1200, "good")
+			want := s.values()
+			keys := []string{"-keys", s.load(0, 400, "bad"), "-keys", s.load(400, 1000, "bad")}
+			to := s.backUp()
+			damaged := s.values()
+
+			undo := s.undo(from, to, keys...)
+			s.Expect(0, "900 to restore\n      100 to delete\n        0 in conflict\n      200 left alone",
+				append(undo, "-plan")...)
+			s.killHalfway(undo)
+			if half := s.values(); maps.Equal(half, want) || maps.Equal(half, damaged) {
+				t.Fatal("the undo was not interrupted halfway")
 			}
-		}
-	}
-	has := func(key, want string) {
-		t.Helper()
-		if value, _, code := p.Command("get", key); (code == 0 && value != want) || (code == 3 && want != "") {
-			t.Errorf("%s is %q (exit %d), want %q", key, value, code, want)
-		}
-	}
-	for _, key := range []string{"cart/deleted", "cart/overwritten", "cart/same", "other/deleted", "cart/lives"} {
-		ran("", "put", key, "old")
-	}
-	ran("", "put", "-ttl", "1h", "cart/ends", "old")
-	ran("", "put", "-ttl", "1s", "cart/ended", "old")
-	ran("", "put", "cart/gone", "old")
-	ran("", "delete", "cart/gone")
-	saved := ran("", "backup", "-out", "-")
+			lines := s.Run(append(undo, "-json")...)
+			if n := strings.Count(lines, "\n"); n != 1000 || !maps.Equal(s.values(), want) {
+				t.Fatalf("wrong values after an undo of %d keys", n)
+			}
 
-	ran("", "delete", "cart/deleted")
-	ran("", "delete", "cart/ends")
-	ran("", "delete", "other/deleted")
-	ran("", "put", "cart/overwritten", "garbage")
-	ran("", "put", "cart/created", "new")
-	ran("", "put", "cart/gone", "new")
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		if value, _, code := p.Command("get", "cart/ended"); code != 3 {
-			return fmt.Errorf("the value %q has not expired: exit %d", value, code)
-		}
-		return nil
-	})
-
-	// A key that was created again is left alone with -deleted.
-	says(ran(saved, "restore", "-as-new", "-all-tenants", "-deleted", "-prefix", "cart/", "-plan", "-"),
-		"2 would be written, 1 kept because they exist")
-	// Without -as-new, what is newer stays, and the message says how to replace it.
-	says(ran(saved, "restore", "-"), ": 0 written, 5 kept because they are newer, ", "restore -as-new")
-	has("cart/deleted", "")
-	has("cart/overwritten", "garbage")
-
-	planned := ran(saved, "restore", "-as-new", "-all-tenants", "-prefix", "cart/", "-plan", "-")
-	says(planned, "3 would be written", "default cart/deleted: deleted\n", "default cart/overwritten: changed at ",
-		"default cart/ends: deleted\n")
-	has("cart/deleted", "")
-	has("cart/overwritten", "garbage")
-
-	says(ran(saved, "restore", "-as-new", "-all-tenants", "-prefix", "cart/", "-"),
-		"3 written, 2 already there, 2 skipped")
-	for key, want := range map[string]string{
-		"cart/deleted": "old", "cart/overwritten": "old", "cart/same": "old", "cart/ends": "old",
-		"cart/created": "new", "cart/gone": "new", "cart/ended": "", "other/deleted": "",
-	} {
-		has(key, want)
-	}
-	says(ran("", "get", "-json", "cart/ends"), `"expires_at_ms"`)
-	says(ran(saved, "restore", "-as-new", "-all-tenants", "-prefix", "cart/", "-"),
-		"0 written, 5 already there, 2 skipped")
-
-	dir := t.TempDir()
-	t.Setenv("TMPDIR", dir)
-	for _, damaged := range []string{"no backup", saved[:len(saved)-1], saved + "x"} {
-		_, stderr, code := harness.RunCommand(t, strings.NewReader(damaged), "restore",
-			"-as-new", "-all-tenants", "-", "-addr", p.GRPC)
-		if code != 1 || !strings.Contains(stderr, "standard input") {
-			t.Errorf("restore of a damaged stream: exit %d, %s", code, stderr)
-		}
-	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-		t.Errorf("temporary files are left: %v, %v", left, err)
-	}
-	_, stderr, code := p.Command("restore", "-plan", "file")
-	if code != 2 || !strings.Contains(stderr, "-plan needs -as-new") {
-		t.Errorf("a plan without -as-new: exit %d, %s", code, stderr)
+			s.Run("put", "-tenant", "shop", "later", "good")
+			damaged["later"] = "good"
+			s.Expect(0, "1000 restored", s.undo(to, s.backUp("-full"), "-keys", s.file(lines))...)
+			if !maps.Equal(s.values(), damaged) {
+				t.Error("wrong values after the undo of the undo")
+			}
+		})
 	}
 }
 
-func TestRestoreIntoAnotherTenant(t *testing.T) {
+// The test runs the page's command, compares the plan, and runs the command that the plan suggests.
+func TestUndoAsDocumented(t *testing.T) {
 	t.Parallel()
-	p := harness.StartDev(t)
-	dir := t.TempDir() + "/"
-	for _, tenant := range []string{"shop", "live", "empty"} {
-		p.Run("tenant", "create", tenant)
-	}
-	p.Run("put", "-tenant", "live", "own", "1")
-	for _, value := range []string{"full", "incremental"} {
-		for i := range 4 {
-			p.Run("put", "-tenant", "shop", fmt.Sprint("k", i), value)
-		}
-		p.Run("backup", "-out", dir)
-	}
-	p.Run("put", "-tenant", "shop", "k0", "later")
-	if _, stderr, code := p.Command("restore", dir, "-tenant", "shop", "-into", "live"); code != 1 ||
-		!strings.Contains(stderr, "not empty") {
-		t.Errorf("into a live tenant: exit %d, %s", code, stderr)
-	}
-	for _, into := range [][]string{{"copy"}, {"empty"}, {"live", "-create=false"}} {
-		out := p.Run(append([]string{"restore", dir, "-tenant", "shop", "-into"}, into...)...)
-		if !strings.Contains(out, "4 versions of 1 tenant: 4 written") {
-			t.Errorf("into %v: %s", into, out)
-		}
-		for i := range 4 {
-			if got := p.Run("get", "-tenant", into[0], fmt.Sprint("k", i)); got != "incremental" {
-				t.Errorf("k%d of %s is %q", i, into[0], got)
-			}
+	s := newUndoSite(t, "key")
+	put := func(value string, keys ...string) {
+		for _, key := range keys {
+			s.Run("put", "-tenant", "shop", key, value)
 		}
 	}
-	if got := p.Run("get", "-tenant", "shop", "k0"); got != "later" {
-		t.Errorf("the live tenant has %q", got)
+	put("2 apples", "cart/ann", "cart/bob")
+	from := s.backUp()
+	put("null", "cart/ann", "cart/bob", "cart/undefined")
+	put("paid", "order/1")
+	to := s.backUp()
+	put("1 pear", "cart/bob")
+
+	page, err := os.ReadFile("../../../docs/operations/backup.md")
+	must.Succeed(t, err)
+	text := strings.NewReplacer("s3://backups/pairdb/ -identity key.txt", s.store,
+		"2026-03-01T12:00:00Z", from, "2026-03-01T12:20:00Z", to).Replace(string(page))
+	command := regexp.MustCompile(`coordinator (undo .*)`)
+	plan, _, code := s.Command(strings.Fields(command.FindStringSubmatch(text)[1])...)
+	varying := regexp.MustCompile(`\d{4}-\S+Z|\(\S+ later\)|'?-addr\S+|\s`)
+	if code != 1 || !strings.Contains(varying.ReplaceAllString(text, ""), varying.ReplaceAllString(plan, "")) {
+		t.Fatalf("exit %d, with another plan than on the page:\n%s", code, plan)
 	}
 
-	// The tenant copy fails, and comes before shop.
-	p.Run("backup", "-out", dir)
-	p.Run("tenant", "delete", "-yes", "copy")
-	p.Run("delete", "-tenant", "shop", "k0")
-	_, stderr, code := p.Command("restore", dir, "-as-new", "-all-tenants", "-create=false")
-	if code != 1 || !strings.Contains(stderr, `"copy" of the backup does not exist`) ||
-		!strings.Contains(stderr, "1 tenant could not be restored completely: copy") {
-		t.Errorf("exit %d, %s", code, stderr)
+	before := s.values()
+	lines, _, code := s.Command(s.undo(from, to, "-json")...)
+	if code != 1 || strings.Count(lines, `"planned":true`) != 4 || !maps.Equal(s.values(), before) {
+		t.Fatalf("a conflict has not stopped the undo: exit %d, %s", code, lines)
 	}
-	p.Run("get", "-tenant", "shop", "k0")
+	next := strings.ReplaceAll(command.FindStringSubmatch(plan)[1], "'", "")
+	s.Expect(1, "1 conflict; the other keys are undone", strings.Fields(next)...)
+	want := map[string]string{"cart/ann": "2 apples", "cart/bob": "1 pear", "order/1": "paid"}
+	if got := s.values(); !maps.Equal(got, want) {
+		t.Errorf("the keys are %v", got)
+	}
+}
+
+func TestUndoRefusals(t *testing.T) {
+	t.Parallel()
+	s := newUndoSite(t, "key")
+	from := s.backUp()
+	s.Run("put", "-tenant", "shop", "k", "bad")
+	to := s.backUp()
+	s.Expect(2, "needs -from and -to", "undo", s.store, "-tenant", "shop", "-from", from)
+	s.Expect(2, "needs -tenant", "undo", s.store, "-from", from, "-to", to)
+	s.Expect(2, "must be before", s.undo(to, from)...)
+	s.Expect(1, "want a later one", s.undo(to, to)...)
+	s.Expect(1, "as old as -from", s.undo("2001-01-01T00:00:00Z", to)...)
+	s.Expect(1, "make a backup now", s.undo(from, "2201-01-01T00:00:00Z")...)
+
+	s.Run("tenant", "delete", "-yes", "shop")
+	s.Expect(3, "restore -into", s.undo(from, to)...)
+	s.Run("tenant", "create", "shop")
+	s.Expect(1, "created again; restore -into", s.undo(from, to)...)
+	for _, plan := range []bool{true, false} {
+		_, err := s.Dial().UndoChanges(t.Context(), &pb.UndoChangesRequest{
+			TenantId: "shop", Keyspace: "shop", Plan: plan, Changes: []*pb.UndoChange{{Key: "k"}},
+		})
+		if status.Code(err) != codes.NotFound {
+			t.Errorf("plan %t in the former keyspace: %v", plan, err)
+		}
+	}
+
+	objects, err := filepath.Glob(s.store + "*.backup")
+	must.Succeed(t, err)
+	data, err := os.ReadFile(objects[0])
+	must.Succeed(t, err)
+	data[len(data)-1]++
+	must.Succeed(t, os.WriteFile(objects[0], data, 0o600))
+	s.Expect(1, filepath.Base(objects[0]), s.undo(from, to)...)
 }

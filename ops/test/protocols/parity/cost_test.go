@@ -213,15 +213,26 @@ func TestRestoreIgnoresTheByteRate(t *testing.T) {
 	withScale(t, 1, func(s *scale) {
 		c := protocols[slices.IndexFunc(protocols, func(p protocol) bool { return p.name == rejections.GRPC })].connect(
 			s.site, "").(*grpcClient)
-		for i, asNew := range []bool{false, true, false, true} {
+		for i, undo := range []bool{false, true, false, true} {
 			head := coord.Head{
 				Timestamp: time.Now().UnixNano(),
 				Writer:    coord.Writer{ID: "backup"},
 				Clock:     coord.Clock{}.With("backup", 1, 1),
 			}
 			got := s.weigh(func() {
+				if undo {
+					_, err := c.stub.UndoChanges(c.ctx, &pb.UndoChangesRequest{
+						TenantId: cluster.Tenant, Keyspace: cluster.Tenant,
+						Changes: []*pb.UndoChange{{
+							Key: fmt.Sprint("k", i), FromHead: headcodec.AppendHead(nil, &head),
+							FromValue: []byte(largeText),
+						}},
+					})
+					must.Succeed(s.t, err)
+					return
+				}
 				_, err := c.stub.ImportVersions(c.ctx, &pb.ImportVersionsRequest{
-					TenantId: cluster.Tenant, AsNew: asNew,
+					TenantId: cluster.Tenant,
 					Versions: []*pb.StoredVersion{
 						{Key: "k", Head: headcodec.AppendHead(nil, &head), Value: fmt.Append(nil, largeText, i)},
 					},

@@ -140,6 +140,10 @@ const (
 	IgnoresRestart
 	IgnoresOverflow
 	ForgetsLocks
+	DiffByVersion
+	ComparesBallot
+	ComparesValue
+	TrustsUndecidedID
 	DirtyInMemory
 	ReusesLogs
 	ErasesUnderSnapshot

@@ -1,0 +1,249 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// excerptedKeys is how many differences get excerpts, and so can become examples.
+const excerptedKeys = 100
+
+// difference is a selected key whose content differs between the two backups.
+type difference struct {
+	Change   *pb.UndoChange
+	Conflict string // Conflict says why the key must not be written, if that is known without the cluster.
+	From, To string // From and To are excerpts, or empty.
+}
+
+// compare stores the differences, in batches that each fit a request. What has expired by now counts as absent.
+func (u *undoJob) compare(ctx context.Context, now time.Time) error {
+	var compared atomic.Int64
+	defer u.reporter.Show(progress.Func(func() string {
+		return "comparing the backups: " + human.Count(compared.Load(), "key")
+	}))()
+	pair, err := openPair(u.from, u.to, u.opts.Tenant)
+	if err != nil {
+		return err
+	}
+
+	var batch []difference
+	size := 0
+	for {
+		key, from, to, err := pair.next(now)
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		if key == "" {
+			break
+		}
+		compared.Add(1)
+		if from.equals(&to) || !u.filter(key, &to) {
+			continue
+		}
+
+		// The later value is not sent, but counts because the coordinator reads it.
+		d := u.describe(key, &from, &to)
+		cost := d.Change.SizeVT() + len(to.GetValue())
+		if len(batch) == partVersions || (len(batch) > 0 && size+cost > partBytes) {
+			if err := u.differences.add(batch); err != nil {
+				return err
+			}
+			batch = nil
+			size = 0
+		}
+		batch = append(batch, d)
+		size += cost
+	}
+	if len(batch) == 0 {
+		return nil
+	}
+	return u.differences.add(batch)
+}
+
+// filter counts a key that differs, and reports whether the options select it.
+func (u *undoJob) filter(key string, to *content) bool {
+	db, name, _ := keyname.Parse(key)
+	selected := len(u.opts.Prefixes) == 0 || slices.ContainsFunc(u.opts.Prefixes, func(prefix string) bool {
+		return db == 0 && strings.HasPrefix(name, prefix)
+	})
+	if u.keys != nil {
+		if u.keys.names(key) {
+			u.result.Unchanged--
+		} else if !u.keys.namesVersion(key, to.head.Change()) {
+			selected = false
+		}
+	}
+
+	if selected {
+		u.selected++
+	} else {
+		u.result.Excluded++
+	}
+	return selected
+}
+
+// describe returns the difference of a selected key.
+func (u *undoJob) describe(key string, from, to *content) (d difference) {
+	switch unnamed := u.keys != nil && !u.keys.permits(key, to.head.Change()); {
+	case from.mayHaveFailed(to):
+		d.Conflict = failedRequest
+	case unnamed && to.GetUndecided():
+		d.Conflict = inFlight
+	case unnamed:
+		d.Conflict = otherVersion
+	}
+
+	sum := sha256.Sum256(to.GetValue())
+	d.Change = &pb.UndoChange{
+		Key: key, FromHead: from.GetHead(), FromValue: from.GetValue(),
+		ToHead: to.GetHead(), ToUndecided: to.GetUndecided(), ToSha256: sum[:], Keep: d.Conflict != "",
+	}
+	d.Change = proto.CloneOf(d.Change) // A batch must not keep a block of the backup in memory for each key.
+
+	if u.selected <= excerptedKeys {
+		a, b := excerpts(readable(from.head.Type, from.GetValue()), readable(to.head.Type, to.GetValue()))
+		d.From = from.annotate(a)
+		d.To = to.annotate(b)
+	}
+	return d
+}
+
+// content is a key in one backup. It is zero if the backup lacks the key.
+type content struct {
+	*Version
+	head coord.Head
+	live bool
+}
+
+// equals compares existence, type, expiry and value.
+func (c *content) equals(other *content) bool {
+	if !c.live || !other.live {
+		return c.live == other.live
+	}
+	return c.head.Type == other.head.Type && c.head.Expires == other.head.Expires && bytes.Equal(c.Value, other.Value)
+}
+
+// mayHaveFailed reports whether a later backup suggests that c never took effect.
+func (c *content) mayHaveFailed(later *content) bool {
+	if later.head.Change() == (coord.ChangeID{}) {
+		// Either the creation of the key has failed, or its tombstone was collected.
+		return c.GetUndecided()
+	}
+	return later.head.Origin() < c.head.Origin()
+}
+
+// annotate completes an excerpt of the value for display.
+func (c *content) annotate(excerpt string) string {
+	switch {
+	case !c.live && c.head.Expires != 0:
+		return "(expired)"
+	case !c.live:
+		return "(absent)"
+	case c.head.Expires != 0:
+		return excerpt + ", expires at " + human.Time(c.head.Expires/int64(time.Second))
+	}
+	return excerpt
+}
+
+// chainPair reads one tenant of two chains side by side. A file that is in both chains is read once.
+type chainPair struct {
+	from, to []*cursor // Each has the files with keys of the tenant, newest first.
+	all      []*cursor
+}
+
+func openPair(from, to []*backupFile, tenant string) (p *chainPair, err error) {
+	cursors := map[*backupFile]*cursor{}
+	p = new(chainPair)
+	if p.from, err = openShared(from, tenant, cursors); err != nil {
+		return nil, err
+	}
+	if p.to, err = openShared(to, tenant, cursors); err != nil {
+		return nil, err
+	}
+	p.all = slices.Clone(p.from)
+	for _, f := range p.to {
+		if !slices.Contains(p.from, f) {
+			p.all = append(p.all, f)
+		}
+	}
+	return p, nil
+}
+
+// openShared returns the cursors that have a chain's keys of a tenant. It opens the files that cursors still lacks.
+func openShared(files []*backupFile, tenant string, cursors map[*backupFile]*cursor) ([]*cursor, error) {
+	var chain Chain
+	for _, b := range files {
+		if cursors[b] == nil {
+			file, err := b.again()
+			if err != nil {
+				return nil, err
+			}
+			r, err := NewReader(file)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", b.path, err)
+			}
+			cursors[b] = &cursor{r: r}
+		}
+		chain.files = append(chain.files, cursors[b])
+	}
+	_, err := chain.Tenant(tenant)
+	return chain.open, err
+}
+
+// next returns the next key of either chain, or "" at the end.
+func (p *chainPair) next(now time.Time) (key string, from, to content, err error) {
+	var least *cursor
+	for _, f := range p.all {
+		if err := f.fill(); err != nil {
+			return "", from, to, err
+		}
+		if f.unordered {
+			// A key would seem to be missing from one backup, and so could be deleted.
+			return "", from, to, fmt.Errorf("the keys of tenant %q are out of order, as when release 0.3.0 backs up "+
+				"a tenant with partitions", f.tenant.ID)
+		}
+		if len(f.rest) > 0 && (least == nil || f.compare(least) < 0) {
+			least = f
+		}
+	}
+	if least == nil {
+		return "", from, to, nil
+	}
+
+	key = least.rest[0].Key
+	from, fromErr := contentOf(p.from, key, now)
+	to, toErr := contentOf(p.to, key, now)
+	for _, f := range p.all {
+		if f.isAt(key) {
+			f.take()
+		}
+	}
+	return key, from, to, cmp.Or(fromErr, toErr)
+}
+
+// contentOf returns the version in the first of the files that is at the key.
+func contentOf(files []*cursor, key string, now time.Time) (content, error) {
+	for _, f := range files {
+		if f.isAt(key) {
+			head, _, err := headcodec.DecodeHead(f.rest[0].Head, nil)
+			return content{f.rest[0], head, head.Live(now)}, err
+		}
+	}
+	return content{}, nil
+}

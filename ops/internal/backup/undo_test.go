@@ -1,0 +1,233 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
+)
+
+// The two backups and the undo happen at these times.
+var (
+	firstMoment  = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	secondMoment = firstMoment.Add(time.Hour)
+	undoMoment   = secondMoment.Add(time.Hour)
+)
+
+// held is what a backup or the cluster holds of the key "k". The zero value is no version.
+type held coord.KeyVersion
+
+// wrote returns a version with a timestamp. The empty value stands for a deletion.
+func wrote(at int64, value string) (h held) {
+	h.Version.Head = coord.Head{Timestamp: at, Writer: coord.Writer{ID: "c"}, Tombstone: value == ""}
+	h.Version.Value = []byte(value)
+	return h
+}
+
+func (h held) undecided() held {
+	h.Undecided = true
+	return h
+}
+
+func (h held) proposedAgain(at int64) held {
+	h.Version.History = h.Version.Repeated()
+	h.Version.Timestamp = at
+	return h
+}
+
+func (h held) until(t time.Time) held {
+	h.Version.Expires = t.UnixNano()
+	return h
+}
+
+func (h held) line(fields string) string {
+	return fmt.Sprintf(`{"key":"k","version":%q%s}`+"\n", h.Version.Change(), fields)
+}
+
+func (h held) save(t *testing.T, moment time.Time) string {
+	block := new(Versions)
+	if v := h.Version; v.Exists() {
+		block.Versions = []*Version{
+			{Key: "k", Head: headcodec.AppendHead(nil, &v.Head), Value: v.Value, Undecided: h.Undecided},
+		}
+	}
+	file := written(t, &Contents{ID: moment.String(), Tenants: []string{"shop"}, Moment: moment.UnixMilli()}, []step{
+		func(w *Writer) error { return w.Tenant(&Tenant{ID: "shop", Keyspace: "shop"}) },
+		func(w *Writer) error { return w.Versions(block) },
+		func(w *Writer) error { return w.TenantEnd(false) },
+		end,
+	})
+	path := filepath.Join(t.TempDir(), "backup")
+	must.Succeed(t, os.WriteFile(path, file, 0o600))
+	return path
+}
+
+// oneKey is a coordinator that runs the product's UndoChanges on one key.
+type oneKey struct {
+	pb.CoordinatorServiceClient
+	admin.Reads
+	live     coord.Version
+	mutation coord.Mutation
+}
+
+func (*oneKey) BeginBackup(
+	context.Context, *pb.BeginBackupRequest, ...grpc.CallOption,
+) (*pb.BeginBackupResponse, error) {
+	return &pb.BeginBackupResponse{MomentMs: undoMoment.UnixMilli()}, nil
+}
+
+func (*oneKey) GetTenant(context.Context, *pb.GetTenantRequest, ...grpc.CallOption) (*pb.GetTenantResponse, error) {
+	return &pb.GetTenantResponse{Keyspace: "shop"}, nil
+}
+
+func (c *oneKey) UndoChanges(
+	ctx context.Context, req *pb.UndoChangesRequest, _ ...grpc.CallOption,
+) (*pb.UndoChangesResponse, error) {
+	engine := &admin.Engine{Reads: c, StartUpdate: c.update}
+	return admin.New(nil, func() *admin.Engine { return engine }).UndoChanges(ctx, req)
+}
+
+func (c *oneKey) Read(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+	if !c.live.Live(undoMoment) {
+		return coord.ReadResult{Change: c.live.Change(), Now: undoMoment}, coord.ErrKeyNotFound
+	}
+	return coord.ReadResult{Change: c.live.Change(), Now: undoMoment, Value: c.live.Value, Expires: c.live.Expires}, nil
+}
+
+func (c *oneKey) update(ctx context.Context, req coord.UpdateRequest, done func(coord.UpdateResult, error)) {
+	found, err := c.Read(ctx, coord.ReadRequest{})
+	var result coord.UpdateResult
+	c.mutation, result.Response = req.Update(found.State(err == nil), undoMoment)
+	done(result, nil)
+}
+
+// undoCase is the history of one key.
+type undoCase struct {
+	from, to, live held
+	keys           string
+	want           string // want is an action, the reason of a conflict, a part of an error, or "unselected".
+}
+
+func undoCases() map[string]undoCase {
+	var none held
+	good := wrote(10, "good")
+	bad := wrote(20, "bad")
+	deleted := wrote(20, "")
+	other := wrote(15, "other")
+	past := undoMoment.Add(-time.Minute)
+	future := undoMoment.Add(time.Minute)
+	const key, yesterday = `{"key":"k"}` + "\n", `,"time":"2026-02-28T12:00:00Z"`
+	filtered := func(keys, want string) undoCase { return undoCase{good, bad, bad, keys, want} }
+	return map[string]undoCase{
+		"overwritten":            {good, bad, bad, "", "restore"},
+		"deleted":                {good, deleted, deleted, "", "restore"},
+		"created":                {none, bad, bad, "", "delete"},
+		"undone":                 {good, bad, wrote(30, "good"), "", "none"},
+		"created and deleted":    {none, deleted, deleted, "", "unselected"},
+		"same content":           {good, wrote(20, "good"), wrote(30, "later"), "", "unselected"},
+		"proposed again":         {good, bad.proposedAgain(25), bad.proposedAgain(30), "", "restore"},
+		"written again":          {good, bad, wrote(30, "later"), "", changedSince},
+		"bad value again":        {good, bad, wrote(30, "bad"), "", changedSince},
+		"deleted again":          {good, deleted, wrote(30, ""), "", changedSince},
+		"invented id":            {good, bad.undecided(), wrote(21, "bad"), "", "restore"},
+		"undecided, and changed": {good, bad.undecided(), wrote(21, "later"), "", changedSince},
+		"collected since":        {good, deleted, none, "", "restore"},
+		"collected before":       {good, none, none, "", "restore"},
+		"collected, and created": {good, none, wrote(30, "later"), "", changedSince},
+		"later deletion is gone": {good, bad, none, "", changedSince},
+		"failed write":           {bad.undecided(), good.proposedAgain(25), good, "", failedRequest},
+		"failed creation":        {bad.undecided(), none, none, "", failedRequest},
+		"expiry removed":         {good.until(future), wrote(20, "good"), wrote(20, "good"), "", "restore"},
+		"expiry added":           {good, bad.until(past), bad.until(past), "", "restore"},
+		"earlier value expired":  {good.until(past), bad, bad, "", "delete"},
+		"both expired":           {good.until(past), bad.until(past), wrote(30, "later"), "", "unselected"},
+		"invented id, not named": {good, bad.undecided(), bad, other.line(""), inFlight},
+
+		"line of a dump":      filtered(`{"key_base64":"aw==","value":"v"}`, "restore"),
+		"other database":      filtered(`{"key":"k","db":1}`, "unselected"),
+		"version named":       filtered(bad.line(`,"target":"shop","outcome":"ok"`)+other.line(""), "restore"),
+		"version not named":   filtered(other.line("")+key, otherVersion),
+		"write of yesterday":  filtered(good.line(yesterday), "unselected"),
+		"slow clock":          filtered(bad.line(yesterday), "restore"),
+		"in doubt":            filtered(`{"key":"k","outcome":"in_doubt"}`, otherVersion),
+		"refusal":             filtered(`{"key":"k","outcome":"FORBIDDEN"}`, "names no key"),
+		"other tenant":        filtered(`{"key":"k","target":"crm"}`, "names no key"),
+		"conflict of an undo": filtered(`{"key":"k","action":"conflict"}`, "names no key"),
+		"empty file":          filtered("\n", "names no key"),
+		"no JSON":             filtered(key+"k", "line 2: want JSON"),
+		"no key":              filtered(`{"name":"k"}`, "need either"),
+		"dropped lines":       filtered(key+`{"dropped":3,"time":"2026-03-01T12:30:00Z"}`, "dropped 3 lines"),
+		"dropped yesterday":   filtered(key+`{"dropped":3`+yesterday+"}", "restore"),
+		"repeated requests":   filtered(key+`{"operation":"UndoChanges","outcome":"ok","dropped":3}`, "restore"),
+	}
+}
+
+// try returns an error unless both the plan and the undo decide as the case wants.
+func (c undoCase) try(t *testing.T) error {
+	paths := []string{c.to.save(t, secondMoment), c.from.save(t, firstMoment)}
+	for _, plan := range []bool{true, false} {
+		got := "unselected"
+		opts := UndoOptions{
+			Tenant: "shop", From: firstMoment, To: secondMoment, Plan: plan, SkipConflicts: true,
+			Each: func(k *UndoKey) error {
+				got = cmp.Or(k.Reason, string(k.Action))
+				return nil
+			},
+		}
+		if c.keys != "" {
+			opts.KeyFiles = []string{"-"}
+			opts.Stdin = strings.NewReader(c.keys)
+		}
+		server := &oneKey{live: c.live.Version}
+		conn := &remote.Conn{CoordinatorServiceClient: server, Endpoint: &remote.Endpoint{Timeout: time.Minute}}
+		if _, err := Undo(t.Context(), conn, paths, opts, unreported{}); err != nil {
+			got = err.Error()
+		}
+
+		var want coord.Mutation
+		if !plan && c.want == "restore" {
+			want = coord.Mutation{Kind: coord.MutationSet, Value: c.from.Version.Value, Expires: c.from.Version.Expires}
+		} else if !plan && c.want == "delete" {
+			want.Kind = coord.MutationDelete
+		}
+		if !strings.Contains(got, c.want) || fmt.Sprint(server.mutation) != fmt.Sprint(want) {
+			return fmt.Errorf("plan %t: %q with %v, want %q with %v", plan, got, server.mutation, c.want, want)
+		}
+	}
+	return nil
+}
+
+func TestUndoDecidesEachKey(t *testing.T) {
+	for name, c := range undoCases() {
+		if err := c.try(t); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestScratchLeavesNoPlainText(t *testing.T) {
+	s, err := newScratch[string]()
+	must.Succeed(t, err)
+	defer s.close()
+	must.Succeed(t, s.add("secret"))
+	must.Succeed(t, s.each(func(string) error { return nil }))
+	file, err := io.ReadAll(io.NewSectionReader(s.file, 0, 1<<20))
+	if err != nil || len(file) == 0 || bytes.Contains(file, []byte("secret")) {
+		t.Errorf("the file has %q: %v", file, err)
+	}
+}
