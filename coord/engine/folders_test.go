@@ -108,8 +108,8 @@ func testFolders(t *testing.T, old int) {
 func TestFoldersCostOneKeyEach(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		cost := countScans(c, nil)
 		e := start(c, nil)
+		cost := countScans(c, nil)
 		at := time.Now().UnixNano()
 		for _, folders := range []int{10, 500} {
 			prefix := fmt.Sprint(folders, ":")
@@ -137,8 +137,8 @@ func TestLargePageAsksAMajorityFirst(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		var failNext atomic.Bool
-		cost := countScans(c, func(coord.ScanRequest) bool { return failNext.Swap(false) })
 		e := start(c, nil)
+		cost := countScans(c, func(coord.ScanRequest) bool { return failNext.Swap(false) })
 		at := time.Now().UnixNano()
 		storeOn(t, "same", versionAt(at, "v"), c.Nodes()...)
 		for i, n := range c.Nodes() { // Each node lacks one key.
@@ -173,8 +173,8 @@ func TestLargePageAsksAMajorityFirst(t *testing.T) {
 func TestListingOfOneKeyAsksOnlyItsReplicas(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 7)
-		cost := countScans(c, nil)
 		e := start(c, nil)
+		cost := countScans(c, nil)
 		for _, key := range []string{"aaa", "aa", "a"} {
 			put(t, e, key, key, coord.All)
 			page := listPage(t, e, coord.KeysRequest{Prefix: key, End: key + "\x01", Metadata: true, Limit: 1})

@@ -295,8 +295,8 @@ func TestPageIsFullDespiteASilentNode(t *testing.T) {
 func TestOtherKindsOfKeysCostAListingNothing(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		cost := countScans(c, nil)
 		e := start(c, nil)
+		cost := countScans(c, nil)
 		others := []string{
 			coord.LeaseKey(""), coord.ReceiptKey(""), coord.RecordKey(""), keyname.Prefix(1, ""),
 			keyname.Prefix(15, ""),
