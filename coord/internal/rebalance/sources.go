@@ -23,8 +23,33 @@ type sources struct {
 func (c *sources) scan(
 	ctx context.Context, s *rangeMove, req coord.ScanRequest,
 ) (found []cluster.FoundKey, next *coord.Position, err error) {
+	gaining := slices.DeleteFunc(s.asked(), cluster.Among(s.old))
+	old := slices.DeleteFunc(s.asked(), cluster.Among(gaining))
+	responses, err := c.scanOld(ctx, s, old, req)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	// A node that gains the span has few keys ahead of the copy. Without a bound, it would search the rest of the span
+	// for each page. That is slow if the node held the span before, and has just deleted its keys.
+	for _, r := range responses {
+		if r.Page.Next != nil {
+			req.Span.Last = min(req.Span.Last, r.Page.Next.Token)
+		}
+	}
+	req.ValueFilter = coord.NoValues
+	more, _ := cluster.ScanAll(ctx, gaining, fences(s.m), req) // A node that fails is offered all keys.
+
+	found, next = cluster.MergeScans(append(responses, more...))
+	return found, next, ctx.Err()
+}
+
+// scanOld returns the pages of enough old replicas to fence the span.
+func (c *sources) scanOld(
+	ctx context.Context, s *rangeMove, old []*cluster.Peer, req coord.ScanRequest,
+) ([]cluster.ScanResponse, error) {
 	source := c.choose(s)
-	responses, failure := cluster.ScanEach(ctx, s.asked(), fences(s.m, *s), func(p *cluster.Peer) coord.ScanRequest {
+	responses, failure := cluster.ScanEach(ctx, old, fences(s.m, *s), func(p *cluster.Peer) coord.ScanRequest {
 		own := req
 		if p != source {
 			own.ValueFilter = coord.NoValues
@@ -33,27 +58,26 @@ func (c *sources) scan(
 	})
 	responded := cluster.Among(cluster.Responders(responses))
 	if err := s.fenced(responded); err != nil {
-		return nil, nil, errors.Join(err, failure)
+		return nil, errors.Join(err, failure)
 	}
-	found, next = cluster.MergeScans(responses)
 
+	found, _ := cluster.MergeScans(responses)
 	other, missing := bestSubstitute(s, found, source)
 	if missing > maxMissingValues || !responded(source) {
 		c.noteFailure(source)
 	}
 	if missing <= maxMissingValues {
-		return found, next, nil
+		return responses, nil
 	}
 
 	again, err := cluster.ScanAll(ctx, []*cluster.Peer{other}, cluster.AtLeast(1), req)
 	if err != nil {
 		c.noteFailure(other)
-		return found, next, ctx.Err() // Quorum reads will find the values.
+		return responses, ctx.Err() // Quorum reads will find the values.
 	}
 	// The new page replaces the node's first one, so that the node does not count twice towards a majority.
 	responses = slices.DeleteFunc(responses, func(r cluster.ScanResponse) bool { return r.Peer == other })
-	found, next = cluster.MergeScans(append(responses, again...))
-	return found, next, nil
+	return append(responses, again...), nil
 }
 
 // choose returns the old replica with the fewest failures, or nil if none is available. Among equals it takes the first

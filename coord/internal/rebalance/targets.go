@@ -82,6 +82,7 @@ func checkTargets(ctx context.Context, peers []*cluster.Peer) error {
 func checkStored(ctx context.Context, p *cluster.Peer, req coord.ScanRequest, keys []*cluster.FoundKey) error {
 	req.ValueBytes = 0
 	for len(keys) > 0 {
+		req.Span.Last = keys[len(keys)-1].Token // The node need not search the rest of the span.
 		responses, err := cluster.ScanAll(ctx, []*cluster.Peer{p}, cluster.AtLeast(1), req)
 		if err != nil {
 			return &targetError{p.Node.ID, err}

@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -187,6 +188,33 @@ func TestMigrationTakesEachValueFromOneReplica(t *testing.T) {
 			expect(c, "bytes of values on the new replica", copied.valueBytes.Load(), keys*size)
 		}}.run)
 	}
+}
+
+func TestNewReplicaSearchesEachPartOfAPartitionOnce(t *testing.T) {
+	config := wholeTenant
+	config.Nodes = 4
+	scenario{config, func(c *cluster.Cluster) {
+		const keys = 1100
+		old := inRingOrder(c, "k")
+		loadKeys(c, 0, keys, 1, old...)
+		partition, _ := ring.Partitioner{Tenant: cluster.Tenant, Rule: ring.ByTenant}.Span("")
+
+		var scans atomic.Int64
+		count := func(_ context.Context, req *coord.ScanRequest) error {
+			if req.ValueBytes > 0 && req.Span.Contains(partition.Last) {
+				scans.Add(1)
+			}
+			return nil
+		}
+		for _, n := range c.Nodes() {
+			if !slices.Contains(old, n) {
+				n.Intercept(countedNode{n.Store(), new(scanTraffic), count})
+			}
+		}
+
+		c.Await(c.Remove(old[0], coord.Removal{}))
+		expect(c, "scans that reach the end of the partition", scans.Load(), 1)
+	}}.run(t)
 }
 
 func TestProgressOfAMigrationFollowsTheKeys(t *testing.T) {
