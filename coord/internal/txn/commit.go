@@ -80,6 +80,12 @@ func (g *group) abandonRecord(err error) error {
 	g.release(nil)
 	g.badRecords++
 
+	// Each further record has less time, so it may time out where an earlier one has learnt the cause.
+	if errors.Is(err, errSilent) && errors.Is(g.recordFailure, coord.ErrNoQuorum) {
+		err = g.recordFailure
+	}
+	g.recordFailure = err
+
 	// Another record may have other replicas, but that does not help if the tenant is gone.
 	if g.badRecords == maxBadRecords || errors.Is(err, coord.ErrTenantNotFound) {
 		return err

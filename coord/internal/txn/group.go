@@ -38,7 +38,8 @@ type group struct {
 	attempt attempt
 
 	// These fields outlast an attempt.
-	badRecords      int // badRecords counts the transaction records that could not be used.
+	badRecords      int   // badRecords counts the transaction records that could not be used.
+	recordFailure   error // recordFailure is the reason.
 	blocked         blockage
 	contested       keySet // contested has the keys that the group has waited for.
 	claims          claims
