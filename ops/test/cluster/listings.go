@@ -60,9 +60,13 @@ func Listings(keys int) Workload {
 		}
 		c.Client(pause, func() { next(&req) })
 		return func() {
-			if a := next(&coord.KeysRequest{Tenant: Tenant, Limit: coord.MaxScanPage}); a.outcome != succeeded {
-				c.Errorf("the final listing failed: %v", a)
-			}
+			// A lock that the last fault has left is removed after a second, which is also an attempt's timeout.
+			c.Eventually("the final listing", func() error {
+				if a := next(&coord.KeysRequest{Tenant: Tenant, Limit: coord.MaxScanPage}); a.outcome != succeeded {
+					return fmt.Errorf("it has failed: %v", a)
+				}
+				return nil
+			})
 			for _, p := range pages {
 				if err := p.check(c.clients.history.existence(exists, p.attempt)); err != nil {
 					c.Errorf("listing %+v after %+v, %v: %q up to %+v: %v",
