@@ -24,6 +24,10 @@ type BackupRequest struct {
 type BackupStart struct {
 	Cluster string    // Cluster is the id of the cluster (see Topology.Cluster).
 	At      time.Time // The time At is the moment of the snapshot, or else the present time, by the cluster's clock.
+	// Version is the cluster version.
+	Version ClusterVersion
+	// Migrating is set while a migration runs, which forces full backups.
+	Migrating bool
 	// Snapshot is nil unless the request has asked for a snapshot.
 	Snapshot *Snapshot
 	// Full is why the backup cannot build on BackupRequest.Previous. Without a Snapshot, Full is always set.

@@ -27,6 +27,8 @@ type Counters struct {
 	LostSnapshots  uint64        // LostSnapshots counts the exports that have failed with ErrSnapshotLost.
 	// LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
 	LastBackup int64
+	// BackupInterval is how often a continuous job makes a backup, or 0 without such a job.
+	BackupInterval time.Duration
 	// ErasedBefore is Status.ErasedBefore, which should be at most ErasureDeadline ago.
 	ErasedBefore    int64
 	ErasureDeadline time.Duration

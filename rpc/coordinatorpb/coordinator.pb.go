@@ -9816,10 +9816,12 @@ type BeginBackupResponse struct {
 	FullReason string `protobuf:"bytes,2,opt,name=full_reason,json=fullReason,proto3" json:"full_reason,omitempty"`
 	ClusterId  string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The snapshot is opaque. It is empty if none was asked for.
-	Snapshot      []byte `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	MomentMs      int64  `protobuf:"varint,5,opt,name=moment_ms,json=momentMs,proto3" json:"moment_ms,omitempty"` // The moment of the snapshot, or else the present time, is in Unix milliseconds by the cluster's clock.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Snapshot       []byte `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	MomentMs       int64  `protobuf:"varint,5,opt,name=moment_ms,json=momentMs,proto3" json:"moment_ms,omitempty"`                    // The moment of the snapshot, or else the present time, is in Unix milliseconds by the cluster's clock.
+	Migrating      bool   `protobuf:"varint,10,opt,name=migrating,proto3" json:"migrating,omitempty"`                                 // A migration runs, so every backup is a full one.
+	ClusterVersion uint32 `protobuf:"varint,11,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"` // Releases before 0.4.0 send 0.
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *BeginBackupResponse) Reset() {
@@ -9883,6 +9885,20 @@ func (x *BeginBackupResponse) GetSnapshot() []byte {
 func (x *BeginBackupResponse) GetMomentMs() int64 {
 	if x != nil {
 		return x.MomentMs
+	}
+	return 0
+}
+
+func (x *BeginBackupResponse) GetMigrating() bool {
+	if x != nil {
+		return x.Migrating
+	}
+	return false
+}
+
+func (x *BeginBackupResponse) GetClusterVersion() uint32 {
+	if x != nil {
+		return x.ClusterVersion
 	}
 	return 0
 }
@@ -10037,11 +10053,12 @@ func (x *TransactionVerdict) GetCommitted() bool {
 }
 
 type RecordBackupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`     // of BeginBackup; another cluster rejects the request
-	AgeSeconds    uint32                 `protobuf:"varint,2,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"` // how long ago the backup began
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`                    // of BeginBackup; another cluster rejects the request
+	AgeSeconds      uint32                 `protobuf:"varint,2,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`                // how long ago the backup began
+	IntervalSeconds uint32                 `protobuf:"varint,3,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"` // how often a continuous job makes a backup; 0: a single backup. Needs cluster version 4
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RecordBackupRequest) Reset() {
@@ -10084,6 +10101,13 @@ func (x *RecordBackupRequest) GetClusterId() string {
 func (x *RecordBackupRequest) GetAgeSeconds() uint32 {
 	if x != nil {
 		return x.AgeSeconds
+	}
+	return 0
+}
+
+func (x *RecordBackupRequest) GetIntervalSeconds() uint32 {
+	if x != nil {
+		return x.IntervalSeconds
 	}
 	return 0
 }
@@ -11497,7 +11521,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tundecided\x18\x04 \x01(\bR\tundecided\"U\n" +
 	"\x12BeginBackupRequest\x12#\n" +
 	"\rprevious_mark\x18\x01 \x01(\fR\fpreviousMark\x12\x1a\n" +
-	"\bsnapshot\x18\x02 \x01(\bR\bsnapshot\"\xa2\x01\n" +
+	"\bsnapshot\x18\x02 \x01(\bR\bsnapshot\"\xe9\x01\n" +
 	"\x13BeginBackupResponse\x12\x12\n" +
 	"\x04mark\x18\x01 \x01(\fR\x04mark\x12\x1f\n" +
 	"\vfull_reason\x18\x02 \x01(\tR\n" +
@@ -11505,7 +11529,10 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bsnapshot\x18\x04 \x01(\fR\bsnapshot\x12\x1b\n" +
-	"\tmoment_ms\x18\x05 \x01(\x03R\bmomentMs\"S\n" +
+	"\tmoment_ms\x18\x05 \x01(\x03R\bmomentMs\x12\x1c\n" +
+	"\tmigrating\x18\n" +
+	" \x01(\bR\tmigrating\x12'\n" +
+	"\x0fcluster_version\x18\v \x01(\rR\x0eclusterVersion\"S\n" +
 	"\x10EndBackupRequest\x12\x1a\n" +
 	"\bsnapshot\x18\x01 \x01(\fR\bsnapshot\x12#\n" +
 	"\rmissing_nodes\x18\x02 \x03(\tR\fmissingNodes\"'\n" +
@@ -11513,12 +11540,13 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04mark\x18\x01 \x01(\fR\x04mark\"Y\n" +
 	"\x12TransactionVerdict\x12%\n" +
 	"\x0etransaction_id\x18\x01 \x01(\fR\rtransactionId\x12\x1c\n" +
-	"\tcommitted\x18\x02 \x01(\bR\tcommitted\"U\n" +
+	"\tcommitted\x18\x02 \x01(\bR\tcommitted\"\x80\x01\n" +
 	"\x13RecordBackupRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
 	"\vage_seconds\x18\x02 \x01(\rR\n" +
-	"ageSeconds\"\x16\n" +
+	"ageSeconds\x12)\n" +
+	"\x10interval_seconds\x18\x03 \x01(\rR\x0fintervalSeconds\"\x16\n" +
 	"\x14RecordBackupResponse\"\xe3\x02\n" +
 	"\x15ExportVersionsRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12!\n" +

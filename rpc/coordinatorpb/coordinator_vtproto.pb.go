@@ -8737,6 +8737,21 @@ func (m *BeginBackupResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ClusterVersion != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ClusterVersion))
+		i--
+		dAtA[i] = 0x58
+	}
+	if m.Migrating {
+		i--
+		if m.Migrating {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x50
+	}
 	if m.MomentMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MomentMs))
 		i--
@@ -8941,6 +8956,11 @@ func (m *RecordBackupRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.IntervalSeconds != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.IntervalSeconds))
+		i--
+		dAtA[i] = 0x18
 	}
 	if m.AgeSeconds != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.AgeSeconds))
@@ -13237,6 +13257,12 @@ func (m *BeginBackupResponse) SizeVT() (n int) {
 	if m.MomentMs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.MomentMs))
 	}
+	if m.Migrating {
+		n += 2
+	}
+	if m.ClusterVersion != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.ClusterVersion))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -13304,6 +13330,9 @@ func (m *RecordBackupRequest) SizeVT() (n int) {
 	}
 	if m.AgeSeconds != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.AgeSeconds))
+	}
+	if m.IntervalSeconds != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.IntervalSeconds))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -37019,6 +37048,45 @@ func (m *BeginBackupResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Migrating", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Migrating = bool(v != 0)
+		case 11:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ClusterVersion", wireType)
+			}
+			m.ClusterVersion = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ClusterVersion |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -37423,6 +37491,25 @@ func (m *RecordBackupRequest) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.AgeSeconds |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field IntervalSeconds", wireType)
+			}
+			m.IntervalSeconds = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.IntervalSeconds |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
