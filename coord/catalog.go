@@ -47,10 +47,19 @@ func (r TenantRecord) Tenant() Tenant {
 	}
 }
 
+// Tentative reports whether the tenant's creation is not committed yet, so that no request may use its partition rule.
+// UpdatedAt is then before CreatedAt.
+func (r TenantRecord) Tentative() bool { return r.UpdatedAt < r.CreatedAt }
+
 // Conflicts reports whether two records give one keyspace different partition rules. That happens only if the metadata
 // store has lost a creation that no majority of the nodes knew, and the tenant was then created again.
+// A tentative record does not conflict with a committed one, but precedes it.
 func (r TenantRecord) Conflicts(o TenantRecord) bool {
-	return r.ID == o.ID && r.Generation == o.Generation && !r.Deleted && !o.Deleted && r.PartitionBy != o.PartitionBy
+	return r.sharesKeyspace(o) && r.PartitionBy != o.PartitionBy && r.Tentative() == o.Tentative()
+}
+
+func (r TenantRecord) sharesKeyspace(o TenantRecord) bool {
+	return r.ID == o.ID && r.Generation == o.Generation && !r.Deleted && !o.Deleted
 }
 
 // After reports whether r is a later state of the same tenant id than o. Every change of a tenant makes the record
@@ -61,6 +70,9 @@ func (r TenantRecord) After(o TenantRecord) bool {
 	}
 	if r.Conflicts(o) {
 		return false
+	}
+	if r.sharesKeyspace(o) && r.Tentative() != o.Tentative() {
+		return o.Tentative()
 	}
 	return cmp.Or(cmp.Compare(r.Deletions(), o.Deletions()), cmp.Compare(r.Generation, o.Generation),
 		cmp.Compare(r.Since, o.Since), cmp.Compare(r.UpdatedAt, o.UpdatedAt)) > 0

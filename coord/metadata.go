@@ -112,6 +112,9 @@ type CatalogStore interface {
 	// Restore writes r's topology and tenant records in one transaction, and adds deleted tenants to DeletedKeyspaces.
 	// The call fails with ErrMigrationConflict unless the stored topology version is r.Replaces.
 	Restore(ctx context.Context, r Restoration) error
+	// CommitTenant completes the creation of r's tenant by setting its UpdatedAt to its CreatedAt. The call does
+	// nothing unless the stored tenant is tentative, and has the keyspace and the partition rule of r.
+	CommitTenant(ctx context.Context, r TenantRecord) error
 	// Revoke adds r.Record() to TenantRecords, unless they have a later revocation of the same subject or tenant.
 	Revoke(ctx context.Context, r Revocation) error
 }

@@ -87,6 +87,8 @@ type TenantSpec struct {
 	ID                string
 	ReplicationFactor int
 	PartitionBy       ring.PartitionRule // A rule other than ring.ByKey needs ClusterVersion4.
+	// Tentative makes the store create a tentative record (see TenantRecord.Tentative). Only the engine sets it.
+	Tentative bool
 }
 
 // Tenant is a tenant as kept in the metadata store.

@@ -37,6 +37,18 @@ func (s *Store) TenantRecords(ctx context.Context, from string, limit int) ([]co
 		tenantRecords(max(limit, 0)), from)
 }
 
+// CommitTenant implements coord.Metadata. The lock keeps a concurrent Restore from writing a tentative record over r.
+func (s *Store) CommitTenant(ctx context.Context, r coord.TenantRecord) error {
+	return s.update(ctx, fmt.Sprintf("commit tenant %q", r.ID), func(tx Tx) error {
+		if err := tx.Exec("SELECT epoch FROM topology" + s.dialect.ForShare); err != nil {
+			return fmt.Errorf("lock the topology: %w", err)
+		}
+		return tx.Exec(`UPDATE tenants SET updated_at = created_at
+			WHERE id = $1 AND keyspace = $2 AND updated_at < created_at AND `+partitionBy+` = $3`,
+			r.ID, coord.TenantKeyspace(r.ID, r.Generation), int(r.PartitionBy))
+	})
+}
+
 // Revoke implements coord.Metadata. The lock keeps a concurrent Restore from writing an earlier revocation over r.
 func (s *Store) Revoke(ctx context.Context, r coord.Revocation) error {
 	return s.update(ctx, "revoke tokens", func(tx Tx) error {

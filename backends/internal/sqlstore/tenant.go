@@ -58,6 +58,11 @@ func (s *Store) Tenant(ctx context.Context, id string) (t coord.Tenant, err erro
 // the tenant gets the current epoch and a keyspace that no tenant had before.
 func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch uint64) (coord.Tenant, error) {
 	id := spec.ID
+	updatedAt := "now"
+	if spec.Tentative {
+		updatedAt = "now - 1"
+	}
+
 	var t coord.Tenant
 	err := s.update(ctx, fmt.Sprintf("create tenant %q", id), func(tx Tx) (err error) {
 		if err := tx.Exec("SELECT epoch FROM topology" + s.dialect.ForShare); err != nil {
@@ -70,7 +75,7 @@ func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch u
 		}
 		t, err = oneTenant(tx, coord.ErrTenantExists, id,
 			`INSERT INTO tenants (id, replication_factor, created_at, updated_at, keyspace, since)
-			SELECT $1, $2, now, now, $3, epoch FROM topology, (SELECT `+
+			SELECT $1, $2, now, `+updatedAt+`, $3, epoch FROM topology, (SELECT `+
 				s.dialect.seconds()+` AS now) AS clock WHERE true
 			ON CONFLICT (id) DO NOTHING RETURNING `+tenantColumns, id, spec.ReplicationFactor,
 			coord.TenantKeyspace(id, generation))

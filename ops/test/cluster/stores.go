@@ -129,6 +129,10 @@ func (l metadataLink) ChangedRecords(ctx context.Context, since coord.ChangeMark
 	})
 }
 
+func (l metadataLink) CommitTenant(ctx context.Context, r coord.TenantRecord) error {
+	return l.exec(ctx, func(ctx context.Context) error { return l.store.CommitTenant(ctx, r) })
+}
+
 func (l metadataLink) Revoke(ctx context.Context, r coord.Revocation) error {
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.Revoke(ctx, r) })
 }
