@@ -18,6 +18,9 @@ type KeyVersion struct {
 type BackupRequest struct {
 	Snapshot bool        // Snapshot asks for a backup of one moment.
 	Previous *BackupMark // Previous is the mark of the backup that an incremental backup would build on, or nil.
+	// Earlier has the marks of other permitted bases, newest first. One of them replaces Previous if that lets a
+	// storage node take part which Previous lacks.
+	Earlier []*BackupMark
 }
 
 // BackupStart is what a client learns before exporting.
@@ -32,6 +35,17 @@ type BackupStart struct {
 	Snapshot *Snapshot
 	// Full is why the backup cannot build on BackupRequest.Previous. Without a Snapshot, Full is always set.
 	Full string
+	// BaseIndex is 0 if an incremental backup builds on BackupRequest.Previous, and i+1 for BackupRequest.Earlier[i].
+	BaseIndex int
+	// Changes is nil if every tenant must be exported.
+	Changes *BackupChanges
+}
+
+// BackupChanges says which tenants an incremental backup must export. It may skip a tenant that its base holds
+// completely, whose replication factor is in Factors, and whose keyspace is not in Keyspaces.
+type BackupChanges struct {
+	Keyspaces []string // Keyspaces is sorted.
+	Factors   []int    // Factors has the replication factors for which the reporting nodes cover the ring.
 }
 
 // BackupMark identifies the snapshots of one backup. An incremental backup has the changes since the previous mark.

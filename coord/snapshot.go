@@ -17,7 +17,7 @@ type Snapshotter interface {
 	HoldCommits(context.Context, HoldRequest) (Moment, error)
 	// ReleaseCommits lets the node commit again. If the node was not holding its commits any more, the node closes the
 	// snapshot and returns ErrSnapshotLost. The result relates the snapshot to an earlier snapshot, the base.
-	ReleaseCommits(ctx context.Context, id SnapshotID, base NodeMark) (Lineage, error)
+	ReleaseCommits(ctx context.Context, id SnapshotID, base NodeMark) (Delta, error)
 	// CloseSnapshot ends a snapshot. If remember is set, the node durably records the mark as the possible base of
 	// later snapshots, or fails with ErrSnapshotLost if the snapshot has ended without that record.
 	// The call is idempotent.
@@ -46,6 +46,19 @@ type NodeMark struct {
 	Snapshot SnapshotID
 	At       Moment
 }
+
+// Delta relates a snapshot of a storage node to an earlier snapshot, the base.
+type Delta struct {
+	Lineage Lineage
+	// Known is set if the node can list the changed keyspaces. After a restart, for example, it cannot.
+	Known bool
+	// Keyspaces has each keyspace in which the node has stored a user's key since the base, or in which the export of
+	// the base has met a lock. It may have others too.
+	Keyspaces []string
+}
+
+// MaxDeltaBytes limits the total length of the names in a list of changed keyspaces.
+const MaxDeltaBytes = 1 << 20
 
 // Lineage says whether a scan of a snapshot with ScanRequest.Since finds every change since an earlier snapshot.
 type Lineage uint8

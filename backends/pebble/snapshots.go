@@ -50,24 +50,24 @@ func (n *Node) hold(ctx context.Context, req coord.HoldRequest, taken chan<- coo
 // ReleaseCommits implements coord.Replica.
 func (n *Node) ReleaseCommits(
 	ctx context.Context, id coord.SnapshotID, base coord.NodeMark,
-) (lineage coord.Lineage, err error) {
+) (delta coord.Delta, err error) {
 	if err := n.snapshots.Release(id); err != nil {
-		return coord.LineageUnknown, err
+		return coord.Delta{}, err
 	}
 	if base.Snapshot == 0 {
-		return coord.LineageUnknown, nil // The backup builds on no earlier one.
+		return coord.Delta{}, nil // The backup builds on no earlier one.
 	}
 
 	end, err := n.beginScan(ctx, scanslots.Background, 0, 0)
 	if err != nil {
-		return coord.LineageUnknown, fmt.Errorf("look up the mark of the previous backup: %w", err)
+		return coord.Delta{}, fmt.Errorf("look up the mark of the previous backup: %w", err)
 	}
 	defer end()
 	err = n.snapshots.Read(id, func(snap *snapshot.Snapshot) (err error) {
-		lineage, err = snapshot.Lineage(snap, base)
+		delta.Lineage, err = snapshot.Lineage(snap, base)
 		return err
 	})
-	return lineage, err
+	return delta, err
 }
 
 // CloseSnapshot implements coord.Replica.

@@ -15,11 +15,11 @@ import (
 func takeSnapshot(t *testing.T, n *Node, id coord.SnapshotID, base coord.NodeMark) (coord.NodeMark, coord.Lineage) {
 	t.Helper()
 	at, err := n.HoldCommits(t.Context(), coord.HoldRequest{Snapshot: id, Limit: time.Second, Epoch: 1})
-	lineage, released := n.ReleaseCommits(t.Context(), id, base)
+	delta, released := n.ReleaseCommits(t.Context(), id, base)
 	if err := errors.Join(err, released); err != nil {
 		t.Fatal(err)
 	}
-	return coord.NodeMark{Snapshot: id, At: at}, lineage
+	return coord.NodeMark{Snapshot: id, At: at}, delta.Lineage
 }
 
 func rememberedMark(t *testing.T, n *Node, id coord.SnapshotID) coord.NodeMark {

@@ -36,16 +36,19 @@ func (s *service) Hold(ctx context.Context, req *storagepb.HoldRequest) (*storag
 }
 
 // ReleaseCommits lets the node commit again.
-func (c *Client) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
+func (c *Client) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
 	resp, err := unary(ctx, c, "release the commits of", failFast, c.stub.Release,
 		&storagepb.ReleaseRequest{Snapshot: uint64(id), Base: markMessage(base)})
-	return coord.Lineage(min(resp.GetLineage(), math.MaxUint8)), err
+	lineage := coord.Lineage(min(resp.GetLineage(), math.MaxUint8))
+	return coord.Delta{Lineage: lineage, Known: resp.GetKnown(), Keyspaces: resp.GetKeyspaces()}, err
 }
 
 // Release lets the replica commit again.
 func (s *service) Release(ctx context.Context, req *storagepb.ReleaseRequest) (*storagepb.ReleaseResponse, error) {
-	lineage, err := s.replica.ReleaseCommits(ctx, coord.SnapshotID(req.Snapshot), readMark(req.Base))
-	return &storagepb.ReleaseResponse{Lineage: uint32(lineage)}, unaryStatus(err)
+	delta, err := s.replica.ReleaseCommits(ctx, coord.SnapshotID(req.Snapshot), readMark(req.Base))
+	return &storagepb.ReleaseResponse{
+		Lineage: uint32(delta.Lineage), Known: delta.Known, Keyspaces: delta.Keyspaces,
+	}, unaryStatus(err)
 }
 
 // CloseSnapshot ends a snapshot of the node.

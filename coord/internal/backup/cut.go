@@ -203,7 +203,7 @@ func (c *cut) take(
 	// The nodes are released even if the client has gone away, because writes are waiting.
 	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit+protocol.RequestStragglerWait)
 	defer cancel()
-	lineage, releaseErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Lineage, error) {
+	lineage, releaseErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Delta, error) {
 		return p.Replica.ReleaseCommits(releasing, id, nodeMark(previous, p))
 	})
 	c.lineage = make([]coord.Lineage, len(c.asked))
@@ -212,7 +212,7 @@ func (c *cut) take(
 		c.errs[i] = cmp.Or(holdErrs[n], releaseErrs[n])
 		if c.errs[i] == nil {
 			mark.Nodes[p.Node.ID] = moments[n]
-			c.lineage[i] = lineage[n]
+			c.lineage[i] = lineage[n].Lineage
 		}
 	}
 	c.Snapshot = coord.Snapshot{BackupMark: mark, Cluster: t.Cluster, Ring: c.view.Ring.Nodes()}

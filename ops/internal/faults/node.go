@@ -122,8 +122,8 @@ func (n *node) HoldCommits(ctx context.Context, r coord.HoldRequest) (coord.Mome
 	return ask(n, func() (coord.Moment, error) { return n.replica.HoldCommits(ctx, r) })
 }
 
-func (n *node) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
-	return ask(n, func() (coord.Lineage, error) { return n.replica.ReleaseCommits(ctx, id, base) })
+func (n *node) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
+	return ask(n, func() (coord.Delta, error) { return n.replica.ReleaseCommits(ctx, id, base) })
 }
 
 func (n *node) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember bool) error {

@@ -121,12 +121,12 @@ func (d *delayedHold) HoldCommits(ctx context.Context, req coord.HoldRequest) (c
 
 func (d *delayedHold) ReleaseCommits(
 	ctx context.Context, id coord.SnapshotID, base coord.NodeMark,
-) (coord.Lineage, error) {
+) (coord.Delta, error) {
 	if req := d.pending; req != nil {
 		d.pending = nil
 		time.Sleep(d.by)
 		if _, err := d.Replica.HoldCommits(ctx, *req); err != nil {
-			return 0, err
+			return coord.Delta{}, err
 		}
 	}
 	return d.Replica.ReleaseCommits(ctx, id, base)

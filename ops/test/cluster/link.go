@@ -272,9 +272,9 @@ func (l *link) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Mo
 	})
 }
 
-func (l *link) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
+func (l *link) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
 	l.route.cluster.network.releases.LoadOrStore(id, l.route.cluster.Now())
-	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.Lineage, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.Delta, error) {
 		return r.ReleaseCommits(ctx, id, base)
 	})
 }

@@ -4592,6 +4592,8 @@ func (x *ReleaseRequest) GetBase() *NodeMark {
 type ReleaseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lineage       uint32                 `protobuf:"varint,1,opt,name=lineage,proto3" json:"lineage,omitempty"` // The number is a coord.Lineage.
+	Known         bool                   `protobuf:"varint,2,opt,name=known,proto3" json:"known,omitempty"`     // The node can list the keyspaces that have changed since the base.
+	Keyspaces     []string               `protobuf:"bytes,3,rep,name=keyspaces,proto3" json:"keyspaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4631,6 +4633,20 @@ func (x *ReleaseResponse) GetLineage() uint32 {
 		return x.Lineage
 	}
 	return 0
+}
+
+func (x *ReleaseResponse) GetKnown() bool {
+	if x != nil {
+		return x.Known
+	}
+	return false
+}
+
+func (x *ReleaseResponse) GetKeyspaces() []string {
+	if x != nil {
+		return x.Keyspaces
+	}
+	return nil
 }
 
 type CloseSnapshotRequest struct {
@@ -5124,9 +5140,11 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02at\x18\x02 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\"]\n" +
 	"\x0eReleaseRequest\x12\x1a\n" +
 	"\bsnapshot\x18\x01 \x01(\x06R\bsnapshot\x12/\n" +
-	"\x04base\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.NodeMarkR\x04base\"+\n" +
+	"\x04base\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.NodeMarkR\x04base\"_\n" +
 	"\x0fReleaseResponse\x12\x18\n" +
-	"\alineage\x18\x01 \x01(\rR\alineage\"c\n" +
+	"\alineage\x18\x01 \x01(\rR\alineage\x12\x14\n" +
+	"\x05known\x18\x02 \x01(\bR\x05known\x12\x1c\n" +
+	"\tkeyspaces\x18\x03 \x03(\tR\tkeyspaces\"c\n" +
 	"\x14CloseSnapshotRequest\x12/\n" +
 	"\x04mark\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.NodeMarkR\x04mark\x12\x1a\n" +
 	"\bremember\x18\x02 \x01(\bR\bremember\"\x17\n" +
