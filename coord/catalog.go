@@ -28,6 +28,8 @@ type TenantRecord struct {
 	Limits            TenantLimits `json:"limits,omitzero"`
 	// PartitionBy is fixed for a Generation.
 	PartitionBy ring.PartitionRule `json:"partition_by,omitempty"`
+	Frozen      bool               `json:"frozen,omitempty"`
+	Audit       bool               `json:"audit,omitempty"`
 }
 
 // Record returns the tenant's record.
@@ -35,6 +37,7 @@ func (t *Tenant) Record() TenantRecord {
 	return TenantRecord{
 		ID: t.ID, Generation: generationOfKeyspace(t.Keyspace), ReplicationFactor: t.ReplicationFactor, Since: t.Since,
 		CreatedAt: t.CreatedAt.Unix(), UpdatedAt: t.UpdatedAt.Unix(), Limits: t.Limits, PartitionBy: t.PartitionBy,
+		Frozen: t.Frozen, Audit: t.Audit,
 	}
 }
 
@@ -42,7 +45,7 @@ func (t *Tenant) Record() TenantRecord {
 func (r TenantRecord) Tenant() Tenant {
 	return Tenant{
 		ID: r.ID, Keyspace: TenantKeyspace(r.ID, r.Generation), PartitionBy: r.PartitionBy,
-		ReplicationFactor: r.ReplicationFactor, Since: r.Since, Limits: r.Limits,
+		ReplicationFactor: r.ReplicationFactor, Since: r.Since, Limits: r.Limits, Frozen: r.Frozen, Audit: r.Audit,
 		CreatedAt: time.Unix(r.CreatedAt, 0).UTC(), UpdatedAt: time.Unix(r.UpdatedAt, 0).UTC(),
 	}
 }
@@ -104,6 +107,9 @@ func (r TenantRecord) Checksum() uint64 {
 		l.OperationsPerSecond, l.BytesPerSecond, l.Concurrency, l.StoredBytes)
 	if r.PartitionBy != ring.ByKey { // Release 0.3.0 must arrive at the same hash for the records that it knows.
 		text = fmt.Appendln(text, r.PartitionBy)
+	}
+	if r.Frozen || r.Audit {
+		text = fmt.Appendln(text, r.Frozen, r.Audit)
 	}
 	return hashOf(text)
 }

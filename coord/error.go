@@ -13,6 +13,7 @@ var (
 	ErrInvalidReplicationFactor = errors.New("invalid replication factor")
 	ErrTenantNotFound           = errors.New("tenant not found")
 	ErrTenantExists             = errors.New("tenant already exists")
+	ErrTenantFrozen             = errors.New("the tenant is frozen")
 	ErrNodeNotFound             = errors.New("node not found")
 	ErrNodeInUse                = errors.New("node in use")
 	ErrMigrationNotFound        = errors.New("migration not found")

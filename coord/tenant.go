@@ -43,6 +43,11 @@ type LimitsChange struct {
 	OperationsPerSecond, BytesPerSecond, Concurrency, StoredBytes *int64
 }
 
+// SettingsChange contains new values of Tenant.Frozen and Tenant.Audit. A nil field does not change.
+type SettingsChange struct {
+	Frozen, Audit *bool
+}
+
 // HeadBytes estimates what a storage node keeps for a key besides the name and the value.
 const HeadBytes = 64
 
@@ -96,13 +101,17 @@ type Tenant struct {
 	ID                string
 	ReplicationFactor int
 	CreatedAt         time.Time // CreatedAt has whole seconds.
-	UpdatedAt         time.Time // UpdatedAt has whole seconds, and rises with every change of Limits.
+	UpdatedAt         time.Time // UpdatedAt has whole seconds, and rises with every change of Limits, Frozen or Audit.
 	Limits            TenantLimits
 	// Keyspace is the name under which storage nodes keep the tenant's keys. Keyspace equals ID unless a tenant
 	// with the same id was deleted before. A new keyspace hides the old keys that are still being removed.
 	Keyspace string
 	// PartitionBy never changes for a keyspace. With a second rule, a key would have two tokens, and so two values.
 	PartitionBy ring.PartitionRule
+	// Frozen rejects the writes of clients with ErrTenantFrozen. It needs ClusterVersion4.
+	Frozen bool
+	// Audit adds the tenant's writes and refusals to the audit log. It needs ClusterVersion4.
+	Audit bool
 	// Since is the epoch at which the tenant got the current replication factor.
 	Since uint64
 	// AsOf is the epoch of the topology when the tenant was read.

@@ -99,6 +99,8 @@ type UpdateRequest struct {
 	Prepaid int
 	// Uncharged exempts the request from the tenant's limit of bytes per second, as a restore needs.
 	Uncharged bool
+	// IgnoresFreeze lets the request change a key of a frozen tenant, as an undo needs.
+	IgnoresFreeze bool
 	// A nil Scheduler promises that Update is cheap for any value. Otherwise Update runs through Scheduler unless the
 	// value is short and Cost is small, and an error of Scheduler becomes the response. Cost is the work of Update
 	// apart from the value (see CheapBytes). A request with a Scheduler needs a Deadline, and has no IdempotencyKey.

@@ -40,6 +40,7 @@ func (g *tenantCommands) command() *cli.Command {
 			Name: "limits", ArgsUsage: "ID", Usage: "Show the limits of a tenant",
 			Flags: g.conn.flags(""), Action: g.getLimits,
 		},
+		g.setCommand(),
 		g.setLimitsCommand(),
 		{
 			Name: "delete", ArgsUsage: "ID", Usage: "Delete a tenant and its data",
@@ -101,10 +102,11 @@ func (g *tenantCommands) get(ctx context.Context, cmd *cli.Command) error {
 }
 
 func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
-	rows := [][]string{{"TENANT", "REPLICAS", "PARTITION", "CREATED", "UPDATED"}}
+	rows := [][]string{{"TENANT", "REPLICAS", "PARTITION", "FROZEN", "AUDIT", "CREATED", "UPDATED"}}
 	for _, t := range tenants {
 		rows = append(rows, []string{t.GetTenantId(), strconv.Itoa(int(t.GetReplicationFactor())),
-			ruleName(t.GetPartitionBy()), human.Time(t.GetCreatedAt()), human.Time(t.GetUpdatedAt())})
+			ruleName(t.GetPartitionBy()), strconv.FormatBool(t.GetFrozen()), strconv.FormatBool(t.GetAudit()),
+			human.Time(t.GetCreatedAt()), human.Time(t.GetUpdatedAt())})
 	}
 	return rows
 }

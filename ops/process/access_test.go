@@ -70,6 +70,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"ListTenants":             {admin: true},
 	"DeleteTenant":            {admin: true},
 	"GetTenantLimits":         {tenant: true, admin: true},
+	"SetTenant":               {admin: true},
 	"SetTenantLimits":         {admin: true},
 	"AddStorageNode":          {admin: true, storage: true},
 	"RemoveStorageNode":       {admin: true},
@@ -169,6 +170,9 @@ func (e *countingEngine) SetReplicationFactor(context.Context, string, int) (coo
 	return coord.Tenant{}, coord.Migration{}, e.note()
 }
 func (e *countingEngine) SetTenantLimits(context.Context, string, coord.LimitsChange) (coord.Tenant, error) {
+	return coord.Tenant{}, e.note()
+}
+func (e *countingEngine) SetTenant(context.Context, string, coord.SettingsChange) (coord.Tenant, error) {
 	return coord.Tenant{}, e.note()
 }
 func (e *countingEngine) KnownTenant(string) (coord.Tenant, bool) {

@@ -49,6 +49,8 @@ var (
 	// ErrUpgradeUnfinished means that a request needs a newer release on all processes,
 	// and "coordinator upgrade finish".
 	ErrUpgradeUnfinished = errors.New("upgrade not finished")
+	// ErrTenantFrozen means that an operator has frozen the tenant, which can then only be read.
+	ErrTenantFrozen = errors.New("tenant frozen")
 	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
 	ErrUnavailable = errors.New("coordinator unavailable")
 	// ErrClosed means that the Client was closed.
@@ -60,6 +62,7 @@ var kinds = map[string]error{
 	"INVALID_REQUEST":          ErrInvalidRequest,
 	"KEY_NOT_FOUND":            ErrKeyNotFound,
 	"TENANT_NOT_FOUND":         ErrTenantNotFound,
+	"TENANT_FROZEN":            ErrTenantFrozen,
 	"IDEMPOTENCY_KEY_CONFLICT": ErrIdempotencyKeyConflict,
 	"OUTCOME_UNKNOWN":          ErrOutcomeUnknown,
 	"CONDITION_NOT_MET":        ErrConditionNotMet,

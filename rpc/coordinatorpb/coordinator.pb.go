@@ -201,7 +201,7 @@ func (x UndoChangesResponse_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UndoChangesResponse_Outcome.Descriptor instead.
 func (UndoChangesResponse_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{141, 0}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{143, 0}
 }
 
 type VectorClockEntry struct {
@@ -4841,6 +4841,8 @@ type GetTenantResponse struct {
 	Keyspace          string                 `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                                 // opaque; differs from those of the cluster's earlier tenants with this id
 	StoredBytes       *int64                 `protobuf:"varint,8,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"` // of keys and values; only with include_sizes, and if enough storage nodes respond
 	PartitionBy       string                 `protobuf:"bytes,9,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`        // key, tag or tenant; empty from release 0.3.0, which means key
+	Frozen            bool                   `protobuf:"varint,10,opt,name=frozen,proto3" json:"frozen,omitempty"`                                   // the writes of clients fail with TENANT_FROZEN
+	Audit             bool                   `protobuf:"varint,11,opt,name=audit,proto3" json:"audit,omitempty"`                                     // writes and refusals are in the audit log
 	Limits            *TenantLimits          `protobuf:"bytes,12,opt,name=limits,proto3,oneof" json:"limits,omitempty"`                              // the tenant's own; only with include_limits, and absent from release 0.3.0
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -4937,6 +4939,20 @@ func (x *GetTenantResponse) GetPartitionBy() string {
 		return x.PartitionBy
 	}
 	return ""
+}
+
+func (x *GetTenantResponse) GetFrozen() bool {
+	if x != nil {
+		return x.Frozen
+	}
+	return false
+}
+
+func (x *GetTenantResponse) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
 }
 
 func (x *GetTenantResponse) GetLimits() *TenantLimits {
@@ -5951,6 +5967,127 @@ func (x *SetTenantLimitsResponse) GetInForce() *TenantLimits {
 	return nil
 }
 
+// SetTenantRequest has at least one setting. An absent setting does not change.
+type SetTenantRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Frozen        *bool                  `protobuf:"varint,2,opt,name=frozen,proto3,oneof" json:"frozen,omitempty"`
+	Audit         *bool                  `protobuf:"varint,3,opt,name=audit,proto3,oneof" json:"audit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetTenantRequest) Reset() {
+	*x = SetTenantRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetTenantRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetTenantRequest) ProtoMessage() {}
+
+func (x *SetTenantRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetTenantRequest.ProtoReflect.Descriptor instead.
+func (*SetTenantRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *SetTenantRequest) GetTenantId() string {
+	if x != nil {
+		return x.TenantId
+	}
+	return ""
+}
+
+func (x *SetTenantRequest) GetFrozen() bool {
+	if x != nil && x.Frozen != nil {
+		return *x.Frozen
+	}
+	return false
+}
+
+func (x *SetTenantRequest) GetAudit() bool {
+	if x != nil && x.Audit != nil {
+		return *x.Audit
+	}
+	return false
+}
+
+type SetTenantResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Frozen        bool                   `protobuf:"varint,2,opt,name=frozen,proto3" json:"frozen,omitempty"`
+	Audit         bool                   `protobuf:"varint,3,opt,name=audit,proto3" json:"audit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetTenantResponse) Reset() {
+	*x = SetTenantResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetTenantResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetTenantResponse) ProtoMessage() {}
+
+func (x *SetTenantResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetTenantResponse.ProtoReflect.Descriptor instead.
+func (*SetTenantResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *SetTenantResponse) GetTenantId() string {
+	if x != nil {
+		return x.TenantId
+	}
+	return ""
+}
+
+func (x *SetTenantResponse) GetFrozen() bool {
+	if x != nil {
+		return x.Frozen
+	}
+	return false
+}
+
+func (x *SetTenantResponse) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
+}
+
 type AddStorageNodeRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	NodeId       string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -5969,7 +6106,7 @@ type AddStorageNodeRequest struct {
 
 func (x *AddStorageNodeRequest) Reset() {
 	*x = AddStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5981,7 +6118,7 @@ func (x *AddStorageNodeRequest) String() string {
 func (*AddStorageNodeRequest) ProtoMessage() {}
 
 func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5994,7 +6131,7 @@ func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *AddStorageNodeRequest) GetNodeId() string {
@@ -6053,7 +6190,7 @@ type AddStorageNodeResponse struct {
 
 func (x *AddStorageNodeResponse) Reset() {
 	*x = AddStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6065,7 +6202,7 @@ func (x *AddStorageNodeResponse) String() string {
 func (*AddStorageNodeResponse) ProtoMessage() {}
 
 func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6078,7 +6215,7 @@ func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AddStorageNodeResponse) GetSuccess() bool {
@@ -6134,7 +6271,7 @@ type RemoveStorageNodeRequest struct {
 
 func (x *RemoveStorageNodeRequest) Reset() {
 	*x = RemoveStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6146,7 +6283,7 @@ func (x *RemoveStorageNodeRequest) String() string {
 func (*RemoveStorageNodeRequest) ProtoMessage() {}
 
 func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6159,7 +6296,7 @@ func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RemoveStorageNodeRequest) GetNodeId() string {
@@ -6197,7 +6334,7 @@ type RemoveStorageNodeResponse struct {
 
 func (x *RemoveStorageNodeResponse) Reset() {
 	*x = RemoveStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6209,7 +6346,7 @@ func (x *RemoveStorageNodeResponse) String() string {
 func (*RemoveStorageNodeResponse) ProtoMessage() {}
 
 func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6222,7 +6359,7 @@ func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RemoveStorageNodeResponse) GetSuccess() bool {
@@ -6276,7 +6413,7 @@ type GetMigrationStatusRequest struct {
 
 func (x *GetMigrationStatusRequest) Reset() {
 	*x = GetMigrationStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6288,7 +6425,7 @@ func (x *GetMigrationStatusRequest) String() string {
 func (*GetMigrationStatusRequest) ProtoMessage() {}
 
 func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6301,7 +6438,7 @@ func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetMigrationStatusRequest) GetMigrationId() string {
@@ -6332,7 +6469,7 @@ type GetMigrationStatusResponse struct {
 
 func (x *GetMigrationStatusResponse) Reset() {
 	*x = GetMigrationStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6344,7 +6481,7 @@ func (x *GetMigrationStatusResponse) String() string {
 func (*GetMigrationStatusResponse) ProtoMessage() {}
 
 func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6357,7 +6494,7 @@ func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetMigrationStatusResponse) GetSuccess() bool {
@@ -6462,7 +6599,7 @@ type MigrationProgress struct {
 
 func (x *MigrationProgress) Reset() {
 	*x = MigrationProgress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6474,7 +6611,7 @@ func (x *MigrationProgress) String() string {
 func (*MigrationProgress) ProtoMessage() {}
 
 func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6487,7 +6624,7 @@ func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationProgress.ProtoReflect.Descriptor instead.
 func (*MigrationProgress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *MigrationProgress) GetKeysMigrated() int64 {
@@ -6519,7 +6656,7 @@ type ListMigrationsRequest struct {
 
 func (x *ListMigrationsRequest) Reset() {
 	*x = ListMigrationsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6531,7 +6668,7 @@ func (x *ListMigrationsRequest) String() string {
 func (*ListMigrationsRequest) ProtoMessage() {}
 
 func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6544,7 +6681,7 @@ func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsRequest.ProtoReflect.Descriptor instead.
 func (*ListMigrationsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
 }
 
 type ListMigrationsResponse struct {
@@ -6556,7 +6693,7 @@ type ListMigrationsResponse struct {
 
 func (x *ListMigrationsResponse) Reset() {
 	*x = ListMigrationsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6568,7 +6705,7 @@ func (x *ListMigrationsResponse) String() string {
 func (*ListMigrationsResponse) ProtoMessage() {}
 
 func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6581,7 +6718,7 @@ func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsResponse.ProtoReflect.Descriptor instead.
 func (*ListMigrationsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListMigrationsResponse) GetMigrations() []*GetMigrationStatusResponse {
@@ -6600,7 +6737,7 @@ type CancelMigrationRequest struct {
 
 func (x *CancelMigrationRequest) Reset() {
 	*x = CancelMigrationRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6612,7 +6749,7 @@ func (x *CancelMigrationRequest) String() string {
 func (*CancelMigrationRequest) ProtoMessage() {}
 
 func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6625,7 +6762,7 @@ func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationRequest.ProtoReflect.Descriptor instead.
 func (*CancelMigrationRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CancelMigrationRequest) GetMigrationId() string {
@@ -6645,7 +6782,7 @@ type CancelMigrationResponse struct {
 
 func (x *CancelMigrationResponse) Reset() {
 	*x = CancelMigrationResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6657,7 +6794,7 @@ func (x *CancelMigrationResponse) String() string {
 func (*CancelMigrationResponse) ProtoMessage() {}
 
 func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6670,7 +6807,7 @@ func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationResponse.ProtoReflect.Descriptor instead.
 func (*CancelMigrationResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CancelMigrationResponse) GetSuccess() bool {
@@ -6695,7 +6832,7 @@ type ListStorageNodesRequest struct {
 
 func (x *ListStorageNodesRequest) Reset() {
 	*x = ListStorageNodesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6707,7 +6844,7 @@ func (x *ListStorageNodesRequest) String() string {
 func (*ListStorageNodesRequest) ProtoMessage() {}
 
 func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6720,7 +6857,7 @@ func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
 }
 
 type ListStorageNodesResponse struct {
@@ -6734,7 +6871,7 @@ type ListStorageNodesResponse struct {
 
 func (x *ListStorageNodesResponse) Reset() {
 	*x = ListStorageNodesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6746,7 +6883,7 @@ func (x *ListStorageNodesResponse) String() string {
 func (*ListStorageNodesResponse) ProtoMessage() {}
 
 func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +6896,7 @@ func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListStorageNodesResponse) GetSuccess() bool {
@@ -6793,7 +6930,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6805,7 +6942,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6818,7 +6955,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *NodeAddress) GetHost() string {
@@ -6845,7 +6982,7 @@ type RecoverMetadataRequest struct {
 
 func (x *RecoverMetadataRequest) Reset() {
 	*x = RecoverMetadataRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6857,7 +6994,7 @@ func (x *RecoverMetadataRequest) String() string {
 func (*RecoverMetadataRequest) ProtoMessage() {}
 
 func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6870,7 +7007,7 @@ func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataRequest.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RecoverMetadataRequest) GetNodes() []*NodeAddress {
@@ -6902,7 +7039,7 @@ type RecoverMetadataResponse struct {
 
 func (x *RecoverMetadataResponse) Reset() {
 	*x = RecoverMetadataResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6914,7 +7051,7 @@ func (x *RecoverMetadataResponse) String() string {
 func (*RecoverMetadataResponse) ProtoMessage() {}
 
 func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6927,7 +7064,7 @@ func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataResponse.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RecoverMetadataResponse) GetCluster() string {
@@ -6988,7 +7125,7 @@ type AcceptOlderDisksRequest struct {
 
 func (x *AcceptOlderDisksRequest) Reset() {
 	*x = AcceptOlderDisksRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7000,7 +7137,7 @@ func (x *AcceptOlderDisksRequest) String() string {
 func (*AcceptOlderDisksRequest) ProtoMessage() {}
 
 func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7013,7 +7150,7 @@ func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksRequest.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *AcceptOlderDisksRequest) GetNodeIds() []string {
@@ -7032,7 +7169,7 @@ type AcceptOlderDisksResponse struct {
 
 func (x *AcceptOlderDisksResponse) Reset() {
 	*x = AcceptOlderDisksResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7044,7 +7181,7 @@ func (x *AcceptOlderDisksResponse) String() string {
 func (*AcceptOlderDisksResponse) ProtoMessage() {}
 
 func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7057,7 +7194,7 @@ func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksResponse.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AcceptOlderDisksResponse) GetAcceptedNodeIds() []string {
@@ -7084,7 +7221,7 @@ type StorageNodeInfo struct {
 
 func (x *StorageNodeInfo) Reset() {
 	*x = StorageNodeInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7096,7 +7233,7 @@ func (x *StorageNodeInfo) String() string {
 func (*StorageNodeInfo) ProtoMessage() {}
 
 func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7109,7 +7246,7 @@ func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageNodeInfo.ProtoReflect.Descriptor instead.
 func (*StorageNodeInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *StorageNodeInfo) GetNodeId() string {
@@ -7187,7 +7324,7 @@ type PlanNodeChangeRequest struct {
 
 func (x *PlanNodeChangeRequest) Reset() {
 	*x = PlanNodeChangeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7199,7 +7336,7 @@ func (x *PlanNodeChangeRequest) String() string {
 func (*PlanNodeChangeRequest) ProtoMessage() {}
 
 func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7212,7 +7349,7 @@ func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeRequest.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *PlanNodeChangeRequest) GetAdd() *AddStorageNodeRequest {
@@ -7244,7 +7381,7 @@ type ApplyZonesRequest struct {
 
 func (x *ApplyZonesRequest) Reset() {
 	*x = ApplyZonesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7256,7 +7393,7 @@ func (x *ApplyZonesRequest) String() string {
 func (*ApplyZonesRequest) ProtoMessage() {}
 
 func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7269,7 +7406,7 @@ func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesRequest.ProtoReflect.Descriptor instead.
 func (*ApplyZonesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
 }
 
 type ApplyZonesResponse struct {
@@ -7281,7 +7418,7 @@ type ApplyZonesResponse struct {
 
 func (x *ApplyZonesResponse) Reset() {
 	*x = ApplyZonesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7293,7 +7430,7 @@ func (x *ApplyZonesResponse) String() string {
 func (*ApplyZonesResponse) ProtoMessage() {}
 
 func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7306,7 +7443,7 @@ func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesResponse.ProtoReflect.Descriptor instead.
 func (*ApplyZonesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ApplyZonesResponse) GetMigrationId() string {
@@ -7333,7 +7470,7 @@ type PlanNodeChangeResponse struct {
 
 func (x *PlanNodeChangeResponse) Reset() {
 	*x = PlanNodeChangeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7345,7 +7482,7 @@ func (x *PlanNodeChangeResponse) String() string {
 func (*PlanNodeChangeResponse) ProtoMessage() {}
 
 func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7495,7 @@ func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeResponse.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PlanNodeChangeResponse) GetRanges() int64 {
@@ -7428,7 +7565,7 @@ type PlannedZone struct {
 
 func (x *PlannedZone) Reset() {
 	*x = PlannedZone{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7440,7 +7577,7 @@ func (x *PlannedZone) String() string {
 func (*PlannedZone) ProtoMessage() {}
 
 func (x *PlannedZone) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7453,7 +7590,7 @@ func (x *PlannedZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedZone.ProtoReflect.Descriptor instead.
 func (*PlannedZone) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PlannedZone) GetZone() string {
@@ -7490,7 +7627,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7639,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +7652,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *PlannedMove) GetFromNodeId() string {
@@ -7570,7 +7707,7 @@ type PlannedNode struct {
 
 func (x *PlannedNode) Reset() {
 	*x = PlannedNode{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7582,7 +7719,7 @@ func (x *PlannedNode) String() string {
 func (*PlannedNode) ProtoMessage() {}
 
 func (x *PlannedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7595,7 +7732,7 @@ func (x *PlannedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedNode.ProtoReflect.Descriptor instead.
 func (*PlannedNode) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *PlannedNode) GetNodeId() string {
@@ -7670,7 +7807,7 @@ type CompactNodesRequest struct {
 
 func (x *CompactNodesRequest) Reset() {
 	*x = CompactNodesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7682,7 +7819,7 @@ func (x *CompactNodesRequest) String() string {
 func (*CompactNodesRequest) ProtoMessage() {}
 
 func (x *CompactNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7695,7 +7832,7 @@ func (x *CompactNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactNodesRequest.ProtoReflect.Descriptor instead.
 func (*CompactNodesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CompactNodesRequest) GetNodeIds() []string {
@@ -7719,7 +7856,7 @@ type CompactNodesResponse struct {
 
 func (x *CompactNodesResponse) Reset() {
 	*x = CompactNodesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7731,7 +7868,7 @@ func (x *CompactNodesResponse) String() string {
 func (*CompactNodesResponse) ProtoMessage() {}
 
 func (x *CompactNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7744,7 +7881,7 @@ func (x *CompactNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactNodesResponse.ProtoReflect.Descriptor instead.
 func (*CompactNodesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CompactNodesResponse) GetActivity() string {
@@ -7800,7 +7937,7 @@ type RepairReplicasRequest struct {
 
 func (x *RepairReplicasRequest) Reset() {
 	*x = RepairReplicasRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7812,7 +7949,7 @@ func (x *RepairReplicasRequest) String() string {
 func (*RepairReplicasRequest) ProtoMessage() {}
 
 func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7825,7 +7962,7 @@ func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasRequest.ProtoReflect.Descriptor instead.
 func (*RepairReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RepairReplicasRequest) GetTenantId() string {
@@ -7864,7 +8001,7 @@ type RepairReplicasResponse struct {
 
 func (x *RepairReplicasResponse) Reset() {
 	*x = RepairReplicasResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7876,7 +8013,7 @@ func (x *RepairReplicasResponse) String() string {
 func (*RepairReplicasResponse) ProtoMessage() {}
 
 func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7889,7 +8026,7 @@ func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasResponse.ProtoReflect.Descriptor instead.
 func (*RepairReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RepairReplicasResponse) GetSpans() int64 {
@@ -7949,7 +8086,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7961,7 +8098,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7974,7 +8111,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
 }
 
 // Verdict says whether the requests of one coordinator work.
@@ -7988,7 +8125,7 @@ type Verdict struct {
 
 func (x *Verdict) Reset() {
 	*x = Verdict{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8000,7 +8137,7 @@ func (x *Verdict) String() string {
 func (*Verdict) ProtoMessage() {}
 
 func (x *Verdict) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8013,7 +8150,7 @@ func (x *Verdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
 func (*Verdict) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Verdict) GetState() string {
@@ -8042,7 +8179,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8054,7 +8191,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8067,7 +8204,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Finding) GetSeverity() int32 {
@@ -8131,7 +8268,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8143,7 +8280,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8156,7 +8293,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *GetStatusResponse) GetVerdict() *Verdict {
@@ -8298,7 +8435,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8310,7 +8447,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8323,7 +8460,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *StoreStatus) GetName() string {
@@ -8377,7 +8514,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8389,7 +8526,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8402,7 +8539,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *NodeStatus) GetNode() *StorageNodeInfo {
@@ -8497,7 +8634,7 @@ type ListCoordinatorsRequest struct {
 
 func (x *ListCoordinatorsRequest) Reset() {
 	*x = ListCoordinatorsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8509,7 +8646,7 @@ func (x *ListCoordinatorsRequest) String() string {
 func (*ListCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8522,7 +8659,7 @@ func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
 }
 
 type ListCoordinatorsResponse struct {
@@ -8534,7 +8671,7 @@ type ListCoordinatorsResponse struct {
 
 func (x *ListCoordinatorsResponse) Reset() {
 	*x = ListCoordinatorsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8546,7 +8683,7 @@ func (x *ListCoordinatorsResponse) String() string {
 func (*ListCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8559,7 +8696,7 @@ func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListCoordinatorsResponse) GetCoordinators() []*CoordinatorInfo {
@@ -8582,7 +8719,7 @@ type CoordinatorInfo struct {
 
 func (x *CoordinatorInfo) Reset() {
 	*x = CoordinatorInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8594,7 +8731,7 @@ func (x *CoordinatorInfo) String() string {
 func (*CoordinatorInfo) ProtoMessage() {}
 
 func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8607,7 +8744,7 @@ func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorInfo.ProtoReflect.Descriptor instead.
 func (*CoordinatorInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CoordinatorInfo) GetNodeId() string {
@@ -8653,7 +8790,7 @@ type GetUpgradeStatusRequest struct {
 
 func (x *GetUpgradeStatusRequest) Reset() {
 	*x = GetUpgradeStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8802,7 @@ func (x *GetUpgradeStatusRequest) String() string {
 func (*GetUpgradeStatusRequest) ProtoMessage() {}
 
 func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8815,7 @@ func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
 }
 
 type GetUpgradeStatusResponse struct {
@@ -8694,7 +8831,7 @@ type GetUpgradeStatusResponse struct {
 
 func (x *GetUpgradeStatusResponse) Reset() {
 	*x = GetUpgradeStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8706,7 +8843,7 @@ func (x *GetUpgradeStatusResponse) String() string {
 func (*GetUpgradeStatusResponse) ProtoMessage() {}
 
 func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8719,7 +8856,7 @@ func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GetUpgradeStatusResponse) GetClusterVersion() uint32 {
@@ -8758,7 +8895,7 @@ type ProcessBuild struct {
 
 func (x *ProcessBuild) Reset() {
 	*x = ProcessBuild{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8770,7 +8907,7 @@ func (x *ProcessBuild) String() string {
 func (*ProcessBuild) ProtoMessage() {}
 
 func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8783,7 +8920,7 @@ func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessBuild.ProtoReflect.Descriptor instead.
 func (*ProcessBuild) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ProcessBuild) GetNodeId() string {
@@ -8836,7 +8973,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8848,7 +8985,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8861,7 +8998,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{116}
 }
 
 type FinishUpgradeResponse struct {
@@ -8874,7 +9011,7 @@ type FinishUpgradeResponse struct {
 
 func (x *FinishUpgradeResponse) Reset() {
 	*x = FinishUpgradeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8886,7 +9023,7 @@ func (x *FinishUpgradeResponse) String() string {
 func (*FinishUpgradeResponse) ProtoMessage() {}
 
 func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8899,7 +9036,7 @@ func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *FinishUpgradeResponse) GetClusterVersion() uint32 {
@@ -8926,7 +9063,7 @@ type SwitchIdempotencyStoreRequest struct {
 
 func (x *SwitchIdempotencyStoreRequest) Reset() {
 	*x = SwitchIdempotencyStoreRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8938,7 +9075,7 @@ func (x *SwitchIdempotencyStoreRequest) String() string {
 func (*SwitchIdempotencyStoreRequest) ProtoMessage() {}
 
 func (x *SwitchIdempotencyStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8951,7 +9088,7 @@ func (x *SwitchIdempotencyStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchIdempotencyStoreRequest.ProtoReflect.Descriptor instead.
 func (*SwitchIdempotencyStoreRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{116}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SwitchIdempotencyStoreRequest) GetDiscardRecords() bool {
@@ -8971,7 +9108,7 @@ type SwitchIdempotencyStoreResponse struct {
 
 func (x *SwitchIdempotencyStoreResponse) Reset() {
 	*x = SwitchIdempotencyStoreResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8983,7 +9120,7 @@ func (x *SwitchIdempotencyStoreResponse) String() string {
 func (*SwitchIdempotencyStoreResponse) ProtoMessage() {}
 
 func (x *SwitchIdempotencyStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8996,7 +9133,7 @@ func (x *SwitchIdempotencyStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchIdempotencyStoreResponse.ProtoReflect.Descriptor instead.
 func (*SwitchIdempotencyStoreResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{117}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SwitchIdempotencyStoreResponse) GetStores() *IdempotencyStores {
@@ -9025,7 +9162,7 @@ type IdempotencyStores struct {
 
 func (x *IdempotencyStores) Reset() {
 	*x = IdempotencyStores{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9037,7 +9174,7 @@ func (x *IdempotencyStores) String() string {
 func (*IdempotencyStores) ProtoMessage() {}
 
 func (x *IdempotencyStores) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9050,7 +9187,7 @@ func (x *IdempotencyStores) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyStores.ProtoReflect.Descriptor instead.
 func (*IdempotencyStores) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{118}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *IdempotencyStores) GetCurrent() string {
@@ -9085,7 +9222,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9097,7 +9234,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9110,7 +9247,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{119}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ExplainRequest) GetTenantId() string {
@@ -9154,7 +9291,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9166,7 +9303,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9179,7 +9316,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{120}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ExplainResponse) GetTenantId() string {
@@ -9279,7 +9416,7 @@ type ExplainedLock struct {
 
 func (x *ExplainedLock) Reset() {
 	*x = ExplainedLock{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9291,7 +9428,7 @@ func (x *ExplainedLock) String() string {
 func (*ExplainedLock) ProtoMessage() {}
 
 func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9304,7 +9441,7 @@ func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLock.ProtoReflect.Descriptor instead.
 func (*ExplainedLock) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{121}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ExplainedLock) GetTransactionId() string {
@@ -9355,7 +9492,7 @@ type ExplainedReplica struct {
 
 func (x *ExplainedReplica) Reset() {
 	*x = ExplainedReplica{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9367,7 +9504,7 @@ func (x *ExplainedReplica) String() string {
 func (*ExplainedReplica) ProtoMessage() {}
 
 func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9380,7 +9517,7 @@ func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedReplica.ProtoReflect.Descriptor instead.
 func (*ExplainedReplica) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{122}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ExplainedReplica) GetNodeId() string {
@@ -9478,7 +9615,7 @@ type ExplainedLevel struct {
 
 func (x *ExplainedLevel) Reset() {
 	*x = ExplainedLevel{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9490,7 +9627,7 @@ func (x *ExplainedLevel) String() string {
 func (*ExplainedLevel) ProtoMessage() {}
 
 func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9503,7 +9640,7 @@ func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLevel.ProtoReflect.Descriptor instead.
 func (*ExplainedLevel) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{123}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ExplainedLevel) GetConsistency() string {
@@ -9540,7 +9677,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9552,7 +9689,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9565,7 +9702,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{124}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Trace) GetSteps() []*TraceStep {
@@ -9608,7 +9745,7 @@ type TraceStep struct {
 
 func (x *TraceStep) Reset() {
 	*x = TraceStep{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9620,7 +9757,7 @@ func (x *TraceStep) String() string {
 func (*TraceStep) ProtoMessage() {}
 
 func (x *TraceStep) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9633,7 +9770,7 @@ func (x *TraceStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceStep.ProtoReflect.Descriptor instead.
 func (*TraceStep) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{125}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *TraceStep) GetAtUs() int64 {
@@ -9716,7 +9853,7 @@ type StoredVersion struct {
 
 func (x *StoredVersion) Reset() {
 	*x = StoredVersion{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9728,7 +9865,7 @@ func (x *StoredVersion) String() string {
 func (*StoredVersion) ProtoMessage() {}
 
 func (x *StoredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9741,7 +9878,7 @@ func (x *StoredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredVersion.ProtoReflect.Descriptor instead.
 func (*StoredVersion) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{126}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *StoredVersion) GetKey() string {
@@ -9785,7 +9922,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9797,7 +9934,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9810,7 +9947,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{127}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *BeginBackupRequest) GetPreviousMark() []byte {
@@ -9854,7 +9991,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9866,7 +10003,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9879,7 +10016,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{128}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *BeginBackupResponse) GetMark() []byte {
@@ -9957,7 +10094,7 @@ type BackupChanges struct {
 
 func (x *BackupChanges) Reset() {
 	*x = BackupChanges{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9969,7 +10106,7 @@ func (x *BackupChanges) String() string {
 func (*BackupChanges) ProtoMessage() {}
 
 func (x *BackupChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9982,7 +10119,7 @@ func (x *BackupChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChanges.ProtoReflect.Descriptor instead.
 func (*BackupChanges) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{129}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *BackupChanges) GetKeyspaces() []string {
@@ -10009,7 +10146,7 @@ type EndBackupRequest struct {
 
 func (x *EndBackupRequest) Reset() {
 	*x = EndBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10021,7 +10158,7 @@ func (x *EndBackupRequest) String() string {
 func (*EndBackupRequest) ProtoMessage() {}
 
 func (x *EndBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10034,7 +10171,7 @@ func (x *EndBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBackupRequest.ProtoReflect.Descriptor instead.
 func (*EndBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{130}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *EndBackupRequest) GetSnapshot() []byte {
@@ -10060,7 +10197,7 @@ type EndBackupResponse struct {
 
 func (x *EndBackupResponse) Reset() {
 	*x = EndBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10072,7 +10209,7 @@ func (x *EndBackupResponse) String() string {
 func (*EndBackupResponse) ProtoMessage() {}
 
 func (x *EndBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10085,7 +10222,7 @@ func (x *EndBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBackupResponse.ProtoReflect.Descriptor instead.
 func (*EndBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{131}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *EndBackupResponse) GetMark() []byte {
@@ -10106,7 +10243,7 @@ type TransactionVerdict struct {
 
 func (x *TransactionVerdict) Reset() {
 	*x = TransactionVerdict{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10118,7 +10255,7 @@ func (x *TransactionVerdict) String() string {
 func (*TransactionVerdict) ProtoMessage() {}
 
 func (x *TransactionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10131,7 +10268,7 @@ func (x *TransactionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionVerdict.ProtoReflect.Descriptor instead.
 func (*TransactionVerdict) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{132}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *TransactionVerdict) GetTransactionId() []byte {
@@ -10159,7 +10296,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10171,7 +10308,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10184,7 +10321,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{133}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RecordBackupRequest) GetClusterId() string {
@@ -10216,7 +10353,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10228,7 +10365,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10241,7 +10378,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{134}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{136}
 }
 
 type ExportVersionsRequest struct {
@@ -10267,7 +10404,7 @@ type ExportVersionsRequest struct {
 
 func (x *ExportVersionsRequest) Reset() {
 	*x = ExportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10279,7 +10416,7 @@ func (x *ExportVersionsRequest) String() string {
 func (*ExportVersionsRequest) ProtoMessage() {}
 
 func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10292,7 +10429,7 @@ func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{135}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ExportVersionsRequest) GetTenantId() string {
@@ -10370,7 +10507,7 @@ type ExportVersionsResponse struct {
 
 func (x *ExportVersionsResponse) Reset() {
 	*x = ExportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10382,7 +10519,7 @@ func (x *ExportVersionsResponse) String() string {
 func (*ExportVersionsResponse) ProtoMessage() {}
 
 func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10395,7 +10532,7 @@ func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{136}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ExportVersionsResponse) GetVersions() []*StoredVersion {
@@ -10439,7 +10576,7 @@ type ImportVersionsRequest struct {
 
 func (x *ImportVersionsRequest) Reset() {
 	*x = ImportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[137]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10451,7 +10588,7 @@ func (x *ImportVersionsRequest) String() string {
 func (*ImportVersionsRequest) ProtoMessage() {}
 
 func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[137]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10464,7 +10601,7 @@ func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{137}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *ImportVersionsRequest) GetTenantId() string {
@@ -10516,7 +10653,7 @@ type ImportVersionsResponse struct {
 
 func (x *ImportVersionsResponse) Reset() {
 	*x = ImportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10528,7 +10665,7 @@ func (x *ImportVersionsResponse) String() string {
 func (*ImportVersionsResponse) ProtoMessage() {}
 
 func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10541,7 +10678,7 @@ func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{138}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ImportVersionsResponse) GetSuccess() bool {
@@ -10602,7 +10739,7 @@ type UndoChange struct {
 
 func (x *UndoChange) Reset() {
 	*x = UndoChange{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10614,7 +10751,7 @@ func (x *UndoChange) String() string {
 func (*UndoChange) ProtoMessage() {}
 
 func (x *UndoChange) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10627,7 +10764,7 @@ func (x *UndoChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoChange.ProtoReflect.Descriptor instead.
 func (*UndoChange) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{139}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *UndoChange) GetKey() string {
@@ -10691,7 +10828,7 @@ type UndoChangesRequest struct {
 
 func (x *UndoChangesRequest) Reset() {
 	*x = UndoChangesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10703,7 +10840,7 @@ func (x *UndoChangesRequest) String() string {
 func (*UndoChangesRequest) ProtoMessage() {}
 
 func (x *UndoChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10716,7 +10853,7 @@ func (x *UndoChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoChangesRequest.ProtoReflect.Descriptor instead.
 func (*UndoChangesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{140}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *UndoChangesRequest) GetTenantId() string {
@@ -10756,7 +10893,7 @@ type UndoChangesResponse struct {
 
 func (x *UndoChangesResponse) Reset() {
 	*x = UndoChangesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[141]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10768,7 +10905,7 @@ func (x *UndoChangesResponse) String() string {
 func (*UndoChangesResponse) ProtoMessage() {}
 
 func (x *UndoChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[141]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10781,7 +10918,7 @@ func (x *UndoChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoChangesResponse.ProtoReflect.Descriptor instead.
 func (*UndoChangesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{141}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *UndoChangesResponse) GetOutcomes() []UndoChangesResponse_Outcome {
@@ -11213,7 +11350,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"updated_at\x18\x06 \x01(\x03R\tupdatedAt\x12#\n" +
 	"\rerror_message\x18\a \x01(\tR\ferrorMessage\"/\n" +
 	"\x10GetTenantRequest\x12\x1b\n" +
-	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xa1\x03\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xcf\x03\n" +
 	"\x11GetTenantResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x12-\n" +
@@ -11225,7 +11362,10 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rerror_message\x18\x06 \x01(\tR\ferrorMessage\x12\x1a\n" +
 	"\bkeyspace\x18\a \x01(\tR\bkeyspace\x12&\n" +
 	"\fstored_bytes\x18\b \x01(\x03H\x00R\vstoredBytes\x88\x01\x01\x12!\n" +
-	"\fpartition_by\x18\t \x01(\tR\vpartitionBy\x12@\n" +
+	"\fpartition_by\x18\t \x01(\tR\vpartitionBy\x12\x16\n" +
+	"\x06frozen\x18\n" +
+	" \x01(\bR\x06frozen\x12\x14\n" +
+	"\x05audit\x18\v \x01(\bR\x05audit\x12@\n" +
 	"\x06limits\x18\f \x01(\v2#.pairdb.coordinator.v1.TenantLimitsH\x01R\x06limits\x88\x01\x01B\x0f\n" +
 	"\r_stored_bytesB\t\n" +
 	"\a_limits\"I\n" +
@@ -11300,7 +11440,17 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x125\n" +
 	"\x03set\x18\x03 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\x03set\x12>\n" +
-	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\"\xbb\x01\n" +
+	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\"|\n" +
+	"\x10SetTenantRequest\x12\x1b\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x1b\n" +
+	"\x06frozen\x18\x02 \x01(\bH\x00R\x06frozen\x88\x01\x01\x12\x19\n" +
+	"\x05audit\x18\x03 \x01(\bH\x01R\x05audit\x88\x01\x01B\t\n" +
+	"\a_frozenB\b\n" +
+	"\x06_audit\"^\n" +
+	"\x11SetTenantResponse\x12\x1b\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
+	"\x06frozen\x18\x02 \x01(\bR\x06frozen\x12\x14\n" +
+	"\x05audit\x18\x03 \x01(\bR\x05audit\"\xbb\x01\n" +
 	"\x15AddStorageNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x12\n" +
@@ -11706,7 +11856,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x10OUTCOME_RESTORED\x10\x01\x12\x13\n" +
 	"\x0fOUTCOME_DELETED\x10\x02\x12\x1a\n" +
 	"\x16OUTCOME_ALREADY_UNDONE\x10\x03\x12\x14\n" +
-	"\x10OUTCOME_CONFLICT\x10\x042\x84*\n" +
+	"\x10OUTCOME_CONFLICT\x10\x042\xe4*\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -11736,7 +11886,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\fRevokeTokens\x12*.pairdb.coordinator.v1.RevokeTokensRequest\x1a+.pairdb.coordinator.v1.RevokeTokensResponse\x12p\n" +
 	"\x0fListRevocations\x12-.pairdb.coordinator.v1.ListRevocationsRequest\x1a..pairdb.coordinator.v1.ListRevocationsResponse\x12p\n" +
 	"\x0fGetTenantLimits\x12-.pairdb.coordinator.v1.GetTenantLimitsRequest\x1a..pairdb.coordinator.v1.GetTenantLimitsResponse\x12p\n" +
-	"\x0fSetTenantLimits\x12-.pairdb.coordinator.v1.SetTenantLimitsRequest\x1a..pairdb.coordinator.v1.SetTenantLimitsResponse\x12m\n" +
+	"\x0fSetTenantLimits\x12-.pairdb.coordinator.v1.SetTenantLimitsRequest\x1a..pairdb.coordinator.v1.SetTenantLimitsResponse\x12^\n" +
+	"\tSetTenant\x12'.pairdb.coordinator.v1.SetTenantRequest\x1a(.pairdb.coordinator.v1.SetTenantResponse\x12m\n" +
 	"\x0eAddStorageNode\x12,.pairdb.coordinator.v1.AddStorageNodeRequest\x1a-.pairdb.coordinator.v1.AddStorageNodeResponse\x12v\n" +
 	"\x11RemoveStorageNode\x12/.pairdb.coordinator.v1.RemoveStorageNodeRequest\x1a0.pairdb.coordinator.v1.RemoveStorageNodeResponse\x12s\n" +
 	"\x10ListStorageNodes\x12..pairdb.coordinator.v1.ListStorageNodesRequest\x1a/.pairdb.coordinator.v1.ListStorageNodesResponse\x12s\n" +
@@ -11777,7 +11928,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 142)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 144)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
 	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
@@ -11854,76 +12005,78 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*GetTenantLimitsResponse)(nil),         // 72: pairdb.coordinator.v1.GetTenantLimitsResponse
 	(*SetTenantLimitsRequest)(nil),          // 73: pairdb.coordinator.v1.SetTenantLimitsRequest
 	(*SetTenantLimitsResponse)(nil),         // 74: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*AddStorageNodeRequest)(nil),           // 75: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*AddStorageNodeResponse)(nil),          // 76: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*RemoveStorageNodeRequest)(nil),        // 77: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*RemoveStorageNodeResponse)(nil),       // 78: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*GetMigrationStatusRequest)(nil),       // 79: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*GetMigrationStatusResponse)(nil),      // 80: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*MigrationProgress)(nil),               // 81: pairdb.coordinator.v1.MigrationProgress
-	(*ListMigrationsRequest)(nil),           // 82: pairdb.coordinator.v1.ListMigrationsRequest
-	(*ListMigrationsResponse)(nil),          // 83: pairdb.coordinator.v1.ListMigrationsResponse
-	(*CancelMigrationRequest)(nil),          // 84: pairdb.coordinator.v1.CancelMigrationRequest
-	(*CancelMigrationResponse)(nil),         // 85: pairdb.coordinator.v1.CancelMigrationResponse
-	(*ListStorageNodesRequest)(nil),         // 86: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*ListStorageNodesResponse)(nil),        // 87: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*NodeAddress)(nil),                     // 88: pairdb.coordinator.v1.NodeAddress
-	(*RecoverMetadataRequest)(nil),          // 89: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*RecoverMetadataResponse)(nil),         // 90: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*AcceptOlderDisksRequest)(nil),         // 91: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*AcceptOlderDisksResponse)(nil),        // 92: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*StorageNodeInfo)(nil),                 // 93: pairdb.coordinator.v1.StorageNodeInfo
-	(*PlanNodeChangeRequest)(nil),           // 94: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*ApplyZonesRequest)(nil),               // 95: pairdb.coordinator.v1.ApplyZonesRequest
-	(*ApplyZonesResponse)(nil),              // 96: pairdb.coordinator.v1.ApplyZonesResponse
-	(*PlanNodeChangeResponse)(nil),          // 97: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*PlannedZone)(nil),                     // 98: pairdb.coordinator.v1.PlannedZone
-	(*PlannedMove)(nil),                     // 99: pairdb.coordinator.v1.PlannedMove
-	(*PlannedNode)(nil),                     // 100: pairdb.coordinator.v1.PlannedNode
-	(*CompactNodesRequest)(nil),             // 101: pairdb.coordinator.v1.CompactNodesRequest
-	(*CompactNodesResponse)(nil),            // 102: pairdb.coordinator.v1.CompactNodesResponse
-	(*RepairReplicasRequest)(nil),           // 103: pairdb.coordinator.v1.RepairReplicasRequest
-	(*RepairReplicasResponse)(nil),          // 104: pairdb.coordinator.v1.RepairReplicasResponse
-	(*GetStatusRequest)(nil),                // 105: pairdb.coordinator.v1.GetStatusRequest
-	(*Verdict)(nil),                         // 106: pairdb.coordinator.v1.Verdict
-	(*Finding)(nil),                         // 107: pairdb.coordinator.v1.Finding
-	(*GetStatusResponse)(nil),               // 108: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 109: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 110: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 111: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 112: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 113: pairdb.coordinator.v1.CoordinatorInfo
-	(*GetUpgradeStatusRequest)(nil),         // 114: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*GetUpgradeStatusResponse)(nil),        // 115: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*ProcessBuild)(nil),                    // 116: pairdb.coordinator.v1.ProcessBuild
-	(*FinishUpgradeRequest)(nil),            // 117: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*FinishUpgradeResponse)(nil),           // 118: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*SwitchIdempotencyStoreRequest)(nil),   // 119: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	(*SwitchIdempotencyStoreResponse)(nil),  // 120: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*IdempotencyStores)(nil),               // 121: pairdb.coordinator.v1.IdempotencyStores
-	(*ExplainRequest)(nil),                  // 122: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 123: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedLock)(nil),                   // 124: pairdb.coordinator.v1.ExplainedLock
-	(*ExplainedReplica)(nil),                // 125: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 126: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 127: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 128: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 129: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 130: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 131: pairdb.coordinator.v1.BeginBackupResponse
-	(*BackupChanges)(nil),                   // 132: pairdb.coordinator.v1.BackupChanges
-	(*EndBackupRequest)(nil),                // 133: pairdb.coordinator.v1.EndBackupRequest
-	(*EndBackupResponse)(nil),               // 134: pairdb.coordinator.v1.EndBackupResponse
-	(*TransactionVerdict)(nil),              // 135: pairdb.coordinator.v1.TransactionVerdict
-	(*RecordBackupRequest)(nil),             // 136: pairdb.coordinator.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),            // 137: pairdb.coordinator.v1.RecordBackupResponse
-	(*ExportVersionsRequest)(nil),           // 138: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 139: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 140: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 141: pairdb.coordinator.v1.ImportVersionsResponse
-	(*UndoChange)(nil),                      // 142: pairdb.coordinator.v1.UndoChange
-	(*UndoChangesRequest)(nil),              // 143: pairdb.coordinator.v1.UndoChangesRequest
-	(*UndoChangesResponse)(nil),             // 144: pairdb.coordinator.v1.UndoChangesResponse
+	(*SetTenantRequest)(nil),                // 75: pairdb.coordinator.v1.SetTenantRequest
+	(*SetTenantResponse)(nil),               // 76: pairdb.coordinator.v1.SetTenantResponse
+	(*AddStorageNodeRequest)(nil),           // 77: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*AddStorageNodeResponse)(nil),          // 78: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*RemoveStorageNodeRequest)(nil),        // 79: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*RemoveStorageNodeResponse)(nil),       // 80: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*GetMigrationStatusRequest)(nil),       // 81: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*GetMigrationStatusResponse)(nil),      // 82: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*MigrationProgress)(nil),               // 83: pairdb.coordinator.v1.MigrationProgress
+	(*ListMigrationsRequest)(nil),           // 84: pairdb.coordinator.v1.ListMigrationsRequest
+	(*ListMigrationsResponse)(nil),          // 85: pairdb.coordinator.v1.ListMigrationsResponse
+	(*CancelMigrationRequest)(nil),          // 86: pairdb.coordinator.v1.CancelMigrationRequest
+	(*CancelMigrationResponse)(nil),         // 87: pairdb.coordinator.v1.CancelMigrationResponse
+	(*ListStorageNodesRequest)(nil),         // 88: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*ListStorageNodesResponse)(nil),        // 89: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*NodeAddress)(nil),                     // 90: pairdb.coordinator.v1.NodeAddress
+	(*RecoverMetadataRequest)(nil),          // 91: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*RecoverMetadataResponse)(nil),         // 92: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*AcceptOlderDisksRequest)(nil),         // 93: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*AcceptOlderDisksResponse)(nil),        // 94: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*StorageNodeInfo)(nil),                 // 95: pairdb.coordinator.v1.StorageNodeInfo
+	(*PlanNodeChangeRequest)(nil),           // 96: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*ApplyZonesRequest)(nil),               // 97: pairdb.coordinator.v1.ApplyZonesRequest
+	(*ApplyZonesResponse)(nil),              // 98: pairdb.coordinator.v1.ApplyZonesResponse
+	(*PlanNodeChangeResponse)(nil),          // 99: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*PlannedZone)(nil),                     // 100: pairdb.coordinator.v1.PlannedZone
+	(*PlannedMove)(nil),                     // 101: pairdb.coordinator.v1.PlannedMove
+	(*PlannedNode)(nil),                     // 102: pairdb.coordinator.v1.PlannedNode
+	(*CompactNodesRequest)(nil),             // 103: pairdb.coordinator.v1.CompactNodesRequest
+	(*CompactNodesResponse)(nil),            // 104: pairdb.coordinator.v1.CompactNodesResponse
+	(*RepairReplicasRequest)(nil),           // 105: pairdb.coordinator.v1.RepairReplicasRequest
+	(*RepairReplicasResponse)(nil),          // 106: pairdb.coordinator.v1.RepairReplicasResponse
+	(*GetStatusRequest)(nil),                // 107: pairdb.coordinator.v1.GetStatusRequest
+	(*Verdict)(nil),                         // 108: pairdb.coordinator.v1.Verdict
+	(*Finding)(nil),                         // 109: pairdb.coordinator.v1.Finding
+	(*GetStatusResponse)(nil),               // 110: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 111: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 112: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 113: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 114: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 115: pairdb.coordinator.v1.CoordinatorInfo
+	(*GetUpgradeStatusRequest)(nil),         // 116: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*GetUpgradeStatusResponse)(nil),        // 117: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*ProcessBuild)(nil),                    // 118: pairdb.coordinator.v1.ProcessBuild
+	(*FinishUpgradeRequest)(nil),            // 119: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*FinishUpgradeResponse)(nil),           // 120: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*SwitchIdempotencyStoreRequest)(nil),   // 121: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*SwitchIdempotencyStoreResponse)(nil),  // 122: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*IdempotencyStores)(nil),               // 123: pairdb.coordinator.v1.IdempotencyStores
+	(*ExplainRequest)(nil),                  // 124: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 125: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedLock)(nil),                   // 126: pairdb.coordinator.v1.ExplainedLock
+	(*ExplainedReplica)(nil),                // 127: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 128: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 129: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 130: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 131: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 132: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 133: pairdb.coordinator.v1.BeginBackupResponse
+	(*BackupChanges)(nil),                   // 134: pairdb.coordinator.v1.BackupChanges
+	(*EndBackupRequest)(nil),                // 135: pairdb.coordinator.v1.EndBackupRequest
+	(*EndBackupResponse)(nil),               // 136: pairdb.coordinator.v1.EndBackupResponse
+	(*TransactionVerdict)(nil),              // 137: pairdb.coordinator.v1.TransactionVerdict
+	(*RecordBackupRequest)(nil),             // 138: pairdb.coordinator.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),            // 139: pairdb.coordinator.v1.RecordBackupResponse
+	(*ExportVersionsRequest)(nil),           // 140: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 141: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 142: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 143: pairdb.coordinator.v1.ImportVersionsResponse
+	(*UndoChange)(nil),                      // 144: pairdb.coordinator.v1.UndoChange
+	(*UndoChangesRequest)(nil),              // 145: pairdb.coordinator.v1.UndoChangesRequest
+	(*UndoChangesResponse)(nil),             // 146: pairdb.coordinator.v1.UndoChangesResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	3,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -11949,7 +12102,7 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	35,  // 20: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
 	31,  // 21: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
 	4,   // 22: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	127, // 23: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	129, // 23: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
 	37,  // 24: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
 	5,   // 25: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
 	39,  // 26: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
@@ -11971,35 +12124,35 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	70,  // 42: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
 	70,  // 43: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
 	70,  // 44: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	81,  // 45: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
-	80,  // 46: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	93,  // 47: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	88,  // 48: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	110, // 49: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	75,  // 50: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
-	77,  // 51: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	99,  // 52: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
-	100, // 53: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	98,  // 54: pairdb.coordinator.v1.PlanNodeChangeResponse.zones:type_name -> pairdb.coordinator.v1.PlannedZone
-	107, // 55: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
-	106, // 56: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
-	110, // 57: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	109, // 58: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	121, // 59: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	93,  // 60: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	113, // 61: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	116, // 62: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
-	121, // 63: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	125, // 64: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	126, // 65: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	124, // 66: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
-	128, // 67: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	132, // 68: pairdb.coordinator.v1.BeginBackupResponse.changes:type_name -> pairdb.coordinator.v1.BackupChanges
-	135, // 69: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	129, // 70: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	135, // 71: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	129, // 72: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	142, // 73: pairdb.coordinator.v1.UndoChangesRequest.changes:type_name -> pairdb.coordinator.v1.UndoChange
+	83,  // 45: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
+	82,  // 46: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	95,  // 47: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	90,  // 48: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
+	112, // 49: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	77,  // 50: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
+	79,  // 51: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	101, // 52: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
+	102, // 53: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
+	100, // 54: pairdb.coordinator.v1.PlanNodeChangeResponse.zones:type_name -> pairdb.coordinator.v1.PlannedZone
+	109, // 55: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
+	108, // 56: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
+	112, // 57: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	111, // 58: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	123, // 59: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	95,  // 60: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	115, // 61: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	118, // 62: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
+	123, // 63: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	127, // 64: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	128, // 65: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	126, // 66: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
+	130, // 67: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	134, // 68: pairdb.coordinator.v1.BeginBackupResponse.changes:type_name -> pairdb.coordinator.v1.BackupChanges
+	137, // 69: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	131, // 70: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	137, // 71: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	131, // 72: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	144, // 73: pairdb.coordinator.v1.UndoChangesRequest.changes:type_name -> pairdb.coordinator.v1.UndoChange
 	2,   // 74: pairdb.coordinator.v1.UndoChangesResponse.outcomes:type_name -> pairdb.coordinator.v1.UndoChangesResponse.Outcome
 	7,   // 75: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
 	9,   // 76: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
@@ -12027,82 +12180,84 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	67,  // 98: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
 	71,  // 99: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
 	73,  // 100: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	75,  // 101: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	77,  // 102: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	86,  // 103: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	91,  // 104: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	89,  // 105: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	79,  // 106: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	82,  // 107: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	84,  // 108: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	95,  // 109: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	94,  // 110: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	103, // 111: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	101, // 112: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
-	105, // 113: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	111, // 114: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	114, // 115: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	117, // 116: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	119, // 117: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	122, // 118: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	130, // 119: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	133, // 120: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	136, // 121: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	138, // 122: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	140, // 123: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	143, // 124: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
-	8,   // 125: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	10,  // 126: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	12,  // 127: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	14,  // 128: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	20,  // 129: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	23,  // 130: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	25,  // 131: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	27,  // 132: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	30,  // 133: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	30,  // 134: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	34,  // 135: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	38,  // 136: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	41,  // 137: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	45,  // 138: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	59,  // 139: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	48,  // 140: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	50,  // 141: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	53,  // 142: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	55,  // 143: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	57,  // 144: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	62,  // 145: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	64,  // 146: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	66,  // 147: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	68,  // 148: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	72,  // 149: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	74,  // 150: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	76,  // 151: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	78,  // 152: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	87,  // 153: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	92,  // 154: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	90,  // 155: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	80,  // 156: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	83,  // 157: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	85,  // 158: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	96,  // 159: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	97,  // 160: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	104, // 161: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	102, // 162: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
-	108, // 163: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	112, // 164: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	115, // 165: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	118, // 166: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	120, // 167: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	123, // 168: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	131, // 169: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	134, // 170: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	137, // 171: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	139, // 172: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	141, // 173: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	144, // 174: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
-	125, // [125:175] is the sub-list for method output_type
-	75,  // [75:125] is the sub-list for method input_type
+	75,  // 101: pairdb.coordinator.v1.CoordinatorService.SetTenant:input_type -> pairdb.coordinator.v1.SetTenantRequest
+	77,  // 102: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	79,  // 103: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	88,  // 104: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	93,  // 105: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	91,  // 106: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	81,  // 107: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	84,  // 108: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	86,  // 109: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	97,  // 110: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	96,  // 111: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	105, // 112: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	103, // 113: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
+	107, // 114: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	113, // 115: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	116, // 116: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	119, // 117: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	121, // 118: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	124, // 119: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	132, // 120: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	135, // 121: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	138, // 122: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	140, // 123: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	142, // 124: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	145, // 125: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
+	8,   // 126: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	10,  // 127: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	12,  // 128: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	14,  // 129: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	20,  // 130: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	23,  // 131: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	25,  // 132: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	27,  // 133: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	30,  // 134: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	30,  // 135: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	34,  // 136: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	38,  // 137: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	41,  // 138: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	45,  // 139: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	59,  // 140: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	48,  // 141: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	50,  // 142: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	53,  // 143: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	55,  // 144: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	57,  // 145: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	62,  // 146: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	64,  // 147: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	66,  // 148: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	68,  // 149: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	72,  // 150: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	74,  // 151: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	76,  // 152: pairdb.coordinator.v1.CoordinatorService.SetTenant:output_type -> pairdb.coordinator.v1.SetTenantResponse
+	78,  // 153: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	80,  // 154: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	89,  // 155: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	94,  // 156: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	92,  // 157: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	82,  // 158: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	85,  // 159: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	87,  // 160: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	98,  // 161: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	99,  // 162: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	106, // 163: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	104, // 164: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	110, // 165: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	114, // 166: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	117, // 167: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	120, // 168: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	122, // 169: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	125, // 170: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	133, // 171: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	136, // 172: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	139, // 173: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	141, // 174: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	143, // 175: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	146, // 176: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
+	126, // [126:177] is the sub-list for method output_type
+	75,  // [75:126] is the sub-list for method input_type
 	75,  // [75:75] is the sub-list for extension type_name
 	75,  // [75:75] is the sub-list for extension extendee
 	0,   // [0:75] is the sub-list for field type_name
@@ -12130,14 +12285,15 @@ func file_coordinatorpb_coordinator_proto_init() {
 	file_coordinatorpb_coordinator_proto_msgTypes[54].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[69].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[70].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[107].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[72].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[109].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   142,
+			NumMessages:   144,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -57,6 +57,7 @@ const (
 	CoordinatorService_ListRevocations_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/ListRevocations"
 	CoordinatorService_GetTenantLimits_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/GetTenantLimits"
 	CoordinatorService_SetTenantLimits_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/SetTenantLimits"
+	CoordinatorService_SetTenant_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/SetTenant"
 	CoordinatorService_AddStorageNode_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/AddStorageNode"
 	CoordinatorService_RemoveStorageNode_FullMethodName       = "/pairdb.coordinator.v1.CoordinatorService/RemoveStorageNode"
 	CoordinatorService_ListStorageNodes_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/ListStorageNodes"
@@ -165,6 +166,9 @@ type CoordinatorServiceClient interface {
 	GetTenantLimits(ctx context.Context, in *GetTenantLimitsRequest, opts ...grpc.CallOption) (*GetTenantLimitsResponse, error)
 	// SetTenantLimits changes the limits of a tenant on all coordinators.
 	SetTenantLimits(ctx context.Context, in *SetTenantLimitsRequest, opts ...grpc.CallOption) (*SetTenantLimitsResponse, error)
+	// SetTenant freezes or unfreezes a tenant, and turns its audit log on or off, on all coordinators. A freeze returns
+	// only after the write timeout, when the writes in progress have ended. It needs cluster version 4.
+	SetTenant(ctx context.Context, in *SetTenantRequest, opts ...grpc.CallOption) (*SetTenantResponse, error)
 	// AddStorageNode registers a storage node.
 	AddStorageNode(ctx context.Context, in *AddStorageNodeRequest, opts ...grpc.CallOption) (*AddStorageNodeResponse, error)
 	// RemoveStorageNode removes a storage node.
@@ -534,6 +538,16 @@ func (c *coordinatorServiceClient) SetTenantLimits(ctx context.Context, in *SetT
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) SetTenant(ctx context.Context, in *SetTenantRequest, opts ...grpc.CallOption) (*SetTenantResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetTenantResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_SetTenant_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) AddStorageNode(ctx context.Context, in *AddStorageNodeRequest, opts ...grpc.CallOption) (*AddStorageNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(AddStorageNodeResponse)
@@ -883,6 +897,9 @@ type CoordinatorServiceServer interface {
 	GetTenantLimits(context.Context, *GetTenantLimitsRequest) (*GetTenantLimitsResponse, error)
 	// SetTenantLimits changes the limits of a tenant on all coordinators.
 	SetTenantLimits(context.Context, *SetTenantLimitsRequest) (*SetTenantLimitsResponse, error)
+	// SetTenant freezes or unfreezes a tenant, and turns its audit log on or off, on all coordinators. A freeze returns
+	// only after the write timeout, when the writes in progress have ended. It needs cluster version 4.
+	SetTenant(context.Context, *SetTenantRequest) (*SetTenantResponse, error)
 	// AddStorageNode registers a storage node.
 	AddStorageNode(context.Context, *AddStorageNodeRequest) (*AddStorageNodeResponse, error)
 	// RemoveStorageNode removes a storage node.
@@ -1038,6 +1055,9 @@ func (UnimplementedCoordinatorServiceServer) GetTenantLimits(context.Context, *G
 }
 func (UnimplementedCoordinatorServiceServer) SetTenantLimits(context.Context, *SetTenantLimitsRequest) (*SetTenantLimitsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetTenantLimits not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) SetTenant(context.Context, *SetTenantRequest) (*SetTenantResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetTenant not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) AddStorageNode(context.Context, *AddStorageNodeRequest) (*AddStorageNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AddStorageNode not implemented")
@@ -1567,6 +1587,24 @@ func _CoordinatorService_SetTenantLimits_Handler(srv interface{}, ctx context.Co
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_SetTenant_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetTenantRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).SetTenant(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_SetTenant_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).SetTenant(ctx, req.(*SetTenantRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_AddStorageNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(AddStorageNodeRequest)
 	if err := dec(in); err != nil {
@@ -2072,6 +2110,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetTenantLimits",
 			Handler:    _CoordinatorService_SetTenantLimits_Handler,
+		},
+		{
+			MethodName: "SetTenant",
+			Handler:    _CoordinatorService_SetTenant_Handler,
 		},
 		{
 			MethodName: "AddStorageNode",

@@ -79,6 +79,7 @@ var errorClasses = [...]errorClass{
 	{coord.ErrInvalidReplicationFactor, InvalidArgument, "INVALID_REPLICATION_FACTOR", ""},
 	{coord.ErrTenantNotFound, NotFound, "TENANT_NOT_FOUND", "tenant"},
 	{coord.ErrTenantExists, AlreadyExists, "TENANT_EXISTS", "tenant"},
+	{coord.ErrTenantFrozen, FailedPrecondition, "TENANT_FROZEN", "tenant"},
 	{coord.ErrNodeNotFound, NotFound, "NODE_NOT_FOUND", "node"},
 	{coord.ErrWrongCluster, FailedPrecondition, "NODE_IN_USE", "node"},
 	{coord.ErrUnverified, Unavailable, "QUORUM_NOT_REACHED", ""},

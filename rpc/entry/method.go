@@ -92,7 +92,7 @@ var methods = slices.Concat(
 	Method{Operation: OperationAdmin, access: accessAdmin}.named(
 		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "RemoveStorageNode",
 		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "FinishUpgrade",
-		"SwitchIdempotencyStore", "RevokeTokens"),
+		"SwitchIdempotencyStore", "RevokeTokens", "SetTenant"),
 	readsMetadata(accessAdmin, nil).named("ListRevocations", "PlanNodeChange"),
 	readsMetadata(accessTenantOrAdmin, observerRoles).named("GetTenant", "GetTenantLimits"),
 	readsMetadata(accessAdmin, observerRoles).named("ListTenants", "GetStatus"),

@@ -114,6 +114,7 @@ func goodRequests() map[string]proto.Message {
 		"ListTenants":       &coordinatorpb.ListTenantsRequest{},
 		"DeleteTenant":      &coordinatorpb.DeleteTenantRequest{TenantId: "t"},
 		"GetTenantLimits":   &coordinatorpb.GetTenantLimitsRequest{TenantId: "t"},
+		"SetTenant":         &coordinatorpb.SetTenantRequest{TenantId: "t", Frozen: new(true)},
 		"SetTenantLimits":   &coordinatorpb.SetTenantLimitsRequest{TenantId: "t"},
 		"AddStorageNode":    &coordinatorpb.AddStorageNodeRequest{NodeId: "n", Host: "h", Port: 1},
 		"RemoveStorageNode": &coordinatorpb.RemoveStorageNodeRequest{NodeId: "n"},

@@ -197,6 +197,9 @@ func (s *script) Repair(ctx context.Context, r coord.RepairRequest, callback fun
 func (s *script) SetTenantLimits(_ context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
 	return s.setLimits(id, change)
 }
+func (s *script) SetTenant(_ context.Context, id string, _ coord.SettingsChange) (coord.Tenant, error) {
+	return s.setLimits(id, coord.LimitsChange{})
+}
 func (s *script) Cached(context.Context, string, uint64) (*coord.Tenant, error) {
 	return nil, nil
 }

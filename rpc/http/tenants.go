@@ -26,6 +26,8 @@ type TenantFields struct {
 	CreatedAt         int64  `json:"created_at" doc:"in seconds since 1970"`
 	UpdatedAt         int64  `json:"updated_at" doc:"in seconds since 1970"`
 	PartitionBy       string `json:"partition_by" enum:"key,tag,tenant"`
+	Frozen            bool   `json:"frozen" doc:"writes fail with TENANT_FROZEN"`
+	Audit             bool   `json:"audit" doc:"writes and refusals are in the audit log"`
 	Generation        string `json:"generation,omitempty" doc:"for if_generation; absent in a creation's response"`
 }
 
@@ -34,6 +36,7 @@ func tenantFields(t *pb.GetTenantResponse) TenantFields {
 	return TenantFields{
 		TenantID: t.TenantId, ReplicationFactor: int(t.ReplicationFactor), PartitionBy: t.PartitionBy,
 		CreatedAt: t.CreatedAt, UpdatedAt: t.UpdatedAt, Generation: strconv.FormatUint(stored.Record().Generation, 10),
+		Frozen: t.Frozen, Audit: t.Audit,
 	}
 }
 

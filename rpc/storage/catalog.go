@@ -63,6 +63,7 @@ func tenantMessage(r coord.TenantRecord) *storagepb.TenantRecord {
 	return &storagepb.TenantRecord{
 		Id: r.ID, Generation: r.Generation, Deleted: r.Deleted, ReplicationFactor: int32(r.ReplicationFactor),
 		Since: r.Since, CreatedAt: r.CreatedAt, UpdatedAt: r.UpdatedAt, PartitionBy: uint32(r.PartitionBy),
+		Frozen: r.Frozen, Audit: r.Audit,
 		OperationsPerSecond: r.Limits.OperationsPerSecond, BytesPerSecond: r.Limits.BytesPerSecond,
 		Concurrency: r.Limits.Concurrency, StoredBytes: r.Limits.StoredBytes,
 	}
@@ -72,6 +73,7 @@ func readTenant(m *storagepb.TenantRecord) coord.TenantRecord {
 	return coord.TenantRecord{
 		ID: strings.Clone(m.Id), Generation: m.Generation, Deleted: m.Deleted,
 		ReplicationFactor: int(m.ReplicationFactor), PartitionBy: ring.PartitionRule(m.PartitionBy),
+		Frozen: m.Frozen, Audit: m.Audit,
 		Since: m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,
 		Limits: coord.TenantLimits{
 			OperationsPerSecond: m.OperationsPerSecond, BytesPerSecond: m.BytesPerSecond,

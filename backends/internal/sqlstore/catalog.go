@@ -16,9 +16,9 @@ func tenantRecords(limit int) string {
 	return fmt.Sprintf(`SELECT * FROM (
 		SELECT id, coalesce((SELECT generation FROM tenant_generations WHERE id = tenants.id), 0),
 		replication_factor, since, created_at, updated_at,
-			operations_per_second, bytes_per_second, concurrency, stored_bytes, `+partitionBy+`
+			operations_per_second, bytes_per_second, concurrency, stored_bytes, `+partitionBy+", "+settings+`
 		FROM tenants WHERE id >= $1 ORDER BY id LIMIT %[1]d
-	) AS existing UNION ALL SELECT id, generation - 1, 0, 0, 0, 0, 0, 0, 0, 0, 0 FROM (
+	) AS existing UNION ALL SELECT id, generation - 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, false, false FROM (
 		SELECT id, generation FROM tenant_generations WHERE id >= $1 ORDER BY id LIMIT %[1]d
 	) AS counted WHERE (SELECT 1 FROM tenants WHERE id = counted.id) IS NULL ORDER BY 1 LIMIT %[1]d`, limit)
 }
@@ -26,7 +26,7 @@ func tenantRecords(limit int) string {
 func scanTenantRecord(row Row) (r coord.TenantRecord, err error) {
 	err = row.Scan(&r.ID, &r.Generation, &r.ReplicationFactor, &r.Since, &r.CreatedAt, &r.UpdatedAt,
 		&r.Limits.OperationsPerSecond, &r.Limits.BytesPerSecond, &r.Limits.Concurrency, &r.Limits.StoredBytes,
-		&r.PartitionBy)
+		&r.PartitionBy, &r.Frozen, &r.Audit)
 	r.Deleted = r.ReplicationFactor == 0
 	return r, err
 }
@@ -84,7 +84,7 @@ func (s *Store) Restore(ctx context.Context, r coord.Restoration) error {
 const maxRestoredDeletions = 100
 
 func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord.TenantRecord) error {
-	var replaced, tenants, rules, generations, keyspaces [][]any
+	var replaced, tenants, rules, flags, generations, keyspaces [][]any
 	for _, r := range records {
 		old := stored[r.ID]
 		if !r.After(old) && !r.Conflicts(old) {
@@ -98,6 +98,9 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		}
 		if r.PartitionBy != ring.ByKey {
 			rules = append(rules, []any{r.ID, int(r.PartitionBy)})
+		}
+		if r.Frozen || r.Audit {
+			flags = append(flags, []any{r.ID, r.Frozen, r.Audit})
 		}
 		if r.Deletions() > 0 {
 			generations = append(generations, []any{r.ID, r.Deletions()})
@@ -117,6 +120,7 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		{`INSERT INTO tenants (id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second,
 			concurrency, stored_bytes, keyspace, since) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, tenants},
 		{setPartitionBy, rules},
+		{"UPDATE tenants SET frozen = $2, audit = $3 WHERE id = $1", flags},
 		{
 			"INSERT INTO tenant_generations (id, generation) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET " +
 				"generation = $2",
@@ -125,7 +129,7 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		{"INSERT INTO deleted_keyspaces (keyspace) VALUES ($1) ON CONFLICT DO NOTHING", keyspaces},
 	} {
 		if len(step.lists) == 0 {
-			continue // Before migration 2, setPartitionBy cannot even be prepared.
+			continue // Before migration 2, a statement with its columns cannot even be prepared.
 		}
 		if err := tx(step.statement, step.lists, nil); err != nil {
 			return fmt.Errorf("restore tenants: %w", err)

@@ -19,15 +19,21 @@ const partitionBy = `(SELECT coalesce((SELECT partition_by FROM tenants AS same 
 // setPartitionBy completes a new row of tenants. It fails before migration 2, and so is left out for ring.ByKey.
 const setPartitionBy = "UPDATE tenants SET partition_by = $2 WHERE id = $1"
 
+// settings are the columns frozen and audit of a row of tenants, which are read like partitionBy.
+const settings = `(SELECT coalesce((SELECT frozen FROM tenants AS same WHERE same.id = tenants.id), false)
+	FROM (SELECT false AS frozen) AS before_migration),
+	(SELECT coalesce((SELECT audit FROM tenants AS same WHERE same.id = tenants.id), false)
+	FROM (SELECT false AS audit) AS before_migration)`
+
 // tenantColumns are the columns of a coord.Tenant, including the topology's epoch at the time of the read.
 const tenantColumns = `id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second,
-	concurrency, stored_bytes, keyspace, since, (SELECT epoch FROM topology), ` + partitionBy
+	concurrency, stored_bytes, keyspace, since, (SELECT epoch FROM topology), ` + partitionBy + ", " + settings
 
 func scanTenant(r Row) (t coord.Tenant, err error) {
 	var created, updated int64
 	err = r.Scan(&t.ID, &t.ReplicationFactor, &created, &updated,
 		&t.Limits.OperationsPerSecond, &t.Limits.BytesPerSecond, &t.Limits.Concurrency,
-		&t.Limits.StoredBytes, &t.Keyspace, &t.Since, &t.AsOf, &t.PartitionBy)
+		&t.Limits.StoredBytes, &t.Keyspace, &t.Since, &t.AsOf, &t.PartitionBy, &t.Frozen, &t.Audit)
 	t.CreatedAt = time.Unix(created, 0).UTC()
 	t.UpdatedAt = time.Unix(updated, 0).UTC()
 	return t, err
@@ -104,6 +110,25 @@ func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.Lim
 			concurrency = coalesce($4, concurrency),
 			stored_bytes = coalesce($5, stored_bytes), `+s.touch(1)+` WHERE id = $1 RETURNING `+tenantColumns,
 			id, change.OperationsPerSecond, change.BytesPerSecond, change.Concurrency, change.StoredBytes)
+		return err
+	})
+	if err != nil {
+		return coord.Tenant{}, err
+	}
+	return t, nil
+}
+
+// SetTenant implements coord.Metadata.
+func (s *Store) SetTenant(ctx context.Context, id string, change coord.SettingsChange) (coord.Tenant, error) {
+	var t coord.Tenant
+	err := s.update(ctx, fmt.Sprintf("change settings of tenant %q", id), func(tx Tx) error {
+		err := tx.Exec("UPDATE tenants SET frozen = coalesce($2, frozen), audit = coalesce($3, audit), "+
+			s.touch(1)+" WHERE id = $1", id, change.Frozen, change.Audit)
+		if err != nil {
+			return err
+		}
+		// In a RETURNING clause of Postgres, the subqueries of tenantColumns would find the old settings.
+		t, err = oneTenant(tx, coord.ErrTenantNotFound, id, "SELECT "+tenantColumns+" FROM tenants WHERE id = $1", id)
 		return err
 	})
 	if err != nil {

@@ -1,4 +1,4 @@
--- Removes what only releases up to 0.3.0 use, and adds the tenants' partition rule.
+-- Removes what only releases up to 0.3.0 use, and adds the tenants' partition rule and settings.
 
 -- Dropping a trigger locks its table. Changes of tenants lock the topology first, and reads of tenants lock it last.
 -- So waiting for either table while holding the other could deadlock. The statement's timeout ends the loop.
@@ -22,3 +22,6 @@ UPDATE backlogs SET hints = 0, size = 0;
 
 -- 0: key, 1: tag, 2: tenant.
 ALTER TABLE tenants ADD COLUMN partition_by INTEGER NOT NULL DEFAULT 0 CHECK (partition_by BETWEEN 0 AND 2);
+ALTER TABLE tenants ADD COLUMN frozen BOOLEAN NOT NULL DEFAULT false;
+ALTER TABLE tenants ADD COLUMN audit BOOLEAN NOT NULL DEFAULT false;
+

@@ -64,7 +64,7 @@ const changeLog = "tenant_changes"
 
 func (c *Cluster) restoreDump(path string, dump Dump) {
 	c.inMetadata(path, func(tx *sql.Tx) (err error) {
-		err = restoreRuleColumn(tx, dump)
+		err = restoreColumns(tx, dump)
 		tables := slices.Sorted(maps.Keys(dump))
 		if at := slices.Index(tables, changeLog); at >= 0 {
 			tables = append(slices.Delete(tables, at, at+1), changeLog)
@@ -85,15 +85,19 @@ func (c *Cluster) restoreDump(path string, dump Dump) {
 	})
 }
 
-// restoreRuleColumn applies or undoes the part of migration 2 that cannot run twice, so that the tables fit a dump.
-func restoreRuleColumn(tx *sql.Tx, dump Dump) error {
+// restoreColumns applies or undoes the part of migration 2 that cannot run twice, so that the tables fit a dump.
+func restoreColumns(tx *sql.Tx, dump Dump) error {
 	found, err := selectRows(tx, "SELECT 1 FROM pragma_table_info('tenants') WHERE name = 'partition_by'")
 	switch migrated := len(dump["pairdb_migrations"]) >= 2; {
 	case err != nil, dump["pairdb_migrations"] == nil: // A dump of single tables leaves the schema alone.
 	case migrated && len(found) == 0:
-		_, err = tx.Exec("ALTER TABLE tenants ADD COLUMN partition_by INTEGER NOT NULL DEFAULT 0")
+		_, err = tx.Exec(`ALTER TABLE tenants ADD COLUMN partition_by INTEGER NOT NULL DEFAULT 0;
+			ALTER TABLE tenants ADD COLUMN frozen INTEGER NOT NULL DEFAULT 0;
+			ALTER TABLE tenants ADD COLUMN audit INTEGER NOT NULL DEFAULT 0`)
 	case !migrated && len(found) > 0:
-		_, err = tx.Exec("ALTER TABLE tenants DROP COLUMN partition_by")
+		_, err = tx.Exec(`ALTER TABLE tenants DROP COLUMN partition_by;
+			ALTER TABLE tenants DROP COLUMN frozen;
+			ALTER TABLE tenants DROP COLUMN audit`)
 	}
 	return err
 }

@@ -85,6 +85,12 @@ func (l metadataLink) SetTenantLimits(ctx context.Context, id string, change coo
 	})
 }
 
+func (l metadataLink) SetTenant(ctx context.Context, id string, change coord.SettingsChange) (coord.Tenant, error) {
+	return query(ctx, l.storeLink, func(ctx context.Context) (coord.Tenant, error) {
+		return l.store.SetTenant(ctx, id, change)
+	})
+}
+
 func (l metadataLink) DeleteTenant(ctx context.Context, id string) error {
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.DeleteTenant(ctx, id) })
 }

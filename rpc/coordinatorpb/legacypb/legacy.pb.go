@@ -28,7 +28,7 @@ var File_coordinatorpb_legacypb_legacy_proto protoreflect.FileDescriptor
 
 const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\n" +
-	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\x84*\n" +
+	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xe4*\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -58,7 +58,8 @@ const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\fRevokeTokens\x12*.pairdb.coordinator.v1.RevokeTokensRequest\x1a+.pairdb.coordinator.v1.RevokeTokensResponse\x12p\n" +
 	"\x0fListRevocations\x12-.pairdb.coordinator.v1.ListRevocationsRequest\x1a..pairdb.coordinator.v1.ListRevocationsResponse\x12p\n" +
 	"\x0fGetTenantLimits\x12-.pairdb.coordinator.v1.GetTenantLimitsRequest\x1a..pairdb.coordinator.v1.GetTenantLimitsResponse\x12p\n" +
-	"\x0fSetTenantLimits\x12-.pairdb.coordinator.v1.SetTenantLimitsRequest\x1a..pairdb.coordinator.v1.SetTenantLimitsResponse\x12m\n" +
+	"\x0fSetTenantLimits\x12-.pairdb.coordinator.v1.SetTenantLimitsRequest\x1a..pairdb.coordinator.v1.SetTenantLimitsResponse\x12^\n" +
+	"\tSetTenant\x12'.pairdb.coordinator.v1.SetTenantRequest\x1a(.pairdb.coordinator.v1.SetTenantResponse\x12m\n" +
 	"\x0eAddStorageNode\x12,.pairdb.coordinator.v1.AddStorageNodeRequest\x1a-.pairdb.coordinator.v1.AddStorageNodeResponse\x12v\n" +
 	"\x11RemoveStorageNode\x12/.pairdb.coordinator.v1.RemoveStorageNodeRequest\x1a0.pairdb.coordinator.v1.RemoveStorageNodeResponse\x12p\n" +
 	"\x0fRecoverMetadata\x12-.pairdb.coordinator.v1.RecoverMetadataRequest\x1a..pairdb.coordinator.v1.RecoverMetadataResponse\x12s\n" +
@@ -111,79 +112,81 @@ var file_coordinatorpb_legacypb_legacy_proto_goTypes = []any{
 	(*coordinatorpb.ListRevocationsRequest)(nil),          // 22: pairdb.coordinator.v1.ListRevocationsRequest
 	(*coordinatorpb.GetTenantLimitsRequest)(nil),          // 23: pairdb.coordinator.v1.GetTenantLimitsRequest
 	(*coordinatorpb.SetTenantLimitsRequest)(nil),          // 24: pairdb.coordinator.v1.SetTenantLimitsRequest
-	(*coordinatorpb.AddStorageNodeRequest)(nil),           // 25: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*coordinatorpb.RemoveStorageNodeRequest)(nil),        // 26: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*coordinatorpb.RecoverMetadataRequest)(nil),          // 27: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*coordinatorpb.AcceptOlderDisksRequest)(nil),         // 28: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*coordinatorpb.ApplyZonesRequest)(nil),               // 29: pairdb.coordinator.v1.ApplyZonesRequest
-	(*coordinatorpb.ListStorageNodesRequest)(nil),         // 30: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*coordinatorpb.GetMigrationStatusRequest)(nil),       // 31: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*coordinatorpb.ListMigrationsRequest)(nil),           // 32: pairdb.coordinator.v1.ListMigrationsRequest
-	(*coordinatorpb.CancelMigrationRequest)(nil),          // 33: pairdb.coordinator.v1.CancelMigrationRequest
-	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 34: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*coordinatorpb.RepairReplicasRequest)(nil),           // 35: pairdb.coordinator.v1.RepairReplicasRequest
-	(*coordinatorpb.CompactNodesRequest)(nil),             // 36: pairdb.coordinator.v1.CompactNodesRequest
-	(*coordinatorpb.GetStatusRequest)(nil),                // 37: pairdb.coordinator.v1.GetStatusRequest
-	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 38: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*coordinatorpb.GetUpgradeStatusRequest)(nil),         // 39: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*coordinatorpb.FinishUpgradeRequest)(nil),            // 40: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*coordinatorpb.SwitchIdempotencyStoreRequest)(nil),   // 41: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	(*coordinatorpb.ExplainRequest)(nil),                  // 42: pairdb.coordinator.v1.ExplainRequest
-	(*coordinatorpb.BeginBackupRequest)(nil),              // 43: pairdb.coordinator.v1.BeginBackupRequest
-	(*coordinatorpb.EndBackupRequest)(nil),                // 44: pairdb.coordinator.v1.EndBackupRequest
-	(*coordinatorpb.RecordBackupRequest)(nil),             // 45: pairdb.coordinator.v1.RecordBackupRequest
-	(*coordinatorpb.ExportVersionsRequest)(nil),           // 46: pairdb.coordinator.v1.ExportVersionsRequest
-	(*coordinatorpb.ImportVersionsRequest)(nil),           // 47: pairdb.coordinator.v1.ImportVersionsRequest
-	(*coordinatorpb.UndoChangesRequest)(nil),              // 48: pairdb.coordinator.v1.UndoChangesRequest
-	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 49: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 50: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 51: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 52: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*coordinatorpb.TransactResponse)(nil),                // 53: pairdb.coordinator.v1.TransactResponse
-	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 54: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 55: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*coordinatorpb.ListLeasesResponse)(nil),              // 56: pairdb.coordinator.v1.ListLeasesResponse
-	(*coordinatorpb.GetLeaseResponse)(nil),                // 57: pairdb.coordinator.v1.GetLeaseResponse
-	(*coordinatorpb.PipelineResponse)(nil),                // 58: pairdb.coordinator.v1.PipelineResponse
-	(*coordinatorpb.BatchWriteResponse)(nil),              // 59: pairdb.coordinator.v1.BatchWriteResponse
-	(*coordinatorpb.BatchReadResponse)(nil),               // 60: pairdb.coordinator.v1.BatchReadResponse
-	(*coordinatorpb.ListKeysResponse)(nil),                // 61: pairdb.coordinator.v1.ListKeysResponse
-	(*coordinatorpb.ListHotKeysResponse)(nil),             // 62: pairdb.coordinator.v1.ListHotKeysResponse
-	(*coordinatorpb.ScanKeysResponse)(nil),                // 63: pairdb.coordinator.v1.ScanKeysResponse
-	(*coordinatorpb.WatchKeysResponse)(nil),               // 64: pairdb.coordinator.v1.WatchKeysResponse
-	(*coordinatorpb.CreateTenantResponse)(nil),            // 65: pairdb.coordinator.v1.CreateTenantResponse
-	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 66: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*coordinatorpb.GetTenantResponse)(nil),               // 67: pairdb.coordinator.v1.GetTenantResponse
-	(*coordinatorpb.ListTenantsResponse)(nil),             // 68: pairdb.coordinator.v1.ListTenantsResponse
-	(*coordinatorpb.DeleteTenantResponse)(nil),            // 69: pairdb.coordinator.v1.DeleteTenantResponse
-	(*coordinatorpb.RevokeTokensResponse)(nil),            // 70: pairdb.coordinator.v1.RevokeTokensResponse
-	(*coordinatorpb.ListRevocationsResponse)(nil),         // 71: pairdb.coordinator.v1.ListRevocationsResponse
-	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 72: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 73: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 74: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 75: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 76: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 77: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*coordinatorpb.ApplyZonesResponse)(nil),              // 78: pairdb.coordinator.v1.ApplyZonesResponse
-	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 79: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 80: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*coordinatorpb.ListMigrationsResponse)(nil),          // 81: pairdb.coordinator.v1.ListMigrationsResponse
-	(*coordinatorpb.CancelMigrationResponse)(nil),         // 82: pairdb.coordinator.v1.CancelMigrationResponse
-	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 83: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*coordinatorpb.RepairReplicasResponse)(nil),          // 84: pairdb.coordinator.v1.RepairReplicasResponse
-	(*coordinatorpb.CompactNodesResponse)(nil),            // 85: pairdb.coordinator.v1.CompactNodesResponse
-	(*coordinatorpb.GetStatusResponse)(nil),               // 86: pairdb.coordinator.v1.GetStatusResponse
-	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 87: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 88: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 89: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 90: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*coordinatorpb.ExplainResponse)(nil),                 // 91: pairdb.coordinator.v1.ExplainResponse
-	(*coordinatorpb.BeginBackupResponse)(nil),             // 92: pairdb.coordinator.v1.BeginBackupResponse
-	(*coordinatorpb.EndBackupResponse)(nil),               // 93: pairdb.coordinator.v1.EndBackupResponse
-	(*coordinatorpb.RecordBackupResponse)(nil),            // 94: pairdb.coordinator.v1.RecordBackupResponse
-	(*coordinatorpb.ExportVersionsResponse)(nil),          // 95: pairdb.coordinator.v1.ExportVersionsResponse
-	(*coordinatorpb.ImportVersionsResponse)(nil),          // 96: pairdb.coordinator.v1.ImportVersionsResponse
-	(*coordinatorpb.UndoChangesResponse)(nil),             // 97: pairdb.coordinator.v1.UndoChangesResponse
+	(*coordinatorpb.SetTenantRequest)(nil),                // 25: pairdb.coordinator.v1.SetTenantRequest
+	(*coordinatorpb.AddStorageNodeRequest)(nil),           // 26: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*coordinatorpb.RemoveStorageNodeRequest)(nil),        // 27: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*coordinatorpb.RecoverMetadataRequest)(nil),          // 28: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*coordinatorpb.AcceptOlderDisksRequest)(nil),         // 29: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*coordinatorpb.ApplyZonesRequest)(nil),               // 30: pairdb.coordinator.v1.ApplyZonesRequest
+	(*coordinatorpb.ListStorageNodesRequest)(nil),         // 31: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*coordinatorpb.GetMigrationStatusRequest)(nil),       // 32: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*coordinatorpb.ListMigrationsRequest)(nil),           // 33: pairdb.coordinator.v1.ListMigrationsRequest
+	(*coordinatorpb.CancelMigrationRequest)(nil),          // 34: pairdb.coordinator.v1.CancelMigrationRequest
+	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 35: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*coordinatorpb.RepairReplicasRequest)(nil),           // 36: pairdb.coordinator.v1.RepairReplicasRequest
+	(*coordinatorpb.CompactNodesRequest)(nil),             // 37: pairdb.coordinator.v1.CompactNodesRequest
+	(*coordinatorpb.GetStatusRequest)(nil),                // 38: pairdb.coordinator.v1.GetStatusRequest
+	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 39: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*coordinatorpb.GetUpgradeStatusRequest)(nil),         // 40: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*coordinatorpb.FinishUpgradeRequest)(nil),            // 41: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*coordinatorpb.SwitchIdempotencyStoreRequest)(nil),   // 42: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*coordinatorpb.ExplainRequest)(nil),                  // 43: pairdb.coordinator.v1.ExplainRequest
+	(*coordinatorpb.BeginBackupRequest)(nil),              // 44: pairdb.coordinator.v1.BeginBackupRequest
+	(*coordinatorpb.EndBackupRequest)(nil),                // 45: pairdb.coordinator.v1.EndBackupRequest
+	(*coordinatorpb.RecordBackupRequest)(nil),             // 46: pairdb.coordinator.v1.RecordBackupRequest
+	(*coordinatorpb.ExportVersionsRequest)(nil),           // 47: pairdb.coordinator.v1.ExportVersionsRequest
+	(*coordinatorpb.ImportVersionsRequest)(nil),           // 48: pairdb.coordinator.v1.ImportVersionsRequest
+	(*coordinatorpb.UndoChangesRequest)(nil),              // 49: pairdb.coordinator.v1.UndoChangesRequest
+	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 50: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 51: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 52: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 53: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*coordinatorpb.TransactResponse)(nil),                // 54: pairdb.coordinator.v1.TransactResponse
+	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 55: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 56: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*coordinatorpb.ListLeasesResponse)(nil),              // 57: pairdb.coordinator.v1.ListLeasesResponse
+	(*coordinatorpb.GetLeaseResponse)(nil),                // 58: pairdb.coordinator.v1.GetLeaseResponse
+	(*coordinatorpb.PipelineResponse)(nil),                // 59: pairdb.coordinator.v1.PipelineResponse
+	(*coordinatorpb.BatchWriteResponse)(nil),              // 60: pairdb.coordinator.v1.BatchWriteResponse
+	(*coordinatorpb.BatchReadResponse)(nil),               // 61: pairdb.coordinator.v1.BatchReadResponse
+	(*coordinatorpb.ListKeysResponse)(nil),                // 62: pairdb.coordinator.v1.ListKeysResponse
+	(*coordinatorpb.ListHotKeysResponse)(nil),             // 63: pairdb.coordinator.v1.ListHotKeysResponse
+	(*coordinatorpb.ScanKeysResponse)(nil),                // 64: pairdb.coordinator.v1.ScanKeysResponse
+	(*coordinatorpb.WatchKeysResponse)(nil),               // 65: pairdb.coordinator.v1.WatchKeysResponse
+	(*coordinatorpb.CreateTenantResponse)(nil),            // 66: pairdb.coordinator.v1.CreateTenantResponse
+	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 67: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*coordinatorpb.GetTenantResponse)(nil),               // 68: pairdb.coordinator.v1.GetTenantResponse
+	(*coordinatorpb.ListTenantsResponse)(nil),             // 69: pairdb.coordinator.v1.ListTenantsResponse
+	(*coordinatorpb.DeleteTenantResponse)(nil),            // 70: pairdb.coordinator.v1.DeleteTenantResponse
+	(*coordinatorpb.RevokeTokensResponse)(nil),            // 71: pairdb.coordinator.v1.RevokeTokensResponse
+	(*coordinatorpb.ListRevocationsResponse)(nil),         // 72: pairdb.coordinator.v1.ListRevocationsResponse
+	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 73: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 74: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*coordinatorpb.SetTenantResponse)(nil),               // 75: pairdb.coordinator.v1.SetTenantResponse
+	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 76: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 77: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 78: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 79: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*coordinatorpb.ApplyZonesResponse)(nil),              // 80: pairdb.coordinator.v1.ApplyZonesResponse
+	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 81: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 82: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*coordinatorpb.ListMigrationsResponse)(nil),          // 83: pairdb.coordinator.v1.ListMigrationsResponse
+	(*coordinatorpb.CancelMigrationResponse)(nil),         // 84: pairdb.coordinator.v1.CancelMigrationResponse
+	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 85: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*coordinatorpb.RepairReplicasResponse)(nil),          // 86: pairdb.coordinator.v1.RepairReplicasResponse
+	(*coordinatorpb.CompactNodesResponse)(nil),            // 87: pairdb.coordinator.v1.CompactNodesResponse
+	(*coordinatorpb.GetStatusResponse)(nil),               // 88: pairdb.coordinator.v1.GetStatusResponse
+	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 89: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 90: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 91: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 92: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*coordinatorpb.ExplainResponse)(nil),                 // 93: pairdb.coordinator.v1.ExplainResponse
+	(*coordinatorpb.BeginBackupResponse)(nil),             // 94: pairdb.coordinator.v1.BeginBackupResponse
+	(*coordinatorpb.EndBackupResponse)(nil),               // 95: pairdb.coordinator.v1.EndBackupResponse
+	(*coordinatorpb.RecordBackupResponse)(nil),            // 96: pairdb.coordinator.v1.RecordBackupResponse
+	(*coordinatorpb.ExportVersionsResponse)(nil),          // 97: pairdb.coordinator.v1.ExportVersionsResponse
+	(*coordinatorpb.ImportVersionsResponse)(nil),          // 98: pairdb.coordinator.v1.ImportVersionsResponse
+	(*coordinatorpb.UndoChangesResponse)(nil),             // 99: pairdb.coordinator.v1.UndoChangesResponse
 }
 var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	0,  // 0: proto.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
@@ -212,82 +215,84 @@ var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	22, // 23: proto.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
 	23, // 24: proto.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
 	24, // 25: proto.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	25, // 26: proto.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	26, // 27: proto.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	27, // 28: proto.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	28, // 29: proto.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	29, // 30: proto.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	30, // 31: proto.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	31, // 32: proto.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	32, // 33: proto.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	33, // 34: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	34, // 35: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	35, // 36: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	36, // 37: proto.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
-	37, // 38: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	38, // 39: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	39, // 40: proto.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	40, // 41: proto.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	41, // 42: proto.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	42, // 43: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	43, // 44: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	44, // 45: proto.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	45, // 46: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	46, // 47: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	47, // 48: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	48, // 49: proto.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
-	49, // 50: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	50, // 51: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	51, // 52: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	52, // 53: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	53, // 54: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	54, // 55: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	55, // 56: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	56, // 57: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	57, // 58: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	57, // 59: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	58, // 60: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	59, // 61: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	60, // 62: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	61, // 63: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	62, // 64: proto.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	63, // 65: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	64, // 66: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	65, // 67: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	66, // 68: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	67, // 69: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	68, // 70: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	69, // 71: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	70, // 72: proto.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	71, // 73: proto.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	72, // 74: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	73, // 75: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	74, // 76: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	75, // 77: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	76, // 78: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	77, // 79: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	78, // 80: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	79, // 81: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	80, // 82: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	81, // 83: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	82, // 84: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	83, // 85: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	84, // 86: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	85, // 87: proto.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
-	86, // 88: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	87, // 89: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	88, // 90: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	89, // 91: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	90, // 92: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	91, // 93: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	92, // 94: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	93, // 95: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	94, // 96: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	95, // 97: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	96, // 98: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	97, // 99: proto.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
-	50, // [50:100] is the sub-list for method output_type
-	0,  // [0:50] is the sub-list for method input_type
+	25, // 26: proto.CoordinatorService.SetTenant:input_type -> pairdb.coordinator.v1.SetTenantRequest
+	26, // 27: proto.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	27, // 28: proto.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	28, // 29: proto.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	29, // 30: proto.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	30, // 31: proto.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	31, // 32: proto.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	32, // 33: proto.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	33, // 34: proto.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	34, // 35: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	35, // 36: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	36, // 37: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	37, // 38: proto.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
+	38, // 39: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	39, // 40: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	40, // 41: proto.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	41, // 42: proto.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	42, // 43: proto.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	43, // 44: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	44, // 45: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	45, // 46: proto.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	46, // 47: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	47, // 48: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	48, // 49: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	49, // 50: proto.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
+	50, // 51: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	51, // 52: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	52, // 53: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	53, // 54: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	54, // 55: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	55, // 56: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	56, // 57: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	57, // 58: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	58, // 59: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	58, // 60: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	59, // 61: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	60, // 62: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	61, // 63: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	62, // 64: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	63, // 65: proto.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	64, // 66: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	65, // 67: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	66, // 68: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	67, // 69: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	68, // 70: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	69, // 71: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	70, // 72: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	71, // 73: proto.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	72, // 74: proto.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	73, // 75: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	74, // 76: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	75, // 77: proto.CoordinatorService.SetTenant:output_type -> pairdb.coordinator.v1.SetTenantResponse
+	76, // 78: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	77, // 79: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	78, // 80: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	79, // 81: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	80, // 82: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	81, // 83: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	82, // 84: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	83, // 85: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	84, // 86: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	85, // 87: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	86, // 88: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	87, // 89: proto.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	88, // 90: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	89, // 91: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	90, // 92: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	91, // 93: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	92, // 94: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	93, // 95: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	94, // 96: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	95, // 97: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	96, // 98: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	97, // 99: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	98, // 100: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	99, // 101: proto.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
+	51, // [51:102] is the sub-list for method output_type
+	0,  // [0:51] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -49,6 +49,7 @@ const (
 	CoordinatorService_ListRevocations_FullMethodName         = "/proto.CoordinatorService/ListRevocations"
 	CoordinatorService_GetTenantLimits_FullMethodName         = "/proto.CoordinatorService/GetTenantLimits"
 	CoordinatorService_SetTenantLimits_FullMethodName         = "/proto.CoordinatorService/SetTenantLimits"
+	CoordinatorService_SetTenant_FullMethodName               = "/proto.CoordinatorService/SetTenant"
 	CoordinatorService_AddStorageNode_FullMethodName          = "/proto.CoordinatorService/AddStorageNode"
 	CoordinatorService_RemoveStorageNode_FullMethodName       = "/proto.CoordinatorService/RemoveStorageNode"
 	CoordinatorService_RecoverMetadata_FullMethodName         = "/proto.CoordinatorService/RecoverMetadata"
@@ -105,6 +106,7 @@ type CoordinatorServiceClient interface {
 	ListRevocations(ctx context.Context, in *coordinatorpb.ListRevocationsRequest, opts ...grpc.CallOption) (*coordinatorpb.ListRevocationsResponse, error)
 	GetTenantLimits(ctx context.Context, in *coordinatorpb.GetTenantLimitsRequest, opts ...grpc.CallOption) (*coordinatorpb.GetTenantLimitsResponse, error)
 	SetTenantLimits(ctx context.Context, in *coordinatorpb.SetTenantLimitsRequest, opts ...grpc.CallOption) (*coordinatorpb.SetTenantLimitsResponse, error)
+	SetTenant(ctx context.Context, in *coordinatorpb.SetTenantRequest, opts ...grpc.CallOption) (*coordinatorpb.SetTenantResponse, error)
 	AddStorageNode(ctx context.Context, in *coordinatorpb.AddStorageNodeRequest, opts ...grpc.CallOption) (*coordinatorpb.AddStorageNodeResponse, error)
 	RemoveStorageNode(ctx context.Context, in *coordinatorpb.RemoveStorageNodeRequest, opts ...grpc.CallOption) (*coordinatorpb.RemoveStorageNodeResponse, error)
 	RecoverMetadata(ctx context.Context, in *coordinatorpb.RecoverMetadataRequest, opts ...grpc.CallOption) (*coordinatorpb.RecoverMetadataResponse, error)
@@ -429,6 +431,16 @@ func (c *coordinatorServiceClient) SetTenantLimits(ctx context.Context, in *coor
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) SetTenant(ctx context.Context, in *coordinatorpb.SetTenantRequest, opts ...grpc.CallOption) (*coordinatorpb.SetTenantResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.SetTenantResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_SetTenant_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) AddStorageNode(ctx context.Context, in *coordinatorpb.AddStorageNodeRequest, opts ...grpc.CallOption) (*coordinatorpb.AddStorageNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.AddStorageNodeResponse)
@@ -726,6 +738,7 @@ type CoordinatorServiceServer interface {
 	ListRevocations(context.Context, *coordinatorpb.ListRevocationsRequest) (*coordinatorpb.ListRevocationsResponse, error)
 	GetTenantLimits(context.Context, *coordinatorpb.GetTenantLimitsRequest) (*coordinatorpb.GetTenantLimitsResponse, error)
 	SetTenantLimits(context.Context, *coordinatorpb.SetTenantLimitsRequest) (*coordinatorpb.SetTenantLimitsResponse, error)
+	SetTenant(context.Context, *coordinatorpb.SetTenantRequest) (*coordinatorpb.SetTenantResponse, error)
 	AddStorageNode(context.Context, *coordinatorpb.AddStorageNodeRequest) (*coordinatorpb.AddStorageNodeResponse, error)
 	RemoveStorageNode(context.Context, *coordinatorpb.RemoveStorageNodeRequest) (*coordinatorpb.RemoveStorageNodeResponse, error)
 	RecoverMetadata(context.Context, *coordinatorpb.RecoverMetadataRequest) (*coordinatorpb.RecoverMetadataResponse, error)
@@ -836,6 +849,9 @@ func (UnimplementedCoordinatorServiceServer) GetTenantLimits(context.Context, *c
 }
 func (UnimplementedCoordinatorServiceServer) SetTenantLimits(context.Context, *coordinatorpb.SetTenantLimitsRequest) (*coordinatorpb.SetTenantLimitsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetTenantLimits not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) SetTenant(context.Context, *coordinatorpb.SetTenantRequest) (*coordinatorpb.SetTenantResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetTenant not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) AddStorageNode(context.Context, *coordinatorpb.AddStorageNodeRequest) (*coordinatorpb.AddStorageNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AddStorageNode not implemented")
@@ -1365,6 +1381,24 @@ func _CoordinatorService_SetTenantLimits_Handler(srv interface{}, ctx context.Co
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_SetTenant_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.SetTenantRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).SetTenant(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_SetTenant_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).SetTenant(ctx, req.(*coordinatorpb.SetTenantRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_AddStorageNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(coordinatorpb.AddStorageNodeRequest)
 	if err := dec(in); err != nil {
@@ -1870,6 +1904,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetTenantLimits",
 			Handler:    _CoordinatorService_SetTenantLimits_Handler,
+		},
+		{
+			MethodName: "SetTenant",
+			Handler:    _CoordinatorService_SetTenant_Handler,
 		},
 		{
 			MethodName: "AddStorageNode",

@@ -48,6 +48,7 @@ type Tenants interface {
 	Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
 	CreateTenant(ctx context.Context, spec coord.TenantSpec) (coord.Tenant, error)
 	DeleteTenant(ctx context.Context, id string) error
+	SetTenant(ctx context.Context, id string, change coord.SettingsChange) (coord.Tenant, error)
 	SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error)
 }
 

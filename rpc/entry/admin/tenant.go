@@ -81,6 +81,8 @@ func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 		TenantId:          t.ID,
 		ReplicationFactor: int32(t.ReplicationFactor),
 		PartitionBy:       t.PartitionBy.String(),
+		Frozen:            t.Frozen,
+		Audit:             t.Audit,
 		CreatedAt:         t.CreatedAt.Unix(),
 		UpdatedAt:         t.UpdatedAt.Unix(),
 		Keyspace:          t.Keyspace,
@@ -177,6 +179,23 @@ func (s *Service) DeleteTenantIf(ctx context.Context, id, keyspace string) (*pb.
 	resp.Warnings = standingGrants(s.gate.Tokens(), r)
 	<-cut
 	return resp, nil
+}
+
+// SetTenant changes whether a tenant is frozen, and whether its writes are audited.
+func (s *Service) SetTenant(ctx context.Context, req *pb.SetTenantRequest) (*pb.SetTenantResponse, error) {
+	if err := check.Tenant(req.TenantId); err != nil {
+		return nil, err
+	}
+	if req.Frozen == nil && req.Audit == nil {
+		return nil, check.Invalid("no setting is given, want frozen or audit")
+	}
+	t, err := s.Engine().Tenants.SetTenant(ctx, req.TenantId, coord.SettingsChange{
+		Frozen: req.Frozen, Audit: req.Audit,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.SetTenantResponse{TenantId: t.ID, Frozen: t.Frozen, Audit: t.Audit}, nil
 }
 
 // SetTenantLimits changes a tenant's own limits.

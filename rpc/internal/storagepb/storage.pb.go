@@ -2793,6 +2793,8 @@ type TenantRecord struct {
 	Concurrency         int64                  `protobuf:"zigzag64,10,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
 	StoredBytes         int64                  `protobuf:"zigzag64,11,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
 	PartitionBy         uint32                 `protobuf:"varint,12,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // 0: key, 1: tag, 2: tenant; always 0 before cluster version 4
+	Frozen              bool                   `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`                              // always false before cluster version 4
+	Audit               bool                   `protobuf:"varint,14,opt,name=audit,proto3" json:"audit,omitempty"`                                // likewise
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -2909,6 +2911,20 @@ func (x *TenantRecord) GetPartitionBy() uint32 {
 		return x.PartitionBy
 	}
 	return 0
+}
+
+func (x *TenantRecord) GetFrozen() bool {
+	if x != nil {
+		return x.Frozen
+	}
+	return false
+}
+
+func (x *TenantRecord) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
 }
 
 type CatalogRequest struct {
@@ -4986,7 +5002,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x12\n" +
-	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\xa1\x03\n" +
+	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\xcf\x03\n" +
 	"\fTenantRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
@@ -5004,7 +5020,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vconcurrency\x18\n" +
 	" \x01(\x12R\vconcurrency\x12!\n" +
 	"\fstored_bytes\x18\v \x01(\x12R\vstoredBytes\x12!\n" +
-	"\fpartition_by\x18\f \x01(\rR\vpartitionBy\"\xb2\x02\n" +
+	"\fpartition_by\x18\f \x01(\rR\vpartitionBy\x12\x16\n" +
+	"\x06frozen\x18\r \x01(\bR\x06frozen\x12\x14\n" +
+	"\x05audit\x18\x0e \x01(\bR\x05audit\"\xb2\x02\n" +
 	"\x0eCatalogRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x126\n" +

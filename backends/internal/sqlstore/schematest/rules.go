@@ -30,6 +30,8 @@ func partitionRules(f fixture) {
 
 	f.want("DELETE FROM tenants WHERE id = 'new'", true)
 	f.want("ALTER TABLE tenants DROP COLUMN partition_by", true)
+	f.want("ALTER TABLE tenants DROP COLUMN frozen", true)
+	f.want("ALTER TABLE tenants DROP COLUMN audit", true)
 	f.want("DELETE FROM pairdb_migrations WHERE number = 2", true)
 	f.wantRule("old", ring.ByKey)
 

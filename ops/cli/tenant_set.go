@@ -1,0 +1,51 @@
+package cli
+
+import (
+	"context"
+	"errors"
+
+	"github.com/urfave/cli/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+func (g *tenantCommands) setCommand() *cli.Command {
+	return &cli.Command{
+		Name: "set", ArgsUsage: "ID", Usage: "Freeze a tenant, or log its writes",
+		Description: `A frozen tenant rejects the writes of clients. Reads, leases, restores and undos
+continue. Freezing takes some seconds, because it waits for the writes in
+progress. If it is interrupted, run it again. A setting that is not given stays.`,
+		Flags: g.conn.flags("",
+			&cli.BoolFlag{Name: "frozen", HideDefault: true, Usage: "reject writes, until -frozen=false"},
+			&cli.BoolFlag{Name: "audit", HideDefault: true, Usage: "add writes to the audit log, until -audit=false"}),
+		Action: g.set,
+	}
+}
+
+func (g *tenantCommands) set(ctx context.Context, cmd *cli.Command) error {
+	req := &pb.SetTenantRequest{TenantId: args(cmd)[0]}
+	if cmd.IsSet("frozen") {
+		req.Frozen = new(cmd.Bool("frozen"))
+	}
+	if cmd.IsSet("audit") {
+		req.Audit = new(cmd.Bool("audit"))
+	}
+	if req.Frozen == nil && req.Audit == nil {
+		return wrongUsage("tenant set needs -frozen or -audit")
+	}
+
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.SetTenant, req)
+	switch {
+	case status.Code(err) == codes.Unimplemented:
+		return errors.New("tenant set needs cluster version 4; " +
+			"once all processes are upgraded, run: coordinator upgrade finish")
+	case status.Code(err) == codes.DeadlineExceeded && req.GetFrozen():
+		return errors.New("the freeze has not finished in time, so writes may still succeed; " +
+			"run it again with a longer -timeout")
+	case err != nil:
+		return err
+	}
+	return g.out.messagef(a, "tenant %s: frozen=%t audit=%t\n", a.GetTenantId(), a.GetFrozen(), a.GetAudit())
+}
