@@ -101,6 +101,9 @@ type UpdateRequest struct {
 	Uncharged bool
 	// IgnoresFreeze lets the request change a key of a frozen tenant, as an undo needs.
 	IgnoresFreeze bool
+	// MayOnlyRead marks a function that need not be a write, such as a script. In a frozen tenant it still runs, and
+	// a change is replaced by a *WriteError as the response. The request has no IdempotencyKey.
+	MayOnlyRead bool
 	// A nil Scheduler promises that Update is cheap for any value. Otherwise Update runs through Scheduler unless the
 	// value is short and Cost is small, and an error of Scheduler becomes the response. Cost is the work of Update
 	// apart from the value (see CheapBytes). A request with a Scheduler needs a Deadline, and has no IdempotencyKey.
