@@ -202,6 +202,7 @@ func TestPausedForcedRemovalMakesWayForAnAddition(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 		fillBulky(c, cluster.Tenant, "k", 80)
 		n := emptiest(c.Nodes()[:3])
+		lacked := int64(80-len(n.Contents())) * bulkyValue
 		leaveRoom(c, bulkyValue, n)
 		c.Node("n4").Crash()
 		removal := c.Remove(c.Node("n4"), coord.Removal{Force: true})
@@ -209,7 +210,10 @@ func TestPausedForcedRemovalMakesWayForAnAddition(t *testing.T) {
 
 		addition := c.Add(c.NewNode())
 		c.Await(removal)
-		expect(c, "the node without room is spared", len(n.Contents()) < 80, true)
+		// The node's contents would not show this, because the addition begins at once, and its reads repair the node.
+		ended, err := c.Engine().Members.Migration(c.Context(), removal.ID)
+		c.Must(err)
+		expect(c, "the removal spares the node without room", ended.Bytes < lacked, true)
 		c.Await(addition)
 	}}.run(t)
 }
