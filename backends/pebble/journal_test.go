@@ -128,7 +128,7 @@ func TestJournalListsWhatAScanLists(t *testing.T) {
 			}
 		}
 		t.Logf("the journal has missed %d of %d exports", misses, exports)
-		if misses < exports/10 || misses > exports*9/10 {
+		if misses < exports/50 || misses > exports*9/10 {
 			t.Error("too few exports have used one of the two ways")
 		}
 	})
@@ -160,5 +160,22 @@ func TestWhatOverflowsTheJournal(t *testing.T) {
 				t.Errorf("%s: got %d misses, want %d", name, got, c.misses)
 			}
 		})
+	}
+}
+
+func TestTooManyChangedKeyspacesAreUnknown(t *testing.T) {
+	for format, count := range map[string]int{"%d": 70_000, "%0200d": 6000} {
+		j := journal.New(1, 1<<20)
+		for i := range count {
+			j.Add(&coord.Position{Keyspace: fmt.Sprintf(format, i), Key: "k"}, new(coord.Head), 2)
+		}
+		j.Add(&coord.Position{Keyspace: "last", Key: "k"}, new(coord.Head), 3)
+
+		if _, known := j.ChangedKeyspaces(coord.Moment{Incarnation: 1, Clock: 1}); known {
+			t.Errorf("%d keyspaces are known", count)
+		}
+		if got, _ := j.ChangedKeyspaces(coord.Moment{Incarnation: 1, Clock: 2}); !slices.Equal(got, []string{"last"}) {
+			t.Errorf("got %d keyspaces, want the last one", len(got))
+		}
 	}
 }

@@ -67,6 +67,9 @@ func (n *Node) ReleaseCommits(
 		delta.Lineage, err = snapshot.Lineage(snap, base)
 		return err
 	})
+	if delta.Lineage == coord.LineageIntact {
+		delta.Keyspaces, delta.Known = n.journal.ChangedKeyspaces(base.At)
+	}
 	return delta, err
 }
 

@@ -381,6 +381,9 @@ func (g *backupCommands) formatCheck(c backup.CheckResult) string {
 	if c.Previous != nil {
 		what += "\nit continues the backup of " + human.Time(c.Previous.CreatedAt)
 	}
+	if c.Sparse {
+		what += "\nit names only the tenants that have changed since"
+	}
 	state := "complete"
 	if c.DataLoss {
 		state = "undamaged"

@@ -40,6 +40,7 @@ func (s *Service) EndBackup(ctx context.Context, snapshot *coord.Snapshot, missi
 	if err := checkCluster(v, snapshot.Cluster); err != nil {
 		return coord.BackupMark{}, err
 	}
+	missing = slices.Concat(missing, unconfirmed(snapshot))
 	mark := snapshot.BackupMark
 	nodes := slices.DeleteFunc(v.AllPeers(), func(p *cluster.Peer) bool {
 		return nodeMark(&mark, p).Snapshot == 0
@@ -74,17 +75,8 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 	if previous == nil {
 		return nil, ""
 	}
-	switch age := c.At.Sub(previous.At); {
-	case previous.Snapshot == 0:
-		return nil, "the previous backup is not of one moment"
-	case age > grace-graceMargin:
-		return nil, fmt.Sprintf(
-			"the previous backup began %v ago, and deleted keys are remembered for %v (tombstone_grace)",
-			age.Round(time.Second), grace)
-	case age < -graceMargin:
-		return nil, fmt.Sprintf("the previous backup began %v ahead of the cluster's clock", -age.Round(time.Second))
-	case previous.Epoch != c.Epoch || c.view.Migration != nil:
-		return nil, "storage nodes or replication factors have changed since the previous backup, or are changing"
+	if reason := c.unfit(previous, c.At, grace); reason != "" {
+		return nil, reason
 	}
 	base := *previous
 	base.Nodes = map[string]coord.Moment{}
@@ -93,10 +85,10 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 	for i, p := range c.asked {
 		switch mark := nodeMark(previous, p); {
 		case c.errs[i] != nil || mark.Snapshot == 0:
-		case c.lineage[i] == coord.LineageIntact:
+		case c.deltas[i].Lineage == coord.LineageIntact:
 			base.Nodes[p.Node.ID] = mark.At
 			confirmed = append(confirmed, p)
-		case c.lineage[i] == coord.LineageCollected:
+		case c.deltas[i].Lineage == coord.LineageCollected:
 			// The other nodes cannot stand in: this may be the only one that knew that a backup needs a placeholder.
 			return nil, fmt.Sprintf(
 				"storage node %s has forgotten keys that were deleted after the previous backup (tombstone_grace)",
@@ -110,4 +102,20 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 		return nil, full
 	}
 	return &base, ""
+}
+
+// unfit returns why a backup cannot build on a mark, whatever the nodes say, or "".
+func (c *cut) unfit(previous *coord.BackupMark, now time.Time, grace time.Duration) string {
+	switch age := now.Sub(previous.At); {
+	case previous.Snapshot == 0:
+		return "the previous backup is not of one moment"
+	case age > grace-graceMargin:
+		return fmt.Sprintf("the previous backup began %v ago, and deleted keys are remembered for %v (tombstone_grace)",
+			age.Round(time.Second), grace)
+	case age < -graceMargin:
+		return fmt.Sprintf("the previous backup began %v ahead of the cluster's clock", -age.Round(time.Second))
+	case previous.Epoch != c.view.Topology.Epoch || c.view.Migration != nil:
+		return "storage nodes or replication factors have changed since the previous backup, or are changing"
+	}
+	return ""
 }

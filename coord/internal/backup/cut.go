@@ -44,13 +44,15 @@ func (s *Service) BeginBackup(ctx context.Context, req coord.BackupRequest) (coo
 		return start, nil
 	}
 
-	c, err := s.cut(ctx, req.Previous)
+	c, err := s.cutOnBestBase(ctx, append([]*coord.BackupMark{req.Previous}, req.Earlier...))
 	if err != nil {
 		return coord.BackupStart{}, err
 	}
 	start.At = c.At
 	start.Snapshot = &c.Snapshot
-	c.Base, start.Full = c.base(req.Previous, s.options.TombstoneGrace)
+	start.Full = c.full
+	start.BaseIndex = c.baseIndex
+	start.Changes = c.changes()
 	return start, nil
 }
 
@@ -61,14 +63,18 @@ type cut struct {
 	pause   time.Duration // pause is the time from the hold until the release was sent.
 	factors []int         // factors are the replication factors of the tenants that the snapshots must cover.
 
+	baseIndex int    // baseIndex says which of the permitted bases the nodes were asked to confirm.
+	full      string // full says why the backup cannot build on that base.
+
 	// The following slices have one element for each member that is asked.
-	asked   []*cluster.Peer
-	errs    []error // errs has the reason why a node does not count, or nil.
-	lineage []coord.Lineage
+	asked  []*cluster.Peer
+	errs   []error // errs has the reason why a node does not count, or nil.
+	deltas []coord.Delta
 }
 
 // cut takes snapshots on enough nodes to cover the ring for every tenant whose replicas respond.
-func (s *Service) cut(ctx context.Context, previous *coord.BackupMark) (*cut, error) {
+// The permitted bases are as in cutOnBestBase.
+func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, error) {
 	factors := s.replicationFactors(ctx)
 	for try := 1; ; try++ {
 		v := s.cluster.View()
@@ -78,16 +84,19 @@ func (s *Service) cut(ctx context.Context, previous *coord.BackupMark) (*cut, er
 			return nil, err
 		}
 		limit := min(min(max(holdPings*slowest, minHold), maxHold)<<(try-1), coord.MaxHoldTime)
-		held := c.take(ctx, limit, previous, s.cluster.Clock.Wall)
+		c.baseIndex = c.chooseBase(bases, s.cluster.Clock.Wall(), s.options.TombstoneGrace)
+		held := c.take(ctx, limit, bases[c.baseIndex], s.cluster.Clock.Wall)
 		s.pause.Store(int64(c.pause))
 		err := c.check()
 		if err != nil && try == maxCuts {
 			err = c.narrow(ctx)
 		}
-		// A node that is left out stays out of the whole chain, so a node that was only slow gets a second chance.
+		// No backup that builds on this one can use a node that is left out,
+		// so a node that was only slow gets a second chance.
 		again := try == 1 && len(c.Nodes) < len(held)
 		if err == nil && !again && ctx.Err() == nil {
 			c.close(ctx, slices.DeleteFunc(held, c.counts))
+			c.Base, c.full = c.base(bases[c.baseIndex], s.options.TombstoneGrace)
 			return c, nil
 		}
 		c.close(ctx, held)
@@ -203,16 +212,16 @@ func (c *cut) take(
 	// The nodes are released even if the client has gone away, because writes are waiting.
 	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit+protocol.RequestStragglerWait)
 	defer cancel()
-	lineage, releaseErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Delta, error) {
+	deltas, releaseErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Delta, error) {
 		return p.Replica.ReleaseCommits(releasing, id, nodeMark(previous, p))
 	})
-	c.lineage = make([]coord.Lineage, len(c.asked))
+	c.deltas = make([]coord.Delta, len(c.asked))
 	for n, p := range nodes {
 		i := slices.Index(c.asked, p)
 		c.errs[i] = cmp.Or(holdErrs[n], releaseErrs[n])
 		if c.errs[i] == nil {
 			mark.Nodes[p.Node.ID] = moments[n]
-			c.lineage[i] = lineage[n].Lineage
+			c.deltas[i] = deltas[n]
 		}
 	}
 	c.Snapshot = coord.Snapshot{BackupMark: mark, Cluster: t.Cluster, Ring: c.view.Ring.Nodes()}

@@ -10,6 +10,7 @@
 //     A key has the highest version among its replicas.
 //     A locked key gets the change from the transaction's record, if that record is committed (locks.go).
 //  3. A chain (chain.go). An incremental backup has the keys that a node has stored since the previous snapshot.
+//     It skips unchanged tenants (changes.go), and builds on an earlier backup when a node returns (bases.go).
 //  4. The import (import.go) never replaces a newer change, and so can be repeated.
 //
 // The cut is the blocking form of a consistent global state (Chandy and Lamport, "Distributed Snapshots", 1985).

@@ -40,28 +40,30 @@ func NewChain(files ...io.Reader) (*Chain, error) {
 	return c, nil
 }
 
-// Tenant advances to a tenant of the newest file, and returns the tenant's settings. Callers must ask in id order.
+// Tenant advances to a tenant of the newest backup, and returns the tenant's settings. Callers must ask in id order.
 func (c *Chain) Tenant(id string) (*Tenant, error) {
 	c.open = c.open[:0]
-	last := c.files[len(c.files)-1]
 	for _, f := range slices.Backward(c.files) {
 		if err := f.seek(id); err != nil {
 			return nil, err
 		}
-		switch {
-		case f.tenant != nil && f.tenant.ID == id && f.tenant.same(last.tenant):
-			c.open = append(c.open, f)
-			if !f.tenant.Whole {
-				continue
-			}
-		case f == last:
-			return nil, fmt.Errorf("the backup does not contain tenant %q, or not in the order of ids", id)
+		named := f.tenant != nil && f.tenant.ID == id
+		if !named && f.r.contents.Sparse && !slices.Contains(f.r.contents.Deleted, id) {
+			continue // The tenant is unchanged in this backup.
 		}
-		// This backup file has all keys, no such tenant, or a deleted tenant with the same id,
-		// so older files are ignored.
-		break
+		if !named || (len(c.open) > 0 && !f.tenant.same(c.open[0].tenant)) {
+			break // This backup has no such tenant, or a former one with the same id.
+		}
+		c.open = append(c.open, f)
+		if f.tenant.Whole {
+			break
+		}
 	}
-	return last.tenant, nil
+
+	if len(c.open) == 0 {
+		return nil, fmt.Errorf("the backup does not contain tenant %q, or not in the order of ids", id)
+	}
+	return c.open[0].tenant, nil
 }
 
 // Next returns the next versions of the current tenant. An empty result marks the end of the tenant.

@@ -21,6 +21,7 @@
 //
 // A backup of one moment has format 3. Every other backup has format 2, as do all backups of release 0.1.0.
 // But if a tenant has partitions, the header says 4, because earlier releases would merge the keys in the wrong order.
+// So it does in a sparse file (see Contents.Sparse), whose omitted tenants earlier releases would not restore.
 // The blocks of such a file are those of format 3 or 2, as Contents.Moment decides.
 package backup
 
@@ -45,7 +46,8 @@ const (
 
 	formatQuorum = 2 // A file of formatQuorum has read each key at another time. Release 0.1.0 knows only this format.
 	formatMoment = 3 // A file of formatMoment comes from a snapshot.
-	// A file of formatPartitioned has the blocks of one of the other formats, and may have Tenant.PartitionBy.
+	// A file of formatPartitioned has the blocks of one of the other formats, and may have Tenant.PartitionBy
+	// and Contents.Sparse.
 	formatPartitioned = 4
 
 	flagUndecided = 1 // The bit flagUndecided of a version's flags stores Version.Undecided.
@@ -140,11 +142,15 @@ type Contents struct {
 	Previous *Previous `json:"previous,omitempty"`
 	// Partitioned is set if a tenant has a PartitionBy.
 	Partitioned bool `json:"partitioned,omitempty"`
+	// Sparse means that the backup also holds each tenant of the previous backup that is in neither Tenants nor
+	// Deleted, with the same keys and settings.
+	Sparse  bool     `json:"sparse,omitempty"`
+	Deleted []string `json:"deleted,omitempty"`
 }
 
 // headerFormat returns the format in the file's header.
 func (c *Contents) headerFormat() uint32 {
-	if c.Partitioned {
+	if c.Partitioned || c.Sparse {
 		return formatPartitioned
 	}
 	return c.format()

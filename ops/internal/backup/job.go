@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // Options select the contents of a backup.
@@ -90,6 +91,11 @@ type backupJob struct {
 	previous     *backupFile  // previous is the backup that an incremental backup builds on, or nil for a full backup.
 	restarts     int          // restarts is how often the backup may still begin again.
 	tenantNumber atomic.Int64 // tenantNumber counts the tenants that were begun.
+
+	// bases has the stored backups among which the coordinator chooses the previous one, or is nil.
+	bases     *storedBases
+	sparse    bool // sparse leaves unchanged tenants out of the file, instead of naming them without keys.
+	neverFull bool // neverFull causes a *fullNeededError instead of a full backup.
 	attempt
 }
 
@@ -103,6 +109,10 @@ type attempt struct {
 	// keyspaces has the keyspace that each tenant had at the cut, by the tenant's id.
 	keyspaces   map[string]string
 	partitioned bool // partitioned is set if one of the keyspaces has partitions.
+
+	listed  map[string]*Tenant // listed has the settings from the last listing of the tenants, by id.
+	changes *pb.BackupChanges  // changes is nil unless the backup may skip tenants.
+	skipped map[string]bool    // skipped has the ids of the tenants that are as in the previous backup.
 }
 
 func (b *backupJob) String() string {
@@ -140,6 +150,10 @@ func (b *backupJob) readPrevious(ctx context.Context, out string) error {
 	}
 	if only := previous.contents.Only; only != b.opts.Tenant {
 		return fmt.Errorf("%s is a backup of %s, not of %s", path, scope(only), scope(b.opts.Tenant))
+	}
+	if previous.contents.Sparse {
+		return fmt.Errorf("%s names only the tenants that had changed; give -since an hourly, daily or full backup",
+			path)
 	}
 	b.previous = previous
 	return nil
@@ -208,7 +222,7 @@ func (b *backupJob) writeFile(ctx context.Context, path string) error {
 func (b *backupJob) result(path string) *Result {
 	c := b.contents
 	r := &Result{
-		File: path, Tenants: len(c.Tenants) - len(b.unread), MissingTenants: b.unread,
+		File: path, Tenants: len(b.keyspaces) - len(b.unread), MissingTenants: b.unread,
 		DataLoss: c.DataLoss, MissingNodes: b.missing, Versions: b.file.total.Versions, Bytes: b.file.total.Bytes,
 	}
 	if c.Moment != 0 {
@@ -229,13 +243,14 @@ func (b *backupJob) stream(ctx context.Context, w io.Writer) (err error) {
 	if err := b.pinKeyspaces(ctx); err != nil {
 		return err
 	}
+	defer b.abandon(ctx)
 	if err := b.begin(ctx); err != nil {
 		return err
 	}
-	defer b.abandon(ctx)
 	if err := b.list(ctx, b.contents); err != nil {
 		return err
 	}
+	b.skipUnchanged()
 	if b.file, err = NewWriter(w, b.contents); err != nil {
 		return err
 	}

@@ -24,12 +24,17 @@ func (b *backupJob) pinKeyspaces(ctx context.Context) error {
 		t, err := b.tenant(ctx, b.opts.Tenant)
 		if err == nil {
 			pin(t.ID, t.Keyspace, t.PartitionBy)
+			b.listed = map[string]*Tenant{t.ID: t}
 		}
 		return err
 	}
-	tenants, err := b.conn.Tenants(ctx, false)
+	tenants, err := b.conn.TenantsWithLimits(ctx)
+	b.listed = make(map[string]*Tenant, len(tenants))
 	for _, t := range tenants {
 		pin(t.GetTenantId(), t.GetKeyspace(), partitionByOf(t))
+		if t.GetLimits() != nil {
+			b.listed[t.GetTenantId()] = settingsOf(t.GetTenantId(), t, t.GetLimits())
+		}
 	}
 	return err
 }

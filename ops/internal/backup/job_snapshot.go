@@ -41,7 +41,9 @@ func beginBackup(
 // begin takes the snapshot, and decides whether the backup is incremental.
 func (b *backupJob) begin(ctx context.Context) error {
 	req := &pb.BeginBackupRequest{Snapshot: !b.opts.AcceptDataLoss}
-	if b.previous != nil {
+	if b.bases != nil {
+		b.bases.offer(req)
+	} else if b.previous != nil {
 		req.PreviousMark = b.previous.end.Mark
 	}
 	begun, err := beginBackup(ctx, b.conn, req)
@@ -64,15 +66,7 @@ func (b *backupJob) begin(ctx context.Context) error {
 		b.reporter.Printf("warning: this backup is not of one moment, and may have only a part of a transaction, " +
 			"because the upgrade of the cluster is not finished; see: coordinator upgrade status")
 	}
-	if b.previous == nil {
-		return nil
-	}
-	if reason := fullReason(b.previous, begun); reason != "" {
-		b.reporter.Printf("an incremental backup is not possible, because %s; making a full backup", reason)
-	} else {
-		c.Previous = &Previous{ID: b.previous.contents.ID, CreatedAt: b.previous.contents.CreatedAt}
-	}
-	return nil
+	return b.continueChain(ctx, begun)
 }
 
 // fullReason returns why a backup cannot build on the previous backup, or "".

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -97,25 +98,19 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing, cluster string
 		s.reporter.Printf("making a full backup, because %s", reason)
 		return nil
 	}
-	m, err := readManifest(ctx, s.store, s.last.Name)
-	if errors.Is(err, fs.ErrNotExist) {
-		// Another command has made a full backup meanwhile, and removed the earlier backups.
-		return nil
-	} else if err != nil {
-		return err
+	var bases []*Manifest
+	for _, e := range slices.Backward(s.last.chain()) {
+		m, err := readManifest(ctx, s.store, e.Name)
+		if errors.Is(err, fs.ErrNotExist) {
+			// Another command has made a full backup meanwhile, and removed the earlier backups.
+			return nil
+		} else if err != nil {
+			return err
+		}
+		m.Base.Tenants = nil // Only those of the chosen base are needed.
+		bases = append(bases, m)
 	}
-	s.previous = &backupFile{
-		contents: &Contents{ID: m.Base.ID, CreatedAt: m.Base.CreatedAt, Cluster: m.Cluster}, end: new(End),
-		tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{},
-	}
-	if m.OneMoment {
-		s.previous.contents.Moment = m.Time.UnixMilli()
-		s.previous.end.Mark = m.Base.Mark
-	}
-	for _, t := range m.Base.Tenants {
-		s.previous.settings[t.ID] = t
-		s.previous.tenants[t.ID] = &TenantEnd{ID: t.ID}
-	}
+	s.buildOn(bases)
 	return nil
 }
 
@@ -145,22 +140,16 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	m.SHA256 = stored.String()
 	m.Chain = m.Name
 	if c.Previous != nil {
-		m.Chain = s.last.Chain
-		m.Previous = s.last.Name
+		m.Chain = s.bases.chosen.Chain
+		m.Previous = s.bases.chosen.Name
 	}
-	m.Base = &Base{ID: c.ID, CreatedAt: c.CreatedAt}
+	m.Base = s.baseOf(written)
 	m.Time = s.now().Truncate(time.Millisecond)
 	m.Partitioned = c.Partitioned
 	m.Missing = s.unread
 	m.OneMoment = c.Moment != 0
 	if m.OneMoment {
 		m.Time = time.UnixMilli(c.Moment).UTC()
-		m.Base.Mark = written.end.Mark
-	}
-	for _, id := range c.Tenants {
-		if written.has(id) {
-			m.Base.Tenants = append(m.Base.Tenants, written.settings[id])
-		}
 	}
 	return m, nil
 }

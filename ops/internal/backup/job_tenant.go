@@ -20,13 +20,15 @@ func (b *backupJob) tenant(ctx context.Context, id string) (*Tenant, error) {
 		return nil, err
 	}
 	limits, err := call(ctx, b.conn, b.conn.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: id})
-	return &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
-		Keyspace: known.GetKeyspace(), Limits: limitsOf(limits), PartitionBy: partitionByOf(known)}, err
+	return settingsOf(id, known, limits.GetSet()), err
 }
 
-// limitsOf returns the tenant's own limits in a response.
-func limitsOf(response *pb.GetTenantLimitsResponse) Limits {
-	set := response.GetSet()
+func settingsOf(id string, known *pb.GetTenantResponse, limits *pb.TenantLimits) *Tenant {
+	return &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
+		Keyspace: known.GetKeyspace(), Limits: limitsOf(limits), PartitionBy: partitionByOf(known)}
+}
+
+func limitsOf(set *pb.TenantLimits) Limits {
 	return Limits{
 		OperationsPerSecond: set.GetOperationsPerSecond(), BytesPerSecond: set.GetBytesPerSecond(),
 		Concurrency: set.GetConcurrency(), StoredBytes: set.GetStoredBytes(),
@@ -49,7 +51,7 @@ func (b *backupJob) pinnedTenant(ctx context.Context, id string) (*Tenant, error
 // not stop the others. A backup without any readable tenant fails.
 func (b *backupJob) tenants(ctx context.Context) error {
 	var first error
-	saved := false
+	saved := len(b.skipped) > 0
 	for i, id := range b.contents.Tenants {
 		b.tenantNumber.Store(int64(i + 1))
 		cause, err := b.writeTenant(ctx, id)
@@ -70,7 +72,7 @@ func (b *backupJob) tenants(ctx context.Context) error {
 		case gone:
 			b.reporter.Printf("tenant %q was deleted during the backup and will not be restored", id)
 			err = b.file.TenantEnd(true)
-		case !ofTenant(cause) || b.beginsAgain(cause) || len(b.contents.Tenants) == 1:
+		case !ofTenant(cause) || b.beginsAgain(cause) || len(b.keyspaces) == 1:
 			return failure
 		default:
 			b.reporter.Printf("warning: %s", b.conn.Describe(failure))
@@ -104,7 +106,14 @@ func ofTenant(err error) bool {
 // writeTenant writes a tenant's settings and versions. The result cause says why the export has ended early.
 // The result err means that not even the Tenant block was written.
 func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err error) {
-	t, cause := b.pinnedTenant(ctx, id)
+	t := b.listed[id]
+	if b.skipped[id] {
+		return nil, b.file.Tenant(t)
+	}
+	if t == nil || t.Keyspace != b.keyspaces[id] {
+		// The tenant was deleted around the cut, or the listing is from release 0.3.0.
+		t, cause = b.pinnedTenant(ctx, id)
+	}
 	if cause != nil {
 		return cause, b.file.Tenant(&Tenant{ID: id})
 	}

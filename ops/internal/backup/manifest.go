@@ -23,7 +23,7 @@ const (
 	// nor remove the backup.
 	firstManifestFormat  = 1
 	momentManifestFormat = 2 // since release 0.2.0
-	manifestFormat       = 3 // since release 0.4.0, for partitions
+	manifestFormat       = 3 // since release 0.4.0, for partitions and sparse backups
 
 	maxNumber      = 1 << 53 // maxNumber limits Place.Number, so that the next number cannot overflow.
 	manifestSuffix = ".json"
@@ -95,6 +95,8 @@ func (m *Manifest) check() error {
 	switch {
 	case m.Base == nil || slices.Contains(m.Base.Tenants, nil) || m.Time.IsZero():
 		return errors.New("it is incomplete")
+	case m.Base.Sparse && m.Previous == "":
+		return errors.New("it omits unchanged tenants, but continues no backup")
 	case m.Number < 0 || m.Number > maxNumber || m.Size <= 0 || m.Versions < 0:
 		return fmt.Errorf("it has the number %d, %d bytes and %d versions, which cannot be true",
 			m.Number, m.Size, m.Versions)
@@ -111,6 +113,12 @@ type Base struct {
 	Mark      []byte `json:"mark"`
 	// Tenants omits tenants that were deleted during the backup, or could not be read.
 	Tenants []*Tenant `json:"tenants"`
+	// Sparse means that the backup also holds the previous backup's other tenants, except for those in Dropped.
+	Sparse  bool     `json:"sparse,omitempty"`
+	Dropped []string `json:"dropped,omitempty"`
+
+	// held has all tenants that the backup holds, if this process has made it. Backups share the unchanged elements.
+	held []*Tenant
 }
 
 // storedManifest adds a checksum to a manifest, because a damaged Base could make the next incremental
@@ -156,7 +164,7 @@ func writeManifest(ctx context.Context, store Store, m *Manifest) error {
 	if m.OneMoment || len(m.Missing) > 0 {
 		format = momentManifestFormat
 	}
-	if m.Partitioned {
+	if m.Partitioned || (m.Base != nil && m.Base.Sparse) {
 		format = manifestFormat
 	}
 	return store.Put(ctx, m.Name+manifestSuffix, func(w io.Writer) error {

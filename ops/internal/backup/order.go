@@ -54,7 +54,11 @@ func (r *restoreJob) openTenant(chain *Chain, id string) (*Tenant, error) {
 		return settings, err
 	}
 
-	rule := commonRule(r.files[len(r.files)-len(chain.open):], id)
+	var files []*backupFile
+	for _, f := range chain.open {
+		files = append(files, r.files[slices.Index(chain.files, f)])
+	}
+	rule := commonRule(files, id)
 	for _, f := range chain.open {
 		f.rule = rule
 	}

@@ -138,7 +138,7 @@ func Check(
 		}
 		results[i] = b.checked()
 	}
-	for _, id := range r.last().contents.Tenants {
+	for _, id := range r.last().ids() {
 		if !r.chosen(id) {
 			continue
 		}
@@ -205,6 +205,7 @@ func (r *restoreJob) readAll(ctx context.Context) error {
 	if r.opts.check && len(r.files) == 1 && r.store == nil { // A single file may be checked without its predecessors.
 		return nil
 	}
+	inherit(r.files)
 	return belongTogether(r.files)
 }
 
@@ -215,7 +216,7 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 	case id == "" || last.has(id):
 	case last.tenants[id] == nil:
 		return r.suggestTenant(ctx, id, fmt.Errorf("%s does not contain tenant %q; it contains %s",
-			last.path, id, cmp.Or(human.Enumerate("and", last.contents.Tenants...), "no tenant")))
+			last.path, id, cmp.Or(human.Enumerate("and", last.ids()...), "no tenant")))
 	case last.tenants[id].Gone:
 		return r.suggestTenant(ctx, id,
 			fmt.Errorf("%s lacks tenant %q, which was deleted during the backup", last.path, id))
@@ -286,7 +287,7 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 	}
 	r.limiting.SetLimit(limitsAtOnce)
 	defer func() { err = cmp.Or(err, r.limiting.Wait()) }()
-	for _, id := range r.last().contents.Tenants {
+	for _, id := range r.last().ids() {
 		if !r.chosen(id) {
 			if r.last().tenants[id].Gone {
 				r.reporter.Printf("skipping tenant %q, which was deleted during the backup", id)
@@ -298,7 +299,7 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 			r.result.Tenants++
 			continue
 		}
-		if r.opts.Tenant != "" || len(r.last().contents.Tenants) == 1 ||
+		if r.opts.Tenant != "" || len(r.last().tenants) == 1 ||
 			ctx.Err() != nil || errors.As(err, new(fatalError)) {
 			return err
 		}

@@ -20,17 +20,18 @@ func (r *restoreJob) unread(ctx context.Context, id string) error {
 // suggestTenant adds advice to the error about a missing tenant: which backup of the store has the tenant.
 // The manifests are read again, because a listing omits their tenants.
 func (r *restoreJob) suggestTenant(ctx context.Context, id string, err error) error {
+	search := tenantSearch{store: r.store, id: id, found: map[string]bool{}}
 	for _, e := range r.others {
 		if e.Problem != "" || slices.Contains(e.Missing, id) {
 			continue
 		}
-		m, unreadable := readManifest(ctx, r.store, e.Name)
+		found, unreadable := search.isIn(ctx, e.Name)
 		if unreadable != nil {
 			break
 		}
-		if slices.ContainsFunc(m.Base.Tenants, func(t *Tenant) bool { return t.ID == id }) {
+		if found {
 			return fmt.Errorf("%w; for the nearest backup that has it, use -tenant %s -at %s",
-				err, id, m.Time.Format(time.RFC3339Nano))
+				err, id, e.Time.Format(time.RFC3339Nano))
 		}
 	}
 	return err

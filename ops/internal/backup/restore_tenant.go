@@ -137,7 +137,7 @@ func (r *restoreJob) limits(ctx context.Context, id string, l Limits) error {
 	}
 	return r.conn.Retry(ctx, func(ctx context.Context) error {
 		now, err := r.conn.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: id})
-		if err != nil || limitsOf(now) != (Limits{}) {
+		if err != nil || limitsOf(now.GetSet()) != (Limits{}) {
 			return err
 		}
 		_, err = r.conn.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{

@@ -34,6 +34,8 @@ func (u *undoJob) readBackups(ctx context.Context, paths []string, cluster *pb.B
 	if err := cmp.Or(belongTogether(u.from), belongTogether(u.to)); err != nil {
 		return err
 	}
+	inherit(u.from)
+	inherit(u.to)
 	if err := u.checkTenant(ctx, paths); err != nil {
 		return err
 	}

@@ -12,21 +12,29 @@ import (
 const tenantPageSize = 500
 
 // Tenants returns all tenants, and on request their sizes.
-func (c *Conn) Tenants(ctx context.Context, sizes bool) (tenants []*pb.GetTenantResponse, err error) {
-	for token := ""; ; {
+func (c *Conn) Tenants(ctx context.Context, sizes bool) ([]*pb.GetTenantResponse, error) {
+	return c.tenants(ctx, &pb.ListTenantsRequest{IncludeSizes: sizes})
+}
+
+// TenantsWithLimits returns all tenants with their own limits. A coordinator of release 0.3.0 omits the limits.
+func (c *Conn) TenantsWithLimits(ctx context.Context) ([]*pb.GetTenantResponse, error) {
+	return c.tenants(ctx, &pb.ListTenantsRequest{IncludeLimits: true})
+}
+
+func (c *Conn) tenants(ctx context.Context, req *pb.ListTenantsRequest) (tenants []*pb.GetTenantResponse, err error) {
+	req.PageSize = tenantPageSize
+	for {
 		var page *pb.ListTenantsResponse
 		err := c.Once(ctx, func(ctx context.Context) (err error) {
-			page, err = c.ListTenants(ctx, &pb.ListTenantsRequest{
-				PageSize: tenantPageSize, PageToken: token, IncludeSizes: sizes,
-			})
+			page, err = c.ListTenants(ctx, req)
 			return err
 		})
 		if err != nil {
 			return nil, err
 		}
 		tenants = append(tenants, page.GetTenants()...)
-		token = page.GetNextPageToken()
-		if token == "" {
+		req.PageToken = page.GetNextPageToken()
+		if req.PageToken == "" {
 			return tenants, nil
 		}
 	}

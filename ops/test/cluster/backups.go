@@ -39,11 +39,15 @@ func TakeBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (*
 	return b, b.Finish(ctx, e)
 }
 
-// BeginBackup takes the snapshot of a backup, and exports nothing yet.
-func BeginBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (*Backup, error) {
+// BeginBackup takes the snapshot of a backup, and exports nothing yet. The backup is complete at once if Tenant is
+// unchanged. It may build on one of the earlier backups, which are sorted newest first.
+func BeginBackup(ctx context.Context, e *engine.Coordinator, previous *Backup, earlier ...*Backup) (*Backup, error) {
 	begin := coord.BackupRequest{Snapshot: true}
 	if previous != nil {
 		begin.Previous = new(previous.mark) // A pointer into previous would keep the whole chain of backups in memory.
+	}
+	for _, b := range earlier {
+		begin.Earlier = append(begin.Earlier, new(b.mark))
 	}
 	start, err := e.Backups.BeginBackup(ctx, begin)
 	if err != nil {
@@ -56,8 +60,16 @@ func BeginBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (
 		Incremental: previous != nil && start.Full == "",
 		next:        coord.ExportRequest{Tenant: Tenant, Snapshot: start.Snapshot, Verdicts: coord.Verdicts{}},
 	}
+	if start.BaseIndex > 0 {
+		previous = earlier[start.BaseIndex-1]
+	}
+	if changes := start.Changes; changes != nil && previous.Complete {
+		t, err := e.Tenants.Tenant(ctx, Tenant)
+		covered := err == nil && slices.Contains(changes.Factors, t.ReplicationFactor)
+		b.Complete = covered && !slices.Contains(changes.Keyspaces, t.Keyspace)
+	}
 	if b.Incremental {
-		b.next.Since = begin.Previous
+		b.next.Since = new(previous.mark)
 		b.Versions = maps.Clone(previous.Versions)
 		b.Undecided = maps.Clone(previous.Undecided)
 	}
@@ -144,7 +156,9 @@ func Backups() Workload {
 		take := func() error {
 			var b *Backup
 			err := send(func(ctx context.Context, e *engine.Coordinator) (err error) {
-				b, err = BeginBackup(ctx, e, chain[len(chain)-1])
+				earlier := slices.Clone(chain[1:max(len(chain)-1, 1)])
+				slices.Reverse(earlier)
+				b, err = BeginBackup(ctx, e, chain[len(chain)-1], earlier...)
 				return err
 			})
 			if err != nil {

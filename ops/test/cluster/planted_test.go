@@ -51,6 +51,8 @@ func TestPlantedBugs(t *testing.T) {
 		{"CurrentRing", mutant.CurrentRing, backupUsesItsRing},
 		{"FormerOwners", mutant.FormerOwners, backupUsesItsRing},
 		{"MarksAbsent", mutant.MarksAbsent, chainFindsLateVersions},
+		{"MarksUnconfirmed", mutant.MarksUnconfirmed, skippingMarksOnlyConfirmedNodes},
+		{"SkipsUncovered", mutant.SkipsUncovered, skippingNeedsCoverage},
 		{"ChangedIsHighest", mutant.ChangedIsHighest, chainFindsLateVersions},
 		{"IgnoresRestart", mutant.IgnoresRestart, chainSurvivesRestart},
 		{"IgnoresOverflow", mutant.IgnoresOverflow, chainSurvivesOverflow},

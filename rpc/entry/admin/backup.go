@@ -28,18 +28,35 @@ func (s *Service) BeginBackup(ctx context.Context, req *pb.BeginBackupRequest) (
 	if err != nil {
 		return nil, err
 	}
-	start, err := s.Engine().Backups.BeginBackup(ctx, coord.BackupRequest{Snapshot: req.Snapshot, Previous: mark})
+	begin := coord.BackupRequest{Snapshot: req.Snapshot, Previous: mark}
+	if begin.Earlier, err = decodeEarlierMarks(req.EarlierMarks); err != nil {
+		return nil, err
+	}
+	start, err := s.Engine().Backups.BeginBackup(ctx, begin)
 	if err != nil {
 		return nil, err
 	}
 	resp := &pb.BeginBackupResponse{FullReason: start.Full, ClusterId: start.Cluster, MomentMs: start.At.UnixMilli()}
 	if start.Snapshot != nil {
+		resp.BaseIndex = uint32(start.BaseIndex)
+		resp.Changes = changesMessage(start.Changes)
 		resp.Snapshot, err = encodeSnapshot(start.Snapshot)
 	} else {
 		// The API promises a mark, although no coordinator builds an incremental backup on it.
 		resp.Mark, err = json.Marshal(textOfMark(&coord.BackupMark{At: start.At}))
 	}
 	return resp, err
+}
+
+func changesMessage(changes *coord.BackupChanges) *pb.BackupChanges {
+	if changes == nil {
+		return nil
+	}
+	m := &pb.BackupChanges{Keyspaces: changes.Keyspaces}
+	for _, factor := range changes.Factors {
+		m.ReplicationFactors = append(m.ReplicationFactors, int32(factor))
+	}
+	return m
 }
 
 // EndBackup closes a snapshot, and returns the base of the next incremental backup.

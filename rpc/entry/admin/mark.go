@@ -64,6 +64,17 @@ func decodeMark(text []byte) (*coord.BackupMark, error) {
 	return t.mark(), nil
 }
 
+func decodeEarlierMarks(texts [][]byte) (marks []*coord.BackupMark, _ error) {
+	for i, text := range texts {
+		mark, err := decodeMark(text)
+		if err != nil || mark == nil {
+			return nil, check.Invalid("earlier_marks[%d] is invalid, want a mark from EndBackup", i)
+		}
+		marks = append(marks, mark)
+	}
+	return marks, nil
+}
+
 func encodeSnapshot(s *coord.Snapshot) ([]byte, error) {
 	return json.Marshal(&snapshotText{textOfMark(&s.BackupMark), s.Cluster, s.Ring, textOfMark(s.Base)})
 }

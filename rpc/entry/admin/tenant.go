@@ -122,6 +122,11 @@ func (s *Service) ListTenants(ctx context.Context, req *pb.ListTenantsRequest) (
 		resp.NextPageToken = pagetoken.ForTenants(tenants[limit-1].ID)
 	}
 	resp.Tenants = convert.Each(tenants, tenantMessage)
+	if req.IncludeLimits {
+		for i := range tenants {
+			resp.Tenants[i].Limits = limitsMessage(tenants[i].Limits)
+		}
+	}
 	if req.IncludeSizes {
 		// Tenants can be listed while the storage nodes are down.
 		sizes, _ := s.Engine().Cluster.StoredSizes(ctx, tenants)

@@ -54,10 +54,12 @@ func (x *exports) advance(keyspace string, snapshot time.Duration, after, next *
 	}
 }
 
-// finishedSince reports whether a keyspace was read completely in a snapshot from the given time or a later one.
-func (x *exports) finishedSince(keyspace string, since time.Duration) bool {
+// lastFinished returns the newest snapshot in which a keyspace was read completely, or 0.
+func (x *exports) lastFinished(keyspace string) time.Duration {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	e := x.byKeyspace[keyspace]
-	return e != nil && e.finished >= max(since, 1)
+	if e := x.byKeyspace[keyspace]; e != nil {
+		return e.finished
+	}
+	return 0
 }

@@ -27,6 +27,7 @@ type Journal struct {
 	// Only repair needs the internal keys. They have their own table, so that they cannot displace the users' keys.
 	users, internal *table
 	exports         exports
+	keyspaces       keyspaces
 }
 
 // New returns the empty journal of a node that has just started. It grows to about the given size.
@@ -37,6 +38,7 @@ func New(incarnation uint64, bytes int64) *Journal {
 		users:       newTable(bytes / 4 * 3),
 		internal:    newTable(bytes / 4),
 		exports:     exports{byKeyspace: map[string]*export{}},
+		keyspaces:   keyspaces{changedAt: map[string]*time.Duration{}},
 	}
 }
 
@@ -51,6 +53,8 @@ func (j *Journal) Add(key *coord.Position, version *coord.Head, at time.Duration
 	into := j.users
 	if coord.IsInternalKey(key.Key) {
 		into = j.internal
+	} else {
+		j.keyspaces.add(key.Keyspace, at)
 	}
 	into.add(entry{
 		keyspace: j.hash(key.Keyspace), token: key.Token, at: at,
@@ -75,9 +79,11 @@ func (j *Journal) Changed(keyspace string, span ring.Span, since coord.Moment, l
 	if since.Incarnation != j.incarnation {
 		return nil, false
 	}
-	// An export of that moment or a later one has met each lock, unless the key has changed in between.
-	// There is no such export if the previous backup has left out the tenant, or has stopped halfway.
-	if !j.exports.finishedSince(keyspace, since.Clock) {
+	// A complete export has met each lock, unless the key has changed in between. The last such export is older than
+	// the moment if backups have skipped the tenant, so the search begins there.
+	exported := j.exports.lastFinished(keyspace)
+	since.Clock = min(since.Clock, exported)
+	if exported == 0 {
 		return nil, false
 	}
 	entries, forgotten := j.users.find(j.hash(keyspace), span, since.Clock, limit)

@@ -122,6 +122,8 @@ const (
 	CurrentRing
 	FormerOwners
 	MarksAbsent
+	MarksUnconfirmed
+	SkipsUncovered
 	ChangedIsHighest
 	OutlivesExcise
 	UnknownIsEmpty
