@@ -25,7 +25,7 @@ func (l *requestLog) observe(c *entry.Call) {
 	l.metrics.Request(c.Method.Name, code, c.Took)
 	if operation == entry.OperationAdmin {
 		operation = c.Method.Name
-	} else {
+	} else if !c.Method.PerOperation() { // Such a request has no tenant. Its operations count for theirs.
 		l.metrics.TenantRequest(c.Tenant, operation != entry.OperationRead, code, c.Took)
 	}
 	// A rejection during a shutdown is no fault, because the client retries at another coordinator.

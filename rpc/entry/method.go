@@ -61,6 +61,9 @@ var (
 	}
 )
 
+// SharedCalls is like BatchCalls, but each call names its own tenant.
+var SharedCalls = &Method{Name: "SharedCalls", Operation: OperationWrite, access: accessEachTenant, ownDeadlines: true}
+
 // FlushKeys deletes all keys of a tenant or of one database. The audit log records a flush.
 var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessWholeTenant, longRunning: true}
 
@@ -74,7 +77,7 @@ var (
 var methods = slices.Concat(
 	[]*Method{
 		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
-		BatchCalls, acquireLease, importVersions, undoChanges,
+		BatchCalls, SharedCalls, acquireLease, importVersions, undoChanges,
 		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true},
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
@@ -132,7 +135,7 @@ func MethodNamed(name string) *Method {
 	return nil
 }
 
-// PerOperation reports whether each operation in a stream for m needs a separate access check.
+// PerOperation reports whether each operation in a stream or request for m needs a separate access check.
 func (m *Method) PerOperation() bool { return m.access == accessEachTenant }
 
 // ReadOnly reports whether requests for m change nothing.

@@ -19,6 +19,7 @@ import (
 
 const (
 	gatherPath = "/v1/tenants/{tenant}/batch/calls"
+	sharedPath = "/v1/batch/calls"
 	jsonLines  = "application/x-ndjson"
 	// linger is how long a result waits for the others, because a write to the socket costs as much as a call.
 	linger = 5 * time.Millisecond
@@ -41,29 +42,50 @@ type callResult struct {
 	Transaction *transactOutputBody `json:"transaction,omitempty"`
 }
 
-// gather adds the route on which unrelated calls share a request. The route has its own path, so that a coordinator
+// gather adds the routes on which unrelated calls share a request. Each route has its own path, so that a coordinator
 // that does not know it runs none of the calls.
 func (s *service) gather(api huma.API) {
-	operation := route("batch-calls", http.MethodPost, gatherPath, "Run independent calls, and stream the results", 0)
-	operation.MaxBodyBytes = maxGatherBytes
-	operation.Responses = responses[callResult](api, jsonLines)
-	registerRaw[gatheredCalls](api, operation, func(_ context.Context, in *gatherInput) (*huma.StreamResponse, error) {
-		return streamed(func(r *http.Request, w http.ResponseWriter) {
-			in.RequestID = entry.RequestID(in.RequestID) // All calls share one id.
-			g := &gathering{gate: s.gate, in: in, w: w}
-			err := s.serve(r.Context(), in, entry.BatchCalls.Name, g.run)
-			if failed, ok := errors.AsType[*failure](err); ok {
-				failed.write(w)
-			}
-		}), nil
+	describe := func(id, path, summary string) huma.Operation {
+		operation := route(id, http.MethodPost, path, summary, 0)
+		operation.MaxBodyBytes = maxGatherBytes
+		operation.Responses = responses[callResult](api, jsonLines)
+		return operation
+	}
+
+	ofOne := describe("batch-calls", gatherPath, "Run independent calls, and stream the results")
+	registerRaw[gatheredCalls](api, ofOne, func(_ context.Context, in *gatherInput) (*huma.StreamResponse, error) {
+		return s.serveCalls(in, entry.BatchCalls), nil
+	})
+	ofMany := describe("shared-calls", sharedPath, "Run independent calls of several tenants, and stream the results")
+	registerRaw[gatheredCalls](api, ofMany, func(_ context.Context, in *sharedInput) (*huma.StreamResponse, error) {
+		return s.serveCalls(in, entry.SharedCalls), nil
+	})
+}
+
+// callsInput is a request of gathered calls.
+type callsInput interface {
+	input
+	calls() ([]*gatheredCall, error)
+}
+
+// serveCalls returns the response that runs the calls of a request.
+func (s *service) serveCalls(in callsInput, method *entry.Method) *huma.StreamResponse {
+	return streamed(func(r *http.Request, w http.ResponseWriter) {
+		headers := in.headers()
+		headers.RequestID = entry.RequestID(headers.RequestID) // All calls share one id.
+		g := &gathering{gate: s.gate, in: in, w: w}
+		err := s.serve(r.Context(), in, method.Name, g.run)
+		if failed, ok := errors.AsType[*failure](err); ok {
+			failed.write(w)
+		}
 	})
 }
 
 // gathering serves one request of gathered calls. Unlike the operations of package batch, each call is admitted
-// alone, has its own deadline, and waits for no other.
+// alone and for its own tenant, has its own deadline, and waits for no other.
 type gathering struct {
 	gate     *entry.Gate
-	in       *gatherInput
+	in       callsInput
 	w        http.ResponseWriter
 	exchange *exchange
 	ended    chan *gathered // ended has room for all calls.
@@ -86,7 +108,7 @@ func (g *gathering) run(ctx context.Context) error {
 		o.Began = now
 		// A small transaction never waits in start, and is decoded here so that a request decodes one at a time.
 		// A large one waits for the tenant's turn.
-		if len(c.Transaction) > coord.CheapBytes || (c.Transaction == nil && g.gate.Limiter().MayWait(g.in.Tenant)) {
+		if len(c.Transaction) > coord.CheapBytes || (c.Transaction == nil && g.gate.Limiter().MayWait(c.Tenant)) {
 			go o.startOrReject(ctx, c)
 		} else {
 			o.startOrReject(ctx, c)
@@ -109,7 +131,7 @@ func (g *gathering) respond(calls int) {
 		case o := <-g.ended:
 			calls--
 			_ = encoder.Encode(o.result()) // Encoding a result into a buffer cannot fail.
-			g.exchange.tenant.Hold(-o.held)
+			o.account.Hold(-o.held)
 			o.Release()
 			if calls == 0 || lines.Len() > limit.Large {
 				_, _ = lines.WriteTo(g.w)
@@ -132,13 +154,14 @@ type gathered struct {
 	index     int
 	program   *steps.Program // program is nil except in a transaction.
 	held      int            // held is the size of a transaction's response, which counts as the tenant's memory.
+	account   limit.Account  // account is charged for held.
 }
 
 // startOrReject starts the operation, or ends it if the call is invalid, or if decoding the call panics.
 func (o *gathered) startOrReject(ctx context.Context, c *gatheredCall) {
 	g := o.gathering
 	reject := func(err error) {
-		g.gate.Reject(&o.Operation, &entry.KeyRequest{Tenant: g.in.Tenant, Key: c.Key}, err, o)
+		g.gate.Reject(&o.Operation, &entry.KeyRequest{Tenant: c.Tenant, Key: c.Key}, err, o)
 	}
 	defer panics.Handle(reject)
 	if err := o.start(ctx, c); err != nil {
@@ -153,8 +176,12 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 		return err
 	}
 	if o.Method == entry.Transact {
+		// Decoding takes the tenant's turn at the CPU, which a stranger must not be able to use up.
+		if err := o.Caller.May(c.Tenant); err != nil {
+			return err
+		}
 		single := transactInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs}
-		single.Tenant = g.in.Tenant
+		single.Tenant = c.Tenant
 		single.RawBody = c.Transaction
 		if o.program, err = single.prepare(ctx, g.gate); err != nil {
 			return err
@@ -164,7 +191,7 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 		g.gate.StartTransaction(ctx, &o.Operation, &o.program.Transaction, o)
 		return nil
 	}
-	r, err := c.keyRequest(g.in.Tenant)
+	r, err := c.keyRequest()
 	if err != nil {
 		return err
 	}
@@ -192,7 +219,8 @@ func (o *gathered) Ended() {
 	defer func() { o.gathering.ended <- o }() // The response waits for every call, even after a panic.
 	if o.program != nil && o.Failure == nil {
 		o.held = o.program.Response().SizeVT()
-		o.gathering.exchange.tenant.Hold(o.held)
+		o.account = o.gathering.gate.Limiter().Account(o.Tenant)
+		o.account.Hold(o.held)
 	}
 }
 

@@ -28,9 +28,17 @@ type gatheredCalls struct {
 	Calls []gatheredCall `json:"calls" nullable:"false" minItems:"1" maxItems:"256" doc:"less than 1 MiB in total"`
 }
 
+// sharedInput is a request whose calls name their own tenants.
+type sharedInput struct {
+	Request
+	Digests
+	RawBody []byte `contentType:"application/json"`
+}
+
 // gatheredCall is the request of a single route, as JSON. Both forms must have the same idempotency fingerprint,
 // because the attempts of one call may take different routes.
 type gatheredCall struct {
+	Tenant      string `json:"tenant_id,omitempty" doc:"required, unless the path names the tenant"`
 	Op          string `json:"op" enum:"get,put,delete,transact"`
 	TimeoutMs   uint32 `json:"timeout_ms,omitempty" doc:"as the header PairDB-Timeout-Ms"`
 	Traceparent string `json:"traceparent,omitempty"`
@@ -61,13 +69,31 @@ func (s *nonEmpty) UnmarshalJSON(data []byte) error {
 	return errors.New("a condition or an idempotency key is empty; give it a value, or leave it out")
 }
 
-// calls decodes the body. An unknown or repeated field fails the whole request.
+// calls returns the calls, each with the tenant of the path.
 func (in *gatherInput) calls() ([]*gatheredCall, error) {
-	if err := in.verify(in.RawBody); err != nil {
+	calls, err := decodeCalls(in.RawBody, &in.Digests)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range calls {
+		// A proxy may rely on the path to restrict or route tenants.
+		if c.Tenant != "" && c.Tenant != in.Tenant {
+			return nil, check.Invalid("tenant_id differs from the tenant in the path")
+		}
+		c.Tenant = in.Tenant
+	}
+	return calls, nil
+}
+
+func (in *sharedInput) calls() ([]*gatheredCall, error) { return decodeCalls(in.RawBody, &in.Digests) }
+
+// decodeCalls decodes a body. An unknown or repeated field fails the whole request.
+func decodeCalls(raw []byte, digests *Digests) ([]*gatheredCall, error) {
+	if err := digests.verify(raw); err != nil {
 		return nil, err
 	}
 	var body struct{ Calls [maxCalls + 1]*gatheredCall } // The decoder skips what does not fit into an array.
-	decoder := json.NewDecoder(bytes.NewReader(in.RawBody))
+	decoder := json.NewDecoder(bytes.NewReader(raw))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&body); err != nil {
 		return nil, check.Invalid("the body is not what /openapi.json describes: %.200s", err)
@@ -75,7 +101,7 @@ func (in *gatherInput) calls() ([]*gatheredCall, error) {
 	if decoder.More() {
 		return nil, check.Invalid("the body is not one JSON object")
 	}
-	if err := strictjson.Check(in.RawBody, objectLevels); err != nil {
+	if err := strictjson.Check(raw, objectLevels); err != nil {
 		return nil, check.Invalid("the body is ambiguous: %w", err)
 	}
 	n := slices.Index(body.Calls[:], nil)
@@ -111,9 +137,9 @@ func (c *gatheredCall) method() (*entry.Method, error) {
 }
 
 // keyRequest converts a get, a put or a delete.
-func (c *gatheredCall) keyRequest(tenant string) (*entry.KeyRequest, error) {
+func (c *gatheredCall) keyRequest() (*entry.KeyRequest, error) {
 	single := ChangeInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs, Address: Address{
-		Tenant: tenant, Key: c.Key, Consistency: c.Consistency,
+		Tenant: c.Tenant, Key: c.Key, Consistency: c.Consistency,
 		IfMatch: string(c.IfMatch), IfNoneMatch: string(c.IfNoneMatch),
 	}}
 	r, err := single.request()

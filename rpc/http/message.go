@@ -18,7 +18,7 @@ type MessageInput struct {
 	RawBody []byte `contentType:"application/json"`
 }
 
-// registerRaw adds a POST route for a MessageInput. The type Body only describes the body for OpenAPI.
+// registerRaw adds a POST route for an input with a RawBody. The type Body only describes the body for OpenAPI.
 // A gRPC message in the body is decoded with protojson, so that all of protojson's spellings are accepted.
 func registerRaw[Body, I, O any](
 	api huma.API, operation huma.Operation, handler func(context.Context, *I) (*O, error),

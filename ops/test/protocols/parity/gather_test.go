@@ -42,11 +42,13 @@ type callResult struct {
 func gatherBody(calls ...string) string { return `{"calls":[` + strings.Join(calls, ",") + `]}` }
 
 // gather returns the results in the order of the calls.
-func (c *httpClient) gather(calls ...string) []callResult {
+func (c *httpClient) gather(calls ...string) []callResult { return c.gatherAt(gatherPath, calls...) }
+
+func (c *httpClient) gatherAt(path string, calls ...string) []callResult {
 	t := c.site.t
 	began := time.Now()
 	t.Helper()
-	response, err := c.open(http.MethodPost, gatherPath, gatherBody(calls...))
+	response, err := c.open(http.MethodPost, path, gatherBody(calls...))
 	must.Succeed(t, err)
 	defer response.Body.Close()
 	results := make([]callResult, len(calls))

@@ -109,6 +109,9 @@ var httpExamples = map[string]struct {
 	"transact": {
 		ofKeys, "", `{"then":[{"kind":"KIND_WRITE","key":"{key}","value":"{value in base64}"}]}`,
 	},
+	"shared-calls": {
+		ofKeys, "", `{"calls":[{"tenant_id":"{tenant}","op":"put","key":"{key}","value":"{value in base64}"}]}`,
+	},
 	"batch-read":    {ofKeys, "", `{"keys":["{key}"]}`},
 	"batch-write":   {ofKeys, "", `{"items":[{"key":"{key}","value":"{value in base64}"}]}`},
 	"batch-calls":   {ofKeys, "", `{"calls":[{"op":"put","key":"{key}","value":"{value in base64}"}]}`},
@@ -182,7 +185,7 @@ func (c *httpClient) request(name, method, path, body string, scope scope) reque
 			if isBatch && r.reason == "" {
 				return c.batchResults(text)
 			}
-			if name == "batch-calls" && r.reason == "" {
+			if (name == "batch-calls" || name == "shared-calls") && r.reason == "" {
 				return c.batchResults(`{"results":[` + text + `]}`)
 			}
 			return []result{r}
