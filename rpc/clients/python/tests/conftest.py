@@ -43,6 +43,8 @@ class Bridge:
         if inspect.iscoroutinefunction(method):
             return self._portal.call(partial(method, *args, **kwargs))
         result = method(*args, **kwargs)
+        if isinstance(result, AsyncClient):
+            return Bridge(result, self._portal)
         if isinstance(result, AbstractAsyncContextManager):
             return self._enter(result)
         return self._iterate(result) if inspect.isasyncgen(result) else result

@@ -53,7 +53,7 @@ def test_ended_mirror_fails(db: Client) -> None:
 def test_several_event_loops(cluster: Cluster, tenant: str) -> None:
     db = cluster.async_client(tenant=tenant)
     assert [asyncio.run(db.increment("n")) for _ in range(3)] == [1, 2, 3]
-    assert len(db._session._locals) == 1
+    assert len(db._session.pool._locals) == 1
     gc.collect()  # A leaked connection would warn.
 
 

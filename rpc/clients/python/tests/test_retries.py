@@ -105,7 +105,7 @@ def test_library_does_not_repeat_a_write(connect: Connect, relay: Relay) -> None
 
 def test_rendezvous() -> None:
     for vector in json.loads((TESTDATA / "rendezvous.json").read_text()):
-        addresses = [Address(text, secure=False, tenant="t") for text in sorted(vector["best_first"])]
+        addresses = [Address(text, secure=False) for text in sorted(vector["best_first"])]
         for want in vector["best_first"]:
             best = pick(addresses, vector["follow"], None)
             assert best.url == f"http://{want}"
@@ -132,7 +132,8 @@ def test_contended_key_is_followed(
 def test_contention_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     contended = ContendedKeys()
     for key in map(str, range(1025)):
-        contended.report([key], key)
-    assert contended.follow(["2", "0", "1"]) == "1"
+        contended.report("t", [key], key)
+    assert contended.follow("t", ["2", "0", "1"]) == "1"
+    assert contended.follow("other", ["1"]) is None
     monkeypatch.setattr("pairdb._addresses.monotonic", lambda: time.monotonic() + 10)
-    assert contended.follow(["1"]) is None
+    assert contended.follow("t", ["1"]) is None

@@ -1,4 +1,4 @@
-import { checked, checkedDeletion, expect, FUNCTION, ITERABLE } from "./arguments.js";
+import { checked, checkedDeletion, expect, FUNCTION, ITERABLE, TENANT } from "./arguments.js";
 import { deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
 import { commit, type Committed, type IncrementOptions, type KeyRange, type Program } from "./commit.js";
 import { invalid } from "./errors.js";
@@ -16,7 +16,7 @@ import type { Entry, Item, Value } from "./value.js";
 import { watch, type WatchOptions, type WatchUpdate } from "./watch.js";
 
 /**
- * A client for one tenant. Share one among all tasks of a process.
+ * A client for one tenant. Share one among all tasks of a process, and reach other tenants with `forTenant`.
  *
  * Calls retry temporary failures until their timeout, at any coordinator, and never apply a write twice.
  * They fail with a `PairDBError`. All durations are in milliseconds.
@@ -31,9 +31,22 @@ export class Client implements Disposable {
   readonly #transactor: Transactor;
 
   /** Checks the options. The first call connects. */
-  constructor(options: ClientOptions = {}) {
-    this.#transport = new Transport(withEnvironment(checked("client", options, arguments[1])));
+  constructor(options?: ClientOptions);
+  /** @internal */
+  constructor(transport: Transport);
+  constructor(source: ClientOptions | Transport = {}) {
+    if (source instanceof Transport) this.#transport = source;
+    else this.#transport = new Transport(withEnvironment(checked("client", source, arguments[1])));
     this.#transactor = new Transactor(this.#transport);
+  }
+
+  /**
+   * Returns a handle: a client for another tenant with the same connections, token and options. Concurrent calls of all
+   * handles share requests. Making a handle sends nothing, and a handle need not be closed.
+   */
+  forTenant(id: string): Client {
+    if (arguments.length > 1) throw invalid("forTenant takes only an id: a handle has the options of its client");
+    return new Client(this.#transport.forTenant(expect("the tenant", id, TENANT)));
   }
 
   /** Returns the entry of a key, or undefined if the key is absent. */
@@ -229,6 +242,7 @@ export class Client implements Disposable {
   /**
    * Ends all calls, watches and mirrors with `CLOSED`, and aborts the signals of leases, which are released when their
    * functions return. A client with none of these does not keep the process alive, even if it is never closed.
+   * Closing a client also closes all its handles. Closing a handle ends only what was begun through that handle.
    */
   close(): void {
     this.#transport.close();

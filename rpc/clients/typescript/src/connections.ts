@@ -15,19 +15,17 @@ const POOL = { keepAlive: true, keepAliveMsecs: 15_000, timeout: 110_000 };
 type Outgoing = { method: string; headers: Record<string, string>; body: Uint8Array | undefined };
 
 /**
- * Sends single requests to a tenant's routes, and reads the cluster's time from the responses.
+ * Sends single requests, and reads the cluster's time from the responses.
  * `node:http` is cheaper than `fetch`. The package undici is cheaper still, but fails in an ES module bundle.
  */
 export class Connections {
   readonly stamps = new Stamps();
-  readonly #root: string;
   readonly #fetch: ClientOptions["fetch"];
   readonly #agents: { plain: http.Agent; secure: https.Agent } | undefined;
 
-  constructor({ tenant = "default", ca, cert, key, fetch }: ClientOptions) {
+  constructor({ ca, cert, key, fetch }: ClientOptions) {
     if (!cert !== !key) throw invalid("only one of cert and key is set, want both or neither");
     if (fetch && (ca || cert)) throw invalid("fetch is set, which would ignore ca and cert");
-    this.#root = `/v1/tenants/${encodeURIComponent(tenant)}/`;
     const tls = { ca: pemOf("ca", ca), cert: pemOf("cert", cert), key: pemOf("key", key) };
     this.#fetch = fetch ?? fetchOfOldBun(tls);
     if (!this.#fetch) this.#agents = { plain: new http.Agent(POOL), secure: new https.Agent({ ...POOL, ...tls }) };
@@ -39,7 +37,8 @@ export class Connections {
 
   /** Returns a response of any status. Aborting the scope ends the request and the response. */
   async send(to: Coordinator, message: Message, envelope: Envelope, scope: Scope, onChunk?: () => void) {
-    const url = to.url + (message.path.startsWith("/") ? "" : this.#root) + targetOf(message);
+    const root = message.path.startsWith("/") ? "" : `/v1/tenants/${encodeURIComponent(envelope.tenant)}/`;
+    const url = to.url + root + targetOf(message);
     const body = typeof message.body === "string" ? Buffer.from(message.body) : message.body;
     const outgoing = { method: message.method, headers: headersOf(message, envelope), body };
     const sent = new Instant();

@@ -9,6 +9,8 @@ export class Coordinator {
   avoidedUntil = 0;
   /** The monotonic time until which calls do not share requests. */
   singleUntil = 0;
+  /** The same for calls of different tenants. */
+  unmixedUntil = 0;
   hasResponded = false;
 
   constructor(address: string, scheme: string) {

@@ -13,20 +13,16 @@ export class Tokens {
     return typeof this.source === "function";
   }
 
-  async get(scope: Scope): Promise<string | undefined> {
+  /** Asks for a new token if the current one is `rejected`. Other callers keep the current one meanwhile. */
+  async get(scope: Scope, rejected: string | undefined): Promise<string | undefined> {
     if (typeof this.source !== "function") return this.source?.trim();
-    if (this.#current !== undefined) return this.#current;
+    if (this.#current !== undefined && this.#current !== rejected) return this.#current;
     const pending = (this.#pending ??= ask(this.source));
     try {
       return (this.#current = await scope.race(pending));
     } finally {
       if (this.#pending === pending) this.#pending = undefined; // A function that hangs must not block later calls.
     }
-  }
-
-  /** Forgets a token that a coordinator has rejected, unless it was replaced meanwhile. */
-  reject(token: string | undefined): void {
-    if (this.#current === token) this.#current = undefined;
   }
 }
 

@@ -43,7 +43,7 @@ export interface Request<T> {
 export type Message = Omit<Request<unknown>, "read">;
 
 /** What an attempt adds to a message. */
-export type Envelope = { token?: string; timeout_ms?: number; traceparent?: string };
+export type Envelope = { tenant: string; token?: string; timeout_ms?: number; traceparent?: string };
 
 export interface Incoming {
   status: number;

@@ -14,6 +14,10 @@ export interface Tenant {
   replicationFactor: number;
   partitionBy: PartitionRule;
   createdAt: Date;
+  /** Writes fail with `TENANT_FROZEN`. */
+  frozen: boolean;
+  /** The audit log records the tenant's writes. */
+  audit: boolean;
 }
 
 export interface CreateTenantOptions extends CallOptions {
@@ -47,6 +51,8 @@ interface TenantBody {
   partition_by?: PartitionRule;
   created_at: number;
   generation?: string;
+  frozen?: boolean;
+  audit?: boolean;
 }
 
 type LimitsBody = Record<string, number | undefined>;
@@ -134,8 +140,9 @@ function pathOf(id: string): string {
 
 function tenantOf(body: TenantBody): Tenant {
   const { tenant_id: id, replication_factor: replicationFactor, partition_by: partitionBy = "key" } = body;
+  const { frozen = false, audit = false } = body;
   if (!id) throw new Error("the response has no tenant");
-  return { id, replicationFactor, partitionBy, createdAt: new Date(body.created_at * 1000) };
+  return { id, replicationFactor, partitionBy, createdAt: new Date(body.created_at * 1000), frozen, audit };
 }
 
 function limitsOf(body: LimitsBody): Limits {

@@ -173,8 +173,6 @@ class Run implements Transaction {
  * conflict, the transactions of a client take turns on that key. Only progress depends on the turns, not safety.
  */
 export class Transactor {
-  readonly #turns = new Map<string, Semaphore>();
-
   constructor(private readonly transport: Transport) {}
 
   async transact<T>(fn: (tx: Transaction) => T | Promise<T>, options: TransactOptions): Promise<T> {
@@ -198,10 +196,10 @@ export class Transactor {
         const compare = await run.end();
         // The function may have failed because it saw keys at different moments, so its reads are verified even then.
         const then = result.status === "fulfilled" && !run.refusal ? run.steps : [];
-        const key = run.contendedKey ?? "";
+        const key = this.transport.qualify(run.contendedKey ?? "");
 
         let valid = then.length === 0 && compare.length <= 1;
-        if (!valid && (endTurn || compare.length === 0 || !this.#turns.has(key))) {
+        if (!valid && (endTurn || compare.length === 0 || !this.transport.turns.has(key))) {
           if (scope.left < reserveOf(timeout)) notApplied(late());
           const send = (then: Step[]) => commit(this.transport, { compare, then }, rest());
           const committed = then.length > 0 ? await send(then).catch((error) => run.refuse(error)) : null;
@@ -240,8 +238,8 @@ export class Transactor {
   /** Waits for the turn on a key, and returns the function that passes it on. */
   async #takeTurn(key: string, scope: Scope): Promise<() => void> {
     scope.throwIfAborted();
-    const turn = this.#turns.get(key) ?? new Semaphore(1);
-    this.#turns.set(key, turn);
+    const turn = this.transport.turns.get(key) ?? new Semaphore(1);
+    this.transport.turns.set(key, turn);
     await turn.acquire(scope);
     let held = true;
     const end = () => {
@@ -249,7 +247,7 @@ export class Transactor {
       held = false;
       clearTimeout(timer);
       turn.release();
-      if (turn.holders === 0) this.#turns.delete(key);
+      if (turn.holders === 0) this.transport.turns.delete(key);
     };
     const timer = setTimeout(end, MAX_TURN);
     return end;

@@ -1,20 +1,15 @@
 import { randomUUID } from "node:crypto";
-import { Connections } from "./connections.js";
 import type { Coordinator } from "./coordinator.js";
-import { Coordinators } from "./coordinators.js";
-import { Tokens } from "./credentials.js";
 import { amend, hasReason, PairDBError, STORED } from "./errors.js";
-import { Gatherer, MAX_GATHERED } from "./gather.js";
 import { breakageOf, type Guard, mistakeOf, rejectionOf, type Request } from "./http.js";
 import { Instant } from "./instant.js";
 import type { CallOptions, ClientOptions, Consistency, WriteOptions } from "./options.js";
+import { Pool } from "./pool.js";
 import { backoff, Scope } from "./scope.js";
-import { Semaphore } from "./semaphore.js";
+import type { Semaphore } from "./semaphore.js";
 import { startSpan } from "./trace.js";
 import { Values } from "./value.js";
 
-/** Each single request in flight needs a connection of its own. Further requests queue. */
-const MAX_IN_FLIGHT = 64;
 /** A call with a longer body does not share a request. */
 const MAX_SHARED_BODY = 64 << 10;
 /** Milliseconds after which a coordinator counts as silent, if there is another. */
@@ -39,37 +34,50 @@ interface Call<T> {
   to?: Coordinator;
 }
 
-/** Sends requests with retries and failover, and keeps track of whether a write may have taken effect. */
+/** Sends a tenant's requests with retries and failover, and keeps track of whether a write may have taken effect. */
 export class Transport {
   readonly consistency: Consistency | undefined;
   readonly values: Values;
   readonly #options: ClientOptions;
-  readonly #connections: Connections;
-  readonly #coordinators: Coordinators;
-  readonly #tokens: Tokens;
-  readonly #inFlight = new Semaphore(MAX_IN_FLIGHT);
-  readonly #gathered = new Semaphore(MAX_GATHERED);
-  readonly #gatherer: Gatherer;
-  readonly #open = new Scope();
+  readonly #tenant: string;
+  readonly #pool: Pool;
+  /** The lifetime of a handle. It is undefined in the client that owns the pool. */
+  readonly #handle: Scope | undefined;
+  /** The token that a coordinator has rejected. It may still be good for other tenants. */
+  #rejected: string | undefined;
 
-  constructor(options: ClientOptions) {
+  constructor(options: ClientOptions, borrowed?: Pool) {
     this.consistency = options.consistency;
     this.values = new Values(options.codec);
     this.#options = options;
-    this.#connections = new Connections(options);
-    this.#coordinators = new Coordinators(options);
-    this.#gatherer = new Gatherer(this.#coordinators, this.#connections);
-    this.#tokens = new Tokens(options.token);
+    this.#tenant = options.tenant ?? "default";
+    this.#pool = borrowed ?? new Pool(options);
+    this.#handle = borrowed && new Scope();
+  }
+
+  forTenant(tenant: string): Transport {
+    return new Transport({ ...this.#options, tenant }, this.#pool);
   }
 
   close(): void {
-    this.#open.abort(new PairDBError("CLOSED", "the client is closed"));
-    this.#connections.close();
+    const closed = new PairDBError("CLOSED", "the client is closed");
+    if (this.#handle) return this.#handle.abort(closed);
+    this.#pool.open.abort(closed);
+    this.#pool.connections.close();
   }
 
-  /** Returns a scope that ends with a signal or with the client. */
+  /** Returns a scope that ends with a signal, with the handle or with the client. */
   scope(signal: AbortSignal | undefined): Scope {
-    return new Scope(signal, this.#open);
+    return new Scope(signal, this.#handle, this.#pool.open);
+  }
+
+  get turns(): Map<string, Semaphore> {
+    return this.#pool.turns;
+  }
+
+  /** Returns a name for a key that no key of another tenant has. */
+  qualify(key: string): string {
+    return `${this.#tenant.length}:${this.#tenant}${key}`;
   }
 
   timeout(options: CallOptions): number {
@@ -80,7 +88,7 @@ export class Transport {
   guard(options: WriteOptions, consistency?: Consistency, tag = ""): Guard {
     if (options.idempotencyKey) return { idempotency_key: options.idempotencyKey };
     if ((options.idempotent ?? this.#options.idempotent) === false) return {};
-    const stamp_ms = consistency === "one" ? undefined : this.#connections.stamps.next(this.timeout(options));
+    const stamp_ms = consistency === "one" ? undefined : this.#pool.connections.stamps.next(this.timeout(options));
     return { idempotency_key: randomUUID() + (stamp_ms ? "" : tag), stamp_ms };
   }
 
@@ -106,7 +114,7 @@ export class Transport {
       } catch (error) {
         if (!(error instanceof PairDBError)) throw error;
         const { reason } = error;
-        const refresh = reason === "UNAUTHENTICATED" && this.#tokens.refreshable && last?.reason !== reason;
+        const refresh = reason === "UNAUTHENTICATED" && this.#pool.tokens.refreshable && last?.reason !== reason;
         const pause = Math.max(error.retryAfter ?? 0, Math.min(backoff(attempts), scope.left / 2));
         // A hasty last attempt would only turn a certain outcome into doubt.
         const hasTime = !scope.reason && scope.left - pause > reserve;
@@ -127,36 +135,40 @@ export class Transport {
   /** A shared attempt returns undefined if it has had no effect, and must continue as a single request. */
   async #attempt<T>(call: Call<T>, shared: boolean): Promise<{ result: T } | undefined> {
     const { request, scope } = call;
-    const places = shared ? this.#gathered : this.#inFlight;
-    if (!request.urgent) await places.acquire(scope);
+    const places = shared ? this.#pool.gathered : this.#pool.single;
+    if (!request.urgent) await places.acquire(this.#tenant, scope);
     try {
-      const token = await this.#tokens.get(scope);
+      const rejected = this.#rejected;
+      const token = await this.#pool.tokens.get(scope, rejected);
+      if (this.#rejected === rejected) this.#rejected = undefined;
       scope.throwIfAborted();
       if (request.write && scope.left < call.reserve) {
         throw new PairDBError("DEADLINE_EXCEEDED", "the write has waited too long to be sent, as behind other calls");
       }
       return await this.#exchange(call, shared, token);
     } finally {
-      if (!request.urgent) places.release();
+      if (!request.urgent) places.release(this.#tenant);
     }
   }
 
   /** Sends the request to one coordinator. From here on, a failure is in doubt unless it says otherwise. */
   async #exchange<T>(call: Call<T>, shared: boolean, token: string | undefined) {
     const { request, scope } = call;
-    const { body, wait = 0, contends = [] } = request;
+    const { connections, coordinators, gatherer, gathered, single } = this.#pool;
+    const { body, wait = 0 } = request;
+    const contends = request.contends?.map((key) => this.qualify(key)) ?? [];
     // The coordinator gives up a little before the client does, and can then often report a certain outcome.
     const left = Math.min(scope.left, 3_600_000);
     const timeout_ms = Math.max(1, Math.floor(left - reserveOf(left) / 2));
-    const envelope = { token, timeout_ms, traceparent: call.traceparent };
-    const favorite = request.favorite ?? this.#coordinators.favorite(contends);
+    const envelope = { tenant: this.#tenant, token, timeout_ms, traceparent: call.traceparent };
+    const favorite = request.favorite ?? coordinators.favorite(contends);
     using exchange = new Scope(scope);
-    const inFlight = this.#gathered.holders + this.#inFlight.holders;
-    const joined = shared ? this.#gatherer.join(request, envelope, exchange, inFlight, favorite) : undefined;
-    const coordinator = joined?.to ?? call.to ?? this.#coordinators.pick(favorite);
+    const inFlight = gathered.holders + single.holders;
+    const joined = shared ? gatherer.join(request, envelope, exchange, inFlight, favorite) : undefined;
+    const coordinator = joined?.to ?? call.to ?? coordinators.pick(favorite);
     call.to = coordinator;
     const allow = (delay: number) =>
-      exchange.expireIn(this.#coordinators.count > 1 ? call.patience + delay : Infinity, () => {
+      exchange.expireIn(coordinators.count > 1 ? call.patience + delay : Infinity, () => {
         call.patience *= 2;
         return new PairDBError("UNAVAILABLE", `${coordinator.url} is silent`);
       });
@@ -165,11 +177,11 @@ export class Transport {
     const hangUp = () => exchange.abort(new PairDBError("CANCELED", "the response is no longer needed"));
     const attempt = { coordinator, sent: new Instant(), hangUp };
     try {
-      const pending = joined?.reply ?? this.#connections.send(coordinator, request, envelope, exchange, () => allow(0));
+      const pending = joined?.reply ?? connections.send(coordinator, request, envelope, exchange, () => allow(0));
       const reply = await exchange.race(pending);
       if (!reply) return undefined;
-      if (reply.follow) this.#coordinators.contention.report(contends, reply.follow);
-      if (reply.error?.late_stamp) this.#connections.stamps.pause();
+      if (reply.follow) coordinators.contention.report(contends, reply.follow);
+      if (reply.error?.late_stamp) connections.stamps.pause();
       if (reply.error || reply.status! >= 300) throw rejectionOf(reply, coordinator);
       const result = request.read(reply, attempt);
       coordinator.trust();
@@ -180,12 +192,12 @@ export class Transport {
       exchange.abort(error); // An unread body would keep its connection.
       if (hasReason(error, ...STORED)) call.inDoubt = false;
       call.inDoubt ||= error.outcome !== "not_applied";
-      if (error.reason === "UNAUTHENTICATED") this.#tokens.reject(token);
+      if (error.reason === "UNAUTHENTICATED") this.#rejected = token;
       request.onFailure?.(error, coordinator);
       if (blamesCoordinator(error)) coordinator.avoid();
       else if (!scope.reason) coordinator.trust();
       const mistake = !scope.reason && mistakeOf(error.cause);
-      if (!mistake || call.unfit.add(coordinator).size < this.#coordinators.count) throw error;
+      if (!mistake || call.unfit.add(coordinator).size < coordinators.count) throw error;
       throw new PairDBError(mistake.reason, error.message, { cause: error.cause });
     }
   }

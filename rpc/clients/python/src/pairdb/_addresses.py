@@ -26,7 +26,7 @@ def tenant_path(tenant: str) -> str:
 class Address:
     """A coordinator, or a proxy in front of some, with its health."""
 
-    def __init__(self, text: str, secure: bool, tenant: str) -> None:
+    def __init__(self, text: str, secure: bool) -> None:
         schemes = ["https"] if secure else ["http", "https"]
         try:
             url = urlsplit(text if "://" in text else f"{schemes[0]}://{text}")
@@ -40,13 +40,12 @@ class Address:
             raise InvalidRequest(f"the address is {text!r}, want HOST:PORT or a URL with {' or '.join(schemes)}")
         self.url = f"{url.scheme}://{url.netloc}"
         self._prefix = quote(url.path.rstrip("/"), safe="/%")
-        self.root = f"{self._prefix}{tenant_path(tenant)}/"
         self.avoided_until = 0.0
         self.has_responded = False
 
-    def resolve(self, target: str) -> str:
-        """Return the full path of a target, which is below the client's tenant unless it begins with a slash."""
-        return (self._prefix if target.startswith("/") else self.root) + target
+    def resolve(self, tenant: str, target: str) -> str:
+        """Return the full path of a target, which is below the tenant unless it begins with a slash."""
+        return self._prefix + (target if target.startswith("/") else f"{tenant_path(tenant)}/{target}")
 
     def use(self) -> None:
         """Note that a request begins. Only one request finds out whether an avoided coordinator is back."""
@@ -61,18 +60,18 @@ class ContendedKeys:
     """Maps keys to the tokens that coordinators have reported. Each step is atomic, so threads need no lock."""
 
     def __init__(self) -> None:
-        self._reports: OrderedDict[str, tuple[str, float]] = OrderedDict()
+        self._reports: OrderedDict[tuple[str, str], tuple[str, float]] = OrderedDict()
 
-    def report(self, keys: Sequence[str], follow: str) -> None:
+    def report(self, tenant: str, keys: Sequence[str], follow: str) -> None:
         for key in keys[:_MAX_KEYS_OF_CALL]:
-            self._reports.pop(key, None)
-            self._reports[key] = follow, monotonic() + _MEMORY_SECONDS
+            self._reports.pop((tenant, key), None)
+            self._reports[tenant, key] = follow, monotonic() + _MEMORY_SECONDS
             if len(self._reports) > _MAX_KEYS:
                 self._reports.popitem(last=False)
 
-    def follow(self, keys: Sequence[str]) -> str | None:
+    def follow(self, tenant: str, keys: Sequence[str]) -> str | None:
         """Return the smallest token of the keys, so that transactions on overlapping keys meet."""
-        reports = filter(None, map(self._reports.get, keys))
+        reports = filter(None, (self._reports.get((tenant, key)) for key in keys))
         return min((follow for follow, end in reports if end > monotonic()), default=None)
 
 

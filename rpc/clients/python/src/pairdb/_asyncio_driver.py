@@ -88,7 +88,7 @@ class AsyncioDriver:
         target, headers, body = request.encode()
         response = await self._http.request(
             request.method,
-            URL(address.url + address.resolve(target), encoded=True),
+            URL(address.url + address.resolve(request.tenant, target), encoded=True),
             headers=headers,
             data=BytesIO(body) if body and len(body) > _LARGE_BYTES else body,
             ssl=self._tls.context() if address.secure else True,
@@ -108,7 +108,7 @@ class AsyncioDriver:
 
         if request.streams and response.content_type == request.streams:
             self._streams.add(response)
-            return Response(response.status, response.headers, stream=Stream(read, response.close))
+            return Response(response.status, response.headers, stream=Stream(read, response.close, response.close))
         return Response(response.status, response.headers, await response.read())
 
     async def sleep(self, seconds: float) -> None:

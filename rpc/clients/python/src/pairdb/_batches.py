@@ -133,7 +133,7 @@ async def _run(
                 if answer.outcome != "not_applied":
                     doubted.add(key)
                 if answer._late_stamp:
-                    session.clock.suspend()
+                    session.pool.clock.suspend()
                 safe = request.repeatable or key not in doubted
                 if safe and answer.temporary and monotonic() + answer.retry_after < last_start:
                     pause = max(pause, answer.retry_after)

@@ -50,6 +50,7 @@ class Connection(io.RawIOBase):
 
     def __init__(self, address: Address, due: float, tls: TLS, check: Callable[[], None]) -> None:
         self._address, self._check = address, check
+        self._interrupted = False
         try:
             self._socket = socket.create_connection((address.host, address.port), _left(due))
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -68,7 +69,8 @@ class Connection(io.RawIOBase):
     def exchange(self, request: Request) -> HTTPResponse:
         self.due, self._used = request.due, monotonic()
         target, headers, body = request.encode()
-        self._http.putrequest(request.method, self._address.resolve(target), skip_host=True, skip_accept_encoding=True)
+        path = self._address.resolve(request.tenant, target)
+        self._http.putrequest(request.method, path, skip_host=True, skip_accept_encoding=True)
         self._http.putheader("Host", self._address.authority)
         for name, value in headers.items():
             self._http.putheader(name, value.encode())
@@ -94,9 +96,15 @@ class Connection(io.RawIOBase):
         poll.register(self._socket, select.POLLIN)
         return not poll.poll(0)
 
+    def interrupt(self) -> None:
+        """End another thread's wait. Closing the socket could let that thread read from a reused descriptor."""
+        self._interrupted = True
+
     def _wait(self, transfer: Callable[[Any], int], buffer: object) -> int:
         while monotonic() < self.due:
             self._check()
+            if self._interrupted:
+                raise ClientClosed("the client is closed")
             timeout = min(_left(self.due), _POLL_SECONDS)
             if timeout != self._socket.gettimeout():
                 self._socket.settimeout(timeout)
@@ -155,7 +163,9 @@ class BlockingDriver:
             response = connection.exchange(request)
             headers = {name.lower(): value for name, value in response.headers.raw_items()}
             if request.streams and response.headers.get_content_type() == request.streams:
-                return Response(response.status, headers, stream=Stream(read, connection.disconnect))
+                return Response(
+                    response.status, headers, stream=Stream(read, connection.disconnect, connection.interrupt)
+                )
             content = response.read()
         except BaseException as error:
             connection.disconnect()

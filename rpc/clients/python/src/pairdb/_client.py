@@ -6,6 +6,7 @@ import inspect
 import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from copy import copy
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
@@ -17,7 +18,8 @@ from ._codec import Codec
 from ._driver import Driver, T
 from ._entry import Duration, Entry, seconds
 from ._lease import AsyncLease
-from ._session import Consistency, Session, Token
+from ._pool import Pool, Token
+from ._session import Consistency, Session
 from ._transact import AsyncTransaction
 
 P = ParamSpec("P")
@@ -69,10 +71,20 @@ class _Base:
         check({"consistency": consistency, "idempotent": idempotent}.items())
         tls, timeout, codec = TLS(ca, cert, key), seconds("timeout", timeout), codec or Codec()
         listed = addresses.split(",") if isinstance(addresses, str) else addresses
-        coordinators = [Address(text.strip(), tls.given, tenant or "default") for text in listed]
-        self._session = Session(
-            self._driver(), coordinators, tls, tenant, token, timeout, consistency, idempotent is not False, codec
-        )
+        coordinators = [Address(text.strip(), tls.given) for text in listed]
+        pool = Pool(self._driver(), coordinators, tls, token)
+        self._session = Session(pool, tenant, timeout, consistency, idempotent is not False, codec)
+
+    def for_tenant(self: Self, tenant_id: str) -> Self:
+        """Return a handle: a client for another tenant with the same connections, token and options.
+
+        Making a handle sends nothing, and a handle need not be closed. Under asyncio, concurrent calls of all handles
+        share requests.
+        """
+        check([("tenant_id", tenant_id)])
+        handle = copy(self)
+        handle._session = self._session.for_tenant(tenant_id)
+        return handle
 
 
 _Operation = Callable[Concatenate[Session, P], T]

@@ -111,6 +111,12 @@ class TenantExists(PairDBError):
     reason = "TENANT_EXISTS"
 
 
+class TenantFrozen(PairDBError):
+    """An operator has frozen the tenant, so it rejects writes. Reads and leases still work."""
+
+    reason = "TENANT_FROZEN"
+
+
 class QuotaExceeded(PairDBError):
     """The tenant stores as much as it may. Reads and deletes still work."""
 

@@ -33,14 +33,14 @@ async def events(session: Session, request: Request) -> AsyncGenerator[tuple[Eve
         try:
             stream, event = await session.call(request, session.due(), begin)
             begun = True
-            with closing(stream):
+            with closing(stream), session.reading(stream):
                 yield event, True
                 while following := await _next_event(stream, monotonic() + _SILENCE_SECONDS):
                     yield following, False
         except PairDBError as error:
             if not (begun and error.temporary):
                 raise
-            if request.address:
+            if request.address and not session.closed:  # Closing a handle says nothing about the coordinator.
                 request.address.report(healthy=not isinstance(error, Unavailable | DeadlineExceeded))
             if not session.closed:
                 log.warning("reconnecting a stream: %s", error)

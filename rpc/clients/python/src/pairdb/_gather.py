@@ -13,7 +13,7 @@ from ._addresses import Address
 from ._codec import to_json
 from ._driver import Driver
 from ._errors import PairDBError, Unavailable
-from ._http import MALFORMED, Request, Response, exchange_error, response_error, split
+from ._http import MALFORMED, MIXED_CALLS, Request, Response, exchange_error, response_error, split
 
 _MAX_CALLS, _MAX_BYTES, _MAX_CALL_BYTES = 256, 512 << 10, 64 << 10
 _MAX_REQUESTS = 64
@@ -41,9 +41,11 @@ class _Call:
 class Gatherer:
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
-        self._round: dict[tuple[Address, str | None], list[_Call]] = {}
+        self._round: dict[tuple[Address, str | None, str | None], list[_Call]] = {}
+        """The calls by their address, their authorization, and their tenant if tenants cannot mix there."""
         self._senders: dict[asyncio.Task[None], list[_Call]] = {}
         self._refused_until: dict[Address, float] = {}
+        self._unmixed_until: dict[Address, float] = {}
         self.address: Address | None = None
         """Where the calls of this round go, unless they follow contention."""
 
@@ -57,7 +59,8 @@ class Gatherer:
             self.address = address
             loop.call_soon(self._flush)
         call = _Call(request, loop.create_future())
-        self._round.setdefault((address, request.headers.get("Authorization")), []).append(call)
+        tenant = request.tenant if self._unmixed_until.get(address, 0) > monotonic() else None
+        self._round.setdefault((address, request.headers.get("Authorization"), tenant), []).append(call)
         timer = loop.call_later(request.due - monotonic(), lambda: call.settle(exchange_error(address, TimeoutError())))
         try:
             answer = await call.answer
@@ -73,11 +76,12 @@ class Gatherer:
 
     def _flush(self) -> None:
         groups, self._round, self.address = self._round, {}, None
-        for (address, authorization), calls in groups.items():
+        for (address, authorization, _), calls in groups.items():
             live = ((call, _encode(call.request)) for call in calls if not call.answer.done())
             for batch in split(live, _MAX_CALLS, _MAX_BYTES):
-                if len(batch) == 1:
-                    next(iter(batch)).settle(Alone())
+                if len(batch) == 1 or len(self._senders) >= _MAX_REQUESTS:
+                    for call in batch:
+                        call.settle(Alone())
                     continue
                 sender = asyncio.create_task(self._exchange(address, authorization, batch), name="pairdb")
                 sender.add_done_callback(self._end)
@@ -92,15 +96,22 @@ class Gatherer:
                 call.settle(copy(error) if isinstance(error, Exception) else Unavailable("the response ended early"))
 
     async def _exchange(self, address: Address, authorization: str | None, batch: dict[_Call, bytes]) -> None:
-        calls, body = list(batch), b'{"calls":[%b]}' % b",".join(batch.values())
+        # The calls of one tenant take that tenant's route, which older coordinators and more proxies know.
+        calls = list(batch)
+        tenant = calls[0].request.tenant
+        mixed = any(call.request.tenant != tenant for call in calls)
+        path = MIXED_CALLS if mixed else "batch/calls"
+        encoded = (_with_tenant(data, call.request.tenant) if mixed else data for call, data in batch.items())
+        body = b'{"calls":[%b]}' % b",".join(encoded)
+
         headers = {"Authorization": authorization} if authorization else {}
-        request = Request("POST", "batch/calls", {}, headers, body, streams="application/x-ndjson")
+        request = Request("POST", path, {}, headers, body, streams="application/x-ndjson", tenant=tenant)
         request.connect_by = max(call.request.connect_by for call in calls)
         request.due = max(call.request.due for call in calls)
         address.use()
         response = await self._driver.send(address, request)
         if not response.stream:
-            raise self._refusal(address, response)
+            raise self._refusal(address, response, mixed)
         with closing(response.stream) as stream:
             try:
                 while line := await stream.line(request.due):
@@ -109,12 +120,13 @@ class Gatherer:
             except MALFORMED as error:
                 raise exchange_error(address, error) from error
 
-    def _refusal(self, address: Address, response: Response) -> Exception:
+    def _refusal(self, address: Address, response: Response, mixed: bool) -> Exception:
         if response.status == 200:
             return Unavailable(f"{address.url} responded, but not like a coordinator")
         error = response_error(address, response)
         if response.status in (404, 405, 501) or (response.status == 403 and not error.request_id):
-            self._refused_until[address] = monotonic() + _REFUSAL_SECONDS
+            paused_until = self._unmixed_until if mixed else self._refused_until
+            paused_until[address] = monotonic() + _REFUSAL_SECONDS
             return Alone()
         return Alone() if error.reason == "INVALID_REQUEST" or response.status == 413 else error
 
@@ -127,6 +139,10 @@ def _encode(request: Request) -> bytes:
     if request.body is not None:
         call["value"] = b64encode(request.body).decode()
     return to_json(call)
+
+
+def _with_tenant(call: bytes, tenant: str) -> bytes:
+    return b'{"tenant_id":%b,%b' % (to_json(tenant), call.removeprefix(b"{"))
 
 
 def _decode(result: dict[str, Any], shared: Response) -> Response | Alone:

@@ -18,6 +18,9 @@ from ._errors import DeadlineExceeded, Misconfigured, PairDBError, Unavailable, 
 MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 """What reading a response raises if the response is not a coordinator's."""
 
+MIXED_CALLS = "/v1/batch/calls"
+"""The route on which calls of several tenants share a request."""
+
 _REFUSALS = {401: "UNAUTHENTICATED", 403: "FORBIDDEN", 429: "RATE_LIMIT_EXCEEDED"}
 _REFUSALS |= dict.fromkeys([400, 413, 414, 431], "INVALID_REQUEST")
 _HEADERS = {
@@ -35,7 +38,7 @@ _HEADERS = {
 class Request:
     method: str
     path: str
-    """The path below the client's tenant, unless it begins with a slash."""
+    """The path below the tenant, unless it begins with a slash."""
     fields: dict[str, Any] = field(default_factory=dict)
     """The parameters, for the query or _HEADERS. Those that are empty, 0 or False are left out."""
     headers: dict[str, str] = field(default_factory=dict)
@@ -51,6 +54,8 @@ class Request:
     """How many seconds the coordinator may hold the request on purpose."""
     amend: Callable[[PairDBError], None] = lambda _: None
     """Adapts the request before a retry."""
+    tenant: str = ""
+    """The tenant of the session that sends the request."""
     address: Address | None = None
     """Where the first attempt should go, and then where the last one went."""
     sent: float = 0
@@ -71,7 +76,7 @@ class Request:
                 headers[_HEADERS[name]] = text
             else:
                 query.append(f"ttl={text}ms" if name == "ttl_ms" else f"{name}={quote(text, safe=':/')}")
-        if body is not None and self.path in ("keys/", "batch/calls"):  # Other routes refuse a digest.
+        if body is not None and self.path in ("keys/", "batch/calls", MIXED_CALLS):  # Other routes refuse a digest.
             headers["Content-Digest"] = f"sha-256=:{b64encode(sha256(body).digest()).decode()}:"
         if body and self.path != "keys/":
             headers["Content-Type"] = "application/json"
@@ -81,8 +86,12 @@ class Request:
 class Stream:
     """The body of a response that arrives line by line. Its owner must close it."""
 
-    def __init__(self, read: Callable[[float], Awaitable[bytes]], close: Callable[[], object]) -> None:
+    def __init__(
+        self, read: Callable[[float], Awaitable[bytes]], close: Callable[[], object], interrupt: Callable[[], object]
+    ) -> None:
         self._read, self.close = read, close
+        self.interrupt = interrupt
+        """Makes the owner's read fail. Another task or thread may call it."""
         self._buffer = bytearray()
 
     async def line(self, due: float) -> bytearray | None:

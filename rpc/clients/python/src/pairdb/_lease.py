@@ -5,7 +5,7 @@ import math
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing, asynccontextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import timedelta
 from time import monotonic, time
 from typing import Any
@@ -13,7 +13,7 @@ from typing import Any
 from ._arguments import check
 from ._codec import to_json
 from ._entry import Duration, seconds
-from ._errors import ConditionNotMet, DeadlineExceeded, InvalidRequest, LeaseHeld, LeaseLost, PairDBError
+from ._errors import ClientClosed, ConditionNotMet, DeadlineExceeded, InvalidRequest, LeaseHeld, LeaseLost, PairDBError
 from ._events import events
 from ._http import Request, Response
 from ._keys import no_content
@@ -146,6 +146,8 @@ async def _acquire(session: Session, lease: AsyncLease, request: Request, value:
         amend(None)
         try:
             await lease._obtain(request, min(due, session.due() + request.wait) if wait else due)
+            if session.closed:  # Nobody would renew or release this grant.
+                raise ClientClosed("the client was closed while it waited for the lease", "in_doubt")
             if lease._left() > 0:
                 return
             request.doubt = True
@@ -164,7 +166,7 @@ async def _abandon(session: Session, lease: AsyncLease, wait_end: float) -> None
     """Release the lease if an unanswered request has acquired it, or still does."""
     now = monotonic()
     if session.closed:
-        session = replace(session)
+        session = session.reopened()
         try:
             await _look(session, lease, [now], _CLEANUP_SECONDS)
         finally:

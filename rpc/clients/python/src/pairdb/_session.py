@@ -4,16 +4,16 @@ import logging
 import os
 import random
 import sys
-from collections.abc import Awaitable, Callable, Hashable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from time import monotonic
 from typing import Literal
-from weakref import WeakValueDictionary
 
-from ._addresses import TLS, Address, ContendedKeys, pick
+from ._addresses import Address, pick
 from ._arguments import header
 from ._codec import Codec
-from ._driver import Driver, Semaphore, T
+from ._driver import Driver, T
 from ._entry import Duration, seconds
 from ._errors import (
     ClientClosed,
@@ -25,18 +25,15 @@ from ._errors import (
     Unavailable,
     final_outcome,
 )
-from ._gather import Alone, Gatherer
-from ._http import Request, Response
-from ._stamps import ClusterClock
+from ._gather import Alone
+from ._http import Request, Response, Stream
+from ._pool import Local, Pool
 
 Receive = Callable[[Response], Awaitable[T]]
 Consistency = Literal["one", "quorum", "all"]
-Token = str | Callable[[], str | Awaitable[str]]
 
 log = logging.getLogger("pairdb")
 
-_MAX_REQUESTS = 32  # Watches and leases do not count, so that load cannot delay a renewal.
-_MAX_GATHERED_CALLS = 1024
 _MAX_PATIENCE_SECONDS = 3
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
 
@@ -51,45 +48,39 @@ def reserve(due: float) -> float:
     return min((due - monotonic()) / 8, 0.25)
 
 
-class Local:
-    """The state of a client that neither a child process nor another event loop can share."""
-
-    def __init__(self, driver: Driver) -> None:
-        self.driver, self.gatherer = driver, Gatherer(driver)
-        self.requests, self.gathered_calls = driver.semaphore(_MAX_REQUESTS), driver.semaphore(_MAX_GATHERED_CALLS)
-        self.turns: WeakValueDictionary[str, Semaphore] = WeakValueDictionary()
-        """The keys on which transactions take turns, because of a conflict."""
-
-
 @dataclass(repr=False)
 class Session:
-    """The state that the operations of one client share."""
+    """The state that the operations of one client, or of one handle, share."""
 
-    driver_type: type[Driver]
-    addresses: list[Address]
-    tls: TLS
+    pool: Pool
     tenant: str | None
-    token: Token | None
     timeout: float
     consistency: Consistency | None
     idempotent: bool
     codec: Codec
+    owns_pool: bool = True
 
     def __post_init__(self) -> None:
-        self.clock, self._contended = ClusterClock(), ContendedKeys()
-        self.closed = False
-        self._locals: dict[tuple[int, Hashable], Local] = {}
-        self._authorization: str | None = None
+        self.tenant_id = self.tenant or "default"
+        self._closed = False
+        self._streams: dict[Stream, Driver] = {}
+        self._rejected: str | None = None
+        """The authorization that a coordinator has rejected. It may still be good for other tenants."""
+
+    def for_tenant(self, tenant: str) -> "Session":
+        return replace(self, tenant=tenant, owns_pool=False)
+
+    def reopened(self) -> "Session":
+        """Return an open copy with its own connections."""
+        return replace(self, pool=replace(self.pool), owns_pool=True)
+
+    @property
+    def closed(self) -> bool:
+        return self._closed or self.pool.closed
 
     @property
     def local(self) -> Local:
-        place = os.getpid(), self.driver_type.scheduler()
-        if place not in self._locals:
-            for old, local in self._locals.copy().items():
-                if old[0] == place[0] and local.driver.obsolete():  # Finalizers would disturb the parent's loop.
-                    self._locals.pop(old, None)
-            self._locals.setdefault(place, Local(self.driver_type(self.tls)))
-        return self._locals[place]
+        return self.pool.local
 
     @property
     def driver(self) -> Driver:
@@ -103,18 +94,37 @@ class Session:
         """Return the fields that identify all attempts of a write: none, an idempotency key, or a key and a stamp."""
         if not (chosen or (self.idempotent if idempotent is None else idempotent)):
             return {}
-        stamp = None if chosen or level == "one" else self.clock.stamp(due)
+        stamp = None if chosen or level == "one" else self.pool.clock.stamp(due)
         return {"idempotency_key": chosen or os.urandom(16).hex(), **({"stamp_ms": stamp} if stamp else {})}
 
     async def close(self) -> None:
-        """Close the connections, and end all watches and mirrors. Leases that are still held count as lost."""
+        """Close the connections, and end all watches and mirrors. Leases that are still held count as lost.
+
+        That includes all handles from `for_tenant`. Closing a handle ends only its own watches, mirrors and leases,
+        and refuses its further calls and retries. The connections stay open, and attempts under way may finish.
+        """
+        if self.owns_pool:
+            await self.pool.close()
+            return
+        self._closed = True
+        for stream, driver in self._streams.copy().items():
+            if driver is self.driver:  # A stream of another process or event loop must not be touched.
+                stream.interrupt()
+
+    @contextmanager
+    def reading(self, stream: Stream) -> Iterator[None]:
+        """Let `close` interrupt a stream during a block."""
+        self._streams[stream] = self.driver
         try:
-            await self.driver.close()  # The release of a cancelled lease may still need a connection.
+            if self.closed:
+                raise ClientClosed("the client is closed")
+            yield
         finally:
-            self.closed = True
+            del self._streams[stream]
 
     def call(self, request: Request, due: float, receive: Receive[T]) -> Awaitable[T]:
         """Make attempts until one succeeds. A response that `receive` cannot read is not from a coordinator."""
+        request.tenant = self.tenant_id
         # Sentry records HTTP requests by itself, but the coordinator does not read Sentry's header.
         current_span = getattr(sys.modules.get("sentry_sdk"), "get_current_span", None)
         if current_span and (span := current_span()) and span.sampled:
@@ -129,20 +139,21 @@ class Session:
         local, last_start = self.local, due - reserve(due)
         # The time after which a coordinator counts as silent doubles, so that a large response arrives in the end.
         patience = min(max((due - monotonic() - request.wait) / 3, 1), _MAX_PATIENCE_SECONDS)
-        may_refresh = callable(self.token)
+        may_refresh = callable(self.pool.token)
         gather = local.driver.gathers and request.path in ("keys/", "transactions")
-        follow = self._contended.follow(request.contends) if request.contends else None
+        contended = self.pool.contended
+        follow = contended.follow(request.tenant, request.contends) if request.contends else None
         urgent = request.streams or (request.path == "leases/" and request.writes)
         attempts, failure = 0, None
         misconfigured: set[Address | None] = set()
         while True:
-            slots = None if urgent else local.gathered_calls if gather else local.requests
+            slots = None if urgent else (local.gathered_calls if gather else local.requests).of(request.tenant)
             if slots and not await slots.take(last_start):
                 error: PairDBError = DeadlineExceeded("the client had too many other calls in flight")
                 break
             try:
                 await self._authorize(request, due)
-                request.address = pick(self.addresses, follow, request.address or local.gatherer.address)
+                request.address = pick(self.pool.addresses, follow, request.address or local.gatherer.address)
                 self._schedule(request, patience, due)
                 return await self._attempt(local, gather, request.address, request, receive)
             except Alone:
@@ -162,14 +173,13 @@ class Session:
                 failure = error  # An earlier error says more than the timeout that follows.
             if isinstance(error, Misconfigured):
                 misconfigured.add(request.address)
-            if len(misconfigured) == len(self.addresses) or (request.doubt and not request.repeatable):
+            if len(misconfigured) == len(self.pool.addresses) or (request.doubt and not request.repeatable):
                 break
             if isinstance(error, Unauthenticated) and may_refresh:
                 may_refresh = False
-                if self._authorization == request.headers.get("Authorization"):
-                    self._authorization = None
+                self._rejected = request.headers.get("Authorization")
             elif error.temporary:
-                may_refresh = callable(self.token)  # A long operation may outlive the new token too.
+                may_refresh = callable(self.pool.token)  # A long operation may outlive the new token too.
             else:
                 break
             left = last_start - monotonic()
@@ -177,7 +187,7 @@ class Session:
                 break
             log.debug("retrying %s %s: %s", request.method, request.path, error)
             await local.driver.sleep(max(min(backoff(attempts), left), error.retry_after))
-            follow = self._contended.follow(request.contends) if isinstance(error, Contention) else None
+            follow = contended.follow(request.tenant, request.contends) if isinstance(error, Contention) else None
             request.address = None
             request.amend(error)
         failure = failure or error
@@ -186,14 +196,16 @@ class Session:
         raise failure
 
     async def _authorize(self, request: Request, due: float) -> None:
-        authorization = self._authorization
-        if authorization is None and self.token:
+        authorization = self.pool.authorization
+        source = self.pool.token
+        if source and authorization in (None, self._rejected):
             try:
-                token = (await self.driver.resolve(self.token(), due) if callable(self.token) else self.token).strip()
+                token = (await self.driver.resolve(source(), due) if callable(source) else source).strip()
                 authorization = token and "Bearer " + token
             except Exception as error:
                 raise Unauthenticated(f"cannot get the token as a string: {error!r}", "not_applied") from error
-            self._authorization = header("the token", authorization)
+            self.pool.authorization = header("the token", authorization)
+            self._rejected = None
         if authorization:
             request.headers["Authorization"] = authorization
 
@@ -202,7 +214,7 @@ class Session:
         if self.closed:
             raise ClientClosed("the client is closed", "not_applied")
         now = request.sent = monotonic()
-        silent = now + patience if len(self.addresses) > 1 else due
+        silent = now + patience if len(self.pool.addresses) > 1 else due
         if request.repeatable:
             due = min(due, silent + request.wait + len(request.body or b"") / _SLOWEST_BYTES_PER_SECOND)
         # The coordinator and the dialer give up a little earlier, because both can report a certain outcome.
@@ -221,14 +233,14 @@ class Session:
             response = await (local.gatherer if gather else local.driver).send(address, request)
             address.has_responded = True
             if not request.streams:
-                self.clock.observe(response.headers.get("pairdb-time-ms", ""), response.status < 300, request.sent)
+                self.pool.clock.observe(response.headers.get("pairdb-time-ms", ""), response.status < 300, request.sent)
             if "pairdb-follow" in response.headers:
-                self._contended.report(request.contends, response.headers["pairdb-follow"])
+                self.pool.contended.report(request.tenant, request.contends, response.headers["pairdb-follow"])
             result = await response.read(address, receive)
         except PairDBError as error:
             address.report(healthy=not isinstance(error, Unavailable | DeadlineExceeded))
             if error._late_stamp:
-                self.clock.suspend()
+                self.pool.clock.suspend()
             uses_default = self.tenant is None and not request.path.startswith("/")
             if uses_default and error.reason in ("FORBIDDEN", "TENANT_NOT_FOUND"):
                 error.args = (f'{error.args[0]}; the client was given no tenant, so it uses "default"',)

@@ -29,6 +29,10 @@ class Tenant:
     replication_factor: int
     partition_by: PartitionRule
     created_at: datetime
+    frozen: bool = False
+    """Whether writes raise TenantFrozen."""
+    audit: bool = False
+    """Whether the audit log records the tenant's writes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,8 +150,14 @@ async def delete_tenant(session: Session, tenant_id: str, *, timeout: Duration |
 
 
 def _tenant(body: Mapping[str, Any]) -> Tenant:
-    created_at = datetime.fromtimestamp(body["created_at"], timezone.utc)
-    return Tenant(body["tenant_id"], body["replication_factor"], body.get("partition_by", "key"), created_at)
+    return Tenant(
+        id=body["tenant_id"],
+        replication_factor=body["replication_factor"],
+        partition_by=body.get("partition_by", "key"),
+        created_at=datetime.fromtimestamp(body["created_at"], timezone.utc),
+        frozen=body.get("frozen", False),
+        audit=body.get("audit", False),
+    )
 
 
 def _limits(body: Mapping[str, int]) -> Limits:

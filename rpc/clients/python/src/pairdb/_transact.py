@@ -160,14 +160,15 @@ async def transact(
                 if await tx._commit([]):
                     raise
             else:
-                must_queue = not queued and _contended_key(tx) in session.local.turns
+                must_queue = not queued and (session.tenant_id, _contended_key(tx)) in session.local.turns
                 if not must_queue and await tx._commit(tx._steps):
                     return result
             conflicts += 1
             if not queued and (key := _contended_key(tx)):
                 # Only one of the calls that read a version can commit, so the calls of this client take turns.
                 # A turn only saves work, and a call that has waited for half of its time goes on without one.
-                queued, semaphore = True, session.local.turns.setdefault(key, session.driver.semaphore(1))
+                queued = True
+                semaphore = session.local.turns.setdefault((session.tenant_id, key), session.driver.semaphore(1))
                 if await semaphore.take((monotonic() + last_start) / 2):
                     turn.callback(semaphore.release)
             else:

@@ -1,0 +1,101 @@
+"""What a client shares with its handles for other tenants. It refers to no handle, so none has to be closed."""
+
+import os
+from collections.abc import Awaitable, Callable, Hashable
+from dataclasses import dataclass
+from weakref import WeakValueDictionary
+
+from ._addresses import TLS, Address, ContendedKeys
+from ._driver import Driver, Semaphore
+from ._gather import Gatherer
+from ._stamps import ClusterClock
+
+Token = str | Callable[[], str | Awaitable[str]]
+
+# These limits hold for each tenant. Watches and leases do not count, so that load cannot delay a renewal.
+_MAX_REQUESTS = 32
+_MAX_GATHERED_CALLS = 1024
+_SHARES = 4  # All tenants together have this many times the slots of one.
+
+
+class _Share:
+    """A Semaphore for one tenant, whose permits also count against those of all tenants."""
+
+    def __init__(self, own: Semaphore, total: Semaphore) -> None:
+        self._own = own
+        self._total = total
+
+    async def take(self, due: float) -> bool:
+        if not await self._own.take(due):
+            return False
+        taken = False
+        try:
+            taken = await self._total.take(due)
+        finally:
+            if not taken:
+                self._own.release()
+        return taken
+
+    def release(self) -> None:
+        self._total.release()
+        self._own.release()
+
+
+class Slots:
+    """Limits the attempts in flight, so that a slow tenant leaves room for others. An idle tenant takes no memory."""
+
+    def __init__(self, driver: Driver, per_tenant: int) -> None:
+        self._driver = driver
+        self._per_tenant = per_tenant
+        self._total = driver.semaphore(_SHARES * per_tenant)
+        self._shares: WeakValueDictionary[str, Semaphore] = WeakValueDictionary()
+
+    def of(self, tenant: str) -> Semaphore:
+        if share := self._shares.get(tenant):
+            return share
+        return self._shares.setdefault(tenant, _Share(self._driver.semaphore(self._per_tenant), self._total))
+
+
+class Local:
+    """The state of a client that neither a child process nor another event loop can share."""
+
+    def __init__(self, driver: Driver) -> None:
+        self.driver = driver
+        self.gatherer = Gatherer(driver)
+        self.requests = Slots(driver, _MAX_REQUESTS)
+        self.gathered_calls = Slots(driver, _MAX_GATHERED_CALLS)
+        self.turns: WeakValueDictionary[tuple[str, str], Semaphore] = WeakValueDictionary()
+        """The tenants and keys on which transactions take turns, because of a conflict."""
+
+
+@dataclass(repr=False)
+class Pool:
+    """The connections, the token, and what the client knows about the coordinators."""
+
+    driver_type: type[Driver]
+    addresses: list[Address]
+    tls: TLS
+    token: Token | None
+
+    def __post_init__(self) -> None:
+        self.clock = ClusterClock()
+        self.contended = ContendedKeys()
+        self.authorization: str | None = None
+        self.closed = False
+        self._locals: dict[tuple[int, Hashable], Local] = {}
+
+    @property
+    def local(self) -> Local:
+        place = os.getpid(), self.driver_type.scheduler()
+        if place not in self._locals:
+            for old, local in self._locals.copy().items():
+                if old[0] == place[0] and local.driver.obsolete():  # Finalizers would disturb the parent's loop.
+                    self._locals.pop(old, None)
+            self._locals.setdefault(place, Local(self.driver_type(self.tls)))
+        return self._locals[place]
+
+    async def close(self) -> None:
+        try:
+            await self.local.driver.close()  # The release of a cancelled lease may still need a connection.
+        finally:
+            self.closed = True
