@@ -89,6 +89,32 @@ func revocations(t *testing.T, m *metadataTest) {
 	}
 }
 
+func tentativeTenant(t *testing.T, m *metadataTest) {
+	h := m.open(t)
+	created, err := h.CreateTenant(m.ctx, coord.TenantSpec{ID: "a", ReplicationFactor: 3, Tentative: true}, 0)
+	want := created.Record()
+	if err != nil || !want.Tentative() {
+		t.Fatalf("got %+v, %v, want a tentative record", want, err)
+	}
+	commit := func(r coord.TenantRecord) {
+		if err := h.CommitTenant(m.ctx, r); err != nil {
+			t.Fatal(err)
+		}
+		wantRecords(t, m, h, "", 10, want)
+	}
+	commit(coord.TenantRecord{ID: "a", Generation: 1})
+	commit(coord.TenantRecord{ID: "a", PartitionBy: ring.ByTag})
+	want.UpdatedAt = want.CreatedAt
+	commit(created.Record())
+
+	changed, err := h.SetTenantLimits(m.ctx, "a", coord.LimitsChange{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want = changed.Record()
+	commit(created.Record())
+}
+
 func tenantRecordsOnlyAdvance(c *replicaCase) {
 	c.open()
 	c.adopt(1, "one")

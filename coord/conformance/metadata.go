@@ -42,6 +42,7 @@ func Metadata(t *testing.T, newStore func(t *testing.T) OpenMetadata) {
 		{"catalog/tenant records", tenantRecords},
 		{"catalog/changed records", changedRecords},
 		{"catalog/revocations", revocations},
+		{"tentative tenant", tentativeTenant},
 		{"catalog/restore", restoreCatalog},
 		{"topology/empty", emptyTopology},
 		{"topology/document", topologyDocument},

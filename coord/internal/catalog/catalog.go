@@ -179,7 +179,7 @@ type memory struct {
 	sum  uint64 // sum is seen.checksum().
 	// offered identifies the last topology that was sent to the storage nodes.
 	offered coord.TopologyStamp
-	// replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
+	// replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record, and it is committed.
 	replicated map[string]bool
 	// complete is set once all tenant records were compared with a majority of the nodes.
 	complete   bool
@@ -253,7 +253,7 @@ func (m *memory) note(r *round) {
 func (m *memory) put(r coord.TenantRecord, replicated bool) {
 	old := m.seen.tenants[r.ID]
 	m.seen.tenants[r.ID] = r
-	m.replicated[r.ID] = replicated
+	m.replicated[r.ID] = replicated && !r.Tentative()
 	if old == r {
 		return
 	}

@@ -9,22 +9,43 @@ import (
 )
 
 // Two records of one keyspace can have different partition rules (see coord.TenantRecord.Conflicts). A node keeps the
-// rule that it received first, until a majority holds another one. So the rule of an acknowledged creation wins,
-// whatever the metadata store or the time stamps say.
+// rule that it received first, until a majority holds another one. So no rule is committed in place of one that a
+// majority has held, whatever the metadata store or the time stamps say.
 
 // settleRules finds the offered records that conflict with those of a node, and corrects the nodes that are outvoted.
 func (o *offer) settleRules(ctx context.Context, r *round) {
 	for id, rival := range r.rivals() {
 		offered := r.stored.tenants[id]
-		if r.hasMajority(offered) {
+		if offered.Tentative() && r.hasCommitted(offered) {
+			continue // The caller learns the later record, which replaces all rivals.
+		}
+		at := slices.IndexFunc(rival, r.hasMajority)
+		// If no member has a committed record, no creation was acknowledged. So any rule may win a tie.
+		winsTie := at < 0 && offered.Tentative() && r.allResponded()
+		if winsTie || r.hasMajority(offered) {
 			o.correct(ctx, r, offered)
 			continue
 		}
 		r.contested = append(r.contested, id)
-		if at := slices.IndexFunc(rival, r.hasMajority); at >= 0 {
+		if at >= 0 {
 			r.overruling = append(r.overruling, rival[at])
 		}
 	}
+}
+
+// hasCommitted reports whether a node has a committed record that replaces a tentative one.
+func (r *round) hasCommitted(tentative coord.TenantRecord) bool {
+	return slices.ContainsFunc(r.replies, func(node reply) bool {
+		held := node.tenants[tentative.ID]
+		return !held.Tentative() && held.After(tentative)
+	})
+}
+
+// allResponded reports whether every member has replied, except those whose data is known to be lost.
+func (r *round) allResponded() bool {
+	voters, _ := electorate(&r.stored.topology, false)
+	have, _ := r.count(&r.stored.topology, false, succeeded)
+	return have == len(voters)
 }
 
 // rivals returns the nodes' records that conflict with the offered ones, by the tenant's id.
@@ -69,7 +90,7 @@ func (r *round) checkRule() error {
 		return nil
 	}
 	return fmt.Errorf("%w: tenant %q was created twice with different partition rules, and no majority "+
-		"confirms either; start the storage nodes that are down", coord.ErrNoQuorum, r.scope.tenant)
+		"confirms either; start or replace the storage nodes that are down", coord.ErrNoQuorum, r.scope.tenant)
 }
 
 // overrule gives the metadata store the rules with which the nodes have outvoted it.

@@ -9,6 +9,7 @@
 //     shown that it holds what the store has, and nothing newer.
 //   - A change is acknowledged only after a majority has stored it (but see exempt).
 //     So Load and Reader, which read from a majority while the store is down, cannot miss the change.
+//   - A partition rule is used only after a majority has stored it (see creation.go).
 //   - Records only move forward: a tenant is removed by a later record that says so,
 //     never by absence.
 //   - The revocations of access tokens are read again after a tenant was first seen (Revocations.Cover), and at

@@ -100,7 +100,11 @@ func (s *state) existing(after string) (tenants []coord.Tenant) {
 // UsableTenant returns a tenant whose keys may be read and written: the storage nodes have the tenant's record, and no
 // node that responded has a later record. The error is ErrTenantNotFound only if a majority confirms the absence.
 func (r Reader) UsableTenant(ctx context.Context, id string) (coord.Tenant, error) {
-	return r.tenant(ctx, id, r.catalog.usableTenant)
+	t, err := r.tenant(ctx, id, r.catalog.usableTenant)
+	if err == nil && t.Record().Tentative() {
+		return coord.Tenant{}, incompleteError(id) // The record was read from the nodes.
+	}
+	return t, err
 }
 
 // Tenant is like coord.TenantStore.Tenant.

@@ -30,7 +30,7 @@ func (c *Catalog) usableTenant(ctx context.Context, id string) (coord.Tenant, er
 			}
 			return t, err
 		}
-		r, failed := c.compare(ctx, scope{tenant: id}, brief)
+		r, failed := c.compareAndCommit(ctx, id, brief)
 		if failed == nil {
 			failed = c.leads.checkFounded(&r.stored.topology)
 		}
@@ -169,7 +169,10 @@ func (c *Catalog) CreateTenant(
 		t, err = c.fence.CreateTenant(ctx, spec, epoch)
 		return err
 	})
-	return t, err
+	if err != nil {
+		return coord.Tenant{}, err
+	}
+	return c.committed(t)
 }
 
 // SetTenantLimits changes a tenant's limits in the store, and replicates the record to a majority of the nodes.
@@ -191,20 +194,13 @@ func (c *Catalog) DeleteTenant(ctx context.Context, id string) error {
 // changeTenant calls change between two exchanges with a majority of the storage nodes. The first exchange shows that
 // the metadata store has the tenant's latest record, and the second replicates the new record.
 func (c *Catalog) changeTenant(ctx context.Context, id string, change func() error) error {
-	replicate := func() error {
-		r, err := c.compare(ctx, scope{tenant: id}, decisive)
-		if err != nil {
-			return err
-		}
-		return r.majority(&r.stored.topology, false)
-	}
-	if err := replicate(); err != nil {
+	if err := c.Settle(ctx, id); err != nil {
 		return err
 	}
 	if err := change(); err != nil {
 		return err
 	}
-	if err := replicate(); err != nil {
+	if err := c.Settle(ctx, id); err != nil {
 		c.Compare()
 		return fmt.Errorf("the record %q was changed, but too few storage nodes know it yet: %w", id, err)
 	}

@@ -67,6 +67,7 @@ func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coor
 			}
 			return coord.Tenant{}, err
 		}
+		spec.Tentative = v.Topology.ClusterVersion() >= coord.ClusterVersion4 // Before that, there is only one rule.
 		tenant, err := t.catalog.CreateTenant(ctx, spec, v.Topology.Epoch, func(keyspace string) error {
 			return t.checkUnrecordedKeys(ctx, v, spec, keyspace)
 		})

@@ -385,6 +385,13 @@ func (r *Rebalancer) SetReplicationFactor(
 	if before, err = r.metadata.Tenant(ctx, id); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}
+	if before.Record().Tentative() {
+		// The new factor raises UpdatedAt, which would commit the record without a majority.
+		if err := r.cluster.Catalog().Settle(ctx, id); err != nil {
+			return coord.Tenant{}, coord.Migration{}, err
+		}
+		return r.SetReplicationFactor(ctx, id, replicationFactor)
+	}
 	if before.ReplicationFactor == replicationFactor {
 		if err := r.checkFactorStays(ctx, &before); err != nil {
 			return coord.Tenant{}, coord.Migration{}, err

@@ -146,6 +146,7 @@ func RunPlans(t *testing.T, d Database, rows int, metadata coord.Metadata, hints
 		Call{"SetTenantLimits", middle, coord.LimitsChange{}},
 		Call{"CreateTenant", coord.TenantSpec{ID: "new", ReplicationFactor: 3}, 0}, Call{"DeleteTenant", "new"},
 		Call{"Revoke", coord.Revocation{Subject: "new", Before: 1}},
+		Call{"CommitTenant", coord.TenantRecord{ID: middle}},
 		Call{"DeletedKeyspaces", middle, page}, Call{"ForgetKeyspace", middle},
 		Call{"NewerTopology", 0}, Call{"SetTopology", coord.TopologyStep{Next: next}},
 		Call{
