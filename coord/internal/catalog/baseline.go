@@ -159,6 +159,13 @@ func (m *memory) expireBaseline(maxAge time.Duration) {
 	}
 }
 
+// forgetBaseline is dropBaseline for a caller that does not hold m.mu.
+func (m *memory) forgetBaseline() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dropBaseline()
+}
+
 // dropBaseline makes the next comparison read everything. The caller holds m.mu.
 func (m *memory) dropBaseline() {
 	m.baseline = nil

@@ -113,7 +113,9 @@ func (c *Catalog) accept(r *round) *round {
 // escalate compares all tenant records with the nodes, after a narrower check has shown that the metadata store has
 // lost data. Many requests may notice the loss at once, so escalate does nothing if the store was restored meanwhile.
 func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, restorations uint64) error {
-	c.Compare() // Run goes on restoring the metadata store even if this request gives up.
+	// Run goes on restoring the metadata store even if this request gives up. The store's log may not show the loss.
+	c.memory.forgetBaseline()
+	c.Compare()
 	select {
 	case c.escalation <- struct{}{}:
 		defer func() { <-c.escalation }()

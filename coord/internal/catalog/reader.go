@@ -120,8 +120,9 @@ func (r Reader) tenant(
 		func(s *state) (coord.Tenant, error) { return s.tenant(id) })
 }
 
-// Tenants is like coord.TenantStore.Tenants.
+// Tenants is like coord.TenantStore.Tenants, but omits no tenant that this coordinator or a responding node knows.
 func (r Reader) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
+	_ = r.catalog.readFromNodes(ctx, brief) // Tenants can be listed while the nodes are down.
 	return read(ctx, r.catalog, everything,
 		func(ctx context.Context) ([]coord.Tenant, error) { return r.catalog.storedTenants(ctx, after, limit) },
 		func(s *state) ([]coord.Tenant, error) {

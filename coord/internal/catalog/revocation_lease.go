@@ -204,7 +204,7 @@ func (c *Catalog) readRecords(ctx context.Context) error {
 	}
 	go func() {
 		defer panics.Handle(failAfterPanic)
-		err := c.readFromNodes(ctx)
+		err := c.readFromNodes(ctx, timeouts{refreshTimeout, brief.stragglers})
 		if err != nil {
 			close(nodesFailed)
 		}
@@ -238,8 +238,9 @@ func (c *Catalog) readRecords(ctx context.Context) error {
 var errNoRecords = fmt.Errorf("%w: neither the metadata store nor a majority of the storage nodes responds",
 	coord.ErrNoQuorum)
 
-func (c *Catalog) readFromNodes(ctx context.Context) error {
-	probed, err := c.fromNodes(ctx, probe, timeouts{refreshTimeout, brief.stragglers})
+// readFromNodes brings the records of the nodes into memory. An unchanged node costs one short call.
+func (c *Catalog) readFromNodes(ctx context.Context, p timeouts) error {
+	probed, err := c.fromNodes(ctx, probe, p)
 	f := follower{copies: c.copies, memory: &c.memory}
 	complete := f.fetch(ctx, probed.replies) // Even a minority may know further revocations.
 	if err == nil && !complete {

@@ -70,16 +70,6 @@ func (c *Catalog) storedTenant(ctx context.Context, id string) (coord.Tenant, er
 	return c.usableTenant(ctx, id)
 }
 
-// storedTenants is Reader.Tenants with the metadata store. Reading the topology first exposes a lost store, from which
-// a backup would silently be empty.
-func (c *Catalog) storedTenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
-	t, err := c.Topology(ctx)
-	if err = cmp.Or(err, c.leads.checkFounded(&t)); err != nil {
-		return nil, err
-	}
-	return c.fence.Tenants(ctx, after, limit)
-}
-
 // dueForCheck returns true at most once a second, which limits what requests for unknown tenants cost the nodes.
 func (m *memory) dueForCheck() bool {
 	m.mu.Lock()

@@ -120,6 +120,10 @@ func TestChangeCostsOneTenant(t *testing.T) {
 		other := c.Coordinators[1].Engine().Cluster
 		check("no change")
 
+		_, err := e.Tenants.Tenants(c.Context(), "", bystanders/2)
+		c.Must(err)
+		check("a listing")
+
 		createTenant(c, "shop", 3)
 		check("a creation")
 
@@ -215,7 +219,7 @@ func TestComparisonOfChangesMissesNothing(t *testing.T) {
 	}}.run(t)
 }
 
-// One table is restored while the triggers are off. Backups would omit the tenant, because they list the store.
+// One table is restored while the triggers are off. Nothing asks for the tenant.
 func TestLossThatTheLogMissesIsRepaired(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1, Options: comparesOften}, func(c *cluster.Cluster) {
 		before := c.DumpMetadata()
@@ -227,6 +231,34 @@ func TestLossThatTheLogMissesIsRepaired(t *testing.T) {
 		time.Sleep(125 * comparisonInterval)
 		_, err := c.Metadata.Tenant(c.Context(), "shop")
 		c.Must(err)
+	}}.run(t)
+}
+
+// A backup has the tenants of a listing. The rows are lost without a trace in the log.
+func TestListingOmitsNoTenantThatTheNodesKnow(t *testing.T) {
+	scenario{cluster.Config{Options: comparesOften}, func(c *cluster.Cluster) {
+		want := []string{cluster.Tenant}
+		for _, id := range []string{"a", "z", "b"} {
+			before := c.DumpMetadata()
+			c.Must(createWithRule(c, id, ring.ByKey))
+			want = append(want, id)
+			slices.Sort(want)
+			if id != "b" { // The other coordinator has no time to learn of the last tenant.
+				awaitComparisons()
+			}
+			log := c.DumpMetadata()["tenant_changes"]
+			c.RevertMetadata(cluster.Dump{"tenants": before["tenants"], "tenant_changes": log})
+
+			after := ""
+			for _, next := range want {
+				page, err := c.Coordinators[1].Engine().Tenants.Tenants(c.Context(), after, 1)
+				c.Must(err)
+				expect(c, "the page of only "+next, len(page) == 1 && page[0].ID == next, true)
+				after = next
+			}
+			_, err := c.Metadata.Tenant(c.Context(), id)
+			c.Must(err)
+		}
 	}}.run(t)
 }
 
