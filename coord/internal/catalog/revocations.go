@@ -20,11 +20,36 @@ type Revocations struct {
 // Revoke ends the tokens of r's subject or tenant that are issued before the next whole second, once a majority of the
 // nodes knows it. The results are r with that second, and the time until then. Revoke ignores coord.MaxRevocations.
 func (v Revocations) Revoke(ctx context.Context, r coord.Revocation) (coord.Revocation, time.Duration, error) {
+	return v.revokeIf(ctx, r, func() error { return nil })
+}
+
+// RevokeKeyspace is like Revoke for the tenant of a keyspace, but fails with coord.ErrTenantNotFound if that tenant is
+// deleted. However long the call stalls, it spares the tokens that are issued from the second after the deletion on.
+func (v Revocations) RevokeKeyspace(ctx context.Context, keyspace string) (coord.Revocation, time.Duration, error) {
+	id := coord.TenantOfKeyspace(keyspace)
+	return v.revokeIf(ctx, coord.Revocation{Tenant: id}, func() error {
+		if err := v.Catalog.Settle(ctx, id); err != nil {
+			return err
+		}
+		if v.Catalog.KnownDeleted(keyspace) {
+			return fmt.Errorf("%w: %q", coord.ErrTenantNotFound, id)
+		}
+		return nil
+	})
+}
+
+// revokeIf stores a revocation if check succeeds. It reads the clock first, so a delay after the check does no harm.
+func (v Revocations) revokeIf(
+	ctx context.Context, r coord.Revocation, check func() error,
+) (coord.Revocation, time.Duration, error) {
 	err := v.Catalog.changeTenant(ctx, r.Record().ID, func() error {
 		if err := v.CheckClock(); err != nil {
 			return err
 		}
 		r.Before = v.Now().Unix() + 1
+		if err := check(); err != nil {
+			return err
+		}
 		return v.Catalog.fence.Revoke(ctx, r)
 	})
 	return r, min(time.Unix(r.Before, 0).Sub(v.Now()), time.Second), err

@@ -18,6 +18,8 @@ type Revocations interface {
 	Admit(coord.Revocation) error
 	// Revoke stores a revocation, whatever Admit says. It chooses the field Before, and returns the time until then.
 	Revoke(context.Context, coord.Revocation) (coord.Revocation, time.Duration, error)
+	// RevokeKeyspace is like Revoke for the tenant of a keyspace. It chooses Before while that tenant exists, or fails.
+	RevokeKeyspace(ctx context.Context, keyspace string) (coord.Revocation, time.Duration, error)
 	List(context.Context) ([]coord.Revocation, error)
 }
 

@@ -171,18 +171,23 @@ func (s *Service) DeleteTenantIf(ctx context.Context, id, keyspace string) (*pb.
 		return nil, err
 	}
 
-	r, wait, err := e.Revocations.Revoke(ctx, coord.Revocation{Tenant: id})
+	r, wait, err := e.Revocations.RevokeKeyspace(ctx, t.Keyspace)
 	if err != nil {
 		return nil, err
 	}
-	cut := time.After(wait)
+	cut := time.Now().Add(wait)
 	resp := &pb.DeleteTenantResponse{Success: true}
 	// The caller's guard is replaced, because the revocation may include the caller's own token.
 	if err := e.Tenants.DeleteTenant(guard.With(ctx, same), id); err != nil || !s.gate.NeedsTokens() {
 		return resp, err
 	}
 	resp.Warnings = standingGrants(s.gate.Tokens(), r)
-	<-cut
+
+	// A duplicate of this request may have chosen a later second, up to the one that follows the deletion.
+	for !cut.After(time.Now()) {
+		cut = cut.Add(time.Second)
+	}
+	time.Sleep(time.Until(cut))
 	return resp, nil
 }
 

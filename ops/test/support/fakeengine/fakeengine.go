@@ -70,6 +70,10 @@ func (revocations) Revoke(_ context.Context, r coord.Revocation) (coord.Revocati
 	return r, 0, nil
 }
 
+func (revocations) RevokeKeyspace(_ context.Context, keyspace string) (coord.Revocation, time.Duration, error) {
+	return coord.Revocation{Tenant: coord.TenantOfKeyspace(keyspace)}, 10 * time.Millisecond, nil
+}
+
 func (v revocations) List(ctx context.Context) ([]coord.Revocation, error) {
 	v.Status(ctx)
 	return nil, nil
