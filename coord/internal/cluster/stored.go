@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
@@ -136,30 +137,42 @@ func (s spread) extrapolate(reported map[*Peer]coord.Usage) (u coord.Usage) {
 	return u
 }
 
-// lastSizes remembers what each node has last reported of tenants. It has at most one entry for each record of the
-// catalog. The zero value is ready, and safe for concurrent use.
+// lastSizesTTL is how long the sizes of a tenant are kept after its last measurement.
+const lastSizesTTL = time.Hour
+
+// lastSizes remembers what each node has last reported of the tenants that are being measured.
+// The zero value is ready, and safe for concurrent use.
 type lastSizes struct {
 	mu      sync.Mutex
 	tenants map[string]nodeSizes
+	swept   time.Time // swept is when the expired entries were last removed.
 }
 
 // nodeSizes has the sizes of one keyspace by node id. It omits the nodes that hold nothing, which may be most.
 type nodeSizes struct {
 	keyspace string
+	measured time.Time
 	sizes    map[string]coord.Usage
 	unknown  []string // unknown names the nodes that have never reported.
 }
+
+func (s nodeSizes) expired() bool { return time.Since(s.measured) > lastSizesTTL }
 
 // complete remembers the reported sizes of a tenant, and adds the last known sizes of the other members to them.
 func (l *lastSizes) complete(t *coord.Tenant, members []*Peer, reported map[*Peer]coord.Usage) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if time.Since(l.swept) > lastSizesTTL {
+		maps.DeleteFunc(l.tenants, func(_ string, s nodeSizes) bool { return s.expired() })
+		l.swept = time.Now()
+	}
+
 	last := l.tenants[t.ID]
-	next := nodeSizes{keyspace: t.Keyspace, sizes: map[string]coord.Usage{}}
+	next := nodeSizes{keyspace: t.Keyspace, measured: time.Now(), sizes: map[string]coord.Usage{}}
 	for _, p := range members {
 		id := p.Node.ID
 		if _, responded := reported[p]; !responded {
-			if last.keyspace != t.Keyspace || slices.Contains(last.unknown, id) {
+			if last.keyspace != t.Keyspace || last.expired() || slices.Contains(last.unknown, id) {
 				next.unknown = append(next.unknown, id)
 				continue
 			}
