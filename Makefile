@@ -14,7 +14,7 @@ SIM       = ./coord/internal/sim
 CLUSTER   = ./ops/test/cluster
 # The large packages whose quick tests run in virtual time, with the longest first.
 VIRTUAL   = $(CLUSTER) ./ops/test/protocols/parity ./ops/test/engine/... ./coord/engine \
-	$(addprefix ./ops/test/operations/,mistakes remedies recovery) $(SIM)
+	$(addprefix ./ops/test/operations/,mistakes remedies recovery continuous) $(SIM)
 FIND_BUGS = $(CLUSTER) ./ops/test/engine/transactions $(SIM) ./ops/test/operations/recovery ./ops/internal/backup
 RACE     ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient \
 	./ops/test/support/virtualtime

@@ -21,8 +21,8 @@ func (c *Coordinator) Counters() coord.Counters {
 		Catalog: c.Cluster.Catalog().Stats(), Watches: watches.Open,
 		WatchResyncs: watches.Resyncs, WatchExpiries: watches.Expiries, StampsOffered: c.StampTime() != 0,
 		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(), BackupPause: pause, LostSnapshots: lost,
-		HotKeyRequests: c.HotKeys.Reports(),
-		ErasedBefore:   c.Cluster.View().ErasedBefore(), ErasureDeadline: c.Erasure.Deadline(),
+		HotKeyRequests: c.HotKeys.Reports(), BackupInterval: c.Backups.Interval(),
+		ErasedBefore: c.Cluster.View().ErasedBefore(), ErasureDeadline: c.Erasure.Deadline(),
 	}
 }
 

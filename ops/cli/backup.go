@@ -3,10 +3,12 @@ package cli
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -24,6 +26,7 @@ type backupCommands struct {
 
 	saving    backup.Options
 	policy    backup.Policy
+	every     period
 	place     string // place is the file, directory or bucket for the backup, or "-" for standard output.
 	restoring backup.RestoreOptions
 	at        string
@@ -45,6 +48,12 @@ and endpoint come from the usual AWS_* variables.
 
   coordinator backup -out s3://backups/pairdb/ -keep 30d -recipient age1...
 
+With -every, the command keeps making backups until it is stopped, also through
+outages. Hourly and daily backups stay as -keep says, and those in between for
+three days:
+
+  coordinator backup -out s3://backups/pairdb/ -every 1m -keep 30d
+
 A file is named FILE.partial until it is complete. With -since, it contains only
 what has changed since the backup in another file, if that is possible. With
 -out -, the backup is written to standard output.
@@ -56,6 +65,10 @@ the others have in a file.`,
 			&cli.StringFlag{
 				Name: "out", Local: true, Destination: &g.place,
 				Usage: "`PLACE`: s3://BUCKET/PREFIX/, DIR/, a file that does not exist, or -",
+			},
+			&cli.GenericFlag{
+				Name: "every", Local: true, Value: &g.every, HideDefault: true,
+				Usage: "keep running, and make a backup each `TIME`, at least 1m; needs -keep",
 			},
 			&cli.GenericFlag{
 				Name: "keep", Local: true, Value: (*period)(&g.policy.Keep), HideDefault: true,
@@ -83,11 +96,16 @@ the others have in a file.`,
 				return wrongUsage("a bucket or a directory knows its previous backup: leave out -since")
 			case location && g.saving.AcceptDataLoss:
 				return wrongUsage("a backup with -accept-data-loss must not hide the complete ones: write it to a file")
+			case !location && g.every > 0:
+				return wrongUsage("-every needs -out DIR/ or -out s3://BUCKET/PREFIX/")
 			case !location && (g.policy.Keep > 0 || g.policy.Full || len(g.policy.Recipients) > 0):
 				return wrongUsage("-keep, -recipient and -full need -out DIR/ or -out s3://BUCKET/PREFIX/")
 			}
 			if err := g.policy.Check(); err != nil {
 				return wrongUsage("-recipient: %w", err)
+			}
+			if g.every > 0 {
+				return g.conn.connected(g.backUpContinuously)(ctx, cmd)
 			}
 			g.saving.Stdin = g.out.stdin
 			return g.conn.connected(g.backUp)(ctx, cmd)
@@ -183,10 +201,7 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 		var store backup.Store
 		if store, err = backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
 			r, err = backup.WriteStore(ctx, conn, store, g.saving.Tenant, g.policy, g.out)
-			if g.policy.Keep > 0 && backup.Versioned(store) {
-				g.out.Printf("the bucket is versioned: -keep only hides old backups, and only a lifecycle rule for " +
-					"noncurrent versions frees their space")
-			}
+			g.warnOfVersions(store)
 		}
 	} else {
 		r, err = backup.WriteFile(ctx, conn, g.place, g.saving, g.out)
@@ -197,6 +212,53 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 	if r.DataLoss {
 		fmt.Fprintf(g.out.stderr, "warning: the backup was %s\n", r.MissingNodes.Warning())
 	}
+	err = g.out.object(r, formatBackup(r))
+	if err == nil && len(r.MissingTenants) > 0 {
+		err = fmt.Errorf("the backup lacks %s that could not be read: %s",
+			human.Count(int64(len(r.MissingTenants)), "tenant"), human.Enumerate("and", r.MissingTenants...))
+	}
+	return err
+}
+
+// backUpContinuously runs the job of -every. Being stopped is its normal end.
+func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
+	every := time.Duration(g.every)
+	switch {
+	case every < backup.MinInterval:
+		return wrongUsage("-every must be at least 1m")
+	case g.policy.Keep == 0:
+		return wrongUsage("-every needs -keep, such as -keep 30d")
+	case g.policy.Full:
+		return wrongUsage("-every makes full backups as needed: leave out -full")
+	}
+	defer saveMemory()()
+	store, err := backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout)
+	if err != nil {
+		return err
+	}
+
+	var first sync.Once
+	schedule := backup.Schedule{Every: every, Tenant: g.saving.Tenant, Policy: g.policy, Done: func(r *backup.Result) {
+		first.Do(func() { g.warnOfVersions(store) })
+		// A log that cannot be written must not stop the backups.
+		if g.out.json {
+			_ = json.NewEncoder(g.out.stdout).Encode(r)
+		} else {
+			_ = g.out.print(r.Level + ": " + formatBackup(r))
+		}
+	}}
+	return backup.WriteContinuously(ctx, conn, store, schedule, g.out)
+}
+
+func (g *backupCommands) warnOfVersions(store backup.Store) {
+	if g.policy.Keep > 0 && backup.Versioned(store) {
+		g.out.Printf("the bucket is versioned: -keep only hides old backups, and only a lifecycle rule for " +
+			"noncurrent versions frees their space")
+	}
+}
+
+// formatBackup describes a backup that was written.
+func formatBackup(r *backup.Result) string {
 	since := ""
 	if r.Incremental {
 		since = ", changed since " + human.Time(r.Since)
@@ -208,14 +270,9 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 	if r.Removed > 0 {
 		removed = "; removed " + human.Count(int64(r.Removed), "old backup")
 	}
-	err = g.out.object(r, fmt.Sprintf("backed up %s of %s, %s%s, to %s%s\n",
+	return fmt.Sprintf("backed up %s of %s, %s%s, to %s%s\n",
 		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"),
-		human.Size(r.Bytes), since, r.File, removed))
-	if err == nil && len(r.MissingTenants) > 0 {
-		err = fmt.Errorf("the backup lacks %s that could not be read: %s",
-			human.Count(int64(len(r.MissingTenants)), "tenant"), human.Enumerate("and", r.MissingTenants...))
-	}
-	return err
+		human.Size(r.Bytes), since, r.File, removed)
 }
 
 func (g *backupCommands) restoreCommand() *cli.Command {

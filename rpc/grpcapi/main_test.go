@@ -181,7 +181,7 @@ func (s *script) BeginBackup(_ context.Context, req coord.BackupRequest) (coord.
 func (s *script) EndBackup(_ context.Context, snapshot *coord.Snapshot, _ []string) (coord.BackupMark, error) {
 	return snapshot.BackupMark, nil
 }
-func (s *script) Record(context.Context, string, time.Duration) error { return nil }
+func (s *script) Record(context.Context, string, time.Duration, time.Duration) error { return nil }
 func (s *script) Export(_ context.Context, r coord.ExportRequest, send func(coord.ExportPage) error) error {
 	return s.export(r, send)
 }

@@ -38,7 +38,10 @@ func (s *Service) BeginBackup(ctx context.Context, req coord.BackupRequest) (coo
 	if err := v.CheckNodes(); err != nil {
 		return coord.BackupStart{}, err
 	}
-	start := coord.BackupStart{Cluster: v.Topology.Cluster, At: s.cluster.Clock.Wall()}
+	start := coord.BackupStart{
+		Cluster: v.Topology.Cluster, At: s.cluster.Clock.Wall(),
+		Version: v.Topology.ClusterVersion(), Migrating: v.Migration != nil,
+	}
 	if !req.Snapshot {
 		start.Full = "the client has not asked for a snapshot"
 		return start, nil

@@ -26,10 +26,11 @@ type Service struct {
 	cluster *cluster.Cluster
 	kv      *kv.Executor
 	locks   kv.Locks
-	last    atomic.Int64 // last is when the last recorded backup began, in Unix seconds.
-	unsaved atomic.Int64 // unsaved is like last, for a backup that the metadata store has missed, or 0.
 	pause   atomic.Int64 // pause is the time.Duration for which the last cut has held the commits.
 	lost    atomic.Uint64
+
+	last    atomic.Pointer[lastBackup] // last is what the metadata store has, or nil.
+	unsaved atomic.Pointer[lastBackup] // unsaved is what the metadata store has missed, or nil.
 }
 
 // Stats returns how long the last snapshot has made writes wait, and how many exports have found their snapshot lost.

@@ -39,6 +39,8 @@ type Result struct {
 	Since       int64  `json:"-"`                 // The field Since is when the previous backup began, in Unix seconds.
 	Removed     int    `json:"removed,omitempty"` // Removed counts the expired backups deleted from the store.
 
+	// Level is "full", "daily", "hourly" or "minute" for a backup of a continuous job.
+	Level string `json:"level,omitempty"`
 	// Moment is the time of the snapshot by the cluster's clock, and zero if the backup is not of one moment.
 	Moment time.Time `json:"moment,omitzero"`
 	// MissingTenants lists the tenants that could not be read. Tenants does not count them.
@@ -97,6 +99,8 @@ type backupJob struct {
 	sparse    bool // sparse leaves unchanged tenants out of the file, instead of naming them without keys.
 	neverFull bool // neverFull causes a *fullNeededError instead of a full backup.
 	attempt
+
+	interval time.Duration // interval is that of the continuous job, or 0 for a single backup.
 }
 
 // attempt is the part of a backupJob that is discarded when the backup begins again.

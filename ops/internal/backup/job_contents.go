@@ -78,6 +78,7 @@ func (b *backupJob) record(ctx context.Context) {
 	err := b.conn.Retry(ctx, func(ctx context.Context) error {
 		_, err := b.conn.RecordBackup(ctx, &pb.RecordBackupRequest{
 			ClusterId: c.Cluster, AgeSeconds: uint32(time.Since(b.Start).Seconds()),
+			IntervalSeconds: uint32(b.interval.Seconds()),
 		})
 		return err
 	})

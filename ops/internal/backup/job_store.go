@@ -32,18 +32,40 @@ func WriteStore(
 		return nil, err
 	}
 	s.ahead = time.Until(time.UnixMilli(cluster.GetMomentMs()))
-	before, err := list(ctx, store)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // The directory does not exist before the first backup.
+	before, place, err := s.open(ctx, cluster.GetClusterId())
+	if err != nil {
 		return nil, err
 	}
-	// Abandoned uploads are removed first, because the leftovers may have filled the store.
-	if err == nil {
+	s.choosePrevious(before.listing, cluster.GetClusterId())
+	m, err := s.write(ctx, place)
+	if err != nil {
+		return nil, err
+	}
+	return s.finish(ctx, m)
+}
+
+// open lists the store before a command's first backup, and returns the least place of that backup.
+func (s *storeJob) open(ctx context.Context, cluster string) (*index, Place, error) {
+	x, err := openIndex(ctx, s.store, nil)
+	switch {
+	case errors.Is(err, fs.ErrNotExist): // The directory does not exist before the first backup.
+		x = new(index)
+	case err != nil:
+		return nil, Place{}, err
+	default:
+		// Abandoned uploads are removed first, because the leftovers may have filled the store.
 		s.abortAbandoned(ctx)
 	}
-	if err := s.choosePrevious(ctx, before, cluster.GetClusterId()); err != nil {
-		return nil, err
+	if other := x.lastForeign(cluster); other != nil {
+		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed",
+			s.store.Path(""), other.Cluster)
 	}
-	var m *Manifest
+	place, err := x.nextPlace(ctx)
+	return x, place, err
+}
+
+// write uploads a backup, reads it back, and adds its manifest.
+func (s *storeJob) write(ctx context.Context, least Place) (m *Manifest, err error) {
 	err = s.repeat(func() (err error) {
 		m, err = s.upload(ctx)
 		return err
@@ -51,30 +73,37 @@ func WriteStore(
 	if err != nil {
 		return nil, err
 	}
-	m.Place = before.next()
+	m.Place = Place{After: least.After, Number: max(least.Number, m.Time.UnixMilli())}
 	if err := s.verify(ctx, m); err != nil {
+		if s.interval > 0 {
+			// The attempts of a continuous job must not fill the store. If this fails too, the object expires.
+			_ = s.store.Delete(ctx, m.object())
+		}
 		return nil, err
 	}
-	if err := writeManifest(ctx, store, m); err != nil {
-		return nil, err
-	}
-	return s.finish(ctx, m)
+	return m, writeManifest(ctx, s.store, m)
 }
 
 // storeJob is a backup to a Store in progress.
 type storeJob struct {
 	backupJob
+	clusterClock
 	store  Store
 	policy Policy
-	last   *Entry        // last is the store's newest backup of the same cluster and tenants, or nil.
-	ahead  time.Duration // ahead is how far the cluster's clock is ahead of the local clock.
+	// name is the name of a frequent backup, which never begins again. Other backups get a name for each attempt.
+	name string
+}
+
+// clusterClock tells the time of the cluster.
+type clusterClock struct {
+	ahead time.Duration // ahead is how far the cluster's clock is ahead of the local clock.
 }
 
 // now returns the time by the cluster's clock.
-func (s *storeJob) now() time.Time { return time.Now().Add(s.ahead).UTC() }
+func (c clusterClock) now() time.Time { return time.Now().Add(c.ahead).UTC() }
 
 // cautiousNow returns the earlier of the cluster's and the local time, so that one wrong clock removes nothing.
-func (s *storeJob) cautiousNow() time.Time { return time.Now().Add(min(s.ahead, 0)) }
+func (c clusterClock) cautiousNow() time.Time { return time.Now().Add(min(c.ahead, 0)) }
 
 // abortAbandoned removes the uploads of killed commands. Such uploads are invisible in a bucket, but cost money.
 func (s *storeJob) abortAbandoned(ctx context.Context) {
@@ -85,38 +114,25 @@ func (s *storeJob) abortAbandoned(ctx context.Context) {
 }
 
 // choosePrevious picks the stored backup that the new incremental backup builds on, unless a full backup is due.
-func (s *storeJob) choosePrevious(ctx context.Context, l listing, cluster string) error {
-	s.last = l.last(func(e *Entry) bool { return e.readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
-	if other := l.lastForeign(cluster); other != nil {
-		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed",
-			s.store.Path(""), other.Cluster)
+func (s *storeJob) choosePrevious(l listing, cluster string) {
+	last := l.last(func(e *Entry) bool { return e.readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
+	if last == nil || s.policy.Full {
+		return
 	}
-	if s.last == nil || s.policy.Full {
-		return nil
-	}
-	if reason := s.policy.newChainReason(s.last, s.now()); reason != "" {
+	if reason := s.policy.newChainReason(last, s.now()); reason != "" {
 		s.reporter.Printf("making a full backup, because %s", reason)
-		return nil
+		return
 	}
 	var bases []*Manifest
-	for _, e := range slices.Backward(s.last.chain()) {
-		m, err := readManifest(ctx, s.store, e.Name)
-		if errors.Is(err, fs.ErrNotExist) {
-			// Another command has made a full backup meanwhile, and removed the earlier backups.
-			return nil
-		} else if err != nil {
-			return err
-		}
-		m.Base.Tenants = nil // Only those of the chosen base are needed.
-		bases = append(bases, m)
+	for _, e := range slices.Backward(last.chain()) {
+		bases = append(bases, e.asBase())
 	}
 	s.buildOn(bases)
-	return nil
 }
 
 // upload writes the data object of a backup to the store, and returns a manifest whose Place is not yet set.
 func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
-	m := &Manifest{Name: newName(s.now()), Recipients: publicKeys(s.policy.Recipients)}
+	m := &Manifest{Name: cmp.Or(s.name, newName(s.now())), Recipients: publicKeys(s.policy.Recipients)}
 	stored := newDigest()
 	var written *backupFile
 	err := s.store.Put(ctx, m.object(), func(object io.Writer) error {
@@ -194,11 +210,11 @@ func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
 // Only then does finish report the backup to the cluster's metrics and remove expired backups.
 func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	path := s.store.Path(m.object())
-	l, err := list(ctx, s.store)
+	x, err := openIndex(ctx, s.store, nil)
 	if err != nil {
 		return nil, err
 	}
-	own := l.last(func(e *Entry) bool { return e.Name == m.Name })
+	own := x.last(func(e *Entry) bool { return e.Name == m.Name })
 	if own == nil {
 		return nil, fmt.Errorf("%s was written, but its manifest is not listed", path)
 	}
@@ -209,7 +225,7 @@ func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	}
 	s.record(ctx)
 	r := s.result(path)
-	if r.Removed, err = s.policy.prune(ctx, s.store, l, own, s.cautiousNow()); err != nil {
+	if r.Removed, err = s.policy.prune(ctx, s.store, x.listing, own, s.cautiousNow()); err != nil {
 		return nil, fmt.Errorf("%s is complete, but old backups were not removed: %w", path, err)
 	}
 	return r, nil

@@ -6,15 +6,10 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
-
-	"golang.org/x/sync/errgroup"
+	"time"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
 )
-
-// manifestsAtOnce is the number of manifests that are read at the same time.
-const manifestsAtOnce = 4
 
 // Entry is a backup in a Store. An entry with an unreadable manifest has only Name, Time and Problem.
 type Entry struct {
@@ -22,6 +17,9 @@ type Entry struct {
 	Kind    string `json:"kind"`              // Kind is "full" or "incremental".
 	Problem string `json:"problem,omitempty"` // Problem says why the backup cannot be restored.
 
+	label    label
+	mark     []byte    // mark is kept from the omitted Base.
+	written  time.Time // written is when the manifest was stored, by the store's clock.
 	previous *Entry
 	touched  bool // touched is set if the data object was modified after the manifest.
 }
@@ -40,10 +38,29 @@ func (e *Entry) chain() (all []*Entry) {
 	return all
 }
 
-// listing is what a Store contains.
+// asBase returns a copy of the manifest that has at least the mark; see storeJob.buildOn.
+func (e *Entry) asBase() *Manifest {
+	m := e.Manifest
+	if m.Base == nil {
+		m.Base = &Base{Mark: e.mark}
+	}
+	return &m
+}
+
+// depth returns the length of e's chain.
+func (e *Entry) depth() (n int) {
+	for ; e != nil; e = e.previous {
+		n++
+	}
+	return n
+}
+
+// listing is what a Store contains. Frequent backups may lack an entry; see index.
 type listing struct {
 	entries []*Entry // entries is sorted oldest first.
 	orphans []string // orphans names the data objects that have no manifest.
+	// frequent has the objects of all hourly and minute backups, sorted by name.
+	frequent []backupObject
 }
 
 // List returns the backups in a store, oldest first. List reads only the manifests.
@@ -52,45 +69,14 @@ func List(ctx context.Context, store Store) ([]*Entry, error) {
 	return l.entries, err
 }
 
+// list reads all manifests of a store.
 func list(ctx context.Context, store Store) (listing, error) {
-	all, err := store.List(ctx)
+	x, err := openIndex(ctx, store, nil)
 	if err != nil {
 		return listing{}, err
 	}
-	objects := make(map[string]Object, len(all))
-	for _, o := range all {
-		objects[o.Name] = o
-	}
-	l := listing{entries: []*Entry{}}
-	reads, ctx := errgroup.WithContext(ctx)
-	reads.SetLimit(manifestsAtOnce)
-	for _, o := range all {
-		switch name, began, ok := parseName(o.Name); {
-		case !ok:
-		case strings.HasSuffix(o.Name, manifestSuffix):
-			e := &Entry{Manifest: Manifest{Name: name, Time: began}}
-			if o.Modified.Before(began) {
-				// A name from a wrong clock must not make an unreadable manifest the newest forever.
-				e.Time = o.Modified.UTC()
-			}
-			l.entries = append(l.entries, e)
-			reads.Go(func() error { return e.read(ctx, store) })
-		case objects[name+manifestSuffix].Name == "":
-			l.orphans = append(l.orphans, o.Name)
-		}
-	}
-	if err := reads.Wait(); err != nil {
-		return listing{}, err
-	}
-	l.sort()
-	earlier := map[string]*Entry{}
-	for _, e := range l.entries {
-		if e.readable() {
-			e.link(earlier[e.Previous], objects)
-		}
-		earlier[e.Name] = e
-	}
-	return l, nil
+	err = x.loadIf(ctx, func(label) bool { return true })
+	return x.listing, err
 }
 
 // sort orders the entries, oldest first, and drops those whose manifests were removed meanwhile. An unreadable
@@ -130,6 +116,7 @@ func (e *Entry) read(ctx context.Context, store Store) error {
 	default:
 		e.Manifest = *m
 		e.Kind = "full"
+		e.mark = m.Base.Mark
 		e.Base = nil
 		if e.Previous != "" {
 			e.Kind = "incremental"
@@ -163,11 +150,13 @@ func (e *Entry) link(previous *Entry, objects map[string]Object) {
 // needs reports whether an incremental backup may build on a data object that has no manifest. If a backup's
 // predecessor has lost its manifest, every object between the full backup and that backup counts as needed.
 func (l listing) needs(orphan string) bool {
-	_, began, _ := parseName(orphan)
+	lost, _ := parseName(orphan)
+	if slices.ContainsFunc(l.frequent, func(o backupObject) bool { return o.chain == lost.id }) {
+		return true
+	}
 	return slices.ContainsFunc(l.entries, func(e *Entry) bool {
 		gap := e.Previous != "" && e.previous == nil
-		_, first, _ := parseName(e.Chain + manifestSuffix)
-		return gap && !began.Before(first) && began.Before(e.Time)
+		return gap && !lost.began.Before(labelOf(e.Chain).began) && lost.began.Before(e.Time)
 	})
 }
 

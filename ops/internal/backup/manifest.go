@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -12,7 +11,6 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -28,8 +26,6 @@ const (
 	maxNumber      = 1 << 53 // maxNumber limits Place.Number, so that the next number cannot overflow.
 	manifestSuffix = ".json"
 	maxManifest    = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
-
-	nameTime = "20060102T150405Z"
 )
 
 // Manifest describes a backup in a Store. A manifest is not encrypted, and contains neither keys nor values.
@@ -67,8 +63,8 @@ type Manifest struct {
 // Place orders the backups of a store without trusting a clock. Release 0.1.0 writes no Place, but dates each backup
 // later than all backups that 0.1.0 can read.
 type Place struct {
-	// Number is one more than the highest number in the store when the backup began.
-	// Concurrent backups may share a number.
+	// Number is higher than all numbers that the backup's command had seen in the store. Since release 0.4.0, it is
+	// also at least the backup's Time in Unix milliseconds, which orders the backups of commands that run at once.
 	Number int64 `json:"number,omitempty"`
 	// After is the Time of the last backup that release 0.1.0 had written to the store by then, or zero.
 	After time.Time `json:"after,omitzero"`
@@ -136,23 +132,6 @@ func (m *Manifest) object() string {
 		return m.Name + ".backup.age"
 	}
 	return m.Name + ".backup"
-}
-
-// newName returns a unique name for a backup that begins now.
-func newName(now time.Time) string {
-	return now.UTC().Format(nameTime) + "-" + strings.ToLower(rand.Text()[:12])
-}
-
-var objectName = regexp.MustCompile(`^((\d{8}T\d{6}Z)-[a-z2-7]{12})\.(json|backup|backup\.age)$`)
-
-// parseName returns the name and start time of the backup that an object belongs to. Unrelated objects yield !ok.
-func parseName(object string) (name string, began time.Time, ok bool) {
-	parts := objectName.FindStringSubmatch(object)
-	if parts == nil {
-		return "", began, false
-	}
-	began, err := time.Parse(nameTime, parts[2])
-	return parts[1], began, err == nil
 }
 
 func writeManifest(ctx context.Context, store Store, m *Manifest) error {

@@ -15,16 +15,20 @@ const (
 	maxChainAge = 7*24*time.Hour - 12*time.Hour
 	// maxChainLength limits a full backup plus its incremental backups,
 	// because a restore holds a block of each in memory.
-	maxChainLength = 25
+	maxChainLength = 128
 	// abandonedAfter is the age at which a backup without a manifest counts as failed. The limit is well
 	// above a day, so that a nightly backup never aborts a slow backup from the night before.
 	abandonedAfter = 3 * 24 * time.Hour
+	// minuteLifetime is how long minute backups stay after the end of their hour.
+	minuteLifetime = 3 * day
+	// activeFor is the least time that a chain stays after a frequent backup, because a job may be continuing it.
+	activeFor = time.Hour
 )
 
 // Policy says how backups are kept in a Store.
 type Policy struct {
 	// Keep is how long a full backup and its incremental backups stay after the last of these was made;
-	// 0 means forever.
+	// 0 means forever. Otherwise minute backups stay for three days at most.
 	// The newest such group always stays, and so do the last complete backup of each tenant and of all tenants.
 	Keep time.Duration
 	// Recipients are public keys of age or SSH, or comma-separated lists of keys.
@@ -40,19 +44,28 @@ func (p *Policy) Check() error {
 	return err
 }
 
+// unusableReason returns why no backup can build on last, or "".
+func (p *Policy) unusableReason(last *Entry) string {
+	switch {
+	case last.Problem != "":
+		return last.Problem
+	case slices.ContainsFunc(last.chain(), func(e *Entry) bool { return e.touched }):
+		return "an object of the last chain was modified after its backup"
+	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)):
+		// One secret key must decrypt a full backup and all its incremental backups.
+		return "the recipients have changed"
+	}
+	return ""
+}
+
 // newChainReason returns why the policy wants a full backup instead of an incremental backup on top of last, or "".
 func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 	chain := last.chain()
 	// A full backup and its incremental backups are only removed together, so they must not span more than Keep.
 	age := now.Sub(chain[0].Time).Abs()
-	switch {
-	case last.Problem != "":
-		return last.Problem
-	case slices.ContainsFunc(chain, func(e *Entry) bool { return e.touched }):
-		return "an object of the last chain was modified after its backup"
-	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)):
-		// One secret key must decrypt a full backup and all its incremental backups.
-		return "the recipients have changed"
+	switch unusable := p.unusableReason(last); {
+	case unusable != "":
+		return unusable
 	case len(chain) >= maxChainLength:
 		return "the last chain has " + human.Count(int64(len(chain)), "backup")
 	case age > maxChainAge || (p.Keep > 0 && age > p.Keep):
@@ -61,9 +74,9 @@ func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 	return ""
 }
 
-// expired returns the backups to remove after a new backup (own) was written. The newest comes first, so that the
-// remaining backups can still be restored if the removal stops halfway. Backups of other clusters or tenants may
-// have another policy, and stay.
+// expired returns the full and daily backups to remove after a new backup (own) was written. The newest comes first, so
+// that the remaining backups can still be restored if the removal stops halfway. Backups of other clusters or tenants
+// may have another policy, and stay.
 func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	if p.Keep == 0 {
 		return nil
@@ -91,12 +104,53 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 			needed[e.Chain] = true
 		}
 	}
+	active := l.continuedSince(now.Add(-max(p.Keep, activeFor)))
 	for _, e := range slices.Backward(l.entries) {
-		if ours(e) && !needed[e.Chain] {
+		if ours(e) && e.label.level == daily && !needed[e.Chain] && !active[labelOf(e.Chain).id] {
 			old = append(old, e)
 		}
 	}
 	return old
+}
+
+// continuedSince returns the ids of the full backups whose chains have got a frequent backup since a time.
+func (l listing) continuedSince(t time.Time) map[string]bool {
+	chains := map[string]bool{}
+	for _, o := range l.frequent {
+		if o.isManifest() && !o.made().Before(t) {
+			chains[o.chain] = true
+		}
+	}
+	return chains
+}
+
+// expiredFrequent returns the objects of old minute backups, and of the frequent backups in expired chains (old).
+// A backup comes before its base, and a manifest before its data.
+func (p *Policy) expiredFrequent(l listing, own *Entry, old []*Entry, now time.Time) (objects []backupObject) {
+	if p.Keep == 0 {
+		return nil
+	}
+	byID := map[string]*Entry{}
+	for _, e := range l.entries {
+		byID[e.label.id] = e
+	}
+	active := l.continuedSince(now.Add(-max(p.Keep, abandonedAfter)))
+	// A minute backup builds on no minute backup of another hour, so whole hours can go.
+	limit := now.Add(-minuteLifetime).Truncate(time.Hour)
+
+	for _, o := range slices.Backward(l.frequent) {
+		var expired bool
+		switch full := byID[o.chain]; {
+		case full == nil: // The full backup has lost its manifest, but a user can still name the files.
+			expired = !active[o.chain] && o.began.Before(limit)
+		case full.Cluster == own.Cluster && full.Only == own.Only:
+			expired = (o.level == minute && o.began.Before(limit)) || slices.Contains(old, full)
+		}
+		if expired {
+			objects = append(objects, o)
+		}
+	}
+	return objects
 }
 
 // prune removes expired backups, and returns how many. If Keep is set, prune also removes old data objects without
@@ -104,11 +158,21 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 // restore these backups by naming the files.
 func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, now time.Time) (int, error) {
 	old := p.expired(l, own, now)
+	removed := len(old)
 	var names []string
+	for _, o := range p.expiredFrequent(l, own, old, now) {
+		names = append(names, o.Name)
+		if o.isManifest() {
+			removed++
+		}
+	}
 	for _, e := range old {
 		names = append(names, e.Name+manifestSuffix, e.object())
 	}
 	for _, name := range l.orphans {
+		if lost, _ := parseName(name); lost.level < daily {
+			continue // The object goes with its hour or its chain.
+		}
 		if p.Keep > 0 && beganBefore(name, now.Add(-max(p.Keep, abandonedAfter))) && !l.needs(name) {
 			names = append(names, name)
 		}
@@ -118,11 +182,11 @@ func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, 
 			return 0, err
 		}
 	}
-	return len(old), nil
+	return removed, nil
 }
 
 // beganBefore reports whether an object belongs to a backup that began before a time.
 func beganBefore(object string, t time.Time) bool {
-	_, began, ok := parseName(object)
-	return ok && began.Before(t)
+	l, ok := parseName(object)
+	return ok && l.began.Before(t)
 }

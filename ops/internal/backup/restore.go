@@ -68,9 +68,9 @@ type restoreJob struct {
 	archive
 	opts  RestoreOptions
 	paths []string
-	// others has the store's other backups of the chosen cluster: the earlier backups, nearest first,
-	// and then the later ones.
-	others   []*Entry
+	// index is nil unless the backups are in a store. The options have then chosen the backup in located.
+	index    *index
+	located  *Entry
 	conn     *remote.Conn
 	reporter progress.Reporter
 	files    []*backupFile // files is sorted oldest first.

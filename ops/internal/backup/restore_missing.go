@@ -20,19 +20,46 @@ func (r *restoreJob) unread(ctx context.Context, id string) error {
 // suggestTenant adds advice to the error about a missing tenant: which backup of the store has the tenant.
 // The manifests are read again, because a listing omits their tenants.
 func (r *restoreJob) suggestTenant(ctx context.Context, id string, err error) error {
-	search := tenantSearch{store: r.store, id: id, found: map[string]bool{}}
-	for _, e := range r.others {
-		if e.Problem != "" || slices.Contains(e.Missing, id) {
+	if r.index == nil {
+		return err
+	}
+	search := &tenantSearch{store: r.store, id: id, found: map[string]bool{}}
+	nearest := r.nearestWith(ctx, search)
+
+	// The search narrows from a day to an hour, and then to a minute.
+	for _, l := range []level{hourly, minute} {
+		unreadable := r.index.loadIf(ctx, func(other label) bool {
+			if nearest == nil {
+				return other.level == hourly
+			}
+			return other.level == l && (l+1).samePeriod(other.began, nearest.label.began)
+		})
+		if unreadable != nil {
+			return err
+		}
+		nearest = r.nearestWith(ctx, search)
+	}
+	if nearest == nil {
+		return err
+	}
+	return fmt.Errorf("%w; for the nearest backup that has it, use -tenant %s -at %s",
+		err, id, nearest.Time.Format(time.RFC3339Nano))
+}
+
+// nearestWith returns the last backup before the located one that has a tenant, or else the first after it, or nil.
+// It considers only the backups that the index has read.
+func (r *restoreJob) nearestWith(ctx context.Context, search *tenantSearch) *Entry {
+	entries := slices.Clone(r.index.entries)
+	slices.Reverse(entries[:slices.Index(entries, r.located)])
+	for _, e := range entries {
+		if e == r.located || e.Cluster != r.located.Cluster || e.Problem != "" {
 			continue
 		}
-		found, unreadable := search.isIn(ctx, e.Name)
-		if unreadable != nil {
-			break
-		}
-		if found {
-			return fmt.Errorf("%w; for the nearest backup that has it, use -tenant %s -at %s",
-				err, id, e.Time.Format(time.RFC3339Nano))
+		if found, err := search.isIn(ctx, e.Name); err != nil {
+			return nil
+		} else if found {
+			return e
 		}
 	}
-	return err
+	return nil
 }

@@ -16,7 +16,7 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	if r.store, err = OpenStore(ctx, location, r.opts.Timeout); err != nil {
 		return err
 	}
-	l, err := list(ctx, r.store)
+	l, err := listAround(ctx, r.store, r.opts.At)
 	if err != nil {
 		return err
 	}
@@ -37,9 +37,8 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 		r.reporter.Printf("warning: %s is newer, but has no manifest: that backup is running or has failed, "+
 			"or its manifest was lost", name)
 	}
-	at := slices.Index(l.entries, chosen)
-	slices.Reverse(l.entries[:at])
-	r.others = slices.DeleteFunc(l.entries, func(e *Entry) bool { return e == chosen || e.Cluster != chosen.Cluster })
+	r.index = l
+	r.located = chosen
 	r.paths = nil
 	r.manifests = map[string]*Manifest{}
 	for _, e := range chosen.chain() {

@@ -13,8 +13,6 @@ import (
 	"time"
 )
 
-const day = 24 * time.Hour
-
 // history is a directory of backups without contents.
 type history struct {
 	*testing.T
@@ -282,10 +280,11 @@ func TestReasonsForANewChain(t *testing.T) {
 	}
 	expect("", "b, a", "a")
 	expect("recipients", "a")
+	h.released = true // That spares a listing for each backup.
 	for range maxChainLength - 2 {
 		last = h.add(Manifest{Recipients: full.Recipients}, last)
 	}
-	expect("has 25 backups", "a,b")
+	expect("has 128 backups", "a,b")
 	h.must(os.Chtimes(h.Path(full.object()), time.Time{}, time.Now().Add(time.Hour)))
 	expect("modified", "a,b")
 	h.must(os.Truncate(h.Path(full.object()), 0))

@@ -50,10 +50,11 @@ func (u *undoJob) openStore(ctx context.Context, a *archive, location, live stri
 	if a.store, err = OpenStore(ctx, location, u.opts.Timeout); err != nil {
 		return err
 	}
-	entries, err := List(ctx, a.store)
+	x, err := listAround(ctx, a.store, u.opts.From, u.opts.To)
 	if err != nil {
 		return err
 	}
+	entries := x.entries
 	cluster := u.opts.Cluster
 	if cluster == "" && slices.ContainsFunc(entries, func(e *Entry) bool { return e.Cluster == live }) {
 		cluster = live

@@ -535,18 +535,19 @@ func TestAllCoordinatorsKnowTheLastBackup(t *testing.T) {
 		e := c.Engine()
 		id := c.Topology().Cluster
 		other := c.AddCoordinator(nil).Engine()
-		expectError(c, "backup of another cluster", e.Backups.Record(c.Context(), "other", 0), coord.ErrInvalidRequest)
+		expectError(c, "backup of another cluster",
+			e.Backups.Record(c.Context(), "other", 0, 0), coord.ErrInvalidRequest)
 		expect(c, "last backup", e.Counters().LastBackup, 0)
 		began := time.Now().Add(-time.Hour).Unix()
-		c.Must(e.Backups.Record(c.Context(), id, time.Hour))
+		c.Must(e.Backups.Record(c.Context(), id, time.Hour, 0))
 		last := e.Counters().LastBackup
 		expect(c, "it is dated by its beginning", last >= began-2 && last <= began+2, true)
 		c.Until("the other coordinator knows it", func() bool { return other.Counters().LastBackup == last })
-		c.Must(other.Backups.Record(c.Context(), id, 2*time.Hour))
+		c.Must(other.Backups.Record(c.Context(), id, 2*time.Hour, 0))
 		expect(c, "last backup after a slower one", other.Counters().LastBackup, last)
 
 		c.Coordinators[0].Metadata.Set(cluster.Silent)
-		c.Must(e.Backups.Record(c.Context(), id, 0))
+		c.Must(e.Backups.Record(c.Context(), id, 0, 0))
 		expect(c, "a backup without the store counts", e.Counters().LastBackup > last, true)
 		c.Coordinators[0].Metadata.Set(cluster.Up)
 		c.Until("the other coordinator knows that too", func() bool { return other.Counters().LastBackup > last })

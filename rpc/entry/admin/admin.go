@@ -111,7 +111,7 @@ type Backups interface {
 	// EndBackup closes a snapshot, and returns the base of the next incremental backup, without the nodes in missing.
 	EndBackup(ctx context.Context, snapshot *coord.Snapshot, missing []string) (coord.BackupMark, error)
 	// Record stores that a backup of the cluster has been verified. age is how long ago the backup began.
-	Record(ctx context.Context, cluster string, age time.Duration) error
+	Record(ctx context.Context, cluster string, age, interval time.Duration) error
 	// Export passes all versions of a tenant to send, page by page.
 	Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error
 	// Import writes each version to a quorum. A replica that holds a higher version keeps the higher version.

@@ -36,7 +36,10 @@ func (s *Service) BeginBackup(ctx context.Context, req *pb.BeginBackupRequest) (
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.BeginBackupResponse{FullReason: start.Full, ClusterId: start.Cluster, MomentMs: start.At.UnixMilli()}
+	resp := &pb.BeginBackupResponse{
+		FullReason: start.Full, ClusterId: start.Cluster, MomentMs: start.At.UnixMilli(),
+		ClusterVersion: uint32(start.Version), Migrating: start.Migrating,
+	}
 	if start.Snapshot != nil {
 		resp.BaseIndex = uint32(start.BaseIndex)
 		resp.Changes = changesMessage(start.Changes)
@@ -79,7 +82,8 @@ func (s *Service) RecordBackup(ctx context.Context, req *pb.RecordBackupRequest)
 		return nil, err
 	}
 	age := time.Duration(req.AgeSeconds) * time.Second
-	return &pb.RecordBackupResponse{}, s.Engine().Backups.Record(ctx, req.ClusterId, age)
+	interval := time.Duration(req.IntervalSeconds) * time.Second
+	return &pb.RecordBackupResponse{}, s.Engine().Backups.Record(ctx, req.ClusterId, age, interval)
 }
 
 // Export passes a tenant's versions to send in parts. A part is valid only during the call of send.

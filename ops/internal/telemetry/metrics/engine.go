@@ -31,6 +31,8 @@ func (w *Writer) engine(s coord.Counters) {
 		float64(len(s.Catalog.Unrecorded)))
 	w.Gauge("coordinator_last_backup_timestamp_seconds",
 		"When the last verified backup of all tenants began, in Unix time; 0 if none is known.", float64(s.LastBackup))
+	w.Gauge("coordinator_backup_interval_seconds",
+		"How often the continuous backup job makes a backup; 0 if no job is known.", s.BackupInterval.Seconds())
 	w.Gauge("coordinator_erased_before_timestamp_seconds",
 		"Values that were deleted, overwritten or expired before this Unix time are in no node's files; 0 if unknown.",
 		float64(s.ErasedBefore))

@@ -1,0 +1,408 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const (
+	// MinInterval is the shortest interval of a continuous job. A failed backup is also repeated after this time.
+	MinInterval = time.Minute
+	// pollInterval is how often the job looks for the end of an outage or a migration.
+	pollInterval = 10 * time.Second
+	// maxDailyPause limits the growing pause between failed daily or full backups.
+	maxDailyPause = 10 * time.Minute
+	// migrationRest is how many times its own duration the job rests after a full backup during a migration.
+	migrationRest = 5
+)
+
+var errUpgradeUnfinished = errors.New("backup -every needs cluster version 4; " +
+	"once all processes are upgraded, run: coordinator upgrade finish")
+
+// Schedule describes a continuous job.
+type Schedule struct {
+	Every  time.Duration // Every is at least MinInterval.
+	Tenant string        // An empty Tenant selects all tenants.
+	Policy Policy
+	Done   func(*Result) // Done is called for each finished backup, one call at a time.
+}
+
+// WriteContinuously adds backups to a store until ctx ends, and then returns nil. It reports failures and tries again.
+// The only error is that the cluster version is too old.
+//
+// Several jobs and single backups can share a store without locks. Each job continues its own backups.
+func WriteContinuously(
+	ctx context.Context, conn *remote.Conn, store Store, schedule Schedule, reporter progress.Reporter,
+) error {
+	j := &continuousJob{Schedule: schedule, conn: conn, store: store, reporter: messagesOnly{reporter}}
+	j.cleaning.SetLimit(1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer j.wait(ctx)
+	defer cancel()
+
+	for ctx.Err() == nil {
+		pause, err := j.step(ctx)
+		if errors.Is(err, errUpgradeUnfinished) {
+			return err
+		} else if err != nil && time.Since(j.warned) >= MinInterval {
+			j.warned = time.Now()
+			j.warn(ctx, "no backup can begin, and the job keeps trying", err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
+		case o := <-j.running:
+			j.endDaily(ctx, o)
+		}
+	}
+	return nil
+}
+
+// messagesOnly is a progress.Reporter for a log, which has no use for the progress of concurrent backups.
+type messagesOnly struct{ progress.Reporter }
+
+func (messagesOnly) Show(fmt.Stringer) func() { return func() {} }
+
+// continuousJob is the state of WriteContinuously. One goroutine owns it, and makes the frequent backups. At most one
+// daily or full backup and one removal of old backups run beside that goroutine.
+type continuousJob struct {
+	Schedule
+	clusterClock
+	conn     *remote.Conn
+	store    Store
+	reporter progress.Reporter
+
+	cluster string // cluster is the id of the cluster of the bases. If it is empty, the bases must be looked up.
+	bases   bases
+	place   Place     // place is the least place of the next backup.
+	index   *index    // index is the last listing, or nil.
+	listed  time.Time // listed is when the bases were last checked, by the cluster's clock.
+
+	running   chan outcome // running is nil unless a daily or full backup runs.
+	cleaning  errgroup.Group
+	migrating bool // migrating is set from a migration until the backup after it.
+
+	// These times are of the local, monotonic clock.
+	due          time.Time // due is when the next backup should begin.
+	failingSince time.Time // failingSince is zero unless the last daily or full backup has failed.
+	retryAt      time.Time // No daily or full backup begins before retryAt.
+	restUntil    time.Time // During migrations, no backup begins before restUntil.
+	warned       time.Time
+}
+
+// outcome is the end of one backup.
+type outcome struct {
+	manifest *Manifest
+	result   *Result
+	took     time.Duration
+	err      error
+}
+
+// step makes or begins the backup that is due, if any, and returns the time until the next step.
+func (j *continuousJob) step(ctx context.Context) (time.Duration, error) {
+	cluster, err := beginBackup(ctx, j.conn, new(pb.BeginBackupRequest))
+	if err != nil {
+		return pollInterval, err
+	}
+	if cluster.GetClusterVersion() < uint32(coord.ClusterVersion4) {
+		return 0, errUpgradeUnfinished
+	}
+	j.ahead = time.Until(time.UnixMilli(cluster.GetMomentMs()))
+	if j.cluster != cluster.GetClusterId() {
+		if err := j.findBases(ctx, cluster.GetClusterId()); err != nil {
+			return pollInterval, err
+		}
+	}
+
+	if cluster.GetMigrating() {
+		j.stepInMigration(ctx)
+		return pollInterval, nil
+	}
+	if j.migrating && j.running == nil {
+		j.migrating = false
+		j.due = time.Now()
+	}
+	if reached(j.due) {
+		j.scheduleNext()
+		if !j.backUp(ctx) && j.Every > MinInterval {
+			j.due = time.Now().Add(MinInterval)
+		}
+	}
+	return time.Until(j.due), nil
+}
+
+func reached(t time.Time) bool { return !time.Now().Before(t) }
+
+// stepInMigration begins a full backup, unless the job is resting. A migration allows no other kind.
+func (j *continuousJob) stepInMigration(ctx context.Context) {
+	if !j.migrating {
+		j.reporter.Printf("a migration runs: until it ends, all backups are full, "+
+			"and each is followed by a pause of %d times its duration", migrationRest)
+	}
+	j.migrating = true
+	if reached(j.due) && reached(j.restUntil) && j.beginDaily(ctx) {
+		j.scheduleNext()
+	}
+}
+
+// scheduleNext sets the time of the backup after the one that begins now.
+func (j *continuousJob) scheduleNext() {
+	pause := j.Every
+	if now := j.now(); pause < day {
+		// Daily backups stay a day apart, as tombstone_grace demands, even if the interval does not divide a day.
+		pause = min(pause, now.Truncate(day).Add(day+MinInterval).Sub(now))
+	}
+	j.due = time.Now().Add(pause)
+}
+
+// backUp makes a frequent backup, or begins a daily or full one. It reports whether it has done either.
+func (j *continuousJob) backUp(ctx context.Context) bool {
+	now := j.now()
+	if j.bases.due(daily, now) && j.beginDaily(ctx) {
+		return true
+	}
+	l := minute
+	if j.bases.due(hourly, now) {
+		l = hourly
+	}
+	permitted := j.bases.permitted(l, now)
+	if len(permitted) == 0 {
+		return j.beginDaily(ctx)
+	}
+
+	s := j.newBackup(permitted)
+	s.name = newFrequentName(now, l, permitted[0].Chain)
+	s.sparse = l == minute
+	s.neverFull = true
+	o := s.run(ctx, j.place)
+	if errors.As(o.err, new(*fullNeededError)) && j.beginDaily(ctx) {
+		return true
+	}
+	if o.took > j.Every && o.err == nil {
+		j.reporter.Printf("warning: the %v backup took %v, which is longer than -every", l, o.took.Round(time.Second))
+	}
+	j.end(ctx, l.String(), o)
+	return o.err == nil
+}
+
+func (j *continuousJob) newBackup(permitted []*Manifest) *storeJob {
+	s := &storeJob{
+		backupJob: backupJob{conn: j.conn, opts: Options{Tenant: j.Tenant}, reporter: j.reporter, interval: j.Every},
+		store:     j.store, policy: j.Policy, clusterClock: j.clusterClock,
+	}
+	s.buildOn(permitted)
+	return s
+}
+
+// beginDaily begins a daily backup, which becomes a full one if need be. It returns false if that has to wait.
+func (j *continuousJob) beginDaily(ctx context.Context) bool {
+	if j.running != nil || !reached(j.retryAt) {
+		return false
+	}
+	permitted := j.bases.permitted(daily, j.now())
+	if reason := j.newChainReason(); reason != "" {
+		j.reporter.Printf("making a full backup, because %s", reason)
+		permitted = nil
+	}
+
+	s := j.newBackup(permitted)
+	s.restarts = maxRestarts
+	place := j.place
+	done := make(chan outcome, 1)
+	j.running = done
+	go func() { done <- s.run(ctx, place) }()
+	return true
+}
+
+// newChainReason returns why the next daily backup must be a full one, or "".
+func (j *continuousJob) newChainReason() string {
+	last := listing{entries: j.bases}.last(func(e *Entry) bool { return e.label.level == daily })
+	switch {
+	case last == nil:
+		return "there is no intact backup of this cluster for these tenants and recipients"
+	case last.depth()+frequentInChain >= maxChainLength:
+		return "the last chain has no room for the backups of another day"
+	}
+	return j.Policy.newChainReason(last, j.now())
+}
+
+// endDaily takes the outcome of a daily or full backup.
+func (j *continuousJob) endDaily(ctx context.Context, o outcome) {
+	j.running = nil
+	now := time.Now()
+	if o.err == nil {
+		j.failingSince = time.Time{}
+		if j.migrating {
+			j.restUntil = now.Add(migrationRest * o.took)
+		}
+	} else {
+		if j.failingSince.IsZero() {
+			j.failingSince = now
+		}
+		j.retryAt = now.Add(min(pollInterval+now.Sub(j.failingSince)/2, maxDailyPause))
+		j.due = now // A frequent backup may still succeed.
+	}
+	j.end(ctx, "daily or full", o)
+}
+
+// end takes the outcome of any backup. Only a success leads to the removal of old backups.
+func (j *continuousJob) end(ctx context.Context, kind string, o outcome) {
+	if o.err != nil {
+		j.warn(ctx, "the "+kind+" backup has failed, and the job will try again", o.err)
+		if errors.Is(o.err, fs.ErrNotExist) || errors.Is(o.err, errUnreadable) {
+			j.cluster = ""
+		}
+		return
+	}
+	j.Done(o.result)
+	j.place.Number = max(j.place.Number, o.manifest.Number+1)
+	if o.manifest.Cluster != j.cluster {
+		return
+	}
+
+	j.bases = j.bases.with(o.manifest)
+	if !hourly.samePeriod(j.listed, j.now()) && ctx.Err() == nil {
+		j.listed = j.now()
+		if err := j.checkBases(ctx); err != nil {
+			j.warn(ctx, "old backups are neither checked nor removed in this hour", err)
+		} else {
+			j.beginCleaning(ctx, j.index.read[o.manifest.Name])
+		}
+	}
+}
+
+// usable reports whether the job can build on a stored backup of its cluster.
+func (j *continuousJob) usable(e *Entry) bool {
+	return e != nil && e.readable() && e.Only == j.Tenant && j.Policy.unusableReason(e) == ""
+}
+
+// findBases continues the store's last daily backup, or the last hourly backup that builds on it.
+func (j *continuousJob) findBases(ctx context.Context, cluster string) error {
+	x, place, err := j.newBackup(nil).open(ctx, cluster)
+	if err != nil {
+		return err
+	}
+	j.bases = nil
+	if last := x.last(func(e *Entry) bool { return e.Cluster == cluster && j.usable(e) }); last != nil {
+		err := x.loadIf(ctx, func(l label) bool {
+			return l.level == hourly && l.chain == labelOf(last.Chain).id && !l.began.Before(last.label.began)
+		})
+		if err != nil {
+			return err
+		}
+		base := x.last(func(e *Entry) bool { return j.usable(e) && slices.Contains(e.chain(), last) })
+		j.reporter.Printf("continuing from the backup of %s", base.when())
+		j.bases = base.chain()
+	}
+	j.cluster = cluster
+	j.index = x
+	j.place = place
+	return nil
+}
+
+// checkBases lists the store, and gives up the bases that can no longer be restored.
+func (j *continuousJob) checkBases(ctx context.Context) error {
+	x, err := openIndex(ctx, j.store, j.index)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, e := range j.bases {
+		names = append(names, e.Name)
+	}
+	if err := x.load(ctx, names...); err != nil {
+		return err
+	}
+
+	j.index = x
+	least := j.place.Number
+	j.place = x.next()
+	j.place.Number = max(j.place.Number, least)
+	j.bases = slices.DeleteFunc(j.bases, func(e *Entry) bool { return !j.usable(x.read[e.Name]) })
+	if lost := len(names) - len(j.bases); lost > 0 {
+		j.reporter.Printf("warning: objects are missing or were modified, so the job no longer builds on %s; see: %s",
+			human.Count(int64(lost), "backup"), human.ShellLine("coordinator", "backup", "list", j.store.Path("")))
+		j.due = time.Now()
+	}
+	return nil
+}
+
+// beginCleaning removes old backups and abandoned uploads in the background, if the job's new backup is intact.
+func (j *continuousJob) beginCleaning(ctx context.Context, own *Entry) {
+	if !j.usable(own) {
+		return
+	}
+	s := j.newBackup(nil)
+	l := j.index.listing
+	j.cleaning.TryGo(func() error {
+		s.abortAbandoned(ctx)
+		if removed, err := s.policy.prune(ctx, s.store, l, own, s.cautiousNow()); err != nil {
+			j.warn(ctx, "old backups were not removed in this hour", err)
+		} else if removed > 0 {
+			j.reporter.Printf("removed %s", human.Count(int64(removed), "old backup"))
+		}
+		return nil
+	})
+}
+
+// warn reports a failure, unless the end of the job has caused it. Any goroutine may call warn.
+func (j *continuousJob) warn(ctx context.Context, what string, err error) {
+	if ctx.Err() == nil {
+		j.reporter.Printf("warning: %s: %s", what, j.conn.Describe(err))
+	}
+}
+
+// wait waits for the background work after ctx has ended, so that a running backup closes its snapshot.
+func (j *continuousJob) wait(ctx context.Context) {
+	if j.running != nil {
+		j.endDaily(ctx, <-j.running)
+	}
+	_ = j.cleaning.Wait() // The removal reports its own failure.
+}
+
+// run makes one backup of a continuous job, without listing the store.
+func (s *storeJob) run(ctx context.Context, least Place) outcome {
+	began := time.Now()
+	m, err := s.write(ctx, least)
+	if err == nil {
+		err = s.checkPrevious(ctx, m)
+	}
+	if err != nil {
+		return outcome{err: err}
+	}
+
+	s.record(ctx)
+	r := s.result(s.store.Path(m.object()))
+	r.Level = "full"
+	if r.Incremental {
+		r.Level = labelOf(m.Name).level.String()
+	}
+	return outcome{manifest: m, result: r, took: time.Since(began)}
+}
+
+// checkPrevious withdraws a new backup whose base somebody has removed. Otherwise the job would report useless backups
+// as successes until its next listing.
+func (s *storeJob) checkPrevious(ctx context.Context, m *Manifest) error {
+	if m.Previous == "" {
+		return nil
+	}
+	switch r, err := s.store.Get(ctx, m.Previous+manifestSuffix); {
+	case errors.Is(err, fs.ErrNotExist):
+		return errors.Join(fmt.Errorf("its base was removed: %w", err), s.store.Delete(ctx, m.Name+manifestSuffix))
+	case err == nil:
+		_ = r.Close() // Closing an object that was only opened loses nothing.
+	}
+	return nil // Any other error says nothing about the base.
+}

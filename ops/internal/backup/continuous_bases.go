@@ -1,0 +1,82 @@
+package backup
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// sideLifetime is how long a backup stays a permitted base although the last backup does not build on it. A node
+	// that has missed a daily backup can thus return through an hourly backup of the evening.
+	sideLifetime = 2 * time.Hour
+	// repeatAfter is the least time between two hourly backups of one hour, or two daily backups of one day.
+	repeatAfter = 10 * time.Minute
+	// frequentInChain is the most hourly and minute backups that follow a daily backup in a chain.
+	frequentInChain = 23 + 59
+)
+
+// bases are the backups that a continuous job can build on, in the order in which they were finished.
+// All belong to one full backup, and each entry's predecessors are linked.
+type bases []*Entry
+
+// chain returns what a restore of the last backup needs.
+func (b bases) chain() []*Entry {
+	if len(b) == 0 {
+		return nil
+	}
+	return b[len(b)-1].chain()
+}
+
+// due reports whether a backup of a level is due, because the current chain has none of this hour or day.
+//
+// When a node returns, a backup may build on an earlier base, and so bypass this period's backup. That one lacks the
+// node's mark. So it is made again, or the node would drop out of the chain in the next period.
+func (b bases) due(l level, now time.Time) bool {
+	current := func(e *Entry) bool { return e.label.level >= l && l.samePeriod(e.label.began, now) }
+	recent := func(e *Entry) bool { return current(e) && now.Sub(e.label.began) < repeatAfter }
+	return !slices.ContainsFunc(b.chain(), current) && !slices.ContainsFunc(b, recent)
+}
+
+// permitted returns the bases for a backup of a level, newest first.
+func (b bases) permitted(l level, now time.Time) (manifests []*Manifest) {
+	for _, e := range slices.Backward(b) {
+		switch {
+		case e.label.level < l || len(e.mark) == 0 || e.depth() >= maxChainLength:
+		case e.label.level == minute && !hourly.samePeriod(e.label.began, now):
+			// Minute backups are removed hour by hour.
+		default:
+			manifests = append(manifests, e.asBase())
+		}
+	}
+	return manifests
+}
+
+// with returns the bases after a backup has finished.
+func (b bases) with(m *Manifest) bases {
+	added := &Entry{Manifest: *m, label: labelOf(m.Name), mark: m.Base.Mark}
+	if m.Previous == "" {
+		return bases{added}
+	}
+	i := slices.IndexFunc(b, func(e *Entry) bool { return e.Name == m.Previous })
+	if i < 0 { // The base was found damaged meanwhile.
+		return b
+	}
+	added.previous = b[i]
+	chain := added.chain()
+	for _, e := range b {
+		e.Base = nil // Only the last backup keeps its tenants in memory.
+	}
+
+	now := added.label.began
+	if added.label.level == daily && daily.samePeriod(added.previous.label.began, now) {
+		// Repeating the daily backup has brought no node back. So nothing may bypass it and cause another repetition.
+		return chain
+	}
+	return append(slices.DeleteFunc(b, func(e *Entry) bool {
+		if e.label.level == minute {
+			return added.label.level > minute
+		}
+		// A daily backup that is still running may build on any earlier daily backup.
+		return e.label.level == hourly && now.Sub(e.label.began).Abs() > sideLifetime && !slices.Contains(chain, e)
+	}), added)
+}
