@@ -122,7 +122,7 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 	c.apply("orphan", "k", version(now(), "c1", "v"))
 	first := coord.TenantRecord{
 		ID: "a", ReplicationFactor: 3, Since: 1, CreatedAt: 5, UpdatedAt: 6, Limits: coord.TenantLimits{Concurrency: 7},
-		PartitionBy: ring.ByTag,
+		PartitionBy: ring.ByTag, Frozen: true, Audit: true,
 	}
 	want := []coord.TenantRecord{
 		first, {ID: "b", Generation: 1, Deleted: true}, {ID: "c", Generation: 1, ReplicationFactor: 1},

@@ -224,8 +224,9 @@ func (c *Call) rejection() rejections.Reason {
 	case Unauthenticated, PermissionDenied, InvalidArgument, ResourceExhausted:
 		// A transport error (*Broken) has no reason.
 		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest)
-	case NotFound, Unavailable:
-		if c.Reason == "TENANT_NOT_FOUND" || c.Reason == "SHUTTING_DOWN" || c.Reason == "STARTING" {
+	case NotFound, FailedPrecondition, Unavailable:
+		switch c.Reason {
+		case "TENANT_NOT_FOUND", "TENANT_FROZEN", "SHUTTING_DOWN", "STARTING":
 			return rejections.Reason(c.Reason)
 		}
 	}

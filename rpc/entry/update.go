@@ -71,6 +71,7 @@ func (g *Gate) StartUpdate(
 	request.NeedsValue = !r.Delete
 	request.Scheduler = g.limiter
 	request.Cost = r.Cost
+	request.MayOnlyRead = r.MayOnlyRead
 	g.startUpdate(ctx, o, r, request, parent, w, err)
 }
 

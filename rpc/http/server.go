@@ -61,6 +61,7 @@ const (
 
 // Server serves the HTTP API, and is safe for concurrent use.
 type Server struct {
+	console     http.Handler
 	opts        Options
 	connections *admission.Pool
 	http        http.Server
@@ -120,8 +121,12 @@ func New(opts Options) (*Server, error) {
 		health(api, opts.Live, opts.Ready)
 	}
 	connections := opts.Gate.NewPool(rejections.HTTP, opts.MaxConnections, entry.AuthenticationTimeout)
-	return &Server{opts: opts, connections: connections, http: http.Server{
-		Handler:           web.Recovering(opts.Gate.ReportPanic, protect(&opts, admitter{opts.Gate, mux})),
+	guarded := func(routes http.Handler) http.Handler {
+		return web.Recovering(opts.Gate.ReportPanic, protect(&opts, admitter{opts.Gate, routes}))
+	}
+	console := guarded(s.withConsoleRoutes(mux, config))
+	return &Server{opts: opts, connections: connections, console: console, http: http.Server{
+		Handler:           guarded(mux),
 		ReadHeaderTimeout: headerTimeout,
 		WriteTimeout:      responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		// The log is discarded, because net/http would log errors that clients cause.
@@ -145,8 +150,8 @@ func protect(opts *Options, next http.Handler) http.Handler {
 	return guard.Protect(next)
 }
 
-// Handler returns the API for another server, whose ConnContext must be admission.Context.
-func (s *Server) Handler() http.Handler { return s.http.Handler }
+// Handler returns the API with the console's routes for another server, whose ConnContext must be admission.Context.
+func (s *Server) Handler() http.Handler { return s.console }
 
 // Connections returns the number of open connections.
 func (s *Server) Connections() int { return s.connections.Open() }

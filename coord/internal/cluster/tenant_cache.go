@@ -12,13 +12,15 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Tenants reads and changes tenants, and caches a limited number of tenants for a limited time.
 // Concurrent requests for a tenant share one load. While neither the metadata store nor a majority of the nodes
-// responds, outdated tenants stay in use. Tenants is safe for concurrent use.
+// responds, outdated tenants stay in use, except for writes at quorum (see Permit).
+// Tenants is safe for concurrent use.
 type Tenants struct {
 	catalog     *catalog.Catalog
 	view        *atomic.Pointer[View]
@@ -42,10 +44,13 @@ type cachedTenant struct {
 	freshUntil  atomic.Int64  // freshUntil is a protocol.Instant.
 	leasedUntil atomic.Int64  // leasedUntil is the end of the lease that the load itself has given.
 	changes     atomic.Uint64 // changes is the invalidation counter (Tenants.changes) when the tenant's load began.
+	// confirmedUntil is leasedUntil without the time that extend has added.
+	confirmedUntil protocol.Instant
 }
 
-func (t *Tenants) fresh(c *cachedTenant) bool {
-	now := t.clock.Now()
+func (t *Tenants) fresh(c *cachedTenant) bool { return t.freshAt(c, t.clock.Now()) }
+
+func (t *Tenants) freshAt(c *cachedTenant, now protocol.Instant) bool {
 	return int64(now) < c.freshUntil.Load() && t.leased(c, now) && c.changes.Load() == t.changes.Load()
 }
 
@@ -116,9 +121,8 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 		}
 		giveUp = time.After(wait)
 	}
-	loaded := t.cache.Refresh(context.WithoutCancel(ctx), id, otter.LoaderFunc[string, *cachedTenant](t.load))
 	select {
-	case r := <-loaded:
+	case r := <-t.reload(ctx, id):
 		switch {
 		case r.Err == nil:
 			return r.Value.tenant, nil
@@ -140,6 +144,11 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 	return cached.tenant, nil
 }
 
+// reload starts a load of a tenant, or joins the one in progress.
+func (t *Tenants) reload(ctx context.Context, id string) <-chan otter.RefreshResult[string, *cachedTenant] {
+	return t.cache.Refresh(context.WithoutCancel(ctx), id, otter.LoaderFunc[string, *cachedTenant](t.load))
+}
+
 // applyResizes updates a cached tenant with the later changes of replication factor that the topology "to" records.
 // A tenant whose own factor has changed counts as outdated, and so is used only if the metadata store does not respond.
 func (t *Tenants) applyResizes(id string, to *coord.Topology) {
@@ -148,7 +157,7 @@ func (t *Tenants) applyResizes(id string, to *coord.Topology) {
 		if !ok {
 			return old, otter.CancelOp
 		}
-		next := &cachedTenant{tenant: &resized}
+		next := &cachedTenant{tenant: &resized, confirmedUntil: old.confirmedUntil}
 		if resized.Since == old.tenant.Since && !old.extended.Load() {
 			// The changes were those of other tenants.
 			next.freshUntil.Store(old.freshUntil.Load())
@@ -195,9 +204,14 @@ func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err err
 		return nil, err
 	}
 
-	loaded := &cachedTenant{tenant: &tenant}
+	// The first record of a tenant that a poll finds counts as no change, and so has not discarded this load.
+	if known := t.catalog.KnownRecord(id); known.Frozen && known.After(tenant.Record()) {
+		tenant.Frozen = true
+	}
+
+	loaded := &cachedTenant{tenant: &tenant, confirmedUntil: began.Add(t.lease())}
 	loaded.freshUntil.Store(int64(t.clock.Now().Add(t.options.TenantTTL)))
-	loaded.leasedUntil.Store(int64(began.Add(t.lease())))
+	loaded.leasedUntil.Store(int64(loaded.confirmedUntil))
 	loaded.changes.Store(changes)
 	return loaded, nil
 }

@@ -16,7 +16,7 @@ func (x *Executor) Prepare(req coord.UpdateRequest) {
 	req.Update = func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
 	request := &protocol.UpdateRequest{Request: req, Gated: true, Callback: func(coord.UpdateResult, error) {}}
 
-	v, tenant, ok := x.cluster.Tenants.Ready(context.Background(), req.Tenant)
+	p, ok := x.cluster.Tenants.Permit(context.Background(), req.Tenant, false)
 	if !ok {
 		return
 	}
@@ -29,7 +29,7 @@ func (x *Executor) Prepare(req coord.UpdateRequest) {
 		x.cluster.InFlight.End()
 		return
 	}
-	x.runBatch(v, tenant, []*protocol.UpdateRequest{request})
+	x.runBatch(&p, []*protocol.UpdateRequest{request})
 }
 
 // offerNext offers the first request that waits for req's key to the running update, if that has an invitation.

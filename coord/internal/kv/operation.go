@@ -180,6 +180,7 @@ func (out *replicaCall) lockAndReply() {
 func (out *replicaCall) reply(now protocol.Instant) {
 	o := out.o
 	call := &out.Call
+	o.expireIfLate(now)
 
 	// Until the nodes have confirmed this coordinator's clock, a wrong clock could end values early.
 	if call.Err == nil && !o.x.cluster.Clock.Confirmed(o.started) {

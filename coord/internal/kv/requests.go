@@ -20,8 +20,8 @@ func (x *Executor) StartWrite(ctx context.Context, req coord.WriteRequest, w coo
 		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))
 		return
 	}
-	if v, t, ok := x.cluster.Tenants.Ready(ctx, req.Tenant); ok {
-		x.startWrite(ctx, v, t, &req, w)
+	if p, ok := x.cluster.Tenants.Permit(ctx, req.Tenant, x.needsLease(&req)); ok {
+		x.startWrite(ctx, &p, &req, w)
 		return
 	}
 	go x.awaitTenantOfWrite(ctx, req, w)
@@ -46,27 +46,36 @@ func (x *Executor) admit() error {
 
 // awaitTenantOfWrite loads a tenant that is not cached, and then starts the write.
 func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
-	v, t, err := x.cluster.Tenants.Await(ctx, req.Tenant, req.Deadline)
+	p, err := x.cluster.Tenants.AwaitPermit(ctx, req.Tenant, x.needsLease(&req), req.Deadline)
 	if err != nil {
 		x.cluster.InFlight.End()
 		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))
 		return
 	}
-	x.startWrite(ctx, v, t, &req, w)
+	x.startWrite(ctx, &p, &req, w)
 }
 
-func (x *Executor) startWrite(
-	ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.WriteRequest, w coord.Waiter,
-) {
+func (x *Executor) startWrite(ctx context.Context, p *cluster.Permit, req *coord.WriteRequest, w coord.Waiter) {
+	// With an idempotency key, the write may be a retry, which must get its recorded result.
+	if p.Refusal != nil && req.IdempotencyKey == "" {
+		x.cluster.InFlight.End()
+		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, p.Refusal))
+		return
+	}
+
 	// Only a panic before the first call to a replica arrives here, so nothing else will respond.
 	defer panics.Handle(func(fault error) {
 		x.cluster.InFlight.End()
 		w.Written(coord.WriteResult{}, inDoubt(fault))
 	})
 
-	o := x.open(opWrite, v, t, req.Key, req.Level, req.Deadline)
+	o := x.open(opWrite, p.View, p.Tenant, req.Key, req.Level, req.Deadline)
+	o.endWithin(p)
 	o.waiter = o.cancellable(ctx, w)
 	o.prepareWrite(req)
+	if p.Refusal != nil {
+		o.write.Refuse(p.Refusal)
+	}
 	o.start()
 }
 

@@ -115,26 +115,30 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 	// The requests were admitted, so their operation runs even during a shutdown.
 	x.cluster.InFlight.Extend()
 	req := &requests[0].Request
-	if v, t, ok := x.cluster.Tenants.Ready(context.Background(), req.Tenant); ok {
-		x.runBatch(v, t, requests)
+	needsLease := slices.ContainsFunc(requests, obeysFreeze)
+	if p, ok := x.cluster.Tenants.Permit(context.Background(), req.Tenant, needsLease); ok {
+		x.runBatch(&p, requests)
 		return
 	}
 
 	// Loading the tenant may block, and this goroutine may deliver the replies of all tenants.
 	go func() {
-		v, t, err := x.cluster.Tenants.Await(context.Background(), req.Tenant, req.Deadline)
+		p, err := x.cluster.Tenants.AwaitPermit(context.Background(), req.Tenant, needsLease, req.Deadline)
 		if err != nil {
 			x.dropBatch(requests, err)
 			return
 		}
-		x.runBatch(v, t, requests)
+		x.runBatch(&p, requests)
 	}()
 }
 
-// dropRefused ends the requests that may not reach a tenant, and returns the others, in the same array.
-func dropRefused(requests []*protocol.UpdateRequest, t *coord.Tenant) []*protocol.UpdateRequest {
+// dropRefused ends the requests that may not reach or change a tenant, and returns the others, in the same array.
+func dropRefused(requests []*protocol.UpdateRequest, p *cluster.Permit) []*protocol.UpdateRequest {
 	return slices.DeleteFunc(requests, func(r *protocol.UpdateRequest) bool {
-		err := r.Check(t)
+		err := r.Check(p.Tenant)
+		if err == nil {
+			err = applyRefusal(r, p.Refusal)
+		}
 		if err != nil {
 			r.Leave(err)
 		}
@@ -152,9 +156,7 @@ func (x *Executor) dropBatch(requests []*protocol.UpdateRequest, err error) {
 }
 
 // openBatch returns the locked operation for requests of the same key. The only error is a panic.
-func (x *Executor) openBatch(
-	v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest,
-) (_ *operation, err error) {
+func (x *Executor) openBatch(p *cluster.Permit, requests []*protocol.UpdateRequest) (_ *operation, err error) {
 	defer panics.Catch(&err)
 
 	// Paxos needs at least a quorum, and the shared proposal must meet the level of every request.
@@ -165,7 +167,8 @@ func (x *Executor) openBatch(
 		bill.add(&waiting.Request)
 	}
 
-	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
+	o := x.open(opUpdate, p.View, p.Tenant, requests[0].Request.Key, level, time.Time{})
+	o.endWithin(p)
 	o.turn = requests[0]
 	o.meter = bill
 	o.weighFunctions(requests)
@@ -178,17 +181,17 @@ func (x *Executor) openBatch(
 
 // runBatch starts one update for requests that have the turn in their key's queue. The caller has counted the operation
 // as in flight. If the update cannot start, the turn passes to the next requests.
-func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
+func (x *Executor) runBatch(p *cluster.Permit, requests []*protocol.UpdateRequest) {
 	// The requests have different callers, and the tenant may have been created again while they were queued.
 	head := requests[0]
-	requests = dropRefused(requests, t)
+	requests = dropRefused(requests, p)
 	if len(requests) == 0 {
 		x.cluster.InFlight.End()
 		x.nextBatch(head)
 		return
 	}
 
-	o, err := x.openBatch(v, t, requests)
+	o, err := x.openBatch(p, requests)
 	if err != nil {
 		x.dropBatch(requests, err)
 		return

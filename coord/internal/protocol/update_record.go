@@ -195,6 +195,15 @@ func (u *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 		p.stage = proposerEnded
 		p.hinted = FirstN(len(p.Targets)) // No hints are made, as the versions seen so far may be uncommitted.
 
+	case u.requests[0].Refusal != nil && assigned:
+		// A round of Paxos could make the recorded version take effect.
+		p.failInDoubt(u.requests[0].Refusal)
+
+	case u.requests[0].Refusal != nil:
+		// The refusal is not recorded, so that the request can succeed later.
+		p.fail(u.requests[0].Refusal)
+		fx.Store = StepRelease
+
 	default:
 		// Either this attempt may decide, or Paxos must find out whether the recorded version took effect.
 		own.fateUnknown = false

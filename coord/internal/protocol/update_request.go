@@ -20,6 +20,8 @@ type UpdateRequest struct {
 	Gated bool
 	// Guard is that of the request's context, or nil.
 	Guard guard.Guard
+	// A non-nil Refusal fails a request with an idempotency key, unless its record has a final response.
+	Refusal error
 }
 
 // Check fails if the request may not reach a tenant.

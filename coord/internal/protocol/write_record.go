@@ -15,6 +15,7 @@ type writeRecord struct {
 	attempt     coord.AttemptID
 	rejection   error // rejection fails the write, unless an earlier attempt has stored a version in the record.
 	skipLookup  bool  // skipLookup is RecordArguments.Blind, and ends with the result of the first assignment.
+	readOnly    bool  // readOnly is set by Write.Refuse.
 
 	poll           recordPoll
 	reserved       bool        // reserved is set if this attempt holds the record's reservation.
@@ -26,6 +27,14 @@ type writeRecord struct {
 // reservedIn reports whether a stored record is this attempt's reservation.
 func (r *writeRecord) reservedIn(record *coord.IdempotencyRecord) bool {
 	return record.State == coord.RecordReserved && record.Attempt == r.attempt
+}
+
+// Refuse keeps a prepared write with an idempotency key from storing anything. A retry succeeds if an earlier attempt
+// has met the level, and otherwise fails with err, in doubt. A new request fails with err, and leaves no record.
+func (w *Write) Refuse(err error) {
+	w.record.rejection = err
+	w.record.skipLookup = false
+	w.record.readOnly = true
 }
 
 // RecordArguments implements Recorder.

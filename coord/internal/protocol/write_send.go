@@ -35,6 +35,11 @@ func (w *Write) send(now Instant, fx *Effects) {
 
 func (w *Write) sendTo(i int, fx *Effects) {
 	w.sends.markAsked(i)
+	if w.record.readOnly {
+		// A store need not complete the record of a write at quorum, so only the replicas know whether it has finished.
+		fx.call(coord.CallHead, 0, PhaseSend, i)
+		return
+	}
 	fx.call(coord.CallApply, w.intent, PhaseSend, i)
 }
 
@@ -45,6 +50,8 @@ func (w *Write) sendReply(i int, held *coord.Version, err error, now Instant, fx
 		w.sends.fail(i, err)
 	case held.Compare(&w.version.Head) < 0:
 		w.sends.fail(i, errNotStored)
+	case w.record.readOnly && held.Fate(&w.version.Head) != coord.FateApplied:
+		w.sends.fail(i, errNotStored) // A conditional change has passed over the version.
 	default:
 		w.conflict.note(&w.version.Head, &held.Head)
 		w.sends.tally.ack(i)
@@ -90,6 +97,11 @@ func (w *Write) decide(now Instant, fx *Effects) {
 // failSend ends a write that too few replicas have acknowledged. The outcome is "not applied" only if the version is
 // stored nowhere, because a repair or a retry would spread a single copy.
 func (w *Write) failSend(now Instant, fx *Effects) {
+	if w.record.readOnly {
+		w.fail(coord.InDoubt, w.record.rejection, fx)
+		return
+	}
+
 	mayBeStored := w.record.mayHaveVersion || w.sentToOlderRing || w.sends.tally.yes != 0 || !w.allRejected()
 	outcome := coord.InDoubt
 	switch {
@@ -121,7 +133,7 @@ func (w *Write) allRejected() bool {
 // hint requests hints for the replicas that failed or were not asked, once the write has responded and the version
 // may have taken effect. Hints do not count as acknowledgements.
 func (w *Write) hint(fx *Effects) {
-	if w.stage != writeResponded || w.sends.asked == 0 {
+	if w.stage != writeResponded || w.sends.asked == 0 || w.record.readOnly {
 		return
 	}
 

@@ -217,6 +217,9 @@ func (d *decision) run(o *outcome) {
 	}
 
 	changes, err := validChanges(returned)
+	if err == nil && len(changes) > 0 {
+		err = tx.refusal
+	}
 	if err != nil {
 		o.err = err
 		return

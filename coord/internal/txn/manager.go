@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/rangescan"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
@@ -44,8 +45,8 @@ type Options struct {
 
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
-	// Tenant is cluster.Tenants.Resolve.
-	Tenant func(ctx context.Context, id string) (*coord.Tenant, error)
+	// Permit is cluster.Tenants.ResolvePermit.
+	Permit func(ctx context.Context, id string) (cluster.Permit, error)
 	// Scan is rangescan.Scanner.Scan.
 	Scan func(context.Context, rangescan.Request) (*rangescan.Span, error)
 	// EndClaims is rangescan.Scanner.EndClaims.

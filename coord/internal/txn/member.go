@@ -26,6 +26,7 @@ type member struct {
 	since   coord.Since
 	margin  time.Duration // margin is how long before the deadline a delayed member gives up.
 	receipt string        // receipt is the internal key that stores the response, or empty without an idempotency key.
+	refusal error         // refusal is why the member may not change keys, or nil.
 	// clientDeadline is set if the deadline is the client's, and clear if it is the coordinator's write timeout.
 	clientDeadline bool
 

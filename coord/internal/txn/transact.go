@@ -56,10 +56,15 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 	if err := cmp.Or(tx.declare(), m.options.AdmitStamp(tx.Stamp)); err != nil {
 		return err
 	}
-	tenant, err := m.options.Tenant(ctx, tx.Tenant)
+	// The write timeout has begun already, and so before the end of the permit's lease.
+	permit, err := m.options.Permit(ctx, tx.Tenant)
 	if err != nil {
 		return tx.timedOut(err)
 	}
+	if err := tx.forbidChanges(permit.Refusal); err != nil {
+		return err
+	}
+	tenant := permit.Tenant
 	tx.placeReceipt(tenant.PartitionBy)
 
 	q := m.queues.enter(m, tenant.Keyspace)
@@ -68,7 +73,25 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 		return err
 	}
 	tx.await(ctx)
+
+	// After a pause of the process, a commit can overtake the timer, although a freeze has stopped waiting for it.
+	if tx.result.Committed && time.Now().After(tx.Deadline) {
+		return fmt.Errorf("%w: %w", errCommitInDoubt, tx.timedOut(coord.ErrDeadlineExceeded))
+	}
 	return tx.err
+}
+
+// forbidChanges makes a member fail with a non-nil refusal if its function changes a key. The member still runs,
+// because it may only read, or find its receipt.
+func (tx *member) forbidChanges(refusal error) error {
+	if refusal == nil {
+		return nil
+	}
+	tx.refusal = refusal
+
+	// Locks would delay readers and an undo, and would show up in backups.
+	tx.LockLate = true
+	return tx.declare()
 }
 
 // conclude counts a transaction's outcome, and returns the error for the client.

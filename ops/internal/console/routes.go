@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
@@ -32,6 +33,7 @@ func (c *Console) routes() map[string]route {
 		"POST /console/trace":   {auth.AdminRole, c.forKey(c.serveTrace)},
 
 		"POST /console/v1/tenants":                          api,
+		"POST /console/v1/tenants/{tenant}/settings":        {anyRole, withoutWriteTimeout(api.serve)},
 		"PUT /console/v1/tenants/{tenant}/limits":           api,
 		"GET /console/v1/tenants/{tenant}/limits":           api,
 		"GET /console/v1/tenants/{tenant}/hot-keys":         api,
@@ -45,6 +47,14 @@ func (c *Console) routes() map[string]route {
 
 // Routes returns the patterns of all routes that show or change data, as http.ServeMux takes them.
 func Routes() []string { return slices.Sorted(maps.Keys(new(Console).routes())) }
+
+// withoutWriteTimeout lets h take longer than the server allows, as a freeze may. The response must be short.
+func withoutWriteTimeout(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // After an error, the usual timeout applies.
+		h(w, r)
+	}
+}
 
 // withKeys calls h only where the console may show keys.
 func (c *Console) withKeys(h http.HandlerFunc) http.HandlerFunc {
@@ -79,7 +89,7 @@ func (c *Console) forKey(h func(http.ResponseWriter, *http.Request, *Engine, key
 type session struct {
 	Status   bool         `json:"status"`
 	Replicas bool         `json:"replicas"` // Replicas is set if the diagnosis may show the keys of all tenants.
-	Manages  bool         `json:"manages"`  // Manages is set if the user may create and limit tenants.
+	Manages  bool         `json:"manages"`  // Manages is set if the user may create, limit and freeze tenants.
 	Grants   []auth.Grant `json:"grants"`
 }
 

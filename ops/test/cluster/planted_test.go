@@ -35,6 +35,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"LatePrune", mutant.LatePrune, latePruneDropsNothing},
 		{"CursorOutlivesRestart", mutant.CursorOutlivesRestart, restartRepeatsCleanup},
 		{"SharedCheckpoint", mutant.SharedCheckpoint, cancelledMigrationStartsAfresh},
+		{"StaleFreeze", mutant.StaleFreeze, freezeStopsCutOffCoordinator},
 		{"StaleFactor", mutant.StaleFactor, resizeReachesCachedTenants},
 		{"ReplacementVotes", mutant.ReplacementVotes, rebuildWaitsForIntactReplica},
 		{"NoFence", mutant.NoFence, rebuildWaitsForIntactReplica},

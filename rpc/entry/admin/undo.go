@@ -73,6 +73,7 @@ func (e *Engine) applyUndo(ctx context.Context, tenant string, u *undo) (outcome
 	done := make(chan error, 1)
 	e.StartUpdate(ctx, coord.UpdateRequest{
 		Tenant: tenant, Key: u.Key, Update: u.decide, NeedsValue: true, Uncharged: true, Level: coord.Quorum,
+		IgnoresFreeze: true,
 	}, func(result coord.UpdateResult, err error) {
 		outcome = result.Response
 		done <- err

@@ -21,7 +21,11 @@ func partitionRules(f fixture) {
 
 	other, _ := f.open()
 	f.must(f.raise(other, coord.ClusterVersion4))
-	created, err := other.CreateTenant(ctx, spec, 0)
+	_, err = other.CreateTenant(ctx, spec, 0)
+	f.must(err)
+	_, err = other.SetTenant(ctx, "new", coord.SettingsChange{Frozen: new(true), Audit: new(true)})
+	f.must(err)
+	created, err := other.SetTenant(ctx, "new", coord.SettingsChange{Audit: new(false)})
 	f.must(err)
 	f.wantRule("new", ring.ByTag)
 	f.wantRule("old", ring.ByKey)
@@ -39,6 +43,11 @@ func partitionRules(f fixture) {
 	f.must(f.store.Restore(ctx, coord.Restoration{
 		Replaces: topology.Version - 1, Topology: topology, Tenants: []coord.TenantRecord{created.Record()},
 	}))
+	records, err := f.store.TenantRecords(ctx, "new", 1)
+	f.must(err)
+	if !records[0].Frozen || records[0].Audit {
+		f.Fatalf("got %+v, want a tenant that is only frozen", records[0])
+	}
 	f.wantRule("new", ring.ByTag)
 }
 

@@ -134,6 +134,7 @@ function showTenants(tenants) {
     name(t.id), ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)),
     t.replication_factor || '–', t.partition_by || '–', number(t.reads), number(t.writes),
     [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''],
+    [[t.frozen && 'frozen', t.audit && 'audit'].filter(Boolean).join(', ') || '–', t.frozen ? 'warn' : ''],
     t.replication_factor ? limits(t.limits) : '–'])));
   if (!tenants.length) {
     table.tBodies[0].append(line(table, 'none yet; create one with: coordinator tenant create NAME', 'dim'));
@@ -231,7 +232,7 @@ async function begin() {
   useSession(session);
   $('verdict').hidden = $('footer').hidden = !session.status;
   $('key-card').hidden = !session.replicas;
-  $('create-card').hidden = $('limit-card').hidden = !session.manages;
+  $('create-card').hidden = $('limit-card').hidden = $('freeze-card').hidden = !session.manages;
   $('no-data').hidden = session.grants.length > 0;
   const streamed = () => {};
   offer({

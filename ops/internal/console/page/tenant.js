@@ -1,5 +1,5 @@
-// The forms that create a tenant and change its limits. Only the limits that the user has edited are sent.
-import { explainFailure, read, request } from './api.js';
+// The forms that create a tenant, freeze it and change its limits. Only the limits that the user has edited are sent.
+import { api, explainFailure, read, request } from './api.js';
 import { $, element, visible } from './dom.js';
 
 const creator = $('create-tenant'), chooser = $('choose-tenant'), editor = $('limit-tenant');
@@ -72,6 +72,18 @@ onSubmit(editor, $('limit-error'), async () => {
     await change('PUT', path, Object.fromEntries(edited), `Saved the limits of ${visible(asked.tenant)}`);
   }
   if (asked === shown) edit();
+});
+
+onSubmit($('freeze-tenant'), $('freeze-error'), async ({ tenant, frozen }) => {
+  const id = tenant.value.trim(), freezes = frozen.value === 'true';
+  const path = api(id, 'settings', { frozen: frozen.value });
+  $('freeze-progress').textContent = freezes ? 'Waiting for the writes in progress…' : 'Waiting for all coordinators…';
+  try {
+    await change('POST', path, undefined, `${visible(id)} ${freezes ? 'is frozen' : 'accepts writes'}`);
+    frozen.value = '';
+  } finally {
+    $('freeze-progress').textContent = '';
+  }
 });
 
 $('keep-limits').addEventListener('click', () => edit());

@@ -114,6 +114,7 @@ async function change(method, parameters, body) {
 }
 
 function explain(error) {
+  if (error.reason === 'TENANT_FROZEN') return explainFailure(error);
   if (error.status === 412 && !shown.version) return 'A key with this name exists already.';
   if (error.status === 412) {
     return 'The key has changed since it was shown, and was left alone. ' +

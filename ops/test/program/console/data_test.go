@@ -171,6 +171,12 @@ storage { embedded = 3 }
 	run("tenant", "set-limits", "bank2", "-stored-bytes", "3000000")
 	tabTo(t, ctx, "#limit-tenant [name=stored_bytes]", "\r")
 	says(t, ctx, "#limit-error", "has changed")
+
+	tabTo(t, ctx, "#freeze-tenant [name=tenant]", "bank2\tf\t\r")
+	says(t, ctx, "#tenants tr:has([href$=bank2])", "frozen")
+	says(t, ctx, "#notice", "bank2 is frozen")
+	tabTo(t, ctx, "#freeze-tenant [name=frozen]", "u\t\r")
+	says(t, ctx, "#notice", "bank2 accepts writes")
 	inspect(t, ctx, "tenants")
 
 	tabTo(t, ctx, "#tenants a[href$=shop]", "\r")

@@ -46,6 +46,9 @@ func (s *site) consoleRequests(token string) (all []request) {
 		if strings.HasSuffix(path, "keys") || strings.HasSuffix(path, "leases") {
 			path += "?prefix={key...}"
 		}
+		if name == "POST:settings" {
+			path += "?frozen=false"
+		}
 		all = append(all, request{name: name, send: func(keys []string, _ string) []result {
 			filled := strings.NewReplacer("{tenant}", cluster.Tenant, "{key...}", keys[0]).Replace(path)
 			response, err := c.open(method, filled, bodies[name])

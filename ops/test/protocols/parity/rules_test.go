@@ -172,6 +172,21 @@ var rules = []struct {
 				"INVALID_REQUEST")
 		},
 	},
+	{name: "a freeze applies", check: func(t *trial) {
+		keys := t.prepare(2)
+		t.freeze(true)
+		for _, r := range t.requests("", func(r request) bool { return r.writes && r.scope != ofCluster }) {
+			// Leases, and transactions that would change nothing, get their usual responses.
+			for _, result := range r.send(keys, newValue) {
+				if r.stores && (result.reason != frozen || result.outcome != "not_applied") {
+					t.t.Errorf("%s: %+v, want %s and not_applied", r.name, result, frozen)
+				}
+			}
+		}
+		if changed := t.changed(keys); len(changed) > 0 {
+			t.t.Errorf("the keys %v have changed", changed)
+		}
+	}},
 	{name: "the quota applies", check: func(t *trial) {
 		t.limit(coord.LimitsChange{StoredBytes: new(int64(maxValue))})
 		t.rejects(t.requests("", func(r request) bool { return r.stores }), strings.Repeat("v", 2*maxValue), nil,

@@ -51,6 +51,7 @@ const (
 	SharedCheckpoint
 	SurvivorsTooFew
 	ReplacementVotes
+	StaleFreeze
 	StaleFactor
 	CollectAtMajority
 	GarbageEntryStays

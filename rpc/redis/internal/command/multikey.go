@@ -55,7 +55,7 @@ func (m *MultiKey) SingleKey(readOnly bool, run Func) Op {
 	if readOnly {
 		return &Read{Run: run, InDraft: m.Run, Other: anyType, Bytes: m.Bytes}
 	}
-	return &Update{Run: run, InDraft: m.Run, Other: anyType, Bytes: m.Bytes}
+	return &Update{Run: run, InDraft: m.Run, Other: anyType, Bytes: m.Bytes, MayOnlyRead: len(m.Writes) == 0}
 }
 
 // Declare adds to m the keys that the parsed command t reads and writes, and the size of the values that t sends.

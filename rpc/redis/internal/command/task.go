@@ -159,13 +159,17 @@ type Update struct {
 	Deletes bool
 	// SkipQuota allows the update although the tenant's storage quota is full. The value must not grow.
 	SkipQuota bool
+	// MayOnlyRead is set for a script that is not known to write, which a frozen tenant still runs.
+	MayOnlyRead bool
 	// InDraft, if set, is called instead of Run when the command is part of a MULTI block or script.
 	InDraft func(*Draft) resp.Reply
 }
 
 // Request implements KeyOp.
 func (u *Update) Request() entry.KeyRequest {
-	return entry.KeyRequest{Value: u.Value, OtherBytes: u.Bytes, Delete: u.Deletes, SkipQuota: u.SkipQuota}
+	return entry.KeyRequest{
+		Value: u.Value, OtherBytes: u.Bytes, Delete: u.Deletes, SkipQuota: u.SkipQuota, MayOnlyRead: u.MayOnlyRead,
+	}
 }
 
 // Apply implements KeyOp.

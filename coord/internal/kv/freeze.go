@@ -1,0 +1,65 @@
+package kv
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// needsLease reports whether a write must rule out a freeze. The level one also serves a minority, which cannot.
+func (x *Executor) needsLease(req *coord.WriteRequest) bool {
+	return cmp.Or(req.Level, x.options.DefaultLevel) != coord.One
+}
+
+// obeysFreeze reports whether an update is a client's write. A transaction has one cluster.Permit for all its steps.
+// The internal keys are leases, records and stored scripts.
+func obeysFreeze(r *protocol.UpdateRequest) bool {
+	return !r.Request.Locking && !r.Request.IgnoresFreeze && !coord.IsInternalKey(r.Request.Key)
+}
+
+// applyRefusal keeps a request from changing a key, unless refusal is nil. The request must end if the result is an
+// error, and otherwise runs.
+func applyRefusal(r *protocol.UpdateRequest, refusal error) error {
+	switch {
+	case refusal == nil, !obeysFreeze(r):
+	case r.Request.IdempotencyKey != "":
+		r.Refusal = refusal // Only the record can tell whether the request is a retry.
+	case r.Request.MayOnlyRead:
+		r.Request.Update = withoutChange(r.Request.Update, refusal)
+	default:
+		return refusal
+	}
+	return nil
+}
+
+// withoutChange returns a function that responds with a refusal where update would change the key.
+func withoutChange(update coord.UpdateFunc, refusal error) coord.UpdateFunc {
+	return func(found coord.State, now time.Time) (coord.Mutation, any) {
+		change, response := update(found, now)
+		if change.Kind != coord.MutationNone {
+			return coord.Mutation{}, coord.Failed(coord.NotApplied, refusal)
+		}
+		return change, response
+	}
+}
+
+// endWithin shortens a new operation that has started after its lease, for example because the process was paused.
+func (o *operation) endWithin(p *cluster.Permit) {
+	if p.LeaseEnd != 0 && p.LeaseEnd < o.started {
+		o.deadline = p.LeaseEnd.Add(o.x.options.WriteTimeout)
+		o.deadlineTime = o.x.cluster.Clock.TimeOf(o.deadline)
+	}
+}
+
+// expireIfLate ends a change whose deadline has passed. After a pause of the process, replies can overtake the timer,
+// and would acknowledge a write for which a freeze has stopped waiting. The caller holds mu, and a reference.
+func (o *operation) expireIfLate(now protocol.Instant) {
+	if now > o.deadline && o.kind != opRead && !o.responded() {
+		o.mu.Unlock()
+		o.wake()
+		o.mu.Lock()
+	}
+}

@@ -1,0 +1,258 @@
+package cluster_test
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
+)
+
+func setFrozen(c *cluster.Cluster, frozen bool) {
+	_, err := c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, coord.SettingsChange{Frozen: &frozen})
+	c.Must(err)
+}
+
+// writeEachWay sends a write, an update and a transaction for a key, and returns their errors in that order.
+// id distinguishes their idempotency keys, or is empty for none.
+func writeEachWay(c *cluster.Cluster, e *engine.Coordinator, key, id string) []error {
+	named := func(way string) string {
+		if id == "" {
+			return ""
+		}
+		return way + id
+	}
+	encode := func(any) []byte { return []byte{0} }
+	decode := func([]byte) (any, error) { return nil, nil }
+
+	_, written := e.KV.Write(c.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: key, Value: []byte("write"), IdempotencyKey: named("write"),
+	})
+	_, updated := e.Transactions.Update(c.Context(), coord.UpdateRequest{
+		Tenant: cluster.Tenant, Key: key, IdempotencyKey: named("update"), Encode: encode, Decode: decode,
+		Update: func(coord.State, time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("update")}, nil
+		},
+	})
+	req := cluster.Transaction(nil, []string{key}, func(cluster.Values) cluster.Values {
+		return cluster.Values{key: "transaction"}
+	})
+	req.IdempotencyKey = named("transaction")
+	req.Encode = encode
+	req.Decode = decode
+	_, committed := e.Transactions.Transact(c.Context(), req)
+	return []error{written, updated, committed}
+}
+
+func expectRefusals(c *cluster.Cluster, errs []error, want error, outcome coord.Outcome) {
+	for i, err := range errs {
+		failed, ok := errors.AsType[*coord.WriteError](err)
+		if !ok || !errors.Is(err, want) || failed.Outcome != outcome {
+			c.Fatalf("request %d: got %v, want %v and %v", i, err, want, outcome)
+		}
+	}
+}
+
+// The coordinator reaches a quorum of a key's replicas, but neither a majority of the nodes nor the metadata store.
+var freezeStopsCutOffCoordinator = scenario{cluster.Config{Nodes: 5}, func(c *cluster.Cluster) {
+	co := c.Coordinators[1]
+	c.Must(errors.Join(writeEachWay(c, co.Engine(), "k", "")...))
+	c.AwaitUnlocked()
+	replicas := slices.DeleteFunc(slices.Clone(c.Nodes()), func(n *cluster.Node) bool {
+		return n.Head("k").Timestamp == 0
+	})
+	co.Metadata.Set(cluster.Silent)
+	for _, n := range c.Nodes() {
+		if slices.Contains(replicas[:2], n) {
+			c.Coordinators[0].Route(n).Set(cluster.Silent) // The node must not tell of the freeze.
+		} else {
+			co.Route(n).Set(cluster.Silent)
+		}
+	}
+
+	setFrozen(c, true)
+	expectRefusals(c, writeEachWay(c, co.Engine(), "k", ""), coord.ErrNoQuorum, coord.NotApplied)
+	_, err := co.Engine().Transactions.Read(c.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
+	c.Must(err)
+}}
+
+func TestFreezeStopsCutOffCoordinator(t *testing.T) { freezeStopsCutOffCoordinator.run(t) }
+
+func TestFreezeReachesCoordinatorWithoutStore(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		co := c.Coordinators[1]
+		co.Metadata.Set(cluster.Silent)
+		for range 2 {
+			c.Must(errors.Join(writeEachWay(c, co.Engine(), "k", "")...))
+			setFrozen(c, true)
+			expectRefusals(c, writeEachWay(c, co.Engine(), "k", ""), coord.ErrTenantFrozen, coord.NotApplied)
+			setFrozen(c, false)
+		}
+	}}.run(t)
+}
+
+func TestRepeatedFreezeWaitsForWritesInProgress(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		co := c.Coordinators[1]
+		c.Must(errors.Join(writeEachWay(c, co.Engine(), "other", "")...))
+		for _, n := range c.Nodes() {
+			co.Route(n).SetRoundTrip(2 * time.Second)
+		}
+		var ended atomic.Bool
+		go func() {
+			defer ended.Store(true)
+			_, _ = co.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k"})
+		}()
+
+		// Nobody waits for the first freeze.
+		_, err := c.Engine().Cluster.Catalog().SetTenant(c.Context(), cluster.Tenant,
+			coord.SettingsChange{Frozen: new(true)})
+		c.Must(err)
+		setFrozen(c, true)
+		expect(c, "the write has ended", ended.Load(), true)
+	}}.run(t)
+}
+
+func TestFreezeKeepsResultsAndRecordsNoRefusal(t *testing.T) {
+	for name, config := range map[string]cluster.Config{"badger": {}, "cluster": {ClusterStore: true}} {
+		t.Run(name, scenario{config, func(c *cluster.Cluster) {
+			e := c.Engine()
+			c.Must(errors.Join(writeEachWay(c, e, "k", "old")...))
+			setFrozen(c, true)
+			before := c.Node("n1").Head("k").Timestamp
+
+			c.Must(errors.Join(writeEachWay(c, e, "k", "old")...))
+			expectRefusals(c, writeEachWay(c, e, "k", "new"), coord.ErrTenantFrozen, coord.NotApplied)
+			setFrozen(c, false)
+			expect(c, "the key's timestamp", c.Node("n1").Head("k").Timestamp, before)
+			c.Must(errors.Join(writeEachWay(c, e, "k", "new")...))
+		}}.run)
+	}
+}
+
+// storesNothing is a node that rejects every version.
+type storesNothing struct{ coord.Replica }
+
+func (n storesNothing) Do(call *coord.Call) {
+	if call.Kind == coord.CallApply {
+		call.Finish(coord.ErrDiskFull)
+		return
+	}
+	n.Replica.Do(call)
+}
+
+func TestFreezeLeavesUnfinishedRecordInDoubt(t *testing.T) {
+	config := cluster.Config{Options: func(o *engine.Options) { o.WriteTimeout = time.Second }}
+	scenario{config, func(c *cluster.Cluster) {
+		for _, n := range c.Nodes() {
+			n.Intercept(storesNothing{n.Store()})
+		}
+		writeEachWay(c, c.Coordinators[1].Engine(), "k", "id")
+		c.Coordinators[1].Crash() // Its hints would finish the write.
+		for _, n := range c.Nodes() {
+			n.Intercept(n.Store())
+		}
+
+		setFrozen(c, true)
+		expectRefusals(c, writeEachWay(c, c.Engine(), "k", "id")[:2], coord.ErrTenantFrozen, coord.InDoubt)
+		setFrozen(c, false)
+		expect(c, "the value", c.Get("k"), "")
+	}}.run(t)
+}
+
+func TestFreezeNeedsFinishedUpgrade(t *testing.T) {
+	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
+		_, err := c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, coord.SettingsChange{Frozen: new(true)})
+		expectError(c, "the freeze", err, coord.ErrUpgradeUnfinished)
+	}}.run(t)
+}
+
+func TestFreezeOutlastsOlderMetadata(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		dump := c.DumpMetadata()
+		setFrozen(c, true)
+		c.RevertMetadata(dump)
+		c.Until("the store has the freeze again", func() bool {
+			tenant, err := c.Metadata.Tenant(c.Context(), cluster.Tenant)
+			return err == nil && tenant.Frozen
+		})
+	}}.run(t)
+}
+
+func TestFreezeLetsRestoreWrite(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		setFrozen(c, true)
+		head := coord.Head{
+			Timestamp: time.Now().UnixNano(), Writer: coord.Writer{ID: "old"}, Clock: coord.Clock{}.With("old", 1, 1),
+		}
+		_, err := c.Engine().Backups.Import(c.Context(), cluster.Tenant, []coord.KeyVersion{
+			{Key: "decided", Version: coord.Version{Head: head, Value: []byte("a")}},
+			{Key: "undecided", Version: coord.Version{Head: head, Value: []byte("b")}, Undecided: true},
+		})
+		c.Must(err)
+		expect(c, "the values", c.Get("decided")+c.Get("undecided"), "ab")
+	}}.run(t)
+}
+
+func TestFreezeAndUndoUnderTransfers(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		ctx := c.Context()
+		e := c.Engine()
+		accounts := c.Fill("account", 6, "100")
+		var commits atomic.Int64
+		for i, from := range accounts {
+			transfer := cluster.Transfer(from, accounts[(i+1)%len(accounts)], 1<<(5*i))
+			c.Client(200*time.Millisecond, func() {
+				if _, err := c.Coordinators[i%2].Engine().Transactions.Transact(ctx, transfer); err == nil {
+					commits.Add(1)
+				}
+			})
+		}
+		defer c.Stop()
+		awaitTransfers := func() {
+			want := commits.Load() + 20
+			c.Until("transfers commit", func() bool { return commits.Load() >= want })
+		}
+		backUp := func() *cluster.Backup {
+			b, err := cluster.TakeBackup(ctx, e, nil)
+			c.Must(err)
+			return b
+		}
+
+		awaitTransfers()
+		first := backUp()
+		awaitTransfers()
+		setFrozen(c, true)
+		acknowledged := commits.Load()
+		second := backUp()
+		expect(c, "the backups are equal", maps.Equal(first.Values(), second.Values()), false)
+
+		req := &pb.UndoChangesRequest{TenantId: cluster.Tenant, Keyspace: cluster.Tenant}
+		for _, key := range accounts {
+			from, to := first.Versions[key], second.Versions[key]
+			sum := sha256.Sum256(to.Value)
+			req.Changes = append(req.Changes, &pb.UndoChange{
+				Key: key, FromHead: headcodec.AppendHead(nil, &from.Head), FromValue: from.Value,
+				ToHead: headcodec.AppendHead(nil, &to.Head), ToUndecided: second.Undecided[key], ToSha256: sum[:],
+			})
+		}
+		service := admin.New(nil, func() *admin.Engine {
+			return &admin.Engine{StartUpdate: e.Transactions.StartUpdate}
+		})
+		_, err := service.UndoChanges(ctx, req)
+		c.Must(err)
+
+		expect(c, "the accounts", fmt.Sprint(backUp().Values()), fmt.Sprint(first.Values()))
+		expect(c, "the commits", commits.Load(), acknowledged)
+	}}.run(t)
+}
