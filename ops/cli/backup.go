@@ -298,6 +298,10 @@ With -into, one tenant is restored under another name, beside the live one:
 
   coordinator restore -tenant shop -into shop-copy FILE
 
+With -since, only the changes after a backup that was restored already are sent:
+
+  coordinator restore -since monday.backup tuesday.backup
+
 A tenant that fails does not stop the others; the exit code is then 1. If a
 restore was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("tenant", onlyTenant(&g.restoring.Tenant),
@@ -306,6 +310,7 @@ restore was interrupted, run the command again to continue it.`,
 			stringFlag(&g.restoring.Into, "into",
 				"with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, "+
 					"into any that exists"),
+			stringFlag(&g.restoring.Since, "since", "skip the chain up to this `FILE`, which was restored already"),
 			identityFlag(&g.restoring.IdentityFiles),
 			stringFlag(&g.restoring.Cluster, "cluster", "choose among the backups of the cluster with this `ID`"),
 			&cli.GenericFlag{
@@ -319,7 +324,7 @@ restore was interrupted, run the command again to continue it.`,
 			},
 			boolFlag(&g.check, "check", "check the files and describe their contents, without a coordinator")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
-			for _, name := range []string{"into", "prefix", "create"} {
+			for _, name := range []string{"into", "prefix", "create", "since"} {
 				if g.check && cmd.IsSet(name) {
 					return wrongUsage("-check only verifies the backup, and restores nothing: leave out -%s", name)
 				}

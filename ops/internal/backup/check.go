@@ -129,14 +129,16 @@ var unpackers = map[string]string{"gzip": "zcat", "zstd": "zstd -dc"}
 // standardInput is the path of standard input in messages.
 const standardInput = "standard input"
 
-// read opens and checks a file, and counts the versions to restore.
-func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error) {
+// read opens and checks a file, and counts the versions to restore. It passes each tenant's selected versions to see.
+func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*Version)) (*backupFile, error) {
 	source, again, err := r.open(ctx, path)
 	if err != nil {
 		return nil, err
 	}
 	paths := slices.Clone(r.paths)
-	paths[slices.Index(paths, path)] = "-"
+	if at := slices.Index(paths, path); at >= 0 {
+		paths[at] = "-"
+	}
 	if path == "-" {
 		path = standardInput
 	}
@@ -154,6 +156,7 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 			orders[tenant].add(b.Versions.Versions)
 			versions := r.selected(b.Versions.Versions)
 			selected += int64(len(versions))
+			see(tenant, versions)
 			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
 				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w", tenant, path, err)
 			}

@@ -29,6 +29,7 @@ type RestoreOptions struct {
 	// Create creates missing tenants instead of failing. With Into, Create also refuses a tenant that has keys.
 	Create bool
 	Stdin  io.Reader // Stdin is read for the path "-".
+	Since  string    // The field Since names a backup that was restored already, so that only later changes are sent.
 
 	IdentityFiles []string // IdentityFiles hold the secret keys for encrypted backups.
 	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
@@ -51,6 +52,7 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 	add(o.check, "-check")
 	add(o.Tenant != "", "-tenant", o.Tenant)
 	add(o.Into != "", "-into", o.Into)
+	add(o.Since != "", "-since", o.Since)
 	for _, file := range o.IdentityFiles {
 		words = append(words, "-identity", file)
 	}
@@ -74,6 +76,7 @@ type restoreJob struct {
 	conn     *remote.Conn
 	reporter progress.Reporter
 	files    []*backupFile // files is sorted oldest first.
+	catchUp  *catchUp      // catchUp is nil without RestoreOptions.Since.
 	// versions is how many versions will be restored, or an upper bound if there are several files.
 	versions int64
 	limiting errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
@@ -90,7 +93,7 @@ func (r *restoreJob) String() string {
 
 // most formats the number of versions to restore, with "at most" if there are several files.
 func (r *restoreJob) most() string {
-	if len(r.files) > 1 { // A key that is in several backup files is counted for each, but restored once.
+	if len(r.files) > 1 || r.catchUp != nil { // A key is counted for each file that has it, but restored once.
 		return fmt.Sprintf("at most %d", r.versions)
 	}
 	return fmt.Sprint(r.versions)
@@ -176,6 +179,9 @@ func Restore(
 	if err != nil {
 		return nil, r.interrupted(err)
 	}
+	if r.store != nil && len(r.result.Missing) == 0 {
+		reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine("-since", last.path))
+	}
 	r.result.Versions = r.Records.Load()
 	r.result.Bytes = r.Bytes.Load()
 	return &r.result, nil
@@ -192,8 +198,11 @@ func (r *restoreJob) readAll(ctx context.Context) error {
 			return err
 		}
 	}
+	if r.opts.Since != "" {
+		return r.readSince(ctx)
+	}
 	for _, path := range r.paths {
-		b, err := r.read(ctx, path)
+		b, err := r.read(ctx, path, func(string, []*Version) {})
 		if err != nil && r.store != nil && len(r.files) > 0 {
 			return withEarlier(err, r.manifests[r.last().path])
 		}
@@ -223,7 +232,7 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 	default:
 		return r.unread(ctx, id)
 	}
-	if r.versions == 0 && len(r.opts.Prefixes) > 0 {
+	if r.versions == 0 && len(r.opts.Prefixes) > 0 && r.catchUp == nil {
 		contain := "contains"
 		if len(r.files) > 1 {
 			contain = "contain"
@@ -273,15 +282,39 @@ func (r *restoreJob) selected(versions []*Version) []*Version {
 
 const limitsAtOnce = 64
 
-// send restores one tenant after another. A tenant that fails does not stop the following tenants.
-func (r *restoreJob) send(ctx context.Context) (err error) {
+// versionSource yields a tenant's versions as Chain.Next does.
+type versionSource interface{ Next() ([]*Version, error) }
+
+// tenantOpener returns a tenant's settings, and the versions to send. Callers must ask in id order.
+type tenantOpener func(ctx context.Context, id string) (*Tenant, versionSource, error)
+
+// reopen prepares to read the verified files again.
+func (r *restoreJob) reopen() (_ tenantOpener, err error) {
+	if r.catchUp != nil {
+		return r.openChanges, nil
+	}
 	files := make([]io.Reader, len(r.files))
 	for i, b := range r.files {
 		if files[i], err = b.again(); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	chain, err := NewChain(files...)
+	if err != nil {
+		return nil, err
+	}
+	return func(_ context.Context, id string) (*Tenant, versionSource, error) {
+		settings, err := r.openTenant(chain, id)
+		if err != nil {
+			return nil, nil, fatalError{err}
+		}
+		return settings, chain, nil
+	}, nil
+}
+
+// send restores one tenant after another. A tenant that fails does not stop the following tenants.
+func (r *restoreJob) send(ctx context.Context) (err error) {
+	open, err := r.reopen()
 	if err != nil {
 		return err
 	}
@@ -294,7 +327,7 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 			}
 			continue
 		}
-		err := r.restoreTenant(ctx, id, chain)
+		err := r.restoreTenant(ctx, id, open)
 		if err == nil {
 			r.result.Tenants++
 			continue

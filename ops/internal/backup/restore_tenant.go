@@ -16,7 +16,7 @@ import (
 )
 
 // restoreTenant restores the settings and the versions of one of the backup's tenants.
-func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain) error {
+func (r *restoreJob) restoreTenant(ctx context.Context, id string, open tenantOpener) error {
 	if err := r.unread(ctx, id); err != nil {
 		return err
 	}
@@ -25,9 +25,9 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 			return err
 		}
 	}
-	settings, err := r.openTenant(chain, id)
+	settings, versions, err := open(ctx, id)
 	if err != nil {
-		return fatalError{err}
+		return err
 	}
 	id = cmp.Or(r.opts.Into, id)
 	tenant, err := r.tenant(ctx, id, settings)
@@ -38,7 +38,7 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 		r.reporter.Printf("tenant %q keeps its partition rule %s; the backup has the rule %s",
 			id, cmp.Or(tenant.GetPartitionBy(), "key"), cmp.Or(settings.PartitionBy, "key"))
 	}
-	if err := r.sendTenant(ctx, id, chain); err != nil {
+	if err := r.sendTenant(ctx, id, versions); err != nil {
 		return fmt.Errorf("restore tenant %q: %w", id, err)
 	}
 	if err := r.stillThere(ctx, tenant); err != nil {
@@ -54,11 +54,11 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 }
 
 // sendTenant restores the versions of a tenant.
-func (r *restoreJob) sendTenant(ctx context.Context, id string, chain *Chain) error {
+func (r *restoreJob) sendTenant(ctx context.Context, id string, versions versionSource) error {
 	imports, of := errgroup.WithContext(ctx)
 	imports.SetLimit(importsAtOnce)
 	for of.Err() == nil {
-		part, err := chain.Next()
+		part, err := versions.Next()
 		if err != nil {
 			return errors.Join(fatalError{err}, imports.Wait())
 		}
@@ -80,7 +80,7 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 	if err != nil && status.Code(err) != codes.NotFound {
 		return nil, fatalError{fmt.Errorf("restore tenant %q: %w", id, err)}
 	}
-	if err == nil && r.opts.Into != "" && r.opts.Create {
+	if err == nil && r.opts.Into != "" && r.opts.Create && (r.catchUp == nil || !r.catchUp.continued) {
 		err = r.conn.Retry(ctx, func(ctx context.Context) error { return r.checkEmpty(ctx, id) })
 	}
 	if status.Code(err) == codes.NotFound {
@@ -110,6 +110,9 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 	return made, nil
 }
 
+var errNotEmpty = errors.New("the tenant is not empty; choose another name for -into, " +
+	"or add -create=false to merge into the tenant or to continue a restore")
+
 // checkEmpty fails if a tenant has any version, so that a mistyped RestoreOptions.Into cannot merge two tenants.
 // Unlike a listing of keys, an export is permitted for the admin role.
 func (r *restoreJob) checkEmpty(ctx context.Context, id string) error {
@@ -120,8 +123,7 @@ func (r *restoreJob) checkEmpty(ctx context.Context, id string) error {
 		var page *pb.ExportVersionsResponse
 		page, err = stream.Recv()
 		if len(page.GetVersions()) > 0 {
-			return errors.New("the tenant is not empty; choose another name for -into, " +
-				"or add -create=false to merge into the tenant or to continue a restore")
+			return errNotEmpty
 		}
 	}
 	if err == io.EOF {

@@ -167,22 +167,27 @@ type chainPair struct {
 	all      []*cursor
 }
 
-func openPair(from, to []*backupFile, tenant string) (p *chainPair, err error) {
+func openPair(from, to []*backupFile, tenant string) (*chainPair, error) {
 	cursors := map[*backupFile]*cursor{}
-	p = new(chainPair)
-	if p.from, err = openShared(from, tenant, cursors); err != nil {
+	earlier, err := openShared(from, tenant, cursors)
+	if err != nil {
 		return nil, err
 	}
-	if p.to, err = openShared(to, tenant, cursors); err != nil {
+	later, err := openShared(to, tenant, cursors)
+	if err != nil {
 		return nil, err
 	}
-	p.all = slices.Clone(p.from)
+	return newPair(earlier, later), nil
+}
+
+func newPair(from, to []*cursor) *chainPair {
+	p := &chainPair{from: from, to: to, all: slices.Clone(from)}
 	for _, f := range p.to {
 		if !slices.Contains(p.from, f) {
 			p.all = append(p.all, f)
 		}
 	}
-	return p, nil
+	return p
 }
 
 // openShared returns the cursors that have a chain's keys of a tenant. It opens the files that cursors still lacks.

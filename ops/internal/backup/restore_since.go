@@ -1,0 +1,177 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+)
+
+// catchUp is the state of a restore with RestoreOptions.Since. Such a restore compares the chain that was restored
+// already with the chosen one, and sends the differences. The files with which both chains begin are not read.
+// The restored backup itself is always read, because it may hold writes that have failed since.
+type catchUp struct {
+	restored []*backupFile // restored is the end of the restored chain, as restoreJob.files is of the chosen one.
+	cursors  map[*backupFile]*cursor
+	samples  samples
+	// continued is set if the current tenant needs keys from the earlier restore, and so is not new.
+	continued bool
+}
+
+func (c *catchUp) last() *backupFile { return c.restored[len(c.restored)-1] }
+
+// readSince opens and verifies the ends of both chains.
+func (r *restoreJob) readSince(ctx context.Context) (err error) {
+	r.catchUp = &catchUp{cursors: map[*backupFile]*cursor{}, samples: samples{}}
+	restored := []string{r.opts.Since}
+	var chosen []string
+	if r.store != nil {
+		restored, chosen, err = r.tailsInStore(ctx)
+	} else {
+		chosen, err = r.tailOfFiles(ctx)
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, path := range restored {
+		b, err := r.read(ctx, path, r.catchUp.samples.add)
+		if err != nil {
+			return err
+		}
+		r.catchUp.restored = append(r.catchUp.restored, b)
+	}
+	r.versions = 0
+	since := r.catchUp.last()
+	for _, path := range chosen {
+		b := since
+		if path != since.path {
+			if b, err = r.read(ctx, path, r.catchUp.samples.removeChanged); err != nil {
+				return err
+			}
+		}
+		r.files = append(r.files, b)
+	}
+	return r.checkTail()
+}
+
+// checkTail fails unless r.files lead on from the restored backup.
+func (r *restoreJob) checkTail() error {
+	since := r.catchUp.last()
+	for i, b := range r.files[1:] {
+		if p := b.contents.Previous; p == nil || p.ID != r.files[i].contents.ID {
+			return fmt.Errorf("%s does not continue %s: -since must name a backup of the chain, "+
+				"and all later files must follow, oldest first", b.path, r.files[i].path)
+		}
+	}
+	for _, b := range []*backupFile{since, r.last()} {
+		if b.contents.Moment == 0 {
+			return fmt.Errorf("%s is not of one moment, which -since needs", b.path)
+		}
+	}
+	if r.last() == since {
+		r.reporter.Printf("warning: there is no later backup than %s, so nothing is restored", since.path)
+	}
+	return nil
+}
+
+// tailOfFiles returns the restored file, and the files that are named after it or after a copy of it.
+func (r *restoreJob) tailOfFiles(ctx context.Context) ([]string, error) {
+	id, err := r.peekID(ctx, r.opts.Since)
+	if err != nil {
+		return nil, fmt.Errorf("-since: %w", err)
+	}
+	at := slices.IndexFunc(r.paths, func(path string) bool {
+		other, _ := r.peekID(ctx, path) // The verification reports a damaged file, unless that is skipped.
+		return other == id
+	})
+	return append([]string{r.opts.Since}, r.paths[at+1:]...), nil
+}
+
+// peekID reads only the id of a backup file.
+func (r *restoreJob) peekID(ctx context.Context, path string) (string, error) {
+	if info, err := os.Stat(path); path == "-" || (err == nil && !info.Mode().IsRegular()) {
+		return "", fmt.Errorf("%s is not a regular file", path) // A pipe can be read only once.
+	}
+	file, _, err := r.open(ctx, path)
+	if err != nil {
+		return "", err
+	}
+	reader, err := NewReader(file)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	first, err := reader.Next()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return first.Contents.ID, nil
+}
+
+// tailsInStore returns the paths of both chains from where they part. The chosen chain need not contain the restored
+// backup: an hourly backup passes over the minute backups, and a full one over all.
+func (r *restoreJob) tailsInStore(ctx context.Context) (restored, chosen []string, err error) {
+	name, _, ok := parseName(filepath.Base(r.opts.Since))
+	if !ok {
+		return nil, nil, fmt.Errorf("-since %s is not a backup in %s; give the file that the earlier restore has named",
+			r.opts.Since, r.store.Path(""))
+	}
+
+	later := r.manifests[r.paths[len(r.paths)-1]]
+	for name != "" {
+		m, err := readManifest(ctx, r.store, name)
+		if err != nil {
+			return nil, nil, fmt.Errorf("-since %s cannot be followed in %s: %w", r.opts.Since, r.store.Path(""), err)
+		}
+		path := r.store.Path(m.object())
+		switch at := slices.Index(r.paths, path); {
+		case at >= 0 && len(restored) == 0:
+			return []string{path}, r.paths[at:], nil
+		case m.Cluster != later.Cluster:
+			return nil, nil, fmt.Errorf("-since names a backup of cluster %s, not of %s", m.Cluster, later.Cluster)
+		case at == len(r.paths)-1, at < 0 && !m.Time.Before(later.Time):
+			return nil, nil, fmt.Errorf("-since must name a backup before that of %s", FormatMoment(later.Time))
+		case at >= 0:
+			return restored, r.paths[at+1:], nil
+		case slices.Contains(restored, path):
+			return nil, nil, fmt.Errorf("%s builds on itself", path)
+		}
+		r.manifests[path] = m
+		restored = slices.Insert(restored, 0, path)
+		name = m.Previous
+	}
+	r.reporter.Printf("a new chain has begun since %s, so both chains are read completely", r.opts.Since)
+	return restored, r.paths, nil
+}
+
+// openChanges returns a tenant's settings, and its changes since the restored backup.
+func (r *restoreJob) openChanges(ctx context.Context, id string) (*Tenant, versionSource, error) {
+	c := &changes{ctx: ctx, now: time.UnixMilli(r.last().contents.Moment)}
+	to, err := openShared(r.files, id, r.catchUp.cursors)
+	if err != nil {
+		return nil, nil, fatalError{err}
+	}
+	settings := to[0].tenant
+	c.complete = r.files[0].contents.Previous == nil || to[len(to)-1].tenant.Whole
+
+	var from []*cursor
+	if since := r.catchUp.last(); since.has(id) {
+		if from, err = openShared(r.catchUp.restored, id, r.catchUp.cursors); err != nil {
+			return nil, nil, fatalError{err}
+		}
+		if !settings.same(from[0].tenant) {
+			return nil, nil, fmt.Errorf("tenant %q was deleted and created again after %s; "+
+				"restore it without -since, into a new tenant", id, human.Time(since.contents.CreatedAt))
+		}
+	}
+	c.pair = newPair(from, to)
+	r.catchUp.continued = !c.complete || len(from) > 0
+	if !r.catchUp.continued {
+		return settings, c, nil
+	}
+	return settings, c, r.checkRestored(ctx, id)
+}
