@@ -80,6 +80,7 @@ type restoreJob struct {
 	// versions is how many versions will be restored, or an upper bound if there are several files.
 	versions int64
 	limiting errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
+	created  string         // created is the id of the last tenant that this restore has created.
 
 	mu     sync.Mutex
 	result RestoreResult // While versions are imported, mu guards the counts in result.

@@ -101,6 +101,7 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 		}
 		// An earlier attempt may have created the tenant and lost the response.
 		if err == nil || status.Code(err) == codes.AlreadyExists {
+			r.created = id
 			made, err = call(ctx, r.conn, r.conn.GetTenant, get)
 		}
 	}
@@ -165,6 +166,11 @@ func (r *restoreJob) restore(ctx context.Context, tenant string, versions []*Ver
 	done, err := r.importVersions(ctx, tenant, versions)
 	if err != nil {
 		return err
+	}
+	if tenant == r.created {
+		// A new tenant has a version already only if a slow attempt of this restore has written it.
+		done.Written += done.Kept - done.Newer
+		done.Kept = done.Newer
 	}
 	r.Records.Add(int64(len(versions)))
 	for _, v := range versions {
