@@ -113,10 +113,10 @@ func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.C
 	if err != nil {
 		return err
 	}
-	if !g.out.json {
-		if err := g.out.print(g.formatCounts(r) + formatUndoKeys(r) + g.formatAdvice(cmd, r)); err != nil {
-			return err
-		}
+	if g.out.json {
+		fmt.Fprint(g.out.stderr, g.formatCounts(r)) // Standard output has only the lines that -keys accepts.
+	} else if err := g.out.print(g.formatCounts(r) + formatUndoKeys(r) + g.formatAdvice(cmd, r)); err != nil {
+		return err
 	}
 
 	switch conflicts := r.Counts[backup.ActionConflict]; {

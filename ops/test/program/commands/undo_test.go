@@ -159,7 +159,10 @@ func TestUndoAsDocumented(t *testing.T) {
 	}
 
 	before := s.values()
-	lines, _, code := s.Command(s.undo(from, to, "-json")...)
+	lines, summary, code := s.Command(s.undo(from, to, "-json")...)
+	if !strings.Contains(summary, from) || !strings.Contains(summary, "1 in conflict") {
+		t.Errorf("with -json, standard error lacks the summary: %s", summary)
+	}
 	if code != 1 || strings.Count(lines, `"planned":true`) != 4 || !maps.Equal(s.values(), before) {
 		t.Fatalf("a conflict has not stopped the undo: exit %d, %s", code, lines)
 	}
