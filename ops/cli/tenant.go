@@ -143,7 +143,7 @@ func (g *tenantCommands) setReplicationFactor(ctx context.Context, cmd *cli.Comm
 }
 
 func (g *tenantCommands) delete(ctx context.Context, cmd *cli.Command) error {
-	if err := g.out.confirmOnTerminal(ctx, g.yes, "Delete tenant "+args(cmd)[0]+" and all its data?"); err != nil {
+	if err := g.confirmDeletion(ctx, args(cmd)[0]); err != nil {
 		return err
 	}
 	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.DeleteTenant,
@@ -153,6 +153,29 @@ func (g *tenantCommands) delete(ctx context.Context, cmd *cli.Command) error {
 	}
 	g.out.warn(a.GetWarnings())
 	return g.out.messagef(a, "deleted tenant %s\n", args(cmd)[0])
+}
+
+// confirmDeletion shows on a terminal what would be lost, and asks. A fact that cannot be had does not stop the
+// deletion, which may be the remedy for a cluster in trouble.
+func (g *tenantCommands) confirmDeletion(ctx context.Context, id string) error {
+	if g.yes || !g.out.isTerminal(g.out.stdin) {
+		return nil
+	}
+	size := "The size of tenant " + id + " is unknown."
+	limits, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetTenantLimits,
+		&pb.GetTenantLimitsRequest{TenantId: id})
+	if err == nil && limits.StoredBytes != nil {
+		size = fmt.Sprintf("Tenant %s stores %s.", id, human.Size(limits.GetStoredBytes()))
+	}
+
+	backup := "The cluster knows of no backup. Without one, the data cannot come back."
+	cluster, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetStatus, &pb.GetStatusRequest{})
+	if err != nil {
+		backup = "The age of the last backup is unknown."
+	} else if at := cluster.GetLastBackupAt(); at > 0 {
+		backup = fmt.Sprintf("The last backup began %s ago. Later writes cannot come back.", age(at))
+	}
+	return g.out.confirm(ctx, false, size+"\n"+backup+"\nDelete tenant "+id+" and all its data?")
 }
 
 func migrationNote(id string) string {

@@ -9,6 +9,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
@@ -172,6 +173,10 @@ func TestConfirmation(t *testing.T) {
 	} {
 		asked := false
 		t.Setenv("COORDINATOR_ADDR", (&server{other: func(q any) (any, error) {
+			switch q.(type) {
+			case *pb.GetTenantLimitsRequest, *pb.GetStatusRequest:
+				return nil, errors.New("the cluster is in trouble")
+			}
 			asked = true
 			switch q.(type) {
 			case *pb.DeleteTenantRequest:
@@ -192,6 +197,27 @@ func TestConfirmation(t *testing.T) {
 		if asked != test.done || (code == ExitDone) != test.done {
 			t.Errorf("%q, typed %q, terminal %t: exit %d, sent %t: %s",
 				test.line, test.typed, test.terminal, code, asked, out.String())
+		}
+	}
+}
+
+func TestDeletionShowsWhatIsAtStake(t *testing.T) {
+	for want, at := range map[string]int64{
+		"The cluster knows of no backup.": 0,
+		"The last backup began 3h ago.":   time.Now().Add(-3 * time.Hour).Unix(),
+	} {
+		addr := (&server{other: func(q any) (any, error) {
+			if _, ok := q.(*pb.GetStatusRequest); ok {
+				return &pb.GetStatusResponse{LastBackupAt: at}, nil
+			}
+			return &pb.GetTenantLimitsResponse{StoredBytes: new(int64(512))}, nil
+		}}).start(t)
+		var out bytes.Buffer
+		Run(t.Context(), []string{"tenant", "delete", "shop", "-addr", addr}, Env{
+			Stdin: strings.NewReader("no\n"), Stdout: &out, Stderr: &out, IsTerminal: func(any) bool { return true },
+		})
+		if !strings.HasPrefix(out.String(), "Tenant shop stores 512 bytes.\n"+want) {
+			t.Errorf("the question lacks %q: %s", want, &out)
 		}
 	}
 }
