@@ -131,11 +131,13 @@ scaleDownCheck:
 backup:
   # s3://BUCKET/PREFIX/, with a prefix for this release alone. Empty: no backups.
   url: ""
-  # Backups can be incremental only if they are at most a day apart.
-  schedule: "17 3 * * *"
+  # The interval of the continuous backup. Empty: 1m, unless the release has a CronJob already, which then stays.
+  every: ""
+  # Or single backups from a CronJob, such as "17 3 * * *". They can be incremental only if they are at most a day apart.
+  schedule: ""
   timeZone: Etc/UTC
   suspend: false
-  # How long backups are kept, such as 36h or 30d. Empty: for ever.
+  # How long backups are kept, such as 36h or 30d. Empty: for ever, which needs a schedule.
   keep: 30d
   # Public keys of age (age1...) or SSH, for which backups are encrypted. Empty: no encryption.
   recipients: []
@@ -146,7 +148,7 @@ backup:
   # Further flags and environment variables, such as AWS_REGION and AWS_ENDPOINT_URL.
   args: []
   env: {}
-  # A backup that takes longer is stopped, so that it does not hold up the next one.
+  # With a schedule, a backup that takes longer is stopped, so that it does not hold up the next one.
   deadlineSeconds: 72000
   resources:
     requests: {cpu: 250m, memory: 256Mi}

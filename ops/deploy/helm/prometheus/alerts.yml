@@ -300,13 +300,19 @@ groups:
           description: "A storage node is down, or cannot rewrite its files in time."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#erasureoverdue
       - alert: BackupTooOld
-        expr: time() - (max by (job) (coordinator_last_backup_timestamp_seconds) > 0) > 30 * 3600
+        # Single backups report no interval, and count as nightly.
+        expr: >-
+          time() - (max by (job) (coordinator_last_backup_timestamp_seconds) > 0)
+          > (
+          1.25 * (max by (job) (coordinator_backup_interval_seconds) > 0) + 120
+          or 30 * 3600 * group by (job) (coordinator_last_backup_timestamp_seconds)
+          )
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: "The last backup began {{ $value | humanizeDuration }} ago"
-          description: "The nightly backup fails, or does not run."
+          description: "The backup job fails, cannot keep up, or does not run."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#backuptooold
       - alert: BackupMissing
         expr: max by (job) (coordinator_last_backup_timestamp_seconds) == 0

@@ -1011,3 +1011,58 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="TenantAllowanceFilling", alertstate="firing"}))
         eval_time: 7m
         exp_samples: []
+  - name: BackupTooOld fires when a continuous backup has stopped
+    interval: 1m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x20'
+      - series: 'coordinator_backup_interval_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x20'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
+        eval_time: 20m
+        exp_samples: [{value: 1}]
+  - name: BackupTooOld fires when each backup takes four intervals
+    interval: 1m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '1x7 240x3 480x3 720x3 960'
+      - series: 'coordinator_backup_interval_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x20'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
+        eval_time: 20m
+        exp_samples: [{value: 1}]
+  - name: BackupTooOld is quiet while the job keeps up
+    interval: 1m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '1 1+60x19'
+      - series: 'coordinator_backup_interval_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x20'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
+        eval_time: 20m
+        exp_samples: []
+  - name: BackupTooOld is quiet within a longer interval
+    interval: 1m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x20'
+      - series: 'coordinator_backup_interval_seconds{instance="c1:9090", job="coordinator"}'
+        values: '3600x20'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
+        eval_time: 20m
+        exp_samples: []
+  - name: BackupTooOld is quiet after a single backup
+    interval: 1m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x20'
+      - series: 'coordinator_backup_interval_seconds{instance="c1:9090", job="coordinator"}'
+        values: '0x20'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
+        eval_time: 20m
+        exp_samples: []

@@ -1,15 +1,18 @@
 package helm
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
+	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
@@ -33,21 +36,57 @@ func (n *namespace) startBucket() (values string) {
 		recipient, "http://"+address)
 }
 
-// backUp runs the CronJob now, as "kubectl create job --from" does.
+// backUp runs the pod of the continuous backup until it has made one.
 func (r *running) backUp() {
-	job, err := json.Marshal(batchv1.Job{
-		ObjectMeta: metav1.ObjectMeta{Name: "first-backup"},
-		Spec:       fetch[batchv1.CronJob](r.namespace, "batch:cronjobs/db-backup").Spec.JobTemplate.Spec,
-	})
-	must.Succeed(r.t, err)
-	r.create(r.t, r.path("batch:jobs"), string(job))
-	if out, err := r.finish(r.pods("db", "backup", 1)[0]); err != nil {
-		r.t.Fatalf("%v\n%s", err, out)
-	}
+	job := exec.CommandContext(r.t.Context(), "env", r.command(r.pods("db", "backup", 1)[0])...)
+	job.Stderr = r.t.Output()
+	must.Succeed(r.t, job.Start())
+	defer func() {
+		must.Succeed(r.t, job.Process.Signal(syscall.SIGTERM))
+		must.Succeed(r.t, job.Wait())
+	}()
 	eventually(r.t, func() error {
 		if harness.Metric(r.t, r.coordinator, "coordinator_last_backup_timestamp_seconds") == 0 {
 			return errors.New("the cluster knows of no backup")
 		}
 		return nil
 	})
+}
+
+func TestBackupIsContinuousUnlessScheduled(t *testing.T) {
+	for values, want := range map[string]struct {
+		flag string
+		pods int32
+	}{
+		"backup: {url: 's3://b/'}":                           {"-every=1m", 1},
+		"backup: {url: 's3://b/', every: 5m, suspend: true}": {"-every=5m", 0},
+	} {
+		all := render(t, values)
+		spec := get[*appsv1.Deployment](t, all, "Deployment/backup").Spec
+		args := spec.Template.Spec.Containers[0].Args
+		if !slices.Contains(args, want.flag) || *spec.Replicas != want.pods || all["CronJob/backup"] != nil {
+			t.Errorf("%s: %d pods with %q, among %v", values, *spec.Replicas, args, names(all))
+		}
+	}
+
+	all := render(t, "backup: {url: 's3://b/', schedule: '@daily', keep: ''}")
+	args := get[*batchv1.CronJob](t, all, "CronJob/backup").Spec.JobTemplate.Spec.Template.Spec.Containers[0].Args
+	if slices.Contains(args, "-every=1m") || all["Deployment/backup"] != nil {
+		t.Errorf("with a schedule: %q, among %v", args, names(all))
+	}
+	_, err := manifests(t, "backup: {url: 's3://b/', schedule: '@daily', every: 1m}")
+	if err == nil || !strings.Contains(err.Error(), "exclude each other") {
+		t.Errorf("with both: %v", err)
+	}
+}
+
+// An upgrade replaces a CronJob only if the values say so.
+func testNightlyBackupStays(n *namespace) {
+	must.Succeed(n.t, n.upgrade("db", "backup: {url: 's3://b/', schedule: '@daily', suspend: true}"))
+	for _, every := range []string{"", "1m"} {
+		must.Succeed(n.t, n.upgrade("db", fmt.Sprintf("backup: {url: 's3://b/', every: %q, suspend: true}", every)))
+		if jobs := fetch[batchv1.CronJobList](n, "batch:cronjobs").Items; (len(jobs) == 1) != (every == "") {
+			n.t.Errorf("with every %q, there are %d CronJobs", every, len(jobs))
+		}
+	}
 }

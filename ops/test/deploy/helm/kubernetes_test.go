@@ -21,6 +21,7 @@ func TestOnKubernetes(t *testing.T) {
 		"two-releases": testTwoReleases,
 		"one-machine":  testOneMachine,
 		"real-program": testRealProgram,
+		"nightly":      testNightlyBackupStays,
 		"combined":     testCombined,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -36,11 +36,11 @@ func templates(t *testing.T, all objects) map[string]corev1.PodTemplateSpec {
 	return pods
 }
 
-// allTemplates adds those of Jobs.
+// allTemplates adds those of the backup and of Jobs.
 func allTemplates(t *testing.T, all objects) map[string]corev1.PodTemplateSpec {
 	pods := templates(t, all)
 	pods["scale-down-check"] = get[*batchv1.Job](t, all, "Job/scale-down-check").Spec.Template
-	pods["backup"] = get[*batchv1.CronJob](t, all, "CronJob/backup").Spec.JobTemplate.Spec.Template
+	pods["backup"] = get[*appsv1.Deployment](t, all, "Deployment/backup").Spec.Template
 	return pods
 }
 
@@ -58,7 +58,7 @@ func testSelectors(t *testing.T, all objects) {
 		t.Helper()
 		for other, pod := range pods {
 			got := selector.Matches(labels.Set(pod.Labels))
-			if got != (other == app || (app == "jobs" && pod.Spec.RestartPolicy == corev1.RestartPolicyNever)) {
+			if got != (other == app || (app == "jobs" && len(pod.Spec.Containers[0].Ports) == 0)) {
 				t.Errorf("%s selects the pods of %s: %t", what, other, got)
 			}
 		}

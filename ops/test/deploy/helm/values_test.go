@@ -142,6 +142,8 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 		"storage: {replicas: null}":                "'replicas'",
 		"stores: {idempotency: postgres}":          "with release 0.3.0 first",
 		"stores: {postgresCA: ca.pem}":             "rename the key",
+		"backup: {every: 30s}":                     "at '/backup/every'",
+		"backup: {url: 's3://b/', keep: ''}":       "needs backup.keep",
 		"backup: {keep: 0d}":                       "at '/backup/keep'",
 		"backup: {keep: a month}":                  "at '/backup/keep'",
 		"backup: {recipients: [AGE-SECRET-KEY-1]}": "at '/backup/recipients/0'",
