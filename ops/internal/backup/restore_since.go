@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +19,9 @@ type catchUp struct {
 	restored []*backupFile // restored is the end of the restored chain, as restoreJob.files is of the chosen one.
 	cursors  map[*backupFile]*cursor
 	samples  samples
+
+	before    map[string]*Tenant // before has the tenants of the restored backup, as far as they are known.
+	unchanged map[string]bool    // unchanged has the tenants of the chosen backup that restoreJob.files omit.
 	// continued is set if the current tenant needs keys from the earlier restore, and so is not new.
 	continued bool
 }
@@ -26,7 +30,7 @@ func (c *catchUp) last() *backupFile { return c.restored[len(c.restored)-1] }
 
 // readSince opens and verifies the ends of both chains.
 func (r *restoreJob) readSince(ctx context.Context) (err error) {
-	r.catchUp = &catchUp{cursors: map[*backupFile]*cursor{}, samples: samples{}}
+	r.catchUp = &catchUp{cursors: map[*backupFile]*cursor{}, samples: samples{}, unchanged: map[string]bool{}}
 	restored := []string{r.opts.Since}
 	var chosen []string
 	if r.store != nil {
@@ -56,7 +60,49 @@ func (r *restoreJob) readSince(ctx context.Context) (err error) {
 		}
 		r.files = append(r.files, b)
 	}
-	return r.checkTail()
+	if err := r.checkTail(); err != nil {
+		return err
+	}
+	return r.findOmitted(ctx)
+}
+
+// findOmitted learns of the tenants that minute backups do not name, so that they are checked too.
+func (r *restoreJob) findOmitted(ctx context.Context) (err error) {
+	c := r.catchUp
+	inherit(c.restored)
+	inherit(r.files)
+	c.before = maps.Clone(c.last().settings)
+	maps.DeleteFunc(c.before, func(id string, _ *Tenant) bool { return !c.last().has(id) })
+
+	var ids []string
+	tells := func(b *backupFile) bool {
+		return !b.contents.Sparse || b.tenants[r.opts.Tenant] != nil ||
+			slices.Contains(b.contents.Deleted, r.opts.Tenant)
+	}
+	if r.store != nil {
+		if c.before, err = tenantsOf(ctx, r.store, r.manifests[c.last().path]); err != nil {
+			return err
+		}
+		m, err := readManifest(ctx, r.store, r.manifests[r.last().path].Name) // A listing omits the tenants.
+		if err != nil {
+			return err
+		}
+		after, err := tenantsOf(ctx, r.store, m)
+		if err != nil {
+			return err
+		}
+		ids = slices.Collect(maps.Keys(after))
+	} else if r.opts.Tenant != "" && !slices.ContainsFunc(r.files, tells) {
+		ids = []string{r.opts.Tenant}
+	}
+
+	for _, id := range ids {
+		if r.last().tenants[id] == nil {
+			r.last().tenants[id] = &TenantEnd{ID: id}
+			c.unchanged[id] = true
+		}
+	}
+	return nil
 }
 
 // checkTail fails unless r.files lead on from the restored backup.
@@ -115,19 +161,20 @@ func (r *restoreJob) peekID(ctx context.Context, path string) (string, error) {
 // tailsInStore returns the paths of both chains from where they part. The chosen chain need not contain the restored
 // backup: an hourly backup passes over the minute backups, and a full one over all.
 func (r *restoreJob) tailsInStore(ctx context.Context) (restored, chosen []string, err error) {
-	name, _, ok := parseName(filepath.Base(r.opts.Since))
+	since, ok := parseName(filepath.Base(r.opts.Since))
 	if !ok {
 		return nil, nil, fmt.Errorf("-since %s is not a backup in %s; give the file that the earlier restore has named",
 			r.opts.Since, r.store.Path(""))
 	}
 
 	later := r.manifests[r.paths[len(r.paths)-1]]
-	for name != "" {
+	for name := since.name; name != ""; {
 		m, err := readManifest(ctx, r.store, name)
 		if err != nil {
 			return nil, nil, fmt.Errorf("-since %s cannot be followed in %s: %w", r.opts.Since, r.store.Path(""), err)
 		}
 		path := r.store.Path(m.object())
+		r.manifests[path] = m
 		switch at := slices.Index(r.paths, path); {
 		case at >= 0 && len(restored) == 0:
 			return []string{path}, r.paths[at:], nil
@@ -140,7 +187,6 @@ func (r *restoreJob) tailsInStore(ctx context.Context) (restored, chosen []strin
 		case slices.Contains(restored, path):
 			return nil, nil, fmt.Errorf("%s builds on itself", path)
 		}
-		r.manifests[path] = m
 		restored = slices.Insert(restored, 0, path)
 		name = m.Previous
 	}
@@ -158,18 +204,24 @@ func (r *restoreJob) openChanges(ctx context.Context, id string) (*Tenant, versi
 	settings := to[0].tenant
 	c.complete = r.files[0].contents.Previous == nil || to[len(to)-1].tenant.Whole
 
+	since := r.catchUp.last()
+	before := r.catchUp.before[id]
 	var from []*cursor
-	if since := r.catchUp.last(); since.has(id) {
+	switch {
+	case before != nil && !settings.same(before):
+		return nil, nil, fmt.Errorf("tenant %q was deleted and created again after %s; "+
+			"restore it without -since, into a new tenant", id, human.Time(since.contents.CreatedAt))
+	case since.has(id):
 		if from, err = openShared(r.catchUp.restored, id, r.catchUp.cursors); err != nil {
 			return nil, nil, fatalError{err}
 		}
-		if !settings.same(from[0].tenant) {
-			return nil, nil, fmt.Errorf("tenant %q was deleted and created again after %s; "+
-				"restore it without -since, into a new tenant", id, human.Time(since.contents.CreatedAt))
-		}
+	case since.tenants[id] != nil && !c.complete:
+		return nil, nil, fmt.Errorf("%s lacks tenant %q; give -since the backup from which you restored it",
+			since.path, id)
 	}
 	c.pair = newPair(from, to)
-	r.catchUp.continued = !c.complete || len(from) > 0
+
+	r.catchUp.continued = !c.complete || before != nil
 	if !r.catchUp.continued {
 		return settings, c, nil
 	}

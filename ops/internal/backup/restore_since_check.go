@@ -69,7 +69,7 @@ func (r *restoreJob) checkRestored(ctx context.Context, id string) error {
 	}
 
 	if len(sample) > 0 {
-		// The plan of an undo compares values for the admin role, which may not read them. It would delete what matches.
+		// The admin role may not read values, but the plan of an undo compares them. A match would be deleted.
 		plan, err := call(ctx, r.conn, r.conn.UndoChanges,
 			&pb.UndoChangesRequest{TenantId: id, Keyspace: tenant.GetKeyspace(), Changes: sample, Plan: true})
 		if err != nil {

@@ -1,10 +1,13 @@
 package backup
 
 import (
+	"io"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
@@ -42,6 +45,62 @@ func TestChangeSinceARestoredVersion(t *testing.T) {
 		}
 		if got != nil {
 			must.Succeed(t, checkVersions([]*Version{got}))
+		}
+	}
+}
+
+// storeNext adds a backup with empty tenants to a store. It is a minute backup unless previous is nil.
+func storeNext(t *testing.T, store Store, previous *Manifest, tenants ...*Tenant) *Manifest {
+	m := &Manifest{Name: newName(firstMoment), Time: firstMoment, OneMoment: true, Base: &Base{Tenants: tenants}}
+	m.Chain = m.Name
+	c := &Contents{ID: m.Name}
+	if previous != nil {
+		m.Time = previous.Time.Add(time.Minute)
+		m.Chain = previous.Chain
+		m.Previous = previous.Name
+		m.Base.Sparse = true
+		c.Previous = &Previous{ID: previous.Name}
+		c.Sparse = true
+	}
+	c.Moment = m.Time.UnixMilli()
+
+	var steps []step
+	for _, tenant := range tenants {
+		c.Tenants = append(c.Tenants, tenant.ID)
+		steps = append(steps,
+			func(w *Writer) error { return w.Tenant(tenant) },
+			func(w *Writer) error { return w.Versions(new(Versions)) },
+			func(w *Writer) error { return w.TenantEnd(false) })
+	}
+	sum := newDigest()
+	must.Succeed(t, store.Put(t.Context(), m.object(), func(w io.Writer) error {
+		_, err := io.MultiWriter(w, sum).Write(written(t, c, append(steps, end)))
+		return err
+	}))
+	m.Size = sum.size
+	m.SHA256 = sum.String()
+	must.Succeed(t, writeManifest(t.Context(), store, m))
+	return m
+}
+
+func TestRestoreSinceChecksTenantsThatMinuteBackupsOmit(t *testing.T) {
+	store := directory(t.TempDir())
+	full := storeNext(t, store, nil, &Tenant{ID: "busy"}, &Tenant{ID: "idle"}, &Tenant{ID: "reused"})
+	since := storeNext(t, store, full)
+	changed := storeNext(t, store, since,
+		&Tenant{ID: "busy"}, &Tenant{ID: "new", Whole: true}, &Tenant{ID: "reused", Keyspace: "2", Whole: true})
+	storeNext(t, store, changed)
+
+	for tenant, want := range map[string]string{
+		"busy": "was not restored here", "idle": "was not restored here",
+		"reused": "created again", "typo": "does not contain", "new": "",
+	} {
+		conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: new(remote.Endpoint)}
+		conn.Timeout = time.Minute
+		opts := RestoreOptions{Tenant: tenant, Create: true, Since: since.object()}
+		_, err := Restore(t.Context(), conn, []string{store.Path("")}, opts, unreported{})
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
+			t.Errorf("%s: got %v, want %q", tenant, err, want)
 		}
 	}
 }

@@ -25,6 +25,9 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, open tenantOp
 			return err
 		}
 	}
+	if r.catchUp != nil && r.catchUp.unchanged[id] {
+		return r.checkRestored(ctx, id)
+	}
 	settings, versions, err := open(ctx, id)
 	if err != nil {
 		return err
