@@ -379,6 +379,7 @@ limits {
 
 # The audit log: JSON objects for flushes, administrative changes, and roles that see keys, with time, caller,
 # operation, target and outcome. Default: the entries go to the log, at every log level.
+# "coordinator tenant set ID -audit" adds the writes and refusals of a tenant.
 # audit {
 #   file = "/var/log/pairdb/audit.jsonl"
 # }

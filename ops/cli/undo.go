@@ -53,7 +53,7 @@ required.`,
 			},
 			&cli.GenericFlag{
 				Name: "keys", Value: (*texts)(&g.opts.KeyFiles),
-				Usage: "undo only the keys in this `FILE` of JSON lines, as dump writes them; can be repeated",
+				Usage: "undo only the keys in this `FILE` with lines of a dump or an audit log; can be repeated",
 			},
 			boolFlag(&g.opts.Plan, "plan", "show what would change, and change nothing"),
 			boolFlag(&g.opts.SkipConflicts, "skip-conflicts", "undo the other keys although some conflict"),

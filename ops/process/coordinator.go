@@ -25,6 +25,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/web"
+	"github.com/pairdb/coordinator/rpc/entry/writelog"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
@@ -35,6 +36,7 @@ type coordinator struct {
 	configured    *config.Config // configured is the configuration as loaded.
 	cfg           *config.Config // cfg is the loaded configuration, plus the temporary data directory of dev mode.
 	dev, inMemory bool
+	logOutput     *logging.Output
 	// These are the listen addresses for gRPC, and for health checks, metrics and the console.
 	clients, operators net.Addr
 	addresses          Addresses
@@ -42,6 +44,7 @@ type coordinator struct {
 	metrics            *metrics.Set
 	requests           *requestLog
 	traces             *tracing.Tracing // Nothing is traced if traces is nil.
+	writes             *writelog.Log
 	// gate admits the requests of all protocols, and rejects them until the engine is ready.
 	gate       *entry.Gate
 	admin      *admin.Service
@@ -62,7 +65,8 @@ func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) 
 		return nil, err
 	}
 	logOptions := cfg.Logging
-	logOptions.Output = logs
+	output := logging.NewOutput(logs)
+	logOptions.Output = output
 	log, err := logging.New(logOptions)
 	if err != nil {
 		return nil, err
@@ -71,6 +75,7 @@ func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) 
 		process: newProcess(log), configured: cfg, cfg: cfg, dev: source.Dev, inMemory: source.Test && disposable(cfg),
 	}
 	c.test = source.Test
+	c.logOutput = output
 	return c, nil
 }
 
@@ -174,6 +179,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.startWriteLog()
 	if c.gate, err = entry.New(c.requestOptions()); err != nil {
 		return err
 	}
@@ -329,6 +335,7 @@ func (c *coordinator) requestOptions() entry.Options {
 	o.Starting = func() string { _, reason := c.health.Ready(); return reason }
 	o.Auth = c.guard.Tokens
 	o.Audit = c.audit
+	o.Writes = c.writes
 	o.Collections = &c.collections
 	o.Panicked = c.reportPanic
 	o.Rejections = &c.rejections

@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/writelog"
 )
 
 // requestLog records finished client requests. Every request is counted in the metrics. Slow and failed requests
@@ -78,4 +79,29 @@ func (c *coordinator) audit(a *entry.Admin) {
 		fields = append(fields, "dropped", e.Dropped)
 	}
 	logging.Unfiltered(c.log).Info("audit", fields...) // A log level of warn must not switch the audit log off.
+}
+
+// lastLinesTimeout limits how long a shutdown waits for a stalled audit log.
+const lastLinesTimeout = 5 * time.Second
+
+// startWriteLog starts the queue for the writes of tenants. It must precede the engine, so that it closes later: the
+// engine reports the keys of a transaction after the response.
+func (c *coordinator) startWriteLog() {
+	c.writes = writelog.New(c.writeAuditLines)
+	c.onCloseWithin(lastLinesTimeout, "log of writes", c.writes.Close)
+	c.metrics.Counter("coordinator_audit_dropped_lines_total",
+		"Writes and refusals that the audit log lacks, because its queue was full or its file failed.",
+		c.writes.Dropped)
+}
+
+// writeAuditLines writes to the audit file, or to the process's log if there is no such file.
+func (c *coordinator) writeAuditLines(lines []byte) error {
+	if c.guard.Audit == nil {
+		return c.logOutput.WriteAudit(lines)
+	}
+	err := c.guard.Audit.WriteLines(lines)
+	if err != nil {
+		c.log.Error("audit file cannot be written; lines about writes are dropped", "error", err)
+	}
+	return err
 }

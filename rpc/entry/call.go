@@ -40,6 +40,7 @@ type Call struct {
 
 	audit         *audit // audit is nil unless Serve or ServeOperator handles the request.
 	accessAudited bool   // accessAudited is set once AuditAccess has been called.
+	writeLogged   bool   // writeLogged is set once an operation has passed the result to Options.Writes.
 }
 
 // callContext carries a Call and its guard. Unlike context.WithValue, it costs a request no allocation.
@@ -215,6 +216,7 @@ func (g *Gate) report(c *Call) {
 	if c.Method.permittedByRole() || c.Method == FlushKeys {
 		g.audit.record(c)
 	}
+	g.logFailure(c)
 }
 
 // rejection returns why an ended call was rejected, or "". An absent key, an unmet condition and a failure

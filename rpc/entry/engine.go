@@ -66,4 +66,6 @@ type TenantRecords interface {
 	Observe(observer func(before, after coord.TenantRecord))
 	// KnownRecord returns the record of a tenant id, or the zero record, without I/O.
 	KnownRecord(id string) coord.TenantRecord
+	// Audited reports whether the known record of a tenant has Audit set. Audited never waits.
+	Audited(id string) bool
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/sample"
 	"github.com/pairdb/coordinator/rpc/entry/scriptstore"
+	"github.com/pairdb/coordinator/rpc/entry/writelog"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -69,6 +70,9 @@ type Options struct {
 	// Audit receives the entries of the audit log: each request that needs a role, unless it has only read the state
 	// of the cluster. Audit may be nil, runs on any goroutine, and delays the response. See also Gate.CloseAudit.
 	Audit func(*Admin)
+	// Writes receives the writes and refusals of the tenants with coord.Tenant.Audit, and may be nil. Unlike the rare
+	// entries of Audit, these lines delay no response, and so may be dropped.
+	Writes *writelog.Log
 	// Panicked receives the recovered panics that Observe does not get as the error of a request. It may be nil.
 	Panicked func(error)
 	// Rejections counts the rejected requests and connections (default: a new counter).

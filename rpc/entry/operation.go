@@ -46,6 +46,11 @@ type Operation struct {
 	heldBytes   int         // heldBytes is how much of the read value counts as the tenant's memory, until Release.
 	leftLimiter atomic.Bool // leftLimiter is set once pass has been given back.
 
+	// The following fields are for the log of writes.
+	transaction *Transaction // transaction is nil for an operation on one key.
+	internal    bool         // internal is set for an update of a lease or of stored scripts.
+	unchanged   bool         // unchanged is set if an update has left the key as it was.
+
 	hasIdempotencyKey bool
 	readOptions       readOptions
 }
@@ -344,9 +349,10 @@ func (o *Operation) end(err error) {
 	defer o.waiter.Ended()
 	defer panics.Handle(o.failUnreported)
 
+	o.Err = err
+	o.logWrite(err)
 	if o.blockingCtx != nil {
 		// A blocking call such as Gate.Write leaves it to Gate.Serve to convert and report the error.
-		o.Err = err
 		return
 	}
 

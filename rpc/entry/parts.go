@@ -104,6 +104,7 @@ func (g *Gate) updateInternal(ctx context.Context, u coord.UpdateRequest, renewa
 	b := g.newBlockingOperation(ctx)
 	defer b.release()
 	b.Method = WriteKey
+	b.internal = true
 
 	r := &KeyRequest{Tenant: u.Tenant, SkipQuota: true, space: ofScripts, renewsLease: renewal}
 	storedKey := u.Key

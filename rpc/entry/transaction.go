@@ -34,6 +34,7 @@ type Transaction struct {
 	Result coord.TransactionResult
 
 	scope scope
+	log   transactionLog
 }
 
 // StepError is the response of a transaction that had no effect because one of its operations failed.
@@ -73,6 +74,8 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 	o.waiter = w
 	o.Tenant = t.Tenant
 	o.Trace = t.Trace
+	o.transaction = t
+	t.log = transactionLog{operation: o}
 	defer panics.Handle(o.abort)
 	o.sample(ctx, t.Traceparent, coord.Quorum)
 	t.Trace = o.Trace
@@ -201,6 +204,7 @@ func (m *transactionMeter) execute(
 ) (coord.TransactionResult, error) {
 	req.Run = m.run
 	req.Scanned = m.scanned
+	req.Applied = m.log.begin()
 	req.Prepaid = m.Bytes
 	memory := limit.Reservation{Account: m.gate.limiter.AccountOf(*pass)}
 	defer memory.Release()
@@ -289,5 +293,6 @@ func (m *transactionMeter) run(view coord.ReadView) (map[string]coord.Mutation, 
 	if err == nil && m.hasQuota {
 		changes, err = m.chargeQuota(uncheckedGet, changes, response)
 	}
+	m.log.noteRun(changes)
 	return changes, response, err
 }

@@ -109,6 +109,7 @@ func (o *Operation) updated(r coord.UpdateResult, err error) {
 		err = responseError(r.Response, r.Duplicate)
 	}
 	o.Response = r.Response
+	o.unchanged = r.Unchanged
 	o.Follow = o.gate.engine().Follow(o.Tenant, o.Key)
 	o.Number, _ = r.Response.(int64)
 	o.Written(coord.WriteResult{

@@ -173,6 +173,7 @@ type memory struct {
 	changed     func(tenant string)
 	sight       func(coord.TenantRecord) uint64
 	revocations atomic.Uint64 // revocations counts the changes of the records that are revocations.
+	audited     sync.Map      // audited has the ids of the tenants with Audit as keys.
 
 	mu   sync.Mutex
 	seen state
@@ -261,6 +262,7 @@ func (m *memory) put(r coord.TenantRecord, replicated bool) {
 		m.superseded[r.ID] = old
 	}
 	m.index.replace(old, r)
+	m.noteAudit(r)
 	m.sum ^= r.Checksum()
 	if _, ok := r.Revocation(); ok {
 		m.revocations.Add(1)

@@ -23,3 +23,18 @@ func (c *Catalog) KnownRecord(id string) coord.TenantRecord {
 	record, _ := c.memory.tenant(id)
 	return record
 }
+
+// Audited reports whether the remembered record of a tenant has Audit set. It takes no lock, because every write asks.
+func (c *Catalog) Audited(id string) bool {
+	_, audited := c.memory.audited.Load(id)
+	return audited
+}
+
+// noteAudit updates the result of Catalog.Audited. The caller holds m.mu.
+func (m *memory) noteAudit(r coord.TenantRecord) {
+	if r.Audit && !r.Deleted {
+		m.audited.Store(r.ID, nil)
+	} else {
+		m.audited.Delete(r.ID)
+	}
+}

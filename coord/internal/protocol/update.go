@@ -217,7 +217,8 @@ func (u *Update) evaluate(request *UpdateRequest, b *batch) coord.UpdateResult {
 	if mutation.Lock != nil || mutation.Unlock {
 		b.state.Lock = mutation.Lock
 	}
-	return coord.UpdateResult{Response: response, Change: b.state.Change}
+	unchanged := mutation.Kind == coord.MutationNone
+	return coord.UpdateResult{Response: response, Change: b.state.Change, Unchanged: unchanged}
 }
 
 // changeValue replaces or deletes the value, and keeps the key's lock and claim.

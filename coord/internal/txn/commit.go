@@ -100,6 +100,7 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 	r := g.attempt.record
 	value := encodeCommit(r.id, d.changes)
 	totals := d.totals()
+	g.attempt.report = d.newChangeReport()
 
 	// The check was in time, so the commit may outlast the group's deadline for a member that has joined late.
 	ctx, cancel := context.WithDeadline(g.queue.ctx, g.latestDeadline())
@@ -210,6 +211,7 @@ func (g *group) endAttempt() (r *record, tried []string) {
 // release ends the current attempt, if any, and unlocks the keys. changes is nil unless the attempt has committed.
 // The unlocks are queued before release returns, and so precede this coordinator's later operations on the keys.
 func (g *group) release(changes map[string]coord.Mutation) {
+	report := g.attempt.report
 	r, keys := g.endAttempt()
 	if r == nil {
 		return
@@ -221,7 +223,7 @@ func (g *group) release(changes map[string]coord.Mutation) {
 		return
 	}
 
-	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes}
+	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes, report: report}
 	// The next lock of a key may share the unlock's round of Paxos, except after a claim. A claim ends only with the
 	// unlock, and would turn away a lock in the same round.
 	if !g.claims.keys {
@@ -241,6 +243,7 @@ func (g *group) release(changes map[string]coord.Mutation) {
 
 // releaseInDoubt ends an attempt whose commit may have taken effect. An abort in the background decides the outcome.
 func (g *group) releaseInDoubt() {
+	report := g.attempt.report
 	r, keys := g.endAttempt()
 	if r == nil {
 		return
@@ -249,7 +252,8 @@ func (g *group) releaseInDoubt() {
 	m.background(func() {
 		changes, err := m.abort(m.life, r.tenant, r.lock)
 		if err == nil {
-			err = m.startUnlocks(r.tenant, r.id, keys, changes).await(m.life)
+			unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes, report: report}
+			err = unlocks.startAll(keys).await(m.life)
 		}
 		m.recycle(r, true, err)
 	})

@@ -52,6 +52,7 @@ type group struct {
 type attempt struct {
 	record *record         // record is where the attempt commits. It is nil between attempts, and without writes.
 	tried  map[string]bool // tried has the keys that the attempt has tried to lock, even for former members.
+	report changeReport    // report is set when the commit begins, and is sent only if the commit takes effect.
 }
 
 // blockage is a group's latest wait for one other request. It is zero if the group has never waited.

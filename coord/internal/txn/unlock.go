@@ -26,13 +26,15 @@ type unlocks struct {
 	id      coord.TransactionID
 	changes map[string]coord.Mutation
 	invites coord.Invitation
+	report  changeReport      // Only the owner of the transaction has a report.
 	results chan unlockResult // results receives the outcome of unlocking each key, and has room for all.
 }
 
 type unlockResult struct {
-	key string
-	try int
-	err error
+	key     string
+	try     int
+	version coord.ChangeID // version is that of the key's change, or zero if it is unknown.
+	err     error
 }
 
 // startUnlocks queues the removal of a transaction's locks. changes is nil unless the transaction has committed.
@@ -62,7 +64,7 @@ func (u *unlocks) start(key string, try int) {
 			// could undo a later write, or remove the next transaction's lock.
 			stillLocked := found.Lock != nil && found.Lock.ID == u.id
 			if !stillLocked {
-				return coord.Mutation{}, nil
+				return coord.Mutation{}, shows(&found, change)
 			}
 			return effectOn(&found, change), nil
 		},
@@ -74,7 +76,7 @@ func (u *unlocks) start(key string, try int) {
 		if neverWritten && !coord.IsInternalKey(key) {
 			u.m.options.Placeholder(u.tenant, key)
 		}
-		u.results <- unlockResult{key, try, err}
+		u.results <- unlockResult{key, try, appliedVersion(&result, err), err}
 	})
 }
 
@@ -90,6 +92,10 @@ func effectOn(found *coord.State, change coord.Mutation) coord.Mutation {
 
 // await waits for all unlocks. If any unlock has failed, await returns the last failure.
 func (u *unlocks) await(ctx context.Context) (failure error) {
+	if committed := u.changes != nil; committed {
+		defer u.report.send()
+	}
+
 	remaining := cap(u.results)
 	for remaining > 0 {
 		select {
@@ -99,6 +105,7 @@ func (u *unlocks) await(ctx context.Context) (failure error) {
 				continue
 			}
 			remaining--
+			u.report.note(result.key, result.version)
 			if result.err != nil {
 				failure = fmt.Errorf("unlock for transaction %v: %w", u.id, result.err)
 			}

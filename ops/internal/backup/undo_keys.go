@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -78,8 +79,8 @@ func (n *KeyName) Label() string {
 // keyLine has the fields that matter in a line of a dump, of an audit log, or of an undo.
 type keyLine struct {
 	KeyName
-	Version string `json:"version"`
-	Action  Action `json:"action"`
+	Version *string `json:"version"` // An empty Version says that the version of a write is unknown.
+	Action  Action  `json:"action"`
 
 	Tenant   string `json:"tenant"`
 	TenantID string `json:"tenant_id"`
@@ -89,6 +90,17 @@ type keyLine struct {
 	Operation string    `json:"operation"`
 	Outcome   string    `json:"outcome"`
 	Dropped   int64     `json:"dropped"`
+	Since     time.Time `json:"since"` // Lines were dropped from Since until Time.
+
+	Message string `json:"@message"` // Message is set in a line of a process's log.
+}
+
+// concerns reports whether the lines that l reports as dropped may be of a period.
+func (l *keyLine) concerns(from, to time.Time) bool {
+	if l.Time.IsZero() {
+		return true
+	}
+	return l.Time.After(from.Add(-dropsBefore)) && cmp.Or(l.Since, l.Time).Before(to.Add(dropsAfter))
 }
 
 // keyDigest stands for a key, or for a key and a version. Its size does not depend on the key.
@@ -167,13 +179,33 @@ func (s *keySet) read(ctx context.Context, path string, stdin io.Reader) error {
 
 	lines := bufio.NewScanner(input)
 	lines.Buffer(nil, maxKeyLine)
+	// A process's log has lines of plain text, which are a mistake in any other file.
+	var isLog bool
+	var plainErr error
+	logLine := regexp.MustCompile(`^(\{"@level":|\d{4}-\S+ \[[A-Z]+\] )`)
 	for number := 1; ctx.Err() == nil && lines.Scan(); number++ {
 		s.lines.Add(1)
-		if err := s.addLine(bytes.TrimSpace(lines.Bytes())); err != nil {
-			return fmt.Errorf("line %d: %w", number, err)
+		text := bytes.TrimSpace(lines.Bytes())
+		isLog = isLog || logLine.Match(text)
+		if err := s.addLine(text); err != nil {
+			err = fmt.Errorf("line %d: %w", number, err)
+			if !isPlainText(text) {
+				return err
+			}
+			plainErr = cmp.Or(plainErr, err)
 		}
 	}
-	return cmp.Or(lines.Err(), ctx.Err())
+
+	if isLog {
+		plainErr = nil
+	}
+	return cmp.Or(plainErr, lines.Err(), ctx.Err())
+}
+
+// isPlainText reports whether a line is certainly no audit line, not even one that was cut off or has got a prefix.
+func isPlainText(line []byte) bool {
+	return !bytes.HasPrefix(line, []byte("{")) &&
+		!bytes.Contains(line, []byte(`"outcome":`)) && !bytes.Contains(line, []byte(`"dropped":`))
 }
 
 func (s *keySet) addLine(text []byte) error {
@@ -184,17 +216,20 @@ func (s *keySet) addLine(text []byte) error {
 		return errors.New("not valid UTF-8")
 	}
 	var l keyLine
-	if err := json.Unmarshal(text, &l); err != nil {
+	err := json.Unmarshal(text, &l)
+	if l.Message != "" && l.Message != "audit" {
+		return nil // Other messages name keys too, such as that of a slow read, and their fields may have other types.
+	}
+	if err != nil {
 		return fmt.Errorf(`want JSON such as {"key":"cart/7"}: %w`, err)
 	}
 
 	keyless := l.Key == "" && l.KeyBase64 == nil
-	inPeriod := l.Time.IsZero() || (l.Time.After(s.from.Add(-dropsBefore)) && l.Time.Before(s.to.Add(dropsAfter)))
 	switch {
 	case cmp.Or(l.Tenant, l.TenantID, l.Target, s.tenant) != s.tenant:
 	case keyless && l.Operation != "" && l.Outcome != "":
-		// This is an administrator's request. Its field "dropped" counts repeats, and not lost writes.
-	case l.Dropped > 0 && inPeriod:
+		// This request concerns no single key. Its field "dropped" counts repeats, and not lost writes.
+	case l.Dropped > 0 && l.concerns(s.from, s.to):
 		return fmt.Errorf("the log has dropped %s, so keys may be missing; remove this line to go on without them",
 			human.Count(l.Dropped, "line"))
 	case l.Dropped > 0 && keyless:
@@ -212,15 +247,15 @@ func (s *keySet) add(l *keyLine) error {
 	if err != nil {
 		return err
 	}
-	if l.Version != "" {
-		if _, err := coord.ParseChangeID(l.Version); err != nil {
+	if l.Version != nil && *l.Version != "" {
+		if _, err := coord.ParseChangeID(*l.Version); err != nil {
 			return fmt.Errorf(`"version": %w`, err)
 		}
-		s.versions[digestOf(key, l.Version)] = true
+		s.versions[digestOf(key, *l.Version)] = true
 	}
 
-	// A write in doubt may have no version. The key's change can then be anybody's.
-	restricted := l.Version != "" || l.Outcome == coord.InDoubt.String()
+	// If the version of a write is unknown, the key's change can be anybody's.
+	restricted := l.Version != nil || l.Outcome == coord.InDoubt.String()
 	// A write from before the period must not turn another writer's change into a conflict.
 	earlier := !l.Time.IsZero() && l.Time.Before(s.from)
 	if !restricted || !earlier {

@@ -132,6 +132,7 @@ func undoCases() map[string]undoCase {
 	past := undoMoment.Add(-time.Minute)
 	future := undoMoment.Add(time.Minute)
 	const key, yesterday = `{"key":"k"}` + "\n", `,"time":"2026-02-28T12:00:00Z"`
+	const logText = "2026-03-01T12:00:00.000Z [INFO]  coordinator: serving\n"
 	filtered := func(keys, want string) undoCase { return undoCase{good, bad, bad, keys, want} }
 	return map[string]undoCase{
 		"overwritten":            {good, bad, bad, "", "restore"},
@@ -174,6 +175,15 @@ func undoCases() map[string]undoCase {
 		"dropped lines":       filtered(key+`{"dropped":3,"time":"2026-03-01T12:30:00Z"}`, "dropped 3 lines"),
 		"dropped yesterday":   filtered(key+`{"dropped":3`+yesterday+"}", "restore"),
 		"repeated requests":   filtered(key+`{"operation":"UndoChanges","outcome":"ok","dropped":3}`, "restore"),
+
+		"unknown version": filtered(`{"key":"k","version":"","outcome":"ok"}`, otherVersion),
+		"slow read":       filtered(`{"@level":"warn","@message":"slow","key":"k","version":4}`, "names no key"),
+		"log as text":     filtered("banner\n"+logText+bad.line(""), "restore"),
+		"prefixed line":   filtered(logText+key+`host: {"dropped":3}`, "line 3: want JSON"),
+		"line cut off":    filtered(logText+key+`{"time":"20`, "line 3: want JSON"),
+		"others dropped":  filtered(key+`{"dropped":3,"tenant":"crm"}`, "restore"),
+		"dropped for days": filtered(
+			key+`{"dropped":3,"since":"2026-02-28T12:00:00Z","time":"2026-03-02T12:00:00Z"}`, "dropped 3 lines"),
 	}
 }
 

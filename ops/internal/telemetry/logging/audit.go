@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -23,13 +24,14 @@ type AuditEntry struct {
 	Dropped int `json:"dropped,omitempty"`
 }
 
-// AuditLog is a file that records administrative operations, one JSON object per
+// AuditLog is a file that records administrative operations and the writes of some tenants, one JSON object per
 // line. An AuditLog is safe for concurrent use.
 type AuditLog struct {
 	path string
 
-	mu   sync.Mutex
-	file *os.File
+	mu     sync.Mutex // mu is held while the file is written or replaced.
+	file   atomic.Pointer[os.File]
+	cutOff bool // cutOff is set if the last write has ended within a line.
 }
 
 // OpenAudit opens a file for appending. A missing file is created, readable only by the owner.
@@ -48,8 +50,7 @@ func (l *AuditLog) Reload() error {
 		return fmt.Errorf("open audit log: %w", err)
 	}
 	l.mu.Lock()
-	old := l.file
-	l.file = file
+	old := l.file.Swap(file)
 	l.mu.Unlock()
 	if old == nil {
 		return nil
@@ -60,13 +61,25 @@ func (l *AuditLog) Reload() error {
 // Paths returns no files to watch, because the log changes with every line. Only SIGHUP reopens the log.
 func (l *AuditLog) Paths() []string { return nil }
 
-// Write appends an entry. Unless the machine crashes, the entry is written completely or not at all.
+// Write appends an entry.
 func (l *AuditLog) Write(e AuditEntry) error {
+	line, err := json.Marshal(e)
+	if err != nil {
+		return fmt.Errorf("write audit log: %w", err)
+	}
+	return l.WriteLines(append(line, '\n'))
+}
+
+// WriteLines appends whole lines. A full disk may cut off a line, but that does not damage the next one.
+func (l *AuditLog) WriteLines(lines []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	line, err := json.Marshal(e)
-	if err == nil {
-		_, err = l.file.Write(append(line, '\n'))
+	if l.cutOff {
+		lines = append([]byte("\n"), lines...)
+	}
+	n, err := l.file.Load().Write(lines)
+	if n > 0 {
+		l.cutOff = lines[n-1] != '\n'
 	}
 	if err != nil {
 		return fmt.Errorf("write audit log: %w", err)
@@ -74,9 +87,5 @@ func (l *AuditLog) Write(e AuditEntry) error {
 	return nil
 }
 
-// Close closes the file.
-func (l *AuditLog) Close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.file.Close()
-}
+// Close closes the file. It does not wait for a write, because a stalled file must not prevent a shutdown.
+func (l *AuditLog) Close() error { return l.file.Load().Close() }

@@ -30,7 +30,7 @@ func scenarios() (all []scenario) {
 	for _, of := range [][]scenario{
 		lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios,
 		groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios,
-		recordScenarios, stampScenarios,
+		recordScenarios, stampScenarios, appliedScenarios,
 	} {
 		all = append(all, of...)
 	}

@@ -85,6 +85,7 @@ func (s undoSite) values() map[string]string {
 // killHalfway kills an undo that has written its first keys, and waits for the reader of its output.
 func (s undoSite) killHalfway(args []string) {
 	cmd := exec.Command(harness.Program(), slices.Concat(args, []string{"-json", "-addr", s.GRPC})...)
+	cmd.Env = append(os.Environ(), s.Env()...)
 	output, err := cmd.StdoutPipe()
 	must.Succeed(s.T, err)
 	must.Succeed(s.T, cmd.Start())

@@ -1,0 +1,75 @@
+package txn
+
+import (
+	"bytes"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// changeReport collects the versions of a commit's keys for coord.TransactionRequest.Applied. It has the writers of
+// each key in order. A changeReport is nil unless a member asks for one.
+type changeReport map[string][]keyWriter
+
+// keyWriter is a member that has changed a key.
+type keyWriter struct {
+	applied func(key string, version coord.ChangeID) // applied may be nil.
+	version coord.ChangeID
+}
+
+func (d *decision) newChangeReport() changeReport {
+	var report changeReport
+	for _, o := range d.outcomes {
+		if report == nil && o.member.Applied != nil {
+			report = make(changeReport, len(d.changes))
+		}
+		if report == nil || !o.result.Committed {
+			continue
+		}
+
+		for key, change := range o.changes {
+			noEffect := len(report[key]) == 0 && effectOn(&d.g.byName[key].state, change).Kind == coord.MutationNone
+			if !noEffect && !coord.IsInternalKey(key) {
+				report[key] = append(report[key], keyWriter{applied: o.member.Applied})
+			}
+		}
+	}
+	return report
+}
+
+// note records the version that an unlock has stored. It is that of the key's last writer alone.
+func (r changeReport) note(key string, version coord.ChangeID) {
+	if writers := r[key]; len(writers) > 0 {
+		writers[len(writers)-1].version = version
+	}
+}
+
+// send tells the members of all their changes, also of those whose unlock has failed.
+func (r changeReport) send() {
+	for key, writers := range r {
+		for _, w := range writers {
+			if w.applied != nil {
+				w.applied(key, w.version)
+			}
+		}
+	}
+}
+
+// shows reports whether a key has the content that a change gives it. The owner of a commit recognizes by this that a
+// waiting request has unlocked the key first. A later write of the same content looks alike.
+func shows(found *coord.State, change coord.Mutation) bool {
+	if change.Kind != coord.MutationSet {
+		return !found.Exists
+	}
+	fetched := found.Exists && found.Value != nil
+	return fetched && found.Type == change.Type && found.Expires == change.Expires &&
+		bytes.Equal(found.Value, change.Value)
+}
+
+// appliedVersion returns the version of a change, given the result of its unlock, or zero if that is unknown.
+func appliedVersion(unlock *coord.UpdateResult, err error) coord.ChangeID {
+	shown, _ := unlock.Response.(bool)
+	if err != nil || (unlock.Unchanged && !shown) {
+		return coord.ChangeID{}
+	}
+	return unlock.Change
+}

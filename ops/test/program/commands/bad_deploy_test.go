@@ -1,0 +1,173 @@
+//go:build ci || soak
+
+package commands
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// order is a record with an index by status and one by customer.
+type order struct {
+	id               int
+	status, customer string
+}
+
+func (o order) keys() map[string]string {
+	key := orderKey(o.id)
+	return map[string]string{
+		key:                                     o.status + " " + o.customer,
+		"by-status/" + o.status + "/" + key:     "",
+		"by-customer/" + o.customer + "/" + key: "",
+	}
+}
+
+// changeOrders gives orders a status and a customer, and updates their indexes, in one transaction.
+func changeOrders(ctx context.Context, c *client.Client, orders []order, status, customer string) error {
+	var steps []client.Step
+	for i, old := range orders {
+		orders[i] = order{old.id, status, customer}
+		for key := range old.keys() {
+			steps = append(steps, client.Step{Kind: client.StepDelete, Key: key})
+		}
+		for key, value := range orders[i].keys() {
+			steps = append(steps, client.Step{Kind: client.StepWrite, Key: key, Value: []byte(value)})
+		}
+	}
+	_, err := c.Commit(ctx, client.TransactRequest{Then: steps})
+	return err
+}
+
+// keysOf returns all that a tenant with these orders holds, if its indexes are right.
+func keysOf(orders ...[]order) map[string]string {
+	keys := map[string]string{}
+	for _, o := range slices.Concat(orders...) {
+		maps.Copy(keys, o.keys())
+	}
+	return keys
+}
+
+func newOrders(first, count int) (orders []order) {
+	for id := first; id < first+count; id++ {
+		orders = append(orders, order{id, "open", fmt.Sprint("customer-", id%7)})
+	}
+	return orders
+}
+
+// nextBackup makes a backup, and returns a time before it and one after it.
+func (s undoSite) nextBackup() (before, after string) {
+	before = backup.FormatMoment(time.Now())
+	s.backUp()
+	return before, backup.FormatMoment(time.Now())
+}
+
+// searchAsDocumented runs the documented search of the audit logs in a directory, which writes the file bad.jsonl.
+func searchAsDocumented(t *testing.T, dir string) {
+	page := must.Value(os.ReadFile("../../../docs/operations/security.md"))(t)
+	search := exec.Command("sh", "-c", regexp.MustCompile(`grep .*bad\.jsonl`).FindString(string(page)))
+	search.Dir = dir
+	must.Succeed(t, search.Run())
+}
+
+func TestUndoOfABadDeployByItsSubject(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	c := harness.NewCluster(t, harness.Shape{Embedded: true, Idempotency: "cluster"})
+	var logs []string
+	for i, m := range c.Coordinators {
+		logs = append(logs, c.Path("audit-"+m.ID+".jsonl"))
+		m.Config += fmt.Sprintf("audit { file = %q }", logs[i])
+	}
+	c.Start()
+	s := undoSite{c.Endpoint, t.TempDir() + "/"}
+	s.Run("tenant", "create", "shop")
+	s.Run("tenant", "set", "shop", "-audit=true")
+	clients := func(subject string) (all []*client.Client) {
+		for _, m := range c.Coordinators {
+			e := m.Endpoint
+			e.Token = tokenFor(c, subject, "shop")
+			all = append(all, e.Client(client.Options{Tenant: "shop"}))
+		}
+		return all
+	}
+	checkout := clients("checkout")
+	deploy := clients("deploy-42")
+
+	victims := newOrders(0, 200)
+	others := newOrders(200, 30)
+	initial := map[string][]byte{}
+	for key, value := range keysOf(victims, others) {
+		initial[key] = []byte(value)
+	}
+	must.Succeed(t, checkout[0].PutMany(ctx, initial))
+	_, from := s.nextBackup()
+
+	// The other orders change between the backups, and all the time until the undo has ended.
+	must.Succeed(t, changeOrders(ctx, checkout[0], others, "paid", "ann"))
+	writing, stopWriting := context.WithCancel(ctx)
+	defer stopWriting()
+	var writers errgroup.Group
+	for i, c := range checkout {
+		writers.Go(func() (err error) {
+			for n := 0; err == nil && writing.Err() == nil; n++ {
+				err = changeOrders(ctx, c, others[10*i+n%10:][:1], fmt.Sprint("step-", n), "bob")
+				harness.Pause(writing, 50*time.Millisecond)
+			}
+			return err
+		})
+	}
+
+	// The change of an order touches five keys.
+	damaged := slices.Clone(victims)
+	for i := 0; i < len(damaged); i += 10 {
+		must.Succeed(t, changeOrders(ctx, deploy[i%len(deploy)], damaged[i:i+10], "cancelled", "null"))
+	}
+	must.Eventually(t, "the logs name the token for 1,000 keys", func() bool {
+		named := 0
+		for _, log := range logs {
+			for _, l := range writeLines(string(must.Value(os.ReadFile(log))(t))) {
+				if l.Subject == "deploy-42" && l.Outcome == "ok" {
+					named++
+				}
+			}
+		}
+		return named == 1000
+	})
+	to, beforeUndo := s.nextBackup()
+
+	// The remedy is three commands: the search, the plan and the undo.
+	searchAsDocumented(t, c.Path(""))
+	undo := s.undo(from, to, "-keys", c.Path("bad.jsonl"))
+	s.Expect(0, "600 to restore\n      400 to delete\n        0 in conflict", append(undo, "-plan")...)
+	s.killHalfway(undo)
+	undone := s.Run(append(undo, "-json")...)
+	if n := strings.Count(undone, `"action":"none"`); n == 0 || n == 1000 {
+		t.Errorf("the undo was killed after %d keys, and not halfway", n)
+	}
+	stopWriting()
+	must.Succeed(t, writers.Wait())
+	if !maps.Equal(s.values(), keysOf(victims, others)) {
+		t.Fatal("wrong orders or indexes after the undo")
+	}
+
+	afterUndo, _ := s.nextBackup()
+	s.Run(s.undo(beforeUndo, afterUndo, "-keys", s.file(undone))...)
+	if !maps.Equal(s.values(), keysOf(damaged, others)) {
+		t.Error("wrong orders or indexes after the undo of the undo")
+	}
+}

@@ -1,0 +1,106 @@
+package writelog
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+)
+
+// These are the outcomes of a request that has succeeded.
+const (
+	OK        = "ok"
+	Unchanged = "unchanged"
+)
+
+// Line describes the write of one key, or a request that has changed nothing. It has no room for a value.
+type Line struct {
+	Subject   string // Subject is the token's subject, or empty if requests need no token.
+	KeyID     string // KeyID names the key that signed the token.
+	Peer      string
+	Operation string
+	Tenant    string
+	Key       string         // Key is a result of keyname.Stored, or empty if the line concerns no single key.
+	Version   coord.ChangeID // Version is zero unless the request is known to have written it.
+	Outcome   string         // Outcome is OK, Unchanged, in_doubt, or the reason of a refusal.
+	Duplicate bool           // Duplicate marks a retry that has got the result of an earlier request.
+}
+
+// appendJSON appends the line and a newline. It avoids reflection, because it runs for every write.
+func (l *Line) appendJSON(b []byte, now time.Time) []byte {
+	b = append(b, `{"time":"`...)
+	b = now.UTC().AppendFormat(b, time.RFC3339Nano)
+	b = append(b, '"')
+	b = appendField(b, "subject", l.Subject)
+	b = appendField(b, "key_id", l.KeyID)
+	b = appendField(b, "peer", l.Peer)
+	b = appendField(b, "operation", l.Operation)
+	b = appendField(b, "tenant", l.Tenant)
+
+	if l.Key != "" {
+		b = appendKey(b, l.Key)
+		// An empty version is written too. Without the field, an undo would take back anybody's change of the key.
+		b = append(b, `,"version":"`...)
+		b = l.Version.Append(b)
+		b = append(b, '"')
+	}
+
+	b = appendField(b, "outcome", l.Outcome)
+	if l.Duplicate {
+		b = append(b, `,"duplicate":true`...)
+	}
+	return append(b, "}\n"...)
+}
+
+// appendKey names a key as a dump does.
+func appendKey(b []byte, stored string) []byte {
+	if isPlain(stored) {
+		return appendPlainField(b, "key", stored)
+	}
+	db, key, valid := keyname.Parse(stored)
+	if !valid { // The request was refused for this key.
+		db = 0
+		key = stored
+	}
+
+	if key != "" && utf8.ValidString(key) {
+		b = appendField(b, "key", key)
+	} else {
+		b = appendPlainField(b, "key_base64", base64.StdEncoding.EncodeToString([]byte(key)))
+	}
+	if db != 0 {
+		b = append(b, `,"db":`...)
+		b = strconv.AppendInt(b, int64(db), 10)
+	}
+	return b
+}
+
+func appendField(b []byte, name, text string) []byte {
+	if isPlain(text) {
+		return appendPlainField(b, name, text)
+	}
+	quoted, _ := json.Marshal(text) // Every string can be encoded.
+	return appendPlainField(b, name, string(quoted[1:len(quoted)-1]))
+}
+
+func appendPlainField(b []byte, name, text string) []byte {
+	b = append(b, `,"`...)
+	b = append(b, name...)
+	b = append(b, `":"`...)
+	b = append(b, text...)
+	return append(b, '"')
+}
+
+// isPlain reports whether a text is printable ASCII that needs no escaping in JSON.
+func isPlain(text string) bool {
+	for _, c := range []byte(text) {
+		if c < ' ' || c > '~' || c == '"' || c == '\\' {
+			return false
+		}
+	}
+	return true
+}

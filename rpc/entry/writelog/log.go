@@ -1,0 +1,169 @@
+// Package writelog formats and queues the lines that the writes of tenants add to the audit log.
+//
+// No request waits for the output, and the queue is bounded in bytes. Every line is either written, or counted in a
+// report of dropped lines as soon as the output works again. Only the end of the process can lose both.
+package writelog
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxQueueBytes limits the lines that wait. As many more may be on their way to the output.
+	maxQueueBytes = 8 << 20
+	// chunkBytes is about the most that one call of the output gets, so that its other users can take turns.
+	chunkBytes = 64 << 10
+	// gatherTime is how long a line waits for others to share a call of the output.
+	gatherTime = 20 * time.Millisecond
+	// retryTime is the pause after the output has failed.
+	retryTime = time.Second
+)
+
+// Log is a queue of lines before an output. A Log is safe for concurrent use.
+type Log struct {
+	output  func(lines []byte) error
+	dropped atomic.Uint64
+
+	wake    chan struct{}
+	closing chan struct{}
+	closed  chan error // closed receives the result of the last flush.
+	spare   []byte     // spare is the buffer of the next queue. Only the Log's goroutine uses it.
+
+	mu     sync.Mutex
+	queue  []byte
+	oldest time.Time // oldest is the time of the queue's first line.
+	drops  drops
+}
+
+// New starts a Log. The output gets whole lines from one goroutine, and must not keep them.
+func New(output func(lines []byte) error) *Log {
+	l := &Log{
+		output: output, drops: drops{},
+		wake: make(chan struct{}, 1), closing: make(chan struct{}), closed: make(chan error, 1),
+	}
+	go l.run()
+	return l
+}
+
+// Add queues a line with the current time, or drops it if the queue is full. Add never waits for the output.
+func (l *Log) Add(line *Line) {
+	now := time.Now()
+	text := line.appendJSON(make([]byte, 0, 512), now)
+	room := maxQueueBytes
+	if line.Outcome != OK {
+		room /= 2 // No rate limit applies to refusals, so they could otherwise crowd out all writes.
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.queue) == 0 {
+		l.oldest = now
+		l.signal()
+	}
+	if len(l.queue)+len(text) > room {
+		l.dropped.Add(1)
+		l.drops.add(owner{line.Tenant, line.Subject}, gap{1, now, now})
+		return
+	}
+	l.queue = append(l.queue, text...)
+}
+
+// Dropped returns how many lines were dropped since the start.
+func (l *Log) Dropped() uint64 { return l.dropped.Load() }
+
+// Close writes the queued lines, unless ctx ends first. It must be called once, after the last Add.
+func (l *Log) Close(ctx context.Context) error {
+	close(l.closing)
+	select {
+	case err := <-l.closed:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("wait for the last lines: %w", ctx.Err())
+	}
+}
+
+func (l *Log) signal() {
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (l *Log) run() {
+	pause := gatherTime
+	for l.await(pause) {
+		pause = gatherTime
+		if err := l.flush(); err != nil {
+			pause = retryTime
+			l.signal() // The loss must be reported even if no further line comes.
+		}
+	}
+	l.closed <- l.flush()
+}
+
+// await waits until there is something to write, and then pauses. It returns false as soon as the Log closes.
+func (l *Log) await(pause time.Duration) bool {
+	select {
+	case <-l.wake:
+	case <-l.closing:
+		return false
+	}
+	select {
+	case <-time.After(pause):
+		return true
+	case <-l.closing:
+		return false
+	}
+}
+
+// flush empties the queue. The lines that the output does not take count as dropped.
+func (l *Log) flush() error {
+	l.mu.Lock()
+	l.queue, l.spare = l.spare[:0], l.queue
+	oldest := l.oldest
+	unreported := l.drops
+	l.drops = drops{}
+	l.mu.Unlock()
+
+	unwritten, err := l.write(unreported, l.spare)
+	if err == nil {
+		return nil
+	}
+
+	lost := bytes.Count(unwritten, []byte("\n"))
+	if lost > 0 {
+		l.dropped.Add(uint64(lost))
+		unreported.add(owner{}, gap{lost, oldest, time.Now()})
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for o, g := range unreported {
+		l.drops.add(o, *g)
+	}
+	return err
+}
+
+// write passes reports and then lines to the output, until that fails. It removes the reported gaps from d.
+func (l *Log) write(d drops, lines []byte) (unwritten []byte, err error) {
+	for o, g := range d {
+		if err := l.output(g.report(o)); err != nil {
+			return lines, err
+		}
+		delete(d, o)
+	}
+
+	for len(lines) > 0 {
+		last := min(chunkBytes, len(lines)-1)
+		last += bytes.IndexByte(lines[last:], '\n')
+		if err := l.output(lines[:last+1]); err != nil {
+			return lines, err
+		}
+		lines = lines[last+1:]
+	}
+	return nil, nil
+}
