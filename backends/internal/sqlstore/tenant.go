@@ -100,6 +100,10 @@ func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch u
 	return t, nil
 }
 
+// whereCommitted selects the tenant $1 unless its creation is in progress. A change raises updated_at, and so would
+// commit a tentative record that no majority of the nodes has.
+const whereCommitted = " WHERE id = $1 AND updated_at >= created_at"
+
 // SetTenantLimits implements coord.Metadata.
 func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
 	var t coord.Tenant
@@ -108,7 +112,7 @@ func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.Lim
 			operations_per_second = coalesce($2, operations_per_second),
 			bytes_per_second = coalesce($3, bytes_per_second),
 			concurrency = coalesce($4, concurrency),
-			stored_bytes = coalesce($5, stored_bytes), `+s.touch(1)+` WHERE id = $1 RETURNING `+tenantColumns,
+			stored_bytes = coalesce($5, stored_bytes), `+s.touch(1)+whereCommitted+" RETURNING "+tenantColumns,
 			id, change.OperationsPerSecond, change.BytesPerSecond, change.Concurrency, change.StoredBytes)
 		return err
 	})
@@ -122,8 +126,9 @@ func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.Lim
 func (s *Store) SetTenant(ctx context.Context, id string, change coord.SettingsChange) (coord.Tenant, error) {
 	var t coord.Tenant
 	err := s.update(ctx, fmt.Sprintf("change settings of tenant %q", id), func(tx Tx) error {
-		err := tx.Exec("UPDATE tenants SET frozen = coalesce($2, frozen), audit = coalesce($3, audit), "+
-			s.touch(1)+" WHERE id = $1", id, change.Frozen, change.Audit)
+		_, err := oneTenant(tx, coord.ErrTenantNotFound, id,
+			"UPDATE tenants SET frozen = coalesce($2, frozen), audit = coalesce($3, audit), "+
+				s.touch(1)+whereCommitted+" RETURNING "+tenantColumns, id, change.Frozen, change.Audit)
 		if err != nil {
 			return err
 		}

@@ -49,6 +49,19 @@ func partitionRules(f fixture) {
 		f.Fatalf("got %+v, want a tenant that is only frozen", records[0])
 	}
 	f.wantRule("new", ring.ByTag)
+	f.wantNoChangeWhileTentative(topology.Epoch)
+}
+
+// wantNoChangeWhileTentative checks that a change which races with a tenant's creation does not commit it.
+func (f fixture) wantNoChangeWhileTentative(epoch uint64) {
+	spec := coord.TenantSpec{ID: "tentative", ReplicationFactor: 3, Tentative: true}
+	_, err := f.store.CreateTenant(f.Context(), spec, epoch)
+	f.must(err)
+	_, limitsErr := f.store.SetTenantLimits(f.Context(), spec.ID, coord.LimitsChange{})
+	_, settingsErr := f.store.SetTenant(f.Context(), spec.ID, coord.SettingsChange{Frozen: new(true)})
+	if !errors.Is(limitsErr, coord.ErrTenantNotFound) || !errors.Is(settingsErr, coord.ErrTenantNotFound) {
+		f.Fatalf("got %v and %v, want a tentative tenant not to be found", limitsErr, settingsErr)
+	}
 }
 
 // wantRule checks a tenant's rule, as each kind of statement returns it.
