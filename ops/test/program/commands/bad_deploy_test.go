@@ -3,6 +3,7 @@
 package commands
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -69,10 +71,19 @@ func newOrders(first, count int) (orders []order) {
 	return orders
 }
 
-// nextBackup makes a backup, and returns a time before it and one after it.
+// nextBackup runs the continuous backup until it has made a backup, which it does at its start.
+// The results are a time before that backup, and one after it.
 func (s undoSite) nextBackup() (before, after string) {
 	before = backup.FormatMoment(time.Now())
-	s.backUp()
+	job := exec.CommandContext(s.T.Context(), harness.Program(),
+		"backup", "-out", s.store, "-every", "1m", "-keep", "30d", "-addr", s.GRPC)
+	job.Env = append(os.Environ(), s.Env()...)
+	job.Stderr = s.T.Output()
+	output := must.Value(job.StdoutPipe())(s.T)
+	must.Succeed(s.T, job.Start())
+	must.Value(bufio.NewReader(output).ReadString('\n'))(s.T)
+	must.Succeed(s.T, job.Process.Signal(syscall.SIGTERM))
+	must.Succeed(s.T, job.Wait())
 	return before, backup.FormatMoment(time.Now())
 }
 
