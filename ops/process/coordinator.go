@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/faults"
 	"github.com/pairdb/coordinator/ops/internal/opsserver"
+	"github.com/pairdb/coordinator/ops/internal/rollcall"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
@@ -53,6 +54,7 @@ type coordinator struct {
 	server     *grpcapi.Server
 	stopOthers func(context.Context) error
 	messages   storage.Messages
+	rollCalls  *rollcall.Caller
 	node       *storageNode // node is nil without the flag -storage-node.
 
 	core      atomic.Pointer[core]
@@ -76,6 +78,7 @@ func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) 
 	}
 	c.test = source.Test
 	c.logOutput = output
+	c.rollCalls = rollcall.New()
 	return c, nil
 }
 
@@ -159,6 +162,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		Health: c.health, Products: products(c.cfg), Failed: func() uint64 { return c.metrics.Snapshot().Failed },
 		Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil), Files: c.files,
 	}
+	c.judge.Overdue = c.rollCalls.Overdue
 	c.health.Verdict = func() any { return c.judge.verdict() }
 	c.metrics.Gauge("coordinator_verdict", "0 if all is well, 1 if something needs attention, 2 if requests fail.",
 		func() float64 { return float64(c.judge.verdict().Severity()) })
@@ -229,6 +233,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		return err
 	}
 	c.joinOwnNode(k)
+	c.background(c.callRoll)
 	c.keepInspecting()
 	c.background(c.findOutsiders)
 	c.background(c.judge.measureChangedQuotas)

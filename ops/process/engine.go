@@ -100,7 +100,9 @@ func (c *coordinator) remembersCluster(ctx context.Context, k *core) bool {
 
 // connector returns the function with which the engine opens a storage node.
 func (c *coordinator) connector(k *core) func(coord.StorageNode) (coord.Replica, error) {
-	remote := storage.Options{TLS: c.guard.Storage, Messages: &c.messages}
+	remote := storage.Options{
+		TLS: c.guard.Storage, Messages: &c.messages, Process: c.rollCalls.Process, Connected: c.rollCalls.Connected,
+	}
 	if c.node != nil {
 		remote.Local = c.node.server
 	}

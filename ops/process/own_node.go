@@ -44,6 +44,7 @@ func (c *coordinator) openOwnNode() error {
 	if c.node == nil {
 		return nil
 	}
+	c.node.ownCaller = c.rollCalls.Process
 	c.node.measure(&c.metrics.Page)
 	return c.node.open(c.guard.Node, c.traces, &c.metrics.Page)
 }

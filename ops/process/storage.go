@@ -33,9 +33,10 @@ type storageNode struct {
 	*process
 	health      *health.Health // health is the process's health, unless the process is a coordinator too.
 	opts        config.StorageProcess
-	storeBytes  int64 // storeBytes is the part of the process's memory budget that the Pebble database gets.
-	connections int   // connections limits the connections of coordinators.
-	joins       bool  // joins is set if the process registers the node with the cluster.
+	storeBytes  int64  // storeBytes is the part of the process's memory budget that the Pebble database gets.
+	connections int    // connections limits the connections of coordinators.
+	joins       bool   // joins is set if the process registers the node with the cluster.
+	ownCaller   uint64 // ownCaller is the rollcall.Caller.Process of this process's coordinator, or 0.
 	store       *pebble.Node
 	server      *storage.Server
 }
@@ -150,6 +151,7 @@ func (s *storageNode) open(
 		return err
 	}
 	serving := storage.ServerOptions{Replica: s.store, TLS: tls, MaxConnections: s.connections, Panicked: s.reportPanic}
+	serving.Process = s.ownCaller
 	if s.joins {
 		serving.Zone = s.opts.Join.Zone
 	}
@@ -163,6 +165,7 @@ func (s *storageNode) open(
 	measureStorageServer(page, server)
 	s.measurePanics(page, "storage")
 	s.server = server
+	s.requireCoordinators()
 	s.onCloseWithin(storageShutdownTimeout, "storage server", func(ctx context.Context) error {
 		s.health.Draining()
 		server.Stop(ctx)

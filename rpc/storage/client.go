@@ -38,6 +38,11 @@ type Options struct {
 	// Local is the server in this process, or nil. If Local responds at Address, operations on keys use no socket.
 	// Unary calls always use one, and so keep showing whether the address works.
 	Local *Server
+	// Process is a random number of this process, by which the node ties a RollCall to the streams.
+	// It is 0 for a client that makes no roll calls.
+	Process uint64
+	// Connected is signalled, without waiting, whenever a stream has connected. It may be nil.
+	Connected chan<- struct{}
 
 	// MaxCalls (default 16,384) and MaxBytes (default 64 MiB) bound the calls that wait for a response, and the bytes
 	// of the calls' keys and values. Further calls are rejected at once.

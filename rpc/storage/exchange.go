@@ -58,6 +58,8 @@ func (s *Server) exchange(coordinator messageStream) (err error) {
 	if err != nil {
 		return err
 	}
+	leave := s.roster.open(first.Hello.Process)
+	defer leave()
 	if err := coordinator.SendMsg(hello); err != nil {
 		return err
 	}

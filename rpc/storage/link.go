@@ -44,7 +44,8 @@ type link struct {
 	full error
 	down atomic.Pointer[error] // down is why calls are rejected, or nil while calls are accepted.
 
-	local atomic.Bool // local is set if the latest stream is a pipe.
+	local    atomic.Bool   // local is set if the latest stream is a pipe.
+	sessions atomic.Uint64 // sessions counts the streams that have connected.
 
 	mu       sync.Mutex
 	table    stream.Table[coord.Call]

@@ -102,7 +102,7 @@ func (l *link) choose(ctx context.Context, remote messageStream, conn io.Closer)
 func (l *link) greet(s messageStream) (*storagepb.ExchangeResponse, error) {
 	// The error of Send is ignored, because gRPC reports why a stream has failed through the following Recv.
 	_ = s.SendMsg(&storagepb.ExchangeRequest{
-		Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load()},
+		Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load(), Process: l.opts.Process},
 	})
 	m := new(storagepb.ExchangeResponse)
 	if err := s.RecvMsg(m); err != nil {
@@ -124,8 +124,13 @@ func (l *link) greet(s messageStream) (*storagepb.ExchangeResponse, error) {
 func (l *link) connected() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.sessions.Add(1)
 	if !l.closed {
 		l.down.Store(nil)
+	}
+	select {
+	case l.opts.Connected <- struct{}{}:
+	default:
 	}
 }
 

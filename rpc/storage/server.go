@@ -46,6 +46,8 @@ type ServerOptions struct {
 	Replica coord.Replica
 	// Zone is reported in the node's description, and may be empty.
 	Zone string
+	// Process is the Options.Process of the coordinator in the same process, or 0 if there is none.
+	Process uint64
 	// TLS secures connections; nil means plaintext.
 	TLS credentials.TransportCredentials
 
@@ -94,6 +96,7 @@ type Server struct {
 	grpc        *grpc.Server
 	health      *health.Server
 	connections *grpcconn.Connections
+	roster      *Roster
 	messages    Messages
 	compared    atomic.Int64 // compared is the total size of the Checksums requests and responses.
 	tasks       sync.Pool
@@ -114,6 +117,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 	}
 	s := &Server{
 		opts:        opts,
+		roster:      newRoster(opts.Process),
 		health:      health.NewServer(),
 		connections: &grpcconn.Connections{Pool: admission.New(admission.Options{Places: opts.MaxConnections})},
 		tasks:       sync.Pool{New: func() any { return new(task) }},
@@ -139,6 +143,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 
 // Serve accepts connections until Stop, and then returns nil.
 func (s *Server) Serve(lis net.Listener) error {
+	s.roster.begin()
 	if err := s.grpc.Serve(s.connections.Limit(lis)); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 		return fmt.Errorf("serve storage gRPC on %s: %w", lis.Addr(), err)
 	}
@@ -147,6 +152,9 @@ func (s *Server) Serve(lis net.Listener) error {
 
 // Connections returns the number of open connections.
 func (s *Server) Connections() int { return s.connections.Open() }
+
+// Roster returns the record of the coordinators that use the node.
+func (s *Server) Roster() *Roster { return s.roster }
 
 // Messages counts the batches of operations that were received.
 func (s *Server) Messages() *Messages { return &s.messages }

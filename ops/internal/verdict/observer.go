@@ -30,6 +30,7 @@ type Observer struct {
 	Prober   Prober
 	Quotas   Quotas
 
+	Overdue   func() map[string][]string // Overdue returns Facts.Overdue, and may be nil.
 	Outsiders Outsiders
 	zoneRisks zoneRisks
 
@@ -56,6 +57,9 @@ func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 	}
 	if probes := o.Prober.last.Load(); probes != nil {
 		f.Probes = *probes
+	}
+	if o.Overdue != nil {
+		f.Overdue = o.Overdue()
 	}
 	f.FullQuotas = o.Quotas.list()
 	if engine != nil {

@@ -64,6 +64,7 @@ type Facts struct {
 	FullQuotas   FullQuotas
 	ZoneRisks    []ZoneRisk
 	Outsiders    []Outsider
+	Overdue      map[string][]string    // Overdue has, by coordinator, the nodes that have waited for it in vain.
 	Postponed    []coord.MigrationState // Postponed are the pending migrations that wait for disk space.
 }
 
@@ -129,6 +130,7 @@ func Judge(f Facts) Verdict {
 		j.judgeNodes()
 		j.judgeOutages()
 		j.judgeOutsiders()
+		j.judgeOverdue()
 		j.judgeZones()
 		j.judgeLosses()
 		j.judgeClocks()

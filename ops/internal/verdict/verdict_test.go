@@ -270,6 +270,10 @@ func TestVerdict(t *testing.T) {
 		{"one spare", cluster(4, factors(5)), Degraded, []string{"only 1 spare replica"}},
 		{"few replicas by choice", cluster(2, factors(1, 2)), OK, nil},
 		{"15 days left", cluster(3, certificate(15, true)), OK, nil},
+		{
+			"overdue coordinator", cluster(3, func(f *Facts) { f.Overdue = map[string][]string{"c2": {"storage-3"}} }),
+			Degraded, []string{"Coordinator c2 has not reached node storage-3 since its start."},
+		},
 		{"13 days left", cluster(3, certificate(13, true)), Degraded, []string{"a.pem expires on 2030-01-14"}},
 		{"expired for nodes", cluster(3, certificate(-1, false)), Degraded, []string{"restart nothing"}},
 		{"expired for clients", cluster(3, certificate(-1, true)), Failing, []string{"No client can connect"}},

@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	StorageService_Exchange_FullMethodName      = "/pairdb.storage.v1.StorageService/Exchange"
 	StorageService_Describe_FullMethodName      = "/pairdb.storage.v1.StorageService/Describe"
+	StorageService_RollCall_FullMethodName      = "/pairdb.storage.v1.StorageService/RollCall"
 	StorageService_Sizes_FullMethodName         = "/pairdb.storage.v1.StorageService/Sizes"
 	StorageService_Strip_FullMethodName         = "/pairdb.storage.v1.StorageService/Strip"
 	StorageService_Scan_FullMethodName          = "/pairdb.storage.v1.StorageService/Scan"
@@ -61,6 +62,8 @@ type StorageServiceClient interface {
 	Exchange(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExchangeRequest, ExchangeResponse], error)
 	// Describe returns the identity of the node and how full it is.
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*DescribeResponse, error)
+	// RollCall tells the node that a coordinator uses it, and returns which others do. Release 0.3.0 lacks this method.
+	RollCall(ctx context.Context, in *RollCallRequest, opts ...grpc.CallOption) (*RollCallResponse, error)
 	// Sizes returns how much the node stores in keyspaces.
 	Sizes(ctx context.Context, in *SizesRequest, opts ...grpc.CallOption) (*SizesResponse, error)
 	// Strip drops the bytes of expired values, and keeps their heads.
@@ -123,6 +126,16 @@ func (c *storageServiceClient) Describe(ctx context.Context, in *DescribeRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DescribeResponse)
 	err := c.cc.Invoke(ctx, StorageService_Describe_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageServiceClient) RollCall(ctx context.Context, in *RollCallRequest, opts ...grpc.CallOption) (*RollCallResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RollCallResponse)
+	err := c.cc.Invoke(ctx, StorageService_RollCall_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -321,6 +334,8 @@ type StorageServiceServer interface {
 	Exchange(grpc.BidiStreamingServer[ExchangeRequest, ExchangeResponse]) error
 	// Describe returns the identity of the node and how full it is.
 	Describe(context.Context, *DescribeRequest) (*DescribeResponse, error)
+	// RollCall tells the node that a coordinator uses it, and returns which others do. Release 0.3.0 lacks this method.
+	RollCall(context.Context, *RollCallRequest) (*RollCallResponse, error)
 	// Sizes returns how much the node stores in keyspaces.
 	Sizes(context.Context, *SizesRequest) (*SizesResponse, error)
 	// Strip drops the bytes of expired values, and keeps their heads.
@@ -370,6 +385,9 @@ func (UnimplementedStorageServiceServer) Exchange(grpc.BidiStreamingServer[Excha
 }
 func (UnimplementedStorageServiceServer) Describe(context.Context, *DescribeRequest) (*DescribeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Describe not implemented")
+}
+func (UnimplementedStorageServiceServer) RollCall(context.Context, *RollCallRequest) (*RollCallResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RollCall not implemented")
 }
 func (UnimplementedStorageServiceServer) Sizes(context.Context, *SizesRequest) (*SizesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Sizes not implemented")
@@ -463,6 +481,24 @@ func _StorageService_Describe_Handler(srv interface{}, ctx context.Context, dec 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(StorageServiceServer).Describe(ctx, req.(*DescribeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StorageService_RollCall_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RollCallRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).RollCall(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_RollCall_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).RollCall(ctx, req.(*RollCallRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -772,6 +808,10 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Describe",
 			Handler:    _StorageService_Describe_Handler,
+		},
+		{
+			MethodName: "RollCall",
+			Handler:    _StorageService_RollCall_Handler,
 		},
 		{
 			MethodName: "Sizes",

@@ -47,6 +47,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		// settings are decoded into the options of their users
 		{"ops/config", tools + " coord/engine rpc/limit backends"},
 		{"ops/internal/wiring", "coord/engine rpc/entry"},
+		{"ops/internal/rollcall", contract + " rpc/storage"},
 		{"ops/internal/scaffold", "rpc/auth ops/internal/certs ops/deploy/systemd"},
 		{"ops/internal/verdict", tools + " rpc/limit"},
 		{"ops/pairdbtest", "ops/process rpc/client rpc/coordinatorpb"},
