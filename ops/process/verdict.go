@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -112,7 +113,7 @@ func (c *coordinator) keepInspecting() {
 func (k *core) peers(ctx context.Context, g *guard) (peers []verdict.Peer) {
 	addStore := func(name string, store any) {
 		if remote, ok := store.(interface{ TryConnection(context.Context) error }); ok {
-			connect := func(ctx context.Context) (time.Time, error) { return time.Time{}, remote.TryConnection(ctx) }
+			connect := func(ctx context.Context) (auth.Term, error) { return auth.Term{}, remote.TryConnection(ctx) }
 			peers = append(peers, verdict.Peer{Store: name, Connect: connect})
 		}
 	}
@@ -121,7 +122,7 @@ func (k *core) peers(ctx context.Context, g *guard) (peers []verdict.Peer) {
 	for _, n := range k.engine.Status(ctx).Nodes {
 		if k.nodes[n.ID] == nil && n.Unavailable == nil {
 			options := storage.Options{Address: n.Address(), NodeID: n.ID, TLS: g.Storage}
-			connect := func(ctx context.Context) (time.Time, error) { return storage.TryConnection(ctx, options) }
+			connect := func(ctx context.Context) (auth.Term, error) { return storage.TryConnection(ctx, options) }
 			peers = append(peers, verdict.Peer{Node: n.ID, Connect: connect})
 		}
 	}
@@ -136,7 +137,7 @@ func (c *coordinator) files() verdict.Files {
 	for _, name := range slices.Sorted(maps.Keys(expiries)) {
 		uses := func(f *certs.Files) bool { return f != nil && (f.Cert == name || f.CA == name) }
 		files.Certificates = append(files.Certificates, verdict.Certificate{
-			Name: name, Expires: expiries[name].Expires, Authority: expiries[name].Authority,
+			Name: name, Term: expiries[name].Term, Authority: expiries[name].Authority,
 			Clients: slices.ContainsFunc(listeners, uses),
 		})
 	}

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/pairdb/coordinator/rpc/auth"
 )
 
 const (
@@ -23,14 +25,14 @@ const (
 // Peer is a store or a storage node to which the process connects.
 type Peer struct {
 	Store, Node string // Either Store is the name of a dependency, or Node is an id.
-	// Connect opens and closes a connection. The result is when the peer's certificate expires, or zero.
-	Connect func(context.Context) (time.Time, error)
+	// Connect opens and closes a connection. The result is the term of the peer's certificate, or zero.
+	Connect func(context.Context) (auth.Term, error)
 }
 
 // Probe is the result of a new connection to a Peer.
 type Probe struct {
 	Store, Node string
-	Expires     time.Time
+	Certificate auth.Term
 	Err         error
 }
 
@@ -46,7 +48,7 @@ type Prober struct {
 type attempt struct {
 	peer     Peer
 	round    int // round is 0 before the first connection.
-	expires  time.Time
+	term     auth.Term
 	err      error
 	repeated bool // repeated is set if the attempt before this one has failed.
 }
@@ -62,14 +64,14 @@ func (p *Prober) Round(ctx context.Context, peers []Peer) time.Duration {
 	for _, a := range dueAttempts(attempts) {
 		a.round = p.rounds
 		a.repeated = a.err != nil
-		connecting.Go(func() { a.expires, a.err = a.peer.Connect(ctx) })
+		connecting.Go(func() { a.term, a.err = a.peer.Connect(ctx) })
 	}
 	connecting.Wait()
 
 	probes := make([]Probe, len(attempts))
 	failures := 0
 	for i, a := range attempts {
-		probes[i] = Probe{Store: a.peer.Store, Node: a.peer.Node, Expires: a.expires}
+		probes[i] = Probe{Store: a.peer.Store, Node: a.peer.Node, Certificate: a.term}
 		if a.repeated {
 			probes[i].Err = a.err
 		}

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/pairdb/coordinator/rpc/auth"
 )
 
 func TestNodesAreProbedInRotation(t *testing.T) {
@@ -16,9 +18,9 @@ func TestNodesAreProbedInRotation(t *testing.T) {
 		errs := make([]error, nodes)
 		var peers []Peer
 		for i := range nodes {
-			peers = append(peers, Peer{Node: strconv.Itoa(i), Connect: func(context.Context) (time.Time, error) {
+			peers = append(peers, Peer{Node: strconv.Itoa(i), Connect: func(context.Context) (auth.Term, error) {
 				connections.Add(1)
-				return expires, errs[i]
+				return auth.Term{Expires: expires}, errs[i]
 			}})
 		}
 
@@ -31,7 +33,7 @@ func TestNodesAreProbedInRotation(t *testing.T) {
 			}
 		}
 		for _, probe := range *p.last.Load() {
-			if !probe.Expires.Equal(expires) {
+			if !probe.Certificate.Expires.Equal(expires) {
 				t.Errorf("%d nodes: the certificate of node %s is forgotten", nodes, probe.Node)
 			}
 		}

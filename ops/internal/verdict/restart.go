@@ -8,15 +8,21 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-// certificateNotice is how long before its end a certificate is reported.
-const certificateNotice = 14 * 24 * time.Hour
+// maxCertificateNotice is the longest time before its end at which a certificate is reported.
+const maxCertificateNotice = 14 * 24 * time.Hour
+
+// endsSoon has the rule of the alert CertificateExpiresSoon. Automatic renewals precede the last fifth of a lifetime.
+func (f *Facts) endsSoon(t auth.Term) bool {
+	return t.Expires.Sub(f.Now) < min(t.Lifetime/5, maxCertificateNotice)
+}
 
 // Certificate is a certificate on which connections depend.
 type Certificate struct {
+	auth.Term
 	Name      string // Name is a file, or a text such as "of node n1".
-	Expires   time.Time
 	Authority bool
 	Clients   bool // Clients is set if no client can connect without the certificate.
 }
@@ -50,7 +56,7 @@ func (j *judgement) judgeConnections() {
 	}
 	var refusing, ending []string
 	var reason error
-	first := j.Now.Add(certificateNotice)
+	var first auth.Term
 	for _, p := range j.Probes {
 		switch {
 		case !j.responds(p):
@@ -60,10 +66,10 @@ func (j *judgement) judgeConnections() {
 		case p.Err != nil:
 			refusing = append(refusing, p.Node)
 			reason = p.Err
-		case !p.Expires.IsZero() && p.Expires.Sub(j.Now) < certificateNotice:
+		case !p.Certificate.Expires.IsZero() && j.endsSoon(p.Certificate):
 			ending = append(ending, p.Node)
-			if p.Expires.Before(first) {
-				first = p.Expires
+			if first.Expires.IsZero() || p.Certificate.Expires.Before(first.Expires) {
+				first = p.Certificate
 			}
 		}
 	}
@@ -72,7 +78,7 @@ func (j *judgement) judgeConnections() {
 		j.add(Degraded, "New connections to "+nodes(refusing)+" fail.", means, RestoreAccess, reason)
 	}
 	if len(ending) > 0 {
-		j.judgeCertificate(Certificate{Name: "of " + nodes(ending), Expires: first})
+		j.judgeCertificate(Certificate{Name: "of " + nodes(ending), Term: first})
 	}
 }
 
@@ -96,7 +102,7 @@ func (j *judgement) judgeCertificate(c Certificate) {
 		j.add(Failing, what+" expired "+when, "No client can connect. Open connections work.", remedy)
 	case left < 0:
 		j.add(Degraded, what+" expired "+when, "Only open connections work, so restart nothing.", remedy)
-	case left < certificateNotice:
+	case j.endsSoon(c.Term):
 		j.add(Degraded, what+" expires "+when, "New connections will fail from then on.", remedy)
 	}
 }

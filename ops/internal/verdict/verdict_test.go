@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
+	"github.com/pairdb/coordinator/rpc/auth"
 )
 
 // cluster returns the facts of a healthy cluster, with a change.
@@ -67,7 +68,26 @@ func factors(all ...int) func(*Facts) { return func(f *Facts) { f.Factors = all 
 func certificate(daysLeft int, clients bool) func(*Facts) {
 	return func(f *Facts) {
 		f.Now = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-		f.Files.Certificates = []Certificate{{Name: "a.pem", Expires: f.Now.AddDate(0, 0, daysLeft), Clients: clients}}
+		term := auth.Term{Expires: f.Now.AddDate(0, 0, daysLeft), Lifetime: 365 * 24 * time.Hour}
+		f.Files.Certificates = []Certificate{{Name: "a.pem", Term: term, Clients: clients}}
+	}
+}
+
+func TestCertificateIsReportedInTheLastFifthOfItsLife(t *testing.T) {
+	const day = 24 * time.Hour
+	now := time.Now()
+	for lifetime, notice := range map[time.Duration]time.Duration{5 * time.Hour: time.Hour, 365 * day: 14 * day} {
+		for left, want := range map[time.Duration]Severity{notice: OK, notice - time.Second: Degraded} {
+			term := auth.Term{Expires: now.Add(left), Lifetime: lifetime}
+			own := cluster(3, func(f *Facts) { f.Files.Certificates = []Certificate{{Name: "a.pem", Term: term}} })
+			ofNode := cluster(3, func(f *Facts) { f.Probes = []Probe{{Node: "storage-1", Certificate: term}} })
+			for _, f := range []Facts{own, ofNode} {
+				f.Now = now
+				if got := Judge(f); got.Severity() != want {
+					t.Errorf("%v of %v left: got %+v, want %v", left, lifetime, got, want)
+				}
+			}
+		}
 	}
 }
 
@@ -75,7 +95,7 @@ func TestOnlyRepeatedFailuresToConnectCount(t *testing.T) {
 	var p Prober
 	refused := errors.New("refused")
 	for i, err := range []error{refused, nil, refused, refused, nil} {
-		connect := func(context.Context) (time.Time, error) { return time.Time{}, err }
+		connect := func(context.Context) (auth.Term, error) { return auth.Term{}, err }
 		p.Round(t.Context(), []Peer{{Node: "storage-1", Connect: connect}})
 		f := cluster(3, func(f *Facts) { f.Probes = *p.last.Load() })
 		if got := Judge(f); (got.Severity() == Degraded) != (i == 3) {

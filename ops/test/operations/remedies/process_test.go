@@ -68,10 +68,13 @@ var (
 	open   = harness.Shape{Embedded: true, Idempotency: "cluster", NoTLS: true, NoTokens: true}
 )
 
+// lastFifth is a -ttl that leaves less than a fifth of the lifetime, because certificates are backdated by an hour.
+const lastFifth = "12m"
+
 var processStories = []story[*machine]{
 	{verdict.RenewCertificate, "an expired certificate is renewed", func(m *machine) {
 		m.combined(secure)
-		m.issue("-ttl", "300h", "host")
+		m.issue("-ttl", lastFifth, "host")
 		m.found()
 		m.reads(degraded, "host.pem expires")
 		m.eventually(m.Logged("host.pem expires"))
@@ -80,7 +83,7 @@ var processStories = []story[*machine]{
 		m.renew("host")
 	}},
 	{verdict.RenewCertificate, "the certificate of a node is renewed", func(m *machine) {
-		m.foundWithNode("300h")
+		m.foundWithNode(lastFifth)
 		m.reads(degraded, "of node n1 expires")
 		m.renew("node")
 	}},
@@ -296,6 +299,7 @@ func (m *machine) renew(host string) {
 func (m *machine) shortenAuthority() {
 	ca, err := tls.LoadX509KeyPair(m.path("authority/ca.pem"), m.path("authority/ca-key.pem"))
 	m.must(err)
+	ca.Leaf.NotBefore = time.Now().AddDate(-1, 0, 0)
 	ca.Leaf.NotAfter = time.Now().AddDate(0, 0, 1)
 	der, err := x509.CreateCertificate(rand.Reader, ca.Leaf, ca.Leaf, ca.Leaf.PublicKey, ca.PrivateKey)
 	m.must(err)
