@@ -108,21 +108,41 @@ def db(connect: Connect) -> Client:
 
 
 @pytest.fixture
+def dns(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[str]]:
+    """The addresses of names. The lookup of a name without any fails."""
+    records: dict[str, list[str]] = {}
+    real = socket.getaddrinfo
+
+    def look_up(host: str, *args: Any, **kwargs: Any) -> list[Any]:
+        ips = records.get(host, [host])
+        if not ips:
+            raise socket.gaierror("DNS is down")
+        return [found for ip in ips for found in real(ip, *args, **kwargs)]
+
+    monkeypatch.setattr("socket.getaddrinfo", look_up)
+    return records
+
+
+class Server(socketserver.ThreadingTCPServer):
+    allow_reuse_address = True
+    daemon_threads = True
+
+
+@pytest.fixture
 def serve() -> Iterator[Serve]:
     """Starts TCP servers that pass each connection to a function, and returns their addresses."""
     with ExitStack() as stack:
 
-        def serve(handler: Handler) -> str:
+        def serve(handler: Handler, at: tuple[str, int] = ("127.0.0.1", 0)) -> str:
             class Connection(socketserver.BaseRequestHandler):
                 def handle(self) -> None:
                     with suppress(OSError):
                         handler(self.request)
 
-            server = stack.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Connection))
-            server.daemon_threads = True
+            server = stack.enter_context(Server(at, Connection))
             threading.Thread(target=server.serve_forever, args=[0.005]).start()
             stack.callback(server.shutdown)
-            return f"127.0.0.1:{server.server_address[1]}"
+            return f"{at[0]}:{server.server_address[1]}"
 
         yield serve
 

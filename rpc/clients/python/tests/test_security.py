@@ -109,3 +109,11 @@ def test_gevent_patches_after_the_first_call(secure: dict[str, Any]) -> None:
         assert db.increment("n") == 4
     """
     run_python(code, http_addr=secure["addresses"], token=secure["token"], ca=secure["ca"])
+
+
+def test_certificate_must_fit_the_name(connect: Connect, secure: dict[str, Any], dns: dict[str, list[str]]) -> None:
+    dns["localhost"] = dns["other.test"] = ["127.0.0.2", "127.0.0.1"]
+    port = secure["addresses"].rpartition(":")[2]
+    connect(**{**secure, "addresses": f"localhost:{port}"}).get("k")
+    with pytest.raises(pairdb.Unavailable, match=r"not valid for .*other\.test"):
+        connect(**{**secure, "addresses": f"other.test:{port}"}).get("k")

@@ -1,6 +1,8 @@
 import { existsSync, readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
+import { isIP, type LookupFunction } from "node:net";
+import { setImmediate } from "node:timers";
 import type { Coordinator } from "./coordinator.js";
 import { invalid } from "./errors.js";
 import { type Envelope, headersOf, type Incoming, type Message, type Reply, replyOf, targetOf } from "./http.js";
@@ -28,7 +30,13 @@ export class Connections {
     if (fetch && (ca || cert)) throw invalid("fetch is set, which would ignore ca and cert");
     const tls = { ca: pemOf("ca", ca), cert: pemOf("cert", cert), key: pemOf("key", key) };
     this.#fetch = fetch ?? fetchOfOldBun(tls);
-    if (!this.#fetch) this.#agents = { plain: new http.Agent(POOL), secure: new https.Agent({ ...POOL, ...tls }) };
+    if (this.#fetch) return;
+    this.#agents = { plain: poolByIp(new http.Agent(POOL)), secure: poolByIp(new https.Agent({ ...POOL, ...tls })) };
+  }
+
+  /** Whether a request can go to a chosen IP address. `fetch` resolves names by itself, or leaves that to a proxy. */
+  get choosesAddress(): boolean {
+    return !this.#fetch;
   }
 
   close(): void {
@@ -42,7 +50,7 @@ export class Connections {
     const body = typeof message.body === "string" ? Buffer.from(message.body) : message.body;
     const outgoing = { method: message.method, headers: headersOf(message, envelope), body };
     const sent = new Instant();
-    const response = await (this.#fetch ? this.#byFetch(url, outgoing, scope) : this.#byAgent(url, outgoing, scope));
+    const response = await this.#request(to, url, outgoing, scope);
     const { status, header } = response;
     to.hasResponded = true;
     if (message.stream !== "text/event-stream") this.stamps.observe(Number(header("pairdb-time-ms")), status, sent);
@@ -58,10 +66,23 @@ export class Connections {
     return replyOf(response, Buffer.concat(chunks));
   }
 
-  #byAgent(url: string, { method, headers, body }: Outgoing, scope: Scope): Promise<Incoming> {
+  /** Waits for a response of any status to a request without a token. */
+  async probe(to: Coordinator, scope: Scope): Promise<void> {
+    const outgoing = { method: "GET", headers: {}, body: undefined };
+    const { chunks } = await this.#request(to, `${to.url}/health`, outgoing, scope);
+    for await (const _ of chunks) continue; // An unread body would keep its connection.
+    to.hasResponded = true;
+  }
+
+  #request({ ip }: Coordinator, url: string, outgoing: Outgoing, scope: Scope): Promise<Incoming> {
+    return this.#fetch ? this.#byFetch(url, outgoing, scope) : this.#byAgent(url, ip, outgoing, scope);
+  }
+
+  #byAgent(url: string, ip: string | undefined, { method, headers, body }: Outgoing, scope: Scope): Promise<Incoming> {
     const [library, agent] = url.startsWith("https:") ? [https, this.#agents!.secure] : [http, this.#agents!.plain];
+    const options = { method, headers, agent, ...(ip && { ip, lookup: resolveTo(ip) }) };
     return new Promise((resolve, reject) => {
-      const request = library.request(url, { method, headers, agent }, (chunks) => {
+      const request = library.request(url, options, (chunks) => {
         resolve({ status: chunks.statusCode!, header: (name) => chunks.headers[name]?.toString(), chunks });
         chunks.on("end", unsubscribe); // The connection then serves other requests.
       });
@@ -75,6 +96,19 @@ export class Connections {
     const { status, headers, body } = await fetch(url, { ...outgoing, redirect: "manual", signal: scope.newSignal() });
     return { status, header: (name) => headers.get(name) ?? undefined, chunks: body ?? new Blob([]).stream() };
   }
+}
+
+/** Makes an agent reuse a connection only for requests with the same option `ip`. */
+function poolByIp<T extends http.Agent>(agent: T): T {
+  const { getName } = agent as unknown as { getName(options?: object): string };
+  return Object.assign(agent, {
+    getName: (options?: { ip?: string }) => `${getName.call(agent, options)}:${options?.ip}`,
+  });
+}
+
+function resolveTo(address: string): LookupFunction {
+  const family = isIP(address);
+  return (_, { all }, callback) => setImmediate(callback, null, all ? [{ address, family }] : address, family);
 }
 
 /** Returns `fetch` under a Bun before 1.3.14, whose `node:http` may stop reading a response. */

@@ -38,9 +38,9 @@ export class Contention {
 function rank(members: readonly Coordinator[], token: string): Coordinator[] {
   const hash = (name: string) => createHash("sha256").update(`${token}\n${name}`).digest("hex");
   const scored = members.map((member) => {
-    const { hostname, port, protocol } = new URL(member.url);
-    const host = hostname.replace(/[[\]]/g, "");
-    return { member, score: hash(host) + hash(`${host}:${port || (protocol === "https:" ? 443 : 80)}`) };
+    const { port, protocol } = new URL(member.url);
+    const { host, ip = "" } = member;
+    return { member, score: hash(host) + hash(`${host}:${port || (protocol === "https:" ? 443 : 80)}`) + hash(ip) };
   });
   return scored.sort((a, b) => (a.score < b.score ? 1 : -1)).map(({ member }) => member);
 }

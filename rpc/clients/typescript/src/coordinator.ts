@@ -1,12 +1,16 @@
 import { invalid } from "./errors.js";
 
-/** Milliseconds for which a coordinator gets no requests after a failure, unless all have failed. */
+/** Milliseconds for which a coordinator gets no probe after a failure, unless all have failed. */
 const AVOIDANCE = 10_000;
 
 export class Coordinator {
   readonly url: string;
-  /** The time of the next trial by the monotonic clock, or 0 while the coordinator is healthy. */
+  readonly host: string;
+  /** Where connections go, if the host has several addresses. TLS and the header Host still use the host. */
+  ip: string | undefined;
+  /** The monotonic time from which a coordinator that is new or has failed may be probed, or 0 for a healthy one. */
   avoidedUntil = 0;
+  probedAt = -Infinity;
   /** The monotonic time until which calls do not share requests. */
   singleUntil = 0;
   /** The same for calls of different tenants. */
@@ -21,6 +25,19 @@ export class Coordinator {
     }
     if (scheme === "https" && url.protocol === "http:") throw invalid(`${address} has no TLS, but ca or cert is set`);
     this.url = url.href.replace(/\/$/, "");
+    this.host = url.hostname.replace(/[[\]]/g, "");
+  }
+
+  /** Returns the coordinator at one address of the host. It is avoided until it has responded. */
+  at(ip: string): Coordinator {
+    const member = new Coordinator(this.url, "http");
+    member.ip = ip;
+    member.avoidedUntil = performance.now();
+    return member;
+  }
+
+  get healthy(): boolean {
+    return this.avoidedUntil === 0;
   }
 
   avoid(): void {

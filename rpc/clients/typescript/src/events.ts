@@ -21,6 +21,7 @@ export async function* events(
   const { reader, coordinator, hangUp } = await transport.send(opening, options);
   using scope = transport.scope(options.signal);
   scope.onAbort(hangUp); // The consumer may be busy, and never ask for another event.
+  using _renewals = transport.renewTokenDuring(scope);
 
   const parsed: EventSourceMessage[] = [];
   const parser = createParser({ onEvent: (event) => parsed.push(event), maxBufferSize: MAX_EVENT });

@@ -75,6 +75,7 @@ class Claim {
 
   async acquire(options: LeaseOptions): Promise<Grant> {
     using scope = this.transport.scope(options.signal);
+    using _renewals = this.transport.renewTokenDuring(scope);
     const wait = options.wait === false ? 0 : WAIT;
     const request = this.#acquisition(wait);
     let inDoubt = false;

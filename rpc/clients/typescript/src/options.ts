@@ -1,5 +1,7 @@
 import type { Codec } from "./value.js";
 
+export const DEFAULT_TIMEOUT = 10_000;
+
 /** How many replicas take part in a read or a write. */
 export type Consistency = "one" | "quorum" | "all";
 
@@ -12,7 +14,10 @@ export interface ClientOptions extends Idempotence {
   addresses?: string | readonly string[] | undefined;
   /** The tenant that owns the keys. The default is `default`. */
   tenant?: string | undefined;
-  /** A bearer token, or a function that is called for the first request and whenever a token is rejected. */
+  /**
+   * A bearer token, or a function that returns one. The function is called again after half of the token's life, when
+   * a coordinator rejects the token, and when it has failed.
+   */
   token?: string | (() => string | Promise<string>) | undefined;
   /** The certificates to trust instead of the system's, as PEM or the path of a PEM file. */
   ca?: string | Uint8Array | undefined;
@@ -25,7 +30,7 @@ export interface ClientOptions extends Idempotence {
   /** The default is the coordinator's, normally `quorum`. Instead of `one`, conditions and `keepTtl` use `quorum`. */
   consistency?: Consistency | undefined;
   codec?: Codec | undefined;
-  /** Sends the requests instead of `node:http`. The function is then responsible for certificates. */
+  /** Sends the requests instead of `node:http`. The function is then responsible for certificates and for DNS. */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
 }
 

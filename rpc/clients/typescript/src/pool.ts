@@ -2,7 +2,7 @@ import { Connections } from "./connections.js";
 import { Coordinators } from "./coordinators.js";
 import { Tokens } from "./credentials.js";
 import { Gatherer, MAX_GATHERED } from "./gather.js";
-import type { ClientOptions } from "./options.js";
+import { type ClientOptions, DEFAULT_TIMEOUT } from "./options.js";
 import { Places } from "./places.js";
 import { Scope } from "./scope.js";
 import type { Semaphore } from "./semaphore.js";
@@ -25,8 +25,8 @@ export class Pool {
 
   constructor(options: ClientOptions) {
     this.connections = new Connections(options);
-    this.coordinators = new Coordinators(options);
+    this.coordinators = new Coordinators(options, this.connections, this.open);
     this.gatherer = new Gatherer(this.coordinators, this.connections);
-    this.tokens = new Tokens(options.token);
+    this.tokens = new Tokens(options.token, options.timeout ?? DEFAULT_TIMEOUT);
   }
 }

@@ -85,11 +85,12 @@ export class Scope implements Disposable {
     });
   }
 
-  /** Waits for some milliseconds, or until the scope ends. */
-  async sleep(delay: number): Promise<void> {
+  /** Waits for some milliseconds, or until the scope ends or `early` resolves. */
+  async sleep(delay: number, early?: Promise<void>): Promise<void> {
     let timer: NodeJS.Timeout | undefined;
-    const elapsed = new Promise((resolve) => (timer = setTimeout(resolve, Math.max(delay, 0))));
-    await this.race(elapsed).catch(() => clearTimeout(timer));
+    const elapsed = new Promise((resolve) => (timer = setTimeout(resolve, Math.min(Math.max(delay, 0), MAX_DELAY))));
+    await this.race(early ? Promise.race([elapsed, early]) : elapsed).catch(() => {});
+    clearTimeout(timer);
   }
 
   /** Detaches the scope from its parents and its timer, without aborting. */

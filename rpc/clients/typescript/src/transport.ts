@@ -1,9 +1,16 @@
 import { randomUUID } from "node:crypto";
 import type { Coordinator } from "./coordinator.js";
+import type { Token } from "./credentials.js";
 import { amend, hasReason, PairDBError, STORED } from "./errors.js";
 import { breakageOf, type Guard, mistakeOf, rejectionOf, type Request } from "./http.js";
 import { Instant } from "./instant.js";
-import type { CallOptions, ClientOptions, Consistency, WriteOptions } from "./options.js";
+import {
+  type CallOptions,
+  type ClientOptions,
+  type Consistency,
+  DEFAULT_TIMEOUT,
+  type WriteOptions,
+} from "./options.js";
 import { Pool } from "./pool.js";
 import { backoff, Scope } from "./scope.js";
 import type { Semaphore } from "./semaphore.js";
@@ -25,11 +32,15 @@ interface Call<T> {
   /** The last milliseconds of the scope, in which no attempt begins. */
   readonly reserve: number;
   readonly traceparent: string | undefined;
-  /** The coordinators that the client's configuration does not fit. */
-  readonly unfit: Set<Coordinator>;
+  /** The URLs that the client's configuration does not fit. */
+  readonly unfit: Set<string>;
   /** The limit for silence. It doubles whenever it is reached, in case the request is just slow. */
   patience: number;
   inDoubt?: boolean;
+  /** How often the token function had been called when a coordinator first rejected a token. */
+  callsAtRejection?: number;
+  /** Whether a new token may help after the last rejection. */
+  mayRefresh?: boolean;
   /** The coordinator of the current attempt, once it is chosen. */
   to?: Coordinator;
 }
@@ -43,8 +54,8 @@ export class Transport {
   readonly #pool: Pool;
   /** The lifetime of a handle. It is undefined in the client that owns the pool. */
   readonly #handle: Scope | undefined;
-  /** The token that a coordinator has rejected. It may still be good for other tenants. */
-  #rejected: string | undefined;
+  /** The serial of the last token that a coordinator has rejected. It may still be good for other tenants. */
+  #rejected = 0;
 
   constructor(options: ClientOptions, borrowed?: Pool) {
     this.consistency = options.consistency;
@@ -71,6 +82,10 @@ export class Transport {
     return new Scope(signal, this.#handle, this.#pool.open);
   }
 
+  renewTokenDuring(scope: Scope): Disposable {
+    return this.#pool.tokens.renewDuring(scope);
+  }
+
   get turns(): Map<string, Semaphore> {
     return this.#pool.turns;
   }
@@ -81,7 +96,7 @@ export class Transport {
   }
 
   timeout(options: CallOptions): number {
-    return options.timeout ?? this.#options.timeout ?? 10_000;
+    return options.timeout ?? this.#options.timeout ?? DEFAULT_TIMEOUT;
   }
 
   /** Returns the guard for all attempts of a new write. An automatic key without a stamp ends with `tag`. */
@@ -114,7 +129,8 @@ export class Transport {
       } catch (error) {
         if (!(error instanceof PairDBError)) throw error;
         const { reason } = error;
-        const refresh = reason === "UNAUTHENTICATED" && this.#pool.tokens.refreshable && last?.reason !== reason;
+        const refresh = reason === "UNAUTHENTICATED" && call.mayRefresh;
+        if (error.temporary) call.callsAtRejection = undefined; // A long call may outlive the new token too.
         const pause = Math.max(error.retryAfter ?? 0, Math.min(backoff(attempts), scope.left / 2));
         // A hasty last attempt would only turn a certain outcome into doubt.
         const hasTime = !scope.reason && scope.left - pause > reserve;
@@ -138,9 +154,9 @@ export class Transport {
     const places = shared ? this.#pool.gathered : this.#pool.single;
     if (!request.urgent) await places.acquire(this.#tenant, scope);
     try {
-      const rejected = this.#rejected;
-      const token = await this.#pool.tokens.get(scope, rejected);
-      if (this.#rejected === rejected) this.#rejected = undefined;
+      const token = await this.#pool.tokens.get(scope, this.#rejected);
+      const searching = !call.to && !scope.reason && this.#pool.coordinators.refresh(scope);
+      if (searching) await searching;
       scope.throwIfAborted();
       if (request.write && scope.left < call.reserve) {
         throw new PairDBError("DEADLINE_EXCEEDED", "the write has waited too long to be sent, as behind other calls");
@@ -152,7 +168,7 @@ export class Transport {
   }
 
   /** Sends the request to one coordinator. From here on, a failure is in doubt unless it says otherwise. */
-  async #exchange<T>(call: Call<T>, shared: boolean, token: string | undefined) {
+  async #exchange<T>(call: Call<T>, shared: boolean, token: Token) {
     const { request, scope } = call;
     const { connections, coordinators, gatherer, gathered, single } = this.#pool;
     const { body, wait = 0 } = request;
@@ -160,7 +176,7 @@ export class Transport {
     // The coordinator gives up a little before the client does, and can then often report a certain outcome.
     const left = Math.min(scope.left, 3_600_000);
     const timeout_ms = Math.max(1, Math.floor(left - reserveOf(left) / 2));
-    const envelope = { tenant: this.#tenant, token, timeout_ms, traceparent: call.traceparent };
+    const envelope = { tenant: this.#tenant, token: token.text, timeout_ms, traceparent: call.traceparent };
     const favorite = request.favorite ?? coordinators.favorite(contends);
     using exchange = new Scope(scope);
     const inFlight = gathered.holders + single.holders;
@@ -192,14 +208,26 @@ export class Transport {
       exchange.abort(error); // An unread body would keep its connection.
       if (hasReason(error, ...STORED)) call.inDoubt = false;
       call.inDoubt ||= error.outcome !== "not_applied";
-      if (error.reason === "UNAUTHENTICATED") this.#rejected = token;
+      if (error.reason === "UNAUTHENTICATED") this.#reject(call, token, attempt.sent);
       request.onFailure?.(error, coordinator);
       if (blamesCoordinator(error)) coordinator.avoid();
       else if (!scope.reason) coordinator.trust();
       const mistake = !scope.reason && mistakeOf(error.cause);
-      if (!mistake || call.unfit.add(coordinator).size < coordinators.count) throw error;
+      if (mistake) call.unfit.add(coordinator.url);
+      if (!mistake || !coordinators.allFailed(call.unfit)) throw error;
       throw new PairDBError(mistake.reason, error.message, { cause: error.cause });
     }
+  }
+
+  /** Notes a rejected token. The rejection is final once the token function has had its chance to replace one. */
+  #reject<T>(call: Call<T>, token: Token, sent: Instant): void {
+    const { tokens } = this.#pool;
+    this.#rejected = Math.max(this.#rejected, token.serial);
+
+    // Such a token was good at first. A coordinator lets no request wait with a bad one.
+    const outlived = Date.now() >= token.expiresAt || (call.request.wait && sent.age > 1000);
+    if (call.callsAtRejection === undefined || outlived) call.callsAtRejection = tokens.calls;
+    call.mayRefresh = tokens.refreshable && token.serial <= call.callsAtRejection;
   }
 }
 

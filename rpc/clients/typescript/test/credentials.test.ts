@@ -6,7 +6,7 @@ import { join } from "node:path";
 import test, { after, beforeEach } from "node:test";
 import type { ClientOptions } from "../src/index.js";
 import { type Cluster, startCluster } from "../src/testing.js";
-import { clocks, DEAD } from "./support.js";
+import { clocks, DEAD, resolving } from "./support.js";
 
 const dir = mkdtempSync(join(tmpdir(), "pairdb-"));
 after(() => rmSync(dir, { recursive: true }));
@@ -117,4 +117,12 @@ test("a client without addresses reads the environment", async (t) => {
   await assert.rejects(connect({ token: undefined }).get("k"), { reason: "UNAUTHENTICATED" });
   process.env.COORDINATOR_TENANT = "shop";
   await assert.rejects(connect(unset).get("k"), { reason: "FORBIDDEN" });
+});
+
+test("the certificate at each address must fit the name", async (t) => {
+  const ips = ["127.0.0.2", "127.0.0.1"];
+  resolving(t, { localhost: ips, "other.test": ips });
+  const port = cluster.addresses.http.split(":")[1];
+  await connect({ addresses: `localhost:${port}` }).get("k");
+  await assert.rejects(connect({ addresses: `other.test:${port}` }).get("k"), { reason: "BAD_CERTIFICATE" });
 });

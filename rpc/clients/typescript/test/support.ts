@@ -1,3 +1,4 @@
+import dns from "node:dns";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
@@ -22,15 +23,28 @@ export async function until(condition: () => unknown): Promise<void> {
 }
 
 /** Lets a server listen until the test ends, and returns its address. */
-export async function listen(t: TestContext, server: Server): Promise<string> {
+export async function listen(t: TestContext, server: Server, host = "127.0.0.1", port = 0): Promise<string> {
   const sockets: Socket[] = [];
   server.on("connection", (socket) => sockets.push(socket));
   t.after(() => {
     server.close();
     for (const socket of sockets) socket.destroy();
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  await once(server.listen(port, host), "listening");
+  return `${host}:${(server.address() as AddressInfo).port}`;
+}
+
+/** Gives some names addresses until the test ends. Returns the list of their lookups. */
+export function resolving(t: TestContext, records: Record<string, string[]>): string[] {
+  const lookups: string[] = [];
+  const real: Function = dns.lookup;
+  t.mock.method(dns, "lookup", (name: string, ...rest: any[]) => {
+    const found = records[name]?.map((address) => ({ address, family: 4 }));
+    if (!found) return real(name, ...rest);
+    lookups.push(name);
+    process.nextTick(rest.at(-1), found.length > 0 ? null : new Error("DNS is down"), found);
+  });
+  return lookups;
 }
 
 /** An address that refuses connections. */
@@ -49,12 +63,10 @@ export class Link {
   sent = "";
   readonly sockets = new Set<Socket>();
 
-  static async to(t: TestContext, target: string): Promise<Link> {
+  static async to(t: TestContext, target: string, host?: string, port?: number): Promise<Link> {
     const link = new Link();
-    link.address = await listen(
-      t,
-      createServer({ noDelay: true }, (near) => link.#join(near, target)),
-    );
+    const server = createServer({ noDelay: true }, (near) => link.#join(near, target));
+    link.address = await listen(t, server, host, port);
     return link;
   }
 

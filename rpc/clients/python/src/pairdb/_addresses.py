@@ -1,5 +1,6 @@
 """The choice of a coordinator."""
 
+import math
 import random
 import ssl
 from collections import OrderedDict
@@ -40,17 +41,33 @@ class Address:
             raise InvalidRequest(f"the address is {text!r}, want HOST:PORT or a URL with {' or '.join(schemes)}")
         self.url = f"{url.scheme}://{url.netloc}"
         self._prefix = quote(url.path.rstrip("/"), safe="/%")
+        self._text = text
+        self.ip: str | None = None
+        """Where connections go, if the host has several addresses. TLS and the header Host still use the host."""
+        self.origin = self.url
+        """The URL with that IP address."""
+        self.retired = False
+        """Whether the host no longer has this address."""
+
         self.avoided_until = 0.0
+        """When a coordinator that is new or has failed may be probed. It is 0 for a healthy one."""
+        self.probed_at = -math.inf
+        self.awaited_until = 0.0
+        """Until when calls may wait for the current probe."""
         self.has_responded = False
+
+    def at(self, ip: str) -> "Address":
+        """Return the coordinator at one address of the host. It is avoided until it has responded."""
+        address = Address(self._text, self.secure)
+        address.ip = ip
+        host = f"[{ip}]" if ":" in ip else ip
+        address.origin = f"{'https' if self.secure else 'http'}://{host}:{self.port}"
+        address.avoided_until = monotonic()
+        return address
 
     def resolve(self, tenant: str, target: str) -> str:
         """Return the full path of a target, which is below the tenant unless it begins with a slash."""
         return self._prefix + (target if target.startswith("/") else f"{tenant_path(tenant)}/{target}")
-
-    def use(self) -> None:
-        """Note that a request begins. Only one request finds out whether an avoided coordinator is back."""
-        if self.avoided_until:
-            self.report(healthy=False)
 
     def report(self, healthy: bool) -> None:
         self.avoided_until = 0 if healthy else monotonic() + _AVOID_SECONDS
@@ -77,19 +94,18 @@ class ContendedKeys:
 
 def pick(addresses: list[Address], follow: str | None, preferred: Address | None) -> Address:
     """Return the coordinator of a contention token, or else the preferred one, or else any. Health comes first."""
-    now = monotonic()
-    usable = [address for address in addresses if address.avoided_until <= now]
+    usable = [address for address in addresses if not address.avoided_until]
     if not usable:
         return min(addresses, key=lambda address: address.avoided_until)
     if follow:
-        return max(usable, key=lambda address: _weight(follow, address.host, address.port))
+        return max(usable, key=lambda address: _weight(follow, address.host, address.port, address.ip))
     return preferred if preferred and preferred in usable else random.choice(usable)
 
 
 @lru_cache(4096)
-def _weight(follow: str, host: str, port: int) -> bytes:
+def _weight(follow: str, host: str, port: int, ip: str | None) -> bytes:
     """Return the rendezvous hash. The host comes first, so that clients of gRPC and HTTP meet."""
-    return sha256(f"{follow}\n{host}".encode()).digest() + sha256(f"{follow}\n{host}:{port}".encode()).digest()
+    return b"".join(sha256(f"{follow}\n{part}".encode()).digest() for part in (host, f"{host}:{port}", ip))
 
 
 class TLS:

@@ -4,7 +4,9 @@ import asyncio
 import inspect
 import math
 import os
+import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Hashable
+from concurrent.futures import Future
 from io import BytesIO
 from time import monotonic
 from weakref import WeakSet
@@ -86,12 +88,15 @@ class AsyncioDriver:
         if not self._http or self._http.closed:
             raise ClientClosed("the client or its event loop is closed", "not_applied")
         target, headers, body = request.encode()
+        if address.ip:
+            headers["Host"] = address.authority.decode()
         response = await self._http.request(
             request.method,
-            URL(address.url + address.resolve(request.tenant, target), encoded=True),
+            URL(address.origin + address.resolve(request.tenant, target), encoded=True),
             headers=headers,
             data=BytesIO(body) if body and len(body) > _LARGE_BYTES else body,
             ssl=self._tls.context() if address.secure else True,
+            server_hostname=address.host if address.ip and address.secure else None,
             allow_redirects=False,
             timeout=aiohttp.ClientTimeout(connect=max(request.connect_by - monotonic(), 1e-3), ceil_threshold=math.inf),
         )
@@ -117,6 +122,22 @@ class AsyncioDriver:
     async def resolve(self, result: T | Awaitable[T], due: float) -> T:
         return await _within(due, result) if inspect.isawaitable(result) else result
 
+    async def offload(self, function: Callable[[], T]) -> T:
+        result: Future[T] = Future()
+        result.set_running_or_notify_cancel()
+
+        def main() -> None:
+            try:
+                result.set_result(function())
+            except StopIteration as error:  # A future of asyncio cannot hold it.
+                result.set_exception(RuntimeError(repr(error)))
+            except Exception as error:
+                result.set_exception(error)
+
+        # A function that hangs in the loop's executor would keep the program from ending.
+        threading.Thread(target=main, name="pairdb", daemon=True).start()
+        return await asyncio.wrap_future(result)
+
     def spawn(self, job: Job) -> Callable[[], object]:
         return _start(job, self._spawned).cancel
 
@@ -134,7 +155,7 @@ class AsyncioDriver:
 
 async def _open() -> AsyncGenerator[aiohttp.ClientSession, None]:
     """Yield a pool of connections. An event loop closes its generators at its end, and so closes the pool."""
-    connector = aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_SECONDS)
+    connector = aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_SECONDS, ttl_dns_cache=1)
     cookies = aiohttp.DummyCookieJar()
     async with aiohttp.ClientSession(connector=connector, cookie_jar=cookies, middlewares=[_send_once]) as http:
         yield http

@@ -52,7 +52,7 @@ class Connection(io.RawIOBase):
         self._address, self._check = address, check
         self._interrupted = False
         try:
-            self._socket = socket.create_connection((address.host, address.port), _left(due))
+            self._socket = socket.create_connection((address.ip or address.host, address.port), _left(due))
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if address.secure:
                 self._socket.settimeout(_left(due))
@@ -149,6 +149,8 @@ class BlockingDriver:
         return os.getpid() != self._pid
 
     async def send(self, address: Address, request: Request) -> Response:
+        if address not in self._idle:
+            self._forget_retired()
         idle = self._idle[address]
         connection = _reuse(idle) or Connection(address, request.connect_by, self._tls, self._check)
 
@@ -172,11 +174,19 @@ class BlockingDriver:
             if isinstance(error, OSError | HTTPException):
                 raise exchange_error(address, error) from error
             raise
-        if self._closed or response.will_close or len(idle) >= _MAX_IDLE:
+        if self._closed or address.retired or response.will_close or len(idle) >= _MAX_IDLE:
             connection.disconnect()
         else:
             idle.append(connection)
+            if self._closed:  # Another thread has just closed the client.
+                _disconnect(idle)
         return Response(response.status, headers, content)
+
+    def _forget_retired(self) -> None:
+        for address, idle in self._idle.copy().items():
+            if address.retired:
+                self._idle.pop(address, None)
+                _disconnect(idle)
 
     def _check(self) -> None:
         """Raise an exception if the caller must stop waiting."""
@@ -197,6 +207,9 @@ class BlockingDriver:
             raise TypeError("Client cannot await the result of the function: use AsyncClient")
         return result
 
+    async def offload(self, function: Callable[[], T]) -> T:
+        return function()
+
     def spawn(self, job: Job) -> Callable[[], object]:
         cancelled = threading.Event()
 
@@ -207,7 +220,12 @@ class BlockingDriver:
             self._spawned.discard(cancelled)
 
         self._spawned.add(cancelled)
-        threading.Thread(target=main, name="pairdb", daemon=True).start()
+        try:
+            threading.Thread(target=main, name="pairdb", daemon=True).start()
+        except RuntimeError:
+            self._spawned.discard(cancelled)
+            job.close()
+            raise
         return cancelled.set
 
     async def shield(self, job: Job) -> None:
@@ -218,8 +236,12 @@ class BlockingDriver:
             cancelled.set()
         self._closed = True
         for idle in self._idle.copy().values():
-            while connection := _reuse(idle):
-                connection.disconnect()
+            _disconnect(idle)
+
+
+def _disconnect(idle: list[Connection]) -> None:
+    while connection := _reuse(idle):
+        connection.disconnect()
 
 
 def _reuse(idle: list[Connection]) -> Connection | None:

@@ -15,11 +15,13 @@ from ._addresses import TLS, Address, File
 from ._arguments import check
 from ._blocking_driver import BlockingDriver, run
 from ._codec import Codec
+from ._coordinators import Coordinators
 from ._driver import Driver, T
 from ._entry import Duration, Entry, seconds
 from ._lease import AsyncLease
-from ._pool import Pool, Token
+from ._pool import Pool
 from ._session import Consistency, Session
+from ._tokens import Token, Tokens
 from ._transact import AsyncTransaction
 
 P = ParamSpec("P")
@@ -51,9 +53,11 @@ class _Base:
             addresses: The HTTP addresses of the coordinators, as HOST:PORT or URLs, in a list or separated by commas.
                 Without them, the client reads COORDINATOR_HTTP_ADDR (by default 127.0.0.1:50080), and takes its
                 defaults from COORDINATOR_TENANT, COORDINATOR_TOKEN and COORDINATOR_CA.
+                Each IP address of a name counts as a coordinator.
             tenant: The owner of the keys and leases. The default is "default".
-            token: A bearer token, or a function that returns one. The function is called again when a coordinator
-                rejects the token. AsyncClient also takes a coroutine function.
+            token: A bearer token, or a function that returns one. The function runs in another thread. It is called
+                again after half of the token's life, when a coordinator rejects the token, and when it has failed.
+                AsyncClient also takes a coroutine function, which runs in the event loop.
             ca: A PEM file or text with the authorities to trust instead of the system's. `ca` and `cert` imply TLS.
             cert: A PEM file with the client's certificate.
             key: A PEM file with the key of `cert`, unless that file includes the key.
@@ -71,8 +75,8 @@ class _Base:
         check({"consistency": consistency, "idempotent": idempotent}.items())
         tls, timeout, codec = TLS(ca, cert, key), seconds("timeout", timeout), codec or Codec()
         listed = addresses.split(",") if isinstance(addresses, str) else addresses
-        coordinators = [Address(text.strip(), tls.given) for text in listed]
-        pool = Pool(self._driver(), coordinators, tls, token)
+        coordinators = Coordinators([Address(text.strip(), tls.given) for text in listed])
+        pool = Pool(self._driver(), coordinators, tls, Tokens(token, timeout))
         self._session = Session(pool, tenant, timeout, consistency, idempotent is not False, codec)
 
     def for_tenant(self: Self, tenant_id: str) -> Self:

@@ -48,6 +48,9 @@ class Driver(Protocol):
     async def resolve(self, result: T | Awaitable[T], due: float) -> T:
         """Return the result of a function of the application, which may be a coroutine function under asyncio."""
 
+    async def offload(self, function: Callable[[], T]) -> T:
+        """Call a function that may block forever. Only the calling job waits for it."""
+
     def spawn(self, job: Job) -> Callable[[], object]:
         """Run a job in the background, and return the function that cancels the job."""
 

@@ -88,7 +88,7 @@ class LeaseLost(PairDBError):
 
 
 class Unauthenticated(PairDBError):
-    """The token is missing, expired or not signed by a known key, or the token function failed."""
+    """The token is missing, expired or not signed by a known key."""
 
     reason = "UNAUTHENTICATED"
 
@@ -136,7 +136,7 @@ class Contention(PairDBError):
 
 
 class Unavailable(PairDBError):
-    """No coordinator was reached, or the coordinator lacks a quorum or a store. The reason tells which."""
+    """No coordinator was reached, it lacks a quorum or a store, or the token function fails. The reason tells which."""
 
     reason, temporary = "UNAVAILABLE", True
 
@@ -170,7 +170,7 @@ _CLASSES: dict[str, type[PairDBError]] = {
     **{kind.reason: kind for kind in PairDBError.__subclasses__() if "reason" in vars(kind)},
     "OVERLOADED": RateLimited,
     **dict.fromkeys(["SHUTTING_DOWN", "STARTING", "QUORUM_NOT_REACHED"], Unavailable),
-    **dict.fromkeys(["METADATA_UNAVAILABLE", "IDEMPOTENCY_UNAVAILABLE"], Unavailable),
+    **dict.fromkeys(["METADATA_UNAVAILABLE", "IDEMPOTENCY_UNAVAILABLE", "TOKEN_UNAVAILABLE"], Unavailable),
 }
 
 

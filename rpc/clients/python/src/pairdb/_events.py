@@ -33,7 +33,7 @@ async def events(session: Session, request: Request) -> AsyncGenerator[tuple[Eve
         try:
             stream, event = await session.call(request, session.due(), begin)
             begun = True
-            with closing(stream), session.reading(stream):
+            with closing(stream), session.reading(stream), session.local.renewer.renewing():
                 yield event, True
                 while following := await _next_event(stream, monotonic() + _SILENCE_SECONDS):
                     yield following, False

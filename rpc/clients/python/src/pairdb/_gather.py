@@ -44,22 +44,22 @@ class Gatherer:
         self._round: dict[tuple[Address, str | None, str | None], list[_Call]] = {}
         """The calls by their address, their authorization, and their tenant if tenants cannot mix there."""
         self._senders: dict[asyncio.Task[None], list[_Call]] = {}
-        self._refused_until: dict[Address, float] = {}
-        self._unmixed_until: dict[Address, float] = {}
+        self._refused_until: dict[str, float] = {}
+        self._unmixed_until: dict[str, float] = {}
         self.address: Address | None = None
         """Where the calls of this round go, unless they follow contention."""
 
     async def send(self, address: Address, request: Request) -> Response:
         """Return the response that the request would get by itself, or raise Alone."""
         large = len(request.body or b"") > _MAX_CALL_BYTES
-        if large or self._refused_until.get(address, 0) > monotonic() or len(self._senders) >= _MAX_REQUESTS:
+        if large or self._refused_until.get(address.url, 0) > monotonic() or len(self._senders) >= _MAX_REQUESTS:
             raise Alone
         loop = asyncio.get_running_loop()
         if not self._round:
             self.address = address
             loop.call_soon(self._flush)
         call = _Call(request, loop.create_future())
-        tenant = request.tenant if self._unmixed_until.get(address, 0) > monotonic() else None
+        tenant = request.tenant if self._unmixed_until.get(address.url, 0) > monotonic() else None
         self._round.setdefault((address, request.headers.get("Authorization"), tenant), []).append(call)
         timer = loop.call_later(request.due - monotonic(), lambda: call.settle(exchange_error(address, TimeoutError())))
         try:
@@ -108,7 +108,6 @@ class Gatherer:
         request = Request("POST", path, {}, headers, body, streams="application/x-ndjson", tenant=tenant)
         request.connect_by = max(call.request.connect_by for call in calls)
         request.due = max(call.request.due for call in calls)
-        address.use()
         response = await self._driver.send(address, request)
         if not response.stream:
             raise self._refusal(address, response, mixed)
@@ -126,7 +125,7 @@ class Gatherer:
         error = response_error(address, response)
         if response.status in (404, 405, 501) or (response.status == 403 and not error.request_id):
             paused_until = self._unmixed_until if mixed else self._refused_until
-            paused_until[address] = monotonic() + _REFUSAL_SECONDS
+            paused_until[address.url] = monotonic() + _REFUSAL_SECONDS
             return Alone()
         return Alone() if error.reason == "INVALID_REQUEST" or response.status == 413 else error
 

@@ -225,7 +225,8 @@ async def lease(
     request = Request("POST", "leases/", {"name": name}, writes=True)
     due = math.inf if wait and timeout is None else session.due(timeout)
     try:
-        await _acquire(session, held, request, value, wait, due)
+        with session.local.renewer.renewing():
+            await _acquire(session, held, request, value, wait, due)
     except BaseException as error:
         certain = isinstance(error, PairDBError) and error.outcome == "not_applied"
         if holder is None and not certain and os.getpid() == held._pid:  # Another process may use a chosen name.

@@ -1,16 +1,16 @@
 """What a client shares with its handles for other tenants. It refers to no handle, so none has to be closed."""
 
 import os
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Hashable
 from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
-from ._addresses import TLS, Address, ContendedKeys
+from ._addresses import TLS, ContendedKeys
+from ._coordinators import Coordinators
 from ._driver import Driver, Semaphore
 from ._gather import Gatherer
 from ._stamps import ClusterClock
-
-Token = str | Callable[[], str | Awaitable[str]]
+from ._tokens import Renewer, Tokens
 
 # These limits hold for each tenant. Watches and leases do not count, so that load cannot delay a renewal.
 _MAX_REQUESTS = 32
@@ -59,8 +59,9 @@ class Slots:
 class Local:
     """The state of a client that neither a child process nor another event loop can share."""
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, driver: Driver, tokens: Tokens) -> None:
         self.driver = driver
+        self.renewer = Renewer(tokens, driver)
         self.gatherer = Gatherer(driver)
         self.requests = Slots(driver, _MAX_REQUESTS)
         self.gathered_calls = Slots(driver, _MAX_GATHERED_CALLS)
@@ -73,14 +74,13 @@ class Pool:
     """The connections, the token, and what the client knows about the coordinators."""
 
     driver_type: type[Driver]
-    addresses: list[Address]
+    coordinators: Coordinators
     tls: TLS
-    token: Token | None
+    tokens: Tokens
 
     def __post_init__(self) -> None:
         self.clock = ClusterClock()
         self.contended = ContendedKeys()
-        self.authorization: str | None = None
         self.closed = False
         self._locals: dict[tuple[int, Hashable], Local] = {}
 
@@ -91,7 +91,7 @@ class Pool:
             for old, local in self._locals.copy().items():
                 if old[0] == place[0] and local.driver.obsolete():  # Finalizers would disturb the parent's loop.
                     self._locals.pop(old, None)
-            self._locals.setdefault(place, Local(self.driver_type(self.tls)))
+            self._locals.setdefault(place, Local(self.driver_type(self.tls), self.tokens))
         return self._locals[place]
 
     async def close(self) -> None:

@@ -1,6 +1,7 @@
 """Requests with deadlines, retries and failover. Every operation goes through Session.call."""
 
 import logging
+import math
 import os
 import random
 import sys
@@ -11,7 +12,6 @@ from time import monotonic
 from typing import Literal
 
 from ._addresses import Address, pick
-from ._arguments import header
 from ._codec import Codec
 from ._driver import Driver, T
 from ._entry import Duration, seconds
@@ -28,6 +28,7 @@ from ._errors import (
 from ._gather import Alone
 from ._http import Request, Response, Stream
 from ._pool import Local, Pool
+from ._tokens import Credential
 
 Receive = Callable[[Response], Awaitable[T]]
 Consistency = Literal["one", "quorum", "all"]
@@ -48,6 +49,11 @@ def reserve(due: float) -> float:
     return min((due - monotonic()) / 8, 0.25)
 
 
+def _outlived(credential: Credential, request: Request) -> bool:
+    """Report whether a rejected token was good at first. A coordinator lets no request wait with a bad one."""
+    return credential.expired or (request.wait > 0 and monotonic() - request.sent > 1)
+
+
 @dataclass(repr=False)
 class Session:
     """The state that the operations of one client, or of one handle, share."""
@@ -64,8 +70,8 @@ class Session:
         self.tenant_id = self.tenant or "default"
         self._closed = False
         self._streams: dict[Stream, Driver] = {}
-        self._rejected: str | None = None
-        """The authorization that a coordinator has rejected. It may still be good for other tenants."""
+        self._rejected = 0
+        """The serial of the last token that a coordinator has rejected. It may still be good for other tenants."""
 
     def for_tenant(self, tenant: str) -> "Session":
         return replace(self, tenant=tenant, owns_pool=False)
@@ -139,22 +145,25 @@ class Session:
         local, last_start = self.local, due - reserve(due)
         # The time after which a coordinator counts as silent doubles, so that a large response arrives in the end.
         patience = min(max((due - monotonic() - request.wait) / 3, 1), _MAX_PATIENCE_SECONDS)
-        may_refresh = callable(self.pool.token)
+        tokens = self.pool.tokens
+        credential = tokens.current
+        calls_at_rejection: int | None = None
         gather = local.driver.gathers and request.path in ("keys/", "transactions")
         contended = self.pool.contended
         follow = contended.follow(request.tenant, request.contends) if request.contends else None
         urgent = request.streams or (request.path == "leases/" and request.writes)
         attempts, failure = 0, None
-        misconfigured: set[Address | None] = set()
+        misconfigured: set[str] = set()
         while True:
             slots = None if urgent else (local.gathered_calls if gather else local.requests).of(request.tenant)
             if slots and not await slots.take(last_start):
                 error: PairDBError = DeadlineExceeded("the client had too many other calls in flight")
                 break
             try:
-                await self._authorize(request, due)
-                request.address = pick(self.pool.addresses, follow, request.address or local.gatherer.address)
-                self._schedule(request, patience, due)
+                credential = await self._authorize(local, request, last_start)
+                addresses = await self.pool.coordinators.refresh(local.driver, due)
+                request.address = pick(addresses, follow, request.address or local.gatherer.address)
+                self._schedule(request, patience if len(addresses) > 1 else math.inf, due)
                 return await self._attempt(local, gather, request.address, request, receive)
             except Alone:
                 gather = False
@@ -171,15 +180,20 @@ class Session:
                 patience *= 2
             if failure is None or not isinstance(error, DeadlineExceeded):
                 failure = error  # An earlier error says more than the timeout that follows.
-            if isinstance(error, Misconfigured):
-                misconfigured.add(request.address)
-            if len(misconfigured) == len(self.pool.addresses) or (request.doubt and not request.repeatable):
+            if isinstance(error, Misconfigured) and request.address:
+                misconfigured.add(request.address.url)
+                if self.pool.coordinators.all_failed(misconfigured):
+                    break
+            if request.doubt and not request.repeatable:
                 break
-            if isinstance(error, Unauthenticated) and may_refresh:
-                may_refresh = False
-                self._rejected = request.headers.get("Authorization")
+            if isinstance(error, Unauthenticated) and tokens.function:
+                self._rejected = max(self._rejected, credential.serial)
+                if calls_at_rejection is None or _outlived(credential, request):
+                    calls_at_rejection = tokens.calls
+                elif credential.serial > calls_at_rejection:  # The function has had its chance to replace the token.
+                    break
             elif error.temporary:
-                may_refresh = callable(self.pool.token)  # A long operation may outlive the new token too.
+                calls_at_rejection = None  # A long operation may outlive the new token too.
             else:
                 break
             left = last_start - monotonic()
@@ -195,26 +209,20 @@ class Session:
         failure.outcome = final_outcome(error, request.doubt) if request.writes else None
         raise failure
 
-    async def _authorize(self, request: Request, due: float) -> None:
-        authorization = self.pool.authorization
-        source = self.pool.token
-        if source and authorization in (None, self._rejected):
-            try:
-                token = (await self.driver.resolve(source(), due) if callable(source) else source).strip()
-                authorization = token and "Bearer " + token
-            except Exception as error:
-                raise Unauthenticated(f"cannot get the token as a string: {error!r}", "not_applied") from error
-            self.pool.authorization = header("the token", authorization)
-            self._rejected = None
-        if authorization:
-            request.headers["Authorization"] = authorization
+    async def _authorize(self, local: Local, request: Request, due: float) -> Credential:
+        if self.closed:  # Nothing would end the background jobs that the attempt begins.
+            raise ClientClosed("the client is closed", "not_applied")
+        credential = await local.renewer.get(self._rejected, due)
+        if credential.authorization:
+            request.headers["Authorization"] = credential.authorization
+        return credential
 
     def _schedule(self, request: Request, patience: float, due: float) -> None:
         """Set the deadlines of the next attempt."""
         if self.closed:
             raise ClientClosed("the client is closed", "not_applied")
         now = request.sent = monotonic()
-        silent = now + patience if len(self.pool.addresses) > 1 else due
+        silent = now + patience
         if request.repeatable:
             due = min(due, silent + request.wait + len(request.body or b"") / _SLOWEST_BYTES_PER_SECOND)
         # The coordinator and the dialer give up a little earlier, because both can report a certain outcome.
@@ -227,8 +235,6 @@ class Session:
 
     async def _attempt(self, local: Local, gather: bool, address: Address, request: Request, receive: Receive[T]) -> T:
         """Send a request, and learn from the result about the coordinator, the time and contention."""
-        if not gather:
-            address.use()
         try:
             response = await (local.gatherer if gather else local.driver).send(address, request)
             address.has_responded = True
