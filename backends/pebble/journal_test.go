@@ -116,6 +116,7 @@ func TestJournalListsWhatAScanLists(t *testing.T) {
 				open--
 			}
 			mark, _ := takeSnapshot(t, r.node, coord.SnapshotID(id), coord.NodeMark{})
+			r.node.journal.NoteBase(marks[id-1].At)
 			marks = append(marks, mark)
 			open++
 
@@ -178,4 +179,26 @@ func TestTooManyChangedKeyspacesAreUnknown(t *testing.T) {
 			t.Errorf("got %d keyspaces, want the last one", len(got))
 		}
 	}
+}
+
+func TestSkippedTenantOutlastsAnOverflow(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := openTestNode(t, NodeOptions{})
+		shrinkJournal(n)
+		full, _ := takeSnapshot(t, n, 1, coord.NodeMark{})
+		scanToEnd(t, n, exportRequest("t", full, coord.NodeMark{}))
+		for i := range 30_000 { // Some of these keyspaces share the record of evictions with "t".
+			n.journal.Add(&coord.Position{Keyspace: fmt.Sprint(i), Key: "k"}, new(coord.Head), full.At.Clock+1)
+		}
+		synctest.Wait()
+
+		base := rememberedMark(t, n, 2)
+		skipped, _ := takeSnapshot(t, n, 3, base)
+		mustApply(t, n, "k", testVersion(1, nil))
+		mark, _ := takeSnapshot(t, n, 4, base)
+		keys, _ := scanToEnd(t, n, exportRequest("t", mark, skipped))
+		if misses := n.Stats().Snapshots.JournalMisses; misses != 0 || len(keys) != 1 {
+			t.Errorf("got %v with %d misses, want one key and no miss", keys, misses)
+		}
+	})
 }

@@ -68,6 +68,7 @@ func (n *Node) ReleaseCommits(
 		return err
 	})
 	if delta.Lineage == coord.LineageIntact {
+		n.journal.NoteBase(base.At)
 		delta.Keyspaces, delta.Known = n.journal.ChangedKeyspaces(base.At)
 	}
 	return delta, err

@@ -63,3 +63,19 @@ func (x *exports) lastFinished(keyspace string) time.Duration {
 	}
 	return 0
 }
+
+// NoteBase records that a backup builds on the snapshot of a moment. A keyspace without a change or a lock since its
+// last export had no lock in that snapshot either, and so counts as exported in it. Otherwise the last export of a
+// skipped tenant would become older than the journal, and the tenant's next write would cause a scan of all its keys.
+func (j *Journal) NoteBase(base coord.Moment) {
+	if base.Incarnation != j.incarnation {
+		return
+	}
+	j.exports.mu.Lock()
+	defer j.exports.mu.Unlock()
+	for keyspace, e := range j.exports.byKeyspace {
+		if e.finished != 0 && j.keyspaces.unchangedSince(keyspace, e.finished) {
+			e.finished = max(e.finished, base.Clock)
+		}
+	}
+}

@@ -36,6 +36,14 @@ func (k *keyspaces) add(name string, at time.Duration) {
 	k.changedAt[strings.Clone(name)] = new(at)
 }
 
+// unchangedSince reports whether a keyspace is known to have no change after a time.
+func (k *keyspaces) unchangedSince(name string, since time.Duration) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	last := k.changedAt[name]
+	return k.forgotten <= since && (last == nil || *last <= since)
+}
+
 // ChangedKeyspaces returns, in any order, the keyspaces in which a user's key was stored after a moment, or in which
 // an export of that moment has met a lock.
 func (j *Journal) ChangedKeyspaces(since coord.Moment) (names []string, known bool) {
