@@ -42,7 +42,8 @@ type Schedule struct {
 // WriteContinuously adds backups to a store until ctx ends, and then returns nil. It reports failures and tries again.
 // The only error is that the cluster version is too old.
 //
-// Several jobs and single backups can share a store without locks. Each job continues its own backups.
+// Several jobs and single backups can share a store without locks. Each job continues its own backups, until it
+// finds a newer full backup.
 func WriteContinuously(
 	ctx context.Context, conn *remote.Conn, store Store, schedule Schedule, reporter progress.Reporter,
 ) error {
@@ -288,14 +289,26 @@ func (j *continuousJob) usable(e *Entry) bool {
 	return e != nil && e.readable() && e.Only == j.Tenant && j.Policy.unusableReason(e) == ""
 }
 
-// findBases continues the store's last daily backup, or the last hourly backup that builds on it.
+// newestChain returns the name of a cluster's last full backup on which the job can build, or "".
+func (j *continuousJob) newestChain(x *index, cluster string) string {
+	full := x.last(func(e *Entry) bool {
+		return e.Cluster == cluster && e.Previous == "" && len(e.mark) > 0 && j.usable(e)
+	})
+	if full == nil {
+		return ""
+	}
+	return full.Name
+}
+
+// findBases continues the newest chain's last daily backup, or the last hourly backup that builds on it.
 func (j *continuousJob) findBases(ctx context.Context, cluster string) error {
 	x, place, err := j.newBackup(nil).open(ctx, cluster)
 	if err != nil {
 		return err
 	}
 	j.bases = nil
-	if last := x.last(func(e *Entry) bool { return e.Cluster == cluster && j.usable(e) }); last != nil {
+	chain := j.newestChain(x, cluster)
+	if last := x.last(func(e *Entry) bool { return e.Chain == chain && j.usable(e) }); last != nil {
 		err := x.loadIf(ctx, func(l label) bool {
 			return l.level == hourly && l.chain == labelOf(last.Chain).id && !l.began.Before(last.label.began)
 		})
@@ -335,6 +348,11 @@ func (j *continuousJob) checkBases(ctx context.Context) error {
 		j.reporter.Printf("warning: objects are missing or were modified, so the job no longer builds on %s; see: %s",
 			human.Count(int64(lost), "backup"), human.ShellLine("coordinator", "backup", "list", j.store.Path("")))
 		j.due = time.Now()
+	}
+
+	// A user makes a full backup to replace a damaged chain. Further backups of that chain would hide the good one.
+	if len(j.bases) > 0 && j.bases[0].Chain != j.newestChain(x, j.cluster) {
+		j.cluster = ""
 	}
 	return nil
 }

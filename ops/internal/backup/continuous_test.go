@@ -358,3 +358,18 @@ func TestAdviceNamesTheLastMinuteOfADeletedTenant(t *testing.T) {
 		}
 	})
 }
+
+func TestJobMovesToAFullBackupOfAnotherCommand(t *testing.T) {
+	simulate(t, func(s *simulation) {
+		s.Every = 10 * time.Minute
+		s.start()
+		full := must.Value(WriteStore(s.Context(), s.conn, &s.store, "", Policy{Full: true}, unreported{}))(s)
+		s.after(70)
+
+		newest := must.Value(s.find(time.Time{}))(s)
+		s.verify(newest)
+		if got := newest.chain()[0].object(); got != full.File || newest.Previous == "" {
+			s.Errorf("the last backup is %s in the chain of %s, want one after %s", newest.Name, got, full.File)
+		}
+	})
+}
