@@ -120,6 +120,8 @@ type keySet struct {
 	versions map[keyDigest]bool
 	lines    atomic.Int64
 	ignored  int64
+	// before and after count the lines whose times are outside the period.
+	before, after int64
 }
 
 func (s *keySet) names(key string) bool {
@@ -157,6 +159,14 @@ func (u *undoJob) readKeys(ctx context.Context) error {
 	if s.ignored > 0 {
 		u.reporter.Printf("-keys: ignored %s of other tenants, refusals, conflicts or requests without a key",
 			human.Count(s.ignored, "line"))
+	}
+	if s.before > 0 {
+		u.reporter.Printf("-keys: has %s from before the first backup; if the mistake began then, "+
+			"give an earlier -from", human.Count(s.before, "write"))
+	}
+	if s.after > 0 {
+		u.reporter.Printf("-keys: has %s from after the second backup; if the mistake went on, give a later -to",
+			human.Count(s.after, "write"))
 	}
 	if len(s.keys)+len(s.versions) == 0 {
 		return fmt.Errorf("-keys names no key of tenant %q", s.tenant)
@@ -261,6 +271,11 @@ func (s *keySet) add(l *keyLine) error {
 	if !restricted || !earlier {
 		d := digestOf(key, "")
 		s.keys[d] = s.keys[d] || restricted
+	}
+	if earlier {
+		s.before++
+	} else if l.Time.After(s.to) {
+		s.after++
 	}
 
 	if len(s.keys)+len(s.versions) > maxNamed {

@@ -241,3 +241,19 @@ func TestScratchLeavesNoPlainText(t *testing.T) {
 		t.Errorf("the file has %q: %v", file, err)
 	}
 }
+
+func TestUndoMentionsWritesOutsideItsPeriod(t *testing.T) {
+	for day, want := range map[string]string{"02-28": "an earlier -from", "03-02": "a later -to"} {
+		line := wrote(10, "bad").line(`,"time":"2026-` + day + `T12:00:00Z"`)
+		said := new(transcript)
+		u := &undoJob{
+			opts:     UndoOptions{KeyFiles: []string{"-"}, Stdin: strings.NewReader(line)},
+			result:   UndoResult{From: firstMoment, To: secondMoment},
+			reporter: said,
+		}
+		must.Succeed(t, u.readKeys(t.Context()))
+		if !strings.Contains(said.text, want) {
+			t.Errorf("got %q, want %q", said.text, want)
+		}
+	}
+}
