@@ -309,6 +309,8 @@ cache {
 # Default: no authentication. The command coordinator certs creates the key "pairdb"
 # (token.pem, EdDSA), and coordinator token signs tokens with it.
 # auth {
+#   # One block for each issuer. Its keys and subjects are valid only for that issuer.
+#   # One block may have no issuer, and gets the tokens that name no other block's.
 #   jwt {
 #     # Required claims. Default: not checked.
 #     issuer   = "https://login.example.com"
@@ -318,7 +320,7 @@ cache {
 #     leeway = "30s"
 #
 #     # Verification keys, one block each, labelled with the key ID. The algorithm is
-#     # HS, RS, PS or ES with 256, 384 or 512, or EdDSA. Tokens of the key must use it.
+#     # HS, RS, PS or ES with 256, 384 or 512, or EdDSA (Ed25519). Tokens must use it.
 #     # The file contains a public key or certificate in PEM or, for HS, the secret of
 #     # at least 16 bytes. A JSON Web Key Set can be used instead or in addition. To
 #     # rotate keys, configure the old and the new one together. Files are reloaded when
@@ -331,20 +333,26 @@ cache {
 #
 #     # The key set of an identity provider; needs issuer and audience. It is fetched every
 #     # 30s, and for an unknown key. The last good set is kept in data_dir. jwks_ca_file
-#     # replaces the system's authorities, and $HTTPS_PROXY is then not used.
+#     # replaces the system's authorities, and $HTTPS_PROXY is then not used. These keys
+#     # give only what the subject blocks and the claims named below say, so one of
+#     # those is required.
 #     jwks_url     = "https://login.example.com/keys"
 #     jwks_ca_file = "/etc/pairdb/login-ca.pem"
 #
-#     # The rights of tokens with this claim sub that name no tenants, grants or roles.
+#     # The rights of tokens with this claim sub, unless the claims below give them
+#     # tenants, grants or one of PairDB's roles.
 #     subject "system:serviceaccount:shop:backend" {
 #       grants = ["shop:write:carts/"]
 #       roles  = ["monitor"]
 #     }
 #
-#     # The claims with the caller's tenants and roles. Each is a string or a list of
-#     # strings. The tenant "*" stands for all tenants.
+#     # The claims with the caller's tenants, roles and grants. Each is a list of strings;
+#     # the first two may be one string. The tenant "*" stands for all tenants.
+#     # Default: these names for key and jwks_file. For jwks_url, a claim is ignored
+#     # unless it is named here.
 #     tenant_claim = "tenant_id"
 #     roles_claim  = "roles"
+#     grants_claim = "grants"
 #   }
 # }
 

@@ -24,7 +24,7 @@ func (g *revokeCommand) command() *cli.Command {
 		Description: `Open connections and watches lose their access within 5 s. Tokens that are
 issued after the command has returned work. A revocation cannot be undone.`,
 		Flags: g.conn.flags("",
-			stringFlag(&g.subject, "subject", "revoke the tokens of subject `NAME`"),
+			stringFlag(&g.subject, "subject", "revoke the tokens of subject `NAME`, whatever their issuer"),
 			stringFlag(&g.tenant, "tenant", "revoke the tokens that name tenant `ID`"),
 			boolFlag(&g.listOnly, "list", "show the revocations")),
 		Action: g.run,

@@ -3,7 +3,26 @@ package config
 import (
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/rpc/auth"
 )
+
+const (
+	provider  = "jwks_url = \"https://a/keys\"\nissuer = \"a\"\naudience = \"pairdb\"\n"
+	nextBlock = "\n}\njwt {\n"
+)
+
+func TestEachClaimIsEnabledAloneAndInItsOwnBlock(t *testing.T) {
+	for setting, want := range map[string]auth.ClaimNames{
+		"tenant_claim": {Tenant: "x"}, "roles_claim": {Roles: "x"}, "grants_claim": {Grants: "x"},
+	} {
+		blocks := provider + setting + ` = "x"` + nextBlock + `jwks_file = "k"`
+		got := mustParse(t, Source{}, minimal+"auth {\njwt {\n"+blocks+"\n}\n}\n").Auth
+		if len(got) != 2 || got[0].Claims != want || got[1].Claims != (auth.ClaimNames{}) {
+			t.Errorf("%s: got %+v", setting, got)
+		}
+	}
+}
 
 func TestMistakesWithAnIdentityProvider(t *testing.T) {
 	const url, file = "jwks_url = \"https://a/keys\"\n", "jwks_file = \"k\"\n"
@@ -18,6 +37,10 @@ func TestMistakesWithAnIdentityProvider(t *testing.T) {
 		{file + `subject "a" { roles = ["root"] }`, "Invalid roles"},
 		{file + `subject "a" { grants = ["shop"] }`, "Invalid grants"},
 		{file + monitor + monitor, "Duplicate subject"},
+		{provider, "Missing subject or claim"},
+		{provider + file, "Missing subject or claim"},
+		{provider + monitor + nextBlock + provider + monitor, "Duplicate issuer"},
+		{file + nextBlock + file, "Duplicate issuer"},
 	} {
 		got := mustFail(t, Source{}, minimal+"auth {\njwt {\n"+c.text+"\n}\n}\n").Error()
 		if !strings.Contains(got, c.want) {

@@ -18,7 +18,6 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ring"
-	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -50,9 +49,8 @@ type Config struct {
 	StorageTLS    *certs.Files        // Connections to storage nodes are plain text if StorageTLS is nil.
 	OwnNode       *OwnNode            // OwnNode is nil without the flag -storage-node.
 
-	Auth      *auth.Options // Requests need no token if Auth is nil.
-	Provider  Provider
-	AuditFile string // Administrators' operations go to the process's log if AuditFile is empty.
+	Auth      []Issuer // Requests need no token if Auth is nil.
+	AuditFile string   // Administrators' operations go to the process's log if AuditFile is empty.
 	Metrics   Metrics
 	Logging   logging.Options
 	Tracing   *Tracing // Nothing is traced if Tracing is nil.

@@ -12,7 +12,6 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ring"
-	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -192,51 +191,6 @@ func (b *block) maintenance(c *engine.Options) {
 					"plus consistency.write_timeout and 1m0s.")
 		}
 	})
-}
-
-func (b *block) auth(c *Config) {
-	b.single("auth", func(b *block) {
-		jwt := b.single("jwt", func(b *block) {
-			c.Auth = &auth.Options{
-				Leeway: 30 * time.Second, TenantClaim: auth.DefaultTenantClaim, RolesClaim: auth.DefaultRolesClaim,
-			}
-			b.jwt(c.Auth)
-			c.Provider.decode(b, c.Auth)
-			decodeSubjects(b, c.Auth)
-		})
-		if len(jwt) == 0 {
-			b.report(b.at, "Missing jwt block", "auth needs jwt { ... }, which configures the verification of tokens.")
-		}
-	})
-}
-
-func (b *block) jwt(c *auth.Options) {
-	b.text(&c.Issuer, "issuer", nil)
-	b.text(&c.Audience, "audience", nil)
-	b.duration(&c.Leeway, "leeway", 0, maxTimeout)
-	b.inputFile(&c.JWKSFile, "jwks_file")
-	b.text(&c.TenantClaim, "tenant_claim", checkID)
-	b.text(&c.RolesClaim, "roles_claim", checkID)
-	keys := b.blocks("key", "kid")
-	if len(keys) == 0 && b.attr("jwks_file") == nil && b.attr("jwks_url") == nil {
-		b.report(b.at, "Missing keys", `auth.jwt needs key "KID" { ... }, jwks_file or jwks_url, to verify tokens.`)
-	}
-	ids := map[string]bool{}
-	for _, key := range keys {
-		out := auth.Key{ID: key.label}
-		if ids[key.label] {
-			key.report(key.labelAt, "Duplicate key", fmt.Sprintf("%q is defined twice.", key.label))
-		}
-		ids[key.label] = true
-		key.text(&out.Algorithm, "algorithm", oneOf("HS256", "HS384", "HS512", "RS256", "RS384", "RS512",
-			"PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"))
-		key.inputFile(&out.File, "file")
-		if key.attr("algorithm") == nil || key.attr("file") == nil {
-			key.report(key.at, "Incomplete key", "auth.jwt.key needs algorithm and file.")
-		}
-		c.Keys = append(c.Keys, out)
-		key.close()
-	}
 }
 
 func (b *block) limits(c *entry.Options) {

@@ -84,6 +84,7 @@ func sampleNames() map[string]bool {
 var processMetrics = []string{
 	"coordinator_connections", "coordinator_idempotency_queued", "storage_connections",
 	"coordinator_idempotency_losses_total", "coordinator_verdict",
+	"coordinator_jwks_missing", "coordinator_jwks_failures",
 }
 
 func TestProcessMetricsExistAndAreDocumented(t *testing.T) {

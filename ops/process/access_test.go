@@ -448,9 +448,7 @@ func TestAccessMatrix(t *testing.T) {
 			CA:    writePEM(t, at("ca.pem"), "CERTIFICATE", trusted.cert.Raw),
 			Names: []string{"app"},
 		}},
-		Auth: &auth.Options{
-			Issuer: issuer, Audience: audience, Keys: jwtKeys, TenantClaim: "tenant_id", RolesClaim: "roles",
-		},
+		Auth: []config.Issuer{{Options: auth.Options{Issuer: issuer, Audience: audience, Keys: jwtKeys}}},
 	}, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)

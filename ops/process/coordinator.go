@@ -173,10 +173,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	if c.guard.Tokens != nil {
 		c.metrics.PresentedTokens(c.guard.Tokens.Expiries)
 	}
-	if p := c.guard.Provider; p != nil {
-		c.metrics.Gauge("coordinator_jwks_failures", "Fetches of jwks_url that have failed since the last good one.",
-			func() float64 { return float64(p.Failures()) })
-	}
+	c.guard.Providers.measure(&c.metrics.Page)
 	c.requests = &requestLog{metrics: c.metrics, recent: new(console.Requests), log: logging.NewRequests(c.log)}
 	c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID,
 		c.guard.Traces, &c.metrics.Page, c.cfg.ShutdownTimeout)

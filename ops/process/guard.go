@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/http"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
-	"github.com/pairdb/coordinator/ops/internal/jwks"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
@@ -32,8 +30,8 @@ type guard struct {
 
 	// Tokens verifies bearer tokens.
 	Tokens *auth.Verifier
-	// Provider fetches the keys of an identity provider for Tokens.
-	Provider *jwks.Fetcher
+	// Providers fetch the keys of identity providers for Tokens.
+	Providers providers
 	// Audit is the audit log, if the configuration names a file for the log.
 	Audit *logging.AuditLog
 
@@ -98,7 +96,7 @@ func openGuard(cfg *config.Config, log hclog.Logger) (_ *guard, err error) {
 		}
 	}
 	if cfg.Auth != nil {
-		if err := g.openTokens(cfg, log.Warn); err != nil {
+		if err := g.openTokens(cfg, log); err != nil {
 			return nil, err
 		}
 	}
@@ -108,30 +106,6 @@ func openGuard(cfg *config.Config, log hclog.Logger) (_ *guard, err error) {
 		}
 	}
 	return g, nil
-}
-
-func (g *guard) openTokens(cfg *config.Config, warn func(string, ...any)) (err error) {
-	o := *cfg.Auth
-	o.Skipped = func(why error) { warn("keys of a JSON Web Key Set are skipped", "reason", why) }
-	if cfg.Provider.URL != "" {
-		o.Refresh = func() { g.Provider.Refresh() }
-	}
-	g.Tokens, err = watched(g, "auth.jwt", auth.New, o)
-	if err != nil || o.Refresh == nil {
-		return err
-	}
-	transport := http.DefaultTransport
-	if cfg.Provider.CAFile != "" {
-		c, err := g.client("auth.jwt.jwks_ca_file", certs.Files{CA: cfg.Provider.CAFile})
-		if err != nil {
-			return err
-		}
-		transport = &http.Transport{DialTLSContext: c.DialTLS}
-	}
-	g.Provider = jwks.New(jwks.Options{
-		URL: cfg.Provider.URL, Transport: transport, Dir: cfg.DataDir, Use: g.Tokens.UsePublished, Warn: warn,
-	})
-	return nil
 }
 
 // expiries returns when the certificates expire, by file.

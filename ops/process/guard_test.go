@@ -29,12 +29,12 @@ func TestAuthorizeAdmin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := openGuard(&config.Config{Auth: &auth.Options{
-		Issuer: issuer, Audience: audience, TenantClaim: "tenant_id", RolesClaim: "roles",
+	g, err := openGuard(&config.Config{Auth: []config.Issuer{{Options: auth.Options{
+		Issuer: issuer, Audience: audience,
 		Keys: []auth.Key{
 			{ID: "now", Algorithm: "ES256", File: writePEM(t, filepath.Join(dir, "now.pem"), "PUBLIC KEY", der)},
 		},
-	}}, hclog.NewNullLogger())
+	}}}}, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -68,8 +68,8 @@ func (p *process) protect(g *guard) {
 		p.onClose("audit log", g.Audit.Close)
 	}
 	p.background(func(ctx context.Context) { g.watcher.Run(ctx, p.reload) })
-	if g.Provider != nil {
-		p.background(g.Provider.Run)
+	for _, provider := range g.Providers {
+		p.background(provider.Run)
 	}
 }
 

@@ -59,7 +59,7 @@ func isFault(c entry.Code) bool {
 // audit file, or if the write fails.
 func (c *coordinator) audit(a *entry.Admin) {
 	e := logging.AuditEntry{
-		Time: time.Now().UTC(), Subject: a.Subject, KeyID: a.KeyID, Peer: a.Peer,
+		Time: time.Now().UTC(), Issuer: a.Issuer, Subject: a.Subject, KeyID: a.KeyID, Peer: a.Peer,
 		Operation: a.Method.Name, Target: a.Target, Outcome: a.Outcome(), RequestID: a.RequestID(),
 		Dropped: a.Dropped,
 	}
@@ -74,6 +74,9 @@ func (c *coordinator) audit(a *entry.Admin) {
 	fields := []any{
 		"subject", e.Subject, "key_id", e.KeyID, "peer", e.Peer,
 		"operation", e.Operation, "target", e.Target, "outcome", e.Outcome, "request_id", e.RequestID,
+	}
+	if e.Issuer != "" {
+		fields = append(fields, "issuer", e.Issuer)
 	}
 	if e.Dropped > 0 {
 		fields = append(fields, "dropped", e.Dropped)

@@ -129,9 +129,9 @@ func (k *core) peers(ctx context.Context, g *guard) (peers []verdict.Peer) {
 	return peers
 }
 
-// files describes the certificates in use, and the files that could not be reloaded.
+// files describes the certificates in use, and the files and key sets that could not be loaded.
 func (c *coordinator) files() verdict.Files {
-	files := verdict.Files{Unusable: c.guard.watcher.Failures()}
+	files := verdict.Files{Unusable: c.guard.watcher.Failures(), MissingKeySets: c.guard.Providers.missing()}
 	listeners := []*certs.Files{c.cfg.Server.TLS, c.cfg.HTTP.TLS, c.cfg.Redis.TLS}
 	expiries := c.guard.expiries()
 	for _, name := range slices.Sorted(maps.Keys(expiries)) {

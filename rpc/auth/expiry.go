@@ -91,7 +91,7 @@ func (e Expiry) stale(now time.Time) bool { return now.Sub(e.noted) > inUse }
 
 // Expiries lists the holders of tokens that live for more than a day, and were accepted in
 // the last 15 minutes. The list has at most the 100 tokens that expire first, in order of expiry.
-func (v *Verifier) Expiries() []Expiry { return v.expiries.list(v.opts.Now()) }
+func (v *Verifier) Expiries() []Expiry { return v.expiries.list(v.now()) }
 
 // expiries remembers the long-lived tokens in use.
 type expiries struct {

@@ -52,9 +52,13 @@ func FuzzKeySet(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for id, k := range s.keys {
-			if err := fits(k.algorithm, k.key); err != nil || id != k.id {
-				t.Fatalf("key %q of %s: %v", id, k.algorithm, err)
+		for id, keys := range s.keys {
+			for _, k := range keys {
+				for _, algorithm := range k.algorithms {
+					if err := fits(algorithm, k.key); err != nil || id != k.id {
+						t.Fatalf("key %q of %s: %v", id, algorithm, err)
+					}
+				}
 			}
 		}
 	})

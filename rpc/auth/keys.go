@@ -10,7 +10,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -28,14 +27,22 @@ type Key struct {
 // The following constants limit key files and reject weak keys.
 const (
 	maxFileBytes   = 1 << 20
-	maxKeys        = 100
 	minSecretBytes = 16
 	minRSABits     = 2048
 )
 
-// algorithms are the supported signature algorithms.
-var algorithms = []string{
-	"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
+// maxSkipped is how many skipped keys of one set are reported.
+const maxSkipped = 100
+
+// ed25519Name is the name that RFC 9864 gives to EdDSA with the curve Ed25519. Both names mean the same here.
+const ed25519Name = "Ed25519"
+
+// Algorithms returns the names of the supported signature algorithms.
+func Algorithms() []string {
+	return []string{
+		"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512",
+		"EdDSA", ed25519Name,
+	}
 }
 
 // curves maps ES algorithms to their key sizes in bits.
@@ -43,44 +50,50 @@ var curves = map[string]int{"ES256": 256, "ES384": 384, "ES512": 521}
 
 // keySet is a set of keys that were read together.
 type keySet struct {
-	keys    map[string]verificationKey // keys is indexed by key id.
-	skipped []error                    // skipped says why keys of JSON Web Key Sets were left out.
+	keys    map[string][]verificationKey // keys is indexed by key id, which need not be unique (RFC 7517, section 4.5).
+	skipped []error                      // skipped says why keys of JSON Web Key Sets were left out.
 }
 
-func newKeySet() *keySet { return &keySet{keys: map[string]verificationKey{}} }
+func newKeySet() *keySet { return &keySet{keys: map[string][]verificationKey{}} }
 
-// verificationKey is a key that is bound to one algorithm. A token that names another algorithm is rejected.
+// keySource says where a key comes from, which decides how far the claims of its tokens are trusted.
+type keySource uint8
+
+const (
+	fromProvider keySource = iota // The key came through Verifier.UsePublished.
+	fromSetFile                   // The key is in Options.JWKSFile.
+	fromKeyFile                   // The key is one of Options.Keys.
+)
+
+// verificationKey is a key with the algorithms that it permits. A token that names another algorithm is rejected.
 type verificationKey struct {
-	id        string
-	algorithm string
-	own       bool // own is set for the keys in Options.Keys.
-	key       any  // key is a []byte, *rsa.PublicKey, *ecdsa.PublicKey or ed25519.PublicKey.
+	id         string
+	algorithms []string
+	source     keySource
+	key        any // key is a []byte, *rsa.PublicKey, *ecdsa.PublicKey or ed25519.PublicKey.
 }
 
-// find returns the key with the given id. If the set has exactly one key, the empty id also finds that key.
-func (s *keySet) find(id string) (verificationKey, bool) {
-	if k, ok := s.keys[id]; ok {
-		return k, true
-	}
+// find returns the keys with the given id. If the set has exactly one id, the empty id also finds its keys.
+func (s *keySet) find(id string) []verificationKey {
 	if id == "" && len(s.keys) == 1 {
-		for _, k := range s.keys {
-			return k, true
+		for _, keys := range s.keys {
+			return keys
 		}
 	}
-	return verificationKey{}, false
+	return s.keys[id]
 }
 
-func (s *keySet) add(k verificationKey) error {
-	if err := fits(k.algorithm, k.key); err != nil {
-		return err
+func (s *keySet) add(k verificationKey, algorithms ...string) error {
+	for _, algorithm := range algorithms {
+		if algorithm == ed25519Name {
+			algorithm = "EdDSA"
+		}
+		if err := fits(algorithm, k.key); err != nil {
+			return err
+		}
+		k.algorithms = append(k.algorithms, algorithm)
 	}
-	if _, ok := s.keys[k.id]; ok {
-		return fmt.Errorf("duplicate key id %q", k.id)
-	}
-	if len(s.keys) == maxKeys {
-		return fmt.Errorf("more than %d keys", maxKeys)
-	}
-	s.keys[k.id] = k
+	s.keys[k.id] = append(s.keys[k.id], k)
 	return nil
 }
 
@@ -89,7 +102,7 @@ func readKeys(keys []Key, jwks string) (*keySet, error) {
 	for _, k := range keys {
 		key, err := readKey(k)
 		if err == nil {
-			err = s.add(verificationKey{id: k.ID, algorithm: k.Algorithm, own: true, key: key})
+			err = s.add(verificationKey{id: k.ID, source: fromKeyFile, key: key}, k.Algorithm)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("key %q, file %s: %w", k.ID, k.File, err)
@@ -100,20 +113,12 @@ func readKeys(keys []Key, jwks string) (*keySet, error) {
 	}
 	text, err := readFile(jwks)
 	if err == nil {
-		err = s.addSet(text, false)
+		err = s.addSet(text, fromSetFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("key set %s: %w", jwks, err)
 	}
 	return s, nil
-}
-
-// union returns the keys of both sets. If both have an id, the key of s is used.
-func (s *keySet) union(other *keySet) *keySet {
-	all := newKeySet()
-	maps.Copy(all.keys, other.keys)
-	maps.Copy(all.keys, s.keys)
-	return all
 }
 
 // errNoKey returns the error for a set without a usable key.
@@ -194,7 +199,7 @@ func fits(algorithm string, key any) error {
 }
 
 // addSet adds the signing keys of a JSON Web Key Set, and skips the others (RFC 7517, section 5).
-func (s *keySet) addSet(text []byte, published bool) error {
+func (s *keySet) addSet(text []byte, source keySource) error {
 	var set struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
@@ -202,43 +207,50 @@ func (s *keySet) addSet(text []byte, published bool) error {
 		return errors.New("it is not a JSON Web Key Set")
 	}
 	for i, raw := range set.Keys {
-		if err := s.addJSON(raw, published); err != nil && len(s.skipped) < maxKeys {
+		if err := s.addJSON(raw, source); err != nil && len(s.skipped) < maxSkipped {
 			s.skipped = append(s.skipped, fmt.Errorf("key %d: %w", i+1, err))
 		}
 	}
 	return nil
 }
 
-func (s *keySet) addJSON(text []byte, published bool) error {
+func (s *keySet) addJSON(text []byte, source keySource) error {
 	var k jose.JSONWebKey
 	if err := json.Unmarshal(text, &k); err != nil {
 		return errors.New("it is malformed, or has an unknown type") // err is left out, because it may quote the key.
 	}
-	if k.Algorithm == "" {
-		k.Algorithm = usualAlgorithm(k.Key)
-	}
+	algorithms := algorithmsOf(&k)
+	signsTokens := k.Use == "" || k.Use == "sig" || k.Use == "jwt-svid" // The last is the name in a SPIFFE bundle.
 	switch {
-	case k.Use != "" && k.Use != "sig", !slices.Contains(algorithms, k.Algorithm):
+	case !signsTokens, len(algorithms) == 0:
 		return errors.New("it is not for a supported signature algorithm")
-	case published && !k.IsPublic():
+	case source == fromProvider && !k.IsPublic():
 		return errors.New("it is a secret, with which every reader of the set can sign")
 	}
-	return s.add(verificationKey{id: k.KeyID, algorithm: k.Algorithm, key: k.Key})
+	return s.add(verificationKey{id: k.KeyID, source: source, key: k.Key}, algorithms...)
 }
 
-// usualAlgorithm returns the default algorithm for a JSON Web Key without "alg". A shared secret has no default.
-func usualAlgorithm(key any) string {
-	switch key := key.(type) {
+// algorithmsOf returns the supported algorithms that a JSON Web Key permits. A public key without "alg" permits all
+// algorithms for its type. A shared secret must name its algorithm.
+func algorithmsOf(k *jose.JSONWebKey) []string {
+	if slices.Contains(Algorithms(), k.Algorithm) {
+		return []string{k.Algorithm}
+	}
+	if k.Algorithm != "" {
+		return nil
+	}
+
+	switch key := k.Key.(type) {
 	case *rsa.PublicKey:
-		return "RS256"
+		return []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512"}
 	case *ecdsa.PublicKey:
 		for name, bits := range curves {
 			if key.Curve.Params().BitSize == bits {
-				return name
+				return []string{name}
 			}
 		}
 	case ed25519.PublicKey:
-		return "EdDSA"
+		return []string{"EdDSA"}
 	}
-	return ""
+	return nil
 }

@@ -1,5 +1,8 @@
 // Package auth verifies bearer tokens (JWT). A valid token names a subject and says
 // what the subject may do. The package does not depend on a protocol.
+//
+// The invariant: a token gets its rights only from the Options whose key has signed it. A key that an identity
+// provider publishes gives no right that those Options do not name, by subject or by claim.
 package auth
 
 import (
@@ -15,14 +18,17 @@ const NodeClaim = "node_id"
 type Principal struct {
 	Subject string // Subject is the token's sub claim, and may be empty.
 	KeyID   string // KeyID identifies the key that signed the token.
+	Issuer  string // Issuer is the claim iss if it was checked, and otherwise empty.
 	Rights
 	nodes   []string  // nodes are the ids in NodeClaim.
 	anyNode bool      // anyNode is set if the token has no NodeClaim.
 	from    time.Time // The token is valid from this time: nbf minus the allowed clock skew, or zero.
 	until   time.Time // The token is valid until this time: exp plus the allowed clock skew.
-	keys    *keySet
-	issued  int64 // issued is the claim iat in Unix seconds, or 0.
+	issued  int64     // issued is the claim iat in Unix seconds, or 0.
 	loss    atomic.Pointer[loss]
+
+	generation uint64 // generation names the keys against which the token was verified.
+	basis      basis
 
 	term      Term
 	longLived bool

@@ -7,6 +7,7 @@ type Revocations interface {
 	// Await brings outdated revocations up to date if it can, within a few seconds. It is cheap while they are recent.
 	Await()
 	// Before returns the Unix second before which the tokens of a subject, or else of a tenant, are revoked, or 0.
+	// A subject is revoked at all issuers.
 	Before(subject, tenant string) int64
 	// Changes returns a number that changes whenever a result of Before has changed.
 	Changes() uint64
@@ -68,11 +69,13 @@ func (v *Verifier) SubjectsFor(subject, tenant string) (found []string) {
 	if v == nil {
 		return nil
 	}
-	for name, rights := range v.opts.Subjects {
-		if name == subject || (tenant != "" && rights.May(tenant)) {
-			found = append(found, name)
+	for _, issuer := range v.issuers {
+		for name, rights := range issuer.Subjects {
+			if name == subject || (tenant != "" && rights.May(tenant)) {
+				found = append(found, name)
+			}
 		}
 	}
 	slices.Sort(found)
-	return found
+	return slices.Compact(found)
 }

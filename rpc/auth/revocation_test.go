@@ -62,7 +62,8 @@ func TestProviderBesideOwnKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := verifier(t, nil).opts
+	o := verifier(t, nil).issuers[0].Options
+	o.Claims = ClaimNames{}.withDefaults()
 	skipped := ""
 	o.Refresh = func() {}
 	o.Subjects = map[string]Rights{"someone": rights}
@@ -74,11 +75,12 @@ func TestProviderBesideOwnKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	theirs := jose.JSONWebKey{Key: public(key), KeyID: "theirs"}
-	set, err := os.ReadFile(writeSet(t, theirs, theirs, jose.JSONWebKey{Key: public(key), KeyID: "ES256"}))
-	if err := errors.Join(err, v.UsePublished(set)); err != nil {
+	shared := jose.JSONWebKey{Key: secret, Algorithm: "HS256"}
+	set, err := os.ReadFile(writeSet(t, theirs, shared, jose.JSONWebKey{Key: public(key), KeyID: "ES256"}))
+	if err := errors.Join(err, v.UsePublished(issuer, set)); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(skipped, "key 1: it is not for") || !strings.Contains(skipped, "key 2: duplicate") {
+	if !strings.Contains(skipped, "key 1: it is not for") || !strings.Contains(skipped, "key 2: it is a secret") {
 		t.Errorf("skipped: %s", skipped)
 	}
 	for name, c := range map[string]struct {

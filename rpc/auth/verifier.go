@@ -5,12 +5,12 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 	"unsafe"
 
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/maypok86/otter/v2"
 )
 
@@ -25,6 +25,9 @@ var (
 	ErrAudience    = errors.New("invalid token audience")
 	ErrClaims      = errors.New("a required token claim is missing or has the wrong type")
 	ErrGrants      = errors.New("the token's grants are malformed, or come with a tenant claim or the role admin")
+
+	// ErrNoKeySet is temporary, and says nothing against the token.
+	ErrNoKeySet = errors.New("the keys of the token's identity provider have not arrived")
 )
 
 // MaxTokenBytes is the size limit of a token.
@@ -33,71 +36,64 @@ const MaxTokenBytes = 8 << 10
 // maxCached is how many valid tokens are cached, so that a signature is not verified for every request.
 const maxCached = 10_000
 
-// Options say which tokens are valid.
-type Options struct {
-	Issuer, Audience string // A token must match Issuer and Audience. An empty field is not checked.
-	Leeway           time.Duration
-	TenantClaim      string // TenantClaim names the claim that lists the tenants (default "tenant_id").
-	RolesClaim       string // RolesClaim names the claim that lists the roles (default "roles").
-	Keys             []Key
-	JWKSFile         string
-	Now              func() time.Time // Now is the clock (default time.Now).
-
-	// Subjects gives rights, by the claim sub, to tokens that have no claim for tenants, grants or roles.
-	Subjects map[string]Rights
-	// Refresh is set if an identity provider's keys arrive through Verifier.UsePublished. Verify calls it for a token
-	// whose signature no key confirms, and tries again. It must limit its rate and its duration.
-	Refresh func()
-	// Skipped receives why keys of a JSON Web Key Set are not used, and may be nil.
-	Skipped func(error)
-}
-
-// DefaultTenantClaim and DefaultRolesClaim are the claims that are read unless Options names other claims.
-const DefaultTenantClaim, DefaultRolesClaim = "tenant_id", "roles"
-
-// Verifier verifies tokens, and is safe for concurrent use.
+// Verifier verifies the tokens of one or more issuers, and is safe for concurrent use.
 type Verifier struct {
-	opts   Options
-	parser *jwt.Parser
-	// addressed checks the claims iss and aud.
-	addressed *jwt.Validator
-	state     atomic.Pointer[state]
+	issuers []*issuerRules
+	now     func() time.Time
 
-	mu               sync.Mutex // mu guards the two sets whose union is in state.
-	files, published *keySet
+	mu    sync.Mutex // mu orders the replacements of state.
+	state atomic.Pointer[state]
 
 	revocations atomic.Pointer[Revocations]
 	expiries    expiries
 }
 
-// state is a set of keys, with a cache of the tokens that were verified against this set.
+// state has the keys of all issuers, with a cache of the tokens that were verified against these keys.
 type state struct {
-	keys *keySet
-	good *otter.Cache[[sha256.Size]byte, *Principal]
+	generation uint64       // generation rises with each change of the keys.
+	issuers    []issuerKeys // issuers has the order of Verifier.issuers.
+	good       *otter.Cache[[sha256.Size]byte, *Principal]
 }
 
-// New returns a verifier with the keys in the files that o names.
-func New(o Options) (*Verifier, error) {
-	o.TenantClaim = cmp.Or(o.TenantClaim, DefaultTenantClaim)
-	o.RolesClaim = cmp.Or(o.RolesClaim, DefaultRolesClaim)
-	if o.Now == nil {
-		o.Now = time.Now
+// index returns the position of an issuer, or -1.
+func (s *state) index(issuer string) int {
+	return slices.IndexFunc(s.issuers, func(k issuerKeys) bool { return k.Issuer == issuer })
+}
+
+// issuerKeys is an issuer with its keys at one moment.
+type issuerKeys struct {
+	*issuerRules
+	files, published *keySet
+}
+
+// find returns the keys to try for a key id. A provider cannot take over the id of a key in the operator's files.
+func (k issuerKeys) find(id string) []verificationKey {
+	if own, taken := k.files.keys[id]; taken {
+		return own
 	}
-	settings := []jwt.ParserOption{
-		jwt.WithValidMethods(algorithms), jwt.WithExpirationRequired(), jwt.WithStrictDecoding(),
-		jwt.WithLeeway(o.Leeway), jwt.WithTimeFunc(o.Now),
+	return slices.Concat(k.files.find(id), k.published.find(id))
+}
+
+// awaited reports whether the issuer is an identity provider whose first key set has not arrived.
+func (k issuerKeys) awaited() bool { return k.Refresh != nil && len(k.published.keys) == 0 }
+
+// New returns a verifier with the keys in the files that the options name. Each Options must have another Issuer.
+func New(issuers ...Options) (*Verifier, error) {
+	if len(issuers) == 0 {
+		return nil, errors.New("there is no issuer of tokens")
 	}
-	parser := jwt.NewParser(settings...)
-	if o.Issuer != "" {
-		settings = append(settings, jwt.WithIssuer(o.Issuer))
+	v := &Verifier{now: time.Now, expiries: expiries{holders: map[Holder]Expiry{}}}
+	empty := new(state)
+	for _, o := range issuers {
+		if empty.index(o.Issuer) >= 0 {
+			return nil, fmt.Errorf("duplicate issuer %q", o.Issuer)
+		}
+		rules := newIssuerRules(o, func() time.Time { return v.now() })
+		v.issuers = append(v.issuers, rules)
+		empty.issuers = append(empty.issuers, issuerKeys{rules, newKeySet(), newKeySet()})
 	}
-	if o.Audience != "" {
-		settings = append(settings, jwt.WithAudience(o.Audience))
-	}
-	v := &Verifier{
-		opts: o, parser: parser, addressed: jwt.NewValidator(settings...), published: newKeySet(),
-		expiries: expiries{holders: map[Holder]Expiry{}},
-	}
+	v.state.Store(empty)
+
 	if err := v.Reload(); err != nil {
 		return nil, err
 	}
@@ -107,53 +103,68 @@ func New(o Options) (*Verifier, error) {
 // Paths returns the files with the keys.
 func (v *Verifier) Paths() []string {
 	var paths []string
-	for _, k := range v.opts.Keys {
-		paths = append(paths, k.File)
-	}
-	if v.opts.JWKSFile != "" {
-		paths = append(paths, v.opts.JWKSFile)
+	for _, issuer := range v.issuers {
+		for _, k := range issuer.Keys {
+			paths = append(paths, k.File)
+		}
+		if issuer.JWKSFile != "" {
+			paths = append(paths, issuer.JWKSFile)
+		}
 	}
 	return paths
 }
 
 // Reload reads the keys again. Tokens of removed keys are rejected from then on. If a
-// file is invalid, Reload fails and the keys do not change.
+// file is invalid, Reload fails and the keys of that file's issuer do not change.
 func (v *Verifier) Reload() error {
-	keys, err := readKeys(v.opts.Keys, v.opts.JWKSFile)
-	if err != nil {
-		return err
+	var failures []error
+	for i, issuer := range v.issuers {
+		keys, err := readKeys(issuer.Keys, issuer.JWKSFile)
+		if err == nil && len(keys.keys) == 0 && issuer.Refresh == nil {
+			err = keys.errNoKey()
+		}
+		if err != nil {
+			// One broken file must not keep the withdrawn key of another issuer in use.
+			failures = append(failures, err)
+			continue
+		}
+		issuer.reportSkipped(keys)
+		v.replace(func(next *state) { next.issuers[i].files = keys })
 	}
-	if len(keys.keys) == 0 && v.opts.Refresh == nil {
-		return keys.errNoKey()
-	}
-	v.replace(&v.files, keys)
-	return nil
+	return errors.Join(failures...)
 }
 
-// UsePublished replaces the identity provider's keys by a JSON Web Key Set. Without a usable key in the set,
+// UsePublished replaces an identity provider's keys by a JSON Web Key Set. Without a usable key in the set,
 // UsePublished fails and the keys do not change.
-func (v *Verifier) UsePublished(set []byte) error {
+func (v *Verifier) UsePublished(issuer string, set []byte) error {
+	i := v.state.Load().index(issuer)
+	if i < 0 {
+		return fmt.Errorf("unknown issuer %q", issuer)
+	}
 	keys := newKeySet()
-	if err := keys.addSet(set, true); err != nil {
+	if err := keys.addSet(set, fromProvider); err != nil {
 		return err
 	}
 	if len(keys.keys) == 0 {
 		return keys.errNoKey()
 	}
-	v.replace(&v.published, keys)
+	v.issuers[i].reportSkipped(keys)
+	v.replace(func(next *state) { next.issuers[i].published = keys })
 	return nil
 }
 
-// replace sets v.files or v.published.
-func (v *Verifier) replace(field **keySet, keys *keySet) {
-	if len(keys.skipped) > 0 && v.opts.Skipped != nil {
-		v.opts.Skipped(errors.Join(keys.skipped...))
-	}
+// replace installs a changed copy of the state, with an empty cache.
+func (v *Verifier) replace(change func(next *state)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	*field = keys
-	good := otter.Must(&otter.Options[[sha256.Size]byte, *Principal]{MaximumSize: maxCached})
-	v.state.Store(&state{v.files.union(v.published), good})
+	last := v.state.Load()
+	next := &state{
+		generation: last.generation + 1,
+		issuers:    slices.Clone(last.issuers),
+		good:       otter.Must(&otter.Options[[sha256.Size]byte, *Principal]{MaximumSize: maxCached}),
+	}
+	change(next)
+	v.state.Store(next)
 }
 
 // Verify returns the caller that a valid token names, or one of the errors of this package.
@@ -163,13 +174,31 @@ func (v *Verifier) replace(field **keySet, keys *keySet) {
 func (v *Verifier) Verify(token string) (*Principal, error) {
 	tried := v.state.Load()
 	p, err := v.lookUp(tried, token)
-	if v.opts.Refresh == nil || !errors.Is(err, ErrSignature) {
+	if !errors.Is(err, ErrSignature) && !errors.Is(err, ErrNoKeySet) {
 		return p, err
 	}
-	if v.state.Load() == tried {
-		v.opts.Refresh()
+
+	v.refresh(tried, token)
+	if current := v.state.Load(); current != tried {
+		return v.lookUp(current, token)
 	}
-	return v.lookUp(v.state.Load(), token)
+	return nil, err
+}
+
+// refresh asks the provider that a token names for newer keys than the tried ones. It asks no other provider, so a
+// silent one delays only its own tokens.
+func (v *Verifier) refresh(tried *state, token string) {
+	t, err := parse(token)
+	if err != nil {
+		return // No key would help.
+	}
+	i := tried.index(t.issuer)
+	if i < 0 || v.issuers[i].Refresh == nil {
+		return
+	}
+	if v.state.Load().issuers[i].published == tried.issuers[i].published {
+		v.issuers[i].Refresh()
+	}
 }
 
 func (v *Verifier) lookUp(s *state, token string) (*Principal, error) {
@@ -180,7 +209,7 @@ func (v *Verifier) lookUp(s *state, token string) (*Principal, error) {
 	if p, ok := s.good.GetIfPresent(digest); ok {
 		return p, v.inTime(p)
 	}
-	p, err := v.verify(s.keys, token)
+	p, err := s.verify(token)
 	if err != nil {
 		return nil, err
 	}
@@ -191,17 +220,21 @@ func (v *Verifier) lookUp(s *state, token string) (*Principal, error) {
 // StillValid fails if the token of a principal has expired or was revoked, or if the signing key was removed
 // since Verify returned the principal. It waits only for outdated revocations (see Revocations.Await).
 func (v *Verifier) StillValid(p *Principal, token string) error {
-	if p.keys == v.state.Load().keys {
+	if p.generation == v.state.Load().generation {
 		return v.inTime(p)
 	}
-	_, err := v.lookUp(v.state.Load(), token)
+	fresh, err := v.lookUp(v.state.Load(), token)
+	if err == nil && fresh.basis != p.basis {
+		// The key has moved, for example from a file to a provider's set, and may no longer give the same rights.
+		return ErrSignature
+	}
 	return err
 }
 
 // inTime accepts a verified token if it is valid now.
 func (v *Verifier) inTime(p *Principal) error {
 	v.awaitRevocations()
-	now := v.opts.Now()
+	now := v.now()
 	switch {
 	case !now.Before(p.until):
 		return ErrExpired
@@ -214,127 +247,48 @@ func (v *Verifier) inTime(p *Principal) error {
 	return nil
 }
 
-func (v *Verifier) verify(keys *keySet, token string) (*Principal, error) {
-	claims := jwt.MapClaims{}
-	p := &Principal{keys: keys}
-	_, err := v.parser.ParseWithClaims(token, claims, func(t *jwt.Token) (any, error) {
-		// A verifier must reject tokens with unknown critical extensions, and this package knows no extension.
-		if _, critical := t.Header["crit"]; critical {
-			return nil, ErrMalformed
-		}
-		id, isText := t.Header["kid"].(string)
-		if _, there := t.Header["kid"]; there && !isText {
-			return nil, ErrMalformed
-		}
-		k, ok := keys.find(id)
-		if !ok || k.algorithm != t.Method.Alg() {
-			return nil, ErrSignature
-		}
-		p.KeyID = k.id
-		return k.key, nil
-	})
-	// A provider needs Issuer and Audience, but the tokens of "coordinator token" have neither.
-	exempt := v.opts.Refresh != nil && keys.keys[p.KeyID].own && claims["iss"] == nil && claims["aud"] == nil
-	if err == nil && !exempt {
-		err = v.addressed.Validate(claims)
-	}
+// verify checks a token that is not in the cache.
+func (s *state) verify(text string) (*Principal, error) {
+	t, err := parse(text)
 	if err != nil {
-		return nil, plain(err)
-	}
-	if err := v.read(p, claims); err != nil {
 		return nil, err
 	}
-	return p, nil
-}
 
-// plain converts an error of the JWT parser to one of this package's errors, which quote nothing from the token.
-func plain(err error) error {
-	for _, kind := range []struct{ theirs, ours error }{
-		{ErrMalformed, ErrMalformed},
-		{jwt.ErrTokenMalformed, ErrMalformed},
-		{jwt.ErrTokenSignatureInvalid, ErrSignature},
-		{jwt.ErrTokenUnverifiable, ErrSignature},
-		{jwt.ErrTokenExpired, ErrExpired},
-		{jwt.ErrTokenNotValidYet, ErrNotYetValid},
-		{jwt.ErrTokenInvalidIssuer, ErrIssuer},
-		{jwt.ErrTokenInvalidAudience, ErrAudience},
-	} {
-		if errors.Is(err, kind.theirs) {
-			return kind.ours
-		}
+	// A token that names a configured issuer gets only that issuer's keys. Otherwise the keys of Options without an
+	// Issuer, which accept any claim iss, could sign in the name of another.
+	candidates := s.issuers
+	i := s.index(t.issuer)
+	named := t.issuer != "" && i >= 0
+	if named {
+		candidates = s.issuers[i : i+1]
 	}
-	return ErrClaims
-}
 
-// read copies from the claims the caller's identity and permissions.
-func (v *Verifier) read(p *Principal, claims jwt.MapClaims) error {
-	term, err := termOf(claims)
-	if err != nil {
-		return err
-	}
-	p.term = term
-	p.longLived = term.longLived(v.opts.Now())
-	p.until = term.Expires.Add(v.opts.Leeway)
-	if begins, err := claims.GetNotBefore(); err != nil {
-		return ErrClaims
-	} else if begins != nil {
-		p.from = begins.Add(-v.opts.Leeway)
-	}
-	if p.Subject, err = claims.GetSubject(); err != nil {
-		return ErrClaims
-	}
-	if p.Rights, err = v.rightsOf(claims); err != nil {
-		return err
-	}
-	if claims[v.opts.TenantClaim] == nil && claims[v.opts.RolesClaim] == nil && claims[GrantsClaim] == nil {
-		p.Rights = v.opts.Subjects[p.Subject]
-	}
-	if issued, _ := claims.GetIssuedAt(); issued != nil { // An invalid claim counts as absent.
-		p.issued = max(issued.Unix(), 0)
-	}
-	if p.Has(StorageRole) {
-		nodes, limited := claims[NodeClaim]
-		p.nodes, err = names(nodes)
-		p.anyNode = !limited
-	}
-	return err
-}
-
-func (v *Verifier) rightsOf(claims jwt.MapClaims) (Rights, error) {
-	tenants, tenantsErr := names(claims[v.opts.TenantClaim])
-	roles, rolesErr := names(claims[v.opts.RolesClaim])
-	claim, restricted := claims[GrantsClaim]
-	grants, grantsErr := names(claim)
-	if err := cmp.Or(tenantsErr, rolesErr, grantsErr); err != nil {
-		return Rights{}, err
-	}
-	_, isList := claim.([]any)
-	rights, err := NewRights(tenants, grants, roles)
-	if err != nil || (restricted && !isList) {
-		return Rights{}, ErrGrants
-	}
-	return rights, nil
-}
-
-// names returns the strings of a claim that is a string, a list of strings, or absent.
-func names(claim any) ([]string, error) {
-	switch c := claim.(type) {
-	case nil:
-		return nil, nil
-	case string:
-		return []string{c}, nil
-	case []any:
-		list := make([]string, len(c))
-		for i := range c {
-			name, ok := c[i].(string)
-			if !ok {
-				return nil, ErrClaims
+	var refusal error
+	knownKey := false
+	for _, candidate := range candidates {
+		for _, k := range candidate.find(t.keyID) {
+			knownKey = true
+			if !t.signedBy(k) {
+				continue
 			}
-			list[i] = name
+			p, err := candidate.accept(t.claims, k)
+			if err == nil {
+				p.generation = s.generation
+				return p, nil
+			}
+			refusal = cmp.Or(refusal, err) // The next issuer may have the same key.
 		}
-		return list, nil
 	}
-	return nil, ErrClaims
+	if refusal != nil {
+		return nil, refusal
+	}
+
+	// A token that names neither an issuer nor a known key may come from any provider.
+	unknownOrigin := t.issuer == "" && !knownKey
+	if (named || unknownOrigin) && slices.ContainsFunc(candidates, issuerKeys.awaited) {
+		return nil, ErrNoKeySet
+	}
+	return nil, ErrSignature
 }
 
 // String returns only the subject, so that logs contain nothing else from the token.

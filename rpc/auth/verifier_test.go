@@ -69,7 +69,7 @@ func writeKey(t testing.TB, path string, key any) {
 // verifier returns a verifier with one key for each algorithm, which has its name.
 func verifier(t testing.TB, now func() time.Time) *Verifier {
 	t.Helper()
-	o := Options{Issuer: issuer, Audience: audience, Leeway: leeway, Now: now}
+	o := Options{Issuer: issuer, Audience: audience, Leeway: leeway}
 	dir := t.TempDir()
 	for algorithm, key := range signers {
 		file := filepath.Join(dir, algorithm)
@@ -79,6 +79,9 @@ func verifier(t testing.TB, now func() time.Time) *Verifier {
 	v, err := New(o)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if now != nil {
+		v.now = now
 	}
 	return v
 }
@@ -116,7 +119,7 @@ func TestVerify(t *testing.T) {
 	hs := func(c jwt.MapClaims) string { return sign(t, "HS256", kid("HS256"), c, secret) }
 	good := hs(claims())
 	rsaPEM, err := os.ReadFile(
-		v.opts.Keys[slices.IndexFunc(v.opts.Keys, func(k Key) bool { return k.ID == "RS256" })].File)
+		v.issuers[0].Keys[slices.IndexFunc(v.issuers[0].Keys, func(k Key) bool { return k.ID == "RS256" })].File)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,18 +239,18 @@ func TestRememberedTokensEnd(t *testing.T) {
 		t.Errorf("before its end: %v", err)
 	}
 
-	i := slices.IndexFunc(v.opts.Keys, func(k Key) bool { return k.ID == "ES256" })
-	if err := os.WriteFile(v.opts.Keys[i].File, []byte("half a file"), 0o600); err != nil {
+	i := slices.IndexFunc(v.issuers[0].Keys, func(k Key) bool { return k.ID == "ES256" })
+	if err := os.WriteFile(v.issuers[0].Keys[i].File, []byte("half a file"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := v.Reload(); err == nil || !strings.Contains(err.Error(), v.opts.Keys[i].File) {
+	if err := v.Reload(); err == nil || !strings.Contains(err.Error(), v.issuers[0].Keys[i].File) {
 		t.Errorf("a file at fault: %v", err)
 	}
 	if err := v.StillValid(p, token); err != nil {
 		t.Errorf("while a file is at fault: %v", err)
 	}
 	next, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	writeKey(t, v.opts.Keys[i].File, next)
+	writeKey(t, v.issuers[0].Keys[i].File, next)
 	if err := v.Reload(); err != nil {
 		t.Fatal(err)
 	}

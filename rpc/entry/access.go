@@ -80,6 +80,10 @@ func (g *Gate) Authenticate(token Token) (*Caller, error) {
 		return nil, fmt.Errorf("%w: want %s", errUnauthenticated, token.Want)
 	}
 	principal, err := g.opts.Auth.Verify(token.Text)
+	if errors.Is(err, auth.ErrNoKeySet) {
+		// The token may be valid. Clients retry this error, and another coordinator may have the keys.
+		return nil, fmt.Errorf("%w: %w", errStarting, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errUnauthenticated, err)
 	}

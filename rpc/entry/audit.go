@@ -12,6 +12,7 @@ type Admin struct {
 	*Call
 	Subject string // Subject is the token's subject, or empty if requests need no token.
 	KeyID   string // KeyID names the key that signed the token.
+	Issuer  string // Issuer is the token's issuer if that was checked, and otherwise empty.
 	Peer    string // Peer is the client's address.
 	// Dropped is 0 in the entry of a single request. Otherwise the entry stands for that many repeats of an earlier
 	// entry, and describes the last of them.
@@ -81,7 +82,7 @@ type audit struct {
 }
 
 // auditKey is what an entry has in common with its repeats.
-type auditKey struct{ subject, keyID, host, operation, target, outcome string }
+type auditKey struct{ subject, keyID, issuer, host, operation, target, outcome string }
 
 // record writes the entry for a request that has ended, if the request needs one.
 func (a *audit) record(c *Call) {
@@ -118,6 +119,7 @@ func newAuditEntry(c *Call, target string) *Admin {
 	if c.Caller != nil {
 		e.Subject = c.Caller.principal.Subject
 		e.KeyID = c.Caller.principal.KeyID
+		e.Issuer = c.Caller.principal.Issuer
 	}
 	return e
 }
@@ -125,7 +127,7 @@ func newAuditEntry(c *Call, target string) *Admin {
 // writeUnlessRepeated reports an entry, or only counts it if an equal entry is recent.
 func (a *audit) writeUnlessRepeated(e *Admin) {
 	host, _, _ := net.SplitHostPort(e.Peer) // The port is left out, because each new connection has another.
-	key := auditKey{e.Subject, e.KeyID, host, e.Method.Name, e.Target, e.Outcome()}
+	key := auditKey{e.Subject, e.KeyID, e.Issuer, host, e.Method.Name, e.Target, e.Outcome()}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()

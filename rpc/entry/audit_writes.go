@@ -31,6 +31,7 @@ func newLine(c *Call, m *Method, tenant string) writelog.Line {
 	if c.Caller != nil {
 		line.Subject = c.Caller.principal.Subject
 		line.KeyID = c.Caller.principal.KeyID
+		line.Issuer = c.Caller.principal.Issuer
 	}
 	return line
 }

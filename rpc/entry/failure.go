@@ -53,6 +53,7 @@ var KeyNotFound = keyNotFound.failure(coord.ErrKeyNotFound, false, "")
 var ErrMalformed = errors.New("malformed request")
 
 // errStarting rejects requests while the coordinator is starting, until Gate.Open is called.
+// It also rejects the tokens of an identity provider until that provider's first keys have arrived.
 var errStarting = errors.New("the coordinator cannot serve requests yet")
 
 // overloadRetry is the default wait that a client is asked for if the coordinator or a key is overloaded.

@@ -1,7 +1,6 @@
 package entry
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/entry/admission"
@@ -13,12 +12,15 @@ import (
 const AuthenticationTimeout = 10 * time.Second
 
 // Holder returns the name under which the caller's connections and memory are counted. The name is the token's
-// only tenant, or else the token's subject. All callers without a token share one name.
+// only tenant, or else the token's issuer and subject. All callers without a token share one name.
 func (c *Caller) Holder() string {
 	if c == nil {
 		return admission.Anonymous
 	}
-	return cmp.Or(c.principal.OnlyTenant(), ":"+c.principal.Subject)
+	if tenant := c.principal.OnlyTenant(); tenant != "" {
+		return tenant
+	}
+	return c.principal.Issuer + ":" + c.principal.Subject // No tenant's id has a colon.
 }
 
 // Account returns the account that counts the memory of a caller's connections.

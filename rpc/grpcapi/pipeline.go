@@ -88,7 +88,7 @@ func (p *pipeline) run() (err error) {
 		return p.reject(err)
 	}
 	if p.caller, err = gate.Authenticate(tokenOf(p.stream.Context())); err != nil {
-		gate.Rejections().Add(rejections.GRPC, rejections.Unauthenticated)
+		gate.Rejections().Add(rejections.GRPC, rejections.Reason(entry.Explain(err, "").Reason))
 		return p.reject(err)
 	}
 	if err := accept(p.stream); err != nil {

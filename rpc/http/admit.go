@@ -29,8 +29,9 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	caller, err := a.gate.Authenticate(web.Token(r.Header.Get("Authorization")))
 	switch {
 	case err != nil && r.ContentLength != 0:
-		a.gate.Rejections().Add(rejections.HTTP, rejections.Unauthenticated)
-		reject(w, r, entry.Explain(err, ""))
+		why := entry.Explain(err, "")
+		a.gate.Rejections().Add(rejections.HTTP, rejections.Reason(why.Reason))
+		reject(w, r, why)
 		return
 	case err != nil, r.URL.Path == livePath, r.URL.Path == readyPath:
 		// The route's handler decides whether a token is needed.

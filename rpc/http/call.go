@@ -19,7 +19,7 @@ import (
 // Request holds the headers that clients may send with every request. Embedded input types must be exported,
 // because huma ignores the fields of unexported types.
 type Request struct {
-	Authorization string `header:"Authorization" doc:"Bearer TOKEN, if the coordinator requires tokens"`
+	Authorization string `header:"Authorization" hidden:"true"` // See describeTokens.
 	RequestID     string `header:"X-Request-ID" doc:"an id for logs; the coordinator makes one if there is none"`
 	Traceparent   string `header:"Traceparent" doc:"the W3C trace context that the coordinator continues"`
 	TimeoutMs     int64  `header:"PairDB-Timeout-Ms" minimum:"1" doc:"shortens the coordinator's deadline, counted from the arrival of the headers; streams of events ignore it"`

@@ -57,6 +57,16 @@ func (t router) unknown(w http.ResponseWriter, r *http.Request) {
 	failed.of(r).write(w)
 }
 
+// describeTokens tells tools how to send an access token. They would ignore a parameter named Authorization.
+func describeTokens(description *huma.OpenAPI) {
+	const name = "accessToken"
+	description.Components.SecuritySchemes = map[string]*huma.SecurityScheme{name: {
+		Type: "http", Scheme: "bearer", BearerFormat: "JWT", Description: "needed if the coordinator requires tokens",
+	}}
+	// The empty alternative is for the health checks, and for coordinators that require no tokens.
+	description.Security = []map[string][]string{{name: {}}, {}}
+}
+
 // livePath and readyPath are the paths of the health checks.
 const (
 	livePath  = "/health"

@@ -107,6 +107,7 @@ func New(opts Options) (*Server, error) {
 	}
 	s := &service{opts.Gate, opts.Admin, opts.EventTimeout, opts.Tracing}
 	api := humago.New(mux, config)
+	describeTokens(api.OpenAPI())
 	api.UseMiddleware(checkSafeguards)
 	s.keyValue(api)
 	s.values(api)

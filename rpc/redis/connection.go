@@ -242,6 +242,8 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case !cmd.Accepts(len(args)):
 		c.count(rejections.InvalidRequest)
 		return command.BadArguments(command.ArityError(cmd.Name)), false
+	case c.loginPostponed() && !cmd.Is(command.BeforeAuth):
+		return command.Replied(postponement(c.session.fail(c.denied, !cmd.Is(command.Write)))), false
 	case c.denied != nil && !cmd.Is(command.BeforeAuth):
 		c.count(rejections.Unauthenticated)
 		return command.BadArguments("NOAUTH Authentication required."), false

@@ -3,10 +3,12 @@ package redis
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
@@ -65,6 +67,9 @@ func (c *connection) namesOtherTenant(cmd *command.Command, args [][]byte) bool 
 func (c *connection) authenticate(user, password string) resp.Reply {
 	tenant := user
 	caller, err := c.session.gate.Authenticate(entry.Token{Text: password, Want: noToken.Want})
+	if errors.Is(err, auth.ErrNoKeySet) {
+		return c.postponeLogin(err)
+	}
 	if err == nil {
 		if user == "" || user == defaultTenant {
 			tenant = cmp.Or(caller.OnlyTenant(), defaultTenant)
@@ -83,6 +88,22 @@ func (c *connection) authenticate(user, password string) resp.Reply {
 	c.denied = nil
 	c.session.noTenant = false
 	return resp.OK()
+}
+
+// postponeLogin answers a token that cannot be verified yet. After WRONGPASS, a client would give up.
+func (c *connection) postponeLogin(err error) resp.Reply {
+	failed := c.session.fail(err, true)
+	if c.session.caller != nil {
+		// The pipeline's other commands may run with the earlier token, so the client must not repeat them.
+		return rejection(failed)
+	}
+	c.denied = err
+	return postponement(failed)
+}
+
+// loginPostponed reports whether the connection lacks a caller only because its token could not be verified yet.
+func (c *connection) loginPostponed() bool {
+	return c.session.caller == nil && errors.Is(c.denied, auth.ErrNoKeySet)
 }
 
 // noToken is the empty token of a client that has not sent AUTH.

@@ -7,15 +7,16 @@
 package jwks
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,8 @@ import (
 const (
 	// refreshInterval bounds how long a key stays in use after the provider has withdrawn it.
 	refreshInterval = 30 * time.Second
+	// retryInterval takes its place until the first set has arrived.
+	retryInterval = 5 * time.Second
 	// Anybody can send a token with an unknown key, so fetches are limited to a burst, and then one per fetchInterval.
 	fetchInterval = 2 * time.Second
 	fetchBurst    = 3
@@ -54,10 +57,11 @@ type Options struct {
 type Fetcher struct {
 	opts     Options
 	file     string
-	set      []byte // set is the last good set. Only Run uses it.
+	keys     []string // keys are the sorted keys of the last good fetch. Only Run uses them.
 	limiter  *rate.Limiter
 	wake     chan struct{}
 	failures atomic.Int64
+	missing  atomic.Pointer[error] // missing says why no set is in use, and is nil once one is.
 
 	mu      sync.Mutex
 	pending context.Context // pending ends when requests stop waiting for the demanded fetch, and is nil without one.
@@ -68,6 +72,7 @@ type Fetcher struct {
 func New(o Options) *Fetcher {
 	f := &Fetcher{opts: o, wake: make(chan struct{}, 1)}
 	f.limiter = rate.NewLimiter(rate.Every(fetchInterval), fetchBurst)
+	f.missing.Store(new(errors.New("the first fetch has not ended")))
 	if o.Dir == "" {
 		return f
 	}
@@ -77,7 +82,9 @@ func New(o Options) *Fetcher {
 	if err == nil {
 		err = o.Use(set)
 	}
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err == nil {
+		f.missing.Store(nil)
+	} else if !errors.Is(err, os.ErrNotExist) {
 		o.Warn("the kept key set of jwks_url is ignored", "file", f.file, "error", err)
 	}
 	return f
@@ -100,35 +107,68 @@ func (f *Fetcher) Refresh() {
 // Failures returns how many fetches have failed since the last good one.
 func (f *Fetcher) Failures() int64 { return f.failures.Load() }
 
+// Missing returns why there has been no usable set so far, neither fetched nor kept. Afterwards it returns nil.
+func (f *Fetcher) Missing() error {
+	if why := f.missing.Load(); why != nil {
+		return *why
+	}
+	return nil
+}
+
 // Run fetches the set until ctx ends. Call it once.
 func (f *Fetcher) Run(ctx context.Context) {
 	for {
 		if err := f.update(ctx); err == nil {
 			f.failures.Store(0)
-		} else if ctx.Err() == nil && f.failures.Add(1)%warnEvery == 1 {
-			f.opts.Warn("jwks_url has no usable key set; the last one stays in use", "error", err)
+			f.missing.Store(nil)
+		} else if ctx.Err() == nil {
+			f.recordFailure(err)
 		}
+
 		f.mu.Lock()
 		if f.pending != nil && len(f.wake) == 0 { // Otherwise the demand is younger than this fetch.
 			f.finish()
 			f.pending = nil
 		}
 		f.mu.Unlock()
-		if !backoff.Wait(ctx, refreshInterval, f.wake) {
+
+		pause := refreshInterval
+		if f.Missing() != nil {
+			pause = retryInterval
+		}
+		if !backoff.Wait(ctx, pause, f.wake) {
 			return
 		}
 	}
 }
 
+func (f *Fetcher) recordFailure(err error) {
+	consequence := "the last one stays in use"
+	if f.Missing() != nil {
+		f.missing.Store(&err)
+		consequence = "its tokens get a temporary error"
+	}
+	failures := f.failures.Add(1)
+	if failures%warnEvery == 1 {
+		f.opts.Warn("jwks_url has no usable key set; "+consequence, "error", err)
+	}
+}
+
 func (f *Fetcher) update(ctx context.Context) error {
 	set, err := f.fetch(ctx)
-	if err != nil || (f.set != nil && bytes.Equal(set, f.set)) {
+	if err != nil {
 		return err
 	}
+	keys := sortedKeys(set)
+	if len(keys) > 0 && slices.Equal(keys, f.keys) {
+		// Some providers shuffle their keys. Each new set would empty the cache of tokens, and write the disk.
+		return nil
+	}
+
 	if err := f.opts.Use(set); err != nil {
 		return err
 	}
-	f.set = set
+	f.keys = keys
 	if f.file == "" {
 		return nil
 	}
@@ -136,6 +176,19 @@ func (f *Fetcher) update(ctx context.Context) error {
 		f.opts.Warn("the key set of jwks_url is not kept for a restart", "error", err)
 	}
 	return nil
+}
+
+// sortedKeys returns the JSON text of each key in a set, or nil if the set is malformed.
+func sortedKeys(set []byte) (keys []string) {
+	var decoded struct{ Keys []json.RawMessage }
+	if err := json.Unmarshal(set, &decoded); err != nil {
+		return nil
+	}
+	for _, key := range decoded.Keys {
+		keys = append(keys, string(key))
+	}
+	slices.Sort(keys)
+	return keys
 }
 
 // fetch follows no redirect, which could lead to an address without TLS.

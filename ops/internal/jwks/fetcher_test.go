@@ -20,6 +20,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
+const issuer = "provider"
+
 func key(id string) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32s", id)) }
 
 type response struct {
@@ -37,6 +39,8 @@ type world struct {
 	*testing.T
 	response          atomic.Pointer[response]
 	fetches, warnings atomic.Int64
+	uses              atomic.Int64
+	fetcher           *Fetcher
 	dir               string
 	verifier          *auth.Verifier
 	stop              context.CancelFunc
@@ -69,21 +73,26 @@ func run(t *testing.T, first *response, test func(*world)) {
 func (w *world) restart(url string) {
 	w.stop()
 	var f *Fetcher
-	v, err := auth.New(auth.Options{Refresh: func() { f.Refresh() }})
+	v, err := auth.New(auth.Options{Issuer: issuer, Refresh: func() { f.Refresh() }})
 	if err != nil {
 		w.Fatal(err)
 	}
 	warn := func(string, ...any) { w.warnings.Add(1) }
-	f = New(Options{URL: url, Transport: w, Dir: w.dir, Use: v.UsePublished, Warn: warn})
+	use := func(set []byte) error {
+		w.uses.Add(1)
+		return v.UsePublished(issuer, set)
+	}
+	f = New(Options{URL: url, Transport: w, Dir: w.dir, Use: use, Warn: warn})
 	ctx, stop := context.WithCancel(w.Context())
 	w.verifier = v
+	w.fetcher = f
 	w.stop = stop
 	go f.Run(ctx)
 }
 
 func (w *world) expect(id string, want error) {
 	w.Helper()
-	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"exp": 1 << 32})
+	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"iss": issuer, "exp": 1 << 32})
 	token.Header["kid"] = id
 	text, err := token.SignedString(key(id))
 	if err == nil {
@@ -122,7 +131,7 @@ func TestWithdrawnKeyEndsWithoutADemand(t *testing.T) {
 func TestOutageAtTheStartAndAFloodOfUnknownKeys(t *testing.T) {
 	run(t, &response{status: 503}, func(w *world) {
 		for end := time.Now().Add(10 * fetchInterval); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-			w.expect(fmt.Sprint(time.Now().UnixNano()), auth.ErrSignature)
+			w.expect(fmt.Sprint(time.Now().UnixNano()), auth.ErrNoKeySet)
 		}
 		if n := w.fetches.Load(); n > 1+fetchBurst+10 {
 			w.Errorf("%d fetches", n)
@@ -158,8 +167,42 @@ func TestBrokenResponseKeepsTheLastSet(t *testing.T) {
 				w.restart("https://provider")
 				w.expect("old", nil)
 				w.restart("https://another")
-				w.expect("old", auth.ErrSignature)
+				w.expect("old", auth.ErrNoKeySet)
 			})
 		})
 	}
+}
+
+func TestOnlyTheFirstSetCanBeMissing(t *testing.T) {
+	run(t, &response{status: 503}, func(w *world) {
+		time.Sleep(time.Second)
+		if err := w.fetcher.Missing(); err == nil || !strings.Contains(err.Error(), "503") {
+			w.Errorf("before the first set: %v", err)
+		}
+
+		w.response.Store(setOf("key"))
+		time.Sleep(retryInterval)
+		if err := w.fetcher.Missing(); err != nil {
+			w.Errorf("after the provider's return: %v", err)
+		}
+
+		w.response.Store(&response{status: 503})
+		w.restart("https://provider")
+		time.Sleep(time.Second)
+		if err := w.fetcher.Missing(); err != nil {
+			w.Errorf("with a kept set: %v", err)
+		}
+	})
+}
+
+func TestAnotherOrderIsNoNewSet(t *testing.T) {
+	run(t, setOf("key"), func(w *world) {
+		w.expect("key", nil)
+		shuffled := strings.NewReplacer(`{"kty":"?"},`, "", "]", `,{"kty":"?"}]`).Replace(setOf("key").body)
+		w.response.Store(&response{200, shuffled})
+		time.Sleep(2 * refreshInterval)
+		if n := w.uses.Load(); n != 1 {
+			w.Errorf("%d sets were used, want 1", n)
+		}
+	})
 }

@@ -48,6 +48,7 @@ const (
 	FreeQuota
 	RaiseQuota
 	CorrectFile
+	CheckProvider
 	RestoreAccess
 	RenewCertificate
 	RenewAuthority
@@ -113,6 +114,7 @@ func (r Remedy) Template() string {
 		RaiseQuota: "Wait until they expire, or raise the quota: " +
 			"`coordinator tenant set-limits %s -stored-bytes NUMBER`",
 		CorrectFile:   "Correct the file before a restart: %s",
+		CheckProvider: "Check the provider, the network, and jwks_url and jwks_ca_file in its jwt block: %s",
 		RestoreAccess: "Correct the password, the certificates or the network before a restart: %s",
 		RenewCertificate: "Renew it, and replace the file, which needs no restart. With PairDB's own authority: " +
 			"`coordinator certs -authority DIRECTORY HOST...`",

@@ -31,6 +31,8 @@ type Certificate struct {
 type Files struct {
 	Certificates []Certificate
 	Unusable     []error // Unusable says why files that have changed were not reloaded.
+
+	MissingKeySets []MissingKeySet
 }
 
 // Latent returns the findings of Judge about certificates and new connections, which open connections hide.

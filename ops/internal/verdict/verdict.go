@@ -137,6 +137,7 @@ func Judge(f Facts) Verdict {
 		j.judgeQuotas()
 	}
 	j.judgeFiles()
+	j.judgeProviders()
 	j.judgeConnections()
 	if f.Insecure {
 		j.add(Degraded, "This coordinator is open to everybody.",

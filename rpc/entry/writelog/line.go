@@ -21,6 +21,7 @@ const (
 type Line struct {
 	Subject   string // Subject is the token's subject, or empty if requests need no token.
 	KeyID     string // KeyID names the key that signed the token.
+	Issuer    string // Issuer is the token's issuer if that was checked, and otherwise empty.
 	Peer      string
 	Operation string
 	Tenant    string
@@ -37,6 +38,9 @@ func (l *Line) appendJSON(b []byte, now time.Time) []byte {
 	b = append(b, '"')
 	b = appendField(b, "subject", l.Subject)
 	b = appendField(b, "key_id", l.KeyID)
+	if l.Issuer != "" {
+		b = appendField(b, "issuer", l.Issuer)
+	}
 	b = appendField(b, "peer", l.Peer)
 	b = appendField(b, "operation", l.Operation)
 	b = appendField(b, "tenant", l.Tenant)

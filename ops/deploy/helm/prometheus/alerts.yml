@@ -357,6 +357,26 @@ groups:
           summary: "Migration {{ $labels.migration }} has made no progress for 30 minutes"
           description: "It needs the old and the new replicas."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#migrationstuck
+  - name: pairdb-identity-providers
+    rules:
+      - alert: IdentityProviderKeysMissing
+        expr: coordinator_jwks_missing > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has no keys of an identity provider"
+          description: "That provider's tokens get a temporary error there. The verdict names the provider."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#identityproviderkeysmissing
+      - alert: IdentityProviderUnreachable
+        expr: coordinator_jwks_failures > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot fetch the keys of an identity provider"
+          description: "Tokens of new keys fail, and withdrawn keys stay valid."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#identityproviderunreachable
   # These warn 14 days ahead, but only in the last fifth of a lifetime: automatic renewals happen before that.
   - name: pairdb-credentials
     rules:

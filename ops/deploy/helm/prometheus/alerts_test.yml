@@ -691,6 +691,42 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="MigrationStuck", alertstate="firing"}))
         eval_time: 45m
         exp_samples: []
+  - name: IdentityProviderKeysMissing fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_jwks_missing{instance="c1:9090", job="coordinator"}'
+        values: '1x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="IdentityProviderKeysMissing", alertstate="firing"}))
+        eval_time: 5m
+        exp_samples: [{value: 1}]
+  - name: IdentityProviderKeysMissing is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_jwks_missing{instance="c1:9090", job="coordinator"}'
+        values: '1 1 0x28'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="IdentityProviderKeysMissing", alertstate="firing"}))
+        eval_time: 1m
+        exp_samples: []
+  - name: IdentityProviderUnreachable fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_jwks_failures{instance="c1:9090", job="coordinator"}'
+        values: '1x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="IdentityProviderUnreachable", alertstate="firing"}))
+        eval_time: 20m
+        exp_samples: [{value: 1}]
+  - name: IdentityProviderUnreachable is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_jwks_failures{instance="c1:9090", job="coordinator"}'
+        values: '1+2x10 0x20'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="IdentityProviderUnreachable", alertstate="firing"}))
+        eval_time: 10m
+        exp_samples: []
   - name: CertificateExpiresSoon fires
     interval: 1m
     input_series:

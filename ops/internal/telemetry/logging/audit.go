@@ -12,6 +12,8 @@ import (
 // AuditEntry describes a request that needs a role, or that deletes all keys.
 type AuditEntry struct {
 	Time time.Time `json:"time"`
+	// Issuer is the issuer of the caller's token, if that was checked.
+	Issuer string `json:"issuer,omitempty"`
 	// Subject comes from the caller's token, and is empty without authentication.
 	Subject   string `json:"subject"`
 	KeyID     string `json:"key_id"`    // KeyID identifies the key that signed the token.

@@ -27,6 +27,7 @@ type Member struct {
 
 	Join     string   // Join is the coordinator with which a separate node registers, or empty.
 	Config   string   // Config is added to a coordinator's configuration.
+	Issuers  string   // Issuers are further jwt blocks.
 	Flags    []string // Flags follow the other arguments.
 	Launcher []string // Launcher is the program, or a command that ends with it.
 	Disk     *Disk    // Disk may be nil.
@@ -137,7 +138,7 @@ func (m *Member) configFile() string {
 	}
 	if !c.shape.NoTokens {
 		key := block(`key "pairdb"`, set("algorithm", certs.TokenAlgorithm), set("file", c.PEM("token")))
-		text += block("auth", block("jwt", set("leeway", "0s"), key))
+		text += block("auth", block("jwt", set("leeway", "0s"), key), m.Issuers)
 	}
 	text += block("server", set("listen", m.Address), tls, c.shape.Server)
 	if c.shape.HTTP {

@@ -107,6 +107,16 @@ var processStories = []story[*machine]{
 		m.must(os.RemoveAll(m.path("host")))
 		m.must(os.Rename(m.path("right"), m.path("host")))
 	}},
+	{verdict.CheckProvider, "an identity provider returns", func(m *machine) {
+		m.combined(secure)
+		m.found()
+		provider := harness.StartProvider(m.t)
+		provider.Down.Store(true)
+		m.Issuers = provider.Block(`tenant_claim = "tenant_id"`)
+		m.Restart()
+		m.reads(failing, "status 502")
+		provider.Down.Store(false)
+	}},
 	{verdict.RestoreAccess, "a node accepts new connections again", func(m *machine) {
 		m.foundWithNode("8000h")
 		m.issue("-ttl", "1ns", "node")
