@@ -68,8 +68,9 @@ export class Connections {
 
   /** Waits for a response of any status to a request without a token. */
   async probe(to: Coordinator, scope: Scope): Promise<void> {
-    const outgoing = { method: "GET", headers: {}, body: undefined };
-    const { chunks } = await this.#request(to, `${to.url}/health`, outgoing, scope);
+    // A coordinator warns of a connection that stays open without a token.
+    const outgoing = { method: "GET", headers: { Connection: "close" }, body: undefined };
+    const { chunks } = await this.#request(to, `${to.url}/health/live`, outgoing, scope);
     for await (const _ of chunks) continue; // An unread body would keep its connection.
     to.hasResponded = true;
   }

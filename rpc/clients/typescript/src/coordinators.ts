@@ -12,7 +12,7 @@ const INTERVAL = 10_000;
 /** The same while no coordinator works. */
 const URGENT = 1000;
 /** Milliseconds for which calls wait for a lookup or a probe that they need. */
-const WAIT = 1000;
+const WAIT = 3000;
 const PROBE_TIMEOUT = 3000;
 
 /**
@@ -81,7 +81,10 @@ export class Coordinators {
   async #wait(scope: Scope): Promise<void> {
     const limit = Math.min(WAIT, scope.left / 3);
     using waiting = new Scope(scope).expireIn(limit, () => new PairDBError("UNAVAILABLE", "no coordinator responds"));
-    while (this.#worthWaiting && !waiting.reason) await waiting.sleep(limit, Promise.race(this.#pending));
+    while (this.#worthWaiting && !waiting.reason) {
+      this.#startProbes(performance.now());
+      await waiting.sleep(URGENT, Promise.race(this.#pending));
+    }
     this.#started = true;
   }
 

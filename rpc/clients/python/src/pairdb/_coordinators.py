@@ -19,7 +19,7 @@ from ._http import Request
 
 _INTERVAL_SECONDS = 10  # The time between the lookups of a name, and between the probes of a coordinator.
 _URGENT_SECONDS = 1  # The same for lookups after a failure, and for probes while no coordinator works.
-_WAIT_SECONDS = 1  # How long calls wait for a lookup or a probe that they need.
+_WAIT_SECONDS = 3  # How long calls wait for a lookup or a probe that they need.
 _PROBE_SECONDS = 3
 _LOOKUP_SECONDS = 30
 
@@ -128,9 +128,10 @@ async def _look_up(driver: Driver, name: _Name) -> None:
 async def _probe(driver: Driver, address: Address) -> None:
     """Any response counts, because a proxy may hide the route. A connection does not: a frozen process accepts one."""
     due = monotonic() + _PROBE_SECONDS
+    headers = {"Connection": "close"}  # A coordinator warns of a connection that stays open without a token.
     try:
         with suppress(PairDBError):
-            await driver.send(address, Request("GET", "/health", connect_by=due, due=due))
+            await driver.send(address, Request("GET", "/health/live", headers=headers, connect_by=due, due=due))
             address.report(healthy=True)
             address.probed_at = -math.inf
     finally:
