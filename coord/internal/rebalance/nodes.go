@@ -258,6 +258,12 @@ func (r *Rebalancer) join(
 			n.Zone = cmp.Or(n.Zone, who.Zone)
 		}
 	}
+	if t.Version == 0 && n.UUID == "" && n.Zone == "" {
+		// Without the zone of the first member, placement would ignore the zones of all later ones.
+		if who, err := r.cluster.Identify(ctx, n); err == nil {
+			n.Zone = who.Zone
+		}
+	}
 	if direct {
 		return coord.TopologyStep{Next: topology.WithMember(t, n), LeastReplicas: members + 1}, coord.Migration{}, nil
 	}
