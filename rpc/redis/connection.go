@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"time"
 
 	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -45,6 +46,8 @@ type connection struct {
 	resp3 bool
 	// denied is the reason why the client must send AUTH before other commands, or nil.
 	denied error
+	// expires is when the token expires, without the leeway, and may be zero (see expiryOf).
+	expires time.Time
 	selection
 
 	transaction transaction
@@ -92,9 +95,12 @@ func (c *connection) receive() {
 	within := c.in.Pending()
 	if err := c.in.Fill(); err != nil {
 		if errors.Is(err, resp.ErrNoMemory) {
-			if c.denied != nil {
+			switch {
+			case c.expired():
+				c.hangUp()
+			case c.denied != nil:
 				c.abort("NOAUTH Authentication required.", rejections.Unauthenticated)
-			} else {
+			default:
 				c.abort("ERR OVERLOADED: "+err.Error()+" (not_applied)", rejections.Overloaded)
 			}
 			c.flush()
@@ -106,7 +112,7 @@ func (c *connection) receive() {
 		c.session.closed = c.session.gate.Traffic.Closed()
 	}
 	if c.denied == nil {
-		c.deny(c.session.caller.StillValid())
+		c.deny(c.checkToken(within))
 	}
 }
 
@@ -178,6 +184,10 @@ func (c *connection) flush() {
 // take parses a command, and queues the command until connection.flush runs it.
 func (c *connection) take(args [][]byte) {
 	cmd := c.server.commands.Lookup(args[0])
+	if c.expired() && !answeredAfterExpiry(cmd) {
+		c.hangUp()
+		return
+	}
 	if cmd != nil && cmd.Is(command.Session) {
 		// A command such as AUTH or HELLO changes the tenant or the protocol, so the earlier commands must run first.
 		c.flush()

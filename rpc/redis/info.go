@@ -117,3 +117,8 @@ func parseConfig(c *connection, args [][]byte) command.Task {
 	}
 	return command.Replied(resp.Map(found...))
 }
+
+// parseRole describes a master at replication offset 0 without replicas, because every coordinator takes writes.
+func parseRole(*connection, [][]byte) command.Task {
+	return command.Replied(resp.Array(resp.String("master"), resp.Integer(0), resp.Array()))
+}

@@ -85,6 +85,9 @@ func (c *connection) authenticate(user, password string) resp.Reply {
 	}
 	c.session.tenant = tenant
 	c.session.caller = caller
+	if caller != nil { // Without authentication, the password means nothing.
+		c.expires = expiryOf(password)
+	}
 	c.denied = nil
 	c.session.noTenant = false
 	return resp.OK()

@@ -43,6 +43,7 @@ func newTable(runner *scripts.Runner) *command.Table {
 					"Above 1,000 keys, or after many deletes, the count may be 10 s old, except with `INFO keyspace`."),
 			own("config", -2, 0, parseConfig).
 				Except("Only `GET`, for the few settings that clients and tools ask for."),
+			own("role", 1, 0, parseRole).Except("Every coordinator is a `master` without replicas."),
 		}},
 	)...)
 }

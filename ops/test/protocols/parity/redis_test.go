@@ -143,7 +143,7 @@ var redisExamples = map[string]string{
 	"redis.call('set',ARGV[1],ARGV[2]) 0 KEY VALUE": "eval", "redis.call('get',ARGV[1]) 0 KEY": "eval_ro",
 	"unknown 0": "evalsha evalsha_ro",
 
-	"":  "dbsize randomkey flushdb flushall multi exec discard unwatch ping info time readonly readwrite",
+	"":  "dbsize randomkey flushdb flushall multi exec discard unwatch ping info role time readonly readwrite",
 	"0": "scan select echo", "ID": "client", "COUNT": "command", "GET save": "config", "EXISTS unknown": "script",
 	"none": "auth hello quit reset",
 }

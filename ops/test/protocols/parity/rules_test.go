@@ -92,6 +92,9 @@ var rules = []struct {
 		t.rejects(t.requests("", all), newValue, nil, "UNAUTHENTICATED")
 	}},
 	{name: "an expired token ends access", settings: settings{tokens: true}, check: func(t *trial) {
+		if t.name == rejections.Redis {
+			return // The connection ends instead: see TestRedisConnectionEndsWithItsToken.
+		}
 		requests := t.requests(t.token(2*time.Second, "*", "admin"), all)
 		time.Sleep(2 * time.Second)
 		t.rejects(requests, newValue, nil, "UNAUTHENTICATED")

@@ -1,0 +1,58 @@
+package redis
+
+import (
+	"errors"
+	"io"
+	"time"
+
+	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+)
+
+// expiryOf returns when a verified token expires, without the leeway. The result is zero if that time has passed,
+// because a client whose clock is behind would come back with the same token, and needs the leeway.
+func expiryOf(token string) time.Time {
+	term, err := auth.ReadTerm(token)
+	if err != nil || time.Until(term.Expires) <= 0 {
+		return time.Time{}
+	}
+	return term.Expires
+}
+
+// checkToken fails if the connection's token does not permit the input that has just arrived.
+func (c *connection) checkToken(withinPipeline bool) error {
+	if err := c.session.caller.StillValid(); err != nil {
+		return err
+	}
+
+	// Only a pipeline or block that has begun may use the leeway. So the connection ends between two pipelines, and a
+	// client that repeats a whole pipeline on a new connection runs no command twice.
+	begun := withinPipeline || c.transaction.open
+	if !begun && !c.expires.IsZero() && time.Until(c.expires) <= 0 {
+		return auth.ErrExpired
+	}
+	return nil
+}
+
+// expired reports whether the connection has outlived its token.
+func (c *connection) expired() bool { return errors.Is(c.denied, auth.ErrExpired) }
+
+// answeredAfterExpiry reports whether a command, which is nil if unknown, gets a reply once the token has expired.
+func answeredAfterExpiry(cmd *command.Command) bool {
+	return cmd != nil && (cmd.Name == "auth" || cmd.Name == "hello" || cmd.Name == "quit")
+}
+
+// hangUp ends a connection whose token has expired, after the replies to earlier commands. The current command gets no
+// error, because client libraries would report it, and ask for a new token only when they connect.
+func (c *connection) hangUp() {
+	c.count(rejections.Unauthenticated)
+	c.flush()
+	c.ending = true
+
+	// Closing a socket with unread input resets the connection, which discards replies that are still on their way.
+	// So the client closes first. The timeout for unauthenticated connections limits the wait.
+	if half, ok := c.conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
+		_, _ = io.Copy(io.Discard, c.socket)
+	}
+}
