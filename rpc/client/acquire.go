@@ -60,6 +60,7 @@ func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Err
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(all.ctx, cancel)()
+	l.client.tokens.keepFresh(ctx)
 	last, err := l.await(ctx, req)
 	if err != nil && all.ctx.Err() != nil {
 		err = closed(true, l.doubted)

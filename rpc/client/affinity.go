@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"container/list"
 	"crypto/sha256"
 	"net"
@@ -104,10 +105,15 @@ func (a *affinity) route(tenant string, keys []string, conns *[]*conn) []*conn {
 		lowest.conns = conns
 		lowest.ranked = slices.Clone(*conns)
 		slices.SortStableFunc(lowest.ranked, func(x, y *conn) int {
-			return bytes.Compare(score(lowest.token, y.cc.Target()), score(lowest.token, x.cc.Target()))
+			return bytes.Compare(y.rank(lowest.token), x.rank(lowest.token))
 		})
 	}
 	return lowest.ranked
+}
+
+// rank orders connections by the name that Dial got, and those of one name by their address.
+func (cn *conn) rank(token string) []byte {
+	return append(score(token, cmp.Or(cn.name, cn.cc.Target())), score(token, cn.cc.Target())...)
 }
 
 // score is the rendezvous hash of a gRPC target (Thaler and Ravishankar, 1998). The highest score wins. The host

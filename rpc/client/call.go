@@ -40,6 +40,7 @@ type call struct {
 	traceparent string            // traceparent is the caller's W3C trace context, or empty.
 	home        uint32            // A home other than 0 selects the connection of the first attempt.
 	overflows   bool              // overflows is set for a watch that uses conn.overflow.
+	refused     bool              // refused is set once a coordinator has refused the token of an attempt.
 	sentOn      *pipeline         // sentOn is the stream of the current attempt, or nil while queued.
 
 	advice  advice

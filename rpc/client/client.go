@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -37,11 +38,14 @@ type Client struct {
 	monitor  monitor
 	affinity affinity
 	clock    clusterClock
+	tokens   *renewer
 
 	ctx        context.Context // ctx ends when the client is closed.
 	cancel     context.CancelFunc
 	background sync.WaitGroup
 	names      []*name
+	firstUse   sync.Once
+	used       chan struct{} // used is closed when the first operation needs a connection.
 
 	mu     sync.Mutex // mu serializes the replacement of conns and caches.
 	conns  atomic.Pointer[[]*conn]
@@ -60,7 +64,7 @@ func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 	}
 	c := newClient(opts)
 	for _, cc := range conns {
-		c.replace(nil, []*conn{newConn(c.ctx, cc, opts.MaxBytes, &c.monitor, func() {})})
+		c.replace(nil, []*conn{newConn(c, cc, func() {})})
 	}
 	return c, nil
 }
@@ -68,6 +72,7 @@ func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 func newClient(opts Options) *Client {
 	c := &Client{opts: opts, calls: sync.Pool{New: newCall}, queues: queues{byKey: map[probe]*queue{}}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.used = make(chan struct{})
 	c.acquisitions = newAcquisitions()
 	c.conns.Store(new([]*conn))
 	c.caches.Store(new([]*Cache))
@@ -78,12 +83,17 @@ func newClient(opts Options) *Client {
 	return c
 }
 
-// replace removes the old connections from the client's list, and appends the added connections.
+// replace removes the old connections from the client's list, and puts the added ones in their place, or last.
 func (c *Client) replace(old, added []*conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	conns := slices.DeleteFunc(slices.Clone(*c.conns.Load()), func(cn *conn) bool { return slices.Contains(old, cn) })
-	conns = append(conns, added...)
+	isOld := func(cn *conn) bool { return slices.Contains(old, cn) }
+	conns := *c.conns.Load()
+	at := slices.IndexFunc(conns, isOld)
+	if at < 0 {
+		at = len(conns)
+	}
+	conns = slices.DeleteFunc(slices.Concat(conns[:at], added, conns[at:]), isOld)
 	c.conns.Store(&conns)
 	c.monitor.connsChanged(conns)
 }
@@ -279,7 +289,10 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	var doubt *Error // doubt is the error of the first attempt whose outcome is unknown.
 	first := cmp.Or(call.home, c.next.Add(1))
 	for attempt := 1; ; attempt++ {
-		err := c.attempt(ctx, call, first, attempt-1)
+		token, err := c.tokens.await(ctx, call)
+		if err == nil {
+			err = c.attempt(ctx, call, first, attempt-1)
+		}
 		if err == nil {
 			c.budget.earn()
 			for _, cache := range caches {
@@ -293,7 +306,9 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 			c.budget.earn()
 			return err
 		}
-		if !c.mayRetry(call, err, attempt) || !waitToRetry(ctx, retryDelay(err, attempt, call.due), call.due) {
+		renewable := c.noteRefusal(call, token, err)
+		retries := (renewable || err.temporary()) && c.mayRetry(call, err, attempt)
+		if !retries || !waitToRetry(ctx, retryDelay(err, attempt, call.due), call.due) {
 			return call.failure(err, doubt, attempt)
 		}
 		if doubt == nil && err.Outcome == InDoubt {
@@ -321,6 +336,10 @@ func (c *Client) attempt(ctx context.Context, call *call, first uint32, retries 
 	} else if err = cn.do(ctx, call); err == errOmitted {
 		err = cn.invoke(ctx, call)
 	}
+	if err != nil && err.kind == ErrClosed && c.ctx.Err() == nil {
+		// Only this connection was closed. A wait for a lease must go on at another.
+		err = lost(call.mutates(), !err.unsent, "the name no longer has this coordinator's address")
+	}
 	cn.avoidance.observe(call.probe(), err)
 	c.affinity.remember(call.tenant, keys, call.advice.follow)
 	if c.opts.IdempotentWrites && c.clock.observe(call, err) {
@@ -333,6 +352,7 @@ func (c *Client) attempt(ctx context.Context, call *call, first uint32, retries 
 // pick chooses the connection for an operation or RPC, searching from index first. The order of preference is:
 // a working connection, a connection to a coordinator that is silent or has no quorum, a connection that is down.
 func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Error) {
+	c.firstUse.Do(func() { close(c.used) })
 	conns := *c.conns.Load()
 	if len(conns) == 0 {
 		var err *Error
@@ -345,6 +365,8 @@ func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Er
 	for i := range n {
 		switch cn := conns[(first+i)%n]; {
 		case cn.down.Load() != nil:
+		case call.unary != nil && cn.cc.GetState() == connectivity.TransientFailure:
+			// Only a stream marks a connection as down, so a client without one would try a dead address in each turn.
 		case !cn.avoidance.avoided():
 			return cn, nil
 		case avoided == nil:
@@ -355,6 +377,7 @@ func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Er
 		return avoided, nil
 	}
 	for _, n := range c.names {
+		n.stale.Notify()
 		n.redial.Need()
 	}
 	return conns[first%n], nil

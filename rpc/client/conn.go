@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -52,24 +54,28 @@ type conn struct {
 	message  outgoing        // message is the send buffer, which only the sending goroutine (conn.run) uses.
 	redial   *stream.Redial
 	onEnd    func() // onEnd is called when a stream fails, gets too old, or is ended by the coordinator.
+	tokens   *renewer
+	name     string       // name is the HOST:PORT given to Dial if cc leads to one of its several addresses.
+	rpcs     atomic.Int64 // rpcs counts the running RPCs of Client.Conn.
 }
 
-// newConn returns a conn that ends with ctx.
-func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, m *monitor, onEnd func()) *conn {
-	ctx, cancel := context.WithCancel(ctx)
+// newConn returns a conn that ends with its client.
+func newConn(c *Client, cc *grpc.ClientConn, onEnd func()) *conn {
+	ctx, cancel := context.WithCancel(c.ctx)
 	cn := &conn{
 		cc:       cc,
 		onEnd:    onEnd,
+		tokens:   c.tokens,
 		stub:     coordinatorpb.NewCoordinatorServiceClient(expectingConn{cc}),
-		size:     int64(maxBytes),
-		capacity: semaphore.NewWeighted(int64(maxBytes)),
+		size:     int64(c.opts.MaxBytes),
+		capacity: semaphore.NewWeighted(int64(c.opts.MaxBytes)),
 		ctx:      ctx,
 		cancel:   cancel,
 		ended:    make(chan struct{}),
 		wake:     make(stream.Signal, 1),
 		redial:   stream.NewRedial(reopenMin, reopenMax),
 	}
-	cn.inFlight.init(m)
+	cn.inFlight.init(&c.monitor)
 	go cn.run()
 	return cn
 }
@@ -120,13 +126,17 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 func (cn *conn) run() {
 	defer close(cn.ended)
 	for cn.awaitWork() {
+		token := cn.tokens.newest()
 		p, err := cn.open()
+		if err != nil && err.Code == codes.Unauthenticated && token != cn.tokens.newest() {
+			continue // The queued calls must not take this for a refusal of the new token.
+		}
 		if err != nil {
 			cn.fail(err, nil)
 			continue
 		}
 		cn.down.Store(nil)
-		if spent := cn.send(p); spent {
+		if spent := cn.send(p, token); spent {
 			cn.draining.Go(func() { cn.drain(p) })
 			if p.aged(time.Now()) {
 				cn.onEnd()
@@ -175,6 +185,13 @@ func (cn *conn) fail(e *Error, broken *pipeline) {
 	if !e.temporary() {
 		down.Code = e.Code
 		down.kind = nil
+	}
+	if broken == nil && e.Code == codes.Unauthenticated {
+		// The coordinator works, and the next call may bring a new token.
+		cn.down.Store(nil)
+		cn.abandon(nil, down.unsentBy)
+		backoff.Sleep(cn.ctx, reopenMin)
+		return
 	}
 	cn.down.Store(down)
 	cn.abandon(nil, down.unsentBy)

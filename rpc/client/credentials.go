@@ -95,10 +95,12 @@ type token struct {
 	last atomic.Pointer[string]
 }
 
-// token returns the credentials for the token in the options, nil if there is none.
+// token returns the credentials for Token or TokenFile, or nil if neither is set.
 func (o *Options) token() (*token, error) {
 	t := &token{path: o.TokenFile}
 	switch {
+	case o.TokenFunc != nil && o.Token+o.TokenFile != "":
+		return nil, errors.New("client options: both TokenFunc and Token or TokenFile are set")
 	case o.Token != "" && o.TokenFile != "":
 		return nil, errors.New("client options: both Token and TokenFile are set")
 	case o.Token != "":

@@ -22,9 +22,9 @@ import (
 // operations over the working coordinators. The client connects on first use, reconnects when a connection
 // breaks, and does not use an HTTP proxy. An address has one of three forms:
 //
-//   - HOST:PORT, one coordinator
-//   - dns:///NAME:PORT, a coordinator at each address of the name, such as the name of a
-//     headless Kubernetes service. The name is looked up again when a connection ends.
+//   - HOST:PORT, a coordinator at each address of the host, such as the name of a headless Kubernetes service.
+//     A name is looked up again when a connection ends, and every 30 s. "localhost" is one coordinator.
+//   - dns:///NAME:PORT, the same, except that the first operation waits for the list of addresses.
 //     dns://SERVER/NAME:PORT asks a certain DNS server.
 //   - any other gRPC target, such as unix:///PATH
 func Dial(addresses string, opts Options) (*Client, error) {
@@ -47,9 +47,13 @@ func Dial(addresses string, opts Options) (*Client, error) {
 		}
 	}
 	c := newClient(opts)
+	if opts.TokenFunc != nil {
+		c.tokens = &renewer{ctx: c.ctx, function: opts.TokenFunc, timeout: opts.Timeout}
+		settings = append(settings, grpc.WithPerRPCCredentials(c.tokens))
+	}
 	for _, t := range targets {
 		var conns []*conn
-		if t.dns != nil {
+		if t.dns != nil || t.named {
 			err = c.follow(t, settings)
 		} else {
 			conns, err = c.connect(t.text, settings, func() {})
@@ -74,7 +78,7 @@ func (c *Client) connect(target string, settings []grpc.DialOption, onEnd func()
 		if err != nil {
 			return nil, errors.Join(err, cc.Close())
 		}
-		cn := newConn(c.ctx, cc, c.opts.MaxBytes, &c.monitor, onEnd)
+		cn := newConn(c, cc, onEnd)
 		cn.overflow = overflow
 		conns = append(conns, cn)
 	}
@@ -93,7 +97,7 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 	if err != nil {
 		return nil, err
 	}
-	if token != nil {
+	if token != nil || o.TokenFunc != nil {
 		exposed := slices.IndexFunc(targets, func(t target) bool { return !t.local })
 		switch {
 		case exposed < 0 || transport.Info().SecurityProtocol != "insecure":
@@ -104,6 +108,8 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 		case o.OnPlaintextToken != nil:
 			o.OnPlaintextToken()
 		}
+	}
+	if token != nil {
 		settings = append(settings, grpc.WithPerRPCCredentials(token))
 	}
 	return append(settings, o.DialOptions...), nil
@@ -113,6 +119,7 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 type target struct {
 	text  string
 	local bool // local is set if traffic to the target stays on this machine.
+	named bool // named is set for HOST:PORT with a name that may stand for several machines.
 	dns   *url.URL
 }
 
@@ -155,5 +162,6 @@ func parseTarget(text string) (t target, ok bool) {
 	}
 	ip, _ := netip.ParseAddr(host)
 	t.local = host == "" || host == "localhost" || ip.IsLoopback()
+	t.named = t.dns == nil && !t.local && !ip.IsValid()
 	return t, true
 }

@@ -120,7 +120,7 @@ type Error struct {
 	Duplicate bool
 
 	kind   error // kind is the target of errors.Is for an error that has no Reason.
-	cause  error // cause is the error of the context that ended the operation.
+	cause  error // cause is the error of the context that ended the operation, or of the token function.
 	unsent bool  // unsent is set if the coordinator has certainly not started the operation.
 
 	lateStamp bool
@@ -169,7 +169,7 @@ func (e *Error) Is(target error) bool {
 	return target == e.kind || (e.Reason != "" && target == kinds[e.Reason])
 }
 
-// Unwrap returns the error of a context that ended, here or in the coordinator, or nil.
+// Unwrap returns the error of a context that ended, here or in the coordinator, or of Options.TokenFunc, or nil.
 func (e *Error) Unwrap() error {
 	if e.cause == nil && e.Code == codes.DeadlineExceeded {
 		return context.DeadlineExceeded

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -25,12 +26,17 @@ const (
 const lookupTimeout = 5 * time.Second
 
 // name keeps connections to each address of a DNS name.
+//
+// The form HOST:PORT begins with connections to the name as a whole, for which gRPC picks an address that responds.
+// So the order of Dial's addresses holds, and no operation waits for the lookup of another name.
 type name struct {
 	client     *Client
 	host, port string
 	resolver   *net.Resolver
 	settings   []grpc.DialOption
 	conns      map[netip.Addr][]*conn
+	plain      string  // plain is the target if it has the form HOST:PORT.
+	whole      []*conn // whole leads to plain, until a lookup finds several addresses.
 
 	redial   *stream.Redial
 	stale    stream.Signal         // stale signals that a stream has ended, so the addresses may have changed.
@@ -40,7 +46,12 @@ type name struct {
 
 // follow connects to all addresses of a DNS name, and tracks changes of the addresses until the client is closed.
 func (c *Client) follow(t target, settings []grpc.DialOption) error {
-	address := strings.TrimPrefix(t.dns.Path, "/")
+	address := t.text
+	server := ""
+	if t.dns != nil {
+		address = strings.TrimPrefix(t.dns.Path, "/")
+		server = t.dns.Host
+	}
 	host, port, _ := net.SplitHostPort(address) // parseTarget has validated the address.
 	if c.opts.TLS == nil || c.opts.TLS.ServerName == "" {
 		// TLS must verify the certificate against the DNS name, not against the IP address.
@@ -52,11 +63,18 @@ func (c *Client) follow(t target, settings []grpc.DialOption) error {
 	}
 	_ = trial.Close() // This gRPC client was created only to validate the settings, and has not connected.
 	n := &name{
-		client: c, host: host, port: port, resolver: resolverAt(t.dns.Host), settings: settings,
+		client: c, host: host, port: port, resolver: resolverAt(server), settings: settings,
 		conns:    map[netip.Addr][]*conn{},
 		redial:   stream.NewRedial(lookupMin, lookupMax),
 		stale:    make(stream.Signal, 1),
 		resolved: make(chan struct{}),
+	}
+	if t.named {
+		n.plain = t.text
+		if n.whole, err = c.connect(t.text, settings, n.stale.Notify); err != nil {
+			return err
+		}
+		c.replace(nil, n.whole)
 	}
 	c.names = append(c.names, n)
 	c.background.Go(n.run)
@@ -78,6 +96,12 @@ func resolverAt(server string) *net.Resolver {
 
 func (n *name) run() {
 	ctx := n.client.ctx
+	if n.whole != nil {
+		select {
+		case <-n.client.used:
+		case <-ctx.Done():
+		}
+	}
 	for first := true; ctx.Err() == nil; first = false {
 		began := time.Now()
 		err := n.lookup(ctx)
@@ -88,6 +112,7 @@ func (n *name) run() {
 		if err == nil {
 			select {
 			case <-n.stale:
+			case <-time.After(lookupMax):
 			case <-ctx.Done():
 			}
 		}
@@ -103,6 +128,10 @@ func (n *name) lookup(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if n.whole != nil && len(addresses) < 2 {
+		return nil
+	}
+
 	found := map[netip.Addr]bool{}
 	var added, gone []*conn
 	for _, a := range addresses {
@@ -116,6 +145,14 @@ func (n *name) lookup(ctx context.Context) error {
 			n.settings, n.stale.Notify)
 		added = append(added, n.conns[a]...)
 	}
+	for _, cn := range added {
+		cn.name = n.plain
+	}
+	if n.whole != nil {
+		n.split(ctx, added)
+		return nil
+	}
+
 	for a, conns := range n.conns {
 		if !found[a] {
 			delete(n.conns, a)
@@ -127,14 +164,51 @@ func (n *name) lookup(ctx context.Context) error {
 	return nil
 }
 
+// split replaces the connections to the whole name by those to its addresses.
+func (n *name) split(ctx context.Context, added []*conn) {
+	// The first operation may already have waited for a silent address. No other operation need find it again.
+	silent := connectAll(ctx, added)
+	avoids := len(silent) > 0 && len(silent) < len(added)
+	for _, cn := range silent {
+		cn.avoidance.setAvoided(avoids)
+	}
+
+	n.client.replace(n.whole, added)
+	n.client.retire(n.whole)
+	n.whole = nil
+	if avoids {
+		n.client.monitor.suspect(probe{}) // The monitor ends the avoidance.
+	}
+}
+
+// connectAll opens connections, and returns those that have neither succeeded nor failed within slowAfter.
+func connectAll(ctx context.Context, conns []*conn) (silent []*conn) {
+	ctx, cancel := context.WithTimeout(ctx, slowAfter)
+	defer cancel()
+	for _, cn := range conns {
+		cn.cc.Connect()
+	}
+	for _, cn := range conns {
+		cn.cc.WaitForStateChange(ctx, connectivity.Idle)
+		if !cn.cc.WaitForStateChange(ctx, connectivity.Connecting) {
+			silent = append(silent, cn)
+		}
+	}
+	return silent
+}
+
 // retire closes connections that get no new operations, after the operations in flight have ended.
 func (c *Client) retire(conns []*conn) {
 	if len(conns) == 0 {
 		return
 	}
 	c.background.Go(func() {
-		backoff.Sleep(c.ctx, c.opts.Timeout) // No operation lasts longer than Options.Timeout.
+		// Watches and waits for a lease last longer than Options.Timeout, but continue on another connection.
+		backoff.Sleep(c.ctx, c.opts.Timeout)
 		for _, cn := range conns {
+			for cn.rpcs.Load() > 0 && c.ctx.Err() == nil { // An RPC of Client.Conn, such as an export, would fail.
+				backoff.Sleep(c.ctx, c.opts.Timeout)
+			}
 			_ = cn.close()
 		}
 	})

@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -34,6 +35,11 @@ type Options struct {
 	// Token is the bearer token for the coordinators. TokenFile names a file with the token instead.
 	// The file is read whenever the token is sent, so the token may be replaced.
 	Token, TokenFile string
+	// TokenFunc returns a token, instead of Token and TokenFile. The client keeps the token. It calls the function
+	// again in the background when an operation finds half of the token's time used up, and after a refusal.
+	// An error is temporary: operations use the old token while it lasts, and then retry until their deadline.
+	// The context ends after Timeout, and a later result is ignored.
+	TokenFunc func(context.Context) (string, error)
 	// PlaintextToken permits a token without TLS to addresses of other machines.
 	// Everybody on the way can then read and use the token.
 	PlaintextToken bool

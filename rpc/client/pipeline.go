@@ -101,12 +101,13 @@ func (cn *conn) limit(ctx context.Context, p *pipeline) {
 }
 
 // send sends queued calls until the stream ends, or reaches its size or age limit (the result spent). Calls that
-// arrive while a message is being sent share the next message.
-func (cn *conn) send(p *pipeline) (spent bool) {
+// arrive while a message is being sent share the next message. The stream is also spent once the token function has
+// replaced token, with which the stream was opened.
+func (cn *conn) send(p *pipeline, token string) (spent bool) {
 	aged := time.NewTimer(time.Until(p.opened.Add(pipelineAge)))
 	defer aged.Stop()
 	var encoded codec.Encoded
-	for !p.spent {
+	for !p.spent && token == cn.tokens.newest() {
 		// Yield before sending, so that runnable goroutines can add their calls to the same message.
 		runtime.Gosched()
 		some, err := cn.encode(p, &cn.message, &encoded)

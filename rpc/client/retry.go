@@ -56,10 +56,10 @@ func (e *Error) temporary() bool {
 	return false
 }
 
-// mayRetry reports whether an operation may be tried again after an error.
+// mayRetry reports whether an operation may be tried again after an error that may pass.
 func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	switch {
-	case !e.temporary() || attempt == c.opts.MaxAttempts:
+	case attempt == c.opts.MaxAttempts:
 		return false
 	case call.mutates() && e.Outcome != NotApplied && !call.repeatable():
 		return false

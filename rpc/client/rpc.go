@@ -39,6 +39,8 @@ func (f *failover) Invoke(ctx context.Context, method string, request, response 
 	p := probeOf(request)
 	reads := onlyReads(method)
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
+		cn.rpcs.Add(1)
+		defer cn.rpcs.Add(-1)
 		guarded, done := cn.avoidance.guard(ctx, p, true, 0)
 		defer done()
 		// A write keeps waiting for a faulty coordinator, which may yet report that the write had no effect.
@@ -60,20 +62,47 @@ func (f *failover) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption,
 ) (s grpc.ClientStream, err error) {
 	err = f.send(ctx, probe{}, func(cn *conn) (sent, repeat bool, err error) {
-		s, err = cn.cc.NewStream(ctx, desc, method, slices.Concat(sizeLimits, options)...)
+		cn.rpcs.Add(1)
+		counted := grpc.OnFinish(func(error) { cn.rpcs.Add(-1) })
+		s, err = cn.cc.NewStream(ctx, desc, method, slices.Concat(sizeLimits, options, []grpc.CallOption{counted})...)
 		return err == nil, false, err
 	})
 	return s, err
 }
 
-// send tries one connection after another while the RPC fails as unavailable, and is unsent or safe to
-// repeat. The error of the last sent attempt takes precedence over errors of unsent attempts.
-func (f *failover) send(ctx context.Context, p probe, rpc func(*conn) (sent, repeat bool, err error)) error {
+// rpcAttempt sends an RPC on one connection. It reports whether the RPC was sent, and is safe to repeat.
+type rpcAttempt func(*conn) (sent, repeat bool, err error)
+
+// send sends an RPC, and sends it once more if the token function's token is refused.
+func (f *failover) send(ctx context.Context, p probe, rpc rpcAttempt) error {
 	waiting := call{kind: coordinatorpb.PipelineOperation_KIND_READ, due: time.Now().Add(f.client.opts.Timeout)}
+	for {
+		waiting.began = time.Now()
+		token, failed := f.client.tokens.await(ctx, &waiting)
+		if failed != nil {
+			failed.Outcome = NotApplied
+			return failed
+		}
+		err := f.tryEach(ctx, &waiting, p, rpc)
+		if err == nil || token == nil {
+			return err
+		}
+		failed = callError(err, false)
+		renewable := f.client.noteRefusal(&waiting, token, failed)
+		if !renewable || failed.Outcome == InDoubt {
+			return err
+		}
+	}
+}
+
+// tryEach tries one connection after another while the RPC fails as unavailable, and is unsent or safe to
+// repeat. The error of the last sent attempt takes precedence over errors of unsent attempts.
+func (f *failover) tryEach(ctx context.Context, waiting *call, p probe, rpc rpcAttempt) error {
 	first := f.preferred.Load()
 	var response error
+	replaced := 0 // replaced counts the tried connections whose place another address has taken since.
 	for tried := uint32(0); ; tried++ {
-		cn, failed := f.client.pick(ctx, &waiting, first+tried)
+		cn, failed := f.client.pick(ctx, waiting, first+tried)
 		if failed != nil {
 			return failed
 		}
@@ -91,7 +120,11 @@ func (f *failover) send(ctx context.Context, p probe, rpc func(*conn) (sent, rep
 		case sent:
 			response = err
 		}
-		if int(tried)+1 >= len(*f.client.conns.Load()) {
+		conns := *f.client.conns.Load()
+		if !slices.Contains(conns, cn) {
+			replaced++
+		}
+		if len(conns) == 0 || int(tried)+1 >= len(conns)+replaced {
 			return cmp.Or(response, err)
 		}
 	}

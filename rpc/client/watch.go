@@ -124,6 +124,7 @@ func (w *watchCall[R, M]) run(
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
+	c.tokens.keepFresh(ctx)
 	overflows := c.watches.Add(1) > sharedWatches
 	defer c.watches.Add(-1)
 	redial := stream.NewRedial(reopenMin, reopenMax)
@@ -142,7 +143,7 @@ func (w *watchCall[R, M]) run(
 			}
 			if err = callError(broken, false); err.Code == codes.Unauthenticated {
 				// The stream has outlived its token.
-				// TokenFile may have a new one, and otherwise the next request fails.
+				// TokenFile or TokenFunc may have a new one, and otherwise the next request fails.
 				err = lost(false, true, err.Message)
 			}
 		}

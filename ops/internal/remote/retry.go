@@ -36,16 +36,28 @@ func (e *Endpoint) RetryIf(ctx context.Context, retriable func(error) bool, call
 func (e *Endpoint) Resume(
 	ctx context.Context, retriable func(error) bool, read func() (progressed bool, err error),
 ) error {
+	refused := false // refused is set if a token was refused since the last progress.
 	for attempt := 1; ; attempt++ {
 		progressed, err := read()
 		if progressed {
 			attempt = 1
+			refused = false
+		}
+		if !refused && e.mayHaveNewToken(err) {
+			refused = true
+			attempt-- // A stream that has outlived its token says nothing about the coordinator.
+			continue
 		}
 		if err == nil || !retriable(err) || attempt == cmp.Or(e.Attempts, DefaultAttempts) ||
 			client.Backoff(ctx, attempt, err) != nil {
 			return err
 		}
 	}
+}
+
+// mayHaveNewToken reports whether a call was refused, without an effect, for a token whose file may have been renewed.
+func (e *Endpoint) mayHaveNewToken(err error) bool {
+	return e.TokenFile != "" && status.Code(err) == codes.Unauthenticated && e.Describe(err).Outcome != "in_doubt"
 }
 
 // Transient reports whether an error is temporary or a timeout.

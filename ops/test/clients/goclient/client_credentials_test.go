@@ -162,6 +162,7 @@ func TestFaultyCredentials(t *testing.T) {
 	text := filepath.Join(dir, "text")
 	write(t, empty, nil)
 	write(t, text, bytes.Repeat([]byte("no PEM "), 3))
+	function := func(context.Context) (string, error) { return "t", nil }
 	const remote = "10.0.0.1:50051"
 	for _, c := range []struct {
 		address string
@@ -178,6 +179,8 @@ func TestFaultyCredentials(t *testing.T) {
 		{remote, client.Options{TokenFile: empty}, "is empty"},
 		{remote, client.Options{TokenFile: text}, "spaces"},
 		{remote, client.Options{Token: "t", TokenFile: text}, "both"},
+		{remote, client.Options{Token: "t", TokenFunc: function}, "both"},
+		{remote, client.Options{TokenFunc: function}, "unencrypted"},
 		{remote, client.Options{CA: text}, "no PEM certificate"},
 		{remote, client.Options{CA: filepath.Join(dir, "absent")}, "absent"},
 		{remote, client.Options{Cert: text}, "must be set together"},

@@ -6,11 +6,14 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/stats"
 
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
@@ -124,5 +127,48 @@ func TestNameWithoutAddress(t *testing.T) {
 	dns.set(1)
 	if err := <-put; err != nil {
 		t.Error(err)
+	}
+}
+
+// Of a plain name's addresses, the first is silent, the second refuses connections, and two work.
+func TestPlainNameWithDeadAddresses(t *testing.T) {
+	systemNameServer.Store(newNameServer(t, 1, 2, 3, 4))
+	defer systemNameServer.Store(nil)
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	must.Succeed(t, err)
+	defer silent.Close()
+	_, port, _ := net.SplitHostPort(silent.Addr().String())
+	third := newEngine(t)
+	fourth := newEngine(t)
+	serve(t, third, "127.0.0.3:"+port, nil)
+	serve(t, fourth, "127.0.0.4:"+port, nil)
+
+	var misdirected atomic.Int64
+	count := func(
+		ctx context.Context, method string, request, response any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker,
+		options ...grpc.CallOption,
+	) error {
+		dead := strings.Contains(cc.Target(), "127.0.0.1:") || strings.Contains(cc.Target(), "127.0.0.2:")
+		if dead && strings.HasSuffix(method, "/GetLease") {
+			misdirected.Add(1)
+		}
+		return invoke(ctx, method, request, response, cc, options...)
+	}
+	c := dial(t, "coordinators.test:"+port, client.Options{
+		Timeout: time.Minute, IdempotentWrites: true, DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(count)},
+	})
+	ctx := testContext(t)
+	for third.writes() == 0 || fourth.writes() == 0 {
+		must.Succeed(t, c.Put(ctx, "k", nil))
+		time.Sleep(10 * time.Millisecond)
+	}
+
+	for range 100 {
+		_, err := c.LeaseHolder(ctx, third.tenant, "lease")
+		must.Succeed(t, err)
+	}
+	// On a busy machine, the client may need a few calls to tell the silent address from the slow ones.
+	if n := misdirected.Load(); n > 20 {
+		t.Errorf("%d attempts of 100 calls went to dead addresses", n)
 	}
 }

@@ -32,6 +32,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: dialSystemNameServer}
 	if err := errors.Join(withCluster(func() { m.Run() }), goleak.Find()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

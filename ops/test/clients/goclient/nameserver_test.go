@@ -1,6 +1,7 @@
 package goclient
 
 import (
+	"context"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,16 @@ type nameServer struct {
 	mu        sync.Mutex
 	addresses [][4]byte
 	lookups   atomic.Int64
+}
+
+// systemNameServer, if set, takes the place of the machine's DNS servers.
+var systemNameServer atomic.Pointer[nameServer]
+
+func dialSystemNameServer(ctx context.Context, network, address string) (net.Conn, error) {
+	if s := systemNameServer.Load(); s != nil {
+		address = s.conn.LocalAddr().String()
+	}
+	return new(net.Dialer).DialContext(ctx, network, address)
 }
 
 func newNameServer(t *testing.T, last ...byte) *nameServer {
