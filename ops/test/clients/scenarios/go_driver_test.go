@@ -58,8 +58,12 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 	db, _ := stored.(*client.Client)
 	switch r.Op {
 	case "connect":
+		token := func(context.Context) (string, error) {
+			text, err := os.ReadFile(r.TokenFile)
+			return string(text), err
+		}
 		db, err := client.Dial(strings.Join(r.Addresses, ","), client.Options{
-			Tenant: r.Tenant, CA: r.CA, TokenFile: r.TokenFile, Timeout: duration, IdempotentWrites: true,
+			Tenant: r.Tenant, CA: r.CA, TokenFunc: token, Timeout: duration, IdempotentWrites: true,
 		})
 		d.clients.Store(r.Tenant, db)
 		return drivers.Reply{}, err
@@ -111,7 +115,7 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 			}
 		}
 	case "lease":
-		lease, err := db.Lease(ctx, client.LeaseRequest{Name: r.Key, TTL: duration})
+		lease, err := db.Lease(ctx, client.LeaseRequest{Name: r.Key, TTL: duration, Wait: true})
 		if err != nil {
 			return drivers.Reply{}, err
 		}

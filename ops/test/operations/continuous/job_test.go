@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
@@ -31,13 +32,17 @@ type site struct {
 }
 
 func run(t *testing.T, config cluster.Config, scenario func(*site)) {
+	runWithTokens(t, config, func() *auth.Verifier { return nil }, scenario)
+}
+
+func runWithTokens(t *testing.T, config cluster.Config, verifier func() *auth.Verifier, scenario func(*site)) {
 	config.Coordinators = 1
 	config.Options = func(o *engine.Options) { o.TombstoneGrace = time.Hour }
 	place := t.TempDir()
 	cluster.Run(t, config, func(c *cluster.Cluster) {
 		e := c.Engine()
 		parts := wiring.Gate(e)
-		gate, err := entry.New(entry.Options{Engine: parts})
+		gate, err := entry.New(entry.Options{Engine: parts, Auth: verifier()})
 		c.Must(err)
 		server, err := grpcapi.New(grpcapi.Options{
 			Gate: gate, Admin: admin.New(gate, func() *admin.Engine { return wiring.Admin(e, parts) }),

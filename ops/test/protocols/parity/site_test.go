@@ -129,6 +129,7 @@ type settings struct {
 	entry.Options
 	tokens, stamps bool
 	maxConnections int
+	leeway         time.Duration
 }
 
 // socketBytes is the size of the buffer of a connection.
@@ -196,7 +197,7 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 	if set.tokens {
 		s.keys = t.TempDir()
 		s.token(time.Hour, cluster.Tenant)
-		s.verifier, err = auth.New(auth.Options{Keys: []auth.Key{
+		s.verifier, err = auth.New(auth.Options{Leeway: set.leeway, Keys: []auth.Key{
 			{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: filepath.Join(s.keys, "token.pem")},
 		}})
 		must.Succeed(t, err)
