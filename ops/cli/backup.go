@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/backup"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ops/internal/service"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
@@ -235,6 +236,11 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 	store, err := backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout)
 	if err != nil {
 		return err
+	}
+
+	g.out.stderr = service.Journal(g.out.stderr)
+	if err := service.Started(); err != nil {
+		g.out.Printf("warning: %v", err)
 	}
 
 	var first sync.Once

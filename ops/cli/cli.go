@@ -25,6 +25,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ops/internal/service"
 )
 
 // Exit codes.
@@ -330,10 +331,14 @@ func (in *invocation) report(ctx context.Context, err error) int {
 	if err == nil {
 		return ExitDone
 	}
+	in.out.stderr = service.Journal(in.out.stderr)
 	if errors.As(err, new(*usageError)) {
 		in.out.problem(remote.Problem{Message: err.Error()})
 		if !in.out.json {
 			fmt.Fprintf(in.out.stderr, "Usage: %s (-h for details)\n", usageLine(in.command))
+		}
+		if service.Supervised() && runsAsService(in.command) {
+			return service.ExitInvalid
 		}
 		return ExitUsage
 	}
@@ -361,6 +366,11 @@ func (in *invocation) report(ctx context.Context, err error) int {
 		return ExitCondition
 	}
 	return ExitFailed
+}
+
+// runsAsService reports whether a command is one that the units for systemd run.
+func runsAsService(c *cli.Command) bool {
+	return c != nil && slices.Contains([]string{"coordinator", "storage", "backup"}, c.Name)
 }
 
 func usageLine(c *cli.Command) string {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -61,7 +62,7 @@ $COORDINATOR_ADDR does not apply.`,
 			}
 			ctx, cancel := context.WithTimeout(ctx, g.timeout)
 			defer cancel()
-			return g.check(ctx, endpoint.JoinPath(path).String())
+			return g.check(ctx, endpoint.JoinPath(path).String(), true)
 		},
 	}
 }
@@ -84,14 +85,17 @@ type healthResponse struct {
 	} `json:"checks"`
 }
 
-func (g *healthCommand) check(ctx context.Context, endpoint string) error {
+// check asks a health endpoint. With verify, the certificate of an https endpoint must be valid.
+func (g *healthCommand) check(ctx context.Context, endpoint string, verify bool) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint, nil)
 	if err != nil {
 		return fmt.Errorf("ask %s: %w", endpoint, err)
 	}
 	// A private transport closes the connection with the command, and ignores the environment's proxy settings.
 	transport := &http.Transport{DisableKeepAlives: true}
-	if request.URL.Scheme == "https" {
+	if !verify {
+		transport.TLSClientConfig = &tls.Config{InsecureSkipVerify: true}
+	} else if request.URL.Scheme == "https" {
 		credentials, err := certs.NewClient(g.tls)
 		if err != nil {
 			return fmt.Errorf("read -ca, -cert and -key: %w", err)
@@ -112,6 +116,13 @@ func (g *healthCommand) check(ctx context.Context, endpoint string) error {
 		return fmt.Errorf("read the response of %s: %w", endpoint, err)
 	}
 	if response.StatusCode == http.StatusBadRequest && strings.Contains(string(body), "HTTPS") {
+		// The image's health check cannot know the configuration. It was content with plain text, sends no secret
+		// and stays on this machine, so it loses nothing by accepting any certificate.
+		if g.live && request.URL.Scheme == "http" && config.IsLoopback(request.URL.Host) {
+			secure := *request.URL
+			secure.Scheme = "https"
+			return g.check(ctx, secure.String(), g.tls.CA != "")
+		}
 		return fmt.Errorf("the ops server uses TLS; give -ops https://%s and -ca", request.URL.Host)
 	}
 	var health healthResponse

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/service"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -66,15 +67,15 @@ func (g *processCommands) coordinatorCommand() *cli.Command {
 			boolFlag(&g.version, "version", "print the version"),
 		),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
+			g.source.Env = os.LookupEnv
 			switch {
 			case g.version:
 				return g.printVersion(ctx, cmd)
 			case g.source.Test && !g.source.Dev:
 				return wrongUsage("-test needs -dev")
-			case !g.source.Dev && g.source.Path == "":
+			case !g.source.Dev && g.source.Path == "" && !g.source.NamesStores():
 				return wrongUsage("-dev, -config FILE or a command is required")
 			}
-			g.source.Env = os.LookupEnv
 			return g.ended(g.env.Coordinator(ctx, g.source))
 		},
 	}
@@ -104,7 +105,10 @@ func (g *processCommands) ended(err error) error {
 	if err == nil {
 		return nil
 	}
-	fmt.Fprintln(g.out.stderr, err)
+	service.PrintError(g.out.stderr, err)
+	if service.IsInvalid(err) && service.Supervised() {
+		return &exit{code: service.ExitInvalid}
+	}
 	return &exit{code: ExitFailed}
 }
 

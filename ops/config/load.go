@@ -34,14 +34,17 @@ type Source struct {
 const maxFileBytes = 1 << 20
 
 // Load reads, decodes and checks a configuration. The error for an invalid configuration has the type Faults and
-// contains all faults. The error for an unreadable file has another type.
+// contains all faults. The error for a missing or unreadable file has another type.
 func Load(src Source) (*Config, error) {
+	if src.Path == "" && !src.Dev && src.NamesStores() {
+		return loadWithoutFile(src)
+	}
 	if src.Path == "" {
 		return parse(src, nil)
 	}
 	f, err := os.Open(src.Path)
 	if err != nil {
-		return nil, fmt.Errorf("read configuration: %w", err)
+		return nil, explainUnreadable(src, err)
 	}
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))

@@ -15,13 +15,14 @@ COPY --chown=65532:65532 ops/deploy/data /var/lib/pairdb
 
 USER 65532:65532
 VOLUME /var/lib/pairdb
-# gRPC of coordinators, gRPC of storage nodes, health and metrics.
-EXPOSE 50051 7000 9090
+# gRPC, HTTP and Redis for clients; storage nodes; health, metrics and the console.
+EXPOSE 50051 50080 50379 7000 9090
 
-# Set COORDINATOR_OPS if the ops port differs, and COORDINATOR_CA too if it has TLS.
+# The check asks 127.0.0.1:9090, with or without TLS. Set COORDINATOR_OPS for another address.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 \
     CMD ["/coordinator", "health", "-live", "-quiet"]
 
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/coordinator"]
+# Without this file, the program says what it needs instead. See ops/docs/operations/deploy.md.
 CMD ["-config", "/etc/pairdb/coordinator.hcl"]

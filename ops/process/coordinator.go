@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/faults"
 	"github.com/pairdb/coordinator/ops/internal/opsserver"
 	"github.com/pairdb/coordinator/ops/internal/rollcall"
+	"github.com/pairdb/coordinator/ops/internal/service"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
@@ -64,7 +65,7 @@ type coordinator struct {
 func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) {
 	cfg, err := config.Load(source)
 	if err != nil {
-		return nil, err
+		return nil, blameConfiguration(err)
 	}
 	logOptions := cfg.Logging
 	output := logging.NewOutput(logs)
@@ -85,7 +86,7 @@ func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) 
 // RunCoordinator runs a coordinator until ctx ends, and then waits for the requests in flight. In dev mode, the
 // addresses are printed to stdout. With source.Test, the end of stdin also ends the coordinator.
 func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, stdout, stderr io.Writer) error {
-	c, err := newCoordinator(source, stderr)
+	c, err := newCoordinator(source, service.Journal(stderr))
 	if err != nil {
 		return err
 	}
@@ -153,9 +154,10 @@ func (c *coordinator) start(ctx context.Context) error {
 		Redis: addressOf(others.redis), Ops: addressOf(operators),
 	}
 	if c.guard, err = openGuard(c.cfg, c.log); err != nil {
-		return err
+		return blameConfiguration(err)
 	}
 	c.protect(c.guard)
+	c.reportStarted()
 	c.metrics = metrics.New(Version(), Commit())
 	measureHealth(&c.metrics.Page, c.health, "coordinator")
 	c.judge.Observer = verdict.Observer{

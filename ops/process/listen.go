@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/service"
 )
 
 // listen opens a listener that is closed when the process ends. An error names the flag that changes the address.
@@ -32,7 +33,12 @@ func (p *process) bind(address, flag string) (net.Listener, error) {
 		return nil, &addressInUse{address, flag}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("listen on %s (%s): %w", address, flag, err)
+		err = fmt.Errorf("listen on %s (%s): %w", address, flag, err)
+		// Only a malformed address is invalid. A name or an interface may appear later.
+		if errors.As(err, new(*net.AddrError)) {
+			err = service.Invalid(err)
+		}
+		return nil, err
 	}
 	return &listener{Listener: l, log: p.log, some: rate.Sometimes{Interval: logEvery}}, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/opsserver"
+	"github.com/pairdb/coordinator/ops/internal/service"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
@@ -43,10 +44,11 @@ type storageNode struct {
 
 // RunStorage runs a storage node until ctx ends, or until the store fails in a way that only a restart repairs.
 func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Writer) error {
+	stderr = service.Journal(stderr)
 	opts.Logging.Output = stderr
 	log, err := logging.New(opts.Logging)
 	if err != nil {
-		return err
+		return service.Invalid(err)
 	}
 	p := newProcess(log)
 	s := &storageNode{
@@ -60,7 +62,7 @@ func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Write
 // start opens all components in the order of dependency, and serves until the node shuts down.
 func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	if err := checkExposure(s.opts); err != nil {
-		return err
+		return service.Invalid(err)
 	}
 	if s.opts.Insecure {
 		s.log.Warn("-insecure: non-loopback addresses may lack TLS and client certificates")
@@ -80,7 +82,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	}
 	protection, err := openStorageGuard(s.opts.TLS, s.opts.Tracing, s.log)
 	if err != nil {
-		return err
+		return blameConfiguration(err)
 	}
 	s.protect(protection)
 
@@ -111,6 +113,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 			Browsers: opsPolicy(s.opts.OpsListen, config.DefaultMetricsPath, s.opts.AllowedHosts), Rejections: rejected,
 		})
 	}
+	s.reportStarted()
 	traces, err := s.trace(s.opts.Tracing, "storage", s.opts.ID, protection.Traces, page, storageShutdownTimeout)
 	if err != nil {
 		return err
