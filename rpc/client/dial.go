@@ -92,6 +92,7 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 		return nil, err
 	}
 	settings := append(stream.DialOptions(transport),
+		grpc.WithDisableServiceConfig(), // Otherwise a connection also waits for the TXT records of its name.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}))
 	token, err := o.token()
 	if err != nil {
