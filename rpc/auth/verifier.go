@@ -100,6 +100,9 @@ func New(issuers ...Options) (*Verifier, error) {
 	return v, nil
 }
 
+// UseClock replaces time.Now for all issuers. Call it before the first token is verified.
+func (v *Verifier) UseClock(now func() time.Time) { v.now = now }
+
 // Paths returns the files with the keys.
 func (v *Verifier) Paths() []string {
 	var paths []string

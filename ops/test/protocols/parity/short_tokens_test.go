@@ -95,9 +95,9 @@ func TestRedisConnectionEndsWithoutAReset(t *testing.T) {
 	var minutes atomic.Int64 // Each check of the token takes a minute.
 	verifier, err := auth.New(auth.Options{
 		Keys: []auth.Key{{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: keys + "/token.pem"}},
-		Now:  func() time.Time { return time.Now().Add(time.Duration(minutes.Add(1)) * time.Minute) },
 	})
 	must.Succeed(t, err)
+	verifier.UseClock(func() time.Time { return time.Now().Add(time.Duration(minutes.Add(1)) * time.Minute) })
 	gate, err := entry.New(entry.Options{Auth: verifier, Starting: func() string { return "starting" }})
 	must.Succeed(t, err)
 	server, err := newRedisServer(gate, nil, 0)
