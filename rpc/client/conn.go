@@ -55,6 +55,7 @@ type conn struct {
 	redial   *stream.Redial
 	onEnd    func() // onEnd is called when a stream fails, gets too old, or is ended by the coordinator.
 	tokens   *renewer
+	renews   bool         // renews is set if a refused token may be followed by another.
 	name     string       // name is the HOST:PORT given to Dial if cc leads to one of its several addresses.
 	rpcs     atomic.Int64 // rpcs counts the running RPCs of Client.Conn.
 }
@@ -66,6 +67,7 @@ func newConn(c *Client, cc *grpc.ClientConn, onEnd func()) *conn {
 		cc:       cc,
 		onEnd:    onEnd,
 		tokens:   c.tokens,
+		renews:   c.opts.renewsToken(),
 		stub:     coordinatorpb.NewCoordinatorServiceClient(expectingConn{cc}),
 		size:     int64(c.opts.MaxBytes),
 		capacity: semaphore.NewWeighted(int64(c.opts.MaxBytes)),
@@ -186,7 +188,7 @@ func (cn *conn) fail(e *Error, broken *pipeline) {
 		down.Code = e.Code
 		down.kind = nil
 	}
-	if broken == nil && e.Code == codes.Unauthenticated {
+	if broken == nil && e.Code == codes.Unauthenticated && cn.renews {
 		// The coordinator works, and the next call may bring a new token.
 		cn.down.Store(nil)
 		cn.abandon(nil, down.unsentBy)

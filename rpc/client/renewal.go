@@ -203,10 +203,13 @@ func (r *renewer) GetRequestMetadata(context.Context, ...string) (map[string]str
 // RequireTransportSecurity returns false because Dial has already checked whether the token may be sent without TLS.
 func (r *renewer) RequireTransportSecurity() bool { return false }
 
+// renewsToken reports whether the client's token can change.
+func (o *Options) renewsToken() bool { return o.TokenFunc != nil || o.TokenFile != "" }
+
 // noteRefusal records that a coordinator may have refused the token of an attempt. It reports whether that has
 // happened, and another token may succeed. The token is nil without a token function.
 func (c *Client) noteRefusal(call *call, token *issued, e *Error) bool {
-	if e.Code != codes.Unauthenticated || (c.opts.TokenFunc == nil && c.opts.TokenFile == "") {
+	if e.Code != codes.Unauthenticated || !c.opts.renewsToken() {
 		return false
 	}
 	if token != nil {

@@ -237,6 +237,35 @@ func TestTokenFunctionReplacesARefusedTokenOnce(t *testing.T) {
 	})
 }
 
+func TestFixedTokenAvoidsACoordinatorWithoutItsKey(t *testing.T) {
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		nodes := newCluster(t, cluster.Config{}, 1)
+		sites := map[string]*site{
+			"127.0.0.1:1": newSite(t, nodes, nodes.Engine(), settings{tokens: true}),
+			"127.0.0.1:2": newSite(t, nodes, nodes.Engine(), settings{tokens: true}),
+		}
+		dialer := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return sites[address].listeners[rejections.GRPC].DialContext(ctx)
+		})
+		c, err := goclient.Dial("127.0.0.1:1,127.0.0.1:2", goclient.Options{
+			Tenant: cluster.Tenant, Token: sites["127.0.0.1:1"].token(time.Hour, cluster.Tenant),
+			Connections: 1, DialOptions: []grpc.DialOption{dialer},
+		})
+		must.Succeed(t, err)
+		defer c.Close()
+
+		failed := 0
+		for range 10 {
+			if err := c.Put(t.Context(), "k", nil); err != nil {
+				failed++
+			}
+		}
+		if failed > 1 {
+			t.Errorf("%d of 10 writes have failed, want at most 1", failed)
+		}
+	})
+}
+
 func TestTokenFunctionKeepsWatchesLeasesAndWaits(t *testing.T) {
 	withTokenFunction(t, 0, func(t *testing.T, c *goclient.Client, p *tokenSource) {
 		request := goclient.LeaseRequest{Name: "lease", TTL: 30 * time.Second, Wait: true}
