@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
-	"syscall"
 )
 
 // The journal removes these prefixes from a line, and takes them as its priority. Other lines have the priority info.
@@ -35,20 +33,6 @@ func PrintError(w io.Writer, err error) {
 		message = prefixLines(errorPrefix, message)
 	}
 	_, _ = w.Write(message) // There is no other place to report a failure.
-}
-
-// isJournal compares the device and the inode, because a process with a redirected log inherits the variable too.
-func isJournal(w io.Writer) bool {
-	file, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := file.Stat()
-	if err != nil {
-		return false
-	}
-	stat, ok := info.Sys().(*syscall.Stat_t)
-	return ok && os.Getenv("JOURNAL_STREAM") == fmt.Sprintf("%d:%d", stat.Dev, stat.Ino)
 }
 
 type journal struct{ stream io.Writer }
