@@ -55,6 +55,8 @@ func (c currentCluster) Usable() map[string]rollcall.Node {
 	return usable
 }
 
+func (c currentCluster) Members() int { return len(c.of.core.Load().engine.Cluster.View().Members) }
+
 func (c currentCluster) Excludes(node string) bool {
 	t := &c.of.core.Load().engine.Cluster.View().Topology
 	return len(t.Nodes) > 0 && t.Node(node) == nil

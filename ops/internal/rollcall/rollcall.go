@@ -47,6 +47,8 @@ type Cluster interface {
 	Self() string
 	// Usable returns the nodes that requests would use now, by id.
 	Usable() map[string]Node
+	// Members counts the members, whether they are usable or not.
+	Members() int
 	// Excludes reports whether the cluster has been founded, and lacks the node.
 	Excludes(node string) bool
 	// Coordinators reads the running coordinators from the metadata store.
@@ -188,7 +190,9 @@ func (c *Caller) findRunning(
 	}
 
 	// The response of the waiting node alone would only tell it to wait for those that have already reached it.
-	known = responses >= min(2, len(c.reports))
+	// That also holds while this coordinator reaches no other member.
+	nodes := max(len(c.reports), cluster.Members())
+	known = responses >= min(2, nodes)
 	return storage.Coordinators{IDs: ids, Count: max(len(ids), highestCount)}, known
 }
 

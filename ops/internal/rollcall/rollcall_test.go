@@ -152,6 +152,7 @@ func (s *site) run(id string, caller *Caller, own *OwnNode) *coordinator {
 }
 
 func (c *coordinator) Self() string              { return c.id.Load().(string) }
+func (c *coordinator) Members() int              { return len(c.clients) }
 func (c *coordinator) Excludes(node string) bool { return c.clients[node] == nil }
 
 func (c *coordinator) Usable() map[string]Node {
@@ -280,6 +281,18 @@ func TestOwnCoordinatorIsEnoughOnlyIfNoOtherRuns(t *testing.T) {
 		s.startCombined("c3", "n3")
 		s.wantWaitingAfter(2*time.Minute, "n3", "by c1")
 		c1.stop()
+		s.wantReadyAfter(2 * settle)
+	})
+}
+
+func TestIsolatedMachineDoesNotAssumeThatNoOtherRuns(t *testing.T) {
+	withAndWithoutStore(t, func(s *site) {
+		s.start("c1")
+		s.wantReadyAfter(settle)
+		s.block("c1 n3", "c3 n1", "c3 n2")
+		s.startCombined("c3", "n3")
+		s.wantWaitingAfter(settle, "n3", "since its start")
+		s.blocked.Clear()
 		s.wantReadyAfter(2 * settle)
 	})
 }
