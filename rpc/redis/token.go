@@ -26,8 +26,8 @@ func (c *connection) checkToken(withinPipeline bool) error {
 		return err
 	}
 
-	// Only a pipeline or block that has begun may use the leeway. So the connection ends between two pipelines, and a
-	// client that repeats a whole pipeline on a new connection runs no command twice.
+	// Only a pipeline or block that has begun may use the leeway. So the connection normally ends between two
+	// pipelines, where a client that repeats a whole pipeline on a new connection runs no command twice.
 	begun := withinPipeline || c.transaction.open
 	if !begun && !c.expires.IsZero() && time.Until(c.expires) <= 0 {
 		return auth.ErrExpired
