@@ -307,6 +307,10 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 			return err
 		}
 		renewable := c.noteRefusal(call, token, err)
+		if renewable && call.waitedForLease() {
+			// If this was the call's last attempt, the error must be temporary, or the wait would end.
+			err = lost(true, err.Outcome == InDoubt, "the token has ended during the wait")
+		}
 		retries := (renewable || err.temporary()) && c.mayRetry(call, err, attempt)
 		if !retries || !waitToRetry(ctx, retryDelay(err, attempt, call.due), call.due) {
 			return call.failure(err, doubt, attempt)

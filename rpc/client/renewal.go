@@ -217,9 +217,13 @@ func (c *Client) noteRefusal(call *call, token *issued, e *Error) bool {
 	}
 
 	// A second refusal concerns a new token, and is final. But one wait for a lease can outlive many tokens.
-	lease, _ := call.unary.(*leaseCall)
-	outlived := lease != nil && lease.wait > 0 && time.Since(call.began) >= acceptedAfter
 	first := !call.refused
 	call.refused = true
-	return first || outlived
+	return first || call.waitedForLease()
+}
+
+// waitedForLease reports whether a coordinator has let the last attempt wait, and so had accepted its token.
+func (c *call) waitedForLease() bool {
+	lease, _ := c.unary.(*leaseCall)
+	return lease != nil && lease.wait > 0 && time.Since(c.began) >= acceptedAfter
 }

@@ -196,6 +196,19 @@ func TestTokenFunctionIsCalledAheadForAWatch(t *testing.T) {
 	})
 }
 
+func TestWaitGoesOnIfItsLastAttemptOutlivesTheToken(t *testing.T) {
+	withTokenFunction(t, 1, func(t *testing.T, c *goclient.Client, _ *tokenSource) {
+		request := goclient.LeaseRequest{Name: "l", TTL: time.Hour, Wait: true}
+		held := must.Value(c.Lease(t.Context(), request))(t)
+		released := make(chan error, 1)
+		time.AfterFunc(3*shortLife, func() { released <- held.Release() })
+
+		next := must.Value(c.Lease(t.Context(), request))(t)
+		must.Succeed(t, <-released)
+		must.Succeed(t, next.Release())
+	})
+}
+
 func TestTokenFunctionFailsTemporarily(t *testing.T) {
 	withTokenFunction(t, 0, func(t *testing.T, c *goclient.Client, p *tokenSource) {
 		p.fails.Store(true)

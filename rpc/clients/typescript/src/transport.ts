@@ -140,7 +140,9 @@ export class Transport {
           if (usesDefault && hasReason(error, "TENANT_NOT_FOUND", "FORBIDDEN")) error.message += NO_TENANT;
           if (!hasReason(error, "KEY_NOT_FOUND", "CONDITION_NOT_MET", "LEASE_HELD")) span.fail(reason);
           const outcome = call.inDoubt ? "in_doubt" : "not_applied";
-          throw amend(error, { attempts, outcome: request.write ? outcome : undefined });
+          // A wait for a lease goes on after a temporary error, and then brings a new token.
+          const final = refresh && request.wait ? new PairDBError("TOKEN_UNAVAILABLE", error.message) : error;
+          throw amend(final, { attempts, outcome: request.write ? outcome : undefined });
         }
         last = error;
         await scope.sleep(pause);

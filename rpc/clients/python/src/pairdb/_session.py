@@ -23,6 +23,7 @@ from ._errors import (
     PairDBError,
     Unauthenticated,
     Unavailable,
+    error_for,
     final_outcome,
 )
 from ._gather import Alone
@@ -188,7 +189,11 @@ class Session:
                 break
             if isinstance(error, Unauthenticated) and tokens.function:
                 self._rejected = max(self._rejected, credential.serial)
-                if calls_at_rejection is None or _outlived(credential, request):
+                if _outlived(credential, request):
+                    # If the time runs out now, the error must be temporary, or a wait for a lease would end.
+                    failure = error_for("TOKEN_UNAVAILABLE", "the token has expired, and no time was left for another")
+                    calls_at_rejection = tokens.calls
+                elif calls_at_rejection is None:
                     calls_at_rejection = tokens.calls
                 elif credential.serial > calls_at_rejection:  # The function has had its chance to replace the token.
                     break
