@@ -55,7 +55,7 @@ auth: |
 extraConfig: ""
 
 # A whole configuration instead of the chart's: helm install --set-file config=my.hcl
-# With combined, the chart adds the storage_node blocks.
+# The chart adds the storage_node blocks.
 config: ""
 
 # Settings of all pods. Each `pods` further down overrides them: maps are merged, lists are replaced.
@@ -120,9 +120,11 @@ storage:
   pods: {}
 
 # A Job that stops an upgrade or a rollback which would take away storage nodes that still hold data.
+# These settings also apply to the Job that checks the configuration before each upgrade.
 scaleDownCheck:
   # true: every upgrade runs it, and needs a coordinator that responds. With Argo CD, which cannot
-  # tell whether storage.replicas became smaller, set it after the first sync.
+  # tell whether storage.replicas became smaller, set it after the first sync. Only then does Argo CD
+  # check the configuration.
   always: false
   resources:
     requests: {cpu: 100m, memory: 64Mi}

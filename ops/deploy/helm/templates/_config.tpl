@@ -74,15 +74,43 @@ metrics {
 {{- end }}
 {{- end }}
 
-{{/* The nodes of combined pods. These blocks are not in pairdb.config, so that a new pod does not restart the others. */}}
+{{/*
+Through these blocks, a new coordinator finds the cluster while Postgres is down.
+They are not in pairdb.config, so that a new storage pod does not restart the coordinators.
+*/}}
 {{- define "pairdb.storageNodes" -}}
-{{- if .Values.combined }}
+{{- $config := include "pairdb.config" . }}
 {{- $set := print (include "pairdb.name" .) "-storage" }}
 {{- range until (int .Values.storage.replicas) }}
+{{- /* The operator's own block, which may give a weight, replaces the chart's. */}}
+{{- if not (regexMatch (printf `(?m)^\s*storage_node\s+"%s-%d"` $set .) $config) }}
 
 storage_node "{{ $set }}-{{ . }}" {
   address = "{{ $set }}-{{ . }}.{{ $set }}.{{ $.Release.Namespace }}.svc:7000"
 }
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The data of a ConfigMap with the whole configuration. */}}
+{{- define "pairdb.configData" -}}
+coordinator.hcl: |
+  {{- print (include "pairdb.config" . | trim) (include "pairdb.storageNodes" .) | nindent 2 }}
+{{- end }}
+
+{{/* Fails if the configuration names a secret file that coordinators do not get. The program notices that only when it starts. */}}
+{{- define "pairdb.checkFiles" -}}
+{{- $mounted := list }}
+{{- range include "pairdb.coordinatorFiles" . | fromYamlArray }}
+{{- range .secret.items }}{{ $mounted = append $mounted (print "/run/secrets/pairdb/" .path) }}{{ end }}
+{{- end }}
+{{- $component := include "pairdb.coordinators" . }}
+{{- $pod := include "pairdb.pod" (list . $component (get .Values $component)) | fromYaml }}
+{{- range $pod.extraVolumeMounts }}{{ $mounted = append $mounted .mountPath }}{{ end }}
+{{- $settings := regexReplaceAll `(?s:/\*.*?\*/)|(#|//).*` (include "pairdb.config" .) "" }}
+{{- range regexFindAll `"/run/secrets/pairdb/[-.\w]+"` $settings -1 }}
+{{- if not (has (trimAll `"` .) $mounted) }}
+{{- fail (printf "the configuration names the file %s, which coordinators do not get; correct it, or add it to coordinator.files" .) }}
 {{- end }}
 {{- end }}
 {{- end }}

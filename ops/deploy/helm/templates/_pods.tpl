@@ -109,13 +109,18 @@ fieldRef:
   fieldPath: metadata.labels['topology.kubernetes.io/zone']
 {{- end }}
 
-{{/* The chart's variables of a coordinator, as a map for pairdb.env. */}}
+{{/* The environment variables of a coordinator. */}}
 {{- define "pairdb.coordinatorEnv" -}}
 {{- $env := dict "COORDINATOR_ZONE" (include "pairdb.zone" . | fromYaml) }}
 {{- range eq (include "pairdb.idempotency" .) "redis" | ternary (list "DATABASE_PASSWORD" "REDIS_PASSWORD") (list "DATABASE_PASSWORD") }}
 {{- $_ := set $env . (dict "secretKeyRef" (dict "name" ($.Values.secret | default (include "pairdb.name" $)) "key" . "optional" true)) }}
 {{- end }}
-{{- toYaml $env }}
+{{- $given := deepCopy (.Values.env | default dict) }}
+{{- if .Values.combined }}
+{{- $_ := set $env "POD_NAME" (dict "fieldRef" (dict "fieldPath" "metadata.name")) }}
+{{- range $name, $value := .Values.storage.env }}{{ $_ = set $given $name $value }}{{ end }}
+{{- end }}
+{{- include "pairdb.env" (list $env $given) }}
 {{- end }}
 
 {{/* The sources of a coordinator's files. */}}

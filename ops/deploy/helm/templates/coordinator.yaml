@@ -49,7 +49,7 @@ spec:
             {{- end }}
             - {name: ops, containerPort: 9090}
           env:
-            {{- include "pairdb.env" (list (include "pairdb.coordinatorEnv" . | fromYaml) .Values.env) | nindent 12 }}
+            {{- include "pairdb.coordinatorEnv" . | nindent 12 }}
           # At start, the process waits for stores that are down. It needs no restart.
           livenessProbe:
             httpGet: {path: /health/live, port: ops{{ if $https }}, scheme: HTTPS{{ end }}}
@@ -86,5 +86,4 @@ kind: ConfigMap
 metadata:
   {{- include "pairdb.metadata" (list . "coordinator") | nindent 2 }}
 data:
-  coordinator.hcl: |
-    {{- print (include "pairdb.config" . | trim) (include "pairdb.storageNodes" .) | nindent 4 }}
+  {{- include "pairdb.configData" . | nindent 2 }}

@@ -78,7 +78,7 @@ spec:
   podSelector:
     matchLabels: {{ toJson $release.matchLabels }}
     matchExpressions:
-      - {key: app.kubernetes.io/component, operator: In, values: [backup, scale-down-check]}
+      - {key: app.kubernetes.io/component, operator: In, values: [backup, config-check, scale-down-check]}
   policyTypes: [Ingress, Egress]
   egress: [{}]
 {{- end }}

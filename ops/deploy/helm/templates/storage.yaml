@@ -109,15 +109,13 @@ spec:
             - {name: {{ $combined | ternary "storage" "grpc" }}, containerPort: 7000}
             - {name: ops, containerPort: 9090}
           env:
-            {{- $env := dict "STORAGE_ZONE" (include "pairdb.zone" . | fromYaml) }}
-            {{- $given := .Values.storage.env | default dict }}
             {{- if $combined }}
-            {{- $env = include "pairdb.coordinatorEnv" . | fromYaml }}
-            {{- $given = deepCopy (.Values.env | default dict) }}
-            {{- range $name, $value := .Values.storage.env }}{{ $_ = set $given $name $value }}{{ end }}
-            {{- end }}
+            {{- include "pairdb.coordinatorEnv" . | nindent 12 }}
+            {{- else }}
+            {{- $env := dict "STORAGE_ZONE" (include "pairdb.zone" . | fromYaml) }}
             {{- $_ = set $env "POD_NAME" (dict "fieldRef" (dict "fieldPath" "metadata.name")) }}
-            {{- include "pairdb.env" (list $env $given) | nindent 12 }}
+            {{- include "pairdb.env" (list $env .Values.storage.env) | nindent 12 }}
+            {{- end }}
           # A node is not ready while it opens its store or is rebuilt. A restart would not help.
           startupProbe:
             httpGet: {path: /health/live, port: ops{{ if $https }}, scheme: HTTPS{{ end }}}

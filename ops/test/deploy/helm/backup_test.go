@@ -4,11 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -36,17 +34,12 @@ func (n *namespace) startBucket() (values string) {
 		recipient, "http://"+address)
 }
 
-// backUp runs the pod of the continuous backup until it has made one.
+// backUp turns on the continuous backup, and waits for the first one.
 func (r *running) backUp() {
-	job := exec.CommandContext(r.t.Context(), "env", r.command(r.pods("db", "backup", 1)[0])...)
-	job.Stderr = r.t.Output()
-	must.Succeed(r.t, job.Start())
-	defer func() {
-		must.Succeed(r.t, job.Process.Signal(syscall.SIGTERM))
-		must.Succeed(r.t, job.Wait())
-	}()
-	eventually(r.t, func() error {
-		if harness.Metric(r.t, r.coordinator, "coordinator_last_backup_timestamp_seconds") == 0 {
+	r.values += r.startBucket()
+	must.Succeed(r.t, r.upgrade())
+	r.await(func() error {
+		if harness.Metric(r.t, r.first("coordinator"), "coordinator_last_backup_timestamp_seconds") == 0 {
 			return errors.New("the cluster knows of no backup")
 		}
 		return nil

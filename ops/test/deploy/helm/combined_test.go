@@ -2,7 +2,6 @@ package helm
 
 import (
 	"fmt"
-	"net/url"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -15,12 +14,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-const combined = "combined: true\n"
+// The values that choose a shape.
+const (
+	combined = "combined: true\n"
+	separate = "combined: false\n"
+)
 
 func TestCombinedObjects(t *testing.T) {
 	all := render(t, combined)
@@ -85,71 +87,23 @@ func TestProgramAcceptsCombinedConfigurations(t *testing.T) {
 	}
 }
 
-// Combined pods found a cluster, and a fourth pod joins while the others keep running. The credentials are made as
-// kubernetes.md says, except that the Secret is one of 0.2.0, with admin.token for the Jobs.
+// Combined pods found a cluster, and a fourth pod joins while the others keep running.
 func testCombined(n *namespace) {
 	t := n.t
-	dir := n.t.TempDir()
-	authority := filepath.Join(dir, "authority")
-	admin := filepath.Join(dir, "admin.token")
-	for _, args := range [][]string{
-		{"certs", "-authority", authority, "-out", dir, "pod"},
-		{"token", "-authority", authority, "-subject", "admin", "-role", "admin", "-tenant", "*", "-out", admin},
-	} {
-		if _, said, code := harness.RunCommand(t, nil, args...); code != 0 {
-			t.Fatal(said)
-		}
-	}
-	read := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(dir, name))
-		must.Succeed(t, err)
-		return string(text)
-	}
-	database, err := url.Parse(postgrestest.Start(t).Database(t))
-	must.Succeed(t, err)
-	password, _ := database.User.Password()
-	n.createSecret("db", map[string]string{
-		"token.pem": read("authority/token.pem"), "admin.token": read("admin.token"), "DATABASE_PASSWORD": password,
-	})
-	for _, name := range []string{"server", "storage"} { // as cert-manager would
-		n.createSecret("db-"+name+"-tls", map[string]string{
-			"ca.crt": read("pod/ca.pem"), "tls.crt": read("pod/host.pem"), "tls.key": read("pod/host-key.pem"),
-		})
-	}
-	r := &running{
-		machine: &machine{n, map[string]string{}, map[string]string{}},
-		admin:   []string{"-ca", filepath.Join(dir, "pod/ca.pem"), "-token-file", admin},
-	}
-	r.values = combined + fmt.Sprintf("env: {DATABASE_HOST: %q, DATABASE_PORT: %s, DATABASE_NAME: %q, DATABASE_USER: "+
-		"%q}\nextraConfig: %q\nstorage: {args: [-memory=1GiB]}",
-		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), harness.QuickMaintenance)
-	grow := func(count int) {
-		must.Succeed(t, n.upgrade("db", r.values, "--set", fmt.Sprint("storage.replicas=", count)))
-		pods := n.pods("db", "storage", count)
-		first := len(r.storage)
-		for _, pod := range pods {
-			r.address(pod, 7000)
-		}
-		for _, pod := range pods[first:] {
-			r.storage = append(r.storage, harness.StartProgram(t, "env", nil, r.command(pod)...))
-		}
-		for i, p := range r.storage {
-			p.AwaitServing()
-			r.ready(pods[i], p)
-		}
-		r.coordinator = r.storage[count-1]
-		r.awaitNodes(count)
-	}
-	grow(3)
-	r.operate("tenant", "create", "shop")
-	r.operate("put", "-tenant", "shop", "-idempotency-key", "first", "cart", "apples")
-	grow(4)
-	if got := r.operate("get", "-tenant", "shop", "cart"); got != "apples" {
-		t.Errorf("got %q", got)
-	}
-	r.expectCheck(func() error { return r.upgrade("db", r.values) }, false)
+	r := startRelease(n, combined, 3, "")
+	r.admin.Run("put", "-tenant", "shop", "-idempotency-key", "first", "cart", "apples")
+	r.expectMistakeRefused()
 
-	err = n.upgrade("db", r.values, "--set", "combined=false,storage.replicas=4")
+	// A Secret of 0.2.0 has only admin.token for the Jobs.
+	n.patch(n.path("secrets/db"),
+		fmt.Sprintf(`{"data": {"monitor.token": null}, "stringData": {"admin.token": %q}}`, r.admin.Token))
+	r.addMachine()
+	must.Succeed(t, r.upgrade("--set", "storage.replicas=4"))
+	r.awaitNodes(4)
+	r.admin.Expect(0, "apples", "get", "-tenant", "shop", "cart")
+	r.expectCheck(func() error { return r.upgrade() }, false)
+
+	err := r.upgrade("--set", "combined=false,storage.replicas=4")
 	if err == nil || !strings.Contains(err.Error(), "combined cannot change") {
 		t.Errorf("got %v", err)
 	}

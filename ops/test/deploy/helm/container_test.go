@@ -7,105 +7,147 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-// machine stands in for a kubelet and the network. It runs a pod as a process, with a
-// directory for each volume, and a loopback address for each port.
-type machine struct {
+// container is the process of a pod. Like the image, its root directory has only the program and the volumes.
+type container struct {
+	*harness.Process
+	pod   corev1.Pod
+	root  string
+	ip    string
+	ports map[string]string // addresses, by the names of the ports
+	hosts string            // the contents of /etc/hosts
+
+	liveSince time.Time
+	ready     bool
+	probed    time.Time
+	failures  int32 // of consecutive probes
+
+	deleted    time.Time
+	terminated bool
+}
+
+// containerRuntime starts containers.
+type containerRuntime struct {
 	*namespace
-	hosts  map[string]string // local addresses, by those in the cluster
-	claims map[string]string // directories of persistent volumes, by claim
+	network *network
+	chroot  []string          // the command
+	image   string            // a directory with the program
+	claims  map[string]string // the directories of persistent volumes, by claim
 }
 
-// command returns the arguments of env(1) that run a pod's container.
-func (m *machine) command(pod corev1.Pod) []string {
-	container := pod.Spec.Containers[0]
-	variables := m.environment(pod)
-	expand := func(text string) string {
-		for name, value := range variables {
-			text = strings.ReplaceAll(text, "$("+name+")", value)
-		}
-		return text
+func newContainerRuntime(n *namespace, network *network) *containerRuntime {
+	r := &containerRuntime{namespace: n, network: network, image: n.t.TempDir(), claims: map[string]string{}}
+	r.chroot = []string{"/usr/sbin/chroot"}
+	if os.Getuid() != 0 {
+		r.chroot = slices.Insert(r.chroot, 0, "unshare", "--map-root-user")
 	}
-	var pairs []string
-	for _, port := range container.Ports {
-		local := m.address(pod, port.ContainerPort)
-		pairs = append(pairs, fmt.Sprint("0.0.0.0:", port.ContainerPort), local)
-		m.expose(pod, port, local)
+	must.Succeed(n.t, drivers.Run(exec.Command("cp", harness.Program(), filepath.Join(r.image, "coordinator"))))
+	trial := exec.Command("env", slices.Concat(r.chroot, []string{r.image, "/coordinator", "version"})...)
+	drivers.Need(n.t, "Linux, as root or with user namespaces", drivers.Run(trial))
+	return r
+}
+
+func (r *containerRuntime) start(pod corev1.Pod) *container {
+	c := &container{pod: pod, root: r.t.TempDir()}
+	must.Succeed(r.t, os.Link(filepath.Join(r.image, "coordinator"), filepath.Join(c.root, "coordinator")))
+	r.network.attach(c)
+	for _, mount := range c.spec().VolumeMounts {
+		i := slices.IndexFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == mount.Name })
+		r.mount(c, pod.Spec.Volumes[i], filepath.Join(c.root, mount.MountPath))
 	}
-	dirs := map[string]string{}
-	for _, volume := range pod.Spec.Volumes {
-		dirs[volume.Name] = m.directory(volume)
-	}
-	for _, mount := range container.VolumeMounts {
-		pairs = append(pairs, mount.MountPath, dirs[mount.Name])
-	}
-	for address, local := range m.hosts {
-		pairs = append(pairs, address, local)
-	}
-	local := strings.NewReplacer(pairs...)
-	for _, volume := range pod.Spec.Volumes {
-		for name, text := range m.files(volume) {
-			must.Succeed(m.t, os.WriteFile(filepath.Join(dirs[volume.Name], name), []byte(local.Replace(text)), 0o600))
-		}
-	}
-	// The rest of a pod's file system is read-only.
-	command := []string{"-i", "TMPDIR=" + cmp.Or(dirs["tmp"], os.DevNull)}
-	for name, value := range variables {
+
+	command := []string{"-i"}
+	var references []string
+	for name, value := range r.environment(pod) {
 		command = append(command, name+"="+value)
+		references = append(references, "$("+name+")", value)
 	}
-	command = append(command, harness.Program())
-	for _, arg := range container.Args {
-		command = append(command, local.Replace(expand(arg)))
+	command = slices.Concat(command, r.chroot, []string{c.root, "/coordinator"})
+	for _, arg := range c.spec().Args {
+		command = append(command, r.network.translate(c, strings.NewReplacer(references...).Replace(arg)))
 	}
-	return command
+	c.Process = harness.StartProgram(r.t, "env", nil, command...)
+	c.Ops = c.ports["ops"]
+	return c
 }
 
-// address returns the local address of a pod's port. A pod with a name in the DNS keeps its addresses.
-func (m *machine) address(pod corev1.Pod, port int32) string {
-	if pod.Spec.Subdomain == "" {
-		return harness.FreeAddress(m.t)
+func (r *containerRuntime) mount(c *container, volume corev1.Volume, dir string) {
+	source := r.t.TempDir()
+	if claim := volume.PersistentVolumeClaim; claim != nil {
+		source = cmp.Or(r.claims[claim.ClaimName], source)
+		r.claims[claim.ClaimName] = dir
 	}
-	name := fmt.Sprintf("%s.%s.%s.svc:%d", pod.Spec.Hostname, pod.Spec.Subdomain, m.name, port)
-	if m.hosts[name] == "" {
-		m.hosts[name] = harness.FreeAddress(m.t)
+	must.Succeed(r.t, os.MkdirAll(filepath.Dir(dir), 0o700))
+	must.Succeed(r.t, os.Rename(source, dir))
+	for name, text := range r.files(volume) {
+		must.Succeed(r.t, os.WriteFile(filepath.Join(dir, name), []byte(r.network.translate(c, text)), 0o440))
 	}
-	return m.hosts[name]
 }
 
-func (m *machine) directory(volume corev1.Volume) string {
-	claim := volume.PersistentVolumeClaim
-	if claim == nil {
-		return m.t.TempDir()
+func (c *container) spec() *corev1.Container { return &c.pod.Spec.Containers[0] }
+
+func (c *container) ended() bool {
+	select {
+	case <-c.Done:
+		return true
+	default:
+		return false
 	}
-	if m.claims[claim.ClaimName] == "" {
-		m.claims[claim.ClaimName] = m.t.TempDir()
-	}
-	return m.claims[claim.ClaimName]
 }
 
-// expose makes the Services that select a pod lead to one of its ports.
-func (m *machine) expose(pod corev1.Pod, port corev1.ContainerPort, local string) {
-	for _, service := range fetch[corev1.ServiceList](m.namespace, "services").Items {
-		for _, p := range service.Spec.Ports {
-			if service.Spec.ClusterIP != corev1.ClusterIPNone && selects(service.Spec.Selector, pod.Labels) &&
-				p.TargetPort.StrVal == port.Name {
-				m.hosts[fmt.Sprint(service.Name, ":", p.Port)] = local
-			}
+// probe runs the probes that are due. An unready container is probed at each call, which is the worst case for a drain.
+func (c *container) probe() {
+	if c.liveSince.IsZero() {
+		if !c.passes(c.spec().StartupProbe) || !c.passes(c.spec().LivenessProbe) {
+			return
 		}
+		c.liveSince = time.Now()
 	}
+
+	readiness := c.spec().ReadinessProbe
+	if c.ready && (readiness == nil || time.Since(c.probed) < seconds(readiness.PeriodSeconds)) {
+		return
+	}
+	c.probed = time.Now()
+	if c.passes(readiness) {
+		c.ready = true
+		c.failures = 0
+		return
+	}
+	c.failures++
+	c.ready = c.ready && c.failures < readiness.FailureThreshold
 }
 
-func (m *machine) environment(pod corev1.Pod) map[string]string {
+func (c *container) passes(probe *corev1.Probe) bool {
+	if probe == nil {
+		return true
+	}
+	client := http.Client{Timeout: seconds(probe.TimeoutSeconds), Transport: &http.Transport{DisableKeepAlives: true}}
+	get := probe.HTTPGet
+	response, err := client.Get(fmt.Sprintf("%s://%s%s", get.Scheme, c.ports[get.Port.StrVal], get.Path))
+	if err != nil {
+		return false
+	}
+	response.Body.Close()
+	return response.StatusCode == http.StatusOK
+}
+
+func seconds[T int32 | int64](count T) time.Duration { return time.Duration(count) * time.Second }
+
+func (n *namespace) environment(pod corev1.Pod) map[string]string {
 	variables := map[string]string{}
 	for _, source := range pod.Spec.Containers[0].EnvFrom {
-		for name, value := range m.secret(source.SecretRef.Name) {
+		for name, value := range n.secret(source.SecretRef.Name) {
 			variables[name] = string(value)
 		}
 	}
@@ -114,7 +156,7 @@ func (m *machine) environment(pod corev1.Pod) map[string]string {
 		case from == nil:
 			variables[v.Name] = v.Value
 		case from.SecretKeyRef != nil:
-			variables[v.Name] = string(m.secret(from.SecretKeyRef.Name)[from.SecretKeyRef.Key])
+			variables[v.Name] = string(n.secret(from.SecretKeyRef.Name)[from.SecretKeyRef.Key])
 		case from.FieldRef.FieldPath == "metadata.name":
 			variables[v.Name] = pod.Name
 		default:
@@ -125,62 +167,24 @@ func (m *machine) environment(pod corev1.Pod) map[string]string {
 	return variables
 }
 
-func (m *machine) secret(name string) map[string][]byte {
-	return fetch[corev1.Secret](m.namespace, "secrets/"+name).Data
+func (n *namespace) secret(name string) map[string][]byte {
+	return fetch[corev1.Secret](n, "secrets/"+name).Data
 }
 
 // files returns the contents of a volume, by name.
-func (m *machine) files(volume corev1.Volume) map[string]string {
+func (n *namespace) files(volume corev1.Volume) map[string]string {
 	if volume.ConfigMap != nil {
-		return fetch[corev1.ConfigMap](m.namespace, "configmaps/"+volume.ConfigMap.Name).Data
+		return fetch[corev1.ConfigMap](n, "configmaps/"+volume.ConfigMap.Name).Data
 	}
 	files := map[string]string{}
 	for _, source := range cmp.Or(volume.Projected, new(corev1.ProjectedVolumeSource)).Sources {
 		for _, item := range source.Secret.Items {
-			text, ok := m.secret(source.Secret.Name)[item.Key]
+			text, ok := n.secret(source.Secret.Name)[item.Key]
 			if !ok {
-				m.t.Fatalf("the Secret %s has no key %s", source.Secret.Name, item.Key)
+				n.t.Fatalf("the Secret %s has no key %s", source.Secret.Name, item.Key)
 			}
 			files[item.Path] = string(text)
 		}
 	}
 	return files
-}
-
-// serve starts the pod of a server.
-func (m *machine) serve(pod corev1.Pod) *harness.Process {
-	return harness.StartProgram(m.t, "env", harness.ServingLine, m.command(pod)...)
-}
-
-// ready waits until the process of a pod passes its probes.
-func (m *machine) ready(pod corev1.Pod, p *harness.Process) {
-	for _, probe := range []*corev1.Probe{pod.Spec.Containers[0].LivenessProbe, pod.Spec.Containers[0].ReadinessProbe} {
-		eventually(m.t, func() error {
-			if code, body := harness.HTTPGet(m.t, "http://"+p.Ops+probe.HTTPGet.Path); code != http.StatusOK {
-				return fmt.Errorf("%s of %s: %d %s", probe.HTTPGet.Path, pod.Name, code, body)
-			}
-			return nil
-		})
-	}
-}
-
-// finish runs the pod of a Job, and reports its end to the API server.
-func (m *machine) finish(pod corev1.Pod) (output string, err error) {
-	out, err := exec.CommandContext(m.t.Context(), "env", m.command(pod)...).CombinedOutput()
-	phase := corev1.PodSucceeded
-	if err != nil {
-		phase = corev1.PodFailed
-	}
-	must.Succeed(m.t, m.call(http.MethodPatch, m.path("pods/"+pod.Name+"/status"),
-		fmt.Sprintf(`{"status": {"phase": %q}}`, phase), nil))
-	return string(out), err
-}
-
-func selects(selector, labels map[string]string) bool {
-	for key, value := range selector {
-		if labels[key] != value {
-			return false
-		}
-	}
-	return true
 }

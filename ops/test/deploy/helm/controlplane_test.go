@@ -99,7 +99,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 	start(t, "kube-scheduler", common...)
 	start(t, "kube-controller-manager", append(common, "--horizontal-pod-autoscaler-sync-period=1s",
 		"--controllers=deployment,replicaset,statefulset,job,horizontalpodautoscaling,resourcequota,"+
-			"garbagecollector,persistentvolume-binder")...)
+			"disruption,garbagecollector,persistentvolume-binder")...)
 	return c
 }
 

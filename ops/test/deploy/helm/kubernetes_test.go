@@ -18,11 +18,14 @@ func TestOnKubernetes(t *testing.T) {
 	t.Parallel()
 	c := startControlPlane(t)
 	for name, test := range map[string]func(*namespace){
-		"two-releases": testTwoReleases,
-		"one-machine":  testOneMachine,
-		"real-program": testRealProgram,
-		"nightly":      testNightlyBackupStays,
-		"combined":     testCombined,
+		"two-releases":   testTwoReleases,
+		"one-machine":    testOneMachine,
+		"real-program":   testRealProgram,
+		"nightly":        testNightlyBackupStays,
+		"combined":       testCombined,
+		"kubectl-scale":  testUpgradeAfterKubectlScale,
+		"drain-separate": func(n *namespace) { testDrain(n, separate) },
+		"drain-combined": func(n *namespace) { testDrain(n, combined) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -66,7 +69,7 @@ func testTwoReleases(n *namespace) {
 		}
 	}
 
-	// No hook waits for a coordinator, and the number that the autoscaler has chosen stays.
+	// The number that the autoscaler has chosen stays.
 	must.Succeed(t, n.upgrade("a", everything, "--set", "image=pairdb-coordinator:next,storage.replicas=4"))
 	n.pods("a", "storage", 4)
 	d := fetch[appsv1.Deployment](n, "apps:deployments/a-coordinator")
@@ -80,6 +83,18 @@ func testTwoReleases(n *namespace) {
 	if len(claims) != 4+3 || claims[0].DeletionTimestamp != nil {
 		t.Errorf("the volumes do not remain: %+v", claims)
 	}
+}
+
+// The remedy of kubernetes.md gives the number of pods back to Helm.
+func testUpgradeAfterKubectlScale(n *namespace) {
+	must.Succeed(n.t, n.upgrade("db", combined))
+	n.patch(n.path("apps:statefulsets/db-storage/scale?fieldManager=kubectl"), `{"spec": {"replicas": 2}}`)
+	if err := n.upgrade("db", combined); err == nil || !strings.Contains(err.Error(), `conflict with "kubectl"`) {
+		n.t.Errorf("got %v", err)
+	}
+	must.Succeed(n.t, n.upgrade("db", combined, "--force-conflicts"))
+	must.Succeed(n.t, n.upgrade("db", combined, "--set", "storage.replicas=4"))
+	n.pods("db", "storage", 4)
 }
 
 // The trial fits on a small machine. Its volumes are enlarged as kubernetes.md says.

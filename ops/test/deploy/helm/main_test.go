@@ -1,6 +1,6 @@
 // Package helm tests the Helm chart: what it renders, and what a real control plane of
-// Kubernetes makes of it. No kubelet runs. Instead, tests start the real program with the
-// arguments, variables and files of a pod.
+// Kubernetes makes of it. A stand-in for the kubelet runs the real program with the
+// arguments, variables, volumes and probes of each pod.
 package helm
 
 import (

@@ -191,7 +191,8 @@ func TestPodsGetTheirSecrets(t *testing.T) {
 // Argo CD renders the chart without a cluster, and runs pre-install and pre-upgrade hooks before its first sync.
 func TestNoHookPrecedesTheFirstSync(t *testing.T) {
 	for values, want := range map[string]string{
-		everything: "pre-rollback", "scaleDownCheck: {always: true}": "pre-upgrade,pre-rollback",
+		everything:                       "pre-rollback",
+		"scaleDownCheck: {always: true}": "pre-upgrade pre-upgrade pre-upgrade,pre-rollback",
 	} {
 		var hooks []string
 		for _, object := range render(t, values) {
@@ -199,7 +200,8 @@ func TestNoHookPrecedesTheFirstSync(t *testing.T) {
 				hooks = append(hooks, hook)
 			}
 		}
-		if !slices.Equal(hooks, []string{want}) {
+		slices.Sort(hooks)
+		if strings.Join(hooks, " ") != want {
 			t.Errorf("the hooks are %q, want %s", hooks, want)
 		}
 	}

@@ -58,14 +58,20 @@ func fetch[T any](n *namespace, resource string) (object T) {
 	return object
 }
 
+func (n *namespace) patch(path, changes string) {
+	n.t.Helper()
+	must.Succeed(n.t, n.call(http.MethodPatch, path, changes, nil))
+}
+
 func (n *namespace) helm(stdin string, args ...string) error {
 	_, err := helm(n.t, stdin, append(args, "--kubeconfig", n.kubeconfig, "--namespace", n.name)...)
 	return err
 }
 
-// upgrade installs or upgrades a release. Values is YAML.
+// upgrade installs or upgrades a release whose pods nobody runs. Values is YAML.
 func (n *namespace) upgrade(release, values string, args ...string) error {
-	return n.helm(values, append([]string{"upgrade", "--install", release, chart, "--values", "-"}, args...)...)
+	command := []string{"upgrade", "--install", release, chart, "--no-hooks", "--values", "-"}
+	return n.helm(values, append(command, args...)...)
 }
 
 // pods waits until a component has so many pods that meet the conditions.

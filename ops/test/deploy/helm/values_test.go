@@ -70,6 +70,8 @@ networkPolicy: {egressPorts: [6432]}
 	storage := templates(t, all)["storage"].Spec.Containers[0]
 	nodes := get[*appsv1.StatefulSet](t, all, "StatefulSet/storage").Spec
 	scaling := get[*autoscalingv2.HorizontalPodAutoscaler](t, all, "HorizontalPodAutoscaler/coordinator").Spec
+	config := get[*corev1.ConfigMap](t, all, "ConfigMap/coordinator").Data["coordinator.hcl"]
+	own, _, _ := strings.Cut(config, "\nstorage_node ")
 	env := map[string]string{}
 	for _, v := range coordinator.Env {
 		env[v.Name] = v.Value
@@ -92,11 +94,8 @@ networkPolicy: {egressPorts: [6432]}
 				"COORDINATOR_ZONE": "metadata.labels['topology.kubernetes.io/zone']",
 			},
 		},
-		"configuration": {
-			get[*corev1.ConfigMap](t, all, "ConfigMap/coordinator").Data["coordinator.hcl"],
-			"node_id = \"auto\" # {{ mine }}\n",
-		},
-		"coordinators": {[]int32{*scaling.MinReplicas, scaling.MaxReplicas}, []int32{3, 4}},
+		"configuration": {own, "node_id = \"auto\" # {{ mine }}\n"},
+		"coordinators":  {[]int32{*scaling.MinReplicas, scaling.MaxReplicas}, []int32{3, 4}},
 		"memory": {
 			coordinator.Resources.Limits.Memory().String() + " " + storage.Resources.Limits.Memory().String(),
 			"3Gi 5Gi",
@@ -162,6 +161,20 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 	}
 }
 
+func TestUpgradeNeedsTheFilesOfItsConfiguration(t *testing.T) {
+	const auth = `auth: 'jwt { jwks_file = "/run/secrets/pairdb/keys" }'`
+	for values, passes := range map[string]bool{
+		auth:                                    false,
+		auth + "\ncoordinator: {files: [keys]}": true,
+		`extraConfig: '# "/run/secrets/pairdb/keys"'`: true,
+	} {
+		_, err := helm(t, values, "template", "db", chart, "--is-upgrade", "--values", "-")
+		if (err == nil) != passes || (err != nil && !strings.Contains(err.Error(), "add it to coordinator.files")) {
+			t.Errorf("%s: got %v", values, err)
+		}
+	}
+}
+
 // Helm accepts these names. The API server would reject the Services after it has created the rest.
 func TestReleaseNamesThatNoServiceCanHave(t *testing.T) {
 	for _, name := range []string{"1st", "db.prod"} {
@@ -204,6 +217,8 @@ func TestProgramAcceptsEveryConfiguration(t *testing.T) {
 		"stores: {redisCA: redis.pem}":         "/redis.pem",
 		"service: {redis: false, http: false}": "}\n\nstorage {",
 		`auth: 'jwt { jwks_file = "jwks" }'`:   "jwks_file",
+
+		`extraConfig: 'storage_node "db-storage-1" { address = "own:1" }'`: "db-storage-2.db-storage.pairdb.svc:7000",
 	} {
 		text := get[*corev1.ConfigMap](t, render(t, values), "ConfigMap/coordinator").Data["coordinator.hcl"]
 		file := filepath.Join(t.TempDir(), "c.hcl")
