@@ -42,7 +42,7 @@ func (c *replicaCase) snapshot(id coord.SnapshotID, base coord.NodeMark, want co
 	mark, err := c.hold(id, coord.MaxHoldTime)
 	c.wantError("hold", err, nil)
 	if got, err := c.r.ReleaseCommits(c.t.Context(), id, base); err != nil || got.Lineage != want {
-		c.t.Fatalf("snapshot %d: got lineage %d, error %v, want %d", id, got, err, want)
+		c.t.Fatalf("snapshot %d: got lineage %d, error %v, want %d", id, got.Lineage, err, want)
 	}
 	return mark
 }

@@ -150,7 +150,9 @@ func (e *countingEngine) BeginBackup(context.Context, coord.BackupRequest) (coor
 func (e *countingEngine) EndBackup(context.Context, *coord.Snapshot, []string) (coord.BackupMark, error) {
 	return coord.BackupMark{}, e.note()
 }
-func (e *countingEngine) Record(context.Context, string, time.Duration) error { return e.note() }
+func (e *countingEngine) Record(context.Context, string, time.Duration, time.Duration) error {
+	return e.note()
+}
 func (e *countingEngine) Export(context.Context, coord.ExportRequest, func(coord.ExportPage) error) error {
 	return e.note()
 }
