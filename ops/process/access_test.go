@@ -351,7 +351,7 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		case f.ContainingOneof() != nil && d.Name() == "Comparison":
 			m.Set(d.Fields().ByName("absent"), protoreflect.ValueOfBool(true))
 		case f.Name() == "range", d.Name() == "Comparison" && f.Name() == "fencing_token": // a key instead
-		case f.Name() == "verdicts": // none
+		case f.Name() == "verdicts", f.Name() == "earlier_marks": // none
 		case f.Name() == "snapshot" && f.Kind() == protoreflect.BytesKind:
 			m.Set(f, protoreflect.ValueOfBytes([]byte(`{"mark":{"snapshot":1},"ring":[{}]}`)))
 		case f.Name() == "fencing_token":
