@@ -354,6 +354,8 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		case f.Name() == "verdicts", f.Name() == "earlier_marks": // none
 		case f.Name() == "snapshot" && f.Kind() == protoreflect.BytesKind:
 			m.Set(f, protoreflect.ValueOfBytes([]byte(`{"mark":{"snapshot":1},"ring":[{}]}`)))
+		case f.Name() == "frozen":
+			m.Set(f, protoreflect.ValueOfBool(true))
 		case f.Name() == "fencing_token":
 			m.Set(f, protoreflect.ValueOfInt64(1))
 		case f.IsList() && f.Message() != nil:
