@@ -23,7 +23,7 @@ var accessRules = map[string]string{
 		"acquire-lease renew-lease release-lease transaction PUT:keys/{key...} DELETE:keys/{key...}",
 	"read-all":  "scan dbsize randomkey",
 	"write-all": "flushdb flushall",
-	"tenant": "multi exec discard unwatch ping info time readonly readwrite select echo client command config " +
+	"tenant": "multi exec discard unwatch ping info role time readonly readwrite select echo client command config " +
 		"script evalsha evalsha_ro",
 	"admin monitor backup tenant": "GetTenant GetTenantLimits get-tenant get-tenant-limits GET:limits",
 	"admin monitor backup":        "GetStatus ListTenants list-tenants",
