@@ -1,11 +1,8 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -13,12 +10,12 @@ import (
 
 	"github.com/urfave/cli/v3"
 	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/ctxio"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry/txnjson"
 )
 
 // maxTransactionFile limits a transaction's JSON file, in bytes. The largest transaction fits, in base64.
@@ -154,7 +151,7 @@ func readTransaction(ctx context.Context, path string, stdin io.Reader) (*pb.Tra
 			name, maxTransactionFile, coord.MaxChangedBytes)
 	}
 	req := new(pb.TransactRequest)
-	if text, err = expandShortForms(text); err == nil {
+	if text, err = txnjson.Expand(text); err == nil {
 		err = protojson.Unmarshal(text, req)
 	}
 	if err != nil {
@@ -164,46 +161,4 @@ func readTransaction(ctx context.Context, path string, stdin io.Reader) (*pb.Tra
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return req, nil
-}
-
-// expandShortForms replaces each field "text" by a field "value", and each kind such as "write" by its name in the API.
-// All other bytes stay, so that protojson finds duplicate fields and syntax errors, and reports the right line.
-func expandShortForms(in []byte) ([]byte, error) {
-	var out []byte
-	copied := 0 // copied is the number of bytes of in that out covers.
-	for tokens := json.NewDecoder(bytes.NewReader(in)); ; {
-		token, err := tokens.Token()
-		if err != nil {
-			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
-		}
-		name, _ := token.(string)
-		nameEnd := int(tokens.InputOffset())
-		if (name != "text" && name != "kind") || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) ||
-			!bytes.HasPrefix(bytes.TrimSpace(in[nameEnd:]), []byte(":")) {
-			continue
-		}
-		var raw json.RawMessage
-		if tokens.Decode(&raw) != nil {
-			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
-		}
-		// Unlike package json, protojson rejects invalid Unicode instead of replacing it.
-		var text wrapperspb.StringValue
-		err = protojson.Unmarshal(raw, &text)
-		nameStart := nameEnd - len(name) - 2
-		end := int(tokens.InputOffset())
-		field := name
-		value := "KIND_" + strings.ToUpper(text.GetValue())
-		switch {
-		case name == "text" && err != nil:
-			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`,
-				1+bytes.Count(in[:nameEnd], []byte("\n")))
-		case name == "text":
-			field = "value"
-			value = base64.StdEncoding.EncodeToString([]byte(text.GetValue()))
-		case pb.Step_Kind_value[value] == 0:
-			continue
-		}
-		out = fmt.Appendf(out, `%s"%s"%s"%s"`, in[copied:nameStart], field, in[nameEnd:end-len(raw)], value)
-		copied = end
-	}
 }

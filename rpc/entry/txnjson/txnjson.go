@@ -1,0 +1,61 @@
+// Package txnjson reads the short forms that people write in the JSON of a transaction: a kind such as "write" for
+// "KIND_WRITE", and the field "text" for a "value" in base64.
+//
+// No short form is valid in the protobuf JSON of a TransactRequest, so no text has two meanings.
+// In particular, "value" is always base64, and "text" never is.
+package txnjson
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// Expand replaces each field "text" by a field "value", and each kind such as "write" by its name in the API.
+// All other bytes stay, so that protojson finds duplicate fields and syntax errors, and reports the right line.
+func Expand(in []byte) ([]byte, error) {
+	var out []byte
+	copied := 0 // copied is the number of bytes of in that out covers.
+	for tokens := json.NewDecoder(bytes.NewReader(in)); ; {
+		token, err := tokens.Token()
+		if err != nil {
+			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
+		}
+		name, _ := token.(string)
+		nameEnd := int(tokens.InputOffset())
+		if (name != "text" && name != "kind") || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) ||
+			!bytes.HasPrefix(bytes.TrimSpace(in[nameEnd:]), []byte(":")) {
+			continue
+		}
+		var raw json.RawMessage
+		if tokens.Decode(&raw) != nil {
+			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
+		}
+		// Unlike package json, protojson rejects invalid Unicode instead of replacing it.
+		var text wrapperspb.StringValue
+		err = protojson.Unmarshal(raw, &text)
+		nameStart := nameEnd - len(name) - 2
+		end := int(tokens.InputOffset())
+		field := name
+		value := "KIND_" + strings.ToUpper(text.GetValue())
+		switch {
+		case name == "text" && err != nil:
+			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`,
+				1+bytes.Count(in[:nameEnd], []byte("\n")))
+		case name == "text":
+			field = "value"
+			value = base64.StdEncoding.EncodeToString([]byte(text.GetValue()))
+		case pb.Step_Kind_value[value] == 0:
+			continue
+		}
+		out = fmt.Appendf(out, `%s"%s"%s"%s"`, in[copied:nameStart], field, in[nameEnd:end-len(raw)], value)
+		copied = end
+	}
+}
