@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/danielgtaylor/huma/v2"
+	"google.golang.org/protobuf/encoding/protojson"
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -73,7 +74,7 @@ func (s *service) batches(api huma.API) {
 func (s *service) readBatch(ctx context.Context, in *MessageInput, out *batchOutput[readResult]) error {
 	req := new(pb.BatchReadRequest)
 	in.RequestID = entry.RequestID(in.RequestID) // All operations share one id.
-	if err := in.decode(req, entry.MaxBatchItems); err != nil {
+	if err := in.decode(req, entry.MaxBatchItems, protojson.Unmarshal); err != nil {
 		return err
 	}
 	req.TenantId = in.Tenant
@@ -104,7 +105,7 @@ func (s *service) readBatch(ctx context.Context, in *MessageInput, out *batchOut
 func (s *service) writeBatch(ctx context.Context, in *MessageInput, out *batchOutput[writeResult]) error {
 	req := new(pb.BatchWriteRequest)
 	in.RequestID = entry.RequestID(in.RequestID) // All operations share one id.
-	if err := in.decode(req, entry.MaxBatchItems); err != nil {
+	if err := in.decode(req, entry.MaxBatchItems, protojson.Unmarshal); err != nil {
 		return err
 	}
 	req.TenantId = in.Tenant

@@ -6,7 +6,6 @@ import (
 	"reflect"
 
 	"github.com/danielgtaylor/huma/v2"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -36,7 +35,7 @@ type message interface {
 }
 
 // decode decodes the body into m, unless a list has more elements than the argument most.
-func (in *MessageInput) decode(m message, most length) error {
+func (in *MessageInput) decode(m message, most length, unmarshal func([]byte, proto.Message) error) error {
 	// Count the elements before decoding, because empty elements take far more memory once decoded.
 	var lists struct{ Compare, Then, Otherwise, Items, Keys length }
 	if json.Unmarshal(in.RawBody, &lists) != nil {
@@ -45,7 +44,7 @@ func (in *MessageInput) decode(m message, most length) error {
 	if longest := max(lists.Compare, lists.Then, lists.Otherwise, lists.Items, lists.Keys); longest > most {
 		return check.Invalid("a list has %d elements, want at most %d", longest, most)
 	}
-	if err := protojson.Unmarshal(in.RawBody, m); err != nil {
+	if err := unmarshal(in.RawBody, m); err != nil {
 		return check.Invalid("%.200s; values are in base64", err)
 	}
 	if tenant := m.GetTenantId(); tenant != "" && tenant != in.Tenant {

@@ -11,6 +11,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/txnjson"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
@@ -32,10 +33,11 @@ type comparison struct {
 	Range        *keyRange `json:"range,omitempty" doc:"with absent, present or version"`
 	Lease        string    `json:"lease,omitempty" doc:"holds while this lease has fencing_token"`
 	FencingToken string    `json:"fencing_token,omitempty"`
-	Absent       bool      `json:"absent,omitempty" doc:"set exactly one of absent, present, version and value"`
+	Absent       bool      `json:"absent,omitempty" doc:"set exactly one of absent, present, version, value and text"`
 	Present      bool      `json:"present,omitempty"`
 	Version      string    `json:"version,omitempty"`
 	Value        []byte    `json:"value,omitempty"`
+	Text         string    `json:"text,omitempty" doc:"the value as plain text, not in base64"`
 }
 
 type keyRange struct {
@@ -47,9 +49,10 @@ type keyRange struct {
 }
 
 type step struct {
-	Kind        string `json:"kind" enum:"KIND_WRITE,KIND_DELETE,KIND_READ,KIND_INCREMENT,KIND_READ_RANGE,KIND_DELETE_RANGE"`
+	Kind        string `json:"kind" enum:"KIND_WRITE,KIND_DELETE,KIND_READ,KIND_INCREMENT,KIND_READ_RANGE,KIND_DELETE_RANGE,write,delete,read,increment,read_range,delete_range"`
 	Key         string `json:"key,omitempty"`
 	Value       []byte `json:"value,omitempty" doc:"of a write"`
+	Text        string `json:"text,omitempty" doc:"instead of value: plain text, not in base64"`
 	TTLSeconds  int64  `json:"ttl_seconds,omitempty" doc:"of a write or increment"`
 	KeepTTL     bool   `json:"keep_ttl,omitempty" doc:"of a write"`
 	ExpiresAtMs int64  `json:"expires_at_ms,omitempty" doc:"of a write"`
@@ -149,7 +152,7 @@ func (in *transactInput) prepare(ctx context.Context, gate *entry.Gate) (program
 
 func (in *transactInput) compile(gate *entry.Gate) (*steps.Program, error) {
 	req := new(pb.TransactRequest)
-	switch err := in.decode(req, steps.MaxElements); {
+	switch err := in.decode(req, steps.MaxElements, txnjson.Unmarshal); {
 	case err != nil:
 		return nil, err
 	case req.IdempotencyKey != "" && in.IdempotencyKey != "" && req.IdempotencyKey != in.IdempotencyKey:

@@ -9,21 +9,41 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
+
+// maxTokens bounds the time that Expand spends on a text that is no transaction.
+// The largest transaction has three lists of 4,096 elements, and an element has fewer than 40 tokens.
+const maxTokens = 1 << 19
+
+// Unmarshal is like protojson.Unmarshal for a TransactRequest, but also accepts the short forms.
+func Unmarshal(text []byte, request proto.Message) error {
+	// The client libraries send no short forms, and should not pay for the search for them.
+	if protojson.Unmarshal(text, request) == nil {
+		return nil
+	}
+	expanded, err := Expand(text)
+	if err != nil {
+		return err
+	}
+	return protojson.Unmarshal(expanded, request)
+}
 
 // Expand replaces each field "text" by a field "value", and each kind such as "write" by its name in the API.
 // All other bytes stay, so that protojson finds duplicate fields and syntax errors, and reports the right line.
 func Expand(in []byte) ([]byte, error) {
 	var out []byte
 	copied := 0 // copied is the number of bytes of in that out covers.
-	for tokens := json.NewDecoder(bytes.NewReader(in)); ; {
+	tokens := json.NewDecoder(bytes.NewReader(in))
+	for range maxTokens {
 		token, err := tokens.Token()
 		if err != nil {
 			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
@@ -31,9 +51,10 @@ func Expand(in []byte) ([]byte, error) {
 		name, _ := token.(string)
 		nameEnd := int(tokens.InputOffset())
 		if (name != "text" && name != "kind") || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) ||
-			!bytes.HasPrefix(bytes.TrimSpace(in[nameEnd:]), []byte(":")) {
+			!bytes.HasPrefix(bytes.TrimLeft(in[nameEnd:], " \t\r\n"), []byte(":")) {
 			continue
 		}
+
 		var raw json.RawMessage
 		if tokens.Decode(&raw) != nil {
 			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
@@ -58,4 +79,5 @@ func Expand(in []byte) ([]byte, error) {
 		out = fmt.Appendf(out, `%s"%s"%s"%s"`, in[copied:nameStart], field, in[nameEnd:end-len(raw)], value)
 		copied = end
 	}
+	return nil, errors.New("the JSON has more fields and elements than any transaction")
 }

@@ -272,6 +272,11 @@ func TestTransactionsOverHTTP(t *testing.T) {
 		{`{"then":[{"kind":"KIND_DELETE","key":"a"}],"compares":[]}`, "3", 400, "compares"},
 		{`{"then":[{"kind":"KIND_DELETE","key":"a"}],"tenant_id":"other"}`, "3", 400, "tenant_id"},
 		{`{"then":[{"kind":"KIND_WRITE","key":"a","value":"plain text"}]}`, "3", 400, "base64"},
+		{`{"then":[{"kind":"write","key":"a","text":"x","value":"eA=="}]}`, "3", 400, "duplicate field"},
+		{`{"then":[{"kind":"write","key":"a","text":null}]}`, "3", 400, "must be a string"},
+		{`{"then":[{"kind":"read","key":"a"},{"kind":"put","key":"a"}]}`, "3", 400, `\"put\"`},
+		{`{"compare":[{"key":"b","text":"x"}]}`, "4", 200, `"matched":true`},
+		{`{"compare":[{"key":"b","text":"eA=="}]}`, "5", 200, `"matched":false`},
 		{`{}`, "3", 400, "empty"},
 	} {
 		response, text := s.send("POST /v1/tenants/TENANT/transactions", test.body,
@@ -279,6 +284,27 @@ func TestTransactionsOverHTTP(t *testing.T) {
 		if response.StatusCode != test.status || !strings.Contains(text, test.says) || s.value("a") != "3" {
 			t.Errorf("%s: %s %s, and a is %s", test.body, response.Status, text, s.value("a"))
 		}
+	}
+}
+
+// Each spelling of a transaction is the same request, over HTTP and on the command line.
+func TestTransactionFileWorksOverHTTP(t *testing.T) {
+	t.Parallel()
+	const short = `{"then": [{"kind": "increment", "key": "n", "delta": 60, "min": 0},
+		{"kind": "write", "key": "fruit", "text": "pear"}]}` // "pear" is also valid base64.
+	const long = `{"then": [{"kind": "KIND_INCREMENT", "key": "n", "delta": "60", "min": 0},
+		{"kind": "KIND_WRITE", "key": "fruit", "value": "cGVhcg=="}]}`
+
+	s := serveHTTP(t)
+	for _, file := range []string{short, long} {
+		response, text := s.send("POST /v1/tenants/TENANT/transactions", file, "Idempotency-Key: once")
+		if response.StatusCode != 200 || s.value("n") != "60" || s.value("fruit") != "pear" {
+			t.Errorf("%s: %s; n is %q, and fruit is %q", file, text, s.value("n"), s.value("fruit"))
+		}
+
+		run := commandLine(t, newEngine(t))
+		run("transact -", file, 0, "incremented n = 60\nstored fruit\n", "")
+		run("keys -atomic -values", "", 0, "fruit\tpear\nn\t60\n", "")
 	}
 }
 
