@@ -87,6 +87,7 @@ soak: ## the slowest tier, for several hours; can be resumed; `.ci/run soak` als
 
 test-soak: build ## the process tests that are too slow for CI
 	$(PROGRAM) .ci/tier soak -p 1 -parallel $(PARALLEL)
+	$(PROGRAM) $(TEST) -tags soak -count=1 -run TestRotation ./ops/test/repository/docs
 
 applications: build ## real applications on the Redis port; first run `ops/test/clients/thirdparty/install.sh soak`
 	cd ops/test/clients/thirdparty && $(PROGRAM) $(TEST) -tags soak -count=1 -v -run Applications
