@@ -1,14 +1,12 @@
 """The two clients. Each binds the same operations to its driver, with their signatures and docstrings."""
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from copy import copy
-from functools import wraps
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from types import GenericAlias
+from typing import Any, Concatenate, ParamSpec, TypeVar, get_args
 
 from . import _batches, _commit, _keys, _lease, _listing, _tenants, _transact, _watch
 from ._addresses import TLS, Address, File
@@ -18,11 +16,13 @@ from ._codec import Codec
 from ._coordinators import Coordinators
 from ._driver import Driver, T
 from ._entry import Duration, Entry, seconds
+from ._help import describe, internal, name_methods, result_of
 from ._lease import AsyncLease
 from ._pool import Pool
 from ._session import Consistency, Session
 from ._tokens import Token, Tokens
 from ._transact import AsyncTransaction
+from ._watch import Mirror
 
 P = ParamSpec("P")
 U = TypeVar("U")
@@ -96,32 +96,37 @@ _Method = Callable[Concatenate[_Base, P], T]
 
 
 def _method(operation: _Operation[P, T]) -> _Method[P, T]:
-    return _adapted(operation, lambda result: result)
+    return _adapted(operation, lambda result: result, result_of(operation))
 
 
-def _adapted(operation: _Operation[P, T], adapt: Callable[[T], U]) -> _Method[P, U]:
-    """Turn an operation into a method that checks its arguments, and adapts its result."""
+def _adapted(operation: _Operation[P, T], adapt: Callable[[T], U], result: object) -> _Method[P, U]:
+    """Turn an operation into a method that checks its arguments, and adapts its result to the type `result`."""
     names = list(inspect.signature(operation).parameters)[1:]
 
-    @wraps(operation)
     def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> U:
         check([*zip(names, args, strict=False), *kwargs.items()])
         return adapt(operation(self._session, *args, **kwargs))
 
-    return method
+    return describe(method, operation, result)
 
 
 def _awaiting(operation: _Operation[P, Coroutine[Any, Any, T]]) -> _Method[P, Coroutine[Any, Any, T]]:
     """Like _method, but a coroutine function, which frameworks and mocks recognise."""
     checked = _method(operation)
 
-    @wraps(operation)
     async def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await checked(self, *args, **kwargs)
 
-    return method
+    return describe(method, operation, result_of(operation))
 
 
+def _async_entering(operation: _Operation[P, T]) -> _Method[P, T]:
+    """Like _method, for an asynccontextmanager, whose own signature claims that it returns an iterator."""
+    entered = get_args(result_of(operation))
+    return _adapted(operation, lambda manager: manager, GenericAlias(AbstractAsyncContextManager, entered))
+
+
+@name_methods
 class AsyncClient(_Base):
     """A client for asyncio, whose concurrent calls share requests. Use it with `async with`, or call `close`.
 
@@ -150,8 +155,8 @@ class AsyncClient(_Base):
     stats = _method(_listing.stats)
     stat = _awaiting(_listing.stat)
     watch = _method(_watch.watch)
-    mirror = _method(_watch.mirror)
-    lease = _method(_lease.lease)
+    mirror = _async_entering(_watch.mirror)
+    lease = _async_entering(_lease.lease)
     lease_holder = _awaiting(_lease.lease_holder)
     follow_lease = _method(_lease.follow_lease)
     create_tenant = _awaiting(_tenants.create_tenant)
@@ -170,7 +175,12 @@ class AsyncClient(_Base):
 
 
 def _blocking(operation: _Operation[P, Coroutine[Any, Any, T]]) -> _Method[P, T]:
-    return _adapted(operation, run)
+    return _adapted(operation, run, result_of(operation))
+
+
+def _iterating(operation: _Operation[P, AsyncGenerator[T, None]]) -> _Method[P, Generator[T, None, None]]:
+    item, _ = get_args(result_of(operation))
+    return _adapted(operation, _iterate, GenericAlias(Generator, (item, None, None)))
 
 
 def _iterate(items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
@@ -184,12 +194,11 @@ def _iterate(items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
 
 
 def _entering(
-    operation: _Operation[P, AbstractAsyncContextManager[T]], convert: Callable[[T], U]
+    operation: _Operation[P, AbstractAsyncContextManager[T]], kind: type[U], convert: Callable[[T], U]
 ) -> _Method[P, AbstractContextManager[U]]:
     checked = _method(operation)
 
     @contextmanager
-    @wraps(operation)
     def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[U]:
         manager = checked(self, *args, **kwargs)
         entered = run(manager.__aenter__())
@@ -200,43 +209,73 @@ def _entering(
             raise
         run(manager.__aexit__(None, None, None))
 
-    return method
-
-
-def _waiting(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
-    return wraps(method)(lambda *args, **kwargs: run(method(*args, **kwargs)))
+    return describe(method, operation, GenericAlias(AbstractContextManager, (kind,)))
 
 
 class Transaction:
     """One run of the function of `transact`. Do not use it after the function has returned."""
 
+    @internal
     def __init__(self, tx: AsyncTransaction) -> None:
-        self._tx, self.put, self.delete = tx, tx.put, tx.delete
-        self.range, self.require_lease = _waiting(tx.range), _waiting(tx.require_lease)
+        self._tx = tx
 
     def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
         return run(self._tx.get(key))
 
+    def range(
+        self, prefix: str = "", *, start: str = "", end: str = "", reverse: bool = False, limit: int | None = None
+    ) -> list[Entry]:
+        """Return the entries of a Range, including the changes of this transaction.
+
+        The transaction commits only if no key has entered, left or changed in the listed part of the range.
+        """
+        return run(self._tx.range(prefix, start=start, end=end, reverse=reverse, limit=limit))
+
+    def require_lease(self, name: str, token: int) -> None:
+        """Commit only while the lease has this fencing token. Otherwise this call and `transact` raise LeaseLost."""
+        run(self._tx.require_lease(name, token))
+
+    def put(self, key: str, value: object, *, ttl: Duration | None = None) -> None:
+        """Write a value at the commit. Without `ttl`, a key that the transaction has used keeps its expiry time."""
+        self._tx.put(key, value, ttl=ttl)
+
+    def delete(self, key: str) -> None:
+        """Delete a key at the commit."""
+        self._tx.delete(key)
+
 
 class Lease:
-    """A lease that this process holds, and renews in the background. It is safe for threads."""
+    """A lease that this process holds, and renews in the background. It is safe for threads.
 
+    Attributes:
+        name: The name of the lease.
+        holder: The name under which this process holds the lease.
+        token: The fencing token. Send it with all that the lease protects, and let the receiver reject lower tokens.
+    """
+
+    @internal
     def __init__(self, lease: AsyncLease) -> None:
-        self._lease, self.name, self.holder, self.check = lease, lease.name, lease.holder, lease.check
+        self._lease = lease
+        self.name = lease.name
+        self.holder = lease.holder
         self.token = lease.token
-        """The fencing token. Send it with all that the lease protects, and let the receiver reject lower tokens."""
 
     @property
     def lost(self) -> bool:
         """Whether the lease has ended. This reads the clock, so it is right even just after a pause of the process."""
         return self._lease.lost
 
+    def check(self) -> None:
+        """Raise LeaseLost if the lease has ended."""
+        self._lease.check()
+
     def wait_lost(self, timeout: Duration | None = None) -> bool:
         """Wait until the lease has ended, or at most for `timeout`, and return `lost`."""
         return run(self._lease.wait_lost(timeout))
 
 
+@name_methods
 class Client(_Base):
     """A blocking client, safe for threads. Use it with `with`, or call `close`."""
 
@@ -250,21 +289,21 @@ class Client(_Base):
     delete_many = _blocking(_batches.delete_many)
     delete_range = _blocking(_batches.delete_range)
     commit = _blocking(_commit.commit)
-    range = _adapted(_listing.range_, _iterate)
-    keys = _adapted(_listing.keys, _iterate)
-    stats = _adapted(_listing.stats, _iterate)
+    range = _iterating(_listing.range_)
+    keys = _iterating(_listing.keys)
+    stats = _iterating(_listing.stats)
     stat = _blocking(_listing.stat)
-    watch = _adapted(_watch.watch, _iterate)
-    mirror = _entering(_watch.mirror, lambda mirror: mirror)
-    lease = _entering(_lease.lease, Lease)
+    watch = _iterating(_watch.watch)
+    mirror = _entering(_watch.mirror, Mirror, lambda mirror: mirror)
+    lease = _entering(_lease.lease, Lease, Lease)
     lease_holder = _blocking(_lease.lease_holder)
-    follow_lease = _adapted(_lease.follow_lease, _iterate)
+    follow_lease = _iterating(_lease.follow_lease)
     create_tenant = _blocking(_tenants.create_tenant)
     get_tenant = _blocking(_tenants.get_tenant)
     get_tenant_limits = _blocking(_tenants.get_tenant_limits)
     set_tenant_limits = _blocking(_tenants.set_tenant_limits)
     delete_tenant = _blocking(_tenants.delete_tenant)
-    list_tenants = _adapted(_tenants.list_tenants, _iterate)
+    list_tenants = _iterating(_tenants.list_tenants)
     close = _blocking(Session.close)
 
     def transact(

@@ -158,12 +158,15 @@ class ClientClosed(PairDBError):
 
 
 class ManyError(PairDBError):
-    """Some keys of a call such as `put_many` failed. The outcome is "not_applied" only if no key changes."""
+    """Some keys of a call such as `put_many` failed. The outcome is "not_applied" only if no key changes.
+
+    Attributes:
+        failed: The error of each key that failed, with its own outcome.
+        results: What the call would have returned for the other keys.
+    """
 
     failed: Mapping[str, PairDBError]
-    """The error of each key that failed, with its own outcome."""
     results: Mapping[str, Any]
-    """What the call would have returned for the other keys."""
 
 
 _CLASSES: dict[str, type[PairDBError]] = {

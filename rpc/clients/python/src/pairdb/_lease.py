@@ -15,6 +15,7 @@ from ._codec import to_json
 from ._entry import Duration, seconds
 from ._errors import ClientClosed, ConditionNotMet, DeadlineExceeded, InvalidRequest, LeaseHeld, LeaseLost, PairDBError
 from ._events import events
+from ._help import internal
 from ._http import Request, Response
 from ._keys import no_content
 from ._session import Session, backoff, log
@@ -38,13 +39,19 @@ class LeaseHolder:
 
 
 class AsyncLease:
-    """A lease that this process holds, and renews in the background."""
+    """A lease that this process holds, and renews in the background.
 
+    Attributes:
+        name: The name of the lease.
+        holder: The name under which this process holds the lease.
+        token: The fencing token. Send it with all that the lease protects, and let the receiver reject lower tokens.
+    """
+
+    @internal
     def __init__(self, session: Session, name: str, holder: str, ttl: float, margin: float) -> None:
         self.name = name
         self.holder = holder
         self.token = 0
-        """The fencing token. Send it with all that the lease protects, and let the receiver reject lower tokens."""
         self._session, self._ttl, self._usable = session, ttl, ttl - margin
         self._pid = os.getpid()
         self._end = self._wall_end = 0.0

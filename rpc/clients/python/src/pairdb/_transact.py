@@ -25,6 +25,7 @@ from ._commit import (
 from ._driver import T
 from ._entry import Duration, Entry
 from ._errors import Contention, Forbidden, InvalidRequest, LeaseLost, PairDBError
+from ._help import internal
 from ._keys import read
 from ._session import Session, backoff, reserve
 
@@ -32,6 +33,7 @@ from ._session import Session, backoff, reserve
 class AsyncTransaction:
     """One run of the function of `transact`. Do not use it after the function has returned."""
 
+    @internal
     def __init__(self, session: Session, due: float, idempotent: bool | None) -> None:
         self._session, self._due, self._idempotent = session, due, idempotent
         self._read: dict[str, Entry | None] = {}

@@ -11,6 +11,7 @@ from ._arguments import header
 from ._entry import Duration, Entry, decode_entry
 from ._errors import ClientClosed, DeadlineExceeded, PairDBError
 from ._events import events
+from ._help import internal
 from ._http import Request
 from ._keys import read
 from ._session import Session, backoff, log
@@ -101,14 +102,17 @@ class Mirror(Mapping[str, Entry]):
 
     While no coordinator is reachable, the map keeps its last state, and `age` grows. Reading raises ClientClosed
     once the map cannot follow any more: after its block, its client or its event loop, and in a child process.
+
+    Attributes:
+        error: Why the watch has failed, until it works again. The mirror keeps trying.
     """
 
+    @internal
     def __init__(self, session: Session) -> None:
         self._session, self._driver, self._ended = session, session.driver, False
         self._entries: dict[str, Entry] = {}
         self._heard = monotonic()
         self.error: PairDBError | None = None
-        """Why the watch has failed, until it works again. The mirror keeps trying."""
 
     @property
     def age(self) -> float:

@@ -16,6 +16,9 @@ class Cluster:
     """Runs `coordinator -dev -test`: the given program, or else $PAIRDB_COORDINATOR, or else the one on the PATH.
 
     The cluster writes no files, and ends with `close` or with this process. Faults affect all tenants.
+
+    Attributes:
+        addresses: HOST:PORT of "http", "grpc", "redis" and "ops".
     """
 
     def __init__(self, program: str | None = None) -> None:
@@ -29,7 +32,6 @@ class Cluster:
             self.close()
             raise RuntimeError(f"{program} ended with the status {self._process.returncode} before it could serve")
         self.addresses: dict[str, str] = json.loads(line)
-        """HOST:PORT of "http", "grpc", "redis" and "ops"."""
 
     def client(self, **options: Any) -> Client:
         """Return a new client with the options of Client. The caller must close the client."""
