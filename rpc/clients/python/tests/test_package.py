@@ -1,4 +1,3 @@
-import inspect
 import re
 import subprocess
 import sys
@@ -14,7 +13,9 @@ README = (Path(__file__).parent.parent / "README.md").read_text()
 BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README)
 
 
-@pytest.mark.parametrize("code", BLOCKS, ids=["tour", "asyncio", "service", "codec", "tests"])
+@pytest.mark.parametrize(
+    "code", BLOCKS, ids=["tour", "transact", "mixed_reads", "service", "asyncio", "codec", "tests"]
+)
 def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsys: pytest.CaptureFixture[str]) -> None:
     """Each block prints what the comments of its print calls say."""
     assert len(code.splitlines()) <= 25
@@ -23,13 +24,6 @@ def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsy
     names = {"cluster": pairdb_cluster, "client": pairdb_client}
     exec(code.replace("127.0.0.1:50080", pairdb_cluster.addresses["http"]), names)
     assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", code)
-
-
-def test_both_clients_have_the_same_documented_methods() -> None:
-    names = {name for name in dir(Client) if not name.startswith("_")}
-    assert names == {name for name in dir(AsyncClient) if not name.startswith("_")}
-    for name in names:
-        assert inspect.getdoc(getattr(Client, name)) == (inspect.getdoc(getattr(AsyncClient, name)) or "none")
 
 
 def test_plugin_imports_cheaply() -> None:

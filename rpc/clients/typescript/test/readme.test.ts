@@ -8,7 +8,7 @@ import { cluster } from "./support.js";
 
 // check.sh extracts the README's examples, so that they are checked and compiled with everything else.
 const read = (path: string) => readFileSync(new URL(path, import.meta.url), "utf8");
-const [tour = "", service = ""] = [1, 2].map((n) => read(`../../test/readme/${n}.ts`));
+const [tour = "", service = ""] = [1, 3].map((n) => read(`../../test/readme/${n}.ts`));
 
 /** Runs an example, which must end by itself and without warnings, and returns its output. */
 async function run(example: number, more = ""): Promise<string> {
@@ -25,6 +25,10 @@ test("the tour prints what its comments say", async () => {
   assert.equal(await run(1), promised.join(""));
 });
 
+test("a run with mixed reads does not commit", async () => {
+  assert.equal(await run(2), "[ 160, 100 ] 100\n");
+});
+
 test("the service works, in at most 25 lines", async () => {
   assert.ok(service.trimEnd().split("\n").length <= 25);
   const use = `
@@ -35,13 +39,13 @@ test("the service works, in at most 25 lines", async () => {
     while (!config.has("config/closed")) await sleep(5);
     await placeOrder("ada", "4", "pear").catch((error) => console.log(error.message));
     await lead(async (token) => (console.log(typeof token), db.close())).catch((error) => console.log(error.reason));`;
-  assert.equal(await run(2, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
+  assert.equal(await run(3, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
 });
 
 test("the codec validates and converts", async () => {
-  assert.equal(await run(3), "1815\n");
+  assert.equal(await run(4), "1815\n");
 });
 
 test("the test passes", async () => {
-  assert.match(await run(4), /pass 1/);
+  assert.match(await run(5), /pass 1/);
 });
