@@ -53,6 +53,7 @@ type Catalog struct {
 	options Options
 	memory  memory
 	lease   revocationLease
+	contact contact
 
 	wake         chan struct{} // wake (capacity 1) makes Run compare the metadata store with the storage nodes now.
 	escalation   chan struct{} // escalation is a lock (capacity 1) that allows one Catalog.escalate at a time.
@@ -71,6 +72,7 @@ func New(options Options) *Catalog {
 		fence: &fence{Metadata: guard}, guard: guard, copies: &copies{options.Call, guard}, options: options,
 		wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1), confirming: make(chan struct{}, 1),
 	}
+	c.contact.last = time.Now() // The first use of each tenant asks the nodes anyway.
 	c.leads.copies = c.copies
 	c.leads.ownership = options.Ownership
 	c.memory.changed = options.Changed

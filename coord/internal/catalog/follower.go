@@ -21,7 +21,6 @@ func PollInterval(nodes int) time.Duration {
 // While nothing changes, a summaryPoll suffices. Otherwise a full poll asks all nodes, and writes the topology back.
 func (r Reader) Follow(ctx context.Context, polled func(took time.Duration)) {
 	c := r.catalog
-	f := follower{copies: c.copies, memory: &c.memory}
 	summaries := newSummaryPoll(c)
 	quiet := false
 	poll := func(before *coord.Topology) (current bool) {
@@ -33,7 +32,7 @@ func (r Reader) Follow(ctx context.Context, polled func(took time.Duration)) {
 		if otherStore(before, &probed.stored.topology) {
 			c.Compare() // An idle coordinator would otherwise not notice the fence until the next periodic comparison.
 		}
-		current = f.fetch(ctx, probed.replies) && err == nil
+		current = c.fetchProbed(ctx, probed, began) && err == nil
 		quiet = current && summaries.worthTrying(probed.replies, time.Since(began))
 		return current
 	}
@@ -43,6 +42,7 @@ func (r Reader) Follow(ctx context.Context, polled func(took time.Duration)) {
 		reading := c.lease.begin()
 		before := c.memory.recall(onlyTopology).topology
 		if poll(&before) {
+			c.contact.note(began)
 			c.lease.finish(reading)
 			polled(time.Since(began))
 		}

@@ -240,9 +240,9 @@ var errNoRecords = fmt.Errorf("%w: neither the metadata store nor a majority of 
 
 // readFromNodes brings the records of the nodes into memory. An unchanged node costs one short call.
 func (c *Catalog) readFromNodes(ctx context.Context, p timeouts) error {
+	began := time.Now()
 	probed, err := c.fromNodes(ctx, probe, p)
-	f := follower{copies: c.copies, memory: &c.memory}
-	complete := f.fetch(ctx, probed.replies) // Even a minority may know further revocations.
+	complete := c.fetchProbed(ctx, probed, began) // Even a minority may know further revocations.
 	if err == nil && !complete {
 		return fmt.Errorf("%w: a storage node has not sent its records", coord.ErrNoQuorum)
 	}

@@ -44,7 +44,7 @@ type cachedTenant struct {
 	freshUntil  atomic.Int64  // freshUntil is a protocol.Instant.
 	leasedUntil atomic.Int64  // leasedUntil is the end of the lease that the load itself has given.
 	changes     atomic.Uint64 // changes is the invalidation counter (Tenants.changes) when the tenant's load began.
-	// confirmedUntil is leasedUntil without the time that extend has added.
+	// confirmedUntil is the end of the load's lease for writes at quorum, which extend never prolongs.
 	confirmedUntil protocol.Instant
 }
 
@@ -189,6 +189,9 @@ func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err err
 	defer context.AfterFunc(t.life, cancel)()
 	changes := t.changes.Load()
 	began := t.clock.Now()
+	// A freeze since the last contact with a node has not returned before this time. Later, the store alone
+	// cannot rule a freeze out, because the store may have gone back in time.
+	storeTrusted := t.clock.InstantOf(t.catalog.LastContact()).Add(t.options.OperationTimeout)
 	tenant, err := t.catalog.Reader().UsableTenant(ctx, id)
 	if v := t.view.Load(); err != nil {
 		err = cmp.Or(v.MetadataLost(), v.CheckNodes(), err)
@@ -209,9 +212,9 @@ func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err err
 		tenant.Frozen = true
 	}
 
-	loaded := &cachedTenant{tenant: &tenant, confirmedUntil: began.Add(t.lease())}
+	loaded := &cachedTenant{tenant: &tenant, confirmedUntil: min(began, storeTrusted).Add(t.lease())}
 	loaded.freshUntil.Store(int64(t.clock.Now().Add(t.options.TenantTTL)))
-	loaded.leasedUntil.Store(int64(loaded.confirmedUntil))
+	loaded.leasedUntil.Store(int64(began.Add(t.lease())))
 	loaded.changes.Store(changes)
 	return loaded, nil
 }

@@ -104,6 +104,9 @@ func (t *Tenants) confirmWritable(ctx context.Context, id string, asked protocol
 		if cached, leaseEnd := t.withLease(id); cached != nil && leaseEnd > asked {
 			return leaseEnd, refusalOf(cached.tenant)
 		}
+		if err := t.renewContact(); err != nil {
+			return 0, err
+		}
 		select {
 		case r := <-t.reload(ctx, id):
 			if errors.Is(r.Err, otter.ErrNotFound) {
@@ -119,4 +122,14 @@ func (t *Tenants) confirmWritable(ctx context.Context, id string, asked protocol
 		}
 	}
 	return 0, errUnconfirmed
+}
+
+// renewContact asks the storage nodes if none was heard for so long that a load would give no lease.
+func (t *Tenants) renewContact() error {
+	ctx, cancel := context.WithTimeout(t.life, time.Second) // Other requests may share the call.
+	defer cancel()
+	if err := t.catalog.RenewContact(ctx, t.options.OperationTimeout); err != nil {
+		return fmt.Errorf("%w: no storage node confirms that the tenant accepts writes: %w", coord.ErrNoQuorum, err)
+	}
+	return nil
 }

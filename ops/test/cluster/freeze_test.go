@@ -189,6 +189,26 @@ func TestFreezeOutlastsOlderMetadata(t *testing.T) {
 	}}.run(t)
 }
 
+// The coordinator misses the freeze entirely, as in a pause, and then finds a store from before the freeze.
+func TestFreezeStopsReturningCoordinatorWithOlderMetadata(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		co := c.Coordinators[1]
+		c.Must(errors.Join(writeEachWay(c, co.Engine(), "k", "")...))
+		c.AwaitUnlocked()
+		dump := c.DumpMetadata()
+		for _, n := range c.Nodes() {
+			co.Route(n).Set(cluster.Silent)
+		}
+
+		setFrozen(c, true)
+		c.RevertMetadata(dump)
+		for _, n := range c.Nodes() {
+			co.Route(n).Set(cluster.Up)
+		}
+		expectRefusals(c, writeEachWay(c, co.Engine(), "k", ""), coord.ErrTenantFrozen, coord.NotApplied)
+	}}.run(t)
+}
+
 func TestFreezeLetsRestoreWrite(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		setFrozen(c, true)
