@@ -2,42 +2,116 @@ package recipes
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"strconv"
+	"time"
 
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-// Take removes the first job of a queue whose key is above after, and returns it, or nil if there is none.
-// Each job goes to one caller. Pass the key of your previous job as after, or "" to begin at the start.
-//
-// The client needs Options.IdempotentWrites, or a lost response loses the job.
-func Take(ctx context.Context, db *client.Client, queue, after string) (*client.Entry, error) {
-	for {
-		job, err := firstJob(ctx, db, queue, after)
-		if job == nil {
-			return nil, err
-		}
-		// The deletion reads nothing, so it works for a job of any size.
-		result, err := db.Commit(ctx, client.TransactRequest{
-			Compare: []client.Comparison{client.IfVersion(job.Key, job.Version)},
-			Then:    []client.Step{{Kind: client.StepDelete, Key: job.Key}},
-		})
-		if err != nil {
-			return nil, err
-		}
-		if result.Matched {
-			return job, nil
-		}
-		// Another consumer has taken the job, or a producer has replaced it.
-	}
+// Job is a job that a worker has claimed.
+type Job struct {
+	ID   string
+	Body string
 }
 
-func firstJob(ctx context.Context, db *client.Client, queue, after string) (*client.Entry, error) {
-	first := client.ListRequest{Prefix: "queue/" + queue + "/", After: after, Limit: 1, Values: true, Metadata: true}
-	for job, err := range db.List(ctx, first) {
-		if err != nil {
-			return nil, err
+// progress lets workers read jobs by their numbers, so they never pass the keys of finished jobs.
+type progress struct {
+	// Next is the number of the first job that no worker has claimed yet.
+	Next int64 `json:"next"`
+	// Claims says when the claim on each unfinished job ends, in Unix seconds.
+	Claims map[string]float64 `json:"claims"`
+}
+
+// Enqueue adds a job at the end of a queue, whose name must not contain a slash.
+func Enqueue(ctx context.Context, db *client.Client, queue, body string) error {
+	prefix := "queue/" + queue + "/"
+	return db.Transact(ctx, func(tx *client.Tx) error {
+		var count int64
+		if err := getJSON(tx, prefix+"count", &count); err != nil {
+			return err
 		}
-		return &job, nil
+		tx.Put(prefix+"job/"+strconv.FormatInt(count, 10), []byte(body))
+		return putJSON(tx, prefix+"count", count+1)
+	})
+}
+
+// Claim reserves a job for the given time, or returns nil if no job is waiting.
+func Claim(ctx context.Context, db *client.Client, queue string, duration time.Duration) (*Job, error) {
+	prefix := "queue/" + queue + "/"
+	var job *Job
+	err := db.Transact(ctx, func(tx *client.Tx) error {
+		job = nil // An earlier run may have lost its job to another worker.
+		p := progress{Claims: map[string]float64{}}
+		if err := getJSON(tx, prefix+"progress", &p); err != nil {
+			return err
+		}
+
+		now := float64(time.Now().UnixMilli()) / 1000
+		id := p.take(now)
+		body, err := tx.Get(prefix + "job/" + id)
+		if errors.Is(err, client.ErrKeyNotFound) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+
+		job = &Job{ID: id, Body: string(body)}
+		p.Claims[id] = now + duration.Seconds()
+		return putJSON(tx, prefix+"progress", p)
+	})
+	if err != nil {
+		return nil, err
 	}
-	return nil, nil
+	return job, nil
+}
+
+// take returns the id of an overdue job. If there is none, take uses up the next number.
+func (p *progress) take(now float64) string {
+	for id, end := range p.Claims {
+		if end <= now {
+			return id
+		}
+	}
+	id := strconv.FormatInt(p.Next, 10)
+	p.Next++
+	return id
+}
+
+// Finish removes a job whose work is done. A repetition changes nothing.
+func Finish(ctx context.Context, db *client.Client, queue, id string) error {
+	prefix := "queue/" + queue + "/"
+	return db.Transact(ctx, func(tx *client.Tx) error {
+		var p progress
+		if err := getJSON(tx, prefix+"progress", &p); err != nil {
+			return err
+		}
+		if _, ok := p.Claims[id]; !ok {
+			return nil
+		}
+		delete(p.Claims, id)
+		tx.Delete(prefix + "job/" + id)
+		return putJSON(tx, prefix+"progress", p)
+	})
+}
+
+// getJSON decodes a key's value into target. An absent key leaves target as it is.
+func getJSON(tx *client.Tx, key string, target any) error {
+	value, err := tx.Get(key)
+	if errors.Is(err, client.ErrKeyNotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return json.Unmarshal(value, target)
+}
+
+func putJSON(tx *client.Tx, key string, value any) error {
+	encoded, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	tx.Put(key, encoded)
+	return nil
 }

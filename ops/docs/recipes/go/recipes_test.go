@@ -163,34 +163,56 @@ func TestOutboxRelaysALargeEventAndItsReplacement(t *testing.T) {
 	equal(t, sizes, []int{1 << 20, len("pear")})
 }
 
-func TestQueue(t *testing.T) {
-	cluster, producer, ctx := start(t)
-	db := cluster.Dial(client.Options{IdempotentWrites: true})
+func TestQueueKeepsTheJobOfADeadWorker(t *testing.T) {
+	cluster, db, ctx := start(t)
 	large := strings.Repeat("x", 1<<20)
-	must(t, producer.Put(ctx, "queue/mail/1", []byte(large)))
-	must(t, producer.Put(ctx, "queue/mail/2", []byte("pear")))
-
+	must(t, Enqueue(ctx, db, "mail", large))
 	cluster.LoseResponses(1)
-	first, err := Take(ctx, db, "mail", "")
-	must(t, err)
-	equal(t, string(first.Value) == large, true)
+	_, err := Claim(ctx, db, "mail", -time.Hour) // This claim is already overdue.
+	inDoubt(t, err)
 
-	var taken atomic.Int32
-	var consumers sync.WaitGroup
-	for range 3 {
-		consumers.Go(func() {
-			job, err := Take(ctx, db, "mail", first.Key)
+	job, err := Claim(ctx, db, "mail", time.Hour)
+	must(t, err)
+	equal(t, job != nil && job.Body == large, true)
+	other, err := Claim(ctx, db, "mail", time.Hour)
+	must(t, err)
+	equal(t, other == nil, true)
+
+	for range 2 {
+		must(t, Finish(ctx, db, "mail", job.ID))
+	}
+	equal(t, stored(t, db, "queue/"), []string{"queue/mail/count=1", `queue/mail/progress={"next":1,"claims":{}}`})
+}
+
+func TestQueueGivesEachJobToOneWorker(t *testing.T) {
+	cluster, db, ctx := start(t)
+	cluster.StopNode("storage-1")
+	bodies := []string{"a", "b", "c"}
+	var clients sync.WaitGroup
+	for _, body := range bodies {
+		clients.Go(func() {
+			if err := Enqueue(ctx, db, "mail", body); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	clients.Wait()
+
+	claimed := make([]string, len(bodies)+1)
+	for i := range claimed {
+		clients.Go(func() {
+			job, err := Claim(ctx, db, "mail", time.Hour)
 			if err != nil {
 				t.Error(err)
 			}
 			if job != nil {
-				taken.Add(1)
+				claimed[i] = job.Body
 			}
 		})
 	}
-	consumers.Wait()
-	equal(t, taken.Load(), 1)
-	equal(t, stored(t, db, "queue/"), nil)
+	clients.Wait()
+	slices.Sort(claimed)
+	equal(t, claimed, []string{"", "a", "b", "c"})
 }
 
 func TestLeader(t *testing.T) {

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from http.client import HTTPConnection
 from threading import Event
 
 import pytest
@@ -13,7 +14,7 @@ from booking import book
 from config import follow_config, set_config
 from discovery import discover, register
 from index import delete_user, save_user, users_in
-from jobs import take
+from jobs import Job, claim, enqueue, finish
 from leader import fenced, find_leader, lead
 from outbox import place_order, relay
 from payments import pay
@@ -101,21 +102,61 @@ def test_outbox_relays_a_large_event_and_its_replacement(db: Client) -> None:
     assert sizes == [2**20, len("pear")]
 
 
-def test_queue(pairdb_cluster: Cluster, db: Client) -> None:
-    large = "x" * 2**20
-    db.put_many({"queue/mail/1": large, "queue/mail/2": "pear"})
+def test_a_large_value_cannot_be_read_and_deleted_in_one_commit(db: Client) -> None:
+    db.put("large", "x" * 2**20)
     with pytest.raises(InvalidRequest, match="if its version is unchanged"):
-        db.commit(then=[Get("queue/mail/1"), Delete("queue/mail/1")])
+        db.commit(then=[Get("large"), Delete("large")])
 
+
+def test_queue_keeps_the_job_of_a_dead_worker(pairdb_cluster: Cluster, db: Client) -> None:
+    large = "x" * 2**20
     pairdb_cluster.lose_responses(1)
-    first = take(db, "mail")
-    assert first is not None
-    assert first.text == large
+    enqueue(db, "mail", large)
+    assert claim(db, "mail", -60) == Job("0", large)  # This claim is already overdue.
+    assert claim(db, "mail", 3600) == Job("0", large)
+    assert claim(db, "mail", 3600) is None
+    for _ in range(2):
+        finish(db, "mail", "0")
+    assert stored(db, "queue/mail/job/") == {}
+    enqueue(db, "mail", "pear")
+    assert claim(db, "mail", 3600) == Job("1", "pear")
 
+
+def test_queue_gives_each_job_to_one_worker(pairdb_cluster: Cluster, db: Client) -> None:
+    pairdb_cluster.stop_node("storage-1")
     with ThreadPoolExecutor() as pool:
-        jobs = list(pool.map(lambda _: take(db, "mail", first.key), range(3)))
-    assert [job.text for job in jobs if job] == ["pear"]
-    assert stored(db, "queue/") == {}
+        list(pool.map(lambda body: enqueue(db, "mail", body), "abc"))
+        jobs = list(pool.map(lambda _: claim(db, "mail", 3600), range(4)))
+    assert sorted(job.body for job in jobs if job) == ["a", "b", "c"]
+
+
+def counter(cluster: Cluster, prefix: str) -> float:
+    """Return the sum of the metrics whose lines begin with a prefix."""
+    with closing(HTTPConnection(cluster.addresses["ops"])) as connection:
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+    values = [float(line.split()[-1]) for line in lines if line.startswith(prefix)]
+    assert values, f"no metric begins with {prefix}"
+    return sum(values)
+
+
+def test_finished_jobs_cause_no_work(pairdb_cluster: Cluster, db: Client) -> None:
+    metrics = [
+        "coordinator_requests_total",
+        'coordinator_requests_total{method="ListKeys"',
+        "coordinator_transaction_scanned_names_total",
+    ]
+    for _ in range(4):
+        before = [counter(pairdb_cluster, name) for name in metrics]
+        for _ in range(10):
+            enqueue(db, "mail", "pear")
+            job = claim(db, "mail", 3600)
+            assert job is not None
+            finish(db, "mail", job.id)
+        requests, listings, scanned = (counter(pairdb_cluster, name) - before[i] for i, name in enumerate(metrics))
+        assert 0 < requests <= 100  # A job takes seven requests. The rest is room for retries.
+        assert listings == scanned == 0
+    assert [entry.json() for entry in db.range("queue/")] == [40, {"next": 40, "claims": {}}]
 
 
 def test_leader(pairdb_cluster: Cluster, db: Client) -> None:

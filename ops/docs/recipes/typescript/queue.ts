@@ -1,21 +1,52 @@
-// A queue: a consumer reads a job, and then deletes it if its version is unchanged.
-import type { Client, Entry } from "pairdb";
+// A queue: workers read jobs by their numbers, so they never pass the keys of finished jobs.
+import type { Client, Transaction } from "pairdb";
 
-/**
- * Removes and returns the first job whose key is above `after`, or `undefined` if there is none.
- * Each job goes to one caller. Pass the key of your previous job as `after`.
- */
-export async function take(db: Client, queue: string, after?: string): Promise<Entry | undefined> {
-  for (;;) {
-    let job: Entry | undefined;
-    for await (const first of db.range({ prefix: `queue/${queue}/`, after, limit: 1, metadata: true })) job = first;
-    if (!job) return undefined;
-    // The deletion reads nothing, so it works for a job of any size.
-    const { matched } = await db.commit({
-      compare: [{ key: job.key, version: job.version }],
-      then: [{ delete: job.key }],
-    });
-    if (matched) return job;
-    // Another consumer has taken the job, or a producer has replaced it.
-  }
+export type Job = { id: string; body: string };
+
+type Progress = {
+  /** The number of the first job that no worker has claimed yet. */
+  next: number;
+  /** When the claim on each unfinished job ends, in Unix seconds. */
+  claims: Record<string, number>;
+};
+
+/** Adds a job at the end of a queue, whose name must not contain a slash. */
+export function enqueue(db: Client, queue: string, body: string): Promise<void> {
+  return db.transact(async (tx) => {
+    const count = (await tx.get(`queue/${queue}/count`))?.json<number>() ?? 0;
+    tx.put(`queue/${queue}/job/${count}`, body);
+    tx.put(`queue/${queue}/count`, count + 1);
+  });
+}
+
+/** Reserves a job for some milliseconds, or returns `undefined` if no job is waiting. */
+export function claim(db: Client, queue: string, milliseconds: number): Promise<Job | undefined> {
+  return db.transact(async (tx) => {
+    const progress = await readProgress(tx, queue);
+    const now = Date.now() / 1000;
+    const overdue = Object.entries(progress.claims).find(([, end]) => end <= now);
+    const id = overdue ? overdue[0] : String(progress.next);
+    const entry = await tx.get(`queue/${queue}/job/${id}`);
+    if (!entry) return undefined;
+
+    if (!overdue) progress.next++;
+    progress.claims[id] = now + milliseconds / 1000;
+    tx.put(`queue/${queue}/progress`, progress);
+    return { id, body: entry.text() };
+  });
+}
+
+/** Removes a job whose work is done. A repetition changes nothing. */
+export function finish(db: Client, queue: string, id: string): Promise<void> {
+  return db.transact(async (tx) => {
+    const progress = await readProgress(tx, queue);
+    if (!(id in progress.claims)) return;
+    delete progress.claims[id];
+    tx.put(`queue/${queue}/progress`, progress);
+    tx.delete(`queue/${queue}/job/${id}`);
+  });
+}
+
+async function readProgress(tx: Transaction, queue: string): Promise<Progress> {
+  return (await tx.get(`queue/${queue}/progress`))?.json<Progress>() ?? { next: 0, claims: {} };
 }

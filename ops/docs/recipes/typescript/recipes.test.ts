@@ -10,7 +10,7 @@ import { deleteUser, saveUser, usersIn } from "./index.js";
 import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
-import { take } from "./queue.js";
+import { claim, enqueue, finish } from "./queue.js";
 
 const HOUR = 3_600_000;
 const cluster = await startCluster();
@@ -88,20 +88,29 @@ test("the outbox relays a large event and its replacement", async () => {
   assert.deepEqual(sizes, [2 ** 20, "pear".length]);
 });
 
-test("queue", async () => {
-  const large = "x".repeat(2 ** 20);
-  await db.putMany({ "queue/mail/1": large, "queue/mail/2": "pear" });
-  const atOnce = db.commit({ then: [{ get: "queue/mail/1" }, { delete: "queue/mail/1" }] });
+test("a large value cannot be read and deleted in one commit", async () => {
+  await db.put("large", "x".repeat(2 ** 20));
+  const atOnce = db.commit({ then: [{ get: "large" }, { delete: "large" }] });
   await assert.rejects(atOnce, { reason: "INVALID_REQUEST", outcome: "not_applied" });
+});
 
+test("the queue keeps the job of a dead worker", async () => {
+  const large = "x".repeat(2 ** 20);
   await cluster.loseResponses(1);
-  const first = await take(db, "mail");
-  assert.ok(first?.text() === large);
+  await enqueue(db, "mail", large);
+  assert.ok((await claim(db, "mail", -HOUR))?.body === large); // This claim is already overdue.
+  assert.ok((await claim(db, "mail", HOUR))?.body === large);
+  assert.equal(await claim(db, "mail", HOUR), undefined);
+  await finish(db, "mail", "0");
+  await finish(db, "mail", "0");
+  assert.deepEqual(await stored("queue/"), ["queue/mail/count=1", 'queue/mail/progress={"next":1,"claims":{}}']);
+});
 
-  const jobs = await Promise.all([1, 2, 3].map(() => take(db, "mail", first.key)));
-  const taken = jobs.flatMap((job) => job?.text() ?? []);
-  assert.deepEqual(taken, ["pear"]);
-  assert.deepEqual(await stored("queue/"), []);
+test("the queue gives each job to one worker", async () => {
+  await cluster.stopNode("storage-1");
+  await Promise.all(["a", "b", "c"].map((body) => enqueue(db, "mail", body)));
+  const jobs = await Promise.all([1, 2, 3, 4].map(() => claim(db, "mail", HOUR)));
+  assert.deepEqual(jobs.flatMap((job) => job?.body ?? []).sort(), ["a", "b", "c"]);
 });
 
 test("leader", async () => {
