@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -108,7 +109,7 @@ func (r *Requests) Add(q Request) {
 }
 
 // since returns how many slow or failed requests were ever added and, unless the caller has seen that many already,
-// all remembered groups of requests, latest first.
+// all remembered groups of requests. The group with the latest request comes first.
 func (r *Requests) since(seen uint64) (all uint64, groups []requestGroup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -116,6 +117,7 @@ func (r *Requests) since(seen uint64) (all uint64, groups []requestGroup) {
 		return seen, nil
 	}
 	groups = slices.Clone(r.groups)
+	slices.SortStableFunc(groups, func(a, b requestGroup) int { return cmp.Compare(a.LastMillis, b.LastMillis) })
 	slices.Reverse(groups)
 	return r.seen, groups
 }

@@ -31,8 +31,18 @@ func TestSimilarRequestsAreOneGroup(t *testing.T) {
 		Outcome: "Unavailable", Failed: true,
 		TookMillis: 2000, Key: "b", Error: "no quorum for b",
 	}
-	if groups[2] != want {
-		t.Errorf("got  %+v\nwant %+v", groups[2], want)
+	if groups[1] != want {
+		t.Errorf("got  %+v\nwant %+v", groups[1], want)
+	}
+}
+
+func TestGroupWithTheLatestRequestComesFirst(t *testing.T) {
+	r := new(Requests)
+	for i, tenant := range []string{"shop", "bank", "shop"} {
+		r.Add(Request{At: time.Unix(int64(i), 0), Tenant: tenant})
+	}
+	if _, groups := r.since(0); len(groups) != 2 || groups[0].Tenant != "shop" {
+		t.Errorf("got %+v", groups)
 	}
 }
 

@@ -170,14 +170,15 @@ function showRequests() {
     element('option', { value: '' }, 'all tenants'),
     ...tenants.map((t) => element('option', {}, t)));
   filter.value = chosen;
-  const shown = requests.filter((r) => !chosen || r.tenant === chosen);
+  const order = $('requests-order').value;
+  const shown = requests.filter((r) => !chosen || r.tenant === chosen).sort((a, b) => b[order] - a[order]);
   table.tBodies[0].replaceChildren(...shown.map((r) => row(table, [
     clock(r.last), r.operation, r.tenant, [r.outcome, r.failed ? 'bad' : ''], number(r.count),
     duration(r.took_ms / 1000), visible(r.key || ''), r.error])));
   if (!shown.length) table.tBodies[0].append(line(table, 'none', 'dim'));
 }
 
-$('requests-tenant').addEventListener('change', showRequests);
+$('filter').addEventListener('change', showRequests);
 
 // follow reads the stream, and reconnects when it ends.
 async function follow() {

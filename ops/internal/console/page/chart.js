@@ -11,8 +11,8 @@ const charts = [
     lines: [['reads', 1, '--reads'], ['writes', 2, '--writes'], ['failures', 3, '--bad']],
     scale: { range: (_, low, high) => [0, Math.max(high * 1.1, 10)] } },
   { target: $('latency'), format: duration,
-    lines: [['reads, p50', 4, '--reads', true], ['reads, p99', 5, '--reads'],
-      ['writes, p50', 6, '--writes', true], ['writes, p99', 7, '--writes']],
+    lines: [['reads, p50', 4, '--reads-median', true], ['reads, p99', 5, '--reads'],
+      ['writes, p50', 6, '--writes-median', true], ['writes, p99', 7, '--writes']],
     scale: { distr: 3,
       range: (_, low, high) =>
         (high > 0 ? [10 ** Math.floor(Math.log10(low)), 10 ** Math.ceil(Math.log10(high * 1.01))] : [1e-4, 1]) },
@@ -47,6 +47,7 @@ function create(chart) {
   chart.plot = new uPlot({
     ...size(chart.target),
     cursor: { sync: { key: 'time' }, drag: { x: false, y: false }, points: { size: 7 } },
+    legend: { markers: { dash: (plot, line) => (plot.series[line].dash ? 'dashed' : 'solid') } },
     scales: {
       x: { range: (_, low, high) => [(high || Date.now() / 1000) - period(), high || Date.now() / 1000] },
       y: chart.scale,
@@ -59,7 +60,8 @@ function create(chart) {
     series: [
       { label: 'time', value: (_, s) => (s ? clock(s * 1000) : 'latest') },
       ...chart.lines.map(([label, , colour, dashed]) => ({
-        label, stroke: () => style(colour), width: dashed ? 1.5 : 2, dash: dashed ? [5, 4] : undefined,
+        label, stroke: () => style(colour), width: 2,
+        dash: dashed && [5 * devicePixelRatio, 4 * devicePixelRatio], // uPlot scales widths, but not dashes.
         points: { show: () => false, filter: alone, size: 5 },
         value: (plot, v, line, at) => text(chart, at === null ? plot.data[line].at(-1) : v),
       })),

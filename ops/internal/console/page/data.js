@@ -1,6 +1,6 @@
 // The data view: a tenant's folders, keys, leases, usage and hot keys, all from the HTTP API.
 import { api, read, signedOut } from './api.js';
-import { $, bytes, duration, element, fromVisible, limits, number, row, timeLeft, visible } from './dom.js';
+import { $, bytes, duration, element, fromVisible, limits, moment, number, row, timeLeft, visible } from './dom.js';
 import { createKey, openKey } from './value.js';
 import { currentView, go, link } from './views.js';
 
@@ -127,10 +127,11 @@ const leaseCells = (l) => [visible(l.name), visible(l.holder), duration(l.left_m
 function keyCells({ prefixes, keys, metadata }) {
   const short = (name) => visible(name.slice(parentOf(listing.question.prefix).length) || name);
   return [
-    ...(prefixes ?? []).map((p) => [element('a', { href: folder(p), class: 'folder' }, short(p)), '', '']),
+    ...(prefixes ?? []).map((p) => [element('a', { href: folder(p), class: 'folder' }, short(p)), '', '', '']),
     ...(keys ?? []).map((key, i) => [
       element('a', { href: here({ key: visible(key) }), 'data-key': visible(key) }, short(key)),
       metadata ? bytes(Number(metadata[i].size ?? 0)) : '–', timeLeft(Number(metadata?.[i].expires_at_ms)),
+      metadata?.[i].updated_at ? moment(metadata[i].updated_at) : '–',
     ]),
   ];
 }

@@ -61,6 +61,16 @@ export const clock = (millis, seconds = true) =>
     hour: '2-digit', minute: '2-digit', ...(seconds && { second: '2-digit' }),
   });
 
+// day formats a date as 2030-01-31, in the time zone of the browser.
+const day = (millis) => new Date(millis).toLocaleDateString('sv-SE');
+
+export const dayAndClock = (millis) => `${day(millis)} ${clock(millis)}`;
+
+// moment returns an element with a time of today, or with the date of another day. Its tooltip has both.
+export const moment = (millis) =>
+  element('time', { datetime: new Date(millis).toISOString(), title: dayAndClock(millis) },
+    day(millis) === day(Date.now()) ? clock(millis) : day(millis));
+
 // timeLeft formats the time until an expiry, by the clock of the browser.
 export const timeLeft = (millis) => (millis ? duration(Math.max((millis - Date.now()) / 1000, 1)) : '–');
 

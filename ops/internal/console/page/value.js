@@ -1,6 +1,6 @@
 // One key of the data view, and its editor. Every change is conditional on the version that is shown.
 import { api, explainFailure, request } from './api.js';
-import { $, bytes, element, fromVisible, timeLeft, visible } from './dom.js';
+import { $, bytes, dayAndClock, element, fromVisible, timeLeft, visible } from './dom.js';
 import { formatJSON } from './json.js';
 import { link } from './views.js';
 
@@ -61,6 +61,8 @@ function showValue(value, headers) {
     expires ? `expires in ${timeLeft(expires)}` : 'no expiry', cut && 'only the beginning is shown',
     !shown.writable && 'read only',
   ].filter(Boolean).map((fact) => element('li', {}, fact)));
+  const changed = Number(headers.get('PairDB-Updated-At-Ms'));
+  $('changed').textContent = changed ? dayAndClock(changed) : '–';
   $('version').textContent = shown.version;
   const hex = () => Array.from(value.slice(0, maxShownBinary), (b) => b.toString(16).padStart(2, '0')).join(' ');
   $('value').replaceChildren(json || (binary ? hex() : text.slice(0, maxShown)));
