@@ -50,8 +50,8 @@ func TestConcurrentStepsShareRoundTrips(t *testing.T) {
 	if trips*4 > steps || read*4 > int(steps) {
 		t.Errorf("%d steps took %d round trips and %d reads, want at most a quarter", steps, trips, read)
 	}
-	if after.Connections > 2*singleSenders {
-		t.Errorf("%d connections are open", after.Connections)
+	if open := s.client.PoolStats().TotalConns; open > 2*singleSenders {
+		t.Errorf("%d connections are open", open)
 	}
 }
 

@@ -63,7 +63,7 @@ func pages() string {
 	node.Certificates("storage", files)
 	node.JoinToken(func() (auth.Term, error) { return auth.Term{}, nil })
 	node.Node("storage-1")
-	node.Storage(func() coord.NodeStats { return coord.NodeStats{Tables: []int64{1}} })
+	node.Storage(func() coord.NodeStats { return coord.NodeStats{} })
 	node.Health("storage", func() bool { return true }, func() []health.Dependency { return up })
 	return string(node.Write(s.Write(nil)))
 }

@@ -12,8 +12,6 @@ func measureLimits(page *metrics.Set, l *limit.Limiter) {
 		rate, load := l.Rejected()
 		w.Counter("coordinator_rate_limited_total", "Operations rejected because their tenant reached its limits.",
 			rate)
-		w.Counter("coordinator_charged_bytes_total",
-			"Bytes that were counted in the byte rates of tenants that have one.", l.Charged())
 		w.Counter("coordinator_shed_total", "Operations rejected because the coordinator is overloaded.", load)
 		w.Gauge("coordinator_operations_in_flight", "Operations in flight.", float64(l.InFlight()))
 		w.Gauge("coordinator_operations_allowed",
@@ -22,7 +20,6 @@ func measureLimits(page *metrics.Set, l *limit.Limiter) {
 		w.Gauge("coordinator_values_held_bytes",
 			"Bytes of values received, in use by transactions and costly work, or waiting to be sent.",
 			float64(l.Bytes()))
-		w.Gauge("coordinator_limited_tenants", "Tenants whose operations are limited separately.", float64(l.Tenants()))
 	})
 	page.Quotas(func(n int) []metrics.Quota {
 		var all []metrics.Quota

@@ -22,7 +22,6 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/rpc/auth"
-	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
@@ -103,14 +102,10 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 			return err
 		}
 		opsAddress = operators.Addr().String()
-		rejected := new(rejections.Counter)
-		page.Counter("storage_cross_site_rejections_total",
-			"Requests to the ops port from a page of another origin, or for an unknown host name.",
-			func() uint64 { return rejected.Of(rejections.Ops, rejections.CrossSite) })
 		s.serveOps(operators, opsserver.Options{
 			Title: "PairDB storage node " + s.opts.ID, Metrics: page,
 			MetricsPath: config.DefaultMetricsPath, PProf: s.opts.PProf,
-			Browsers: opsPolicy(s.opts.OpsListen, config.DefaultMetricsPath, s.opts.AllowedHosts), Rejections: rejected,
+			Browsers: opsPolicy(s.opts.OpsListen, config.DefaultMetricsPath, s.opts.AllowedHosts),
 		})
 	}
 	s.reportStarted()

@@ -100,12 +100,9 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	if records, ok := s.Idempotency.(*redis.Store); ok {
 		page.Collect(func(w *metrics.Writer) {
 			stats := records.Stats()
-			w.Counter("coordinator_idempotency_steps_total", "Steps taken on idempotency records.", stats.Steps)
 			w.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.", stats.RoundTrips)
 			w.Counter("coordinator_idempotency_retries_total", "Steps sent again.", stats.Retries)
 			w.Gauge("coordinator_idempotency_queued", "Steps waiting to be sent.", float64(stats.Queued))
-			w.Gauge("coordinator_idempotency_pool_connections", "Connections to Redis.", float64(stats.Connections))
-			w.Gauge("coordinator_idempotency_pool_idle", "Idle connections to Redis.", float64(stats.IdleConnections))
 		})
 	}
 }

@@ -185,9 +185,6 @@ func (l *Limiter) Bytes() int64 { return l.bytes.Load() + l.waiting.Load() }
 // Allowed returns how many operations may be in flight now.
 func (l *Limiter) Allowed() int64 { return l.window.allowed.Load() }
 
-// Tenants returns how many tenants have separate limits.
-func (l *Limiter) Tenants() int64 { return l.count.Load() }
-
 // Rejected returns how many operations were rejected because of a tenant's limits, and because of the load.
 func (l *Limiter) Rejected() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
 

@@ -252,7 +252,7 @@ func TestTenantsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := l.Tenants(); n != 100 {
+	if n := l.count.Load(); n != 100 {
 		t.Errorf("%d tenants are told apart, want 100", n)
 	}
 	now := int64(time.Since(l.origin) + time.Second)
@@ -263,7 +263,7 @@ func TestTenantsAreBounded(t *testing.T) {
 		t.Errorf("a thousand new tenants had the idle ones looked for again after %v", time.Duration(at-now))
 	}
 	l.evictIdle(int64(time.Since(l.origin) + idle + 2*time.Second))
-	if n := l.Tenants(); n != 0 {
+	if n := l.count.Load(); n != 0 {
 		t.Errorf("%d idle tenants are left", n)
 	}
 }

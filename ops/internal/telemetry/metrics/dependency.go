@@ -9,8 +9,10 @@ func (p *Page) Health(what string, ready func() bool, dependencies func() []heal
 		for _, d := range dependencies() {
 			name := label("dependency", d.Name)
 			w.Gauge(what+"_dependency_up", "1 if a dependency works, else 0.", oneIf(d.State == "up"), name)
-			w.Gauge(what+"_dependency_latency_seconds", "Time that a dependency took for its last response.",
-				d.LatencyMillis/1000, name)
+			if what == "coordinator" { // The checks of a storage node only read its own state.
+				w.Gauge(what+"_dependency_latency_seconds", "Time that a dependency took for its last response.",
+					d.LatencyMillis/1000, name)
+			}
 		}
 		w.Gauge(what+"_ready", "1 if this process is ready for requests, else 0.", oneIf(ready()))
 	})

@@ -17,7 +17,6 @@ func (w *Writer) engine(s coord.Counters) {
 	w.Gauge("coordinator_watches", "Clients that watch keys.", float64(s.Watches))
 	w.Counter("coordinator_watch_resyncs_total",
 		"Watches that began again with all keys, because changes may have been missed.", s.WatchResyncs)
-	w.Counter("coordinator_watch_expiries_total", "Expired keys that were sent to watching clients.", s.WatchExpiries)
 	w.Counter("coordinator_metadata_restorations_total",
 		"Times that the metadata store had gone back in time, and was restored from the storage nodes.",
 		s.Catalog.Restorations)

@@ -18,21 +18,21 @@ func TestStorageNodeOnThePage(t *testing.T) {
 		reads++
 		return coord.NodeStats{
 			Keys: 7, DiskUsedFraction: 0.5, DiskFreeBytes: 1000, DiskFull: true, QueuedReads: 1,
-			QueuedWrites: 2, QueuedBytes: 3,
-			Commits: 8, CommitTime: 1500 * time.Millisecond, FileBytes: 9, LogBytesWritten: 10,
-			TableBytesWritten: 13, Flushes: 14,
-			Compactions: 15, CompactionDebtBytes: 16, ReadAmplification: 17, Tables: []int64{4, 5}, TableBytes: 6,
+			QueuedWrites: 2,
+			Commits:      8, CommitTime: 1500 * time.Millisecond, FileBytes: 9, LogBytesWritten: 10,
+			TableBytesWritten: 13,
+			Compactions:       15, CompactionDebtBytes: 16, ReadAmplification: 17, TableBytes: 6,
 			MemTableBytes: 18, BlockCacheBytes: 19, BlockCacheHits: 11, BlockCacheMisses: 12,
 		}
 	})
 	expect(t, scrape(t, &p), map[string]float64{
 		"storage_keys": 7, "storage_disk_used_ratio": 0.5, "storage_disk_free_bytes": 1000, "storage_disk_full": 1,
-		`storage_queued_calls{kind="read"}`: 1, `storage_queued_calls{kind="apply"}`: 2, "storage_queued_bytes": 3,
+		`storage_queued_calls{kind="read"}`: 1, `storage_queued_calls{kind="apply"}`: 2,
 		"storage_commits_total": 8, "storage_commit_seconds_total": 1.5, "storage_file_bytes": 9,
 		"storage_log_written_bytes_total":    10,
-		"storage_tables_written_bytes_total": 13, "storage_flushes_total": 14, "storage_compactions_total": 15,
+		"storage_tables_written_bytes_total": 13, "storage_compactions_total": 15,
 		"storage_compaction_debt_bytes": 16, "storage_read_amplification": 17,
-		`storage_tables{level="0"}`: 4, `storage_tables{level="1"}`: 5, "storage_tree_bytes": 6,
+		"storage_tree_bytes":     6,
 		"storage_memtable_bytes": 18, "storage_block_cache_bytes": 19,
 		"storage_block_cache_hits_total": 11, "storage_block_cache_misses_total": 12,
 	})
@@ -51,7 +51,7 @@ func TestHealthAndEngineOnThePage(t *testing.T) {
 	p.Engine(func() coord.Counters {
 		return coord.Counters{
 			HintsReplayed: 1, HintsGivenUp: 2, HintsInMemory: 3, CachedTenants: 4, EvictedTenants: 5, Watches: 6,
-			WatchResyncs: 7, WatchExpiries: 8,
+			WatchResyncs: 7,
 		}
 	})
 	expect(t, scrape(t, &p), map[string]float64{
@@ -65,7 +65,6 @@ func TestHealthAndEngineOnThePage(t *testing.T) {
 		`coordinator_cache_entries{cache="tenant"}`:                     4,
 		`coordinator_cache_evictions_total{cache="tenant"}`:             5,
 		"coordinator_watches":                                           6,
-		"coordinator_watch_expiries_total":                              8,
 		"coordinator_watch_resyncs_total":                               7,
 	})
 }
@@ -73,7 +72,7 @@ func TestHealthAndEngineOnThePage(t *testing.T) {
 func TestPoolsAndMigrationsOnThePage(t *testing.T) {
 	var p Page
 	p.Pool("metadata", func() coord.PoolStats {
-		return coord.PoolStats{Acquired: 1, Idle: 2, Max: 4, Waits: 5, Waited: 6 * time.Second, Cancelled: 7}
+		return coord.PoolStats{Acquired: 1, Idle: 2, Max: 4, Waits: 5, Waited: 6 * time.Second}
 	})
 	p.Migrations(func() (m coord.MigrationState, running bool) {
 		m.ID = "m1"
@@ -86,7 +85,6 @@ func TestPoolsAndMigrationsOnThePage(t *testing.T) {
 		"coordinator_metadata_pool_acquired": 1, "coordinator_metadata_pool_idle": 2,
 		"coordinator_metadata_pool_max":         4,
 		"coordinator_metadata_pool_waits_total": 5, "coordinator_metadata_pool_waited_seconds": 6,
-		"coordinator_metadata_pool_cancelled_total":                             7,
 		`coordinator_migration_keys_moved{migration="m1",type="node_addition"}`: 3,
 		`coordinator_migration_keys{migration="m1",type="node_addition"}`:       10,
 		"coordinator_migrations_running":                                        1,

@@ -12,7 +12,5 @@ func (p *Page) Pool(store string, read func() coord.PoolStats) {
 		w.Gauge(name+"max", "Maximum number of connections.", float64(s.Max))
 		w.Counter(name+"waits_total", "Calls that had to wait for a connection.", uint64(s.Waits))
 		w.Gauge(name+"waited_seconds", "Total time that calls waited for a connection.", s.Waited.Seconds())
-		w.Counter(name+"cancelled_total", "Calls that were cancelled while they waited for a connection.",
-			uint64(s.Cancelled))
 	})
 }

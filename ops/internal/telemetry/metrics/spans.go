@@ -11,6 +11,5 @@ func (p *Page) Spans(process string, read func() tracing.Stats) {
 			"Spans that were lost because too many were waiting or the collector did not accept them.")
 		dropped.sample("", s.Dropped, `reason="queue_full"`)
 		dropped.sample("", s.Failed, `reason="not_accepted"`)
-		w.Gauge(process+"_spans_waiting", "Spans waiting to be sent.", float64(s.Waiting))
 	})
 }

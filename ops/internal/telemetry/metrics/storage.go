@@ -3,7 +3,6 @@ package metrics
 import (
 	"maps"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -40,7 +39,6 @@ func (w *Writer) storage(s coord.NodeStats) {
 	queued.sample("", float64(s.QueuedWrites), `kind="apply"`)
 	queued.sample("", float64(s.QueuedReads), `kind="read"`)
 	queued.sample("", float64(s.QueuedScans), `kind="scan"`)
-	w.Gauge("storage_queued_bytes", "Size of the waiting calls.", float64(s.QueuedBytes))
 	w.Counter("storage_commits_total",
 		"Group commits of keys and promises. Commits of the node's own state do not count.", s.Commits)
 	w.seconds("storage_commit_seconds_total", "Time that group commits took.", s.CommitTime.Seconds())
@@ -51,16 +49,12 @@ func (w *Writer) storage(s coord.NodeStats) {
 		float64(s.FileBytes))
 	w.Counter("storage_log_written_bytes_total", "Bytes written to the log.", s.LogBytesWritten)
 	w.Counter("storage_tables_written_bytes_total", "Bytes written by flushes and compactions.", s.TableBytesWritten)
-	w.Counter("storage_flushes_total", "Flushes. Each flush writes one or more memtables to disk.", s.Flushes)
 	w.Counter("storage_compactions_total", "Compactions.", s.Compactions)
 	w.Gauge("storage_compaction_debt_bytes", "Estimate of the bytes that compactions have to process.",
 		float64(s.CompactionDebtBytes))
 	w.Gauge("storage_read_amplification",
 		"Sorted runs that a read may have to search. It grows while compaction falls behind.",
 		float64(s.ReadAmplification))
-	for level, n := range s.Tables {
-		w.Gauge("storage_tables", "Tables, by level.", float64(n), label("level", strconv.Itoa(level)))
-	}
 	w.Gauge("storage_tree_bytes", "Size of the tables in use.", float64(s.TableBytes))
 	w.Gauge("storage_name_index_complete", "1 once the node can list keys in the order of their names, else 0.",
 		oneIf(s.IndexedByName))
