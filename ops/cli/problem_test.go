@@ -207,6 +207,9 @@ func TestAuthorityFromAPipe(t *testing.T) {
 
 func TestPartitionRuleIsNotSentToAnOlderCluster(t *testing.T) {
 	addr := (&server{other: func(request any) (any, error) {
+		if _, ok := request.(*pb.BeginBackupRequest); ok {
+			return new(pb.BeginBackupResponse), nil
+		}
 		if _, ok := request.(*pb.GetUpgradeStatusRequest); !ok {
 			t.Errorf("the coordinator has received a %T", request)
 		}

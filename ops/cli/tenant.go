@@ -72,9 +72,6 @@ all keys do. With key, there are no partitions. The rule cannot be changed.`,
 func (g *tenantCommands) create(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, g.conn.endpoint.Timeout)
 	defer cancel()
-	if err := conn.CheckRule(ctx, g.partitionBy); err != nil {
-		return err
-	}
 	a, err := conn.CreateTenant(ctx, &pb.CreateTenantRequest{
 		TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor, PartitionBy: g.partitionBy,
 	})

@@ -38,9 +38,6 @@ func (g *tenantCommands) set(ctx context.Context, cmd *cli.Command) error {
 
 	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.SetTenant, req)
 	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return errors.New("tenant set needs cluster version 4; " +
-			"once all processes are upgraded, run: coordinator upgrade finish")
 	case status.Code(err) == codes.DeadlineExceeded && req.GetFrozen():
 		return errors.New("the freeze has not finished in time, so writes may still succeed; " +
 			"run it again with a longer -timeout")

@@ -73,8 +73,8 @@ func (s *Service) Record(ctx context.Context, clusterID string, age, interval ti
 		return err
 	}
 	if interval > 0 && v.Topology.ClusterVersion() < coord.ClusterVersion4 {
-		return fmt.Errorf("%w: continuous backups need cluster version 4; run `coordinator upgrade finish`",
-			coord.ErrUpgradeUnfinished)
+		return fmt.Errorf("%w: continuous backups need cluster version 4; "+
+			"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish", coord.ErrUpgradeUnfinished)
 	}
 
 	began := s.cluster.Clock.Wall().Add(-age).Unix()

@@ -15,7 +15,7 @@ import (
 func (v *View) checkRule(rule ring.PartitionRule) error {
 	if version := v.Topology.ClusterVersion(); rule != ring.ByKey && version < coord.ClusterVersion4 {
 		return fmt.Errorf("%w: partition_by %v needs cluster version %d, and the cluster has version %d; "+
-			"once all processes are upgraded, run: coordinator upgrade finish",
+			"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish",
 			coord.ErrInvalidRequest, rule, coord.ClusterVersion4, version)
 	}
 	return nil

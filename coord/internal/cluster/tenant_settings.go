@@ -40,7 +40,7 @@ func (t *Tenants) checkSettings(ctx context.Context) error {
 	}
 	if version := t.view.Load().Topology.ClusterVersion(); version < coord.ClusterVersion4 {
 		return fmt.Errorf("%w: frozen and audit need cluster version %d, and the cluster has version %d; "+
-			"once all processes are upgraded, run: coordinator upgrade finish",
+			"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish",
 			coord.ErrUpgradeUnfinished, coord.ClusterVersion4, version)
 	}
 	return nil

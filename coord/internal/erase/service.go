@@ -119,8 +119,8 @@ func choose(v *cluster.View, ids []string) ([]*cluster.Peer, error) {
 
 func checkVersion(v *cluster.View) error {
 	if coord.ClusterVersionOf(v.Topology.Epoch) < coord.ClusterVersion4 {
-		return fmt.Errorf("%w: a compaction needs cluster version 4; run `coordinator upgrade finish`",
-			coord.ErrUpgradeUnfinished)
+		return fmt.Errorf("%w: a compaction needs cluster version 4; "+
+			"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish", coord.ErrUpgradeUnfinished)
 	}
 	return nil
 }

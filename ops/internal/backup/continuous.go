@@ -29,7 +29,7 @@ const (
 )
 
 var errUpgradeUnfinished = errors.New("backup -every needs cluster version 4; " +
-	"once all processes are upgraded, run: coordinator upgrade finish")
+	"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish")
 
 // Schedule describes a continuous job.
 type Schedule struct {

@@ -91,10 +91,6 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 			return nil, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
 				id, err)
 		}
-		err = r.conn.Retry(ctx, func(ctx context.Context) error { return r.conn.CheckRule(ctx, t.PartitionBy) })
-		if err != nil {
-			return nil, fmt.Errorf("restore tenant %q: %w", id, err)
-		}
 		_, err = call(ctx, r.conn, r.conn.CreateTenant,
 			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor, PartitionBy: t.PartitionBy})
 		if remote.Reason(err) == "INVALID_REPLICATION_FACTOR" {

@@ -67,14 +67,8 @@ export async function createTenant(transport: Transport, id: string, options: Cr
   const query = { partition_by: options.partitionBy === "key" ? undefined : options.partitionBy };
   const tenant_id = expect("the tenant", id, TENANT);
   const body = JSON.stringify({ tenant_id, replication_factor: options.replicationFactor, ...query });
-  try {
-    return await transport.send({ method: "POST", path: PATH, query, body, write: true, read: readTenant }, options);
-  } catch (error) {
-    if (hasReason(error, "INVALID_REQUEST") && error.message.includes("unknown query parameter")) {
-      error.message += "; partitionBy needs a finished upgrade to 0.4.0";
-    }
-    throw error;
-  }
+  const sent = transport.send({ method: "POST", path: PATH, query, body, write: true, read: readTenant }, options);
+  return adviseIfUnknown(sent, "partitionBy needs a finished upgrade to 0.4.0");
 }
 
 export async function getTenant(transport: Transport, id: string, options: CallOptions): Promise<Tenant | undefined> {
@@ -94,7 +88,8 @@ export async function* listTenants(transport: Transport, options: CallOptions): 
   let page_token: string | undefined;
   do {
     const query = { page_size: PAGE_SIZE, page_token };
-    const page = await transport.send({ method: "GET", path: PATH, query, read }, options);
+    const sent = transport.send({ method: "GET", path: PATH, query, read }, options);
+    const page = await adviseIfUnknown(sent, "listing tenants needs a coordinator of 0.4.0");
     yield* page.tenants;
     page_token = page.next_page_token;
   } while (page_token);
@@ -112,7 +107,9 @@ export function setTenantLimits(transport: Transport, id: string, limits: Partia
     concurrency: numberOf(limits.concurrency),
     stored_bytes: numberOf(limits.storedBytes),
   });
-  return transport.send({ method: "PUT", path: `${pathOf(id)}/limits`, body, write: true, read: readLimits }, options);
+  const path = `${pathOf(id)}/limits`;
+  const sent = transport.send({ method: "PUT", path, body, write: true, read: readLimits }, options);
+  return adviseIfUnknown(sent, "setting limits needs a coordinator of 0.4.0");
 }
 
 export async function deleteTenant(transport: Transport, id: string, options: CallOptions): Promise<string[]> {
@@ -130,6 +127,18 @@ export async function deleteTenant(transport: Transport, id: string, options: Ca
   } catch (error) {
     // An earlier copy of the request, or another caller, has deleted the tenant.
     if (hasReason(error, "TENANT_NOT_FOUND")) return [];
+    throw error;
+  }
+}
+
+/** Adds advice to the error with which an older coordinator refuses a new parameter or method. */
+async function adviseIfUnknown<T>(sent: Promise<T>, advice: string): Promise<T> {
+  try {
+    return await sent;
+  } catch (error) {
+    if (hasReason(error, "INVALID_REQUEST") && /unknown query parameter|has only the methods/.test(error.message)) {
+      error.message += `; ${advice}`;
+    }
     throw error;
   }
 }

@@ -1,7 +1,8 @@
 """The management of tenants. Each operation names its tenant, and ignores that of the client."""
 
 import json
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, fields
 from datetime import datetime, timezone
 from typing import Any, Literal
@@ -72,12 +73,8 @@ async def create_tenant(
     query = {} if partition_by == "key" else {"partition_by": partition_by}
     body = {"tenant_id": tenant_id, "replication_factor": replication_factor or 0, **query}
     request = Request("POST", "/v1/tenants", query, body=json.dumps(body).encode(), writes=True)
-    try:
+    with _advice_if_unknown("partition_by needs a finished upgrade to 0.4.0"):
         return await session.call(request, session.due(timeout), _read_tenant)
-    except InvalidRequest as error:
-        if "unknown query parameter" in error.args[0]:
-            error.args = (f"{error.args[0]}; partition_by needs a finished upgrade to 0.4.0",)
-        raise
 
 
 async def get_tenant(session: Session, tenant_id: str, *, timeout: Duration | None = None) -> Tenant | None:
@@ -98,7 +95,8 @@ async def list_tenants(session: Session, *, timeout: Duration | None = None) -> 
     token = None
     while True:
         request = Request("GET", "/v1/tenants", {"page_size": _PAGE_SIZE, "page_token": token})
-        tenants, token = await session.call(request, session.due(timeout), parse)
+        with _advice_if_unknown("listing tenants needs a coordinator of 0.4.0"):
+            tenants, token = await session.call(request, session.due(timeout), parse)
         for tenant in tenants:
             yield tenant
         if not token:
@@ -125,7 +123,8 @@ async def set_tenant_limits(
     given |= {"concurrency": concurrency, "stored_bytes": stored_bytes}
     body = {name: _NUMBERS.get(limit, limit) for name, limit in given.items() if limit is not None}
     request = Request("PUT", f"{tenant_path(tenant_id)}/limits", body=json.dumps(body).encode(), writes=True)
-    return await session.call(request, session.due(timeout), _read_limits)
+    with _advice_if_unknown("setting limits needs a coordinator of 0.4.0"):
+        return await session.call(request, session.due(timeout), _read_limits)
 
 
 async def delete_tenant(session: Session, tenant_id: str, *, timeout: Duration | None = None) -> list[str]:
@@ -147,6 +146,17 @@ async def delete_tenant(session: Session, tenant_id: str, *, timeout: Duration |
         return await session.call(request, due, _read_warnings)
     except TenantNotFound:
         return []  # An earlier copy of the request, or another caller, has deleted the tenant.
+
+
+@contextmanager
+def _advice_if_unknown(advice: str) -> Iterator[None]:
+    """Add advice to the error with which an older coordinator refuses a new parameter or method."""
+    try:
+        yield
+    except InvalidRequest as error:
+        if "unknown query parameter" in error.args[0] or "has only the methods" in error.args[0]:
+            error.args = (f"{error.args[0]}; {advice}",)
+        raise
 
 
 def _tenant(body: Mapping[str, Any]) -> Tenant:
