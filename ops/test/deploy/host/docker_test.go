@@ -61,6 +61,9 @@ func startStores(t *testing.T) []string {
 
 func TestImageWithoutFileNamesACommandThatWorks(t *testing.T) {
 	if _, err := os.Stat("/etc/pairdb"); err == nil {
+		if os.Getenv("CI") == "true" {
+			t.Fatal("needs a machine without /etc/pairdb, which the program would read")
+		}
 		t.Skip("this machine has a configuration of its own")
 	}
 	given := append(startStores(t),
