@@ -20,6 +20,8 @@ import (
 // Shape says how a cluster deviates from the one in ops/docs/operations/deploy.md. The zero value is that cluster:
 // three processes with both roles, Postgres, idempotency "cluster", TLS and tokens.
 type Shape struct {
+	// Combined is the number of processes with both roles, if it is not three.
+	Combined int
 	// Coordinators and Nodes are numbers of processes with one role, which replace the three combined ones.
 	Coordinators, Nodes int
 	// Join makes those nodes register with -join at each start. The configuration then names no node.
@@ -34,6 +36,9 @@ type Shape struct {
 	Idempotency string
 	// Pool limits a coordinator's connections to Postgres.
 	Pool int
+
+	// PartitionBy is the partition rule of the tenant "default".
+	PartitionBy ring.PartitionRule
 
 	NoTLS, NoTokens bool
 	// HTTP adds the HTTP API, and RedisPort the port for Redis clients.
@@ -80,7 +85,7 @@ func NewCluster(t *testing.T, shape Shape) *Cluster {
 		c.AddNode(fmt.Sprint("storage-", i+1))
 	}
 	if shape.Coordinators == 0 {
-		for i := range 3 {
+		for i := range cmp.Or(shape.Combined, 3) {
 			c.AddCombined(fmt.Sprint("storage-", shape.Nodes+i+1))
 		}
 	}
@@ -184,7 +189,11 @@ func (c *Cluster) Start() {
 	for _, m := range c.Coordinators {
 		m.AwaitReadiness(StartTimeout, http.StatusOK, "")
 	}
-	c.Expect(0, "created", "tenant", "create", "default", "-rf", fmt.Sprint(min(len(c.Nodes), 3)))
+	create := []string{"tenant", "create", "default", "-rf", fmt.Sprint(min(len(c.Nodes), replicas))}
+	if c.shape.PartitionBy != ring.ByKey { // Earlier releases lack the flag.
+		create = append(create, "-partition-by", c.shape.PartitionBy.String())
+	}
+	c.Expect(0, "created", create...)
 	for _, m := range c.Coordinators {
 		api := m.Dial()
 		Eventually(c.T, StartTimeout, func() error { return Write(c.T, api, "warm", "up", "all") })
@@ -217,10 +226,54 @@ func (c *Cluster) AwaitCaughtUp(within time.Duration) {
 	}
 }
 
-// Converged returns an error unless all storage nodes hold the same versions of keys of the tenant "default".
+// replicas is the replication factor of the tenant "default", if the cluster has enough nodes.
+const replicas = 3
+
+// Placement says where the keys of the tenant "default" are.
+type Placement struct {
+	ring.Partitioner
+	Ring *ring.Ring
+}
+
+// Placement returns the placement on the ring that the first storage node holds. That ring must have all nodes.
+func (c *Cluster) Placement() (Placement, error) {
+	topology, err := c.Nodes[0].Topology()
+	if err != nil {
+		return Placement{}, err
+	}
+	if topology.Members() != len(c.Nodes) {
+		return Placement{}, fmt.Errorf("the ring has %d of %d nodes", topology.Members(), len(c.Nodes))
+	}
+	members, err := topology.Ring()
+	return Placement{c.partitioner(), members}, err
+}
+
+func (c *Cluster) partitioner() ring.Partitioner {
+	return ring.Partitioner{Tenant: "default", Rule: c.shape.PartitionBy}
+}
+
+// Replicas returns the ids of the storage nodes that hold a token.
+func (p Placement) Replicas(token ring.Token) (ids []string) {
+	for _, i := range p.Ring.Replicas(nil, token, replicas) {
+		ids = append(ids, p.Ring.Nodes()[i].ID)
+	}
+	return ids
+}
+
+// Converged returns an error unless all replicas hold the same versions of keys of the tenant "default".
 func (c *Cluster) Converged(keys ...string) error {
+	holds := func(*Member, ring.Token) bool { return true }
+	if len(c.Nodes) > replicas {
+		placement, err := c.Placement()
+		if err != nil {
+			return err
+		}
+		holds = func(m *Member, token ring.Token) bool { return slices.Contains(placement.Replicas(token), m.ID) }
+	}
+
 	first := make([]coord.Head, len(keys))
-	for i, m := range c.Nodes {
+	holder := make([]string, len(keys))
+	for _, m := range c.Nodes {
 		node := m.dialNode()
 		defer node.Close()
 		for deadline := time.Now().Add(2 * time.Second); node.Unavailable() != nil; time.Sleep(5 * time.Millisecond) {
@@ -229,19 +282,24 @@ func (c *Cluster) Converged(keys ...string) error {
 			}
 		}
 		for k, key := range keys {
+			token := c.partitioner().Token(key)
+			if !holds(m, token) {
+				continue
+			}
 			done := make(answer, 1)
 			node.Do(&coord.Call{
 				Kind: coord.CallHead, Keyspace: "default", Key: key,
-				Token:    ring.Partitioner{Tenant: "default"}.Token(key),
+				Token:    token,
 				Deadline: time.Now().Add(time.Second), Caller: done,
 			})
 			switch call := <-done; {
 			case call.Err != nil:
 				return call.Err
-			case i == 0:
+			case holder[k] == "":
+				holder[k] = m.ID
 				first[k] = call.Held.Head
 			case call.Held.Compare(&first[k]) != 0:
-				return fmt.Errorf("%s: %s holds %v, %s holds %v", key, c.Nodes[0].ID, &first[k], m.ID, &call.Held.Head)
+				return fmt.Errorf("%s: %s holds %v, %s holds %v", key, holder[k], &first[k], m.ID, &call.Held.Head)
 			}
 		}
 	}

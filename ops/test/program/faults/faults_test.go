@@ -23,14 +23,15 @@ import (
 
 var (
 	faultsFor = flag.Duration("faults.for", 20*time.Second,
-		"how long TestFaults starts rounds, of a minute or, if it is shorter, this time")
+		"how long TestFaults starts rounds, which last at most this time")
 	faultsSeed = flag.Uint64("faults.seed", 1,
 		"the seed of the first round of TestFaults; each further round adds one")
 	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; `+
 		`default: those except "clock", and in short runs "silent" and "frozen"`)
 	faultsRate = flag.Uint("faults.rate", 1600,
 		"operations per second that the clients of TestFaults make at most; fewer also mean fewer watches")
-	faultsShape = flag.String("faults.shape", "deployed", `the cluster of TestFaults: "deployed" or "separate"`)
+	faultsShape = flag.String("faults.shape", "deployed",
+		`the cluster of TestFaults: "deployed", "separate" or "partitioned"`)
 	faultsQuick = flag.Bool("faults.quick", false,
 		"fail TestFaults if an operation takes more than 2 s although everything that it needs is available")
 )
@@ -38,6 +39,8 @@ var (
 const (
 	// roundTime is how long servers are disturbed before the judge looks.
 	roundTime = time.Minute
+	// backupRoundTime replaces roundTime if the backup job runs, so that three backups are due under faults.
+	backupRoundTime = 200 * time.Second
 	// lanes is how many faults can be in effect at the same time.
 	lanes = 2
 	// avoidableLimit is the number of operations of which one may fail although everything
@@ -58,7 +61,7 @@ func TestFaults(t *testing.T) {
 		t.Fatal("-faults.rate: want at least 1")
 	}
 	if _, known := shapes[*faultsShape]; !known {
-		t.Fatalf("-faults.shape: %q is unknown, want deployed or separate", *faultsShape)
+		t.Fatalf("-faults.shape: %q is unknown, want deployed, separate or partitioned", *faultsShape)
 	}
 	logging.Disable() // the Redis driver would print every connection that fails
 	interrupted, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
@@ -68,12 +71,23 @@ func TestFaults(t *testing.T) {
 	}
 	total := newTally()
 	end := time.Now().Add(*faultsFor)
-	for seed := *faultsSeed; time.Now().Before(end) && interrupted.Err() == nil; seed++ {
+	length := roundTime
+	more := func(uint64) bool { return time.Now().Before(end) }
+	if partitioned() {
+		// The wait for the last backup of a round must not count as time under faults either.
+		length = backupRoundTime
+		more = func(rounds uint64) bool { return time.Duration(rounds)*length < *faultsFor }
+	}
+	for seed := *faultsSeed; more(seed-*faultsSeed) && interrupted.Err() == nil; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			r := newRound(t, faults, seed)
 			r.startServers()
 			r.connect()
-			ctx, cancel := context.WithTimeout(interrupted, roundTime)
+			if partitioned() {
+				r.addNeighbours()
+				r.startBackups()
+			}
+			ctx, cancel := context.WithTimeout(interrupted, length)
 			defer cancel()
 			go func() { // on a slow machine, a short round lasts until it is evidence
 				defer cancel()
@@ -86,6 +100,9 @@ func TestFaults(t *testing.T) {
 			if interrupted.Err() == nil {
 				total.add(r)
 				r.judge()
+				if partitioned() {
+					r.judgeBackups(total)
+				}
 			}
 		})
 		if total.operations == 0 {
@@ -96,6 +113,10 @@ func TestFaults(t *testing.T) {
 	if total.avoidable > avoidableFew && total.avoidable*avoidableLimit > total.operations {
 		t.Errorf("more than one of %d operations failed although everything that it needed was available",
 			avoidableLimit)
+	}
+	// Faults can make all backups of a single round fail.
+	if partitioned() && *faultsFor >= 3*length && interrupted.Err() == nil && len(total.backups) == 0 {
+		t.Error("no backup has succeeded under faults")
 	}
 	if *faultsQuick && total.slow > 0 {
 		t.Errorf("%d operations took more than %v although everything that they needed was available",

@@ -27,6 +27,8 @@ import (
 const (
 	faultClients = 8
 	faultKeys    = 8
+	// faultTags is the number of hash tags among those keys.
+	faultTags = 4
 	// operationsPerKey is about how many operations a key gets before all clients change to other keys.
 	// It bounds the work of porcupine.
 	operationsPerKey = 600
@@ -50,17 +52,22 @@ type round struct {
 	faults []fault
 	load   *harness.Load
 
+	placement  harness.Placement
+	neighbours []*neighbour
+	backups    *backupJob
+	ended      time.Time // ended is when the last fault could begin.
+
 	watches   []*faultWatch
 	libraries libraries
 
 	mu        sync.Mutex
 	outages   []*outage
 	failures  []failure
-	timed     []failure         // all operations, with or without an error
-	once      map[string]string // acknowledged values of keys that are written only once
-	counted   int64             // acknowledged increments of sumKey
-	uncertain int64             // those in doubt
-	leader    *client.Lease     // the last one that was acquired
+	timed     []failure               // all operations, with or without an error
+	once      map[string]acknowledged // the keys that are written only once
+	counted   int64                   // acknowledged increments of sumKey
+	uncertain int64                   // those in doubt
+	leader    *client.Lease           // the last one that was acquired
 	bank      bank
 	relay     relay
 }
@@ -69,6 +76,18 @@ const (
 	sumKey      = "counter"
 	leaderLease = "leader"
 )
+
+// acknowledged is a value, and a time at which its write had succeeded.
+type acknowledged struct {
+	value string
+	at    time.Time
+}
+
+// registers is the prefix of the keys that all clients write.
+const registers = "register-"
+
+// registersWith returns the prefix of the registers that have a hash tag.
+func registersWith(tag int) string { return fmt.Sprintf("%s{%d}", registers, tag%faultTags) }
 
 // outage is the time in which a fault disturbs a server.
 type outage struct {
@@ -98,12 +117,18 @@ type failure struct {
 	from, to       time.Time
 	write, keyed   bool
 	transaction    bool   // A transaction keeps its idempotency key on the storage nodes.
+	key, prefix    string // An operation has a key, or lists a prefix. A transaction has neither.
 	changed        string // the key of a conditional write
 	err            error
 }
 
 func newRound(t *testing.T, faults []fault, seed uint64) *round {
-	return &round{t: t, seed: seed, faults: faults, once: map[string]string{},
+	// The rebuild of a disk forces a full backup. So every second round has none, and tests incremental backups.
+	others := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f.unseats })
+	if partitioned() && seed%2 == 0 && len(others) > 0 {
+		faults = others
+	}
+	return &round{t: t, seed: seed, faults: faults, once: map[string]acknowledged{},
 		load: harness.NewLoad(t), libraries: libraries{holders: map[string]*holder{}, passed: []int{0}}}
 }
 
@@ -117,10 +142,13 @@ func (r *round) run(ctx context.Context) {
 	for id := range faultClients {
 		r.load.Run(1, pause, r.mixed(ctx, r.caller(id), rand.New(rand.NewPCG(r.seed, uint64(lanes+id)))))
 	}
-	for i, s := range r.coordinators() {
+	bursts := min(len(r.conns), maxBursts)
+	for i := range bursts {
 		rng := rand.New(rand.NewPCG(r.seed, uint64(lanes+faultClients+i)))
-		burst := judgedLater(func(_, n int) { r.bankThrough(ctx, r.caller(i+n), s, rng) })
-		r.load.Run(1, pause*burstLength*time.Duration(len(r.conns))/8, burst)
+		burst := judgedLater(func(_, n int) {
+			r.bankThrough(ctx, r.caller(i+n), r.coordinators()[(i+n*bursts)%len(r.conns)], rng)
+		})
+		r.load.Run(1, pause*burstLength*time.Duration(bursts)/8, burst)
 	}
 	r.relay.renames = map[int]bool{}
 	for i := range r.coordinators() {
@@ -133,8 +161,15 @@ func (r *round) run(ctx context.Context) {
 		s := r.coordinators()[i%len(r.conns)]
 		r.load.Run(1, 4*pause, judgedLater(func(_, _ int) { r.useLibraries(ctx, s, rng) }))
 	}
-	r.load.Run(1, 500*time.Millisecond, judgedLater(func(_, _ int) { r.list() }))
+	r.load.Run(1, 500*time.Millisecond, judgedLater(func(_, n int) {
+		r.list([]string{registers, registersWith(n / 2)}[n%2])
+	}))
+	for i, other := range r.neighbours {
+		rng := rand.New(rand.NewPCG(uint64(i), ^r.seed))
+		r.load.Run(1, 20*pause, judgedLater(func(_, _ int) { other.transfer(rng) }))
+	}
 	<-ctx.Done()
+	r.ended = time.Now()
 	r.load.Stop()
 	running.Wait()
 }
@@ -147,10 +182,10 @@ func judgedLater(operation func(worker, n int)) harness.Step {
 	}
 }
 
-// list lists the keys of the clients' first operations.
-func (r *round) list() {
-	listing := failure{what: "listing", from: time.Now()}
-	for _, err := range r.client.Keys(context.Background(), fmt.Sprintf("%d-0-", r.seed)) {
+// list lists the keys with a prefix.
+func (r *round) list(prefix string) {
+	listing := failure{what: "listing", prefix: prefix, from: time.Now()}
+	for _, err := range r.client.Keys(context.Background(), prefix) {
 		listing.err = err
 	}
 	r.count(r.golang, listing)
@@ -245,7 +280,8 @@ func (r *round) mixed(ctx context.Context, c caller, rng *rand.Rand) harness.Ste
 	var answer client.WriteResult
 	return judgedLater(func(id, n int) {
 		value := fmt.Sprintf("%d-%d-%d", r.seed, id, n)
-		key := fmt.Sprintf("%d-%d-%d", r.seed, r.steps.Add(1)/(faultKeys*operationsPerKey), rng.IntN(faultKeys))
+		k := rng.IntN(faultKeys)
+		key := fmt.Sprintf("%s-%d-%d", registersWith(k), r.steps.Add(1)/(faultKeys*operationsPerKey), k)
 		req := client.WriteRequest{Key: key, Value: []byte(value)}
 		switch kind := rng.IntN(27); {
 		case kind < 9:
@@ -269,7 +305,7 @@ func (r *round) mixed(ctx context.Context, c caller, rng *rand.Rand) harness.Ste
 			// A second effect would also show in the history, which lacks this request.
 			began := time.Now()
 			again, err := c.Write(context.Background(), keyed)
-			r.count(c, failure{what: "repeated write", from: began, write: true, keyed: true, err: err})
+			r.count(c, failure{what: "repeated write", key: keyed.Key, from: began, write: true, keyed: true, err: err})
 			same := again.Version == answer.Version && reflect.DeepEqual(again.Clock, answer.Clock)
 			if err == nil && (!again.Duplicate || !same) {
 				r.t.Errorf("a write with the idempotency key %s was acknowledged with %+v, and its repetition with %+v",
@@ -284,10 +320,10 @@ func (r *round) mixed(ctx context.Context, c caller, rng *rand.Rand) harness.Ste
 		case kind < 24:
 			r.lead(ctx, rng)
 		default:
-			req.Key = "once-" + value
+			req.Key = fmt.Sprintf("once-{%d}-%s", n%100, value)
 			if _, err := r.write(c, id, req); err == nil {
 				r.mu.Lock()
-				r.once[req.Key] = value
+				r.once[req.Key] = acknowledged{value, time.Now()}
 				r.mu.Unlock()
 			}
 		}
@@ -321,7 +357,7 @@ func (r *round) change(c caller, id int, key, value string) {
 			r.load.History.Add(id, key, in, began, harness.InDoubt, harness.Register{})
 		}
 	}
-	r.count(c, failure{what: "conditional write", changed: key, from: began, write: true, err: err})
+	r.count(c, failure{what: "conditional write", key: key, changed: key, from: began, write: true, err: err})
 }
 
 func (r *round) increment(c caller, idempotencyKey string) {
@@ -329,7 +365,7 @@ func (r *round) increment(c caller, idempotencyKey string) {
 	_, err := c.Increment(context.Background(), client.IncrementRequest{
 		Key: sumKey, Delta: 1, IdempotencyKey: idempotencyKey,
 	})
-	r.count(c, failure{what: "increment", from: began, write: true, keyed: idempotencyKey != "", err: err})
+	r.count(c, failure{what: "increment", key: sumKey, from: began, write: true, keyed: idempotencyKey != "", err: err})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
@@ -366,14 +402,15 @@ func (r *round) lead(ctx context.Context, rng *rand.Rand) {
 func (r *round) read(c caller, id int, key string) error {
 	began := time.Now()
 	err := r.load.History.Read(c, id, key)
-	r.count(c, failure{what: "read", from: began, err: err})
+	r.count(c, failure{what: "read", key: key, from: began, err: err})
 	return err
 }
 
 func (r *round) write(c caller, id int, req client.WriteRequest) (client.WriteResult, error) {
 	began := time.Now()
 	result, err := r.load.History.Write(c, id, req)
-	r.count(c, failure{what: "write", from: began, write: true, keyed: req.IdempotencyKey != "", err: err})
+	keyed := req.IdempotencyKey != ""
+	r.count(c, failure{what: "write", key: req.Key, from: began, write: true, keyed: keyed, err: err})
 	return result, err
 }
 
@@ -391,7 +428,7 @@ func (r *round) count(c caller, f failure) {
 }
 
 // excused reports whether something that the operation needed was missing at some time
-// while it was in progress: a quorum of storage nodes, a coordinator, or Redis for a write
+// while it was in progress: a quorum of its replicas, a coordinator, or Redis for a write
 // with an idempotency key. No operation needs Postgres.
 func (r *round) excused(f failure) bool {
 	for _, o := range r.outages {
@@ -411,7 +448,7 @@ func (r *round) excused(f failure) bool {
 		if at.Before(f.from) {
 			at = f.from
 		}
-		if r.down(roleStorage, at) > 1 || r.down(roleCoordinator, at) == len(r.coordinators()) {
+		if r.lacksQuorum(f, r.down(roleStorage, at)) || len(r.down(roleCoordinator, at)) == len(r.coordinators()) {
 			return true
 		}
 	}
@@ -436,15 +473,15 @@ func (r *round) overtaken(f failure) bool {
 	})
 }
 
-// down returns how many servers of a role could not serve at a time.
-func (r *round) down(which role, at time.Time) int {
+// down returns the servers of a role that could not serve at a time.
+func (r *round) down(which role, at time.Time) []*server {
 	servers := map[*server]bool{}
 	for _, o := range r.outages {
 		if o.stops(which) && o.includes(at) {
 			servers[o.server] = true
 		}
 	}
-	return len(servers)
+	return slices.Collect(maps.Keys(servers))
 }
 
 // judge checks that acknowledged writes are there, that the history of each key is
@@ -463,13 +500,14 @@ func (r *round) judge() {
 		operations := r.load.History.Operations[key]
 		last := operations[len(operations)-1].Output.(harness.Register).Value
 		values[key] = last
-		if want, ok := r.once[key]; ok && last != want {
-			r.t.Errorf("%s holds %q: the acknowledged write of %q is lost", key, last, want)
+		if want, ok := r.once[key]; ok && last != want.value {
+			r.t.Errorf("%s holds %q: the acknowledged write of %q is lost", key, last, want.value)
 		}
 	}
 	r.load.History.Check(r.t)
 	r.judgeBank()
 	r.judgeRelay()
+	r.judgeNeighbours()
 	r.judgeLibraries()
 	if r.counted > 0 {
 		var value []byte

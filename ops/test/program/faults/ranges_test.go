@@ -24,7 +24,8 @@ type relay struct {
 func (r *round) passBaton(api pb.CoordinatorServiceClient, rng *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), slowAfter)
 	defer cancel()
-	folder := &pb.KeyRange{Prefix: "baton/", Reverse: rng.IntN(2) == 0}
+	// Both prefixes cover the baton, but only the second one lies within the partition of its tag.
+	folder := &pb.KeyRange{Prefix: []string{"baton/", "baton/{b}"}[rng.IntN(2)], Reverse: rng.IntN(2) == 0}
 	list := &pb.TransactRequest{TenantId: "default"}
 	for _, keys := range []*pb.KeyRange{folder, {Prefix: "account-"}}[:1+rng.IntN(8)/7] {
 		list.Then = append(list.Then, &pb.Step{Kind: pb.Step_KIND_READ_RANGE, Range: keys, IncludeValues: true})
@@ -46,7 +47,7 @@ func (r *round) passBaton(api pb.CoordinatorServiceClient, rng *rand.Rand) {
 		Compare:  []*pb.Comparison{{Range: folder, Test: &pb.Comparison_Version{Version: batons.Version}}},
 		Then: []*pb.Step{
 			{Kind: pb.Step_KIND_DELETE_RANGE, Range: folder},
-			{Kind: pb.Step_KIND_WRITE, Key: fmt.Sprint("baton/", rng.IntN(100)), Value: fmt.Append(nil, count+1)},
+			{Kind: pb.Step_KIND_WRITE, Key: fmt.Sprint("baton/{b}", rng.IntN(100)), Value: fmt.Append(nil, count+1)},
 		},
 	})
 	r.mu.Lock()

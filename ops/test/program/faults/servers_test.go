@@ -34,7 +34,8 @@ func (r role) has(other role) bool { return r&other != 0 }
 
 // shapes are the clusters that TestFaults can disturb. Maintenance is quick, so that it takes place within a round.
 var shapes = map[string]harness.Shape{
-	"deployed": {HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
+	"deployed":    {HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
+	"partitioned": {Combined: 5, HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
 	"separate": {
 		Coordinators: 2, Nodes: 3, Join: true, Idempotency: "redis", Pool: 2, HTTP: true, RedisPort: true,
 		Config: harness.QuickTimeouts + harness.QuickMaintenance + harness.QuickRing,
@@ -150,7 +151,12 @@ func (r *round) startServers() {
 	uses := func(name string) bool {
 		return slices.ContainsFunc(r.faults, func(f fault) bool { return f.name == name })
 	}
-	c := harness.NewCluster(t, shapes[*faultsShape])
+	shape := shapes[*faultsShape]
+	if partitioned() {
+		shape.PartitionBy = rules[r.seed%uint64(len(rules))]
+		t.Logf(`the tenant "default" is partitioned by %v`, shape.PartitionBy)
+	}
+	c := harness.NewCluster(t, shape)
 	r.cluster = c
 	linkTo := func(address string) *harness.Link {
 		link := harness.StartLink(t)
@@ -207,6 +213,10 @@ func (r *round) startServers() {
 		}
 	}
 	c.Start()
+	harness.Eventually(t, harness.StartTimeout, func() (err error) {
+		r.placement, err = c.Placement()
+		return err
+	})
 	for _, s := range r.servers {
 		if s.Member != nil {
 			s.lives = append(s.lives, s.Process)

@@ -24,12 +24,14 @@ type tally struct {
 
 	made, missed map[string]int       // These count each language's operations and avoidable failures.
 	kinds        map[string][]failure // kinds has all failures, by verdict and kind.
+
+	backups map[string]int // backups counts those that began under faults and succeeded, by level.
 }
 
 func newTally() *tally {
 	return &tally{
 		struck: map[string]int{}, near: map[string]int{}, made: map[string]int{}, missed: map[string]int{},
-		kinds: map[string][]failure{},
+		kinds: map[string][]failure{}, backups: map[string]int{},
 	}
 }
 
@@ -140,6 +142,9 @@ func (t *tally) table(faults []fault) string {
 	fmt.Fprintf(&text, "%d operations, %d failed, %d of them avoidable: all that they needed was available",
 		t.operations, t.failed, t.avoidable)
 	fmt.Fprintf(&text, "\n%d other failures were conditional writes that a plain write left in doubt", t.overtaken)
+	for _, level := range slices.Sorted(maps.Keys(t.backups)) {
+		fmt.Fprintf(&text, "\n%d %s backups were made under faults, and restored", t.backups[level], level)
+	}
 	slices.Sort(t.took)
 	if len(t.took) > 0 {
 		percentile := func(p int) time.Duration { return t.took[(len(t.took)-1)*p/100].Round(time.Millisecond) }

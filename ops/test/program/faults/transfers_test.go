@@ -23,7 +23,8 @@ import (
 
 const accounts = 8
 
-func account(i int) string { return fmt.Sprint("account-", i) }
+// account returns a key. Half of the accounts share a hash tag, so a transfer has one tag or two.
+func account(i int) string { return fmt.Sprintf("account-{%d}-%d", 2*i/accounts, i) }
 
 // bank counts what the transfers of a round have shown. The round's mutex protects it.
 type bank struct {
@@ -44,6 +45,9 @@ type death struct {
 
 // A burst is burstLength requests on the same accounts, burstSize at a time, so that transfers share commits.
 const burstLength, burstSize = 64, 16
+
+// maxBursts is how many bursts compete for the accounts. More coordinators than that take turns.
+const maxBursts = 3
 
 // bankThrough moves amounts between accounts through a client and Redis in one burst, and checks
 // that their total stays 0.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,12 +14,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-// ratePerWatch sets how many clients watch all keys, which is most of the load: one for so many
+// ratePerWatch sets how many clients watch, which is most of the load: one for so many
 // operations per second.
 const ratePerWatch = 32
 
 // faultWatch is a client that knows the keys only from what it was sent.
 type faultWatch struct {
+	prefix string
+
 	mu     sync.Mutex
 	known  map[string]string
 	failed error
@@ -28,8 +31,11 @@ type faultWatch struct {
 func (r *round) watch() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	for range max(*faultsRate/ratePerWatch, 1) {
+	for i := range max(*faultsRate/ratePerWatch, 1) {
 		w := &faultWatch{known: map[string]string{}}
+		if partitioned() && i%2 == 1 {
+			w.prefix = registersWith(int(i) / 2)
+		}
 		r.watches = append(r.watches, w)
 		running.Go(func() { w.run(ctx, r.client) })
 	}
@@ -42,7 +48,7 @@ func (r *round) watch() (stop func()) {
 func (w *faultWatch) run(ctx context.Context, c *client.Client) {
 	token := ""
 	for ctx.Err() == nil {
-		for u, err := range c.Watch(ctx, client.WatchRequest{Values: true, Token: token}) {
+		for u, err := range c.Watch(ctx, client.WatchRequest{Prefix: w.prefix, Values: true, Token: token}) {
 			if err != nil {
 				w.mu.Lock()
 				w.failed = err // no coordinator is there yet, or the test ends
@@ -78,7 +84,7 @@ func (w *faultWatch) knows(values map[string]string, c *client.Client) error {
 	defer w.mu.Unlock()
 	for key, want := range values {
 		got := w.known[key]
-		if got == want {
+		if got == want || !strings.HasPrefix(key, w.prefix) {
 			continue
 		}
 		value, err := c.Get(context.Background(), key)

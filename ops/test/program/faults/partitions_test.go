@@ -1,0 +1,118 @@
+//go:build ci || soak
+
+package faults
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// partitioned reports whether the cluster has five machines, a tenant for each partition rule, and a backup job.
+func partitioned() bool { return *faultsShape == "partitioned" }
+
+// rules are the partition rules. The seed selects that of the tenant "default", which gets most of the load.
+var rules = []ring.PartitionRule{ring.ByKey, ring.ByTag, ring.ByTenant}
+
+// neighbour is a tenant with another partition rule than "default". One worker makes transfers in it.
+type neighbour struct {
+	id        string
+	client    *client.Client
+	transfers int
+}
+
+func (r *round) addNeighbours() {
+	for _, rule := range rules {
+		if rule != r.placement.Rule {
+			id := fmt.Sprint("by-", rule)
+			r.cluster.Run("tenant", "create", id, "-rf", "3", "-partition-by", rule.String())
+			c := r.cluster.All().Client(client.Options{Tenant: id})
+			r.neighbours = append(r.neighbours, &neighbour{id: id, client: c})
+		}
+	}
+}
+
+func (n *neighbour) transfer(rng *rand.Rand) {
+	order := rng.Perm(accounts)
+	amount := 1 + rng.Int64N(1000)
+	_, err := n.client.Commit(context.Background(), client.TransactRequest{Then: []client.Step{
+		{Kind: client.StepIncrement, Key: account(order[0]), Delta: -amount},
+		{Kind: client.StepIncrement, Key: account(order[1]), Delta: amount},
+	}})
+	if err == nil {
+		n.transfers++
+	}
+}
+
+func (r *round) judgeNeighbours() {
+	for _, n := range r.neighbours {
+		harness.Eventually(r.t, harness.StartTimeout, func() error { return r.audit(caller{operations: n.client}) })
+		r.t.Logf("%d transfers in the tenant %s", n.transfers, n.id)
+		if n.transfers == 0 {
+			r.t.Errorf("no transfer has succeeded in the tenant %s", n.id)
+		}
+	}
+}
+
+// lacksQuorum reports whether two of the storage nodes that are down are replicas of a key that an operation needs.
+func (r *round) lacksQuorum(f failure, down []*server) bool {
+	if len(down) < 2 {
+		return false
+	}
+	lost := func(token ring.Token) bool {
+		replicas := r.placement.Replicas(token)
+		elsewhere := func(s *server) bool { return !slices.Contains(replicas, s.name) }
+		return len(slices.DeleteFunc(slices.Clone(down), elsewhere)) > 1
+	}
+	if f.key != "" && !f.keyed {
+		return lost(r.placement.Token(f.key))
+	}
+
+	span, within := r.placement.Span(f.key + f.prefix)
+	if !within {
+		return true // A scan needs the whole ring, and the record of a write or a transaction can be anywhere.
+	}
+	return slices.ContainsFunc(r.placement.Ring.Pieces(span), func(piece ring.Span) bool { return lost(piece.First) })
+}
+
+// Of the ten pairs of five nodes, only three take the quorum from a key or a partition.
+func TestOnlyReplicasExcuseFailures(t *testing.T) {
+	var nodes []ring.Node
+	for i := range 5 {
+		nodes = append(nodes, ring.Node{ID: fmt.Sprint("storage-", i), VirtualNodes: 16})
+	}
+	r := &round{placement: harness.Placement{Ring: must.Value(ring.New(nodes))(t)}}
+	for _, c := range []struct {
+		rule    ring.PartitionRule
+		failure failure
+		want    int
+	}{
+		{ring.ByKey, failure{key: "{1}a"}, 3},
+		{ring.ByKey, failure{key: "{1}a", keyed: true}, 10},
+		{ring.ByTag, failure{key: "{1}a", keyed: true}, 3},
+		{ring.ByTag, failure{prefix: "a{1}"}, 3},
+		{ring.ByTag, failure{prefix: "a"}, 10},
+		{ring.ByTag, failure{transaction: true}, 10},
+		{ring.ByTenant, failure{transaction: true}, 3},
+	} {
+		r.placement.Rule = c.rule
+		got := 0
+		for i, a := range nodes {
+			for _, b := range nodes[:i] {
+				if r.lacksQuorum(c.failure, []*server{{name: a.ID}, {name: b.ID}}) {
+					got++
+				}
+			}
+		}
+		if got != c.want {
+			t.Errorf("by %v, %d pairs excuse %+v, want %d", c.rule, got, c.failure, c.want)
+		}
+	}
+}
