@@ -54,6 +54,9 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		if was.RevokedBefore != 0 {
 			wantRevocations(t, client, was)
 		}
+		if !slices.Contains(releasesBeforeVersion4(), filepath.Base(release)) {
+			wantVersion4(t, client)
+		}
 		if filepath.Base(release) != firstRelease {
 			got := must.Value(client.Transact(t.Context(), transactOnce()))(t)
 			if !got.IsDuplicate || string(got.Results[1].Value) != "5" {
@@ -159,6 +162,7 @@ func wantTokens(t *testing.T, client pb.CoordinatorServiceClient, was observed) 
 // wantRevocations checks the revocation of a subject, and the one that the deletion of the tenant has made.
 func wantRevocations(t *testing.T, client pb.CoordinatorServiceClient, was observed) {
 	got := must.Value(client.ListRevocations(t.Context(), &pb.ListRevocationsRequest{}))(t).Revocations
+	got = slices.DeleteFunc(got, func(r *pb.Revocation) bool { return r.TenantId == departed })
 	if len(got) != 2 || got[0].Subject != revokedSubject || got[1].TenantId != tenant {
 		t.Fatalf("the revocations are %v", got)
 	}

@@ -96,6 +96,7 @@ func (r *recording) record(backups string) {
 		r.takeTokens()
 		r.write(inIncrementalBackup)
 	})
+	r.recordVersion4(backups)
 	r.writeStamped()
 
 	r.nodes[2].Kill()
