@@ -27,7 +27,7 @@ import (
 // and errors are gRPC statuses. Temporary and Backoff help with further retries.
 //
 // CreateTenant with a partition rule first checks the cluster's version, and fails with ErrUpgradeUnfinished
-// if a coordinator might ignore the rule.
+// until the upgrade to 0.4.0 is finished.
 func (c *Client) Conn() grpc.ClientConnInterface { return &failover{client: c} }
 
 // failover sends each RPC on one connection of a client.

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -15,15 +17,16 @@ import (
 // tenantFeaturesVersion is the cluster version that partition rules and the settings of tenants need.
 const tenantFeaturesVersion = 4
 
-// createTenant sends a partition rule only to a cluster that obeys the rule. Release 0.3.0 would ignore it.
-//
-// The check and the request may reach different coordinators. That is safe, because the cluster version never falls,
-// and a coordinator cannot create a tenant in a cluster whose version it does not support.
+// createTenant sends a partition rule only to a cluster whose version permits the rule.
 func (f *failover) createTenant(
 	ctx context.Context, method string, request *pb.CreateTenantRequest, response any, options []grpc.CallOption,
 ) error {
 	rule := request.GetPartitionBy()
-	if rule == "" || rule == "key" {
+	if rule == "key" {
+		request = proto.CloneOf(request)
+		request.PartitionBy = "" // Release 0.3.0 refuses the field even if it names the default.
+	}
+	if request.GetPartitionBy() == "" {
 		return f.invoke(ctx, method, request, response, options)
 	}
 
@@ -40,16 +43,12 @@ func (f *failover) createTenant(
 		return needsUpgrade("the partition rule " + rule)
 	}
 
-	if err := f.invoke(ctx, method, request, response, options); err != nil {
-		return err
+	err = f.invoke(ctx, method, request, response, options)
+	if status.Code(err) == codes.InvalidArgument && strings.Contains(err.Error(), "of CreateTenantRequest is unknown") {
+		// Unlike the check, the request has reached a coordinator of release 0.3.0, which refuses unknown fields.
+		return needsUpgrade("the partition rule " + rule)
 	}
-	if created, ok := response.(*pb.CreateTenantResponse); ok && created.GetPartitionBy() == "" {
-		// The client does not delete the tenant, because the deletion could reach the other cluster.
-		return status.Errorf(codes.FailedPrecondition, "tenant %q was created without its partition rule, "+
-			"which needs 0.4.0; the addresses lead to two clusters, so delete the tenant in the older one",
-			request.GetTenantId())
-	}
-	return nil
+	return err
 }
 
 // supportsPartitions reports whether the cluster's version permits partition rules.

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/ops/test/support/must"
@@ -20,7 +22,7 @@ import (
 type upgrading struct {
 	pb.UnimplementedCoordinatorServiceServer
 	known, stored      uint32 // the cluster version in the coordinator's memory, and in the metadata store
-	rule               string // of every new tenant
+	rule               string // the rule that the coordinator knows, if any
 	surveys, creations atomic.Int64
 }
 
@@ -38,8 +40,11 @@ func (u *upgrading) GetUpgradeStatus(
 	return &pb.GetUpgradeStatusResponse{ClusterVersion: u.stored}, nil
 }
 
-func (u *upgrading) CreateTenant(context.Context, *pb.CreateTenantRequest) (*pb.CreateTenantResponse, error) {
+func (u *upgrading) CreateTenant(_ context.Context, r *pb.CreateTenantRequest) (*pb.CreateTenantResponse, error) {
 	u.creations.Add(1)
+	if r.PartitionBy != "" && r.PartitionBy != u.rule {
+		return nil, status.Error(codes.InvalidArgument, "invalid request: field 3 of CreateTenantRequest is unknown")
+	}
 	return &pb.CreateTenantResponse{PartitionBy: u.rule}, nil
 }
 
@@ -73,7 +78,7 @@ func TestPartitionRuleIsNeverIgnored(t *testing.T) {
 		"an unknown version":  {&upgrading{known: 3}, "tag", "not_applied", 1, 0},
 		"just after a finish": {&upgrading{known: 3, stored: 4, rule: "tag"}, "tag", "", 1, 1},
 		"after the finish":    {&upgrading{known: 4, stored: 4, rule: "tag"}, "tag", "", 0, 1},
-		"two clusters":        {&upgrading{known: 4, stored: 4}, "tag", "without its partition rule", 0, 1},
+		"an old coordinator":  {&upgrading{known: 4, stored: 4}, "tag", "0.4.0", 0, 1},
 	} {
 		c.cluster.serve(t, func(t *testing.T, admin pb.CoordinatorServiceClient) {
 			_, err := admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "shop", PartitionBy: c.rule})

@@ -140,7 +140,7 @@ func wantFeaturesRefused(t *testing.T, m *harness.Member, backup string) {
 
 func wantUndoRefused(t *testing.T, m *harness.Member) {
 	bucket := t.TempDir() + "/"
-	m.Run("tenant", "create", "mistaken")
+	m.Run("tenant", "create", "mistaken", "-partition-by", "key") // The default rule needs no upgrade.
 	m.Run("backup", "-out", bucket)
 	from := time.Now().Format(time.RFC3339Nano)
 	m.Run("put", "-tenant", "mistaken", "key", "wrong")
