@@ -40,31 +40,50 @@ func Enqueue(ctx context.Context, db *client.Client, queue, body string) error {
 // Claim reserves a job for the given time, or returns nil if no job is waiting.
 func Claim(ctx context.Context, db *client.Client, queue string, duration time.Duration) (*Job, error) {
 	prefix := "queue/" + queue + "/"
-	var job *Job
-	err := db.Transact(ctx, func(tx *client.Tx) error {
-		job = nil // An earlier run may have lost its job to another worker.
-		p := progress{Claims: map[string]float64{}}
-		if err := getJSON(tx, prefix+"progress", &p); err != nil {
+	// Each deleted job gets its own transaction, because a transaction's size is limited.
+	for {
+		var job *Job
+		var dropped bool
+		err := db.Transact(ctx, func(tx *client.Tx) (err error) {
+			job, dropped, err = claimNext(tx, prefix, duration)
 			return err
+		})
+		if err != nil {
+			return nil, err
 		}
-
-		now := float64(time.Now().UnixMilli()) / 1000
-		id := p.take(now)
-		body, err := tx.Get(prefix + "job/" + id)
-		if errors.Is(err, client.ErrKeyNotFound) {
-			return nil
-		} else if err != nil {
-			return err
+		if !dropped {
+			return job, nil
 		}
-
-		job = &Job{ID: id, Body: string(body)}
-		p.Claims[id] = now + duration.Seconds()
-		return putJSON(tx, prefix+"progress", p)
-	})
-	if err != nil {
-		return nil, err
 	}
-	return job, nil
+}
+
+// claimNext claims the next job, or drops it if somebody has deleted its key.
+func claimNext(tx *client.Tx, prefix string, duration time.Duration) (job *Job, dropped bool, err error) {
+	p := progress{Claims: map[string]float64{}}
+	if err := getJSON(tx, prefix+"progress", &p); err != nil {
+		return nil, false, err
+	}
+
+	now := float64(time.Now().UnixMilli()) / 1000
+	id := p.take(now)
+	body, err := tx.Get(prefix + "job/" + id)
+	if err == nil {
+		p.Claims[id] = now + duration.Seconds()
+		return &Job{ID: id, Body: string(body)}, false, putJSON(tx, prefix+"progress", p)
+	}
+	if !errors.Is(err, client.ErrKeyNotFound) {
+		return nil, false, err
+	}
+
+	var count int64
+	if err := getJSON(tx, prefix+"count", &count); err != nil {
+		return nil, false, err
+	}
+	if p.Next > count { // No job has had this number yet.
+		return nil, false, nil
+	}
+	delete(p.Claims, id)
+	return nil, true, putJSON(tx, prefix+"progress", p)
 }
 
 // take returns the id of an overdue job. If there is none, take uses up the next number.

@@ -184,6 +184,29 @@ func TestQueueKeepsTheJobOfADeadWorker(t *testing.T) {
 	equal(t, stored(t, db, "queue/"), []string{"queue/mail/count=1", `queue/mail/progress={"next":1,"claims":{}}`})
 }
 
+func TestQueueDropsDeletedJobs(t *testing.T) {
+	_, db, ctx := start(t)
+	for _, body := range []string{"claimed", "waiting", "kept", "last"} {
+		must(t, Enqueue(ctx, db, "mail", body))
+	}
+	_, err := Claim(ctx, db, "mail", -time.Hour)
+	must(t, err)
+	must(t, db.Transact(ctx, func(tx *client.Tx) error {
+		for _, id := range []string{"0", "1", "3"} {
+			tx.Delete("queue/mail/job/" + id)
+		}
+		return nil
+	}))
+
+	for _, want := range []*Job{{ID: "2", Body: "kept"}, nil} {
+		job, err := Claim(ctx, db, "mail", time.Hour)
+		must(t, err)
+		equal(t, job, want)
+	}
+	must(t, Finish(ctx, db, "mail", "2"))
+	equal(t, stored(t, db, "queue/"), []string{"queue/mail/count=4", `queue/mail/progress={"next":4,"claims":{}}`})
+}
+
 func TestQueueGivesEachJobToOneWorker(t *testing.T) {
 	cluster, db, ctx := start(t)
 	cluster.StopNode("storage-1")

@@ -1,7 +1,7 @@
 """A queue: workers read jobs by their numbers, so they never pass the keys of finished jobs."""
 
 import time
-from typing import NamedTuple, TypedDict
+from typing import Literal, NamedTuple, TypedDict
 
 from pairdb import Client, Transaction
 
@@ -20,8 +20,7 @@ def enqueue(db: Client, queue: str, body: str) -> None:
     """Add a job at the end of a queue, whose name must not contain a slash."""
 
     def run(tx: Transaction) -> None:
-        count = tx.get(f"queue/{queue}/count")
-        number = count.json() if count else 0
+        number = _count(tx, queue)
         tx.put(f"queue/{queue}/job/{number}", body)
         tx.put(f"queue/{queue}/count", number + 1)
 
@@ -31,22 +30,28 @@ def enqueue(db: Client, queue: str, body: str) -> None:
 def claim(db: Client, queue: str, seconds: float) -> Job | None:
     """Reserve a job for some seconds, or return None if no job is waiting."""
 
-    def run(tx: Transaction) -> Job | None:
+    def run(tx: Transaction) -> Job | Literal["dropped"] | None:
         progress = _progress(tx, queue)
         now = time.time()
         overdue = [job_id for job_id, end in progress["claims"].items() if end <= now]
         job_id = overdue[0] if overdue else str(progress["next"])
         entry = tx.get(f"queue/{queue}/job/{job_id}")
-        if entry is None:
+        if entry is None and int(job_id) >= _count(tx, queue):
             return None
 
         if not overdue:
             progress["next"] += 1
-        progress["claims"][job_id] = now + seconds
+        if entry is None:  # Somebody has deleted the job.
+            progress["claims"].pop(job_id, None)
+        else:
+            progress["claims"][job_id] = now + seconds
         tx.put(f"queue/{queue}/progress", progress)
-        return Job(job_id, entry.text)
+        return Job(job_id, entry.text) if entry else "dropped"
 
-    return db.transact(run)
+    while True:  # Each deleted job gets its own transaction, because a transaction's size is limited.
+        result = db.transact(run)
+        if result != "dropped":
+            return result
 
 
 def finish(db: Client, queue: str, job_id: str) -> None:
@@ -60,6 +65,11 @@ def finish(db: Client, queue: str, job_id: str) -> None:
             tx.delete(f"queue/{queue}/job/{job_id}")
 
     db.transact(run)
+
+
+def _count(tx: Transaction, queue: str) -> int:
+    entry = tx.get(f"queue/{queue}/count")
+    return entry.json() if entry else 0
 
 
 def _progress(tx: Transaction, queue: str) -> Progress:

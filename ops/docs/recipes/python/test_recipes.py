@@ -14,7 +14,7 @@ from booking import book
 from config import follow_config, set_config
 from discovery import discover, register
 from index import delete_user, save_user, users_in
-from jobs import Job, claim, enqueue, finish
+from jobs import Job, _count, claim, enqueue, finish
 from leader import fenced, find_leader, lead
 from outbox import place_order, relay
 from payments import pay
@@ -120,6 +120,28 @@ def test_queue_keeps_the_job_of_a_dead_worker(pairdb_cluster: Cluster, db: Clien
     assert stored(db, "queue/mail/job/") == {}
     enqueue(db, "mail", "pear")
     assert claim(db, "mail", 3600) == Job("1", "pear")
+
+
+def test_queue_drops_deleted_jobs(db: Client) -> None:
+    for body in ["claimed", "waiting", "kept", "last"]:
+        enqueue(db, "mail", body)
+    claim(db, "mail", -60)
+    for number in [0, 1, 3]:
+        db.delete(f"queue/mail/job/{number}")
+    assert claim(db, "mail", 3600) == Job("2", "kept")
+    assert claim(db, "mail", 3600) is None
+    finish(db, "mail", "2")
+    assert [entry.json() for entry in db.range("queue/")] == [4, {"next": 4, "claims": {}}]
+
+
+def test_queue_keeps_a_job_that_arrives_during_a_claim(db: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    def enqueue_and_count(tx: Transaction, queue: str) -> int:
+        monkeypatch.undo()
+        enqueue(db, queue, "pear")  # The claim has just found this job absent.
+        return _count(tx, queue)
+
+    monkeypatch.setattr("jobs._count", enqueue_and_count)
+    assert (claim(db, "mail", 3600) or claim(db, "mail", 3600)) == Job("0", "pear")
 
 
 def test_queue_gives_each_job_to_one_worker(pairdb_cluster: Cluster, db: Client) -> None:

@@ -13,27 +13,34 @@ type Progress = {
 /** Adds a job at the end of a queue, whose name must not contain a slash. */
 export function enqueue(db: Client, queue: string, body: string): Promise<void> {
   return db.transact(async (tx) => {
-    const count = (await tx.get(`queue/${queue}/count`))?.json<number>() ?? 0;
+    const count = await readCount(tx, queue);
     tx.put(`queue/${queue}/job/${count}`, body);
     tx.put(`queue/${queue}/count`, count + 1);
   });
 }
 
 /** Reserves a job for some milliseconds, or returns `undefined` if no job is waiting. */
-export function claim(db: Client, queue: string, milliseconds: number): Promise<Job | undefined> {
-  return db.transact(async (tx) => {
+export async function claim(db: Client, queue: string, milliseconds: number): Promise<Job | undefined> {
+  async function run(tx: Transaction): Promise<Job | "dropped" | undefined> {
     const progress = await readProgress(tx, queue);
     const now = Date.now() / 1000;
     const overdue = Object.entries(progress.claims).find(([, end]) => end <= now);
     const id = overdue ? overdue[0] : String(progress.next);
     const entry = await tx.get(`queue/${queue}/job/${id}`);
-    if (!entry) return undefined;
+    if (!entry && Number(id) >= (await readCount(tx, queue))) return undefined;
 
     if (!overdue) progress.next++;
-    progress.claims[id] = now + milliseconds / 1000;
+    if (entry) progress.claims[id] = now + milliseconds / 1000;
+    else delete progress.claims[id]; // Somebody has deleted the job.
     tx.put(`queue/${queue}/progress`, progress);
-    return { id, body: entry.text() };
-  });
+    return entry ? { id, body: entry.text() } : "dropped";
+  }
+
+  // Each deleted job gets its own transaction, because a transaction's size is limited.
+  for (;;) {
+    const result = await db.transact(run);
+    if (result !== "dropped") return result;
+  }
 }
 
 /** Removes a job whose work is done. A repetition changes nothing. */
@@ -45,6 +52,10 @@ export function finish(db: Client, queue: string, id: string): Promise<void> {
     tx.put(`queue/${queue}/progress`, progress);
     tx.delete(`queue/${queue}/job/${id}`);
   });
+}
+
+async function readCount(tx: Transaction, queue: string): Promise<number> {
+  return (await tx.get(`queue/${queue}/count`))?.json<number>() ?? 0;
 }
 
 async function readProgress(tx: Transaction, queue: string): Promise<Progress> {

@@ -106,6 +106,16 @@ test("the queue keeps the job of a dead worker", async () => {
   assert.deepEqual(await stored("queue/"), ["queue/mail/count=1", 'queue/mail/progress={"next":1,"claims":{}}']);
 });
 
+test("the queue drops deleted jobs", async () => {
+  for (const body of ["claimed", "waiting", "kept", "last"]) await enqueue(db, "mail", body);
+  await claim(db, "mail", -HOUR);
+  for (const id of [0, 1, 3]) await db.delete(`queue/mail/job/${id}`);
+  assert.deepEqual(await claim(db, "mail", HOUR), { id: "2", body: "kept" });
+  assert.equal(await claim(db, "mail", HOUR), undefined);
+  await finish(db, "mail", "2");
+  assert.deepEqual(await stored("queue/"), ["queue/mail/count=4", 'queue/mail/progress={"next":4,"claims":{}}']);
+});
+
 test("the queue gives each job to one worker", async () => {
   await cluster.stopNode("storage-1");
   await Promise.all(["a", "b", "c"].map((body) => enqueue(db, "mail", body)));
