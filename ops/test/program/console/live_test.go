@@ -8,12 +8,13 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"sync/atomic"
 	"testing"
 
 	"github.com/chromedp/chromedp"
 )
 
-// The web page in the documentation shows values as they change.
+// The web page in the documentation shows values as they change, and forgets an interrupted listing.
 func TestLivePage(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/web-page.md")
 	if err != nil {
@@ -29,7 +30,18 @@ func TestLivePage(t *testing.T) {
 		"-redis-listen", "127.0.0.1:0")
 	client(t, "put", "-addr", grpc, "greeting", "grüß dich")
 	site := http.NewServeMux()
-	site.Handle("/v1/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api}))
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+	var interrupted atomic.Bool
+	site.HandleFunc("/v1/", func(w http.ResponseWriter, r *http.Request) {
+		if interrupted.Swap(true) {
+			proxy.ServeHTTP(w, r)
+			return
+		}
+		// The first listing breaks off after a key that the next listing lacks.
+		const event = `{"changes":[{"key":"gone","value":""}],"resync":true}`
+		w.Header().Set("Content-Type", "text/event-stream")
+		_, _ = io.WriteString(w, "retry: 10\ndata: "+event+"\n\n")
+	})
 	site.HandleFunc("/live.html", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		_, _ = w.Write(page[1])
