@@ -73,6 +73,7 @@ func New(options Options) *Catalog {
 		wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1), confirming: make(chan struct{}, 1),
 	}
 	c.contact.last = time.Now() // The first use of each tenant asks the nodes anyway.
+	c.contact.renewed = make(chan struct{})
 	c.leads.copies = c.copies
 	c.leads.ownership = options.Ownership
 	c.memory.changed = options.Changed

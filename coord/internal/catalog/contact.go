@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/singleflight"
+
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // contact remembers when the records of any storage node were last brought into memory. Only the nodes can show that
@@ -14,8 +16,9 @@ import (
 type contact struct {
 	renewal singleflight.Group
 
-	mu   sync.Mutex
-	last time.Time
+	mu      sync.Mutex
+	last    time.Time
+	renewed chan struct{} // renewed is closed and replaced when last changes.
 }
 
 // note records a successful read that started at began.
@@ -24,36 +27,47 @@ func (c *contact) note(began time.Time) {
 	defer c.mu.Unlock()
 	if began.After(c.last) {
 		c.last = began
+		close(c.renewed)
+		c.renewed = make(chan struct{})
 	}
 }
 
 // LastContact returns when the latest read of any storage node's records began, or else when c was created.
-func (c *Catalog) LastContact() time.Time {
+// The channel is closed after the next such read.
+func (c *Catalog) LastContact() (began time.Time, renewed <-chan struct{}) {
 	c.contact.mu.Lock()
 	defer c.contact.mu.Unlock()
-	return c.contact.last
+	return c.contact.last, c.contact.renewed
 }
 
-// RenewContact reads the records of the storage nodes, unless LastContact is younger than maxAge. One node suffices.
-// Concurrent calls share a read, which ends with the ctx of the first.
-func (c *Catalog) RenewContact(ctx context.Context, maxAge time.Duration) error {
-	before := c.LastContact()
-	if time.Since(before) < maxAge {
-		return nil
-	}
-	_, err, _ := c.contact.renewal.Do("", func() (any, error) { return nil, c.readFromNodes(ctx, brief) })
-	if c.LastContact().After(before) {
-		return nil // The error only says that the nodes were no majority.
-	}
-	return err
+// RenewContact starts a read of the storage nodes' records, or joins the one in progress.
+// The result has an error if no node responds within the timeout.
+func (c *Catalog) RenewContact(ctx context.Context, timeout time.Duration) <-chan singleflight.Result {
+	return c.contact.renewal.DoChan("", func() (_ any, err error) {
+		defer panics.Handle(func(fault error) { err = fault })
+		began := time.Now()
+		probed, err := c.copies.exchange(ctx, probe, c.memory.recall(probe), timeouts{timeout, brief.stragglers})
+		if err != nil {
+			return nil, err
+		}
+		if !probed.anyResponded() {
+			return nil, probed.shortfall(probed.count(&probed.stored.topology, false, succeeded))
+		}
+		c.fetchProbed(ctx, probed, began) // LastContact shows whether it has succeeded.
+		return nil, nil
+	})
 }
 
 // fetchProbed brings the records of the nodes that have answered a probe into memory, and reports whether it got all.
 func (c *Catalog) fetchProbed(ctx context.Context, probed *round, began time.Time) (complete bool) {
 	f := follower{copies: c.copies, memory: &c.memory}
 	complete = f.fetch(ctx, probed.replies)
-	if complete && slices.ContainsFunc(probed.replies, func(r reply) bool { return r.err == nil }) {
+	if complete && probed.anyResponded() {
 		c.contact.note(began)
 	}
 	return complete
+}
+
+func (r *round) anyResponded() bool {
+	return slices.ContainsFunc(r.replies, func(r reply) bool { return r.err == nil })
 }

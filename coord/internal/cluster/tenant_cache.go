@@ -191,7 +191,8 @@ func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err err
 	began := t.clock.Now()
 	// A freeze since the last contact with a node has not returned before this time. Later, the store alone
 	// cannot rule a freeze out, because the store may have gone back in time.
-	storeTrusted := t.clock.InstantOf(t.catalog.LastContact()).Add(t.options.OperationTimeout)
+	contact, _ := t.catalog.LastContact()
+	storeTrusted := t.clock.InstantOf(contact).Add(t.options.OperationTimeout)
 	tenant, err := t.catalog.Reader().UsableTenant(ctx, id)
 	if v := t.view.Load(); err != nil {
 		err = cmp.Or(v.MetadataLost(), v.CheckNodes(), err)

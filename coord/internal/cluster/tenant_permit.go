@@ -97,15 +97,15 @@ func (t *Tenants) ResolvePermit(ctx context.Context, id string) (Permit, error) 
 
 // confirmWritable returns the end of a lease on a tenant that lasts beyond asked, and the refusal of writes, if any.
 func (t *Tenants) confirmWritable(ctx context.Context, id string, asked protocol.Instant) (protocol.Instant, error) {
+	if err := t.awaitContact(ctx); err != nil {
+		return 0, err
+	}
 	giveUp := time.After(tenantLoadTimeout)
 
 	// The first try may join a load from before a pause or an outage.
 	for range 2 {
 		if cached, leaseEnd := t.withLease(id); cached != nil && leaseEnd > asked {
 			return leaseEnd, refusalOf(cached.tenant)
-		}
-		if err := t.renewContact(); err != nil {
-			return 0, err
 		}
 		select {
 		case r := <-t.reload(ctx, id):
@@ -124,12 +124,21 @@ func (t *Tenants) confirmWritable(ctx context.Context, id string, asked protocol
 	return 0, errUnconfirmed
 }
 
-// renewContact asks the storage nodes if none was heard for so long that a load would give no lease.
-func (t *Tenants) renewContact() error {
-	ctx, cancel := context.WithTimeout(t.life, time.Second) // Other requests may share the call.
-	defer cancel()
-	if err := t.catalog.RenewContact(ctx, t.options.OperationTimeout); err != nil {
-		return fmt.Errorf("%w: no storage node confirms that the tenant accepts writes: %w", coord.ErrNoQuorum, err)
+// awaitContact asks the storage nodes, if none was heard for so long that a load would give little or no lease.
+func (t *Tenants) awaitContact(ctx context.Context) error {
+	last, renewed := t.catalog.LastContact()
+	if time.Since(last) < max(t.options.OperationTimeout, t.lease()) {
+		return nil
 	}
-	return nil
+	select {
+	case <-renewed: // A poll can overtake a renewal that began during an outage.
+		return nil
+	case r := <-t.catalog.RenewContact(t.life, t.options.OperationTimeout/2): // The write needs the other half.
+		if r.Err != nil {
+			return fmt.Errorf("no storage node confirms that the tenant accepts writes: %w", r.Err)
+		}
+		return nil
+	case <-ctx.Done():
+		return AbandonError(ctx)
+	}
 }

@@ -21,10 +21,7 @@ func (o *operation) leaveWrite(ctx context.Context) (coord.WriteResult, error) {
 
 	x := o.x // After leave, the operation may belong to another caller.
 	result, err := o.write.Response()
-	name := "write"
-	if o.deletes {
-		name = "delete"
-	}
+	name := writeName(o.deletes)
 	if !o.responded() {
 		cause := cluster.AbandonError(ctx)
 		outcome := o.write.Abandon(cause, &o.fx)
@@ -168,4 +165,12 @@ func (x *Executor) noteFailure(operation string, err error) {
 	if quorum, ok := errors.AsType[*coord.QuorumError](err); ok && x.options.Events.QuorumFailure != nil {
 		x.options.Events.QuorumFailure(operation, quorum)
 	}
+}
+
+// writeName returns the name of a plain write for noteFailure.
+func writeName(deletes bool) string {
+	if deletes {
+		return "delete"
+	}
+	return "write"
 }

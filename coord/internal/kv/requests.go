@@ -59,6 +59,7 @@ func (x *Executor) startWrite(ctx context.Context, p *cluster.Permit, req *coord
 	// With an idempotency key, the write may be a retry, which must get its recorded result.
 	if p.Refusal != nil && req.IdempotencyKey == "" {
 		x.cluster.InFlight.End()
+		x.noteFailure(writeName(req.Delete), p.Refusal)
 		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, p.Refusal))
 		return
 	}

@@ -209,6 +209,20 @@ func TestFreezeStopsReturningCoordinatorWithOlderMetadata(t *testing.T) {
 	}}.run(t)
 }
 
+// Polls give up before such nodes respond, so the writes themselves must renew the contact.
+func TestSlowNodesConfirmThatATenantIsNotFrozen(t *testing.T) {
+	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+		c.Must(errors.Join(writeEachWay(c, c.Engine(), "k", "")...))
+		for _, n := range c.Nodes() {
+			c.Coordinators[0].Route(n).SetRoundTrip(1200 * time.Millisecond)
+		}
+		for i := range 12 {
+			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i)})
+			c.Must(err)
+		}
+	}}.run(t)
+}
+
 func TestFreezeLetsRestoreWrite(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		setFrozen(c, true)
