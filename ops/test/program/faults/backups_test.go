@@ -160,6 +160,12 @@ func (r *round) checkRestored(b backup, tenant string, restored contents) {
 	if sum != 0 || batons > 1 {
 		r.t.Errorf("in %s, the tenant %s has the total %d, and %d batons", b.File, tenant, sum, batons)
 	}
+	for _, n := range r.neighbours {
+		// An empty tenant has the right total too.
+		if n.id == tenant && n.first.Before(b.began) && len(restored) == 0 {
+			r.t.Errorf("%s has no account of the tenant %s", b.File, tenant)
+		}
+	}
 	if tenant != "default" {
 		return
 	}

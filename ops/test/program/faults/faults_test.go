@@ -115,8 +115,8 @@ func TestFaults(t *testing.T) {
 			avoidableLimit)
 	}
 	// Faults can make all backups of a single round fail.
-	if partitioned() && *faultsFor >= 3*length && interrupted.Err() == nil && len(total.backups) == 0 {
-		t.Error("no backup has succeeded under faults")
+	if partitioned() && *faultsFor >= 3*length && interrupted.Err() == nil && total.backups["minute"] == 0 {
+		t.Error("no incremental backup has succeeded under faults")
 	}
 	if *faultsQuick && total.slow > 0 {
 		t.Errorf("%d operations took more than %v although everything that they needed was available",

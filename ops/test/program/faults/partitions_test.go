@@ -3,11 +3,13 @@
 package faults
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
@@ -26,6 +28,7 @@ type neighbour struct {
 	id        string
 	client    *client.Client
 	transfers int
+	first     time.Time // first is when the first transfer was acknowledged.
 }
 
 func (r *round) addNeighbours() {
@@ -48,6 +51,7 @@ func (n *neighbour) transfer(rng *rand.Rand) {
 	}})
 	if err == nil {
 		n.transfers++
+		n.first = cmp.Or(n.first, time.Now())
 	}
 }
 
