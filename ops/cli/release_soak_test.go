@@ -40,9 +40,15 @@ func TestTaggedReleaseHasAllPackages(t *testing.T) {
 }
 
 func TestOnlyATaggedReleaseNeedsItsPackages(t *testing.T) {
+	tools := t.TempDir()
+	if err := os.WriteFile(filepath.Join(tools, "helm"), []byte("#!/bin/sh\nexit 1\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	brokenHelm := "PATH=" + tools + string(os.PathListSeparator) + os.Getenv("PATH")
+
 	for _, tag := range []string{"", "v" + process.Version()} {
-		out, err := makeRelease(t, t.TempDir(), "TAG="+tag, "PACKAGES=wheel", "build_wheel=false").CombinedOutput()
-		if (err == nil) != (tag == "") || !strings.Contains(string(out), "\nthe package 'wheel' was not built") {
+		out, err := makeRelease(t, t.TempDir(), "TAG="+tag, "PACKAGES=chart", brokenHelm).CombinedOutput()
+		if (err == nil) != (tag == "") || !strings.Contains(string(out), "\nthe package 'chart' was not built") {
 			t.Errorf("the tag %q: %v\n%s", tag, err, out)
 		}
 	}
