@@ -351,7 +351,7 @@ func (in *invocation) report(ctx context.Context, err error) int {
 	} else {
 		p := in.conn.endpoint.Describe(err)
 		if p.Reason == "INVALID_REPLICATION_FACTOR" && in.command != nil && in.command.Name == "create" {
-			p.Message += "; choose another with -rf"
+			p.Message += "; wait for nodes that are still starting, or choose another with -rf"
 		}
 		in.out.problem(p)
 	}

@@ -153,7 +153,7 @@ func TestTooFewStorageNodes(t *testing.T) {
 	}}).start(t)
 	run(t, addr, "", "tenant", "create", "t").expect(t, 1, "",
 		"error: invalid replication factor: 3, but there are 1 active nodes; "+
-			"choose another with -rf (INVALID_REPLICATION_FACTOR)\n")
+			"wait for nodes that are still starting, or choose another with -rf (INVALID_REPLICATION_FACTOR)\n")
 	if o := run(t, addr, "", "tenant", "set-rf", "t", "3"); strings.Contains(o.stderr, "-rf ") {
 		t.Errorf("%+v", o)
 	}

@@ -68,7 +68,7 @@ async def put(
     to your own repetitions of the call. `idempotent` overrides the client's option.
 
     Raises ConditionNotMet if `if_absent`, `if_present` or `if_version` does not hold. Passing None or "" as
-    `if_version` is an error, so that a missing version cannot drop the condition.
+    `if_version` is an error, so that a missing version cannot drop the condition. For no condition, leave it out.
     """
     fields = {
         "key": key,
