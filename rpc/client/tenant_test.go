@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -60,7 +59,10 @@ func (u *upgrading) serve(t *testing.T, test func(*testing.T, pb.CoordinatorServ
 			return l.DialContext(ctx)
 		})
 		options := Options{Connections: 1, DialOptions: []grpc.DialOption{dialer}}
-		c := must.Value(Dial("passthrough:///upgrading", options))(t)
+		c, err := Dial("passthrough:///upgrading", options)
+		if err != nil {
+			t.Fatal(err)
+		}
 		defer c.Close()
 		test(t, pb.NewCoordinatorServiceClient(c.Conn()))
 	})
