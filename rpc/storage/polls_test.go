@@ -107,7 +107,14 @@ func TestPollsContinueAfterARestart(t *testing.T) {
 	node.kill()
 	caller.Wait()
 	node.start()
-	if _, err := client.Changes(ctx, pollOf("busy")); err != nil {
+
+	// The node may have ended the waiting poll before the client saw the connection break.
+	// The next poll then still takes that connection, and fails with it.
+	_, err := client.Changes(ctx, pollOf("busy"))
+	for errors.Is(err, coord.ErrReplicaUnavailable) && ctx.Err() == nil {
+		_, err = client.Changes(ctx, pollOf("busy"))
+	}
+	if err != nil {
 		t.Error(err)
 	}
 }
