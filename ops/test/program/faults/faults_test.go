@@ -65,7 +65,12 @@ func TestFaults(t *testing.T) {
 	}
 	logging.Disable() // the Redis driver would print every connection that fails
 	interrupted, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	defer func() {
+		if interrupted.Err() != nil {
+			t.Error("a signal has ended the run early, so it is no evidence")
+		}
+		stop()
+	}()
 	if slices.ContainsFunc(faults, func(f fault) bool { return f.rebuilds }) {
 		buildSkewed(t) // The build must not count as time under faults.
 	}
