@@ -4,12 +4,10 @@ import (
 	"errors"
 	"fmt"
 	iofs "io/fs"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -34,11 +32,11 @@ func options(fs *files, m memory, maxOpenFiles int, log *logger) *pebble.Options
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
 		MaxOpenFiles:                maxOpenFiles,
 		Logger:                      log,
-		// Pebble would read table statistics from a damaged table in a busy loop. The statistics only help
-		// to free the space of deleted data, and the eraser frees that space instead.
-		DisableTableStats: true,
-		EventListener:     &pebble.EventListener{BackgroundError: log.background},
+		EventListener:               log.listener(),
 	}
+	// Table statistics stay on, or Pebble would leak memory (findings/pebble-disabled-stats-accumulate.sh). They need
+	// not start compactions of tombstones, because the eraser frees the space of deleted data at its own pace.
+	o.Experimental.TombstoneDenseCompactionThreshold = -1
 	// Pebble counts memtables as part of the block cache.
 	o.CacheSize = m.blockCache + memTables*int64(o.MemTableSize)
 	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
@@ -78,7 +76,7 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log *logger) (*datab
 		return nil, layout.Explain(err)
 	}
 
-	opened := &database{DB: db, files: fs, lock: lock}
+	opened := &database{DB: db, files: fs, lock: lock, log: log}
 	opened.changed.Store(true) // The previous run may have written after the disk's generation last rose.
 	return opened, nil
 }
@@ -98,57 +96,12 @@ func lockDirectory(dir string, fs *files) (*pebble.Lock, error) {
 const repairAdvice = "keep this directory, and start the node with another one and -join: " +
 	"it is then rebuilt from the other replicas"
 
-// logger turns Pebble's errors into warnings of the node.
-type logger struct {
-	files *files
-	warn  func(error)
-
-	// The times of the last background error and the last warning are in Unix nanoseconds.
-	lastError, lastWarning atomic.Int64
-}
-
-func (*logger) Infof(string, ...any) {}
-
-func (l *logger) Errorf(format string, args ...any) { l.background(fmt.Errorf(format, args...)) }
-
-// Fatalf stops the node, because Pebble has found an inconsistency. Pebble requires that Fatalf does not return.
-func (l *logger) Fatalf(format string, args ...any) {
-	l.files.inconsistent.Store(true)
-	l.files.freeze(fmt.Errorf("storage engine: "+format, args...))
-	runtime.Goexit()
-}
-
-// warnEvery is the least time between two warnings, because Pebble retries failed work continuously.
-const warnEvery = 10 * time.Second
-
-// background records an error of Pebble's background work, and warns of it at most once in warnEvery.
-func (l *logger) background(err error) {
-	now := time.Now().UnixNano()
-	lastWarning := l.lastWarning.Load()
-	l.lastError.Store(now)
-
-	// After the node has failed, Pebble's errors are only consequences of that failure.
-	if now-lastWarning < int64(warnEvery) || l.files.failure() != nil {
-		return
-	}
-	first := l.lastWarning.CompareAndSwap(lastWarning, now)
-	if first {
-		l.warn(layout.Explain(err))
-	}
-}
-
-// paused reports whether compactions must wait: after a recent background error, or while the node is not running.
-// A compaction that starts during a failing pebble.Open would crash the process.
-func (l *logger) paused() bool {
-	return !l.files.running.Load() || l.files.failure() != nil ||
-		time.Now().UnixNano()-l.lastError.Load() < int64(retryAfter)
-}
-
 // database is the open Pebble database of a node.
 type database struct {
 	*pebble.DB
 	files *files
 	lock  *pebble.Lock
+	log   *logger
 	// changed is set if data may have been committed since diskstate.State.Generation, the counter by which
 	// coordinators detect a disk restored from an old copy, was last raised.
 	changed atomic.Bool
@@ -185,5 +138,6 @@ func (db *database) Close() error {
 	if db.files.inconsistent.Load() {
 		return nil // Pebble must not be closed after a fatal error. The end of the process frees the resources.
 	}
+	db.log.endPauses()
 	return errors.Join(layout.Explain(db.DB.Close()), db.lock.Close())
 }

@@ -72,7 +72,7 @@ func (fs *files) checkDirectory() {
 	}
 }
 
-// retryAfter is the pause before retrying a write on a full disk, or a compaction after a background error.
+// retryAfter is the pause before retrying a write on a full disk, or Pebble's background work after an error.
 const retryAfter = time.Second
 
 // change runs a function that changes the named file, until it succeeds or an error has ended all writing.

@@ -189,7 +189,7 @@ func newNode(opts NodeOptions, m memory) *Node {
 // openFiles opens the database, which reports a full disk to the space monitor, and damage to the scrubber.
 func (n *Node) openFiles(m memory) (err error) {
 	files := newFiles(n.opts.FS, n.opts.Dir, n.opts.Sync)
-	log := &logger{files: files, warn: n.warn}
+	log := newLogger(files, n.warn)
 	files.onFull = func(err error) {
 		_ = n.space.Measure() // The periodic measurement reports errors.
 		log.background(err)
@@ -200,7 +200,7 @@ func (n *Node) openFiles(m memory) (err error) {
 	o.EventListener.WriteStallBegin = func(pebble.WriteStallBeginInfo) { n.writeStalls.Add(1) }
 	o.EventListener.DataCorruption = func(info pebble.DataCorruptionInfo) {
 		n.scrubber.Suspect(info.Path)
-		log.background(info.Details)
+		log.report(info.Details)
 	}
 
 	n.db, err = openDatabase(n.opts.Dir, files, o, log)
