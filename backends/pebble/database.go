@@ -34,8 +34,8 @@ func options(fs *files, m memory, maxOpenFiles int, log *logger) *pebble.Options
 		Logger:                      log,
 		EventListener:               log.listener(),
 	}
-	// Table statistics stay on, or Pebble would leak memory (findings/pebble-disabled-stats-accumulate.sh). They need
-	// not start compactions of tombstones, because the eraser frees the space of deleted data at its own pace.
+	// Table statistics stay on, or Pebble would leak memory (findings/pebble-disabled-stats-accumulate.sh).
+	// Of the compactions that they enable, those for dense tombstones are left to the eraser, which paces its work.
 	o.Experimental.TombstoneDenseCompactionThreshold = -1
 	// Pebble counts memtables as part of the block cache.
 	o.CacheSize = m.blockCache + memTables*int64(o.MemTableSize)
@@ -48,7 +48,7 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log *logger) (*datab
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	names, err := fs.List(dir)
+	names, err := fs.FS.List(dir)
 	if err != nil {
 		return nil, err
 	}

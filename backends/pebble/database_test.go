@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"errors"
 	"io/fs"
 	"strings"
 	"sync/atomic"
@@ -83,4 +84,22 @@ func TestUnreadableTableIsRetriedAfterPauses(t *testing.T) {
 			t.Errorf("the table was opened %d times, want about once after each pause", got)
 		}
 	})
+}
+
+func TestFailedListingFreezesOnlyANodeThatIsNotRunning(t *testing.T) {
+	for _, running := range []bool{false, true} {
+		files := newFiles(vfs.NewMem(), "node", true)
+		files.running.Store(running)
+		_, err := files.List("absent")
+		if (err != nil) != running || (files.failure() == nil) != running {
+			t.Errorf("running %t: got the error %v, and the failure %v", running, err, files.failure())
+		}
+	}
+}
+
+func TestFailedMeasurementIsNoBackgroundError(t *testing.T) {
+	files := newFiles(errorfs.Wrap(vfs.NewMem(), errorfs.ErrInjected), "node", true)
+	if _, err := files.GetDiskUsage("node"); !errors.Is(err, vfs.ErrUnsupported) {
+		t.Errorf("got the error %v, want one that Pebble ignores", err)
+	}
 }

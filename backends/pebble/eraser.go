@@ -23,7 +23,7 @@ const (
 	// onTimeSlowdown is how much slower than other jobs the eraser works while it keeps up with its schedule.
 	onTimeSlowdown = 4
 	// eraseLeastFree is the space that the eraser's own commits need. They may use more of the reserve than any
-	// other commit, because nothing else frees a full disk.
+	// other commit, because nothing else is sure to free a full disk.
 	eraseLeastFree = 1 << 20
 )
 
@@ -335,7 +335,7 @@ func (e *eraser) rewriter(pass *erasePass, rest func(context.Context, int64) err
 		})
 	}
 	pace := func(bytes uint64, step func() error) error {
-		// A pass for space writes less than it reads, and is a full disk's only way out.
+		// A pass for space writes less than it reads, and may be a full disk's only way out.
 		if free := n.space.Free(); bytes > free && !pass.forSpace {
 			return fmt.Errorf("%w: %d MiB are free, and %d MiB are needed", coord.ErrDiskFull, free>>20, bytes>>20+1)
 		}

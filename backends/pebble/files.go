@@ -186,6 +186,27 @@ func (fs *files) Remove(name string) error {
 	return fs.FS.Remove(name)
 }
 
+// List implements vfs.FS. While the node is not running, an error freezes the files and is hidden from Pebble,
+// so that the database can be closed in order.
+func (fs *files) List(dir string) ([]string, error) {
+	names, err := fs.FS.List(dir)
+	if err != nil && !fs.running.Load() {
+		fs.freeze(fmt.Errorf("list %s: %w", dir, err))
+		return nil, nil
+	}
+	return names, err
+}
+
+// GetDiskUsage implements vfs.FS. Pebble can do without the result, and the space monitor reports a failure. So Pebble
+// gets vfs.ErrUnsupported, which is no reason to pause its background work.
+func (fs *files) GetDiskUsage(dir string) (vfs.DiskUsage, error) {
+	usage, err := fs.FS.GetDiskUsage(dir)
+	if err != nil {
+		return usage, vfs.ErrUnsupported
+	}
+	return usage, nil
+}
+
 // Unwrap implements vfs.FS.
 func (fs *files) Unwrap() vfs.FS { return fs.FS }
 

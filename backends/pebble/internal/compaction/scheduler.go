@@ -12,6 +12,7 @@ import (
 
 // Scheduler allows every compaction that Pebble wants, except while the callback paused returns true. Pebble's own
 // scheduler would repeat a failed compaction at once, and for ever if a table is damaged.
+// Pebble asks no scheduler before it drops a table whose keys are all deleted.
 type Scheduler struct {
 	paused func() bool
 
