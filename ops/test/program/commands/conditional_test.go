@@ -53,7 +53,6 @@ func TestConditionalOperations(t *testing.T) {
 	t.Run("repeated", p.repeatConditions)
 	t.Run("command line", p.conditionalCommands)
 	t.Run("transfers", p.transfer)
-	t.Run("largest transaction", p.transactAmongWriters)
 	t.Run("transact", p.transactCommand)
 }
 
@@ -88,7 +87,9 @@ func (p conditionalTests) transfer(t *testing.T) {
 }
 
 // A transaction of 1,000 keys succeeds while plain writes and increments change them.
-func (p conditionalTests) transactAmongWriters(t *testing.T) {
+// The test is not parallel, because the writers abort a transaction that other clusters slow down by over a second.
+func TestLargestTransactionAmongWriters(t *testing.T) {
+	p := conditionalTests{harness.StartCluster(t, harness.Shape{})}
 	var req client.TransactRequest
 	for i := range coord.MaxTransactionKeys {
 		req.Then = append(req.Then, client.Step{Kind: client.StepIncrement, Key: fmt.Sprint("many/", i), Delta: 1})
