@@ -200,7 +200,8 @@ $('keys').addEventListener('keydown', (event) => {
 
 // refresh follows what changes by itself. It waits for its responses, so that a slow coordinator gets no more requests.
 async function refresh() {
-  if (currentView() === 'data' && !document.hidden && !signedOut()) {
+  // A link changes the URL before the view is shown, so there may be no listing yet.
+  if (listing && currentView() === 'data' && !document.hidden && !signedOut()) {
     await Promise.all([showFigures(), listing.follows && $('browse-card').ariaBusy !== 'true' && list()]);
   }
   setTimeout(refresh, 3000);

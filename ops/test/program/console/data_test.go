@@ -154,6 +154,20 @@ storage { embedded = 3 }
 	signIn(admin, "Overview,Data,Tenants,Diagnosis")
 	says(t, ctx, "#collections", "secret/queue")
 
+	// The data view goes on refreshing if its timer fires between a change of the URL and the event for that change.
+	do(t, ctx, chromedp.Evaluate(`{
+		const schedule = setTimeout, shown = location.href;
+		history.replaceState(null, '', '#data');
+		window.setTimeout = (run, ...rest) => {
+			if (run.name === 'refresh') {
+				window.setTimeout = schedule;
+				history.replaceState(null, '', shown);
+			}
+			return schedule(run, ...rest);
+		};
+	}`, nil))
+	waitFor(t, ctx, `location.hash !== '#data'`)
+
 	// A new tenant replaces none.
 	tabTo(t, ctx, "#create-tenant [name=tenant]", "bank\r")
 	says(t, ctx, "#create-error", "exists")
