@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"strings"
 	"sync/atomic"
@@ -39,6 +40,27 @@ func TestTablesWithDeletionsLeaveNoBacklog(t *testing.T) {
 		synctest.Wait()
 		if waiting := n.db.Metrics().Table.PendingStatsCollectionCount; waiting != 0 {
 			t.Errorf("%d tables wait for their statistics", waiting)
+		}
+	})
+}
+
+func TestDenseTombstonesAreLeftToTheEraser(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := openTestNode(t, NodeOptions{})
+		synctest.Wait()
+		must.Succeed(t, n.db.Flush())
+		flushKey(t, n, "500")
+		must.Succeed(t, compactKey(t, n, "500"))
+
+		for i := range 1000 {
+			must.Succeed(t, n.db.Delete(fmt.Appendf(nil, "\xfe%03d", i), pebble.NoSync))
+		}
+		must.Succeed(t, n.db.Flush())
+		time.Sleep(10 * retryAfter)
+		synctest.Wait()
+
+		if got := n.db.Metrics().Compact.TombstoneDensityCount; got != 0 {
+			t.Errorf("the tombstones started %d compactions, want none", got)
 		}
 	})
 }
