@@ -4501,7 +4501,7 @@ type CreateTenantRequest struct {
 	TenantId          string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
 	ReplicationFactor int32                  `protobuf:"varint,2,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"` // 1 to 10; 0: 3
 	// Which keys share their replicas: key (none; the default), tag or tenant. The rule never changes.
-	// Release 0.3.0 ignores this field, so send tag or tenant only once the cluster has version 4.
+	// Release 0.3.0 refuses this field, so send tag or tenant only once the cluster has version 4.
 	PartitionBy   string `protobuf:"bytes,3,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
