@@ -14,10 +14,26 @@ import (
 const (
 	// repeatAfter is how long a call that is safe to repeat waits for a silent coordinator before trying another.
 	repeatAfter = 100 * time.Millisecond
+	// riskAfter is how long a call with a risky retry waits for the first sign that an avoided coordinator works.
+	// After such a sign, abandonAfter applies.
+	riskAfter = 300 * time.Millisecond
 	// abandonAfter is how long a call that is unsafe to repeat waits for a silent coordinator before failing with an
 	// unknown outcome. Together with the time to detect the silence (slowAfter and probeGrace), the wait exceeds one
 	// second. A coordinator without a quorum needs that long to report that a write had no effect.
 	abandonAfter = 800 * time.Millisecond
+)
+
+// retrySafety says what becomes of a sent call that stops waiting for its coordinator.
+type retrySafety uint8
+
+const (
+	// unsafeRetry means that the call could take effect twice, so it fails in doubt.
+	unsafeRetry retrySafety = iota
+	// riskyRetry means that the call is repeated, but ends in doubt if the first attempt has changed the version
+	// that the call's condition expects.
+	riskyRetry
+	// safeRetry means that the call is repeated, and gets a certain result.
+	safeRetry
 )
 
 // errAvoided cancels an RPC that has stopped waiting for a coordinator that is silent or has no quorum.
@@ -28,26 +44,31 @@ var errAvoided = errors.New("the coordinator is silent or has no quorum, and ano
 // waiting for an avoided connection. All methods are safe for concurrent use.
 type avoidance struct {
 	monitor *monitor
-	// quietSince is nil unless the client avoids this coordinator as faulty. The time is when the avoidance began, or
-	// when the coordinator last served a call. So calls keep waiting for a coordinator that is only busy.
-	quietSince atomic.Pointer[time.Time]
+	quiet   atomic.Pointer[quietPeriod] // quiet is nil unless the client avoids this coordinator as faulty.
 }
 
-func (s *avoidance) avoided() bool { return s.quietSince.Load() != nil }
+// quietPeriod is a time in which an avoided coordinator has served nothing. Each served call begins a new period,
+// so calls keep waiting for a coordinator that is only busy.
+type quietPeriod struct {
+	since time.Time
+	first bool // first is set if the period began with the avoidance.
+}
+
+func (s *avoidance) avoided() bool { return s.quiet.Load() != nil }
 
 func (s *avoidance) setAvoided(avoided bool) {
 	if avoided {
-		s.quietSince.CompareAndSwap(nil, new(time.Now()))
+		s.quiet.CompareAndSwap(nil, &quietPeriod{since: time.Now(), first: true})
 	} else {
-		s.quietSince.Store(nil)
+		s.quiet.Store(nil)
 	}
 }
 
 // observe records how a call has ended, as evidence of whether the coordinator works.
 func (s *avoidance) observe(p probe, err *Error) {
-	switch quiet := s.quietSince.Load(); {
+	switch quiet := s.quiet.Load(); {
 	case quiet != nil && (err == nil || err == errNotFound):
-		s.quietSince.CompareAndSwap(quiet, new(time.Now()))
+		s.quiet.CompareAndSwap(quiet, &quietPeriod{since: time.Now()})
 	case quiet == nil && err != nil && err.isolated() && s.monitor.enabled.Load():
 		s.monitor.suspect(p)
 	}
@@ -55,22 +76,30 @@ func (s *avoidance) observe(p probe, err *Error) {
 
 // leaves reports whether a call should stop waiting for this coordinator, because the coordinator seems faulty.
 // The client calls leaves periodically for each call in flight.
-func (s *avoidance) leaves(p probe, began, now time.Time, repeatable bool) bool {
-	quiet := s.quietSince.Load()
+func (s *avoidance) leaves(p probe, began, now time.Time, retry retrySafety) bool {
+	quiet := s.quiet.Load()
 	if quiet == nil {
 		if now.Sub(began) >= slowAfter {
 			s.monitor.suspect(p)
 		}
 		return false
 	}
-	waited := min(now.Sub(began), now.Sub(*quiet))
-	return waited >= abandonAfter || (repeatable && waited >= repeatAfter)
+	waited := min(now.Sub(began), now.Sub(quiet.since))
+	switch {
+	case retry == safeRetry:
+		return waited >= repeatAfter
+	case retry == riskyRetry && quiet.first:
+		return waited >= riskAfter
+	}
+	return waited >= abandonAfter
 }
 
 // guard returns a context for a unary RPC. The context ends with the cause errAvoided when the RPC should stop
 // waiting for a coordinator that is silent or has no quorum. The caller must call the returned function after the RPC.
 // The RPC does not count as slow during the time wait.
-func (s *avoidance) guard(ctx context.Context, p probe, repeatable bool, wait time.Duration) (context.Context, func()) {
+func (s *avoidance) guard(
+	ctx context.Context, p probe, retry retrySafety, wait time.Duration,
+) (context.Context, func()) {
 	if !s.monitor.enabled.Load() {
 		return ctx, func() {}
 	}
@@ -78,7 +107,7 @@ func (s *avoidance) guard(ctx context.Context, p probe, repeatable bool, wait ti
 	began := time.Now().Add(wait)
 	go func() {
 		for backoff.Sleep(ctx, max(time.Until(began), expiryInterval)) {
-			if s.leaves(p, began, time.Now(), repeatable) {
+			if s.leaves(p, began, time.Now(), retry) {
 				cancel(errAvoided)
 			}
 		}

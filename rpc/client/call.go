@@ -104,17 +104,20 @@ func (c *call) check() *Error {
 	return nil
 }
 
-// repeatable reports whether the operation takes effect at most once, even if sent several times.
-func (c *call) repeatable() bool {
+// retrySafety returns whether the operation can be repeated after it was sent.
+func (c *call) retrySafety() retrySafety {
 	_, version := c.condition.GetTest().(*coordinatorpb.Condition_Version)
 	// A transaction needs an idempotency key even if it compares versions: a retry would fail the
 	// comparisons, and the caller would take that failure for the result.
 	_, transaction := c.unary.(*commitCall)
-	return c.idempotencyKey != "" || version || (c.unary != nil && !transaction)
+	switch {
+	case !c.mutates(), c.idempotencyKey != "", c.unary != nil && !transaction:
+		return safeRetry
+	case version:
+		return riskyRetry
+	}
+	return unsafeRetry
 }
-
-// movable reports whether the operation can safely be repeated at another coordinator after it was sent.
-func (c *call) movable() bool { return !c.mutates() || c.repeatable() }
 
 func (c *call) probe() probe { return probe{c.tenant, c.key} }
 

@@ -57,5 +57,6 @@
 // coordinators that do not, and probes every second until the avoided coordinators recover. An operation that
 // waits for an avoided coordinator is retried elsewhere after about 0.6 s, if a retry is safe. Other writes
 // fail after about 1.3 s with ErrUnavailable, and are in doubt, unless the coordinator still serves reads of another
-// key. If all coordinators are slow, each operation waits until the deadline.
+// key. A write with a version condition and no idempotency key also stays at such a coordinator, and is otherwise
+// retried after about 0.8 s. If all coordinators are slow, each operation waits until the deadline.
 package client

@@ -144,7 +144,11 @@ func (f *inFlight) expire() {
 	var leaving, unsent []*call
 	if f.avoidance.monitor.enabled.Load() {
 		leaving, unsent = f.table.TakeIf(func(c *call, sent bool) bool {
-			return f.avoidance.leaves(c.probe(), c.began, now, !sent || c.movable())
+			retry := safeRetry
+			if sent {
+				retry = c.retrySafety()
+			}
+			return f.avoidance.leaves(c.probe(), c.began, now, retry)
 		})
 	}
 	f.expiring = !f.closed && f.table.Len() > 0

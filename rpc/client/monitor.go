@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -38,6 +37,8 @@ type monitor struct {
 	conns    *atomic.Pointer[[]*conn]
 	enabled  atomic.Bool // enabled is set if the connections lead to more than one address.
 	suspects chan probe  // suspects holds at most one pending request to test all coordinators.
+
+	listeners sync.WaitGroup // listeners has the goroutines of listen.
 }
 
 // connsChanged enables the detection of faulty coordinators if the connections lead to more than one address.
@@ -58,7 +59,7 @@ func (m *monitor) run(ctx context.Context) {
 	var p probe
 	var again <-chan time.Time
 	stopListening := func() {}
-	defer func() { stopListening() }()
+	defer m.listeners.Wait()
 	for {
 		select {
 		case p = <-m.suspects:
@@ -82,24 +83,22 @@ func (m *monitor) run(ctx context.Context) {
 // listen reads an unused key through each avoided connection, until stop is called. A healthy coordinator fails the
 // comparison if it waits longer than another for a key's lock, and gets no new calls that would show that it works.
 // These reads keep writes from ending in doubt there. Calls that are safe to repeat still leave between two reads.
+//
+// A read in flight outlives stop, because a slow coordinator may need longer than the time between two comparisons.
 func (m *monitor) listen(ctx context.Context, slow probe) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
+	listening, stop := context.WithCancel(ctx)
 	unused := probe{slow.tenant, slow.key + probeKey} // A grant that covers the slow key also covers this one.
-	var reading sync.WaitGroup
 	for _, cn := range *m.conns.Load() {
-		reading.Go(func() {
-			for slow.tenant != "" && cn.avoidance.avoided() && backoff.Sleep(ctx, minProbePause) {
-				// A refusal proves nothing, because it needs no storage node.
-				if err := unused.read(ctx, cn); err == nil || errors.Is(err, ErrKeyNotFound) {
+		m.listeners.Go(func() {
+			for slow.tenant != "" && cn.avoidance.avoided() && listening.Err() == nil {
+				if unused.reachesQuorum(ctx, cn) {
 					cn.avoidance.observe(unused, nil)
 				}
+				backoff.Sleep(listening, minProbePause)
 			}
 		})
 	}
-	return func() {
-		cancel()
-		reading.Wait()
-	}
+	return stop
 }
 
 // compare sends the test request p on all connections, and reports whether the client now avoids any as faulty.

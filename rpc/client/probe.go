@@ -48,6 +48,15 @@ func (p probe) send(ctx context.Context, cn *conn) probeResult {
 	return served // An error such as KEY_NOT_FOUND shows that the coordinator works.
 }
 
+// reachesQuorum reports whether the test read succeeds within probeTimeout.
+// A refusal proves nothing, because it needs no storage node.
+func (p probe) reachesQuorum(ctx context.Context, cn *conn) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	err := p.read(ctx, cn)
+	return err == nil || errors.Is(err, ErrKeyNotFound)
+}
+
 // read sends the test read on a new stream, because the connection's usual stream may be full.
 func (p probe) read(ctx context.Context, cn *conn) *Error {
 	ctx, cancel := context.WithCancel(ctx)

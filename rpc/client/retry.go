@@ -61,7 +61,7 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	switch {
 	case attempt == c.opts.MaxAttempts:
 		return false
-	case call.mutates() && e.Outcome != NotApplied && !call.repeatable():
+	case e.Outcome != NotApplied && call.retrySafety() == unsafeRetry:
 		return false
 	case call.mutates() && e.Reason == "CONTENTION" && time.Until(call.due) < 2*commitReserve:
 		// The coordinator gives up early to report a certain outcome, which a hasty attempt would put in doubt.

@@ -56,7 +56,7 @@ func (f *failover) invoke(ctx context.Context, method string, request, response 
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
 		cn.rpcs.Add(1)
 		defer cn.rpcs.Add(-1)
-		guarded, done := cn.avoidance.guard(ctx, p, true, 0)
+		guarded, done := cn.avoidance.guard(ctx, p, safeRetry, 0)
 		defer done()
 		// A write keeps waiting for a faulty coordinator, which may yet report that the write had no effect.
 		limit := ctx
@@ -151,7 +151,7 @@ func (cn *conn) connect(ctx context.Context, p probe) error {
 	if !cn.avoidance.monitor.enabled.Load() {
 		return nil
 	}
-	ctx, done := cn.avoidance.guard(ctx, p, true, 0)
+	ctx, done := cn.avoidance.guard(ctx, p, safeRetry, 0)
 	defer done()
 	for state := cn.cc.GetState(); state == connectivity.Idle ||
 		state == connectivity.Connecting; state = cn.cc.GetState() {

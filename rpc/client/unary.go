@@ -20,7 +20,7 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	ctx, cancel := context.WithDeadline(ctx, c.due)
 	defer cancel()
 	defer context.AfterFunc(cn.ctx, cancel)()
-	ctx, done := cn.avoidance.guard(ctx, c.probe(), c.movable(), c.wait)
+	ctx, done := cn.avoidance.guard(ctx, c.probe(), c.retrySafety(), c.wait)
 	defer done()
 	var to peer.Peer
 	err := cn.rpc(ctx, c, append(slices.Clone(callOptions), grpc.Peer(&to)))

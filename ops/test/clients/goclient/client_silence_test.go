@@ -34,6 +34,7 @@ type pair struct {
 	refuses   atomic.Bool                   // c2 accepts no connections
 	writes    atomic.Int64                  // that c1 was asked for
 	reads     atomic.Int64                  // likewise
+	lags      atomic.Bool                   // all operations wait half a second at c1
 }
 
 // counted counts the operations of streams that reach c1.
@@ -52,23 +53,53 @@ func (e counted) parts() (*entry.Engine, *realengine.Coordinator) {
 
 func (e counted) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
 	e.pair.writes.Add(1)
-	startInTurn(r.Key, func() { e.inner.KV.StartWrite(ctx, r, w) })
+	e.pair.inTurn(r.Key, func() { e.inner.KV.StartWrite(ctx, r, w) })
 }
 
 func (e counted) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
 	e.pair.reads.Add(1)
-	startInTurn(r.Key, func() { e.Transactions.StartRead(ctx, r, w) })
+	e.pair.inTurn(r.Key, func() { e.Transactions.StartRead(ctx, r, w) })
+}
+
+// StartUpdate delays the response instead of the start, so that a retry finds the change made.
+func (e counted) StartUpdate(ctx context.Context, r coord.UpdateRequest, done func(coord.UpdateResult, error)) {
+	e.pair.writes.Add(1)
+	e.Transactions.StartUpdate(ctx, r, func(result coord.UpdateResult, err error) {
+		e.pair.inTurn(r.Key, func() { done(result, err) })
+	})
 }
 
 // busyKey is a key whose operations wait at c1, as if c2 always got the key's lock first.
 const busyKey = "busy"
 
-func startInTurn(key string, start func()) {
-	if key == busyKey {
-		time.AfterFunc(4*time.Second, start)
-	} else {
-		start()
+func (p *pair) inTurn(key string, step func()) {
+	switch {
+	case key == busyKey:
+		time.AfterFunc(4*time.Second, step)
+	case p.lags.Load():
+		time.AfterFunc(500*time.Millisecond, step)
+	default:
+		step()
 	}
+}
+
+// slowKey is a key whose plain writes wait at both coordinators.
+const slowKey = "slow"
+
+// slowWrites delays the writes of slowKey.
+type slowWrites struct{ served }
+
+func (e slowWrites) parts() (*entry.Engine, *realengine.Coordinator) {
+	p, inner := e.served.parts()
+	start := p.StartWrite
+	p.StartWrite = func(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
+		if r.Key == slowKey {
+			time.AfterFunc(3*time.Second, func() { start(ctx, r, w) })
+		} else {
+			start(ctx, r, w)
+		}
+	}
+	return p, inner
 }
 
 func withPair(t *testing.T, test func(*testing.T, *pair)) {
@@ -86,7 +117,7 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 }
 
 func (p *pair) serve(name string, e served) {
-	gate, service, err := newGate(e, entry.Options{})
+	gate, service, err := newGate(slowWrites{e}, entry.Options{})
 	p.Must(err)
 	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
 	p.Must(err)
@@ -396,6 +427,62 @@ func TestBusyKeyLeavesNoWriteInDoubt(t *testing.T) {
 				t.Errorf("read: %v after %v", err, time.Since(began))
 			}
 		}
+		if got := p.writes.Load(); got != 1 {
+			t.Errorf("c1 got %d writes, want 1", got)
+		}
+	})
+}
+
+// A retry at c2 would fail its condition because of its own first attempt.
+func TestBusyKeyLeavesNoConditionalWriteInDoubt(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		c := p.client(client.Options{})
+		version, err := c.Create(t.Context(), busyKey, nil)
+		p.Must(err)
+		before := p.writes.Load()
+		for range 2 {
+			version, err = c.PutIf(t.Context(), busyKey, nil, version)
+			p.Must(err)
+		}
+		if got := p.writes.Load() - before; got != 1 {
+			t.Errorf("c1 got %d writes, want 1", got)
+		}
+	})
+}
+
+func TestConditionalWriteLeavesFaultyCoordinator(t *testing.T) {
+	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
+		c := p.client(client.Options{})
+		p.Must(c.Put(t.Context(), "k", nil))
+		version, err := c.Create(t.Context(), "new", nil)
+		p.Must(err)
+		inject()
+		for range 2 { // One of the writes goes to c1.
+			began := time.Now()
+			version, err = c.PutIf(t.Context(), "new", nil, version)
+			if err != nil || time.Since(began) > time.Second {
+				t.Fatalf("got %v after %v, want success within 1 s", err, time.Since(began))
+			}
+		}
+	})
+}
+
+// Slow calls at c2 make the client compare the coordinators again before c1 can respond to a single read.
+func TestLaggingCoordinatorLeavesNoWriteInDoubt(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		c := p.client(client.Options{})
+		p.lags.Store(true)
+		var writes sync.WaitGroup
+		for range 2 { // Each coordinator gets one write.
+			writes.Go(func() {
+				if err := c.Put(t.Context(), slowKey, nil); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		writes.Wait()
 		if got := p.writes.Load(); got != 1 {
 			t.Errorf("c1 got %d writes, want 1", got)
 		}
