@@ -29,10 +29,10 @@ type retrySafety uint8
 const (
 	// unsafeRetry means that the call could take effect twice, so it fails in doubt.
 	unsafeRetry retrySafety = iota
-	// riskyRetry means that the call is repeated, but ends in doubt if the first attempt has changed the version
-	// that the call's condition expects.
+	// riskyRetry means that the call is repeated, but ends in doubt if its version condition then fails,
+	// because its own first attempt may have changed the version.
 	riskyRetry
-	// safeRetry means that the call is repeated, and gets a certain result.
+	// safeRetry means that the call is repeated, and that its first attempt cannot spoil the result.
 	safeRetry
 )
 

@@ -55,8 +55,9 @@
 // If an operation finds no quorum or has no response after 300 ms, a client with several addresses probes each
 // coordinator with a read of the operation's key. If some coordinator serves the probe, the client avoids the
 // coordinators that do not, and probes every second until the avoided coordinators recover. An operation that
-// waits for an avoided coordinator is retried elsewhere after about 0.6 s, if a retry is safe. Other writes
-// fail after about 1.3 s with ErrUnavailable, and are in doubt, unless the coordinator still serves reads of another
-// key. A write with a version condition and no idempotency key also stays at such a coordinator, and is otherwise
-// retried after about 0.8 s. If all coordinators are slow, each operation waits until the deadline.
+// waits for an avoided coordinator is retried elsewhere after about 0.6 s, if a retry is safe.
+//
+// Without an idempotency key, a write with a version condition is retried after about 0.8 s. Other writes fail after
+// about 1.3 s with ErrUnavailable, and are in doubt. Both keep waiting while the coordinator promptly serves reads
+// of another key. If all coordinators are slow, each operation waits until the deadline.
 package client
