@@ -149,10 +149,11 @@ func (r *round) judgeBackups(total *tally) {
 
 // checkRestored checks that a backup has only whole transactions, and the writes from before it began.
 func (r *round) checkRestored(b backup, tenant string, restored contents) {
-	var sum, batons int
+	var sum, balances, batons int
 	for key, e := range restored {
 		if strings.HasPrefix(key, "account-") {
 			sum += must.Value(strconv.Atoi(e.Value))(r.t)
+			balances++
 		} else if strings.HasPrefix(key, "baton/") {
 			batons++
 		}
@@ -161,8 +162,8 @@ func (r *round) checkRestored(b backup, tenant string, restored contents) {
 		r.t.Errorf("in %s, the tenant %s has the total %d, and %d batons", b.File, tenant, sum, batons)
 	}
 	for _, n := range r.neighbours {
-		// An empty tenant has the right total too.
-		if n.id == tenant && n.first.Before(b.began) && len(restored) == 0 {
+		// A tenant without accounts has the right total too.
+		if n.id == tenant && n.first.Before(b.began) && balances == 0 {
 			r.t.Errorf("%s has no account of the tenant %s", b.File, tenant)
 		}
 	}

@@ -4,6 +4,7 @@ package faults
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/internal/table"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // diskBytes is the size of a storage node's disk, most of which stays empty.
@@ -104,14 +106,19 @@ func freezeDisk(s *server, hold func()) {
 	})
 }
 
-// pad writes enough records for damageTable.
-func (r *round) pad() {
+// pad writes enough records for damageTable to the storage nodes of a tenant.
+func (r *round) pad(tenant string) {
 	for i := range 60 {
 		value := make([]byte, 800)
 		rand.Read(value) // so that it cannot be compressed
-		key := fmt.Sprint("padding-", i)
+		write := &pb.WriteKeyValueRequest{
+			TenantId: tenant, Key: fmt.Sprint("padding-", i), Value: value, Consistency: "all",
+		}
 		harness.Eventually(r.t, harness.StartTimeout, func() error {
-			return harness.Write(r.t, r.api(0), key, string(value), "all")
+			ctx, cancel := context.WithTimeout(r.t.Context(), 10*time.Second)
+			defer cancel()
+			_, err := r.api(0).WriteKeyValue(ctx, write)
+			return err
 		})
 	}
 }

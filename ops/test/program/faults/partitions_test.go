@@ -40,6 +40,9 @@ func (r *round) addNeighbours() {
 			r.neighbours = append(r.neighbours, &neighbour{id: id, client: c})
 		}
 	}
+	if r.placement.Rule == ring.ByTenant {
+		r.pad("by-key") // The records of "default" are on only three of the five machines.
+	}
 }
 
 func (n *neighbour) transfer(rng *rand.Rand) {

@@ -223,7 +223,7 @@ func (r *round) startServers() {
 		}
 	}
 	if uses("damage") {
-		r.pad()
+		r.pad("default")
 	}
 }
 
