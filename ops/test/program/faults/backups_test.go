@@ -147,6 +147,12 @@ func (r *round) judgeBackups(total *tally) {
 	}
 }
 
+// lacksIncrementalBackup reports whether the run must still show an incremental backup that succeeds under faults.
+// A run of less than three rounds need not: faults can make each backup of a round fail, or turn it into a full one.
+func (t *tally) lacksIncrementalBackup() bool {
+	return *faultsFor >= 3*backupRoundTime && t.backups["minute"] == 0
+}
+
 // checkRestored checks that a backup has only whole transactions, and the writes from before it began.
 func (r *round) checkRestored(b backup, tenant string, restored contents) {
 	var sum, balances, batons int

@@ -41,6 +41,8 @@ const (
 	roundTime = time.Minute
 	// backupRoundTime replaces roundTime if the backup job runs, so that three backups are due under faults.
 	backupRoundTime = 200 * time.Second
+	// spareRounds is how many rounds may be added to a run in which no incremental backup has succeeded yet.
+	spareRounds = 3
 	// lanes is how many faults can be in effect at the same time.
 	lanes = 2
 	// avoidableLimit is the number of operations of which one may fail although everything
@@ -81,7 +83,13 @@ func TestFaults(t *testing.T) {
 	if partitioned() {
 		// The wait for the last backup of a round must not count as time under faults either.
 		length = backupRoundTime
-		more = func(rounds uint64) bool { return time.Duration(rounds)*length < *faultsFor }
+		more = func(rounds uint64) bool {
+			limit := *faultsFor
+			if total.lacksIncrementalBackup() && !t.Failed() {
+				limit += spareRounds * length
+			}
+			return time.Duration(rounds)*length < limit
+		}
 	}
 	for seed := *faultsSeed; more(seed-*faultsSeed) && interrupted.Err() == nil; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -119,8 +127,7 @@ func TestFaults(t *testing.T) {
 		t.Errorf("more than one of %d operations failed although everything that it needed was available",
 			avoidableLimit)
 	}
-	// Faults can make all backups of a single round fail.
-	if partitioned() && *faultsFor >= 3*length && interrupted.Err() == nil && total.backups["minute"] == 0 {
+	if partitioned() && interrupted.Err() == nil && total.lacksIncrementalBackup() {
 		t.Error("no incremental backup has succeeded under faults")
 	}
 	if *faultsQuick && total.slow > 0 {
