@@ -284,12 +284,8 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 func TestBallastSavesTheCommit(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		disk := vfs.NewMem()
-		held := func() bool {
-			_, err := disk.Stat(disk.PathJoin("node", "BALLAST"))
-			return err == nil
-		}
 		full := errorfs.Toggle{Injector: errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if op.Kind == errorfs.OpFileWrite && held() {
+			if op.Kind == errorfs.OpFileWrite && hasBallast(disk) {
 				return syscall.ENOSPC
 			}
 			return nil
@@ -297,21 +293,66 @@ func TestBallastSavesTheCommit(t *testing.T) {
 		n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(disk, &full), Warn: func(string) {}})
 		time.Sleep(2 * measureEvery)
 		synctest.Wait() // a measurement is due at this instant, and would reserve the space again
-		if !held() {
+		if !hasBallast(disk) {
 			t.Fatal("the node has reserved no space")
 		}
 		full.On()
 		mustApply(t, n, "k", testVersion(1, []byte("v")))
-		if held() {
+		if hasBallast(disk) {
 			t.Error("the reserved space was not freed")
 		}
 		full.Off()
 		time.Sleep(2 * measureEvery)
 		synctest.Wait()
-		if !held() {
+		if !hasBallast(disk) {
 			t.Error("no space was reserved again")
 		}
 	})
+}
+
+// TestBallastSavesTheCommitBesideAFlush lets a flush and a commit find the disk full at the same time.
+// The flush removes the ballast first, and the commit must use that room too.
+func TestBallastSavesTheCommitBesideAFlush(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		disk := vfs.NewMem()
+		var flushing, logFailed atomic.Bool
+		full := errorfs.Toggle{Injector: errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind != errorfs.OpFileWrite || !hasBallast(disk) {
+				return nil
+			}
+			switch {
+			case !isLog(op.Path):
+				flushing.Store(true)
+				time.Sleep(time.Millisecond) // The commit begins meanwhile.
+			case flushing.Load():
+				logFailed.Store(true)
+				time.Sleep(2 * time.Millisecond) // The flush removes the ballast meanwhile.
+			default:
+				return nil // A flush begins by closing the previous log.
+			}
+			return syscall.ENOSPC
+		})}
+		n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(disk, &full), Warn: func(string) {}})
+		time.Sleep(2 * measureEvery)
+		mustApply(t, n, "k", testVersion(1, []byte("first")))
+		synctest.Wait()
+
+		full.On()
+		defer full.Off()
+		flushed := must.Value(n.db.AsyncFlush())(t)
+		synctest.Wait()
+		mustApply(t, n, "k", testVersion(2, []byte("second")))
+		<-flushed
+
+		if !logFailed.Load() {
+			t.Error("the commit has not met the full disk")
+		}
+	})
+}
+
+func hasBallast(disk vfs.FS) bool {
+	_, err := disk.Stat(disk.PathJoin("node", "BALLAST"))
+	return err == nil
 }
 
 // TestFullDiskAtStartAndEnd opens and closes a node on a full disk.

@@ -78,7 +78,7 @@ const retryAfter = time.Second
 // change runs a function that changes the named file, until it succeeds or an error has ended all writing.
 // Such an error is not returned. freeze keeps it, and the node learns of it from failure.
 func (fs *files) change(name string, do func() error) {
-	for fs.failure() == nil {
+	for attempt := 1; fs.failure() == nil; attempt++ {
 		err := do()
 		if err == nil {
 			return
@@ -97,6 +97,9 @@ func (fs *files) change(name string, do func() error) {
 		if madeRoom {
 			fs.onFull(err)
 			continue
+		}
+		if attempt == 1 {
+			continue // A concurrent write may have deleted the ballast since this one failed.
 		}
 
 		// Flushes and compactions can wait for space. A wait of the write-ahead log would block all calls,
