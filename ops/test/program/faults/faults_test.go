@@ -85,7 +85,8 @@ func TestFaults(t *testing.T) {
 		length = backupRoundTime
 		more = func(rounds uint64) bool {
 			limit := *faultsFor
-			if total.lacksIncrementalBackup() && !t.Failed() {
+			// More operations must not dilute the failures of a run that has too many.
+			if total.lacksIncrementalBackup() && !total.tooManyAvoidable() && !t.Failed() {
 				limit += spareRounds * length
 			}
 			return time.Duration(rounds)*length < limit
@@ -123,7 +124,7 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	t.Logf("\n%s", total.table(faults))
-	if total.avoidable > avoidableFew && total.avoidable*avoidableLimit > total.operations {
+	if total.tooManyAvoidable() {
 		t.Errorf("more than one of %d operations failed although everything that it needed was available",
 			avoidableLimit)
 	}

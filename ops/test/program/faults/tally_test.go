@@ -161,3 +161,8 @@ func (f failure) kind() string {
 	return fmt.Sprintf("%s %s (idempotency key: %t), %s %s",
 		f.language, f.what, f.keyed, cmp.Or(reason, "no reason"), outcome)
 }
+
+// tooManyAvoidable reports whether more operations have failed avoidably than a run may have.
+func (t *tally) tooManyAvoidable() bool {
+	return t.avoidable > avoidableFew && t.avoidable*avoidableLimit > t.operations
+}
