@@ -185,7 +185,8 @@ func (h *history) existence(known map[string]bool, during attempt) map[string]bo
 	return exists
 }
 
-// CheckIndex fails the run unless a scan by name has exactly the node's records of Tenant. No key may change meanwhile.
+// CheckIndex fails the run unless a scan by name has exactly the node's records of Tenant, apart from placeholders
+// (see coord.IsPlaceholder), which it must leave out. No key may change meanwhile.
 func (n *Node) CheckIndex() {
 	c := n.cluster
 	c.Until(n.ID+" has its index by name", func() bool { return n.Store().Stats().IndexedByName })
@@ -193,11 +194,22 @@ func (n *Node) CheckIndex() {
 		Keyspace: Tenant, Order: coord.ByName, Limit: coord.MaxScanPage,
 	})
 	c.Must(err)
-	want := slices.DeleteFunc(n.Contents(), func(item coord.ScanItem) bool { return item.Position.Keyspace != Tenant })
+
+	want := slices.DeleteFunc(n.Contents(), func(item coord.ScanItem) bool {
+		return item.Position.Keyspace != Tenant || coord.IsPlaceholder(item.Position.Key, &item.Head)
+	})
 	slices.SortFunc(want, func(a, b coord.ScanItem) int { return coord.ByName.Compare(a.Position, b.Position) })
 	if !slices.EqualFunc(page.Items, want, func(a, b coord.ScanItem) bool { return a.Position == b.Position }) {
-		c.Errorf("the index of %s lists %d keys, which are not the node's %d records", n.ID, len(page.Items), len(want))
+		c.Errorf("the index of %s lists %d keys, which are not the node's %d records; missing: %+v; extra: %+v",
+			n.ID, len(page.Items), len(want), difference(want, page.Items), difference(page.Items, want))
 	}
+}
+
+// difference returns the items of a whose positions are not in b.
+func difference(a, b []coord.ScanItem) []coord.ScanItem {
+	return slices.DeleteFunc(slices.Clone(a), func(item coord.ScanItem) bool {
+		return slices.ContainsFunc(b, func(other coord.ScanItem) bool { return other.Position == item.Position })
+	})
 }
 
 // list returns the sorted keys of a tenant with a prefix, reading several pages.

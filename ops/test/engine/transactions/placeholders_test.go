@@ -60,6 +60,7 @@ var placeholderScenarios = []scenario{
 		before := w.a.stats().ScannedNames
 		w.a.list(folder(everything))
 		expect(w, "names in two scans", w.a.stats().ScannedNames-before, 2)
+		w.Node("n2").CheckIndex()
 
 		w.Node("n1").SetReach(cluster.Up)
 		returned := w.Now()
