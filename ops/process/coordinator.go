@@ -38,7 +38,6 @@ type coordinator struct {
 	configured    *config.Config // configured is the configuration as loaded.
 	cfg           *config.Config // cfg is the loaded configuration, plus the temporary data directory of dev mode.
 	dev, inMemory bool
-	logOutput     *logging.Output
 	// These are the listen addresses for gRPC, and for health checks, metrics and the console.
 	clients, operators net.Addr
 	addresses          Addresses
@@ -46,6 +45,7 @@ type coordinator struct {
 	metrics            *metrics.Set
 	requests           *requestLog
 	traces             *tracing.Tracing // Nothing is traced if traces is nil.
+	audit              *logging.Audit
 	writes             *writelog.Log
 	// gate admits the requests of all protocols, and rejects them until the engine is ready.
 	gate       *entry.Gate
@@ -68,17 +68,15 @@ func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) 
 		return nil, blameConfiguration(err)
 	}
 	logOptions := cfg.Logging
-	output := logging.NewOutput(logs)
-	logOptions.Output = output
-	log, err := logging.New(logOptions)
+	logOptions.Output = logs
+	p, err := newLoggingProcess(logOptions)
 	if err != nil {
 		return nil, err
 	}
 	c := &coordinator{
-		process: newProcess(log), configured: cfg, cfg: cfg, dev: source.Dev, inMemory: source.Test && disposable(cfg),
+		process: p, configured: cfg, cfg: cfg, dev: source.Dev, inMemory: source.Test && disposable(cfg),
 	}
 	c.test = source.Test
-	c.logOutput = output
 	c.rollCalls = rollcall.New()
 	return c, nil
 }
@@ -90,6 +88,7 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	if err != nil {
 		return err
 	}
+	c.captureLibraries()
 	if c.cfg.OwnNode == nil {
 		limitMemory(c.log)
 	}
@@ -108,9 +107,10 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	case err != nil:
 		return c.close(err)
 	case source.Test:
-		c.fail(json.NewEncoder(stdout).Encode(c.addresses))
+		line, _ := json.Marshal(c.addresses) // Strings can always be encoded.
+		c.fail(c.print(stdout, append(line, '\n')))
 	case c.dev:
-		banner(stdout, c.addresses, c.cfg.DataDir)
+		_ = c.print(stdout, banner(c.addresses, c.cfg.DataDir)) // The log has the addresses too.
 	}
 	return c.serveUntil(ctx)
 }
@@ -169,6 +169,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	c.metrics.Gauge("coordinator_verdict", "0 if all is well, 1 if something needs attention, 2 if requests fail.",
 		func() float64 { return float64(c.judge.verdict().Severity()) })
 	c.measurePanics(&c.metrics.Page, "coordinator")
+	c.measureLog(&c.metrics.Page, "coordinator")
 	c.metrics.Rejections(&c.rejections)
 	c.metrics.LargeCollections(&c.collections)
 	c.metrics.Certificates("coordinator", c.guard.terms)
@@ -182,7 +183,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.startWriteLog()
+	c.startAudit()
 	if c.gate, err = entry.New(c.requestOptions()); err != nil {
 		return err
 	}
@@ -338,7 +339,7 @@ func (c *coordinator) requestOptions() entry.Options {
 	o.MaxTenants = c.cfg.Engine.TenantCacheSize
 	o.Starting = func() string { _, reason := c.health.Ready(); return reason }
 	o.Auth = c.guard.Tokens
-	o.Audit = c.audit
+	o.Audit = c.recordAdmin
 	o.Writes = c.writes
 	o.Collections = &c.collections
 	o.Panicked = c.reportPanic

@@ -77,14 +77,14 @@ func addressOf(l net.Listener) string {
 	return l.Addr().String()
 }
 
-// banner prints the addresses of a coordinator in dev mode, and commands to try.
-func banner(w io.Writer, at Addresses, dir string) {
+// banner returns the addresses of a coordinator in dev mode, and commands to try.
+func banner(at Addresses, dir string) []byte {
 	target := ""
 	if at.GRPC != config.DefaultListen {
 		target = " -addr " + at.GRPC
 	}
 	host, port, _ := net.SplitHostPort(at.Redis)
-	fmt.Fprintf(w, `grpc %s
+	return fmt.Appendf(nil, `grpc %s
 ops http://%s
 data %s
 redis %[6]s

@@ -32,8 +32,8 @@ type guard struct {
 	Tokens *auth.Verifier
 	// Providers fetch the keys of identity providers for Tokens.
 	Providers providers
-	// Audit is the audit log, if the configuration names a file for the log.
-	Audit *logging.AuditLog
+	// Audit is the file of the audit log, if the configuration names one.
+	Audit *logging.AuditFile
 
 	watcher certs.Watcher
 	// certificates are all certificates that the process uses, including files that other code loads, as for Postgres.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/internal/descriptors"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -18,6 +19,7 @@ import (
 // process is the state that a coordinator and a storage node have in common.
 type process struct {
 	*scope
+	output      *logging.Log // output is the queue behind the logger, and is set by newLoggingProcess.
 	health      *health.Health
 	rejections  rejections.Counter // rejections counts the rejected connections and requests of all listeners.
 	collections collection.Census

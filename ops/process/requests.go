@@ -55,56 +55,22 @@ func isFault(c entry.Code) bool {
 	return false
 }
 
-// audit records an administrator's operation in the audit file. The entry goes to the process's log if there is no
-// audit file, or if the write fails.
-func (c *coordinator) audit(a *entry.Admin) {
-	e := logging.AuditEntry{
+// recordAdmin queues an administrator's operation for the audit log.
+func (c *coordinator) recordAdmin(a *entry.Admin) entry.AuditWait {
+	return c.audit.Record(logging.AuditEntry{
 		Time: time.Now().UTC(), Issuer: a.Issuer, Subject: a.Subject, KeyID: a.KeyID, Peer: a.Peer,
 		Operation: a.Method.Name, Target: a.Target, Outcome: a.Outcome(), RequestID: a.RequestID(),
 		Dropped: a.Dropped,
-	}
-	if file := c.guard.Audit; file != nil {
-		err := file.Write(e)
-		if err == nil {
-			return
-		}
-		c.log.Error("audit file cannot be written; the entry follows", "error", err)
-	}
-
-	fields := []any{
-		"subject", e.Subject, "key_id", e.KeyID, "peer", e.Peer,
-		"operation", e.Operation, "target", e.Target, "outcome", e.Outcome, "request_id", e.RequestID,
-	}
-	if e.Issuer != "" {
-		fields = append(fields, "issuer", e.Issuer)
-	}
-	if e.Dropped > 0 {
-		fields = append(fields, "dropped", e.Dropped)
-	}
-	logging.Unfiltered(c.log).Info("audit", fields...) // A log level of warn must not switch the audit log off.
+	})
 }
 
-// lastLinesTimeout limits how long a shutdown waits for a stalled audit log.
-const lastLinesTimeout = 5 * time.Second
-
-// startWriteLog starts the queue for the writes of tenants. It must precede the engine, so that it closes later: the
-// engine reports the keys of a transaction after the response.
-func (c *coordinator) startWriteLog() {
-	c.writes = writelog.New(c.writeAuditLines)
-	c.onCloseWithin(lastLinesTimeout, "log of writes", c.writes.Close)
+// startAudit starts the audit log, and the queue for the writes of tenants. It must precede the engine, so that it
+// closes later: the engine reports the keys of a transaction after the response.
+func (c *coordinator) startAudit() {
+	c.audit = logging.NewAudit(c.output, c.guard.Audit)
+	c.writes = writelog.New(c.audit.WriteLines)
+	c.onClose("log of writes", func() error { return c.audit.CloseWriteLog(c.writes) })
 	c.metrics.Counter("coordinator_audit_dropped_lines_total",
-		"Writes and refusals that the audit log lacks, because its queue was full or its file failed.",
-		c.writes.Dropped)
-}
-
-// writeAuditLines writes to the audit file, or to the process's log if there is no such file.
-func (c *coordinator) writeAuditLines(lines []byte) error {
-	if c.guard.Audit == nil {
-		return c.logOutput.WriteAudit(lines)
-	}
-	err := c.guard.Audit.WriteLines(lines)
-	if err != nil {
-		c.log.Error("audit file cannot be written; lines about writes are dropped", "error", err)
-	}
-	return err
+		"Lines that the audit log lacks, because its queue was full or its output failed.",
+		func() uint64 { return c.writes.Dropped() + c.audit.Dropped() })
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/opsserver"
 	"github.com/pairdb/coordinator/ops/internal/service"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
-	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/rpc/auth"
@@ -43,23 +42,22 @@ type storageNode struct {
 
 // RunStorage runs a storage node until ctx ends, or until the store fails in a way that only a restart repairs.
 func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Writer) error {
-	stderr = service.Journal(stderr)
-	opts.Logging.Output = stderr
-	log, err := logging.New(opts.Logging)
+	opts.Logging.Output = service.Journal(stderr)
+	p, err := newLoggingProcess(opts.Logging)
 	if err != nil {
 		return service.Invalid(err)
 	}
-	p := newProcess(log)
+	p.captureLibraries()
 	s := &storageNode{
 		process: p, health: p.health, opts: opts, connections: p.maxConnections(storage.DefaultMaxConnections, 1),
 		joins: opts.Join.Coordinator != "",
 	}
-	s.opts.Memory, s.storeBytes = budgetMemory(log, opts.Memory)
-	return s.close(s.start(s.handleSignals(ctx, false), stderr))
+	s.opts.Memory, s.storeBytes = budgetMemory(p.log, opts.Memory)
+	return s.close(s.start(s.handleSignals(ctx, false)))
 }
 
 // start opens all components in the order of dependency, and serves until the node shuts down.
-func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
+func (s *storageNode) start(ctx context.Context) error {
 	if err := checkExposure(s.opts); err != nil {
 		return service.Invalid(err)
 	}
@@ -88,6 +86,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	page := new(metrics.Page)
 	page.Process(Version(), Commit())
 	s.measure(page)
+	s.measureLog(page, "storage")
 	page.Certificates("storage", protection.terms)
 	if j := s.opts.Join; j.Coordinator != "" {
 		// The certificates for -join get an expiry metric.
@@ -123,7 +122,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 
 	if s.joins {
 		s.keepJoining(func(ctx context.Context) error {
-			return s.register(ctx, stderr, advertise)
+			return s.register(ctx, s.output, advertise)
 		}, "coordinator", s.opts.Join.Coordinator)
 	} else if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {
 		s.log.Warn("-zone and -virtual-nodes have no effect without -join; give them to coordinator node add")

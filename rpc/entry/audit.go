@@ -1,6 +1,9 @@
 package entry
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"sync"
@@ -38,17 +41,56 @@ func (a *Admin) Outcome() string {
 }
 
 // AuditAccess records that the request is about to show data of a tenant to the holder of a role. The entry precedes
-// the data, because the process may be killed before the request ends. AuditAccess must not be called concurrently,
+// the data, because the process may be killed before the request ends. So AuditAccess waits for the audit log, at
+// most auditTimeout, and after an error the request must show nothing. AuditAccess must not be called concurrently,
 // and does nothing for a Call that no Gate serves.
-func (c *Call) AuditAccess(tenant string) {
+func (c *Call) AuditAccess(tenant string) error {
 	if c.audit == nil || c.audit.report == nil {
-		return
+		return nil
 	}
-	c.accessAudited = true
 	e := newAuditEntry(c, tenant)
 	e.running = true
-	c.audit.writeUnlessRepeated(e)
+	if err := awaitEntry(c.audit.writeUnlessRepeated(e)); err != nil {
+		c.fail(err) // The console's handlers return no error for the entry at the request's end.
+		return err
+	}
+	c.accessAudited = true
+	return nil
 }
+
+// auditResponse writes the entry of a successful request whose response is about to show data to the holder of a role.
+// It waits as AuditAccess does, and does nothing for other requests.
+func (c *Call) auditResponse() error {
+	isPreview := c.Method == undoChanges && c.Plan
+	if !c.Method.returnsDataToRole() && !isPreview {
+		return nil
+	}
+	err := awaitEntry(c.audit.record(c))
+	c.endAudited = err == nil // Otherwise a second entry says that the request has failed after all.
+	return err
+}
+
+// auditTimeout is how long a request for data waits for its entry in the audit log.
+const auditTimeout = 3 * time.Second
+
+var errUnaudited = errors.New("no data is shown, because the audit log has not taken the entry for this request")
+
+// awaitEntry waits with a result of Options.Audit.
+func awaitEntry(written AuditWait) error {
+	if written == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), auditTimeout)
+	defer cancel()
+	if err := written(ctx); err != nil {
+		return fmt.Errorf("%w: %w", errUnaudited, err)
+	}
+	return nil
+}
+
+// AuditWait waits until an entry of the audit log is written. It fails if the entry is lost, or if ctx ends first.
+// It is safe for concurrent use. Nil means that there is nothing to wait for.
+type AuditWait = func(ctx context.Context) error
 
 // CloseAudit reports the repeats that the audit log has not counted yet. Later requests each get their own entry.
 func (g *Gate) CloseAudit() {
@@ -72,31 +114,37 @@ const (
 
 // audit passes entries to Options.Audit, and replaces repeats by their number. An audit is safe for concurrent use.
 type audit struct {
-	report      func(*Admin)
+	report      func(*Admin) AuditWait
 	needsTokens bool
 
-	mu     sync.Mutex          // mu is also held during a report of repeats, so that CloseAudit waits for it.
-	recent map[auditKey]*Admin // recent has the last repeat of each recent entry, or nil if none is unreported.
-	timer  *time.Timer         // timer runs while recent has entries.
+	mu     sync.Mutex // mu is also held during a report of repeats, so that CloseAudit waits for it.
+	recent map[auditKey]*recentEntry
+	timer  *time.Timer // timer runs while recent has entries.
 	closed bool
+}
+
+// recentEntry is an entry whose repeats are only counted.
+type recentEntry struct {
+	written AuditWait // written belongs to the entry, or to the latest report of its repeats.
+	repeat  *Admin    // repeat is the last repeat, or nil if none is unreported.
 }
 
 // auditKey is what an entry has in common with its repeats.
 type auditKey struct{ subject, keyID, issuer, host, operation, target, outcome string }
 
 // record writes the entry for a request that has ended, if the request needs one.
-func (a *audit) record(c *Call) {
+func (a *audit) record(c *Call) AuditWait {
 	// A sender without a valid token appears only in the request log, whatever the error, so that strangers cannot
 	// fill the disk. A token that ends during its request has a Caller.
 	stranger := a.needsTokens && c.Caller == nil
 	if a.report == nil || stranger {
-		return
+		return nil
 	}
 
 	forbidden := c.Code == PermissionDenied
 	onlyReadsMetadata := c.Method.readOnly && c.Method.metadataOnly
 	if onlyReadsMetadata && !forbidden {
-		return // The request has changed nothing, and has seen no tenant's data.
+		return nil // The request has changed nothing, and has seen no tenant's data.
 	}
 
 	// Each change has its own entry, because two changes of one target may differ. The exceptions are imports and
@@ -104,10 +152,9 @@ func (a *audit) record(c *Call) {
 	e := newAuditEntry(c, c.Target)
 	changesNothing := forbidden || c.Code == InvalidArgument || c.NoEffect || c.Method.readOnly
 	if changesNothing || c.Method == importVersions || c.Method == undoChanges {
-		a.writeUnlessRepeated(e)
-	} else {
-		a.report(e)
+		return a.writeUnlessRepeated(e)
 	}
+	return a.report(e)
 }
 
 // newAuditEntry returns an entry that shares no memory with the request, and so may outlive it.
@@ -125,30 +172,32 @@ func newAuditEntry(c *Call, target string) *Admin {
 }
 
 // writeUnlessRepeated reports an entry, or only counts it if an equal entry is recent.
-func (a *audit) writeUnlessRepeated(e *Admin) {
+func (a *audit) writeUnlessRepeated(e *Admin) AuditWait {
 	host, _, _ := net.SplitHostPort(e.Peer) // The port is left out, because each new connection has another.
 	key := auditKey{e.Subject, e.KeyID, e.Issuer, host, e.Method.Name, e.Target, e.Outcome()}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if last, repeated := a.recent[key]; repeated {
+	if recent := a.recent[key]; recent != nil {
 		e.Dropped = 1
-		if last != nil {
-			e.Dropped += last.Dropped
+		if recent.repeat != nil {
+			e.Dropped += recent.repeat.Dropped
 		}
-		a.recent[key] = e
-		return
+		recent.repeat = e
+		// Otherwise the retry of a request that a stalled log has failed would get the data.
+		return recent.written
 	}
 
-	a.report(e)
+	written := a.report(e)
 	if a.closed || len(a.recent) >= maxRecentEntries {
 		// Repeats get their own entries, because a count would never be reported, or has no room.
-		return
+		return written
 	}
 	if len(a.recent) == 0 {
 		a.timer = time.AfterFunc(repeatInterval, a.tick)
 	}
-	a.recent[key] = nil
+	a.recent[key] = &recentEntry{written: written}
+	return written
 }
 
 // tick reports the repeats of one interval, and keeps the timer running while entries are recent.
@@ -163,12 +212,12 @@ func (a *audit) tick() {
 
 // reportDropped reports the repeats since the last call, and forgets the entries that had none. The caller holds mu.
 func (a *audit) reportDropped() {
-	for key, last := range a.recent {
-		if last == nil {
+	for key, recent := range a.recent {
+		if recent.repeat == nil {
 			delete(a.recent, key)
 			continue
 		}
-		a.report(last)
-		a.recent[key] = nil
+		recent.written = a.report(recent.repeat)
+		recent.repeat = nil
 	}
 }

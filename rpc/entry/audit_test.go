@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
@@ -13,7 +15,10 @@ import (
 func audited(t *testing.T, o Options) (*Gate, *[]Admin) {
 	t.Helper()
 	entries := new([]Admin)
-	o.Audit = func(a *Admin) { *entries = append(*entries, *a) }
+	o.Audit = func(a *Admin) AuditWait {
+		*entries = append(*entries, *a)
+		return nil
+	}
 	g, err := New(o)
 	if err != nil {
 		t.Fatal(err)
@@ -77,5 +82,50 @@ func TestAuditHasEveryRouteOfTheRoleAdmin(t *testing.T) {
 	}
 	if len(*entries) != 1 || (*entries)[0].Method.Name != "GET /admin" {
 		t.Errorf("got the entries %+v, want one for GET /admin", *entries)
+	}
+}
+
+func TestOnlyRequestsForDataNeedTheAuditLog(t *testing.T) {
+	for _, test := range []struct {
+		method    string
+		plan      bool
+		showsData bool
+	}{
+		{"Explain", false, true}, {"ExportVersions", false, true}, {"UndoChanges", true, true},
+		{"UndoChanges", false, false}, {"CreateTenant", false, false}, {"AddStorageNode", false, false},
+		{"FlushKeys", false, false}, {"GetStatus", false, false}, {"RepairReplicas", false, false},
+	} {
+		virtualtime.Test(t, func(t *testing.T) {
+			resumed := make(chan struct{})
+			written := func(ctx context.Context) error {
+				select {
+				case <-resumed:
+					return nil
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+			g := must.Value(New(Options{Engine: new(Engine), Audit: func(*Admin) AuditWait { return written }}))(t)
+			defer g.CloseAudit()
+			serve := func() *Failure {
+				call := &Call{Method: MethodNamed(test.method), Source: new(origin), Target: "shop", Plan: test.plan}
+				return g.Serve(t.Context(), call, Token{}, func(context.Context) error { return call.Allow() })
+			}
+
+			// Some of these requests count as repeats of the others.
+			var all sync.WaitGroup
+			for range 3 {
+				all.Go(func() {
+					if failure := serve(); (failure != nil) != test.showsData {
+						t.Errorf("%+v with a stalled log: got the failure %+v", test, failure)
+					}
+				})
+			}
+			all.Wait()
+			close(resumed)
+			if failure := serve(); failure != nil {
+				t.Errorf("%+v after the stall: %+v", test, failure)
+			}
+		})
 	}
 }

@@ -39,7 +39,8 @@ type Call struct {
 	ctx callContext
 
 	audit         *audit // audit is nil unless Serve or ServeOperator handles the request.
-	accessAudited bool   // accessAudited is set once AuditAccess has been called.
+	accessAudited bool   // accessAudited is set once AuditAccess has succeeded.
+	endAudited    bool   // endAudited is set if auditResponse has written the entry for the end of the request.
 	writeLogged   bool   // writeLogged is set once an operation has passed the result to Options.Writes.
 }
 
@@ -107,7 +108,11 @@ func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(cont
 	c.Began = time.Now()
 	c.audit = &g.audit
 	var failure *Failure
-	if err := g.serve(ctx, c, token, handle); err != nil {
+	err := g.serve(ctx, c, token, handle)
+	if err == nil {
+		err = c.auditResponse()
+	}
+	if err != nil {
 		failure = c.fail(err)
 		if g.interruptedByClient(ctx, failure) {
 			c.Code = Canceled // Metrics and logs must not count this as a failure of the server.
@@ -191,13 +196,13 @@ func (g *Gate) handleInTime(ctx context.Context, c *Call, handle func(context.Co
 	return handle(ctx)
 }
 
-// Allow fails if the caller's token does not permit the request.
+// Allow fails if the caller's token does not permit the request, or as AuditAccess does.
 func (c *Call) Allow() error {
 	if err := c.Caller.allow(c.Method, c.Tenant, c.Target); err != nil {
 		return err
 	}
 	if c.Method.streamsDataToRole() {
-		c.AuditAccess(c.Target)
+		return c.AuditAccess(c.Target)
 	}
 	return nil
 }
@@ -213,7 +218,7 @@ func (g *Gate) report(c *Call) {
 	if g.opts.Observe != nil {
 		g.opts.Observe(c)
 	}
-	if c.Method.permittedByRole() || c.Method == FlushKeys {
+	if !c.endAudited && (c.Method.permittedByRole() || c.Method == FlushKeys) {
 		g.audit.record(c)
 	}
 	g.logFailure(c)

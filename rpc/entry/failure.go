@@ -113,6 +113,7 @@ var errorClasses = [...]errorClass{
 	{coord.ErrReplicaUnavailable, Unavailable, "QUORUM_NOT_REACHED", "node"},
 	// A coordinator that does not support the cluster's version exits.
 	{coord.ErrClusterVersion, Unavailable, "SHUTTING_DOWN", ""},
+	{errUnaudited, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{coord.ErrDeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.DeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.Canceled, Canceled, "DEADLINE_EXCEEDED", ""}, // The client has gone away.
@@ -193,6 +194,8 @@ func (class errorClass) message(err error, requestID string) string {
 		return "internal error; the coordinator's log has the details under request id " + requestID
 	case class.kind == coord.ErrKeyNotFound:
 		return coord.ErrKeyNotFound.Error()
+	case class.kind == errUnaudited:
+		return errUnaudited.Error()
 	case class.kind == coord.ErrOtherIdempotencyStore:
 		return class.kind.Error() + `; "coordinator status" names both`
 	case class.kind == coord.ErrMetadataUnavailable, class.kind == coord.ErrIdempotencyUnavailable:

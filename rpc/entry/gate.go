@@ -68,10 +68,10 @@ type Options struct {
 	// goroutine, delays the response, and must not keep the Call. Observe may be nil.
 	Observe func(*Call)
 	// Audit receives the entries of the audit log: each request that needs a role, unless it has only read the state
-	// of the cluster. Audit may be nil, runs on any goroutine, and delays the response. See also Gate.CloseAudit.
-	Audit func(*Admin)
-	// Writes receives the writes and refusals of the tenants with coord.Tenant.Audit, and may be nil. Unlike the rare
-	// entries of Audit, these lines delay no response, and so may be dropped.
+	// of the cluster. Audit may be nil, runs on any goroutine, and must not block. Only a request that shows data to
+	// the holder of a role waits for its entry, and fails without it. See also Gate.CloseAudit.
+	Audit func(*Admin) AuditWait
+	// Writes receives the writes and refusals of the tenants with coord.Tenant.Audit, and may be nil.
 	Writes *writelog.Log
 	// Panicked receives the recovered panics that Observe does not get as the error of a request. It may be nil.
 	Panicked func(error)
@@ -142,7 +142,7 @@ func New(opts Options) (*Gate, error) {
 	g.limiter = g.newLimiter()
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
 	g.addParts()
-	g.audit = audit{report: opts.Audit, needsTokens: g.NeedsTokens(), recent: map[auditKey]*Admin{}}
+	g.audit = audit{report: opts.Audit, needsTokens: g.NeedsTokens(), recent: map[auditKey]*recentEntry{}}
 	g.blockingPool.New = func() any { return &blockingOperation{done: make(chan struct{}, 1)} }
 
 	if opts.Engine != nil {

@@ -155,6 +155,12 @@ func (m *Method) permittedByRole() bool {
 	return !onlyGrants || m.roles != nil
 }
 
+// returnsDataToRole reports whether a request for m changes nothing, and may show keys to the holder of a role in its
+// only response.
+func (m *Method) returnsDataToRole() bool {
+	return m.readOnly && !m.longRunning && m.permittedByRole() && !m.metadataOnly
+}
+
 // streamsDataToRole reports whether a request for m may show keys to the holder of a role before it ends.
 func (m *Method) streamsDataToRole() bool {
 	return m.longRunning && m.permittedByRole() && !m.metadataOnly

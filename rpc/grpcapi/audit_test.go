@@ -64,7 +64,10 @@ func TestBothLogsNameARequestAlike(t *testing.T) {
 	_, conn := start(t, entry.Options{
 		Engine:  fakeengine.Parts(engine),
 		Observe: func(c *entry.Call) { observed = c.RequestID() },
-		Audit:   func(a *entry.Admin) { audited = a.RequestID() },
+		Audit: func(a *entry.Admin) entry.AuditWait {
+			audited = a.RequestID()
+			return nil
+		},
 	})
 	_, err := coordinatorpb.NewCoordinatorServiceClient(conn).CreateTenant(testContext(t),
 		&coordinatorpb.CreateTenantRequest{TenantId: "shop"})
@@ -103,7 +106,7 @@ func withAudit(t *testing.T, test func(*auditSite)) {
 	})
 }
 
-func (s *auditSite) record(a *entry.Admin) {
+func (s *auditSite) record(a *entry.Admin) entry.AuditWait {
 	if a.RequestID() != "mine" || a.Peer == "" || a.KeyID != "k" {
 		s.Errorf("request id %q from %q with key %q", a.RequestID(), a.Peer, a.KeyID)
 	}
@@ -114,6 +117,7 @@ func (s *auditSite) record(a *entry.Admin) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.entries = append(s.entries, line)
+	return nil
 }
 
 // expect checks the entries since the last call.
@@ -192,10 +196,11 @@ func TestResponseStreamsAreReported(t *testing.T) {
 	}
 	var detail error
 	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t),
-		Audit: func(a *entry.Admin) {
+		Audit: func(a *entry.Admin) entry.AuditWait {
 			mu.Lock()
 			defer mu.Unlock()
 			audited = append(audited, fmt.Sprint(a.Subject, " ", a.Method.Name, " ", a.Target, " ", a.Outcome()))
+			return nil
 		},
 		Observe: func(c *entry.Call) {
 			mu.Lock()

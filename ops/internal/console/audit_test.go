@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -20,20 +21,53 @@ func auditing(t *testing.T, o *Options) (entries func() []string) {
 	t.Helper()
 	var mu sync.Mutex
 	var all []string
-	gate, err := entry.New(entry.Options{Engine: new(entry.Engine), Audit: func(a *entry.Admin) {
+	putBehindGate(t, o, func(a *entry.Admin) entry.AuditWait {
 		mu.Lock()
 		defer mu.Unlock()
 		all = append(all, a.Method.Name+" "+a.Target)
-	}})
+		return nil
+	})
+	return func() []string {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(all)
+	}
+}
+
+func putBehindGate(t *testing.T, o *Options, audit func(*entry.Admin) entry.AuditWait) {
+	t.Helper()
+	gate, err := entry.New(entry.Options{Engine: new(entry.Engine), Audit: audit})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(gate.CloseAudit)
 	o.Authorize = func(role string, next http.Handler) http.Handler { return web.Operators(gate, role, next) }
-	return func() []string {
-		mu.Lock()
-		defer mu.Unlock()
-		return slices.Clone(all)
+}
+
+func TestNoKeyIsShownWithoutItsEntryInTheAuditLog(t *testing.T) {
+	o := options()
+	putBehindGate(t, &o, func(*entry.Admin) entry.AuditWait {
+		return func(context.Context) error { return errors.New("disk full") }
+	})
+	o.Requests.Add(Request{At: time.Now(), Operation: "read", Tenant: "shop", Key: "k", Code: "OK"})
+	base, c := serve(t, o, threeNodes())
+
+	if got := follow(t, base, "")().Requests; len(got) != 1 || got[0].Key != "" {
+		t.Errorf("the page gets %+v, want one request without its key", got)
+	}
+	for pattern, r := range c.routes() {
+		if r.role != auth.AdminRole {
+			continue
+		}
+		_, path, _ := strings.Cut(pattern, " ")
+		response, err := http.Post(base+path, "application/json", strings.NewReader(`{"tenant":"shop","key":"cart"}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+		if response.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("%s: got %s", pattern, response.Status)
+		}
 	}
 }
 

@@ -80,7 +80,10 @@ func (c *Console) forKey(h func(http.ResponseWriter, *http.Request, *Engine, key
 		if !ok {
 			return
 		}
-		entry.CallOf(r.Context()).AuditAccess(cut(q.Tenant, coord.MaxTenantBytes))
+		if err := entry.CallOf(r.Context()).AuditAccess(cut(q.Tenant, coord.MaxTenantBytes)); err != nil {
+			web.WriteError(w, http.StatusServiceUnavailable, entry.Explain(err, "").Message)
+			return
+		}
 		h(w, r, engine, q)
 	})
 }

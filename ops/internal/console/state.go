@@ -174,38 +174,54 @@ func (s *received) next(now time.Time) state {
 	e.Points, s.points, e.Events, s.events = c.watcher.since(s.points, s.events)
 	if c.options.Requests != nil {
 		s.requests, e.Requests = c.options.Requests.since(s.requests)
-		if !s.showsKeys {
-			for i := range e.Requests {
-				// The error may contain the key.
-				e.Requests[i].Key = ""
-				e.Requests[i].Error = ""
-			}
-		}
 	}
-	for _, large := range e.Collections {
-		s.audit(large.Tenant)
-	}
-	for _, group := range e.Requests {
-		if group.Key != "" || group.Error != "" {
-			s.audit(group.Tenant)
+
+	// Without its entries in the audit log, the page still gets the state of the cluster.
+	if !s.showsKeys || s.auditKeys(&e) != nil {
+		e.Collections = nil
+		for i := range e.Requests {
+			// The error may contain the key.
+			e.Requests[i].Key = ""
+			e.Requests[i].Error = ""
 		}
 	}
 	return e
+}
+
+// auditKeys records the tenants whose keys a state names.
+func (s *received) auditKeys(e *state) error {
+	for _, large := range e.Collections {
+		if err := s.audit(large.Tenant); err != nil {
+			return err
+		}
+	}
+	for _, group := range e.Requests {
+		if group.Key == "" && group.Error == "" {
+			continue
+		}
+		if err := s.audit(group.Tenant); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // maxAudited limits the tenants that a page remembers as audited. Beyond it, the audit log names a tenant again.
 const maxAudited = 1000
 
 // audit records that the page is about to get the name of a tenant's key, once for each tenant.
-func (s *received) audit(tenant string) {
+func (s *received) audit(tenant string) error {
 	if s.audited[tenant] {
-		return
+		return nil
+	}
+	if err := s.call.AuditAccess(tenant); err != nil {
+		return err
 	}
 	if len(s.audited) >= maxAudited {
 		clear(s.audited)
 	}
 	s.audited[tenant] = true
-	s.call.AuditAccess(tenant)
+	return nil
 }
 
 func describeState(s span, known catalogue, o *Options) state {

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/ctxio"
 )
 
 // The journal removes these prefixes from a line, and takes them as its priority. Other lines have the priority info.
@@ -26,13 +29,16 @@ func Journal(w io.Writer) io.Writer {
 	return journal{w}
 }
 
+// printTimeout limits how long a stalled reader of the log can keep a failed process from ending.
+const printTimeout = 5 * time.Second
+
 // PrintError prints the error that ends the process. In the journal, all of its lines have the priority of an error.
 func PrintError(w io.Writer, err error) {
 	message := fmt.Appendln(nil, err)
 	if isJournal(w) {
 		message = prefixLines(errorPrefix, message)
 	}
-	_, _ = w.Write(message) // There is no other place to report a failure.
+	_ = ctxio.WriteWithin(printTimeout, w, message) // There is no other place to report a failure.
 }
 
 type journal struct{ stream io.Writer }

@@ -32,6 +32,18 @@ func (d drops) add(o owner, more gap) {
 		d[o] = new(more)
 		return
 	}
+	g.add(more)
+}
+
+// add extends g by another gap. A gap without lines has no period.
+func (g *gap) add(more gap) {
+	if more.lines == 0 {
+		return
+	}
+	if g.lines == 0 {
+		*g = more
+		return
+	}
 
 	g.lines += more.lines
 	if more.first.Before(g.first) {

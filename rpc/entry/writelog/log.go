@@ -36,8 +36,11 @@ type Log struct {
 
 	mu     sync.Mutex
 	queue  []byte
+	queued int       // queued counts the lines of queue.
 	oldest time.Time // oldest is the time of the queue's first line.
 	drops  drops
+	// flushing covers the lines that a flush has taken, and has neither written, reported nor given back to drops.
+	flushing gap
 }
 
 // New starts a Log. The output gets whole lines from one goroutine, and must not keep them.
@@ -71,6 +74,7 @@ func (l *Log) Add(line *Line) {
 		return
 	}
 	l.queue = append(l.queue, text...)
+	l.queued++
 }
 
 // Dropped returns how many lines were dropped since the start.
@@ -85,6 +89,28 @@ func (l *Log) Close(ctx context.Context) error {
 	case <-ctx.Done():
 		return fmt.Errorf("wait for the last lines: %w", ctx.Err())
 	}
+}
+
+// Gap returns one report for all lines that are neither written nor reported, or nil if there are none. After a
+// failed Close, the caller can try to write it in another way. The output may still take some of these lines.
+func (l *Log) Gap() []byte {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	missing := l.waiting()
+	missing.add(l.flushing)
+	if missing.lines == 0 {
+		return nil
+	}
+	return missing.report(owner{})
+}
+
+// waiting returns the gap that the loss of the queue and of the unreported drops would leave. The caller holds mu.
+func (l *Log) waiting() (all gap) {
+	all.add(gap{l.queued, l.oldest, time.Now()})
+	for _, g := range l.drops {
+		all.add(*g)
+	}
+	return all
 }
 
 func (l *Log) signal() {
@@ -124,7 +150,9 @@ func (l *Log) await(pause time.Duration) bool {
 // flush empties the queue. The lines that the output does not take count as dropped.
 func (l *Log) flush() error {
 	l.mu.Lock()
+	l.flushing = l.waiting()
 	l.queue, l.spare = l.spare[:0], l.queue
+	l.queued = 0
 	oldest := l.oldest
 	unreported := l.drops
 	l.drops = drops{}
@@ -142,6 +170,7 @@ func (l *Log) flush() error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.flushing = gap{}
 	for o, g := range unreported {
 		l.drops.add(o, *g)
 	}
@@ -155,6 +184,7 @@ func (l *Log) write(d drops, lines []byte) (unwritten []byte, err error) {
 			return lines, err
 		}
 		delete(d, o)
+		l.settle(g.lines)
 	}
 
 	for len(lines) > 0 {
@@ -163,7 +193,15 @@ func (l *Log) write(d drops, lines []byte) (unwritten []byte, err error) {
 		if err := l.output(lines[:last+1]); err != nil {
 			return lines, err
 		}
+		l.settle(bytes.Count(lines[:last+1], []byte("\n")))
 		lines = lines[last+1:]
 	}
 	return nil, nil
+}
+
+// settle records that the current flush has written or reported a number of lines.
+func (l *Log) settle(lines int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.flushing.lines -= lines
 }

@@ -1,12 +1,14 @@
 package logging
 
 import (
+	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
-	"os"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 )
 
 // AuditEntry describes a request that needs a role, or that deletes all keys.
@@ -26,68 +28,146 @@ type AuditEntry struct {
 	Dropped int `json:"dropped,omitempty"`
 }
 
-// AuditLog is a file that records administrative operations and the writes of some tenants, one JSON object per
-// line. An AuditLog is safe for concurrent use.
-type AuditLog struct {
-	path string
-
-	mu     sync.Mutex // mu is held while the file is written or replaced.
-	file   atomic.Pointer[os.File]
-	cutOff bool // cutOff is set if the last write has ended within a line.
-}
-
-// OpenAudit opens a file for appending. A missing file is created, readable only by the owner.
-func OpenAudit(path string) (*AuditLog, error) {
-	l := &AuditLog{path: path}
-	if err := l.Reload(); err != nil {
-		return nil, err
+// fields returns the entry for the process's log, which adds the time itself.
+func (e *AuditEntry) fields() []any {
+	fields := []any{
+		"subject", e.Subject, "key_id", e.KeyID, "peer", e.Peer,
+		"operation", e.Operation, "target", e.Target, "outcome", e.Outcome, "request_id", e.RequestID,
 	}
-	return l, nil
+	if e.Issuer != "" {
+		fields = append(fields, "issuer", e.Issuer)
+	}
+	if e.Dropped > 0 {
+		fields = append(fields, "dropped", e.Dropped)
+	}
+	return fields
 }
 
-// Reload reopens the file, so that another program can rotate the log.
-func (l *AuditLog) Reload() error {
-	file, err := os.OpenFile(l.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+// Audit is the audit log: administrative operations, and the writes of some tenants. It is safe for concurrent use.
+type Audit struct {
+	log     *Log
+	file    *AuditFile
+	dropped atomic.Uint64
+}
+
+// NewAudit returns an audit log that writes to file, or to log if file is nil. The level of log does not matter.
+func NewAudit(log *Log, file *AuditFile) *Audit { return &Audit{log: log, file: file} }
+
+// Record queues an entry, and returns a function that waits until the entry is written or lost. An entry that the
+// file does not take goes to the process's log.
+func (a *Audit) Record(e AuditEntry) (await func(context.Context) error) {
+	written := newResult()
+	toLog := func() {
+		a.log.add(a.log.format(hclog.Info, "audit", e.fields()...), auditRoom, func(err error) {
+			if err != nil {
+				a.dropped.Add(1)
+			}
+			written.set(err)
+		})
+	}
+	if a.file == nil {
+		toLog()
+		return written.await
+	}
+
+	line, _ := json.Marshal(e) // Only a time beyond the year 9999 cannot be encoded.
+	a.file.add(append(line, '\n'), auditRoom, func(err error) {
+		if err == nil {
+			written.set(nil)
+			return
+		}
+		a.log.Error("audit file cannot be written; the entry follows", "error", err)
+		toLog()
+	})
+	return written.await
+}
+
+// Dropped returns how many entries of Record were lost since the start.
+func (a *Audit) Dropped() uint64 { return a.dropped.Load() }
+
+// WriteLines writes JSON objects, one in each line, and waits for the output without a limit. It is for the log of
+// writes, which has its own queue, and marks its own gaps. Calls must not be concurrent.
+func (a *Audit) WriteLines(lines []byte) error {
+	written := newResult()
+	if a.file == nil {
+		a.addToLog(lines, written.set)
+		return written.await(context.Background())
+	}
+
+	// An abandoned write may still use its bytes after the return.
+	a.file.add(bytes.Clone(lines), anyRoom, written.set)
+	err := written.await(context.Background())
 	if err != nil {
-		return fmt.Errorf("open audit log: %w", err)
+		a.log.Error("audit file cannot be written; lines about writes are dropped", "error", err)
 	}
-	l.mu.Lock()
-	old := l.file.Swap(file)
-	l.mu.Unlock()
-	if old == nil {
+	return err
+}
+
+// atomicWriteBytes is the most that a pipe takes as a whole or not at all (PIPE_BUF on Linux).
+const atomicWriteBytes = 4096
+
+// addToLog queues JSON objects for the process's log, with the fields that all lines of a JSON log have. It bypasses
+// the logger, which would cost a system call for each line, and whose text format an undo cannot read.
+func (a *Audit) addToLog(lines []byte, done func(error)) {
+	head := fmt.Sprintf(`{"@level":"info","@message":"audit","@module":"coordinator","@timestamp":%q,`,
+		time.Now().Format(hclog.TimeFormatJSON))
+
+	// With short writes, a slow reader shows progress, and the end of the process leaves no half line in a pipe.
+	var pieces [][]byte
+	size := 0
+	for line := range bytes.Lines(lines) {
+		fields := line[len("{"):]
+		length := len(head) + len(fields)
+		if len(pieces) == 0 || len(pieces[len(pieces)-1])+length > atomicWriteBytes {
+			pieces = append(pieces, make([]byte, 0, atomicWriteBytes))
+		}
+		last := &pieces[len(pieces)-1]
+		*last = append(*last, head...)
+		*last = append(*last, fields...)
+		size += length
+	}
+
+	write := func() error {
+		for _, piece := range pieces {
+			if _, err := a.log.options.Output.Write(piece); err != nil {
+				return fmt.Errorf("write audit lines to the log: %w", err)
+			}
+			a.log.queue.noteProgress()
+		}
 		return nil
 	}
-	return old.Close()
+	a.log.queue.add(&job{bytes: size, run: write, done: done}, anyRoom)
 }
 
-// Paths returns no files to watch, because the log changes with every line. Only SIGHUP reopens the log.
-func (l *AuditLog) Paths() []string { return nil }
-
-// Write appends an entry.
-func (l *AuditLog) Write(e AuditEntry) error {
-	line, err := json.Marshal(e)
-	if err != nil {
-		return fmt.Errorf("write audit log: %w", err)
-	}
-	return l.WriteLines(append(line, '\n'))
+// WriteLog is the queue that calls WriteLines.
+type WriteLog interface {
+	// Close writes the queued lines, unless ctx ends first.
+	Close(ctx context.Context) error
+	// Gap returns a line that stands for all that a failed Close has left unwritten, or nil.
+	Gap() []byte
 }
 
-// WriteLines appends whole lines. A full disk may cut off a line, but that does not damage the next one.
-func (l *AuditLog) WriteLines(lines []byte) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.cutOff {
-		lines = append([]byte("\n"), lines...)
+// CloseWriteLog closes w, and waits for the output as long as Log.Flush does. If lines remain, their gap is marked.
+func (a *Audit) CloseWriteLog(w WriteLog) (err error) {
+	output := &a.log.queue
+	if a.file != nil {
+		output = &a.file.queue
 	}
-	n, err := l.file.Load().Write(lines)
-	if n > 0 {
-		l.cutOff = lines[n-1] != '\n'
-	}
-	if err != nil {
-		return fmt.Errorf("write audit log: %w", err)
-	}
-	return nil
-}
+	output.patiently(func(ctx context.Context) { err = w.Close(ctx) })
 
-// Close closes the file. It does not wait for a write, because a stalled file must not prevent a shutdown.
-func (l *AuditLog) Close() error { return l.file.Load().Close() }
+	gap := w.Gap()
+	if gap == nil {
+		return err
+	}
+	toLog := func() { a.addToLog(gap, func(error) {}) }
+	if a.file == nil {
+		toLog()
+		return err
+	}
+	a.file.add(gap, anyRoom, func(err error) {
+		if err != nil {
+			toLog()
+		}
+	})
+	return err
+}

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func entries(t *testing.T, path string) []AuditEntry {
@@ -35,13 +37,16 @@ func TestAuditLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var fallback strings.Builder
+	log := must.Value(New(Options{Level: "error", Format: "text", Output: &fallback}))(t)
+	record := func(file *AuditFile, e AuditEntry) error { return NewAudit(log, file).Record(e)(t.Context()) }
 	want := AuditEntry{
 		Time: time.Unix(1, 5).UTC(), Subject: "line\nbreak", Operation: "DeleteTenant", Target: "a\"b", Outcome: "ok",
 	}
 	var wait sync.WaitGroup
 	for range 100 {
 		wait.Go(func() {
-			if err := l.Write(want); err != nil {
+			if err := record(l, want); err != nil {
 				t.Error(err)
 			}
 		})
@@ -54,21 +59,21 @@ func TestAuditLog(t *testing.T) {
 	if err := l.Reload(); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.Write(want); err != nil {
+	if err := record(l, want); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.Write(want); err == nil || !strings.Contains(err.Error(), "audit log") {
-		t.Errorf("to a closed log: %v", err)
+	if err := record(l, want); err != nil || !strings.Contains(fallback.String(), "DeleteTenant") {
+		t.Errorf("to a closed file: %v, and the log has %q", err, &fallback)
 	}
 	// Existing entries are kept.
 	if l, err = OpenAudit(path); err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if err := l.Write(want); err != nil {
+	if err := record(l, want); err != nil {
 		t.Fatal(err)
 	}
 	for file, n := range map[string]int{path + ".1": 100, path: 2} {
@@ -90,14 +95,15 @@ func TestAuditLog(t *testing.T) {
 	}
 }
 
-func TestUnfilteredIgnoresTheLevelAndLeavesIt(t *testing.T) {
+func TestAuditIgnoresTheLevelAndLeavesIt(t *testing.T) {
 	var out strings.Builder
 	log, err := New(Options{Level: "error", Format: "text", Output: &out})
 	if err != nil {
 		t.Fatal(err)
 	}
-	Unfiltered(log).Info("audit")
+	NewAudit(log, nil).Record(AuditEntry{})
 	log.Info("chatter")
+	log.Flush()
 	if got := out.String(); !strings.Contains(got, "audit") || strings.Contains(got, "chatter") {
 		t.Errorf("the log has %q, want only the audit entry", got)
 	}

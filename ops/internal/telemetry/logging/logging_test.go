@@ -18,6 +18,7 @@ func TestJSONLinesHoldTheFields(t *testing.T) {
 	}
 	log.Debug("not shown")
 	log.Info("request failed", "tenant_id", "t", "key", "<a&b>", "password", secret.New("swordfish"))
+	log.Flush()
 	var line map[string]any
 	if err := json.Unmarshal(out.Bytes(), &line); err != nil {
 		t.Fatalf("%v in %s", err, &out)
@@ -38,6 +39,7 @@ func TestTextLines(t *testing.T) {
 		t.Fatal(err)
 	}
 	log.Debug("shown", "n", 1, "password", secret.New("swordfish"))
+	log.Flush()
 	got := out.String()
 	if !strings.Contains(got, "[DEBUG] coordinator: shown: n=1") || strings.Contains(got, "swordfish") {
 		t.Errorf("line = %q", got)
@@ -55,6 +57,7 @@ func TestNoLineCanBeForged(t *testing.T) {
 			t.Fatal(err)
 		}
 		log.Debug("request", "tenant_id", "t", "key", forged, "error", errors.New("no quorum for "+forged))
+		log.Flush()
 		for i, line := range strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n") {
 			// In text format, each line of a multi-line value begins with a bar.
 			if i > 0 && (format == "json" || !strings.HasPrefix(line, "  | ")) && line != "" &&

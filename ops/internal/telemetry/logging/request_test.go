@@ -32,6 +32,7 @@ func TestRequestLines(t *testing.T) {
 			t.Errorf("%s, %+v: a line is due: %v", c.level, c.request, due)
 		}
 		requests.Log(c.request)
+		log.Flush()
 		if got := out.String(); (c.want == "" && got != "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s, %+v: %q, want %q", c.level, c.request, got, c.want)
 		}
@@ -48,6 +49,7 @@ func TestRequestLinesAreBounded(t *testing.T) {
 	for range 10 * requestLinesPerSecond {
 		l.Log(Request{Code: "Unavailable", Fault: true, ID: func() string { return "id" }})
 	}
+	log.Flush()
 	// The burst may span two seconds.
 	if lines := strings.Count(out.String(), "\n"); lines < requestLinesPerSecond || lines > 4*requestLinesPerSecond {
 		t.Errorf("%d lines for %d failed requests", lines, 10*requestLinesPerSecond)

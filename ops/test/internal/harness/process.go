@@ -34,6 +34,8 @@ type Process struct {
 	Done  chan struct{}
 	Err   error // exit error, valid after Done is closed
 
+	logReader logReader
+
 	mu  sync.Mutex
 	log bytes.Buffer
 }
@@ -74,7 +76,7 @@ func startWith(
 	p.Cmd.Env = append(os.Environ(), "TMPDIR="+filepath.Dir(binary))
 	lines, w := io.Pipe()
 	p.Cmd.Stdout = io.MultiWriter(w, p)
-	p.Cmd.Stderr = io.MultiWriter(w, p)
+	p.Cmd.Stderr = io.MultiWriter(&p.logReader, w, p)
 	if err := start(p); err != nil {
 		t.Fatal(err)
 	}

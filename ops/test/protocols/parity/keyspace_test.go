@@ -42,7 +42,10 @@ func TestFarExpiry(t *testing.T) {
 
 func TestFlushKeepsWhatIsNotItsOwn(t *testing.T) {
 	var audited []string
-	audit := func(a *entry.Admin) { audited = append(audited, a.Method.Name+" "+a.Target+" "+a.Outcome()) }
+	audit := func(a *entry.Admin) entry.AuditWait {
+		audited = append(audited, a.Method.Name+" "+a.Target+" "+a.Outcome())
+		return nil
+	}
 	withRedis(t, settings{Options: entry.Options{Audit: audit}}, func(s *site, c *redisClient) {
 		_, err := s.Engine().Tenants.CreateTenant(s.Context(), coord.TenantSpec{ID: "other", ReplicationFactor: 3})
 		must.Succeed(s.t, err)

@@ -57,7 +57,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 	theirs := map[string]string{
 		"google.golang.org/grpc": "rpc ops/cli ops/process ops/internal/telemetry/metrics ops/test " +
 			"ops/internal/certs ops/internal/remote ops/internal/backup ops/internal/bulk ops/internal/loadgen " +
-			"ops/internal/telemetry/tracing",
+			"ops/internal/telemetry/tracing ops/internal/telemetry/logging",
 		"github.com/dgraph-io/badger":        "backends/badger",
 		"github.com/cockroachdb/pebble":      "backends/pebble ops/test",
 		"modernc.org/sqlite":                 "backends/sqlite",
