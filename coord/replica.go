@@ -234,6 +234,9 @@ type Heartbeat struct {
 	Synced uint64
 	// Degraded is set while the node's disk is damaged, stalled or full (see NodeDescription).
 	Degraded bool
+	// SlowCommit is how long a commit typically takes while the node's disk is too slow for the node to count as a
+	// spare replica, and otherwise 0. Nodes before 0.5.0 report 0.
+	SlowCommit time.Duration
 }
 
 // WallAt estimates the storage node's wall clock at the local time now, from the time elapsed since the heartbeat.

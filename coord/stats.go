@@ -9,6 +9,7 @@ type NodeStats struct {
 	DiskFreeBytes    uint64
 	DiskFull         bool          // DiskFull is set while the node rejects writes for lack of space.
 	DiskStalled      time.Duration // DiskStalled is how long a commit has waited for a hanging disk, or 0.
+	SlowCommit       time.Duration // SlowCommit is Heartbeat.SlowCommit.
 	DamagedTables    int
 	CheckedTables    uint64
 

@@ -71,9 +71,10 @@ type NodeState struct {
 	Backlog          HintBacklog
 	// DamagedShare is the fraction of the token ring, from 0 to 1, whose data is corrupt on the node's disk.
 	DamagedShare float64
-	Rebuilding   bool   // Rebuilding is set while other replicas refill all or part of the node's disk.
-	EmptyDiskAt  string // EmptyDiskAt is the address of an empty disk that waits to replace the node's disk.
-	DiskFull     bool   // DiskFull is set while the node rejects writes for lack of space.
+	Rebuilding   bool          // Rebuilding is set while other replicas refill all or part of the node's disk.
+	EmptyDiskAt  string        // EmptyDiskAt is the address of an empty disk that waits to replace the node's disk.
+	DiskFull     bool          // DiskFull is set while the node rejects writes for lack of space.
+	SlowCommit   time.Duration // SlowCommit is Heartbeat.SlowCommit, or 0 without a connection to the node.
 	// Foreign is set if the node is Unavailable because the node holds the data of another cluster.
 	Foreign bool
 }

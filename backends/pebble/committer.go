@@ -159,6 +159,12 @@ func (c *committer) stalled() time.Duration {
 			return took
 		}
 	}
+
+	// A disk on which every commit takes that long would otherwise seem to recover between any two commits.
+	commits := c.node.db.latency
+	if took := commits.Last(); took >= stalledAfter && commits.Slow() > 0 {
+		return took
+	}
 	return 0
 }
 

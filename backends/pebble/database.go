@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/bloom"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/compaction"
+	"github.com/pairdb/coordinator/backends/pebble/internal/latency"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -76,7 +77,7 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log *logger) (*datab
 		return nil, layout.Explain(err)
 	}
 
-	opened := &database{DB: db, files: fs, lock: lock, log: log}
+	opened := &database{DB: db, files: fs, lock: lock, log: log, latency: latency.NewMonitor()}
 	opened.changed.Store(true) // The previous run may have written after the disk's generation last rose.
 	return opened, nil
 }
@@ -99,9 +100,10 @@ const repairAdvice = "keep this directory, and start the node with another one a
 // database is the open Pebble database of a node.
 type database struct {
 	*pebble.DB
-	files *files
-	lock  *pebble.Lock
-	log   *logger
+	files   *files
+	lock    *pebble.Lock
+	log     *logger
+	latency *latency.Monitor
 	// changed is set if data may have been committed since diskstate.State.Generation, the counter by which
 	// coordinators detect a disk restored from an old copy, was last raised.
 	changed atomic.Bool
@@ -114,7 +116,9 @@ func (db *database) newBatch() *layout.Batch { return layout.NewBatch(db.DB) }
 func (db *database) commit(b *layout.Batch) error {
 	if b.Err == nil && !b.Empty() {
 		db.files.forceSync.Store(b.Sync)
+		db.latency.Begin()
 		b.Err = b.Commit(pebble.Sync)
+		db.latency.End()
 		db.changed.Store(true)
 	}
 	if b.Err != nil {

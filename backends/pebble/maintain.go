@@ -31,6 +31,7 @@ func (n *Node) maintain() {
 		case now := <-expire.C:
 			n.enforceDeadlines(now)
 		case <-measure.C:
+			n.db.latency.Sample()
 			n.checkDisk()
 		}
 	}

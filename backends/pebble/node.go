@@ -376,8 +376,9 @@ func (n *Node) Failed() <-chan error { return n.failed }
 func (n *Node) Heartbeat() coord.Heartbeat {
 	return coord.Heartbeat{
 		Incarnation: n.clock.incarnation, Clock: n.clock.now(), Wall: n.opts.Wall(), At: time.Now(),
-		Synced:   n.disk.State().Synced,
-		Degraded: n.hasDamagedKeys() || n.committer.stalled() > 0 || n.space.Full(),
+		Synced:     n.disk.State().Synced,
+		Degraded:   n.hasDamagedKeys() || n.committer.stalled() > 0 || n.space.Full(),
+		SlowCommit: n.db.latency.Slow(),
 	}
 }
 
@@ -499,6 +500,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.KeyCache.Misses = n.records.cache.misses.Load()
 	s.WriteStalls = n.writeStalls.Load()
 	s.DiskStalled = n.committer.stalled()
+	s.SlowCommit = n.db.latency.Slow()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	s.IndexedByName = n.names.Complete()
 	s.Jobs = n.jobs.Progress()

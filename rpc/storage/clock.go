@@ -45,7 +45,7 @@ func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 	c.started = started
 	c.latest.Store(&coord.Heartbeat{
 		Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall),
-		At: started.Add(clock), Degraded: m.Ailing,
+		At: started.Add(clock), Degraded: m.Ailing, SlowCommit: time.Duration(m.SlowCommit),
 	})
 }
 

@@ -95,6 +95,7 @@ func (s *Server) addHeartbeat(m *storagepb.ExchangeResponse) {
 	m.Wall = now.Wall.UnixNano()
 	m.Synced = now.Synced
 	m.Ailing = now.Degraded
+	m.SlowCommit = int64(now.SlowCommit)
 }
 
 func newExchange(server *Server, coordinator messageStream) *exchange {

@@ -123,6 +123,9 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 			StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()),
 			Backlog: backlogs[n.ID],
 		}
+		if s.Unavailable == nil {
+			s.SlowCommit = p.Replica.Heartbeat().SlowCommit
+		}
 		s.ClockOffset, s.ClockKnown = c.Clock.offset(p)
 		if who := p.described.Load(); who != nil {
 			addDescription(&s, who, &v.Topology)
@@ -132,7 +135,8 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 			s.EmptyDiskAt = m.Joining.Address()
 			s.Rebuilding = s.Unavailable != nil
 		}
-		if s.Unavailable == nil {
+		// A slow disk explains the silence between two commits, in which the node would seem down again and again.
+		if s.Unavailable == nil && s.SlowCommit == 0 {
 			s.Unavailable = p.frozen(now)
 		}
 		states = append(states, s)

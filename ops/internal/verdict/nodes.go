@@ -32,6 +32,7 @@ func (j *judgement) judgeNodes() {
 		return
 	}
 	how, means := j.reach()
+	j.judgeSlowDisks()
 	j.judgeDown(how, means)
 	const older = "has no vote, because its disk is an older copy."
 	var filling []string

@@ -20,11 +20,12 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// disk is a file system whose write-ahead log can stall.
+// disk is a file system whose write-ahead log can stall, or be slow.
 type disk struct {
 	vfs.FS
-	size atomic.Pointer[diskSize] // size is nil until Node.LimitDisk.
-	read atomic.Int64             // read counts the bytes that were read from tables.
+	size  atomic.Pointer[diskSize] // size is nil until Node.LimitDisk.
+	read  atomic.Int64             // read counts the bytes that were read from tables.
+	delay atomic.Int64             // delay is the duration of a sync of the log.
 
 	mu      sync.Mutex
 	resumed chan struct{} // nil unless the disk is stalled
@@ -137,12 +138,19 @@ type logFile struct {
 	disk *disk
 }
 
-// Sync waits while the disk is stalled, except when the log is being closed. A manual compaction
+// Sync waits while the disk is stalled or slow, except when the log is being closed. A manual compaction
 // does that under a mutex, on which the next commit would stop virtual time.
 func (f logFile) Sync() error {
-	if resumed := f.disk.endOfStall(); resumed != nil && !bytes.Contains(debug.Stack(), []byte(").Close(")) {
+	resumed := f.disk.endOfStall()
+	delay := time.Duration(f.disk.delay.Load())
+	if (resumed == nil && delay == 0) || bytes.Contains(debug.Stack(), []byte(").Close(")) {
+		return f.File.Sync()
+	}
+
+	if resumed != nil {
 		<-resumed
 	}
+	time.Sleep(delay)
 	return f.File.Sync()
 }
 

@@ -264,11 +264,12 @@ type ExchangeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Hello         *NodeHello             `protobuf:"bytes,1,opt,name=hello,proto3" json:"hello,omitempty"` // only in the first message
 	Replies       []*Reply               `protobuf:"bytes,2,rep,name=replies,proto3" json:"replies,omitempty"`
-	Clock         uint64                 `protobuf:"fixed64,3,opt,name=clock,proto3" json:"clock,omitempty"`            // the node's own clock: its accumulated running time in nanoseconds
-	Incarnation   uint64                 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // increases with each start of the node
-	Wall          int64                  `protobuf:"fixed64,5,opt,name=wall,proto3" json:"wall,omitempty"`              // the node's wall clock: nanoseconds since 1970
-	Synced        uint64                 `protobuf:"fixed64,6,opt,name=synced,proto3" json:"synced,omitempty"`          // identifies the newest commit that the node has synced; 0: none
-	Ailing        bool                   `protobuf:"varint,7,opt,name=ailing,proto3" json:"ailing,omitempty"`           // Describe reports damage or a frozen disk
+	Clock         uint64                 `protobuf:"fixed64,3,opt,name=clock,proto3" json:"clock,omitempty"`                            // the node's own clock: its accumulated running time in nanoseconds
+	Incarnation   uint64                 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`                 // increases with each start of the node
+	Wall          int64                  `protobuf:"fixed64,5,opt,name=wall,proto3" json:"wall,omitempty"`                              // the node's wall clock: nanoseconds since 1970
+	Synced        uint64                 `protobuf:"fixed64,6,opt,name=synced,proto3" json:"synced,omitempty"`                          // identifies the newest commit that the node has synced; 0: none
+	Ailing        bool                   `protobuf:"varint,7,opt,name=ailing,proto3" json:"ailing,omitempty"`                           // Describe reports damage or a frozen disk
+	SlowCommit    int64                  `protobuf:"varint,8,opt,name=slow_commit,json=slowCommit,proto3" json:"slow_commit,omitempty"` // nanoseconds that a commit typically takes, while the disk is too slow; otherwise 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -350,6 +351,13 @@ func (x *ExchangeResponse) GetAiling() bool {
 		return x.Ailing
 	}
 	return false
+}
+
+func (x *ExchangeResponse) GetSlowCommit() int64 {
+	if x != nil {
+		return x.SlowCommit
+	}
+	return 0
 }
 
 // CoordinatorHello states what the coordinator knows about the node.
@@ -4943,7 +4951,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2#.pairdb.storage.v1.CoordinatorHelloR\x05hello\x12<\n" +
 	"\n" +
 	"operations\x18\x02 \x03(\v2\x1c.pairdb.storage.v1.OperationR\n" +
-	"operations\"\xf6\x01\n" +
+	"operations\"\x97\x02\n" +
 	"\x10ExchangeResponse\x122\n" +
 	"\x05hello\x18\x01 \x01(\v2\x1c.pairdb.storage.v1.NodeHelloR\x05hello\x122\n" +
 	"\areplies\x18\x02 \x03(\v2\x18.pairdb.storage.v1.ReplyR\areplies\x12\x14\n" +
@@ -4951,7 +4959,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04wall\x18\x05 \x01(\x10R\x04wall\x12\x16\n" +
 	"\x06synced\x18\x06 \x01(\x06R\x06synced\x12\x16\n" +
-	"\x06ailing\x18\a \x01(\bR\x06ailing\"X\n" +
+	"\x06ailing\x18\a \x01(\bR\x06ailing\x12\x1f\n" +
+	"\vslow_commit\x18\b \x01(\x03R\n" +
+	"slowCommit\"X\n" +
 	"\x10CoordinatorHello\x12\x12\n" +
 	"\x04uuid\x18\x03 \x01(\tR\x04uuid\x12\x16\n" +
 	"\x06synced\x18\x04 \x01(\x06R\x06synced\x12\x18\n" +

@@ -107,6 +107,11 @@ func (m *ExchangeResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.SlowCommit != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SlowCommit))
+		i--
+		dAtA[i] = 0x40
+	}
 	if m.Ailing {
 		i--
 		if m.Ailing {
@@ -4642,6 +4647,9 @@ func (m *ExchangeResponse) SizeVT() (n int) {
 	if m.Ailing {
 		n += 2
 	}
+	if m.SlowCommit != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.SlowCommit))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -6622,6 +6630,25 @@ func (m *ExchangeResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.Ailing = bool(v != 0)
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SlowCommit", wireType)
+			}
+			m.SlowCommit = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SlowCommit |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -459,6 +459,15 @@ groups:
           summary: "The disk of {{ $labels.instance }} is frozen"
           description: "A commit does not end. The other replicas take the writes."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagediskfrozen
+      - alert: StorageDiskSlow
+        expr: storage_disk_slow_commit_seconds > 0 or max by (node) (coordinator_replica_slow_commit_seconds) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ or $labels.node $labels.instance }} is too slow"
+          description: "A commit takes {{ $value | humanizeDuration }}. Writes may fail while another node restarts."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagediskslow
       - alert: StorageTablesDamaged
         expr: storage_damaged_tables > 0
         for: 10m

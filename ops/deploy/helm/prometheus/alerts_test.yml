@@ -907,6 +907,33 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskFrozen", alertstate="firing"}))
         eval_time: 3m
         exp_samples: []
+  - name: StorageDiskSlow fires
+    interval: 1m
+    input_series:
+      - series: 'storage_disk_slow_commit_seconds{instance="s1:9090", job="storage"}'
+        values: '0 3x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskSlow", alertstate="firing"}))
+        eval_time: 4m
+        exp_samples: [{value: 1}]
+  - name: StorageDiskSlow fires for a node without an ops port
+    interval: 1m
+    input_series:
+      - series: 'coordinator_replica_slow_commit_seconds{instance="c1:9090", job="coordinator", node="n1"}'
+        values: '0 3x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskSlow", alertstate="firing"}))
+        eval_time: 4m
+        exp_samples: [{value: 1}]
+  - name: StorageDiskSlow is quiet
+    interval: 1m
+    input_series:
+      - series: 'storage_disk_slow_commit_seconds{instance="s1:9090", job="storage"}'
+        values: '0 3 0 3 0x6'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskSlow", alertstate="firing"}))
+        eval_time: 3m
+        exp_samples: []
   - name: StorageTablesDamaged fires
     interval: 1m
     input_series:

@@ -174,6 +174,9 @@ func (w *Writer) node(n *coord.NodeState) {
 	w.Gauge("coordinator_replica_keys", "Estimated number of keys on a storage node.", float64(n.Keys), node)
 	w.Gauge("coordinator_replica_disk_used_ratio", "Used share of a storage node's disk, 0 to 1.", n.DiskUsedFraction,
 		node)
+	w.Gauge("coordinator_replica_slow_commit_seconds",
+		"How long a commit typically takes while a storage node's disk is too slow, or 0.",
+		n.SlowCommit.Seconds(), node)
 	w.Gauge("coordinator_replica_damaged_ratio",
 		"Share of all tokens whose keys a storage node cannot all read, 0 to 1.", n.DamagedShare, node)
 	w.Gauge("coordinator_replica_rebuilding",

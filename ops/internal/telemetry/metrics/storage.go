@@ -32,6 +32,8 @@ func (w *Writer) storage(s coord.NodeStats) {
 	w.Gauge("storage_disk_full", "1 while new data is rejected because the disk is full, else 0.", oneIf(s.DiskFull))
 	w.Gauge("storage_disk_stalled_seconds", "How long a commit has been waiting for a frozen disk, or 0.",
 		s.DiskStalled.Seconds())
+	w.Gauge("storage_disk_slow_commit_seconds", "How long a commit typically takes while the disk is too slow, or 0.",
+		s.SlowCommit.Seconds())
 	w.Gauge("storage_damaged_tables", "Tables that cannot be read completely.", float64(s.DamagedTables))
 	w.Counter("storage_checked_tables_total", "Tables that were read and checked in the background.", s.CheckedTables)
 	queued := w.family("storage_queued_calls", "gauge",

@@ -241,6 +241,17 @@ var clusterStories = []story[*site]{
 		s.reads(degraded, "n1")
 		s.addNode()
 	}},
+	{verdict.SpeedUpDisk, "a slow disk becomes fast again", func(s *site) {
+		s.n1.SlowDisk(3 * time.Second)
+		s.reads(degraded, "The disk of node n1 is too slow.")
+		s.n1.SlowDisk(0)
+	}},
+	{verdict.SpeedUpDisk, "a slow disk is replaced", func(s *site) {
+		s.n1.SlowDisk(time.Second)
+		s.reads(degraded, "The disk of node n1 is too slow.")
+		s.n1.LoseDisk()
+		s.join(s.n1)
+	}},
 	{verdict.FreeQuota, "a quota is raised", func(s *site) {
 		s.runs("tenant", "set-limits", cluster.Tenant, "-stored-bytes", "33000")
 		s.reads(degraded, "Tenant t is")
