@@ -3,13 +3,16 @@ package harness
 import (
 	"os/exec"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 )
 
-// Disk stands between processes and their files, and can freeze. Its syncs succeed without
+// Disk stands between processes and their files, and can freeze or be slow. Its syncs succeed without
 // reaching the real disk, which other tests keep busy. The zero value is ready to use.
 type Disk struct {
 	frozen sync.Mutex
+	delay  atomic.Int64 // delay is the duration of a sync.
 }
 
 // StartProgram is like the function StartProgram, for a process that uses the disk.
@@ -25,6 +28,13 @@ func (d *Disk) StartProgram(
 func (d *Disk) Freeze(during func()) {
 	d.frozen.Lock()
 	defer d.frozen.Unlock()
+	during()
+}
+
+// Slow makes each sync that begins while during runs take the given time.
+func (d *Disk) Slow(delay time.Duration, during func()) {
+	d.delay.Store(int64(delay))
+	defer d.delay.Store(0)
 	during()
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os/exec"
 	"runtime"
+	"sync"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -67,6 +69,8 @@ func interceptDiskCalls() (listener int, err error) {
 // serve responds to the intercepted calls while the disk is not frozen, until done is closed.
 func (d *Disk) serve(listener int, done <-chan struct{}) {
 	defer unix.Close(listener)
+	var delayed sync.WaitGroup
+	defer delayed.Wait()
 	for {
 		select {
 		case <-done:
@@ -88,13 +92,26 @@ func (d *Disk) serve(listener int, done <-chan struct{}) {
 		if errno != 0 {
 			continue
 		}
-		r := response{id: n.id}
-		if n.call != unix.SYS_FSYNC && n.call != unix.SYS_FDATASYNC {
-			r.flags = unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE
+		isSync := n.call == unix.SYS_FSYNC || n.call == unix.SYS_FDATASYNC
+		delay := time.Duration(d.delay.Load())
+		switch {
+		case !isSync:
+			d.respond(listener, response{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE})
+		case delay == 0:
+			d.respond(listener, response{id: n.id})
+		default:
+			delayed.Go(func() {
+				time.Sleep(delay)
+				d.respond(listener, response{id: n.id})
+			})
 		}
-		d.frozen.Lock()
-		_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_SEND,
-			uintptr(unsafe.Pointer(&r)))
-		d.frozen.Unlock()
 	}
+}
+
+// respond ends an intercepted call, as soon as the disk is not frozen.
+func (d *Disk) respond(listener int, r response) {
+	d.frozen.Lock()
+	defer d.frozen.Unlock()
+	_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_SEND,
+		uintptr(unsafe.Pointer(&r)))
 }

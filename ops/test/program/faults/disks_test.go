@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -90,6 +91,33 @@ func restoreOldDisk(s *server, hold func()) {
 			return fmt.Errorf("the disk of %s is not cleared", now.ID)
 		}
 		return s.round.settled()
+	})
+}
+
+// interceptDisks reports whether disks can be frozen and slowed.
+func interceptDisks(*testing.T) error { return harness.CheckDisks() }
+
+// slowDisk lasts until a coordinator's verdict names the disk, and then a little longer.
+func slowDisk(s *server, hold func()) {
+	namesDisk := func(f *pb.Finding) bool {
+		return strings.Contains(f.GetWhat(), "too slow") && strings.Contains(f.GetWhat(), s.ID)
+	}
+	s.Disk.Slow(3*time.Second, func() {
+		attempt := 0
+		harness.Eventually(s.t, 2*time.Minute, func() error {
+			ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
+			defer cancel()
+			attempt++
+			status, err := s.round.api(attempt%len(s.round.conns)).GetStatus(ctx, &pb.GetStatusRequest{})
+			if err == nil && !slices.ContainsFunc(status.GetVerdict().GetFindings(), namesDisk) {
+				err = fmt.Errorf("the verdict does not name the slow disk of %s: %v", s.ID, status.GetVerdict())
+			}
+			if err != nil {
+				harness.Pause(ctx, time.Second) // Each status asks all nodes, which would add to the load.
+			}
+			return err
+		})
+		hold()
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -64,14 +65,10 @@ var allFaults = []fault{
 	{name: "clock", roles: anyProcess, orderly: true, rebuilds: true, strike: shiftClock},
 	{name: "descriptors", roles: anyProcess, orderly: true, strike: exhaustDescriptors},
 	{name: "old-disk", roles: roleStorage, unseats: true, strike: restoreOldDisk},
-	{
-		name:   "frozen",
-		roles:  roleStorage,
-		long:   true,
-		lacks:  func(*testing.T) error { return harness.CheckDisks() },
-		strike: freezeDisk,
-	},
+	{name: "frozen", roles: roleStorage, long: true, lacks: interceptDisks, strike: freezeDisk},
+	{name: "slow-disk", roles: roleStorage, long: true, lacks: interceptDisks, strike: slowDisk},
 	{name: "damage", roles: roleStorage, unseats: true, strike: damageTable},
+	{name: "log", roles: anyProcess, orderly: true, long: true, lacks: reachLogs, strike: stallLog},
 }
 
 // crash ends the server as a crash does.
@@ -204,6 +201,32 @@ func exhaustDescriptors(s *server, hold func()) {
 		}
 	}
 	hold()
+	s.restart()
+}
+
+// reachLogs reports whether logs can be stalled.
+func reachLogs(*testing.T) error { return harness.CheckLogs() }
+
+// stallLog restarts the server with a log of all requests, which nobody reads for longer than an operation may take.
+func stallLog(s *server, hold func()) {
+	flags := s.Flags
+	s.Flags = slices.Concat(flags, []string{"-log-level", "debug"})
+	s.restart()
+	s.Flags = flags
+
+	s.unharmed(func() {
+		s.StallLog(func() {
+			time.Sleep(slowAfter)
+			hold()
+			if s.role.has(roleCoordinator) {
+				// The clients would hide a coordinator that hangs, because they turn to the others.
+				api := s.Dial()
+				harness.Eventually(s.t, 2*time.Minute, func() error {
+					return harness.Write(s.t, api, "stalled-log", s.name, "quorum")
+				})
+			}
+		})
+	})
 	s.restart()
 }
 

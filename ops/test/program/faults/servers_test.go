@@ -196,11 +196,12 @@ func (r *round) startServers() {
 			s.role = roleCombined
 		}
 	}
+	delaysSyncs := uses("frozen") || uses("slow-disk")
 	for _, m := range c.Nodes {
 		if m.Address == "" {
 			add(m, roleStorage)
 			m.Join = r.conns[0].Target()
-			m.Flags = append(m.Flags, fmt.Sprint("-sync=", uses("frozen")))
+			m.Flags = append(m.Flags, fmt.Sprint("-sync=", delaysSyncs))
 		}
 		disk := m.Dir
 		m.Dir = filepath.Join(disk, "data")
@@ -208,7 +209,7 @@ func (r *round) startServers() {
 			must.Succeed(t, mountDisk(disk))
 			t.Cleanup(func() { must.Succeed(t, runTool("umount", "-l", disk)) })
 		}
-		if uses("frozen") {
+		if delaysSyncs {
 			m.Disk = new(harness.Disk)
 		}
 	}

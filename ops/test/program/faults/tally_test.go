@@ -102,9 +102,13 @@ func (r *round) describe(f failure) string {
 		for _, p := range s.lives {
 			for line := range strings.Lines(p.Output()) {
 				var logged struct {
-					At time.Time `json:"@timestamp"`
+					At    time.Time `json:"@timestamp"`
+					Level string    `json:"@level"`
 				}
-				if json.Unmarshal([]byte(line), &logged) == nil && logged.At.After(f.from) && logged.At.Before(f.to) {
+				if json.Unmarshal([]byte(line), &logged) != nil || logged.Level == "debug" {
+					continue
+				}
+				if logged.At.After(f.from) && logged.At.Before(f.to) {
 					text += fmt.Sprintf("\n%v %s: %.300s", since(logged.At), s.name, strings.TrimSpace(line))
 				}
 			}
