@@ -87,7 +87,7 @@ func (l *Log) Close(ctx context.Context) error {
 	case err := <-l.closed:
 		return err
 	case <-ctx.Done():
-		return fmt.Errorf("wait for the last lines: %w", ctx.Err())
+		return fmt.Errorf("wait for the last lines: %w", context.Cause(ctx))
 	}
 }
 

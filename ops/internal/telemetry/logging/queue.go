@@ -135,7 +135,10 @@ func (q *queue) abandon() {
 func (q *queue) patiently(wait func(context.Context)) {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
-	stalled := time.AfterFunc(stallTimeout, cancel)
+	ctx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+
+	stalled := time.AfterFunc(stallTimeout, func() { giveUp(errAbandoned) })
 	defer stalled.Stop()
 	q.stalled.Store(stalled)
 	defer q.stalled.Store(nil)
