@@ -40,10 +40,14 @@ func (c *Catalog) LastContact() (began time.Time, renewed <-chan struct{}) {
 	return c.contact.last, c.contact.renewed
 }
 
-// RenewContact starts a read of the storage nodes' records, or joins the one in progress.
+// RenewalInterval is the age from which a read of RenewContact is not joined, because its calls may be lost.
+const RenewalInterval = 200 * time.Millisecond
+
+// RenewContact starts a read of the storage nodes' records, or joins a recent one that is still in progress.
 // The result has an error if no node responds within the timeout.
 func (c *Catalog) RenewContact(ctx context.Context, timeout time.Duration) <-chan singleflight.Result {
-	return c.contact.renewal.DoChan("", func() (_ any, err error) {
+	interval := time.Now().Truncate(RenewalInterval).String()
+	return c.contact.renewal.DoChan(interval, func() (_ any, err error) {
 		defer panics.Handle(func(fault error) { err = fault })
 		began := time.Now()
 		probed, err := c.copies.exchange(ctx, probe, c.memory.recall(probe), timeouts{timeout, brief.stragglers})

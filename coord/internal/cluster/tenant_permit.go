@@ -9,7 +9,9 @@ import (
 	"github.com/maypok86/otter/v2"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/guard"
+	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
@@ -66,62 +68,108 @@ func (t *Tenants) Permit(ctx context.Context, id string, needsLease bool) (Permi
 	return p, p.View.Serves(p.Tenant) && guard.Of(ctx).Check(p.Tenant) == nil
 }
 
-// AwaitPermit is Await for a change of keys.
+// AwaitPermit is Await for a change of keys. It waits as long for the confirmation of a lease as a write would wait for
+// its replicas.
 func (t *Tenants) AwaitPermit(ctx context.Context, id string, needsLease bool, due time.Time) (Permit, error) {
 	asked := t.clock.Now()
-	v, tenant, err := t.Await(ctx, id, due)
-	if err != nil {
-		return Permit{}, err
-	}
-	p := Permit{View: v, Tenant: tenant, Refusal: refusalOf(tenant)}
-	if !needsLease || p.Refusal != nil {
-		return p, nil
+	p, err := t.unconfirmedPermit(ctx, id, due)
+	if err != nil || !needsLease || p.Refusal != nil {
+		return p, err
 	}
 
+	patience := t.options.OperationTimeout
 	if !due.IsZero() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, due)
-		defer cancel()
+		patience = min(patience, time.Until(due)-protocol.ResponseMargin)
 	}
-	p.LeaseEnd, p.Refusal = t.confirmWritable(ctx, id, asked)
+	p.LeaseEnd, p.Refusal = t.confirmWritable(ctx, id, asked, patience)
 	return p, nil
 }
 
-// ResolvePermit returns a Permit under a lease, and waits if necessary.
+// ResolvePermit returns a Permit under a lease for a transaction, and waits if necessary. The wait leaves half of the
+// time until the deadline of ctx, because a transaction can still read after a refusal.
 func (t *Tenants) ResolvePermit(ctx context.Context, id string) (Permit, error) {
 	if p, ok := t.Permit(ctx, id, true); ok {
 		return p, nil
 	}
-	return t.AwaitPermit(ctx, id, true, time.Time{})
+	asked := t.clock.Now()
+	p, err := t.unconfirmedPermit(ctx, id, time.Time{})
+	if err != nil || p.Refusal != nil {
+		return p, err
+	}
+
+	patience := t.options.OperationTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(deadline)/2)
+	}
+	p.LeaseEnd, p.Refusal = t.confirmWritable(ctx, id, asked, patience)
+	return p, nil
+}
+
+// unconfirmedPermit returns a Permit without a lease, from a tenant that may be outdated.
+func (t *Tenants) unconfirmedPermit(ctx context.Context, id string, due time.Time) (Permit, error) {
+	v, tenant, err := t.Await(ctx, id, due)
+	if err != nil {
+		return Permit{}, err
+	}
+	return Permit{View: v, Tenant: tenant, Refusal: refusalOf(tenant)}, nil
 }
 
 // confirmWritable returns the end of a lease on a tenant that lasts beyond asked, and the refusal of writes, if any.
-func (t *Tenants) confirmWritable(ctx context.Context, id string, asked protocol.Instant) (protocol.Instant, error) {
-	if err := t.awaitContact(ctx); err != nil {
-		return 0, err
-	}
-	giveUp := time.After(tenantLoadTimeout)
+// Like a write, it waits for silent nodes until its patience ends, and for unreachable ones for protocol.RetryLimit.
+func (t *Tenants) confirmWritable(
+	ctx context.Context, id string, asked protocol.Instant, patience time.Duration,
+) (protocol.Instant, error) {
+	waiting, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
 
-	// The first try may join a load from before a pause or an outage.
-	for range 2 {
-		if cached, leaseEnd := t.withLease(id); cached != nil && leaseEnd > asked {
-			return leaseEnd, refusalOf(cached.tenant)
+	for paused := time.Duration(0); ; {
+		// An attempt is short, because it may have joined calls that an outage has swallowed. The calls go on, so
+		// a later attempt profits from them if they were only slow.
+		attempt, cancel := context.WithTimeout(waiting, catalog.RenewalInterval)
+		tenant, leaseEnd, err := t.leaseBeyond(attempt, id, asked)
+		silent := attempt.Err() != nil
+		cancel()
+		switch {
+		case err == nil:
+			return leaseEnd, refusalOf(tenant)
+		case errors.Is(err, coord.ErrTenantNotFound), paused >= protocol.RetryLimit:
+			return 0, err
+		case !silent:
+			backoff.Sleep(waiting, protocol.PollMax)
+			paused += protocol.PollMax
 		}
-		select {
-		case r := <-t.reload(ctx, id):
-			if errors.Is(r.Err, otter.ErrNotFound) {
-				return 0, fmt.Errorf("%w: %q", coord.ErrTenantNotFound, id)
-			}
-			if r.Err == nil && r.Value.confirmedUntil > asked {
-				return r.Value.confirmedUntil, refusalOf(r.Value.tenant)
-			}
-		case <-giveUp:
-			return 0, errUnconfirmed
-		case <-ctx.Done():
+
+		if ctx.Err() != nil {
 			return 0, AbandonError(ctx)
 		}
+		if waiting.Err() != nil {
+			return 0, err
+		}
 	}
-	return 0, errUnconfirmed
+}
+
+// leaseBeyond makes one attempt to get a tenant with a lease that lasts beyond asked, and returns the lease's end.
+func (t *Tenants) leaseBeyond(
+	ctx context.Context, id string, asked protocol.Instant,
+) (*coord.Tenant, protocol.Instant, error) {
+	if err := t.awaitContact(ctx); err != nil {
+		return nil, 0, err
+	}
+	if cached, leaseEnd := t.withLease(id); cached != nil && leaseEnd > asked {
+		return cached.tenant, leaseEnd, nil
+	}
+
+	select {
+	case r := <-t.reload(ctx, id):
+		if errors.Is(r.Err, otter.ErrNotFound) {
+			return nil, 0, fmt.Errorf("%w: %q", coord.ErrTenantNotFound, id)
+		}
+		if r.Err == nil && r.Value.confirmedUntil > asked {
+			return r.Value.tenant, r.Value.confirmedUntil, nil
+		}
+	case <-ctx.Done():
+	}
+	return nil, 0, errUnconfirmed
 }
 
 // awaitContact asks the storage nodes, if none was heard for so long that a load would give little or no lease.
@@ -131,7 +179,7 @@ func (t *Tenants) awaitContact(ctx context.Context) error {
 		return nil
 	}
 	select {
-	case <-renewed: // A poll can overtake a renewal that began during an outage.
+	case <-renewed: // A poll or another renewal was faster.
 		return nil
 	case r := <-t.catalog.RenewContact(t.life, t.options.OperationTimeout/2): // The write needs the other half.
 		if r.Err != nil {
@@ -139,6 +187,6 @@ func (t *Tenants) awaitContact(ctx context.Context) error {
 		}
 		return nil
 	case <-ctx.Done():
-		return AbandonError(ctx)
+		return errUnconfirmed
 	}
 }

@@ -8,9 +8,9 @@ import "time"
 const (
 	// RetryLimit is how long one operation waits for unreachable replicas in total.
 	RetryLimit = time.Second
-	// responseMargin is how long before the caller's deadline an operation stops waiting for unreachable replicas, so
+	// ResponseMargin is how long before the caller's deadline an operation stops waiting for unreachable replicas, so
 	// that the caller still receives the reason for the failure.
-	responseMargin = 10 * time.Millisecond
+	ResponseMargin = 10 * time.Millisecond
 	// An operation looks for unreachable replicas after pollMin, and then after pauses that double up to PollMax.
 	pollMin = 5 * time.Millisecond
 	PollMax = 50 * time.Millisecond
@@ -27,7 +27,7 @@ type retryWindow struct {
 // schedulePoll schedules the next check for unreachable replicas, and reports false if the time for waiting is over.
 func (w *retryWindow) schedulePoll(now Instant) (waiting bool) {
 	if w.ends == 0 { // All waits of an operation share the window that the first one opens.
-		w.ends = min(now.Add(RetryLimit), w.due.Add(-responseMargin))
+		w.ends = min(now.Add(RetryLimit), w.due.Add(-ResponseMargin))
 		w.pause = pollMin
 	}
 	if now >= w.ends {
