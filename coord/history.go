@@ -66,6 +66,12 @@ func (h *Head) plain() (Ballot, []UpdateID) {
 	return h.History.Plain, h.History.Updates
 }
 
+// LastUnconditional returns the ballot of the key's newest unconditional write as of version h.
+func (h *Head) LastUnconditional() Ballot {
+	plain, _ := h.plain()
+	return plain
+}
+
 // Conditional reports whether a version comes from a conditional operation. A History alone does not tell, because
 // an unconditional write whose Expires is before Timestamp has a History too.
 func (h *Head) Conditional() bool { return h.History != nil && h.History.Plain != h.Ballot() }

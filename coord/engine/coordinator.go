@@ -134,7 +134,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Deadline: o.ErasureDeadline, StripDelay: stripDelay,
 		Repair: c.Repairs.RepairAll, Purge: c.collector.Purge, Collect: c.collector.Collect,
 	})
-	c.Watches = watch.New(state, c.KV, c.Transactions)
+	c.Watches = watch.New(state, c.KV, c.Transactions, o.TombstoneGrace)
 	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{
 		Metadata: o.Metadata, ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Commit: txn.Commit,
 		CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -94,6 +95,9 @@ func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, err
 		if err != nil && try == maxCuts {
 			err = c.narrow(ctx)
 		}
+		if err == nil {
+			err = s.checkRing(ctx, c)
+		}
 		// No backup that builds on this one can use a node that is left out,
 		// so a node that was only slow gets a second chance.
 		again := try == 1 && len(c.Nodes) < len(held)
@@ -120,6 +124,30 @@ func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, err
 			return nil, cluster.AbandonError(ctx)
 		}
 	}
+}
+
+// checkRing returns an error unless the ring of a cut was still the newest when the snapshots were taken. Nodes that
+// are cut off may cover an old ring, while other nodes acknowledge writes in a newer one.
+func (s *Service) checkRing(ctx context.Context, c *cut) error {
+	v := c.view
+	held := cluster.Succeeded(c.asked, c.errs)
+	if v.Migration == nil && 2*len(held) >= len(v.Members) {
+		return nil // A migration ends only after a majority of the members has learned of its beginning.
+	}
+	if !slices.ContainsFunc(c.factors, func(rf int) bool { return !v.HasQuorums(rf, held) }) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	if err := s.cluster.Refresh(ctx); err != nil {
+		return fmt.Errorf("take a snapshot: too few storage nodes show whether keys have moved, "+
+			"and the metadata store cannot tell: %w", err)
+	}
+	if s.cluster.View().Topology.Epoch != v.Topology.Epoch {
+		return fmt.Errorf("%w: take a snapshot: the ring has changed", coord.ErrMigrationConflict)
+	}
+	return nil
 }
 
 // replicationFactors returns the replication factors in use, or all possible factors if there is no such list.

@@ -19,7 +19,7 @@ func (quorumReader) list(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
 ) ([]cluster.FoundKey, *coord.Position, error) {
 	req.ValueBytes = exportBytes
-	responses, err := v.ScanInBackground(tenant.ReplicationFactor).Page(ctx, req)
+	responses, err := v.ScanInBackground(tenant).Page(ctx, req)
 	found, next := cluster.MergeScans(responses)
 	return found, next, err
 }

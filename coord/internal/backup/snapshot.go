@@ -93,9 +93,7 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 	headsOnly := healthy[:min(max(rf-1-len(r.view.Members)+len(healthy), 0), max(len(healthy)-1, 0))]
 	req.Snapshot = r.snapshot
 	req.ValueBytes = exportBytes
-	scan := cluster.MemberScan{
-		View: r.view, ReplicationFactor: rf, Nodes: nodes, SilentAfter: cluster.BackgroundTimeout,
-	}
+	scan := r.view.ScanSnapshots(rf, nodes)
 	scan.Ask = func(p *cluster.Peer, ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 		req.Since = nodeMark(r.base, p).At
 		if slices.Contains(headsOnly, p) {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"iter"
 	"slices"
 	"strings"
 
@@ -9,25 +10,70 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// coverage caches the last result of View.gap: whether a scan that lacks some nodes can miss a write.
-type coverage struct {
-	rf      int
-	missing string
-	gap     []*Peer
+// scanScope describes the keys of a scan, and so decides whose responses the scan needs.
+//
+// A scan of current keys needs the quorums of a read for every key that could be in its span, because a key that it
+// does not find is not read again. Fewer nodes may hold all writes of the scan's epoch, but they may all have missed a
+// newer ring, in which other nodes acknowledge writes. When {A,B,C} becomes {A,C,D}, A and B can be cut off while the
+// migration ends, and C and D then store a key. Only a majority of {A,C,D} includes a node that rejects the old epoch.
+type scanScope struct {
+	span ring.Span
+	rf   int
+	// nextRF is the replication factor after the migration in progress, or 0 if the migration leaves the keys alone.
+	nextRF int
+	// snapshot is set if the scan reads snapshots. Their ring is known, so it is enough to meet every majority.
+	snapshot bool
+}
+
+// scopeOf returns the scope of a scan of a keyspace's current keys. rf is the tenant's replication factor.
+func (v *View) scopeOf(keyspace string, rf int, span ring.Span) scanScope {
+	scope := scanScope{span: span, rf: rf}
+	switch m := v.Migration; {
+	case m == nil:
+	case m.Kind != coord.MigrationResize:
+		scope.nextRF = rf
+	case m.Keyspace == keyspace:
+		scope.nextRF = m.To
+	}
+	return scope
+}
+
+// scopeOfFactor returns the scope of a scan of the current keys of all tenants with the replication factor rf.
+func (v *View) scopeOfFactor(rf int) scanScope {
+	resized := ""
+	if m := v.Migration; m != nil && m.Kind == coord.MigrationResize && m.From == rf {
+		resized = m.Keyspace
+	}
+	return v.scopeOf(resized, rf, ring.Everything())
+}
+
+func snapshotScope(rf int) scanScope {
+	return scanScope{span: ring.Everything(), rf: rf, snapshot: true}
 }
 
 // Covers reports whether every majority of any key's replicas includes one of the given members, so that these members
-// together have every write that was acknowledged at quorum. rf is the tenant's replication factor.
-func (v *View) Covers(rf int, members []*Peer) bool { return v.gap(rf, members) == nil }
+// together have every write that was acknowledged at quorum in v's ring. rf is the tenant's replication factor.
+func (v *View) Covers(rf int, members []*Peer) bool { return v.gap(snapshotScope(rf), members) == nil }
 
 // CheckCoverage returns a *coord.QuorumError unless the members without an error cover the ring (see Covers).
 // errs[i] is the error of asked[i], and phase says what the members were asked for.
 func (v *View) CheckCoverage(phase string, rf int, asked []*Peer, errs []error) error {
-	gap := v.gap(rf, Succeeded(asked, errs))
+	return v.checkQuorums(phase, snapshotScope(rf), asked, errs)
+}
+
+// HasQuorums reports whether the peers include the quorums of a read for every key with the replication factor rf.
+// If all of them accept v's epoch, no such key was written in a newer ring.
+func (v *View) HasQuorums(rf int, peers []*Peer) bool {
+	return v.gap(v.scopeOfFactor(rf), peers) == nil
+}
+
+// checkQuorums returns a *coord.QuorumError unless the nodes without an error suffice for a scan.
+func (v *View) checkQuorums(phase string, scope scanScope, asked []*Peer, errs []error) error {
+	gap := v.gap(scope, Succeeded(asked, errs))
 	if gap == nil {
 		return nil
 	}
-	return quorumError(phase, gap, protocol.Fence(len(gap), rf), asked, errs)
+	return quorumError(phase, gap.voters, gap.need, asked, errs)
 }
 
 // quorumError describes a replica set of which fewer nodes have responded than needed.
@@ -56,27 +102,114 @@ func Succeeded(asked []*Peer, errs []error) []*Peer {
 	return peers
 }
 
-// gap returns the replicas of a key that can form a majority without any of the peers, or nil.
-func (v *View) gap(rf int, peers []*Peer) []*Peer {
-	if len(v.Members)-len(peers) <= rf/2 {
-		return nil // The missing nodes are too few to be a majority for any key.
+// scanQuorum is the number of nodes of one replica set that must respond to a scan.
+type scanQuorum struct {
+	voters []*Peer
+	need   int
+}
+
+// coverage caches the last result of View.gap for the whole ring.
+type coverage struct {
+	scope     scanScope
+	responded string
+	gap       *scanQuorum
+}
+
+// gap returns a quorum of a scan that the nodes which have responded do not meet, or nil.
+func (v *View) gap(scope scanScope, responded []*Peer) *scanQuorum {
+	if v.missesFew(scope, responded) {
+		return nil
 	}
-	var ids strings.Builder
-	for _, p := range Without(v.Members, peers) {
-		ids.WriteString(p.Node.ID + "\x00")
+	if scope.span != ring.Everything() {
+		return v.findGap(scope, responded)
 	}
-	missing := ids.String()
-	// The last result is reused, because successive pages of a key listing usually lack the same nodes.
-	if last := v.covered.Load(); last != nil && last.rf == rf && last.missing == missing {
+
+	// The ring has thousands of replica sets, and successive pages of a listing usually lack the same nodes.
+	ids := make([]string, len(responded))
+	for i, p := range responded {
+		ids[i] = p.Node.ID
+	}
+	slices.Sort(ids)
+	found := coverage{scope: scope, responded: strings.Join(ids, "\x00")}
+	if last := v.covered.Load(); last != nil && last.scope == scope && last.responded == found.responded {
 		return last.gap
 	}
-	found := coverage{rf: rf, missing: missing}
-	for _, r := range v.ReplicaRanges(ring.Everything(), rf) {
-		if Common(r.Replicas, peers) < protocol.Fence(len(r.Replicas), rf) {
-			found.gap = r.Replicas
-			break
-		}
-	}
+	found.gap = v.findGap(scope, responded)
 	v.covered.Store(&found)
 	return found.gap
+}
+
+// missesFew reports whether so few members are missing that even a replica set with all of them keeps its majority.
+func (v *View) missesFew(scope scanScope, responded []*Peer) bool {
+	few := func(members, voters []*Peer, rf int) bool {
+		spare := max(min(rf, len(members))-coord.Majority(rf), 0)
+		return len(members)-Common(voters, responded) <= spare
+	}
+	_, next := v.future()
+	return few(v.Members, v.IntactMembers(), scope.rf) && (scope.nextRF == 0 || few(next, next, scope.nextRF))
+}
+
+func (v *View) findGap(scope scanScope, responded []*Peer) *scanQuorum {
+	for quorum := range v.quorums(scope) {
+		if Common(quorum.voters, responded) < quorum.need {
+			return &quorum
+		}
+	}
+	return nil
+}
+
+// quorums yields the quorum of each current replica set of a scan, and then of each future one. Sets may repeat.
+func (v *View) quorums(scope scanScope) iter.Seq[scanQuorum] {
+	return func(yield func(scanQuorum) bool) {
+		for set := range replicaSets(v.Ring, v.Members, scope.span, scope.rf) {
+			quorum := scanQuorum{voters: v.intact(set), need: min(coord.Majority(scope.rf), len(set))}
+			// After a loss, the survivors only have to hold all writes. The future replicas show a newer ring.
+			if scope.snapshot || len(quorum.voters) < len(set) {
+				quorum.need = protocol.Fence(len(set), scope.rf)
+			}
+			if !yield(quorum) {
+				return
+			}
+		}
+		if scope.nextRF == 0 {
+			return
+		}
+
+		next, members := v.future()
+		for set := range replicaSets(next, members, scope.span, scope.nextRF) {
+			if !yield(scanQuorum{voters: set, need: min(coord.Majority(scope.nextRF), len(set))}) {
+				return
+			}
+		}
+	}
+}
+
+// replicaSets yields the replicas of each part of a span. members are the peers of r's nodes.
+func replicaSets(r *ring.Ring, members []*Peer, span ring.Span, rf int) iter.Seq[[]*Peer] {
+	return func(yield func([]*Peer) bool) {
+		if len(members) == 0 {
+			return
+		}
+		var indexes [coord.MaxReplicationFactor]uint32
+		for _, piece := range r.Pieces(span) {
+			if !yield(Pick(members, r.Replicas(indexes[:0], piece.First, rf))) {
+				return
+			}
+		}
+	}
+}
+
+// voters returns the nodes that count towards any quorum of a scan. The caller must not change the result.
+func (v *View) voters(scope scanScope) (nodes []*Peer) {
+	if scope.span != ring.Everything() {
+		for quorum := range v.quorums(scope) {
+			nodes = Union(nodes, quorum.voters)
+		}
+		return nodes
+	}
+	if scope.nextRF == 0 {
+		return v.IntactMembers()
+	}
+	_, next := v.future()
+	return Union(slices.Clip(v.IntactMembers()), next)
 }

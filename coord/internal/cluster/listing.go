@@ -12,15 +12,14 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
 )
 
-// MemberScan scans a tenant's keys on so many nodes that every majority of any key's replicas includes a node that
-// responds. So the responses have every write that was acknowledged at quorum.
-// A scan within a partition asks, and needs, only the replicas of that partition.
+// MemberScan scans a tenant's keys on so many nodes that their responses have every write that was acknowledged at
+// quorum (see scanScope). A scan within a partition asks, and needs, only the replicas of that partition.
 type MemberScan struct {
-	View              *View
-	ReplicationFactor int
-	Nodes             []*Peer // Nodes are the members of View to ask.
+	View  *View
+	Nodes []*Peer // Nodes are the nodes to ask.
 	// SilentAfter is how long a node is waited for if enough other nodes have responded.
 	SilentAfter time.Duration
 	Ask         func(*Peer, context.Context, coord.ScanRequest) (coord.ScanPage, error)
@@ -28,30 +27,44 @@ type MemberScan struct {
 	// have their index.
 	CanFallBack bool
 
-	span       *spanReplicas // span is nil if the keys can be anywhere on the ring.
-	acrossTags bool          // acrossTags is set if the scan passes several partitions, and so keys spread unevenly.
+	scope           scanScope
+	fullyReplicated bool
+	acrossTags      bool // acrossTags is set if the scan passes several partitions, and so keys spread unevenly.
 
 	client  string // client is the tenant whose request the scan serves, or empty for background work.
 	charge  *func(ctx context.Context, tenant string, names int)
 	visited int
 }
 
-// ScanInBackground returns a scan of the current keys of a tenant with the replication factor rf, for which nobody is
-// charged. A client's request uses Cluster.ScanForClient.
-func (v *View) ScanInBackground(rf int) *MemberScan {
+// ScanInBackground returns a scan of a tenant's current keys, for which nobody is charged.
+// A client's request uses Cluster.ScanForClient.
+func (v *View) ScanInBackground(t *coord.Tenant) *MemberScan { return v.scanOf(t, ring.Everything()) }
+
+func (v *View) scanOf(t *coord.Tenant, span ring.Span) *MemberScan {
+	s := &MemberScan{View: v, SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan}
+	s.scope = v.scopeOf(t.Keyspace, t.ReplicationFactor, span)
+	s.limitTo(span)
+	return s
+}
+
+// ScanSnapshots returns a scan of the snapshots that nodes have taken in v's ring, for a tenant with the replication
+// factor rf. Each page needs nodes that cover the ring (see Covers).
+func (v *View) ScanSnapshots(rf int, nodes []*Peer) *MemberScan {
 	return &MemberScan{
-		View: v, ReplicationFactor: rf, Nodes: v.IntactMembers(),
-		SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan,
+		View: v, Nodes: nodes, SilentAfter: BackgroundTimeout, Ask: (*Peer).Scan, scope: snapshotScope(rf),
 	}
 }
 
 // IntactMembers returns the members from before the topology change in progress, except those that have lost data.
-// Every acknowledged write also reaches a quorum of the old replicas. The caller must not change the result.
-func (v *View) IntactMembers() []*Peer {
+// The caller must not change the result.
+func (v *View) IntactMembers() []*Peer { return v.intact(v.Members) }
+
+// intact returns the peers that have lost no data. The caller must not change the result.
+func (v *View) intact(peers []*Peer) []*Peer {
 	if v.Migration == nil {
-		return v.Members
+		return peers
 	}
-	return slices.DeleteFunc(slices.Clone(v.Members), func(p *Peer) bool {
+	return slices.DeleteFunc(slices.Clone(peers), func(p *Peer) bool {
 		return topology.LostAnywhere(v.Migration, p.Node.ID)
 	})
 }
@@ -80,7 +93,7 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	defer func() { s.bill(ctx, &req, &work, responded) }()
 
 	// Each node is asked for twice an average node's share of the page, which is enough for most nodes.
-	shareOf := func(all int) int { return min(2*all*s.ReplicationFactor/max(len(s.Nodes), 1)+1, all) }
+	shareOf := func(all int) int { return min(2*all*s.scope.rf/max(len(s.Nodes), 1)+1, all) }
 	share := req
 	share.Limit = shareOf(req.Limit)
 	share.ValueBytes = shareOf(req.ValueBytes)
@@ -95,7 +108,7 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	}
 	var fallBack atomic.Bool
 	covered := func(responded []*Peer) bool {
-		return fallBack.Load() || (s.covers(responded) && !values.awaitsSource(responded))
+		return fallBack.Load() || (s.View.gap(s.scope, responded) == nil && !values.awaitsSource(responded))
 	}
 	ask := func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
 		page, err := send(ctx, p, share)
@@ -125,9 +138,10 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	if ctx.Err() != nil {
 		return nil, AbandonError(ctx)
 	}
-	if err := s.checkCoverage(errs); err != nil && fallBack.Load() {
-		return nil, coord.ErrIndexIncomplete
-	} else if err != nil {
+	if err := s.View.checkQuorums("list keys", s.scope, s.Nodes, errs); err != nil {
+		if fallBack.Load() {
+			return nil, coord.ErrIndexIncomplete
+		}
 		return nil, err
 	}
 

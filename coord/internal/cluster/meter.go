@@ -19,12 +19,9 @@ func (c *Cluster) ChargeScansTo(charge func(ctx context.Context, tenant string, 
 // ScanForClient returns a scan of a tenant's current keys for a client's request, whose names all have the prefix.
 // The tenant is charged for the scan, and the scan takes the tenant's turns on the nodes.
 func (c *Cluster) ScanForClient(v *View, t *coord.Tenant, prefix string) *MemberScan {
-	s := v.ScanInBackground(t.ReplicationFactor)
-	if span, ok := t.Span(prefix); ok {
-		s.limitTo(t, span)
-	} else {
-		s.acrossTags = t.PartitionBy == ring.ByTag
-	}
+	span, withinPartition := t.Span(prefix)
+	s := v.scanOf(t, span)
+	s.acrossTags = !withinPartition && t.PartitionBy == ring.ByTag
 	s.client = t.ID
 	s.charge = c.chargeScan.Load()
 	return s
@@ -47,7 +44,7 @@ func (s *MemberScan) bill(ctx context.Context, req *coord.ScanRequest, work *vis
 	case responded > 0:
 		// The nodes that were spared, or have failed, hold as many names as the others.
 		nodes := len(s.Nodes)
-		names = int(work.names.Load()) * nodes / (responded * min(s.ReplicationFactor, nodes))
+		names = int(work.names.Load()) * nodes / (responded * min(s.scope.rf, nodes))
 	case ctx.Err() != nil:
 		// The nodes have worked, but cannot report it. Otherwise a client could scan for free, with short deadlines.
 		names = req.Limit

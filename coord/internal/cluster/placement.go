@@ -59,12 +59,7 @@ func (v *View) Place(p *Placement, keyspace string, token ring.Token, rf int) {
 
 // placeNext finds the future replicas of a key, if the migration moves the key.
 func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, token ring.Token, rf int) {
-	next := v.Next
-	members := v.NextMembers
-	if next == nil {
-		next = v.Ring
-		members = v.Members
-	}
+	next, members := v.future()
 	if m.Kind == coord.MigrationResize {
 		if m.Keyspace != keyspace {
 			return

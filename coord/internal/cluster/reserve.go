@@ -61,10 +61,10 @@ func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
 func (s *MemberScan) ranked(req *coord.ScanRequest) []*Peer {
 	// Listings are spread over the nodes by their range, as reads are by their key.
 	spread := ring.Partitioner{Tenant: req.Keyspace}.Token(req.Prefix + req.Start)
-	if s.span != nil {
-		spread = s.span.First
+	if s.scope.span != ring.Everything() {
+		spread = s.scope.span.First
 	}
-	peers := s.View.Natural(spread, s.ReplicationFactor)
+	peers := s.View.Natural(spread, s.scope.rf)
 	rankSources(peers)
 	return peers
 }

@@ -2,100 +2,42 @@ package cluster
 
 import (
 	"context"
-	"slices"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/internal/topology"
 	"github.com/pairdb/coordinator/ring"
 )
 
-// spanReplicas says where the keys of a narrow span are, such as those of a partition.
-type spanReplicas struct {
-	ring.Span
-	// sets are the replica sets from before the topology change in progress.
-	// There are several if a virtual node lies inside the span.
-	sets  [][]*Peer
-	moves bool // moves is set if the change may give a key of the span other replicas, or other quorums.
+// limitTo makes the scan ask only the replicas of a span. It must select no key outside of the span.
+func (s *MemberScan) limitTo(span ring.Span) {
+	v := s.View
+	s.scope.span = span
+	s.Nodes = v.voters(s.scope)
+
+	s.fullyReplicated = len(s.Nodes) == s.scope.rf
+	if s.fullyReplicated && v.Migration != nil {
+		// The number of nodes says too little, because one of them may be lost, or replace one that is.
+		s.fullyReplicated = span != ring.Everything() && v.hasWholeSets(s.scope)
+	}
 }
 
-// limitTo makes the scan ask only the intact replicas of a narrow span. It must select no key outside of the span.
-func (s *MemberScan) limitTo(t *coord.Tenant, span ring.Span) {
-	v := s.View
-	s.span = &spanReplicas{Span: span}
-	s.Nodes = nil
-	for _, indexes := range v.Ring.ReplicaSets(span, s.ReplicationFactor) {
-		set := Pick(v.Members, indexes)
-		s.span.sets = append(s.span.sets, set)
-		s.Nodes = Union(s.Nodes, set)
+// hasWholeSets reports whether all current and future replica sets of a scan have its replication factor of voters.
+func (v *View) hasWholeSets(scope scanScope) bool {
+	for quorum := range v.quorums(scope) {
+		if len(quorum.voters) != scope.rf {
+			return false
+		}
 	}
-	if v.Migration == nil {
-		return
-	}
-
-	s.span.moves = v.Migration.Kind == coord.MigrationResize && v.Migration.Keyspace == t.Keyspace
-	if v.Next != nil {
-		next := v.Next.ReplicaSets(span, s.ReplicationFactor)
-		stays := len(next) == 1 && Common(s.Nodes, Pick(v.NextMembers, next[0])) == len(s.Nodes)
-		s.span.moves = s.span.moves || !stays
-	}
-	s.Nodes = slices.DeleteFunc(s.Nodes, func(p *Peer) bool { return topology.LostAnywhere(v.Migration, p.Node.ID) })
+	return true
 }
 
 // OnlyReplicasOf spares the nodes that cannot hold a key, for a scan whose range has no other name.
 func (s *MemberScan) OnlyReplicasOf(t *coord.Tenant, key string) {
 	token := t.Token(key)
-	s.limitTo(t, ring.Span{First: token, Last: token})
+	s.limitTo(ring.Span{First: token, Last: token})
 }
 
 // FullyReplicated reports whether each of Nodes is a replica of every key in the scan, and none of those keys moves.
-func (s *MemberScan) FullyReplicated() bool {
-	if s.span == nil {
-		return len(s.View.Members) == s.ReplicationFactor && s.View.Migration == nil
-	}
-	return len(s.span.sets) == 1 && len(s.Nodes) == s.ReplicationFactor && !s.span.moves
-}
-
-// covers reports whether the responses of some nodes suffice for a page.
-func (s *MemberScan) covers(responded []*Peer) bool {
-	if s.span == nil {
-		return s.View.Covers(s.ReplicationFactor, responded)
-	}
-	return s.unmetSet(responded) == nil
-}
-
-// checkCoverage returns a *coord.QuorumError unless the nodes without an error suffice. errs[i] belongs to Nodes[i].
-func (s *MemberScan) checkCoverage(errs []error) error {
-	const phase = "list keys"
-	if s.span == nil {
-		return s.View.CheckCoverage(phase, s.ReplicationFactor, s.Nodes, errs)
-	}
-	if set := s.unmetSet(Succeeded(s.Nodes, errs)); set != nil {
-		return quorumError(phase, set, s.quorumOf(set), s.Nodes, errs)
-	}
-	return nil
-}
-
-// unmetSet returns a replica set of the span of which too few nodes have responded, or nil.
-func (s *MemberScan) unmetSet(responded []*Peer) []*Peer {
-	for _, set := range s.span.sets {
-		if Common(set, responded) < s.quorumOf(set) {
-			return set
-		}
-	}
-	return nil
-}
-
-// quorumOf returns how many nodes of a replica set must respond, which is as many as for a read.
-//
-// With an even replication factor, half of the set would meet every write of this epoch. But a migration may have told
-// only the other half of a newer ring, and the scan asks no further node that could reject its epoch.
-func (s *MemberScan) quorumOf(set []*Peer) int {
-	if intact := Common(set, s.Nodes); intact < s.ReplicationFactor {
-		return protocol.Fence(len(set), s.ReplicationFactor)
-	}
-	return coord.Majority(s.ReplicationFactor)
-}
+func (s *MemberScan) FullyReplicated() bool { return s.fullyReplicated }
 
 // extendPartition continues the scans that a large partition has cut short. Each node was asked for a share of the
 // page, but neighbouring keys with one tag are all on the same few nodes. Those nodes now get the rest of the whole

@@ -24,7 +24,7 @@ type valuePlan struct {
 
 func (s *MemberScan) planValues(req *coord.ScanRequest) valuePlan {
 	switch {
-	case req.ValueBytes == 0 || !req.Brief || s.ReplicationFactor == 1:
+	case req.ValueBytes == 0 || !req.Brief || s.scope.rf == 1:
 		return valuePlan{others: coord.AllValues}
 	case s.FullyReplicated():
 		return valuePlan{source: s.ranked(req)[0], others: coord.NoValues, began: time.Now()}
@@ -102,7 +102,7 @@ func (s *MemberScan) FetchValues(ctx context.Context, keys []*FoundKey) {
 func (s *MemberScan) assignSources(keys []*FoundKey, failed []*Peer) map[*Peer][]*FoundKey {
 	keysOf := map[*Peer][]*FoundKey{}
 	for _, key := range keys {
-		holders := slices.DeleteFunc(s.View.Natural(key.Token, s.ReplicationFactor), func(p *Peer) bool {
+		holders := slices.DeleteFunc(s.View.Natural(key.Token, s.scope.rf), func(p *Peer) bool {
 			return !slices.Contains(key.Holders, p) || slices.Contains(failed, p)
 		})
 		if !key.Valued && len(holders) > 0 {

@@ -32,6 +32,14 @@ type View struct {
 // Superseded returns a channel that is closed when a View of a newer topology replaces v.
 func (v *View) Superseded() <-chan struct{} { return v.replaced }
 
+// future returns the ring after the topology change in progress, and its members.
+func (v *View) future() (*ring.Ring, []*Peer) {
+	if v.Next == nil {
+		return v.Ring, v.Members
+	}
+	return v.Next, v.NextMembers
+}
+
 func (v *View) close() error {
 	var errs []error
 	for _, p := range v.Peers {

@@ -90,7 +90,7 @@ func (s Votes) Outages(factors []int, level coord.Level) (outages []coord.Outage
 			keyspace = m.Keyspace
 			next = m.To
 		}
-		outage := coord.Outage{Factor: rf, Level: level, Listings: !v.Covers(rf, s.scannable())}
+		outage := coord.Outage{Factor: rf, Level: level, Listings: !v.HasQuorums(rf, s.scannable())}
 		first := ring.Token(0)
 		for _, last := range v.borders(rf, next) {
 			share := ring.Span{First: first, Last: last}.Share()
@@ -110,9 +110,9 @@ func (s Votes) Outages(factors []int, level coord.Level) (outages []coord.Outage
 	return outages
 }
 
-// scannable returns the members that would respond to a listing.
+// scannable returns the nodes that would respond to a listing.
 func (s Votes) scannable() (peers []*Peer) {
-	for _, p := range s.view.IntactMembers() {
+	for _, p := range s.view.Peers {
 		if state := s.states[p.Node.ID]; state == nil || state.Unavailable == nil {
 			peers = append(peers, p)
 		}

@@ -24,6 +24,14 @@
 // rejects a Write or Read because of a promise, that operation continues as a proposer. So all three kinds of
 // operation are linearizable together.
 //
+// A replica therefore counts for a version only if it holds exactly that version, or has passed it through
+// acceptor.Admit. Holding a higher version is not enough:
+//
+//	A  B  C  D  E
+//	1  2  3  1  1   a write has left 2 on B; A, C and E have promised 3 to an update of 1, which C has accepted
+//	1  2  3  2  1   if a read counted C, it would write 2 back to D alone, and return it
+//	3  2  3  2  3   the update succeeds, although a client has seen 1 replaced
+//
 // # Expiry
 //
 // A value expires without a write. An update that found the value live may still be extending the lifetime, or may

@@ -52,7 +52,7 @@ type readPass struct {
 	fetches       quorumCall // fetches tracks the replicas that were asked for the highest version's value.
 	repairs       quorumCall // repairs tracks the replicas that the highest version was written back to.
 	askedForValue Set        // askedForValue are the replicas whose response includes the value.
-	sentLower     Set        // sentLower are the replicas that were repaired before a still higher version was found.
+	votedLower    Set        // votedLower are the replicas whose vote in repairs is for a version below best.
 
 	// These fields sum up what the replicas have returned.
 	heads          [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.
@@ -315,7 +315,8 @@ func (r *Read) observe(i int, held *coord.Version) {
 	case order > 0:
 		r.best = *held
 		r.hasValue = hasValue
-		r.sentLower = r.repairs.asked // The repairs so far must not count towards committing this version.
+		// The votes so far were for a lower version, and must not count towards committing this one.
+		r.votedLower = r.repairs.asked | r.repairs.tally.yes
 	case order == 0:
 		// A stripped copy shows that the value has expired, and so takes precedence over a copy that has the bytes.
 		if held.Stripped || (hasValue && !r.hasValue) {
@@ -333,8 +334,22 @@ func (r *Read) observeLate(held *coord.Version) {
 	}
 }
 
-// holders returns the replicas that are known to hold r.best, the highest version found, or an even higher version.
+// holders returns the replicas that are known to hold exactly r.best, the highest version found. Only these may count
+// towards the quorum of r.best. A replica with an even higher version says nothing about r.best: it may have promised a
+// conditional write that never saw r.best, and its own version may never take effect.
 func (r *Read) holders() Set {
+	var s Set
+	for i := range r.Targets {
+		if r.heads[i].Exists() && r.heads[i].Compare(&r.best.Head) == 0 {
+			s = s.With(i)
+		}
+	}
+	return s
+}
+
+// sources returns the replicas that are known to hold r.best, or a higher version that came too late. Any of them can
+// end the wait for a value.
+func (r *Read) sources() Set {
 	var s Set
 	for i := range r.Targets {
 		if r.heads[i].Exists() && r.heads[i].Compare(&r.best.Head) >= 0 {
@@ -345,7 +360,10 @@ func (r *Read) holders() Set {
 }
 
 // stale returns the replicas that responded with less than the highest version found.
-func (r *Read) stale() Set { return r.asks.tally.yes &^ r.holders() }
+func (r *Read) stale() Set { return r.asks.tally.yes &^ r.sources() }
+
+// unanimous reports whether all replicas that have responded hold exactly the highest version found.
+func (r *Read) unanimous() bool { return r.asks.tally.yes&^r.holders() == 0 }
 
 // settleIfReady calls settle as soon as enough replicas have responded for the consistency level. A read that copies,
 // repairs or restores (see ReadMode) first waits for the other replicas.
@@ -380,7 +398,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		// The replicas hold an older change than the imported one, but under a higher ballot. A write-back would lose.
 		r.beginPaxos(0, now, fx)
 
-	case headSuffices && r.stale() == 0:
+	case headSuffices && r.unanimous():
 		// Neither the caller nor a stale replica needs the value.
 		r.respond(fx)
 
@@ -397,7 +415,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		// If the read reported the expiry now, an unfinished update could bring the value back afterwards.
 		r.beginPaxos(0, now, fx)
 
-	case r.stale() == 0:
+	case r.unanimous():
 		// No write-back is needed: the replicas that responded are a majority, and all hold the highest version.
 		r.respond(fx)
 
@@ -415,9 +433,9 @@ func (r *Read) enter(stage readStage, now Instant) {
 	r.readTimers = readTimers{hedging: hedgeTimer{at: nextHedge(now, r.hedgeAfter), exempt: true}}
 }
 
-// fetch asks one replica that holds the highest version found for that version's value.
+// fetch asks one of the sources for its value.
 func (r *Read) fetch(now Instant, fx *Effects) {
-	if unasked := r.unaskedHolders(); unasked != 0 {
+	if unasked := r.unaskedSources(); unasked != 0 {
 		r.fetchFrom(unasked.first(), fx)
 		return
 	}
@@ -425,8 +443,8 @@ func (r *Read) fetch(now Instant, fx *Effects) {
 		return // An earlier fetch may still bring the value.
 	}
 
-	// Every holder has failed. One that was only unreachable may be restarting.
-	if r.holders()&r.fetches.unreachable != 0 {
+	// Every source has failed. One that was only unreachable may be restarting.
+	if r.sources()&r.fetches.unreachable != 0 {
 		waiting := r.retry.schedulePoll(now)
 		if waiting {
 			return
@@ -435,8 +453,8 @@ func (r *Read) fetch(now Instant, fx *Effects) {
 	r.fail(r.fetches.quorumError("read", &r.ReplicaPlan), fx)
 }
 
-// unaskedHolders returns the holders that may still be asked for the value.
-func (r *Read) unaskedHolders() Set { return r.holders() &^ r.fetches.asked &^ r.fetches.tally.no }
+// unaskedSources returns the sources that may still be asked for the value.
+func (r *Read) unaskedSources() Set { return r.sources() &^ r.fetches.asked &^ r.fetches.tally.no }
 
 func (r *Read) fetchFrom(i int, fx *Effects) {
 	r.fetches.markAsked(i)

@@ -10,10 +10,12 @@ type Transfer struct {
 	Undecided bool
 	// Awaited marks a read that a client waits for, such as a watch's. In any ReadMode, such a read settles an expiry,
 	// and may write back into the disk space that a full replica keeps free (see reserveFor).
-	Awaited  bool
-	Version  coord.Version
-	Sent     bool // Sent is set if the read has written the version that it found to a replica, or has run Paxos.
-	Complete bool // Complete is set if all replicas have responded, none with a version above the read's result.
+	Awaited bool
+	Version coord.Version
+	Sent    bool // Sent is set if the read has written the version that it found to a replica, or has run Paxos.
+	// Complete is set if the read has tried all replicas, and none has responded with a version above the result.
+	Complete bool
+	Unheard  []string // Unheard names the replicas of a Complete read that have failed, or were not waited for.
 	// Stale is set if a replica that responded to the read still lacks the resulting version (the field Version).
 	Stale bool
 }
@@ -23,9 +25,19 @@ func (r *Read) fillTransfer() {
 	t := r.transfer
 	t.Version = r.best
 	t.Sent = r.repairs.asked != 0 || r.proposer != nil
-	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets)) && !r.sawHigherLate
 	// A read that has run Paxos never reports stale replicas, because hints bring those replicas up to date.
 	t.Stale = r.best.Exists() && r.proposer == nil && r.stale() != 0
+
+	// Only a plain read responds without having waited for the replicas beyond its quorum.
+	unheard := FirstN(len(r.Targets)) &^ r.asks.tally.yes
+	triedAll := r.mode != ModeRead || unheard&^r.asks.tally.no == 0
+	t.Complete = triedAll && !r.sawHigherLate
+	t.Unheard = nil
+	if t.Complete {
+		for i := range unheard.all() {
+			t.Unheard = append(t.Unheard, r.Targets[i].Node)
+		}
+	}
 }
 
 // restores reports whether the read imports a version from a backup.

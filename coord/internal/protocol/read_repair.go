@@ -83,17 +83,13 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 	}
 }
 
-// committed reports whether so many replicas hold exactly r.best, the highest version found, that it cannot be lost.
+// committed reports whether so many replicas have accepted r.best, the highest version found, that it cannot be lost.
 func (r *Read) committed() bool {
-	t := tally{groups: r.quorums(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked &^ r.sentLower}
+	accepted := r.repairs.tally.yes &^ r.votedLower
+	t := tally{groups: r.quorums(coord.Quorum), yes: accepted | r.holders()}
 	if r.mode == ModeCopy {
 		// Until the topology change ends, every Paxos prepare asks a quorum of the old replicas, and so finds r.best.
 		t.groups = groups{{r.sets[0].members, r.sets[0].fence}}
-	}
-	for i := range r.Targets {
-		if r.heads[i].Compare(&r.best.Head) == 0 {
-			t.ack(i)
-		}
 	}
 	return t.verdict() == won
 }
@@ -205,7 +201,7 @@ func (r *Read) repairInBackground(fx *Effects) {
 
 	if r.hasValue {
 		r.repairStale(fx)
-	} else if unasked := r.unaskedHolders(); unasked != 0 {
+	} else if unasked := r.unaskedSources(); unasked != 0 {
 		r.fetchFrom(unasked.first(), fx) // The repair follows when the value arrives.
 	}
 }

@@ -8,16 +8,18 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// drivenRead is a quorum read of three replicas whose responses the test chooses.
+// drivenRead is a quorum read whose responses the test chooses.
 type drivenRead struct {
 	Read
 	now Instant
 	fx  Effects // of the last event
 }
 
-func startDrivenRead() *drivenRead {
+func startDrivenRead() *drivenRead { return startDrivenReadOf("n1", "n2", "n3") }
+
+func startDrivenReadOf(nodes ...string) *drivenRead {
 	wall := func() time.Time { return time.Unix(1000, 0) }
-	r := &drivenRead{Read: Read{ReplicaPlan: replicasOf(1, "n1", "n2", "n3"), hlc: newTestHLC(wall),
+	r := &drivenRead{Read: Read{ReplicaPlan: replicasOf(1, nodes...), hlc: newTestHLC(wall),
 		deadline: Instant(time.Minute), hedges: new(hedgeBudget)}}
 	r.hedges.credit.Store(hedgeBurst)
 	r.Start(0, &r.fx)
@@ -157,5 +159,47 @@ func TestReadThatPassesOverAVersionIsIncomplete(t *testing.T) {
 	r.Reply(PhaseRepair, 1, Response{Held: &coord.Version{Head: r.best.Head}}, r.now, &r.fx)
 	if !r.Responded() || r.transfer.Complete {
 		t.Errorf("responded: %t, complete: %t", r.Responded(), r.transfer.Complete)
+	}
+}
+
+// The replica with the higher version may have promised a conditional write that has not seen the lower one.
+func TestReplicaWithAHigherVersionIsNoHolder(t *testing.T) {
+	r := startDrivenReadOf("n1", "n2", "n3", "n4", "n5")
+	r.finds(0, 1, "old")
+	r.finds(1, 2, "")
+	r.finds(r.wakeUntil(t, phaseRead), 1, "old")
+	r.finds(2, 3, "") // It arrives while the read fetches version 2.
+	plain := coord.Version{Head: r.heads[1], Value: []byte("plain")}
+	r.Reply(phaseFetch, 1, Response{Held: &plain}, r.now, &r.fx)
+
+	r.Reply(PhaseRepair, 3, Response{Held: &plain}, r.now, &r.fx)
+	if r.Responded() {
+		t.Fatalf("the read returns %q, which two of five replicas have accepted", r.result.Value)
+	}
+	r.Reply(PhaseRepair, 0, Response{Held: &plain}, r.now, &r.fx)
+	if string(r.result.Value) != "plain" {
+		t.Errorf("the read returns %q, %v", r.result.Value, r.err)
+	}
+}
+
+// After its response, a read spreads a higher version that it has found late. Only a committed version may override
+// promises, and the holders of the lower version have not accepted the higher one.
+func TestHoldersOfALowerVersionDoNotCommitAHigherOne(t *testing.T) {
+	r := startDrivenReadOf("n1", "n2", "n3", "n4", "n5")
+	r.finds(0, 2, "committed")
+	r.finds(1, 2, "")
+	r.finds(r.wakeUntil(t, phaseRead), 1, "old")
+	r.Reply(PhaseRepair, 3, Response{Err: &coord.PreemptedError{Above: 9}}, r.now, &r.fx)
+	r.Reply(PhaseRepair, 2, Response{Held: &coord.Version{Head: r.best.Head}}, r.now, &r.fx)
+	if !r.Responded() {
+		t.Fatal("the read does not respond after its write-back")
+	}
+
+	r.fx.Reset()
+	late := coord.Version{Head: coord.Head{Timestamp: 3, Writer: r.best.Writer, Tombstone: true}}
+	r.Reply(phaseRead, 2, Response{Held: &late}, r.now, &r.fx)
+	r.Reply(PhaseRepair, 0, Response{Err: &coord.PreemptedError{Above: 9}}, r.now, &r.fx)
+	if slices.ContainsFunc(r.fx.Sends(), func(s Send) bool { return s.intent == coord.IntentRepair }) {
+		t.Errorf("the read sends %+v, want only repairs that respect promises", r.fx.Sends())
 	}
 }

@@ -47,7 +47,7 @@ func (r *Read) hedgeTargets() Set {
 	case readAsking:
 		return r.asks.hedgeTargets()
 	case readFetching:
-		return r.unaskedHolders()
+		return r.unaskedSources()
 	case readWritingBack:
 		return r.repairs.hedgeTargets()
 	}
@@ -70,7 +70,7 @@ func (r *Read) bypassHolders(now Instant, fx *Effects) {
 	}
 
 	others := r.asks.tally
-	others.yes &^= r.holders()
+	others.yes &^= r.sources()
 	if others.verdict() == won {
 		r.forgetHolders()
 		r.settle(now, fx)
@@ -79,7 +79,7 @@ func (r *Read) bypassHolders(now Instant, fx *Effects) {
 
 // forgetHolders marks the replicas with the highest version as failed, and sets r.best to the highest of the others.
 func (r *Read) forgetHolders() {
-	silent := r.holders()
+	silent := r.sources()
 	r.asks.tally.yes &^= silent
 	r.best = coord.Version{}
 	for i := range r.Targets {

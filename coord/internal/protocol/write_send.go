@@ -16,6 +16,9 @@ type sendPhase struct {
 	graceEnds Instant   // graceEnds is when the rejectionGrace of a failed write ends, or 0.
 	giveUp    countdown // giveUp limits the wait for other replicas after one rejected the write for a Paxos promise.
 	hinted    Set       // hinted are the replicas for which hinted handoff of the write was already requested.
+
+	// confirmed is the unconditional write from which the replicas descend that Write.confirm has counted.
+	confirmed coord.Ballot
 }
 
 func (w *Write) openSends() {
@@ -50,14 +53,36 @@ func (w *Write) sendReply(i int, held *coord.Version, err error, now Instant, fx
 		w.sends.fail(i, err)
 	case held.Compare(&w.version.Head) < 0:
 		w.sends.fail(i, errNotStored)
-	case w.record.readOnly && held.Fate(&w.version.Head) != coord.FateApplied:
-		w.sends.fail(i, errNotStored) // A conditional change has passed over the version.
+	case w.record.readOnly:
+		w.confirm(i, held)
 	default:
 		w.conflict.note(&w.version.Head, &held.Head)
 		w.sends.tally.ack(i)
 	}
 	w.decide(now, fx)
 	w.hint(fx)
+}
+
+// confirm counts what replica i holds for a retry that may store nothing (see Refuse). The write has taken effect if
+// a quorum descends from one unconditional write: this one, or a later one that has replaced it. Replicas that descend
+// from different writes prove nothing. A conditional change may have passed over this write, and the later write may
+// never take effect.
+func (w *Write) confirm(i int, held *coord.Version) {
+	base := held.LastUnconditional()
+	if held.Fate(&w.version.Head) != coord.FateApplied || base.Compare(w.sends.confirmed) < 0 {
+		w.sends.fail(i, errNotStored)
+		return
+	}
+
+	if base != w.sends.confirmed {
+		outvoted := w.sends.tally.yes
+		w.sends.tally.yes = 0
+		for earlier := range outvoted.all() {
+			w.sends.fail(earlier, errNotStored)
+		}
+		w.sends.confirmed = base
+	}
+	w.sends.tally.ack(i)
 }
 
 // decide ends the second phase if its votes allow that, or if the remaining votes are not worth the wait.

@@ -231,8 +231,9 @@ func (p *comparison) repairKeys(
 		if !k.Transfer.Stale {
 			repaired++
 		}
+		unsure := k.Transfer.Stale || !k.Transfer.Complete || len(k.Transfer.Unheard) > 0
 		for _, replica := range replicas {
-			if (k.Transfer.Stale || !k.Transfer.Complete) && !slices.Contains(stale[i].Holders, replica) {
+			if unsure && !slices.Contains(stale[i].Holders, replica) {
 				p.silent[replica] = true
 				missed = true
 			}

@@ -158,6 +158,8 @@ type simAttempt struct {
 	slots             uint16
 	open              [simSlots / 64]uint64 // outstanding calls, by slot
 	outstanding       int
+	late              []*lateResponse
+	reaches           *simReplica // unless nil, the only replica at which the attempt's versions arrive
 	idempotentRequest coord.IdempotentRequest
 	step              uint32 // counts store steps
 	awaited           uint32 // the store step that the state machine waits for, or 0
@@ -172,6 +174,8 @@ type simAttempt struct {
 	sent       coord.Head // the version that was sent first
 	record     *record    // of known
 	records    []*record
+
+	acceptances []acceptance // what the replicas have told a read
 }
 
 // simSlots is the maximum number of calls of an attempt.
@@ -209,6 +213,9 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	a.committed = op.key.committed
 	a.deadline = s.now.Add(s.swarm.timeout)
 	a.place(c.view, &c.tenants[op.key.tenantIndex])
+	if targets := len(a.replicaPlan().Targets); targets > 0 && op.done == nil && s.strikes(faultPartialWrite) {
+		a.reaches = a.peers[s.IntN(targets)].Replica.(*simLink).n
+	}
 	if s.traced(a.key) {
 		s.note(a.key, "attempt %d on %s at %s, epoch %d: %s", a.serial, c.id, level, a.replicaPlan().Epoch, op)
 	}
@@ -354,6 +361,7 @@ func (a *simAttempt) send(send protocol.Send) {
 		s.note(a.key, "sent: %s", call)
 	}
 	call.depart()
+	a.releaseLate(send.Phase)
 }
 
 // finish processes the response to a call.
@@ -399,6 +407,9 @@ func (c *simCoordinator) finish(call *simCall) {
 	default:
 		if call.phase == protocol.PhaseClocks && !a.machine.Snapshot().ClocksKnown && call.err == nil {
 			a.seen = max(a.seen, call.held.Timestamp)
+		}
+		if a.reading && call.err == nil {
+			a.noteAcceptances(call)
 		}
 		if call.phase == protocol.PhasePrepare {
 			a.heartbeat[call.target] = a.peers[call.target].NodeClock()
@@ -472,7 +483,7 @@ func (a *simAttempt) recycle() {
 	c.running[last].index = a.index
 	c.running[a.index] = c.running[last]
 	c.running = c.running[:last]
-	*a = simAttempt{s: a.s, gen: a.gen + 1, records: a.records[:0]}
+	*a = simAttempt{s: a.s, gen: a.gen + 1, records: a.records[:0], acceptances: a.acceptances[:0]}
 	a.s.freeAttempts = append(a.s.freeAttempts, a)
 }
 

@@ -42,6 +42,7 @@ var plantedBugs = []plantedBug{
 	{mutant.ReadAtOne, "a quorum read asks one replica", ""},
 	{mutant.RespondBeforeWriteBack, "a read responds before its write-back", ""},
 	{mutant.NoWriteBack, "a read writes nothing back", ""},
+	{mutant.HigherIsHolder, "a read counts a replica with a higher version as a holder", ""},
 	{mutant.RepairRestamped, "a repair gives the version a new timestamp", ""},
 	{mutant.RepairAsWrite, "a repair may be rejected for its timestamp", "brokenClocks"},
 	{mutant.AssignAfterSend, "the version is assigned after the fan-out", ""},

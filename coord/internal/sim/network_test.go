@@ -96,6 +96,13 @@ func (call *simCall) depart() {
 		s.plan(s.now, call)
 		return
 	}
+	// Independent losses would hardly ever leave different versions on several replicas of one key.
+	if only := call.attempt.reaches; only != nil && only != call.n && call.kind == coord.CallApply && !s.healed {
+		call.err = errSimReset
+		call.stage = callReturns
+		s.plan(s.now.Add(s.transit()), call)
+		return
+	}
 	if s.strikes(faultDuplicate) {
 		call.duplicate(s.transit())
 	}
@@ -139,7 +146,41 @@ func (call *simCall) respond() {
 		call.lose()
 		return
 	}
+	if call.attempt != nil && call.attempt.gen == call.gen && s.strikes(faultLateResponse) {
+		call.withhold()
+		return
+	}
 	s.plan(s.now.Add(s.transit()), call)
+}
+
+// lateResponse is a response that waits until its operation has moved on to another phase. A random delay would
+// hardly ever end within a phase, which lasts only one round trip.
+type lateResponse struct {
+	phase protocol.Phase
+	call  *simCall // nil once the response is on its way
+}
+
+// withhold makes a response late. It also arrives if the operation cannot move on without it.
+func (call *simCall) withhold() {
+	late := &lateResponse{call.phase, call}
+	call.attempt.late = append(call.attempt.late, late)
+	call.s.plan(call.s.until(20*time.Millisecond, time.Second), late)
+}
+
+func (l *lateResponse) happen() {
+	if call := l.call; call != nil {
+		l.call = nil
+		call.s.plan(call.s.now.Add(call.s.transit()), call)
+	}
+}
+
+// releaseLate sends most of the late responses of other phases, when an attempt makes a call.
+func (a *simAttempt) releaseLate(phase protocol.Phase) {
+	for _, late := range a.late {
+		if late.call != nil && late.phase != phase && a.s.chance(0.7) {
+			late.happen()
+		}
+	}
 }
 
 // lose makes the call fail at its caller, who learns about it late.

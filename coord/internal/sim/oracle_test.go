@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
 
-// These are the predicates P1 to P11, checked with full knowledge at the
+// These are the predicates P1 to P12, checked with full knowledge at the
 // moment at which each can be broken. None of them uses the engine's own
 // comparisons.
 
@@ -381,7 +381,45 @@ func (s *sim) checkRead(a *simAttempt) {
 		s.violate(k, "P3/P4/P10", "attempt %d at %s read %s, but before it began a client knew of %s",
 			a.serial, a.level, s.name(best), s.name(&a.committed))
 	}
+	if best.Exists() {
+		s.checkChosen(a, best)
+	}
 	s.raiseCommitted(k, best)
+}
+
+// acceptance is a replica's word to a read that it has accepted a version.
+type acceptance struct {
+	replica *simReplica
+	version identity
+}
+
+// noteAcceptances records what a successful call tells a read: the version held, and the version acknowledged.
+func (a *simAttempt) noteAcceptances(call *simCall) {
+	a.acceptances = append(a.acceptances, acceptance{call.n, identityOf(&call.held.Head)})
+	if call.kind == coord.CallApply {
+		a.acceptances = append(a.acceptances, acceptance{call.n, identityOf(&call.version.Head)})
+	}
+}
+
+// checkChosen checks P12: a read has heard from a quorum, before and after the change in progress, that it has accepted
+// the very version that the read returns. A replica that only holds a higher version may let a conditional change pass
+// over it. Histories alone rarely show that, because several further messages must then be lost or late.
+func (s *sim) checkChosen(a *simAttempt, h *coord.Head) {
+	places := s.replicasAt(a.key, a.replicaPlan().Epoch)
+	count := func(nodes []*simReplica) (n int) {
+		for _, replica := range nodes {
+			if slices.Contains(a.acceptances, acceptance{replica, identityOf(h)}) {
+				n++
+			}
+		}
+		return n
+	}
+	old := count(places.current)
+	next := count(places.pending)
+	if needOld, needNext := places.needs(coord.Quorum); old < needOld || next < needNext {
+		s.violate(a.key, "P12", "attempt %d read %s, accepted by %d of %d replicas, and %d of %d after the change",
+			a.serial, s.name(h), old, len(places.current), next, len(places.pending))
+	}
 }
 
 func (s *sim) raiseCommitted(k *simKey, h *coord.Head) {

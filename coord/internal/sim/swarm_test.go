@@ -18,7 +18,9 @@ const (
 	faultDuplicate
 	faultLateDuplicate
 	faultDelay
+	faultLateResponse
 	faultReset
+	faultPartialWrite
 	faultRejection
 	faultStoreLoss
 	faultStoreDuplicate
@@ -43,7 +45,7 @@ const firstTimedFault = faultNodeCrash
 
 func (k faultKind) String() string {
 	return [...]string{
-		"loss", "duplicate", "late_duplicate", "delay", "reset", "rejection",
+		"loss", "duplicate", "late_duplicate", "delay", "late_response", "reset", "partial_write", "rejection",
 		"store_loss", "store_duplicate", "store_delay", "client_gone", "response_lost",
 		"node_crash", "node_pause", "disk_full", "node_clock",
 		"coordinator_crash", "coordinator_pause", "coordinator_clock", "partition", "store_outage", "metadata_outage",
@@ -166,12 +168,10 @@ func newSwarm(d dice, operations int) swarm {
 		brutal:       d.chance(0.15),
 	}
 	for range 1 + d.IntN(2) {
-		rf := 3
-		if d.chance(0.3) {
-			rf = 1 + d.IntN(5)
-		}
-		if !d.chance(0.1) {
-			rf = min(rf, w.nodes) // otherwise there may be fewer nodes than the replication factor
+		// With three replicas, any two form a quorum, which hides mistakes in counting them.
+		rf := int(d.pick(1, 2, 3, 3, 3, 3, 4, 5, 5, 5))
+		if !d.chance(0.05) {
+			w.nodes = max(w.nodes, rf) // otherwise there may be fewer nodes than the replication factor
 		}
 		w.tenants = append(w.tenants, rf)
 	}
@@ -231,6 +231,10 @@ func (w *swarm) enable(k faultKind, d dice) {
 	switch k {
 	case faultLoss, faultDelay, faultDuplicate:
 		w.chance[k] = d.pick(0.002, 0.01, 0.05)
+	case faultLateResponse:
+		w.chance[k] = d.pick(0.01, 0.05, 0.15)
+	case faultPartialWrite:
+		w.chance[k] = d.pick(0.02, 0.2, 0.4)
 	case faultReset, faultRejection, faultLateDuplicate:
 		w.chance[k] = d.pick(0.002, 0.01)
 	case faultStoreLoss, faultStoreDuplicate, faultStoreDelay:

@@ -10,6 +10,9 @@
 // client writes version 6 before the read, the watch sends only 6. If the logs
 // may have a gap, the watch lists all keys again (a resync).
 //
+// A reported version may never be committed, or be dropped again, as after a refused insert. A read that has tried all
+// replicas then ends the search. A node that is down does not hold the watch up (see follower.strand).
+//
 // A key that a transaction has locked is sent with the value from before the transaction.
 // The token does not pass the key's change until the lock is gone.
 //

@@ -165,7 +165,7 @@ func (f *feed) read(ctx context.Context, a *audience, id, after uint64, othersSu
 func (f *feed) current(w *watch) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	missing := w.nodes
+	missing := len(w.peers)
 	for id, l := range w.follower.logs {
 		t := f.tails[id]
 		if t == nil || t.begin == 0 || t.newcomers[w.audience] || time.Since(t.respondedAt) > coord.WatchLag {

@@ -33,7 +33,7 @@ func TestReadCoversNothingLater(t *testing.T) {
 	} {
 		var f follower
 		for _, r := range tc.reports {
-			f.markPending("a", r.version, r.at)
+			f.markChanged(1, &coord.KeyChange{Key: "a", Version: r.version}, r.at)
 		}
 		l := &keyRead{began: began, Transfer: protocol.Transfer{Complete: tc.complete}}
 		l.Version.Timestamp = first.Timestamp
@@ -44,7 +44,7 @@ func TestReadCoversNothingLater(t *testing.T) {
 }
 
 func TestFreeReadWakesAWaitingWatch(t *testing.T) {
-	f := newFeed(New(nil, nil, nil), "shop", "shop")
+	f := newFeed(New(nil, nil, nil, 0), "shop", "shop")
 	f.reading = maxReading
 	var watches [3]*watch
 	for i := range watches {

@@ -29,7 +29,7 @@ func TestManyPrefixesMakeACoarserFilter(t *testing.T) {
 
 // A response is already on its way when a watch with another prefix arrives.
 func TestResponseCountsOnlyForItsFilter(t *testing.T) {
-	f := newFeed(New(nil, nil, nil), "shop", "shop")
+	f := newFeed(New(nil, nil, nil, 0), "shop", "shop")
 	log := &tail{feed: f, newcomers: map[*audience]bool{}}
 	f.tails[1] = log
 	join := func(prefix string) *audience {

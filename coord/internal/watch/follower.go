@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -20,12 +21,16 @@ type follower struct {
 	pending map[string]pendingKey    // pending contains the changed keys that the watch has yet to read.
 	sent    [2]map[string]coord.Head // sent remembers recently sent versions; sent[0] is the newer map.
 	locked  map[string]*lockedKey    // locked contains the keys that were locked at the last read.
+	// stranded contains the keys whose reported version may be only on a node that does not respond (see strand).
+	stranded map[string]pendingKey
 	// settled is the resume token as of the last time when all keys in f.pending had been read.
 	settled []byte
 	token   []byte // token is the resume token for the client, or nil if there is none yet.
 
-	wall     func() time.Time // wall reads the coordinator's clock.
-	keyspace uint64           // keyspace is the keyspace's hash in resume tokens, or 0 before the first token.
+	wall func() time.Time // wall reads the coordinator's clock.
+	// tombstoneGrace is how long the replicas keep a tombstone at least.
+	tombstoneGrace time.Duration
+	keyspace       uint64 // keyspace is the keyspace's hash in resume tokens, or 0 before the first token.
 }
 
 // lockedKey is a key whose lock holds the resume token back. The lock's transaction may have committed a change,
@@ -42,10 +47,15 @@ type pendingKey struct {
 	least    coord.Ballot // least is the lowest version that a read of the key must find to include the change.
 	reports  int          // reports counts the nodes that have logged the key's awaited version (the field least).
 	reported time.Time    // reported is when a node last reported a version that the client has not been sent.
+
+	reporters []uint64 // reporters are the logs that have reported any version of the key.
+	oldest    int64    // oldest is the lowest timestamp among the reported versions, or 0 if the key was only listed.
 }
 
 type followedLog struct {
 	at uint64 // The watch has read the node's change log up to this position.
+	// settled is the position in the resume token, which stays behind at while the node may hold a stranded version.
+	settled uint64
 	// leaving is set while a migration removes the node. done is set once the log of a leaving node has been read up
 	// to the migration's epoch. Later versions are also on nodes that stay.
 	leaving, done bool
@@ -115,7 +125,8 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		case responded && !begins && role != diskJoins:
 			return false // The new node's earlier changes may be in no other change log that is still to be read.
 		case responded:
-			l := &followedLog{at: end.Next, leaving: role == diskLeaves && dispensable, joining: role == diskJoins}
+			l := &followedLog{at: end.Next, settled: end.Next, joining: role == diskJoins}
+			l.leaving = role == diskLeaves && dispensable
 			l.done = l.leaving && end.Epoch >= r.epoch
 			f.logs[id] = l
 		case role != diskJoins:
@@ -131,7 +142,7 @@ func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key stri
 	l := f.logs[id]
 	for i := range page.Changes {
 		if c := &page.Changes[i]; wanted(c.Key) {
-			f.markPending(c.Key, c.Version, now)
+			f.markChanged(id, c, now)
 		}
 	}
 	l.at = page.Next
@@ -140,37 +151,102 @@ func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key stri
 	}
 }
 
-// markPending notes that the key must be read and sent to the client, in the version given by "least" or a higher one.
-func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
-	for _, sent := range f.sent {
-		if head, ok := sent[key]; ok && includes(&head, least, f.wall) {
-			return
-		}
+// markChanged notes that a key must be read and sent to the client, in the version that a log reports or a higher one.
+func (f *follower) markChanged(log uint64, c *coord.KeyChange, now time.Time) {
+	if f.wasSent(c.Key, c.Version) {
+		return
 	}
-	if f.pending == nil {
-		f.pending = map[string]pendingKey{}
-	}
-	pending := f.pending[key]
-	switch order := least.Compare(pending.least); {
+
+	pending := f.awaited(c.Key)
+	switch order := c.Version.Compare(pending.least); {
 	case order > 0:
-		pending.least = least
+		pending.least = c.Version
 		pending.reports = 1
 	case order == 0:
 		pending.reports++
 	}
+	if !slices.Contains(pending.reporters, log) {
+		pending.reporters = append(pending.reporters, log)
+	}
+	if pending.oldest == 0 || c.Version.Timestamp < pending.oldest {
+		pending.oldest = c.Version.Timestamp
+	}
+	f.markPending(c.Key, pending, now)
+}
+
+// markListed notes that a key of a resync must be read and sent to the client, in any version.
+func (f *follower) markListed(key string, now time.Time) {
+	if !f.wasSent(key, coord.Ballot{}) {
+		f.markPending(key, f.awaited(key), now)
+	}
+}
+
+// wasSent reports whether the client has recently got a version of a key, or a higher one.
+func (f *follower) wasSent(key string, version coord.Ballot) bool {
+	for _, sent := range f.sent {
+		if head, ok := sent[key]; ok && includes(&head, version, f.wall) {
+			return true
+		}
+	}
+	return false
+}
+
+// awaited returns the reports of a key that no read has answered yet.
+func (f *follower) awaited(key string) pendingKey {
+	if stranded, ok := f.stranded[key]; ok {
+		return stranded
+	}
+	return f.pending[key]
+}
+
+// markPending makes a key wait for a read that begins after now.
+func (f *follower) markPending(key string, pending pendingKey, now time.Time) {
+	if f.pending == nil {
+		f.pending = map[string]pendingKey{}
+	}
 	pending.reported = now
 	f.pending[key] = pending
+	delete(f.stranded, key)
+}
+
+// strand sets a pending key aside, after a quorum read has missed its reported version and has not heard from a node
+// that reported it. The version is not committed, so the client misses nothing, and the watch must not stall until the
+// node is back. But the node may still hold the version, which can be committed later without a second report in that
+// log. So the key is read again from time to time, and the resume token keeps its position in that log.
+//
+// strand reports false if too many keys are stranded. The key must then stay pending.
+func (f *follower) strand(key string, unheard []uint64) bool {
+	if len(f.stranded) >= maxPending {
+		return false
+	}
+	if f.stranded == nil {
+		f.stranded = map[string]pendingKey{}
+	}
+	pending := f.pending[key]
+	pending.reporters = unheard
+	f.stranded[key] = pending
+	return true
+}
+
+// retryStranded makes the stranded keys pending again.
+func (f *follower) retryStranded(now time.Time) {
+	for key, pending := range f.stranded {
+		f.markPending(key, pending, now)
+	}
 }
 
 // found takes the result of reading a changed key, and reports whether the version must be sent to the client.
 func (f *follower) found(key string, version *coord.Head, now time.Time) (send bool) {
 	f.noteLock(key, version.Lock, now)
+	oldest := f.pending[key].oldest
 	delete(f.pending, key)
 	if version.Stripped && version.Lock != nil {
 		return false // The lock's transaction may have renewed the value. The logs report the end of the lock.
 	}
-	// A key that a transaction locked but never wrote has a tombstone with a zero ChangeID, and is not sent.
-	send = !version.Exists() || version.Change() != coord.ChangeID{}
+
+	// A key that was never written is not sent. It has no version, or the placeholder that a lock leaves.
+	// A deleted key has no version either once its tombstone is collected, and that deletion must be sent.
+	send = version.Change() != coord.ChangeID{} || f.mayBeCollected(oldest)
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Change() == version.Change() && (head.Stripped || !version.Stripped) {
 			send = false
@@ -183,6 +259,12 @@ func (f *follower) found(key string, version *coord.Head, now time.Time) (send b
 	f.sent[0][key] = *version
 	delete(f.sent[1], key)
 	return send
+}
+
+// mayBeCollected reports whether the replicas may have dropped a tombstone with a reported timestamp, which is 0 if
+// there was no report. A timestamp far ahead of the clock says nothing about a tombstone's age.
+func (f *follower) mayBeCollected(timestamp int64) bool {
+	return timestamp != 0 && f.wall().Sub(time.Unix(0, timestamp)).Abs() > f.tombstoneGrace/2
 }
 
 // noteLock records the transaction lock that a read has found on a changed key. lock is nil if the key is unlocked.
@@ -205,6 +287,7 @@ func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
 // settle advances the resume token if no changed key remains to be read, but not past a key locked by a transaction.
 func (f *follower) settle(keyspace string) {
 	if len(f.pending) == 0 {
+		f.settleLogs()
 		f.settled = f.appendToken(nil, keyspace)
 	}
 	var oldest *lockedKey
@@ -216,5 +299,22 @@ func (f *follower) settle(keyspace string) {
 	f.token = f.settled
 	if oldest != nil {
 		f.token = oldest.token
+	}
+}
+
+// settleLogs advances the position of each log in the resume token, except for the logs of stranded versions.
+func (f *follower) settleLogs() {
+	var held []uint64
+	for _, stranded := range f.stranded {
+		for _, id := range stranded.reporters {
+			if !slices.Contains(held, id) {
+				held = append(held, id)
+			}
+		}
+	}
+	for id, l := range f.logs {
+		if !slices.Contains(held, id) {
+			l.settled = l.at
+		}
 	}
 }

@@ -24,6 +24,8 @@ type Hub struct {
 	kv      *kv.Executor
 	locks   Locks
 
+	tombstoneGrace time.Duration
+
 	open     atomic.Int64 // open counts the open watches.
 	resyncs  atomic.Uint64
 	expiries atomic.Uint64
@@ -38,9 +40,9 @@ type Hub struct {
 	tails    sync.WaitGroup
 }
 
-// New returns a Hub that reads changed keys through x.
-func New(c *cluster.Cluster, x *kv.Executor, locks Locks) *Hub {
-	h := &Hub{cluster: c, kv: x, locks: locks, feeds: map[string]*feed{}}
+// New returns a Hub that reads changed keys through x. tombstoneGrace is how long replicas keep a tombstone at least.
+func New(c *cluster.Cluster, x *kv.Executor, locks Locks, tombstoneGrace time.Duration) *Hub {
+	h := &Hub{cluster: c, kv: x, locks: locks, tombstoneGrace: tombstoneGrace, feeds: map[string]*feed{}}
 	h.life, h.stop = context.WithCancel(context.Background())
 	return h
 }

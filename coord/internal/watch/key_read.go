@@ -25,12 +25,20 @@ type keyRead struct {
 
 // covers reports whether the finished read is recent enough for the change that the nodes have reported (pending).
 //
-// A reported version may never be found, because the reporting node has lost the version or is no longer a replica.
-// So a read that all replicas responded to is enough too, but only for reports from before the read. The same or a
-// lower version may reach the replicas after the read, and is then reported again.
+// A reported version may never be found: the reporting node may have dropped or lost it, be down, or no longer be a
+// replica. So a read that has tried all replicas is enough too, but only for reports from before the read. The same or
+// a lower version may reach the replicas after the read, and is then reported again.
 func (l *keyRead) covers(pending pendingKey) bool {
 	return l.Version.Ballot().Compare(pending.least) >= 0 ||
 		(l.Complete && l.began.After(pending.reported))
+}
+
+// readResult is what a watch takes from a keyRead.
+type readResult struct {
+	version  coord.Version
+	encoding *coord.Encoding
+	// unheard names the replicas that have not responded, if the read has missed the reported version.
+	unheard []string
 }
 
 // overtaken reports whether a value that a read has found live has since reached its expiry by the coordinator's clock.
@@ -47,9 +55,7 @@ func includes(found *coord.Head, reported coord.Ballot, wall func() time.Time) b
 // newest returns the result of the last read of a key, if that read is recent enough (keyRead.covers) and did not
 // begin before the watch did: the client may have seen newer versions than an earlier read. Otherwise newest starts
 // a read if it can (keyRead.begin), and the watch is woken when a read of the key has ended or another read is free.
-func (f *feed) newest(
-	w *watch, key string, pending pendingKey,
-) (found coord.Version, encoding *coord.Encoding, ok bool) {
+func (f *feed) newest(w *watch, key string, pending pendingKey) (found readResult, ok bool) {
 	f.mu.Lock()
 	l := f.reads[key]
 	if l != nil && !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) &&
@@ -58,7 +64,11 @@ func (f *feed) newest(
 		w.lastKey = key
 		w.lastVersion = l.Version.Head
 		w.repeats = 0
-		return l.Version, l.encoding, true
+		found = readResult{version: l.Version, encoding: l.encoding}
+		if l.missed(pending.least) {
+			found.unheard = l.Unheard
+		}
+		return found, true
 	}
 	// Only the end of a read frees a key's entry, so a key gets none while no read can begin: the watch may leave.
 	if f.reading < maxReading {
@@ -73,7 +83,7 @@ func (f *feed) newest(
 	if begun {
 		l.start()
 	}
-	return coord.Version{}, nil, false
+	return readResult{}, false
 }
 
 // readOf returns the running or cached read of a key, or else a read that has not begun. The caller holds mu.

@@ -41,7 +41,7 @@ func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(logs)))
 	for id, l := range logs {
 		dst = binary.BigEndian.AppendUint64(dst, id)
-		dst = binary.AppendUvarint(dst, l.at)
+		dst = binary.AppendUvarint(dst, l.settled)
 		done := byte(0)
 		if l.done {
 			done = 1
@@ -83,7 +83,7 @@ func resume(token []byte, keyspace string) (*follower, error) {
 		if len(rest) == 0 || at == 0 {
 			return nil, fault
 		}
-		f.logs[id] = &followedLog{at: at, done: rest[0] == 1}
+		f.logs[id] = &followedLog{at: at, settled: at, done: rest[0] == 1}
 		rest = rest[1:]
 	}
 	if len(rest) != 0 {

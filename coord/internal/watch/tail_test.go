@@ -28,7 +28,7 @@ func TestFullTailIsNotCopiedForEachChange(t *testing.T) {
 
 // A watch gets the changes of its own keys and no others, however long ago the tail has dropped its position.
 func TestWindowOutlastsTheTail(t *testing.T) {
-	f := newFeed(New(nil, nil, nil), "shop", "shop")
+	f := newFeed(New(nil, nil, nil, 0), "shop", "shop")
 	log := &tail{feed: f}
 	f.tails[1] = log
 	w := &watch{req: coord.WatchRequest{Prefix: "own"}, wake: make(chan struct{}, 1)}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -47,10 +48,10 @@ type watch struct {
 	encodings map[string]*coord.Encoding // encodings belong to the collections of the next message.
 
 	follower   *follower
-	view       *cluster.View // view contains the nodes whose change logs are read.
-	nodes      int           // nodes counts those nodes.
-	quorum     int           // quorum is the least number of replicas that store a committed version.
-	incomplete bool          // incomplete is set if the change logs of some nodes could not be reached.
+	view       *cluster.View            // view contains the nodes whose change logs are read.
+	peers      map[uint64]*cluster.Peer // peers are those nodes, by diskKey.
+	quorum     int                      // quorum is the least number of replicas that store a committed version.
+	incomplete bool                     // incomplete is set if the change logs of some nodes could not be reached.
 	checked    time.Time
 	unread     int // unread counts the nodes' change logs whose last read failed.
 
@@ -82,6 +83,7 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 		w.restart(req.Token == nil && req.FromNow)
 	}
 	w.follower.wall = h.wall
+	w.follower.tombstoneGrace = h.tombstoneGrace
 	w.feed = h.join(w)
 	defer h.leave(w)
 	return w.run(ctx)
@@ -90,7 +92,7 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 // restart forgets the positions in the nodes' change logs. The watch then sends all existing keys,
 // unless fromNow is set.
 func (w *watch) restart(fromNow bool) {
-	w.follower = &follower{wall: w.hub.wall}
+	w.follower = &follower{wall: w.hub.wall, tombstoneGrace: w.hub.tombstoneGrace}
 	w.view = nil
 	w.listing = !fromNow
 	w.after = nil
@@ -147,6 +149,7 @@ func (w *watch) run(ctx context.Context) error {
 		}
 		if quiet.Swap(false) {
 			w.due = true
+			w.follower.retryStranded(time.Now())
 			idle.Reset(watchIdle)
 		}
 	}
@@ -244,7 +247,7 @@ func (w *watch) follow(ctx context.Context) error {
 		}
 		w.quorum = ring.quorum
 		w.view = v
-		w.nodes = len(peers)
+		w.peers = peers
 		w.incomplete = len(w.follower.logs) < len(peers)
 		w.checked = time.Now()
 		w.feed.follow(v, tenant, w.audience, peers)
@@ -294,7 +297,7 @@ func (w *watch) list(ctx context.Context) error {
 		return err
 	}
 	for _, key := range page.Keys {
-		w.follower.markPending(key, coord.Ballot{}, time.Now())
+		w.follower.markListed(key, time.Now())
 	}
 	w.after = page.Next
 	w.listed = page.Next == nil
@@ -319,16 +322,17 @@ func (w *watch) update() error {
 	var keys []coord.KeyVersion
 	size := 0
 	for key, pending := range f.pending {
-		found, encoding, ok := w.feed.newest(w, key, pending)
-		if !ok || !f.found(key, &found.Head, time.Now()) {
+		read, send := w.take(key, pending)
+		if !send {
 			continue
 		}
+		found := read.version
 		keys = append(keys, coord.KeyVersion{Key: key, Version: found})
-		if encoding != nil {
+		if read.encoding != nil {
 			if w.encodings == nil {
 				w.encodings = map[string]*coord.Encoding{}
 			}
-			w.encodings[key] = encoding
+			w.encodings[key] = read.encoding
 		}
 		if found.Stripped {
 			w.hub.expiries.Add(1)
@@ -363,6 +367,29 @@ func (w *watch) update() error {
 	}
 	w.due = false
 	return w.emit(nil)
+}
+
+// take passes the read of a pending key to the follower, if the read has ended. It reports whether the client must get
+// the result.
+func (w *watch) take(key string, pending pendingKey) (_ readResult, send bool) {
+	read, ok := w.feed.newest(w, key, pending)
+	if !ok {
+		return readResult{}, false
+	}
+
+	var unheard []uint64
+	for _, id := range pending.reporters {
+		if p := w.peers[id]; p != nil && slices.Contains(read.unheard, p.Node.ID) {
+			unheard = append(unheard, id)
+		}
+	}
+	if len(unheard) > 0 {
+		stranded := w.follower.strand(key, unheard)
+		if !stranded {
+			return readResult{}, false
+		}
+	}
+	return read, w.follower.found(key, &read.version.Head, time.Now())
 }
 
 // followLocks starts to resolve the transaction locks that the watch has found, and retries at an interval. overdue is

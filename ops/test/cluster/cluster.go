@@ -353,16 +353,15 @@ func (c *Cluster) SetSkew(skew time.Duration) {
 func (c *Cluster) Heal() {
 	c.Logf("heal")
 	c.SetLoss(0)
+	c.SetLateResponses(0)
 	c.SetDelay(0)
+	c.Reconnect()
 	for _, n := range c.Nodes() {
-		n.SetReach(Up)
 		n.SetSkew(0)
 		n.ResumeDisk()
 		n.Start()
 	}
 	for _, co := range c.Coordinators {
-		co.Metadata.Set(Up)
-		co.Idempotency.Set(Up)
 		co.SetSkew(0)
 		co.Start()
 	}

@@ -1,11 +1,13 @@
 package cluster_test
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -84,7 +86,11 @@ var freezeStopsCutOffCoordinator = scenario{cluster.Config{Nodes: 5}, func(c *cl
 	expectRefusals(c, writeEachWay(c, co.Engine(), "k", ""), coord.ErrNoQuorum, coord.NotApplied)
 	_, err := co.Engine().Transactions.Read(c.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 	c.Must(err)
+	_, err = co.Engine().Transactions.Transact(c.Context(), cluster.Transaction([]string{"k"}, nil, noChanges))
+	c.Must(err)
 }}
+
+func noChanges(cluster.Values) cluster.Values { return nil }
 
 func TestFreezeStopsCutOffCoordinator(t *testing.T) { freezeStopsCutOffCoordinator.run(t) }
 
@@ -170,6 +176,42 @@ func TestFreezeLeavesUnfinishedRecordInDoubt(t *testing.T) {
 	}}.run(t)
 }
 
+// A write has reached only n1. A conditional change has then passed over it on n2 and n3, and a failed write has
+// replaced that change on n2. So n1 and n2 each look as if the first write had taken effect.
+func TestFreezeConfirmsNoRetryThatWasPassedOver(t *testing.T) {
+	config := cluster.Config{Latency: time.Millisecond, Options: withoutHealing}
+	scenario{config, func(c *cluster.Cluster) {
+		n1 := c.Node("n1")
+		n2 := c.Node("n2")
+		n3 := c.Node("n3")
+		req := coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("lost"), IdempotencyKey: "id"}
+		n2.Intercept(storesNothing{n2.Store()})
+		n3.Intercept(storesNothing{n3.Store()})
+		_, err := c.Coordinators[1].Engine().KV.Write(c.Context(), req)
+		expectOutcome(c, err, coord.InDoubt)
+		c.Coordinators[1].Crash() // Its hints would finish the write.
+		time.Sleep(time.Second)
+		n2.Intercept(n2.Store())
+		n3.Intercept(n3.Store())
+
+		n1.SetReach(cluster.Rejected)
+		_, err = c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+			Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("created")}, nil
+			},
+		})
+		c.Must(err)
+		setFrozen(c, true)
+		c.Coordinators[0].Crash() // Its hint would give n1 the change.
+		c.Coordinators[0].Start()
+		writeOnlyTo(c, n2, "k", "failed")
+
+		n1.SetReach(cluster.Up)
+		_, err = c.Engine().KV.Write(c.Context(), req)
+		expectRefusals(c, []error{err}, coord.ErrTenantFrozen, coord.InDoubt)
+	}}.run(t)
+}
+
 func TestFreezeNeedsFinishedUpgrade(t *testing.T) {
 	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
 		_, err := c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, coord.SettingsChange{Frozen: new(true)})
@@ -220,6 +262,56 @@ func TestSlowNodesConfirmThatATenantIsNotFrozen(t *testing.T) {
 			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i)})
 			c.Must(err)
 		}
+	}}.run(t)
+}
+
+// swallowsCatalog is a wrapper for Intercept. Until a time, calls for the catalog are lost, and their connection is
+// never reset.
+type swallowsCatalog struct {
+	coord.Replica
+	until time.Time
+}
+
+func (n swallowsCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
+	if time.Now().Before(n.until) {
+		<-ctx.Done()
+		return coord.CatalogResponse{}, coord.ErrReplicaUnavailable
+	}
+	return n.Replica.Catalog(ctx, req)
+}
+
+// A write after a cut may join a check that began during the cut, and is about to fail.
+func TestFreezeCheckOutlastsACut(t *testing.T) {
+	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+		c.Put("k", "v")
+		for round := range 5 {
+			healed := time.Now().Add(8*time.Second + time.Duration(round)*500*time.Millisecond)
+			for _, n := range c.Nodes() {
+				n.Intercept(swallowsCatalog{n.Store(), healed})
+			}
+
+			var writes sync.WaitGroup
+			for ; time.Since(healed) < 300*time.Millisecond; time.Sleep(100 * time.Millisecond) {
+				afterCut := time.Now().After(healed)
+				writes.Go(func() {
+					_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k"})
+					if afterCut && err != nil {
+						c.Errorf("a write after the cut: %v", err)
+					}
+				})
+			}
+			writes.Wait()
+		}
+	}}.run(t)
+}
+
+func TestFreezeCheckWaitsForRestartingNodes(t *testing.T) {
+	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+		c.Put("k", "v")
+		reachOnly(c, nil, cluster.Rejected)
+		time.Sleep(10 * time.Second)
+		time.AfterFunc(300*time.Millisecond, c.Reconnect)
+		c.Put("k", "v")
 	}}.run(t)
 }
 

@@ -72,6 +72,9 @@ const (
 // vanishes, carry returns when ctx ends or the route changes.
 func (r *Route) carry(ctx context.Context, d direction) bool {
 	time.Sleep(r.cluster.network.latency() + time.Duration(r.distance.Load()))
+	if d == response {
+		time.Sleep(r.cluster.network.lateness())
+	}
 	reach, changed := r.state()
 	if reach == Silent || (reach == OneWay && d == response) {
 		select {
@@ -85,11 +88,14 @@ func (r *Route) carry(ctx context.Context, d direction) bool {
 
 // network holds what all routes have in common.
 type network struct {
-	rand     *rand.Rand
-	fixed    time.Duration // latency; 0: random
-	loss     atomic.Int64  // percent
-	delay    atomic.Int64  // nanoseconds
-	workers  *workers
+	rand    *rand.Rand
+	fixed   time.Duration // latency; 0: random
+	loss    atomic.Int64  // percent
+	delay   atomic.Int64  // nanoseconds
+	late    atomic.Int64  // percent
+	workers *workers
+	// cut is the cut of the network that waits for a step of a migration, or nil.
+	cut      atomic.Pointer[plannedCut]
 	releases sync.Map // releases has, by snapshot id, the Cluster.Now at which the first ReleaseCommits was sent.
 }
 
@@ -103,6 +109,16 @@ func (n *network) latency() time.Duration {
 		d *= 20
 	}
 	return d
+}
+
+// lateness returns how much longer than other messages a response travels. The delays are spread evenly on a
+// logarithmic scale, so that they end in every later phase of an operation, and after it.
+func (n *network) lateness() time.Duration {
+	if percent := n.late.Load(); percent == 0 || n.rand.Int64N(100) >= percent {
+		return 0
+	}
+	least := 4 * time.Millisecond << n.rand.IntN(9)
+	return least + upTo(n.rand, least)
 }
 
 func (n *network) loses() bool { return n.rand.Int64N(100) < n.loss.Load() }
@@ -120,5 +136,12 @@ func (c *Cluster) SetLoss(percent int) {
 func (c *Cluster) SetDelay(limit time.Duration) {
 	if c.network.delay.Swap(int64(limit)) != int64(limit) {
 		c.Logf("messages are delayed by up to %v", limit)
+	}
+}
+
+// SetLateResponses sets the percentage of responses that arrive late, by up to two seconds.
+func (c *Cluster) SetLateResponses(percent int) {
+	if c.network.late.Swap(int64(percent)) != int64(percent) {
+		c.Logf("%d %% of responses are late", percent)
 	}
 }

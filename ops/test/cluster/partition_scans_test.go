@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -286,7 +287,7 @@ func TestScansOfAMovingPartition(t *testing.T) {
 			}
 			m := begin()
 			c.AwaitStatus(m, coord.MigrationInProgress)
-			reachOnly(c, old, cluster.Rejected)
+			reachOnly(c, old, cluster.Rejected) // These include a majority of the new replicas.
 			scanInEveryWay(c, "k", 10)
 
 			c.Heal()
@@ -301,6 +302,75 @@ func TestScansOfAMovingPartition(t *testing.T) {
 		reachOnly(c, replicaIDs(c, "k")[:2], cluster.Rejected)
 		_, err := countListed(c, coord.KeysRequest{Prefix: "empty/"})
 		expectError(c, "a listing from half of the replicas", err, coord.ErrNoQuorum)
+	}}.run(t)
+}
+
+// endMigrationInACut adds a node, and cuts two nodes and a coordinator off just before the migration ends.
+// It returns a key that the other side has then written, of whose old replicas those two nodes are a majority.
+func endMigrationInACut(c *cluster.Cluster, key func(int) string) (written string, cutOff *engine.Coordinator) {
+	holder := c.LeaseHolder()
+	cutOff = c.Coordinators[1-slices.Index(c.Coordinators, holder)].Engine()
+	minority := c.Nodes()[:2]
+	var candidates []string
+	for i := range 200 {
+		if ids := replicaIDs(c, key(i)); ids[0] == minority[0].ID && ids[1] == minority[1].ID {
+			candidates = append(candidates, key(i))
+		}
+	}
+
+	// Copies wait until the other coordinator knows of the migration.
+	joining := c.NewNode()
+	for _, n := range c.Nodes() {
+		n.Intercept(withoutCopies{n.Store()})
+	}
+	c.AwaitStatus(c.Add(joining), coord.MigrationInProgress)
+	c.Refresh()
+	for _, n := range c.Nodes() {
+		n.Intercept(n.Store())
+	}
+	if !c.CutAt(cluster.MigrationEnds, minority, cluster.Rejected, time.Minute) {
+		c.Fatalf("invalid run: the migration does not end")
+	}
+	c.Until("the larger side uses the new ring", func() bool { return holder.Engine().Cluster.View().Migration == nil })
+
+	for _, candidate := range candidates {
+		req := coord.WriteRequest{Tenant: cluster.Tenant, Key: candidate, Value: []byte("v")}
+		if _, err := holder.Engine().KV.Write(c.Context(), req); err == nil {
+			return candidate, cutOff
+		}
+	}
+	c.Fatalf("invalid run: the larger side can write none of %d keys", len(candidates))
+	return "", nil
+}
+
+var cutOffReplicasListNothing = scenario{withManyRanges(taggedCluster(5)), func(c *cluster.Cluster) {
+	key, cutOff := endMigrationInACut(c, func(i int) string { return fmt.Sprintf("order/{%d}/1", i) })
+	folder := strings.TrimSuffix(key, "1")
+
+	_, err := cutOff.Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Prefix: folder, Limit: 10})
+	expectError(c, "a listing", err, coord.ErrNoQuorum)
+	_, err = cutOff.Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Prefix: key, End: key + "\x01"})
+	expectError(c, "a listing of one name", err, coord.ErrNoQuorum)
+	_, err = cutOff.Transactions.Transact(c.Context(), cluster.OnRanges(nil, nil, cluster.Folder(folder, 10)))
+	expectError(c, "a range", err, coord.ErrNoQuorum)
+}}
+
+func withManyRanges(config cluster.Config) cluster.Config {
+	config.VirtualNodes = 32
+	return config
+}
+
+func TestScansNeedTheNewReplicasOfAMovingPartition(t *testing.T) { cutOffReplicasListNothing.run(t) }
+
+// Two of three nodes cover the old ring, while the third and a new one acknowledge writes in the new ring.
+func TestScansOfTheWholeRingNeedTheNewReplicas(t *testing.T) {
+	scenario{withManyRanges(cluster.Config{}), func(c *cluster.Cluster) {
+		_, cutOff := endMigrationInACut(c, func(i int) string { return fmt.Sprint("k", i) })
+
+		_, err := cutOff.Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Limit: 10})
+		expectError(c, "a listing", err, coord.ErrNoQuorum)
+		_, err = cluster.TakeBackup(c.Context(), cutOff, nil)
+		expectError(c, "a backup", err, coord.ErrMetadataUnavailable)
 	}}.run(t)
 }
 

@@ -93,6 +93,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"CoordinatorIgnoresRule", mutant.CoordinatorIgnoresRule, coordinatorsShareTheRule},
 		{"ScanOmitsSet", mutant.ScanOmitsSet, scansMeetEverySet},
 		{"ScanNeedsTooFew", mutant.ScanNeedsTooFew, scansMeetEverySet},
+		{"ScanTrustsOldReplicas", mutant.ScanTrustsOldReplicas, cutOffReplicasListNothing},
 		{"MergesBeyondLastKey", mutant.MergesBeyondLastKey, listingsOutvoteStaleReplica},
 		{"NodesFilterTombstones", mutant.NodesFilterTombstones, listingsOutvoteStaleReplica},
 		{"ReverseRepeatsBoundary", mutant.ReverseRepeatsBoundary, listingsOutvoteStaleReplica},
@@ -115,4 +116,21 @@ func TestPlantedBugs(t *testing.T) {
 			t.Errorf("not found with %d seeds", seeds)
 		})
 	}
+}
+
+// TestPlantedBugsUnderRandomFaults shows that the random faults find a bug without being directed at it.
+func TestPlantedBugsUnderRandomFaults(t *testing.T) {
+	mutant.Planted = mutant.ScanTrustsOldReplicas
+	defer func() { mutant.Planted = mutant.None }()
+	const seeds = 100
+	for seed := range uint64(seeds) {
+		run := newRandomRun(seed + 1)
+		withPartitions(run)
+		err := cluster.Try(t, run.Config, randomFaults(run, []cluster.Workload{cluster.Inserts(3)}))
+		if err != nil && strings.Contains(err.Error(), "has missed the key") {
+			t.Logf("found with seed %d", run.Seed)
+			return
+		}
+	}
+	t.Errorf("not found with %d seeds", seeds)
 }

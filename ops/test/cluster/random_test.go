@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -33,7 +34,8 @@ func TestRandomFaults(t *testing.T) {
 		return
 	}
 	eachSeed(t, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
-		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants(),
+		cluster.Inserts(1))
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
@@ -62,19 +64,20 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 
 // TestRandomFaultsWithPartitions has more nodes than a partition has replicas. Half of the runs partition by tag.
 func TestRandomFaultsWithPartitions(t *testing.T) {
-	withPartitions := func(run *randomRun) {
-		choices := rand.New(rand.NewPCG(run.Seed, 4))
-		run.PartitionBy = [...]ring.PartitionRule{ring.ByKey, ring.ByTag, ring.ByTenant, ring.ByTag}[run.Seed%4]
-		run.Nodes = 5 + choices.IntN(2)
-		run.fewestNodes = 5
-		run.ClusterStore = choices.IntN(2) == 0
-		run.restartsInOutage = choices.IntN(2) == 0
-		run.BeforeUpgrade = run.BeforeUpgrade && run.PartitionBy == ring.ByKey
-		run.rounds = 3
-		run.lateAttempts = choices.IntN(8) == 0
-	}
 	eachRun(t, withPartitions, cluster.Tags(), cluster.Listings(18), cluster.Ranges(), cluster.Registers(2, 9),
-		cluster.Watch(), sometimes(cluster.Backups()))
+		cluster.Watch(), sometimes(cluster.Backups()), cluster.Inserts(3))
+}
+
+func withPartitions(run *randomRun) {
+	choices := rand.New(rand.NewPCG(run.Seed, 4))
+	run.PartitionBy = [...]ring.PartitionRule{ring.ByKey, ring.ByTag, ring.ByTenant, ring.ByTag}[run.Seed%4]
+	run.Nodes = max(5+choices.IntN(2), run.ReplicationFactor+1)
+	run.fewestNodes = 5
+	run.ClusterStore = choices.IntN(2) == 0
+	run.restartsInOutage = choices.IntN(2) == 0
+	run.BeforeUpgrade = run.BeforeUpgrade && run.PartitionBy == ring.ByKey
+	run.rounds = 3
+	run.lateAttempts = choices.IntN(8) == 0
 }
 
 // sometimes runs a workload in every fourth run.
@@ -106,22 +109,28 @@ func eachRun(t *testing.T, adjust func(*randomRun), workloads ...cluster.Workloa
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			// The caches hold everything, most heads, or hardly anything.
-			cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
-			config := cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, ClusterStore: seed%2 == 0}
-			config.Combined = seed%5 < 2
-			config.Stamps = true
-			config.BeforeUpgrade = upgrades(seed)
-			if seed%11 == 5 { // The nodes rewrite their files all the time.
-				config.Options = func(o *engine.Options) { o.ErasureDeadline = time.Minute }
-			}
-			run := randomRun{
-				Config: config, rounds: 4, fewestNodes: 3, restartsInOutage: seed/2%2 == 1, lateAttempts: true,
-			}
-			adjust(&run)
-			cluster.Run(t, run.Config, randomFaults(&run, workloads))
+			run := newRandomRun(seed)
+			adjust(run)
+			cluster.Run(t, run.Config, randomFaults(run, workloads))
 		})
 	}
+}
+
+func newRandomRun(seed uint64) *randomRun {
+	// The caches hold everything, most heads, or hardly anything.
+	cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
+	config := cluster.Config{Seed: seed, KeyCacheBytes: cache, ClusterStore: seed%2 == 0}
+	// With three replicas, any two form a quorum, which hides mistakes in counting them.
+	factors := []int{2, 3, 3, 3, 3, 4, 5, 5}
+	config.ReplicationFactor = factors[rand.New(rand.NewPCG(seed, 5)).IntN(len(factors))]
+	config.Nodes = max(4, config.ReplicationFactor)
+	config.Combined = seed%5 < 2
+	config.Stamps = true
+	config.BeforeUpgrade = upgrades(seed)
+	if seed%11 == 5 { // The nodes rewrite their files all the time.
+		config.Options = func(o *engine.Options) { o.ErasureDeadline = time.Minute }
+	}
+	return &randomRun{Config: config, rounds: 4, fewestNodes: 3, restartsInOutage: seed/2%2 == 1, lateAttempts: true}
 }
 
 // upgrades reports whether a run begins with the previous cluster version, and finishes the upgrade after one round.
@@ -150,6 +159,9 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 			}
 			n.misconfigure()
 			await := n.changeTopology()
+			if n.rand.IntN(2) == 0 {
+				n.cutMigration()
+			}
 			undo := n.startBeside()
 			for range 1 + n.rand.IntN(3) {
 				n.injectFault()
@@ -207,6 +219,7 @@ func (n *nemesis) injectFault() {
 		func() { co.Idempotency.Set(reach) },
 		func() { c.SetLoss(10) },
 		func() { c.SetDelay(30 * time.Millisecond) },
+		func() { c.SetLateResponses(10) },
 		func() { node.SetSkew(skew) },
 		func() { co.SetSkew(skew) },
 		node.Crash,
@@ -223,6 +236,27 @@ func (n *nemesis) injectFault() {
 			}
 		},
 	)()
+}
+
+// cutMigration cuts a minority of the nodes off for a while, at a random step of the migration that is under way.
+func (n *nemesis) cutMigration() {
+	c := n.c
+	members := c.Members()
+	n.rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	minority := members[:(len(members)-1)/2]
+	// Only a cut at the end lets the two sides work with different replicas.
+	step := oneOf(n, cluster.MigrationEnds, oneOf(n, cluster.MigrationBegins, cluster.MigrationCheckpoints))
+	reach := oneOf(n, cluster.Rejected, cluster.Silent)
+	lasts := 4*time.Second + time.Duration(n.rand.Int64N(int64(4*time.Second)))
+
+	topology := c.Topology()
+	migrates := slices.ContainsFunc(topology.Migrations, func(m coord.Migration) bool {
+		return m.Status == coord.MigrationPending || m.Status == coord.MigrationInProgress
+	})
+	if migrates && c.CutAt(step, minority, reach, 5*time.Second) {
+		time.Sleep(lasts)
+		c.Reconnect()
+	}
 }
 
 // restartInOutage restarts coordinators that cannot reach the metadata store, under the faults that are in effect.

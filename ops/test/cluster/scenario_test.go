@@ -108,3 +108,12 @@ func callDirectly(c *cluster.Cluster, n *cluster.Node, kind coord.CallKind, at c
 	<-done
 	c.Must(call.Err)
 }
+
+// writeOnlyTo leaves a new value on one node, like a write whose coordinator has died.
+func writeOnlyTo(c *cluster.Cluster, n *cluster.Node, key, value string) {
+	version := coord.Version{Value: []byte(value)}
+	version.Timestamp = time.Now().UnixNano()
+	version.Writer = coord.Writer{ID: "elsewhere", Incarnation: 1}
+	at := coord.Position{Token: c.Token(key), Keyspace: cluster.Tenant, Key: key}
+	callDirectly(c, n, coord.CallApply, at, version)
+}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -120,7 +121,12 @@ func (l metadataLink) Topology(ctx context.Context) (coord.Topology, error) {
 }
 
 func (l metadataLink) SetTopology(ctx context.Context, step coord.TopologyStep) error {
-	return l.exec(ctx, func(ctx context.Context) error { return l.store.SetTopology(ctx, step) })
+	return l.exec(ctx, func(ctx context.Context) error {
+		if before, err := l.store.Topology(ctx); err == nil && before.Epoch != step.Next.Epoch {
+			l.route.cluster.storing(stepTo(&step.Next), l.route)
+		}
+		return l.store.SetTopology(ctx, step)
+	})
 }
 
 func (l metadataLink) TenantRecords(ctx context.Context, from string, limit int) ([]coord.TenantRecord, error) {
@@ -154,7 +160,12 @@ func (l metadataLink) Checkpoint(ctx context.Context, name string) ([]byte, erro
 }
 
 func (l metadataLink) SaveCheckpoint(ctx context.Context, name string, data []byte) error {
-	return l.exec(ctx, func(ctx context.Context) error { return l.store.SaveCheckpoint(ctx, name, data) })
+	return l.exec(ctx, func(ctx context.Context) error {
+		if strings.HasPrefix(name, "migration") {
+			l.route.cluster.storing(MigrationCheckpoints, l.route)
+		}
+		return l.store.SaveCheckpoint(ctx, name, data)
+	})
 }
 
 func (l metadataLink) AcquireLease(ctx context.Context, name, holder string, ttl time.Duration) (bool, error) {

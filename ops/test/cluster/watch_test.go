@@ -101,6 +101,7 @@ func (l lostVersion) Changes(ctx context.Context, req coord.ChangesRequest) (coo
 
 // A version is committed after a watch has given up on finding a higher one.
 var watchSeesLateCommit = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	c.Put("k", "old")
 	c.Node("n1").Intercept(lostVersion{c.Node("n1").Store()})
 	token := currentToken(c)
 	c.Put("trigger", "v")
@@ -119,6 +120,85 @@ var watchSeesLateCommit = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 }}
 
 func TestWatchSeesCommitBelowLostVersion(t *testing.T) { watchSeesLateCommit.run(t) }
+
+// refuseInserts sends a transaction that locks absent keys and writes none, and waits until no node holds them.
+func refuseInserts(c *cluster.Cluster, keys []string) {
+	for _, key := range keys {
+		req := cluster.Transaction(nil, []string{key, key + "/other"}, noChanges)
+		_, err := c.Engine().Transactions.Transact(c.Context(), req)
+		c.Must(err)
+	}
+	c.Until("the placeholders are dropped", func() bool {
+		return !slices.ContainsFunc(c.Nodes(), func(n *cluster.Node) bool {
+			return slices.ContainsFunc(keys, func(key string) bool { return n.Head(key).Timestamp != 0 })
+		})
+	})
+}
+
+// expectOnlyHeartbeat resumes a watch, which must send no key before its first heartbeat. It returns the new token.
+func expectOnlyHeartbeat(c *cluster.Cluster, token []byte) []byte {
+	return watchUntil(c, token, "a heartbeat arrives", func(u coord.WatchUpdate) bool {
+		expect(c, "keys that the watch sends", len(u.Keys), 0)
+		return len(u.Keys) == 0
+	})
+}
+
+func TestWatchPassesRefusedInserts(t *testing.T) {
+	for _, reach := range []cluster.Reach{cluster.Up, cluster.Rejected, cluster.Silent} {
+		t.Run(string(reach), scenario{cluster.Config{}, func(c *cluster.Cluster) {
+			token := currentToken(c)
+			refuseInserts(c, []string{"a", "b", "c"})
+			c.Node("n3").SetReach(reach)
+
+			newer := expectOnlyHeartbeat(c, token)
+			expect(c, "the token has advanced", slices.Equal(newer, token), false)
+		}}.run)
+	}
+}
+
+// readsFail is a wrapper for Intercept. The node serves only its log, like one that fails after a watch has read that.
+type readsFail struct{ coord.Replica }
+
+func (readsFail) Do(call *coord.Call) { call.Finish(coord.ErrReplicaUnavailable) }
+
+// A failed write is only on n3, which stops responding. Later, a read commits it on n1, which then fails instead.
+func TestWatchPassesAVersionOnANodeThatIsDown(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		n3 := c.Node("n3")
+		token := currentToken(c)
+		writeOnlyTo(c, n3, "k", "v")
+		n3.Intercept(readsFail{n3.Store()})
+
+		heartbeats := 0
+		token = watchUntil(c, token, "two heartbeats arrive", func(u coord.WatchUpdate) bool {
+			expect(c, "keys that the watch sends", len(u.Keys), 0)
+			heartbeats++
+			return heartbeats == 2
+		})
+
+		n3.Intercept(n3.Store())
+		c.Node("n2").SetReach(cluster.Rejected)
+		expect(c, "value", c.Get("k"), "v")
+		c.Node("n1").Crash()
+		c.Node("n2").SetReach(cluster.Up)
+		// Only the log of n3 has the version now, unless the watch itself reads the key.
+		watchUntil(c, token, "the write arrives", func(u coord.WatchUpdate) bool { return len(u.Keys) > 0 })
+	}}.run(t)
+}
+
+func TestWatchSendsADeletionWhoseTombstoneIsCollected(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		c.Put("k", "v")
+		token := currentToken(c)
+		c.Put("k", "")
+		c.Until("the tombstone is collected", func() bool {
+			return !slices.ContainsFunc(c.Nodes(), func(n *cluster.Node) bool { return n.Head("k").Timestamp != 0 })
+		})
+		watchUntil(c, token, "the deletion arrives", func(u coord.WatchUpdate) bool {
+			return len(u.Keys) == 1 && !u.Keys[0].Version.HasValue()
+		})
+	}}.run(t)
+}
 
 // A delete has reached one replica, which then loses it. A resync in between must agree with the outcome.
 var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: withoutHealing}, func(c *cluster.Cluster) {

@@ -33,6 +33,7 @@ const (
 	ReadAtOne
 	RespondBeforeWriteBack
 	NoWriteBack
+	HigherIsHolder
 	RepairRestamped
 	RepairAsWrite
 	AssignAfterSend
@@ -133,6 +134,7 @@ const (
 	CoordinatorIgnoresRule
 	ScanOmitsSet
 	ScanNeedsTooFew
+	ScanTrustsOldReplicas
 	MergesBeyondLastKey
 	NodesFilterTombstones
 	ReverseRepeatsBoundary
