@@ -188,18 +188,20 @@ func TestHoldersOfALowerVersionDoNotCommitAHigherOne(t *testing.T) {
 	r := startDrivenReadOf("n1", "n2", "n3", "n4", "n5")
 	r.finds(0, 2, "committed")
 	r.finds(1, 2, "")
-	r.finds(r.wakeUntil(t, phaseRead), 1, "old")
-	r.Reply(PhaseRepair, 3, Response{Err: &coord.PreemptedError{Above: 9}}, r.now, &r.fx)
-	r.Reply(PhaseRepair, 2, Response{Held: &coord.Version{Head: r.best.Head}}, r.now, &r.fx)
+	fourth := r.wakeUntil(t, phaseRead)
+	fifth := r.wakeUntil(t, phaseRead)
+	r.finds(fourth, 1, "old")
+	r.Reply(PhaseRepair, fourth, Response{Held: &coord.Version{Head: r.best.Head}}, r.now, &r.fx)
 	if !r.Responded() {
 		t.Fatal("the read does not respond after its write-back")
 	}
 
+	r.finds(fifth, 1, "old")
 	r.fx.Reset()
 	late := coord.Version{Head: coord.Head{Timestamp: 3, Writer: r.best.Writer, Tombstone: true}}
 	r.Reply(phaseRead, 2, Response{Held: &late}, r.now, &r.fx)
-	r.Reply(PhaseRepair, 0, Response{Err: &coord.PreemptedError{Above: 9}}, r.now, &r.fx)
-	if slices.ContainsFunc(r.fx.Sends(), func(s Send) bool { return s.intent == coord.IntentRepair }) {
-		t.Errorf("the read sends %+v, want only repairs that respect promises", r.fx.Sends())
+	overrides := func(s Send) bool { return s.intent == coord.IntentRepair }
+	if sends := r.fx.Sends(); len(sends) != 3 || slices.ContainsFunc(sends, overrides) {
+		t.Errorf("the read sends %+v, want three repairs that respect promises", sends)
 	}
 }

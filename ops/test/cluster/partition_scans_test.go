@@ -325,6 +325,8 @@ func endMigrationInACut(c *cluster.Cluster, key func(int) string) (written strin
 	}
 	c.AwaitStatus(c.Add(joining), coord.MigrationInProgress)
 	c.Refresh()
+	_, err := cutOff.Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant}) // This caches the tenant.
+	c.Must(err)
 	for _, n := range c.Nodes() {
 		n.Intercept(n.Store())
 	}

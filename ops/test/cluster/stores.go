@@ -122,10 +122,14 @@ func (l metadataLink) Topology(ctx context.Context) (coord.Topology, error) {
 
 func (l metadataLink) SetTopology(ctx context.Context, step coord.TopologyStep) error {
 	return l.exec(ctx, func(ctx context.Context) error {
-		if before, err := l.store.Topology(ctx); err == nil && before.Epoch != step.Next.Epoch {
+		before, err := l.store.Topology(ctx)
+		if err == nil {
+			err = l.store.SetTopology(ctx, step)
+		}
+		if err == nil && before.Epoch != step.Next.Epoch {
 			l.route.cluster.storing(stepTo(&step.Next), l.route)
 		}
-		return l.store.SetTopology(ctx, step)
+		return err
 	})
 }
 
