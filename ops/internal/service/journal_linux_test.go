@@ -39,6 +39,7 @@ func TestOnlyTheJournalGetsPriorities(t *testing.T) {
 		log.Info("b", "key", "1 [ERROR] error: ")
 		log.Warn("c")
 		log.Error("d")
+		log.Flush()
 		fmt.Fprintln(Journal(file), "warning: e")
 		PrintError(file, errors.New("two\nlines"))
 		must.Succeed(t, file.Close())
