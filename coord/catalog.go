@@ -230,6 +230,7 @@ type CatalogStats struct {
 	Fenced     error
 	NotFounded error    // NotFounded names the configured nodes for which the first topology waits, or is nil.
 	Unrecorded []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
+	Reserved   []string // Reserved are those of ReservedTenantIDs that a tenant has.
 }
 
 // Recovery describes what the storage nodes know and the metadata store has lost.

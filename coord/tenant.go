@@ -3,6 +3,7 @@ package coord
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -140,6 +141,22 @@ func (t *Tenant) CheckEpoch(epoch uint64) error {
 	}
 	return fmt.Errorf("%w: the decision about tenant %q was made at epoch %d, but the epoch is now %d",
 		ErrMigrationConflict, t.ID, epoch, t.AsOf)
+}
+
+// AllTenants stands for every tenant in an access token.
+const AllTenants = "*"
+
+// ReservedTenantIDs returns the well-formed ids that mean something else in a token or in the path of a URL.
+// No new tenant gets such an id. Earlier releases allowed them, so all other requests still accept them.
+func ReservedTenantIDs() []string { return []string{AllTenants, ".", "..", "/"} }
+
+// CheckNewTenantID fails with ErrInvalidRequest for one of ReservedTenantIDs.
+func CheckNewTenantID(id string) error {
+	if !slices.Contains(ReservedTenantIDs(), id) {
+		return nil
+	}
+	return fmt.Errorf("%w: tenant_id %q means something else in a token or a URL, want none of %q",
+		ErrInvalidRequest, id, ReservedTenantIDs())
 }
 
 // keyspaceMark separates the tenant id in a keyspace from the number of deleted tenants with the same id. No id

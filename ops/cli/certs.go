@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/scaffold"
 	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // credentialCommands are the commands "init", "certs" and "token".
@@ -285,6 +286,10 @@ func (g *credentialCommands) tokenCommand() *cli.Command {
 			if err := g.chooseRights(cmd); err != nil {
 				return wrongUsage("%v", err)
 			}
+			// Without a role, the token is probably for an application, and the id may have come from a customer.
+			if g.tenant == auth.AllTenants && g.role == "" {
+				fmt.Fprintln(g.out.stderr, "warning: this token opens all tenants, because * is not the id of one")
+			}
 			return g.signToken(cmd.String("out"))
 		},
 	}
@@ -301,6 +306,8 @@ func (g *credentialCommands) chooseRights(cmd *cli.Command) error {
 	switch {
 	case t.Grants != nil && (g.tenant == "" || strings.Contains(g.tenant, ":")):
 		return errors.New("-read and -write need -tenant ID, without a ':'")
+	case g.tenant != "" && check.Tenant(g.tenant) != nil:
+		return fmt.Errorf("-tenant: %w", check.Tenant(g.tenant))
 	case t.Grants == nil && g.tenant != "":
 		t.Tenants = []string{g.tenant}
 	}

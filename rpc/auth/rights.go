@@ -13,7 +13,7 @@ import (
 )
 
 // AllTenants, in the tenant claim or in a grant, stands for every tenant.
-const AllTenants = "*"
+const AllTenants = coord.AllTenants
 
 // GrantsClaim is the claim that lists grants, each as TENANT:read:PREFIX or TENANT:write:PREFIX.
 const GrantsClaim = "grants"

@@ -166,8 +166,18 @@ func (c *Catalog) Stats() coord.CatalogStats {
 	defer c.memory.mu.Unlock()
 	return coord.CatalogStats{
 		Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded,
-		Fenced: c.fence.fenced(), NotFounded: errorIn(&c.leads.awaited),
+		Fenced: c.fence.fenced(), NotFounded: errorIn(&c.leads.awaited), Reserved: c.memory.reservedInUse(),
 	}
+}
+
+// reservedInUse returns the reserved ids that remembered tenants have. The caller holds m.mu.
+func (m *memory) reservedInUse() (ids []string) {
+	for _, id := range coord.ReservedTenantIDs() {
+		if r, known := m.seen.tenants[id]; known && !r.Deleted {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // memory holds the newest topology and tenant records that this coordinator has seen in the metadata store

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -53,9 +54,14 @@ func (t *Tenants) Tenants(ctx context.Context, after string, limit int) ([]coord
 	return tenants, err
 }
 
-// CreateTenant creates a tenant. The error is ErrTenantExists if the id is taken, and
-// ErrInvalidReplicationFactor if there are too few nodes.
+// CreateTenant creates a tenant. The error is ErrTenantExists if the id is taken, ErrInvalidRequest if it is reserved,
+// and ErrInvalidReplicationFactor if there are too few nodes.
 func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coord.Tenant, error) {
+	// Keys that have lost the record of their tenant can be reached only under their old id, even if it is reserved.
+	if err := coord.CheckNewTenantID(spec.ID); err != nil && !t.hasUnrecordedKeys(spec.ID) {
+		return coord.Tenant{}, err
+	}
+
 	for attempt := 1; ; attempt++ {
 		v := t.view.Load()
 		if err := cmp.Or(v.CheckReplicationFactor(spec.ReplicationFactor), v.checkRule(spec.PartitionBy)); err != nil {
@@ -88,6 +94,12 @@ func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coor
 		}
 		return tenant, err
 	}
+}
+
+// hasUnrecordedKeys reports whether storage nodes are known to hold keys of an id that no tenant has.
+func (t *Tenants) hasUnrecordedKeys(id string) bool {
+	isOfID := func(keyspace string) bool { return coord.TenantOfKeyspace(keyspace) == id }
+	return slices.ContainsFunc(t.catalog.Stats().Unrecorded, isOfID)
 }
 
 // awaitFounding gives a new cluster the time to identify its disks and to name its idempotency store. Otherwise any

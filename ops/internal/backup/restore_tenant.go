@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -90,6 +91,10 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 		if !r.opts.Create {
 			return nil, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
 				id, err)
+		}
+		// A coordinator of an earlier release would accept a reserved id.
+		if err := coord.CheckNewTenantID(id); err != nil {
+			return nil, fmt.Errorf("restore tenant %q: %w; choose another id with -tenant and -into", id, err)
 		}
 		_, err = call(ctx, r.conn, r.conn.CreateTenant,
 			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor, PartitionBy: t.PartitionBy})

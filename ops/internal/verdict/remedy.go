@@ -24,6 +24,7 @@ const (
 	StopTwin
 	SwitchIdempotency
 	CreateTenant
+	RenameTenant
 	StartFounders
 	StartFirstNode
 	StartOrRemove
@@ -74,7 +75,9 @@ func (r Remedy) Template() string {
 		StopTwin:    "Stop the other process, or give it another node_id: %s",
 		SwitchIdempotency: "%s. Start the store, or correct the configuration. To change the cluster's store, give " +
 			"every coordinator the old one as previous_idempotency, and run: `coordinator idempotency switch`",
-		CreateTenant:  "To use them, or to delete them afterwards: `coordinator tenant create %s`",
+		CreateTenant: "To use them, or to delete them afterwards: `coordinator tenant create %s`",
+		RenameTenant: "Stop its clients, and move its keys to another id: `coordinator backup -tenant '%s' -out FILE`" +
+			", `coordinator restore -tenant '%s' -into ID FILE`, and then `coordinator tenant delete '%s'`",
 		StartFounders: "Start the silent nodes, or correct the storage_node blocks: %s",
 		StartFirstNode: "If the metadata store was lost: `coordinator recover HOST:PORT...` For a new cluster, " +
 			"start a node: `coordinator storage -id ID -listen HOST:PORT -data DIRECTORY -join COORDINATOR`",

@@ -125,6 +125,7 @@ func Judge(f Facts) Verdict {
 	j.judgeProcess()
 	if f.Running {
 		j.judgeCatalog()
+		j.judgeTenantIDs()
 	}
 	if f.Running && !f.starting() { // A starting coordinator has yet to register the nodes, and to connect to them.
 		j.judgeNodes()
@@ -244,6 +245,17 @@ func (j *judgement) judgeCatalog() {
 		j.add(Degraded, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q.",
 			id), "The keys are kept, but cannot be read.",
 			CreateTenant, id)
+	}
+}
+
+// judgeTenantIDs reports the tenants to which an earlier release has given a reserved id.
+func (j *judgement) judgeTenantIDs() {
+	for _, id := range j.Status.Catalog.Reserved {
+		means := "HTTP clients cannot address it, because the id has another meaning in a URL."
+		if id == coord.AllTenants {
+			means = "A token for it opens all tenants, even after its deletion, until you revoke the token's subject."
+		}
+		j.add(Degraded, fmt.Sprintf("The tenant %q has a reserved id.", id), means, RenameTenant, id, id, id)
 	}
 }
 

@@ -182,6 +182,9 @@ func (s *Service) DeleteTenantIf(ctx context.Context, id, keyspace string) (*pb.
 		return resp, err
 	}
 	resp.Warnings = standingGrants(s.gate.Tokens(), r)
+	if id == coord.AllTenants {
+		resp.Warnings = append(resp.Warnings, "tokens for this tenant still open all tenants; revoke their subjects")
+	}
 
 	// A duplicate of this request may have chosen a later second, up to the one that follows the deletion.
 	for !cut.After(time.Now()) {

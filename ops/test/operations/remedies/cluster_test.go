@@ -2,6 +2,7 @@ package remedies
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -356,6 +357,22 @@ var clusterStories = []story[*site]{
 		s.obeys("tenant create")
 		_, err := s.Engine().Transactions.Read(s.Context(), coord.ReadRequest{Tenant: "shop", Key: "k"})
 		s.Must(err)
+	}},
+	{verdict.RenameTenant, "the tenant * gets another id", func(s *site) {
+		// Like an earlier release, the catalog does not check the id.
+		spec := coord.TenantSpec{ID: "*", ReplicationFactor: 3}
+		_, err := s.Engine().Cluster.Catalog().CreateTenant(s.Context(), spec, 0, func(string) error { return nil })
+		s.Must(err)
+		s.runs("put", "-tenant", "*", "k", "moved")
+		s.reads(degraded, `"*" has a reserved id`)
+
+		blanks := []string{"'", "", "FILE", filepath.Join(s.t.TempDir(), "backup"), "ID", "star"}
+		s.obeys("backup", blanks...)
+		s.obeys("restore", blanks...)
+		s.runs(append(s.copies("tenant delete", blanks...), "-yes")...)
+		if out := s.runs("get", "-tenant", "star", "k"); !strings.Contains(out, "moved") {
+			s.Errorf("the new tenant has %q", out)
+		}
 	}},
 	{verdict.SwitchIdempotency, "the idempotency block is corrected", func(s *site) {
 		s.useOtherIdempotencyStore()

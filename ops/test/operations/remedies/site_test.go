@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -104,7 +105,10 @@ func (s *site) cli(args ...string) (stdout, stderr string, code int) {
 	var out, said strings.Builder
 	listener := s.listener
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
-	code = cli.Run(s.Context(), append(args, "-tenant", cluster.Tenant), cli.Env{
+	if !slices.Contains(args, "-tenant") {
+		args = append(args, "-tenant", cluster.Tenant)
+	}
+	code = cli.Run(s.Context(), args, cli.Env{
 		Stdin: strings.NewReader(s.input), Stdout: &out, Stderr: &said,
 		DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
 	})

@@ -1,9 +1,11 @@
 package parity
 
 import (
+	"net/url"
 	"strings"
 	"testing"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
@@ -49,6 +51,33 @@ func TestTenantsOverHTTP(t *testing.T) {
 			got := strings.Join([]string{r.reason, r.outcome, r.message, body}, " ")
 			if !strings.Contains(got, step.want) {
 				t.Errorf("%+v: got %s", step, got)
+			}
+		}
+	})
+}
+
+func TestNewTenantIsRefusedOrReachableUnderItsID(t *testing.T) {
+	t.Parallel()
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t, cluster.Config{}, 1)
+		api := connectHTTP(newSite(t, c, c.Engine(), settings{}), "").(*httpClient)
+		create := func(id string) string {
+			r, _, _ := api.do("POST", "/v1/tenants", `{"tenant_id":"`+id+`"}`)
+			return r.reason
+		}
+
+		for _, id := range []string{"*", ".", "..", "/", "a:read:", ":a"} {
+			if reason := create(id); reason != "INVALID_REQUEST" {
+				t.Errorf("creating %q: got %q, want INVALID_REQUEST", id, reason)
+			}
+		}
+		for _, id := range []string{"**", "...", "//", "a/", "a/../t", "t/keys/k", "%2E", "a,t", " t", "a?b#c"} {
+			reason := create(id)
+			path := "/v1/tenants/" + url.PathEscape(id)
+			api.do("PUT", path+"/keys/id", "of "+id)
+			found, err := c.Engine().Transactions.Read(t.Context(), coord.ReadRequest{Tenant: id, Key: "id"})
+			if reason != "" || err != nil || string(found.Value) != "of "+id {
+				t.Errorf("the tenant %q: creation %q, value %q, %v", id, reason, found.Value, err)
 			}
 		}
 	})
