@@ -11,7 +11,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // StoredSizes asks the storage nodes how many bytes each of at most coord.MaxSizes tenants stores. A tenant that is one
@@ -72,11 +71,13 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 		if !s.measurable(responded) {
 			continue
 		}
-		// Tags spread unevenly, so other nodes say little about a silent one, unless every node has every key.
-		if t := &tenants[i]; t.PartitionBy == ring.ByTag && t.ReplicationFactor < len(s.holders) {
-			c.lastSizes.complete(t, s.holders, reported)
+		responses := slices.Collect(maps.Values(reported))
+		var remembered coord.Usage
+		// A few large values or tags spread unevenly, so other nodes say little about a silent one.
+		if everyHolderHasAll := s.factor >= len(s.holders); !everyHolderHasAll {
+			remembered = c.lastSizes.exchange(&tenants[i], s.holders, reported)
 		}
-		sizes.Usage[i] = s.extrapolate(reported)
+		sizes.Usage[i] = s.estimate(responses, remembered)
 	}
 	return sizes, nil
 }
@@ -122,19 +123,36 @@ func (s spread) measurable(members []*Peer) bool {
 	return len(members) > 0 && 2*s.weight(members) >= s.weight(s.holders)
 }
 
-// extrapolate returns the size of one copy of the tenant, from the sizes on some holders.
-func (s spread) extrapolate(reported map[*Peer]coord.Usage) (u coord.Usage) {
-	for _, usage := range reported {
-		u.Add(usage, 1)
-	}
-	known := s.weight(slices.Collect(maps.Keys(reported)))
-	copies := float64(s.factor) * float64(known) / float64(s.weight(s.holders))
-	for _, size := range []*int64{
-		&u.Live, &u.LeasesAndReceipts, &u.Tombstones, &u.Transient, &u.Leases, &u.EndedLeases, &u.Stamped,
-	} {
-		*size = int64(math.Round(float64(*size) / copies))
+// estimate returns the size of one copy of the tenant, from the responses of some holders, and from the sum of the
+// remembered sizes of the others. A silent holder without a remembered size counts only for what the responses prove,
+// because a guess could fill the quota of a tenant that has room.
+func (s spread) estimate(responses []coord.Usage, remembered coord.Usage) (u coord.Usage) {
+	silent := len(s.holders) - len(responses)
+	for part, size := range partsOf(&u) {
+		var sum, largest int64
+		for i := range responses {
+			reported := *partsOf(&responses[i])[part]
+			sum += reported
+			largest = max(largest, reported)
+		}
+
+		estimate := float64(sum+*partsOf(&remembered)[part]) / float64(s.factor)
+		if silent > 0 {
+			estimate = max(estimate, float64(largest)) // No node has more than one copy.
+		}
+		// Each key has this many copies in the responses, so deletions show although a remembered size is fixed.
+		if copies := s.factor - silent; copies > 0 {
+			estimate = min(estimate, float64(sum)/float64(copies))
+		}
+		*size = int64(math.Round(estimate))
 	}
 	return u
+}
+
+func partsOf(u *coord.Usage) [7]*int64 {
+	return [...]*int64{
+		&u.Live, &u.LeasesAndReceipts, &u.Tombstones, &u.Transient, &u.Leases, &u.EndedLeases, &u.Stamped,
+	}
 }
 
 // lastSizesTTL is how long the sizes of a tenant are kept after its last measurement.
@@ -153,13 +171,12 @@ type nodeSizes struct {
 	keyspace string
 	measured time.Time
 	sizes    map[string]coord.Usage
-	unknown  []string // unknown names the nodes that have never reported.
 }
 
 func (s nodeSizes) expired() bool { return time.Since(s.measured) > lastSizesTTL }
 
-// complete remembers the reported sizes of a tenant, and adds the last known sizes of the other members to them.
-func (l *lastSizes) complete(t *coord.Tenant, members []*Peer, reported map[*Peer]coord.Usage) {
+// exchange remembers the reported sizes of a tenant, and returns the sum of the last known sizes of the other holders.
+func (l *lastSizes) exchange(t *coord.Tenant, holders []*Peer, reported map[*Peer]coord.Usage) (others coord.Usage) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if time.Since(l.swept) > lastSizesTTL {
@@ -168,18 +185,18 @@ func (l *lastSizes) complete(t *coord.Tenant, members []*Peer, reported map[*Pee
 	}
 
 	last := l.tenants[t.ID]
+	if last.keyspace != t.Keyspace || last.expired() {
+		last = nodeSizes{}
+	}
 	next := nodeSizes{keyspace: t.Keyspace, measured: time.Now(), sizes: map[string]coord.Usage{}}
-	for _, p := range members {
-		id := p.Node.ID
-		if _, responded := reported[p]; !responded {
-			if last.keyspace != t.Keyspace || last.expired() || slices.Contains(last.unknown, id) {
-				next.unknown = append(next.unknown, id)
-				continue
-			}
-			reported[p] = last.sizes[id]
+	for _, p := range holders {
+		size, responded := reported[p]
+		if !responded {
+			size = last.sizes[p.Node.ID]
+			others.Add(size, 1)
 		}
-		if reported[p] != (coord.Usage{}) {
-			next.sizes[id] = reported[p]
+		if size != (coord.Usage{}) {
+			next.sizes[p.Node.ID] = size
 		}
 	}
 
@@ -187,4 +204,5 @@ func (l *lastSizes) complete(t *coord.Tenant, members []*Peer, reported map[*Pee
 		l.tenants = map[string]nodeSizes{}
 	}
 	l.tenants[t.ID] = next
+	return others
 }

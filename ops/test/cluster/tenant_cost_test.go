@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -299,6 +300,32 @@ func TestSizeOfAPartitionWithSilentNodes(t *testing.T) {
 			} else {
 				expect(c, "with only the replicas", sizeWithout(others...), size)
 				expect(c, "without any replica", sizeWithout(replicas...), -1)
+			}
+		}}.run)
+	}
+}
+
+// The only key lies on three of five nodes.
+func TestSizeOfATenantIsNotGuessedUpwards(t *testing.T) {
+	for _, rule := range []ring.PartitionRule{ring.ByKey, ring.ByTag} {
+		config := cluster.Config{Nodes: 5, Coordinators: 2, PartitionBy: rule}
+		t.Run(rule.String(), scenario{config, func(c *cluster.Cluster) {
+			key := c.Fill("{p}", 1, strings.Repeat("v", 1000))[0]
+			c.Converge()
+			tenants, err := c.Engine().Tenants.Tenants(c.Context(), "", 1)
+			c.Must(err)
+
+			// Each coordinator measures for the first time, and so remembers no size.
+			for i, holdsKey := range []bool{false, true} {
+				nodes := c.Nodes()
+				at := slices.IndexFunc(nodes, func(n *cluster.Node) bool {
+					return (n.Head(key).Timestamp != 0) == holdsKey
+				})
+				nodes[at].SetReach(cluster.Silent)
+				sizes, err := c.Coordinators[i].Engine().Cluster.StoredSizes(c.Context(), tenants)
+				c.Must(err)
+				expect(c, "the size without "+nodes[at].ID, sizes.Usage[0].Live, int64(len(key)+1000))
+				nodes[at].SetReach(cluster.Up)
 			}
 		}}.run)
 	}
