@@ -33,8 +33,9 @@ type ListRequest struct {
 	// Delimiter replaces the keys that contain it after Prefix by one entry for each folder. The name of a folder ends
 	// with the first such delimiter. A folder counts as one key towards Limit.
 	Delimiter string
-	// Atomic lists the keys at one moment, as a transaction does, and so fails beyond 10,000 keys. Atomic excludes
-	// Delimiter, and fetches the values for Metadata.
+	// Atomic lists the keys at one moment, as a transaction does, and so fails beyond 10,000 keys. It also fails
+	// if values beyond the first 4 MiB keep changing (see Tx.List).
+	// Atomic excludes Delimiter, and fetches the values for Metadata.
 	Atomic bool
 }
 

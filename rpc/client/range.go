@@ -49,6 +49,9 @@ func (c Comparison) of(r Range) Comparison {
 // List returns the entries of a range with their values, including the transaction's own changes, which have no
 // version or expiry yet. The transaction commits only if no key has entered, left or changed in the listed part of
 // the range. An error ends the transaction.
+//
+// Values beyond the 4 MiB of one response are fetched separately. If they have changed by then in three runs,
+// Transact fails with ErrInvalidRequest.
 func (tx *Tx) List(r Range) ([]Entry, error) {
 	var keys []string
 	wider := r
@@ -88,6 +91,15 @@ func (tx *Tx) List(r Range) ([]Entry, error) {
 		}
 	}
 	return entries, nil
+}
+
+// maxOvertaken is how many runs of a transaction may find that a range is too large to be read beside its writers.
+// Each run downloads the range again.
+const maxOvertaken = 3
+
+func errRangeTooLarge() *Error {
+	return invalid(true, "the values of the range exceed the 4 MiB that can be read at one moment, "+
+		"and keep changing; want a narrower range or a limit")
 }
 
 // scan reads a range from the cluster, once in each run.

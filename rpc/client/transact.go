@@ -31,11 +31,16 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	defer cancel()
 	call := c.queues.contend(ctx, c.opts.Tenant)
 	defer func() { call.leave() }()
-	for {
+	for overtaken := 0; ; {
 		tx := &Tx{client: c, ctx: ctx, read: map[string]Entry{}, changed: map[string]Entry{}}
 		tx.scanned = map[Range][]Entry{}
 		mixed, rejection := tx.run(f)
+		if tx.overtaken {
+			overtaken++
+		}
 		switch {
+		case overtaken == maxOvertaken:
+			return errRangeTooLarge()
 		case mixed && call.await(ctx, tx.readKeys(call.rounds > 0)):
 			continue
 		case mixed:
@@ -122,6 +127,8 @@ type Tx struct {
 	scanned map[Range][]Entry
 	request TransactRequest
 	failure *Error // failure is the error of a failed read or a rejected write.
+	// overtaken is set if a value that the response to a range had no room for has changed before it was fetched.
+	overtaken bool
 }
 
 // Get returns the value of a key, including the transaction's own changes. Get fails with
@@ -150,6 +157,11 @@ func (tx *Tx) entry(key string) (Entry, error) {
 			return Entry{}, tx.fail(err)
 		case !known || found.Version != e.Version: // The comparison of a range covers the versions that it has listed.
 			tx.request.Compare = append(tx.request.Compare, IfVersion(key, found.Version))
+		}
+		if known && found.Version != e.Version {
+			// The run cannot commit, so fetching the rest of the range would be in vain.
+			tx.overtaken = true
+			return Entry{}, tx.fail(errRangeTooLarge())
 		}
 		e = Entry{Key: key, Value: found.Value, Type: found.Type, ExpiresAt: found.ExpiresAt, Version: found.Version}
 		tx.read[key] = e

@@ -53,6 +53,28 @@ func TestAtomicListingFetchesOmittedValues(t *testing.T) {
 	})
 }
 
+func TestLargeRangeThatKeepsChangingIsRefused(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		large := strings.Repeat("x", 2<<20)
+		e.put(t, "a", large)
+		e.put(t, "b", large)
+		runs := 0
+		err := c.Transact(t.Context(), func(tx *client.Tx) error {
+			runs++
+			tx.Put("0", nil) // This key takes the place of b, which is listed, but not fetched yet.
+			if _, err := tx.List(client.Range{Limit: 2}); err != nil {
+				return err
+			}
+			e.put(t, "b", large)
+			_, err := tx.Get("b")
+			return err
+		})
+		if !errors.Is(err, client.ErrInvalidRequest) || !strings.Contains(err.Error(), "4 MiB") || runs != 3 {
+			t.Errorf("after %d runs: %v", runs, err)
+		}
+	})
+}
+
 func TestCacheSeesOwnRangeDeletion(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		e.put(t, "a/1", "1")

@@ -46,6 +46,23 @@ def test_atomic_listing_fetches_omitted_values(db: Client) -> None:
     assert [len(entry.value) for entry in db.range(atomic=True)] == [2 << 20] * 2
 
 
+def test_large_range_that_keeps_changing_is_refused(pairdb_client: Client) -> None:
+    db = pairdb_client
+    db.put_many(dict.fromkeys("ab", bytes(2 << 20)))
+    runs = []
+
+    def run(tx: Transaction) -> None:
+        runs.append(tx)
+        tx.put("0", "")  # This key takes the place of b, which is listed, but not fetched yet.
+        tx.range(limit=2)
+        db.put("b", bytes(2 << 20))
+        tx.get("b")
+
+    with pytest.raises(InvalidRequest, match="4 MiB"):
+        db.transact(run, timeout=60)
+    assert len(runs) == 3
+
+
 def test_delete_range_exceeds_a_transaction(cluster: Cluster, db: Client) -> None:
     db.put_many({f"k{i}": "" for i in range(1010)} | {"l": ""}, timeout=60)
     for prefix, limit in [("", 1), ("k", 0)]:

@@ -34,7 +34,10 @@ export interface RangeOptions extends CallOptions {
   reverse?: boolean | undefined;
   /** The most keys to list. The default is all. */
   limit?: number | undefined;
-  /** Lists at one moment, as a transaction does, and so fails beyond 10,000 keys. It excludes a delimiter. */
+  /**
+   * Lists at one moment, as a transaction does, and so fails beyond 10,000 keys, or if values beyond the first 4 MiB
+   * keep changing. It excludes a delimiter.
+   */
   atomic?: boolean | undefined;
 }
 

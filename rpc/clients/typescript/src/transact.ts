@@ -21,13 +21,17 @@ export type TransactOptions = CallOptions & Idempotence;
 /** Milliseconds for which a transaction may keep others waiting, because its function may be stuck. */
 const MAX_TURN = 1000;
 
+/** How many runs may find that a range is too large to be read beside its writers. Each downloads the range again. */
+const MAX_OVERTAKEN = 3;
+
 /** One run of the function of `Client.transact`. */
 export interface Transaction {
   /** Reads a key, including this run's own changes. An error ends the transaction even if the function catches it. */
   get(key: string): Promise<Item | undefined>;
   /**
    * Reads a range as `get` reads a key. The transaction commits only if no key has entered, left or changed in the
-   * listed part of the range.
+   * listed part of the range. Values beyond the 4 MiB of one response are fetched separately. If they have changed by
+   * then in three runs, `transact` fails with `INVALID_REQUEST`.
    */
   range(range: KeyRange): Promise<Item[]>;
   /** Commits only while the lease has this fencing token. Otherwise this call and `transact` fail with `LEASE_LOST`. */
@@ -42,6 +46,8 @@ class Run implements Transaction {
   readonly steps: Step[] = [];
   /** An error that ends the transaction, unless the run has seen keys at different moments. */
   refusal: PairDBError | undefined;
+  /** Whether a value that the response to a range had no room for has changed before it was fetched. */
+  overtaken = false;
   readonly #reads = new Map<string, Promise<Entry | undefined>>();
   readonly #changes = new Map<string, Item | undefined>();
   readonly #scans = new Map<string, Promise<RangeEntry[]>>();
@@ -149,7 +155,9 @@ class Run implements Transaction {
       if (entry && entry.type !== "string" && this.#changes.get(key) && !deleted()) {
         this.refusal ??= invalid(`${JSON.stringify(key)} is a ${entry.type}, so delete it before a put`);
       }
-      if (entry && entry.version === this.#listed.get(key)?.version) continue;
+      const listed = this.#listed.get(key);
+      if (entry && entry.version === listed?.version) continue;
+      this.overtaken ||= listed?.omitted ?? false;
       compare.push(entry ? { key, version: entry.version } : { key, absent: true });
     }
     return compare;
@@ -179,6 +187,7 @@ export class Transactor {
     const timeout = this.transport.timeout(options);
     using scope = this.transport.scope(options.signal);
     let conflicts = 0;
+    let overtaken = 0;
     const late = () =>
       conflicts > 0
         ? new PairDBError("CONTENTION", `other transactions kept changing the keys for ${timeout} ms`)
@@ -210,6 +219,8 @@ export class Transactor {
         if (valid && result.status === "fulfilled") return result.value;
 
         conflicts++;
+        if (run.overtaken) overtaken++;
+        if (overtaken === MAX_OVERTAKEN) notApplied(rangeTooLarge());
         if (endTurn)
           await scope.sleep(backoff(conflicts, 2, 100)); // The conflict was with another client.
         else endTurn = await this.#takeTurn(key, scope).catch(notApplied);
@@ -252,6 +263,13 @@ export class Transactor {
     const timer = setTimeout(end, MAX_TURN);
     return end;
   }
+}
+
+function rangeTooLarge(): PairDBError {
+  return invalid(
+    "the values of the range exceed the 4 MiB that can be read at one moment, and keep changing; " +
+      "want a narrower range or a limit",
+  );
 }
 
 /** Throws an error that has ended a transaction before any change was sent. */

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Step } from "../src/index.js";
+import type { Step, Transaction } from "../src/index.js";
 import { cluster, collect } from "./support.js";
 
 const db = cluster.client;
@@ -32,6 +32,22 @@ test("an atomic listing fetches omitted values", async () => {
   for (const { entries } of results) assert.throws(() => entries![1]!.text(), /did not include/);
   const sizes = (await collect(db.range({ atomic: true }))).map(({ bytes }) => bytes.length);
   assert.deepEqual(sizes, [large.length, large.length]);
+});
+
+test("a large range that keeps changing is refused", async () => {
+  const large = new Uint8Array(2 << 20);
+  await db.putMany({ a: large, b: large });
+  let runs = 0;
+  const run = async (tx: Transaction) => {
+    runs++;
+    tx.put("0", ""); // This key takes the place of b, which is listed, but not fetched yet.
+    await tx.range({ limit: 2 });
+    await db.put("b", large);
+    await tx.get("b");
+  };
+  const refusal = { reason: "INVALID_REQUEST", outcome: "not_applied", message: /4 MiB/ };
+  await assert.rejects(db.transact(run, { timeout: 60_000 }), refusal);
+  assert.equal(runs, 3);
 });
 
 test("a lease is required even without an await", async () => {

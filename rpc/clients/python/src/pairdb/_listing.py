@@ -53,6 +53,7 @@ def range_(
     version and an expiry time only with `metadata` or `atomic`.
 
     `atomic` lists the entries at one moment, as a transaction does, and so raises InvalidRequest beyond 10,000 keys.
+    It does so too if values beyond the first 4 MiB keep changing.
     """
     if atomic and limit != 0:
         bounds = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)

@@ -29,6 +29,13 @@ from ._help import internal
 from ._keys import read
 from ._session import Session, backoff, reserve
 
+# How many runs may find that a range is too large to be read beside its writers. Each downloads the range again.
+_MAX_OVERTAKEN = 3
+_RANGE_TOO_LARGE = (
+    "the values of the range exceed the 4 MiB that can be read at one moment, and keep changing; "
+    "want a narrower range or a limit"
+)
+
 
 class AsyncTransaction:
     """One run of the function of `transact`. Do not use it after the function has returned."""
@@ -43,6 +50,7 @@ class AsyncTransaction:
         self._steps: list[Step] = []
         self._failure: PairDBError | None = None
         self._ended = False
+        self._overtaken = False  # A value that a range's response had no room for has changed before it was fetched.
 
     async def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
@@ -54,6 +62,10 @@ class AsyncTransaction:
             found = self._read[key] = await self._guard(read(self._session, key, "quorum", self._due))
             if not (found and listed and found.version == listed.version):  # A range covers its listed versions.
                 self._compare.append(IfVersion(key, found.version) if found else IfAbsent(key))
+                if listed:  # The run cannot commit, so fetching the rest of the range would be in vain.
+                    self._overtaken = True
+                    self._failure = InvalidRequest(_RANGE_TOO_LARGE, "not_applied")
+                    raise self._failure
         return self._read[key]
 
     async def range(
@@ -62,6 +74,8 @@ class AsyncTransaction:
         """Return the entries of a Range, including the changes of this transaction.
 
         The transaction commits only if no key has entered, left or changed in the listed part of the range.
+        Values beyond the 4 MiB of one response are fetched separately. If they have changed by then in three runs,
+        `transact` raises InvalidRequest.
         """
         wanted = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
         if limit == 0:
@@ -153,6 +167,7 @@ async def transact(
     """
     due = session.due(timeout)
     last_start, conflicts, queued = due - 2 * reserve(due), 0, False
+    overtaken = 0
     with ExitStack() as turn:
         while True:
             tx = AsyncTransaction(session, due, idempotent)
@@ -166,6 +181,9 @@ async def transact(
                 if not must_queue and await tx._commit(tx._steps):
                     return result
             conflicts += 1
+            overtaken += tx._overtaken
+            if overtaken == _MAX_OVERTAKEN:
+                raise InvalidRequest(_RANGE_TOO_LARGE, "not_applied")
             if not queued and (key := _contended_key(tx)):
                 # Only one of the calls that read a version can commit, so the calls of this client take turns.
                 # A turn only saves work, and a call that has waited for half of its time goes on without one.
