@@ -9,8 +9,14 @@ import (
 
 // Write calls StartWrite and waits for the response. Write and the other blocking methods run inside Serve.
 func (g *Gate) Write(ctx context.Context, r *KeyRequest) (coord.WriteResult, error) {
+	return g.write(ctx, r, nil)
+}
+
+// write is Write for an operation of a group, which may be nil.
+func (g *Gate) write(ctx context.Context, r *KeyRequest, group *Group) (coord.WriteResult, error) {
 	b := g.newBlockingOperation(ctx)
 	defer b.release()
+	b.Group = group
 	g.StartWrite(ctx, &b.Operation, r, "", b)
 	err := b.wait()
 	r.Follow = b.Follow

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -16,24 +17,25 @@ import (
 const MaxBatchItems = 1000
 
 // Group is one request that consists of operations on several keys. A Group is validated and admitted as a whole,
-// runs at the pace that the tenant's limits allow, and fails as a whole.
+// and runs at the pace that the tenant's limits allow.
 //
 // The protocol calls Add for each operation, and then Admit. The protocol starts an operation, with Operation.Group
-// set, when fewer than Width operations are in flight and Due has passed. After the last operation has ended, the
-// protocol calls Release. Only one goroutine may call these methods.
+// set, when fewer than Width operations are in flight and Await or Take has allowed it. After the last operation has
+// ended, the protocol calls Release. Only one goroutine may call these methods.
 type Group struct {
 	gate  *Gate
 	scope scope
 
 	// Add sets these fields.
 	demand  limit.Demand
+	sizes   []int      // sizes has the bytes that each operation writes.
 	growth  limit.Need // growth is what the writes add to the tenant's storage at most.
 	invalid error      // invalid is the error of the first invalid or forbidden operation.
 
 	// These fields apply from Admit to Release.
 	grant    *limit.Grant
 	reserved bool // reserved is set once the quota has been charged with growth.
-	started  int  // started counts the operations that have been started.
+	started  int  // started counts the operations that Take has allowed.
 
 	results groupResults
 }
@@ -46,9 +48,9 @@ type groupResults struct {
 	inDoubt      int // inDoubt counts the failed writes that may still take effect.
 }
 
-// NewGroup returns a group without operations.
-func (g *Gate) NewGroup(caller *Caller, tenant string) *Group {
-	return &Group{gate: g, scope: g.Checker.scope(caller, tenant)}
+// NewGroup returns a group without operations. The pace is limit.Whole or limit.Divisible.
+func (g *Gate) NewGroup(caller *Caller, tenant string, pace limit.Pace) *Group {
+	return &Group{gate: g, scope: g.Checker.scope(caller, tenant), demand: limit.Demand{Pace: pace}}
 }
 
 // Add validates an operation, and adds the operation to the totals that Admit checks against the tenant's limits.
@@ -56,13 +58,16 @@ func (group *Group) Add(r *KeyRequest, readOnly bool) {
 	group.demand.Operations++
 	err := cmp.Or(check.Key(r.Key, r.Raw), group.scope.permit(ofKeys, r.Key, !readOnly))
 	writesValue := !readOnly && !r.Delete
+	size := 0
 	if err == nil && writesValue {
 		err = check.Value(r.Value, group.gate.opts.MaxValue)
-		group.demand.Bytes += len(r.Value)
+		size = len(r.Value)
 		for resource, bytes := range group.gate.Checker.maxNeed(r, len(r.Value)) {
 			group.growth[resource] += bytes
 		}
 	}
+	group.demand.Bytes += size
+	group.sizes = append(group.sizes, size)
 	if err != nil && group.invalid == nil {
 		group.invalid = fmt.Errorf("operation %d: %w", group.demand.Operations, err)
 	}
@@ -71,7 +76,7 @@ func (group *Group) Add(r *KeyRequest, readOnly bool) {
 // Invalid returns the error of the first invalid or forbidden operation, or nil.
 func (group *Group) Invalid() error { return group.invalid }
 
-// Admit checks all operations against the tenant's limits at once. The rate limit must let them start within
+// Admit checks all operations against the tenant's limits at once. They wait for the tenant's rates for at most
 // Gate.MaxTimeout. After an error, the group must not be used.
 func (group *Group) Admit(ctx context.Context) (err error) {
 	tenant := group.scope.tenant
@@ -104,8 +109,7 @@ func (group *Group) Reserve(tenant string) (fits bool, err error) {
 	return group.reserved, err
 }
 
-// admitAll admits all operations of a request with several keys. The tenant's rate limit must let the last operation
-// start within the timeout, and before the deadline of ctx.
+// admitAll admits all operations of a request with several keys. The deadline of ctx can shorten the timeout.
 func (g *Gate) admitAll(
 	ctx context.Context, tenant string, d limit.Demand, timeout time.Duration,
 ) (*limit.Grant, error) {
@@ -116,17 +120,37 @@ func (g *Gate) admitAll(
 // Width returns how many operations may be in flight at once.
 func (group *Group) Width() int { return group.grant.Width() }
 
-// Due returns when the tenant's rate limit lets the group's next operation start.
-func (group *Group) Due() time.Time { return group.grant.Due(group.started) }
+// Take is limit.Grant.Take for the group's next operation.
+func (group *Group) Take() (wait time.Duration, err error) {
+	wait, err = group.grant.Take(group.sizes[group.started])
+	if wait == 0 && err == nil {
+		group.started++
+	}
+	return wait, err
+}
+
+// Await repeats Take until the next operation may start, and reports whether it had to wait. It fails as Take does,
+// or with the error of ctx.
+func (group *Group) Await(ctx context.Context) (waited bool, err error) {
+	for {
+		wait, err := group.Take()
+		if wait == 0 {
+			return waited, err
+		}
+		waited = true
+		if !backoff.Sleep(ctx, wait) {
+			return waited, ctx.Err()
+		}
+	}
+}
+
+// Write is Gate.Write for an operation that Await has allowed. Unlike the other methods, it is safe for concurrent use.
+func (group *Group) Write(ctx context.Context, r *KeyRequest) (coord.WriteResult, error) {
+	return group.gate.write(ctx, r, group)
+}
 
 // Release stops counting the group's operations as in flight.
 func (group *Group) Release() { group.grant.Release() }
-
-// enter counts the group's next operation as started. Admit has already checked the tenant's limits.
-func (group *Group) enter(deadline time.Time) limit.Pass {
-	group.started++
-	return group.grant.Enter(deadline)
-}
 
 // add records the result of an operation.
 func (r *groupResults) add(o *Operation) {

@@ -194,7 +194,7 @@ func (o *Operation) enter(r *KeyRequest, deadline time.Time) (err error) {
 	switch {
 	case o.Group != nil:
 		// The group was admitted as a whole, so that no limit rejects a part of it.
-		o.pass = o.Group.enter(deadline)
+		o.pass = o.Group.grant.Enter(deadline)
 	case r.renewsLease:
 		// A holder must not lose its lease because the tenant's other clients have used up the rate.
 		o.pass, err = o.gate.limiter.EnterRenewal(r.Tenant, deadline)
@@ -211,7 +211,7 @@ func (o *Operation) awaitSlot(r *KeyRequest) bool {
 	allowedDebt := r.sentBytes()
 	if o.Group != nil {
 		// The same holds for the values that the group's other operations have fetched.
-		allowedDebt = o.Group.demand.Bytes + limit.MaxRequestDebt
+		allowedDebt = o.Group.demand.Bytes + limit.MaxRequestDebt - o.Group.grant.UnpaidBytes()
 	}
 
 	if err := o.gate.limiter.AwaitSlot(&o.pass, allowedDebt); err != nil {
@@ -278,6 +278,9 @@ func (o *Operation) Written(r coord.WriteResult, err error) {
 // Found receives the result of a read, and ends the operation.
 func (o *Operation) Found(r coord.ReadResult, err error) {
 	defer panics.Handle(o.abort)
+	if o.Group != nil {
+		o.Group.grant.Fetched(len(r.Value))
+	}
 	o.leave(err)
 
 	needsJSON := r.Type != coord.TypeString && !o.readOptions.raw

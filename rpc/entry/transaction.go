@@ -109,6 +109,7 @@ func (g *Gate) transact(
 	var grant *limit.Grant
 	if group != nil {
 		grant = group.grant // The group was admitted for the same keys and values, which must not count twice.
+		grant.TakeRest()
 	} else {
 		grant, err = g.admitAll(ctx, t.Tenant, demand, time.Until(req.Deadline))
 		if err != nil {

@@ -50,7 +50,7 @@ func (l *Limiter) Charged() uint64 { return l.charged.Load() }
 // spendBytes counts bytes against the tenant's limit of bytes per second, if any. The caller holds t.mu.
 func (l *Limiter) spendBytes(t *tenant, bytes int, now time.Time) {
 	if t.bytes != nil && bytes > 0 {
-		spend(t.bytes, bytes, now)
+		t.bytes.spend(bytes, now)
 		l.charged.Add(uint64(bytes))
 	}
 }
@@ -61,18 +61,14 @@ func (t *tenant) debt(allowed int64, now time.Time) time.Duration {
 	if t.bytes == nil {
 		return 0
 	}
-	seconds := (1 - t.bytes.TokensAt(now) - float64(allowed)) / float64(t.bytes.Limit())
-	return time.Duration(min(max(seconds, 0), maxDebt.Seconds()) * float64(time.Second))
+	return t.bytes.until(float64(1-allowed), now)
 }
-
-// maxDebt caps the computed wait of a tenant that has overdrawn its rate limit, so that the duration cannot overflow.
-const maxDebt = 365 * 24 * time.Hour
 
 // checkBytes rejects a tenant that has overdrawn its limit of bytes per second by more than the argument allowed.
 // The caller holds t.mu.
 func (t *tenant) checkBytes(allowed int64, now time.Time) error {
 	if wait := t.debt(allowed, now); wait > 0 {
-		return reject(ErrRate, min(max(wait, time.Millisecond), maxRetry),
+		return reject(ErrRate, retryAfter(wait),
 			"the tenant's limit is %d bytes of values per second", t.limits.BytesPerSecond)
 	}
 	return nil

@@ -18,8 +18,8 @@ func (l *Limiter) Update(id string, own coord.TenantLimits, isNew bool) {
 		t.quota.forgetSizes()
 	}
 	if isNew {
-		t.operations = newRate(t.limits.OperationsPerSecond)
-		t.bytes = newRate(t.limits.BytesPerSecond)
+		t.operations = newBucket(t.limits.OperationsPerSecond)
+		t.bytes = newBucket(t.limits.BytesPerSecond)
 		t.renewals = nil
 	}
 

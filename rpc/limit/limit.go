@@ -13,8 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -150,13 +148,13 @@ type tenant struct {
 	own        coord.TenantLimits
 	limits     coord.TenantLimits // limits are the tenant's own limits, completed with the defaults.
 	lookedUp   int64
-	operations *rate.Limiter // operations limits the operations per second, and is nil without a limit.
-	bytes      *rate.Limiter // bytes limits the bytes per second, and is nil without a limit.
+	operations *bucket       // operations limits the operations per second, and is nil without a limit.
+	bytes      *bucket       // bytes limits the bytes per second, and is nil without a limit.
 	slots      chan struct{} // slots is a semaphore for the operations that fetch values (see AwaitSlot).
 	// scanSlots is a semaphore for listings (see AwaitScanSlot), and is nil without operations.
 	scanSlots chan struct{}
-	renewals  *rate.Limiter // renewals limits the rate of lease renewals, and is nil before the first one.
-	names     int           // names counts the scanned names that do not add up to an operation yet.
+	renewals  *bucket // renewals limits the rate of lease renewals, and is nil before the first one.
+	names     int     // names counts the scanned names that do not add up to an operation yet.
 	quota     quota
 }
 
@@ -196,6 +194,11 @@ func (l *Limiter) Enter(id string, bytes int, deadline time.Time) (Pass, error) 
 
 // EnterInDebt is like Enter, but accepts that the limit of bytes per second is overdrawn by up to debt.
 func (l *Limiter) EnterInDebt(id string, bytes, debt int, deadline time.Time) (Pass, error) {
+	return l.enter(id, bytes, bytes, debt, deadline)
+}
+
+// enter is like EnterInDebt. Of the bytes that the operation holds, it counts only charged in the tenant's rate.
+func (l *Limiter) enter(id string, bytes, charged, debt int, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
 	if err := l.checkLoad(t, int64(bytes)); err != nil {
@@ -204,7 +207,7 @@ func (l *Limiter) EnterInDebt(id string, bytes, debt int, deadline time.Time) (P
 	}
 	if now < t.free.Load() {
 		l.begin(t)
-	} else if err := l.confirmed(t, id, func() error { return l.checkLimits(t, id, bytes, debt, now) }); err != nil {
+	} else if err := l.confirmed(t, id, func() error { return l.checkLimits(t, id, charged, debt, now) }); err != nil {
 		l.limited.Add(1)
 		return Pass{}, err
 	}
@@ -320,14 +323,22 @@ func (l *Limiter) evictIdle(now int64) {
 		if busy || now-t.used.Load() <= int64(idle) {
 			return true
 		}
-		if t.delay(0) > 0 {
-			return true // The debt of the tenant's scans would be forgiven.
+		if t.delay(0) > 0 || t.hasBacklog() {
+			return true // The debt of the tenant's scans and large requests would be forgiven.
 		}
 		if l.tenants.CompareAndDelete(id, value) {
 			l.count.Add(-1)
 		}
 		return true
 	})
+}
+
+// hasBacklog reports whether the tenant has yet to pay for large requests.
+func (t *tenant) hasBacklog() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	return t.operations.hasBacklog(now) || t.bytes.hasBacklog(now)
 }
 
 // checkLimits charges an operation to the tenant's limits and counts the operation as in flight,
@@ -351,9 +362,12 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, now int64) 
 	if err := t.checkBytes(int64(debt), at); err != nil {
 		return err
 	}
-	if t.operations != nil && !t.operations.AllowN(at, 1) {
-		return reject(ErrRate, untilOne(t.operations, at),
-			"the tenant's limit is %d operations per second", t.limits.OperationsPerSecond)
+	if t.operations != nil {
+		if wait := t.operations.until(1, at); wait > 0 {
+			return reject(ErrRate, retryAfter(wait),
+				"the tenant's limit is %d operations per second", t.limits.OperationsPerSecond)
+		}
+		t.operations.spend(1, at)
 	}
 	l.spendBytes(t, bytes, at)
 	l.begin(t)
@@ -410,11 +424,11 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	}
 	t.hasQuota.Store(t.limits.StoredBytes != coord.NoLimit)
 	if t.limits.OperationsPerSecond != before.OperationsPerSecond {
-		t.operations = newRate(t.limits.OperationsPerSecond)
+		t.operations = newBucket(t.limits.OperationsPerSecond)
 		t.scanSlots = l.newScanSlots(t.limits.OperationsPerSecond)
 	}
 	if t.limits.BytesPerSecond != before.BytesPerSecond {
-		t.bytes = newRate(t.limits.BytesPerSecond)
+		t.bytes = newBucket(t.limits.BytesPerSecond)
 		if t.bytes != nil {
 			t.slots = make(chan struct{}, minSlots+min(t.limits.BytesPerSecond/Large, int64(l.opts.MaxInFlight)))
 		}
@@ -427,34 +441,11 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	}
 }
 
-// newRate returns a token bucket with a burst of one second, or nil for coord.NoLimit.
-func newRate(perSecond int64) *rate.Limiter {
-	if perSecond == coord.NoLimit {
-		return nil
-	}
-	return rate.NewLimiter(rate.Limit(perSecond), int(perSecond))
-}
-
 // A rejected client is asked to wait for defaultRetry if nothing better is known, and never for longer than maxRetry.
 const (
 	defaultRetry = 100 * time.Millisecond
 	maxRetry     = time.Minute
 )
 
-// untilOne returns the time until r has a whole token. The result is 0, or at least a millisecond.
-func untilOne(r *rate.Limiter, now time.Time) time.Duration {
-	missing := 1 - r.TokensAt(now)
-	if missing <= 0 {
-		return 0
-	}
-	return time.Duration(min(max(missing/float64(r.Limit())*float64(time.Second), float64(time.Millisecond)),
-		float64(maxRetry)))
-}
-
-// spend takes n tokens from r, even if r has fewer. The bucket then permits nothing until the deficit is paid off.
-func spend(r *rate.Limiter, n int, now time.Time) {
-	burst := r.Burst()
-	r.SetBurstAt(now, max(n, burst)) // ReserveN refuses more than the burst.
-	r.ReserveN(now, n)
-	r.SetBurstAt(now, burst)
-}
+// retryAfter returns the pause that a rejection asks for, if the limit needs wait to recover.
+func retryAfter(wait time.Duration) time.Duration { return min(max(wait, time.Millisecond), maxRetry) }

@@ -12,27 +12,24 @@ import (
 )
 
 func TestRates(t *testing.T) {
-	r := newRate(10)
+	b := newBucket(10)
 	now := time.Now()
-	for i := range 10 {
-		if !r.AllowN(now, 1) {
-			t.Fatalf("operation %d of the first second is refused", i)
-		}
-	}
-	if w := untilOne(r, now); w != 100*time.Millisecond {
+	b.spend(10, now)
+	if w := b.until(1, now); w != 100*time.Millisecond {
 		t.Errorf("after those of the first second the wait is %v, want 100ms", w)
 	}
 	now = now.Add(100 * time.Millisecond)
-	if w := untilOne(r, now); w > time.Millisecond {
+	if w := b.until(1, now); w > time.Millisecond {
 		t.Errorf("after that wait it is %v", w)
 	}
 	now = now.Add(100 * time.Second)
-	if n := r.TokensAt(now); n != 10 {
-		t.Errorf("%v operations are saved up, want those of one second", n)
+	b.refill(now)
+	if b.tokens != 10 {
+		t.Errorf("%v operations are saved up, want those of one second", b.tokens)
 	}
 	// A debt is paid off at the same rate.
-	spend(r, 24, now)
-	if w := untilOne(r, now); w != 1500*time.Millisecond {
+	b.spend(24, now)
+	if w := b.until(1, now); w != 1500*time.Millisecond {
 		t.Errorf("the wait with a debt of 14 is %v, want 1.5s", w)
 	}
 }

@@ -1,10 +1,6 @@
 package limit
 
-import (
-	"time"
-
-	"golang.org/x/time/rate"
-)
+import "time"
 
 // A tenant may renew leases outside its rate limits, at a tenth of its operations per second,
 // and at least at minRenewals.
@@ -38,8 +34,14 @@ func (l *Limiter) takeRenewal(t *tenant, id string, now int64) bool {
 	if t.operations != nil {
 		allowance = max(allowance, t.limits.OperationsPerSecond/renewalShare)
 	}
-	if t.renewals == nil || t.renewals.Limit() != rate.Limit(allowance) {
-		t.renewals = newRate(allowance)
+	if t.renewals == nil || t.renewals.rate != float64(allowance) {
+		t.renewals = newBucket(allowance)
 	}
-	return t.renewals.AllowN(l.origin.Add(time.Duration(now)), 1)
+
+	at := l.origin.Add(time.Duration(now))
+	if t.renewals.until(1, at) > 0 {
+		return false
+	}
+	t.renewals.spend(1, at)
+	return true
 }

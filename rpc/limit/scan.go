@@ -99,7 +99,7 @@ func (l *Limiter) chargeNames(id string, names int) {
 
 	// The remainder is carried over, or many short scans would be free.
 	t.names += names
-	spend(t.operations, t.names/NamesPerOperation, time.Now())
+	t.operations.spend(t.names/NamesPerOperation, time.Now())
 	t.names %= NamesPerOperation
 }
 
@@ -120,10 +120,9 @@ func (t *tenant) delay(operations int) time.Duration {
 	if t.operations == nil {
 		return 0
 	}
-	seconds := (float64(operations) - t.operations.Tokens()) / float64(t.operations.Limit())
-	if seconds <= 0 {
+	wait := t.operations.until(float64(operations), time.Now())
+	if wait == 0 {
 		return 0
 	}
-	// A wait that is rounded down would end with a rejection.
-	return time.Duration(min(seconds, maxDebt.Seconds())*float64(time.Second)) + time.Microsecond
+	return wait + time.Microsecond // A wait that is rounded down would end with a rejection.
 }

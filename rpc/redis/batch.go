@@ -157,12 +157,8 @@ func (e *executor) startSteps(j *job) bool {
 			return e.startSteps(j)
 		}
 	}
-	if len(r.steps) == 0 {
-		time.Sleep(time.Until(j.group.Due()))
-	}
 	for range j.group.Width() {
-		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) ||
-			(len(r.steps) > 0 && time.Until(j.group.Due()) > 0) {
+		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) || !e.takeRate(j.group) {
 			break
 		}
 		e.startNext(j, otherKeys)
@@ -173,9 +169,21 @@ func (e *executor) startSteps(j *job) bool {
 	return false
 }
 
+// takeRate reports whether the tenant's rates let a group's next operation start. It waits for that only if no
+// operation is in flight, whose reply the wait would delay.
+func (e *executor) takeRate(group *entry.Group) bool {
+	for {
+		wait, _ := group.Take() // A group with the pace limit.Whole gets no error.
+		if wait == 0 || len(e.round.steps) > 0 {
+			return wait == 0
+		}
+		time.Sleep(wait)
+	}
+}
+
 // admit validates the operations of one command, and checks them against the tenant's limits as one request.
 func (e *executor) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
-	group := e.gate.NewGroup(e.caller, e.tenant)
+	group := e.gate.NewGroup(e.caller, e.tenant, limit.Whole)
 	readOnly := true
 	for _, s := range steps {
 		r := e.request(s.Key, s.Op.(command.KeyOp))

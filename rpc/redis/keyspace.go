@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -148,25 +149,67 @@ func (s *session) Flush(db int) resp.Reply {
 // deleteKeys deletes keys, given in the encoding of package keyname, until a delete fails. deleteKeys sets changed
 // if any delete may have taken effect.
 func (s *session) deleteKeys(ctx context.Context, keys []string, changed *atomic.Bool) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(flushWidth)
+	for len(keys) > 0 {
+		started, err := s.deleteSome(ctx, keys, changed)
+		keys = keys[started:]
+
+		// A rejection is that of the keys that are left, because deleteKey repeats its own until ctx ends.
+		rejected, limited := errors.AsType[*limit.Rejection](err)
+		if err != nil && (!limited || ctx.Err() != nil) {
+			return err
+		}
+		if limited && !backoff.Sleep(ctx, max(rejected.After, time.Millisecond)) {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteSome deletes keys as one batch, and returns for how many the tenant's rate had time.
+func (s *session) deleteSome(ctx context.Context, keys []string, changed *atomic.Bool) (started int, err error) {
+	batch := s.gate.NewGroup(s.caller, s.tenant, limit.Divisible)
 	for _, key := range keys {
-		group.Go(func() (fault error) {
+		batch.Add(s.deletion(key), false)
+	}
+	if err := batch.Admit(ctx); err != nil {
+		return 0, err
+	}
+	defer batch.Release()
+
+	deletes, running := errgroup.WithContext(ctx)
+	deletes.SetLimit(min(flushWidth, batch.Width()))
+	for _, key := range keys {
+		if _, err = batch.Await(running); err != nil {
+			break
+		}
+		started++
+		deletes.Go(func() (fault error) {
 			defer panics.Handle(func(err error) {
 				changed.Store(true)
 				fault = err
 			})
-			return retryLimited(ctx, func() error {
-				_, err := s.gate.Write(ctx, &entry.KeyRequest{Tenant: s.tenant, Key: key, Delete: true, Raw: true})
-				failed, ok := errors.AsType[*coord.WriteError](err)
-				if err == nil || (ok && failed.Outcome == coord.InDoubt) {
-					changed.Store(true)
-				}
-				return err
-			})
+			return s.deleteKey(running, batch, key, changed)
 		})
 	}
-	return group.Wait()
+	return started, cmp.Or(deletes.Wait(), err)
+}
+
+// deleteKey runs one operation of deleteSome.
+func (s *session) deleteKey(ctx context.Context, batch *entry.Group, key string, changed *atomic.Bool) error {
+	write := batch.Write
+	return retryLimited(ctx, func() error {
+		_, err := write(ctx, s.deletion(key))
+		write = s.gate.Write // The batch pays for only one attempt.
+		failed, ok := errors.AsType[*coord.WriteError](err)
+		if err == nil || (ok && failed.Outcome == coord.InDoubt) {
+			changed.Store(true)
+		}
+		return err
+	})
+}
+
+func (s *session) deletion(key string) *entry.KeyRequest {
+	return &entry.KeyRequest{Tenant: s.tenant, Key: key, Delete: true, Raw: true}
 }
 
 // eachPage passes each page of a database's keys to visit, until visit returns false or an error.

@@ -60,6 +60,9 @@ func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteR
 		if err := b.makeRoom(ctx, len(requests)); err != nil {
 			return nil, err
 		}
+		if b.rejected {
+			break
+		}
 		o := b.next()
 		gate.StartWrite(ctx, &o.Operation, &requests[i], "", o)
 	}
@@ -88,7 +91,7 @@ func Read(
 		if err := b.makeRoom(ctx, min(FirstReads+b.ended, maxReads)); err != nil {
 			return nil, err
 		}
-		if b.bytes >= enough {
+		if b.rejected || b.bytes >= enough {
 			break
 		}
 		o := b.next()
@@ -110,16 +113,20 @@ func checkBatch(gate *entry.Gate, tenant, consistency string, items int) error {
 
 // batch tracks the operations of one batch request. Only the request's handler uses the batch.
 type batch struct {
+	gate       *entry.Gate
 	call       *entry.Call
 	began      time.Time
-	group      *entry.Group // group is nil if each operation is checked against the tenant's limits separately.
+	requests   []entry.KeyRequest
+	readOnly   bool
+	group      *entry.Group // group is nil if the batch was not admitted.
 	operations []Operation
 	results    chan *Operation // results queues the finished operations until wait receives them.
 
 	started  int
 	inFlight int
 	ended    int
-	bytes    int // bytes is the total size of the values read so far.
+	bytes    int  // bytes is the total size of the values read so far.
+	rejected bool // rejected is set once the tenant's limits have ended all operations that had not started.
 }
 
 // Operation is one operation of a batch.
@@ -128,58 +135,59 @@ type Operation struct {
 	batch *batch
 }
 
-// newBatch checks the whole batch against the tenant's limits, and admits or rejects all operations. If waiting would
-// not help, because the batch takes too long at the tenant's rate, each operation is admitted
-// separately. Validation is always separate, because each operation has a status.
+// newBatch checks the whole batch against the tenant's limits, and admits or rejects all operations.
+// Validation is separate, because each operation has a status.
 func newBatch(ctx context.Context, gate *entry.Gate, requests []entry.KeyRequest, readOnly bool) *batch {
 	b := &batch{
-		call: entry.CallOf(ctx), began: time.Now(),
+		gate: gate, call: entry.CallOf(ctx), began: time.Now(), requests: requests, readOnly: readOnly,
 		operations: make([]Operation, len(requests)), results: make(chan *Operation, len(requests)),
 	}
-	group := gate.NewGroup(b.call.Caller, requests[0].Tenant)
+	group := gate.NewGroup(b.call.Caller, requests[0].Tenant, limit.Divisible)
 	for i := range requests {
 		group.Add(&requests[i], readOnly)
 	}
-	err := group.Admit(ctx)
-	if err == nil {
+	if err := group.Admit(ctx); err != nil {
+		b.rejectRest(err)
+	} else {
 		b.group = group
-	}
-	if err == nil || errors.Is(err, limit.ErrTooLong) {
-		return b
-	}
-	for i := range requests {
-		o := b.next()
-		o.Method = requests[i].WriteMethod()
-		if readOnly {
-			o.Method = entry.ReadKey
-		}
-		gate.Reject(&o.Operation, &requests[i], err, o)
 	}
 	return b
 }
 
-// makeRoom waits until the number of operations in flight is below the argument most, and the rate limit allows the
-// next operation. After an error, the batch must not be used.
-func (b *batch) makeRoom(ctx context.Context, most int) error {
-	if b.group != nil {
-		most = min(most, b.group.Width())
+// rejectRest ends the operations that have not started.
+func (b *batch) rejectRest(err error) {
+	b.rejected = true
+	for i := b.started; i < len(b.requests); i++ {
+		o := b.next()
+		o.Method = b.requests[i].WriteMethod()
+		if b.readOnly {
+			o.Method = entry.ReadKey
+		}
+		b.gate.Reject(&o.Operation, &b.requests[i], err, o)
 	}
-	for b.inFlight >= most {
+}
+
+// makeRoom waits until the number of operations in flight is below the argument most, and the tenant's rates allow
+// the next operation. If they do not in time, it rejects the rest. After an error, the batch must not be used.
+func (b *batch) makeRoom(ctx context.Context, most int) error {
+	for b.inFlight >= min(most, b.group.Width()) {
 		if err := b.wait(ctx); err != nil {
 			return err
 		}
 	}
-	if b.group == nil || !b.group.Due().After(b.began) {
-		return nil
+
+	waited, err := b.group.Await(ctx)
+	if waited {
+		b.began = time.Now() // The operation's timeout does not include the wait for the rate limit.
 	}
-	b.began = b.group.Due() // The operation's timeout does not include the wait for the rate limit.
-	select {
-	case <-time.After(time.Until(b.began)):
-		return nil
-	case <-ctx.Done():
+	switch {
+	case errors.Is(err, limit.ErrRate):
+		b.rejectRest(err)
+	case err != nil:
 		go b.abandon()
-		return ctx.Err()
+		return err
 	}
+	return nil
 }
 
 // next returns the batch's next operation to start.

@@ -138,8 +138,9 @@ func TestFoundKeysCountInTheTenantsRate(t *testing.T) {
 			"RATE_LIMIT_EXCEEDED")
 		time.Sleep(time.Minute)
 		c.expect("EXISTS a -> 0")
-		c.expectReply(eval(busy+"return redis.call('del', unpack(KEYS))", numbered("k", 40)...), "0")
-		c.expectReply([]string{"GET", "a"}, "RATE_LIMIT_EXCEEDED")
+		deletion := eval(busy+"return redis.call('del', unpack(KEYS))", numbered("k", 40)...)
+		c.expectReply(deletion, "0")
+		c.expectReply(deletion, "RATE_LIMIT_EXCEEDED")
 	})
 }
 

@@ -1,0 +1,153 @@
+package limit
+
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// bucket is a token bucket with a burst of one second, which two classes of requests share.
+//
+// A small request spends tokens at once. A large request adds its cost to the backlog instead. The backlog gets half
+// of the new tokens, and all that would fill the bucket beyond its reserve. So each class can count on half of the
+// rate, and gets what the other leaves. A rate.Limiter cannot do that, because it serves reservations in order.
+//
+// A bucket is not safe for concurrent use.
+type bucket struct {
+	rate   float64 // rate is in tokens per second.
+	tokens float64 // tokens is negative while the bucket is overdrawn.
+	at     time.Time
+
+	backlog  float64
+	paid     float64 // paid is the total that has ever left the backlog.
+	promised float64 // promised is what admitted requests have yet to add to the backlog (see installments).
+}
+
+// newBucket returns a full bucket, or nil for coord.NoLimit.
+func newBucket(perSecond int64) *bucket {
+	if perSecond == coord.NoLimit {
+		return nil
+	}
+	return &bucket{rate: float64(perSecond), tokens: float64(perSecond), at: time.Now()}
+}
+
+// reserve returns how many tokens the backlog leaves in the bucket.
+func (b *bucket) reserve() float64 { return max(b.rate/2, 1) }
+
+// refill divides the tokens that have arisen until now between the bucket and the backlog.
+func (b *bucket) refill(now time.Time) {
+	var fresh float64
+	if now.After(b.at) {
+		fresh = now.Sub(b.at).Seconds() * b.rate
+		b.at = now
+	}
+	payment := min(b.backlog, max(fresh/2, b.tokens+fresh-b.reserve()))
+	b.backlog -= payment
+	b.paid += payment
+	b.tokens = min(b.tokens+fresh-payment, b.rate)
+}
+
+// spend takes n tokens, even if the bucket has fewer. A negative n returns tokens.
+func (b *bucket) spend(n int, now time.Time) {
+	b.refill(now)
+	b.tokens -= float64(n)
+}
+
+// owe adds n tokens to the backlog, and returns the value of b.paid at which they have been paid.
+func (b *bucket) owe(n int, now time.Time) float64 {
+	b.refill(now)
+	b.backlog += float64(n)
+	return b.paid + b.backlog
+}
+
+// affords reports whether n tokens are few enough to be spent at once.
+func (b *bucket) affords(n int, now time.Time) bool {
+	b.refill(now)
+	return n == 0 || float64(n) <= b.tokens/2
+}
+
+// until returns how long it takes until the bucket has a number of tokens, if nothing more is taken.
+func (b *bucket) until(tokens float64, now time.Time) time.Duration {
+	b.refill(now)
+	missing := tokens - b.tokens
+	switch {
+	case missing <= 0:
+		return 0
+	case tokens > b.reserve():
+		return b.timeFor(missing + b.backlog)
+	}
+	return b.timeFor(missing + min(missing, b.backlog))
+}
+
+// maxPromised limits what admitted requests may have yet to pay, in time at the full rate.
+const maxPromised = 10 * time.Second
+
+// congestion returns for how long at least the bucket takes no further large request, or 0.
+func (b *bucket) congestion(now time.Time) time.Duration {
+	b.refill(now)
+	return b.timeFor(max(b.backlog-b.reserve(), b.promised-b.rate*maxPromised.Seconds()))
+}
+
+// maxDebt caps a computed wait, so that the duration cannot overflow.
+const maxDebt = 365 * 24 * time.Hour
+
+// timeFor returns the time in which a number of tokens arise, or 0 for a negative number.
+func (b *bucket) timeFor(tokens float64) time.Duration {
+	return time.Duration(min(max(tokens/b.rate, 0), maxDebt.Seconds()) * float64(time.Second))
+}
+
+// hasBacklog reports whether large requests are unpaid. A nil bucket has none.
+func (b *bucket) hasBacklog(now time.Time) bool {
+	if b == nil {
+		return false
+	}
+	b.refill(now)
+	return b.backlog > 0
+}
+
+// installments is how one large request pays a bucket as it goes. The zero value has nothing to pay, and never waits.
+// It needs the same lock as its bucket.
+type installments struct {
+	bucket *bucket
+	left   int     // left is the known cost that is not in the backlog yet.
+	mark   float64 // mark is the result of the last bucket.owe.
+}
+
+// setLeft keeps bucket.promised up to date. One request counts for at most maxPromised, so that it leaves room for
+// a second.
+func (p *installments) setLeft(left int) {
+	if b := p.bucket; b != nil {
+		most := b.rate * maxPromised.Seconds()
+		b.promised += min(float64(left), most) - min(float64(p.left), most)
+		p.left = left
+	}
+}
+
+// owe adds the next n tokens of the request to the backlog.
+func (p *installments) owe(n int, now time.Time) {
+	if p.bucket != nil && n > 0 {
+		p.mark = p.bucket.owe(n, now)
+		p.setLeft(max(p.left-n, 0))
+	}
+}
+
+// unpaid returns how many tokens must leave the backlog until the request has paid all that it owes.
+func (p *installments) unpaid(now time.Time) float64 {
+	if p.bucket == nil {
+		return 0
+	}
+	p.bucket.refill(now)
+	return max(p.mark-p.bucket.paid, 0)
+}
+
+// lead is how far a request may run ahead of its payments. Otherwise the backlog would be empty, and lose its share
+// of the rate, while the request waits for a timer or a response.
+const lead = 100 * time.Millisecond
+
+// wait returns for how long at least the request must pause, or 0.
+func (p *installments) wait(now time.Time) time.Duration {
+	if p.bucket == nil {
+		return 0
+	}
+	return max(p.bucket.timeFor(p.unpaid(now))-lead, 0)
+}
