@@ -51,6 +51,7 @@ type connection struct {
 	selection
 
 	transaction transaction
+	pipelines   pipelines
 
 	batch  []job
 	bytes  int // bytes is the memory of the parsed commands that wait in batch.
@@ -67,7 +68,7 @@ type selection struct {
 
 // serve executes commands until the connection ends.
 func (c *connection) serve() {
-	c.socket = newDuplex(c.conn, c.memory, func() bool { return c.denied == nil })
+	c.socket = newDuplex(c.conn, c.memory, func() bool { return !c.anonymous() })
 	defer c.socket.release()
 	c.in = resp.NewReader(c.socket, c.memory)
 	defer c.in.Close()
@@ -80,7 +81,10 @@ func (c *connection) serve() {
 		case !more && len(args) > 0:
 			c.take(args)
 		}
-		if more || c.ending || len(c.batch) >= maxBatch || c.bytes >= maxBatchBytes || c.denied != nil {
+		if more && !c.ending {
+			c.findPipelineEnd()
+		}
+		if more || c.ending || len(c.batch) >= maxBatch || c.bytes >= maxBatchBytes || c.anonymous() {
 			c.flush()
 		}
 		if more && !c.ending {
@@ -92,11 +96,11 @@ func (c *connection) serve() {
 // receive waits for more input, and then checks that the coordinator takes commands and the client's token
 // is still valid.
 func (c *connection) receive() {
-	within := c.in.Pending()
-	if err := c.in.Fill(); err != nil {
+	withinCommand := c.in.Pending()
+	if err := c.fill(); err != nil {
 		if errors.Is(err, resp.ErrNoMemory) {
 			switch {
-			case c.expired():
+			case c.expired() && c.pipelines.between:
 				c.hangUp()
 			case c.denied != nil:
 				c.abort("NOAUTH Authentication required.", rejections.Unauthenticated)
@@ -108,11 +112,15 @@ func (c *connection) receive() {
 		c.ending = true
 		return
 	}
-	if c.session.closed == nil || !within {
-		c.session.closed = c.session.gate.Traffic.Closed()
+
+	// A pipeline that has begun goes on during a shutdown, which waits for the connection.
+	closed := c.session.gate.Traffic.Closed()
+	goesOn := c.shuttingDown() && !c.pipelines.between
+	if !goesOn && (c.session.closed == nil || !withinCommand) {
+		c.session.closed = closed
 	}
 	if c.denied == nil {
-		c.deny(c.checkToken(within))
+		c.lapse(c.checkToken())
 	}
 }
 
@@ -184,10 +192,11 @@ func (c *connection) flush() {
 // take parses a command, and queues the command until connection.flush runs it.
 func (c *connection) take(args [][]byte) {
 	cmd := c.server.commands.Lookup(args[0])
-	if c.expired() && !answeredAfterExpiry(cmd) {
+	if c.expired() && c.pipelines.between && !answeredAfterExpiry(cmd) {
 		c.hangUp()
 		return
 	}
+	c.pipelines.between = false
 	if cmd != nil && cmd.Is(command.Session) {
 		// A command such as AUTH or HELLO changes the tenant or the protocol, so the earlier commands must run first.
 		c.flush()

@@ -36,6 +36,7 @@ type duplex struct {
 	held     int   // held is the size of the buffered input in bytes.
 	err      error // err is the error that ended reading from the client. Read returns err after the buffered input.
 	writing  bool
+	peeking  bool // peeking is set while staysSilent waits for input.
 	fetching bool // fetching is set while a goroutine (readAhead) buffers the client's commands.
 	closed   bool
 }
@@ -71,7 +72,8 @@ func (d *duplex) setWriting(writing bool) {
 	}
 }
 
-// readAhead buffers the client's commands while a write of replies is blocked. The last read may outlast the write.
+// readAhead buffers the client's commands while a write of replies is blocked, or staysSilent waits.
+// The last read may outlast either.
 func (d *duplex) readAhead() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -84,7 +86,7 @@ func (d *duplex) readAhead() {
 		d.arrived.Signal()
 	}()
 	var buffer []byte
-	for d.writing && d.err == nil {
+	for (d.writing || (d.peeking && len(d.chunks) == 0)) && d.err == nil {
 		// Leave as much memory free for the replies as the buffered commands occupy.
 		if !d.memory.HasRoom(d.held + readAheadChunk) {
 			d.timer.Reset(10 * readAheadAfter)
@@ -102,6 +104,29 @@ func (d *duplex) readAhead() {
 			d.hold(n + chunkOverhead)
 		}
 	}
+}
+
+// staysSilent waits for at most the given time, and reports whether no input has arrived. Read returns any that has.
+func (d *duplex) staysSilent(wait time.Duration) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.peeking = true
+	go d.readAhead()
+	late := false
+	timer := time.AfterFunc(wait, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		late = true
+		d.arrived.Signal()
+	})
+	defer timer.Stop()
+
+	for !late && len(d.chunks) == 0 && d.err == nil {
+		d.arrived.Wait()
+	}
+	d.peeking = false
+	// Without memory, nothing has been read, and input may be waiting.
+	return len(d.chunks) == 0 && d.fetching
 }
 
 // Read returns the buffered input first, and then reads from the connection.

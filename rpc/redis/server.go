@@ -113,6 +113,7 @@ func (s *Server) accept(conn *admission.Conn) {
 	c.session = &session{
 		gate: s.opts.Gate, censuses: &s.censuses, peer: conn.RemoteAddr(), memory: c.memory, tenant: defaultTenant,
 	}
+	c.pipelines.between = true
 	c.executor = executor{c.session, &s.operations, round{limit: firstRound, ended: make(chan struct{}, 1)}}
 	if s.opts.Secure != nil {
 		c.conn = s.opts.Secure(conn)
@@ -149,13 +150,13 @@ func (s *Server) run(c *connection) {
 	c.serve()
 }
 
-// interrupt makes each connection end after replying to the commands already received.
+// interrupt makes each connection end after replying to the pipeline that it has begun.
 func (s *Server) interrupt() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true
 	for c := range s.open {
-		_ = c.conn.SetReadDeadline(time.Now())
+		c.interrupt()
 	}
 }
 

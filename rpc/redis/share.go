@@ -31,6 +31,18 @@ func (c *connection) deny(err error) {
 	}
 }
 
+// lapse is like deny, for a token that has become invalid. The client keeps its memory for the little time that is
+// left, because the rest of its pipeline must be read to get error replies.
+func (c *connection) lapse(err error) {
+	c.denied = err
+	if err != nil {
+		c.admitted.Yield()
+	}
+}
+
+// anonymous reports whether the client needs a token, and has not shown a valid one.
+func (c *connection) anonymous() bool { return c.denied != nil && c.session.caller == nil }
+
 // memory implements resp.Memory by charging the account of the connection's tenant. Without a tenant,
 // HasRoom is always false. The methods are safe for concurrent use.
 type memory struct {

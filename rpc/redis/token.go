@@ -21,15 +21,13 @@ func expiryOf(token string) time.Time {
 }
 
 // checkToken fails if the connection's token does not permit the input that has just arrived.
-func (c *connection) checkToken(withinPipeline bool) error {
+func (c *connection) checkToken() error {
 	if err := c.session.caller.StillValid(); err != nil {
 		return err
 	}
 
-	// Only a pipeline or block that has begun may use the leeway. So the connection normally ends between two
-	// pipelines, where a client that repeats a whole pipeline on a new connection runs no command twice.
-	begun := withinPipeline || c.transaction.open
-	if !begun && !c.expires.IsZero() && time.Until(c.expires) <= 0 {
+	// Only a pipeline that has begun may use the leeway.
+	if c.pipelines.between && c.pastExpiry() {
 		return auth.ErrExpired
 	}
 	return nil
@@ -37,6 +35,11 @@ func (c *connection) checkToken(withinPipeline bool) error {
 
 // expired reports whether the connection has outlived its token.
 func (c *connection) expired() bool { return errors.Is(c.denied, auth.ErrExpired) }
+
+// pastExpiry reports whether the token has expired, even if its leeway has not.
+func (c *connection) pastExpiry() bool {
+	return c.expired() || (c.denied == nil && !c.expires.IsZero() && time.Until(c.expires) <= 0)
+}
 
 // answeredAfterExpiry reports whether a command, which is nil if unknown, gets a reply once the token has expired.
 func answeredAfterExpiry(cmd *command.Command) bool {

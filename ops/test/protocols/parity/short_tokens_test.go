@@ -1,6 +1,7 @@
 package parity
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -87,17 +88,88 @@ func TestRedisPipelineFinishesWithinTheLeeway(t *testing.T) {
 	})
 }
 
-// The token expires while the sockets are full of commands and replies. A reset would discard the replies.
+// sendInParts writes a pipeline for a while without reading, in parts that end between two commands. It returns how
+// many errors begin with each word, and counts all other replies as "OK".
+func (c *redisClient) sendInParts(part string, duration time.Duration) map[string]int {
+	const pause = 100 * time.Millisecond
+	parts := int(duration / pause)
+	for range parts {
+		io.WriteString(c.conn, part)
+		time.Sleep(pause)
+	}
+	words := map[string]int{}
+	for range parts {
+		word := "OK"
+		if err, failed := c.reply().(error); failed {
+			word, _, _ = strings.Cut(err.Error(), " ")
+		}
+		words[word]++
+	}
+	return words
+}
+
+func TestRedisPipelineInPartsIsNotCutOff(t *testing.T) {
+	const small = "INCR n\r\n"
+	large := "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$50000\r\n" + strings.Repeat("v", 50_000) + "\r\n"
+	drain := func(s *site) { s.gate.Traffic.Drain(s.Context()) }
+	for name, test := range map[string]struct {
+		leeway  time.Duration
+		part    string
+		event   func(*site)
+		refused bool
+	}{
+		"within the leeway":              {time.Minute, small, func(*site) {}, false},
+		"beyond the leeway":              {0, small, func(*site) {}, true},
+		"large values beyond the leeway": {0, large, func(*site) {}, true},
+		"large values without their key": {time.Minute, large, (*site).replaceKey, true},
+		"during a shutdown":              {time.Minute, small, drain, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withShortTokens(t, test.leeway, func(t *testing.T, s *site) {
+				c := connectRedis(s, s.shortToken()).(*redisClient)
+				var event sync.WaitGroup
+				defer event.Wait()
+				event.Go(func() {
+					time.Sleep(shortLife)
+					test.event(s)
+				})
+				words := c.sendInParts(test.part, shortLife+time.Second)
+				if (words["NOAUTH"] > 0) != test.refused || words["OK"]+words["NOAUTH"] != 50 {
+					t.Errorf("the replies begin with %v", words)
+				}
+			})
+		})
+	}
+}
+
+// A client that sends each command as soon as it has the last reply would otherwise use up the leeway.
+func TestBusyRedisConnectionEndsWithItsTokenWithoutAnError(t *testing.T) {
+	withShortTokens(t, time.Minute, func(t *testing.T, s *site) {
+		c := connectRedis(s, s.shortToken()).(*redisClient)
+		began := time.Now()
+		for n := 1; time.Since(began) < 2*shortLife; n++ {
+			reply := fmt.Sprint(c.do("INCR", "n"))
+			if reply == hungUp {
+				return
+			}
+			c.expectText(reply, fmt.Sprint(n))
+			time.Sleep(100 * time.Millisecond)
+		}
+		t.Error("the connection has outlived its token")
+	})
+}
+
+// The connection ends while the socket is full of commands. A reset could discard replies that are on their way.
 func TestRedisConnectionEndsWithoutAReset(t *testing.T) {
 	keys := t.TempDir()
 	token, _, err := certs.Sign(keys, certs.Token{Tenants: []string{cluster.Tenant}, TTL: time.Hour})
 	must.Succeed(t, err)
-	var minutes atomic.Int64 // Each check of the token takes a minute.
+	var hours atomic.Int64
 	verifier, err := auth.New(auth.Options{
 		Keys: []auth.Key{{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: keys + "/token.pem"}},
 	})
 	must.Succeed(t, err)
-	verifier.UseClock(func() time.Time { return time.Now().Add(time.Duration(minutes.Add(1)) * time.Minute) })
+	verifier.UseClock(func() time.Time { return time.Now().Add(time.Duration(hours.Load()) * time.Hour) })
 	gate, err := entry.New(entry.Options{Auth: verifier, Starting: func() string { return "starting" }})
 	must.Succeed(t, err)
 	server, err := newRedisServer(gate, nil, 0)
@@ -110,12 +182,21 @@ func TestRedisConnectionEndsWithoutAReset(t *testing.T) {
 	conn, err := net.Dial("tcp", listener.Addr().String())
 	must.Succeed(t, err)
 	defer conn.Close()
-	_, err = io.WriteString(conn, "AUTH "+token+"\r\n"+strings.Repeat("ECHO a\r\n", 100_000))
+	// The token expires within the PING, which therefore gets an error, and ends its pipeline.
+	replies := bufio.NewReader(conn)
+	for _, step := range []struct{ input, reply string }{{"AUTH " + token + "\r\nPI", "+OK"}, {"NG\r\n", "-NOAUTH"}} {
+		_, err = io.WriteString(conn, step.input)
+		must.Succeed(t, err)
+		if reply, err := replies.ReadString('\n'); !strings.HasPrefix(reply, step.reply) {
+			t.Fatalf("got %q, %v, want %s", reply, err, step.reply)
+		}
+		hours.Store(2)
+	}
+
+	_, err = io.WriteString(conn, strings.Repeat("ECHO a\r\n", 100_000))
 	must.Succeed(t, err)
-	replies, err := io.ReadAll(conn)
-	must.Succeed(t, err)
-	if rest := strings.ReplaceAll(string(replies), "$1\r\na\r\n", ""); rest != "+OK\r\n" || len(rest) == len(replies) {
-		t.Errorf("%d bytes of replies, with %.100q beside the echoes", len(replies), rest)
+	if rest, err := io.ReadAll(replies); len(rest) > 0 || err != nil {
+		t.Errorf("the connection ends with %.100q, %v", rest, err)
 	}
 }
 

@@ -27,7 +27,7 @@ func withoutRecovery() []string {
 		kv.arm kv.startBatch limit.measureSoon storage.openPipe storage.run watch.spawn`,
 		// The goroutine only moves bytes or requests between queues that many requests share, under their lock. After a
 		// panic, the queue could give a response to the wrong request.
-		`redis.newDuplex storage.newLink storage.session txn.startSoon`,
+		`redis.newDuplex redis.staysSilent storage.newLink storage.session txn.startSoon`,
 	}, " "))
 }
 
