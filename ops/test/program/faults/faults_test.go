@@ -41,6 +41,8 @@ const (
 	roundTime = time.Minute
 	// backupRoundTime replaces roundTime if the backup job runs, so that three backups are due under faults.
 	backupRoundTime = 200 * time.Second
+	// overtime is how much longer a round may last while it has too few operations.
+	overtime = 2 * time.Minute
 	// spareRounds is how many rounds may be added to a run in which no incremental backup has succeeded yet.
 	spareRounds = 3
 	// lanes is how many faults can be in effect at the same time.
@@ -101,13 +103,11 @@ func TestFaults(t *testing.T) {
 				r.addNeighbours()
 				r.startBackups()
 			}
-			ctx, cancel := context.WithTimeout(interrupted, length)
+			ctx, cancel := context.WithTimeout(interrupted, length+overtime)
 			defer cancel()
-			go func() { // on a slow machine, a short round lasts until it is evidence
+			go func() {
 				defer cancel()
-				for harness.Pause(ctx, *faultsFor); ctx.Err() == nil && r.short(); {
-					harness.Pause(ctx, time.Second)
-				}
+				r.awaitEvidence(ctx, length)
 			}()
 			defer r.watch()()
 			r.run(ctx)
@@ -134,6 +134,21 @@ func TestFaults(t *testing.T) {
 	if *faultsQuick && total.slow > 0 {
 		t.Errorf("%d operations took more than %v although everything that they needed was available",
 			total.slow, slowAfter)
+	}
+}
+
+// awaitEvidence returns when a round of the given length may end, or when ctx ends.
+func (r *round) awaitEvidence(ctx context.Context, length time.Duration) {
+	regular, cancel := context.WithTimeout(ctx, length)
+	defer cancel()
+	harness.Pause(regular, *faultsFor)
+	for regular.Err() == nil && r.short() { // On a slow machine, a short run needs more than its time.
+		harness.Pause(regular, time.Second)
+	}
+
+	// A slow disk beside a second fault can hold up all clients for most of a round.
+	for ctx.Err() == nil && r.load.History.Short() {
+		harness.Pause(ctx, time.Second)
 	}
 }
 
