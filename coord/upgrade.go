@@ -16,7 +16,7 @@ type ClusterVersion uint32
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
 	OldestClusterVersion ClusterVersion = ClusterVersion3
-	NewestClusterVersion ClusterVersion = ClusterVersion4
+	NewestClusterVersion ClusterVersion = ClusterVersion5
 )
 
 // ClusterVersion2 is the version with which a data directory begins its index of the keys by name.
@@ -28,6 +28,10 @@ const ClusterVersion3 ClusterVersion = 3
 // ClusterVersion4 is the cluster version of release 0.4.0. With it, a data directory has the indexes and the stored
 // hash tree by which background work follows the changes, and not the size of the data.
 const ClusterVersion4 ClusterVersion = 4
+
+// ClusterVersion5 is the cluster version of release 0.5.0. It tells clients that every coordinator has the HTTP route
+// for increments.
+const ClusterVersion5 ClusterVersion = 5
 
 const epochsPerVersion = 1_000_000_000
 
