@@ -131,6 +131,9 @@ type UpdateRequest struct {
 	Fingerprint    Fingerprint
 	Encode         func(response any) []byte // Encode returns fewer than MaxResponseBytes.
 	Decode         func([]byte) (response any, err error)
+	// Recognizes reports whether a fingerprint is that of the same request, in any form that a client can send.
+	// It is asked only after a record's fingerprint has differed, and may be nil.
+	Recognizes func(Fingerprint) bool
 	// Deadline and Trace are the same as in WriteRequest.
 	Deadline time.Time
 	Trace    *Trace

@@ -93,10 +93,10 @@ func (c *Checker) valueType(r *KeyRequest) (coord.ValueType, error) {
 	return t, nil
 }
 
-// update validates a write, and turns it into a conditional operation. The arguments go into the idempotency
-// fingerprint, and must list every input of update except for the value, the delete flag and the TTL.
+// update validates a write, and turns it into a conditional operation. The argument sent must have every input of the
+// function update.
 func (c *Checker) update(
-	r *KeyRequest, began time.Time, update coord.UpdateFunc, arguments ...any,
+	r *KeyRequest, began time.Time, update coord.UpdateFunc, sent form,
 ) (coord.UpdateRequest, error) {
 	write, err := c.write(r, began)
 	if err != nil {
@@ -113,12 +113,7 @@ func (c *Checker) update(
 		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, record, update),
 		Level: level, Deadline: write.Deadline, Stamp: r.Stamp,
 	}
-
-	// A TTL counts in the form in which the client has sent it, as seconds or as a duration. The other form is 0.
-	seconds := r.Expiry.seconds
-	duration := write.TTL - time.Duration(seconds)*time.Second
-	arguments = append(arguments, r.Value, r.Delete, seconds, duration)
-	err = makeIdempotent(&request, r.IdempotencyKey, arguments...)
+	err = makeIdempotent(&request, r.IdempotencyKey, sent)
 	return request, err
 }
 

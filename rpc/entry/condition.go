@@ -78,9 +78,9 @@ func (r *KeyRequest) conditional() bool {
 // conditional validates a conditional write or delete, and converts it to an atomic read-modify-write request.
 func (c *Checker) conditional(r *KeyRequest, began time.Time) (coord.UpdateRequest, error) {
 	t, badType := c.valueType(r)
-	keep := r.Expiry.Kind == ExpiryKeep
-	atMs := r.Expiry.timeIf(ExpiryAt).Milliseconds()
-	update, err := c.update(r, began, writeIf(r, t), r.Condition, keep, atMs, t)
+	sent := formOf(r)
+	sent.valueType = t
+	update, err := c.update(r, began, writeIf(r, t), sent)
 	return update, cmp.Or(err, badType)
 }
 

@@ -1,7 +1,6 @@
 package entry
 
 import (
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -38,18 +37,17 @@ func responseError(response any, duplicate bool) error {
 }
 
 // makeIdempotent makes a conditional operation take effect at most once.
-// The request's fingerprint is a hash of arguments.
-func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, arguments ...any) error {
+func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, sent form) error {
 	if idempotencyKey == "" {
 		return nil
 	}
-	text, err := json.Marshal(arguments)
+	fingerprint, err := sent.fingerprint()
 	if err != nil {
-		return fmt.Errorf("fingerprint the request: %w", err)
+		return err
 	}
-	sum := sha256.Sum256(text)
 	update.IdempotencyKey = idempotencyKey
-	update.Fingerprint = coord.Fingerprint(sum[:16])
+	update.Fingerprint = fingerprint
+	update.Recognizes = sent.recognizes
 	update.Encode = EncodeResponse
 	update.Decode = DecodeResponse
 	return nil

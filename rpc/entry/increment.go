@@ -32,7 +32,9 @@ func (g *Gate) StartIncrement(
 
 // increment validates an increment, and converts it to an atomic read-modify-write request.
 func (c *Checker) increment(r *KeyRequest, by *Increment, began time.Time) (coord.UpdateRequest, error) {
-	update, err := c.update(r, began, increment(*by, r.Expiry), by)
+	sent := formOf(r)
+	sent.increment = by
+	update, err := c.update(r, began, increment(*by, r.Expiry), sent)
 	update.NeedsValue = true
 	return update, cmp.Or(err, by.check(r))
 }

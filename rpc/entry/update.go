@@ -67,7 +67,7 @@ func (g *Gate) StartUpdate(
 ) {
 	o.Method = r.WriteMethod()
 	defer panics.Handle(func(fault error) { g.abort(o, w, fault) })
-	request, err := g.Checker.update(r, o.Began, update)
+	request, err := g.Checker.update(r, o.Began, update, formOf(r))
 	request.NeedsValue = !r.Delete
 	request.Scheduler = g.limiter
 	request.Cost = r.Cost

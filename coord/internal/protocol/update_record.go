@@ -168,6 +168,12 @@ func (u *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 	assigned := record.State == coord.RecordAssigned
 	changesNothing := len(record.Response) > 0 && record.Response[0] == responseUnchanged
 
+	recognizes := u.requests[0].Request.Recognizes
+	if record.Fingerprint != own.fingerprint && recognizes != nil && recognizes(record.Fingerprint) {
+		// The record keeps the form of the first attempt, whose client may retry through an older coordinator.
+		own.fingerprint = record.Fingerprint
+	}
+
 	switch {
 	case record.Fingerprint != own.fingerprint:
 		// Another request has used the idempotency key.
