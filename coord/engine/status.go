@@ -105,6 +105,11 @@ func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
 	return upgrade.Status(ctx, c.Cluster)
 }
 
+// ClusterVersion returns the cluster version of the coordinator's view, and never waits.
+func (c *Coordinator) ClusterVersion() coord.ClusterVersion {
+	return c.Cluster.View().Topology.ClusterVersion()
+}
+
 // FinishUpgrade raises the cluster version to the newest that any process supports. The error is
 // coord.ErrUpgradeBlocked if a process lacks that version or does not respond, or while a migration has not ended.
 func (c *Coordinator) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {

@@ -38,6 +38,7 @@ func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int
 	defer b.release()
 	g.StartIncrement(ctx, &b.Operation, r, by, "", b)
 	err := b.wait()
+	r.Follow = b.Follow
 	return b.Number, b.Write, err
 }
 

@@ -38,6 +38,8 @@ type Engine struct {
 	Now func() time.Time
 	// StampTime returns the time from which clients derive their stamps, or 0 for none. It never waits, and may be nil.
 	StampTime func() coord.Stamp
+	// ClusterVersion returns the newest cluster version that the coordinator has seen. It may be nil.
+	ClusterVersion func() coord.ClusterVersion
 }
 
 // Transactions runs transactions, and the operations that must respect the locks of transactions.

@@ -45,7 +45,7 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	x := &exchange{ResponseWriter: w, arrived: time.Now(), body: r.Body, sender: a.gate.Account(caller)}
 	x.tenant = x.sender
-	x.timeMs = a.gate.TimeMs
+	x.gate = a.gate
 	counted := r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 	counted.Body = x
 	defer x.release()
@@ -84,7 +84,7 @@ type exchange struct {
 	body     io.ReadCloser
 	sender   limit.Account // sender is charged for the request body.
 	tenant   limit.Account // tenant is charged for the response.
-	timeMs   func() int64
+	gate     *entry.Gate
 	received int
 	status   int
 	gated    bool // gated is set once entry.Gate handles the request, and so counts any rejection.
@@ -122,8 +122,11 @@ func (x *exchange) release() {
 
 func (x *exchange) WriteHeader(status int) {
 	x.status = status
-	if now := x.timeMs(); now != 0 { // The time is read last, because a request may have waited for long.
+	if now := x.gate.TimeMs(); now != 0 { // The time is read last, because a request may have waited for long.
 		x.Header().Set("Pairdb-Time-Ms", strconv.FormatInt(now, 10))
+	}
+	if version := x.gate.ClusterVersion(); version != 0 {
+		x.Header().Set("Pairdb-Cluster-Version", strconv.Itoa(int(version)))
 	}
 	if !x.full {
 		x.ResponseWriter.WriteHeader(status)

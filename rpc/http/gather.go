@@ -180,7 +180,7 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 		if err := o.Caller.May(c.Tenant); err != nil {
 			return err
 		}
-		single := transactInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs}
+		single := idempotentInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs}
 		single.Tenant = c.Tenant
 		single.RawBody = c.Transaction
 		if o.program, err = single.prepare(ctx, g.gate); err != nil {

@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"reflect"
@@ -47,10 +48,37 @@ func (in *MessageInput) decode(m message, most length, unmarshal func([]byte, pr
 	if err := unmarshal(in.RawBody, m); err != nil {
 		return check.Invalid("%.200s; values are in base64", err)
 	}
+	return in.checkTenant(m)
+}
+
+func (in *MessageInput) checkTenant(m message) error {
 	if tenant := m.GetTenantId(); tenant != "" && tenant != in.Tenant {
 		return check.Invalid("tenant_id differs from the tenant in the path")
 	}
 	return nil
+}
+
+// idempotentInput is a MessageInput whose idempotency key and stamp may be in the headers or in the message.
+type idempotentInput struct {
+	MessageInput
+	IdempotencyKey string `header:"Idempotency-Key" doc:"makes the request take effect at most once, however often it is sent"`
+	StampMs        int64  `header:"PairDB-Stamp-Ms" doc:"makes Idempotency-Key end 90 s after this time, which comes from the response header PairDB-Time-Ms"`
+}
+
+// identity returns the idempotency key and the stamp, and fails if the headers contradict the message.
+func (in *idempotentInput) identity(m interface {
+	GetIdempotencyKey() string
+	GetStampMs() int64
+}) (key string, stampMs int64, err error) {
+	key = cmp.Or(m.GetIdempotencyKey(), in.IdempotencyKey)
+	stampMs = cmp.Or(m.GetStampMs(), in.StampMs)
+	switch {
+	case in.IdempotencyKey != "" && in.IdempotencyKey != key:
+		return "", 0, check.Invalid("idempotency_key differs from the header Idempotency-Key")
+	case in.StampMs != 0 && in.StampMs != stampMs:
+		return "", 0, check.Invalid("stamp_ms differs from the header PairDB-Stamp-Ms")
+	}
+	return key, stampMs, nil
 }
 
 // length counts the elements of a JSON list. A repeated field adds to the count,

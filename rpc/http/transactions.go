@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 
@@ -10,16 +9,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/txnjson"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
-
-type transactInput struct {
-	MessageInput
-	IdempotencyKey string `header:"Idempotency-Key" doc:"makes the request take effect at most once, however often it is sent"`
-	StampMs        int64  `header:"PairDB-Stamp-Ms" doc:"makes Idempotency-Key end 90 s after this time, which comes from the response header PairDB-Time-Ms"`
-}
 
 // transaction only describes the body for OpenAPI; see registerRaw.
 type transaction struct {
@@ -103,7 +95,7 @@ func (s *service) transactions(api huma.API) {
 		"Read and change several keys at one moment", 0), served(s, entry.Transact.Name, s.transact))
 }
 
-func (s *service) transact(ctx context.Context, in *transactInput, out *transactOutput) error {
+func (s *service) transact(ctx context.Context, in *idempotentInput, out *transactOutput) error {
 	program, err := in.prepare(ctx, s.gate)
 	if err != nil {
 		return err
@@ -142,7 +134,7 @@ func updatedAt(version string) int64 {
 }
 
 // prepare decodes and validates the transaction, in the tenant's turn if the body is large.
-func (in *transactInput) prepare(ctx context.Context, gate *entry.Gate) (program *steps.Program, err error) {
+func (in *idempotentInput) prepare(ctx context.Context, gate *entry.Gate) (program *steps.Program, err error) {
 	err = gate.Prepare(ctx, in.Tenant, len(in.RawBody), func() (err error) {
 		program, err = in.compile(gate)
 		return err
@@ -150,18 +142,16 @@ func (in *transactInput) prepare(ctx context.Context, gate *entry.Gate) (program
 	return program, err
 }
 
-func (in *transactInput) compile(gate *entry.Gate) (*steps.Program, error) {
+func (in *idempotentInput) compile(gate *entry.Gate) (*steps.Program, error) {
 	req := new(pb.TransactRequest)
-	switch err := in.decode(req, steps.MaxElements, txnjson.Unmarshal); {
-	case err != nil:
+	err := in.decode(req, steps.MaxElements, txnjson.Unmarshal)
+	if err != nil {
 		return nil, err
-	case req.IdempotencyKey != "" && in.IdempotencyKey != "" && req.IdempotencyKey != in.IdempotencyKey:
-		return nil, check.Invalid("idempotency_key differs from the header Idempotency-Key")
-	case req.StampMs != 0 && in.StampMs != 0 && req.StampMs != in.StampMs:
-		return nil, check.Invalid("stamp_ms differs from the header PairDB-Stamp-Ms")
 	}
-	req.StampMs = cmp.Or(in.StampMs, req.StampMs)
+	req.IdempotencyKey, req.StampMs, err = in.identity(req)
+	if err != nil {
+		return nil, err
+	}
 	req.TenantId = in.Tenant
-	req.IdempotencyKey = cmp.Or(in.IdempotencyKey, req.IdempotencyKey)
 	return steps.Compile(gate, req)
 }

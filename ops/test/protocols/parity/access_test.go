@@ -19,7 +19,7 @@ var accessRules = map[string]string{
 		"load-key-value get-value head-value batch-read list-keys watch-keys get-lease list-leases list-hot-keys " +
 		"GET:keys GET:keys/{key...} GET:leases GET:hot-keys",
 	"write": "WriteKeyValue DeleteKeyValue IncrementKeyValue BatchWrite Pipeline Transact AcquireLease ReleaseLease " +
-		"store-key-value put-value delete-value transact batch-write batch-calls shared-calls " +
+		"store-key-value put-value delete-value increment transact batch-write batch-calls shared-calls " +
 		"acquire-lease renew-lease release-lease transaction PUT:keys/{key...} DELETE:keys/{key...}",
 	"read-all":  "scan dbsize randomkey",
 	"write-all": "flushdb flushall",

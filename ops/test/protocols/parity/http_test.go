@@ -106,6 +106,7 @@ var httpExamples = map[string]struct {
 	"head-value":      {ofKeys, "", ""},
 	"put-value":       {ofKeys, "", "{value}"},
 	"delete-value":    {ofKeys, "", ""},
+	"increment":       {ofKeys, "", `{"key":"{key}","delta":1}`},
 	"transact": {
 		ofKeys, "", `{"then":[{"kind":"KIND_WRITE","key":"{key}","value":"{value in base64}"}]}`,
 	},

@@ -56,6 +56,8 @@ func stampedCalls(s *site) map[string]func(id string, stamp int64) result {
 		"PUT":    route(http.MethodPut, "/keys/k", "v"),
 		"DELETE": route(http.MethodDelete, "/keys/k", ""),
 		"POST":   route(http.MethodPost, "/transactions", `{"then": [{"kind": "KIND_DELETE", "key": "k"}]}`),
+
+		"POST of an increment": route(http.MethodPost, "/increments", `{"key": "n", "delta": 1}`),
 	}
 }
 
