@@ -105,6 +105,8 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 			"clear":    {Then: []client.Step{{Kind: client.StepDeleteRange, Range: keys}}},
 		}[r.Value])
 		return drivers.Reply{}, err
+	case "named":
+		return drivers.Reply{}, namedCall(ctx, db, r)
 	case "watch":
 		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: r.Key, Values: true}) {
 			if err != nil {
@@ -128,4 +130,42 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 		return drivers.Reply{Held: lease.(*client.Lease).Err() == nil}, nil
 	}
 	return drivers.Reply{}, fmt.Errorf("%s has no result", r.Op)
+}
+
+// namedCall makes the call that r.Value names, with the same arguments as in the other drivers.
+func namedCall(ctx context.Context, db *client.Client, r drivers.Request) (err error) {
+	write := client.WriteRequest{
+		Key: r.Key, IdempotencyKey: r.IdempotencyKey, IfAbsent: r.IfAbsent, IfVersion: r.IfVersion,
+	}
+	least := new(int64(0))
+	most := new(int64(9))
+	switch r.Value {
+	case "put":
+		write.Value = []byte("1")
+		write.TTL = time.Hour
+		_, err = db.Write(ctx, write)
+	case "delete":
+		write.Delete = true
+		_, err = db.Write(ctx, write)
+	case "increment":
+		_, err = db.Increment(ctx, client.IncrementRequest{Key: r.Key, Delta: 1, IdempotencyKey: r.IdempotencyKey})
+	case "bounded increment":
+		_, err = db.Increment(ctx, client.IncrementRequest{
+			Key: r.Key, Delta: -2, Initial: 3, Min: least, Max: most, TTL: time.Hour, IdempotencyKey: r.IdempotencyKey,
+		})
+	case "transaction":
+		keys := client.Range{Prefix: r.Key + "/", Limit: 5}
+		_, err = db.Commit(ctx, client.TransactRequest{
+			Compare: []client.Comparison{client.IfValue(r.Key, []byte("5")), client.IfEmpty(keys)},
+			Then: []client.Step{
+				{Kind: client.StepIncrement, Key: r.Key, Delta: -2, Initial: 3, Min: least, Max: most, TTL: time.Hour},
+				{Kind: client.StepWrite, Key: r.Key + "/a", TTL: time.Hour},
+				{Kind: client.StepReadRange, Range: keys, Values: true},
+			},
+			Otherwise: []client.Step{{Kind: client.StepDelete, Key: r.Key}}, IdempotencyKey: r.IdempotencyKey,
+		})
+	default:
+		err = fmt.Errorf("no call is named %q", r.Value)
+	}
+	return err
 }

@@ -53,6 +53,7 @@ func playAll(t *testing.T, c *harness.Cluster, clients []*driver, proxied bool) 
 	} {
 		all.Go(func() { play(name, func(t *testing.T, g *group) { g.each(t, scenario) }) })
 	}
+	all.Go(func() { play("other client", retryThroughOtherClient) })
 	all.Wait()
 
 	// These faults affect the cluster, which a failed scenario may leave broken.

@@ -25,6 +25,7 @@ import (
 //	stat       Key                              one, with the size as Value
 //	list       Key, which is the prefix         one, with the keys of an atomic listing as Value, joined by spaces
 //	commit     Key, Value                       one; Value names a transaction: "if empty", "if lease" or "clear"
+//	named      Key, Value, IdempotencyKey, If*  one; Value names a call with fixed arguments, such as "put"
 //	watch      Key, which is the prefix         one for each change, with Key, and Value or Deleted
 //	lease      Key, Millis, which is the TTL    one with the fencing token as Value, and one when the lease is lost
 //	held                                        one, with Held for the client's last lease

@@ -14,6 +14,7 @@ from pairdb._stamps import ClusterClock
 from pairdb.testing import Cluster
 
 STAMP = rb'(?:PairDB-Stamp-Ms: |"stamp_ms":)(\d+)'
+ROUTE = rb"POST /v1/tenants/[^/]+/(\w+)"
 WRITES: list[Callable[..., object]] = [
     lambda db, **options: db.put("k", "v", **options),
     lambda db, **options: db.delete("k", **options),
@@ -25,6 +26,10 @@ WRITES: list[Callable[..., object]] = [
 
 def adding(header: str) -> Callable[[bytes], bytes]:
     return lambda data: re.sub(rb"^HTTP/1.1 .*\r\n", rb"\g<0>%b\r\n" % header.encode(), data)
+
+
+def claiming(version: bytes) -> Callable[[bytes], bytes]:
+    return lambda data: re.sub(rb"(?<=Pairdb-Cluster-)Version: \d+", version, data)
 
 
 def offer_time(relay: Relay, error: float = 0) -> None:
@@ -58,6 +63,34 @@ def test_automatic_key_without_a_stamp_has_a_tag(connect: Connect, relay: Relay)
     db.increment("n/{}{7}")
     db.increment("n/{7}", idempotency_key="abc")
     assert relay.take(rb'"idempotency_key": ?"[0-9a-f]+([^"]*)"') == [b"{7}", b"{9}", b"", b""]
+
+
+def test_chosen_key_takes_the_route_for_increments_from_version_5(
+    connect: Connect, relay: Relay, cluster: Cluster
+) -> None:
+    db = connect(relay.address)
+    for version in (b"Unknown: 5", b"Version: 4"):
+        relay.responses = claiming(version)
+        db.increment("n", idempotency_key=version.hex())
+        assert relay.take(ROUTE) == [b"transactions"]
+
+    # The upgrade is finished between two attempts of one call.
+    def lose(_: bytes) -> bytes:
+        relay.responses = bytes
+        raise OSError
+
+    def finish(data: bytes) -> bytes:
+        if b"/transactions" in data:
+            relay.responses, relay.requests = lose, bytes
+        return data
+
+    relay.requests = finish
+    assert db.increment("n", idempotency_key="across") == 3
+    assert relay.take(ROUTE) == [b"transactions"] * 2
+
+    cluster.lose_responses(1)
+    assert [connect(relay.address).increment("n", idempotency_key="after"), db.increment("n")] == [4, 5]
+    assert relay.take(ROUTE) == [b"increments", b"increments", b"transactions"]
 
 
 def test_late_stamp(connect: Connect, relay: Relay) -> None:

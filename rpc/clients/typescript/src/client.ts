@@ -1,6 +1,6 @@
 import { checked, checkedDeletion, expect, FUNCTION, ITERABLE, TENANT } from "./arguments.js";
 import { deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
-import { commit, type Committed, type IncrementOptions, type KeyRange, type Program } from "./commit.js";
+import { commit, type Committed, increment, type IncrementOptions, type KeyRange, type Program } from "./commit.js";
 import { invalid } from "./errors.js";
 import { isData } from "./json.js";
 import { get, list, put, remove, stat, stats } from "./keys.js";
@@ -64,11 +64,13 @@ export class Client implements Disposable {
     return remove(this.#transport, key, checked("delete", options, arguments[2]));
   }
 
-  /** Adds to a counter, and returns the sum. Fails with `NOT_A_NUMBER` if the key has another kind of value. */
+  /**
+   * Adds to a counter, and returns the sum. Fails with `NOT_A_NUMBER` if the key has another kind of value.
+   * A call with an `idempotencyKey` may be repeated through any client, but not as a step of `commit`.
+   */
   async increment(key: string, options: IncrementOptions & WriteOptions = {}): Promise<bigint> {
     const { by, initial, min, max, ttl, ...rest } = checked("increment", options, arguments[2]);
-    const { results } = await commit(this.#transport, { then: [{ increment: key, by, initial, min, max, ttl }] }, rest);
-    return results[0]!.entry!.bigint();
+    return increment(this.#transport, { increment: key, by, initial, min, max, ttl }, rest);
   }
 
   /**

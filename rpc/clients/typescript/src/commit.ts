@@ -1,7 +1,7 @@
 import { checked, checkedDeletion } from "./arguments.js";
-import { invalid } from "./errors.js";
+import { amend, invalid, PairDBError } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
-import type { RangeOptions } from "./keys.js";
+import { get, type RangeOptions } from "./keys.js";
 import type { Expiry, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
 import type { Entry, EntryBody, Value, Values } from "./value.js";
@@ -34,7 +34,9 @@ export type Step =
   | { delete: string }
   | { getRange: KeyRange; values?: boolean | undefined }
   | { deleteRange: KeyRange }
-  | ({ increment: string } & IncrementOptions);
+  | Increment;
+
+type Increment = { increment: string } & IncrementOptions;
 
 /** All numbers are 64-bit integers. A result outside `min` and `max` fails with `OUT_OF_BOUNDS`. */
 export interface IncrementOptions {
@@ -113,6 +115,37 @@ export async function commit(transport: Transport, program: Program, options: Wr
   const body = JSON.stringify(transaction);
   const call = () => ({ op: "transact", transaction });
   return transport.send({ method: "POST", path: "transactions", guard, contends, body, call, write, read }, options);
+}
+
+/** Runs one increment. With the caller's idempotency key, it is the request that Go and the command line make. */
+export async function increment(transport: Transport, step: Increment, options: WriteOptions): Promise<bigint> {
+  if (options.idempotencyKey) {
+    const due = performance.now() + transport.timeout(options);
+    const { kind: _, ...fields } = encodeStep(transport.values, step);
+    // The form is chosen before the first attempt, because neither form recognizes an attempt in the other.
+    const alone = await hasIncrements(transport, step.increment, options);
+    options = { ...options, timeout: due - performance.now() };
+    if (alone) {
+      const read = (reply: Reply) => BigInt(readJson<{ value: string }>(reply).value);
+      const request = { path: "increments", body: JSON.stringify(fields), contends: [step.increment], read };
+      return transport.send({ method: "POST", ...request, write: true, guard: transport.guard(options) }, options);
+    }
+  }
+
+  // A transaction has a certain outcome even on a busy key.
+  const { results } = await commit(transport, { then: [step] }, options);
+  return results[0]!.entry!.bigint();
+}
+
+/** Reports whether every coordinator has the route for increments. A no is not remembered, as upgrades finish. */
+async function hasIncrements(transport: Transport, key: string, options: WriteOptions): Promise<boolean> {
+  try {
+    // Any response tells the cluster version.
+    if (!transport.hasIncrements) await get(transport, key, { ...options, consistency: "one" });
+  } catch (error) {
+    throw error instanceof PairDBError ? amend(error, { outcome: "not_applied" }) : error;
+  }
+  return transport.hasIncrements;
 }
 
 /**

@@ -14,14 +14,19 @@ import { Stamps } from "./stamps.js";
 /** An idle connection lasts almost until the coordinator closes it, after 2 minutes. TCP probes it meanwhile. */
 const POOL = { keepAlive: true, keepAliveMsecs: 15_000, timeout: 110_000 };
 
+/** From this cluster version on, every coordinator has the route for increments. */
+const INCREMENTS_VERSION = 5;
+
 type Outgoing = { method: string; headers: Record<string, string>; body: Uint8Array | undefined };
 
 /**
- * Sends single requests, and reads the cluster's time from the responses.
+ * Sends single requests, and reads the cluster's time and version from the responses.
  * `node:http` is cheaper than `fetch`. The package undici is cheaper still, but fails in an ES module bundle.
  */
 export class Connections {
   readonly stamps = new Stamps();
+  /** Whether a response has shown that every coordinator has the route for increments. That never ends. */
+  hasIncrements = false;
   readonly #fetch: ClientOptions["fetch"];
   readonly #agents: { plain: http.Agent; secure: https.Agent } | undefined;
 
@@ -53,6 +58,7 @@ export class Connections {
     const response = await this.#request(to, url, outgoing, scope);
     const { status, header } = response;
     to.hasResponded = true;
+    this.hasIncrements ||= Number(header("pairdb-cluster-version")) >= INCREMENTS_VERSION;
     if (message.stream !== "text/event-stream") this.stamps.observe(Number(header("pairdb-time-ms")), status, sent);
     if (message.stream && status < 300) {
       if (header("content-type")?.startsWith(message.stream)) return response as Reply;

@@ -90,6 +90,10 @@ export class Transport {
     return this.#pool.turns;
   }
 
+  get hasIncrements(): boolean {
+    return this.#pool.connections.hasIncrements;
+  }
+
   /** Returns a name for a key that no key of another tenant has. */
   qualify(key: string): string {
     return `${this.#tenant.length}:${this.#tenant}${key}`;

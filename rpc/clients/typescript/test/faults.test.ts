@@ -30,15 +30,41 @@ test("a write that was never sent is not applied", async (t) => {
 
 test("one broken connection leaves a write in doubt, whatever follows", async (t) => {
   const link = await Link.to(t, http);
-  link.state = "lossy";
   const move = clocks(t);
-  const call = cluster.connect({ addresses: [DEAD, link.address] }).increment("n", { idempotencyKey: "i" });
-  await until(() => link.connections > 0);
+  const client = cluster.connect({ addresses: [DEAD, link.address] });
+  await client.get("n"); // The increment then need not ask for the cluster version.
+  link.state = "lossy";
+  const call = client.increment("n", { idempotencyKey: "i" });
+  await until(() => link.connections > 1);
   const connects = t.mock.method(Socket.prototype, "connect");
   await until(() => connects.mock.callCount() > 1);
   move(10_000);
   await assert.rejects(call, { outcome: "in_doubt" });
   assert.equal(await db.increment("n", { idempotencyKey: "i" }), 1n);
+});
+
+test("an increment with the caller's key takes its own route from cluster version 5 on", async () => {
+  let version: string | undefined;
+  let finishes = false;
+  const { client, seen } = proxied(async (pass, { url }) => {
+    const response = await pass();
+    if (finishes && url.endsWith("/transactions")) {
+      [finishes, version] = [false, "5"];
+      throw new Error("the response is lost");
+    }
+    const headers = [...response.headers].filter(([name]) => name !== "pairdb-cluster-version");
+    if (version) headers.push(["pairdb-cluster-version", version]);
+    return new Response(response.body, { status: response.status, headers });
+  });
+  const routes = () => seen.splice(0).flatMap(({ url }) => /\/(transactions|increments)$/.exec(url)?.[1] ?? []);
+
+  for (version of [undefined, "4"]) await client.increment("n", { idempotencyKey: `at ${version}` });
+  assert.deepEqual(routes(), ["transactions", "transactions"]);
+  finishes = true;
+  assert.equal(await client.increment("n", { idempotencyKey: "across" }), 3n);
+  assert.deepEqual(routes(), ["transactions", "transactions"]);
+  assert.deepEqual([await client.increment("n", { idempotencyKey: "after" }), await client.increment("n")], [4n, 5n]);
+  assert.deepEqual(routes(), ["increments", "transactions"]);
 });
 
 test("a stored rejection ends the doubt", async (t) => {

@@ -59,6 +59,26 @@ async function run(r, send) {
       };
       return void (await db.commit(programs[r.value]));
     }
+    case "named": {
+      const { key } = r;
+      const given = { ...keyed, ...(r.if_version && { ifVersion: r.if_version }) };
+      const ttl = 3_600_000;
+      const bounded = { by: -2, initial: 3, min: 0, max: 9, ttl };
+      const range = { prefix: `${key}/`, limit: 5 };
+      const program = {
+        compare: [{ key, value: "5" }, { range, absent: true }],
+        then: [{ increment: key, ...bounded }, { put: `${key}/a`, value: "", ttl }, { getRange: range }],
+        otherwise: [{ delete: key }],
+      };
+      const calls = {
+        put: () => db.put(key, "1", { ttl, ifAbsent: r.if_absent, ...given }),
+        delete: () => db.delete(key, given),
+        increment: () => db.increment(key, given),
+        "bounded increment": () => db.increment(key, { ...bounded, ...given }),
+        transaction: () => db.commit(program, given),
+      };
+      return void (await calls[r.value]());
+    }
     case "watch":
       for await (const { changes } of db.watch(r.key)) {
         for (const { key, entry } of changes) send({ key, value: entry?.text(), deleted: !entry });

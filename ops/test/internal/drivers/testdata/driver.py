@@ -58,6 +58,24 @@ def step(key, delta):
     return pairdb.Increment(key, delta) if delta else pairdb.Get(key)
 
 
+def named_call(db, r):
+    key, given = r["key"], safeguards(r)
+    bounds = {"initial": 3, "min": 0, "max": 9, "ttl": 3600}
+    keys = pairdb.Range(key + "/", limit=5)
+    program = {
+        "compare": [pairdb.IfValue(key, "5"), pairdb.IfEmpty(keys)],
+        "then": [pairdb.Increment(key, -2, **bounds), pairdb.Put(key + "/a", "", ttl=3600), pairdb.GetRange(keys)],
+        "otherwise": [pairdb.Delete(key)],
+    }
+    return {
+        "put": lambda: db.put(key, "1", ttl=3600, **given),
+        "delete": lambda: db.delete(key, **given),
+        "increment": lambda: db.increment(key, 1, **given),
+        "bounded increment": lambda: db.increment(key, -2, **bounds, **given),
+        "transaction": lambda: db.commit(**program, **given),
+    }[r["value"]]()
+
+
 def run_blocking(r):
     db, result = clients.get(r["tenant"]), {}
     with reporting(r):
@@ -89,6 +107,8 @@ def run_blocking(r):
                 result["value"] = " ".join(db.keys(r["key"], atomic=True))
             case "commit":
                 db.commit(**transaction(r))
+            case "named":
+                named_call(db, r)
             case "watch":
                 for update in db.watch(r["key"]):
                     send_changes(r, update)
@@ -123,6 +143,8 @@ async def run_async(r):
                 result["value"] = " ".join([key async for key in db.keys(r["key"], atomic=True)])
             case "commit":
                 await db.commit(**transaction(r))
+            case "named":
+                await named_call(db, r)
             case "watch":
                 async for update in db.watch(r["key"]):
                     send_changes(r, update)

@@ -3,13 +3,15 @@
 import re
 from collections.abc import Iterable
 from dataclasses import KW_ONLY, dataclass
+from time import monotonic
 from typing import Any
 
 from ._arguments import check
 from ._codec import Codec, base64, to_json
 from ._entry import Duration, Entry, decode_entry, whole_seconds
-from ._errors import InvalidRequest
+from ._errors import InvalidRequest, PairDBError
 from ._http import Request, Response
+from ._keys import read
 from ._session import Session
 
 
@@ -301,9 +303,46 @@ async def increment(
 
     An absent key counts as `initial`, and gets the `ttl`. Raises OutOfBounds if the result would be outside
     `min` and `max`, and NotANumber if the value is not a decimal number.
+
+    A call with an `idempotency_key` may be repeated through any client, but not as a step of `commit`.
     """
     step = Increment(key, delta, initial=initial, min=min, max=max, ttl=ttl)
+    if idempotency_key:
+        due = session.due(timeout)
+        fields = _encode(session.codec, step, Increment)
+        # The form is chosen before the first attempt, because neither form recognizes an attempt in the other.
+        if await _has_increments(session, key, due):
+            return await _increment_alone(session, key, fields | {"idempotency_key": idempotency_key}, due)
+        timeout = _time_left(due)
+
+    # A transaction has a certain outcome even on a busy key.
     done = await commit(session, then=[step], idempotency_key=idempotency_key, idempotent=idempotent, timeout=timeout)
     (number,) = done.results
     assert isinstance(number, Entry)
     return int(number.value)
+
+
+async def _has_increments(session: Session, key: str, due: float) -> bool:
+    """Report whether every coordinator has the route for increments. A no is not remembered, as upgrades finish."""
+    if not session.pool.has_increments:
+        try:
+            await read(session, key, "one", due)  # Any response tells the cluster version.
+        except PairDBError as error:
+            error.outcome = "not_applied"
+            raise
+    return session.pool.has_increments
+
+
+async def _increment_alone(session: Session, key: str, fields: dict[str, object], due: float) -> int:
+    """Send an increment outside a transaction, as the Go client and the command line do."""
+
+    async def parse(response: Response) -> int:
+        return int(response.json()["value"])
+
+    body = to_json({name: value for name, value in fields.items() if name != "kind"})
+    return await session.call(Request("POST", "increments", body=body, writes=True, contends=[key]), due, parse)
+
+
+def _time_left(due: float) -> float:
+    """Return a timeout that ends at the time due. It is positive, because 0 would be an invalid argument."""
+    return max(due - monotonic(), 1e-9)

@@ -148,7 +148,7 @@ def _decode(result: dict[str, Any], shared: Response) -> Response | Alone:
     if result.get("value_omitted"):
         return Alone()
     headers = {header: str(result[name]) for name, header in _HEADERS.items() if result.get(name)}
-    headers["pairdb-time-ms"] = shared.headers.get("pairdb-time-ms", "")
+    headers |= {name: shared.headers.get(name, "") for name in ("pairdb-time-ms", "pairdb-cluster-version")}
     if "error" in result:
         return Response(result["status"], headers, parsed=result["error"])
     return Response(204, headers, b64decode(result.get("value", "")), parsed=result.get("transaction"))

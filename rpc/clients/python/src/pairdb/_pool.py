@@ -81,6 +81,8 @@ class Pool:
     def __post_init__(self) -> None:
         self.clock = ClusterClock()
         self.contended = ContendedKeys()
+        self.has_increments = False
+        """Whether a response has shown that every coordinator has the route for increments. That never ends."""
         self.closed = False
         self._locals: dict[tuple[int, Hashable], Local] = {}
 

@@ -36,6 +36,7 @@ Consistency = Literal["one", "quorum", "all"]
 
 log = logging.getLogger("pairdb")
 
+_INCREMENTS_VERSION = 5  # From this cluster version on, every coordinator has the route for increments.
 _MAX_PATIENCE_SECONDS = 3
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
 
@@ -245,6 +246,9 @@ class Session:
             address.has_responded = True
             if not request.streams:
                 self.pool.clock.observe(response.headers.get("pairdb-time-ms", ""), response.status < 300, request.sent)
+            version = response.headers.get("pairdb-cluster-version", "")
+            if version.isdecimal() and int(version) >= _INCREMENTS_VERSION:
+                self.pool.has_increments = True
             if "pairdb-follow" in response.headers:
                 self.pool.contended.report(request.tenant, request.contends, response.headers["pairdb-follow"])
             result = await response.read(address, receive)
