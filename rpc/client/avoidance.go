@@ -23,6 +23,14 @@ const (
 	abandonAfter = 800 * time.Millisecond
 )
 
+// A write that stops waiting may end in doubt. So its coordinator must also have lost some comparisons against one that
+// is steadily prompt. In a cluster that is slow as a whole, a coordinator can lose comparisons by chance.
+const (
+	defeatsToRepeat  = 1
+	defeatsToRisk    = 2
+	defeatsToAbandon = 3
+)
+
 // retrySafety says what becomes of a sent call that stops waiting for its coordinator.
 type retrySafety uint8
 
@@ -32,6 +40,8 @@ const (
 	// riskyRetry means that the call is repeated, but ends in doubt if its version condition then fails,
 	// because its own first attempt may have changed the version.
 	riskyRetry
+	// keyedRetry means that the call is repeated with its idempotency key, and is in doubt until a retry has a result.
+	keyedRetry
 	// safeRetry means that the call is repeated, and that its first attempt cannot spoil the result.
 	safeRetry
 )
@@ -45,6 +55,8 @@ var errAvoided = errors.New("the coordinator is silent or has no quorum, and ano
 type avoidance struct {
 	monitor *monitor
 	quiet   atomic.Pointer[quietPeriod] // quiet is nil unless the client avoids this coordinator as faulty.
+	// lateAt is when the coordinator was last late in a comparison. Only the monitor uses it.
+	lateAt time.Time
 }
 
 // quietPeriod is a time in which an avoided coordinator has served nothing. Each served call begins a new period,
@@ -52,6 +64,8 @@ type avoidance struct {
 type quietPeriod struct {
 	since time.Time
 	first bool // first is set if the period began with the avoidance.
+	// defeats counts the comparisons of the period in which another coordinator was steadily prompt.
+	defeats atomic.Int32
 }
 
 func (s *avoidance) avoided() bool { return s.quiet.Load() != nil }
@@ -61,6 +75,13 @@ func (s *avoidance) setAvoided(avoided bool) {
 		s.quiet.CompareAndSwap(nil, &quietPeriod{since: time.Now(), first: true})
 	} else {
 		s.quiet.Store(nil)
+	}
+}
+
+// noteDefeat records that an avoided coordinator has lost a comparison against one that is steadily prompt.
+func (s *avoidance) noteDefeat() {
+	if quiet := s.quiet.Load(); quiet != nil {
+		quiet.defeats.Add(1)
 	}
 }
 
@@ -78,20 +99,25 @@ func (s *avoidance) observe(p probe, err *Error) {
 // The client calls leaves periodically for each call in flight.
 func (s *avoidance) leaves(p probe, began, now time.Time, retry retrySafety) bool {
 	quiet := s.quiet.Load()
+	if now.Sub(began) >= slowAfter && (quiet == nil || retry != safeRetry) {
+		s.monitor.suspectSlow(p)
+	}
 	if quiet == nil {
-		if now.Sub(began) >= slowAfter {
-			s.monitor.suspect(p)
-		}
 		return false
 	}
+
 	waited := min(now.Sub(began), now.Sub(quiet.since))
+	defeats := quiet.defeats.Load()
 	switch {
 	case retry == safeRetry:
 		return waited >= repeatAfter
+	case retry == keyedRetry:
+		// The write must get away from a silent coordinator even if the others are not prompt.
+		return (waited >= repeatAfter && defeats >= defeatsToRepeat) || waited >= probeTimeout
 	case retry == riskyRetry && quiet.first:
-		return waited >= riskAfter
+		return waited >= riskAfter && defeats >= defeatsToRisk
 	}
-	return waited >= abandonAfter
+	return waited >= abandonAfter && defeats >= defeatsToAbandon
 }
 
 // guard returns a context for a unary RPC. The context ends with the cause errAvoided when the RPC should stop

@@ -111,8 +111,10 @@ func (c *call) retrySafety() retrySafety {
 	// comparisons, and the caller would take that failure for the result.
 	_, transaction := c.unary.(*commitCall)
 	switch {
-	case !c.mutates(), c.idempotencyKey != "", c.unary != nil && !transaction:
+	case !c.mutates(), c.unary != nil && !transaction:
 		return safeRetry
+	case c.idempotencyKey != "":
+		return keyedRetry
 	case version:
 		return riskyRetry
 	}

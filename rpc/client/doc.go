@@ -50,14 +50,15 @@
 // write that a proxy could not deliver is not in doubt, and is retried. A value above the proxy's
 // limit for a request fails with ErrInvalidRequest, and has no effect.
 //
-// # Silent coordinators
+// # Slow and silent coordinators
 //
 // If an operation finds no quorum or has no response after 300 ms, a client with several addresses probes each
-// coordinator with a read of the operation's key. If some coordinator serves the probe, the client avoids the
-// coordinators that do not, and probes every second until the avoided coordinators recover. An operation that
+// coordinator with the same read. The client avoids a coordinator that fails, or needs over three times as long as the
+// fastest plus 200 ms. It probes every second until the avoided coordinators recover. An operation that
 // waits for an avoided coordinator is retried elsewhere after about 0.6 s, if a retry is safe.
 //
-// Without an idempotency key, a write with a version condition is retried after about 0.8 s. Other writes fail after
-// about 1.3 s with ErrUnavailable, and are in doubt. Both keep waiting while the coordinator promptly serves reads
-// of another key. If all coordinators are slow, each operation waits until the deadline.
+// Without an idempotency key, a write with a version condition is retried after about 1 s. Other writes fail after
+// about 1.4 s with ErrUnavailable, and are in doubt. Both keep waiting while the coordinator promptly serves reads
+// of another key, and unless some other coordinator has been prompt for 5 s. So if all coordinators are slow, they
+// wait until the deadline.
 package client

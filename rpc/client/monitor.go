@@ -13,10 +13,15 @@ import (
 const (
 	// slowAfter is how long a call may wait before the client sends a test read (a probe) to all coordinators.
 	slowAfter = 300 * time.Millisecond
-	// probeGrace is how much later than the fastest coordinator another coordinator may respond to a test read.
+	// For a test read, a coordinator may need slowFactor times as long as the fastest one, plus probeGrace.
+	slowFactor = 3
 	probeGrace = 200 * time.Millisecond
 	// probeTimeout ends a round of test reads to all coordinators if no coordinator serves the read.
 	probeTimeout = 2 * time.Second
+	// longestProbe is the most time that a round can allow for a test read.
+	longestProbe = slowFactor*probeTimeout + probeGrace
+	// A coordinator is steadily prompt if no test read has taken it longer than slowAfter for steadyAfter.
+	steadyAfter = 5 * time.Second
 	// probeRetry is the pause before a failed test read is repeated, while other coordinators are still being tested.
 	probeRetry = 100 * time.Millisecond
 	// Rounds of test reads to all coordinators are at least minProbePause apart, and at most maxProbePause while the
@@ -25,12 +30,12 @@ const (
 	maxProbePause = time.Second
 )
 
-// monitor makes the client avoid coordinators that are silent or have no quorum. The monitor sends
-// nothing while all calls succeed in time.
+// monitor makes the client avoid coordinators that are much slower than others, or have no quorum. The monitor
+// sends nothing while all calls succeed in time.
 //
 // A timeout alone cannot tell a faulty coordinator from a slow cluster. So when a call is slow
-// or finds no quorum, the monitor probes all coordinators with a read of the call's key. Invariant: an
-// avoided coordinator has not served the latest probe, and another coordinator has.
+// or finds no quorum, the monitor probes all coordinators with the same read. Invariant: an
+// avoided coordinator has not served the latest probe in time, and another coordinator has.
 // For example, if c1 is cut off from the storage nodes, only c2 responds, and c1 is avoided. If
 // the nodes are down, neither responds, and no call moves.
 type monitor struct {
@@ -51,6 +56,14 @@ func (m *monitor) suspect(p probe) {
 	select {
 	case m.suspects <- p:
 	default:
+	}
+}
+
+// suspectSlow is like suspect, for a call that is slow. The call may wait for a lock on its key, which would delay a
+// read of that key at some coordinators more than at others. So the test reads another key.
+func (m *monitor) suspectSlow(p probe) {
+	if len(m.suspects) == 0 { // Thousands of calls may be slow at once, and each would build a key.
+		m.suspect(p.neighbour())
 	}
 }
 
@@ -80,14 +93,14 @@ func (m *monitor) run(ctx context.Context) {
 	}
 }
 
-// listen reads an unused key through each avoided connection, until stop is called. A healthy coordinator fails the
-// comparison if it waits longer than another for a key's lock, and gets no new calls that would show that it works.
+// listen reads an unused key through each avoided connection, until stop is called. A coordinator that is only slow
+// fails the comparison too, and gets no new calls that would show that it works.
 // These reads keep writes from ending in doubt there. Calls that are safe to repeat still leave between two reads.
 //
 // A read in flight outlives stop, because a slow coordinator may need longer than the time between two comparisons.
 func (m *monitor) listen(ctx context.Context, slow probe) (stop func()) {
 	listening, stop := context.WithCancel(ctx)
-	unused := probe{slow.tenant, slow.key + probeKey} // A grant that covers the slow key also covers this one.
+	unused := slow.neighbour()
 	for _, cn := range *m.conns.Load() {
 		m.listeners.Go(func() {
 			for slow.tenant != "" && cn.avoidance.avoided() && listening.Err() == nil {
@@ -103,17 +116,47 @@ func (m *monitor) listen(ctx context.Context, slow probe) (stop func()) {
 
 // compare sends the test request p on all connections, and reports whether the client now avoids any as faulty.
 func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
 	conns := *m.conns.Load()
-	results := make([]probeResult, len(conns))
-	var grace *time.Timer
+	results, took := race(ctx, p, conns)
+	anyServed := slices.Contains(results, served)
+
+	now := time.Now()
+	anySteady := false
+	for i, cn := range conns {
+		if results[i] == stalled || took[i] > slowAfter {
+			cn.avoidance.lateAt = now
+		}
+		anySteady = anySteady || (results[i] == served && now.Sub(cn.avoidance.lateAt) >= steadyAfter)
+	}
+
+	for i, cn := range conns {
+		avoid := anyServed && results[i] == stalled
+		cn.avoidance.setAvoided(avoid)
+		if avoid && anySteady {
+			cn.avoidance.noteDefeat()
+		}
+		avoided = avoided || avoid
+	}
+	return avoided
+}
+
+// race sends p on all connections, and returns the results, with the time of each one that was served.
+// A coordinator that is much slower than the fastest counts as stalled.
+func race(ctx context.Context, p probe, conns []*conn) (results []probeResult, took []time.Duration) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	end := time.AfterFunc(probeTimeout, cancel)
+	defer end.Stop()
+
+	results = make([]probeResult, len(conns))
+	took = make([]time.Duration, len(conns))
 	var first sync.Once
 	var probes sync.WaitGroup
 	var firstResults sync.WaitGroup
 	firstResults.Add(len(conns))
 	for i, cn := range conns {
 		probes.Go(func() {
+			sent := time.Now()
 			results[i] = p.send(ctx, cn)
 			firstResults.Done()
 			// Repeat a failed test read, because this coordinator may recover while the monitor waits for the
@@ -123,26 +166,19 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 				if !backoff.Sleep(ctx, probeRetry) {
 					return
 				}
+				sent = time.Now()
 				if p.send(ctx, cn) == served {
 					results[i] = served
 				}
 			}
+			took[i] = time.Since(sent)
 			// Ask for a stream to the working coordinator now, because calls can move to it only once one is open.
 			cn.redial.Need()
-			first.Do(func() { grace = time.AfterFunc(probeGrace, cancel) })
+			first.Do(func() { end.Reset((slowFactor-1)*took[i] + probeGrace) })
 		})
 	}
 	firstResults.Wait()
 	cancel()
 	probes.Wait()
-	anyServed := grace != nil
-	if anyServed {
-		grace.Stop()
-	}
-	for i, cn := range conns {
-		avoid := anyServed && results[i] == stalled
-		cn.avoidance.setAvoided(avoid)
-		avoided = avoided || avoid
-	}
-	return avoided
+	return results, took
 }

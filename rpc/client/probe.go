@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -18,6 +20,12 @@ type probe struct{ tenant, key string }
 
 // probeKey is read to test a coordinator if the slow call has no key, as in a listing. The key need not exist.
 const probeKey = "pairdb-probe"
+
+// neighbour returns the probe of an unused key, which nobody locks. A grant that covers p's key covers that key too.
+func (p probe) neighbour() probe {
+	prefix := p.key[:min(len(p.key), coord.MaxKeyBytes-len(probeKey))]
+	return probe{p.tenant, strings.ToValidUTF8(prefix, "") + probeKey}
+}
 
 type probeResult uint8
 
@@ -67,7 +75,7 @@ func (p probe) read(ctx context.Context, cn *conn) *Error {
 	}
 	err = pipeline.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{{
 		Kind: coordinatorpb.PipelineOperation_KIND_READ, TenantId: p.tenant, Key: cmp.Or(p.key, probeKey),
-		Consistency: string(Quorum), MaxValueBytes: 1, TimeoutMs: uint32(probeTimeout.Milliseconds()),
+		Consistency: string(Quorum), MaxValueBytes: 1, TimeoutMs: uint32(longestProbe.Milliseconds()),
 	}}})
 	if err != nil && !errors.Is(err, io.EOF) {
 		// A send's io.EOF only means that the stream has ended. Recv then returns the real error.

@@ -35,6 +35,8 @@ type pair struct {
 	writes    atomic.Int64                  // that c1 was asked for
 	reads     atomic.Int64                  // likewise
 	lags      atomic.Bool                   // all operations wait half a second at c1
+	saturated atomic.Bool                   // reads and plain writes wait for varying times at both coordinators
+	turns     atomic.Int64                  // the operations that have waited because of that
 }
 
 // counted counts the operations of streams that reach c1.
@@ -102,6 +104,37 @@ func (e slowWrites) parts() (*entry.Engine, *realengine.Coordinator) {
 	return p, inner
 }
 
+// saturable delays operations while the pair is saturated.
+type saturable struct {
+	served
+	entry.Transactions
+	pair *pair
+}
+
+func (e saturable) parts() (*entry.Engine, *realengine.Coordinator) {
+	p, inner := e.served.parts()
+	start := p.StartWrite
+	p.StartWrite = func(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
+		e.delay(func() { start(ctx, r, w) })
+	}
+	e.Transactions = p.Transactions
+	p.Transactions = e
+	return p, inner
+}
+
+func (e saturable) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
+	e.delay(func() { e.Transactions.StartRead(ctx, r, w) })
+}
+
+func (e saturable) delay(step func()) {
+	if !e.pair.saturated.Load() {
+		step()
+		return
+	}
+	delays := []time.Duration{900, 2100, 1400, 100, 1900, 500, 2400, 1100, 350, 1700, 1300}
+	time.AfterFunc(delays[int(e.pair.turns.Add(1))%len(delays)]*time.Millisecond, step)
+}
+
 func withPair(t *testing.T, test func(*testing.T, *pair)) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		config := cluster.Config{Latency: 5 * time.Millisecond, Stamps: true}
@@ -117,7 +150,7 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 }
 
 func (p *pair) serve(name string, e served) {
-	gate, service, err := newGate(slowWrites{e}, entry.Options{})
+	gate, service, err := newGate(saturable{served: slowWrites{e}, pair: p}, entry.Options{})
 	p.Must(err)
 	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
 	p.Must(err)
@@ -382,7 +415,7 @@ func TestCallMovesToCoordinatorThatReturns(t *testing.T) {
 		p.pause()
 		time.AfterFunc(450*time.Millisecond, func() { p.refuses.Store(false) })
 		began := time.Now()
-		if _, err := c.Get(t.Context(), "k"); err != nil || time.Since(began) > 1200*time.Millisecond {
+		if _, err := c.Get(t.Context(), "k"); err != nil || time.Since(began) > 1400*time.Millisecond {
 			t.Errorf("read: %v after %v", err, time.Since(began))
 		}
 	})
@@ -413,22 +446,56 @@ func TestSlowClusterCausesNoErrors(t *testing.T) {
 	})
 }
 
-// A coordinator that waits for one key is not silent. A write stays there, and a read moves.
+// Each coordinator is often much slower than the other, but neither is faulty.
+func TestSaturatedCoordinatorsLeaveNoWriteInDoubt(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		c := p.client(client.Options{})
+		p.saturated.Store(true)
+		defer repeat(func(worker int) {
+			if err := c.Put(t.Context(), fmt.Sprint("k", worker), nil); err != nil {
+				t.Error(err)
+			}
+		})()
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestLateCoordinatorIsAvoidedUntilItRecovers(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		c := p.client(client.Options{})
+		p.lags.Store(true)
+		defer repeat(func(worker int) {
+			if err := c.Put(t.Context(), fmt.Sprint("k", worker), nil); err != nil {
+				t.Error(err)
+			}
+		})()
+		time.Sleep(time.Second)
+		if writes := growth(&p.writes); writes > 0 {
+			t.Errorf("c1 got %d writes while it was late", writes)
+		}
+		p.lags.Store(false)
+		time.Sleep(1500 * time.Millisecond)
+		if growth(&p.writes) == 0 {
+			t.Error("c1 gets no writes after its recovery")
+		}
+	})
+}
+
+// A coordinator that waits for one key is not slow. Calls stay there, and it gets further ones.
 func TestBusyKeyLeavesNoWriteInDoubt(t *testing.T) {
 	t.Parallel()
 	withPair(t, func(t *testing.T, p *pair) {
 		p.Put(busyKey, "v")
 		writer := p.client(client.Options{})
-		reader := p.client(client.Options{})
-		for range 2 { // Each coordinator gets one write and one read.
+		for range 2 { // Each coordinator gets one write of the busy key, and two others.
 			p.Must(writer.Put(t.Context(), busyKey, nil))
-			began := time.Now()
-			if _, err := reader.Get(t.Context(), busyKey); err != nil || time.Since(began) > time.Second {
-				t.Errorf("read: %v after %v", err, time.Since(began))
-			}
+			p.Must(writer.Put(t.Context(), "k", nil))
+			p.Must(writer.Put(t.Context(), "k", nil))
 		}
-		if got := p.writes.Load(); got != 1 {
-			t.Errorf("c1 got %d writes, want 1", got)
+		if got := p.writes.Load(); got != 3 {
+			t.Errorf("c1 got %d writes, want 3", got)
 		}
 	})
 }
@@ -461,8 +528,8 @@ func TestConditionalWriteLeavesFaultyCoordinator(t *testing.T) {
 		for range 2 { // One of the writes goes to c1.
 			began := time.Now()
 			version, err = c.PutIf(t.Context(), "new", nil, version)
-			if err != nil || time.Since(began) > time.Second {
-				t.Fatalf("got %v after %v, want success within 1 s", err, time.Since(began))
+			if err != nil || time.Since(began) > 1200*time.Millisecond {
+				t.Fatalf("got %v after %v, want success within 1.2 s", err, time.Since(began))
 			}
 		}
 	})
@@ -489,8 +556,8 @@ func TestLaggingCoordinatorLeavesNoWriteInDoubt(t *testing.T) {
 	})
 }
 
-// The client's test read of a neighbour of the longest key is refused, which does not show that c1 works.
-func TestRefusedProbeKeepsNoWriteWaiting(t *testing.T) {
+// The test read of a neighbour of the longest key must be valid, because a refusal would look as if c1 worked.
+func TestLongestKeyKeepsNoWriteWaiting(t *testing.T) {
 	t.Parallel()
 	withPair(t, func(t *testing.T, p *pair) {
 		c := p.client(client.Options{})
