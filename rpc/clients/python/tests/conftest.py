@@ -68,6 +68,7 @@ def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(Client.__init__.__kwdefaults__ or {}, "timeout", 120)
     monkeypatch.setattr("pairdb._stamps._MAX_TIMEOUT_SECONDS", 120)
     monkeypatch.setattr("pairdb._stamps._MAX_DELAY_SECONDS", 120)
+    monkeypatch.setattr("pairdb._comparison._SLOW_SECONDS", 120)
     monkeypatch.setattr("pairdb._lease._CLEANUP_SECONDS", 120)
 
 

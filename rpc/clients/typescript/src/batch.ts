@@ -56,7 +56,14 @@ export async function deleteMany(
     };
     // The items carry the idempotency key. Without one, the empty guard forbids a retry while in doubt.
     const safety = { write: true, guard: guard.idempotency_key ? undefined : guard };
-    const request = { method: "POST" as const, path: "batch/write", body: encode(), read, ...safety };
+    const request = {
+      method: "POST" as const,
+      path: "batch/write",
+      subject: pending[0],
+      body: encode(),
+      read,
+      ...safety,
+    };
     return transport.send(request, options);
   }
   try {

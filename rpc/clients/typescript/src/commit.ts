@@ -114,7 +114,10 @@ export async function commit(transport: Transport, program: Program, options: Wr
   const transaction = { compare, then, otherwise };
   const body = JSON.stringify(transaction);
   const call = () => ({ op: "transact", transaction });
-  return transport.send({ method: "POST", path: "transactions", guard, contends, body, call, write, read }, options);
+  const range = [...compare, ...then, ...otherwise].find((part) => part.range)?.range;
+  const subject = contends[0] ?? (range && (range.prefix || range.start || ""));
+  const request = { path: "transactions", guard, subject, contends, body, call, write, read };
+  return transport.send({ method: "POST", ...request }, options);
 }
 
 /** Runs one increment. With the caller's idempotency key, it is the request that Go and the command line make. */
@@ -127,7 +130,8 @@ export async function increment(transport: Transport, step: Increment, options: 
     options = { ...options, timeout: due - performance.now() };
     if (alone) {
       const read = (reply: Reply) => BigInt(readJson<{ value: string }>(reply).value);
-      const request = { path: "increments", body: JSON.stringify(fields), contends: [step.increment], read };
+      const subject = step.increment;
+      const request = { path: "increments", body: JSON.stringify(fields), subject, contends: [subject], read };
       return transport.send({ method: "POST", ...request, write: true, guard: transport.guard(options) }, options);
     }
   }

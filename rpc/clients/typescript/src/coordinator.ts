@@ -16,6 +16,10 @@ export class Coordinator {
   /** The same for calls of different tenants. */
   unmixedUntil = 0;
   hasResponded = false;
+  /** The last comparison has found the coordinator much slower than another. */
+  slow = false;
+  /** The coordinator has served the newest comparison at once. */
+  prompt = false;
 
   constructor(address: string, scheme: string) {
     const text = address.includes("://") ? address : `${scheme}://${address}`;

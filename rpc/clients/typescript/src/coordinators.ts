@@ -45,14 +45,19 @@ export class Coordinators {
     return this.#all.length;
   }
 
+  get all(): readonly Coordinator[] {
+    return this.#all;
+  }
+
   /** Returns the coordinator at which updates of some keys meet, if one of the keys is contended. */
   favorite(keys: readonly string[]): Coordinator | undefined {
-    return this.contention.order(keys).find((each) => each.healthy);
+    return this.contention.order(keys).find((each) => each.healthy && !each.slow);
   }
 
   pick(favorite?: Coordinator): Coordinator {
-    const usable = this.#all.filter((each) => each.healthy);
-    if (usable.length === 0) return this.#all.reduce((a, b) => (a.avoidedUntil <= b.avoidedUntil ? a : b));
+    const healthy = this.#all.filter((each) => each.healthy);
+    if (healthy.length === 0) return this.#all.reduce((a, b) => (a.avoidedUntil <= b.avoidedUntil ? a : b));
+    const usable = healthy.some((each) => !each.slow) ? healthy.filter((each) => !each.slow) : healthy;
     return favorite && usable.includes(favorite) ? favorite : usable[this.#turn++ % usable.length]!;
   }
 

@@ -28,6 +28,8 @@ export interface Request<T> {
   onFailure?(error: PairDBError, coordinator: Coordinator): void;
   /** The keys of a conditional write or a transaction, for which callers can contend. */
   contends?: readonly string[];
+  /** A key or prefix that the request uses. Without one, the request cannot start a comparison of coordinators. */
+  subject?: string;
   /** The media type of a response that is read as it arrives. */
   stream?: "text/event-stream" | "application/x-ndjson";
   /** Milliseconds for which the coordinator may hold the request on purpose. */

@@ -82,7 +82,7 @@ export async function get(transport: Transport, key: string, options: KeyOptions
   const call = () => ({ op: "get", ...query });
   const read = (reply: Reply) => transport.values.entry(key, versioned(reply));
   try {
-    return await transport.send({ method: "GET", path: PATH, query, call, read }, options);
+    return await transport.send({ method: "GET", path: PATH, query, subject: key, call, read }, options);
   } catch (error) {
     if (hasReason(error, "KEY_NOT_FOUND")) return undefined;
     throw error;
@@ -112,7 +112,8 @@ export async function* list(
   let size = limit <= PAGE_SIZE ? limit : FIRST_PAGE_SIZE;
   for (let left = limit; left > 0; size = Math.min(PAGE_GROWTH * size, PAGE_SIZE, left)) {
     const query = { prefix, start, end, reverse, after, delimiter, ...include, page_size: size, page_token };
-    const page = await transport.send({ method: "GET", path: "keys", query, read: readJson<Page> }, options);
+    const subject = prefix || start || "";
+    const page = await transport.send({ method: "GET", path: "keys", query, subject, read: readJson<Page> }, options);
     const rows = rowsOf(page, reverse);
     yield* rows;
     left -= rows.length;
@@ -164,5 +165,6 @@ function change(transport: Transport, key: string, options: PutOptions, body?: B
   const query = { ...fields, ttl: ttl_ms && `${ttl_ms}ms` };
   const headers = { "If-None-Match": if_none_match, "If-Match": if_match };
   const guard = transport.guard(options, consistency);
-  return { path: PATH, query, headers, body, call, write: true, guard, contends: conditions ? [key] : [] };
+  const contends = conditions ? [key] : [];
+  return { path: PATH, query, headers, body, call, write: true, guard, subject: key, contends };
 }

@@ -1,3 +1,4 @@
+import { Comparisons } from "./comparisons.js";
 import { Connections } from "./connections.js";
 import { Coordinators } from "./coordinators.js";
 import { Tokens } from "./credentials.js";
@@ -14,6 +15,7 @@ const MAX_IN_FLIGHT = 64;
 export class Pool {
   readonly connections: Connections;
   readonly coordinators: Coordinators;
+  readonly comparisons: Comparisons;
   readonly gatherer: Gatherer;
   readonly tokens: Tokens;
   readonly single = new Places(MAX_IN_FLIGHT);
@@ -26,6 +28,7 @@ export class Pool {
   constructor(options: ClientOptions) {
     this.connections = new Connections(options);
     this.coordinators = new Coordinators(options, this.connections, this.open);
+    this.comparisons = new Comparisons(this.connections, this.open);
     this.gatherer = new Gatherer(this.coordinators, this.connections);
     this.tokens = new Tokens(options.token, options.timeout ?? DEFAULT_TIMEOUT);
   }

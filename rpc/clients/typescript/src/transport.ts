@@ -1,8 +1,9 @@
 import { randomUUID } from "node:crypto";
+import { SLOW } from "./comparisons.js";
 import type { Coordinator } from "./coordinator.js";
 import type { Token } from "./credentials.js";
 import { amend, hasReason, PairDBError, STORED } from "./errors.js";
-import { breakageOf, type Guard, mistakeOf, rejectionOf, type Request } from "./http.js";
+import { breakageOf, type Envelope, type Guard, mistakeOf, rejectionOf, type Request } from "./http.js";
 import { Instant } from "./instant.js";
 import {
   type CallOptions,
@@ -19,7 +20,7 @@ import { Values } from "./value.js";
 
 /** A call with a longer body does not share a request. */
 const MAX_SHARED_BODY = 64 << 10;
-/** Milliseconds after which a coordinator counts as silent, if there is another. */
+/** The least milliseconds after which a coordinator counts as silent, if there is another. */
 const SILENCE = 3000;
 /** The slowest transfer that does not count as silence. */
 const BYTES_PER_MILLISECOND = 1000;
@@ -138,7 +139,7 @@ export class Transport {
         const pause = Math.max(error.retryAfter ?? 0, Math.min(backoff(attempts), scope.left / 2));
         // A hasty last attempt would only turn a certain outcome into doubt.
         const hasTime = !scope.reason && scope.left - pause > reserve;
-        const unsafe = call.inDoubt && request.guard && !request.guard.idempotency_key;
+        const unsafe = call.inDoubt && !isRepeatable(request);
         if (!(error.temporary || refresh) || !hasTime || unsafe) {
           const usesDefault = !this.#options.tenant && !request.path.startsWith("/");
           if (usesDefault && hasReason(error, "TENANT_NOT_FOUND", "FORBIDDEN")) error.message += NO_TENANT;
@@ -177,7 +178,6 @@ export class Transport {
   async #exchange<T>(call: Call<T>, shared: boolean, token: Token) {
     const { request, scope } = call;
     const { connections, coordinators, gatherer, gathered, single } = this.#pool;
-    const { body, wait = 0 } = request;
     const contends = request.contends?.map((key) => this.qualify(key)) ?? [];
     // The coordinator gives up a little before the client does, and can then often report a certain outcome.
     const left = Math.min(scope.left, 3_600_000);
@@ -189,17 +189,11 @@ export class Transport {
     const joined = shared ? gatherer.join(request, envelope, exchange, inFlight, favorite) : undefined;
     const coordinator = joined?.to ?? call.to ?? coordinators.pick(favorite);
     call.to = coordinator;
-    const allow = (delay: number) =>
-      exchange.expireIn(coordinators.count > 1 ? call.patience + delay : Infinity, () => {
-        call.patience *= 2;
-        return new PairDBError("UNAVAILABLE", `${coordinator.url} is silent`);
-      });
-
-    allow(wait + (body?.length ?? 0) / BYTES_PER_MILLISECOND);
+    using silence = this.#watch(call, coordinator, envelope, exchange);
     const hangUp = () => exchange.abort(new PairDBError("CANCELED", "the response is no longer needed"));
     const attempt = { coordinator, sent: new Instant(), hangUp };
     try {
-      const pending = joined?.reply ?? connections.send(coordinator, request, envelope, exchange, () => allow(0));
+      const pending = joined?.reply ?? connections.send(coordinator, request, envelope, exchange, silence?.reset);
       const reply = await exchange.race(pending);
       if (!reply) return undefined;
       if (reply.follow) coordinators.contention.report(contends, reply.follow);
@@ -225,6 +219,36 @@ export class Transport {
     }
   }
 
+  /** Compares the coordinators while an attempt is slow, and ends the attempt once another one would do better. */
+  #watch<T>(call: Call<T>, coordinator: Coordinator, envelope: Envelope, exchange: Scope) {
+    const { comparisons, coordinators } = this.#pool;
+    const { subject, body, wait = 0 } = call.request;
+    if (coordinators.count === 1) return undefined;
+    const patience = call.patience + wait + (body?.length ?? 0) / BYTES_PER_MILLISECOND;
+    const lostAfter = Math.min(4 * patience, (call.scope.left * 2) / 3);
+    let waited = 0;
+
+    function compare(): void {
+      // A coordinator that has failed earlier may be the only way out for an attempt that has lost its patience.
+      const members = coordinators.all.filter((each) => each.healthy || waited >= patience);
+      if (subject !== undefined) comparisons.start(members, subject, envelope);
+    }
+    function check(): void {
+      waited += SLOW;
+      compare();
+      if (waited < patience || !isRepeatable(call.request)) return;
+      // If the coordinator serves other requests at once, this one's connection may be dead.
+      const lost = coordinator.prompt && waited >= lostAfter;
+      if (subject !== undefined && !coordinator.slow && !lost) return;
+      call.patience *= 2;
+      exchange.abort(new PairDBError("UNAVAILABLE", `${coordinator.url} is silent`));
+    }
+
+    if (coordinators.all.some((each) => each.healthy && each.slow)) compare(); // It may have recovered.
+    const timer = setInterval(check, SLOW);
+    return { reset: () => void (waited = 0), [Symbol.dispose]: () => clearInterval(timer) };
+  }
+
   /** Notes a rejected token. The rejection is final once the token function has had its chance to replace one. */
   #reject<T>(call: Call<T>, token: Token, sent: Instant): void {
     const { tokens } = this.#pool;
@@ -240,6 +264,11 @@ export class Transport {
 /** Returns the last milliseconds of a timeout, in which no attempt begins. */
 export function reserveOf(timeout: number): number {
   return Math.min(timeout / 8, 250);
+}
+
+/** Reports whether a request may be sent again while it is in doubt. */
+function isRepeatable<T>({ guard }: Request<T>): boolean {
+  return !guard || guard.idempotency_key !== undefined;
 }
 
 /** Reports whether another coordinator may do better. */

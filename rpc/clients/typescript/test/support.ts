@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { after, beforeEach, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { SLOW } from "../src/comparisons.js";
 import type { ClientOptions } from "../src/index.js";
 import { startCluster } from "../src/testing.js";
 
@@ -112,16 +113,20 @@ export function withHeader({ body, status, headers }: Response, name: string, va
 
 /**
  * Stops this process's clocks until the test ends, and returns a function that moves them.
- * Only short timers still fire, so that retries go on, but a busy machine cannot reach a deadline.
+ * Only short timers still fire, so that retries go on, but a busy machine cannot reach a deadline,
+ * and cannot make a call look slow.
  */
 export function clocks(t: TestContext): (wall: number, monotonic?: number) => void {
   const now = { wall: Date.now(), monotonic: Math.ceil(performance.now()) };
-  const real = [Date.now, performance.now, setTimeout] as const;
-  t.after(() => ([Date.now, performance.now, globalThis.setTimeout] = real));
+  const real = [Date.now, performance.now, setTimeout, setInterval] as const;
+  t.after(() => ([Date.now, performance.now, globalThis.setTimeout, globalThis.setInterval] = real));
   Date.now = () => now.wall;
   performance.now = () => now.monotonic;
   globalThis.setTimeout = new Proxy(setTimeout, {
     apply: (start, _, [callback, delay, ...rest]) => start(callback, delay < 2000 ? delay : 3_600_000, ...rest),
+  });
+  globalThis.setInterval = new Proxy(setInterval, {
+    apply: (start, _, [callback, delay, ...rest]) => start(callback, delay === SLOW ? 3_600_000 : delay, ...rest),
   });
   return (wall, monotonic = wall) => {
     now.wall += wall;

@@ -55,6 +55,10 @@ class Address:
         self.awaited_until = 0.0
         """Until when calls may wait for the current probe."""
         self.has_responded = False
+        self.slow = False
+        """Whether the last comparison has found the coordinator much slower than another."""
+        self.prompt = False
+        """Whether the coordinator has served the newest comparison at once."""
 
     def at(self, ip: str) -> "Address":
         """Return the coordinator at one address of the host. It is avoided until it has responded."""
@@ -97,6 +101,7 @@ def pick(addresses: list[Address], follow: str | None, preferred: Address | None
     usable = [address for address in addresses if not address.avoided_until]
     if not usable:
         return min(addresses, key=lambda address: address.avoided_until)
+    usable = [address for address in usable if not address.slow] or usable
     if follow:
         return max(usable, key=lambda address: _weight(follow, address.host, address.port, address.ip))
     return preferred if preferred and preferred in usable else random.choice(usable)

@@ -17,7 +17,7 @@ from yarl import URL
 from ._addresses import TLS, Address
 from ._driver import IDLE_SECONDS, Job, Semaphore, T
 from ._errors import ClientClosed
-from ._http import Request, Response, Stream, connect_error, exchange_error
+from ._http import POLL_SECONDS, Request, Response, Stream, connect_error, exchange_error
 
 _LARGE_BYTES = 1 << 20  # aiohttp warns of a larger body unless it is a file.
 _BROKEN = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
@@ -31,13 +31,21 @@ class _Semaphore(asyncio.Semaphore):
             return False
 
 
-async def _within(due: float, work: Awaitable[T], discard: Callable[[T], object] = lambda _: None) -> T:
+async def _within(
+    due: float,
+    work: Awaitable[T],
+    discard: Callable[[T], object] = lambda _: None,
+    gives_up: Callable[[], bool] | None = None,
+) -> T:
     """Await work in a task of its own. In Python 3.10, a timeout swallows a cancellation that coincides with it."""
     task = asyncio.ensure_future(work)
     try:
-        await asyncio.wait([task], timeout=due - monotonic())
-        if not task.done():
-            raise TimeoutError
+        while True:
+            await asyncio.wait([task], timeout=min(due - monotonic(), POLL_SECONDS if gives_up else math.inf))
+            if task.done():
+                break
+            if not gives_up or monotonic() >= due or gives_up():
+                raise TimeoutError
     except (asyncio.CancelledError, TimeoutError):
         task.add_done_callback(lambda _: task.cancelled() or task.exception() or discard(task.result()))
         task.cancel()
@@ -77,7 +85,8 @@ class AsyncioDriver:
 
     async def send(self, address: Address, request: Request) -> Response:
         try:
-            return await _within(request.due, self._exchange(address, request), lambda r: r.stream and r.stream.close())
+            exchange = self._exchange(address, request)
+            return await _within(request.due, exchange, lambda r: r.stream and r.stream.close(), request.gives_up)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             raise connect_error(address, error.__cause__ or error) from error
         except _BROKEN as error:

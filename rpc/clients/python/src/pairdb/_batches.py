@@ -117,7 +117,7 @@ async def _run(
     while pending:
         batch = next(split(((key, to_json(item)) for key, item in pending.items()), _MAX_ITEMS, _MAX_BYTES))
         body = {field: [pending[key] for key in batch], "consistency": session.consistency or ""}
-        request = replace(request, body=to_json(body), address=None, doubt=False)
+        request = replace(request, body=to_json(body), subject=next(iter(batch)), address=None, doubt=False)
         try:
             answers = await session.call(request, due, parse)
         except PairDBError as error:

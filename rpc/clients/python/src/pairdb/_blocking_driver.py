@@ -17,10 +17,9 @@ from typing import Any, cast
 from ._addresses import TLS, Address
 from ._driver import IDLE_SECONDS, Job, Semaphore, T
 from ._errors import ClientClosed
-from ._http import Request, Response, Stream, connect_error, exchange_error
+from ._http import POLL_SECONDS, Request, Response, Stream, connect_error, exchange_error
 
 _MAX_IDLE = 48
-_POLL_SECONDS = 0.25  # A thread that waits for a response notices its cancellation within this time.
 
 # Unlike a thread-local value, a context variable belongs to one greenlet, however late gevent patches the process.
 _cancelled: ContextVar[threading.Event | None] = ContextVar("cancelled", default=None)
@@ -68,6 +67,7 @@ class Connection(io.RawIOBase):
 
     def exchange(self, request: Request) -> HTTPResponse:
         self.due, self._used = request.due, monotonic()
+        self.gives_up = request.gives_up
         target, headers, body = request.encode()
         path = self._address.resolve(request.tenant, target)
         self._http.putrequest(request.method, path, skip_host=True, skip_accept_encoding=True)
@@ -105,13 +105,14 @@ class Connection(io.RawIOBase):
             self._check()
             if self._interrupted:
                 raise ClientClosed("the client is closed")
-            timeout = min(_left(self.due), _POLL_SECONDS)
+            timeout = min(_left(self.due), POLL_SECONDS)
             if timeout != self._socket.gettimeout():
                 self._socket.settimeout(timeout)
             try:
                 return transfer(buffer)
             except TimeoutError:
-                continue
+                if self.gives_up and self.gives_up():
+                    break
         raise TimeoutError
 
     def makefile(self, mode: str) -> io.BufferedReader:
@@ -174,6 +175,7 @@ class BlockingDriver:
             if isinstance(error, OSError | HTTPException):
                 raise exchange_error(address, error) from error
             raise
+        connection.gives_up = None  # An idle connection must not keep the request in memory.
         if self._closed or address.retired or response.will_close or len(idle) >= _MAX_IDLE:
             connection.disconnect()
         else:

@@ -241,6 +241,8 @@ async def commit(
         identity["idempotency_key"] = f"{identity['idempotency_key']}{_receipt_tag(then + otherwise)}"
     request = Request("POST", "transactions", body=to_json(parts | identity), writes=writes)
     request.contends = list(dict.fromkeys(part.key for part in compare + then + otherwise if hasattr(part, "key")))
+    ranges = (part.range.prefix or part.range.start for part in compare + then + otherwise if hasattr(part, "range"))
+    request.subject = request.contends[0] if request.contends else next(ranges, None)
     request.repeatable = bool(identity) or not writes
     return await session.call(request, due, parse)
 
@@ -340,7 +342,8 @@ async def _increment_alone(session: Session, key: str, fields: dict[str, object]
         return int(response.json()["value"])
 
     body = to_json({name: value for name, value in fields.items() if name != "kind"})
-    return await session.call(Request("POST", "increments", body=body, writes=True, contends=[key]), due, parse)
+    request = Request("POST", "increments", body=body, writes=True, contends=[key], subject=key)
+    return await session.call(request, due, parse)
 
 
 def _time_left(due: float) -> float:

@@ -89,7 +89,7 @@ class Coordinators:
                     name.awaited_until = now + _WAIT_SECONDS
                 name.looked_up_at = now
                 name.running_until = now + _LOOKUP_SECONDS
-                _spawn(driver, _look_up(driver, name))
+                spawn(driver, _look_up(driver, name))
             awaited |= now < name.awaited_until
         return awaited
 
@@ -105,11 +105,11 @@ def _start_probes(driver: Driver, addresses: list[Address], now: float) -> bool:
         if now - address.probed_at >= interval and (urgent or address.avoided_until <= monotonic()):
             address.awaited_until = now + _WAIT_SECONDS
             address.probed_at = now
-            _spawn(driver, _probe(driver, address))
+            spawn(driver, _probe(driver, address))
     return urgent and any(now < address.awaited_until for address in avoided)
 
 
-def _spawn(driver: Driver, job: Job) -> None:
+def spawn(driver: Driver, job: Job) -> None:
     with suppress(RuntimeError):  # An interpreter that is exiting starts no thread.
         driver.spawn(job)
 

@@ -13,7 +13,7 @@ from ._addresses import Address
 from ._codec import to_json
 from ._driver import Driver
 from ._errors import PairDBError, Unavailable
-from ._http import MALFORMED, MIXED_CALLS, Request, Response, exchange_error, response_error, split
+from ._http import MALFORMED, MIXED_CALLS, POLL_SECONDS, Request, Response, exchange_error, response_error, split
 
 _MAX_CALLS, _MAX_BYTES, _MAX_CALL_BYTES = 256, 512 << 10, 64 << 10
 _MAX_REQUESTS = 64
@@ -32,6 +32,18 @@ class _Call:
     request: Request
     answer: asyncio.Future[Response | Exception]
     sender: asyncio.Task[None] | None = None
+    timer: asyncio.TimerHandle | None = None
+
+    def check_later(self, address: Address) -> None:
+        delay = min(self.request.due - monotonic(), POLL_SECONDS)
+        self.timer = asyncio.get_running_loop().call_later(delay, self._check, address)
+
+    def _check(self, address: Address) -> None:
+        request = self.request
+        if monotonic() >= request.due or (request.gives_up and request.gives_up()):
+            self.settle(exchange_error(address, TimeoutError()))
+        else:
+            self.check_later(address)
 
     def settle(self, answer: Response | Exception) -> None:
         if not self.answer.done():
@@ -61,7 +73,7 @@ class Gatherer:
         call = _Call(request, loop.create_future())
         tenant = request.tenant if self._unmixed_until.get(address.url, 0) > monotonic() else None
         self._round.setdefault((address, request.headers.get("Authorization"), tenant), []).append(call)
-        timer = loop.call_later(request.due - monotonic(), lambda: call.settle(exchange_error(address, TimeoutError())))
+        call.check_later(address)
         try:
             answer = await call.answer
             if isinstance(answer, Exception):
@@ -72,7 +84,8 @@ class Gatherer:
                 call.sender.cancel()
             raise
         finally:
-            timer.cancel()
+            if call.timer:
+                call.timer.cancel()
 
     def _flush(self) -> None:
         groups, self._round, self.address = self._round, {}, None

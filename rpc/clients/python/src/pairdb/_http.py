@@ -18,6 +18,9 @@ from ._errors import DeadlineExceeded, Misconfigured, PairDBError, Unavailable, 
 MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 """What reading a response raises if the response is not a coordinator's."""
 
+POLL_SECONDS = 0.25
+"""How soon a wait for a response notices that it should end."""
+
 MIXED_CALLS = "/v1/batch/calls"
 """The route on which calls of several tenants share a request."""
 
@@ -48,6 +51,8 @@ class Request:
     """Whether the request may be retried while it is in doubt."""
     contends: Sequence[str] = ()
     """The keys for which the request follows reports of contention."""
+    subject: str | None = None
+    """A key or prefix that the request uses. Without one, the request cannot start a comparison of coordinators."""
     streams: str = ""
     """The content type of a response that is read as a Stream."""
     wait: float = 0
@@ -62,6 +67,8 @@ class Request:
     connect_by: float = 0
     due: float = 0
     """The start and the deadlines of the last attempt, by time.monotonic."""
+    gives_up: Callable[[], bool] | None = None
+    """Reports whether the attempt should end as if it were due. A driver asks every POLL_SECONDS while it waits."""
     doubt: bool = False
     """Whether a failed attempt may have taken effect."""
 

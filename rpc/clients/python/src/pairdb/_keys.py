@@ -38,7 +38,8 @@ async def read(session: Session, key: str, consistency: Consistency | None, due:
         return Entry(key, response.content, headers["pairdb-version"], expires_at, kind, session.codec, updated_at)
 
     try:
-        return await session.call(Request("GET", "keys/", {"key": key, "consistency": consistency}), due, parse)
+        request = Request("GET", "keys/", {"key": key, "consistency": consistency}, subject=key)
+        return await session.call(request, due, parse)
     except PairDBError as error:
         if error.reason == "KEY_NOT_FOUND":
             return None
@@ -126,5 +127,6 @@ def _write(
         level = "quorum"
     fields["consistency"] = fields["consistency"] or level
     fields |= session.identify(chosen and header("idempotency_key", chosen), idempotent, fields["consistency"], due)
+    request.subject = fields["key"]
     request.repeatable = "idempotency_key" in fields
     return session.call(request, due, receive)

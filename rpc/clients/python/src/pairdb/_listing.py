@@ -172,7 +172,8 @@ async def _list(
     size = left if left <= _PAGE_SIZE else _FIRST_PAGE_SIZE
     while left > 0:
         page = {**query, "page_size": int(min(left, size)), "page_token": token}
-        entries, token = await session.call(Request("GET", "keys", page), session.due(timeout), parse)
+        request = Request("GET", "keys", page, subject=str(page.get("prefix") or page.get("start") or ""))
+        entries, token = await session.call(request, session.due(timeout), parse)
         for entry in entries:
             yield entry
         left = left - len(entries) if token else 0

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
 from ._addresses import TLS, ContendedKeys
+from ._comparison import Comparisons
 from ._coordinators import Coordinators
 from ._driver import Driver, Semaphore
 from ._gather import Gatherer
@@ -80,6 +81,7 @@ class Pool:
 
     def __post_init__(self) -> None:
         self.clock = ClusterClock()
+        self.comparisons = Comparisons()
         self.contended = ContendedKeys()
         self.has_increments = False
         """Whether a response has shown that every coordinator has the route for increments. That never ends."""

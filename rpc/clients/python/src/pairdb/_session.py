@@ -13,6 +13,7 @@ from typing import Literal
 
 from ._addresses import Address, pick
 from ._codec import Codec
+from ._comparison import Wait
 from ._driver import Driver, T
 from ._entry import Duration, seconds
 from ._errors import (
@@ -165,14 +166,15 @@ class Session:
                 credential = await self._authorize(local, request, last_start)
                 addresses = await self.pool.coordinators.refresh(local.driver, due)
                 request.address = pick(addresses, follow, request.address or local.gatherer.address)
-                self._schedule(request, patience if len(addresses) > 1 else math.inf, due)
-                return await self._attempt(local, gather, request.address, request, receive)
+                wait = self._schedule(request, request.address, addresses, patience, due)
+                return await self._attempt(local, gather, request.address, request, wait, receive)
             except Alone:
                 gather = False
                 continue
             except PairDBError as raised:
                 error = raised
             finally:
+                request.gives_up = None  # The cycle would keep the body in memory until a garbage collection.
                 if slots:
                     slots.release()
 
@@ -223,14 +225,22 @@ class Session:
             request.headers["Authorization"] = credential.authorization
         return credential
 
-    def _schedule(self, request: Request, patience: float, due: float) -> None:
-        """Set the deadlines of the next attempt."""
+    def _schedule(
+        self, request: Request, address: Address, addresses: list[Address], patience: float, due: float
+    ) -> Wait | None:
+        """Set the deadlines of the next attempt. Return its Wait, if a comparison decides when the attempt gives up."""
         if self.closed:
             raise ClientClosed("the client is closed", "not_applied")
         now = request.sent = monotonic()
-        silent = now + patience
-        if request.repeatable:
-            due = min(due, silent + request.wait + len(request.body or b"") / _SLOWEST_BYTES_PER_SECOND)
+        silent = now + patience if len(addresses) > 1 else math.inf
+        transfer = len(request.body or b"") / _SLOWEST_BYTES_PER_SECOND
+        wait = None
+        if request.subject is not None and len(addresses) > 1:
+            wait = Wait(self.pool.comparisons, self.driver, addresses, address, request, patience + transfer)
+        elif request.repeatable:
+            due = min(due, silent + request.wait + transfer)
+        request.gives_up = wait.gives_up if wait else None
+
         # The coordinator and the dialer give up a little earlier, because both can report a certain outcome.
         early = due - reserve(due)
         if early <= now:
@@ -238,12 +248,17 @@ class Session:
         if not request.streams:
             request.fields["timeout_ms"] = max(int((early - now) * 1000), 1)
         request.connect_by, request.due = min(early, silent), due
+        return wait
 
-    async def _attempt(self, local: Local, gather: bool, address: Address, request: Request, receive: Receive[T]) -> T:
+    async def _attempt(
+        self, local: Local, gather: bool, address: Address, request: Request, wait: Wait | None, receive: Receive[T]
+    ) -> T:
         """Send a request, and learn from the result about the coordinator, the time and contention."""
         try:
             response = await (local.gatherer if gather else local.driver).send(address, request)
             address.has_responded = True
+            if wait and not self.closed:
+                wait.observe()
             if not request.streams:
                 self.pool.clock.observe(response.headers.get("pairdb-time-ms", ""), response.status < 300, request.sent)
             version = response.headers.get("pairdb-cluster-version", "")

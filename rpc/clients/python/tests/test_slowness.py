@@ -1,0 +1,61 @@
+"""Coordinators that respond, but late."""
+
+import time
+
+import pytest
+from conftest import Connect, Relay, Serve, eventually
+
+from pairdb import Client
+from pairdb.testing import Cluster
+
+
+@pytest.fixture
+def relays(cluster: Cluster, serve: Serve, monkeypatch: pytest.MonkeyPatch) -> list[Relay]:
+    monkeypatch.setattr("pairdb._comparison._SLOW_SECONDS", 0.3)
+    monkeypatch.setattr("pairdb._comparison._PAUSE_SECONDS", 0.1)
+    return [Relay(cluster, serve) for _ in range(2)]
+
+
+def late(data: bytes) -> bytes:
+    time.sleep(0.8)
+    return data
+
+
+def gets_calls(db: Client, relay: Relay) -> bool:
+    relay.sent.clear()
+    return any(db.get("k") or b"key=k " in relay.sent for _ in range(20))
+
+
+def test_late_coordinator_is_avoided_until_it_recovers(connect: Connect, relays: list[Relay]) -> None:
+    db = connect([relay.address for relay in relays])
+    relays[0].requests = late
+    assert any(not gets_calls(db, relays[0]) for _ in range(20))
+    relays[0].requests = bytes
+    eventually(lambda: gets_calls(db, relays[0]))
+
+
+def test_write_waits_if_all_are_slow(connect: Connect, relays: list[Relay], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pairdb._session._MAX_PATIENCE_SECONDS", 0.1)
+    monkeypatch.setattr("pairdb._comparison._READ_SECONDS", 0.1)
+
+    def hold(data: bytes) -> bytes:
+        """No comparison gets a response, and the third one begins long after the client's patience has ended."""
+        if b"probe" in data:
+            return b""
+        eventually(lambda: relays[0].sent.count(b"probe") > 2 or sum(r.sent.count(b"POST ") for r in relays) > 1)
+        return data
+
+    for relay in relays:
+        relay.requests = hold
+    assert connect([relay.address for relay in relays]).increment("n") == 1
+    assert sum(len(relay.take(b"POST ")) for relay in relays) == 1
+
+
+def test_call_leaves_a_dead_connection(connect: Connect, relays: list[Relay], monkeypatch: pytest.MonkeyPatch) -> None:
+    def lose_first(data: bytes) -> bytes:
+        return b"" if b"GET " not in data and sum(relay.sent.count(b"POST ") for relay in relays) < 2 else data
+
+    monkeypatch.setattr("pairdb._session._MAX_PATIENCE_SECONDS", 0.1)
+    for relay in relays:
+        relay.requests = lose_first
+    assert connect([relay.address for relay in relays]).increment("n") == 1

@@ -1,0 +1,57 @@
+import assert from "node:assert/strict";
+import test, { type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { SLOW } from "../src/comparisons.js";
+import { proxied, until } from "./support.js";
+
+const addresses = ["first:1", "second:1"];
+
+/** Returns a function that lets the calls in flight wait for so many more milliseconds. No other time counts. */
+function waiting(t: TestContext): (duration: number) => void {
+  t.mock.timers.enable({ apis: ["setInterval"] });
+  return (duration) => {
+    for (let waited = 0; waited < duration; waited += SLOW) t.mock.timers.tick(SLOW);
+  };
+}
+
+test("a late coordinator is avoided until it recovers", async () => {
+  let delay = 800;
+  const { client, seen } = proxied(
+    async (pass, { url }) => (url.includes("//first") ? sleep(delay).then(pass) : pass()),
+    { addresses },
+  );
+  async function firstGetsCalls(): Promise<boolean> {
+    for (let i = 0; i < 4; i++) await client.get("k");
+    return seen.splice(0).some(({ url }) => url.includes("//first") && url.endsWith("key=k"));
+  }
+  let rounds = 0;
+  while (await firstGetsCalls()) assert.ok(++rounds < 10, "the late coordinator keeps getting calls");
+  delay = 0;
+  await until(firstGetsCalls);
+});
+
+test("writes wait if all coordinators are slow", async (t) => {
+  const wait = waiting(t);
+  for (const idempotent of [true, false]) {
+    let released = false;
+    const hold = (pass: () => Promise<Response>) => until(() => released).then(pass);
+    const { client, seen } = proxied(hold, { addresses, idempotent, timeout: 300_000 });
+    const call = client.put("k", 1);
+    await until(() => seen.length > 0);
+    wait(60_000);
+    released = true;
+    await call;
+    assert.equal(seen.filter(({ body }) => body).length, 1);
+  }
+});
+
+test("a call leaves a dead connection to a prompt coordinator", async (t) => {
+  const wait = waiting(t);
+  const { client, seen } = proxied((pass) => (seen.length === 1 ? new Promise(() => {}) : pass()), {
+    addresses,
+    timeout: 300_000,
+  });
+  const call = client.increment("n");
+  await until(() => (wait(SLOW), seen.filter(({ body }) => body).length > 1));
+  assert.equal(await call, 1n);
+});
