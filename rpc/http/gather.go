@@ -39,7 +39,8 @@ type callResult struct {
 	IsDuplicate  bool     `json:"is_duplicate,omitempty"`
 	Follow       string   `json:"follow,omitempty" doc:"as the header PairDB-Follow"`
 
-	Transaction *transactOutputBody `json:"transaction,omitempty"`
+	Transaction *transactOutputBody  `json:"transaction,omitempty"`
+	Increment   *incrementOutputBody `json:"increment,omitempty"`
 }
 
 // gather adds the routes on which unrelated calls share a request. Each route has its own path, so that a coordinator
@@ -180,15 +181,21 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 		if err := o.Caller.May(c.Tenant); err != nil {
 			return err
 		}
-		single := idempotentInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs}
-		single.Tenant = c.Tenant
-		single.RawBody = c.Transaction
-		if o.program, err = single.prepare(ctx, g.gate); err != nil {
+		if o.program, err = c.message(c.Transaction).prepare(ctx, g.gate); err != nil {
 			return err
 		}
 		o.program.Timeout = o.timeout(ctx, c)
 		o.program.Traceparent = c.Traceparent
 		g.gate.StartTransaction(ctx, &o.Operation, &o.program.Transaction, o)
+		return nil
+	}
+	if o.Method == entry.IncrementKey {
+		r, by, err := c.message(c.Increment).increment()
+		if err != nil {
+			return err
+		}
+		r.Timeout = o.timeout(ctx, c)
+		g.gate.StartIncrement(ctx, &o.Operation, r, by, c.Traceparent, o)
 		return nil
 	}
 	r, err := c.keyRequest()
@@ -237,6 +244,8 @@ func (o *gathered) result() (r *callResult) {
 		r.Version = r.Error.headers.Get(versionHeader)
 	case o.program != nil:
 		r.Transaction = new(transactBody(o.program.Response()))
+	case o.Method == entry.IncrementKey:
+		r.Increment = new(incrementBody(o.Number, &o.Write))
 	case o.Omitted:
 		r.ValueOmitted = true
 	case o.Method == entry.ReadKey:

@@ -39,7 +39,7 @@ type sharedInput struct {
 // because the attempts of one call may take different routes.
 type gatheredCall struct {
 	Tenant      string `json:"tenant_id,omitempty" doc:"required, unless the path names the tenant"`
-	Op          string `json:"op" enum:"get,put,delete,transact"`
+	Op          string `json:"op" enum:"get,put,delete,transact,increment"`
 	TimeoutMs   uint32 `json:"timeout_ms,omitempty" doc:"as the header PairDB-Timeout-Ms"`
 	Traceparent string `json:"traceparent,omitempty"`
 
@@ -57,6 +57,7 @@ type gatheredCall struct {
 	ExpiresAtMs int64  `json:"expires_at_ms,omitempty"`
 
 	Transaction json.RawMessage `json:"transaction,omitempty" doc:"the body of a request to /transactions"`
+	Increment   json.RawMessage `json:"increment,omitempty" doc:"the body of a request to /increments"`
 }
 
 // nonEmpty is a safeguard that is either left out or has a value, so that a failed read cannot drop a condition.
@@ -129,11 +130,24 @@ func (c *gatheredCall) method() (*entry.Method, error) {
 	case "transact":
 		method = entry.Transact
 		valid = !changes && c.Key == "" && c.Consistency == ""
+	case "increment":
+		method = entry.IncrementKey
+		valid = !changes && c.Key == "" && c.Consistency == ""
 	}
-	if !valid || (c.Transaction != nil) != (method == entry.Transact) {
+	valid = valid && (c.Transaction != nil) == (method == entry.Transact)
+	valid = valid && (c.Increment != nil) == (method == entry.IncrementKey)
+	if !valid {
 		return method, check.Invalid("op %.20q is unknown, lacks a field, or has a field of another op", c.Op)
 	}
 	return method, nil
+}
+
+// message returns a transaction or an increment as the input of its single route.
+func (c *gatheredCall) message(body []byte) *idempotentInput {
+	single := &idempotentInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs}
+	single.Tenant = c.Tenant
+	single.RawBody = body
+	return single
 }
 
 // keyRequest converts a get, a put or a delete.

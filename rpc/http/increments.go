@@ -44,23 +44,32 @@ func (s *service) increments(api huma.API) {
 }
 
 func (s *service) increment(ctx context.Context, in *idempotentInput, out *incrementOutput) error {
-	req := new(pb.IncrementKeyValueRequest)
-	if err := protojson.Unmarshal(in.RawBody, req); err != nil {
-		return check.Invalid("%.200s; %s", err, seeDescription)
-	}
-	entry.CallOf(ctx).Key = convert.Shorten(req.Key, coord.MaxKeyBytes)
-	idempotencyKey, stampMs, err := in.identity(req)
-	if err = cmp.Or(err, in.checkTenant(req)); err != nil {
+	r, by, err := in.increment()
+	if err != nil {
 		return err
 	}
+	entry.CallOf(ctx).Key = convert.Shorten(r.Key, coord.MaxKeyBytes)
+	number, result, err := s.gate.Increment(ctx, r, by)
+	reportContention(ctx, r.Follow)
+	out.Body = incrementBody(number, &result)
+	return err
+}
 
+func incrementBody(number int64, result *coord.WriteResult) incrementOutputBody {
+	return incrementOutputBody{Value: number, Version: result.Change.String(), IsDuplicate: result.Duplicate}
+}
+
+// increment decodes the body as an increment.
+func (in *idempotentInput) increment() (*entry.KeyRequest, *entry.Increment, error) {
+	req := new(pb.IncrementKeyValueRequest)
+	if err := protojson.Unmarshal(in.RawBody, req); err != nil {
+		return nil, nil, check.Invalid("%.200s; %s", err, seeDescription)
+	}
+	idempotencyKey, stampMs, err := in.identity(req)
 	r := &entry.KeyRequest{
 		Tenant: in.Tenant, Key: req.Key, Expiry: entry.AfterSeconds(req.TtlSeconds),
 		IdempotencyKey: idempotencyKey, Stamp: coord.Stamp(stampMs),
 	}
 	by := &entry.Increment{Delta: req.Delta, Min: req.Min, Max: req.Max, Initial: req.Initial}
-	number, result, err := s.gate.Increment(ctx, r, by)
-	reportContention(ctx, r.Follow)
-	out.Body = incrementOutputBody{Value: number, Version: result.Change.String(), IsDuplicate: result.Duplicate}
-	return err
+	return r, by, cmp.Or(err, in.checkTenant(req))
 }

@@ -36,6 +36,9 @@ type callResult struct {
 		Results   []struct{ Value []byte }
 		Duplicate bool `json:"is_duplicate"`
 	}
+	Increment struct {
+		Duplicate bool `json:"is_duplicate"`
+	}
 	took time.Duration
 }
 
@@ -94,12 +97,13 @@ func TestAttemptsOfACallMayTakeEitherRoute(t *testing.T) {
 			{`"op":"put","key":"k","value":"","if_match":"*"`, "PUT", "/keys/k", "", "If-Match *"},
 			{`"op":"delete","key":"k","if_match":"*"`, "DELETE", "/keys/k", "", "If-Match *"},
 			{`"op":"transact","transaction":` + addOne, "POST", "/transactions", addOne, ""},
+			{`"op":"increment","increment":{"key":"n","delta":1}`, "POST", "/increments", `{"key":"n","delta":1}`, ""},
 		} {
 			headers := append(strings.Fields(row.header), "Idempotency-Key", fmt.Sprint(i))
 			first, _, _ := c.do(row.method, tenantPath+row.path, row.body, headers...)
 			must.Succeed(s.t, first.err())
 			again := c.gather(fmt.Sprintf(`{%s,"idempotency_key":"%d"}`, row.call, i))[0]
-			if !again.Duplicate && !again.Transaction.Duplicate {
+			if !again.Duplicate && !again.Transaction.Duplicate && !again.Increment.Duplicate {
 				s.t.Errorf("%s: %+v", row.call, again)
 			}
 		}
@@ -156,6 +160,7 @@ func TestGatheredCallsIgnoreNothing(t *testing.T) {
 		for _, r := range c.gather(`{"key":"k"}`, `{"op":"put","key":"k"}`, `{"op":"get","key":"k","if_match":"*"}`,
 			put+`,"ttl_ms":0}`, put+`,"if_match":"bare"}`, put+`,"transaction":{}}`, `{"op":"transact"}`,
 			put+`,"stamp_ms":1}`, `{"op":"transact","stamp_ms":1,"transaction":`+addOne+`}`,
+			`{"op":"increment"}`, put+`,"increment":{}}`, `{"op":"increment","key":"k","increment":{"key":"n"}}`,
 			`{"op":"transact","if_match":"*","transaction":`+addOne+`}`) {
 			if r.Status != 400 {
 				s.t.Errorf("%+v", r)

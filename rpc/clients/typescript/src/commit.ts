@@ -130,8 +130,9 @@ export async function increment(transport: Transport, step: Increment, options: 
     options = { ...options, timeout: due - performance.now() };
     if (alone) {
       const read = (reply: Reply) => BigInt(readJson<{ value: string }>(reply).value);
+      const call = () => ({ op: "increment", increment: fields });
       const subject = step.increment;
-      const request = { path: "increments", body: JSON.stringify(fields), subject, contends: [subject], read };
+      const request = { path: "increments", body: JSON.stringify(fields), subject, contends: [subject], call, read };
       return transport.send({ method: "POST", ...request, write: true, guard: transport.guard(options) }, options);
     }
   }

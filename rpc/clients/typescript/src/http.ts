@@ -57,6 +57,7 @@ export interface Incoming {
 export interface Reply extends EntryBody, Partial<Incoming> {
   is_duplicate?: boolean;
   transaction?: unknown;
+  increment?: unknown;
   follow?: string;
   error?: ErrorBody;
 }
@@ -130,8 +131,8 @@ export function replyOf(response: Incoming, body: Buffer): Reply {
   };
 }
 
-export function readJson<T>({ transaction, value }: Reply): T {
-  return (transaction ?? JSON.parse(String(value))) as T;
+export function readJson<T>({ transaction, increment, value }: Reply): T {
+  return (transaction ?? increment ?? JSON.parse(String(value))) as T;
 }
 
 /** Throws unless a reply has a version. A proxy's page may have the status 200, too. */

@@ -18,11 +18,12 @@ function refusal(status: number, reason: string): Response {
 test("tenants share a request, but no key, idempotency key or error", async () => {
   await cluster.newTenant("a");
   const { client, seen } = proxied();
+  await client.get("n"); // The increments then need not ask for the cluster version.
   const both = [client, client.forTenant("a")];
   const absent = assert.rejects(client.forTenant("absent").get("n"), { reason: "TENANT_NOT_FOUND" });
   const sums = await Promise.all(both.map((db, i) => db.increment("n", { by: i + 1, idempotencyKey: "same" })));
   await absent;
-  assert.deepEqual([sums, seen.map(pathOf)], [[1n, 2n], [MIXED]]);
+  assert.deepEqual([sums, seen.slice(1).map(pathOf)], [[1n, 2n], [MIXED]]);
   assert.equal((await cluster.connect({ tenant: "a" }).get("n"))?.text(), "2");
   for (const id of ["", "..", undefined]) assert.throws(() => client.forTenant(id!), { reason: "INVALID_REQUEST" });
 });

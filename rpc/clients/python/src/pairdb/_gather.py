@@ -18,6 +18,8 @@ from ._http import MALFORMED, MIXED_CALLS, POLL_SECONDS, Request, Response, exch
 _MAX_CALLS, _MAX_BYTES, _MAX_CALL_BYTES = 256, 512 << 10, 64 << 10
 _MAX_REQUESTS = 64
 _REFUSAL_SECONDS = 60
+_MESSAGES = {"transactions": ("transact", b"transaction"), "increments": ("increment", b"increment")}
+"""The routes whose body is JSON, with the op and the field that carry it in a call."""
 _HEADERS = {name: f"pairdb-{name}" for name in ["follow", "version", "type"]}
 _HEADERS |= {"is_duplicate": "pairdb-duplicate", "expires_at_ms": "pairdb-expires-at-ms"}
 _HEADERS |= {"updated_at": "pairdb-updated-at-ms"}
@@ -146,8 +148,9 @@ class Gatherer:
 def _encode(request: Request) -> bytes:
     fields = {"op": request.method.lower(), "traceparent": request.headers.get("traceparent"), **request.fields}
     call: dict[str, object] = {name: value for name, value in fields.items() if value}
-    if request.path == "transactions":
-        return b'%b,"transaction":%b}' % (to_json(call | {"op": "transact"}).removesuffix(b"}"), request.body or b"")
+    if request.path in _MESSAGES:
+        op, field = _MESSAGES[request.path]
+        return b'%b,"%b":%b}' % (to_json(call | {"op": op}).removesuffix(b"}"), field, request.body or b"")
     if request.body is not None:
         call["value"] = b64encode(request.body).decode()
     return to_json(call)
@@ -164,4 +167,5 @@ def _decode(result: dict[str, Any], shared: Response) -> Response | Alone:
     headers |= {name: shared.headers.get(name, "") for name in ("pairdb-time-ms", "pairdb-cluster-version")}
     if "error" in result:
         return Response(result["status"], headers, parsed=result["error"])
-    return Response(204, headers, b64decode(result.get("value", "")), parsed=result.get("transaction"))
+    parsed = result.get("transaction") or result.get("increment")
+    return Response(204, headers, b64decode(result.get("value", "")), parsed=parsed)

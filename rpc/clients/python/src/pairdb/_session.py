@@ -151,7 +151,7 @@ class Session:
         tokens = self.pool.tokens
         credential = tokens.current
         calls_at_rejection: int | None = None
-        gather = local.driver.gathers and request.path in ("keys/", "transactions")
+        gather = local.driver.gathers and request.path in ("keys/", "transactions", "increments")
         contended = self.pool.contended
         follow = contended.follow(request.tenant, request.contends) if request.contends else None
         urgent = request.streams or (request.path == "leases/" and request.writes)
