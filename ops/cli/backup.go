@@ -106,6 +106,9 @@ the others have in a file.`,
 				return wrongUsage("-recipient: %w", err)
 			}
 			if g.every > 0 {
+				if err := g.conn.queueOutput(); err != nil {
+					return err
+				}
 				return g.conn.connected(g.backUpContinuously)(ctx, cmd)
 			}
 			g.saving.Stdin = g.out.stdin
@@ -238,7 +241,6 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 		return err
 	}
 
-	g.out.stderr = service.Journal(g.out.stderr)
 	if err := service.Started(); err != nil {
 		g.out.Printf("warning: %v", err)
 	}

@@ -75,6 +75,7 @@ func newInvocation(words []string, env Env) *invocation {
 func Run(ctx context.Context, words []string, env Env) int {
 	words = joinCompletionWords(words)
 	in := newInvocation(words, env)
+	defer in.out.flush()
 	return in.report(ctx, in.root().Run(ctx, append([]string{"coordinator"}, markArguments(words)...)))
 }
 

@@ -138,6 +138,13 @@ func (c *connection) connected(run func(context.Context, *cli.Command, *remote.C
 	}
 }
 
+// queueOutput is terminal.queueOutput, and includes the warnings about the connection. It must precede the dialing.
+func (c *connection) queueOutput() error {
+	err := c.out.queueOutput()
+	c.endpoint.Warnings = c.out.stderr
+	return err
+}
+
 // call dials the coordinator, makes one call within -timeout, and closes the connection.
 func call[Q, A any](
 	ctx context.Context, c *connection,

@@ -198,18 +198,25 @@ func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
 		Name: name, TTL: g.ttl, Value: g.value, Wait: g.wait, UntilRelease: true,
 		Margin: stopTime(g.ttl), OnWait: g.reportWaiting(name),
 	}
+	job := supervisor.Job{
+		Args: args(cmd)[1:], Stdin: g.out.stdin, Stdout: g.out.stdout, Stderr: g.out.stderr,
+		Grace: request.Margin * 9 / 10, // SIGKILL follows SIGTERM after Grace, and must come before the lease ends.
+	}
+
+	// The job keeps the real outputs. Only this program's own messages are queued.
+	if err := g.conn.queueOutput(); err != nil {
+		return err
+	}
 	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	job := supervisor.Job{
-		Args: args(cmd)[1:], Stdin: g.out.stdin, Stdout: g.out.stdout, Stderr: g.out.stderr,
-		Grace: request.Margin * 9 / 10, // SIGKILL follows SIGTERM after Grace, and must come before the lease ends.
-	}
+
 	var lease *client.Lease
 	result, err := supervisor.Run(ctx, job, func() (_ supervisor.Lease, err error) {
 		lease, err = c.Lease(ctx, request)
+		g.out.flush() // The messages about the wait precede the job's output.
 		return lease, err
 	})
 	if result.Lost != nil {
@@ -224,6 +231,7 @@ func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
 				request.Name, request.TTL, g.conn.endpoint.Describe(err).Message)
 		}
 	}
+	g.out.flush() // PassInterrupt may end the process.
 	result.PassInterrupt()
 	switch {
 	case err != nil:

@@ -113,3 +113,38 @@ func TestIntegersInJSON(t *testing.T) {
 		expect(t, 0, "{\n  \"success\": true,\n  \"fencing_token\": \"1152921504606846977\",\n  \"ttl_ms\": 15000,\n"+
 			"  \"waited_ms\": 0\n}\n", "")
 }
+
+// stalledOutput takes nothing until it is closed.
+type stalledOutput chan struct{}
+
+func (s stalledOutput) Write(p []byte) (int, error) {
+	<-s
+	return len(p), nil
+}
+
+// A service manager restarts the job only if the program ends.
+func TestLeaseRunEndsAlthoughItsOutputIsStalled(t *testing.T) {
+	var requests atomic.Int64
+	addr := (&server{other: func(any) (any, error) {
+		if requests.Add(1) == 1 {
+			return &pb.AcquireLeaseResponse{FencingToken: 42}, nil
+		}
+		return nil, failure(codes.FailedPrecondition, "LEASE_HELD", "not_applied", "lease held")
+	}}).start(t)
+	output := make(stalledOutput)
+	defer close(output)
+
+	ended := make(chan int, 1)
+	words := []string{"lease", "run", "-addr", addr, "-ttl", "300ms", "n", "--", "sleep", "600"}
+	go func() {
+		ended <- Run(t.Context(), words, Env{Stdin: strings.NewReader(""), Stdout: output, Stderr: output})
+	}()
+	select {
+	case code := <-ended:
+		if code != ExitCondition {
+			t.Errorf("the exit code is %d, want %d", code, ExitCondition)
+		}
+	case <-time.After(time.Minute):
+		t.Error("the command does not end after the loss of its lease")
+	}
+}

@@ -13,6 +13,8 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/ops/internal/ctxio"
+	"github.com/pairdb/coordinator/ops/internal/service"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 )
 
 // terminal holds the standard streams of a command. The terminal prints results as text or as JSON, shows progress
@@ -22,7 +24,38 @@ type terminal struct {
 	stdout, stderr io.Writer
 	detect         func(stream any) bool // detect is Env.IsTerminal, and may be nil.
 	json           bool
-	mu             sync.Mutex // mu serialises Printf.
+	mu             sync.Mutex     // mu serialises Printf.
+	queues         []*logging.Log // queues are those of queueOutput.
+}
+
+// queueOutput makes the outputs behave like the log of a server: a stalled reader loses lines, and holds nothing up.
+// It is for commands that run unattended, and must precede any concurrent use of t.
+func (t *terminal) queueOutput() error {
+	options := logging.Options{Level: "info", Format: "text"}
+	if t.json {
+		options.Format = "json"
+	}
+
+	t.stderr = service.Journal(t.stderr)
+	for _, output := range []*io.Writer{&t.stdout, &t.stderr} {
+		options.Output = *output
+		queue, err := logging.New(options)
+		if err != nil {
+			return err
+		}
+		*output = queue
+		t.queues = append(t.queues, queue)
+	}
+	return nil
+}
+
+// flush waits for the lines that queueOutput has delayed, as long as logging.Log.Flush does.
+func (t *terminal) flush() {
+	var flushes sync.WaitGroup
+	for _, queue := range t.queues {
+		flushes.Go(queue.Flush)
+	}
+	flushes.Wait()
 }
 
 func (t *terminal) isTerminal(stream any) bool { return t.detect != nil && t.detect(stream) }

@@ -180,3 +180,28 @@ func TestRefusedBeforeTheUpgrade(t *testing.T) {
 		}
 	})
 }
+
+func TestStalledOutputStopsNeitherBackupsNorTheShutdown(t *testing.T) {
+	run(t, cluster.Config{}, func(s *site) {
+		ctx, stop := context.WithCancel(s.Context())
+		defer stop()
+		unread := make(lines)
+		ended := make(chan error, 1)
+		time.Sleep(5 * time.Second) // The coordinator connects to all nodes.
+		go func() { ended <- s.job(ctx, unread) }()
+
+		time.Sleep(210 * time.Second)
+		stop()
+		select {
+		case err := <-ended:
+			s.Must(err)
+		case <-time.After(time.Minute):
+			s.Fatalf("the job does not end")
+		}
+
+		// Each backup has left a line in the queue.
+		for _, level := range []string{"full", "minute", "minute", "minute"} {
+			s.expectBackup(unread, level)
+		}
+	})
+}
