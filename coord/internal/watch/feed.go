@@ -160,9 +160,8 @@ func (f *feed) read(ctx context.Context, a *audience, id, after uint64, othersSu
 	return pages[0], errs[0]
 }
 
-// current reports whether a watch has read all changes of its keys that were committed more than coord.WatchLag ago.
-// That is the case if every quorum includes a node whose log has no more such changes.
-func (f *feed) current(w *watch) bool {
+// missing counts the logs in which a watch may have yet to read a change from more than coord.WatchLag ago.
+func (f *feed) missing(w *watch) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	missing := len(w.peers)
@@ -175,5 +174,5 @@ func (f *feed) current(w *watch) bool {
 			missing--
 		}
 	}
-	return missing < w.quorum
+	return missing
 }

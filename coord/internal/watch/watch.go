@@ -51,6 +51,7 @@ type watch struct {
 	view       *cluster.View            // view contains the nodes whose change logs are read.
 	peers      map[uint64]*cluster.Peer // peers are those nodes, by diskKey.
 	quorum     int                      // quorum is the least number of replicas that store a committed version.
+	spare      int                      // spare is how many replicas of a key a majority can do without.
 	incomplete bool                     // incomplete is set if the change logs of some nodes could not be reached.
 	checked    time.Time
 	unread     int // unread counts the nodes' change logs whose last read failed.
@@ -246,6 +247,7 @@ func (w *watch) follow(ctx context.Context) error {
 			w.follower.settle(w.keyspace)
 		}
 		w.quorum = ring.quorum
+		w.spare = tenant.ReplicationFactor - coord.Majority(tenant.ReplicationFactor)
 		w.view = v
 		w.peers = peers
 		w.incomplete = len(w.follower.logs) < len(peers)
@@ -362,11 +364,34 @@ func (w *watch) update() error {
 			return err
 		}
 	}
-	if !w.due || len(f.pending) > 0 || overdue || !w.feed.current(w) {
+	if !w.due || len(f.pending) > 0 || overdue || !w.current() {
 		return nil
 	}
 	w.due = false
 	return w.emit(nil)
+}
+
+// current reports whether the watch has read all changes of its keys that were committed more than coord.WatchLag ago.
+// That is the case if every quorum includes a node whose log has no more such changes, and no newer ring exists.
+func (w *watch) current() bool {
+	missing := w.feed.missing(w)
+	if missing >= w.quorum {
+		return false
+	}
+	// Half of a partition's replicas meet every quorum, but a whole migration can pass without them.
+	return missing <= w.spare || hearsHalf(w.view.Members)
+}
+
+// hearsHalf reports whether half of the members have responded within coord.WatchLag. One of them would have told this
+// coordinator of a migration, because a majority learns of its beginning.
+func hearsHalf(members []*cluster.Peer) bool {
+	heard := 0
+	for _, p := range members {
+		if time.Since(p.Replica.Heartbeat().At) < coord.WatchLag {
+			heard++
+		}
+	}
+	return 2*heard >= len(members)
 }
 
 // take passes the read of a pending key to the follower, if the read has ended. It reports whether the client must get

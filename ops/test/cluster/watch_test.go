@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -183,6 +184,51 @@ func TestWatchPassesAVersionOnANodeThatIsDown(t *testing.T) {
 		c.Node("n2").SetReach(cluster.Up)
 		// Only the log of n3 has the version now, unless the watch itself reads the key.
 		watchUntil(c, token, "the write arrives", func(u coord.WatchUpdate) bool { return len(u.Keys) > 0 })
+	}}.run(t)
+}
+
+// countHeartbeats starts a watch of a prefix, and returns the number of its updates without keys so far.
+func countHeartbeats(ctx context.Context, co *cluster.Coordinator, prefix string) *atomic.Int64 {
+	var heartbeats atomic.Int64
+	req := coord.WatchRequest{Tenant: cluster.Tenant, Prefix: prefix, FromNow: true}
+	go co.Engine().Watches.Watch(ctx, req, func(u coord.WatchUpdate) error {
+		if len(u.Keys) == 0 {
+			heartbeats.Add(1)
+		}
+		return nil
+	})
+	return &heartbeats
+}
+
+// One of two replicas has every write of its ring, but the other nodes can move its partition away without it.
+func TestWatchConfirmsNothingWhenCutOffWithHalfOfAPartition(t *testing.T) {
+	config := taggedCluster(5)
+	config.ReplicationFactor = 2
+	scenario{config, func(c *cluster.Cluster) {
+		ctx, stop := context.WithCancel(c.Context())
+		defer stop()
+		connected, cutOff := c.Coordinators[0], c.Coordinators[1]
+		onLargerSide := countHeartbeats(ctx, connected, "{7}/")
+		onSmallerSide := countHeartbeats(ctx, cutOff, "{7}/")
+		c.Until("both watches run", func() bool { return onLargerSide.Load() > 0 && onSmallerSide.Load() > 0 })
+
+		replica := c.Node(replicaIDs(c, "{7}/k")[0])
+		connected.Route(replica).Set(cluster.Rejected)
+		cutOff.Metadata.Set(cluster.Rejected)
+		for _, n := range c.Nodes() {
+			if n != replica {
+				cutOff.Route(n).Set(cluster.Rejected)
+			}
+		}
+		before := onLargerSide.Load()
+		c.Until("the larger side still confirms", func() bool { return onLargerSide.Load() > before+1 })
+
+		c.Await(c.Remove(replica, coord.Removal{Force: true}))
+		c.Put("{7}/k", "v")
+		time.Sleep(coord.WatchLag)
+		before = onSmallerSide.Load()
+		time.Sleep(time.Minute)
+		expect(c, "confirmations that the watch has missed nothing", onSmallerSide.Load()-before, 0)
 	}}.run(t)
 }
 
