@@ -126,6 +126,12 @@ func (g *Gate) transact(
 	if err := g.limiter.AwaitSlot(&pass, t.Bytes+demand.Debt); err != nil {
 		return coord.TransactionResult{}, err
 	}
+	if slices.ContainsFunc(t.Ranges, func(r *coord.RangeAccess) bool { return r.Deletes }) {
+		if err := grant.BeginDeletion(); err != nil {
+			return coord.TransactionResult{}, err
+		}
+		defer grant.EndDeletion()
+	}
 
 	meter := transactionMeter{Transaction: t, gate: g, grant: grant, declared: demand.Operations}
 	result, engineErr := meter.execute(ctx, &req, &pass)

@@ -44,6 +44,7 @@ type Grant struct {
 	pace    Pace
 	// lastStart is when the request stops waiting for the rates, so that its response is in time.
 	lastStart time.Time
+	deletion  deletion
 
 	// The tenant's mutex guards these fields. In a request that calls Take, their buckets never change.
 	operations, bytes installments
@@ -146,10 +147,15 @@ func (l *Limiter) checkDemand(id string, d Demand, timeout time.Duration) error 
 	// The size of reads is unknown, so a request is small if as many single operations could run at once.
 	small := d.Operations == 1 || (d.Operations <= minSlots && t.bytes.affords(d.Bytes, now))
 	if wait := t.bytes.congestion(now); wait > 0 && !small {
-		return reject(ErrRate, retryAfter(wait),
-			"large requests use their share of the tenant's %d bytes of values per second", t.limits.BytesPerSecond)
+		return t.bytesCongested(wait)
 	}
 	return nil
+}
+
+// bytesCongested returns the rejection of a large request that must wait for earlier ones. The caller holds t.mu.
+func (t *tenant) bytesCongested(wait time.Duration) error {
+	return reject(ErrRate, retryAfter(wait),
+		"large requests use their share of the tenant's %d bytes of values per second", t.limits.BytesPerSecond)
 }
 
 // checkRoom rejects many operations while earlier large requests are unpaid. The caller holds t.mu.
@@ -301,6 +307,50 @@ func (g *Grant) Fetched(bytes int) {
 	now := time.Now()
 	g.bytes.bucket.spend(-bytes, now)
 	g.bytes.owe(bytes, now)
+}
+
+// BeginDeletion is for a transaction that deletes a range. The size of the values is unknown until they have been
+// charged, and must not put the tenant's other requests in debt. So EndDeletion moves that cost to the backlog, and
+// BeginDeletion fails with a *Rejection while the backlog is too long.
+func (g *Grant) BeginDeletion() error {
+	t := g.pass.tenant
+	if !t.rated.Load() {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.bytes == nil {
+		return nil
+	}
+	if wait := t.bytes.congestion(time.Now()); wait > 0 {
+		g.limiter.limited.Add(1)
+		return t.bytesCongested(wait)
+	}
+	g.deletion = deletion{bucket: t.bytes, floor: min(t.bytes.tokens, t.bytes.reserve())}
+	return nil
+}
+
+// EndDeletion restores the share of the tenant's other requests after BeginDeletion. The total cost stays the same.
+func (g *Grant) EndDeletion() {
+	b := g.deletion.bucket
+	if b == nil {
+		return
+	}
+	t := g.pass.tenant
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	b.refill(now)
+	if missing := int(g.deletion.floor - b.tokens); missing > 0 {
+		b.spend(-missing, now)
+		b.owe(missing, now)
+	}
+}
+
+// deletion is what Grant.BeginDeletion has found. The bucket is nil if the tenant has no limit of bytes per second.
+type deletion struct {
+	bucket *bucket
+	floor  float64 // floor is how many tokens the deletion must leave in the bucket.
 }
 
 // UnpaidBytes returns by how many bytes the request is ahead of the tenant's rate.
