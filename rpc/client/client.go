@@ -311,6 +311,9 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 			// If this was the call's last attempt, the error must be temporary, or the wait would end.
 			err = lost(true, err.Outcome == InDoubt, "the token has ended during the wait")
 		}
+		if doubt == nil && leftToBulkJob(ctx, err) {
+			return call.failure(err, nil, attempt)
+		}
 		retries := (renewable || err.temporary()) && c.mayRetry(call, err, attempt)
 		if !retries || !waitToRetry(ctx, retryDelay(err, attempt, call.due), call.due) {
 			return call.failure(err, doubt, attempt)

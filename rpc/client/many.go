@@ -8,6 +8,10 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // manyAtOnce is how many operations of GetMany, PutMany or DeleteMany are in flight.
@@ -18,7 +22,7 @@ const manyAtOnce = 256
 func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte, error) {
 	values := make(map[string][]byte, len(keys))
 	var mu sync.Mutex
-	err := many(keys, func(key string) error {
+	err := c.many(ctx, keys, func(ctx context.Context, key string) error {
 		value, err := c.Get(ctx, key)
 		if errors.Is(err, ErrKeyNotFound) {
 			return nil
@@ -36,18 +40,19 @@ func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte,
 // PutMany writes many values at once. PutMany is not a transaction: if some writes fail, the
 // remaining writes take effect, and the error is a *ManyError.
 func (c *Client) PutMany(ctx context.Context, values map[string][]byte) error {
-	return writeMany(slices.Collect(maps.Keys(values)), func(key string) error { return c.Put(ctx, key, values[key]) })
+	put := func(ctx context.Context, key string) error { return c.Put(ctx, key, values[key]) }
+	return c.writeMany(ctx, slices.Collect(maps.Keys(values)), put)
 }
 
 // DeleteMany deletes many keys at once. Like PutMany, DeleteMany is not a transaction.
 func (c *Client) DeleteMany(ctx context.Context, keys []string) error {
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
-	return writeMany(keys, func(key string) error { return c.Delete(ctx, key) })
+	return c.writeMany(ctx, keys, c.Delete)
 }
 
 // writeMany is like many, for changes of distinct keys. The error says how many have succeeded.
-func writeMany(keys []string, write func(key string) error) error {
-	err := many(keys, write)
+func (c *Client) writeMany(ctx context.Context, keys []string, write keyOperation) error {
+	err := c.many(ctx, keys, write)
 	if failed, ok := errors.AsType[*ManyError](err); ok {
 		failed.written = len(keys) - len(failed.Failed)
 	}
@@ -133,8 +138,53 @@ func (e *ManyError) Unwrap() []error {
 	return all
 }
 
+// keyOperation is what a bulk job does with each key.
+type keyOperation func(ctx context.Context, key string) error
+
+// bulkJob runs the operations of one call of Client.many at the tenant's rate. It is safe for concurrent use.
+type bulkJob struct {
+	opts        *Options
+	began       time.Time
+	lastSuccess atomic.Int64 // lastSuccess is a time.Duration since began.
+}
+
+// inBulkJob is the key that marks the context of a bulkJob's operation.
+type inBulkJob struct{}
+
+// leftToBulkJob reports whether a bulkJob decides about the next attempt, instead of Client.do.
+func leftToBulkJob(ctx context.Context, e *Error) bool {
+	return e.Is(ErrRateLimited) && e.Outcome != InDoubt && ctx.Value(inBulkJob{}) != nil
+}
+
+// run repeats an operation that the tenant's rate rejects, for as long as the job makes progress.
+func (j *bulkJob) run(ctx context.Context, key string, do keyOperation) error {
+	patience := max(j.opts.Timeout, 3*bulkRetryInterval)
+	for attempts := 0; ; {
+		err := do(ctx, key)
+		if err == nil {
+			j.lastSuccess.Store(int64(time.Since(j.began)))
+			return nil
+		}
+		failed, ok := errors.AsType[*Error](err)
+		if !ok || !leftToBulkJob(ctx, failed) {
+			return err
+		}
+
+		attempts += failed.Attempts
+		failed.Attempts = attempts
+		pause := untilBulkRetry(failed)
+		stalled := time.Since(j.began)+pause-time.Duration(j.lastSuccess.Load()) > patience
+		exhausted := j.opts.MaxAttempts > 0 && attempts >= j.opts.MaxAttempts
+		if stalled || exhausted || !backoff.Sleep(ctx, pause) {
+			return err
+		}
+	}
+}
+
 // many calls do for all keys, and returns a *ManyError if some of the calls failed.
-func many(keys []string, do func(key string) error) error {
+func (c *Client) many(ctx context.Context, keys []string, do keyOperation) error {
+	ctx = context.WithValue(ctx, inBulkJob{}, true)
+	job := bulkJob{opts: &c.opts, began: time.Now()}
 	work := make(chan string)
 	var workers sync.WaitGroup
 	var mu sync.Mutex
@@ -142,7 +192,7 @@ func many(keys []string, do func(key string) error) error {
 	for range min(len(keys), manyAtOnce) {
 		workers.Go(func() {
 			for key := range work {
-				if err := do(key); err != nil {
+				if err := job.run(ctx, key, do); err != nil {
 					mu.Lock()
 					failed[key] = err
 					mu.Unlock()

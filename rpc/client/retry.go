@@ -97,10 +97,32 @@ func Temporary(err error) bool { return callError(err, false).temporary() }
 
 // Backoff waits after a failed attempt of an RPC, counted from 1. The delay doubles from 20 ms
 // to 1 s, with jitter, and is at least what the coordinator has asked for in err. Backoff fails if ctx ends first.
+//
+// After ErrRateLimited, all callers wake up together, at most 0.8 s later than the coordinator has asked for.
+// The workers of a bulk job thus leave the tenant's rate to other requests in between.
 func Backoff(ctx context.Context, attempt int, err error) error {
-	backoff.Sleep(ctx, max(backoff.Jitter(backoff.Ceiling(attempt, minBackoff, maxBackoff)),
-		callError(err, false).RetryDelay))
+	failed := callError(err, false)
+	pause := max(backoff.Jitter(backoff.Ceiling(attempt, minBackoff, maxBackoff)), failed.RetryDelay)
+	if failed.Is(ErrRateLimited) {
+		pause = untilBulkRetry(failed)
+	}
+	backoff.Sleep(ctx, pause)
 	return ctx.Err()
+}
+
+// bulkRetryInterval is the time between the moments at which bulk jobs repeat what the tenant's rate has rejected.
+// At random times, their many workers would take each token as soon as it arises, and other requests would get none.
+// A coordinator saves up a second of the rate, so a shorter interval wastes nothing. The interval does not divide
+// a second, or a periodic request could meet the empty bucket every time.
+const bulkRetryInterval = 700 * time.Millisecond
+
+// bulkRetrySpread is the time over which those retries are spread, or a limit of concurrency would admit only a few.
+const bulkRetrySpread = 100 * time.Millisecond
+
+// untilBulkRetry returns the time until the first multiple of bulkRetryInterval that a rejection permits.
+func untilBulkRetry(rejection *Error) time.Duration {
+	earliest := time.Now().Add(rejection.RetryDelay)
+	return time.Until(earliest.Truncate(bulkRetryInterval).Add(bulkRetryInterval)) + rand.N(bulkRetrySpread)
 }
 
 // retryDelay returns how long to wait before the next attempt.

@@ -1,13 +1,18 @@
 package parity
 
 import (
+	"context"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	goclient "github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -92,8 +97,8 @@ func TestLargeRequestLeavesAShareOfTheRates(t *testing.T) {
 	}
 	for name, request := range largeRequests {
 		for limited, change := range limits {
-			if deletes := name == "a range deletion" || name == "FLUSHDB"; deletes && limited == "bytes" {
-				continue // A flush moves no values, and a transaction's bytes count at once.
+			if name == "FLUSHDB" && limited == "bytes" {
+				continue // A flush moves no values.
 			}
 			if limited == "concurrency" && name != "BatchWrite" {
 				continue // All requests get their concurrency in the same way.
@@ -163,4 +168,79 @@ func TestLargeAndSmallRequestsEachGetHalfOfTheRate(t *testing.T) {
 			t.Errorf("%d single and %d batched operations, want about %d each", small, batched, total/2)
 		}
 	})
+}
+
+// The tenant pays for the deleted values afterwards, and may not delete another range meanwhile.
+func TestRangeDeletionsKeepToTheByteRate(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		deleteRange := largeRequests["a range deletion"]
+		s.Fill("k", 10, strings.Repeat("v", 10_000))
+		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(20_000))})
+		first := deleteRange(s, nil, "")
+		writeBatch(s, []string{"k"}, "v")
+		early := deleteRange(s, nil, "")
+		time.Sleep(15 * time.Second)
+		if late := deleteRange(s, nil, ""); first != 10 || early != 0 || late != 1 {
+			t.Errorf("the deletions removed %d, %d and %d keys, want 10, 0 and 1", first, early, late)
+		}
+	})
+}
+
+// These jobs send single operations, so the coordinator cannot tell them from the tenant's other requests.
+func TestBulkJobOfSingleOperationsLeavesAShareOfTheRate(t *testing.T) {
+	const count, seconds = 300, 12
+	jobs := map[string]func(context.Context, *goclient.Client, []string) error{
+		"PutMany": func(ctx context.Context, c *goclient.Client, keys []string) error {
+			values := map[string][]byte{}
+			for _, key := range keys {
+				values[key] = nil
+			}
+			return c.PutMany(ctx, values)
+		},
+		"GetMany": func(ctx context.Context, c *goclient.Client, keys []string) error {
+			_, err := c.GetMany(ctx, keys)
+			return err
+		},
+		"DeleteRange": func(ctx context.Context, c *goclient.Client, _ []string) error {
+			_, err := c.DeleteRange(ctx, goclient.Range{Prefix: "k"})
+			return err
+		},
+		"Backoff, as in the command line": func(ctx context.Context, c *goclient.Client, keys []string) error {
+			stub := pb.NewCoordinatorServiceClient(c.Conn())
+			var writes errgroup.Group
+			for _, key := range keys {
+				writes.Go(func() error {
+					request := &pb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: key}
+					for attempt := 1; ; attempt++ {
+						_, err := stub.WriteKeyValue(ctx, request)
+						if !goclient.Temporary(err) || goclient.Backoff(ctx, attempt, err) != nil {
+							return err
+						}
+					}
+				})
+			}
+			return writes.Wait()
+		},
+	}
+	for name, job := range jobs {
+		t.Run(name, func(t *testing.T) {
+			withRedis(t, settings{}, func(s *site, _ *redisClient) {
+				keys := s.Fill("k", count, "v")
+				s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(20))})
+				c, err := goclient.New([]*grpc.ClientConn{dialGRPC(s)}, goclient.Options{Tenant: cluster.Tenant})
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer c.Close()
+
+				var running sync.WaitGroup
+				running.Go(func() { err = job(s.Context(), c, keys) })
+				refused := s.refusedReads(seconds)
+				running.Wait()
+				if reads := 5 * seconds; err != nil || refused > reads/3 {
+					t.Errorf("%d of %d reads were refused, and the job's error is %v", refused, reads, err)
+				}
+			})
+		})
+	}
 }

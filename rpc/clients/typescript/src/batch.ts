@@ -17,7 +17,8 @@ const WORKERS = 128;
 export async function getMany(transport: Transport, given: Iterable<string>, options: KeyOptions) {
   const keys = [...new Set(expect("keys", given, ITERABLE))];
   const found = new Map<string, Entry | undefined>();
-  const [error] = (await forEach(keys, async (key) => found.set(key, await get(transport, key, options)))).values();
+  const each = { ...options, bulk: true };
+  const [error] = (await forEach(keys, async (key) => found.set(key, await get(transport, key, each)))).values();
   if (error) throw error;
   return new Map(keys.filter((key) => found.get(key)).map((key) => [key, found.get(key)!]));
 }
@@ -28,7 +29,8 @@ export async function putMany(transport: Transport, pairs: Iterable<[string, Val
     const [key, value] = expect("an item", pair, PAIR);
     values.set(expect("a key", key), transport.values.encode(key, value));
   }
-  const failed = await forEach([...values.keys()], (key) => put(transport, key, values.get(key)!, options));
+  const each = { ...options, bulk: true };
+  const failed = await forEach([...values.keys()], (key) => put(transport, key, values.get(key)!, each));
   if (failed.size > 0) throw new BatchError(failed, values.size);
 }
 

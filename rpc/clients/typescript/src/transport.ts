@@ -26,6 +26,13 @@ const SILENCE = 3000;
 const BYTES_PER_MILLISECOND = 1000;
 const NO_TENANT = "; the client has no tenant, so it uses the tenant default";
 
+/** The milliseconds between the moments at which bulk jobs retry, and over which each such round is spread. */
+const BULK_INTERVAL = 700;
+const BULK_SPREAD = 100;
+
+/** The options of a call that may be one of the many concurrent calls of a bulk job. */
+type SendOptions = CallOptions & { bulk?: boolean };
+
 /** What the attempts of one call have in common. */
 interface Call<T> {
   readonly request: Request<T>;
@@ -113,7 +120,7 @@ export class Transport {
   }
 
   /** Tries a request until it succeeds, fails for good, or has no time left for another attempt. */
-  async send<T>(request: Request<T>, options: CallOptions): Promise<T> {
+  async send<T>(request: Request<T>, options: SendOptions): Promise<T> {
     const timeout = this.timeout(options);
     let last: PairDBError | undefined;
     using scope = request.detached ? new Scope(options.signal) : this.scope(options.signal);
@@ -136,7 +143,9 @@ export class Transport {
         const { reason } = error;
         const refresh = reason === "UNAUTHENTICATED" && call.mayRefresh;
         if (error.temporary) call.callsAtRejection = undefined; // A long call may outlive the new token too.
-        const pause = Math.max(error.retryAfter ?? 0, Math.min(backoff(attempts), scope.left / 2));
+        const asked = error.retryAfter ?? 0;
+        const yields = options.bulk && reason === "RATE_LIMIT_EXCEEDED" && timeout > 3 * BULK_INTERVAL;
+        const pause = yields ? untilBulkRetry(asked) : Math.max(asked, Math.min(backoff(attempts), scope.left / 2));
         // A hasty last attempt would only turn a certain outcome into doubt.
         const hasTime = !scope.reason && scope.left - pause > reserve;
         const unsafe = call.inDoubt && !isRepeatable(request);
@@ -264,6 +273,16 @@ export class Transport {
 /** Returns the last milliseconds of a timeout, in which no attempt begins. */
 export function reserveOf(timeout: number): number {
   return Math.min(timeout / 8, 250);
+}
+
+/**
+ * Returns the pause after the tenant's rate has rejected a call of a bulk job. If its many calls retried at random
+ * times, they would take each token as soon as it arises. So they retry together, and others go first in between.
+ * A coordinator saves up a second of the rate, so none is wasted.
+ */
+function untilBulkRetry(atLeast: number): number {
+  const sinceLast = (Date.now() + atLeast) % BULK_INTERVAL;
+  return atLeast + BULK_INTERVAL - sinceLast + Math.random() * BULK_SPREAD;
 }
 
 /** Reports whether a request may be sent again while it is in doubt. */

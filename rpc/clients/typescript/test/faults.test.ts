@@ -4,6 +4,7 @@ import { createServer } from "node:http";
 import { Socket } from "node:net";
 import test from "node:test";
 import { MAX_GATHERED } from "../src/gather.js";
+import { Scope } from "../src/scope.js";
 import { clocks, cluster, DEAD, Link, listen, proxied, until } from "./support.js";
 
 const db = cluster.client;
@@ -208,4 +209,17 @@ test("a putMany that makes no progress leaves the other keys unsent", async () =
     [500, "in_doubt", "not_applied"],
   );
   assert.equal(seen.length, 1);
+});
+
+test("the keys of putMany and getMany wait for the tenant's rate together, so that others get a share", async (t) => {
+  clocks(t);
+  const phases: number[] = [];
+  t.mock.method(Scope.prototype, "sleep", async (pause: number) => void phases.push((Date.now() + pause) % 700));
+  const { client } = proxied((pass) => (phases.length < 40 ? new Response("", { status: 429 }) : pass()));
+  const keys = ["a", "b", "c", "d"];
+  for (const call of [() => client.putMany(keys.map((key) => [key, 1])), () => client.getMany(keys)]) {
+    phases.length = 0;
+    await call();
+    assert.ok(phases.length >= 40 && phases.every((phase) => phase <= 100), String(phases));
+  }
 });
