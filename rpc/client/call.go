@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -121,7 +122,20 @@ func (c *call) retrySafety() retrySafety {
 	return unsafeRetry
 }
 
-func (c *call) probe() probe { return probe{c.tenant, c.key} }
+// probe returns a test read that the call's token may make. A grant that covers a range covers its prefix or start.
+func (c *call) probe() probe {
+	key := c.key
+	switch rpc := c.unary.(type) {
+	case *keysPage:
+		key = cmp.Or(rpc.request.Prefix, rpc.request.Start)
+	case *commitCall:
+		if key == "" && len(rpc.request.Then) > 0 {
+			step := rpc.request.Then[0]
+			key = cmp.Or(step.Key, step.Range.GetPrefix(), step.Range.GetStart())
+		}
+	}
+	return probe{c.tenant, key}
+}
 
 // seconds returns a lifetime in seconds, rounded up.
 func seconds(ttl time.Duration) int64 { return int64((ttl + time.Second - 1) / time.Second) }

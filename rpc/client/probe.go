@@ -52,6 +52,9 @@ func (p probe) send(ctx context.Context, cn *conn) probeResult {
 		return stalled
 	case err.Code == codes.Unavailable, err.Reason == "", errors.Is(err, ErrOverloaded):
 		return rejected
+	case errors.Is(err, ErrRateLimited):
+		// Each coordinator has its own limit. The speed of a refusal would draw all calls to the one that refuses them.
+		return rejected
 	}
 	return served // An error such as KEY_NOT_FOUND shows that the coordinator works.
 }

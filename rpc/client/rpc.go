@@ -183,7 +183,7 @@ func onlyReads(method string, request any) bool {
 func probeOf(request any) probe {
 	switch r := request.(type) {
 	case *coordinatorpb.ListKeysRequest:
-		return probe{tenant: r.GetTenantId()}
+		return probe{r.GetTenantId(), cmp.Or(r.GetPrefix(), r.GetStart())}
 	case interface {
 		GetTenantId() string
 		GetKey() string

@@ -23,6 +23,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // pair is a cluster in virtual time whose coordinators c1 and c2 serve gRPC in memory.
@@ -37,6 +38,8 @@ type pair struct {
 	lags      atomic.Bool                   // all operations wait half a second at c1
 	saturated atomic.Bool                   // reads and plain writes wait for varying times at both coordinators
 	turns     atomic.Int64                  // the operations that have waited because of that
+	throttled atomic.Bool                   // c2 refuses reads at once, as if the tenant's rate were used up there
+	lastRead  atomic.Pointer[string]        // the key of the last read at either coordinator
 }
 
 // counted counts the operations of streams that reach c1.
@@ -109,6 +112,7 @@ type saturable struct {
 	served
 	entry.Transactions
 	pair *pair
+	name string
 }
 
 func (e saturable) parts() (*entry.Engine, *realengine.Coordinator) {
@@ -123,6 +127,11 @@ func (e saturable) parts() (*entry.Engine, *realengine.Coordinator) {
 }
 
 func (e saturable) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
+	e.pair.lastRead.Store(new(strings.Clone(r.Key)))
+	if e.name == "c2" && e.pair.throttled.Load() {
+		w.Found(coord.ReadResult{}, limit.ErrRate)
+		return
+	}
 	e.delay(func() { e.Transactions.StartRead(ctx, r, w) })
 }
 
@@ -150,7 +159,7 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 }
 
 func (p *pair) serve(name string, e served) {
-	gate, service, err := newGate(saturable{served: slowWrites{e}, pair: p}, entry.Options{})
+	gate, service, err := newGate(saturable{served: slowWrites{e}, pair: p, name: name}, entry.Options{})
 	p.Must(err)
 	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
 	p.Must(err)
@@ -458,6 +467,44 @@ func TestSaturatedCoordinatorsLeaveNoWriteInDoubt(t *testing.T) {
 			}
 		})()
 		time.Sleep(time.Minute)
+	})
+}
+
+func TestQuickRefusalMakesNobodyLookSlow(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		c := p.client(client.Options{})
+		p.saturated.Store(true)
+		p.throttled.Store(true)
+		defer repeat(func(worker int) {
+			if err := c.Put(t.Context(), fmt.Sprint("k", worker), nil); err != nil {
+				t.Error(err)
+			}
+		})()
+		time.Sleep(10 * time.Second)
+		before := p.writes.Load()
+		time.Sleep(10 * time.Second)
+		if p.writes.Load() == before {
+			t.Error("c1 gets no writes, although it is as fast as c2")
+		}
+	})
+}
+
+// A token may have a grant for nothing but the listed prefix.
+func TestSlowListingIsTestedWithinItsPrefix(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		c := p.client(client.Options{})
+		p.cutOff(cluster.Silent)
+		p.lastRead.Store(new("nothing"))
+		for range 4 { // Some listings go to c1.
+			for _, err := range c.Keys(t.Context(), "cart/") {
+				p.Must(err)
+			}
+		}
+		if key := *p.lastRead.Load(); !strings.HasPrefix(key, "cart/") {
+			t.Errorf("the client has read %q", key)
+		}
 	})
 }
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 
 import pytest
-from conftest import TESTDATA, Connect, Relay, Serve
+from conftest import TESTDATA, Connect, Relay, Serve, failure
 
 import pairdb
 from pairdb._addresses import Address, ContendedKeys, pick
@@ -91,6 +91,18 @@ def test_chosen_key_takes_the_route_for_increments_from_version_5(
     cluster.lose_responses(1)
     assert [connect(relay.address).increment("n", idempotency_key="after"), db.increment("n")] == [4, 5]
     assert relay.take(ROUTE) == [b"increments", b"increments", b"transactions"]
+
+
+def test_increment_follows_a_return_to_an_older_release(connect: Connect, relay: Relay) -> None:
+    db = connect(relay.address)
+    assert db.increment("n", idempotency_key="before") == 1
+    assert failure(db.increment, "n", min=2, max=1, idempotency_key="invalid").reason == "INVALID_REQUEST"
+    assert relay.take(ROUTE) == [b"increments"] * 2
+
+    relay.requests = lambda data: data.replace(b"/increments", b"/unknown")
+    relay.responses = claiming(b"Unknown: 5")
+    assert [db.increment("n", idempotency_key=name) for name in ("first", "second")] == [2, 3]
+    assert relay.take(ROUTE) == [b"increments", b"transactions", b"transactions"]
 
 
 def test_late_stamp(connect: Connect, relay: Relay) -> None:

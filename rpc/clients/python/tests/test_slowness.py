@@ -1,5 +1,6 @@
 """Coordinators that respond, but late."""
 
+import socket
 import time
 
 import pytest
@@ -59,3 +60,15 @@ def test_call_leaves_a_dead_connection(connect: Connect, relays: list[Relay], mo
     for relay in relays:
         relay.requests = lose_first
     assert connect([relay.address for relay in relays]).increment("n") == 1
+
+
+def test_quick_refusal_makes_nobody_look_slow(connect: Connect, relays: list[Relay], serve: Serve) -> None:
+    def shed(connection: socket.socket) -> None:
+        while connection.recv(65536):
+            connection.sendall(b"HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")
+
+    relays[0].requests = late
+    db = connect([relays[0].address, serve(shed)], timeout=30)
+    for _ in range(3):
+        assert db.get("k") is None
+    assert b"probe" in relays[0].sent

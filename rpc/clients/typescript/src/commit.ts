@@ -1,5 +1,5 @@
 import { checked, checkedDeletion } from "./arguments.js";
-import { amend, invalid, PairDBError } from "./errors.js";
+import { amend, hasReason, invalid, PairDBError } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
 import { get, type RangeOptions } from "./keys.js";
 import type { Expiry, WriteOptions } from "./options.js";
@@ -124,22 +124,32 @@ export async function commit(transport: Transport, program: Program, options: Wr
 export async function increment(transport: Transport, step: Increment, options: WriteOptions): Promise<bigint> {
   if (options.idempotencyKey) {
     const due = performance.now() + transport.timeout(options);
+    const rest = () => ({ ...options, timeout: due - performance.now() });
     const { kind: _, ...fields } = encodeStep(transport.values, step);
     // The form is chosen before the first attempt, because neither form recognizes an attempt in the other.
-    const alone = await hasIncrements(transport, step.increment, options);
-    options = { ...options, timeout: due - performance.now() };
-    if (alone) {
-      const read = (reply: Reply) => BigInt(readJson<{ value: string }>(reply).value);
-      const call = () => ({ op: "increment", increment: fields });
-      const subject = step.increment;
-      const request = { path: "increments", body: JSON.stringify(fields), subject, contends: [subject], call, read };
-      return transport.send({ method: "POST", ...request, write: true, guard: transport.guard(options) }, options);
+    if (await hasIncrements(transport, step.increment, options)) {
+      try {
+        return await incrementAlone(transport, step.increment, fields, rest());
+      } catch (error) {
+        if (!hasReason(error, "INVALID_REQUEST")) throw error;
+        transport.doubtIncrements(); // The cluster may have been restored with a release that lacks the route.
+        if (error.outcome !== "not_applied" || (await hasIncrements(transport, step.increment, rest()))) throw error;
+      }
     }
+    options = rest();
   }
 
   // A transaction has a certain outcome even on a busy key.
   const { results } = await commit(transport, { then: [step] }, options);
   return results[0]!.entry!.bigint();
+}
+
+/** Sends an increment outside a transaction. */
+function incrementAlone(transport: Transport, key: string, fields: Encoded, options: WriteOptions): Promise<bigint> {
+  const read = (reply: Reply) => BigInt(readJson<{ value: string }>(reply).value);
+  const call = () => ({ op: "increment", increment: fields });
+  const request = { path: "increments", body: JSON.stringify(fields), subject: key, contends: [key], call, read };
+  return transport.send({ method: "POST", ...request, write: true, guard: transport.guard(options) }, options);
 }
 
 /** Reports whether every coordinator has the route for increments. A no is not remembered, as upgrades finish. */

@@ -44,12 +44,14 @@ export class Comparisons {
     using round = new Scope(this.open).expireIn(READ_TIMEOUT, over);
     const began = performance.now();
     const took = new Map<Coordinator, number>();
+    const busy = new Set<Coordinator>();
     let allowed = Infinity;
     const time = async (each: Coordinator) => {
       each.prompt = false;
-      // A refusal counts as served, and a failure does not.
       const reply = await round.race(this.connections.send(each, read, envelope, round)).catch(() => undefined);
-      if (!reply || reply.status! >= 500) return;
+      // The speed of such a refusal would draw all calls to the one coordinator that refuses them.
+      if (reply?.status === 429) busy.add(each);
+      if (!reply || reply.status! >= 500 || busy.has(each)) return;
       const elapsed = performance.now() - began;
       took.set(each, elapsed);
       if (took.size > 1) return;
@@ -62,7 +64,7 @@ export class Comparisons {
     const missing = round.reason && allowed >= READ_TIMEOUT ? READ_TIMEOUT : Infinity;
     for (const each of members) {
       const elapsed = took.get(each) ?? missing;
-      each.slow = elapsed > allowed;
+      each.slow = !busy.has(each) && elapsed > allowed;
       each.prompt = elapsed <= SLOW;
     }
   }

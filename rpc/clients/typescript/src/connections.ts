@@ -25,7 +25,7 @@ type Outgoing = { method: string; headers: Record<string, string>; body: Uint8Ar
  */
 export class Connections {
   readonly stamps = new Stamps();
-  /** Whether a response has shown that every coordinator has the route for increments. That never ends. */
+  /** Whether a response has shown that every coordinator has the route for increments. */
   hasIncrements = false;
   readonly #fetch: ClientOptions["fetch"];
   readonly #agents: { plain: http.Agent; secure: https.Agent } | undefined;

@@ -102,6 +102,11 @@ export class Transport {
     return this.#pool.connections.hasIncrements;
   }
 
+  /** Makes `hasIncrements` false until the next response shows the route again. */
+  doubtIncrements(): void {
+    this.#pool.connections.hasIncrements = false;
+  }
+
   /** Returns a name for a key that no key of another tenant has. */
   qualify(key: string): string {
     return `${this.#tenant.length}:${this.#tenant}${key}`;

@@ -68,6 +68,25 @@ test("an increment with the caller's key takes its own route from cluster versio
   assert.deepEqual(routes(), ["increments", "transactions"]);
 });
 
+test("an increment follows a return to an older release", async () => {
+  let restored = false;
+  const { client, seen } = proxied(async (pass, request) => {
+    if (restored) request.url = request.url.replace("/increments", "/unknown");
+    const response = await pass();
+    const headers = [...response.headers].filter(([name]) => !restored || name !== "pairdb-cluster-version");
+    return new Response(response.body, { status: response.status, headers });
+  });
+  const routes = () => seen.splice(0).flatMap(({ url, body }) => (body ? url.split("/").slice(-1) : []));
+
+  assert.equal(await client.increment("n", { idempotencyKey: "before" }), 1n);
+  await assert.rejects(client.increment("n", { min: 2, max: 1, idempotencyKey: "bad" }), { reason: "INVALID_REQUEST" });
+  assert.deepEqual(routes(), ["increments", "increments"]);
+  restored = true;
+  assert.equal(await client.increment("n", { idempotencyKey: "first" }), 2n);
+  assert.equal(await client.increment("n", { idempotencyKey: "second" }), 3n);
+  assert.deepEqual(routes(), ["unknown", "transactions", "transactions"]);
+});
+
 test("a stored rejection ends the doubt", async (t) => {
   clocks(t);
   const link = await Link.to(t, http);

@@ -30,6 +30,15 @@ test("a late coordinator is avoided until it recovers", async () => {
   await until(firstGetsCalls);
 });
 
+test("a quick refusal makes nobody look slow", async () => {
+  const { client, seen } = proxied(
+    (pass, { url }) => (url.includes("//first") ? sleep(800).then(pass) : new Response(null, { status: 429 })),
+    { addresses, timeout: 30_000 },
+  );
+  for (let i = 0; i < 3; i++) assert.equal(await client.get("k"), undefined);
+  assert.ok(seen.some(({ url }) => url.includes("probe")));
+});
+
 test("writes wait if all coordinators are slow", async (t) => {
   const wait = waiting(t);
   for (const idempotent of [true, false]) {

@@ -314,7 +314,13 @@ async def increment(
         fields = _encode(session.codec, step, Increment)
         # The form is chosen before the first attempt, because neither form recognizes an attempt in the other.
         if await _has_increments(session, key, due):
-            return await _increment_alone(session, key, fields | {"idempotency_key": idempotency_key}, due)
+            try:
+                return await _increment_alone(session, key, fields | {"idempotency_key": idempotency_key}, due)
+            except InvalidRequest as error:
+                # The cluster may have been restored with a release that lacks the route.
+                session.pool.has_increments = False
+                if error.outcome != "not_applied" or await _has_increments(session, key, due):
+                    raise
         timeout = _time_left(due)
 
     # A transaction has a certain outcome even on a busy key.

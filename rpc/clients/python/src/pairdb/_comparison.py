@@ -46,18 +46,19 @@ class Comparisons:
         began = monotonic()
         due = began + _READ_SECONDS
         took: dict[Address, float] = {}
+        busy: set[Address] = set()
         for address in addresses:
             address.prompt = False
-            spawn(driver, _time(driver, address, replace(read, sent=began, connect_by=due, due=due), took))
+            spawn(driver, _time(driver, address, replace(read, sent=began, connect_by=due, due=due), took, busy))
 
         elapsed, allowed = 0.0, math.inf
-        while len(took) < len(addresses) and elapsed <= min(allowed, _READ_SECONDS):
+        while len(took) + len(busy) < len(addresses) and elapsed <= min(allowed, _READ_SECONDS):
             await driver.sleep(_POLL_SECONDS)
             elapsed, allowed = monotonic() - began, _allowed(took)
 
         allowed = _allowed(took)
         for address in addresses:
-            address.slow = took.get(address, elapsed) > allowed
+            address.slow = address not in busy and took.get(address, elapsed) > allowed
             address.prompt = took.get(address, math.inf) <= _SLOW_SECONDS
         self._next_at = monotonic() + _PAUSE_SECONDS
 
@@ -66,14 +67,18 @@ def _allowed(took: dict[Address, float]) -> float:
     return _FACTOR * min(took.copy().values(), default=math.inf) + _GRACE_SECONDS
 
 
-async def _time(driver: Driver, address: Address, read: Request, took: dict[Address, float]) -> None:
-    """Note how long a coordinator needs to serve a read. A refusal counts, and a failure takes infinitely long."""
-    served = False
+async def _time(
+    driver: Driver, address: Address, read: Request, took: dict[Address, float], busy: set[Address]
+) -> None:
+    """Note how long a coordinator needs to serve a read. A failure takes infinitely long."""
+    status = 500
     with suppress(PairDBError):
-        served = (await driver.send(address, read)).status < 500
+        status = (await driver.send(address, read)).status
     now = monotonic()
-    if now < read.due:  # A read that has run out of time may have been only a little slower than the fastest.
-        took[address] = now - read.sent if served else math.inf
+    if status == 429:  # Its speed would draw all calls to the one coordinator that refuses them.
+        busy.add(address)
+    elif now < read.due:  # A read that has run out of time may have been only a little slower than the fastest.
+        took[address] = now - read.sent if status < 500 else math.inf
 
 
 @dataclass(slots=True)

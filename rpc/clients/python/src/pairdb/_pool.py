@@ -84,7 +84,7 @@ class Pool:
         self.comparisons = Comparisons()
         self.contended = ContendedKeys()
         self.has_increments = False
-        """Whether a response has shown that every coordinator has the route for increments. That never ends."""
+        """Whether a response has shown that every coordinator has the route for increments."""
         self.closed = False
         self._locals: dict[tuple[int, Hashable], Local] = {}
 
