@@ -229,6 +229,8 @@ class Transaction:
         """Return the entries of a Range, including the changes of this transaction.
 
         The transaction commits only if no key has entered, left or changed in the listed part of the range.
+        Values beyond the 4 MiB of one response are fetched separately. If they have changed by then in three runs,
+        `transact` raises InvalidRequest.
         """
         return run(self._tx.range(prefix, start=start, end=end, reverse=reverse, limit=limit))
 
