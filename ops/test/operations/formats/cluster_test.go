@@ -84,9 +84,19 @@ func testCluster(t *testing.T, kind string, except ...string) {
 func (s *stores) startCluster(t *testing.T) *harness.Process {
 	coordinator := s.startCoordinator(t)
 	client := coordinator.Dial()
+	var moves []*pb.AddStorageNodeRequest
 	for _, id := range nodeIDs() {
-		register(t, client, id, harness.StartStorage(t, id, s.path(id), "-sync=false").GRPC)
+		moves = append(moves, registration(t, id, harness.StartStorage(t, id, s.path(id), "-sync=false").GRPC))
 	}
+
+	// A repeated request succeeds only once a majority of the nodes responds, which needs the other nodes' addresses.
+	harness.Eventually(t, harness.StartTimeout, func() (failures error) {
+		for _, move := range moves {
+			_, err := client.AddStorageNode(t.Context(), move)
+			failures = errors.Join(failures, err)
+		}
+		return failures
+	})
 	harness.Eventually(t, harness.StartTimeout, func() error {
 		read := &pb.ReadKeyValueRequest{TenantId: tenant, Key: hinted, Consistency: "all"}
 		_, err := client.ReadKeyValue(t.Context(), read)
@@ -95,19 +105,9 @@ func (s *stores) startCluster(t *testing.T) *harness.Process {
 	return coordinator
 }
 
-// register adds a node, or tells the cluster its new address.
-func register(t *testing.T, client pb.CoordinatorServiceClient, id, address string) {
+func registration(t *testing.T, id, address string) *pb.AddStorageNodeRequest {
 	host, port := harness.SplitAddress(t, address)
-	var added *pb.AddStorageNodeResponse
-	harness.Eventually(t, harness.StartTimeout, func() (err error) {
-		added, err = client.AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{
-			NodeId: id, Host: host, Port: port, VirtualNodes: 4,
-		})
-		return err
-	})
-	if added.MigrationId != "" {
-		harness.AwaitMigration(t, client, added.MigrationId, "completed")
-	}
+	return &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: port, VirtualNodes: 4}
 }
 
 // wantDirtyRange checks that the store knows where the last node has missed a write.

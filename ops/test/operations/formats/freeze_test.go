@@ -260,3 +260,15 @@ func pack(t *testing.T, dir, path string) {
 	must.Succeed(t, w.Close())
 	must.Succeed(t, os.WriteFile(path, archive.Bytes(), 0o644))
 }
+
+// register adds a node, and waits until it is a member.
+func register(t *testing.T, client pb.CoordinatorServiceClient, id, address string) {
+	var added *pb.AddStorageNodeResponse
+	harness.Eventually(t, harness.StartTimeout, func() (err error) {
+		added, err = client.AddStorageNode(t.Context(), registration(t, id, address))
+		return err
+	})
+	if added.MigrationId != "" {
+		harness.AwaitMigration(t, client, added.MigrationId, "completed")
+	}
+}
