@@ -97,6 +97,9 @@ func (r *Read) committed() bool {
 // retryPreemptedRepairs repeats the write-back on replicas that rejected it for a Paxos promise, once the version is
 // known to be committed. A committed version overrides promises.
 func (r *Read) retryPreemptedRepairs(fx *Effects) {
+	if !r.hasValue {
+		return // A higher version was found after the response. Without its value, it would be stored as empty.
+	}
 	for i := range r.Targets {
 		rejected := r.repairs.tally.no.has(i) && isPreempted(r.repairs.errs[i])
 		if rejected && r.committed() {

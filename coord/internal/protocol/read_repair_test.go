@@ -205,3 +205,25 @@ func TestHoldersOfALowerVersionDoNotCommitAHigherOne(t *testing.T) {
 		t.Errorf("the read sends %+v, want three repairs that respect promises", sends)
 	}
 }
+
+// After its response, a read may learn of a higher version from responses that have no value.
+func TestRejectedRepairIsNotRepeatedWithoutTheValue(t *testing.T) {
+	r := startDrivenReadOf("n1", "n2", "n3", "n4", "n5")
+	r.finds(0, 2, "committed")
+	r.finds(1, 1, "")
+	r.finds(r.wakeUntil(t, phaseRead), 1, "old")
+	higher := coord.Version{Head: coord.Head{Timestamp: 3, Writer: r.best.Writer}}
+	r.Reply(PhaseRepair, 1, Response{Held: &higher}, r.now, &r.fx)
+	slow := r.wakeUntil(t, PhaseRepair)
+	r.Reply(PhaseRepair, 3, Response{Held: &higher}, r.now, &r.fx)
+	if !r.Responded() {
+		t.Fatal("the read does not respond after its write-back")
+	}
+
+	r.finds(2, 3, "") // Now a majority is known to hold version 3.
+	r.fx.Reset()
+	r.Reply(PhaseRepair, slow, Response{Err: &coord.PreemptedError{Above: 3}}, r.now, &r.fx)
+	if sends := r.fx.Sends(); len(sends) > 0 {
+		t.Errorf("the read sends %+v with the value %q", sends, r.best.Value)
+	}
+}
