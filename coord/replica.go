@@ -81,7 +81,7 @@ type Call struct {
 	// An Incarnation of 0 disables both checks.
 	Incarnation uint64
 	NodeClock   time.Duration
-	// Generation is the highest known counter of the node's disk (see Replica.RaiseGeneration). A node whose counter is
+	// Generation is the highest known counter of the node's disk (see Replica.Advance). A node whose counter is
 	// lower runs on an outdated copy of the disk, and returns an *OlderDiskError.
 	Generation uint64
 	// A nonzero Snapshot makes CallHead or CallRead read from that snapshot, as in ScanRequest. Only Held and Omitted
@@ -184,26 +184,26 @@ type NodeMaintainer interface {
 	// Catalog updates and then reads the node's copy of the topology and the tenant records. Other calls with a higher
 	// epoch make the node adopt only the epoch, without the topology.
 	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
-	// LowWaterMarks durably raises the low-water marks (see Call.LowWaterMark) of ranges to at least the given
+	// Floors durably raises the low-water marks (see Call.LowWaterMark) of ranges to at least the given
 	// timestamps, and returns all marks in the order of ranges. Each returned mark is at least the highest ballot
 	// that was promised for any key before the epoch. The node checks epoch and generation as in ScanRequest.
 	// The replica does not keep raise, and the caller owns the result.
-	LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []LowWaterMark) ([]LowWaterMark, error)
-	// DropExpiredValues drops the bytes of values that expired before a time, in nanoseconds since 1970, and have
+	Floors(ctx context.Context, epoch, generation uint64, raise []LowWaterMark) ([]LowWaterMark, error)
+	// Strip drops the bytes of values that expired before a time, in nanoseconds since 1970, and have
 	// also expired by the node's wall clock. The metadata stays, with Head.Stripped set. Checksums, ages and change
 	// logs do not change. A replica limits the work of one call, and reports whether more work is left.
-	DropExpiredValues(ctx context.Context, before int64) (more bool, err error)
-	// DropDamaged deletes the keys of each damaged span (see NodeDescription.Damaged) that lies within spans, so
+	Strip(ctx context.Context, before int64) (more bool, err error)
+	// Discard deletes the keys of each damaged span (see NodeDescription.Damaged) that lies within spans, so
 	// that the keys can be written again. Promises and low-water marks stay. The node checks epoch as in
 	// ScanRequest, and epoch must not be 0.
-	DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error
-	// RaiseGeneration durably raises a counter on the disk, the generation, to at least minGeneration, and returns it.
+	Discard(ctx context.Context, epoch uint64, spans []ring.Span) error
+	// Advance durably raises a counter on the disk, the generation, to at least minGeneration, and returns it.
 	// Any copy of the disk that lacks a write from before the call then has a lower generation. A disk that has not
 	// changed since the last raise needs no new generation. A generation below expected causes an *OlderDiskError.
-	RaiseGeneration(ctx context.Context, expected, minGeneration uint64) (generation uint64, err error)
-	// Wipe atomically deletes everything on the node's disk and gives the disk a new UUID, if the disk's generation
-	// (see RaiseGeneration) is less than the argument below. Wipe reports whether the disk has that UUID afterwards.
-	Wipe(ctx context.Context, below uint64, uuid string) (bool, error)
+	Advance(ctx context.Context, expected, minGeneration uint64) (generation uint64, err error)
+	// Clear atomically deletes everything on the node's disk and gives the disk a new UUID, if the disk's generation
+	// (see Advance) is less than the argument below. Clear reports whether the disk has that UUID afterwards.
+	Clear(ctx context.Context, below uint64, uuid string) (bool, error)
 }
 
 // LostCommitChecker lets a storage node find out, when a coordinator connects, that its disk has lost synced writes.
@@ -262,7 +262,7 @@ type NodeDescription struct {
 	Bytes            int64 // Bytes is the estimated size of all keys and values.
 	DiskUsedFraction float64
 	DiskFull         bool   // DiskFull is set while the node rejects writes for lack of space.
-	Generation       uint64 // Generation is the disk generation (see Replica.RaiseGeneration).
+	Generation       uint64 // Generation is the disk generation (see Replica.Advance).
 	Epoch            uint64 // Epoch is the highest epoch that the node knows.
 	// Space is zero if the node does not know it, or has a release before 0.4.0.
 	Space DiskSpace

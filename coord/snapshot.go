@@ -9,15 +9,15 @@ import (
 // a snapshot. Together, the snapshots are the disks after a power failure at that moment.
 //
 // A snapshot lives in the node's memory. A snapshot ends with CloseSnapshot, after SnapshotIdleTime without a read, at
-// a restart, when the disk is about to fill up, and before DropDamaged or Wipe deletes anything.
+// a restart, when the disk is about to fill up, and before Discard or Clear deletes anything.
 type Snapshotter interface {
-	// HoldCommits takes a snapshot, and returns the snapshot's moment. The node then commits nothing until
-	// ReleaseCommits or the time limit. Reads go on.
+	// Hold takes a snapshot, and returns the snapshot's moment. The node then commits nothing until
+	// Release or the time limit. Reads go on.
 	// The error is ErrOverloaded if MaxSnapshots snapshots are being read.
-	HoldCommits(context.Context, HoldRequest) (Moment, error)
-	// ReleaseCommits lets the node commit again. If the node was not holding its commits any more, the node closes the
+	Hold(context.Context, HoldRequest) (Moment, error)
+	// Release lets the node commit again. If the node was not holding its commits any more, the node closes the
 	// snapshot and returns ErrSnapshotLost. The result relates the snapshot to an earlier snapshot, the base.
-	ReleaseCommits(ctx context.Context, id SnapshotID, base NodeMark) (Delta, error)
+	Release(ctx context.Context, id SnapshotID, base NodeMark) (Delta, error)
 	// CloseSnapshot ends a snapshot. If remember is set, the node durably records the mark as the possible base of
 	// later snapshots, or fails with ErrSnapshotLost if the snapshot has ended without that record.
 	// The call is idempotent.
@@ -37,7 +37,7 @@ type SnapshotID uint64
 // HoldRequest asks a storage node to take a snapshot, and to stop committing.
 type HoldRequest struct {
 	Snapshot          SnapshotID
-	Limit             time.Duration // Limit is how long the node waits for ReleaseCommits.
+	Limit             time.Duration // Limit is how long the node waits for Release.
 	Epoch, Generation uint64        // Epoch and Generation are checked as in ScanRequest.
 }
 

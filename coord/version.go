@@ -53,7 +53,7 @@ type Head struct {
 	Clock     Clock
 	Tombstone bool
 	Type      ValueType // Type is TypeString for a tombstone.
-	// Stripped is set if a replica has dropped the bytes of this expired value (see Replica.DropExpiredValues).
+	// Stripped is set if a replica has dropped the bytes of this expired value (see Replica.Strip).
 	// Stripped describes one copy, and is no part of the version's identity.
 	Stripped bool
 	// Expires is when the value ends, in nanoseconds since 1970, or 0 for no expiry. The expiry is part of the

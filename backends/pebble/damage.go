@@ -98,8 +98,8 @@ func (n *Node) repairLocally(ctx context.Context) error {
 	return n.calls.run(ctx, 0, func() error { return n.dropDamaged(nil) })
 }
 
-// DropDamaged implements coord.Replica.
-func (n *Node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
+// Discard implements coord.Replica.
+func (n *Node) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	if epoch == 0 {
 		return fmt.Errorf("%w: discard damaged ranges: no epoch is given", coord.ErrReplicaRejected)
 	}

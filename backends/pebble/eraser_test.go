@@ -138,7 +138,7 @@ func TestCompactionErasesDeadValues(t *testing.T) {
 		},
 		"wiped": func(n *erasingNode) {
 			n.sink()
-			must.Value(n.Wipe(n.t.Context(), 1<<60, "new"))(n.t)
+			must.Value(n.Clear(n.t.Context(), 1<<60, "new"))(n.t)
 		},
 		"excised": func(n *erasingNode) {
 			n.sink()

@@ -97,9 +97,9 @@ func (c *committer) logExpiry(b *layout.Batch, key coord.Position) error {
 	return nil
 }
 
-// DropExpiredValues implements coord.Replica. It strips a batch of values that have expired before the given Unix time
+// Strip implements coord.Replica. It strips a batch of values that have expired before the given Unix time
 // in nanoseconds. more is set if the caller should call again.
-func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
+func (n *Node) Strip(ctx context.Context, before int64) (more bool, err error) {
 	if n.expiries.Last() < 0 {
 		return false, n.Unavailable() // No value has an expiry.
 	}
@@ -168,7 +168,7 @@ func (c *committer) stageStrip(e expiry.Position) error {
 }
 
 // stageStripped adds to the batch a version whose sender has already dropped the expired value. If this node holds that
-// value under a lower ballot, the node keeps the value, because only DropExpiredValues may drop a value.
+// value under a lower ballot, the node keeps the value, because only Strip may drop a value.
 func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, wall time.Time) {
 	v := &call.Version
 	sameValue := current.head.Expires == v.Expires && current.head.Change() == v.Change()

@@ -44,7 +44,7 @@ func (w *wallNode) strip(before int64) (calls int) {
 	w.t.Helper()
 	for more := true; more; calls++ {
 		var err error
-		if more, err = w.DropExpiredValues(w.t.Context(), before); err != nil {
+		if more, err = w.Strip(w.t.Context(), before); err != nil {
 			w.t.Fatal(err)
 		}
 	}

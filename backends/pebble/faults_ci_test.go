@@ -71,9 +71,9 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 				Topology: []byte("topology"),
 				Tenants:  []coord.TenantRecord{{ID: "t"}},
 			}))
-			check(n.LowWaterMarks(t.Context(), epoch, 0, []coord.LowWaterMark{{Range: 7, Timestamp: 1}}))
+			check(n.Floors(t.Context(), epoch, 0, []coord.LowWaterMark{{Range: 7, Timestamp: 1}}))
 			check(n.Changes(t.Context(), coord.ChangesRequest{Keyspace: "t", Limit: 1}))
-			check(n.RaiseGeneration(t.Context(), 0, 0))
+			check(n.Advance(t.Context(), 0, 0))
 			for i := range keys {
 				v := testVersion(int64(i+2), value(i))
 				if i%2 == 0 {
@@ -104,14 +104,14 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			who, err := n.Describe(t.Context())
 			check(nil, err)
 			shares = append(shares, ring.Share(who.Damaged))
-			if err := n.DropDamaged(t.Context(), 1, who.Damaged); !errors.As(err, new(*coord.StaleRingError)) {
+			if err := n.Discard(t.Context(), 1, who.Damaged); !errors.As(err, new(*coord.StaleRingError)) {
 				t.Errorf("discard at a former epoch: got error %v", err)
 			}
-			check(nil, n.DropDamaged(t.Context(), epoch, nil))
+			check(nil, n.Discard(t.Context(), epoch, nil))
 			if got := n.Probe(); (got != nil) != (who.Damaged != nil) {
 				t.Errorf("damage at byte %d: the node reports %v, and the probe %v", at, who.Damaged, got)
 			}
-			check(nil, n.DropDamaged(t.Context(), epoch, who.Damaged))
+			check(nil, n.Discard(t.Context(), epoch, who.Damaged))
 			time.Sleep(period + time.Second)
 			check(nil, n.Probe())
 			after := storedState(t, n)

@@ -332,7 +332,7 @@ func TestIndexEntriesEndWithTheirRecords(t *testing.T) {
 	if got := indexEntries(t, n); got != 7 {
 		t.Errorf("%d entries for 7 keys", got)
 	}
-	if _, err := n.Wipe(t.Context(), 1, "new"); err != nil {
+	if _, err := n.Clear(t.Context(), 1, "new"); err != nil {
 		t.Fatal(err)
 	}
 	if got := indexEntries(t, n); got != 0 {

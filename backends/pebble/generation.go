@@ -49,8 +49,8 @@ func (n *Node) commitDisk(b *layout.Batch, next diskstate.State) error {
 	return nil
 }
 
-// RaiseGeneration implements coord.Replica.
-func (n *Node) RaiseGeneration(ctx context.Context, expected, minGeneration uint64) (uint64, error) {
+// Advance implements coord.Replica.
+func (n *Node) Advance(ctx context.Context, expected, minGeneration uint64) (uint64, error) {
 	raise := func() error {
 		current := n.disk.State()
 		next, err := current.Raise(expected, minGeneration, n.db.changed.Load())
@@ -69,8 +69,8 @@ func (n *Node) RaiseGeneration(ctx context.Context, expected, minGeneration uint
 	return n.disk.State().Generation, nil
 }
 
-// Wipe implements coord.Replica.
-func (n *Node) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
+// Clear implements coord.Replica.
+func (n *Node) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
 	var wiped bool
 	err := n.calls.run(ctx, 0, func() (err error) {
 		wiped, err = n.wipe(below, uuid)

@@ -39,8 +39,8 @@ func (m *lowWaterMarks) load(r pebble.Reader) error {
 	})
 }
 
-// LowWaterMarks implements coord.Replica. It raises the given marks, and then returns all marks.
-func (n *Node) LowWaterMarks(
+// Floors implements coord.Replica. It raises the given marks, and then returns all marks.
+func (n *Node) Floors(
 	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
 ) ([]coord.LowWaterMark, error) {
 	for _, r := range raise {

@@ -89,7 +89,7 @@ func TestNameIndexChangesOnlyWithCreationAndRemoval(t *testing.T) {
 	wantEntry("after the removal", nil)
 
 	fillKeyspace(t, n, "t", 10)
-	if _, err := n.Wipe(t.Context(), 1, "new"); err != nil {
+	if _, err := n.Clear(t.Context(), 1, "new"); err != nil {
 		t.Fatal(err)
 	}
 	wantNames(t, n, 0)
@@ -162,7 +162,7 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 			}
 			want := keys - 10
 			if wiped {
-				if _, err := n.Wipe(t.Context(), 1, "new"); err != nil {
+				if _, err := n.Clear(t.Context(), 1, "new"); err != nil {
 					t.Fatal(err)
 				}
 				want = len(fillKeyspace(t, n, "t", 20))

@@ -11,8 +11,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// HoldCommits implements coord.Replica. It takes a snapshot, and returns while commits are still held back.
-func (n *Node) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
+// Hold implements coord.Replica. It takes a snapshot, and returns while commits are still held back.
+func (n *Node) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
 	// The hold is a task of the committer, so all queued writes wait.
 	taken := make(chan coord.Moment, 1)
 	ended := n.calls.start(ctx, req.Epoch, func() error { return n.hold(ctx, req, taken) })
@@ -47,8 +47,8 @@ func (n *Node) hold(ctx context.Context, req coord.HoldRequest, taken chan<- coo
 	return n.snapshots.Hold(snap, min(req.Limit, coord.MaxHoldTime), n.background.Done(), func() { taken <- mark.At })
 }
 
-// ReleaseCommits implements coord.Replica.
-func (n *Node) ReleaseCommits(
+// Release implements coord.Replica.
+func (n *Node) Release(
 	ctx context.Context, id coord.SnapshotID, base coord.NodeMark,
 ) (delta coord.Delta, err error) {
 	if err := n.snapshots.Release(id); err != nil {

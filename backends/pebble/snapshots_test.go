@@ -14,8 +14,8 @@ import (
 
 func takeSnapshot(t *testing.T, n *Node, id coord.SnapshotID, base coord.NodeMark) (coord.NodeMark, coord.Lineage) {
 	t.Helper()
-	at, err := n.HoldCommits(t.Context(), coord.HoldRequest{Snapshot: id, Limit: time.Second, Epoch: 1})
-	delta, released := n.ReleaseCommits(t.Context(), id, base)
+	at, err := n.Hold(t.Context(), coord.HoldRequest{Snapshot: id, Limit: time.Second, Epoch: 1})
+	delta, released := n.Release(t.Context(), id, base)
 	if err := errors.Join(err, released); err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func wantSnapshotRead(t *testing.T, n *Node, id coord.SnapshotID, want error) {
 func TestHoldHasAnUpperLimit(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		n := openTestNode(t, NodeOptions{})
-		if _, err := n.HoldCommits(t.Context(), coord.HoldRequest{Snapshot: 1, Limit: time.Minute}); err != nil {
+		if _, err := n.Hold(t.Context(), coord.HoldRequest{Snapshot: 1, Limit: time.Minute}); err != nil {
 			t.Fatal(err)
 		}
 		mustApply(t, n, "k", testVersion(1, nil))
@@ -141,7 +141,7 @@ func TestDropOfDamageEndsSnapshots(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		who, err := n.Describe(t.Context())
 		check(nil, err)
-		check(nil, n.DropDamaged(t.Context(), 1, who.Damaged))
+		check(nil, n.Discard(t.Context(), 1, who.Damaged))
 		wantSnapshotRead(t, n, 2, coord.ErrSnapshotLost)
 		if _, lineage := takeSnapshot(t, n, 3, base); lineage != coord.LineageUnknown {
 			t.Errorf("got lineage %d after dropping %v", lineage, who.Damaged)

@@ -30,7 +30,7 @@ func describeBytes(c *replicaCase) {
 
 func (c *replicaCase) advance(known, least, want uint64) {
 	c.t.Helper()
-	got, err := c.r.RaiseGeneration(context.Background(), known, least)
+	got, err := c.r.Advance(context.Background(), known, least)
 	if err != nil || got != want {
 		c.t.Fatalf("got generation %d, error %v, want %d", got, err, want)
 	}
@@ -88,11 +88,11 @@ func olderDisk(c *replicaCase) {
 	if err == nil {
 		c.t.Error("a scan got a response")
 	}
-	_, err = c.r.LowWaterMarks(context.Background(), 0, 4, []coord.LowWaterMark{{Range: 1, Timestamp: 1}})
+	_, err = c.r.Floors(context.Background(), 0, 4, []coord.LowWaterMark{{Range: 1, Timestamp: 1}})
 	if err == nil {
 		c.t.Error("a low-water mark was raised")
 	}
-	if _, err := c.r.RaiseGeneration(context.Background(), 4, 9); err == nil {
+	if _, err := c.r.Advance(context.Background(), 4, 9); err == nil {
 		c.t.Error("the generation was raised")
 	}
 	c.advance(3, 9, 9)
@@ -114,7 +114,7 @@ func clearOlder(c *replicaCase) {
 	before := c.describe()
 	clear := func(below uint64, want bool) {
 		c.t.Helper()
-		if cleared, err := c.r.Wipe(context.Background(), below, "fresh"); err != nil || cleared != want {
+		if cleared, err := c.r.Clear(context.Background(), below, "fresh"); err != nil || cleared != want {
 			c.t.Fatalf("clear below generation %d: got %t, error %v, want %t", below, cleared, err, want)
 		}
 	}

@@ -220,7 +220,7 @@ func markKept(c *replicaCase) {
 // marks checks all low-water marks after raising some.
 func (c *replicaCase) marks(raise []coord.LowWaterMark, want ...coord.LowWaterMark) {
 	c.t.Helper()
-	got, err := c.r.LowWaterMarks(context.Background(), 0, 0, raise)
+	got, err := c.r.Floors(context.Background(), 0, 0, raise)
 	if err != nil {
 		c.t.Fatalf("raise low-water marks %v: %v", raise, err)
 	}
@@ -274,7 +274,7 @@ func marksMalformed(c *replicaCase) {
 	for _, f := range []coord.LowWaterMark{
 		{Range: 1 << coord.RangeBits, Timestamp: 1}, {Range: 1}, {Range: 1, Timestamp: -1},
 	} {
-		_, err := c.r.LowWaterMarks(context.Background(), 0, 0, []coord.LowWaterMark{{Range: 3, Timestamp: 3}, f})
+		_, err := c.r.Floors(context.Background(), 0, 0, []coord.LowWaterMark{{Range: 3, Timestamp: 3}, f})
 		if err == nil {
 			c.t.Errorf("low-water mark %d of range %d was accepted", f.Timestamp, f.Range)
 		}

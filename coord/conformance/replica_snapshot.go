@@ -32,7 +32,7 @@ func (c *replicaCase) wantError(what string, got, want error) {
 }
 
 func (c *replicaCase) hold(id coord.SnapshotID, limit time.Duration) (coord.NodeMark, error) {
-	at, err := c.r.HoldCommits(c.t.Context(), coord.HoldRequest{Snapshot: id, Limit: limit, Epoch: c.describe().Epoch})
+	at, err := c.r.Hold(c.t.Context(), coord.HoldRequest{Snapshot: id, Limit: limit, Epoch: c.describe().Epoch})
 	return coord.NodeMark{Snapshot: id, At: at}, err
 }
 
@@ -41,7 +41,7 @@ func (c *replicaCase) snapshot(id coord.SnapshotID, base coord.NodeMark, want co
 	c.t.Helper()
 	mark, err := c.hold(id, coord.MaxHoldTime)
 	c.wantError("hold", err, nil)
-	if got, err := c.r.ReleaseCommits(c.t.Context(), id, base); err != nil || got.Lineage != want {
+	if got, err := c.r.Release(c.t.Context(), id, base); err != nil || got.Lineage != want {
 		c.t.Fatalf("snapshot %d: got lineage %d, error %v, want %d", id, got.Lineage, err, want)
 	}
 	return mark
@@ -98,7 +98,7 @@ func holdDelaysWrites(c *replicaCase) {
 		if len(done) > 0 {
 			c.t.Error("a write has ended during a hold")
 		}
-		_, err = c.r.ReleaseCommits(c.t.Context(), id, coord.NodeMark{})
+		_, err = c.r.Release(c.t.Context(), id, coord.NodeMark{})
 		c.wantError("release", err, nil)
 		c.wantError("write", (<-done).Err, nil)
 		c.wantInSnapshot(id, "k", held)
@@ -112,7 +112,7 @@ func holdEnds(c *replicaCase) {
 	mark, err := c.hold(1, time.Millisecond)
 	c.wantError("hold", err, nil)
 	c.apply("t", "k", version(now(), "c1", "v"))
-	_, err = c.r.ReleaseCommits(c.t.Context(), 1, coord.NodeMark{})
+	_, err = c.r.Release(c.t.Context(), 1, coord.NodeMark{})
 	c.wantError("release", err, coord.ErrSnapshotLost)
 	c.wantLost(1)
 	c.wantError("remember", c.r.CloseSnapshot(c.t.Context(), mark, true), coord.ErrSnapshotLost)
@@ -122,16 +122,16 @@ func holdEnds(c *replicaCase) {
 
 func holdRejected(c *replicaCase) {
 	c.open()
-	_, err := c.r.ReleaseCommits(c.t.Context(), 1, coord.NodeMark{})
+	_, err := c.r.Release(c.t.Context(), 1, coord.NodeMark{})
 	c.wantError("release before the hold", err, coord.ErrSnapshotLost)
 	_, err = c.hold(1, coord.MaxHoldTime)
 	c.wantError("hold after the release", err, coord.ErrSnapshotLost)
 	c.adopt(4, "four")
-	_, err = c.r.HoldCommits(c.t.Context(), coord.HoldRequest{Snapshot: 2, Limit: time.Second, Epoch: 3})
+	_, err = c.r.Hold(c.t.Context(), coord.HoldRequest{Snapshot: 2, Limit: time.Second, Epoch: 3})
 	if !errors.As(err, new(*coord.StaleRingError)) {
 		c.t.Errorf("hold at a former epoch: got error %v", err)
 	}
-	_, err = c.r.HoldCommits(c.t.Context(), coord.HoldRequest{Snapshot: 3, Limit: time.Second, Epoch: 4, Generation: 9})
+	_, err = c.r.Hold(c.t.Context(), coord.HoldRequest{Snapshot: 3, Limit: time.Second, Epoch: 4, Generation: 9})
 	if err == nil {
 		c.t.Error("an older disk has taken a snapshot")
 	}
@@ -229,7 +229,7 @@ func wipeEndsSnapshots(c *replicaCase) {
 	c.open()
 	base := c.mark(1, coord.NodeMark{}, coord.LineageUnknown)
 	open := c.snapshot(2, base, coord.LineageIntact)
-	_, err := c.r.Wipe(c.t.Context(), 9, "fresh")
+	_, err := c.r.Clear(c.t.Context(), 9, "fresh")
 	c.wantError("wipe", err, nil)
 	c.wantLost(2)
 	c.wantError("remember", c.r.CloseSnapshot(c.t.Context(), open, true), coord.ErrSnapshotLost)

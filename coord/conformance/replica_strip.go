@@ -50,7 +50,7 @@ func stripExpired(c *replicaCase) {
 		return all
 	}
 	strip := func(before time.Duration) {
-		if more, err := c.r.DropExpiredValues(c.t.Context(), now()+int64(before)); more || err != nil {
+		if more, err := c.r.Strip(c.t.Context(), now()+int64(before)); more || err != nil {
 			c.t.Fatalf("strip: more %t, error %v", more, err)
 		}
 	}

@@ -295,11 +295,11 @@ func epochOfScans(c *replicaCase) {
 		return err
 	}
 	marks := func(epoch uint64) error {
-		_, err := c.r.LowWaterMarks(context.Background(), epoch, 0, nil)
+		_, err := c.r.Floors(context.Background(), epoch, 0, nil)
 		return err
 	}
 	raise := func(epoch uint64) error {
-		_, err := c.r.LowWaterMarks(context.Background(), epoch, 0,
+		_, err := c.r.Floors(context.Background(), epoch, 0,
 			[]coord.LowWaterMark{{Range: 1, Timestamp: int64(epoch) + 1}})
 		return err
 	}

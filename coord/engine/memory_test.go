@@ -60,9 +60,9 @@ func (*memory) Heartbeat() coord.Heartbeat {
 func (*memory) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
 	return coord.CatalogResponse{}, nil
 }
-func (*memory) RaiseGeneration(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
-func (*memory) DropExpiredValues(context.Context, int64) (bool, error)          { return false, nil }
-func (*memory) Wipe(context.Context, uint64, string) (bool, error)              { return false, nil }
+func (*memory) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (*memory) Strip(context.Context, int64) (bool, error)              { return false, nil }
+func (*memory) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
 func (*memory) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
 	return coord.PruneResponse{}, coord.ErrIndexIncomplete
 }
@@ -70,8 +70,8 @@ func (*memory) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, 
 func (*memory) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
 	return coord.ForgetResponse{}, nil
 }
-func (*memory) DropDamaged(context.Context, uint64, []ring.Span) error { return nil }
-func (*memory) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+func (*memory) Discard(context.Context, uint64, []ring.Span) error { return nil }
+func (*memory) Floors(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }
 func (*memory) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {

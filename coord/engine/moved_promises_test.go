@@ -80,7 +80,7 @@ func (d downAt) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage
 	return d.Replica.Scan(ctx, req)
 }
 
-func (downAt) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+func (downAt) Floors(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, coord.ErrReplicaUnavailable
 }
 

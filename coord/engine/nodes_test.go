@@ -196,7 +196,7 @@ func TestRebuildKnowsHowManyKeysItCopies(t *testing.T) {
 
 type hangingAdvance struct{ coord.Replica }
 
-func (hangingAdvance) RaiseGeneration(ctx context.Context, _, _ uint64) (uint64, error) {
+func (hangingAdvance) Advance(ctx context.Context, _, _ uint64) (uint64, error) {
 	<-ctx.Done()
 	return 0, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, ctx.Err())
 }

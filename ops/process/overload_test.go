@@ -103,9 +103,9 @@ func (c *capped) Heartbeat() coord.Heartbeat { return coord.Heartbeat{} }
 func (*capped) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
 	return coord.CatalogResponse{}, nil
 }
-func (*capped) RaiseGeneration(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
-func (*capped) DropExpiredValues(context.Context, int64) (bool, error)          { return false, nil }
-func (*capped) Wipe(context.Context, uint64, string) (bool, error)              { return false, nil }
+func (*capped) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (*capped) Strip(context.Context, int64) (bool, error)              { return false, nil }
+func (*capped) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
 func (*capped) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
 	return coord.PruneResponse{}, coord.ErrIndexIncomplete
 }
@@ -113,8 +113,8 @@ func (*capped) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, 
 func (*capped) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
 	return coord.ForgetResponse{}, nil
 }
-func (*capped) DropDamaged(context.Context, uint64, []ring.Span) error { return nil }
-func (c *capped) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+func (*capped) Discard(context.Context, uint64, []ring.Span) error { return nil }
+func (c *capped) Floors(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }
 func (c *capped) Checksums(_ context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {

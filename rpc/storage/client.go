@@ -283,8 +283,8 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, 
 	return sizes, nil
 }
 
-// DropExpiredValues makes the node free the bytes of values whose expiry is earlier than the argument before.
-func (c *Client) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
+// Strip makes the node free the bytes of values whose expiry is earlier than the argument before.
+func (c *Client) Strip(ctx context.Context, before int64) (more bool, err error) {
 	resp, err := unary(ctx, c, "strip expired values on", c.waits(),
 		c.stub.Strip, &storagepb.StripRequest{Before: before})
 	return resp.GetMore(), err
@@ -368,9 +368,9 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 	return checksums, nil
 }
 
-// LowWaterMarks raises the timestamps that new versions in the given token ranges must exceed, and returns these
+// Floors raises the timestamps that new versions in the given token ranges must exceed, and returns these
 // timestamps for all ranges of the node.
-func (c *Client) LowWaterMarks(
+func (c *Client) Floors(
 	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
 ) ([]coord.LowWaterMark, error) {
 	resp, err := unary(ctx, c, "low-water marks of", c.waits(), c.stub.Floors, &storagepb.FloorsRequest{
@@ -432,23 +432,23 @@ func (c *Client) askForChanges(
 	return resp, nil
 }
 
-// RaiseGeneration raises the counter on the node's disk by which an outdated copy of the disk is recognized.
-func (c *Client) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
+// Advance raises the counter on the node's disk by which an outdated copy of the disk is recognized.
+func (c *Client) Advance(ctx context.Context, known, least uint64) (uint64, error) {
 	resp, err := unary(ctx, c, "raise the generation of", failFast, c.stub.Advance,
 		&storagepb.AdvanceRequest{Known: known, Least: least})
 	return resp.GetGeneration(), err
 }
 
-// Wipe deletes everything on the node's disk if the disk is an outdated copy: if the disk's counter (see
-// RaiseGeneration) is less than the argument below.
-func (c *Client) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
+// Clear deletes everything on the node's disk if the disk is an outdated copy: if the disk's counter (see
+// Advance) is less than the argument below.
+func (c *Client) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
 	resp, err := unary(ctx, c, "clear the disk of", failFast, c.stub.Clear,
 		&storagepb.ClearRequest{Below: below, Uuid: uuid})
 	return resp.GetCleared(), err
 }
 
-// DropDamaged deletes the node's keys in the damaged token ranges within spans, so that the keys can be written again.
-func (c *Client) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
+// Discard deletes the node's keys in the damaged token ranges within spans, so that the keys can be written again.
+func (c *Client) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	_, err := unary(ctx, c, "discard the damaged ranges of", c.waits(), c.stub.Discard,
 		&storagepb.DiscardRequest{Epoch: epoch, Spans: convert.Each(spans, spanMessage)})
 	return err

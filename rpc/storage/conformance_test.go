@@ -75,7 +75,7 @@ func TestNodeIsToldOfItsLastSyncedCommit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			options := pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1, Sync: true}
 			s := servePebble(t, options, Options{})
-			if _, err := s.RaiseGeneration(t.Context(), 0, 0); err != nil {
+			if _, err := s.Advance(t.Context(), 0, 0); err != nil {
 				t.Fatal(err)
 			}
 			s.stop(t)
@@ -121,7 +121,7 @@ func TestUnaryCallsReachOnlyTheExpectedDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stranger.Close()
-	_, err = stranger.RaiseGeneration(t.Context(), 0, 100)
+	_, err = stranger.Advance(t.Context(), 0, 100)
 	if !strings.Contains(fmt.Sprint(err), "want another-disk") {
 		t.Errorf("got %v, want a refusal", err)
 	}

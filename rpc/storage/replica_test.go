@@ -185,7 +185,7 @@ func (r *memoryReplica) Sizes(_ context.Context, keyspaces []string) ([]coord.Us
 	return sizes, nil
 }
 
-func (*memoryReplica) DropExpiredValues(context.Context, int64) (bool, error) { return false, nil }
+func (*memoryReplica) Strip(context.Context, int64) (bool, error) { return false, nil }
 
 func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	r.mu.Lock()
@@ -216,7 +216,7 @@ func (*memoryReplica) Catalog(context.Context, coord.CatalogRequest) (coord.Cata
 	return coord.CatalogResponse{}, nil
 }
 
-func (r *memoryReplica) LowWaterMarks(
+func (r *memoryReplica) Floors(
 	_ context.Context, epoch, _ uint64, raise []coord.LowWaterMark,
 ) ([]coord.LowWaterMark, error) {
 	r.mu.Lock()
@@ -229,7 +229,7 @@ func (r *memoryReplica) LowWaterMarks(
 	return slices.Clone(r.marks), nil
 }
 
-func (r *memoryReplica) RaiseGeneration(_ context.Context, known, least uint64) (uint64, error) {
+func (r *memoryReplica) Advance(_ context.Context, known, least uint64) (uint64, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := coord.CheckGeneration(r.generation, known); err != nil {
@@ -239,7 +239,7 @@ func (r *memoryReplica) RaiseGeneration(_ context.Context, known, least uint64) 
 	return r.generation, nil
 }
 
-func (r *memoryReplica) Wipe(_ context.Context, below uint64, uuid string) (bool, error) {
+func (r *memoryReplica) Clear(_ context.Context, below uint64, uuid string) (bool, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.generation >= below {
@@ -348,4 +348,4 @@ func (e ended) wait(t testing.TB) *coord.Call {
 	}
 }
 
-func (*memoryReplica) DropDamaged(context.Context, uint64, []ring.Span) error { return nil }
+func (*memoryReplica) Discard(context.Context, uint64, []ring.Span) error { return nil }

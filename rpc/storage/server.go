@@ -272,7 +272,7 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 
 // Strip drops the bytes of expired values.
 func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*storagepb.StripResponse, error) {
-	more, err := s.replica.DropExpiredValues(ctx, req.Before)
+	more, err := s.replica.Strip(ctx, req.Before)
 	return &storagepb.StripResponse{More: more}, unaryStatus(err)
 }
 
@@ -283,7 +283,7 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	marks, err := s.replica.LowWaterMarks(ctx, req.Epoch, req.Generation, raise)
+	marks, err := s.replica.Floors(ctx, req.Epoch, req.Generation, raise)
 	if epoch := epochOf(err); epoch != 0 {
 		return &storagepb.FloorsResponse{StaleEpoch: epoch}, nil
 	}
@@ -295,7 +295,7 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 
 // Advance raises the counter on the disk by which an outdated copy of the disk is recognized.
 func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*storagepb.AdvanceResponse, error) {
-	generation, err := s.replica.RaiseGeneration(ctx, req.Known, req.Least)
+	generation, err := s.replica.Advance(ctx, req.Known, req.Least)
 	return &storagepb.AdvanceResponse{Generation: generation}, unaryStatus(err)
 }
 
@@ -305,7 +305,7 @@ func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*stor
 		return nil, status.Errorf(codes.InvalidArgument, "the uuid has %d bytes, want 1 to %d",
 			len(req.Uuid), coord.MaxIDBytes)
 	}
-	cleared, err := s.replica.Wipe(ctx, req.Below, req.Uuid)
+	cleared, err := s.replica.Clear(ctx, req.Below, req.Uuid)
 	return &storagepb.ClearResponse{Cleared: cleared}, unaryStatus(err)
 }
 
@@ -315,7 +315,7 @@ func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d",
 			len(req.Spans), coord.MaxDamagedSpans)
 	}
-	err := s.replica.DropDamaged(ctx, req.Epoch, convert.Each(req.Spans, readSpan))
+	err := s.replica.Discard(ctx, req.Epoch, convert.Each(req.Spans, readSpan))
 	return new(storagepb.DiscardResponse), unaryStatus(err)
 }
 

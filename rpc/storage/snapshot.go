@@ -12,8 +12,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-// HoldCommits makes the node take a snapshot, and stop committing.
-func (c *Client) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
+// Hold makes the node take a snapshot, and stop committing.
+func (c *Client) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
 	resp, err := unary(ctx, c, "hold the commits of", failFast, c.stub.Hold, &storagepb.HoldRequest{
 		Snapshot: uint64(req.Snapshot), Limit: int64(req.Limit), Epoch: req.Epoch, Generation: req.Generation,
 	})
@@ -25,7 +25,7 @@ func (s *service) Hold(ctx context.Context, req *storagepb.HoldRequest) (*storag
 	if req.Snapshot == 0 {
 		return nil, status.Error(codes.InvalidArgument, "the snapshot has no id")
 	}
-	at, err := s.replica.HoldCommits(ctx, coord.HoldRequest{
+	at, err := s.replica.Hold(ctx, coord.HoldRequest{
 		Snapshot: coord.SnapshotID(req.Snapshot), Limit: time.Duration(req.Limit),
 		Epoch: req.Epoch, Generation: req.Generation,
 	})
@@ -35,8 +35,8 @@ func (s *service) Hold(ctx context.Context, req *storagepb.HoldRequest) (*storag
 	return &storagepb.HoldResponse{At: momentMessage(at), StaleEpoch: epochOf(err)}, nil
 }
 
-// ReleaseCommits lets the node commit again.
-func (c *Client) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
+// Release lets the node commit again.
+func (c *Client) Release(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
 	resp, err := unary(ctx, c, "release the commits of", failFast, c.stub.Release,
 		&storagepb.ReleaseRequest{Snapshot: uint64(id), Base: markMessage(base)})
 	lineage := coord.Lineage(min(resp.GetLineage(), math.MaxUint8))
@@ -45,7 +45,7 @@ func (c *Client) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base c
 
 // Release lets the replica commit again.
 func (s *service) Release(ctx context.Context, req *storagepb.ReleaseRequest) (*storagepb.ReleaseResponse, error) {
-	delta, err := s.replica.ReleaseCommits(ctx, coord.SnapshotID(req.Snapshot), readMark(req.Base))
+	delta, err := s.replica.Release(ctx, coord.SnapshotID(req.Snapshot), readMark(req.Base))
 	return &storagepb.ReleaseResponse{
 		Lineage: uint32(delta.Lineage), Known: delta.Known, Keyspaces: delta.Keyspaces,
 	}, unaryStatus(err)

@@ -234,7 +234,7 @@ func (c *cut) take(
 	holding, cancel := context.WithTimeout(ctx, limit/2)
 	defer cancel()
 	moments, holdErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Moment, error) {
-		return p.Replica.HoldCommits(holding, coord.HoldRequest{
+		return p.Replica.Hold(holding, coord.HoldRequest{
 			Snapshot: id, Limit: limit, Epoch: t.Epoch, Generation: p.Disk.Generation(),
 		})
 	})
@@ -244,7 +244,7 @@ func (c *cut) take(
 	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit+protocol.RequestStragglerWait)
 	defer cancel()
 	deltas, releaseErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Delta, error) {
-		return p.Replica.ReleaseCommits(releasing, id, nodeMark(previous, p))
+		return p.Replica.Release(releasing, id, nodeMark(previous, p))
 	})
 	c.deltas = make([]coord.Delta, len(c.asked))
 	for n, p := range nodes {

@@ -40,11 +40,11 @@ func (idleReplica) Catalog(context.Context, coord.CatalogRequest) (coord.Catalog
 func (idleReplica) Checksums(context.Context, coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	return nil, nil
 }
-func (idleReplica) RaiseGeneration(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
-func (idleReplica) DropExpiredValues(context.Context, int64) (bool, error)          { return false, nil }
-func (idleReplica) Wipe(context.Context, uint64, string) (bool, error)              { return false, nil }
-func (idleReplica) DropDamaged(context.Context, uint64, []ring.Span) error          { return nil }
-func (idleReplica) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+func (idleReplica) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (idleReplica) Strip(context.Context, int64) (bool, error)              { return false, nil }
+func (idleReplica) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
+func (idleReplica) Discard(context.Context, uint64, []ring.Span) error      { return nil }
+func (idleReplica) Floors(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }
 func (idleReplica) Close() error { return nil }

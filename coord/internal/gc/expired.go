@@ -33,7 +33,7 @@ func (k *Collector) stripOnce(ctx context.Context) error {
 	_, errs := cluster.AskEach(k.cluster.View().AllPeers(), func(p *cluster.Peer) (more bool, err error) {
 		for more = true; more && err == nil; {
 			began := time.Now()
-			more, err = p.Replica.DropExpiredValues(ctx, before)
+			more, err = p.Replica.Strip(ctx, before)
 			if more {
 				backoff.Sleep(ctx, minStripStep-time.Since(began))
 			}

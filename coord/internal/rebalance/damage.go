@@ -126,7 +126,7 @@ func (r *Rebalancer) discard(ctx context.Context, v *cluster.View) error {
 		bounded, cancel := context.WithTimeout(ctx, discardTimeout)
 		defer cancel()
 		_, errs := cluster.AskEach(peers, func(p *cluster.Peer) (struct{}, error) {
-			return struct{}{}, p.Replica.DropDamaged(bounded, v.Topology.Epoch, m.Damaged[p.Node.ID])
+			return struct{}{}, p.Replica.Discard(bounded, v.Topology.Epoch, m.Damaged[p.Node.ID])
 		})
 		err = errors.Join(errs...)
 	}

@@ -167,7 +167,7 @@ func (cp *streaming) raiseMarks(
 func (r nodeMarks) send(ctx context.Context, p *cluster.Peer, epoch uint64) (nodeMarks, error) {
 	node := p.Replica
 	generation := p.Disk.Generation()
-	marks, err := node.LowWaterMarks(ctx, epoch, generation, r.marks)
+	marks, err := node.Floors(ctx, epoch, generation, r.marks)
 	var held coord.ForgetResponse
 	if err == nil {
 		held, err = node.Forget(ctx, coord.ForgetRequest{Epoch: epoch, Generation: generation, Raise: r.horizon})

@@ -126,7 +126,7 @@ func (r *Rebalancer) wipe(ctx context.Context, v *cluster.View, next *coord.Migr
 	if err != nil {
 		return false, fmt.Errorf("clear the older disk of storage node %s: %w", next.Node, err)
 	}
-	return v.Peers[next.Node].Replica.Wipe(ctx, next.Older, next.Joining.UUID)
+	return v.Peers[next.Node].Replica.Clear(ctx, next.Older, next.Joining.UUID)
 }
 
 // AcceptOlder lets nodes count towards quorums again that run on an outdated copy of a disk, although the copy may
@@ -169,7 +169,7 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 		}
 	}
 	for p, generation := range generations {
-		if _, err := p.Replica.RaiseGeneration(ctx, generation, p.Disk.Generation()+1); err != nil {
+		if _, err := p.Replica.Advance(ctx, generation, p.Disk.Generation()+1); err != nil {
 			return nil, fmt.Errorf("accept the disk of storage node %s: %w", p.Node.ID, err)
 		}
 		if _, err := p.Describe(ctx); err != nil {

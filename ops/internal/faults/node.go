@@ -63,8 +63,8 @@ func (n *node) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, er
 	return ask(n, func() ([]coord.Usage, error) { return n.replica.Sizes(ctx, keyspaces) })
 }
 
-func (n *node) DropExpiredValues(ctx context.Context, before int64) (bool, error) {
-	return ask(n, func() (bool, error) { return n.replica.DropExpiredValues(ctx, before) })
+func (n *node) Strip(ctx context.Context, before int64) (bool, error) {
+	return ask(n, func() (bool, error) { return n.replica.Strip(ctx, before) })
 }
 
 func (n *node) Catalog(ctx context.Context, r coord.CatalogRequest) (coord.CatalogResponse, error) {
@@ -83,31 +83,31 @@ func (n *node) Changes(ctx context.Context, r coord.ChangesRequest) (coord.Chang
 	return ask(n, func() (coord.ChangesPage, error) { return n.replica.Changes(ctx, r) })
 }
 
-func (n *node) LowWaterMarks(
+func (n *node) Floors(
 	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
 ) ([]coord.LowWaterMark, error) {
 	return ask(n, func() ([]coord.LowWaterMark, error) {
-		return n.replica.LowWaterMarks(ctx, epoch, generation, raise)
+		return n.replica.Floors(ctx, epoch, generation, raise)
 	})
 }
 
-func (n *node) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
-	return ask(n, func() (uint64, error) { return n.replica.RaiseGeneration(ctx, known, least) })
+func (n *node) Advance(ctx context.Context, known, least uint64) (uint64, error) {
+	return ask(n, func() (uint64, error) { return n.replica.Advance(ctx, known, least) })
 }
 
-func (n *node) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
-	return ask(n, func() (bool, error) { return n.replica.Wipe(ctx, below, uuid) })
+func (n *node) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+	return ask(n, func() (bool, error) { return n.replica.Clear(ctx, below, uuid) })
 }
 
 func (n *node) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
 	return ask(n, func() (coord.PruneResponse, error) { return n.replica.Prune(ctx, req) })
 }
 
-func (n *node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
+func (n *node) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	if n.stopped.Load() {
 		return stoppedError{}
 	}
-	return n.replica.DropDamaged(ctx, epoch, spans)
+	return n.replica.Discard(ctx, epoch, spans)
 }
 
 func (n *node) Erase(ctx context.Context, req coord.EraseRequest) (coord.EraseResponse, error) {
@@ -118,12 +118,12 @@ func (n *node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.Forge
 	return ask(n, func() (coord.ForgetResponse, error) { return n.replica.Forget(ctx, req) })
 }
 
-func (n *node) HoldCommits(ctx context.Context, r coord.HoldRequest) (coord.Moment, error) {
-	return ask(n, func() (coord.Moment, error) { return n.replica.HoldCommits(ctx, r) })
+func (n *node) Hold(ctx context.Context, r coord.HoldRequest) (coord.Moment, error) {
+	return ask(n, func() (coord.Moment, error) { return n.replica.Hold(ctx, r) })
 }
 
-func (n *node) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
-	return ask(n, func() (coord.Delta, error) { return n.replica.ReleaseCommits(ctx, id, base) })
+func (n *node) Release(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
+	return ask(n, func() (coord.Delta, error) { return n.replica.Release(ctx, id, base) })
 }
 
 func (n *node) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember bool) error {

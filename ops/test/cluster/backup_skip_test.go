@@ -71,8 +71,8 @@ type refusesBases struct {
 	lineage coord.Lineage
 }
 
-func (r refusesBases) ReleaseCommits(ctx context.Context, id coord.SnapshotID, m coord.NodeMark) (coord.Delta, error) {
-	_, err := r.Replica.ReleaseCommits(ctx, id, m)
+func (r refusesBases) Release(ctx context.Context, id coord.SnapshotID, m coord.NodeMark) (coord.Delta, error) {
+	_, err := r.Replica.Release(ctx, id, m)
 	return coord.Delta{Lineage: r.lineage}, err
 }
 

@@ -85,7 +85,7 @@ func giveVersion(c *cluster.Cluster, key, value string, timestamp int64, nodes .
 	}
 }
 
-// holdDelay says how a coordinator's first HoldCommits to a node is delayed. The limit of a hold is 50 ms.
+// holdDelay says how a coordinator's first Hold to a node is delayed. The limit of a hold is 50 ms.
 type holdDelay struct {
 	by time.Duration
 	// givenUp makes the call fail at its deadline. The request still arrives, just before the release.
@@ -105,9 +105,9 @@ type delayedHold struct {
 	pending *coord.HoldRequest
 }
 
-func (d *delayedHold) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
+func (d *delayedHold) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
 	if d.delayed {
-		return d.Replica.HoldCommits(ctx, req)
+		return d.Replica.Hold(ctx, req)
 	}
 	d.delayed = true
 	if d.givenUp {
@@ -116,20 +116,20 @@ func (d *delayedHold) HoldCommits(ctx context.Context, req coord.HoldRequest) (c
 		return coord.Moment{}, coord.ErrReplicaUnavailable
 	}
 	time.Sleep(d.by)
-	return d.Replica.HoldCommits(context.WithoutCancel(ctx), req)
+	return d.Replica.Hold(context.WithoutCancel(ctx), req)
 }
 
-func (d *delayedHold) ReleaseCommits(
+func (d *delayedHold) Release(
 	ctx context.Context, id coord.SnapshotID, base coord.NodeMark,
 ) (coord.Delta, error) {
 	if req := d.pending; req != nil {
 		d.pending = nil
 		time.Sleep(d.by)
-		if _, err := d.Replica.HoldCommits(ctx, *req); err != nil {
+		if _, err := d.Replica.Hold(ctx, *req); err != nil {
 			return coord.Delta{}, err
 		}
 	}
-	return d.Replica.ReleaseCommits(ctx, id, base)
+	return d.Replica.Release(ctx, id, base)
 }
 
 // delayHold delays the first hold of n2.

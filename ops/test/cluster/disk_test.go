@@ -163,7 +163,7 @@ func TestWritesAvoidStalledDisk(t *testing.T) {
 func TestStallCoversQueuedWrites(t *testing.T) {
 	stories := map[string]func(c *cluster.Cluster, n *cluster.Node, write func()){
 		"behind a backup": func(c *cluster.Cluster, n *cluster.Node, write func()) {
-			_, err := n.Store().HoldCommits(c.Context(), coord.HoldRequest{
+			_, err := n.Store().Hold(c.Context(), coord.HoldRequest{
 				Snapshot: 1, Limit: time.Second, Epoch: c.Topology().Epoch,
 			})
 			c.Must(err)
@@ -211,8 +211,8 @@ type restartsWhenCleared struct {
 	cleared chan struct{}
 }
 
-func (r restartsWhenCleared) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
-	_, err := r.Replica.Wipe(ctx, below, uuid)
+func (r restartsWhenCleared) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+	_, err := r.Replica.Clear(ctx, below, uuid)
 	close(r.cleared)
 	<-ctx.Done()
 	return false, errors.Join(err, ctx.Err())
@@ -378,10 +378,10 @@ type failsAfterDiscard struct {
 	done   *atomic.Bool
 }
 
-func (f failsAfterDiscard) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
+func (f failsAfterDiscard) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	defer f.done.Store(true)
 	f.source.Intercept(cluster.OnlyCatalog{Replica: f.source.Store()})
-	return f.Replica.DropDamaged(ctx, epoch, spans)
+	return f.Replica.Discard(ctx, epoch, spans)
 }
 
 // Only n1 and n2 have the newest values, so a range that n1 has deleted must not outvote n2.

@@ -232,7 +232,7 @@ var strippedIsNeverEmpty = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Must(putFor(c, key, value, time.Hour-time.Duration(i)*time.Second*10))
 		expires := n.Head(key).Expires
 		n.SetSkew(time.Hour)
-		_, err := n.Store().DropExpiredValues(c.Context(), expires+1)
+		_, err := n.Store().Strip(c.Context(), expires+1)
 		n.SetSkew(0)
 		c.Must(err)
 		expect(c, key+" is stripped", n.Head(key).Stripped, true)

@@ -182,9 +182,9 @@ func (l *link) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, er
 	})
 }
 
-func (l *link) DropExpiredValues(ctx context.Context, before int64) (bool, error) {
+func (l *link) Strip(ctx context.Context, before int64) (bool, error) {
 	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (bool, error) {
-		return r.DropExpiredValues(ctx, before)
+		return r.Strip(ctx, before)
 	})
 }
 
@@ -220,24 +220,24 @@ func (l *link) Changes(ctx context.Context, req coord.ChangesRequest) (coord.Cha
 		})
 }
 
-func (l *link) LowWaterMarks(
+func (l *link) Floors(
 	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
 ) ([]coord.LowWaterMark, error) {
 	raise = slices.Clone(raise)
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) ([]coord.LowWaterMark, error) {
-		return r.LowWaterMarks(ctx, epoch, generation, raise)
+		return r.Floors(ctx, epoch, generation, raise)
 	})
 }
 
-func (l *link) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
+func (l *link) Advance(ctx context.Context, known, least uint64) (uint64, error) {
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (uint64, error) {
-		return r.RaiseGeneration(ctx, known, least)
+		return r.Advance(ctx, known, least)
 	})
 }
 
-func (l *link) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
+func (l *link) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
 	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (bool, error) {
-		return r.Wipe(ctx, below, uuid)
+		return r.Clear(ctx, below, uuid)
 	})
 }
 
@@ -247,9 +247,9 @@ func (l *link) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneRe
 	})
 }
 
-func (l *link) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
+func (l *link) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	_, err := exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (struct{}, error) {
-		return struct{}{}, r.DropDamaged(ctx, epoch, spans)
+		return struct{}{}, r.Discard(ctx, epoch, spans)
 	})
 	return err
 }
@@ -266,16 +266,16 @@ func (l *link) Forget(ctx context.Context, req coord.ForgetRequest) (coord.Forge
 	})
 }
 
-func (l *link) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
+func (l *link) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.Moment, error) {
-		return r.HoldCommits(ctx, req)
+		return r.Hold(ctx, req)
 	})
 }
 
-func (l *link) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
+func (l *link) Release(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Delta, error) {
 	l.route.cluster.network.releases.LoadOrStore(id, l.route.cluster.Now())
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.Delta, error) {
-		return r.ReleaseCommits(ctx, id, base)
+		return r.Release(ctx, id, base)
 	})
 }
 

@@ -96,7 +96,7 @@ type network struct {
 	workers *workers
 	// cut is the cut of the network that waits for a step of a migration, or nil.
 	cut      atomic.Pointer[plannedCut]
-	releases sync.Map // releases has, by snapshot id, the Cluster.Now at which the first ReleaseCommits was sent.
+	releases sync.Map // releases has, by snapshot id, the Cluster.Now at which the first Release was sent.
 }
 
 // latency has a long tail, so that messages overtake each other.
