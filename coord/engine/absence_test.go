@@ -52,7 +52,7 @@ func putFor(t *testing.T, e *engine.Coordinator, key string, ttl time.Duration) 
 	}
 }
 
-func TestObservationsNoticeChanges(t *testing.T) {
+func TestTxn_ObservationsNoticeChanges(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		steps := map[string]func(key string){
@@ -80,7 +80,7 @@ func TestObservationsNoticeChanges(t *testing.T) {
 	})
 }
 
-func TestObservationsOutlastMaintenance(t *testing.T) {
+func TestKV_ObservationsOutlastMaintenance(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		const grace = 10 * time.Minute
@@ -161,7 +161,7 @@ func wantAbsent(t *testing.T, e *engine.Coordinator, key string, level coord.Lev
 	}
 }
 
-func TestExpiredValuesNeedNoPaxos(t *testing.T) {
+func TestKV_ExpiredValuesNeedNoPaxos(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -184,7 +184,7 @@ type finishedCalls chan *coord.Call
 
 func (f finishedCalls) Done(call *coord.Call) { f <- call }
 
-func TestAbandonedExtensionNeverReturns(t *testing.T) {
+func TestKV_AbandonedExtensionNeverReturns(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -237,7 +237,7 @@ func TestAbandonedExtensionNeverReturns(t *testing.T) {
 	})
 }
 
-func TestOnlyLongValuesAreMissingInUpdates(t *testing.T) {
+func TestKV_OnlyLongValuesAreMissingInUpdates(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		for _, size := range []int{0, 1, coord.ShortValueBytes, coord.ShortValueBytes + 1} {

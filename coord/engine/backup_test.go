@@ -91,7 +91,7 @@ func fill(t testing.TB, e *engine.Coordinator) {
 	}
 }
 
-func TestExportAndImportKeepVersions(t *testing.T) {
+func TestBackup_ExportAndImportKeepVersions(t *testing.T) {
 	run(t, func(t *testing.T) {
 		from := newCluster(t, 3)
 		to := newCluster(t, 4)
@@ -141,7 +141,7 @@ func TestExportAndImportKeepVersions(t *testing.T) {
 	})
 }
 
-func TestImportKeepsHigherVersions(t *testing.T) {
+func TestBackup_ImportKeepsHigherVersions(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		put(t, e, "changed", "old", coord.All)
@@ -170,7 +170,7 @@ func TestImportKeepsHigherVersions(t *testing.T) {
 
 // A replica that has promised a conditional operation the key accepts an old version only
 // in a new guise. It was restored all the same.
-func TestImportAfterAPromise(t *testing.T) {
+func TestBackup_ImportAfterAPromise(t *testing.T) {
 	run(t, func(t *testing.T) {
 		source := start(newCluster(t, 3), nil)
 		target := start(newCluster(t, 3), nil)
@@ -192,7 +192,7 @@ func TestImportAfterAPromise(t *testing.T) {
 	})
 }
 
-func TestImportNeedsAQuorum(t *testing.T) {
+func TestBackup_ImportNeedsAQuorum(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -238,7 +238,7 @@ func TestImportNeedsAQuorum(t *testing.T) {
 
 // If only a minority holds a higher version, it is first made durable before
 // it may replace the backup's version.
-func TestImportReplicatesAHigherVersion(t *testing.T) {
+func TestBackup_ImportReplicatesAHigherVersion(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -262,7 +262,7 @@ func TestImportReplicatesAHigherVersion(t *testing.T) {
 }
 
 // A node that does not respond delays an import only for a moment.
-func TestImportPassesAFrozenNode(t *testing.T) {
+func TestBackup_ImportPassesAFrozenNode(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -276,7 +276,7 @@ func TestImportPassesAFrozenNode(t *testing.T) {
 	})
 }
 
-func TestExportResumes(t *testing.T) {
+func TestBackup_ExportResumes(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		fill(t, e)
@@ -306,7 +306,7 @@ func TestExportResumes(t *testing.T) {
 	})
 }
 
-func TestExportOfADeletedTenantFails(t *testing.T) {
+func TestBackup_ExportOfADeletedTenantFails(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		put(t, e, "k", "v", coord.All)
@@ -344,7 +344,7 @@ func exampleVersion() coord.Version {
 }
 
 // Versions are restored while the members change, and none is lost.
-func TestImportDuringAChangeOfMembers(t *testing.T) {
+func TestBackup_ImportDuringAChangeOfMembers(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		e := start(c, nil)
@@ -371,7 +371,7 @@ func TestImportDuringAChangeOfMembers(t *testing.T) {
 
 // The nodes reject a coordinator that missed a membership change. It continues
 // with the same versions once it knows the newer ring.
-func TestTransferThroughAnOutdatedCoordinator(t *testing.T) {
+func TestBackup_TransferThroughAnOutdatedCoordinator(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		e := start(c, nil)

@@ -25,7 +25,7 @@ func setBack(t *testing.T, c *cluster.Cluster, nodes int, keys ...string) {
 	}
 }
 
-func TestWritesContinueAfterClocksWereSetBack(t *testing.T) {
+func TestCluster_WritesContinueAfterClocksWereSetBack(t *testing.T) {
 	t.Parallel()
 	for wrong := 1; wrong <= 3; wrong++ {
 		t.Run(fmt.Sprint(wrong, " of 3"), func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestWritesContinueAfterClocksWereSetBack(t *testing.T) {
 	}
 }
 
-func TestQuorumIgnoresOneClockThatWasSetBack(t *testing.T) {
+func TestCluster_QuorumIgnoresOneClockThatWasSetBack(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		keys := []string{"a", "b", "c", "d", "e", "f"}
@@ -68,7 +68,7 @@ func TestQuorumIgnoresOneClockThatWasSetBack(t *testing.T) {
 	})
 }
 
-func TestValuesExpireInTimeAfterClocksWereSetBack(t *testing.T) {
+func TestCluster_ValuesExpireInTimeAfterClocksWereSetBack(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		setBack(t, c, 3, "k")

@@ -38,7 +38,7 @@ type appliedLock chan *coord.Call
 
 func (a appliedLock) Done(call *coord.Call) { a <- call }
 
-func TestCollectEndsAbandonedLocks(t *testing.T) {
+func TestGC_CollectEndsAbandonedLocks(t *testing.T) {
 	withCollector(t, cluster.Config{}, func(c *cluster.Cluster, newCollector func() *gc.Collector) {
 		c.Put("k", "v")
 		c.Converge()
@@ -76,7 +76,7 @@ func (r garbageScans) Scan(ctx context.Context, req coord.ScanRequest) (coord.Sc
 	return r.scan(ctx, req)
 }
 
-func TestCollectPassesAFaultyNode(t *testing.T) {
+func TestGC_CollectPassesAFaultyNode(t *testing.T) {
 	for name, fault := range map[string]func(*cluster.Node){
 		"frozen disk": (*cluster.Node).StallDisk,
 		"silent": func(n *cluster.Node) {
@@ -104,7 +104,7 @@ func TestCollectPassesAFaultyNode(t *testing.T) {
 	}
 }
 
-func TestCollectionContinuesAtItsCheckpoint(t *testing.T) {
+func TestGC_CollectionContinuesAtItsCheckpoint(t *testing.T) {
 	withCollector(t, cluster.Config{}, func(c *cluster.Cluster, newCollector func() *gc.Collector) {
 		// Each range seems to have so many records that the rate limit makes the collection long.
 		var first atomic.Pointer[ring.Token]

@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-func TestExplainListsReplicas(t *testing.T) {
+func TestKV_ExplainListsReplicas(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		coordinator := start(c, nil)
@@ -74,7 +74,7 @@ func TestExplainListsReplicas(t *testing.T) {
 	})
 }
 
-func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
+func TestKV_InspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)

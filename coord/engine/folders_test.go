@@ -29,7 +29,7 @@ func deletionAt(timestamp int64) coord.Version {
 }
 
 // Each key's last change has missed one node. Some of the nodes ignore the options that release 0.2.0 lacks.
-func TestFoldersDespiteStaleAndOldNodes(t *testing.T) {
+func TestKV_FoldersDespiteStaleAndOldNodes(t *testing.T) {
 	for old := range 4 {
 		t.Run(fmt.Sprint(old), func(t *testing.T) { testFolders(t, old) })
 	}
@@ -105,7 +105,7 @@ func testFolders(t *testing.T, old int) {
 	})
 }
 
-func TestFoldersCostOneKeyEach(t *testing.T) {
+func TestKV_FoldersCostOneKeyEach(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -133,7 +133,7 @@ func TestFoldersCostOneKeyEach(t *testing.T) {
 	})
 }
 
-func TestLargePageAsksAMajorityFirst(t *testing.T) {
+func TestKV_LargePageAsksAMajorityFirst(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		var failNext atomic.Bool
@@ -170,7 +170,7 @@ func TestLargePageAsksAMajorityFirst(t *testing.T) {
 	})
 }
 
-func TestListingOfOneKeyAsksOnlyItsReplicas(t *testing.T) {
+func TestKV_ListingOfOneKeyAsksOnlyItsReplicas(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 7)
 		e := start(c, nil)

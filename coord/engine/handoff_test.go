@@ -41,7 +41,7 @@ func awaitNoBacklog(t testing.TB, c *cluster.Cluster, engines ...*engine.Coordin
 	}
 }
 
-func TestMissedWritesAreReplayed(t *testing.T) {
+func TestHandoff_MissedWritesAreReplayed(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := startHinted(c, nil)
@@ -98,7 +98,7 @@ func TestMissedWritesAreReplayed(t *testing.T) {
 	})
 }
 
-func TestWhatIsNotHinted(t *testing.T) {
+func TestHandoff_WhatIsNotHinted(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		faults := map[string]*faulty{}
@@ -158,7 +158,7 @@ func TestWhatIsNotHinted(t *testing.T) {
 	})
 }
 
-func TestHintsOfADeletedTenant(t *testing.T) {
+func TestHandoff_HintsOfADeletedTenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := startHinted(c, nil)
@@ -195,7 +195,7 @@ func TestHintsOfADeletedTenant(t *testing.T) {
 	})
 }
 
-func TestExpiredHints(t *testing.T) {
+func TestHandoff_ExpiredHints(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := startHinted(c, func(o *engine.Options) { o.HintLifetime = time.Millisecond })
@@ -213,7 +213,7 @@ func TestExpiredHints(t *testing.T) {
 	})
 }
 
-func TestHintsAreReplayedWithoutTheStore(t *testing.T) {
+func TestHandoff_HintsAreReplayedWithoutTheStore(t *testing.T) {
 	t.Parallel()
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
 		cluster.InVirtualTime(t, func(t *testing.T) {

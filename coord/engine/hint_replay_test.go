@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-func TestTwoCoordinatorsReplay(t *testing.T) {
+func TestHandoff_TwoCoordinatorsReplay(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		engines := []*engine.Coordinator{startHinted(c, nil), startHinted(c, nil)}
@@ -46,7 +46,7 @@ func TestTwoCoordinatorsReplay(t *testing.T) {
 
 // A node that has given up a range gets no hints for it, whether it still
 // exists or not. The new owners get them.
-func TestHintsFollowTheirRange(t *testing.T) {
+func TestHandoff_HintsFollowTheirRange(t *testing.T) {
 	t.Parallel()
 	for _, leaves := range []bool{false, true} {
 		t.Run(fmt.Sprint("removed ", leaves), func(t *testing.T) {
@@ -117,7 +117,7 @@ func forceTopology(t *testing.T, c *cluster.Cluster, change func(*coord.Topology
 	}
 }
 
-func TestHintsWaitForAnOwner(t *testing.T) {
+func TestHandoff_HintsWaitForAnOwner(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		var failures atomic.Int64
@@ -156,7 +156,7 @@ func TestHintsWaitForAnOwner(t *testing.T) {
 }
 
 // Hints that expire after they were read are not sent.
-func TestHintsExpireWhileReplayed(t *testing.T) {
+func TestHandoff_HintsExpireWhileReplayed(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		away := makeFaulty(c.Node("n2"))
@@ -184,7 +184,7 @@ func TestHintsExpireWhileReplayed(t *testing.T) {
 }
 
 // A slow node gets one hint at a time. A fast one gets more, up to a limit.
-func TestReplayWindow(t *testing.T) {
+func TestHandoff_ReplayWindow(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		away := makeFaulty(c.Node("n2"))
@@ -212,7 +212,7 @@ func TestReplayWindow(t *testing.T) {
 
 // Hints are replayed to a recovered node while writes continue that another
 // node misses.
-func TestReplayBesideNewHints(t *testing.T) {
+func TestHandoff_ReplayBesideNewHints(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := startHinted(c, nil)

@@ -25,7 +25,7 @@ func (s *observedStore) MarkClean(ctx context.Context, node string, ranges []uin
 	return s.BacklogStore.MarkClean(ctx, node, ranges)
 }
 
-func TestDirtyRangesReachTheStore(t *testing.T) {
+func TestHandoff_DirtyRangesReachTheStore(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := startHinted(c, nil)
@@ -54,7 +54,7 @@ func TestDirtyRangesReachTheStore(t *testing.T) {
 
 // A range is dirty until it was compared with the node, which may fail to
 // respond.
-func TestRangeIsDirtyUntilCompared(t *testing.T) {
+func TestHandoff_RangeIsDirtyUntilCompared(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		away := c.Node("n2")

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-func TestRunningCoordinators(t *testing.T) {
+func TestCluster_RunningCoordinators(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, func(o *engine.Options) {
@@ -46,7 +46,7 @@ func TestRunningCoordinators(t *testing.T) {
 
 // If the lease on a node id is lost, it is acquired again. If another process
 // has taken the id, this one takes a free id if it may, and is provisional otherwise.
-func TestNodeIDIsLost(t *testing.T) {
+func TestCluster_NodeIDIsLost(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		lost := make(chan struct{})
@@ -101,7 +101,7 @@ func startWithStolenID(t *testing.T, auto bool) (_ *engine.Coordinator, renamed 
 }
 
 // Two processes with one provisional id write different versions, and take regular ids when the store grants them.
-func TestProvisionalIdentity(t *testing.T) {
+func TestCluster_ProvisionalIdentity(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		start(c, nil)

@@ -90,7 +90,7 @@ func awaitEqualNodes(t testing.TB, c *cluster.Cluster) {
 }
 
 // Incremental exports contain what has changed, and nothing else.
-func TestIncrementalExport(t *testing.T) {
+func TestBackup_IncrementalExport(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -133,7 +133,7 @@ func TestIncrementalExport(t *testing.T) {
 
 // Nodes fail at random, writes reach only some of them, and hints and repairs arrive whenever
 // they can. Together the backups always contain what a full one would.
-func TestIncrementalExportsMissNothing(t *testing.T) {
+func TestBackup_IncrementalExportsMissNothing(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		e := startHinted(c, nil)
@@ -177,7 +177,7 @@ func TestIncrementalExportsMissNothing(t *testing.T) {
 	})
 }
 
-func TestBackupsThatMustBeFull(t *testing.T) {
+func TestBackup_BackupsThatMustBeFull(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		grace := 30 * time.Hour

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-func TestSequentialWritesCountUp(t *testing.T) {
+func TestKV_SequentialWritesCountUp(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		for i := range 10 {
@@ -27,7 +27,7 @@ func TestSequentialWritesCountUp(t *testing.T) {
 	})
 }
 
-func TestConcurrentWritesOfOneKey(t *testing.T) {
+func TestKV_ConcurrentWritesOfOneKey(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -55,7 +55,7 @@ func TestConcurrentWritesOfOneKey(t *testing.T) {
 	})
 }
 
-func TestIdempotentWriteThroughTwoCoordinators(t *testing.T) {
+func TestKV_IdempotentWriteThroughTwoCoordinators(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		engines := []*engine.Coordinator{start(c, nil), start(c, nil)}
@@ -94,7 +94,7 @@ func TestIdempotentWriteThroughTwoCoordinators(t *testing.T) {
 	})
 }
 
-func TestNodesDown(t *testing.T) {
+func TestKV_NodesDown(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -130,7 +130,7 @@ func TestNodesDown(t *testing.T) {
 }
 
 // A client that leaves gets the known result at once. The write continues.
-func TestCancelledWriteIsNotApplied(t *testing.T) {
+func TestKV_CancelledWriteIsNotApplied(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -148,7 +148,7 @@ func TestCancelledWriteIsNotApplied(t *testing.T) {
 	})
 }
 
-func TestCloseWaitsForOperations(t *testing.T) {
+func TestEngine_CloseWaitsForOperations(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -165,7 +165,7 @@ func TestCloseWaitsForOperations(t *testing.T) {
 	})
 }
 
-func TestValuesOfAllKinds(t *testing.T) {
+func TestKV_ValuesOfAllKinds(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		big := bytes.Repeat([]byte{0, 255, '\n', 128}, 10<<20/4)

@@ -88,7 +88,7 @@ func wantListedValues(t *testing.T, e *engine.Coordinator, prefix string, want i
 	}
 }
 
-func TestListedValuesComeFromOneReplica(t *testing.T) {
+func TestKV_ListedValuesComeFromOneReplica(t *testing.T) {
 	for name, tc := range map[string]struct {
 		nodes, keys           int
 		prefix                string
@@ -118,7 +118,7 @@ func TestListedValuesComeFromOneReplica(t *testing.T) {
 }
 
 // The node still lists heads, as if its disk hung while its index is cached.
-func TestListingAvoidsANodeThatWithholdsValues(t *testing.T) {
+func TestKV_ListingAvoidsANodeThatWithholdsValues(t *testing.T) {
 	run(t, func(t *testing.T) {
 		var hanging atomic.Pointer[cluster.Node]
 		var waits atomic.Int64
@@ -143,7 +143,7 @@ func TestListingAvoidsANodeThatWithholdsValues(t *testing.T) {
 	})
 }
 
-func TestListedValueIsFetchedFromAnotherHolder(t *testing.T) {
+func TestKV_ListedValueIsFetchedFromAnotherHolder(t *testing.T) {
 	run(t, func(t *testing.T) {
 		v := &valueTraffic{onRead: func(n *cluster.Node, call *coord.Call) bool {
 			delay, fails := map[string]time.Duration{"n1": 0, "n2": time.Second}[n.ID]
@@ -156,7 +156,7 @@ func TestListedValueIsFetchedFromAnotherHolder(t *testing.T) {
 	})
 }
 
-func TestListingIgnoresAFetchedValueOfAnotherVersion(t *testing.T) {
+func TestKV_ListingIgnoresAFetchedValueOfAnotherVersion(t *testing.T) {
 	run(t, func(t *testing.T) {
 		v := &valueTraffic{onRead: func(n *cluster.Node, call *coord.Call) bool {
 			if call.Key == "99" {

@@ -8,6 +8,6 @@ import (
 )
 
 var queueDeletions = flag.Int("engine.deletions", 1_000_000,
-	"number of deleted entries in TestLongQueueKeepsItsCost, at least 20,000")
+	"number of deleted entries in TestKV_LongQueueKeepsItsCost, at least 20,000")
 
-func TestLongQueueKeepsItsCost(t *testing.T) { testQueue(t, *queueDeletions) }
+func TestKV_LongQueueKeepsItsCost(t *testing.T) { testQueue(t, *queueDeletions) }

@@ -16,7 +16,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-func TestKeysAcrossNodes(t *testing.T) {
+func TestKV_KeysAcrossNodes(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		e := start(c, nil)
@@ -64,9 +64,9 @@ func TestKeysAcrossNodes(t *testing.T) {
 	})
 }
 
-// TestKeysOfARecreatedTenant lists the keys of a tenant whose id belonged to
+// TestKV_KeysOfARecreatedTenant lists the keys of a tenant whose id belonged to
 // a deleted tenant. It must get each of its own keys once, and no others.
-func TestKeysOfARecreatedTenant(t *testing.T) {
+func TestKV_KeysOfARecreatedTenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -114,9 +114,9 @@ func TestKeysOfARecreatedTenant(t *testing.T) {
 	})
 }
 
-// TestPagePositionsHideOtherTenants checks pages that end at another tenant's key. The
+// TestKV_PagePositionsHideOtherTenants checks pages that end at another tenant's key. The
 // tenant may only learn on which side of its own keys that key is.
-func TestPagePositionsHideOtherTenants(t *testing.T) {
+func TestKV_PagePositionsHideOtherTenants(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
@@ -194,7 +194,7 @@ func listPage(t *testing.T, e *engine.Coordinator, req coord.KeysRequest) coord.
 	return page
 }
 
-func TestListingOfManyNodes(t *testing.T) {
+func TestKV_ListingOfManyNodes(t *testing.T) {
 	run(t, func(t *testing.T) {
 		const nodes, limit = 30, 30
 		c := newCluster(t, nodes)
@@ -272,7 +272,7 @@ func TestListingOfManyNodes(t *testing.T) {
 }
 
 // The wait for the silent node is longer than the time for which a page may skip deleted keys.
-func TestPageIsFullDespiteASilentNode(t *testing.T) {
+func TestKV_PageIsFullDespiteASilentNode(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -292,7 +292,7 @@ func TestPageIsFullDespiteASilentNode(t *testing.T) {
 	})
 }
 
-func TestOtherKindsOfKeysCostAListingNothing(t *testing.T) {
+func TestKV_OtherKindsOfKeysCostAListingNothing(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -347,7 +347,7 @@ func applyToAll(t *testing.T, c *cluster.Cluster, kind coord.CallKind, prefix st
 	}
 }
 
-func TestQueueKeepsItsCost(t *testing.T) { testQueue(t, 20_000) }
+func TestKV_QueueKeepsItsCost(t *testing.T) { testQueue(t, 20_000) }
 
 // testQueue lists the head of a queue behind its deleted entries, before and after their tombstones are collected.
 // Every replica has the same work, so one node is enough.
@@ -395,7 +395,7 @@ func testQueue(t *testing.T, deletions int) {
 	})
 }
 
-func TestListedValuesAreBounded(t *testing.T) {
+func TestKV_ListedValuesAreBounded(t *testing.T) {
 	run(t, func(t *testing.T) {
 		const keys, most = 400, 512<<10 + coord.ShortValueBytes
 		e := start(newCluster(t, 3), nil)
@@ -439,7 +439,7 @@ func listAll(t *testing.T, e *engine.Coordinator, req coord.KeysRequest) (names 
 }
 
 // Deletions and creations have reached only n1. What a listing has shown must hold once n1 is gone.
-func TestListingSettlesUnfinishedWrites(t *testing.T) {
+func TestKV_ListingSettlesUnfinishedWrites(t *testing.T) {
 	for name, tc := range map[string]struct {
 		request coord.KeysRequest
 		prefix  string
@@ -499,7 +499,7 @@ func firstListing(t *testing.T, e *engine.Coordinator) []string {
 }
 
 // Only n1 has accepted the extension of a value's lifetime, and is away when a listing finds the value expired.
-func TestListingSettlesExpiry(t *testing.T) {
+func TestKV_ListingSettlesExpiry(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)

@@ -26,7 +26,7 @@ func raiseLowWaterMark(t *testing.T, c *cluster.Cluster, key string) {
 
 // A write at level one has reached a single replica. The others reject it, although nobody has
 // changed the key since.
-func TestWriteOnOneReplicaSurvivesARejection(t *testing.T) {
+func TestGC_WriteOnOneReplicaSurvivesARejection(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -93,7 +93,7 @@ func wantLowWaterMarks(t *testing.T, c *cluster.Cluster, what string, collected 
 
 // When a range moves, its new replicas know the low-water marks. A coordinator whose
 // clock is far behind writes above them.
-func TestLowWaterMarksSurviveRemovals(t *testing.T) {
+func TestRebalance_LowWaterMarksSurviveRemovals(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		e := start(c, nil)
@@ -127,7 +127,7 @@ func TestLowWaterMarksSurviveRemovals(t *testing.T) {
 }
 
 // New replicas learn the low-water marks after an increase of the replication factor.
-func TestLowWaterMarksReachNewReplicas(t *testing.T) {
+func TestRebalance_LowWaterMarksReachNewReplicas(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -148,7 +148,7 @@ func TestLowWaterMarksReachNewReplicas(t *testing.T) {
 
 // After other nodes were lost, the data on the remaining one is copied to new
 // nodes. A quorum of only new nodes must not miss it.
-func TestNodesAddedAfterALossGetTheRemainingData(t *testing.T) {
+func TestRebalance_NodesAddedAfterALossGetTheRemainingData(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)

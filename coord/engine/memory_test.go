@@ -119,7 +119,7 @@ const (
 	readAllocations  = 1
 )
 
-func TestAllocationBudget(t *testing.T) {
+func TestKV_AllocationBudget(t *testing.T) {
 	if race.Enabled {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return
@@ -184,7 +184,7 @@ func BenchmarkRead(b *testing.B) {
 }
 
 // Responses and deadlines that come at the same moment notify each waiter once.
-func TestEachWaiterIsNotifiedOnce(t *testing.T) {
+func TestKV_EachWaiterIsNotifiedOnce(t *testing.T) {
 	e := startOnMemory(t)
 	put(t, e, "k", "v", coord.Quorum)
 	var all sync.WaitGroup
@@ -215,7 +215,7 @@ func TestEachWaiterIsNotifiedOnce(t *testing.T) {
 	all.Wait()
 }
 
-func TestAllocationBudgetOfStartedOperations(t *testing.T) {
+func TestKV_AllocationBudgetOfStartedOperations(t *testing.T) {
 	if race.Enabled {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return

@@ -99,7 +99,7 @@ func (r *conflict) move(t *testing.T) {
 }
 
 // Once the plain write was read, the condition of the other write no longer holds.
-func TestPromisesHoldAcrossRingChanges(t *testing.T) {
+func TestRebalance_PromisesHoldAcrossRingChanges(t *testing.T) {
 	t.Parallel()
 	for name, steps := range map[string][]func(*conflict, *testing.T){
 		"the write arrives before the copy": {(*conflict).deliver, (*conflict).move},
@@ -125,7 +125,7 @@ func TestPromisesHoldAcrossRingChanges(t *testing.T) {
 	}
 }
 
-func TestPromisesMoveAfterClocksWereSetBack(t *testing.T) {
+func TestRebalance_PromisesMoveAfterClocksWereSetBack(t *testing.T) {
 	run(t, func(t *testing.T) {
 		r := startConflict(t, time.Hour)
 		r.move(t)
@@ -139,7 +139,7 @@ func TestPromisesMoveAfterClocksWereSetBack(t *testing.T) {
 
 // A node reports its promises as low-water marks, although they hold for single keys only. It still
 // needs the low-water marks of the ranges that it gets.
-func TestLowWaterMarksMoveToNodesWithHigherPromises(t *testing.T) {
+func TestRebalance_LowWaterMarksMoveToNodesWithHigherPromises(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		e := start(c, nil)

@@ -27,7 +27,7 @@ func (r renamed) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	return who, err
 }
 
-func TestNodes(t *testing.T) {
+func TestRebalance_Nodes(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -78,7 +78,7 @@ func TestNodes(t *testing.T) {
 // If too few nodes are left to rebuild a lost node's data, a forced removal is
 // rejected, unless data loss is accepted. A removal that has already begun
 // continues once data loss is accepted.
-func TestForcedRemovalWithTooFewLeft(t *testing.T) {
+func TestRebalance_ForcedRemovalWithTooFewLeft(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		e := start(c, nil)
@@ -151,7 +151,7 @@ func beginForced(
 
 // If data loss is accepted during a copy, that copy must not be mistaken for a
 // finished one.
-func TestConsentWhileCopying(t *testing.T) {
+func TestRebalance_ConsentWhileCopying(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		e := start(c, nil)
@@ -170,7 +170,7 @@ func TestConsentWhileCopying(t *testing.T) {
 	})
 }
 
-func TestRebuildKnowsHowManyKeysItCopies(t *testing.T) {
+func TestRebalance_RebuildKnowsHowManyKeysItCopies(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -203,7 +203,7 @@ func (hangingAdvance) Advance(ctx context.Context, _, _ uint64) (uint64, error) 
 
 // One node that does not respond must not keep the generations of the others from being
 // recorded, because older copies of their disks could not be recognised.
-func TestGenerationsAreRecordedBesideAHangingNode(t *testing.T) {
+func TestCatalog_GenerationsAreRecordedBesideAHangingNode(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		n1 := c.Node("n1")
@@ -218,7 +218,7 @@ func TestGenerationsAreRecordedBesideAHangingNode(t *testing.T) {
 }
 
 // A tenant's first writes need identified disks, also if a node of the configuration starts a little late.
-func TestNewClusterIsFoundedWithTheFirstTenant(t *testing.T) {
+func TestCatalog_NewClusterIsFoundedWithTheFirstTenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		// The late node is registered first, or it would join by a migration.
@@ -239,7 +239,7 @@ func TestNewClusterIsFoundedWithTheFirstTenant(t *testing.T) {
 	})
 }
 
-func TestAnotherWeightOfAMemberChangesNothing(t *testing.T) {
+func TestRebalance_AnotherWeightOfAMemberChangesNothing(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -255,7 +255,7 @@ func TestAnotherWeightOfAMemberChangesNothing(t *testing.T) {
 	})
 }
 
-func TestReplicationFactorIsNotConfirmedWhileAMigrationChangesIt(t *testing.T) {
+func TestRebalance_ReplicationFactorIsNotConfirmedWhileAMigrationChangesIt(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		e := start(c, nil)

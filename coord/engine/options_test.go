@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 )
 
-func TestOptionsAreChecked(t *testing.T) {
+func TestEngine_OptionsAreChecked(t *testing.T) {
 	_, err := engine.New(t.Context(), engine.Options{})
 	for _, field := range []string{"Identity", "Metadata", "Connect"} {
 		if err == nil || !strings.Contains(err.Error(), "no "+field) {

@@ -11,7 +11,7 @@ import (
 
 // A plan counts every range that moves, and never names a lost node as a
 // source.
-func TestPlanOfALoss(t *testing.T) {
+func TestRebalance_PlanOfALoss(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		e := start(c, nil)
@@ -48,7 +48,7 @@ func TestPlanOfALoss(t *testing.T) {
 }
 
 // A plan rejects what the change would reject.
-func TestPlanOfARejectedRemoval(t *testing.T) {
+func TestRebalance_PlanOfARejectedRemoval(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		if _, err := e.Members.Plan(t.Context(), coord.PlanRequest{Remove: "n2"}); !errors.Is(err, coord.ErrNodeInUse) {
@@ -62,7 +62,7 @@ func TestPlanOfARejectedRemoval(t *testing.T) {
 }
 
 // A plan can be made while a node is down, in particular for its removal.
-func TestPlanWithANodeDown(t *testing.T) {
+func TestRebalance_PlanWithANodeDown(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		e := start(c, nil)
@@ -79,7 +79,7 @@ func TestPlanWithANodeDown(t *testing.T) {
 }
 
 // If tenants have different replication factors, a range moves for some of them only.
-func TestPlanOfSeveralReplicationFactors(t *testing.T) {
+func TestRebalance_PlanOfSeveralReplicationFactors(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 4), nil)
 		if _, err := e.Tenants.CreateTenant(t.Context(),

@@ -10,7 +10,7 @@ import (
 )
 
 // Each node responds for a different number of spans, as nodes with many tenants do.
-func TestRepairWithPartialChecksums(t *testing.T) {
+func TestRepair_RepairWithPartialChecksums(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		for i, n := range c.Nodes() {

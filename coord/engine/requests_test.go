@@ -51,7 +51,7 @@ func (w *waiter) wait(t testing.TB) error {
 	}
 }
 
-func TestStartedOperations(t *testing.T) {
+func TestKV_StartedOperations(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		w := newWaiter()
@@ -103,7 +103,7 @@ func TestStartedOperations(t *testing.T) {
 }
 
 // A deadline ends the wait like the end of a context. What was sent continues.
-func TestDeadlineOfARequest(t *testing.T) {
+func TestKV_DeadlineOfARequest(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -177,7 +177,7 @@ func (m slowTenants) Tenant(ctx context.Context, id string) (coord.Tenant, error
 	}
 }
 
-func TestStartDoesNotWaitForATenant(t *testing.T) {
+func TestKV_StartDoesNotWaitForATenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		let := make(chan struct{})
 		e := start(newCluster(t, 3), func(o *engine.Options) { o.Metadata = slowTenants{o.Metadata, let} })

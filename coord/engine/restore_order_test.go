@@ -26,7 +26,7 @@ func restoreAndRead(
 
 // A version that is restored below a low-water mark or a promise gets a new ballot. That of a later
 // backup must replace it all the same.
-func TestBackupsAreRestoredInTheOrderOfTheirChanges(t *testing.T) {
+func TestBackup_BackupsAreRestoredInTheOrderOfTheirChanges(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -43,7 +43,7 @@ func TestBackupsAreRestoredInTheOrderOfTheirChanges(t *testing.T) {
 }
 
 // The new ballot does not make the value newer than a change in the cluster that it came from.
-func TestBackupOfARestoredClusterIsNotNewer(t *testing.T) {
+func TestBackup_BackupOfARestoredClusterIsNotNewer(t *testing.T) {
 	run(t, func(t *testing.T) {
 		source := start(newCluster(t, 3), nil)
 		spare := newCluster(t, 3)
@@ -58,7 +58,7 @@ func TestBackupOfARestoredClusterIsNotNewer(t *testing.T) {
 }
 
 // A plain write that an update has preempted is newer than the update, although it was issued first.
-func TestPreemptedWriteIsNewerThanTheBackupOfTheUpdate(t *testing.T) {
+func TestBackup_PreemptedWriteIsNewerThanTheBackupOfTheUpdate(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		issued := make(chan struct{})
@@ -108,7 +108,7 @@ func TestPreemptedWriteIsNewerThanTheBackupOfTheUpdate(t *testing.T) {
 }
 
 // Of two writes with one timestamp, the higher writer wins, whoever proposed them again.
-func TestRestoreBreaksTiesByTheFirstWriter(t *testing.T) {
+func TestBackup_RestoreBreaksTiesByTheFirstWriter(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		winner := versionAt(1, "winner")

@@ -71,7 +71,7 @@ func growLarge(t *testing.T, e *engine.Coordinator, idempotencyKey string) error
 	return err
 }
 
-func TestLoneClientOnSlowLinks(t *testing.T) {
+func TestKV_LoneClientOnSlowLinks(t *testing.T) {
 	for name, tc := range map[string]struct {
 		takes          time.Duration
 		idempotencyKey string
@@ -102,7 +102,7 @@ func TestLoneClientOnSlowLinks(t *testing.T) {
 	}
 }
 
-func TestFetchBeyondTheDeadlineIsNoContention(t *testing.T) {
+func TestKV_FetchBeyondTheDeadlineIsNoContention(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -113,7 +113,7 @@ func TestFetchBeyondTheDeadlineIsNoContention(t *testing.T) {
 	})
 }
 
-func TestCompetingClientsOnSlowLinks(t *testing.T) {
+func TestKV_CompetingClientsOnSlowLinks(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		engines := []*engine.Coordinator{start(c, nil), start(c, nil), start(c, nil)}
@@ -133,7 +133,7 @@ func TestCompetingClientsOnSlowLinks(t *testing.T) {
 	})
 }
 
-func TestHintIsReplayedOnASlowLink(t *testing.T) {
+func TestHandoff_HintIsReplayedOnASlowLink(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := startHinted(c, nil)
@@ -146,7 +146,7 @@ func TestHintIsReplayedOnASlowLink(t *testing.T) {
 	})
 }
 
-func TestTransactionOnSlowLinks(t *testing.T) {
+func TestTxn_TransactionOnSlowLinks(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)

@@ -17,7 +17,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-func TestTenants(t *testing.T) {
+func TestCluster_Tenants(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		var hits, misses atomic.Int64
@@ -83,7 +83,7 @@ func TestTenants(t *testing.T) {
 	})
 }
 
-func TestDeletedTenantIsGone(t *testing.T) {
+func TestCluster_DeletedTenantIsGone(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		put(t, e, "k", "v", coord.Quorum)
@@ -97,7 +97,7 @@ func TestDeletedTenantIsGone(t *testing.T) {
 }
 
 // A tenant's limits are known once the tenant was used, and follow changes.
-func TestTenantLimits(t *testing.T) {
+func TestCluster_TenantLimits(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		if _, known := e.Tenants.KnownTenant(cluster.Tenant); known {
@@ -130,7 +130,7 @@ func TestTenantLimits(t *testing.T) {
 
 // The size of a tenant does not depend on its replication factor, on nodes that are
 // down, or on earlier values.
-func TestStoredSizes(t *testing.T) {
+func TestCluster_StoredSizes(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -182,7 +182,7 @@ func TestStoredSizes(t *testing.T) {
 
 // If a tenant is deleted and created again while its resize waits, it keeps
 // its new replication factor.
-func TestResizeOfARecreatedTenant(t *testing.T) {
+func TestRebalance_ResizeOfARecreatedTenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		e := start(c, nil)
@@ -229,7 +229,7 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 
 // A coordinator that does not know about a removal yet cannot create a tenant
 // with more replicas than there are nodes.
-func TestCreationAfterARemovalElsewhere(t *testing.T) {
+func TestRebalance_CreationAfterARemovalElsewhere(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		e := start(c, nil)
@@ -274,7 +274,7 @@ func (o *overtaken) ReplicationFactors(ctx context.Context) ([]int, error) {
 	return factors, err
 }
 
-func TestRemovalOvertakenByACreation(t *testing.T) {
+func TestRebalance_RemovalOvertakenByACreation(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		store := &overtaken{Metadata: c.Metadata}

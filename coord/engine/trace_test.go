@@ -57,7 +57,7 @@ func unhedged(lines []string, prefix string) (n int) {
 	return n
 }
 
-func TestTraceOfAWriteAndARead(t *testing.T) {
+func TestKV_TraceOfAWriteAndARead(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
@@ -109,7 +109,7 @@ func TestTraceOfAWriteAndARead(t *testing.T) {
 
 // A node that is down is skipped and gets a hint. An outdated one is dominated
 // and repaired.
-func TestTraceWithANodeDownAndThenBehind(t *testing.T) {
+func TestKV_TraceWithANodeDownAndThenBehind(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
@@ -141,7 +141,7 @@ func TestTraceWithANodeDownAndThenBehind(t *testing.T) {
 	})
 }
 
-func TestTraceShowsHedges(t *testing.T) {
+func TestKV_TraceShowsHedges(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
@@ -169,7 +169,7 @@ func TestTraceShowsHedges(t *testing.T) {
 	})
 }
 
-func TestTraceIsBounded(t *testing.T) {
+func TestKV_TraceIsBounded(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
@@ -190,7 +190,7 @@ func TestTraceIsBounded(t *testing.T) {
 
 // If the operation has a span, each of its calls gets a span of its own. Ended
 // is called when all calls have ended.
-func TestTraceHasSpansAndReportsItsEnd(t *testing.T) {
+func TestKV_TraceHasSpansAndReportsItsEnd(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)

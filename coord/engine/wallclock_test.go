@@ -15,7 +15,7 @@ import (
 
 // A coordinator whose clock is wrong writes and reads like the others: its
 // versions are accepted, replace older ones, and expire in time.
-func TestWrongClockIsCorrected(t *testing.T) {
+func TestCluster_WrongClockIsCorrected(t *testing.T) {
 	t.Parallel()
 	for _, wrong := range []time.Duration{2 * time.Hour, -2 * time.Hour, time.Until(time.Unix(0, 0))} {
 		t.Run(wrong.Round(time.Hour).String(), func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestWrongClockIsCorrected(t *testing.T) {
 }
 
 // Two of three storage nodes are behind. They are the majority.
-func TestMostStorageNodesAreBehind(t *testing.T) {
+func TestCluster_MostStorageNodesAreBehind(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -98,7 +98,7 @@ func TestMostStorageNodesAreBehind(t *testing.T) {
 }
 
 // With one of three processes stopped, a wrong clock is half of the remaining ones.
-func TestCombinedProcessKeepsItsCorrection(t *testing.T) {
+func TestCluster_CombinedProcessKeepsItsCorrection(t *testing.T) {
 	for _, skew := range []time.Duration{30 * time.Second, -30 * time.Second, 300 * time.Millisecond} {
 		t.Run(skew.String(), func(t *testing.T) {
 			run(t, func(t *testing.T) {

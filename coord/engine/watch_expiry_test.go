@@ -39,7 +39,7 @@ func (w *watcher) awaitExpiry(key string) {
 }
 
 // The key is older than the watch. The test runs in virtual time, so the delay is exact.
-func TestWatchSendsExpiry(t *testing.T) {
+func TestWatch_SendsExpiry(t *testing.T) {
 	skewNodes := func(skew time.Duration) func(*cluster.Cluster) {
 		return func(c *cluster.Cluster) {
 			for _, n := range c.Nodes() {
@@ -88,7 +88,7 @@ func TestWatchSendsExpiry(t *testing.T) {
 	}
 }
 
-func TestResumedWatchSendsExpiry(t *testing.T) {
+func TestWatch_ResumedWatchSendsExpiry(t *testing.T) {
 	for name, away := range map[string]func(*cluster.Cluster){
 		"briefly":                    func(*cluster.Cluster) { time.Sleep(5 * time.Second) },
 		"until the value is dropped": func(*cluster.Cluster) { time.Sleep(90 * time.Second) },
@@ -120,7 +120,7 @@ func TestResumedWatchSendsExpiry(t *testing.T) {
 }
 
 // The nodes have logged the expiry for a coordinator whose clock is ahead, before a watch lists the key as live.
-func TestWatchOfSlowerCoordinatorSendsExpiry(t *testing.T) {
+func TestWatch_WatchOfSlowerCoordinatorSendsExpiry(t *testing.T) {
 	run(t, func(t *testing.T) {
 		// Two nodes have no majority for either clock, so neither coordinator is corrected. With a difference of
 		// more than 2 s, both would refuse expiring values.
@@ -144,7 +144,7 @@ func TestWatchOfSlowerCoordinatorSendsExpiry(t *testing.T) {
 }
 
 // More keys expire at once than a node logs in one commit. Watches of other keys do nothing.
-func TestWatchSendsManyExpiries(t *testing.T) {
+func TestWatch_SendsManyExpiries(t *testing.T) {
 	run(t, func(t *testing.T) {
 		const keys = 1100
 		e := start(newCluster(t, 3), nil)

@@ -88,7 +88,7 @@ func (w *watcher) end() {
 	<-w.ended
 }
 
-func TestWatch(t *testing.T) {
+func TestWatch_SendsChanges(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		first := start(c, nil)
@@ -182,7 +182,7 @@ func (logs changeLogs) writeAndTruncate(t testing.TB, e *engine.Coordinator, key
 }
 
 // A watch that has missed changes sends all keys again.
-func TestWatchResyncsAfterLogTruncation(t *testing.T) {
+func TestWatch_ResyncsAfterLogTruncation(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		logs := interceptChangeLogs(c)
@@ -205,7 +205,7 @@ func TestWatchResyncsAfterLogTruncation(t *testing.T) {
 }
 
 // While an existing key cannot be told from one that was deleted meanwhile, nothing may be forgotten.
-func TestWatchFailsIfLogIsTruncatedDuringListing(t *testing.T) {
+func TestWatch_FailsIfLogIsTruncatedDuringListing(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		logs := interceptChangeLogs(c)
@@ -238,7 +238,7 @@ func TestWatchFailsIfLogIsTruncatedDuringListing(t *testing.T) {
 }
 
 // With one of three nodes down nothing is missed. Then it comes back, and its own log is read, too.
-func TestWatchWithoutANode(t *testing.T) {
+func TestWatch_WatchWithoutANode(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -261,7 +261,7 @@ func TestWatchWithoutANode(t *testing.T) {
 
 // Watches share reads of changed keys. A read that one of them has made must not settle a later
 // change for the others.
-func TestWatchesShareReads(t *testing.T) {
+func TestWatch_WatchesShareReads(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
@@ -282,7 +282,7 @@ func TestWatchesShareReads(t *testing.T) {
 	})
 }
 
-func TestWatchesShareTheEncodingOfACollection(t *testing.T) {
+func TestWatch_WatchesShareTheEncodingOfACollection(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		watchers := quietWatches(t, e, "", "a")
@@ -338,7 +338,7 @@ func quietWatches(t *testing.T, e *engine.Coordinator, prefixes ...string) (watc
 }
 
 // A watch sleeps while other keys change, and then passes more changes than the coordinator keeps, without the nodes.
-func TestWatchPassesOtherKeys(t *testing.T) {
+func TestWatch_PassesOtherKeys(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		var behind atomic.Int64
@@ -372,7 +372,7 @@ func TestWatchPassesOtherKeys(t *testing.T) {
 	})
 }
 
-func TestChangeWakesEachOfItsWatchesOnce(t *testing.T) {
+func TestWatch_ChangeWakesEachOfItsWatchesOnce(t *testing.T) {
 	run(t, func(t *testing.T) {
 		const changes = 50
 		e := start(newCluster(t, 3), nil)
@@ -393,7 +393,7 @@ func TestChangeWakesEachOfItsWatchesOnce(t *testing.T) {
 	})
 }
 
-func TestSuccessiveWatchesBeginAtOnce(t *testing.T) {
+func TestWatch_SuccessiveWatchesBeginAtOnce(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		put(t, e, "k", "v", coord.All)

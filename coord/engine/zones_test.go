@@ -28,7 +28,7 @@ func zonesOf(t *testing.T, e *engine.Coordinator) (recorded, placed map[string]s
 
 // A cluster that records zones keeps its placement until they are applied. Then each
 // key has replicas in all zones.
-func TestClusterAdoptsZones(t *testing.T) {
+func TestRebalance_ClusterAdoptsZones(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 6)
 		e := start(c, func(o *engine.Options) {
@@ -136,7 +136,7 @@ func TestClusterAdoptsZones(t *testing.T) {
 
 // Two nodes of a zone are lost before they have removed what a change of zones took from
 // them. No key has lost two replicas, so both can be removed.
-func TestLostZoneIsRemoved(t *testing.T) {
+func TestRebalance_LostZoneIsRemoved(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 9)
 		e := start(c, func(o *engine.Options) { o.CleanupDelay = time.Hour })
@@ -175,7 +175,7 @@ func TestLostZoneIsRemoved(t *testing.T) {
 	})
 }
 
-func TestZoneWithoutNodesIsReported(t *testing.T) {
+func TestRebalance_ZoneWithoutNodesIsReported(t *testing.T) {
 	run(t, func(t *testing.T) {
 		reports := make(chan []string, 10)
 		c := newCluster(t, 4)

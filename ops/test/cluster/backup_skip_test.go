@@ -23,7 +23,7 @@ var skippingNeedsCoverage = scenario{
 	},
 }
 
-func TestSkippingNeedsCoverage(t *testing.T) { skippingNeedsCoverage.run(t) }
+func TestBackup_SkippingNeedsCoverage(t *testing.T) { skippingNeedsCoverage.run(t) }
 
 var skippingMarksOnlyConfirmedNodes = scenario{
 	cluster.Config{Coordinators: 1, Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
@@ -44,9 +44,9 @@ var skippingMarksOnlyConfirmedNodes = scenario{
 	},
 }
 
-func TestSkippingMarksOnlyConfirmedNodes(t *testing.T) { skippingMarksOnlyConfirmedNodes.run(t) }
+func TestBackup_SkippingMarksOnlyConfirmedNodes(t *testing.T) { skippingMarksOnlyConfirmedNodes.run(t) }
 
-func TestSkippingBesideALongBackupCausesNoScan(t *testing.T) {
+func TestBackup_SkippingBesideALongBackupCausesNoScan(t *testing.T) {
 	scenario{oneReplica, func(c *cluster.Cluster) {
 		c.Fill("k", 10, "old")
 		b := takeBackup(c, nil)
@@ -76,7 +76,7 @@ func (r refusesBases) Release(ctx context.Context, id coord.SnapshotID, m coord.
 	return coord.Delta{Lineage: r.lineage}, err
 }
 
-func TestUnconfirmedEarlierBaseIsNotUsed(t *testing.T) {
+func TestBackup_UnconfirmedEarlierBaseIsNotUsed(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		full := takeBackup(c, nil)

@@ -17,7 +17,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-func TestIncrementalBackupAndRestore(t *testing.T) {
+func TestBackup_IncrementalBackupAndRestore(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()
@@ -172,13 +172,13 @@ func backupKeepsOrder(delay holdDelay) scenario {
 	}
 }
 
-func TestBackupKeepsTheOrderOfWrites(t *testing.T) {
+func TestBackup_KeepsTheOrderOfWrites(t *testing.T) {
 	for name, delay := range map[string]holdDelay{"slow": slowHold, "late": lateHold, "paused": pausedHold} {
 		t.Run(name, backupKeepsOrder(delay).run)
 	}
 }
 
-func TestSilentNodeDoesNotLengthenTheHold(t *testing.T) {
+func TestBackup_SilentNodeDoesNotLengthenTheHold(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		c.Node("n3").SetReach(cluster.Silent)
@@ -198,9 +198,9 @@ var backupCoversTheRing = scenario{cluster.Config{Nodes: 5, Options: withoutHeal
 	expectError(c, "backup without two replicas", err, coord.ErrNoQuorum)
 }}
 
-func TestBackupCoversTheRing(t *testing.T) { backupCoversTheRing.run(t) }
+func TestBackup_CoversTheRing(t *testing.T) { backupCoversTheRing.run(t) }
 
-func TestBackupPassesATenantWithoutReplicas(t *testing.T) {
+func TestBackup_PassesATenantWithoutReplicas(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		_, err := c.Engine().Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "single", ReplicationFactor: 1})
 		c.Must(err)
@@ -217,7 +217,7 @@ func TestBackupPassesATenantWithoutReplicas(t *testing.T) {
 }
 
 // A node that is left out would stay out of the whole chain.
-func TestNodeThatWasSlowOnceIsInTheBackup(t *testing.T) {
+func TestBackup_NodeThatWasSlowOnceIsInTheBackup(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond, Options: delayHold(lateHold)}, func(c *cluster.Cluster) {
 		expect(c, "nodes in the snapshot", len(takeBackup(c, nil).Snapshot.Nodes), 3)
 	}}.run(t)
@@ -245,7 +245,7 @@ var backupUsesItsRing = scenario{
 	},
 }
 
-func TestBackupUsesTheRingOfItsMoment(t *testing.T) { backupUsesItsRing.run(t) }
+func TestBackup_UsesTheRingOfItsMoment(t *testing.T) { backupUsesItsRing.run(t) }
 
 var chainFindsLateVersions = scenario{
 	cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
@@ -271,7 +271,7 @@ var chainFindsLateVersions = scenario{
 	},
 }
 
-func TestChainFindsLateVersions(t *testing.T) { chainFindsLateVersions.run(t) }
+func TestBackup_ChainFindsLateVersions(t *testing.T) { chainFindsLateVersions.run(t) }
 
 var restartsEndSnapshots = scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
 	c.Fill("k", 10, "v")
@@ -284,7 +284,7 @@ var restartsEndSnapshots = scenario{cluster.Config{Latency: time.Millisecond}, f
 	expectError(c, "export after two restarts", second.Finish(c.Context(), c.Engine()), coord.ErrSnapshotLost)
 }}
 
-func TestRestartsEndSnapshots(t *testing.T) { restartsEndSnapshots.run(t) }
+func TestNode_RestartsEndSnapshots(t *testing.T) { restartsEndSnapshots.run(t) }
 
 var healingEndsSnapshots = scenario{
 	cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
@@ -301,7 +301,7 @@ var healingEndsSnapshots = scenario{
 	},
 }
 
-func TestHealingEndsSnapshots(t *testing.T) { healingEndsSnapshots.run(t) }
+func TestNode_HealingEndsSnapshots(t *testing.T) { healingEndsSnapshots.run(t) }
 
 var chainEndsWhenAllGoesBack = scenario{
 	cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
@@ -327,7 +327,7 @@ var chainEndsWhenAllGoesBack = scenario{
 	},
 }
 
-func TestChainEndsWhenAllGoesBack(t *testing.T) { chainEndsWhenAllGoesBack.run(t) }
+func TestBackup_ChainEndsWhenAllGoesBack(t *testing.T) { chainEndsWhenAllGoesBack.run(t) }
 
 var chainEndsWithItsTombstones = scenario{
 	cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
@@ -352,9 +352,9 @@ var chainEndsWithItsTombstones = scenario{
 	},
 }
 
-func TestChainEndsWithItsTombstones(t *testing.T) { chainEndsWithItsTombstones.run(t) }
+func TestBackup_ChainEndsWithItsTombstones(t *testing.T) { chainEndsWithItsTombstones.run(t) }
 
-func TestChainEndsWithAPlaceholderThatOneNodeHasPinned(t *testing.T) {
+func TestBackup_ChainEndsWithAPlaceholderThatOneNodeHasPinned(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
 		giveVersion(c, "k", "undecided", time.Now().UnixNano(), c.Node("n1"))
 		full := takeBackup(c, nil)
@@ -391,7 +391,7 @@ func salvage(c *cluster.Cluster) (values map[string]string, missing string, err 
 	return values, missing, err
 }
 
-func TestSalvageReadsTheLastDisk(t *testing.T) {
+func TestBackup_SalvageReadsTheLastDisk(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 12, strings.Repeat("v", 200<<10)) // several pages
 		c.Put(keys[0], "")
@@ -427,7 +427,7 @@ func TestSalvageReadsTheLastDisk(t *testing.T) {
 	}}.run(t)
 }
 
-func TestSalvageTakesTheHighestVersionAndWritesNothing(t *testing.T) {
+func TestBackup_SalvageTakesTheHighestVersionAndWritesNothing(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		c.Fill("k", 10, "old")
 		n1 := c.Node("n1")
@@ -467,7 +467,7 @@ func (u unreadable) Do(call *coord.Call) {
 	u.Replica.Do(call)
 }
 
-func TestSalvagePassesDamagedBlocks(t *testing.T) {
+func TestBackup_SalvagePassesDamagedBlocks(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 40, "v")
 		n3 := c.Node("n3")
@@ -511,9 +511,9 @@ var salvageIgnoresFormerOwners = scenario{
 	},
 }
 
-func TestSalvageIgnoresFormerOwners(t *testing.T) { salvageIgnoresFormerOwners.run(t) }
+func TestBackup_SalvageIgnoresFormerOwners(t *testing.T) { salvageIgnoresFormerOwners.run(t) }
 
-func TestExportIsOfOneCluster(t *testing.T) {
+func TestBackup_ExportIsOfOneCluster(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		start, err := c.Engine().Backups.BeginBackup(c.Context(), coord.BackupRequest{})
 		c.Must(err)
@@ -530,7 +530,7 @@ func TestExportIsOfOneCluster(t *testing.T) {
 	}}.run(t)
 }
 
-func TestAllCoordinatorsKnowTheLastBackup(t *testing.T) {
+func TestBackup_AllCoordinatorsKnowTheLastBackup(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		e := c.Engine()
 		id := c.Topology().Cluster
@@ -555,7 +555,7 @@ func TestAllCoordinatorsKnowTheLastBackup(t *testing.T) {
 }
 
 // The engine never looks into a value, so any bytes serve as a collection.
-func TestTypesAndDatabasesSurvive(t *testing.T) {
+func TestBackup_TypesAndDatabasesSurvive(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()

@@ -14,7 +14,7 @@ var evictedKeysAreFound = scenario{
 	},
 }
 
-func TestEvictedKeysAreFound(t *testing.T) { evictedKeysAreFound.run(t) }
+func TestNode_EvictedKeysAreFound(t *testing.T) { evictedKeysAreFound.run(t) }
 
 // A node loads its cache in the background after a start, and pauses between parts of that.
 var loadYieldsToCommits = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
@@ -30,7 +30,7 @@ var loadYieldsToCommits = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1
 	expect(c, "value", c.Get(last.Position.Key), "new")
 }}
 
-func TestCacheLoadYieldsToCommits(t *testing.T) { loadYieldsToCommits.run(t) }
+func TestNode_CacheLoadYieldsToCommits(t *testing.T) { loadYieldsToCommits.run(t) }
 
 // A version on one replica is not committed, so a copy must not pass it over another one's promise.
 var copyHonoursPromises = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
@@ -51,11 +51,11 @@ var copyHonoursPromises = scenario{cluster.Config{Options: withoutHealing}, func
 	}
 }}
 
-func TestCopyHonoursPromises(t *testing.T) { copyHonoursPromises.run(t) }
+func TestNode_CopyHonoursPromises(t *testing.T) { copyHonoursPromises.run(t) }
 
 // Backups, restores and rebuilds of short values read no key by itself. The latency is fixed, because otherwise a call
 // of the last write may arrive after the replicas have converged.
-func TestBulkWorkNeedsNoReads(t *testing.T) {
+func TestNode_BulkWorkNeedsNoReads(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		const keys = 100
 		c.Fill("k", keys, "v")

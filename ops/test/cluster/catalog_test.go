@@ -91,11 +91,11 @@ var olderMetadataIsRestored = scenario{cluster.Config{}, func(c *cluster.Cluster
 	expect(c, "the restoration is counted", total(c, restorations) > 0, true)
 }}
 
-func TestOlderMetadataIsRestored(t *testing.T) { olderMetadataIsRestored.run(t) }
+func TestCatalog_OlderMetadataIsRestored(t *testing.T) { olderMetadataIsRestored.run(t) }
 
 // The store loses a migration that has not begun. A coordinator that has not heard of it restores
 // the store. The second case is a known weakness (ops/docs/concepts.md).
-func TestQueuedMigrationIsRestored(t *testing.T) {
+func TestCatalog_QueuedMigrationIsRestored(t *testing.T) {
 	for reach, want := range map[cluster.Reach]error{cluster.Up: nil, cluster.Rejected: coord.ErrMigrationNotFound} {
 		t.Run("nodes are "+string(reach), scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			dump := c.DumpMetadata()
@@ -126,7 +126,7 @@ func awaitFounding(c *cluster.Cluster) {
 	c.Until("the idempotency store is named", func() bool { return c.Topology().Idempotency.Current.ID != "" })
 }
 
-func TestRecoverFillsAnEmptyStore(t *testing.T) {
+func TestCatalog_RecoverFillsAnEmptyStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		changeEverything(c)
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
@@ -157,7 +157,7 @@ func TestRecoverFillsAnEmptyStore(t *testing.T) {
 }
 
 // Only n1 and n2 know the tenant, and n3 agrees with the older store.
-func TestChangesWaitForAMajority(t *testing.T) {
+func TestCatalog_ChangesWaitForAMajority(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		dump := c.DumpMetadata()
 		c.Node("n3").Crash()
@@ -184,7 +184,7 @@ func TestChangesWaitForAMajority(t *testing.T) {
 }
 
 // Each node has another ring at the same epoch, as after two losses of the store.
-func TestDivergedCatalogRejectsChanges(t *testing.T) {
+func TestCatalog_DivergedCatalogRejectsChanges(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 10, "v")
 		restartOn(c, func() {
@@ -242,10 +242,10 @@ var unrecordedKeyspaceIsKept = scenario{cluster.Config{}, func(c *cluster.Cluste
 	}
 }}
 
-func TestUnrecordedKeyspaceIsKept(t *testing.T) { unrecordedKeyspaceIsKept.run(t) }
+func TestCatalog_UnrecordedKeyspaceIsKept(t *testing.T) { unrecordedKeyspaceIsKept.run(t) }
 
 // The store loses the only tenant while a migration waits, so the copy finds nothing to move.
-func TestCopyBeginsAgainAfterARestoration(t *testing.T) {
+func TestCatalog_CopyBeginsAgainAfterARestoration(t *testing.T) {
 	scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1, Coordinators: 1}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 30, "v")
 		n2 := c.NewNode()
@@ -262,7 +262,7 @@ func TestCopyBeginsAgainAfterARestoration(t *testing.T) {
 	}}.run(t)
 }
 
-func TestIdleClusterLeavesTheTopologyAlone(t *testing.T) {
+func TestCatalog_IdleClusterLeavesTheTopologyAlone(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		time.Sleep(90 * time.Second)
 		version := c.Topology().Version
@@ -272,7 +272,7 @@ func TestIdleClusterLeavesTheTopologyAlone(t *testing.T) {
 }
 
 // Only c1 and the nodes know of the queued migration, and c2 restores the store.
-func TestRestorationKeepsAQueuedMigration(t *testing.T) {
+func TestCatalog_RestorationKeepsAQueuedMigration(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		dump := c.DumpMetadata()
 		c.Await(c.Resize(2))
@@ -300,7 +300,7 @@ func (l lateCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (coo
 }
 
 // The slow node reports an epoch that was issued after a round began.
-func TestConcurrentChangesAreNoLoss(t *testing.T) {
+func TestCatalog_ConcurrentChangesAreNoLoss(t *testing.T) {
 	scenario{
 		cluster.Config{Options: func(o *engine.Options) { o.TopologyInterval = 100 * time.Millisecond }},
 		func(c *cluster.Cluster) {
@@ -316,7 +316,7 @@ func TestConcurrentChangesAreNoLoss(t *testing.T) {
 	}.run(t)
 }
 
-func TestRecoveryIncludesANodeThatJoinedTheEmptyStore(t *testing.T) {
+func TestCatalog_RecoveryIncludesANodeThatJoinedTheEmptyStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 10, "v")
 		n1 := c.Node("n1")
@@ -335,7 +335,7 @@ func TestRecoveryIncludesANodeThatJoinedTheEmptyStore(t *testing.T) {
 }
 
 // A cancellation would need both members.
-func TestRemovalOfADyingNodeCanBeForced(t *testing.T) {
+func TestRebalance_RemovalOfADyingNodeCanBeForced(t *testing.T) {
 	scenario{cluster.Config{Nodes: 2, ReplicationFactor: 1}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		n1.Intercept(cluster.OnlyCatalog{Replica: n1.Store()})
@@ -349,7 +349,7 @@ func TestRemovalOfADyingNodeCanBeForced(t *testing.T) {
 }
 
 // Until then, an empty disk could take the node's place unnoticed.
-func TestNodeOfTheConfigurationIsIdentifiedAtOnce(t *testing.T) {
+func TestCatalog_NodeOfTheConfigurationIsIdentifiedAtOnce(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n := c.NewNode()
 		_, err := c.Engine().Members.RegisterNode(c.Context(), n.Registration())
@@ -413,7 +413,7 @@ func startsFromTheNodes(reach cluster.Reach, seeded bool) scenario {
 	}}
 }
 
-func TestCoordinatorStartsFromTheNodes(t *testing.T) {
+func TestCatalog_CoordinatorStartsFromTheNodes(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
 		t.Run(string(reach)+"/seed", startsFromTheNodes(reach, true).run)
 		t.Run(string(reach)+"/last topology", startsFromTheNodes(reach, false).run)
@@ -442,9 +442,9 @@ var minorityProvesNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) 
 	expectError(c, "start", c.Coordinators[1].RestartInOutage(c.Nodes()...), coord.ErrMetadataUnavailable)
 }}
 
-func TestMinorityProvesNothing(t *testing.T) { minorityProvesNothing.run(t) }
+func TestCatalog_MinorityProvesNothing(t *testing.T) { minorityProvesNothing.run(t) }
 
-func TestStartResolvesNoDisagreement(t *testing.T) {
+func TestCatalog_StartResolvesNoDisagreement(t *testing.T) {
 	for want, change := range map[string]func(*coord.Topology){
 		"belongs to cluster": func(t *coord.Topology) { t.Cluster = "other" },
 		"different rings":    func(t *coord.Topology) { t.Nodes[0].VirtualNodes++ },
@@ -465,7 +465,7 @@ func TestStartResolvesNoDisagreement(t *testing.T) {
 }
 
 // Only c2 reaches the store. Each change must reach c1 long before its cached tenants expire.
-func TestCoordinatorWithoutStoreFollowsChanges(t *testing.T) {
+func TestCatalog_CoordinatorWithoutStoreFollowsChanges(t *testing.T) {
 	scenario{cluster.Config{Options: func(o *engine.Options) { o.TenantTTL = time.Hour }}, func(c *cluster.Cluster) {
 		c1 := c.Coordinators[0]
 		e2 := c.Coordinators[1].Engine()
@@ -490,7 +490,7 @@ func TestCoordinatorWithoutStoreFollowsChanges(t *testing.T) {
 }
 
 // Each reload takes longer than a request waits for it.
-func TestSlowReloadOfATenantTakesEffect(t *testing.T) {
+func TestCluster_SlowReloadOfATenantTakesEffect(t *testing.T) {
 	scenario{
 		cluster.Config{Latency: 60 * time.Millisecond, Options: func(o *engine.Options) { o.TenantTTL = time.Second }},
 		func(c *cluster.Cluster) {
@@ -520,10 +520,10 @@ var generationsNeedAMajority = scenario{cluster.Config{Coordinators: 1}, func(c 
 	c.Eventually("raise the generation", func() error { return state.RaiseGenerations(c.Context(), peers) })
 }}
 
-func TestGenerationsNeedAMajority(t *testing.T) { generationsNeedAMajority.run(t) }
+func TestCatalog_GenerationsNeedAMajority(t *testing.T) { generationsNeedAMajority.run(t) }
 
 // A cancellation is stored without a majority, but is not acknowledged.
-func TestChangeWithinAnEpochWaitsForAMajority(t *testing.T) {
+func TestCatalog_ChangeWithinAnEpochWaitsForAMajority(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n4 := c.NewNode()
 		n4.Intercept(cluster.OnlyCatalog{Replica: n4.Store()})
@@ -536,7 +536,7 @@ func TestChangeWithinAnEpochWaitsForAMajority(t *testing.T) {
 }
 
 // n1 goes back to before writes that only n2 has. The coordinators know only what n1 and n3 tell them.
-func TestOlderDiskHasNoVoteAfterAStartFromTheNodes(t *testing.T) {
+func TestCatalog_OlderDiskHasNoVoteAfterAStartFromTheNodes(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		n2 := c.Node("n2")
@@ -565,7 +565,7 @@ func TestOlderDiskHasNoVoteAfterAStartFromTheNodes(t *testing.T) {
 }
 
 // No generation rises during the outage, so no disk may be taken for an older one.
-func TestEverythingRestartsDuringALongOutage(t *testing.T) {
+func TestCatalog_EverythingRestartsDuringALongOutage(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		restartWithoutStore(c, cluster.Rejected)
 		for _, value := range []string{"first", "second"} {
@@ -607,7 +607,7 @@ var collectionNeedsAMajority = scenario{cluster.Config{Coordinators: 1}, func(c 
 	awaitEmpty(c, c.Nodes()...)
 }}
 
-func TestCollectionNeedsAMajority(t *testing.T) { collectionNeedsAMajority.run(t) }
+func TestGC_CollectionNeedsAMajority(t *testing.T) { collectionNeedsAMajority.run(t) }
 
 // readOnly is a metadata store that responds to reads, but rejects the writes of a start and of a change.
 type readOnly struct{ coord.Metadata }
@@ -630,7 +630,7 @@ func (readOnly) CreateTenant(context.Context, coord.TenantSpec, uint64) (coord.T
 }
 
 // The store is a standby that has missed one change of each kind.
-func TestReadOnlyStoreCountsAsDown(t *testing.T) {
+func TestCatalog_ReadOnlyStoreCountsAsDown(t *testing.T) {
 	standby := func(o *engine.Options) {
 		if o.Identity.Writer.ID == "" {
 			o.Metadata = readOnly{o.Metadata}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestLinearizable(t *testing.T) {
+func TestHarness_Linearizable(t *testing.T) {
 	write := func(value string, o outcome) operation {
 		return operation{attempt: attempt{outcome: o}, kind: opWrite, written: value}
 	}
@@ -44,7 +44,7 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-func TestCheckCounter(t *testing.T) {
+func TestHarness_CheckCounter(t *testing.T) {
 	increments := []increment{
 		{attempt{outcome: succeeded}, "a", "0"},
 		{attempt{outcome: inDoubt}, "b", ""},
@@ -59,7 +59,7 @@ func TestCheckCounter(t *testing.T) {
 	}
 }
 
-func TestCheckTenures(t *testing.T) {
+func TestHarness_CheckTenures(t *testing.T) {
 	for second, valid := range map[tenure]bool{
 		{"next", 6, 10, 20}: true, {"overlap", 6, 9, 20}: false, {"same token", 5, 10, 20}: false,
 	} {
@@ -69,7 +69,7 @@ func TestCheckTenures(t *testing.T) {
 	}
 }
 
-func TestFailedRunReportsSeedHistoryAndLog(t *testing.T) {
+func TestHarness_FailedRunReportsSeedHistoryAndLog(t *testing.T) {
 	err := Try(t, Config{Seed: 42}, func(c *Cluster) {
 		c.Start(Registers(1, 1))
 		c.Stop()
@@ -84,7 +84,7 @@ func TestFailedRunReportsSeedHistoryAndLog(t *testing.T) {
 	}
 }
 
-func TestExistence(t *testing.T) {
+func TestHarness_Existence(t *testing.T) {
 	write := func(value string, called, returned time.Duration, o outcome) operation {
 		return operation{
 			attempt: attempt{called: called, returned: returned, outcome: o}, kind: opWrite, written: value,

@@ -11,7 +11,7 @@ import (
 )
 
 // A machine that starts with a wrong clock while another is down has half of the votes, through its own storage node.
-func TestUnconfirmedClockDecidesNoExpiry(t *testing.T) {
+func TestCluster_UnconfirmedClockDecidesNoExpiry(t *testing.T) {
 	for _, skew := range []time.Duration{30 * time.Second, -30 * time.Second} {
 		t.Run(skew.String(), scenario{cluster.Config{Combined: true}, func(c *cluster.Cluster) {
 			wrong := c.Coordinators[0]
@@ -49,7 +49,7 @@ func TestUnconfirmedClockDecidesNoExpiry(t *testing.T) {
 }
 
 // The nodes with the right time reject a timestamp that is hours ahead. On the others, it would replace later writes.
-func TestUnconfirmedClockLeavesNoWriteInTheFuture(t *testing.T) {
+func TestCluster_UnconfirmedClockLeavesNoWriteInTheFuture(t *testing.T) {
 	scenario{cluster.Config{Combined: true}, func(c *cluster.Cluster) {
 		c.Node("n3").Crash()
 		c.Coordinators[0].Crash()

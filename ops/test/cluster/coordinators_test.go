@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-func TestEveryCoordinatorObeysAChangedTenant(t *testing.T) {
+func TestCluster_EveryCoordinatorObeysAChangedTenant(t *testing.T) {
 	config := cluster.Config{Options: func(o *engine.Options) { o.RemoteStore = true }}
 	for name, hamper := range map[string]func(*cluster.Cluster, *cluster.Coordinator){
 		"healthy":       func(*cluster.Cluster, *cluster.Coordinator) {},
@@ -35,7 +35,7 @@ func TestEveryCoordinatorObeysAChangedTenant(t *testing.T) {
 	}
 }
 
-func TestRecreatedTenantReplacesTheOldOneEverywhere(t *testing.T) {
+func TestCluster_RecreatedTenantReplacesTheOldOneEverywhere(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		there := c.Coordinators[1].Engine().Tenants
@@ -51,7 +51,7 @@ func TestRecreatedTenantReplacesTheOldOneEverywhere(t *testing.T) {
 	}}.run(t)
 }
 
-func TestCoordinatorThatMissedItsPollsTrustsNoTenant(t *testing.T) {
+func TestCluster_CoordinatorThatMissedItsPollsTrustsNoTenant(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		co := c.Coordinators[1]
@@ -73,7 +73,7 @@ func TestCoordinatorThatMissedItsPollsTrustsNoTenant(t *testing.T) {
 }
 
 // A lease cannot rule out two holders. They share their transaction records, which must cost only aborts.
-func TestTwoHoldersOfOneNodeID(t *testing.T) {
+func TestCluster_TwoHoldersOfOneNodeID(t *testing.T) {
 	same := func(o *engine.Options) { o.Identity.Writer = coord.Writer{ID: "c1", Incarnation: 1} }
 	scenario{cluster.Config{ClusterStore: true, Options: same}, func(c *cluster.Cluster) {
 		c.Start(cluster.Registers(3, 4), cluster.Counter(2), cluster.Transfers(4, 6), cluster.Transactions(4))

@@ -68,7 +68,7 @@ func afterLostCreation(t *testing.T, test func(lostCreation)) {
 	}}.run(t)
 }
 
-func TestSecondCreationSurvivesOnOneNode(t *testing.T) {
+func TestCatalog_SecondCreationSurvivesOnOneNode(t *testing.T) {
 	afterLostCreation(t, func(c lostCreation) {
 		c.Must(createWithRule(c.Cluster, "shop", ring.ByTenant))
 		putInto(c.Cluster, "shop", "v")
@@ -83,7 +83,7 @@ func TestSecondCreationSurvivesOnOneNode(t *testing.T) {
 	})
 }
 
-func TestMinorityUsesOnlyACommittedCreation(t *testing.T) {
+func TestCatalog_MinorityUsesOnlyACommittedCreation(t *testing.T) {
 	afterLostCreation(t, func(c lostCreation) {
 		c.Must(createWithRule(c.Cluster, "shop", ring.ByTenant))
 		restartOn(c.Cluster, func() {
@@ -102,7 +102,7 @@ func TestMinorityUsesOnlyACommittedCreation(t *testing.T) {
 	})
 }
 
-func TestTieOfFailedCreationsEndsWithTheLostDisk(t *testing.T) {
+func TestCatalog_TieOfFailedCreationsEndsWithTheLostDisk(t *testing.T) {
 	afterLostCreation(t, func(c lostCreation) {
 		c.failToCreate(ring.ByTenant, "n3")
 		c.Node("n1").Start()
@@ -113,7 +113,7 @@ func TestTieOfFailedCreationsEndsWithTheLostDisk(t *testing.T) {
 	})
 }
 
-func TestRequestCompletesACreationOnlyWithTheStore(t *testing.T) {
+func TestCatalog_RequestCompletesACreationOnlyWithTheStore(t *testing.T) {
 	afterLostCreation(t, func(c lostCreation) {
 		c.Coordinators[0].Metadata.Set(cluster.Rejected)
 		c.Node("n3").Crash()

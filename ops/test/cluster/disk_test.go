@@ -47,7 +47,7 @@ var rebuildWaitsForIntactReplica = scenario{cluster.Config{Options: withoutHeali
 	expectValues(c, keys, "v")
 }}
 
-func TestRebuildWaitsForIntactReplica(t *testing.T) { rebuildWaitsForIntactReplica.run(t) }
+func TestRebalance_RebuildWaitsForIntactReplica(t *testing.T) { rebuildWaitsForIntactReplica.run(t) }
 
 var olderDiskIsRebuilt = olderDisk(func(c *cluster.Cluster, revert func(), _ []string) {
 	restartOn(c, revert) // so only the recorded generation tells
@@ -76,7 +76,7 @@ func olderDisk(story func(c *cluster.Cluster, revert func(), keys []string)) sce
 	}}
 }
 
-func TestOlderDiskIsRebuilt(t *testing.T) { olderDiskIsRebuilt.run(t) }
+func TestNode_OlderDiskIsRebuilt(t *testing.T) { olderDiskIsRebuilt.run(t) }
 
 func olderDisks(e *engine.Coordinator) (count int64) {
 	for _, n := range e.Status(context.Background()).Nodes {
@@ -87,7 +87,7 @@ func olderDisks(e *engine.Coordinator) (count int64) {
 	return count
 }
 
-func TestOlderMajorityNeedsOperator(t *testing.T) {
+func TestRebalance_OlderMajorityNeedsOperator(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		n2 := c.Node("n2")
@@ -111,7 +111,7 @@ func TestOlderMajorityNeedsOperator(t *testing.T) {
 
 // The lease holder has recognised one older disk when a second node returns with one. Until
 // that disk is compared, it must not count as a source for rebuilding the first.
-func TestUncomparedDiskIsNoSource(t *testing.T) {
+func TestRebalance_UncomparedDiskIsNoSource(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		n2 := c.Node("n2")
@@ -129,7 +129,7 @@ func TestUncomparedDiskIsNoSource(t *testing.T) {
 	}}.run(t)
 }
 
-func TestCrashLosesOnlyUnacknowledgedWrites(t *testing.T) {
+func TestNode_CrashLosesOnlyUnacknowledgedWrites(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		c.Put("k", "synced")
 		for _, n := range c.Nodes() {
@@ -146,7 +146,7 @@ func TestCrashLosesOnlyUnacknowledgedWrites(t *testing.T) {
 	}}.run(t)
 }
 
-func TestWritesAvoidStalledDisk(t *testing.T) {
+func TestKV_WritesAvoidStalledDisk(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n3 := c.Node("n3")
 		n3.StallDisk()
@@ -160,7 +160,7 @@ func TestWritesAvoidStalledDisk(t *testing.T) {
 
 // A write that reached a node before its disk stalled is unsynced too.
 // Its readers must wait without stopping virtual time.
-func TestStallCoversQueuedWrites(t *testing.T) {
+func TestNode_StallCoversQueuedWrites(t *testing.T) {
 	stories := map[string]func(c *cluster.Cluster, n *cluster.Node, write func()){
 		"behind a backup": func(c *cluster.Cluster, n *cluster.Node, write func()) {
 			_, err := n.Store().Hold(c.Context(), coord.HoldRequest{
@@ -218,7 +218,7 @@ func (r restartsWhenCleared) Clear(ctx context.Context, below uint64, uuid strin
 	return false, errors.Join(err, ctx.Err())
 }
 
-func TestClearedDiskIsRebuiltAfterARestart(t *testing.T) {
+func TestNode_ClearedDiskIsRebuiltAfterARestart(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n := c.Node("n1")
 		cleared := make(chan struct{})
@@ -263,9 +263,9 @@ var lostDisksAreRebuiltTogether = scenario{cluster.Config{Nodes: 4}, func(c *clu
 	expectValues(c, keys, "v")
 }}
 
-func TestLostDisksAreRebuiltTogether(t *testing.T) { lostDisksAreRebuiltTogether.run(t) }
+func TestRebalance_LostDisksAreRebuiltTogether(t *testing.T) { lostDisksAreRebuiltTogether.run(t) }
 
-func TestRebuildCanDoWithoutADeadSource(t *testing.T) {
+func TestRebalance_RebuildCanDoWithoutADeadSource(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 20, "v")
 		c.Converge()
@@ -280,7 +280,7 @@ func TestRebuildCanDoWithoutADeadSource(t *testing.T) {
 	}}.run(t)
 }
 
-func TestDiskIsLostAgainDuringItsRebuild(t *testing.T) {
+func TestRebalance_DiskIsLostAgainDuringItsRebuild(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 20, "v")
 		n1 := c.Node("n1")
@@ -318,9 +318,9 @@ var shortLogHasNoVote = scenario{cluster.Config{Coordinators: 1, Options: withou
 	expectValues(c, keys, "v")
 }}
 
-func TestShortLogHasNoVote(t *testing.T) { shortLogHasNoVote.run(t) }
+func TestNode_ShortLogHasNoVote(t *testing.T) { shortLogHasNoVote.run(t) }
 
-func TestShortLogsCanBeAccepted(t *testing.T) {
+func TestRebalance_ShortLogsCanBeAccepted(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 40, "v")
 		n1 := c.Node("n1")
@@ -424,7 +424,7 @@ var damageIsHealed = scenario{cluster.Config{Options: withoutHealing}, func(c *c
 	expectAll(c, values)
 }}
 
-func TestDamageIsHealed(t *testing.T) { damageIsHealed.run(t) }
+func TestNode_DamageIsHealed(t *testing.T) { damageIsHealed.run(t) }
 
 var damageWaitsForSources = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 	n1 := c.Node("n1")
@@ -448,9 +448,9 @@ var damageWaitsForSources = scenario{cluster.Config{Options: withoutHealing}, fu
 	expectAll(c, values)
 }}
 
-func TestDamageWaitsForSources(t *testing.T) { damageWaitsForSources.run(t) }
+func TestRebalance_DamageWaitsForSources(t *testing.T) { damageWaitsForSources.run(t) }
 
-func TestNodesWithDifferentDamageHealEachOther(t *testing.T) {
+func TestRebalance_NodesWithDifferentDamageHealEachOther(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		values := c.Node("n1").Pad(60)
 		c.Node("n3").Crash()
@@ -463,7 +463,7 @@ func TestNodesWithDifferentDamageHealEachOther(t *testing.T) {
 	}}.run(t)
 }
 
-func TestSameDamageOnTwoNodesNeedsConsent(t *testing.T) {
+func TestRebalance_SameDamageOnTwoNodesNeedsConsent(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		values := n1.Pad(40)
@@ -481,7 +481,7 @@ func TestSameDamageOnTwoNodesNeedsConsent(t *testing.T) {
 	}}.run(t)
 }
 
-func TestDamageDoesNotStopARebuildForGood(t *testing.T) {
+func TestRebalance_DamageDoesNotStopARebuildForGood(t *testing.T) {
 	for _, rf := range []int{2, 3} {
 		t.Run(fmt.Sprint("replication factor ", rf), scenario{
 			cluster.Config{Nodes: rf, ReplicationFactor: rf}, func(c *cluster.Cluster) {
@@ -509,7 +509,7 @@ func TestDamageDoesNotStopARebuildForGood(t *testing.T) {
 	}
 }
 
-func TestFrozenDiskIsReported(t *testing.T) {
+func TestNode_FrozenDiskIsReported(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		n1.StallDisk()
@@ -524,7 +524,7 @@ func TestFrozenDiskIsReported(t *testing.T) {
 }
 
 // Only the node still knows that its disk is an older copy.
-func TestOlderDiskOutlivesAllWitnesses(t *testing.T) {
+func TestCatalog_OlderDiskOutlivesAllWitnesses(t *testing.T) {
 	olderDisk(func(c *cluster.Cluster, revert func(), keys []string) {
 		revert()
 		expectNoStaleRead(c, keys)
@@ -582,9 +582,9 @@ var listingsAvoidIncompleteIndex = scenario{cluster.WithoutIndex(cluster.Config{
 	expectAllKeys("with two indexes", true)
 }}
 
-func TestListingsAvoidIncompleteIndex(t *testing.T) { listingsAvoidIncompleteIndex.run(t) }
+func TestNode_ListingsAvoidIncompleteIndex(t *testing.T) { listingsAvoidIncompleteIndex.run(t) }
 
-func TestUpgradeSurvivesACrashWithHalfBuiltIndexes(t *testing.T) {
+func TestNode_UpgradeSurvivesACrashWithHalfBuiltIndexes(t *testing.T) {
 	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
 		c.Start(cluster.Listings(12), cluster.Expiries(6), cluster.Leases(2))
 		time.Sleep(time.Second)

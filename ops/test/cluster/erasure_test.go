@@ -100,7 +100,7 @@ var compactErasesDeadValues = scenario{erasing(0), func(c *cluster.Cluster) {
 	expect(c, "the live value", c.Get("overwritten1"), "new")
 }}
 
-func TestCompactErasesDeadValues(t *testing.T) { compactErasesDeadValues.run(t) }
+func TestErase_CompactErasesDeadValues(t *testing.T) { compactErasesDeadValues.run(t) }
 
 var compactWaitsForBackup = scenario{erasing(0), func(c *cluster.Cluster) {
 	dead := secrets{}
@@ -123,7 +123,7 @@ var compactWaitsForBackup = scenario{erasing(0), func(c *cluster.Cluster) {
 	expect(c, "dead values", dead.found(c), "")
 }}
 
-func TestCompactWaitsForBackup(t *testing.T) { compactWaitsForBackup.run(t) }
+func TestErase_CompactWaitsForBackup(t *testing.T) { compactWaitsForBackup.run(t) }
 
 var deadValuesAreKnownAfterCrash = scenario{erasing(0), func(c *cluster.Cluster) {
 	dead := secrets{}
@@ -140,9 +140,9 @@ var deadValuesAreKnownAfterCrash = scenario{erasing(0), func(c *cluster.Cluster)
 	expect(c, "dead values", dead.found(c), "")
 }}
 
-func TestDeadValuesAreKnownAfterCrash(t *testing.T) { deadValuesAreKnownAfterCrash.run(t) }
+func TestNode_DeadValuesAreKnownAfterCrash(t *testing.T) { deadValuesAreKnownAfterCrash.run(t) }
 
-func TestDeadValuesAreErasedByTheDeadline(t *testing.T) {
+func TestErase_DeadValuesAreErasedByTheDeadline(t *testing.T) {
 	const deadline = 8 * time.Minute
 	scenario{erasing(deadline), func(c *cluster.Cluster) {
 		began := time.Now()

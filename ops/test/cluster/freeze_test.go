@@ -92,9 +92,9 @@ var freezeStopsCutOffCoordinator = scenario{cluster.Config{Nodes: 5}, func(c *cl
 
 func noChanges(cluster.Values) cluster.Values { return nil }
 
-func TestFreezeStopsCutOffCoordinator(t *testing.T) { freezeStopsCutOffCoordinator.run(t) }
+func TestCluster_FreezeStopsCutOffCoordinator(t *testing.T) { freezeStopsCutOffCoordinator.run(t) }
 
-func TestFreezeReachesCoordinatorWithoutStore(t *testing.T) {
+func TestCluster_FreezeReachesCoordinatorWithoutStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		co := c.Coordinators[1]
 		co.Metadata.Set(cluster.Silent)
@@ -107,7 +107,7 @@ func TestFreezeReachesCoordinatorWithoutStore(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRepeatedFreezeWaitsForWritesInProgress(t *testing.T) {
+func TestCluster_RepeatedFreezeWaitsForWritesInProgress(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		co := c.Coordinators[1]
 		c.Must(errors.Join(writeEachWay(c, co.Engine(), "other", "")...))
@@ -129,7 +129,7 @@ func TestRepeatedFreezeWaitsForWritesInProgress(t *testing.T) {
 	}}.run(t)
 }
 
-func TestFreezeKeepsResultsAndRecordsNoRefusal(t *testing.T) {
+func TestCluster_FreezeKeepsResultsAndRecordsNoRefusal(t *testing.T) {
 	for name, config := range map[string]cluster.Config{"badger": {}, "cluster": {ClusterStore: true}} {
 		t.Run(name, scenario{config, func(c *cluster.Cluster) {
 			e := c.Engine()
@@ -157,7 +157,7 @@ func (n storesNothing) Do(call *coord.Call) {
 	n.Replica.Do(call)
 }
 
-func TestFreezeLeavesUnfinishedRecordInDoubt(t *testing.T) {
+func TestCluster_FreezeLeavesUnfinishedRecordInDoubt(t *testing.T) {
 	config := cluster.Config{Options: func(o *engine.Options) { o.WriteTimeout = time.Second }}
 	scenario{config, func(c *cluster.Cluster) {
 		for _, n := range c.Nodes() {
@@ -178,7 +178,7 @@ func TestFreezeLeavesUnfinishedRecordInDoubt(t *testing.T) {
 
 // A write has reached only n1. A conditional change has then passed over it on n2 and n3, and a failed write has
 // replaced that change on n2. So n1 and n2 each look as if the first write had taken effect.
-func TestFreezeConfirmsNoRetryThatWasPassedOver(t *testing.T) {
+func TestCluster_FreezeConfirmsNoRetryThatWasPassedOver(t *testing.T) {
 	config := cluster.Config{Latency: time.Millisecond, Options: withoutHealing}
 	scenario{config, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
@@ -212,14 +212,14 @@ func TestFreezeConfirmsNoRetryThatWasPassedOver(t *testing.T) {
 	}}.run(t)
 }
 
-func TestFreezeNeedsFinishedUpgrade(t *testing.T) {
+func TestUpgrade_FreezeNeedsFinishedUpgrade(t *testing.T) {
 	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
 		_, err := c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, coord.SettingsChange{Frozen: new(true)})
 		expectError(c, "the freeze", err, coord.ErrUpgradeUnfinished)
 	}}.run(t)
 }
 
-func TestFreezeOutlastsOlderMetadata(t *testing.T) {
+func TestCluster_FreezeOutlastsOlderMetadata(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		dump := c.DumpMetadata()
 		setFrozen(c, true)
@@ -232,7 +232,7 @@ func TestFreezeOutlastsOlderMetadata(t *testing.T) {
 }
 
 // The coordinator misses the freeze entirely, as in a pause, and then finds a store from before the freeze.
-func TestFreezeStopsReturningCoordinatorWithOlderMetadata(t *testing.T) {
+func TestCluster_FreezeStopsReturningCoordinatorWithOlderMetadata(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		co := c.Coordinators[1]
 		c.Must(errors.Join(writeEachWay(c, co.Engine(), "k", "")...))
@@ -252,7 +252,7 @@ func TestFreezeStopsReturningCoordinatorWithOlderMetadata(t *testing.T) {
 }
 
 // Polls give up before such nodes respond, so the writes themselves must renew the contact.
-func TestSlowNodesConfirmThatATenantIsNotFrozen(t *testing.T) {
+func TestCluster_SlowNodesConfirmThatATenantIsNotFrozen(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		c.Must(errors.Join(writeEachWay(c, c.Engine(), "k", "")...))
 		for _, n := range c.Nodes() {
@@ -281,7 +281,7 @@ func (n swallowsCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) 
 }
 
 // A write after a cut may join a check that began during the cut, and is about to fail.
-func TestFreezeCheckOutlastsACut(t *testing.T) {
+func TestCluster_FreezeCheckOutlastsACut(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		for round := range 5 {
@@ -305,7 +305,7 @@ func TestFreezeCheckOutlastsACut(t *testing.T) {
 	}}.run(t)
 }
 
-func TestFreezeCheckWaitsForRestartingNodes(t *testing.T) {
+func TestCluster_FreezeCheckWaitsForRestartingNodes(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		reachOnly(c, nil, cluster.Rejected)
@@ -315,7 +315,7 @@ func TestFreezeCheckWaitsForRestartingNodes(t *testing.T) {
 	}}.run(t)
 }
 
-func TestFreezeLetsRestoreWrite(t *testing.T) {
+func TestBackup_FreezeLetsRestoreWrite(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		setFrozen(c, true)
 		head := coord.Head{
@@ -330,7 +330,7 @@ func TestFreezeLetsRestoreWrite(t *testing.T) {
 	}}.run(t)
 }
 
-func TestFreezeAndUndoUnderTransfers(t *testing.T) {
+func TestBackup_FreezeAndUndoUnderTransfers(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()

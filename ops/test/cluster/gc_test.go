@@ -37,9 +37,9 @@ var tombstonesWaitForAllReplicas = scenario{cluster.Config{}, func(c *cluster.Cl
 	c.Until("no dead record is reported", func() bool { return total(c, oldestDead) == 0 })
 }}
 
-func TestTombstonesWaitForAllReplicas(t *testing.T) { tombstonesWaitForAllReplicas.run(t) }
+func TestGC_TombstonesWaitForAllReplicas(t *testing.T) { tombstonesWaitForAllReplicas.run(t) }
 
-func TestExpiredValuesAreCollected(t *testing.T) {
+func TestGC_ExpiredValuesAreCollected(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
 			Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 10 * time.Second, Level: coord.All,
@@ -62,7 +62,7 @@ var deletionBeforeExpiryIsCollected = scenario{cluster.Config{}, func(c *cluster
 	awaitEmpty(c, c.Nodes()...)
 }}
 
-func TestDeletionBeforeExpiryIsCollected(t *testing.T) { deletionBeforeExpiryIsCollected.run(t) }
+func TestGC_DeletionBeforeExpiryIsCollected(t *testing.T) { deletionBeforeExpiryIsCollected.run(t) }
 
 type finished chan struct{}
 
@@ -97,7 +97,7 @@ var lowWaterMarksMove = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	expect(c, "keys have moved", moved > 0, true)
 }}
 
-func TestLowWaterMarksMoveWithRanges(t *testing.T) { lowWaterMarksMove.run(t) }
+func TestGC_LowWaterMarksMoveWithRanges(t *testing.T) { lowWaterMarksMove.run(t) }
 
 // A node that gets a range back must first drop its old copies, whose tombstones are gone.
 var formerOwnerIsCleaned = scenario{
@@ -121,9 +121,9 @@ var formerOwnerIsCleaned = scenario{
 	},
 }
 
-func TestFormerOwnerDoesNotResurrectKeys(t *testing.T) { formerOwnerIsCleaned.run(t) }
+func TestGC_FormerOwnerDoesNotResurrectKeys(t *testing.T) { formerOwnerIsCleaned.run(t) }
 
-func TestDeletedTenantIsPurged(t *testing.T) {
+func TestGC_DeletedTenantIsPurged(t *testing.T) {
 	scenario{cluster.Config{Options: func(o *engine.Options) { o.TenantTTL = time.Second }}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()
@@ -197,7 +197,7 @@ var agesSurviveRestarts = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	expect(c, "the tombstone is collected", total(c, keysCollected) > 0, true)
 }}
 
-func TestAgesSurviveRestarts(t *testing.T) { agesSurviveRestarts.run(t) }
+func TestGC_AgesSurviveRestarts(t *testing.T) { agesSurviveRestarts.run(t) }
 
 var fastClockStripsNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	c.Must(putFor(c, "short", []byte("v"), time.Second))
@@ -221,7 +221,7 @@ var fastClockStripsNothing = scenario{cluster.Config{}, func(c *cluster.Cluster)
 	expect(c, "size", storedSize(c), int64(len("long"+"v")))
 }}
 
-func TestFastClockStripsNothing(t *testing.T) { fastClockStripsNothing.run(t) }
+func TestGC_FastClockStripsNothing(t *testing.T) { fastClockStripsNothing.run(t) }
 
 // One replica has stripped values that are live by the clocks of all others.
 var strippedIsNeverEmpty = scenario{cluster.Config{}, func(c *cluster.Cluster) {
@@ -255,9 +255,9 @@ var strippedIsNeverEmpty = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	}
 }}
 
-func TestStrippedIsNeverEmpty(t *testing.T) { strippedIsNeverEmpty.run(t) }
+func TestGC_StrippedIsNeverEmpty(t *testing.T) { strippedIsNeverEmpty.run(t) }
 
-func TestStrippedVersionReplacesOlderValue(t *testing.T) {
+func TestGC_StrippedVersionReplacesOlderValue(t *testing.T) {
 	scenario{cluster.Config{Options: func(o *engine.Options) { o.Hints = nil }}, func(c *cluster.Cluster) {
 		c.Must(putFor(c, "k", []byte("older"), 0))
 		c.Node("n3").Crash()
@@ -275,11 +275,11 @@ func TestStrippedVersionReplacesOlderValue(t *testing.T) {
 }
 
 var (
-	cacheRate = flag.Int("cluster.cache-rate", 5, "writes per second of TestCacheStaysSmall")
-	cacheTime = flag.Duration("cluster.cache-time", 2*time.Minute, "virtual duration of TestCacheStaysSmall")
+	cacheRate = flag.Int("cluster.cache-rate", 5, "writes per second of TestGC_CacheStaysSmall")
+	cacheTime = flag.Duration("cluster.cache-time", 2*time.Minute, "virtual duration of TestGC_CacheStaysSmall")
 )
 
-func TestCacheStaysSmall(t *testing.T) {
+func TestGC_CacheStaysSmall(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		const ttl, size = 10, 1000 // seconds, and bytes of a key with its value
 		live := int64(*cacheRate * ttl * size)
@@ -309,7 +309,7 @@ func TestCacheStaysSmall(t *testing.T) {
 	}}.run(t)
 }
 
-func TestPagesSkipDeadRecords(t *testing.T) {
+func TestGC_PagesSkipDeadRecords(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		c.Fill("deleted", 100, "")
 		for i := range 100 {
@@ -330,7 +330,7 @@ func TestPagesSkipDeadRecords(t *testing.T) {
 	}}.run(t)
 }
 
-func TestEndedLeasesAreCollected(t *testing.T) {
+func TestGC_EndedLeasesAreCollected(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("key", "v")
 		ended := acquire(c, "ended", "a", 100*time.Millisecond)
@@ -380,4 +380,4 @@ var renewedLeaseIsKept = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	expect(c, "token of a second holder", acquire(c, "job", "second", time.Second), 0)
 }}
 
-func TestRenewedLeaseIsKept(t *testing.T) { renewedLeaseIsKept.run(t) }
+func TestGC_RenewedLeaseIsKept(t *testing.T) { renewedLeaseIsKept.run(t) }

@@ -16,7 +16,7 @@ func bystander(c *cluster.Cluster) *cluster.Coordinator {
 	return c.Coordinators[slices.IndexFunc(c.Coordinators, func(co *cluster.Coordinator) bool { return co != holder })]
 }
 
-func TestIdleCoordinatorAsksARotatingMajority(t *testing.T) {
+func TestCatalog_IdleCoordinatorAsksARotatingMajority(t *testing.T) {
 	for _, nodes := range []int{3, 12} {
 		idle := scenario{cluster.Config{Nodes: nodes, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 			co := bystander(c)
@@ -45,7 +45,7 @@ func TestIdleCoordinatorAsksARotatingMajority(t *testing.T) {
 	}
 }
 
-func TestIdleLeaseNeedsExactlyAMajority(t *testing.T) {
+func TestCatalog_IdleLeaseNeedsExactlyAMajority(t *testing.T) {
 	scenario{cluster.Config{Nodes: 5, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		co := bystander(c)
 		_, err := co.Engine().Tenants.Cached(c.Context(), cluster.Tenant, 0)
@@ -68,7 +68,7 @@ func TestIdleLeaseNeedsExactlyAMajority(t *testing.T) {
 }
 
 // The majorities of the change and of the poll share only n3, which responds last.
-func TestIdleCoordinatorFindsAChangeOnOneNode(t *testing.T) {
+func TestCatalog_IdleCoordinatorFindsAChangeOnOneNode(t *testing.T) {
 	scenario{cluster.Config{Nodes: 5, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		writer := c.LeaseHolder()
 		idle := bystander(c)

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-func TestInspectionShowsStaleAndUnavailableReplicas(t *testing.T) {
+func TestEngine_InspectionShowsStaleAndUnavailableReplicas(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()
@@ -44,7 +44,7 @@ func TestInspectionShowsStaleAndUnavailableReplicas(t *testing.T) {
 	}}.run(t)
 }
 
-func TestTenantSizesAndLimits(t *testing.T) {
+func TestEngine_TenantSizesAndLimits(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()
@@ -67,7 +67,7 @@ func TestTenantSizesAndLimits(t *testing.T) {
 	}}.run(t)
 }
 
-func TestTraceShowsSkippedReplica(t *testing.T) {
+func TestKV_TraceShowsSkippedReplica(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Node("n3").Crash()
 		ended := make(chan struct{})
@@ -91,7 +91,7 @@ func TestTraceShowsSkippedReplica(t *testing.T) {
 }
 
 // Explanations and outages must predict what happens to real writes.
-func TestPredictionsAgreeWithWrites(t *testing.T) {
+func TestEngine_PredictionsAgreeWithWrites(t *testing.T) {
 	for name, test := range map[string]struct {
 		nodes int
 		fault func(c *cluster.Cluster)
@@ -153,7 +153,7 @@ func (d described) Describe(ctx context.Context) (coord.NodeDescription, error) 
 	return who, err
 }
 
-func TestFullAndDamagedDisksLackVotes(t *testing.T) {
+func TestEngine_FullAndDamagedDisksLackVotes(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		e := c.Engine()
@@ -182,7 +182,7 @@ func TestFullAndDamagedDisksLackVotes(t *testing.T) {
 	}}.run(t)
 }
 
-func TestALostStoreDeniesNoTenant(t *testing.T) {
+func TestEngine_ALostStoreDeniesNoTenant(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })

@@ -12,7 +12,7 @@ import (
 )
 
 // A storage_node block has no zone, and the migration may begin before the node's own coordinator has started.
-func TestConfiguredNodesJoinInAnyOrderWithTheirZones(t *testing.T) {
+func TestRebalance_ConfiguredNodesJoinInAnyOrderWithTheirZones(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Fill("k", 20, "v")
 		members := c.Engine().Members
@@ -47,7 +47,7 @@ func TestConfiguredNodesJoinInAnyOrderWithTheirZones(t *testing.T) {
 	}}.run(t)
 }
 
-func TestOutageNamesTheTenantsThatFailAsAWhole(t *testing.T) {
+func TestEngine_OutageNamesTheTenantsThatFailAsAWhole(t *testing.T) {
 	scenario{cluster.Config{Nodes: 5}, func(c *cluster.Cluster) {
 		e := c.Engine()
 		ids := []string{"a", "b", "c", "d", "e", "f", "g", "h"}

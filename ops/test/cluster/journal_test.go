@@ -57,7 +57,7 @@ func repairEverything(c *cluster.Cluster) (last coord.RepairProgress) {
 	return last
 }
 
-func TestBackupsAndRepairsReadWhatHasChanged(t *testing.T) {
+func TestBackup_BackupsAndRepairsReadWhatHasChanged(t *testing.T) {
 	const keys = 16_000
 	const size = 1 << 10
 	config := cluster.Config{
@@ -135,7 +135,7 @@ func (r crowdedJournal) Scan(ctx context.Context, req coord.ScanRequest) (coord.
 	return r.Replica.Scan(ctx, req)
 }
 
-func TestRepairDoesNotDependOnJournals(t *testing.T) {
+func TestRepair_DoesNotDependOnJournals(t *testing.T) {
 	for name, spoil := range map[string]func(*cluster.Node){
 		"restarted": (*cluster.Node).Restart,
 		"older":     func(n *cluster.Node) { n.Intercept(withoutJournal{n.Store()}) },
@@ -156,7 +156,7 @@ func TestRepairDoesNotDependOnJournals(t *testing.T) {
 	}
 }
 
-func TestRepairLimitsItsReads(t *testing.T) {
+func TestRepair_LimitsItsReads(t *testing.T) {
 	options := func(o *engine.Options) {
 		withoutHealing(o)
 		o.CopyRate = 10 << 10
@@ -182,7 +182,7 @@ func (r *firstSpan) Checksums(ctx context.Context, req coord.ChecksumRequest) ([
 	return r.Replica.Checksums(ctx, req)
 }
 
-func TestRoundOfRepairContinuesAfterARestart(t *testing.T) {
+func TestRepair_RoundOfRepairContinuesAfterARestart(t *testing.T) {
 	options := func(o *engine.Options) { o.RepairInterval = time.Minute }
 	scenario{cluster.Config{Coordinators: 1, VirtualNodes: 200, Options: options}, func(c *cluster.Cluster) {
 		co := c.LeaseHolder()
@@ -211,7 +211,7 @@ var chainSurvivesRestart = scenario{oneReplica, func(c *cluster.Cluster) {
 	}
 }}
 
-func TestChainSurvivesRestart(t *testing.T) { chainSurvivesRestart.run(t) }
+func TestNode_ChainSurvivesRestart(t *testing.T) { chainSurvivesRestart.run(t) }
 
 var chainSurvivesOverflow = scenario{oneReplica, func(c *cluster.Cluster) {
 	const keys = 15_000
@@ -221,7 +221,7 @@ var chainSurvivesOverflow = scenario{oneReplica, func(c *cluster.Cluster) {
 	expect(c, "misses of the journal", c.Node("n1").Store().Stats().Snapshots.JournalMisses, 1)
 }}
 
-func TestChainSurvivesOverflow(t *testing.T) { chainSurvivesOverflow.run(t) }
+func TestNode_ChainSurvivesOverflow(t *testing.T) { chainSurvivesOverflow.run(t) }
 
 var chainListsOldLocks = scenario{oneReplica, func(c *cluster.Cluster) {
 	c.Put("k", "v")
@@ -240,4 +240,4 @@ var chainListsOldLocks = scenario{oneReplica, func(c *cluster.Cluster) {
 	}
 }}
 
-func TestChainListsOldLocks(t *testing.T) { chainListsOldLocks.run(t) }
+func TestBackup_ChainListsOldLocks(t *testing.T) { chainListsOldLocks.run(t) }

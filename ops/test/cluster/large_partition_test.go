@@ -69,7 +69,7 @@ func (n alwaysAhead) Checksums(ctx context.Context, req coord.ChecksumRequest) (
 	return n.Replica.Checksums(ctx, req)
 }
 
-func TestRepairOfABusyPartitionListsLittle(t *testing.T) {
+func TestRepair_RepairOfABusyPartitionListsLittle(t *testing.T) {
 	const keys = 20_000
 	config := wholeTenant
 	config.MemoryBytes = 64 << 20 // The journals have room for all keys.
@@ -102,7 +102,7 @@ func (n failsForParts) Checksums(ctx context.Context, req coord.ChecksumRequest)
 	return n.Replica.Checksums(ctx, req)
 }
 
-func TestRepairIsIncompleteIfAReplicaFailsDuringNarrowing(t *testing.T) {
+func TestRepair_IsIncompleteIfAReplicaFailsDuringNarrowing(t *testing.T) {
 	scenario{wholeTenant, func(c *cluster.Cluster) {
 		stale := c.Node("n3")
 		stale.Intercept(failsForParts{withoutJournal{stale.Store()}})
@@ -116,7 +116,7 @@ func TestRepairIsIncompleteIfAReplicaFailsDuringNarrowing(t *testing.T) {
 	}}.run(t)
 }
 
-func TestMaintenanceOfKeysWithOneToken(t *testing.T) {
+func TestEngine_MaintenanceOfKeysWithOneToken(t *testing.T) {
 	const first, second = "{p}701cee2164b2", "{p}87cfed9f395c"
 	scenario{wholeTenant, func(c *cluster.Cluster) {
 		nodes := c.Nodes()
@@ -145,7 +145,7 @@ func TestMaintenanceOfKeysWithOneToken(t *testing.T) {
 	}}.run(t)
 }
 
-func TestMigrationTakesEachValueFromOneReplica(t *testing.T) {
+func TestRebalance_MigrationTakesEachValueFromOneReplica(t *testing.T) {
 	const keys, size, page = 1100, 100, 512
 	for name, tc := range map[string]struct {
 		stale  bool
@@ -190,7 +190,7 @@ func TestMigrationTakesEachValueFromOneReplica(t *testing.T) {
 	}
 }
 
-func TestNewReplicaSearchesEachPartOfAPartitionOnce(t *testing.T) {
+func TestRebalance_NewReplicaSearchesEachPartOfAPartitionOnce(t *testing.T) {
 	config := wholeTenant
 	config.Nodes = 4
 	scenario{config, func(c *cluster.Cluster) {
@@ -217,7 +217,7 @@ func TestNewReplicaSearchesEachPartOfAPartitionOnce(t *testing.T) {
 	}}.run(t)
 }
 
-func TestProgressOfAMigrationFollowsTheKeys(t *testing.T) {
+func TestRebalance_ProgressOfAMigrationFollowsTheKeys(t *testing.T) {
 	scenario{wholeTenant, func(c *cluster.Cluster) {
 		const page = 512
 		loadKeys(c, 0, 4*page, 1, c.Nodes()[:2]...)

@@ -7,7 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func TestCrashKeepsExactlyTheSyncedPartOfALog(t *testing.T) {
+func TestHarness_CrashKeepsExactlyTheSyncedPartOfALog(t *testing.T) {
 	check := func(_ any, err error) {
 		t.Helper()
 		if err != nil {

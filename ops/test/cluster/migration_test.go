@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-func TestNodesJoinAndLeaveUnderLoad(t *testing.T) {
+func TestRebalance_NodesJoinAndLeaveUnderLoad(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Start(cluster.Listings(40), cluster.Registers(3, 6), cluster.Counter(2), cluster.Watch())
 		c.Await(c.Add(c.NewNode()))
@@ -68,9 +68,9 @@ var cancelledMigrationStartsAfresh = scenario{cluster.Config{Options: slowCopy},
 	expect(c, "migrations listed", len(all), 2)
 }}
 
-func TestCancelledMigrationLeavesNoProgress(t *testing.T) { cancelledMigrationStartsAfresh.run(t) }
+func TestRebalance_CancelledMigrationLeavesNoProgress(t *testing.T) { cancelledMigrationStartsAfresh.run(t) }
 
-func TestMigrationSurvivesItsCoordinator(t *testing.T) {
+func TestRebalance_MigrationSurvivesItsCoordinator(t *testing.T) {
 	scenario{cluster.Config{Options: slowCopy}, func(c *cluster.Cluster) {
 		m := startSlowCopy(c, c.NewNode())
 		c.LeaseHolder().Crash()
@@ -109,9 +109,9 @@ var resizeReachesCachedTenants = scenario{
 	},
 }
 
-func TestResizeReachesCachedTenants(t *testing.T) { resizeReachesCachedTenants.run(t) }
+func TestRebalance_ResizeReachesCachedTenants(t *testing.T) { resizeReachesCachedTenants.run(t) }
 
-func TestZonesSurviveTheLossOfOne(t *testing.T) {
+func TestRebalance_ZonesSurviveTheLossOfOne(t *testing.T) {
 	scenario{cluster.Config{Nodes: 6, Options: func(o *engine.Options) { o.Zone = "z0" }}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()
@@ -134,7 +134,7 @@ func TestZonesSurviveTheLossOfOne(t *testing.T) {
 	}}.run(t)
 }
 
-func TestPlanChangesNothing(t *testing.T) {
+func TestRebalance_PlanChangesNothing(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()
@@ -156,7 +156,7 @@ func TestPlanChangesNothing(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRegisteredNodeJoinsWhenItStarts(t *testing.T) {
+func TestRebalance_RegisteredNodeJoinsWhenItStarts(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Fill("k", 20, "v")
 		n4 := c.NewNode()
@@ -174,7 +174,7 @@ func TestRegisteredNodeJoinsWhenItStarts(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRemovalThatLosesDataNeedsConsent(t *testing.T) {
+func TestRebalance_RemovalThatLosesDataNeedsConsent(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()
@@ -198,7 +198,7 @@ func TestRemovalThatLosesDataNeedsConsent(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRingIsLearnedFromNodesWithoutMetadata(t *testing.T) {
+func TestRebalance_RingIsLearnedFromNodesWithoutMetadata(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c2 := c.Coordinators[1]
 		req := coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Level: coord.All}
@@ -218,7 +218,7 @@ func TestRingIsLearnedFromNodesWithoutMetadata(t *testing.T) {
 	}}.run(t)
 }
 
-func TestQueuedMigrationsAreCancelledOrFail(t *testing.T) {
+func TestRebalance_QueuedMigrationsAreCancelledOrFail(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		e := c.Engine()

@@ -22,7 +22,7 @@ func expectOutcome(c *cluster.Cluster, err error, want coord.Outcome) {
 	}
 }
 
-func TestRequestsAvoidSilentNode(t *testing.T) {
+func TestKV_RequestsAvoidSilentNode(t *testing.T) {
 	var hedges atomic.Int64
 	countHedges := func(o *engine.Options) { o.Events.Hedge = func(string) { hedges.Add(1) } }
 	scenario{cluster.Config{Options: countHedges}, func(c *cluster.Cluster) {
@@ -38,7 +38,7 @@ func TestRequestsAvoidSilentNode(t *testing.T) {
 	}}.run(t)
 }
 
-func TestWriteWithoutQuorumIsNotApplied(t *testing.T) {
+func TestKV_WriteWithoutQuorumIsNotApplied(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent, cluster.OneWay} {
 		t.Run(string(reach), scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			c.Node("n1").SetReach(reach)
@@ -53,7 +53,7 @@ func TestWriteWithoutQuorumIsNotApplied(t *testing.T) {
 	}
 }
 
-func TestRetryAtAnotherCoordinatorTakesEffectOnce(t *testing.T) {
+func TestKV_RetryAtAnotherCoordinatorTakesEffectOnce(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		req := coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("first"), IdempotencyKey: "once"}
 		_, err := c.Engine().KV.Write(c.Context(), req)
@@ -70,7 +70,7 @@ func TestRetryAtAnotherCoordinatorTakesEffectOnce(t *testing.T) {
 	}}.run(t)
 }
 
-func TestStoreOutagesSparePlainRequests(t *testing.T) {
+func TestKV_StoreOutagesSparePlainRequests(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
 		t.Run(string(reach), scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 			c.Put("k", "before")
@@ -100,9 +100,9 @@ var coordinatorUsesMedianClock = scenario{cluster.Config{Combined: true}, func(c
 	}
 }}
 
-func TestCoordinatorUsesMedianClock(t *testing.T) { coordinatorUsesMedianClock.run(t) }
+func TestCluster_CoordinatorUsesMedianClock(t *testing.T) { coordinatorUsesMedianClock.run(t) }
 
-func TestWritesContinueAfterAllClocksJumpBack(t *testing.T) {
+func TestCluster_WritesContinueAfterAllClocksJumpBack(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		c.Put("k", "before")
 		incarnation := c.Engine().Status(c.Context()).Incarnation
@@ -126,7 +126,7 @@ func TestWritesContinueAfterAllClocksJumpBack(t *testing.T) {
 }
 
 // Operations that wait for a ring which is out of reach must not pile up.
-func TestWaitForNewerRingIsBounded(t *testing.T) {
+func TestCluster_WaitForNewerRingIsBounded(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		outdated := c.Coordinators[1]
 		request := coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
@@ -319,7 +319,7 @@ func silenceCostsLittle(s silence, migrating bool) scenario {
 	}
 }
 
-func TestSilenceCostsLessThanASecond(t *testing.T) {
+func TestKV_SilenceCostsLessThanASecond(t *testing.T) {
 	for name, s := range silences {
 		t.Run(name, silenceCostsLittle(s, false).run)
 		t.Run(name+" during a migration", silenceCostsLittle(s, true).run)
@@ -332,7 +332,7 @@ func expectQuick(c *cluster.Cluster, co *cluster.Coordinator, what string, send 
 	}
 }
 
-func TestEveryPhaseHedgesUntilItHasAQuorum(t *testing.T) {
+func TestKV_EveryPhaseHedgesUntilItHasAQuorum(t *testing.T) {
 	for _, kind := range []string{"read", "write", "update"} {
 		t.Run(kind, scenario{
 			cluster.Config{Nodes: 5, ReplicationFactor: 5, Coordinators: 1, Latency: time.Millisecond},
@@ -360,7 +360,7 @@ func (p *preempting) Do(call *coord.Call) {
 	p.Replica.Do(call)
 }
 
-func TestPreemptedRequestDoesNotWaitForSilentNode(t *testing.T) {
+func TestKV_PreemptedRequestDoesNotWaitForSilentNode(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		c.Node("n1").SetReach(cluster.Silent)
 		for _, kind := range []string{"write", "update"} {
@@ -372,7 +372,7 @@ func TestPreemptedRequestDoesNotWaitForSilentNode(t *testing.T) {
 }
 
 // Conditional updates of a key wait for each other in their coordinator.
-func TestUpdatesPassThoseThatWaitForTheIdempotencyStore(t *testing.T) {
+func TestKV_UpdatesPassThoseThatWaitForTheIdempotencyStore(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		const keyed = 20
 		co := c.Coordinators[0]
@@ -401,7 +401,7 @@ func TestUpdatesPassThoseThatWaitForTheIdempotencyStore(t *testing.T) {
 	}}.run(t)
 }
 
-func TestMaintenanceDoesNotWaitForSilentNode(t *testing.T) {
+func TestEngine_MaintenanceDoesNotWaitForSilentNode(t *testing.T) {
 	for _, name := range []string{"silent node", "stalled disk"} {
 		t.Run(name, scenario{
 			cluster.Config{Nodes: 4, Coordinators: 1, Latency: time.Millisecond, Options: withoutHealing},
@@ -426,7 +426,7 @@ func TestMaintenanceDoesNotWaitForSilentNode(t *testing.T) {
 	}
 }
 
-func TestRingChangesWhileMetadataStoreIsSilent(t *testing.T) {
+func TestCluster_RingChangesWhileMetadataStoreIsSilent(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		c.LeaseHolder()
 		co := c.AddCoordinator(nil)
@@ -443,7 +443,7 @@ func TestRingChangesWhileMetadataStoreIsSilent(t *testing.T) {
 	}}.run(t)
 }
 
-func TestOlderDiskIsNoticedWhileMetadataStoreIsSilent(t *testing.T) {
+func TestCatalog_OlderDiskIsNoticedWhileMetadataStoreIsSilent(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		snapshot := c.Node("n1").Snapshot()
@@ -456,7 +456,7 @@ func TestOlderDiskIsNoticedWhileMetadataStoreIsSilent(t *testing.T) {
 }
 
 // The joint ring of a rebuild needs both other nodes, so that no call is made if one is down.
-func TestOutdatedRingWithoutQuorumIsReplaced(t *testing.T) {
+func TestCluster_OutdatedRingWithoutQuorumIsReplaced(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		c.LeaseHolder()
 		co := c.AddCoordinator(nil)
@@ -523,9 +523,9 @@ var isolatedCoordinatorStepsDown = scenario{cluster.Config{Coordinators: 1}, fun
 	expect(c, "it is isolated with a majority", isolated.has(first), false)
 }}
 
-func TestIsolatedCoordinatorStepsDown(t *testing.T) { isolatedCoordinatorStepsDown.run(t) }
+func TestIsolation_IsolatedCoordinatorStepsDown(t *testing.T) { isolatedCoordinatorStepsDown.run(t) }
 
-func TestOutageOfNodesIsolatesNoCoordinator(t *testing.T) {
+func TestIsolation_OutageOfNodesIsolatesNoCoordinator(t *testing.T) {
 	var isolated isolations
 	scenario{cluster.Config{Options: isolated.record}, func(c *cluster.Cluster) {
 		// A refusal is noticed sooner than silence.
@@ -541,7 +541,7 @@ func TestOutageOfNodesIsolatesNoCoordinator(t *testing.T) {
 }
 
 // A listing begins while one node is down and another one is silent. It needs only the first to return.
-func TestListingAsksReturningNode(t *testing.T) {
+func TestKV_ListingAsksReturningNode(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		c.Node("n1").SetReach(cluster.Rejected)
@@ -579,7 +579,7 @@ func (r interruptedRecords) Complete(
 	return r.Idempotency.Complete(ctx, key, version, level)
 }
 
-func TestRetryLearnsItsOutcomeOrIsToldToStop(t *testing.T) {
+func TestKV_RetryLearnsItsOutcomeOrIsToldToStop(t *testing.T) {
 	for name, test := range map[string]struct {
 		cut    cluster.Reach // cut is what happens to the first attempt's proposal.
 		others int           // others is the number of increments between the first attempt and its retry.

@@ -43,7 +43,7 @@ func expectRule(c *cluster.Cluster, id string, want ring.PartitionRule) {
 	}
 }
 
-func TestRuleNeedsTheUpgradeAndSurvivesTheStore(t *testing.T) {
+func TestUpgrade_RuleNeedsTheUpgradeAndSurvivesTheStore(t *testing.T) {
 	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
 		err := createWithRule(c, "shop", ring.ByTenant)
 		expect(c, "the refusal names the way out", strings.Contains(fmt.Sprint(err), "upgrade finish"), true)
@@ -72,7 +72,7 @@ func TestRuleNeedsTheUpgradeAndSurvivesTheStore(t *testing.T) {
 }
 
 // Hints wait, and another coordinator keeps writing.
-func TestRuleChangesWithANewTenant(t *testing.T) {
+func TestCatalog_RuleChangesWithANewTenant(t *testing.T) {
 	scenario{cluster.Config{PartitionBy: ring.ByTag}, func(c *cluster.Cluster) {
 		c.Node("n3").Crash()
 		c.Fill("{old}", 5, "v")
@@ -93,7 +93,7 @@ func TestRuleChangesWithANewTenant(t *testing.T) {
 }
 
 // A creation reaches only n1, and the store loses it. Its record has a later time than that of the second creation.
-func TestRuleOfTheAcknowledgedCreationWins(t *testing.T) {
+func TestCatalog_RuleOfTheAcknowledgedCreationWins(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		awaitFounding(c)
 		var first cluster.Dump
@@ -128,7 +128,7 @@ func TestRuleOfTheAcknowledgedCreationWins(t *testing.T) {
 }
 
 // The values are too large for a scan to carry, so repair and migrations must read each key.
-func TestRuleOfUnrecordedKeysIsKept(t *testing.T) {
+func TestCatalog_RuleOfUnrecordedKeysIsKept(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		c.Converge()
@@ -161,7 +161,7 @@ func TestRuleOfUnrecordedKeysIsKept(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRuleAppliesToInternalKeysAndBackups(t *testing.T) {
+func TestCatalog_RuleAppliesToInternalKeysAndBackups(t *testing.T) {
 	for _, rule := range []ring.PartitionRule{ring.ByTag, ring.ByTenant} {
 		config := cluster.Config{Nodes: 5, PartitionBy: rule, ClusterStore: true}
 		t.Run(rule.String(), scenario{config, func(c *cluster.Cluster) {

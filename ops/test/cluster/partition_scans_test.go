@@ -162,7 +162,7 @@ func deleteOnce(c *cluster.Cluster, prefix string) {
 	}
 }
 
-func TestScansNeedOnlyTheirPartition(t *testing.T) {
+func TestKV_ScansNeedOnlyTheirPartition(t *testing.T) {
 	scenario{taggedCluster(12), func(c *cluster.Cluster) {
 		meter := meterScans(c)
 		for i, prefix := range []string{"order/{7}", "order/" + c.SplitTag()} {
@@ -189,7 +189,7 @@ func TestScansNeedOnlyTheirPartition(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRangesSurviveTheLossOfTheirRecord(t *testing.T) {
+func TestRangescan_RangesSurviveTheLossOfTheirRecord(t *testing.T) {
 	scenario{taggedCluster(12), func(c *cluster.Cluster) {
 		for i, fault := range []cluster.Reach{cluster.Silent, cluster.Rejected} {
 			lost := replicaIDs(c, coord.RecordKey(fmt.Sprint("c1/", i)))[:2]
@@ -209,7 +209,7 @@ func TestRangesSurviveTheLossOfTheirRecord(t *testing.T) {
 	}}.run(t)
 }
 
-func TestIdempotencyKeysNeedOnlyTheirPartition(t *testing.T) {
+func TestReceipt_IdempotencyKeysNeedOnlyTheirPartition(t *testing.T) {
 	config := taggedCluster(12)
 	config.ClusterStore = true
 	scenario{config, func(c *cluster.Cluster) {
@@ -237,7 +237,7 @@ func TestIdempotencyKeysNeedOnlyTheirPartition(t *testing.T) {
 	}}.run(t)
 }
 
-func TestCostsOfListingALargePartition(t *testing.T) {
+func TestKV_CostsOfListingALargePartition(t *testing.T) {
 	scenario{taggedCluster(12), func(c *cluster.Cluster) {
 		c.Fill("{7}/", 120, strings.Repeat("v", 300))
 		time.Sleep(time.Second) // The third replica gets the last write.
@@ -272,7 +272,7 @@ func (n withoutCopies) Scan(ctx context.Context, req coord.ScanRequest) (coord.S
 	return n.Replica.Scan(ctx, req)
 }
 
-func TestScansOfAMovingPartition(t *testing.T) {
+func TestKV_ScansOfAMovingPartition(t *testing.T) {
 	config := taggedCluster(7)
 	config.PartitionBy = ring.ByTenant
 	scenario{config, func(c *cluster.Cluster) {
@@ -362,10 +362,10 @@ func withManyRanges(config cluster.Config) cluster.Config {
 	return config
 }
 
-func TestScansNeedTheNewReplicasOfAMovingPartition(t *testing.T) { cutOffReplicasListNothing.run(t) }
+func TestKV_ScansNeedTheNewReplicasOfAMovingPartition(t *testing.T) { cutOffReplicasListNothing.run(t) }
 
 // Two of three nodes cover the old ring, while the third and a new one acknowledge writes in the new ring.
-func TestScansOfTheWholeRingNeedTheNewReplicas(t *testing.T) {
+func TestKV_ScansOfTheWholeRingNeedTheNewReplicas(t *testing.T) {
 	scenario{withManyRanges(cluster.Config{}), func(c *cluster.Cluster) {
 		_, cutOff := endMigrationInACut(c, func(i int) string { return fmt.Sprint("k", i) })
 
@@ -387,7 +387,7 @@ var coordinatorsShareTheRule = scenario{taggedCluster(5), func(c *cluster.Cluste
 	}
 }}
 
-func TestCoordinatorsShareTheRule(t *testing.T) { coordinatorsShareTheRule.run(t) }
+func TestKV_CoordinatorsShareTheRule(t *testing.T) { coordinatorsShareTheRule.run(t) }
 
 // Each key is on only two replicas. When those are lost, a listing must fail instead of leaving the key out.
 var scansMeetEverySet = scenario{taggedCluster(5), func(c *cluster.Cluster) {
@@ -417,4 +417,4 @@ var scansMeetEverySet = scenario{taggedCluster(5), func(c *cluster.Cluster) {
 	}
 }}
 
-func TestScansMeetEverySet(t *testing.T) { scansMeetEverySet.run(t) }
+func TestKV_ScansMeetEverySet(t *testing.T) { scansMeetEverySet.run(t) }

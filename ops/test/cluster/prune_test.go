@@ -67,7 +67,7 @@ func expectOnlyOwnedKeys(c *cluster.Cluster) {
 	}
 }
 
-func TestCleanupFollowsEachReplicationFactor(t *testing.T) {
+func TestPrune_CleanupFollowsEachReplicationFactor(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		fillTenants(c)
 		interceptPrunes(c.Node("n2"), func(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
@@ -79,7 +79,7 @@ func TestCleanupFollowsEachReplicationFactor(t *testing.T) {
 	}}.run(t)
 }
 
-func TestCleanupContinuesAtItsCheckpoint(t *testing.T) {
+func TestPrune_CleanupContinuesAtItsCheckpoint(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		fillTenants(c)
 		var firstTenant, lastTenant atomic.Int64
@@ -126,7 +126,7 @@ var restartRepeatsCleanup = scenario{cluster.Config{}, func(c *cluster.Cluster) 
 	expect(c, "records", copiesIn(c, cluster.Tenant), 60)
 }}
 
-func TestRestartRepeatsCleanup(t *testing.T) { restartRepeatsCleanup.run(t) }
+func TestPrune_RestartRepeatsCleanup(t *testing.T) { restartRepeatsCleanup.run(t) }
 
 // losesScannedDrops is a node without an index. It seems to lose the drops of its first cleanup in a restart.
 type losesScannedDrops struct {
@@ -149,7 +149,7 @@ func (l *losesScannedDrops) Scan(ctx context.Context, req coord.ScanRequest) (co
 	return page, err
 }
 
-func TestRestartRepeatsCleanupByScan(t *testing.T) {
+func TestPrune_RestartRepeatsCleanupByScan(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		fillTenants(c)
 		for _, n := range c.Nodes() {
@@ -188,4 +188,4 @@ var latePruneDropsNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) 
 	}
 }}
 
-func TestLatePruneDropsNothing(t *testing.T) { latePruneDropsNothing.run(t) }
+func TestPrune_LatePruneDropsNothing(t *testing.T) { latePruneDropsNothing.run(t) }

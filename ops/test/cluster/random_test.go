@@ -369,7 +369,7 @@ func (n *nemesis) changeTopology() (await func()) {
 }
 
 // dropped reports whether the metadata store went back before a migration began, and was restored
-// without it. TestQueuedMigrationIsRestored shows when that may happen.
+// without it. TestCatalog_QueuedMigrationIsRestored shows when that may happen.
 func (n *nemesis) dropped(id string) bool {
 	if before := n.reverted.Migration(id); before == nil || before.Status != coord.MigrationPending {
 		return false

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-func TestHintsAreReplayed(t *testing.T) {
+func TestHandoff_HintsAreReplayed(t *testing.T) {
 	scenario{cluster.Config{Options: withoutAntiEntropy}, func(c *cluster.Cluster) {
 		n3 := c.Node("n3")
 		n3.Crash()
@@ -24,7 +24,7 @@ func TestHintsAreReplayed(t *testing.T) {
 	}}.run(t)
 }
 
-func TestNodeCatchesUpAfterTheCrashOfItsHints(t *testing.T) {
+func TestHandoff_NodeCatchesUpAfterTheCrashOfItsHints(t *testing.T) {
 	scenario{cluster.Config{Options: withoutAntiEntropy}, func(c *cluster.Cluster) {
 		const value = "the value of a user"
 		missWrites(c, c.Node("n3"), 20, value)
@@ -41,7 +41,7 @@ func TestNodeCatchesUpAfterTheCrashOfItsHints(t *testing.T) {
 	}}.run(t)
 }
 
-func TestExpiredHintsBecomeDirtyRanges(t *testing.T) {
+func TestHandoff_ExpiredHintsBecomeDirtyRanges(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n3 := c.Node("n3")
 		missWrites(c, n3, 20, "v")
@@ -55,7 +55,7 @@ func TestExpiredHintsBecomeDirtyRanges(t *testing.T) {
 	}}.run(t)
 }
 
-func TestAntiEntropyNeedsNoHints(t *testing.T) {
+func TestRepair_AntiEntropyNeedsNoHints(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4, Options: func(o *engine.Options) { o.Hints = nil }}, func(c *cluster.Cluster) {
 		missWrites(c, c.Node("n3"), 100, "v")
 		expect(c, "keys on n3", len(c.Node("n3").Contents()), 0)
@@ -64,7 +64,7 @@ func TestAntiEntropyNeedsNoHints(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRepairOnDemand(t *testing.T) {
+func TestRepair_RepairOnDemand(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		missWrites(c, c.Node("n3"), 30, "v")
 		repair := func() (last coord.RepairProgress) {
@@ -80,7 +80,7 @@ func TestRepairOnDemand(t *testing.T) {
 	}}.run(t)
 }
 
-func TestLargeRepairReadsOnlyLongValues(t *testing.T) {
+func TestRepair_LargeRepairReadsOnlyLongValues(t *testing.T) {
 	scenario{cluster.Config{VirtualNodes: 1, Options: withoutHealing}, func(c *cluster.Cluster) {
 		n3 := c.Node("n3")
 		n3.SetReach(cluster.Rejected)
@@ -109,7 +109,7 @@ func (r *readCounter) Do(call *coord.Call) {
 	r.Replica.Do(call)
 }
 
-func TestReadRepairsStaleReplica(t *testing.T) {
+func TestKV_ReadRepairsStaleReplica(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		n3 := c.Node("n3")
 		keys := missWrites(c, n3, 5, "v")
@@ -132,7 +132,7 @@ func (r rejectsWrites) Do(call *coord.Call) {
 }
 
 // The other replicas are a quorum, so each repair read succeeds.
-func TestRangesStayDirtyUntilTheyAreRepaired(t *testing.T) {
+func TestRepair_RangesStayDirtyUntilTheyAreRepaired(t *testing.T) {
 	scenario{cluster.Config{Options: withoutAntiEntropy}, func(c *cluster.Cluster) {
 		n3 := c.Node("n3")
 		missWrites(c, n3, 20, "v")
@@ -160,4 +160,4 @@ var listingsOutvoteStaleReplica = scenario{
 	},
 }
 
-func TestListingsOutvoteStaleReplica(t *testing.T) { listingsOutvoteStaleReplica.run(t) }
+func TestKV_ListingsOutvoteStaleReplica(t *testing.T) { listingsOutvoteStaleReplica.run(t) }

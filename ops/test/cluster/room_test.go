@@ -71,7 +71,7 @@ func awaitPause(c *cluster.Cluster, node string) {
 	}
 }
 
-func TestPlanUsesTheSizesOfPartitions(t *testing.T) {
+func TestRebalance_PlanUsesTheSizesOfPartitions(t *testing.T) {
 	scenario{cluster.Config{Nodes: 5, PartitionBy: ring.ByTag}, func(c *cluster.Cluster) {
 		_, err := c.Engine().Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: "single", ReplicationFactor: 1})
 		c.Must(err)
@@ -103,7 +103,7 @@ func TestPlanUsesTheSizesOfPartitions(t *testing.T) {
 	}}.run(t)
 }
 
-func TestChangesThatDoNotFitAreRefused(t *testing.T) {
+func TestRebalance_ChangesThatDoNotFitAreRefused(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		members := c.Engine().Members
@@ -135,7 +135,7 @@ func TestChangesThatDoNotFitAreRefused(t *testing.T) {
 	}}.run(t)
 }
 
-func TestQueuedChangesCountTogether(t *testing.T) {
+func TestRebalance_QueuedChangesCountTogether(t *testing.T) {
 	scenario{cluster.Config{Nodes: 5, VirtualNodes: 16, Options: slowCopy}, func(c *cluster.Cluster) {
 		// Each removal fits alone, but after both, the remaining nodes would have all of the data.
 		all := fillBulky(c, cluster.Tenant, "k", 100)
@@ -152,7 +152,7 @@ func TestQueuedChangesCountTogether(t *testing.T) {
 	}}.run(t)
 }
 
-func TestFullClusterGrowsByADiskWithLittleHeadroom(t *testing.T) {
+func TestRebalance_FullClusterGrowsByADiskWithLittleHeadroom(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		fillBulky(c, cluster.Tenant, "k", 40)
 		joining := c.NewNode()
@@ -162,7 +162,7 @@ func TestFullClusterGrowsByADiskWithLittleHeadroom(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRegisteredNodeWaitsForRoom(t *testing.T) {
+func TestRebalance_RegisteredNodeWaitsForRoom(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		fillBulky(c, cluster.Tenant, "k", 20)
 		joining := c.NewNode()
@@ -180,7 +180,7 @@ func TestRegisteredNodeWaitsForRoom(t *testing.T) {
 	}}.run(t)
 }
 
-func TestForcedRemovalWarnsAndPausesUntilThereIsRoom(t *testing.T) {
+func TestRebalance_ForcedRemovalWarnsAndPausesUntilThereIsRoom(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 		fillBulky(c, cluster.Tenant, "k", 80)
 		n := emptiest(c.Nodes()[:3])
@@ -198,7 +198,7 @@ func TestForcedRemovalWarnsAndPausesUntilThereIsRoom(t *testing.T) {
 	}}.run(t)
 }
 
-func TestPausedForcedRemovalMakesWayForAnAddition(t *testing.T) {
+func TestRebalance_PausedForcedRemovalMakesWayForAnAddition(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 		fillBulky(c, cluster.Tenant, "k", 80)
 		n := emptiest(c.Nodes()[:3])
@@ -218,7 +218,7 @@ func TestPausedForcedRemovalMakesWayForAnAddition(t *testing.T) {
 	}}.run(t)
 }
 
-func TestRebuildOnASmallDiskWarns(t *testing.T) {
+func TestRebalance_RebuildOnASmallDiskWarns(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		fillBulky(c, cluster.Tenant, "k", 20)
 		n1 := c.Node("n1")
@@ -240,7 +240,7 @@ func (r withoutSizes) Checksums(ctx context.Context, req coord.ChecksumRequest) 
 	return r.Replica.Checksums(ctx, req)
 }
 
-func TestPlanEstimatesTheSizesOnOlderNodes(t *testing.T) {
+func TestRebalance_PlanEstimatesTheSizesOnOlderNodes(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 		fillBulky(c, cluster.Tenant, "k", 20)
 		for _, n := range c.Nodes() {
@@ -252,7 +252,7 @@ func TestPlanEstimatesTheSizesOnOlderNodes(t *testing.T) {
 	}}.run(t)
 }
 
-func TestPlanSaysWhichZonesMayFail(t *testing.T) {
+func TestRebalance_PlanSaysWhichZonesMayFail(t *testing.T) {
 	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
 		for i, n := range c.Nodes() {
 			n.Zone = fmt.Sprint("z", i%3)

@@ -11,7 +11,7 @@ import (
 )
 
 // In each story, something waits for a commit that hangs. A wait on a mutex would stop virtual time, and this test.
-func TestTimePassesWhileADiskIsStalled(t *testing.T) {
+func TestHarness_TimePassesWhileADiskIsStalled(t *testing.T) {
 	wipe := func(c *cluster.Cluster, n *cluster.Node) {
 		_, err := n.Store().Clear(c.Context(), 1, "wiped")
 		c.Must(err)

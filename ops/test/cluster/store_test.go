@@ -25,7 +25,7 @@ var writesSurvivePowerLoss = scenario{cluster.Config{}, func(c *cluster.Cluster)
 	expectValues(c, keys, "v")
 }}
 
-func TestWritesSurvivePowerLoss(t *testing.T) { writesSurvivePowerLoss.run(t) }
+func TestNode_WritesSurvivePowerLoss(t *testing.T) { writesSurvivePowerLoss.run(t) }
 
 var deleteOutvotesStaleReplica = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 	keys := c.Fill("k", 5, "v")
@@ -36,7 +36,7 @@ var deleteOutvotesStaleReplica = scenario{cluster.Config{Options: withoutHealing
 	expectValues(c, keys, "")
 }}
 
-func TestDeleteOutvotesStaleReplica(t *testing.T) { deleteOutvotesStaleReplica.run(t) }
+func TestKV_DeleteOutvotesStaleReplica(t *testing.T) { deleteOutvotesStaleReplica.run(t) }
 
 // A coordinator that has missed a topology change asks the former owner of a key.
 var formerOwnerRejectsOldRing = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
@@ -57,7 +57,7 @@ var formerOwnerRejectsOldRing = scenario{cluster.Config{Nodes: 1, ReplicationFac
 	expect(c, "value", string(found.Value), "new")
 }}
 
-func TestFormerOwnerRejectsOldRing(t *testing.T) { formerOwnerRejectsOldRing.run(t) }
+func TestNode_FormerOwnerRejectsOldRing(t *testing.T) { formerOwnerRejectsOldRing.run(t) }
 
 // received is closed when a storage node has finished a call.
 type received chan struct{}
@@ -84,7 +84,7 @@ var lateMessageRevivesNothing = scenario{cluster.Config{}, func(c *cluster.Clust
 	expect(c, "keys on n1", len(n.Contents()), 0)
 }}
 
-func TestLateMessageRevivesNothing(t *testing.T) { lateMessageRevivesNothing.run(t) }
+func TestGC_LateMessageRevivesNothing(t *testing.T) { lateMessageRevivesNothing.run(t) }
 
 // A write and the prepare of an update wait for the same commit.
 var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
@@ -121,7 +121,7 @@ var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFact
 	}
 }}
 
-func TestPrepareSeesUnsyncedWrite(t *testing.T) { prepareSeesUnsyncedWrite.run(t) }
+func TestNode_PrepareSeesUnsyncedWrite(t *testing.T) { prepareSeesUnsyncedWrite.run(t) }
 
 // slowAssignment delays the step that assigns a version.
 type slowAssignment struct {
@@ -166,7 +166,7 @@ var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Op
 	expect(c, "the writer", c.Node("n1").Head("k").Writer.ID, "c2")
 }}
 
-func TestLateAssignmentIsIgnored(t *testing.T) { lateAssignmentIsIgnored.run(t) }
+func TestKV_LateAssignmentIsIgnored(t *testing.T) { lateAssignmentIsIgnored.run(t) }
 
 // keyedRequests are a write and an update with an idempotency key.
 var keyedRequests = map[string]func(c *cluster.Cluster, e *engine.Coordinator) error{
@@ -190,7 +190,7 @@ var keyedRequests = map[string]func(c *cluster.Cluster, e *engine.Coordinator) e
 }
 
 // c1 reserves an idempotency key and gets no further. The client repeats its request with c2.
-func TestAbandonedReservationCostsLessThanASecond(t *testing.T) {
+func TestKV_AbandonedReservationCostsLessThanASecond(t *testing.T) {
 	for name, request := range keyedRequests {
 		t.Run(name, scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			c.Refresh()
@@ -210,7 +210,7 @@ func TestAbandonedReservationCostsLessThanASecond(t *testing.T) {
 	}
 }
 
-func TestSlowOwnerGetsLongerReservation(t *testing.T) {
+func TestKV_SlowOwnerGetsLongerReservation(t *testing.T) {
 	for name, request := range keyedRequests {
 		t.Run(name, scenario{cluster.Config{Options: func(o *engine.Options) {
 			o.Idempotency = slowAssignment{o.Idempotency, 1200 * time.Millisecond}
@@ -285,7 +285,7 @@ var lostRecordsAreNoticed = scenario{
 	},
 }
 
-func TestLostRecordsAreNoticed(t *testing.T) { lostRecordsAreNoticed.run(t) }
+func TestKV_LostRecordsAreNoticed(t *testing.T) { lostRecordsAreNoticed.run(t) }
 
 // A coordinator restarts within one tick of its wall clock.
 var restartIssuesOtherVersions = scenario{cluster.Config{Coordinators: 1, Options: func(o *engine.Options) {
@@ -305,4 +305,4 @@ var restartIssuesOtherVersions = scenario{cluster.Config{Coordinators: 1, Option
 	expect(c, "a version was issued twice", versions[0] == versions[1], false)
 }}
 
-func TestRestartIssuesOtherVersions(t *testing.T) { restartIssuesOtherVersions.run(t) }
+func TestCluster_RestartIssuesOtherVersions(t *testing.T) { restartIssuesOtherVersions.run(t) }

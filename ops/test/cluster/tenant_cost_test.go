@@ -106,7 +106,7 @@ func amongBystanders(cacheSize int, test func(*cluster.Cluster, *tenantMeter)) s
 	}}
 }
 
-func TestChangeCostsOneTenant(t *testing.T) {
+func TestCatalog_ChangeCostsOneTenant(t *testing.T) {
 	amongBystanders(2*bystanders, func(c *cluster.Cluster, m *tenantMeter) {
 		check := func(after string) {
 			awaitComparisons()
@@ -157,7 +157,7 @@ func TestChangeCostsOneTenant(t *testing.T) {
 	}).run(t)
 }
 
-func TestBackgroundWorkLooksUpNoTenant(t *testing.T) {
+func TestCatalog_BackgroundWorkLooksUpNoTenant(t *testing.T) {
 	amongBystanders(2, func(c *cluster.Cluster, m *tenantMeter) {
 		for i := range bystanders {
 			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: otherID(i), Key: "d", Delete: true})
@@ -178,7 +178,7 @@ func TestBackgroundWorkLooksUpNoTenant(t *testing.T) {
 }
 
 // No request names the tenants, the topology stays, and no coordinator notices an outage.
-func TestComparisonOfChangesMissesNothing(t *testing.T) {
+func TestCatalog_ComparisonOfChangesMissesNothing(t *testing.T) {
 	scenario{cluster.Config{Options: comparesOften}, func(c *cluster.Cluster) {
 		createInStore := func(id string) {
 			_, err := c.Metadata.CreateTenant(c.Context(), coord.TenantSpec{ID: id, ReplicationFactor: 3}, 0)
@@ -221,7 +221,7 @@ func TestComparisonOfChangesMissesNothing(t *testing.T) {
 }
 
 // One table is restored while the triggers are off. Nothing asks for the tenant.
-func TestLossThatTheLogMissesIsRepaired(t *testing.T) {
+func TestCatalog_LossThatTheLogMissesIsRepaired(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1, Options: comparesOften}, func(c *cluster.Cluster) {
 		before := c.DumpMetadata()
 		c.Must(createWithRule(c, "shop", ring.ByKey))
@@ -236,7 +236,7 @@ func TestLossThatTheLogMissesIsRepaired(t *testing.T) {
 }
 
 // A backup has the tenants of a listing. The rows are lost without a trace in the log.
-func TestListingOmitsNoTenantThatTheNodesKnow(t *testing.T) {
+func TestCatalog_ListingOmitsNoTenantThatTheNodesKnow(t *testing.T) {
 	scenario{cluster.Config{Options: comparesOften}, func(c *cluster.Cluster) {
 		want := []string{cluster.Tenant}
 		for _, id := range []string{"a", "z", "b"} {
@@ -264,7 +264,7 @@ func TestListingOmitsNoTenantThatTheNodesKnow(t *testing.T) {
 }
 
 // All keys lie on three of seven nodes.
-func TestSizeOfAPartitionWithSilentNodes(t *testing.T) {
+func TestCluster_SizeOfAPartitionWithSilentNodes(t *testing.T) {
 	for _, rule := range []ring.PartitionRule{ring.ByTag, ring.ByTenant} {
 		config := cluster.Config{Nodes: 7, Coordinators: 1, PartitionBy: rule}
 		t.Run(rule.String(), scenario{config, func(c *cluster.Cluster) {
@@ -306,7 +306,7 @@ func TestSizeOfAPartitionWithSilentNodes(t *testing.T) {
 }
 
 // The only key lies on three of five nodes.
-func TestSizeOfATenantIsNotGuessedUpwards(t *testing.T) {
+func TestCluster_SizeOfATenantIsNotGuessedUpwards(t *testing.T) {
 	for _, rule := range []ring.PartitionRule{ring.ByKey, ring.ByTag} {
 		config := cluster.Config{Nodes: 5, Coordinators: 2, PartitionBy: rule}
 		t.Run(rule.String(), scenario{config, func(c *cluster.Cluster) {

@@ -17,7 +17,7 @@ var treeFollowsTheRing = scenario{
 	},
 }
 
-func TestTreeFollowsTheRing(t *testing.T) { treeFollowsTheRing.run(t) }
+func TestNode_TreeFollowsTheRing(t *testing.T) { treeFollowsTheRing.run(t) }
 
 var treeSurvivesPowerLoss = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
 	n := c.Node("n1")
@@ -29,4 +29,4 @@ var treeSurvivesPowerLoss = scenario{cluster.Config{Nodes: 1, ReplicationFactor:
 	c.Must(n.Store().Audit(c.Context()))
 }}
 
-func TestTreeSurvivesPowerLoss(t *testing.T) { treeSurvivesPowerLoss.run(t) }
+func TestNode_TreeSurvivesPowerLoss(t *testing.T) { treeSurvivesPowerLoss.run(t) }

@@ -84,7 +84,7 @@ func countChanges(c *cluster.Cluster) map[*cluster.Node]*changeTraffic {
 	return counts
 }
 
-func TestUnwatchedWritesCauseNoMessages(t *testing.T) {
+func TestWatch_UnwatchedWritesCauseNoMessages(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		counts := countChanges(c)
 		defer beginWatch(c, 0, "config", nil).stop()
@@ -131,9 +131,9 @@ var addedWatchMissesNothing = scenario{cluster.Config{}, func(c *cluster.Cluster
 	expect(c, "resyncs", c.Coordinators[1].Engine().Counters().WatchResyncs, 0)
 }}
 
-func TestAddedWatchMissesNothing(t *testing.T) { addedWatchMissesNothing.run(t) }
+func TestWatch_AddedWatchMissesNothing(t *testing.T) { addedWatchMissesNothing.run(t) }
 
-func TestWatchOnNodesWithoutFilters(t *testing.T) {
+func TestWatch_WatchOnNodesWithoutFilters(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		for _, n := range c.Nodes() {
 			n.Intercept(&changeTraffic{Replica: n.Store(), unfiltered: true})
@@ -142,7 +142,7 @@ func TestWatchOnNodesWithoutFilters(t *testing.T) {
 	}}.run(t)
 }
 
-func TestWatchOfAPartitionNeedsOnlyItsReplicas(t *testing.T) {
+func TestWatch_WatchOfAPartitionNeedsOnlyItsReplicas(t *testing.T) {
 	for rule, prefix := range map[ring.PartitionRule]string{ring.ByTag: "{7}/", ring.ByTenant: ""} {
 		t.Run(rule.String(), scenario{cluster.Config{Nodes: 5, PartitionBy: rule}, func(c *cluster.Cluster) {
 			counts := countChanges(c)
@@ -167,7 +167,7 @@ func TestWatchOfAPartitionNeedsOnlyItsReplicas(t *testing.T) {
 	}
 }
 
-func TestWatchFollowsItsPartition(t *testing.T) {
+func TestWatch_FollowsItsPartition(t *testing.T) {
 	scenario{cluster.Config{Nodes: 5, PartitionBy: ring.ByTenant}, func(c *cluster.Cluster) {
 		counts := countChanges(c)
 		w := beginWatch(c, 0, "", nil)
@@ -201,7 +201,7 @@ func TestWatchFollowsItsPartition(t *testing.T) {
 }
 
 // Only a node that has joined and left again has logged the changes, so the token names the same logs as the ring.
-func TestWatchResyncsAfterKeysMovedAwayAndBack(t *testing.T) {
+func TestWatch_ResyncsAfterKeysMovedAwayAndBack(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Await(c.Resize(1))
 		c.Refresh()

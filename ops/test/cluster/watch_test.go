@@ -49,7 +49,7 @@ var watchSeesUpdates = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	expect(c, "resyncs", c.Engine().Counters().WatchResyncs, 0)
 }}
 
-func TestWatchSeesConditionalUpdates(t *testing.T) { watchSeesUpdates.run(t) }
+func TestWatch_SeesConditionalUpdates(t *testing.T) { watchSeesUpdates.run(t) }
 
 var tokenCoversOnlySentChanges = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	token := currentToken(c)
@@ -68,7 +68,7 @@ var tokenCoversOnlySentChanges = scenario{cluster.Config{}, func(c *cluster.Clus
 	watchUntil(c, token, "all keys have arrived", atLeast(len(keys)))
 }}
 
-func TestWatchResumesAtAnotherCoordinator(t *testing.T) { tokenCoversOnlySentChanges.run(t) }
+func TestWatch_ResumesAtAnotherCoordinator(t *testing.T) { tokenCoversOnlySentChanges.run(t) }
 
 var watchResyncsAfterGap = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	token := currentToken(c)
@@ -83,7 +83,7 @@ var watchResyncsAfterGap = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	})
 }}
 
-func TestWatchResyncsAfterChangeLogsAreLost(t *testing.T) { watchResyncsAfterGap.run(t) }
+func TestWatch_ResyncsAfterChangeLogsAreLost(t *testing.T) { watchResyncsAfterGap.run(t) }
 
 // lostVersion is a wrapper for Intercept. It reports changes of the key "trigger" as a high version
 // of "k", like a node that has logged such a version and then ceased to be a replica.
@@ -120,7 +120,7 @@ var watchSeesLateCommit = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	})
 }}
 
-func TestWatchSeesCommitBelowLostVersion(t *testing.T) { watchSeesLateCommit.run(t) }
+func TestWatch_SeesCommitBelowLostVersion(t *testing.T) { watchSeesLateCommit.run(t) }
 
 // refuseInserts sends a transaction that locks absent keys and writes none, and waits until no node holds them.
 func refuseInserts(c *cluster.Cluster, keys []string) {
@@ -144,7 +144,7 @@ func expectOnlyHeartbeat(c *cluster.Cluster, token []byte) []byte {
 	})
 }
 
-func TestWatchPassesRefusedInserts(t *testing.T) {
+func TestWatch_PassesRefusedInserts(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Up, cluster.Rejected, cluster.Silent} {
 		t.Run(string(reach), scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			token := currentToken(c)
@@ -163,7 +163,7 @@ type readsFail struct{ coord.Replica }
 func (readsFail) Do(call *coord.Call) { call.Finish(coord.ErrReplicaUnavailable) }
 
 // A failed write is only on n3, which stops responding. Later, a read commits it on n1, which then fails instead.
-func TestWatchPassesAVersionOnANodeThatIsDown(t *testing.T) {
+func TestWatch_PassesAVersionOnANodeThatIsDown(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		n3 := c.Node("n3")
 		token := currentToken(c)
@@ -201,7 +201,7 @@ func countHeartbeats(ctx context.Context, co *cluster.Coordinator, prefix string
 }
 
 // One of two replicas has every write of its ring, but the other nodes can move its partition away without it.
-func TestWatchConfirmsNothingWhenCutOffWithHalfOfAPartition(t *testing.T) {
+func TestWatch_ConfirmsNothingWhenCutOffWithHalfOfAPartition(t *testing.T) {
 	config := taggedCluster(5)
 	config.ReplicationFactor = 2
 	scenario{config, func(c *cluster.Cluster) {
@@ -232,7 +232,7 @@ func TestWatchConfirmsNothingWhenCutOffWithHalfOfAPartition(t *testing.T) {
 	}}.run(t)
 }
 
-func TestWatchSendsADeletionWhoseTombstoneIsCollected(t *testing.T) {
+func TestWatch_SendsADeletionWhoseTombstoneIsCollected(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Put("k", "v")
 		token := currentToken(c)
@@ -267,7 +267,7 @@ var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: with
 	expect(c, "value in the watch", mirrored, c.Get("k"))
 }}
 
-func TestResyncAgreesWithFailedDelete(t *testing.T) { resyncOutlivesFailedDelete.run(t) }
+func TestWatch_ResyncAgreesWithFailedDelete(t *testing.T) { resyncOutlivesFailedDelete.run(t) }
 
 // noProposals is a wrapper for Intercept. The node promises ballots, but stores no proposal.
 type noProposals struct{ coord.Replica }
@@ -314,10 +314,10 @@ var expiryOutlivesFailedRenewal = scenario{cluster.Config{Options: withoutHealin
 	expect(c, "value after the expiry", c.Get("k"), "")
 }}
 
-func TestWatchSettlesRenewalBeforeExpiry(t *testing.T) { expiryOutlivesFailedRenewal.run(t) }
+func TestWatch_SettlesRenewalBeforeExpiry(t *testing.T) { expiryOutlivesFailedRenewal.run(t) }
 
 // A node logs an expiry even if a migration or repair brings the value too late for the node's pass over its index.
-func TestLateCopyIsLoggedAsExpired(t *testing.T) {
+func TestWatch_LateCopyIsLoggedAsExpired(t *testing.T) {
 	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		n3 := c.Node("n3")

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-func TestClusterStoreConforms(t *testing.T) {
+func TestReceipt_ClusterStoreConforms(t *testing.T) {
 	var c *cluster.Cluster
 	conformance.Idempotency(t, conformance.IdempotencySuite{
 		NoReservations: true, TTL: 5 * time.Second, Around: cluster.InVirtualTime,

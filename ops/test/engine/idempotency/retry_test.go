@@ -12,7 +12,7 @@ import (
 var writeOnce = coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("once"), IdempotencyKey: "once"}
 
 // A retry sends the old version again, so its hint outlives the tombstone that has replaced the version.
-func TestHintOfLateRetryRevivesNothing(t *testing.T) {
+func TestReceipt_HintOfLateRetryRevivesNothing(t *testing.T) {
 	const ttl = 150 * time.Second
 	config := cluster.Config{Nodes: 3, ClusterStore: true, Options: func(o *engine.Options) {
 		o.IdempotencyTTL = ttl

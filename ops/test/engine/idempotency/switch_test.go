@@ -160,7 +160,7 @@ func eachChange(t *testing.T, test func(t *testing.T, from, to string)) {
 	}
 }
 
-func TestOnlyTheNamedStoreIsUsed(t *testing.T) {
+func TestStorename_OnlyTheNamedStoreIsUsed(t *testing.T) {
 	run(t, []string{"a", "a/2", "b"}, func(s *site) {
 		for _, co := range s.Coordinators {
 			co.Metadata.Set(cluster.Silent)
@@ -180,7 +180,7 @@ func TestOnlyTheNamedStoreIsUsed(t *testing.T) {
 	})
 }
 
-func TestEmptiedStoreGetsItsNameBack(t *testing.T) {
+func TestStorename_EmptiedStoreGetsItsNameBack(t *testing.T) {
 	run(t, []string{"a", "a/2", "b"}, func(s *site) {
 		// Only a coordinator at another address has seen the name, and keeps running.
 		s.Coordinators[0].Crash()
@@ -206,7 +206,7 @@ func TestEmptiedStoreGetsItsNameBack(t *testing.T) {
 	})
 }
 
-func TestSwitchKeepsRecordsForOneTTL(t *testing.T) {
+func TestStorename_SwitchKeepsRecordsForOneTTL(t *testing.T) {
 	eachChange(t, func(t *testing.T, from, to string) {
 		run(t, []string{from, from, from}, func(s *site) {
 			s.restart(0, to)
@@ -234,7 +234,7 @@ func TestSwitchKeepsRecordsForOneTTL(t *testing.T) {
 	})
 }
 
-func TestSwitchBack(t *testing.T) {
+func TestStorename_SwitchBack(t *testing.T) {
 	eachChange(t, func(t *testing.T, from, to string) {
 		run(t, []string{from, to + " " + from, from + " " + to, "third " + to}, func(s *site) {
 			s.once("before", 0)
@@ -251,7 +251,7 @@ func TestSwitchBack(t *testing.T) {
 	})
 }
 
-func TestDiscardNeedsNoPreviousStore(t *testing.T) {
+func TestStorename_DiscardNeedsNoPreviousStore(t *testing.T) {
 	eachChange(t, func(t *testing.T, from, to string) {
 		run(t, []string{from, to}, func(s *site) {
 			s.Coordinators[0].Metadata.Set(cluster.Silent)
@@ -264,7 +264,7 @@ func TestDiscardNeedsNoPreviousStore(t *testing.T) {
 }
 
 // A write is on its way to the old store when the store is changed, and its retry overtakes it.
-func TestWriteInFlightAcrossSwitch(t *testing.T) {
+func TestStorename_WriteInFlightAcrossSwitch(t *testing.T) {
 	for name, test := range map[string]struct {
 		places string
 		want   error
@@ -294,7 +294,7 @@ func TestWriteInFlightAcrossSwitch(t *testing.T) {
 	}
 }
 
-func TestRetriesUnderLoadAcrossSwitch(t *testing.T) {
+func TestStorename_RetriesUnderLoadAcrossSwitch(t *testing.T) {
 	eachChange(t, func(t *testing.T, from, to string) {
 		both := to + " " + from
 		run(t, []string{both, both, from}, func(s *site) {

@@ -22,9 +22,9 @@ import (
 )
 
 var (
-	quietDays = flag.Int("quiet.days", 4, "days of TestQuietMonth, a multiple of 4")
+	quietDays = flag.Int("quiet.days", 4, "days of TestEngine_QuietMonth, a multiple of 4")
 	quietDay  = flag.Duration("quiet.day", 40*time.Minute,
-		"virtual length of a day of TestQuietMonth, in whole minutes")
+		"virtual length of a day of TestEngine_QuietMonth, in whole minutes")
 )
 
 // usage has amounts by name.
@@ -171,7 +171,7 @@ func (q *quietCluster) liveWeek(t *testing.T) usage {
 
 // The last of four weeks may cost no more than the second.
 // Tombstones live for a day, so the first week fills the nodes.
-func TestQuietMonth(t *testing.T) {
+func TestEngine_QuietMonth(t *testing.T) {
 	// These amounts rise and fall with flushes and compactions, which are hours or days apart.
 	// The heap includes the files of the nodes.
 	slack := usage{

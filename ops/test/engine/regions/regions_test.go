@@ -25,7 +25,7 @@ func (w world) expectUsualCosts(t *testing.T, when string) {
 	}
 }
 
-func TestRoundTrips(t *testing.T) {
+func TestEngine_RoundTripsBetweenRegions(t *testing.T) {
 	run(t, func(t *testing.T, w world) {
 		expect(t, "transaction that must open a record", w.trips(transfer, w.request()), 6, 6)
 		expect(t, "transaction that takes the spare record", w.trips(transfer, w.request()), 4, 4)
@@ -42,7 +42,7 @@ func TestRoundTrips(t *testing.T) {
 }
 
 // A coordinator does not always ask the nearer of the other regions, so only the farther region bounds the cost.
-func TestUnequalDistances(t *testing.T) {
+func TestEngine_UnequalDistancesBetweenRegions(t *testing.T) {
 	run(t, func(t *testing.T, w world) {
 		w.Coordinators[0].Route(w.Nodes()[2]).SetRoundTrip(2 * roundTrip)
 		w.openRecords()
@@ -53,7 +53,7 @@ func TestUnequalDistances(t *testing.T) {
 }
 
 // The region is lost once during each operation. No request fails.
-func TestLossOfARegion(t *testing.T) {
+func TestEngine_LossOfARegion(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
 		t.Run(string(reach), func(t *testing.T) {
 			run(t, func(t *testing.T, w world) {
@@ -79,7 +79,7 @@ func TestLossOfARegion(t *testing.T) {
 }
 
 // The coordinator of a region that is cut off has no quorum, and reads old values at level one.
-func TestRegionThatIsCutOff(t *testing.T) {
+func TestEngine_RegionThatIsCutOff(t *testing.T) {
 	run(t, func(t *testing.T, w world) {
 		r := w.request()
 		r.engine = w.Coordinators[2].Engine()

@@ -57,7 +57,7 @@ func sum(numbers []int) (total int) {
 
 // Round trips decide here, which is the worst case for several coordinators. The groups take turns, and each has a
 // third of the clients, so a third of the throughput is the most that is possible.
-func TestHotKeysWithSeveralCoordinators(t *testing.T) {
+func TestTxn_HotKeysWithSeveralCoordinators(t *testing.T) {
 	t.Parallel()
 	one := transfersPerClient(t, 1, 63)
 	three := transfersPerClient(t, 3, 63)
@@ -70,7 +70,7 @@ func TestHotKeysWithSeveralCoordinators(t *testing.T) {
 }
 
 // A client that still has time must learn that replicas are missing, so that the client tries again.
-func TestSilentMajorityIsNoQuorum(t *testing.T) {
+func TestKV_SilentMajorityIsNoQuorum(t *testing.T) {
 	t.Parallel()
 	cluster.Run(t, cluster.Config{Seed: 1}, func(c *cluster.Cluster) {
 		keys := c.Fill("account", 2, "1")
@@ -88,7 +88,7 @@ func TestSilentMajorityIsNoQuorum(t *testing.T) {
 }
 
 // A read that ends at the write timeout must not pass the coordinator's own deadline off as the client's.
-func TestReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
+func TestKV_ReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
 	t.Parallel()
 	cluster.Run(t, cluster.Config{Seed: 1, Options: func(o *engine.Options) {
 		o.WriteTimeout = time.Second
@@ -113,7 +113,7 @@ func TestReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
 
 // With slow links, the write timeout ends a transaction in each of its phases. DEADLINE_EXCEEDED would tell the client
 // that its own time is up, and the client would not try again.
-func TestWriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
+func TestKV_WriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
 	t.Parallel()
 	const latency = 50 * time.Millisecond
 	succeeded := 0
@@ -144,7 +144,7 @@ func TestWriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
 
 // A node whose disk hangs still serves reads. If Paxos rounds kept asking it first, each would wait for a hedge, and
 // the late responses would make the hedges of the next stall later still.
-func TestHotKeysBesideStalledDisk(t *testing.T) {
+func TestTxn_HotKeysBesideStalledDisk(t *testing.T) {
 	t.Parallel()
 	cluster.Run(t, cluster.Config{Seed: 1, Coordinators: 2, Latency: 2 * time.Millisecond}, func(c *cluster.Cluster) {
 		keys := c.Fill("account", 2, "1000000")

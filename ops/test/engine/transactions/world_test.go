@@ -37,7 +37,7 @@ func scenarios() (all []scenario) {
 	return slices.Concat(all, rangeScenarios, claimScenarios, placeholderScenarios, pinScenarios, panicScenarios)
 }
 
-func TestScenarios(t *testing.T) {
+func TestTxn_Scenarios(t *testing.T) {
 	for _, s := range scenarios() {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()

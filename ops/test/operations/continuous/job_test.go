@@ -111,7 +111,7 @@ func (s *site) expectValue(tenant, key, want string) {
 	}
 }
 
-func TestOnlyAChangedRingForcesAFullBackup(t *testing.T) {
+func TestBackup_OnlyAChangedRingForcesAFullBackup(t *testing.T) {
 	run(t, cluster.Config{}, func(s *site) {
 		ctx, stop := context.WithCancel(s.Context())
 		defer stop()
@@ -152,7 +152,7 @@ func TestOnlyAChangedRingForcesAFullBackup(t *testing.T) {
 	})
 }
 
-func TestSingleBackupsCancelTheIntervalOnlyAfterADay(t *testing.T) {
+func TestBackup_SingleBackupsCancelTheIntervalOnlyAfterADay(t *testing.T) {
 	run(t, cluster.Config{}, func(s *site) {
 		e := s.Engine()
 		for _, step := range []struct{ age, interval, want time.Duration }{
@@ -169,7 +169,7 @@ func TestSingleBackupsCancelTheIntervalOnlyAfterADay(t *testing.T) {
 	})
 }
 
-func TestRefusedBeforeTheUpgrade(t *testing.T) {
+func TestBackup_JobIsRefusedBeforeTheUpgrade(t *testing.T) {
 	run(t, cluster.Config{BeforeUpgrade: true}, func(s *site) {
 		ctx, stop := context.WithTimeout(s.Context(), time.Minute)
 		defer stop()
@@ -181,7 +181,7 @@ func TestRefusedBeforeTheUpgrade(t *testing.T) {
 	})
 }
 
-func TestStalledOutputStopsNeitherBackupsNorTheShutdown(t *testing.T) {
+func TestBackup_StalledOutputStopsNeitherBackupsNorTheShutdown(t *testing.T) {
 	run(t, cluster.Config{}, func(s *site) {
 		ctx, stop := context.WithCancel(s.Context())
 		defer stop()

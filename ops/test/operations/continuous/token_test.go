@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-func TestJobFollowsItsTokenFile(t *testing.T) {
+func TestBackup_JobFollowsItsTokenFile(t *testing.T) {
 	keys := t.TempDir()
 	file := filepath.Join(t.TempDir(), "token")
 	renew := func() { // Each token lasts for only one more backup.

@@ -26,7 +26,7 @@ func (s site) recover(co *cluster.Coordinator, nodes ...*cluster.Node) error {
 	return err
 }
 
-func TestRefusalsSayWhatDisagrees(t *testing.T) {
+func TestOwnership_RefusalsSayWhatDisagrees(t *testing.T) {
 	run(t, func(s site) {
 		other := s.anotherCluster()[0]
 		s.wantExit(s.spares("a", copiedDisk, s.Metadata)[0], "is a copy, because the original responds at n1:1")
@@ -45,7 +45,7 @@ func TestRefusalsSayWhatDisagrees(t *testing.T) {
 	})
 }
 
-func TestStoreThatRespondsLateAdmitsNoStranger(t *testing.T) {
+func TestOwnership_StoreThatRespondsLateAdmitsNoStranger(t *testing.T) {
 	run(t, func(s site) {
 		co := s.SpareCoordinator("s1")
 		n := s.SpareNode("s1", "s1", cluster.EmptyDisk())
@@ -57,7 +57,7 @@ func TestStoreThatRespondsLateAdmitsNoStranger(t *testing.T) {
 	})
 }
 
-func TestForeignStoreThatRespondsLateCountsAsDown(t *testing.T) {
+func TestOwnership_ForeignStoreThatRespondsLateCountsAsDown(t *testing.T) {
 	run(t, func(s site) {
 		co := s.Coordinators[0]
 		other := s.anotherCluster()[0]
@@ -72,7 +72,7 @@ func TestForeignStoreThatRespondsLateCountsAsDown(t *testing.T) {
 	})
 }
 
-func TestLiveCoordinatorsVouchForNodesThatACopyCannotReach(t *testing.T) {
+func TestWitness_LiveCoordinatorsVouchForNodesThatACopyCannotReach(t *testing.T) {
 	run(t, func(s site) {
 		setup := s.spares("staging", copiedDisk, s.Metadata)[0]
 		s.cutOff(setup.Coordinator)
@@ -89,7 +89,7 @@ func TestLiveCoordinatorsVouchForNodesThatACopyCannotReach(t *testing.T) {
 	})
 }
 
-func TestCopyOfAStoppedMachineLeavesTheOthersAlone(t *testing.T) {
+func TestOwnership_CopyOfAStoppedMachineLeavesTheOthersAlone(t *testing.T) {
 	run(t, func(s site) {
 		older := s.Nodes()[0].Snapshot()
 		s.stop(0)
@@ -108,7 +108,7 @@ func TestCopyOfAStoppedMachineLeavesTheOthersAlone(t *testing.T) {
 }
 
 // The copies are processes without a coordinator, which check nothing themselves.
-func TestRecoverOnCopies(t *testing.T) {
+func TestOwnership_RecoverOnCopies(t *testing.T) {
 	run(t, func(s site) {
 		setup := s.spares("staging", copiedDisk, s.NewStore(s.EmptyDump()))[0]
 		co := setup.Coordinator
@@ -133,7 +133,7 @@ func TestRecoverOnCopies(t *testing.T) {
 	})
 }
 
-func TestColdCopiesLeaveReturningOriginalsAlone(t *testing.T) {
+func TestOwnership_ColdCopiesLeaveReturningOriginalsAlone(t *testing.T) {
 	for name, recovers := range map[string]bool{"without a command": false, "after recover": true} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(s site) {
@@ -164,7 +164,7 @@ func TestColdCopiesLeaveReturningOriginalsAlone(t *testing.T) {
 	}
 }
 
-func TestRecoverWithALeftoverBlock(t *testing.T) {
+func TestOwnership_RecoverWithALeftoverBlock(t *testing.T) {
 	run(t, func(s site) {
 		staging := s.spares("staging", emptyDisk, s.NewStore(s.EmptyDump()))[0]
 		staging.Blocks[2] = s.Nodes()[2]
@@ -175,7 +175,7 @@ func TestRecoverWithALeftoverBlock(t *testing.T) {
 	})
 }
 
-func TestMovesNeedNoCommand(t *testing.T) {
+func TestOwnership_MovesNeedNoCommand(t *testing.T) {
 	for name, steps := range map[string][][]int{"together": {{0, 1, 2}}, "one by one": {{0}, {1}, {2}}} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(s site) {

@@ -74,7 +74,7 @@ func (f filled) wantStuck(m coord.Migration, want coord.MigrationStatus) {
 	}
 }
 
-func TestUnmountedVolumesRetireNoDisk(t *testing.T) {
+func TestRebalance_UnmountedVolumesRetireNoDisk(t *testing.T) {
 	for _, c := range []struct{ nodes, factor, unmounted int }{{3, 3, 2}, {3, 3, 3}, {3, 1, 3}, {5, 3, 2}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			runFilled(t, cluster.Config{Nodes: c.nodes, ReplicationFactor: c.factor}, func(f filled) {
@@ -104,7 +104,7 @@ func TestUnmountedVolumesRetireNoDisk(t *testing.T) {
 	}
 }
 
-func TestConsentBeginsWaitingReplacements(t *testing.T) {
+func TestRebalance_ConsentBeginsWaitingReplacements(t *testing.T) {
 	runFilled(t, cluster.Config{}, func(f filled) {
 		f.n1.LoseDisk()
 		f.n2.LoseDisk()
@@ -117,7 +117,7 @@ func TestConsentBeginsWaitingReplacements(t *testing.T) {
 	})
 }
 
-func TestConsentRetiresNoDiskWhoseReplacementIsGone(t *testing.T) {
+func TestRebalance_ConsentRetiresNoDiskWhoseReplacementIsGone(t *testing.T) {
 	runFilled(t, cluster.Config{}, func(f filled) {
 		f.n1.LoseDisk()
 		disk := unmount(f.n2)
@@ -131,7 +131,7 @@ func TestConsentRetiresNoDiskWhoseReplacementIsGone(t *testing.T) {
 	})
 }
 
-func TestDiskThatAnyCoordinatorReachesIsNotReplaced(t *testing.T) {
+func TestWitness_DiskThatAnyCoordinatorReachesIsNotReplaced(t *testing.T) {
 	for _, workerReaches := range []bool{true, false} {
 		t.Run(fmt.Sprint("the lease holder reaches it: ", workerReaches), func(t *testing.T) {
 			runFilled(t, cluster.Config{}, func(f filled) {
@@ -150,7 +150,7 @@ func TestDiskThatAnyCoordinatorReachesIsNotReplaced(t *testing.T) {
 	}
 }
 
-func TestReplacementWithoutItsNewDiskBlocksNothing(t *testing.T) {
+func TestRebalance_ReplacementWithoutItsNewDiskBlocksNothing(t *testing.T) {
 	runFilled(t, cluster.Config{Nodes: 4}, func(f filled) {
 		f.n2.Crash()
 		f.n1.LoseDisk()
@@ -164,7 +164,7 @@ func TestReplacementWithoutItsNewDiskBlocksNothing(t *testing.T) {
 	})
 }
 
-func TestStatusNamesTenantsThatLostData(t *testing.T) {
+func TestRebalance_StatusNamesTenantsThatLostData(t *testing.T) {
 	runFilled(t, cluster.Config{}, func(f filled) {
 		create := func(id string, factor int) {
 			_, err := f.Engine().Tenants.CreateTenant(f.Context(), coord.TenantSpec{ID: id, ReplicationFactor: factor})
@@ -195,7 +195,7 @@ func (f filled) beginFilling(n *cluster.Node) coord.Migration {
 	return m
 }
 
-func TestOldDiskThatReturnsTooLateIsKept(t *testing.T) {
+func TestRebalance_OldDiskThatReturnsTooLateIsKept(t *testing.T) {
 	runFilled(t, cluster.Config{}, func(f filled) {
 		disk := unmount(f.n1)
 		m := f.beginFilling(f.n1)
@@ -215,7 +215,7 @@ func TestOldDiskThatReturnsTooLateIsKept(t *testing.T) {
 	})
 }
 
-func TestNodeThatDiesInItsRebuildCanBeRemoved(t *testing.T) {
+func TestRebalance_NodeThatDiesInItsRebuildCanBeRemoved(t *testing.T) {
 	runFilled(t, cluster.Config{Nodes: 4}, func(f filled) {
 		f.n1.LoseDisk()
 		f.beginFilling(f.n1)
@@ -239,7 +239,7 @@ func (f filled) registerAbsent(n *cluster.Node) coord.Migration {
 	return queued[0]
 }
 
-func TestAdditionWaitsForItsTarget(t *testing.T) {
+func TestRebalance_AdditionWaitsForItsTarget(t *testing.T) {
 	states := map[string]func(filled, *cluster.Node) coord.Migration{
 		"pending": filled.registerAbsent, "begun": filled.beginFilling,
 	}
@@ -273,7 +273,7 @@ func TestAdditionWaitsForItsTarget(t *testing.T) {
 	}
 }
 
-func TestAbsentNodeBlocksNeitherRebuildsNorCollection(t *testing.T) {
+func TestRebalance_AbsentNodeBlocksNeitherRebuildsNorCollection(t *testing.T) {
 	quickPurge := func(o *engine.Options) { o.TenantTTL = time.Second }
 	runFilled(t, cluster.Config{Options: quickPurge}, func(f filled) {
 		f.registerAbsent(f.NewNode())
@@ -292,14 +292,14 @@ func TestAbsentNodeBlocksNeitherRebuildsNorCollection(t *testing.T) {
 	})
 }
 
-func TestAbsentNodeIsNoMemberOfAnEmptyCluster(t *testing.T) {
+func TestRebalance_AbsentNodeIsNoMemberOfAnEmptyCluster(t *testing.T) {
 	runFilled(t, cluster.Config{}, func(f filled) {
 		f.Must(f.Engine().Tenants.DeleteTenant(f.Context(), cluster.Tenant))
 		f.registerAbsent(f.NewNode())
 	})
 }
 
-func TestRemovalWaitsForTheNodesThatGainRanges(t *testing.T) {
+func TestRebalance_RemovalWaitsForTheNodesThatGainRanges(t *testing.T) {
 	runFilled(t, cluster.Config{Nodes: 4}, func(f filled) {
 		f.n2.Crash()
 		m := f.Remove(f.n1, coord.Removal{})

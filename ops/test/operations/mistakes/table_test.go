@@ -25,7 +25,7 @@ func (r row) mayRebuild() bool {
 	return r.machines == 1 && r.address == "own" && r.disk != "own" && r.disk != "foreign"
 }
 
-func TestEveryStart(t *testing.T) {
+func TestOwnership_EveryStart(t *testing.T) {
 	for _, machines := range []int{1, 3} {
 		for _, disk := range []string{"own", "empty", "older", "copy", "foreign"} {
 			for _, store := range []string{"own", "empty", "copy", "foreign", "refusing"} {

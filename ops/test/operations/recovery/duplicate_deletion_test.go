@@ -27,7 +27,7 @@ func (s stallingTenants) Tenant(ctx context.Context, id string) (coord.Tenant, e
 	return s.adminTenants.Tenant(ctx, id)
 }
 
-func TestStalledDeletionRevokesNoTokenOfTheSuccessor(t *testing.T) {
+func TestGuard_StalledDeletionRevokesNoTokenOfTheSuccessor(t *testing.T) {
 	runGuarded(t, func(g guarded) {
 		var successor entry.Token
 		e := wiring.Admin(g.co.Engine(), g.parts)
@@ -55,7 +55,7 @@ func (s slowDeletion) DeleteTenant(context.Context, string) error {
 	return nil
 }
 
-func TestDeletionOutwaitsTheRevocationOfADuplicate(t *testing.T) {
+func TestGuard_DeletionOutwaitsTheRevocationOfADuplicate(t *testing.T) {
 	runGuarded(t, func(g guarded) {
 		e := wiring.Admin(g.co.Engine(), g.parts)
 		e.Tenants = slowDeletion{e.Tenants, func() {

@@ -38,7 +38,7 @@ func (w world) completeFounding(co *cluster.Coordinator) {
 	w.Put("k", "v")
 }
 
-func TestFirstTopologyHasTheNewestVersionAndTheFence(t *testing.T) {
+func TestCatalog_FirstTopologyHasTheNewestVersionAndTheFence(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		w.beginFounding()
 		first := w.Topology()
@@ -58,7 +58,7 @@ func TestFirstTopologyHasTheNewestVersionAndTheFence(t *testing.T) {
 	})
 }
 
-func TestNodeOfANewClusterDoesNotJoinAnEmptyStore(t *testing.T) {
+func TestCatalog_NodeOfANewClusterDoesNotJoinAnEmptyStore(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		w.beginFounding()
 		mistyped, _ := w.emptyStore()
@@ -69,7 +69,7 @@ func TestNodeOfANewClusterDoesNotJoinAnEmptyStore(t *testing.T) {
 	})
 }
 
-func TestNodeOfAnOlderReleaseFoundsNoCluster(t *testing.T) {
+func TestCatalog_NodeOfAnOlderReleaseFoundsNoCluster(t *testing.T) {
 	older := coord.ClusterVersions{Oldest: 1, Newest: coord.NewestClusterVersion - 1}
 	run(t, cluster.Config{Supports: older}, func(w world) {
 		_, err := w.start().Engine().Members.AddNode(w.Context(), w.Node("n1").Registration())
@@ -91,7 +91,7 @@ func (s overtaken) NewerTopology(ctx context.Context, version uint64) (coord.Top
 }
 
 // A coordinator reads the empty store, and then finds the first topology of a faster one on a single node.
-func TestSlowerFounderDoesNotFenceTheStore(t *testing.T) {
+func TestCatalog_SlowerFounderDoesNotFenceTheStore(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		slower := w.start(w.seeds, func(o *engine.Options) {
 			o.Metadata = overtaken{o.Metadata, sync.OnceFunc(w.beginFounding)}

@@ -32,7 +32,7 @@ func (w world) leaveGarbage() string {
 	return items[at].Position.Key
 }
 
-func TestMaintenanceWithoutTheStore(t *testing.T) {
+func TestCatalog_MaintenanceWithoutTheStore(t *testing.T) {
 	for name, outage := range map[string]func(world){
 		"rejected":           func(w world) { w.setStore(cluster.Rejected) },
 		"silent":             func(w world) { w.setStore(cluster.Silent) },
@@ -76,7 +76,7 @@ func TestMaintenanceWithoutTheStore(t *testing.T) {
 	}
 }
 
-func TestRebuildWaitsForTheStoreAndRecordsDoNot(t *testing.T) {
+func TestCatalog_RebuildWaitsForTheStoreAndRecordsDoNot(t *testing.T) {
 	run(t, cluster.Config{ClusterStore: true}, func(w world) {
 		w.found(w.seeds)
 		record := w.leaveGarbage()

@@ -28,7 +28,7 @@ var lookups = map[string]func(context.Context, *engine.Coordinator) error{
 	},
 }
 
-func TestEmptyStoreHidesNoTenant(t *testing.T) {
+func TestCatalog_EmptyStoreHidesNoTenant(t *testing.T) {
 	for name, lookup := range lookups {
 		t.Run(name, func(t *testing.T) {
 			run(t, cluster.Config{}, func(w world) {
@@ -52,7 +52,7 @@ func TestEmptyStoreHidesNoTenant(t *testing.T) {
 }
 
 // No request has shown c1 the new epoch.
-func TestFormerStoreHidesNoTenant(t *testing.T) {
+func TestCatalog_FormerStoreHidesNoTenant(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		c1 := w.found(w.seeds)
 		time.Sleep(35 * time.Second) // A periodic comparison confirms the list of tenants.
@@ -65,7 +65,7 @@ func TestFormerStoreHidesNoTenant(t *testing.T) {
 }
 
 // The store has given the id of a coordinator that is cut off to another coordinator.
-func TestCoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
+func TestTxn_CoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
 	run(t, cluster.Config{Latency: time.Millisecond}, func(w world) {
 		c1 := w.found()
 		c1.Metadata.Set(cluster.Rejected)
@@ -93,7 +93,7 @@ func TestCoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
 }
 
 // The first attempt stores the new cluster version, which no node receives.
-func TestRepeatedChangeWaitsForAMajority(t *testing.T) {
+func TestCatalog_RepeatedChangeWaitsForAMajority(t *testing.T) {
 	next := coord.SupportedVersions()
 	next.Newest++
 	run(t, cluster.Config{Supports: next}, func(w world) {
@@ -124,7 +124,7 @@ func (c counted) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 	return c.Replica.Catalog(ctx, req)
 }
 
-func TestUnchangedTenantsAreNotComparedDuringAnOutage(t *testing.T) {
+func TestCatalog_UnchangedTenantsAreNotComparedDuringAnOutage(t *testing.T) {
 	// Each round of anti-entropy or garbage collection reads all tenants once.
 	rareRounds := func(o *engine.Options) {
 		o.RepairInterval = time.Hour

@@ -157,14 +157,14 @@ func emptyStoreWaitsForRecover(w world) {
 	}
 }
 
-func TestEmptyStoreWaitsForRecover(t *testing.T) {
+func TestCatalog_EmptyStoreWaitsForRecover(t *testing.T) {
 	t.Parallel()
 	if err := try(t, emptyStoreWaitsForRecover); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestStartWithAnEmptyStoreLeavesTheRealOneAlone(t *testing.T) {
+func TestCatalog_StartWithAnEmptyStoreLeavesTheRealOneAlone(t *testing.T) {
 	for _, source := range []string{"seeds", "last topology"} {
 		t.Run(source, func(t *testing.T) {
 			run(t, cluster.Config{}, func(w world) {
@@ -189,7 +189,7 @@ func TestStartWithAnEmptyStoreLeavesTheRealOneAlone(t *testing.T) {
 	}
 }
 
-func TestMinorityOfAClusterPreventsFounding(t *testing.T) {
+func TestCatalog_MinorityOfAClusterPreventsFounding(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		together(func() {
@@ -209,7 +209,7 @@ func TestMinorityOfAClusterPreventsFounding(t *testing.T) {
 	})
 }
 
-func TestRecoverChoosesAmongNodesThatDisagree(t *testing.T) {
+func TestCatalog_RecoverChoosesAmongNodesThatDisagree(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		together(func() {
@@ -271,21 +271,21 @@ func silentClusterIsNotFoundedAgain(w world) {
 	w.wantOrders(co, "shop")
 }
 
-func TestFormerStoreIsFenced(t *testing.T) {
+func TestCatalog_FormerStoreIsFenced(t *testing.T) {
 	t.Parallel()
 	if err := try(t, formerStoreIsFenced); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestSilentClusterIsNotFoundedAgain(t *testing.T) {
+func TestCatalog_SilentClusterIsNotFoundedAgain(t *testing.T) {
 	t.Parallel()
 	if err := try(t, silentClusterIsNotFoundedAgain); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestRestoredDumpKeepsItsIdentity(t *testing.T) {
+func TestCatalog_RestoredDumpKeepsItsIdentity(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		dump := w.DumpMetadata()
@@ -334,12 +334,12 @@ func foundingWaitsForAllConfiguredNodes(w world) {
 	}
 }
 
-func TestFoundingWaitsForAllConfiguredNodes(t *testing.T) {
+func TestCatalog_FoundingWaitsForAllConfiguredNodes(t *testing.T) {
 	run(t, cluster.Config{}, foundingWaitsForAllConfiguredNodes)
 }
 
 // Each coordinator starts after its own node, and registers all nodes, like processes that have both roles.
-func TestProcessesThatStartInTurnFoundOneCluster(t *testing.T) {
+func TestCatalog_ProcessesThatStartInTurnFoundOneCluster(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		for _, n := range w.Nodes() {
 			n.Crash()
@@ -366,7 +366,7 @@ func TestProcessesThatStartInTurnFoundOneCluster(t *testing.T) {
 }
 
 // Two of the three configured nodes have new disks, and the third has the cluster.
-func TestOneNodeOfAClusterPreventsFounding(t *testing.T) {
+func TestCatalog_OneNodeOfAClusterPreventsFounding(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		w.Converge()

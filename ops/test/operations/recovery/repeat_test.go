@@ -12,7 +12,7 @@ import (
 )
 
 // The first attempt is stored, but reaches no node. Every later command finds nothing left to change.
-func TestRepeatedCommandsWaitForAMajority(t *testing.T) {
+func TestCatalog_RepeatedCommandsWaitForAMajority(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found()
 		e := co.Engine()
@@ -49,7 +49,7 @@ func TestRepeatedCommandsWaitForAMajority(t *testing.T) {
 	})
 }
 
-func TestIdleCoordinatorNoticesTheFence(t *testing.T) {
+func TestCatalog_IdleCoordinatorNoticesTheFence(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		noticed := func(co *cluster.Coordinator) {
 			time.Sleep(5 * time.Second)
@@ -68,7 +68,7 @@ func TestIdleCoordinatorNoticesTheFence(t *testing.T) {
 	})
 }
 
-func TestSilentNodesOfTheLastTopologyPreventFounding(t *testing.T) {
+func TestCatalog_SilentNodesOfTheLastTopologyPreventFounding(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		var last coord.Topology
 		co := w.found(func(o *engine.Options) { o.LastTopology = last })

@@ -24,7 +24,7 @@ func administer(c *cluster.Cluster) *admin.Service {
 	return admin.New(gate, func() *admin.Engine { return wiring.Admin(c.Engine(), parts) })
 }
 
-func TestRevocationOutlivesTheStore(t *testing.T) {
+func TestCatalog_RevocationOutlivesTheStore(t *testing.T) {
 	subject := strings.Repeat("é", coord.MaxTenantBytes)
 	for name, fault := range map[string]func(world, cluster.Dump){
 		"outage": func(w world, _ cluster.Dump) {
@@ -69,7 +69,7 @@ func TestRevocationOutlivesTheStore(t *testing.T) {
 	}
 }
 
-func TestFullListRefusesOnlyFurtherNames(t *testing.T) {
+func TestCatalog_FullListRefusesOnlyFurtherNames(t *testing.T) {
 	cluster.Run(t, cluster.Config{Nodes: 1, Coordinators: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
 		fill := coord.Restoration{Topology: c.Topology(), Replaces: c.Topology().Version}
 		fill.Topology.Version++

@@ -206,7 +206,7 @@ var explain = request{"Explain", func(ctx context.Context, g guarded) error {
 }}
 
 // The coordinator has missed the revocation, but its lease lasts, and it can load the new tenant.
-func TestRevocationsAreAsNewAsTheTenant(t *testing.T) {
+func TestGuard_RevocationsAreAsNewAsTheTenant(t *testing.T) {
 	for name, r := range requests {
 		t.Run(name, func(t *testing.T) {
 			runGuarded(t, func(g guarded) {
@@ -224,7 +224,7 @@ func TestRevocationsAreAsNewAsTheTenant(t *testing.T) {
 	}
 }
 
-func TestRevokedAdministratorDoesNotReachALaterTenant(t *testing.T) {
+func TestGuard_RevokedAdministratorDoesNotReachALaterTenant(t *testing.T) {
 	runGuarded(t, func(g guarded) {
 		token := g.token("roles", auth.AdminRole)
 		g.cutOff(cluster.Silent)
@@ -243,7 +243,7 @@ func TestRevokedAdministratorDoesNotReachALaterTenant(t *testing.T) {
 	})
 }
 
-func TestRoleOutlastsARevokedTenant(t *testing.T) {
+func TestGuard_RoleOutlastsARevokedTenant(t *testing.T) {
 	runGuarded(t, func(g guarded) {
 		token := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{
 			"exp": time.Now().Add(time.Hour).Unix(), "roles": auth.AdminRole,
@@ -258,7 +258,7 @@ func TestRoleOutlastsARevokedTenant(t *testing.T) {
 }
 
 // The first request waits for a quorum, and the second waits behind it while the tenant is replaced.
-func TestQueuedRequestOfARevokedTokenDoesNotReachTheNewTenant(t *testing.T) {
+func TestGuard_QueuedRequestOfARevokedTokenDoesNotReachTheNewTenant(t *testing.T) {
 	for _, name := range []string{"increment", "transaction", "lease"} {
 		t.Run(name, func(t *testing.T) {
 			runGuarded(t, func(g guarded) {
@@ -280,7 +280,7 @@ func TestQueuedRequestOfARevokedTokenDoesNotReachTheNewTenant(t *testing.T) {
 	}
 }
 
-func TestIdempotencyRecordStaysOutOfTheTenantAfterARevokedOne(t *testing.T) {
+func TestGuard_IdempotencyRecordStaysOutOfTheTenantAfterARevokedOne(t *testing.T) {
 	runGuarded(t, func(g guarded) {
 		g.handOver()
 		former := coord.IdempotentRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: "once"}
@@ -294,7 +294,7 @@ func TestIdempotencyRecordStaysOutOfTheTenantAfterARevokedOne(t *testing.T) {
 }
 
 // A slow load must not leave the new customer with the cached copy of the former tenant.
-func TestNewCustomerDoesNotReachTheRevokedTenant(t *testing.T) {
+func TestGuard_NewCustomerDoesNotReachTheRevokedTenant(t *testing.T) {
 	runGuarded(t, func(g guarded) {
 		g.Must(g.serve(g.customer(), requests["read"]))
 		g.cutOff(cluster.Silent)
@@ -313,7 +313,7 @@ func TestNewCustomerDoesNotReachTheRevokedTenant(t *testing.T) {
 // suspend lets the coordinator's wall clock jump, as after a suspension of its machine.
 func (g guarded) suspend(total time.Duration) { g.co.SetSkew(total) }
 
-func TestRevocationsAreReadAfterAPause(t *testing.T) {
+func TestGuard_RevocationsAreReadAfterAPause(t *testing.T) {
 	for name, heal := range map[string]func(guarded){
 		"from the store": func(g guarded) { g.co.Metadata.Set(cluster.Up) },
 		"from the nodes": func(g guarded) { g.reach(cluster.Up, g.Nodes()[1:]...) },
@@ -334,7 +334,7 @@ func TestRevocationsAreReadAfterAPause(t *testing.T) {
 	}
 }
 
-func TestPauseDuringAReadOfRevocationsIsNoOutage(t *testing.T) {
+func TestGuard_PauseDuringAReadOfRevocationsIsNoOutage(t *testing.T) {
 	runGuarded(t, func(g guarded) {
 		token := g.token("roles", auth.AdminRole)
 		g.cutOff(cluster.Silent)
@@ -348,7 +348,7 @@ func TestPauseDuringAReadOfRevocationsIsNoOutage(t *testing.T) {
 	})
 }
 
-func TestCoordinatorThatIsCutOffServesWithTheRevocationsThatItKnows(t *testing.T) {
+func TestGuard_CoordinatorThatIsCutOffServesWithTheRevocationsThatItKnows(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Silent, cluster.Rejected} {
 		t.Run(fmt.Sprint(reach), func(t *testing.T) {
 			runGuarded(t, func(g guarded) {
@@ -388,7 +388,7 @@ func (r countedCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (
 	return r.Replica.Catalog(ctx, req)
 }
 
-func TestLeaseOnRevocationsCostsAHealthyClusterNoCalls(t *testing.T) {
+func TestGuard_LeaseOnRevocationsCostsAHealthyClusterNoCalls(t *testing.T) {
 	run(t, cluster.Config{Latency: 100 * time.Microsecond}, func(w world) {
 		counting := func(calls *atomic.Int64) option {
 			return func(o *engine.Options) {

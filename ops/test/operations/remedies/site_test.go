@@ -42,7 +42,7 @@ type site struct {
 	stop     func()
 }
 
-func TestRemedies(t *testing.T) {
+func TestVerdict_RemediesHeal(t *testing.T) {
 	for _, story := range clusterStories {
 		t.Run(story.name, func(t *testing.T) {
 			t.Parallel()

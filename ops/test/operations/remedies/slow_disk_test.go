@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-func TestVerdictOnSlowDisksIsSteady(t *testing.T) {
+func TestVerdict_VerdictOnSlowDisksIsSteady(t *testing.T) {
 	const (
 		oneIsSlow  = "DEGRADED: The disk of node n1 is too slow."
 		allAreSlow = "DEGRADED: The disks of nodes n1, n2, n3 are too slow."
