@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-var writeOnce = coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("once"), IdempotencyKey: "once"}
+var keyedWrite = coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("once"), IdempotencyKey: "once"}
 
 // A retry sends the old version again, so its hint outlives the tombstone that has replaced the version.
 func TestReceipt_HintOfLateRetryRevivesNothing(t *testing.T) {
@@ -22,14 +22,14 @@ func TestReceipt_HintOfLateRetryRevivesNothing(t *testing.T) {
 	cluster.Run(t, config, func(c *cluster.Cluster) {
 		co := c.Coordinators[1]
 		n := c.Nodes()[0]
-		_, err := co.Engine().KV.Write(c.Context(), writeOnce)
+		_, err := co.Engine().KV.Write(c.Context(), keyedWrite)
 		c.Must(err)
 		_, err = co.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Delete: true})
 		c.Must(err)
 		time.Sleep(ttl - 10*time.Second)
 		co.Metadata.Set(cluster.Rejected)
 		co.Route(n).Set(cluster.Rejected)
-		retry, err := co.Engine().KV.Write(c.Context(), writeOnce)
+		retry, err := co.Engine().KV.Write(c.Context(), keyedWrite)
 		if err != nil || !retry.Duplicate {
 			c.Fatalf("the retry returns %+v, %v", retry, err)
 		}

@@ -1,4 +1,3 @@
-// Package idempotency tests, in virtual time, how a cluster names and changes its idempotency store.
 package idempotency
 
 import (
@@ -28,8 +27,8 @@ type site struct {
 	calls        atomic.Int64 // calls counts the reservations and assignments of requests.
 }
 
-// run starts one coordinator for each list of places, such as "new old". The first coordinator founds the cluster.
-func run(t *testing.T, blocks []string, scenario func(*site)) {
+// withStores starts one coordinator for each list of places, such as "new old". The first founds the cluster.
+func withStores(t *testing.T, blocks []string, scenario func(*site)) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		s := &site{t: t, stores: map[string]coord.Idempotency{}}
 		t.Cleanup(func() {
@@ -161,7 +160,7 @@ func eachChange(t *testing.T, test func(t *testing.T, from, to string)) {
 }
 
 func TestStorename_OnlyTheNamedStoreIsUsed(t *testing.T) {
-	run(t, []string{"a", "a/2", "b"}, func(s *site) {
+	withStores(t, []string{"a", "a/2", "b"}, func(s *site) {
 		for _, co := range s.Coordinators {
 			co.Metadata.Set(cluster.Silent)
 		}
@@ -181,7 +180,7 @@ func TestStorename_OnlyTheNamedStoreIsUsed(t *testing.T) {
 }
 
 func TestStorename_EmptiedStoreGetsItsNameBack(t *testing.T) {
-	run(t, []string{"a", "a/2", "b"}, func(s *site) {
+	withStores(t, []string{"a", "a/2", "b"}, func(s *site) {
 		// Only a coordinator at another address has seen the name, and keeps running.
 		s.Coordinators[0].Crash()
 		name := coord.IdempotentRequest{Key: "name", IdempotencyKey: s.Engine().Cluster.View().Topology.Cluster}
@@ -208,7 +207,7 @@ func TestStorename_EmptiedStoreGetsItsNameBack(t *testing.T) {
 
 func TestStorename_SwitchKeepsRecordsForOneTTL(t *testing.T) {
 	eachChange(t, func(t *testing.T, from, to string) {
-		run(t, []string{from, from, from}, func(s *site) {
+		withStores(t, []string{from, from, from}, func(s *site) {
 			s.restart(0, to)
 			if err := s.change(0, false); !errors.Is(err, coord.ErrMigrationConflict) {
 				s.Fatalf("a switch without the previous store: %v", err)
@@ -236,7 +235,7 @@ func TestStorename_SwitchKeepsRecordsForOneTTL(t *testing.T) {
 
 func TestStorename_SwitchBack(t *testing.T) {
 	eachChange(t, func(t *testing.T, from, to string) {
-		run(t, []string{from, to + " " + from, from + " " + to, "third " + to}, func(s *site) {
+		withStores(t, []string{from, to + " " + from, from + " " + to, "third " + to}, func(s *site) {
 			s.once("before", 0)
 			s.Must(s.change(1, false))
 			s.once("between", 1)
@@ -253,7 +252,7 @@ func TestStorename_SwitchBack(t *testing.T) {
 
 func TestStorename_DiscardNeedsNoPreviousStore(t *testing.T) {
 	eachChange(t, func(t *testing.T, from, to string) {
-		run(t, []string{from, to}, func(s *site) {
+		withStores(t, []string{from, to}, func(s *site) {
 			s.Coordinators[0].Metadata.Set(cluster.Silent)
 			s.Must(s.change(1, true))
 			s.once("order", 1)
@@ -270,7 +269,7 @@ func TestStorename_WriteInFlightAcrossSwitch(t *testing.T) {
 		want   error
 	}{"with both stores": {"b a", nil}, "with the old store": {"a", coord.ErrOtherIdempotencyStore}} {
 		t.Run(name, func(t *testing.T) {
-			run(t, []string{test.places, "b a"}, func(s *site) {
+			withStores(t, []string{test.places, "b a"}, func(s *site) {
 				req := coord.WriteRequest{
 					Tenant: cluster.Tenant, Key: "k", Value: []byte("first"), IdempotencyKey: "once",
 				}
@@ -297,7 +296,7 @@ func TestStorename_WriteInFlightAcrossSwitch(t *testing.T) {
 func TestStorename_RetriesUnderLoadAcrossSwitch(t *testing.T) {
 	eachChange(t, func(t *testing.T, from, to string) {
 		both := to + " " + from
-		run(t, []string{both, both, from}, func(s *site) {
+		withStores(t, []string{both, both, from}, func(s *site) {
 			s.Coordinators[1].Metadata.Set(cluster.Silent)
 			s.Coordinators[2].Metadata.Set(cluster.Silent)
 			const requests = 60

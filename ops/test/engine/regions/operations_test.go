@@ -13,7 +13,7 @@ import (
 type operation struct {
 	name  string
 	trips float64
-	send  func(request) error
+	send  func(regionalRequest) error
 	keyed bool // keyed is set if the request has an idempotency key.
 	reads bool // reads is set if the key must exist.
 }
@@ -24,29 +24,29 @@ var operations = []operation{
 	{name: "write at one", trips: 0, send: write(coord.One)},
 	{name: "write", trips: 2, send: write(coord.Quorum)},
 	{name: "conditional write", trips: 2, send: writeIfAbsent},
-	{name: "transaction that only reads", trips: 2, send: snapshot},
-	{name: "transaction", trips: 4, send: transfer},
+	{name: "transaction that only reads", trips: 2, send: readTwoKeys},
+	{name: "transaction", trips: 4, send: transferOne},
 	{name: "keyed write at one", trips: 3, send: write(coord.One), keyed: true},
 	{name: "keyed write", trips: 3, send: write(coord.Quorum), keyed: true},
 	{name: "keyed conditional write", trips: 5, send: writeIfAbsent, keyed: true},
-	{name: "keyed transaction", trips: 4, send: transfer, keyed: true},
+	{name: "keyed transaction", trips: 4, send: transferOne, keyed: true},
 }
 
-type request struct {
+type regionalRequest struct {
 	ctx                 context.Context
 	engine              *engine.Coordinator
 	key, idempotencyKey string
 }
 
-func read(level coord.Level) func(request) error {
-	return func(r request) error {
+func read(level coord.Level) func(regionalRequest) error {
+	return func(r regionalRequest) error {
 		_, err := r.engine.Transactions.Read(r.ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: r.key, Level: level})
 		return err
 	}
 }
 
-func write(level coord.Level) func(request) error {
-	return func(r request) error {
+func write(level coord.Level) func(regionalRequest) error {
+	return func(r regionalRequest) error {
 		_, err := r.engine.KV.Write(r.ctx, coord.WriteRequest{
 			Tenant: cluster.Tenant, Key: r.key, Value: []byte("v"), Level: level, IdempotencyKey: r.idempotencyKey,
 		})
@@ -54,7 +54,7 @@ func write(level coord.Level) func(request) error {
 	}
 }
 
-func writeIfAbsent(r request) error {
+func writeIfAbsent(r regionalRequest) error {
 	_, err := r.engine.Transactions.Update(r.ctx, coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: r.key, IdempotencyKey: r.idempotencyKey,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
@@ -69,14 +69,16 @@ func writeIfAbsent(r request) error {
 	return err
 }
 
-func snapshot(r request) error {
+func readTwoKeys(r regionalRequest) error {
 	return r.transact(cluster.Transaction([]string{r.key + "a", r.key + "b"}, nil,
 		func(cluster.Values) cluster.Values { return nil }))
 }
 
-func transfer(r request) error { return r.transact(cluster.Transfer(r.key+"a", r.key+"b", 1)) }
+func transferOne(r regionalRequest) error {
+	return r.transact(cluster.Transfer(r.key+"a", r.key+"b", 1))
+}
 
-func (r request) transact(req coord.TransactionRequest) error {
+func (r regionalRequest) transact(req coord.TransactionRequest) error {
 	req.IdempotencyKey = r.idempotencyKey
 	_, err := r.engine.Transactions.Transact(r.ctx, req)
 	return err

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-func expect(t *testing.T, what string, got, least, most float64) {
+func expectTrips(t *testing.T, what string, got, least, most float64) {
 	t.Helper()
 	t.Logf("%-50s %v", what, got)
 	if got < least || got > most {
@@ -17,37 +17,37 @@ func expect(t *testing.T, what string, got, least, most float64) {
 	}
 }
 
-func (w world) expectUsualCosts(t *testing.T, when string) {
+func (w regions) expectUsualCosts(t *testing.T, when string) {
 	t.Helper()
 	w.openRecords()
 	for _, op := range operations {
-		expect(t, op.name+when, w.trips(op.send, w.prepare(op)), op.trips, op.trips)
+		expectTrips(t, op.name+when, w.trips(op.send, w.prepare(op)), op.trips, op.trips)
 	}
 }
 
 func TestEngine_RoundTripsBetweenRegions(t *testing.T) {
-	run(t, func(t *testing.T, w world) {
-		expect(t, "transaction that must open a record", w.trips(transfer, w.request()), 6, 6)
-		expect(t, "transaction that takes the spare record", w.trips(transfer, w.request()), 4, 4)
+	inRegions(t, func(t *testing.T, w regions) {
+		expectTrips(t, "transaction that must open a record", w.trips(transferOne, w.request()), 6, 6)
+		expectTrips(t, "transaction that takes the spare record", w.trips(transferOne, w.request()), 4, 4)
 		w.expectUsualCosts(t, "")
 		// A transaction unlocks its keys after the response.
 		r := w.request()
-		w.Must(transfer(r))
+		w.Must(transferOne(r))
 		for range 10 {
-			expect(t, "transaction on the keys of the last one", w.trips(transfer, r), 4, 4)
+			expectTrips(t, "transaction on the keys of the last one", w.trips(transferOne, r), 4, 4)
 		}
 		r.key += "a"
-		expect(t, "read of a key of the last transaction", w.trips(read(coord.Quorum), r), 1, 4)
+		expectTrips(t, "read of a key of the last transaction", w.trips(read(coord.Quorum), r), 1, 4)
 	})
 }
 
 // A coordinator does not always ask the nearer of the other regions, so only the farther region bounds the cost.
 func TestEngine_UnequalDistancesBetweenRegions(t *testing.T) {
-	run(t, func(t *testing.T, w world) {
+	inRegions(t, func(t *testing.T, w regions) {
 		w.Coordinators[0].Route(w.Nodes()[2]).SetRoundTrip(2 * roundTrip)
 		w.openRecords()
 		for _, op := range operations {
-			expect(t, op.name, w.trips(op.send, w.prepare(op)), op.trips, 2*op.trips)
+			expectTrips(t, op.name, w.trips(op.send, w.prepare(op)), op.trips, 2*op.trips)
 		}
 	})
 }
@@ -56,7 +56,7 @@ func TestEngine_UnequalDistancesBetweenRegions(t *testing.T) {
 func TestEngine_LossOfARegion(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
 		t.Run(string(reach), func(t *testing.T) {
-			run(t, func(t *testing.T, w world) {
+			inRegions(t, func(t *testing.T, w regions) {
 				w.openRecords()
 				for _, op := range operations {
 					w.setReach(cluster.Up)
@@ -66,7 +66,7 @@ func TestEngine_LossOfARegion(t *testing.T) {
 						w.setReach(reach)
 						close(lost)
 					})
-					expect(t, op.name+", during the loss", w.trips(op.send, r), op.trips, op.trips+4)
+					expectTrips(t, op.name+", during the loss", w.trips(op.send, r), op.trips, op.trips+4)
 					<-lost
 				}
 				// Without the metadata store, the coordinator soon takes a provisional id,
@@ -80,7 +80,7 @@ func TestEngine_LossOfARegion(t *testing.T) {
 
 // The coordinator of a region that is cut off has no quorum, and reads old values at level one.
 func TestEngine_RegionThatIsCutOff(t *testing.T) {
-	run(t, func(t *testing.T, w world) {
+	inRegions(t, func(t *testing.T, w regions) {
 		r := w.request()
 		r.engine = w.Coordinators[2].Engine()
 		w.Must(write(coord.Quorum)(r))

@@ -16,14 +16,14 @@ var seed = flag.Uint64("seed", 1, "selects the keys, and the moments at which a 
 // roundTrip is the round trip between two regions. A message within a region takes almost no time.
 const roundTrip = 100 * time.Millisecond
 
-// world has one coordinator and one storage node in each of three regions. The only client is in region 0, and the
+// regions has one coordinator and one storage node in each of three regions. The only client is in region 0, and the
 // metadata store is in region 2.
-type world struct{ *cluster.Cluster }
+type regions struct{ *cluster.Cluster }
 
-func run(t *testing.T, test func(*testing.T, world)) {
+func inRegions(t *testing.T, test func(*testing.T, regions)) {
 	t.Parallel()
 	cluster.InVirtualTime(t, func(t *testing.T) {
-		w := world{cluster.New(t, cluster.Config{Seed: *seed, Latency: 10 * time.Microsecond, ClusterStore: true})}
+		w := regions{cluster.New(t, cluster.Config{Seed: *seed, Latency: 10 * time.Microsecond, ClusterStore: true})}
 		for _, n := range w.Nodes() {
 			n.Zone = "region-of-" + n.ID
 			w.AddCoordinator(func(o *engine.Options) { o.Zone = n.Zone })
@@ -48,7 +48,7 @@ func run(t *testing.T, test func(*testing.T, world)) {
 }
 
 // setReach cuts off or reconnects region 2, with its coordinator, its storage node and the metadata store.
-func (w world) setReach(reach cluster.Reach) {
+func (w regions) setReach(reach cluster.Reach) {
 	for i := range 2 {
 		w.Coordinators[i].Route(w.Nodes()[2]).Set(reach)
 		w.Coordinators[i].Metadata.Set(reach)
@@ -57,12 +57,12 @@ func (w world) setReach(reach cluster.Reach) {
 }
 
 // request returns a request for a new key.
-func (w world) request() request {
-	return request{ctx: w.Context(), engine: w.Engine(), key: fmt.Sprint(w.Rand.Uint64())}
+func (w regions) request() regionalRequest {
+	return regionalRequest{ctx: w.Context(), engine: w.Engine(), key: fmt.Sprint(w.Rand.Uint64())}
 }
 
 // prepare returns a request for a new key, which exists if the operation needs that.
-func (w world) prepare(op operation) request {
+func (w regions) prepare(op operation) regionalRequest {
 	r := w.request()
 	if op.reads {
 		w.Must(write(coord.Quorum)(r))
@@ -74,15 +74,15 @@ func (w world) prepare(op operation) request {
 }
 
 // trips sends a request, and returns the round trips that the request took, to a tenth. An error ends the test.
-func (w world) trips(send func(request) error, r request) float64 {
+func (w regions) trips(send func(regionalRequest) error, r regionalRequest) float64 {
 	began := time.Now()
 	w.Must(send(r))
 	return float64(time.Since(began).Round(roundTrip/10)) / float64(roundTrip)
 }
 
 // openRecords leaves open transaction records in the coordinator's pool, also in place of those with a former name.
-func (w world) openRecords() {
+func (w regions) openRecords() {
 	for range 2 {
-		w.Must(transfer(w.request()))
+		w.Must(transferOne(w.request()))
 	}
 }

@@ -1,4 +1,3 @@
-// Package continuous tests the command "backup -every" with a real cluster in virtual time.
 package continuous
 
 import (
@@ -24,18 +23,18 @@ import (
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
-// site is a cluster whose coordinator serves gRPC.
-type site struct {
+// jobSite is a cluster whose coordinator serves gRPC.
+type jobSite struct {
 	*cluster.Cluster
 	place    string
 	listener *bufconn.Listener
 }
 
-func run(t *testing.T, config cluster.Config, scenario func(*site)) {
-	runWithTokens(t, config, func() *auth.Verifier { return nil }, scenario)
+func atJobSite(t *testing.T, config cluster.Config, scenario func(*jobSite)) {
+	atJobSiteWithTokens(t, config, func() *auth.Verifier { return nil }, scenario)
 }
 
-func runWithTokens(t *testing.T, config cluster.Config, verifier func() *auth.Verifier, scenario func(*site)) {
+func atJobSiteWithTokens(t *testing.T, config cluster.Config, verifier func() *auth.Verifier, scenario func(*jobSite)) {
 	config.Coordinators = 1
 	config.Options = func(o *engine.Options) { o.TombstoneGrace = time.Hour }
 	place := t.TempDir()
@@ -50,7 +49,7 @@ func runWithTokens(t *testing.T, config cluster.Config, verifier func() *auth.Ve
 			Gate: gate, Admin: admin.New(gate, func() *admin.Engine { return wiring.Admin(e, parts) }),
 		})
 		c.Must(err)
-		s := &site{Cluster: c, place: place, listener: bufconn.Listen(1 << 16)}
+		s := &jobSite{Cluster: c, place: place, listener: bufconn.Listen(1 << 16)}
 		go server.Serve(s.listener)
 		defer server.Stop(context.Background())
 		scenario(s)
@@ -76,7 +75,7 @@ func (l lines) Write(p []byte) (int, error) {
 }
 
 // command runs a command, and returns its exit code and messages as an error unless it succeeds.
-func (s *site) command(ctx context.Context, stdout lines, args ...string) error {
+func (s *jobSite) command(ctx context.Context, stdout lines, args ...string) error {
 	var said strings.Builder
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return s.listener.DialContext(ctx) }
 	code := cli.Run(ctx, args, cli.Env{
@@ -89,11 +88,11 @@ func (s *site) command(ctx context.Context, stdout lines, args ...string) error 
 	return nil
 }
 
-func (s *site) job(ctx context.Context, stdout lines) error {
+func (s *jobSite) job(ctx context.Context, stdout lines) error {
 	return s.command(ctx, stdout, "backup", "-out", s.place, "-every", "1m", "-keep", "30d")
 }
 
-func (s *site) expectBackup(log lines, level string) {
+func (s *jobSite) expectBackup(log lines, level string) {
 	select {
 	case line := <-log:
 		if !strings.HasPrefix(line, level+": backed up") {
@@ -104,7 +103,7 @@ func (s *site) expectBackup(log lines, level string) {
 	}
 }
 
-func (s *site) expectValue(tenant, key, want string) {
+func (s *jobSite) expectValue(tenant, key, want string) {
 	got, err := s.Engine().Transactions.Read(s.Context(), coord.ReadRequest{Tenant: tenant, Key: key})
 	if err != nil || string(got.Value) != want {
 		s.Fatalf("%s of %s is %q, want %q: %v", key, tenant, got.Value, want, err)
@@ -112,7 +111,7 @@ func (s *site) expectValue(tenant, key, want string) {
 }
 
 func TestBackup_OnlyAChangedRingForcesAFullBackup(t *testing.T) {
-	run(t, cluster.Config{}, func(s *site) {
+	atJobSite(t, cluster.Config{}, func(s *jobSite) {
 		ctx, stop := context.WithCancel(s.Context())
 		defer stop()
 		log := make(lines, 100)
@@ -153,7 +152,7 @@ func TestBackup_OnlyAChangedRingForcesAFullBackup(t *testing.T) {
 }
 
 func TestBackup_SingleBackupsCancelTheIntervalOnlyAfterADay(t *testing.T) {
-	run(t, cluster.Config{}, func(s *site) {
+	atJobSite(t, cluster.Config{}, func(s *jobSite) {
 		e := s.Engine()
 		for _, step := range []struct{ age, interval, want time.Duration }{
 			{30 * time.Hour, time.Minute, time.Minute}, {20 * time.Hour, 0, time.Minute}, {0, 0, 0},
@@ -170,7 +169,7 @@ func TestBackup_SingleBackupsCancelTheIntervalOnlyAfterADay(t *testing.T) {
 }
 
 func TestBackup_JobIsRefusedBeforeTheUpgrade(t *testing.T) {
-	run(t, cluster.Config{BeforeUpgrade: true}, func(s *site) {
+	atJobSite(t, cluster.Config{BeforeUpgrade: true}, func(s *jobSite) {
 		ctx, stop := context.WithTimeout(s.Context(), time.Minute)
 		defer stop()
 		err := s.job(ctx, make(lines, 100))
@@ -182,7 +181,7 @@ func TestBackup_JobIsRefusedBeforeTheUpgrade(t *testing.T) {
 }
 
 func TestBackup_StalledOutputStopsNeitherBackupsNorTheShutdown(t *testing.T) {
-	run(t, cluster.Config{}, func(s *site) {
+	atJobSite(t, cluster.Config{}, func(s *jobSite) {
 		ctx, stop := context.WithCancel(s.Context())
 		defer stop()
 		unread := make(lines)

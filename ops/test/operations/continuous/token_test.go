@@ -31,7 +31,7 @@ func TestBackup_JobFollowsItsTokenFile(t *testing.T) {
 		return v
 	}
 
-	runWithTokens(t, cluster.Config{}, verifier, func(s *site) {
+	atJobSiteWithTokens(t, cluster.Config{}, verifier, func(s *jobSite) {
 		ctx, stop := context.WithCancel(s.Context())
 		defer stop()
 		log := make(lines, 100)

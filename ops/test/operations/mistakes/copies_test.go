@@ -11,13 +11,13 @@ import (
 var copiedDisk = (*cluster.Node).CopyDisk
 
 // cutOff keeps a coordinator from the live nodes, as a certificate of another authority does.
-func (s site) cutOff(co *cluster.Coordinator) {
+func (s deployment) cutOff(co *cluster.Coordinator) {
 	for _, n := range s.Nodes() {
 		co.Route(n).Set(cluster.Rejected)
 	}
 }
 
-func (s site) recover(co *cluster.Coordinator, nodes ...*cluster.Node) error {
+func (s deployment) recover(co *cluster.Coordinator, nodes ...*cluster.Node) error {
 	var addresses []coord.StorageNode
 	for _, n := range nodes {
 		addresses = append(addresses, coord.StorageNode{Host: n.Registration().Host, Port: 1})
@@ -27,7 +27,7 @@ func (s site) recover(co *cluster.Coordinator, nodes ...*cluster.Node) error {
 }
 
 func TestOwnership_RefusalsSayWhatDisagrees(t *testing.T) {
-	run(t, func(s site) {
+	deployed(t, func(s deployment) {
 		other := s.anotherCluster()[0]
 		s.wantExit(s.spares("a", copiedDisk, s.Metadata)[0], "is a copy, because the original responds at n1:1")
 		s.wantExit(s.spares("b", emptyDisk, s.Metadata)[0], "runs already at n1:1, with another disk")
@@ -46,7 +46,7 @@ func TestOwnership_RefusalsSayWhatDisagrees(t *testing.T) {
 }
 
 func TestOwnership_StoreThatRespondsLateAdmitsNoStranger(t *testing.T) {
-	run(t, func(s site) {
+	deployed(t, func(s deployment) {
 		co := s.SpareCoordinator("s1")
 		n := s.SpareNode("s1", "s1", cluster.EmptyDisk())
 		co.Metadata.Set(cluster.Rejected)
@@ -58,7 +58,7 @@ func TestOwnership_StoreThatRespondsLateAdmitsNoStranger(t *testing.T) {
 }
 
 func TestOwnership_ForeignStoreThatRespondsLateCountsAsDown(t *testing.T) {
-	run(t, func(s site) {
+	deployed(t, func(s deployment) {
 		co := s.Coordinators[0]
 		other := s.anotherCluster()[0]
 		s.stop(0)
@@ -73,7 +73,7 @@ func TestOwnership_ForeignStoreThatRespondsLateCountsAsDown(t *testing.T) {
 }
 
 func TestWitness_LiveCoordinatorsVouchForNodesThatACopyCannotReach(t *testing.T) {
-	run(t, func(s site) {
+	deployed(t, func(s deployment) {
 		setup := s.spares("staging", copiedDisk, s.Metadata)[0]
 		s.cutOff(setup.Coordinator)
 		s.wantExit(setup, "reaches it at n1:1")
@@ -90,7 +90,7 @@ func TestWitness_LiveCoordinatorsVouchForNodesThatACopyCannotReach(t *testing.T)
 }
 
 func TestOwnership_CopyOfAStoppedMachineLeavesTheOthersAlone(t *testing.T) {
-	run(t, func(s site) {
+	deployed(t, func(s deployment) {
 		older := s.Nodes()[0].Snapshot()
 		s.stop(0)
 		s.wantExit(s.spares("a", copiedDisk, s.NewStore(s.EmptyDump()))[0], "runs elsewhere")
@@ -109,7 +109,7 @@ func TestOwnership_CopyOfAStoppedMachineLeavesTheOthersAlone(t *testing.T) {
 
 // The copies are processes without a coordinator, which check nothing themselves.
 func TestOwnership_RecoverOnCopies(t *testing.T) {
-	run(t, func(s site) {
+	deployed(t, func(s deployment) {
 		setup := s.spares("staging", copiedDisk, s.NewStore(s.EmptyDump()))[0]
 		co := setup.Coordinator
 		copies := setup.Blocks
@@ -136,7 +136,7 @@ func TestOwnership_RecoverOnCopies(t *testing.T) {
 func TestOwnership_ColdCopiesLeaveReturningOriginalsAlone(t *testing.T) {
 	for name, recovers := range map[string]bool{"without a command": false, "after recover": true} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(s site) {
+			deployed(t, func(s deployment) {
 				for i := range 3 {
 					s.stop(i)
 				}
@@ -165,7 +165,7 @@ func TestOwnership_ColdCopiesLeaveReturningOriginalsAlone(t *testing.T) {
 }
 
 func TestOwnership_RecoverWithALeftoverBlock(t *testing.T) {
-	run(t, func(s site) {
+	deployed(t, func(s deployment) {
 		staging := s.spares("staging", emptyDisk, s.NewStore(s.EmptyDump()))[0]
 		staging.Blocks[2] = s.Nodes()[2]
 		s.Boot(staging)
@@ -178,7 +178,7 @@ func TestOwnership_RecoverWithALeftoverBlock(t *testing.T) {
 func TestOwnership_MovesNeedNoCommand(t *testing.T) {
 	for name, steps := range map[string][][]int{"together": {{0, 1, 2}}, "one by one": {{0}, {1}, {2}}} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(s site) {
+			deployed(t, func(s deployment) {
 				moved := s.spares("new", emptyDisk, s.Metadata)
 				for _, machines := range steps {
 					var starting []cluster.Setup

@@ -12,8 +12,8 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-// site is the cluster of deploy.md. Machine i runs Coordinators[i] and Nodes()[i].
-type site struct {
+// deployment is the cluster of deploy.md. Machine i runs Coordinators[i] and Nodes()[i].
+type deployment struct {
 	*cluster.Cluster
 	before coord.Topology
 }
@@ -21,21 +21,21 @@ type site struct {
 // settling is longer than all waits of a start.
 const settling = 12 * time.Second
 
-func run(t *testing.T, scenario func(site)) {
+func deployed(t *testing.T, scenario func(deployment)) {
 	t.Parallel()
 	cluster.Run(t, cluster.Config{Coordinators: 3, ClusterStore: true}, func(c *cluster.Cluster) {
 		c.Put("order", "paid")
-		scenario(site{c, c.Topology()})
+		scenario(deployment{c, c.Topology()})
 	})
 }
 
-func (s site) stop(machine int) {
+func (s deployment) stop(machine int) {
 	s.Coordinators[machine].Crash()
 	s.Nodes()[machine].Crash()
 }
 
 // restart starts a machine with its right configuration.
-func (s site) restart(machine int) *cluster.Booted {
+func (s deployment) restart(machine int) *cluster.Booted {
 	co := s.Coordinators[machine]
 	co.Metadata.Set(cluster.Up)
 	return s.Boot(cluster.Setup{Coordinator: co, Node: s.Nodes()[machine], Store: s.Metadata, Blocks: s.Nodes()})
@@ -44,7 +44,7 @@ func (s site) restart(machine int) *cluster.Booted {
 func emptyDisk(*cluster.Node) cluster.Snapshot { return cluster.EmptyDisk() }
 
 // spares returns the setups of three more machines with the same node ids, whose blocks name only each other.
-func (s site) spares(name string, disk func(*cluster.Node) cluster.Snapshot, store *sqlite.Store) []cluster.Setup {
+func (s deployment) spares(name string, disk func(*cluster.Node) cluster.Snapshot, store *sqlite.Store) []cluster.Setup {
 	setups := make([]cluster.Setup, 3)
 	nodes := make([]*cluster.Node, 3)
 	for i, n := range s.Nodes() {
@@ -56,7 +56,7 @@ func (s site) spares(name string, disk func(*cluster.Node) cluster.Snapshot, sto
 }
 
 // join starts processes together, and waits until all have joined.
-func (s site) join(setups ...cluster.Setup) {
+func (s deployment) join(setups ...cluster.Setup) {
 	var all []*cluster.Booted
 	for _, setup := range setups {
 		all = append(all, s.Boot(setup))
@@ -67,7 +67,7 @@ func (s site) join(setups ...cluster.Setup) {
 }
 
 // anotherCluster founds a second cluster in the same network, with the tenant "other".
-func (s site) anotherCluster() []cluster.Setup {
+func (s deployment) anotherCluster() []cluster.Setup {
 	setups := s.spares("other", emptyDisk, s.NewStore(s.EmptyDump()))
 	s.join(setups...)
 	s.wantChanges(setups[0].Coordinator, "other")
@@ -75,7 +75,7 @@ func (s site) anotherCluster() []cluster.Setup {
 }
 
 // wantChanges waits until a coordinator has created a tenant, and written to all of its replicas.
-func (s site) wantChanges(co *cluster.Coordinator, tenant string) {
+func (s deployment) wantChanges(co *cluster.Coordinator, tenant string) {
 	s.Eventually(co.ID+" is healthy", func() error {
 		_, err := co.Engine().Tenants.CreateTenant(s.Context(), coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
 		if err == nil || errors.Is(err, coord.ErrTenantExists) {
@@ -85,7 +85,7 @@ func (s site) wantChanges(co *cluster.Coordinator, tenant string) {
 	})
 }
 
-func (s site) wantOrder(co *cluster.Coordinator) {
+func (s deployment) wantOrder(co *cluster.Coordinator) {
 	found, err := co.Engine().Transactions.Read(s.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "order"})
 	if err != nil || string(found.Value) != "paid" {
 		s.Errorf("%s reads %q: %v", co.ID, found.Value, err)
@@ -93,7 +93,7 @@ func (s site) wantOrder(co *cluster.Coordinator) {
 }
 
 // wantUntouched checks that a running cluster has the store, the members and the addresses with which it began.
-func (s site) wantUntouched(co *cluster.Coordinator, before coord.Topology) {
+func (s deployment) wantUntouched(co *cluster.Coordinator, before coord.Topology) {
 	describe := func(t coord.Topology) string {
 		text := fmt.Sprint("store ", t.Store, ", migrations: ", len(t.Migrations))
 		for _, n := range t.Nodes {
@@ -109,7 +109,7 @@ func (s site) wantUntouched(co *cluster.Coordinator, before coord.Topology) {
 	}
 }
 
-func (s site) wantRefusal(err error, reason string) {
+func (s deployment) wantRefusal(err error, reason string) {
 	text := fmt.Sprint(err)
 	if !errors.Is(err, coord.ErrWrongCluster) || !strings.Contains(text, reason) || !strings.Contains(text, "restore") {
 		s.Errorf("got %v, want a refusal with %q and the advice to restore a backup", err, reason)
@@ -117,7 +117,7 @@ func (s site) wantRefusal(err error, reason string) {
 }
 
 // wantExit starts a process, which must be refused.
-func (s site) wantExit(setup cluster.Setup, reason string) {
+func (s deployment) wantExit(setup cluster.Setup, reason string) {
 	b := s.Boot(setup)
 	s.Until("the start ends", func() bool { return !errors.Is(b.Err(), cluster.ErrStarting) })
 	s.wantRefusal(b.Err(), reason)

@@ -32,7 +32,7 @@ func TestOwnership_EveryStart(t *testing.T) {
 				for _, address := range []string{"own", "new"} {
 					name := fmt.Sprintf("machines=%d,disk=%s,store=%s,address=%s", machines, disk, store, address)
 					t.Run(name, func(t *testing.T) {
-						run(t, func(s site) { (&trial{site: s, row: row{machines, disk, store, address}}).run() })
+						deployed(t, func(s deployment) { (&trial{deployment: s, row: row{machines, disk, store, address}}).run() })
 					})
 				}
 			}
@@ -42,7 +42,7 @@ func TestOwnership_EveryStart(t *testing.T) {
 
 // trial makes the mistake of a row under load, and undoes it.
 type trial struct {
-	site
+	deployment
 	row
 	other       []cluster.Setup
 	older, real [3]cluster.Snapshot

@@ -39,7 +39,7 @@ func (w world) completeFounding(co *cluster.Coordinator) {
 }
 
 func TestCatalog_FirstTopologyHasTheNewestVersionAndTheFence(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		w.beginFounding()
 		first := w.Topology()
 		if first.Version != 1 || first.ClusterVersion() != coord.NewestClusterVersion || first.Store == "" {
@@ -59,7 +59,7 @@ func TestCatalog_FirstTopologyHasTheNewestVersionAndTheFence(t *testing.T) {
 }
 
 func TestCatalog_NodeOfANewClusterDoesNotJoinAnEmptyStore(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		w.beginFounding()
 		mistyped, _ := w.emptyStore()
 		_, err := w.start(mistyped).Engine().Members.AddNode(w.Context(), w.Node("n1").Registration())
@@ -71,7 +71,7 @@ func TestCatalog_NodeOfANewClusterDoesNotJoinAnEmptyStore(t *testing.T) {
 
 func TestCatalog_NodeOfAnOlderReleaseFoundsNoCluster(t *testing.T) {
 	older := coord.ClusterVersions{Oldest: 1, Newest: coord.NewestClusterVersion - 1}
-	run(t, cluster.Config{Supports: older}, func(w world) {
+	inWorld(t, cluster.Config{Supports: older}, func(w world) {
 		_, err := w.start().Engine().Members.AddNode(w.Context(), w.Node("n1").Registration())
 		if !errors.Is(err, coord.ErrClusterVersion) || w.Topology().Version != 0 {
 			t.Errorf("got %v and the topology %+v, want ErrClusterVersion and none", err, w.Topology())
@@ -92,7 +92,7 @@ func (s overtaken) NewerTopology(ctx context.Context, version uint64) (coord.Top
 
 // A coordinator reads the empty store, and then finds the first topology of a faster one on a single node.
 func TestCatalog_SlowerFounderDoesNotFenceTheStore(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		slower := w.start(w.seeds, func(o *engine.Options) {
 			o.Metadata = overtaken{o.Metadata, sync.OnceFunc(w.beginFounding)}
 			o.Events.Background = func(what string, err error) {

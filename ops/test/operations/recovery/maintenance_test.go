@@ -41,7 +41,7 @@ func TestCatalog_MaintenanceWithoutTheStore(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			config := cluster.Config{ClusterStore: true, Options: func(o *engine.Options) { o.Hints = nil }}
-			run(t, config, func(w world) {
+			inWorld(t, config, func(w world) {
 				w.found(w.seeds)
 				w.start(w.seeds)
 				w.LeaseHolder()
@@ -77,7 +77,7 @@ func TestCatalog_MaintenanceWithoutTheStore(t *testing.T) {
 }
 
 func TestCatalog_RebuildWaitsForTheStoreAndRecordsDoNot(t *testing.T) {
-	run(t, cluster.Config{ClusterStore: true}, func(w world) {
+	inWorld(t, cluster.Config{ClusterStore: true}, func(w world) {
 		w.found(w.seeds)
 		record := w.leaveGarbage()
 		n2 := w.Node("n2")

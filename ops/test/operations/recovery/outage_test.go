@@ -31,7 +31,7 @@ var lookups = map[string]func(context.Context, *engine.Coordinator) error{
 func TestCatalog_EmptyStoreHidesNoTenant(t *testing.T) {
 	for name, lookup := range lookups {
 		t.Run(name, func(t *testing.T) {
-			run(t, cluster.Config{}, func(w world) {
+			inWorld(t, cluster.Config{}, func(w world) {
 				co := w.found(w.seeds)
 				w.loseStore()
 				if err := lookup(w.Context(), co.Engine()); err != nil {
@@ -53,7 +53,7 @@ func TestCatalog_EmptyStoreHidesNoTenant(t *testing.T) {
 
 // No request has shown c1 the new epoch.
 func TestCatalog_FormerStoreHidesNoTenant(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		c1 := w.found(w.seeds)
 		time.Sleep(35 * time.Second) // A periodic comparison confirms the list of tenants.
 		other, _ := w.emptyStore()
@@ -66,7 +66,7 @@ func TestCatalog_FormerStoreHidesNoTenant(t *testing.T) {
 
 // The store has given the id of a coordinator that is cut off to another coordinator.
 func TestTxn_CoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
-	run(t, cluster.Config{Latency: time.Millisecond}, func(w world) {
+	inWorld(t, cluster.Config{Latency: time.Millisecond}, func(w world) {
 		c1 := w.found()
 		c1.Metadata.Set(cluster.Rejected)
 		w.Until("c1 notices the outage", c1.Engine().Cluster.Catalog().Reader().StoreDown)
@@ -96,7 +96,7 @@ func TestTxn_CoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
 func TestCatalog_RepeatedChangeWaitsForAMajority(t *testing.T) {
 	next := coord.SupportedVersions()
 	next.Newest++
-	run(t, cluster.Config{Supports: next}, func(w world) {
+	inWorld(t, cluster.Config{Supports: next}, func(w world) {
 		w.found().Shutdown()
 		e := w.start(func(o *engine.Options) { o.Supports = next }).Engine()
 		w.Eventually("the nodes are connected", func() error { return e.Cluster.Catalog().Replicate(w.Context(), "") })
@@ -130,7 +130,7 @@ func TestCatalog_UnchangedTenantsAreNotComparedDuringAnOutage(t *testing.T) {
 		o.RepairInterval = time.Hour
 		o.TombstoneGrace = 24 * time.Hour
 	}
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		co := w.found(rareRounds)
 		n1 := w.Node("n1")
 		co.Metadata.Set(cluster.Rejected)

@@ -25,7 +25,7 @@ type world struct {
 
 type option = func(*engine.Options)
 
-func run(t *testing.T, config cluster.Config, test func(world)) {
+func inWorld(t *testing.T, config cluster.Config, test func(world)) {
 	t.Parallel()
 	cluster.InVirtualTime(t, func(t *testing.T) { test(world{cluster.New(t, config), t, t.Cleanup}) })
 }
@@ -167,7 +167,7 @@ func TestCatalog_EmptyStoreWaitsForRecover(t *testing.T) {
 func TestCatalog_StartWithAnEmptyStoreLeavesTheRealOneAlone(t *testing.T) {
 	for _, source := range []string{"seeds", "last topology"} {
 		t.Run(source, func(t *testing.T) {
-			run(t, cluster.Config{}, func(w world) {
+			inWorld(t, cluster.Config{}, func(w world) {
 				c1 := w.found()
 				leads := w.seeds
 				if source != "seeds" {
@@ -190,7 +190,7 @@ func TestCatalog_StartWithAnEmptyStoreLeavesTheRealOneAlone(t *testing.T) {
 }
 
 func TestCatalog_MinorityOfAClusterPreventsFounding(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		together(func() {
 			w.loseStore()
@@ -210,7 +210,7 @@ func TestCatalog_MinorityOfAClusterPreventsFounding(t *testing.T) {
 }
 
 func TestCatalog_RecoverChoosesAmongNodesThatDisagree(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		together(func() {
 			for i, n := range w.Nodes() {
@@ -286,7 +286,7 @@ func TestCatalog_SilentClusterIsNotFoundedAgain(t *testing.T) {
 }
 
 func TestCatalog_RestoredDumpKeepsItsIdentity(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		dump := w.DumpMetadata()
 		before := w.Topology()
@@ -335,12 +335,12 @@ func foundingWaitsForAllConfiguredNodes(w world) {
 }
 
 func TestCatalog_FoundingWaitsForAllConfiguredNodes(t *testing.T) {
-	run(t, cluster.Config{}, foundingWaitsForAllConfiguredNodes)
+	inWorld(t, cluster.Config{}, foundingWaitsForAllConfiguredNodes)
 }
 
 // Each coordinator starts after its own node, and registers all nodes, like processes that have both roles.
 func TestCatalog_ProcessesThatStartInTurnFoundOneCluster(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		for _, n := range w.Nodes() {
 			n.Crash()
 		}
@@ -367,7 +367,7 @@ func TestCatalog_ProcessesThatStartInTurnFoundOneCluster(t *testing.T) {
 
 // Two of the three configured nodes have new disks, and the third has the cluster.
 func TestCatalog_OneNodeOfAClusterPreventsFounding(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		w.Converge()
 		together(func() {

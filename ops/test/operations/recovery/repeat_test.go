@@ -13,7 +13,7 @@ import (
 
 // The first attempt is stored, but reaches no node. Every later command finds nothing left to change.
 func TestCatalog_RepeatedCommandsWaitForAMajority(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		co := w.found()
 		e := co.Engine()
 		n4 := w.NewNode()
@@ -50,7 +50,7 @@ func TestCatalog_RepeatedCommandsWaitForAMajority(t *testing.T) {
 }
 
 func TestCatalog_IdleCoordinatorNoticesTheFence(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		noticed := func(co *cluster.Coordinator) {
 			time.Sleep(5 * time.Second)
 			if err := co.Engine().Status(w.Context()).Catalog.Fenced; !errors.Is(err, coord.ErrFenced) {
@@ -69,7 +69,7 @@ func TestCatalog_IdleCoordinatorNoticesTheFence(t *testing.T) {
 }
 
 func TestCatalog_SilentNodesOfTheLastTopologyPreventFounding(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
+	inWorld(t, cluster.Config{}, func(w world) {
 		var last coord.Topology
 		co := w.found(func(o *engine.Options) { o.LastTopology = last })
 		last = w.Topology()

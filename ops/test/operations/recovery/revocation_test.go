@@ -39,7 +39,7 @@ func TestCatalog_RevocationOutlivesTheStore(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, cluster.Config{}, func(w world) {
+			inWorld(t, cluster.Config{}, func(w world) {
 				w.found(w.seeds)
 				w.start(w.seeds)
 				old := w.DumpMetadata()

@@ -44,7 +44,7 @@ type guarded struct {
 func needTokens(o *engine.Options) { o.Tokens = true }
 
 func runGuarded(t *testing.T, test func(guarded)) {
-	run(t, cluster.Config{Latency: 100 * time.Microsecond}, func(w world) {
+	inWorld(t, cluster.Config{Latency: 100 * time.Microsecond}, func(w world) {
 		w.found()
 		g := guarded{world: w, co: w.start(needTokens, func(o *engine.Options) { o.WriteTimeout = writeTimeout })}
 		file := filepath.Join(w.t.TempDir(), "secret")
@@ -389,7 +389,7 @@ func (r countedCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (
 }
 
 func TestGuard_LeaseOnRevocationsCostsAHealthyClusterNoCalls(t *testing.T) {
-	run(t, cluster.Config{Latency: 100 * time.Microsecond}, func(w world) {
+	inWorld(t, cluster.Config{Latency: 100 * time.Microsecond}, func(w world) {
 		counting := func(calls *atomic.Int64) option {
 			return func(o *engine.Options) {
 				connect := o.Connect
