@@ -13,9 +13,8 @@ PLANTED = ops/test/support/mutant/go.sh test -vet=off
 SIM       = ./coord/internal/sim
 CLUSTER   = ./ops/test/cluster
 # The large packages whose quick tests run in virtual time, with the longest first.
-VIRTUAL   = $(CLUSTER) ./ops/test/protocols/parity ./ops/test/engine/... ./coord/engine \
-	$(addprefix ./ops/test/operations/,mistakes remedies recovery continuous) $(SIM)
-FIND_BUGS = $(CLUSTER) ./ops/test/engine/transactions $(SIM) ./ops/test/operations/recovery ./ops/internal/backup
+VIRTUAL   = $(CLUSTER) ./ops/test/protocols/parity ./ops/test/engine ./coord/engine ./ops/test/operations $(SIM)
+FIND_BUGS = $(CLUSTER) ./ops/test/engine $(SIM) ./ops/test/operations ./ops/internal/backup
 RACE     ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient \
 	./ops/test/support/virtualtime
 PARALLEL ?= 3
@@ -104,7 +103,8 @@ cluster: ## the real engine in virtual time with random faults; RUNS=n runs, fro
 		-cluster.runs=$(or $(RUNS),100) -cluster.seed=$(or $(SEED),1)
 
 month: ## a quiet month in virtual time, in which nothing may grow; DAYS=n, a multiple of 4; minutes for each day
-	$(TEST) ./ops/test/engine/quiet -count=1 -cpu 1 -v -timeout 0 -quiet.days=$(or $(DAYS),28) -quiet.day=24h
+	$(TEST) ./ops/test/engine -run QuietMonth -count=1 -cpu 1 -v -timeout 0 \
+		-quiet.days=$(or $(DAYS),28) -quiet.day=24h
 
 faults: build ## real processes under load with random faults; FOR=1m, SEED, FAULTS, RATE, SHAPE, QUICK
 	$(PROGRAM) $(TEST) -tags ci ./ops/test/program/faults -count=1 -v -timeout 0 -run 'TestFaults$$' \

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Remedy is a kind of advice. A finding can give no other advice, and package ops/test/operations/remedies fails unless
+// Remedy is a kind of advice. A finding can give no other advice, and package ops/test/operations fails unless
 // a test follows each Remedy.
 type Remedy int
 

@@ -68,7 +68,9 @@ var cancelledMigrationStartsAfresh = scenario{cluster.Config{Options: slowCopy},
 	expect(c, "migrations listed", len(all), 2)
 }}
 
-func TestRebalance_CancelledMigrationLeavesNoProgress(t *testing.T) { cancelledMigrationStartsAfresh.run(t) }
+func TestRebalance_CancelledMigrationLeavesNoProgress(t *testing.T) {
+	cancelledMigrationStartsAfresh.run(t)
+}
 
 func TestRebalance_MigrationSurvivesItsCoordinator(t *testing.T) {
 	scenario{cluster.Config{Options: slowCopy}, func(c *cluster.Cluster) {

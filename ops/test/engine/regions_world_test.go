@@ -1,0 +1,88 @@
+package engine_test
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+var seed = flag.Uint64("seed", 1, "selects the keys, and the moments at which a region is lost")
+
+// roundTrip is the round trip between two regions. A message within a region takes almost no time.
+const roundTrip = 100 * time.Millisecond
+
+// regions has one coordinator and one storage node in each of three regions. The only client is in region 0, and the
+// metadata store is in region 2.
+type regions struct{ *cluster.Cluster }
+
+func inRegions(t *testing.T, test func(*testing.T, regions)) {
+	t.Parallel()
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		w := regions{cluster.New(t, cluster.Config{Seed: *seed, Latency: 10 * time.Microsecond, ClusterStore: true})}
+		for _, n := range w.Nodes() {
+			n.Zone = "region-of-" + n.ID
+			w.AddCoordinator(func(o *engine.Options) { o.Zone = n.Zone })
+		}
+		w.Bootstrap()
+		for i, co := range w.Coordinators {
+			for j, n := range w.Nodes() {
+				if i != j {
+					co.Route(n).SetRoundTrip(roundTrip)
+				}
+			}
+			if i != 2 {
+				co.Metadata.SetRoundTrip(roundTrip)
+			}
+		}
+		// The coordinator caches the tenant, and learns the distances.
+		for range 10 {
+			w.Must(write(coord.Quorum)(w.request()))
+		}
+		test(t, w)
+	})
+}
+
+// setReach cuts off or reconnects region 2, with its coordinator, its storage node and the metadata store.
+func (w regions) setReach(reach cluster.Reach) {
+	for i := range 2 {
+		w.Coordinators[i].Route(w.Nodes()[2]).Set(reach)
+		w.Coordinators[i].Metadata.Set(reach)
+		w.Coordinators[2].Route(w.Nodes()[i]).Set(reach)
+	}
+}
+
+// request returns a request for a new key.
+func (w regions) request() regionalRequest {
+	return regionalRequest{ctx: w.Context(), engine: w.Engine(), key: fmt.Sprint(w.Rand.Uint64())}
+}
+
+// prepare returns a request for a new key, which exists if the operation needs that.
+func (w regions) prepare(op operation) regionalRequest {
+	r := w.request()
+	if op.reads {
+		w.Must(write(coord.Quorum)(r))
+	}
+	if op.keyed {
+		r.idempotencyKey = r.key
+	}
+	return r
+}
+
+// trips sends a request, and returns the round trips that the request took, to a tenth. An error ends the test.
+func (w regions) trips(send func(regionalRequest) error, r regionalRequest) float64 {
+	began := time.Now()
+	w.Must(send(r))
+	return float64(time.Since(began).Round(roundTrip/10)) / float64(roundTrip)
+}
+
+// openRecords leaves open transaction records in the coordinator's pool, also in place of those with a former name.
+func (w regions) openRecords() {
+	for range 2 {
+		w.Must(transferOne(w.request()))
+	}
+}

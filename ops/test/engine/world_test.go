@@ -1,0 +1,234 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/mutant"
+)
+
+type values = cluster.Values
+
+// scenario is a directed test, with the planted bugs that it finds.
+type scenario struct {
+	name   string
+	finds  []mutant.Bug
+	script func(*world)
+}
+
+func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
+
+func scenarios() (all []scenario) {
+	for _, of := range [][]scenario{
+		lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios,
+		groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios,
+		recordScenarios, stampScenarios, appliedScenarios,
+	} {
+		all = append(all, of...)
+	}
+	return slices.Concat(all, rangeScenarios, claimScenarios, placeholderScenarios, pinScenarios, panicScenarios)
+}
+
+func TestTxn_Scenarios(t *testing.T) {
+	for _, s := range scenarios() {
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			if err := s.try(t, 1); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+// world is a cluster with the coordinators a and b. The keys x and y start at 10.
+type world struct {
+	*cluster.Cluster
+	a, b    *side
+	running sync.WaitGroup
+}
+
+// side is a coordinator with the rules for its calls.
+type side struct {
+	tap
+	w *world
+	*cluster.Coordinator
+}
+
+func (s *scenario) try(t *testing.T, seed uint64) error {
+	w := new(world)
+	w.a = &side{w: w}
+	w.b = &side{w: w}
+	config := cluster.Config{Seed: seed, Nodes: 4, Latency: 200 * time.Microsecond, Options: func(o *engine.Options) {
+		if tapped := map[string]*side{"c1": w.a, "c2": w.b}[o.Identity.Writer.ID]; tapped != nil {
+			tapped.install(o)
+		}
+	}}
+	config.ClusterStore = strings.HasPrefix(s.name, withRecords)
+	config.Stamps = strings.HasPrefix(s.name, withStamps)
+	return cluster.Try(t, config, func(c *cluster.Cluster) {
+		w.Cluster = c
+		w.a.Coordinator = c.Coordinators[0]
+		w.b.Coordinator = c.Coordinators[1]
+		defer w.running.Wait()
+		defer w.a.heal()
+		defer w.b.heal()
+		w.Put("x", "10")
+		w.Put("y", "10")
+		s.script(w)
+	})
+}
+
+// moment is long enough for every request that nothing holds up.
+const moment = 50 * time.Millisecond
+
+func expect[T comparable](w *world, what string, got, want T) {
+	if got != want {
+		w.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+// expectFailure checks the kind and the outcome of an error.
+func (w *world) expectFailure(what string, err, kind error, outcome coord.Outcome) {
+	failure, ok := errors.AsType[*coord.WriteError](err)
+	if !ok || failure.Outcome != outcome || !errors.Is(err, kind) {
+		w.Errorf("%s: got error %v, want %v and %v", what, err, kind, outcome)
+	}
+}
+
+// expectValues reads keys one by one, through b.
+func (w *world) expectValues(want values) {
+	for key, value := range want {
+		expect(w, "value of "+key, w.b.get(key), value)
+	}
+}
+
+// start runs f beside the scenario, and returns a function that waits for its result.
+func start[T any](w *world, f func() T) (await func() T) {
+	result := make(chan T, 1)
+	w.running.Go(func() { result <- f() })
+	return func() T { return <-result }
+}
+
+func (s *side) read(key string, level coord.Level, timeout time.Duration) (coord.ReadResult, error) {
+	ctx, cancel := context.WithTimeout(s.w.Context(), timeout)
+	defer cancel()
+	return s.Engine().Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: key, Level: level})
+}
+
+// get returns the value of a key, which is empty if it is absent.
+func (s *side) get(key string) string {
+	found, err := s.read(key, coord.Quorum, 2*time.Second)
+	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
+		s.w.Errorf("read %s: %v", key, err)
+	}
+	return string(found.Value)
+}
+
+func (s *side) write(key, value string, ttl time.Duration) error {
+	_, err := s.Engine().KV.Write(s.w.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: key, Value: []byte(value), Delete: value == "", TTL: ttl,
+	})
+	return err
+}
+
+func (s *side) put(key, value string) { s.w.Must(s.write(key, value, 0)) }
+
+// appending is a conditional operation that appends a plus sign.
+func appending(key string) coord.UpdateRequest {
+	return coord.UpdateRequest{
+		Tenant:     cluster.Tenant,
+		Key:        key,
+		NeedsValue: true,
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			return coord.Mutation{
+				Kind: coord.MutationSet, Value: []byte(string(found.Value) + "+"),
+			}, string(found.Value)
+		},
+	}
+}
+
+func (s *side) update(req coord.UpdateRequest) error {
+	_, err := s.Engine().Transactions.Update(s.w.Context(), req)
+	return err
+}
+
+// transact returns the values that a transaction has found.
+func (s *side) transact(req coord.TransactionRequest) (values, error) {
+	result, err := s.Engine().Transactions.Transact(s.w.Context(), req)
+	found, _ := result.Response.(values)
+	return found, err
+}
+
+func (s *side) mustTransact(req coord.TransactionRequest) values {
+	found, err := s.transact(req)
+	if err != nil {
+		s.w.Errorf("transaction: %v", err)
+	}
+	return found
+}
+
+func (s *side) stats() coord.TransactionStats { return s.Engine().Counters().Transactions }
+
+// transfer moves 1 from x to y.
+func transfer() coord.TransactionRequest { return cluster.Transfer("x", "y", 1) }
+
+func snapshot(keys ...string) coord.TransactionRequest {
+	return cluster.Transaction(keys, nil, func(values) values { return nil })
+}
+
+func writing(changes values) coord.TransactionRequest {
+	var keys []string
+	for key := range changes {
+		keys = append(keys, key)
+	}
+	return cluster.Transaction(nil, keys, func(values) values { return changes })
+}
+
+// afterCheck makes a transaction call f between its first check that passes and its commit.
+func afterCheck(req coord.TransactionRequest, f func()) coord.TransactionRequest {
+	run := req.Run
+	once := sync.OnceFunc(f)
+	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+		once()
+		return run(view)
+	}
+	return req
+}
+
+// preventCommit rejects calls of a, and waits until its prepared round has ended, so that no commit is proposed.
+func (w *world) preventCommit(m match) {
+	w.a.reject(m)
+	time.Sleep(moment)
+}
+
+// dieBeforeCommit leaves the locks of a transaction and its open record. No call of a arrives until heal.
+func (w *world) dieBeforeCommit(req coord.TransactionRequest) {
+	_, err := w.a.transact(afterCheck(req, func() { w.preventCommit(anyCall) }))
+	w.expectFailure("transaction without a commit", err, coord.ErrNoQuorum, coord.NotApplied)
+	time.Sleep(moment)
+}
+
+// dieAfterCommit leaves the locks of a transaction and its commit.
+func (w *world) dieAfterCommit(req coord.TransactionRequest) {
+	w.a.mustTransact(afterCheck(req, func() { w.a.reject(func(c *coord.Call) bool { return !onRecord(c) }) }))
+	time.Sleep(moment)
+	w.a.reject(anyCall)
+}
+
+// locked reports whether a replica holds a lock of the key.
+func (w *world) locked(key string) bool {
+	for _, n := range w.Nodes() {
+		if n.Head(key).Lock != nil {
+			return true
+		}
+	}
+	return false
+}

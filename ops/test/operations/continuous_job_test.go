@@ -1,0 +1,206 @@
+package operations_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/cli"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
+	"github.com/pairdb/coordinator/rpc/grpcapi"
+)
+
+// jobSite is a cluster whose coordinator serves gRPC.
+type jobSite struct {
+	*cluster.Cluster
+	place    string
+	listener *bufconn.Listener
+}
+
+func atJobSite(t *testing.T, config cluster.Config, scenario func(*jobSite)) {
+	atJobSiteWithTokens(t, config, func() *auth.Verifier { return nil }, scenario)
+}
+
+func atJobSiteWithTokens(t *testing.T, config cluster.Config, verifier func() *auth.Verifier, scenario func(*jobSite)) {
+	config.Coordinators = 1
+	config.Options = func(o *engine.Options) { o.TombstoneGrace = time.Hour }
+	place := t.TempDir()
+	cluster.Run(t, config, func(c *cluster.Cluster) {
+		skipEndOfHour()
+
+		e := c.Engine()
+		parts := wiring.Gate(e)
+		gate, err := entry.New(entry.Options{Engine: parts, Auth: verifier()})
+		c.Must(err)
+		server, err := grpcapi.New(grpcapi.Options{
+			Gate: gate, Admin: admin.New(gate, func() *admin.Engine { return wiring.Admin(e, parts) }),
+		})
+		c.Must(err)
+		s := &jobSite{Cluster: c, place: place, listener: bufconn.Listen(1 << 16)}
+		go server.Serve(s.listener)
+		defer server.Stop(context.Background())
+		scenario(s)
+	})
+}
+
+// skipEndOfHour ensures that no hour begins during a scenario, which would then get an hourly backup instead of a
+// minute backup. The cluster's virtual time starts at the real time of day.
+func skipEndOfHour() {
+	const longestScenario = 10 * time.Minute
+	nextHour := time.Now().Truncate(time.Hour).Add(time.Hour)
+	if left := time.Until(nextHour); left < longestScenario {
+		time.Sleep(left)
+	}
+}
+
+// lines is an output that passes on each write.
+type lines chan string
+
+func (l lines) Write(p []byte) (int, error) {
+	l <- string(p)
+	return len(p), nil
+}
+
+// command runs a command, and returns its exit code and messages as an error unless it succeeds.
+func (s *jobSite) command(ctx context.Context, stdout lines, args ...string) error {
+	var said strings.Builder
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return s.listener.DialContext(ctx) }
+	code := cli.Run(ctx, args, cli.Env{
+		Stdin: strings.NewReader(""), Stdout: stdout, Stderr: &said,
+		DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
+	})
+	if code != cli.ExitDone {
+		return fmt.Errorf("exit code %d: %s", code, &said)
+	}
+	return nil
+}
+
+func (s *jobSite) job(ctx context.Context, stdout lines) error {
+	return s.command(ctx, stdout, "backup", "-out", s.place, "-every", "1m", "-keep", "30d")
+}
+
+func (s *jobSite) expectBackup(log lines, level string) {
+	select {
+	case line := <-log:
+		if !strings.HasPrefix(line, level+": backed up") {
+			s.Fatalf("got %q, want a %s backup", line, level)
+		}
+	case <-time.After(3 * time.Minute):
+		s.Fatalf("no %s backup was made", level)
+	}
+}
+
+func (s *jobSite) expectValue(tenant, key, want string) {
+	got, err := s.Engine().Transactions.Read(s.Context(), coord.ReadRequest{Tenant: tenant, Key: key})
+	if err != nil || string(got.Value) != want {
+		s.Fatalf("%s of %s is %q, want %q: %v", key, tenant, got.Value, want, err)
+	}
+}
+
+func TestBackup_OnlyAChangedRingForcesAFullBackup(t *testing.T) {
+	atJobSite(t, cluster.Config{}, func(s *jobSite) {
+		ctx, stop := context.WithCancel(s.Context())
+		defer stop()
+		log := make(lines, 100)
+		ended := make(chan error, 1)
+		time.Sleep(5 * time.Second) // The coordinator connects to all nodes.
+		go func() { ended <- s.job(ctx, log) }()
+		s.expectBackup(log, "full")
+
+		// In this rolling restart, each backup finds another node down.
+		var times []string
+		for _, n := range s.Nodes() {
+			n.Crash()
+			s.Put(n.ID, "was down")
+			s.Put("last", n.ID)
+			s.expectBackup(log, "minute")
+			n.Start()
+			time.Sleep(20 * time.Second)
+			times = append(times, time.Now().Format(time.RFC3339))
+		}
+		s.expectBackup(log, "minute")
+		if got := s.Engine().Counters().BackupInterval; got != time.Minute {
+			s.Fatalf("the cluster knows the interval %v", got)
+		}
+
+		other := make(lines, 100)
+		s.Must(s.command(ctx, other, "restore", s.place, "-tenant", cluster.Tenant, "-into", "copy"))
+		for _, n := range s.Nodes() {
+			s.expectValue("copy", n.ID, "was down")
+		}
+		s.Must(s.command(ctx, other, "undo", s.place, "-tenant", cluster.Tenant, "-from", times[0], "-to", times[1]))
+		s.expectValue(cluster.Tenant, "last", "n1")
+
+		s.Await(s.Add(s.NewNode()))
+		s.expectBackup(log, "full")
+		stop()
+		s.Must(<-ended)
+	})
+}
+
+func TestBackup_SingleBackupsCancelTheIntervalOnlyAfterADay(t *testing.T) {
+	atJobSite(t, cluster.Config{}, func(s *jobSite) {
+		e := s.Engine()
+		for _, step := range []struct{ age, interval, want time.Duration }{
+			{30 * time.Hour, time.Minute, time.Minute}, {20 * time.Hour, 0, time.Minute}, {0, 0, 0},
+			{time.Hour, time.Hour, time.Hour},
+		} {
+			s.Must(e.Backups.Record(s.Context(), s.Topology().Cluster, step.age, step.interval))
+			if got := e.Counters().BackupInterval; got != step.want {
+				s.Fatalf("after %v, the interval is %v", step, got)
+			}
+		}
+		other := s.AddCoordinator(nil).Engine()
+		s.Until("another coordinator knows it", func() bool { return other.Counters().BackupInterval == time.Hour })
+	})
+}
+
+func TestBackup_JobIsRefusedBeforeTheUpgrade(t *testing.T) {
+	atJobSite(t, cluster.Config{BeforeUpgrade: true}, func(s *jobSite) {
+		ctx, stop := context.WithTimeout(s.Context(), time.Minute)
+		defer stop()
+		err := s.job(ctx, make(lines, 100))
+		written, _ := os.ReadDir(s.place)
+		if err == nil || !strings.Contains(err.Error(), "upgrade finish") || len(written) > 0 {
+			s.Fatalf("got %v, and the files %v", err, written)
+		}
+	})
+}
+
+func TestBackup_StalledOutputStopsNeitherBackupsNorTheShutdown(t *testing.T) {
+	atJobSite(t, cluster.Config{}, func(s *jobSite) {
+		ctx, stop := context.WithCancel(s.Context())
+		defer stop()
+		unread := make(lines)
+		ended := make(chan error, 1)
+		time.Sleep(5 * time.Second) // The coordinator connects to all nodes.
+		go func() { ended <- s.job(ctx, unread) }()
+
+		time.Sleep(210 * time.Second)
+		stop()
+		select {
+		case err := <-ended:
+			s.Must(err)
+		case <-time.After(time.Minute):
+			s.Fatalf("the job does not end")
+		}
+
+		// Each backup has left a line in the queue.
+		for _, level := range []string{"full", "minute", "minute", "minute"} {
+			s.expectBackup(unread, level)
+		}
+	})
+}
