@@ -105,7 +105,7 @@ func (r TenantRecord) Checksum() uint64 {
 	text := fmt.Appendln(nil, r.ID, r.Generation, r.Deleted,
 		r.ReplicationFactor, r.Since, r.CreatedAt, r.UpdatedAt,
 		l.OperationsPerSecond, l.BytesPerSecond, l.Concurrency, l.StoredBytes)
-	if r.PartitionBy != ring.ByKey { // Release 0.3.0 must arrive at the same hash for the records that it knows.
+	if r.PartitionBy != ring.ByKey { // Defaults are left out, because all releases must arrive at the same hash.
 		text = fmt.Appendln(text, r.PartitionBy)
 	}
 	if r.Frozen || r.Audit {
@@ -161,7 +161,7 @@ const MaxCatalogPage = 1000
 // CatalogRequest first updates and then reads a storage node's copy of the topology and the tenant records.
 type CatalogRequest struct {
 	// Summary asks only for the node's UUID, Stamp and Checksum, and never waits for the disk. The other fields of the
-	// request are then ignored. A node of release 0.3.0 gives an empty response.
+	// request are then ignored.
 	Summary bool
 	// NodeID and UUID name the intended node; any other node rejects the request. Empty strings match every node.
 	NodeID, UUID string
@@ -206,7 +206,7 @@ type ChangeMark struct {
 
 // RecordChanges is what has changed in a metadata store since a ChangeMark.
 type RecordChanges struct {
-	Mark ChangeMark // Mark is the end of the log. It is zero before cluster version 4, which begins the log.
+	Mark ChangeMark // Mark is the end of the log. It is zero in an empty store, or a dump without a log.
 	// Complete is false if the log lacks the given mark, or if a record has vanished. Records is then empty.
 	Complete bool
 	Records  []TenantRecord // Records are sorted by id, and at least as new as Mark.

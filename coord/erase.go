@@ -14,7 +14,7 @@ const CompactLease = 5 * time.Second
 // Eraser is the role of a storage node that removes dead values from its files. A value is dead once it has been
 // deleted or overwritten, or has expired.
 type Eraser interface {
-	// Erase steers the node's erasure, and does not wait for it. Erase needs cluster version 4.
+	// Erase steers the node's erasure, and does not wait for it.
 	Erase(context.Context, EraseRequest) (EraseResponse, error)
 }
 

@@ -90,8 +90,7 @@ type Migration struct {
 	StartedAt time.Time `json:"started_at,omitzero"`
 	EndedAt   time.Time `json:"ended_at,omitzero"`
 	Error     string    `json:"error,omitempty"` // Error is why the migration failed.
-	// PausedFor is the id of the node whose lack of disk space has paused the copy. It is stored from cluster
-	// version 4 on.
+	// PausedFor is the id of the node whose lack of disk space has paused the copy.
 	PausedFor string `json:"paused_for,omitempty"`
 	// Warning tells the operator who has requested the migration about its risks. It is not stored.
 	Warning string `json:"-"`

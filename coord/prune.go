@@ -9,12 +9,12 @@ import (
 
 // Pruner is the role of a storage node that drops the keys of deleted tenants, and those that have moved away.
 //
-// From ClusterVersion4 on, a node creates no key of a tenant whose deletion is in its catalog. So a late write cannot
-// undo the pruning of such a tenant.
+// A node creates no key of a tenant whose deletion is in its catalog. So a late write cannot undo the pruning of such
+// a tenant.
 type Pruner interface {
 	// Prune visits a limited number of a keyspace's keys in the order of names, and drops those that the request
 	// selects, with the effects of CallDrop. It also works on a full disk, and may be repeated.
-	// Prune needs ClusterVersion4, and fails with ErrIndexIncomplete while the node cannot list by name.
+	// Prune fails with ErrIndexIncomplete while the node cannot list by name.
 	Prune(context.Context, PruneRequest) (PruneResponse, error)
 }
 

@@ -254,17 +254,17 @@ const MessageLifetime = time.Minute
 type NodeDescription struct {
 	ID               string
 	UUID             string // UUID identifies the data directory, so a replaced disk has a new UUID.
-	Zone             string // Zone is the zone of the node's process. Nodes before 0.4.0 report none.
+	Zone             string // Zone is the zone of the node's process.
 	Version          string // Version is the node's software release.
 	Supports         ClusterVersions
 	Keys             int64 // Keys is an estimate that includes tombstones.
-	InternalKeys     int64 // InternalKeys is a part of Keys; see IsInternalKey. Nodes before 0.3.0 report 0.
+	InternalKeys     int64 // InternalKeys is a part of Keys; see IsInternalKey.
 	Bytes            int64 // Bytes is the estimated size of all keys and values.
 	DiskUsedFraction float64
 	DiskFull         bool   // DiskFull is set while the node rejects writes for lack of space.
 	Generation       uint64 // Generation is the disk generation (see Replica.Advance).
 	Epoch            uint64 // Epoch is the highest epoch that the node knows.
-	// Space is zero if the node does not know it, or has a release before 0.4.0.
+	// Space is zero if the node does not know it.
 	Space DiskSpace
 	// Cluster is the id of the node's cluster, or empty on a node without keys and tenant records.
 	Cluster string
@@ -335,10 +335,10 @@ type ScanRequest struct {
 	Order Order
 	// Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
 	Start, End string
-	// Skip has the prefixes of keys that are not listed. Nodes before release 0.3.0 ignore Skip in a scan by token.
+	// Skip has the prefixes of keys that are not listed.
 	Skip []string
 	// Brief asks a scan by name for what a listing of keys needs: the items have a Size, and may lack everything but
-	// Position, Value, EndsFolder, Decided, and Head without its Clock. Nodes before 0.3.0 ignore Brief and Delimiter.
+	// Position, Value, EndsFolder, Decided, and Head without its Clock.
 	Brief bool
 	// Delimiter lets a brief scan leave out the rest of a folder (see Folder) after the folder's first live key.
 	Delimiter string
@@ -360,14 +360,12 @@ type ScanRequest struct {
 	Since Moment
 	Limit int // Limit is the maximum number of keys, from 1 to MaxScanPage.
 	// A nonzero MaxVisited ends the page once ScanPage.Visited has reached it.
-	// Nodes of release 0.3.0 ignore MaxVisited.
 	MaxVisited int
 	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes.
 	// The page ends once these values add up to ValueBytes, even if ValueFilter leaves them out.
 	// A scan by name may also leave out a value that is replaced during the scan.
 	ValueBytes int
 	// ValueFilter lets a scan leave out values that another replica can supply.
-	// Nodes of release 0.3.0 ignore ValueFilter.
 	ValueFilter ValueFilter
 	// A nonzero Claim makes a scan by name claim its range up to the end of the page, for the time ClaimFor, as the
 	// exclusive Priority of a transaction. With a ClaimFor of 0, the scan lists nothing, and ends the claims of that
@@ -376,7 +374,7 @@ type ScanRequest struct {
 	ClaimFor time.Duration
 
 	// Journal makes a scan by token return up to Limit entries of ScanPage.Journal for Keyspace and Span, and no items.
-	// That reads nothing from the disk. Nodes of release 0.3.0 ignore Journal and Tokens.
+	// That reads nothing from the disk.
 	Journal bool
 	// Tokens, unless empty, lets a scan by token of one Keyspace leave out the keys at all other tokens.
 	// There are at most MaxScanPage tokens, in ascending order.
@@ -427,9 +425,8 @@ type ScanPage struct {
 	OldestUnlisted time.Duration
 	// Visited is how many names of ScanRequest.Keyspace the node has looked at, listed or not.
 	// A scan with DeadFor and without a Keyspace counts the records of all keyspaces.
-	// Nodes of release 0.3.0 and earlier report 0.
 	Visited int
-	// ReadBytes is the size of the records that a scan by token has visited. Nodes of release 0.3.0 report 0.
+	// ReadBytes is the size of the records that a scan by token has visited.
 	ReadBytes int64
 
 	// Journal has the recent changes that the node still remembers, in any order (see ScanRequest.Journal).
@@ -470,7 +467,7 @@ type ChecksumRequest struct {
 	Spans    []ring.Span // Spans has at most MaxChecksumSpans entries.
 	Keyspace string      // An empty Keyspace selects all keyspaces.
 	// Sizes asks for sizes instead of checksums. The node reads no record, and so estimates the ends of a span that
-	// is not a range of the ring. Nodes before release 0.4.0 ignore Sizes.
+	// is not a range of the ring.
 	Sizes bool
 }
 

@@ -190,7 +190,7 @@ type KeyMetadata struct {
 	Expires int64 // Expires is as in ListedValue.
 }
 
-// UnknownSize is the size of a listed value that was just changing, or that only nodes before release 0.3.0 hold.
+// UnknownSize is the size of a listed value that was just changing, or that a listing by token has found.
 const UnknownSize = -1
 
 // ListedValue is the value of a key in a KeysPage.

@@ -62,7 +62,7 @@ type Usage struct {
 	// responses that release 0.1.0 has stored (see ReceiptType). Only its part Stamped has a limit.
 	Transient int64
 
-	// The following sizes are parts of those above. Nodes before release 0.3.0 report them as 0.
+	// The following sizes are parts of those above.
 	Leases      int64 // Leases is a part of LeasesAndReceipts.
 	EndedLeases int64 // EndedLeases is the part of Tombstones that leases have left.
 	Stamped     int64 // Stamped is the part of Transient that stamped keys take, with their locks and tombstones.
@@ -92,7 +92,7 @@ type StoredSizes struct {
 type TenantSpec struct {
 	ID                string
 	ReplicationFactor int
-	PartitionBy       ring.PartitionRule // A rule other than ring.ByKey needs ClusterVersion4.
+	PartitionBy       ring.PartitionRule
 	// Tentative makes the store create a tentative record (see TenantRecord.Tentative). Only the engine sets it.
 	Tentative bool
 }
@@ -109,9 +109,9 @@ type Tenant struct {
 	Keyspace string
 	// PartitionBy never changes for a keyspace. With a second rule, a key would have two tokens, and so two values.
 	PartitionBy ring.PartitionRule
-	// Frozen rejects the writes of clients with ErrTenantFrozen. It needs ClusterVersion4.
+	// Frozen rejects the writes of clients with ErrTenantFrozen.
 	Frozen bool
-	// Audit adds the tenant's writes and refusals to the audit log. It needs ClusterVersion4.
+	// Audit adds the tenant's writes and refusals to the audit log.
 	Audit bool
 	// Since is the epoch at which the tenant got the current replication factor.
 	Since uint64

@@ -15,7 +15,7 @@ type ClusterVersion uint32
 
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
-	OldestClusterVersion ClusterVersion = ClusterVersion3
+	OldestClusterVersion ClusterVersion = ClusterVersion4
 	NewestClusterVersion ClusterVersion = ClusterVersion5
 )
 
@@ -70,12 +70,20 @@ func (s ClusterVersions) CheckEpoch(epoch uint64) error {
 			"run the release to which the cluster was upgraded",
 			ErrClusterVersion, v, s)
 	case v < s.Oldest && epoch != 0:
-		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v;"+
-			" upgrade through release 0.3.0 (commit 95b4b380) first: run it on all processes, including this one,"+
-			" and then run: coordinator upgrade finish",
-			ErrClusterVersion, v, s)
+		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; upgrade through %s first:"+
+			" run it on all processes, including this one, and then run: coordinator upgrade finish",
+			ErrClusterVersion, v, s, releasesAfter(v))
 	}
 	return nil
+}
+
+// releasesAfter names the releases through which a cluster must go, from a version that this build does not support.
+func releasesAfter(v ClusterVersion) string {
+	const previous = "release 0.4.0 (commit 5742622b)"
+	if v < ClusterVersion3 {
+		return "release 0.3.0 (commit 95b4b380), and then likewise " + previous + ","
+	}
+	return previous
 }
 
 // Process is a coordinator or a storage node that takes part in an upgrade.

@@ -24,7 +24,7 @@ type ChangesRequest struct {
 	// Now is the coordinator's wall clock in Unix nanoseconds, or 0. The replica logs a version again when the value
 	// has expired by that clock.
 	Now int64
-	// Filter selects the changes that the replica returns and waits for. A node of release 0.3.0 ignores it.
+	// Filter selects the changes that the replica returns and waits for.
 	Filter KeyFilter
 }
 

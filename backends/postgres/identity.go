@@ -171,7 +171,7 @@ func (l *identityLease) keep(ctx context.Context) bool {
 	return true
 }
 
-// release ends the lease. Its row stays, or release 0.3.0 would take the announcement for a lease.
+// release ends the lease. Its row loses the address, so that the process has no successor.
 func (l *identityLease) release() {
 	const statement = `UPDATE leases SET ends = 'epoch', holder = split_part(holder, ' ', 1) || ' '
 		WHERE name = 'node id/' || $1 AND holder = $2`

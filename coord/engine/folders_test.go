@@ -1,7 +1,6 @@
 package engine_test
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -28,26 +27,12 @@ func deletionAt(timestamp int64) coord.Version {
 	return v
 }
 
-// Each key's last change has missed one node. Some of the nodes ignore the options that release 0.2.0 lacks.
-func TestKV_FoldersDespiteStaleAndOldNodes(t *testing.T) {
-	for old := range 4 {
-		t.Run(fmt.Sprint(old), func(t *testing.T) { testFolders(t, old) })
-	}
-}
-
-func testFolders(t *testing.T, old int) {
+// Each key's last change has missed one node.
+func TestKV_FoldersDespiteStaleNodes(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
-		for _, n := range c.Nodes()[:old] {
-			store := n.Store()
-			n.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-				r.Brief = false
-				r.Delimiter = ""
-				return store.Scan(ctx, r)
-			}})
-		}
-		random := rand.New(rand.NewPCG(1, uint64(old)))
+		random := rand.New(rand.NewPCG(1, 0))
 		name := func(length int) (s string) {
 			for range length {
 				s += []string{"/", "a", "é", "-"}[random.IntN(4)]
@@ -88,8 +73,8 @@ func testFolders(t *testing.T, old int) {
 					t.Fatalf("%+v: the page has %q", req, names)
 				}
 				for i, key := range page.Keys {
-					if size := page.Metadata[i].Size; size != len(key) && (size != coord.UnknownSize || old == 0) {
-						t.Errorf("%d old nodes: %s has the size %d", old, key, size)
+					if size := page.Metadata[i].Size; size != len(key) {
+						t.Errorf("%s has the size %d", key, size)
 					}
 				}
 				got = append(got, names...)
@@ -99,7 +84,7 @@ func testFolders(t *testing.T, old int) {
 			slices.Sort(want)
 			want = slices.Compact(want)
 			if !slices.Equal(got, want) {
-				t.Fatalf("%d old nodes, %+v: got %q, want %q", old, req, got, want)
+				t.Fatalf("%+v: got %q, want %q", req, got, want)
 			}
 		}
 	})

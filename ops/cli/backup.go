@@ -255,7 +255,8 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 			_ = g.out.print(r.Level + ": " + formatBackup(r))
 		}
 	}}
-	return backup.WriteContinuously(ctx, conn, store, schedule, g.out)
+	backup.WriteContinuously(ctx, conn, store, schedule, g.out)
+	return nil
 }
 
 func (g *backupCommands) warnOfVersions(store backup.Store) {

@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 
 	"github.com/urfave/cli/v3"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -43,10 +41,6 @@ func (g *clusterCommands) compact(ctx context.Context, c *cli.Command) error {
 	hide := g.out.Show(&line)
 	err = line.follow(stream)
 	hide()
-	if status.Code(err) == codes.Unimplemented {
-		return errors.New("compact needs cluster version 4; " +
-			"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish")
-	}
 	if err != nil {
 		return err
 	}

@@ -28,8 +28,6 @@ func TestCompact(t *testing.T) {
 			return &pb.CompactNodesResponse{Nodes: 3, NodesDone: 3, Done: true}, nil
 		case "n1 unknown":
 			return nil, failure(codes.NotFound, "NODE_NOT_FOUND", "", "unknown is no member")
-		case "old":
-			return nil, failure(codes.Unimplemented, "", "", "unknown method")
 		case "down":
 			return nil, failure(codes.Unavailable, "QUORUM_NOT_REACHED", "", "down cannot be repaired")
 		}
@@ -40,7 +38,6 @@ func TestCompact(t *testing.T) {
 	run(t, addr, "", "compact").expect(t, 0, "compacted 3 of 3 nodes\n", "")
 	for line, want := range map[string]outcome{
 		"compact n1 unknown": {code: 3, stderr: "unknown is no member"},
-		"compact old":        {code: 1, stderr: "upgraded to 0.4.0"},
 		"compact down":       {code: 1, stderr: "down cannot be repaired"},
 		"compact unfinished": {code: 1, stderr: "without a result"},
 	} {

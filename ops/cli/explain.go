@@ -38,8 +38,6 @@ func (g *keyCommands) explainKey(ctx context.Context, cmd *cli.Command) error {
 // partitionNote names the tenant's rule and the key's partition.
 func partitionNote(a *pb.ExplainResponse) string {
 	switch rule := a.GetPartitionBy(); {
-	case rule == "": // Release 0.3.0 has no rules.
-		return ""
 	case a.GetPartitionTag() != "":
 		return ", partition by tag: " + human.Text("{"+a.GetPartitionTag()+"}")
 	case rule == ring.ByTag.String():

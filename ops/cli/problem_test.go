@@ -204,19 +204,3 @@ func TestAuthorityFromAPipe(t *testing.T) {
 	w.Close()
 	run(t, addr, "", "get", "k", "-ca", fmt.Sprintf("/dev/fd/%d", r.Fd())).expect(t, 0, "v", "")
 }
-
-func TestPartitionRuleIsNotSentToAnOlderCluster(t *testing.T) {
-	addr := (&server{other: func(request any) (any, error) {
-		if _, ok := request.(*pb.BeginBackupRequest); ok {
-			return new(pb.BeginBackupResponse), nil
-		}
-		if _, ok := request.(*pb.GetUpgradeStatusRequest); !ok {
-			t.Errorf("the coordinator has received a %T", request)
-		}
-		return &pb.GetUpgradeStatusResponse{ClusterVersion: 3}, nil
-	}}).start(t)
-	o := run(t, addr, "", "tenant", "create", "t", "-partition-by", "tag")
-	if o.code != 1 || !strings.Contains(o.stderr, "needs cluster version 4") {
-		t.Errorf("got %+v", o)
-	}
-}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -81,14 +80,11 @@ func (g *tenantCommands) create(ctx context.Context, cmd *cli.Command, conn *rem
 
 	var rule string
 	if g.partitionBy != "" {
-		rule = ", partition by " + ruleName(a.GetPartitionBy())
+		rule = ", partition by " + a.GetPartitionBy()
 	}
 	return g.out.messagef(a, "created tenant %s, replication factor %d%s\n",
 		a.GetTenantId(), a.GetReplicationFactor(), rule)
 }
-
-// ruleName returns the partition rule in a response. Release 0.3.0 sends none.
-func ruleName(partitionBy string) string { return cmp.Or(partitionBy, ring.ByKey.String()) }
 
 func (g *tenantCommands) get(ctx context.Context, cmd *cli.Command) error {
 	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetTenant, &pb.GetTenantRequest{TenantId: args(cmd)[0]})
@@ -102,7 +98,7 @@ func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
 	rows := [][]string{{"TENANT", "REPLICAS", "PARTITION", "FROZEN", "AUDIT", "CREATED", "UPDATED"}}
 	for _, t := range tenants {
 		rows = append(rows, []string{t.GetTenantId(), strconv.Itoa(int(t.GetReplicationFactor())),
-			ruleName(t.GetPartitionBy()), strconv.FormatBool(t.GetFrozen()), strconv.FormatBool(t.GetAudit()),
+			t.GetPartitionBy(), strconv.FormatBool(t.GetFrozen()), strconv.FormatBool(t.GetAudit()),
 			human.Time(t.GetCreatedAt()), human.Time(t.GetUpdatedAt())})
 	}
 	return rows

@@ -25,9 +25,6 @@ import (
 // RPCs go to the first working coordinator, until that coordinator fails. A unary RPC that only reads, or that
 // certainly had no effect, is repeated at the next coordinator. Only the context limits the time of an RPC,
 // and errors are gRPC statuses. Temporary and Backoff help with further retries.
-//
-// CreateTenant with a partition rule first checks the cluster's version, and fails with ErrUpgradeUnfinished
-// until the upgrade to 0.4.0 is finished.
 func (c *Client) Conn() grpc.ClientConnInterface { return &failover{client: c} }
 
 // failover sends each RPC on one connection of a client.
@@ -39,18 +36,6 @@ type failover struct {
 var sizeLimits = []grpc.CallOption{grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)}
 
 func (f *failover) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
-	if creation, ok := request.(*coordinatorpb.CreateTenantRequest); ok {
-		return f.createTenant(ctx, method, creation, response, options)
-	}
-	err := f.invoke(ctx, method, request, response, options)
-	if _, ok := request.(*coordinatorpb.SetTenantRequest); ok && status.Code(err) == codes.Unimplemented {
-		return needsUpgrade("setting frozen or audit")
-	}
-	return err
-}
-
-// invoke sends a unary RPC as it is.
-func (f *failover) invoke(ctx context.Context, method string, request, response any, options []grpc.CallOption) error {
 	p := probeOf(request)
 	reads := onlyReads(method, request)
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {

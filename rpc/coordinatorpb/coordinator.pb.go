@@ -3772,7 +3772,7 @@ type KeyMetadata struct {
 	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	Size          int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`                                    // bytes
 	ExpiresAtMs   int64                  `protobuf:"varint,3,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
-	UpdatedAt     int64                  `protobuf:"varint,4,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`         // of the last write; Unix milliseconds; 0 from release 0.3.0
+	UpdatedAt     int64                  `protobuf:"varint,4,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`         // of the last write; Unix milliseconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4501,7 +4501,6 @@ type CreateTenantRequest struct {
 	TenantId          string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
 	ReplicationFactor int32                  `protobuf:"varint,2,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"` // 1 to 10; 0: 3
 	// Which keys share their replicas: key (none; the default), tag or tenant. The rule never changes.
-	// Release 0.3.0 refuses this field, so send tag or tenant only once the cluster has version 4.
 	PartitionBy   string `protobuf:"bytes,3,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4565,7 +4564,7 @@ type CreateTenantResponse struct {
 	ReplicationFactor int32                  `protobuf:"varint,3,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
 	CreatedAt         int64                  `protobuf:"varint,4,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	ErrorMessage      string                 `protobuf:"bytes,5,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
-	PartitionBy       string                 `protobuf:"bytes,6,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // key, tag or tenant; empty from release 0.3.0, which means key
+	PartitionBy       string                 `protobuf:"bytes,6,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // key, tag or tenant
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -4840,10 +4839,10 @@ type GetTenantResponse struct {
 	ErrorMessage      string                 `protobuf:"bytes,6,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
 	Keyspace          string                 `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                                 // opaque; differs from those of the cluster's earlier tenants with this id
 	StoredBytes       *int64                 `protobuf:"varint,8,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"` // of keys and values; only with include_sizes, and if enough storage nodes respond
-	PartitionBy       string                 `protobuf:"bytes,9,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`        // key, tag or tenant; empty from release 0.3.0, which means key
+	PartitionBy       string                 `protobuf:"bytes,9,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`        // key, tag or tenant
 	Frozen            bool                   `protobuf:"varint,10,opt,name=frozen,proto3" json:"frozen,omitempty"`                                   // the writes of clients fail with TENANT_FROZEN
 	Audit             bool                   `protobuf:"varint,11,opt,name=audit,proto3" json:"audit,omitempty"`                                     // writes and refusals are in the audit log
-	Limits            *TenantLimits          `protobuf:"bytes,12,opt,name=limits,proto3,oneof" json:"limits,omitempty"`                              // the tenant's own; only with include_limits, and absent from release 0.3.0
+	Limits            *TenantLimits          `protobuf:"bytes,12,opt,name=limits,proto3,oneof" json:"limits,omitempty"`                              // the tenant's own; only with include_limits
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -9980,11 +9979,11 @@ type BeginBackupResponse struct {
 	ClusterId  string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The snapshot is opaque. It is empty if none was asked for.
 	Snapshot       []byte         `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	MomentMs       int64          `protobuf:"varint,5,opt,name=moment_ms,json=momentMs,proto3" json:"moment_ms,omitempty"`                    // The moment of the snapshot, or else the present time, is in Unix milliseconds by the cluster's clock.
-	BaseIndex      uint32         `protobuf:"varint,6,opt,name=base_index,json=baseIndex,proto3" json:"base_index,omitempty"`                 // The mark for since is previous_mark if this is 0, and else earlier_marks[base_index - 1].
-	Changes        *BackupChanges `protobuf:"bytes,7,opt,name=changes,proto3" json:"changes,omitempty"`                                       // If absent, every tenant must be exported.
-	Migrating      bool           `protobuf:"varint,10,opt,name=migrating,proto3" json:"migrating,omitempty"`                                 // A migration runs, so every backup is a full one.
-	ClusterVersion uint32         `protobuf:"varint,11,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"` // Releases before 0.4.0 send 0.
+	MomentMs       int64          `protobuf:"varint,5,opt,name=moment_ms,json=momentMs,proto3" json:"moment_ms,omitempty"`    // The moment of the snapshot, or else the present time, is in Unix milliseconds by the cluster's clock.
+	BaseIndex      uint32         `protobuf:"varint,6,opt,name=base_index,json=baseIndex,proto3" json:"base_index,omitempty"` // The mark for since is previous_mark if this is 0, and else earlier_marks[base_index - 1].
+	Changes        *BackupChanges `protobuf:"bytes,7,opt,name=changes,proto3" json:"changes,omitempty"`                       // If absent, every tenant must be exported.
+	Migrating      bool           `protobuf:"varint,10,opt,name=migrating,proto3" json:"migrating,omitempty"`                 // A migration runs, so every backup is a full one.
+	ClusterVersion uint32         `protobuf:"varint,11,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10289,7 +10288,7 @@ type RecordBackupRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`                    // of BeginBackup; another cluster rejects the request
 	AgeSeconds      uint32                 `protobuf:"varint,2,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`                // how long ago the backup began
-	IntervalSeconds uint32                 `protobuf:"varint,3,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"` // how often a continuous job makes a backup; 0: a single backup. Needs cluster version 4
+	IntervalSeconds uint32                 `protobuf:"varint,3,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"` // how often a continuous job makes a backup; 0: a single backup
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }

@@ -158,7 +158,7 @@ type CoordinatorServiceClient interface {
 	// in the background. The tokens that name it are revoked first, as by RevokeTokens.
 	DeleteTenant(ctx context.Context, in *DeleteTenantRequest, opts ...grpc.CallOption) (*DeleteTenantResponse, error)
 	// RevokeTokens ends the tokens of a subject or a tenant that were issued before the next whole
-	// second, and returns after that second. It needs cluster version 3.
+	// second, and returns after that second.
 	RevokeTokens(ctx context.Context, in *RevokeTokensRequest, opts ...grpc.CallOption) (*RevokeTokensResponse, error)
 	// ListRevocations lists the revocations of subjects, and then those of tenants, ordered by name.
 	ListRevocations(ctx context.Context, in *ListRevocationsRequest, opts ...grpc.CallOption) (*ListRevocationsResponse, error)
@@ -167,7 +167,7 @@ type CoordinatorServiceClient interface {
 	// SetTenantLimits changes the limits of a tenant on all coordinators.
 	SetTenantLimits(ctx context.Context, in *SetTenantLimitsRequest, opts ...grpc.CallOption) (*SetTenantLimitsResponse, error)
 	// SetTenant freezes or unfreezes a tenant, and turns its audit log on or off, on all coordinators. A freeze returns
-	// only after the write timeout, when the writes in progress have ended. It needs cluster version 4.
+	// only after the write timeout, when the writes in progress have ended.
 	SetTenant(ctx context.Context, in *SetTenantRequest, opts ...grpc.CallOption) (*SetTenantResponse, error)
 	// AddStorageNode registers a storage node.
 	AddStorageNode(ctx context.Context, in *AddStorageNodeRequest, opts ...grpc.CallOption) (*AddStorageNodeResponse, error)
@@ -889,7 +889,7 @@ type CoordinatorServiceServer interface {
 	// in the background. The tokens that name it are revoked first, as by RevokeTokens.
 	DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error)
 	// RevokeTokens ends the tokens of a subject or a tenant that were issued before the next whole
-	// second, and returns after that second. It needs cluster version 3.
+	// second, and returns after that second.
 	RevokeTokens(context.Context, *RevokeTokensRequest) (*RevokeTokensResponse, error)
 	// ListRevocations lists the revocations of subjects, and then those of tenants, ordered by name.
 	ListRevocations(context.Context, *ListRevocationsRequest) (*ListRevocationsResponse, error)
@@ -898,7 +898,7 @@ type CoordinatorServiceServer interface {
 	// SetTenantLimits changes the limits of a tenant on all coordinators.
 	SetTenantLimits(context.Context, *SetTenantLimitsRequest) (*SetTenantLimitsResponse, error)
 	// SetTenant freezes or unfreezes a tenant, and turns its audit log on or off, on all coordinators. A freeze returns
-	// only after the write timeout, when the writes in progress have ended. It needs cluster version 4.
+	// only after the write timeout, when the writes in progress have ended.
 	SetTenant(context.Context, *SetTenantRequest) (*SetTenantResponse, error)
 	// AddStorageNode registers a storage node.
 	AddStorageNode(context.Context, *AddStorageNodeRequest) (*AddStorageNodeResponse, error)

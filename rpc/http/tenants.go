@@ -52,7 +52,7 @@ func (in *TenantInput) about() about { return about{tenant: in.Tenant, target: i
 
 type createTenantInput struct {
 	Request
-	PartitionBy string `query:"partition_by" doc:"as in the body. Release 0.3.0 ignores the field, but refuses this"`
+	PartitionBy string `query:"partition_by" doc:"as in the body"`
 
 	Body struct {
 		TenantID          string `json:"tenant_id,omitempty"`

@@ -40,7 +40,7 @@ func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb
 // readBrief decodes the items of a brief scan. Only their values share memory with the message.
 func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanItem, error) {
 	n := len(m.Keys)
-	if n > req.Limit || len(m.Tokens) != n || len(m.Sizes) != n || len(m.EndsFolder) != n {
+	if n > req.Limit || len(m.Tokens) != n || len(m.Sizes) != n || len(m.EndsFolder) != n || len(m.Decided) != n {
 		return nil, corrupt("%d keys, want at most %d, and as many entries in each column",
 			n, req.Limit)
 	}
@@ -72,7 +72,7 @@ func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanIte
 		item.Size = m.Sizes[i]
 		item.Sized = true
 		item.EndsFolder = m.EndsFolder[i]
-		item.Decided = i < len(m.Decided) && m.Decided[i]
+		item.Decided = m.Decided[i]
 		if i < len(m.Values) && len(m.Values[i]) == int(item.Size) {
 			item.Value = m.Values[i]
 			item.Valued = true

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -16,9 +15,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-// pollsRetry is how long a node that lacks the stream of polls gets unary calls, before the stream is tried again.
-const pollsRetry = time.Minute
-
 // poller sends the long polls for the changes of all keyspaces over one stream to the node. The first poll opens the
 // stream. If the stream breaks, its polls fail, and the next poll opens another.
 type poller struct {
@@ -26,31 +22,17 @@ type poller struct {
 
 	mu      sync.Mutex
 	current *pollStream // current is nil before the first poll.
-	lacking time.Time   // lacking is when the node last turned out not to know the stream.
 }
 
 // poll is like a unary call of Changes, and fails with a gRPC status.
 func (p *poller) poll(ctx context.Context, req *storagepb.ChangesRequest) (*storagepb.ChangesResponse, error) {
-	if s := p.stream(); s != nil {
-		resp, err := s.poll(ctx, req)
-		if status.Code(err) != codes.Unimplemented {
-			return resp, err
-		}
-		p.mu.Lock()
-		p.lacking = time.Now()
-		p.mu.Unlock()
-	}
-	// The node runs release 0.3.0.
-	return p.client.stub.Changes(p.client.namingDisk(ctx), req, p.client.waits())
+	return p.stream().poll(ctx, req)
 }
 
-// stream returns a stream that has not ended yet, or nil if the node lacks the method.
+// stream returns a stream that has not ended yet.
 func (p *poller) stream() *pollStream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.lacking.IsZero() && time.Since(p.lacking) < pollsRetry {
-		return nil
-	}
 	if p.current == nil || p.current.life.Err() != nil {
 		s := &pollStream{wake: make(chan struct{}, 1), open: map[uint64]*openPoll{}}
 		s.life, s.end = context.WithCancelCause(context.Background())

@@ -10,11 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/stats"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
 // polledReplica has a large page of changes in the keyspace "busy". Other keyspaces wait until their calls end.
@@ -116,31 +114,5 @@ func TestPollsContinueAfterARestart(t *testing.T) {
 	}
 	if err != nil {
 		t.Error(err)
-	}
-}
-
-func TestNodeWithoutPollsGetsUnaryCalls(t *testing.T) {
-	methods := storagepb.StorageService_ServiceDesc
-	methods.Streams = nil
-	server := grpc.NewServer()
-	server.RegisterService(&methods, &service{&Server{life: t.Context()}, new(polledReplica)})
-	lis := listen(t)
-	go server.Serve(lis)
-	defer server.Stop()
-	var sent traffic
-	client, err := Dial(Options{Address: lis.Addr().String(), StatsHandler: &sent})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-
-	const polls = 3
-	for range polls {
-		if page, err := client.Changes(testContext(t), pollOf("busy")); err != nil || len(page.Changes) == 0 {
-			t.Fatalf("got %d changes, error %v", len(page.Changes), err)
-		}
-	}
-	if sent.calls.Load() != polls+1 {
-		t.Errorf("%d polls took %d calls", polls, sent.calls.Load())
 	}
 }

@@ -2,8 +2,6 @@ package storage
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -26,16 +24,13 @@ func (c *Client) Session() uint64 {
 }
 
 // RollCall tells the node that the coordinator with the given id uses it. Unless expected is nil, the node then waits
-// for those coordinators. The error of a node of release 0.3.0 is errors.ErrUnsupported.
+// for those coordinators.
 func (c *Client) RollCall(ctx context.Context, id string, expected *Coordinators) (Attendance, error) {
 	req := &storagepb.RollCallRequest{Process: c.opts.Process, Id: id}
 	if expected != nil {
 		req.Expected = coordinatorsMessage(*expected)
 	}
 	resp, err := c.stub.RollCall(c.namingDisk(ctx), req, c.waits())
-	if status.Code(err) == codes.Unimplemented {
-		return Attendance{}, fmt.Errorf("roll call at %s: %w", c.opts.name(), errors.ErrUnsupported)
-	}
 	if err != nil {
 		return Attendance{}, unaryError(ctx, "roll call at "+c.opts.name(), err)
 	}

@@ -9,20 +9,13 @@ import (
 	"time"
 )
 
-const (
-	// MaxCoordinatorWait is how long after its start a node waits for all coordinators. One is enough afterwards.
-	MaxCoordinatorWait = time.Minute
-	// unnamedDelay is the age at which the streams of a coordinator of release 0.3.0 count. By then, that coordinator
-	// has accepted the node's greeting, and newer coordinators have had the time to say who is expected.
-	unnamedDelay = 2 * time.Second
-	// streamsPerCoordinator counts the stream for small values, and that for large ones.
-	streamsPerCoordinator = 2
-)
+// MaxCoordinatorWait is how long after its start a node waits for all coordinators. One is enough afterwards.
+const MaxCoordinatorWait = time.Minute
 
 // Coordinators is a set of coordinators.
 type Coordinators struct {
 	IDs   []string // IDs are sorted node ids.
-	Count int      // Count includes those whose ids are unknown, such as those of release 0.3.0.
+	Count int      // Count includes those whose ids are unknown, because they have made no roll call.
 }
 
 // Attendance says which coordinators use a node.
@@ -41,7 +34,6 @@ type Roster struct {
 	mu        sync.Mutex
 	began     time.Time
 	processes map[uint64]*attendee
-	unnamed   int           // unnamed counts the streams that name no process, and are older than unnamedDelay.
 	expected  *Coordinators // expected is nil until a coordinator has said who runs.
 	ready     bool
 	complete  bool
@@ -74,14 +66,6 @@ func (r *Roster) begin() {
 
 // open records a stream of a process, until the returned function is called.
 func (r *Roster) open(process uint64) (end func()) {
-	if process == 0 {
-		counting := time.AfterFunc(unnamedDelay, func() { r.update(func() { r.unnamed++ }) })
-		return func() {
-			if !counting.Stop() {
-				r.update(func() { r.unnamed-- })
-			}
-		}
-	}
 	r.countStreams(process, 1)
 	return func() { r.countStreams(process, -1) }
 }
@@ -160,11 +144,8 @@ func (r *Roster) evaluate() {
 	if r.complete {
 		return
 	}
-	unnamed := r.unnamed / streamsPerCoordinator
 	if r.expected == nil {
-		// Coordinators of release 0.3.0 never say who is expected.
-		onlyOld := unnamed > 0 && r.local == 0 && len(r.present().IDs) == 0
-		r.ready = r.ready || onlyOld || (r.late() && r.reachedFromOutside())
+		r.ready = r.ready || (r.late() && r.reachedFromOutside())
 		return
 	}
 
@@ -172,7 +153,7 @@ func (r *Roster) evaluate() {
 	if alone || r.reachedFromOutside() {
 		named := len(r.expected.IDs) - len(r.missing())
 		// A list may be from before this process's coordinator has started.
-		r.complete = named+unnamed >= r.expected.Count && !r.ownMissing()
+		r.complete = named >= r.expected.Count && !r.ownMissing()
 		r.ready = r.ready || r.complete || r.late()
 	}
 }
@@ -191,7 +172,7 @@ func (r *Roster) reachedFromOutside() bool {
 			return true
 		}
 	}
-	return r.unnamed >= streamsPerCoordinator
+	return false
 }
 
 func (r *Roster) present() Coordinators {
@@ -203,7 +184,7 @@ func (r *Roster) present() Coordinators {
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids) // The streams of a restarted coordinator's former process may linger.
-	return Coordinators{IDs: ids, Count: len(ids) + r.unnamed/streamsPerCoordinator}
+	return Coordinators{IDs: ids, Count: len(ids)}
 }
 
 func (r *Roster) missing() []string {

@@ -19,7 +19,7 @@ type summaryCaller struct {
 // Done wakes the goroutine that waits for the summary.
 func (s *summaryCaller) Done(*coord.Call) { close(s.done) }
 
-// summary serves coord.CatalogRequest.Summary. A node of release 0.3.0 takes the request for a ping.
+// summary serves coord.CatalogRequest.Summary.
 func (l *link) summary(ctx context.Context) (coord.CatalogResponse, error) {
 	caller := &summaryCaller{done: make(chan struct{})}
 	call := &coord.Call{Kind: coord.CallHead, Caller: caller}

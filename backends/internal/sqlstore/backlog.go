@@ -31,14 +31,14 @@ func readBacklog(tx Tx, node string) (d backlog, err error) {
 	return d, err
 }
 
-// writeBacklog keeps the columns hints and size, by which release 0.3.0 counts the remaining rows of the table hints.
+// writeBacklog stores a node's dirty ranges. The columns hints and size are unused, but have no default.
 func writeBacklog(tx Tx, node string, d backlog) error {
 	err := tx.Exec(`INSERT INTO backlogs (node, hints, size, ranges) VALUES ($1, 0, 0, $2)
 		ON CONFLICT (node) DO UPDATE SET ranges = excluded.ranges`, node, d[:])
 	if err != nil || d != (backlog{}) {
 		return err
 	}
-	return tx.Exec("DELETE FROM backlogs WHERE node = $1 AND hints = 0", node)
+	return tx.Exec("DELETE FROM backlogs WHERE node = $1", node)
 }
 
 // MarkDirty implements coord.BacklogStore.

@@ -31,7 +31,7 @@ func changedRecords(tx Tx, since coord.ChangeMark) (changes coord.RecordChanges,
 	var epoch uint64
 	_, err = tx.Get([]any{&epoch}, "SELECT epoch FROM topology")
 	if err != nil || coord.ClusterVersionOf(epoch) < coord.ClusterVersion4 {
-		return changes, err
+		return changes, err // An empty store has no log, and neither has an old dump until it is restored.
 	}
 
 	const selectChanges = "SELECT number, nonce, id FROM tenant_changes "

@@ -15,8 +15,7 @@ import (
 
 // changes returns which tenants the backup must export, or nil for all.
 func (c *cut) changes() *coord.BackupChanges {
-	// Before version 4, a coordinator of release 0.3.0 may have exported the base. Nodes note no locks in its scans.
-	if c.Base == nil || coord.ClusterVersionOf(c.Epoch) < coord.ClusterVersion4 {
+	if c.Base == nil {
 		return nil
 	}
 

@@ -146,8 +146,6 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 			Skip: coord.InternalPrefixes(), // The record that decides a lock is read by its name.
 		})
 		if err == nil {
-			// Nodes of older releases list internal keys all the same.
-			found = slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return coord.IsInternalKey(k.Key) })
 			page, err = x.read(ctx, v, tenant, found, next)
 		}
 		if errors.Is(err, errAgain) {

@@ -45,7 +45,7 @@ func (b lastBackup) merge(report *lastBackup) lastBackup {
 	return b
 }
 
-// encode returns the fields as decimal numbers. Without a job there is only the first, as cluster version 3 demands.
+// encode returns the fields as decimal numbers. Without a job there is only the first.
 func (b lastBackup) encode() []byte {
 	if b.interval == 0 {
 		return fmt.Append(nil, b.began)
@@ -71,10 +71,6 @@ func (s *Service) Record(ctx context.Context, clusterID string, age, interval ti
 	v := s.cluster.View()
 	if err := checkCluster(v, clusterID); err != nil {
 		return err
-	}
-	if interval > 0 && v.Topology.ClusterVersion() < coord.ClusterVersion4 {
-		return fmt.Errorf("%w: continuous backups need cluster version 4; "+
-			"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish", coord.ErrUpgradeUnfinished)
 	}
 
 	began := s.cluster.Clock.Wall().Add(-age).Unix()

@@ -206,7 +206,7 @@ type memory struct {
 	fetched     map[string]uint64 // fetched has each node's last checksum whose records were brought into seen.
 	confirmed   confirmation
 	comparedAll time.Time // comparedAll is when complete was last set.
-	baseline    *baseline // baseline is nil until everything was compared, and before cluster version 4.
+	baseline    *baseline // baseline is nil until everything was compared.
 	// superseded has the baseline's record, or the zero record, of each id for which seen has another.
 	superseded map[string]coord.TenantRecord
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// From cluster version 4 on, a tenant is created in two phases, so that only one partition rule is ever used for a
-// keyspace. The store first gets a tentative record, which no request may use. The record is committed once a majority
+// A tenant is created in two phases, so that only one partition rule is ever used for a keyspace.
+// The store first gets a tentative record, which no request may use. The record is committed once a majority
 // of the nodes has it. Any later creation meets a node of that majority, whatever the store has lost.
 // So a single committed copy proves the rule, and replaces all tentative records.
 

@@ -50,7 +50,7 @@ func (f *follower) learn(ctx context.Context, polled *reply) bool {
 		}
 	}
 
-	// The node's history does not reach back far enough, or the node is of release 0.3.0.
+	// The node's history does not reach back far enough.
 	held := f.copies.readNode(ctx, polled.node, everything)
 	f.memory.adopt(&state{tenants: held.tenants})
 	return held.err == nil

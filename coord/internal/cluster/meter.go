@@ -34,7 +34,7 @@ func (s *MemberScan) Visited() int { return s.visited }
 type visits struct{ names atomic.Int64 }
 
 func (v *visits) add(page *coord.ScanPage) {
-	v.names.Add(int64(max(page.Visited, len(page.Items)))) // An older node reports only what it lists.
+	v.names.Add(int64(page.Visited))
 }
 
 // bill counts the names of one attempt at a page, to which the given number of nodes has responded.

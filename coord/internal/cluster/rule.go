@@ -11,26 +11,12 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// checkRule refuses partitions while a process of release 0.3.0 may run, which would place the keys elsewhere.
-func (v *View) checkRule(rule ring.PartitionRule) error {
-	if version := v.Topology.ClusterVersion(); rule != ring.ByKey && version < coord.ClusterVersion4 {
-		return fmt.Errorf("%w: partition_by %v needs cluster version %d, and the cluster has version %d; "+
-			"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish",
-			coord.ErrInvalidRequest, rule, coord.ClusterVersion4, version)
-	}
-	return nil
-}
-
 // maxCheckedPages bounds checkUnrecordedKeys, which is part of a request.
 const maxCheckedPages = 100
 
 // checkUnrecordedKeys fails if a new tenant would inherit keys that another rule has placed. Such keys exist if all
 // copies of a tenant's record were lost. Usually the keyspace is empty, which costs each node one short call.
 func (t *Tenants) checkUnrecordedKeys(ctx context.Context, v *View, spec coord.TenantSpec, keyspace string) error {
-	if v.Topology.ClusterVersion() < coord.ClusterVersion4 {
-		return nil // There is only one rule.
-	}
-
 	// Nodes that are down prevent a creation only if the keyspace is known to have keys.
 	nodes := v.IntactMembers()
 	need := 0

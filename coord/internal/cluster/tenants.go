@@ -62,18 +62,18 @@ func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coor
 		return coord.Tenant{}, err
 	}
 
+	spec.Tentative = true
 	for attempt := 1; ; attempt++ {
 		v := t.view.Load()
-		if err := cmp.Or(v.CheckReplicationFactor(spec.ReplicationFactor), v.checkRule(spec.PartitionBy)); err != nil {
+		if err := v.CheckReplicationFactor(spec.ReplicationFactor); err != nil {
 			if attempt == 1 && t.refreshView(ctx) == nil {
-				continue // Another coordinator may just have founded or upgraded the cluster.
+				continue // Another coordinator may just have founded the cluster.
 			}
 			if s := t.catalog.Stats(); v.Ring.Len() == 0 {
 				err = cmp.Or(s.Fenced, s.NotFounded, err)
 			}
 			return coord.Tenant{}, err
 		}
-		spec.Tentative = v.Topology.ClusterVersion() >= coord.ClusterVersion4 // Before that, there is only one rule.
 		tenant, err := t.catalog.CreateTenant(ctx, spec, v.Topology.Epoch, func(keyspace string) error {
 			return t.checkUnrecordedKeys(ctx, v, spec, keyspace)
 		})

@@ -62,7 +62,7 @@ func (s *Service) Run(ctx context.Context) {
 	for pause := retry; backoff.Sleep(ctx, pause); {
 		pause = retry
 		v := s.cluster.View()
-		if checkVersion(v) != nil {
+		if v.CheckNodes() != nil {
 			continue
 		}
 
@@ -84,7 +84,7 @@ func (s *Service) Run(ctx context.Context) {
 func (s *Service) Compact(ctx context.Context, ids []string, report func(coord.CompactProgress)) error {
 	v := s.cluster.View()
 	chosen, err := choose(v, ids)
-	if err = cmp.Or(err, checkVersion(v), checkNodes(v)); err != nil {
+	if err = cmp.Or(err, v.CheckNodes(), checkNodes(v)); err != nil {
 		return err
 	}
 	began := s.cluster.Clock.Wall()
@@ -115,14 +115,6 @@ func choose(v *cluster.View, ids []string) ([]*cluster.Peer, error) {
 	return slices.DeleteFunc(slices.Clone(v.Members), func(p *cluster.Peer) bool {
 		return len(ids) > 0 && !slices.Contains(ids, p.Node.ID)
 	}), nil
-}
-
-func checkVersion(v *cluster.View) error {
-	if coord.ClusterVersionOf(v.Topology.Epoch) < coord.ClusterVersion4 {
-		return fmt.Errorf("%w: a compaction needs cluster version 4; "+
-			"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish", coord.ErrUpgradeUnfinished)
-	}
-	return nil
 }
 
 // checkNodes fails if a node may hold values that a repair would not reach.

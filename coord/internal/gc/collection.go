@@ -22,8 +22,6 @@ import (
 const (
 	// recordsPerSecond limits the records that a collection reads on each node. Large ones count once for each KiB.
 	recordsPerSecond = 50_000
-	// uncountedPageRecords is how many records a node of release 0.3.0 reads for a full page. It does not report them.
-	uncountedPageRecords = 16 << 10
 	// maxParallelRanges limits the ranges that are collected at once.
 	maxParallelRanges = 32
 )
@@ -159,9 +157,6 @@ func (c *collection) rest(ctx context.Context, responses []cluster.ScanResponse,
 	for i := range responses {
 		page := &responses[i].Page
 		records := max(page.Visited, int(page.ReadBytes>>10))
-		if records == 0 && page.Next != nil {
-			records = uncountedPageRecords
-		}
 		if err := cluster.Spend(ctx, c.throttles[responses[i].Peer], int64(records)); err != nil {
 			return err
 		}

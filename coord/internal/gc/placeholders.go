@@ -96,8 +96,7 @@ func (p *Placeholders) drop(ctx context.Context, noted placeholder) error {
 		return nil
 	}
 
-	// The nodes say what is garbage. A node of release 0.3.0 lists no young placeholder, and rightly so: it would
-	// count the drop as that of a deletion, and refuse the next incremental backup.
+	// The nodes say what is garbage, because only they know whether a backup may hold an earlier version of the key.
 	responses, _ := cluster.ScanAll(ctx, replicas, cluster.AtLeast(1), coord.ScanRequest{
 		Epoch: v.Topology.Epoch, Span: ring.Span{First: token, Last: token},
 		Keyspace: tenant.Keyspace, Prefix: noted.key, Limit: 1, DeadFor: p.grace,

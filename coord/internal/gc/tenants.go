@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
@@ -31,23 +30,9 @@ func (k *Collector) purgeOnce(ctx context.Context) error {
 
 // Purge removes the keys of all deleted tenants from all nodes now. Any coordinator may call it.
 // The error names a tenant, and the nodes that may still have its keys.
-//
-// Before cluster version 4, nodes accept late writes of a deleted tenant, so Purge also waits for Options.PurgeDelay.
 func (k *Collector) Purge(ctx context.Context) error {
 	if k.cluster.StoreDown() {
 		return fmt.Errorf("list the deleted tenants: %w", coord.ErrMetadataUnavailable)
-	}
-	lateWrites := false
-	err := k.eachDeleted(ctx, func(ctx context.Context, keyspace string) error {
-		lateWrites = lateWrites || k.cluster.View().Topology.ClusterVersion() < coord.ClusterVersion4
-		return k.purgeNow(ctx, keyspace)
-	})
-	if err != nil || !lateWrites {
-		return err
-	}
-
-	if !backoff.Sleep(ctx, k.options.PurgeDelay) {
-		return fmt.Errorf("wait %v for late writes of deleted tenants: %w", k.options.PurgeDelay, ctx.Err())
 	}
 	return k.eachDeleted(ctx, k.purgeNow)
 }

@@ -10,8 +10,8 @@
 // A node that restarts may have lost drops, so its walk begins again. Otherwise an old value could stay behind the
 // cursor, and come back to life when the node regains the range.
 //
-// A node cannot prune before cluster version 4, or while it rebuilds its index, which a full disk delays. The
-// coordinator then scans the node's records, and drops the keys one by one.
+// A node cannot prune while it rebuilds its index, which a full disk delays. The coordinator then scans the node's
+// records, and drops the keys one by one.
 //
 // The command "go test ./ops/test/cluster" tests this package.
 package prune

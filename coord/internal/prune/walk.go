@@ -75,12 +75,9 @@ func (w *walk) cleanUp(ctx context.Context) (err error) {
 }
 
 // run walks the node's index if it can, and otherwise the records.
-func (w *walk) run(ctx context.Context) (err error) {
-	canPrune := w.view.Topology.ClusterVersion() >= coord.ClusterVersion4
-	if canPrune {
-		err = w.walkIndex(ctx)
-	}
-	if !canPrune || errors.Is(err, coord.ErrIndexIncomplete) {
+func (w *walk) run(ctx context.Context) error {
+	err := w.walkIndex(ctx)
+	if errors.Is(err, coord.ErrIndexIncomplete) {
 		w.cursor = cursor{}
 		err = w.walkRecords(ctx)
 	}

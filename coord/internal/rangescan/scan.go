@@ -135,7 +135,6 @@ func (x Scanner) EndClaims(ctx context.Context, tenant string, since coord.Since
 		return
 	}
 
-	// A node of release 0.3.0 runs the scan. It skips all names, and replaces the claims by one that has expired.
 	req := coord.ScanRequest{
 		Keyspace: t.Keyspace, ForClient: true, Span: ring.Everything(), Order: coord.ByName,
 		Skip: []string{""}, Limit: 1, Claim: since,

@@ -57,7 +57,7 @@ func (f *forecast) warnings() (warnings []string) {
 	unknown := slices.DeleteFunc(f.receivers(), func(id string) bool { return f.disks[id].Known() })
 	if len(unknown) > 0 {
 		warnings = append(warnings, fmt.Sprintf(
-			"the disk space of %s is unknown (no response, or a release before 0.4.0)", strings.Join(unknown, ", ")))
+			"the disk space of %s is unknown", strings.Join(unknown, ", ")))
 	}
 	if f.unmeasured {
 		warnings = append(warnings, "no replica has reported the size of some ranges, so more data may move")

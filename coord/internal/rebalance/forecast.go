@@ -242,7 +242,7 @@ func (f *forecast) currentRanges() (ranges []cluster.ReplicaRange) {
 func (f *forecast) sizeOf(
 	keyspace string, replicas []*cluster.Peer, responded map[*cluster.Peer]coord.SpanChecksums,
 ) size {
-	var measured, guessed size
+	var largest size
 	for _, p := range replicas {
 		at, found := slices.BinarySearchFunc(responded[p], keyspace, func(s coord.KeyspaceChecksum, name string) int {
 			return cmp.Compare(s.Keyspace, name)
@@ -250,17 +250,11 @@ func (f *forecast) sizeOf(
 		if !found {
 			continue
 		}
-		s := responded[p][at]
-		if s.Bytes > measured.bytes {
-			measured = size{s.Keys, s.Bytes, s.DiskBytes}
-		}
-		// A node before release 0.4.0 only counts keys, so they get the average size of that node's keys.
-		if d := f.disks[p.Node.ID]; s.Keys > guessed.keys {
-			bytes := s.Keys * (d.bytes / max(d.keys, 1))
-			guessed = size{s.Keys, bytes, bytes}
+		if s := responded[p][at]; s.Bytes > largest.bytes {
+			largest = size{s.Keys, s.Bytes, s.DiskBytes}
 		}
 	}
-	return cmp.Or(measured, guessed)
+	return largest
 }
 
 // addRange counts a range, which moves even if it has no keys.

@@ -143,8 +143,7 @@ func (cp *streaming) pageWithRoom(ctx context.Context, s *rangeMove, after *coor
 // pause tells all coordinators that the copy waits for a node, until that node has room or is spared.
 func (cp *streaming) pause(ctx context.Context, p *cluster.Peer) error {
 	r := cp.r
-	r.paused.Store(&pausedCopy{cp.m.ID, p.Node.ID})
-	defer r.paused.Store(nil)
+	_ = r.note(cp.m.ID, nil) // The error of an earlier attempt would hide the reason for the pause.
 	if err := r.recordPause(ctx, cp.m.ID, p.Node.ID); err != nil {
 		return err
 	}
@@ -177,14 +176,11 @@ func additionWaits(ctx context.Context, v *cluster.View) bool {
 	})
 }
 
-// pausedCopy is a pause of this coordinator's copy. Before cluster version 4, the topology does not record it.
-type pausedCopy struct{ migration, node string }
-
 // recordPause stores the node for whose room a migration waits, or "" for none.
 func (r *Rebalancer) recordPause(ctx context.Context, id, node string) error {
 	return change(ctx, r.cluster, func(t *coord.Topology) (coord.Topology, error) {
 		m := t.Migration(id)
-		if m == nil || !m.EndedAt.IsZero() || m.PausedFor == node || t.ClusterVersion() < coord.ClusterVersion4 {
+		if m == nil || !m.EndedAt.IsZero() || m.PausedFor == node {
 			return *t, cluster.ErrUnchanged
 		}
 		next := topology.NextVersion(t)
@@ -194,7 +190,6 @@ func (r *Rebalancer) recordPause(ctx context.Context, id, node string) error {
 }
 
 // Postponed returns the pending migrations that did not fit on the disks when they were to begin, without I/O.
-// Before cluster version 4, the topology does not record that.
 func (r *Rebalancer) Postponed() (all []coord.MigrationState) {
 	for _, m := range topology.Pending(&r.cluster.View().Topology) {
 		if m.PausedFor != "" {
@@ -209,10 +204,6 @@ func (r *Rebalancer) Postponed() (all []coord.MigrationState) {
 // explainWait fills in what an unfinished migration waits for.
 func (r *Rebalancer) explainWait(s *coord.MigrationState) {
 	s.Waiting = r.waiting(s.ID)
-	if own := r.paused.Load(); own != nil && own.migration == s.ID {
-		s.PausedFor = own.node
-		s.Waiting = "" // That was the error of an earlier attempt.
-	}
 	if s.PausedFor != "" && s.Waiting == "" {
 		s.Waiting = lackOfRoom(&s.Migration, s.PausedFor)
 	}

@@ -43,7 +43,6 @@ type Rebalancer struct {
 	keys   atomic.Int64 // keys counts the keys that migrations have copied.
 	bytes  atomic.Int64
 	copied atomic.Pointer[copied] // copied is the progress of the last migration that this coordinator has run.
-	paused atomic.Pointer[pausedCopy]
 
 	postponed map[string]postponement // postponed has ids of migrations as keys, and belongs to Rebalancer.migrate.
 

@@ -14,12 +14,11 @@ import (
 type disk struct {
 	coord.DiskSpace
 	full  bool
-	keys  int64
 	bytes int64 // bytes is the size of the node's keys and values before compression.
 }
 
 func diskOf(who *coord.NodeDescription) disk {
-	return disk{DiskSpace: who.Space, full: who.DiskFull, keys: who.Keys, bytes: who.Bytes}
+	return disk{DiskSpace: who.Space, full: who.DiskFull, bytes: who.Bytes}
 }
 
 // room returns how many bytes a copy may still write to a known disk. It is negative if the copy must pause.
@@ -34,7 +33,7 @@ func (d disk) room(relief bool) int64 {
 	return d.Free - d.Reserve - headroom
 }
 
-// short reports whether a copy to the disk must pause. A node before release 0.4.0 only says whether it is full.
+// short reports whether a copy to the disk must pause.
 func (d disk) short(relief bool) bool { return d.full || (d.Known() && d.room(relief) < 0) }
 
 // grown returns the disk with more data, or with less.

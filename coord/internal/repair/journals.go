@@ -68,8 +68,6 @@ func (p *comparison) findSuspects(
 	req := p.scanOf(s, t)
 	req.Journal = true
 	req.Limit = coord.MaxScanPage
-	// A node of release 0.3.0 lists its keys instead, and this ends its page at the first value.
-	req.ValueBytes = 1
 	journals, _ := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
 	missing := func(r cluster.ScanResponse) bool { return !r.Page.HasJournal }
 	if len(journals) < len(s.Replicas) || slices.ContainsFunc(journals, missing) {

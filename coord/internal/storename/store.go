@@ -90,11 +90,10 @@ func (s *Store) note(record coord.IdempotencyRecord, err error) error {
 	return nil
 }
 
-// removed reports whether a store is of a kind that release 0.3.0 can open, and this build cannot.
+// removed reports whether a store is of a kind that only releases up to 0.3.0 had. A topology may still name it.
 func removed(name coord.StoreName) bool { return strings.HasPrefix(name.Place, "Postgres at ") }
 
 func removedAdvice(name coord.StoreName) string {
 	return "the cluster has idempotency records in " + name.Place + ", which this build cannot read;" +
-		" switch stores with release 0.3.0 first, and wait out the old ttl," +
-		" or give up those records with: coordinator idempotency switch -discard-records"
+		" give up those records with: coordinator idempotency switch -discard-records"
 }

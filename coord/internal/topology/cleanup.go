@@ -76,9 +76,6 @@ func markForCleanup(t *coord.Topology, except string) {
 func markKeyspaceForCleanup(t *coord.Topology, keyspace string) {
 	before := slices.Clone(t.Nodes)
 	markForCleanup(t, "")
-	if t.ClusterVersion() < coord.ClusterVersion4 {
-		return
-	}
 	for i, n := range before {
 		othersAreClean := n.CleanupEpoch == 0 || n.CleanupKeyspace == keyspace
 		if othersAreClean && n.Status != coord.NodeInactive {

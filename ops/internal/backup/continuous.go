@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -28,9 +27,6 @@ const (
 	migrationRest = 5
 )
 
-var errUpgradeUnfinished = errors.New("backup -every needs cluster version 4; " +
-	"once all processes are upgraded to 0.4.0, run: coordinator upgrade finish")
-
 // Schedule describes a continuous job.
 type Schedule struct {
 	Every  time.Duration // Every is at least MinInterval.
@@ -39,14 +35,13 @@ type Schedule struct {
 	Done   func(*Result) // Done is called for each finished backup, one call at a time.
 }
 
-// WriteContinuously adds backups to a store until ctx ends, and then returns nil. It reports failures and tries again.
-// The only error is that the cluster version is too old.
+// WriteContinuously adds backups to a store until ctx ends. It reports failures and tries again.
 //
 // Several jobs and single backups can share a store without locks. Each job continues its own backups, until it
 // finds a newer full backup.
 func WriteContinuously(
 	ctx context.Context, conn *remote.Conn, store Store, schedule Schedule, reporter progress.Reporter,
-) error {
+) {
 	j := &continuousJob{Schedule: schedule, conn: conn, store: store, reporter: messagesOnly{reporter}}
 	j.cleaning.SetLimit(1)
 	ctx, cancel := context.WithCancel(ctx)
@@ -55,9 +50,7 @@ func WriteContinuously(
 
 	for ctx.Err() == nil {
 		pause, err := j.step(ctx)
-		if errors.Is(err, errUpgradeUnfinished) {
-			return err
-		} else if err != nil && time.Since(j.warned) >= MinInterval {
+		if err != nil && time.Since(j.warned) >= MinInterval {
 			j.warned = time.Now()
 			j.warn(ctx, "no backup can begin, and the job keeps trying", err)
 		}
@@ -68,7 +61,6 @@ func WriteContinuously(
 			j.endDaily(ctx, o)
 		}
 	}
-	return nil
 }
 
 // messagesOnly is a progress.Reporter for a log, which has no use for the progress of concurrent backups.
@@ -116,9 +108,6 @@ func (j *continuousJob) step(ctx context.Context) (time.Duration, error) {
 	cluster, err := beginBackup(ctx, j.conn, new(pb.BeginBackupRequest))
 	if err != nil {
 		return pollInterval, err
-	}
-	if cluster.GetClusterVersion() < uint32(coord.ClusterVersion4) {
-		return 0, errUpgradeUnfinished
 	}
 	j.ahead = time.Until(time.UnixMilli(cluster.GetMomentMs()))
 	if j.cluster != cluster.GetClusterId() {

@@ -48,11 +48,11 @@ func simulate(t *testing.T, run func(*simulation)) {
 // start starts a job, and returns half a minute later, so that whole minutes end between two backups.
 func (s *simulation) start() (stop func()) {
 	ctx, cancel := context.WithCancel(s.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- WriteContinuously(ctx, s.conn, &s.store, s.Schedule, unreported{}) }()
+	var job sync.WaitGroup
+	job.Go(func() { WriteContinuously(ctx, s.conn, &s.store, s.Schedule, unreported{}) })
 	stop = sync.OnceFunc(func() {
 		cancel()
-		must.Succeed(s, <-ended)
+		job.Wait()
 	})
 	s.Cleanup(stop)
 	time.Sleep(30 * time.Second)

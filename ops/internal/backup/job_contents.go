@@ -32,9 +32,7 @@ func (b *backupJob) pinKeyspaces(ctx context.Context) error {
 	b.listed = make(map[string]*Tenant, len(tenants))
 	for _, t := range tenants {
 		pin(t.GetTenantId(), t.GetKeyspace(), partitionByOf(t))
-		if t.GetLimits() != nil {
-			b.listed[t.GetTenantId()] = settingsOf(t.GetTenantId(), t, t.GetLimits())
-		}
+		b.listed[t.GetTenantId()] = settingsOf(t.GetTenantId(), t, t.GetLimits())
 	}
 	return err
 }

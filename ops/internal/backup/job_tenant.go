@@ -111,7 +111,7 @@ func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err erro
 		return nil, b.file.Tenant(t)
 	}
 	if t == nil || t.Keyspace != b.keyspaces[id] {
-		// The tenant was deleted around the cut, or the listing is from release 0.3.0.
+		// The tenant was deleted around the cut.
 		t, cause = b.pinnedTenant(ctx, id)
 	}
 	if cause != nil {

@@ -242,14 +242,6 @@ func TestUnreadableTenantIsMissingAndNotUnchanged(t *testing.T) {
 	})
 }
 
-func TestNoBackupIsSparseBeforeTheUpgrade(t *testing.T) {
-	runChainSite(t, cluster.Config{BeforeUpgrade: true}, func(s *chainSite) {
-		s.backUp(false)
-		s.expect("the backup is sparse", s.backUp(true).Base.Sparse, "false")
-		s.expect("calls", s.calls, "[ExportVersions]")
-	})
-}
-
 func TestSingleBackupsStayIncrementalInARollingRestart(t *testing.T) {
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		var incremental []bool

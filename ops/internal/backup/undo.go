@@ -8,9 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -231,8 +228,6 @@ func (u *undoJob) send(ctx context.Context, batch []difference) ([]pb.UndoChange
 		return err
 	})
 	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return nil, fmt.Errorf("an undo needs a coordinator of release 0.4.0 or later: %w", err)
 	case err != nil:
 		return nil, err
 	case len(response.Outcomes) != len(batch):

@@ -16,7 +16,7 @@ func (c *Conn) Tenants(ctx context.Context, sizes bool) ([]*pb.GetTenantResponse
 	return c.tenants(ctx, &pb.ListTenantsRequest{IncludeSizes: sizes})
 }
 
-// TenantsWithLimits returns all tenants with their own limits. A coordinator of release 0.3.0 omits the limits.
+// TenantsWithLimits returns all tenants with their own limits.
 func (c *Conn) TenantsWithLimits(ctx context.Context) ([]*pb.GetTenantResponse, error) {
 	return c.tenants(ctx, &pb.ListTenantsRequest{IncludeLimits: true})
 }

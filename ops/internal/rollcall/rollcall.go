@@ -11,7 +11,6 @@ package rollcall
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -89,7 +88,7 @@ type report struct {
 	err                error // err is the result of the last call.
 }
 
-func (r *report) waits() bool { return !r.Complete && !errors.Is(r.err, errors.ErrUnsupported) }
+func (r *report) waits() bool { return !r.Complete }
 
 // Overdue returns, for each coordinator, the sorted ids of the nodes that have waited for it in vain.
 // It is safe for concurrent use.

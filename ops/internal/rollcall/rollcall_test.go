@@ -106,9 +106,6 @@ type coordinator struct {
 
 func (s *site) start(id string) *coordinator { return s.run(id, New(), nil) }
 
-// startOld starts a coordinator of release 0.3.0, which only connects.
-func (s *site) startOld(id string) *coordinator { return s.run(id, new(Caller), nil) }
-
 func (s *site) startCombined(id, node string) *coordinator {
 	caller := New()
 	s.restart(node, caller.Process)
@@ -137,9 +134,7 @@ func (s *site) run(id string, caller *Caller, own *OwnNode) *coordinator {
 	time.Sleep(time.Millisecond) // A process, too, awaits its first attempts to connect.
 
 	ctx, cancel := context.WithCancel(s.Context())
-	if c.Process != 0 {
-		go c.Run(ctx, c, own)
-	}
+	go c.Run(ctx, c, own)
 	c.stop = sync.OnceFunc(func() {
 		cancel()
 		s.listed.Delete(c)
@@ -304,19 +299,6 @@ func TestOwnCoordinatorIsAwaitedToo(t *testing.T) {
 		s.block("c3 n3")
 		s.startCombined("c3", "n3")
 		s.wantWaitingAfter(settle, "n3", "by c3")
-	})
-}
-
-func TestOldCoordinatorsAreCounted(t *testing.T) {
-	withAndWithoutStore(t, func(s *site) {
-		s.startOld("old")
-		s.wantReadyAfter(settle)
-		s.start("c1")
-		s.restartBehind("old n3")
-		s.wantWaitingAfter(settle, "n3", "")
-		s.blocked.Clear()
-		s.restartBehind("c1 n3")
-		s.wantReadyAfter(settle) // Nobody can tell the node of c1.
 	})
 }
 

@@ -48,7 +48,7 @@ type Config struct {
 	VirtualNodes      int // of each node; default 4
 	Coordinators      int // that Run starts, named c1, c2, ...; default 2
 	ReplicationFactor int // of Tenant; default 3
-	// PartitionBy is the partition rule of Tenant. Only the default works with BeforeUpgrade.
+	// PartitionBy is the partition rule of Tenant.
 	PartitionBy ring.PartitionRule
 	// MemoryBytes is the memory of each node; default: the least possible.
 	MemoryBytes int64
@@ -82,8 +82,6 @@ type Cluster struct {
 	Metadata *sqlite.Store
 	// Rand is seeded from Config.Seed. It is safe for concurrent use.
 	Rand *rand.Rand
-	// InterruptedUpgrade is set once FinishUpgradeAndCrash has crashed its node at the intended moment.
-	InterruptedUpgrade bool
 
 	config      Config
 	ctx         context.Context
@@ -382,12 +380,4 @@ func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
 
 func upTo(r *rand.Rand, limit time.Duration) time.Duration {
 	return time.Duration(r.Int64N(int64(limit)))
-}
-
-// WithoutIndex returns config for a cluster whose nodes have not begun their index by name, as in cluster version 1.
-// It replaces Supports and Options.
-func WithoutIndex(config Config) Config {
-	config.Supports = coord.ClusterVersions{Oldest: 1, Newest: 1}
-	config.Options = func(o *engine.Options) { o.Supports = config.Supports }
-	return config
 }

@@ -540,24 +540,15 @@ func TestCatalog_OlderDiskOutlivesAllWitnesses(t *testing.T) {
 	}).run(t)
 }
 
-// Two nodes cannot build their index after an upgrade, because their disks are full.
-var listingsAvoidIncompleteIndex = scenario{cluster.WithoutIndex(cluster.Config{}), func(c *cluster.Cluster) {
+// Two nodes cannot rebuild their index, because their disks are full.
+var listingsAvoidIncompleteIndex = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	keys := c.Fill("k", 10, "v")
-	for _, n := range c.Nodes() {
-		n.Supports.Newest = coord.NewestClusterVersion
-		n.Restart()
-		if n.ID != "n3" {
-			n.SetFree(0.5)
-		}
-		time.Sleep(2 * time.Second) // A node measures its disk every second.
+	for _, n := range c.Nodes()[:2] {
+		n.LoseIndexes()
+		n.SetFree(0.5)
+		n.Start()
 	}
-	for _, co := range c.Coordinators {
-		co.Shutdown()
-	}
-	c.AddCoordinator(func(o *engine.Options) { o.Supports.Newest = coord.NewestClusterVersion })
-	time.Sleep(time.Second) // The coordinator connects to the nodes.
-	_, _, err := c.Engine().FinishUpgrade(c.Context())
-	c.Must(err)
+	time.Sleep(2 * time.Second) // The coordinators connect to the nodes.
 	list := func(start string, timeout time.Duration) (coord.KeysPage, error) {
 		ctx, cancel := context.WithTimeout(c.Context(), timeout)
 		defer cancel()
@@ -570,7 +561,7 @@ var listingsAvoidIncompleteIndex = scenario{cluster.WithoutIndex(cluster.Config{
 		expect(c, "the page is ordered "+when, page.Ordered, ordered)
 	}
 	expectAllKeys("with one index", false)
-	_, err = list("k5", 5*time.Second)
+	_, err := list("k5", 5*time.Second)
 	if !errors.Is(err, coord.ErrNoQuorum) || !strings.Contains(err.Error(), "still building its index") {
 		c.Errorf("a range with one index: got error %v", err)
 	}
@@ -584,12 +575,11 @@ var listingsAvoidIncompleteIndex = scenario{cluster.WithoutIndex(cluster.Config{
 
 func TestNode_ListingsAvoidIncompleteIndex(t *testing.T) { listingsAvoidIncompleteIndex.run(t) }
 
-func TestNode_UpgradeSurvivesACrashWithHalfBuiltIndexes(t *testing.T) {
-	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
+func TestNode_IndexRebuildSurvivesACrash(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Start(cluster.Listings(12), cluster.Expiries(6), cluster.Leases(2))
 		time.Sleep(time.Second)
-		c.FinishUpgradeAndCrash(c.Node("n2"))
-		expect(c, "the node has crashed halfway", c.InterruptedUpgrade, true)
+		expect(c, "the node has crashed halfway", c.Node("n2").InterruptRebuild(), true)
 		time.Sleep(time.Second)
 		c.Verify()
 	}}.run(t)

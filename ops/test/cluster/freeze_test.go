@@ -212,13 +212,6 @@ func TestCluster_FreezeConfirmsNoRetryThatWasPassedOver(t *testing.T) {
 	}}.run(t)
 }
 
-func TestUpgrade_FreezeNeedsFinishedUpgrade(t *testing.T) {
-	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
-		_, err := c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, coord.SettingsChange{Frozen: new(true)})
-		expectError(c, "the freeze", err, coord.ErrUpgradeUnfinished)
-	}}.run(t)
-}
-
 func TestCluster_FreezeOutlastsOlderMetadata(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		dump := c.DumpMetadata()

@@ -114,14 +114,13 @@ func TestBackup_BackupsAndRepairsReadWhatHasChanged(t *testing.T) {
 	}}.run(t)
 }
 
-// withoutJournal scans as a node of release 0.3.0 does.
+// withoutJournal scans like a node that rebuilds its index by keyspace.
 type withoutJournal struct{ coord.Replica }
 
 func (r withoutJournal) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	req.Journal = false
 	req.Tokens = nil
 	page, err := r.Replica.Scan(ctx, req)
-	page.ReadBytes = 0
+	page.HasJournal = false
 	return page, err
 }
 
@@ -138,7 +137,7 @@ func (r crowdedJournal) Scan(ctx context.Context, req coord.ScanRequest) (coord.
 func TestRepair_DoesNotDependOnJournals(t *testing.T) {
 	for name, spoil := range map[string]func(*cluster.Node){
 		"restarted": (*cluster.Node).Restart,
-		"older":     func(n *cluster.Node) { n.Intercept(withoutJournal{n.Store()}) },
+		"unindexed": func(n *cluster.Node) { n.Intercept(withoutJournal{n.Store()}) },
 		"crowded":   func(n *cluster.Node) { n.Intercept(crowdedJournal{n.Store()}) },
 	} {
 		t.Run(name, scenario{cluster.Config{VirtualNodes: 1, Options: withoutHealing}, func(c *cluster.Cluster) {

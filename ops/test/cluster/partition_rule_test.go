@@ -1,7 +1,6 @@
 package cluster_test
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -43,15 +42,10 @@ func expectRule(c *cluster.Cluster, id string, want ring.PartitionRule) {
 	}
 }
 
-func TestUpgrade_RuleNeedsTheUpgradeAndSurvivesTheStore(t *testing.T) {
+func TestUpgrade_RuleSurvivesTheStore(t *testing.T) {
 	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
-		err := createWithRule(c, "shop", ring.ByTenant)
-		expect(c, "the refusal names the way out", strings.Contains(fmt.Sprint(err), "upgrade finish"), true)
 		beforeUpgrade := c.DumpMetadata()
-		c.Eventually("the upgrade is finished", func() error {
-			_, _, err := c.Engine().FinishUpgrade(c.Context())
-			return err
-		})
+		c.FinishUpgrade()
 		beforeCreation := c.DumpMetadata()
 		c.Must(createWithRule(c, "shop", ring.ByTenant))
 		putInto(c, "shop", "v")
@@ -63,7 +57,7 @@ func TestUpgrade_RuleNeedsTheUpgradeAndSurvivesTheStore(t *testing.T) {
 		}
 
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
-		_, err = c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n2", Port: 1}}, false)
+		_, err := c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n2", Port: 1}}, false)
 		c.Must(err)
 		c.Refresh()
 		expectRule(c, "shop", ring.ByTenant)

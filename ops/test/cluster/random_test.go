@@ -75,7 +75,6 @@ func withPartitions(run *randomRun) {
 	run.fewestNodes = 5
 	run.ClusterStore = choices.IntN(2) == 0
 	run.restartsInOutage = choices.IntN(2) == 0
-	run.BeforeUpgrade = run.BeforeUpgrade && run.PartitionBy == ring.ByKey
 	run.rounds = 3
 	run.lateAttempts = choices.IntN(8) == 0
 }
@@ -134,6 +133,7 @@ func newRandomRun(seed uint64) *randomRun {
 }
 
 // upgrades reports whether a run begins with the previous cluster version, and finishes the upgrade after one round.
+// One of its nodes then rebuilds its indexes.
 func upgrades(seed uint64) bool { return seed%7 == 3 }
 
 // randomFaults runs workloads through rounds of one topology change and up
@@ -155,7 +155,8 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 		for round := 0; round < run.rounds || (round < 2*run.rounds && !enough()); round++ {
 			n.pause(time.Second)
 			if round == 1 && run.BeforeUpgrade {
-				c.FinishUpgradeAndCrash(oneOf(n, c.Members()...))
+				c.FinishUpgrade()
+				oneOf(n, c.Members()...).InterruptRebuild()
 			}
 			n.misconfigure()
 			await := n.changeTopology()

@@ -1,7 +1,6 @@
 package cluster_test
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -229,26 +228,6 @@ func TestRebalance_RebuildOnASmallDiskWarns(t *testing.T) {
 		awaitPause(c, n1.ID)
 		n1.LoseDisk()
 		c.Await(c.Add(n1))
-	}}.run(t)
-}
-
-// withoutSizes responds like a node of release 0.3.0.
-type withoutSizes struct{ coord.Replica }
-
-func (r withoutSizes) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	req.Sizes = false
-	return r.Replica.Checksums(ctx, req)
-}
-
-func TestRebalance_PlanEstimatesTheSizesOnOlderNodes(t *testing.T) {
-	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
-		fillBulky(c, cluster.Tenant, "k", 20)
-		for _, n := range c.Nodes() {
-			n.Intercept(withoutSizes{n.Store()})
-		}
-		plan, err := c.Engine().Members.Plan(c.Context(), coord.PlanRequest{Remove: "n4"})
-		c.Must(err)
-		expectAbout(c, "bytes to copy", plan.Bytes, int64(len(c.Node("n4").Contents()))*bulkyValue)
 	}}.run(t)
 }
 

@@ -59,15 +59,11 @@ func (w *openWatch) gets(key string) {
 // changeTraffic is a wrapper for Intercept. It counts the requests for changes, and the bytes of the returned keys.
 type changeTraffic struct {
 	coord.Replica
-	unfiltered      bool // unfiltered ignores filters, like release 0.3.0.
 	requests, bytes atomic.Int64
 }
 
 func (n *changeTraffic) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
 	n.requests.Add(1)
-	if n.unfiltered {
-		req.Filter = nil
-	}
 	page, err := n.Replica.Changes(ctx, req)
 	for _, change := range page.Changes {
 		n.bytes.Add(int64(len(change.Key)))
@@ -132,15 +128,6 @@ var addedWatchMissesNothing = scenario{cluster.Config{}, func(c *cluster.Cluster
 }}
 
 func TestWatch_AddedWatchMissesNothing(t *testing.T) { addedWatchMissesNothing.run(t) }
-
-func TestWatch_WatchOnNodesWithoutFilters(t *testing.T) {
-	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		for _, n := range c.Nodes() {
-			n.Intercept(&changeTraffic{Replica: n.Store(), unfiltered: true})
-		}
-		addedWatchMissesNothing.script(c)
-	}}.run(t)
-}
 
 func TestWatch_WatchOfAPartitionNeedsOnlyItsReplicas(t *testing.T) {
 	for rule, prefix := range map[ring.PartitionRule]string{ring.ByTag: "{7}/", ring.ByTenant: ""} {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -165,18 +164,6 @@ func TestBackup_SingleBackupsCancelTheIntervalOnlyAfterADay(t *testing.T) {
 		}
 		other := s.AddCoordinator(nil).Engine()
 		s.Until("another coordinator knows it", func() bool { return other.Counters().BackupInterval == time.Hour })
-	})
-}
-
-func TestBackup_JobIsRefusedBeforeTheUpgrade(t *testing.T) {
-	atJobSite(t, cluster.Config{BeforeUpgrade: true}, func(s *jobSite) {
-		ctx, stop := context.WithTimeout(s.Context(), time.Minute)
-		defer stop()
-		err := s.job(ctx, make(lines, 100))
-		written, _ := os.ReadDir(s.place)
-		if err == nil || !strings.Contains(err.Error(), "upgrade finish") || len(written) > 0 {
-			s.Fatalf("got %v, and the files %v", err, written)
-		}
 	})
 }
 

@@ -367,7 +367,7 @@ type CoordinatorHello struct {
 	// uuid. If the node has lost that commit, its disk is an older copy.
 	Uuid          string `protobuf:"bytes,3,opt,name=uuid,proto3" json:"uuid,omitempty"`
 	Synced        uint64 `protobuf:"fixed64,4,opt,name=synced,proto3" json:"synced,omitempty"`
-	Process       uint64 `protobuf:"fixed64,5,opt,name=process,proto3" json:"process,omitempty"` // a random number of the coordinator's process; 0 with release 0.3.0
+	Process       uint64 `protobuf:"fixed64,5,opt,name=process,proto3" json:"process,omitempty"` // a random number of the coordinator's process
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2981,9 +2981,9 @@ type TenantRecord struct {
 	BytesPerSecond      int64                  `protobuf:"zigzag64,9,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	Concurrency         int64                  `protobuf:"zigzag64,10,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
 	StoredBytes         int64                  `protobuf:"zigzag64,11,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
-	PartitionBy         uint32                 `protobuf:"varint,12,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // 0: key, 1: tag, 2: tenant; always 0 before cluster version 4
-	Frozen              bool                   `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`                              // always false before cluster version 4
-	Audit               bool                   `protobuf:"varint,14,opt,name=audit,proto3" json:"audit,omitempty"`                                // likewise
+	PartitionBy         uint32                 `protobuf:"varint,12,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // 0: key, 1: tag, 2: tenant
+	Frozen              bool                   `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`
+	Audit               bool                   `protobuf:"varint,14,opt,name=audit,proto3" json:"audit,omitempty"` // likewise
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }

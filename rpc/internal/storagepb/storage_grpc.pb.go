@@ -62,7 +62,7 @@ type StorageServiceClient interface {
 	Exchange(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExchangeRequest, ExchangeResponse], error)
 	// Describe returns the identity of the node and how full it is.
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*DescribeResponse, error)
-	// RollCall tells the node that a coordinator uses it, and returns which others do. Release 0.3.0 lacks this method.
+	// RollCall tells the node that a coordinator uses it, and returns which others do.
 	RollCall(ctx context.Context, in *RollCallRequest, opts ...grpc.CallOption) (*RollCallResponse, error)
 	// Sizes returns how much the node stores in keyspaces.
 	Sizes(ctx context.Context, in *SizesRequest, opts ...grpc.CallOption) (*SizesResponse, error)
@@ -81,19 +81,19 @@ type StorageServiceClient interface {
 	// Changes lists which keys have changed, and waits for the next change.
 	Changes(ctx context.Context, in *ChangesRequest, opts ...grpc.CallOption) (*ChangesResponse, error)
 	// Polls carries the waiting calls of Changes for all keyspaces. The node sends one result for each poll, in any
-	// order. Release 0.3.0 lacks this method.
+	// order.
 	Polls(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PollsRequest, PollsResponse], error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error)
-	// Prune drops some keys of a deleted tenant, or of ranges that have moved away. Prune needs cluster version 4.
+	// Prune drops some keys of a deleted tenant, or of ranges that have moved away.
 	Prune(ctx context.Context, in *PruneRequest, opts ...grpc.CallOption) (*PruneResponse, error)
 	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
 	Discard(ctx context.Context, in *DiscardRequest, opts ...grpc.CallOption) (*DiscardResponse, error)
-	// Forget raises the horizon, and drops stamped keys. Forget needs cluster version 3.
+	// Forget raises the horizon, and drops stamped keys.
 	Forget(ctx context.Context, in *ForgetRequest, opts ...grpc.CallOption) (*ForgetResponse, error)
-	// Erase steers the removal of dead values from the node's files. Erase needs cluster version 4.
+	// Erase steers the removal of dead values from the node's files.
 	Erase(ctx context.Context, in *EraseRequest, opts ...grpc.CallOption) (*EraseResponse, error)
-	// Hold takes a snapshot, and stops the node's commits. Hold needs cluster version 2.
+	// Hold takes a snapshot, and stops the node's commits.
 	Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*HoldResponse, error)
 	// Release lets the node commit again. The status NOT_FOUND means, here and elsewhere, that the snapshot is lost.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
@@ -334,7 +334,7 @@ type StorageServiceServer interface {
 	Exchange(grpc.BidiStreamingServer[ExchangeRequest, ExchangeResponse]) error
 	// Describe returns the identity of the node and how full it is.
 	Describe(context.Context, *DescribeRequest) (*DescribeResponse, error)
-	// RollCall tells the node that a coordinator uses it, and returns which others do. Release 0.3.0 lacks this method.
+	// RollCall tells the node that a coordinator uses it, and returns which others do.
 	RollCall(context.Context, *RollCallRequest) (*RollCallResponse, error)
 	// Sizes returns how much the node stores in keyspaces.
 	Sizes(context.Context, *SizesRequest) (*SizesResponse, error)
@@ -353,19 +353,19 @@ type StorageServiceServer interface {
 	// Changes lists which keys have changed, and waits for the next change.
 	Changes(context.Context, *ChangesRequest) (*ChangesResponse, error)
 	// Polls carries the waiting calls of Changes for all keyspaces. The node sends one result for each poll, in any
-	// order. Release 0.3.0 lacks this method.
+	// order.
 	Polls(grpc.BidiStreamingServer[PollsRequest, PollsResponse]) error
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(context.Context, *ClearRequest) (*ClearResponse, error)
-	// Prune drops some keys of a deleted tenant, or of ranges that have moved away. Prune needs cluster version 4.
+	// Prune drops some keys of a deleted tenant, or of ranges that have moved away.
 	Prune(context.Context, *PruneRequest) (*PruneResponse, error)
 	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
 	Discard(context.Context, *DiscardRequest) (*DiscardResponse, error)
-	// Forget raises the horizon, and drops stamped keys. Forget needs cluster version 3.
+	// Forget raises the horizon, and drops stamped keys.
 	Forget(context.Context, *ForgetRequest) (*ForgetResponse, error)
-	// Erase steers the removal of dead values from the node's files. Erase needs cluster version 4.
+	// Erase steers the removal of dead values from the node's files.
 	Erase(context.Context, *EraseRequest) (*EraseResponse, error)
-	// Hold takes a snapshot, and stops the node's commits. Hold needs cluster version 2.
+	// Hold takes a snapshot, and stops the node's commits.
 	Hold(context.Context, *HoldRequest) (*HoldResponse, error)
 	// Release lets the node commit again. The status NOT_FOUND means, here and elsewhere, that the snapshot is lost.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)

@@ -56,7 +56,7 @@ spec:
 {{- if and $schedule $backup.every }}
 {{- fail "backup.every and backup.schedule exclude each other; set one of them to \"\"" }}
 {{- end }}
-{{- /* An installed CronJob stays, because a cluster refuses -every until its upgrade is finished. */}}
+{{- /* An installed CronJob stays, so that an upgrade does not change the kind of backups by itself. */}}
 {{- if not (or $schedule $backup.every) }}
 {{- $schedule = lookup "batch/v1" "CronJob" .Release.Namespace (print (include "pairdb.name" .) "-backup") | dig "spec" "schedule" "" }}
 {{- end }}

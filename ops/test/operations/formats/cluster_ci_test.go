@@ -15,15 +15,16 @@ func TestClusterWithPostgresAndRedis(t *testing.T) { testCluster(t, withRedis) }
 
 func TestOldClusterInPostgresIsRefusedAndUnchanged(t *testing.T) { testRefusal(t, withRedis) }
 
-// The operator has changed the configuration, but has not switched stores with release 0.3.0.
+// The operator has changed the configuration, and upgraded without switching stores in release 0.3.0.
 func TestRecordsInPostgresAreNotGivenUpSilently(t *testing.T) {
 	t.Parallel()
 	s := emptyStores(t, withPostgres, unpack(t, filepath.Join(releases, "0.3.0", withPostgres+".zip")))
 	s.load(t)
+	s.upgrade(t)
 	coordinator := s.startCluster(t)
 	client := coordinator.Dial()
 
-	const advice = "switch stores with release 0.3.0 first"
+	const advice = "coordinator idempotency switch -discard-records"
 	_, err := client.IncrementKeyValue(t.Context(), incrementOnce())
 	if harness.ReasonOf(err) != "IDEMPOTENCY_UNAVAILABLE" {
 		t.Errorf("a repeated increment: %v", err)

@@ -30,7 +30,7 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		s := emptyStores(t, kind, unpack(t, filepath.Join(release, kind+".zip")))
 		s.load(t)
 		s.upgrade(t)
-		if !slices.Contains(unsupportedReleases(), filepath.Base(release)) {
+		if !slices.Contains(releasesWithStoredHints(), filepath.Base(release)) {
 			wantDirtyRange(t, s)
 		}
 		coordinator := s.startCluster(t)
@@ -54,7 +54,7 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		if was.RevokedBefore != 0 {
 			wantRevocations(t, client, was)
 		}
-		if !slices.Contains(releasesBeforeVersion4(), filepath.Base(release)) {
+		if !slices.Contains(unsupportedReleases(), filepath.Base(release)) {
 			wantVersion4(t, client)
 		}
 		if filepath.Base(release) != firstRelease {
@@ -66,7 +66,7 @@ func testCluster(t *testing.T, kind string, except ...string) {
 			wantNewChain(t, coordinator, release)
 		}
 
-		// The nodes index the release's records, and the store drops its unused tables.
+		// The release's records outlast the finish too.
 		listed := &pb.ListKeysRequest{TenantId: tenant}
 		before := must.Value(client.ListKeys(t.Context(), listed))(t).Keys
 		harness.Eventually(t, harness.StartTimeout, func() error {
@@ -110,6 +110,9 @@ func registration(t *testing.T, id, address string) *pb.AddStorageNodeRequest {
 	return &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: port, VirtualNodes: 4}
 }
 
+// releasesWithStoredHints noted a missed write in a table of hints, and not as a dirty range.
+func releasesWithStoredHints() []string { return []string{firstRelease, "0.2.0"} }
+
 // wantDirtyRange checks that the store knows where the last node has missed a write.
 func wantDirtyRange(t *testing.T, s *stores) {
 	metadata := s.openMetadata(t)
@@ -117,25 +120,6 @@ func wantDirtyRange(t *testing.T, s *stores) {
 	dirty := must.Value(metadata.DirtyRanges(t.Context(), "storage-3"))(t)
 	if !slices.Contains(dirty, coord.RangeOf(plainToken(tenant, hinted))) {
 		t.Errorf("the dirty ranges are %v", dirty)
-	}
-}
-
-// Release 0.3.0 may not have converted all stored hints of 0.2.0 yet. It needs their count after a rollback.
-func TestStoredHintsAreLeftAlone(t *testing.T) {
-	t.Parallel()
-	s := emptyStores(t, withBadger, unpack(t, filepath.Join(releases, "0.2.0", withBadger+".zip")))
-	const counts = "SELECT node, hints, size FROM backlogs WHERE hints > 0"
-	before := s.querySQLite(t, counts)
-	metadata := s.openMetadata(t)
-	defer metadata.Close()
-
-	must.Succeed(t, metadata.MarkDirty(t.Context(), "storage-3", []uint16{1}))
-	must.Succeed(t, metadata.MarkClean(t.Context(), "storage-3", []uint16{1}))
-	if backlogs := must.Value(metadata.Backlogs(t.Context()))(t); len(backlogs) > 0 {
-		t.Errorf("nothing would end the backlogs %+v", backlogs)
-	}
-	if after := s.querySQLite(t, counts); len(before) == 0 || !slices.Equal(after, before) {
-		t.Errorf("the counts were %v, and are %v", before, after)
 	}
 }
 

@@ -19,8 +19,16 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-// unsupportedReleases have a cluster version below 3.
-func unsupportedReleases() []string { return []string{firstRelease, "0.2.0"} }
+// unsupportedReleases have a cluster version below 4.
+func unsupportedReleases() []string { return []string{firstRelease, "0.2.0", "0.3.0"} }
+
+// wayToGo returns the releases that the refusal of a release's cluster must name.
+func wayToGo(release string) string {
+	if release == "0.3.0" {
+		return "upgrade through release 0.4.0 (commit 5742622b) first"
+	}
+	return "upgrade through release 0.3.0 (commit 95b4b380), and then likewise release 0.4.0 (commit 5742622b)"
+}
 
 func TestOldClusterIsRefusedAndUnchanged(t *testing.T) { testRefusal(t, withBadger) }
 
@@ -42,7 +50,7 @@ func testRefusal(t *testing.T, kind string) {
 				{"-dev", "-data", s.dir, "-redis-listen", free, "-http-listen", free},
 			} {
 				_, said, code := harness.RunRefused(t, append(args, "-listen", free, "-ops-listen", free)...)
-				if code != 1 || !strings.Contains(said, "upgrade through release 0.3.0 (commit 95b4b380) first") {
+				if code != 1 || !strings.Contains(said, wayToGo(release)) {
 					t.Errorf("%s: exit code %d: %s", args[0], code, said)
 				}
 				if !slices.Equal(s.contents(t), before) {
@@ -113,17 +121,17 @@ func (s *stores) queryPostgres(t *testing.T, query string) []string {
 	}))(t)
 }
 
-// upgrade does to an older cluster what "upgrade finish" of release 0.3.0 does: the store and the nodes get a topology
-// of cluster version 3. All records keep their old form.
+// upgrade does to an older cluster what "upgrade finish" of release 0.4.0 does: the store and the nodes get a topology
+// of cluster version 4. All records keep their old form.
 func (s *stores) upgrade(t *testing.T) {
 	metadata := s.openMetadata(t)
 	defer metadata.Close()
 	next := must.Value(metadata.Topology(t.Context()))(t)
-	if next.ClusterVersion() >= coord.ClusterVersion3 {
+	if next.ClusterVersion() >= coord.ClusterVersion4 {
 		return
 	}
 	next.Version++
-	next.Epoch = coord.ClusterVersion3.FirstEpoch()
+	next.Epoch = coord.ClusterVersion4.FirstEpoch()
 	next.Store = cmp.Or(next.Store, "upgraded")
 	must.Succeed(t, metadata.SetTopology(t.Context(), coord.TopologyStep{Next: next}))
 
@@ -131,7 +139,7 @@ func (s *stores) upgrade(t *testing.T) {
 	for _, id := range nodeIDs() {
 		node := must.Value(pebble.OpenNode(pebble.NodeOptions{
 			ID: id, Dir: s.path(id), MinFreeBytes: 1,
-			Supports: coord.ClusterVersions{Oldest: 1, Newest: coord.ClusterVersion3},
+			Supports: coord.ClusterVersions{Oldest: 1, Newest: coord.ClusterVersion4},
 		}))(t)
 		must.Value(node.Catalog(t.Context(), offer))(t)
 		must.Succeed(t, node.Close())

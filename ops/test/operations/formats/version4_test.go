@@ -20,8 +20,6 @@ const (
 // The archive has a chain of `backup -every`: a full backup, and a minute backup that omits the unchanged tenants.
 const continuousArchive = "continuous.zip"
 
-func releasesBeforeVersion4() []string { return append(unsupportedReleases(), "0.3.0") }
-
 func partitionRules() map[string]string { return map[string]string{byTag: "tag", byTenant: "tenant"} }
 
 // partitionedKeys are in both partitioned tenants. The value of each key is its name.
@@ -42,7 +40,7 @@ func TestContinuousBackupsAreRestored(t *testing.T) {
 		if harness.ReasonOf(err) != "TENANT_NOT_FOUND" {
 			t.Errorf("the deleted tenant: %v", err)
 		}
-	}, releasesBeforeVersion4()...)
+	}, unsupportedReleases()...)
 }
 
 // wantPartitions checks that the tenants have their rules, and that the rules lead to the stored keys.

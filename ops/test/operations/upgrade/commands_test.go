@@ -3,16 +3,12 @@
 package upgrade
 
 import (
-	"context"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
-	"github.com/pairdb/coordinator/ops/test/support/must"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // TestUpgradeOfTheCommandLine runs each build's commands against the other build's cluster.
@@ -66,85 +62,4 @@ func testCommands(t *testing.T, commands, server string) {
 	// Going back after the finish needs one build to restore what the other has written.
 	run(server, "restore bucket/ -tenant default -into other", "")
 	run(server, "get fruit -tenant other", "pear")
-}
-
-// TestUpgradeIgnoresNoFeature asks for the features of cluster version 4 at each stage of an upgrade from version 3.
-func TestUpgradeIgnoresNoFeature(t *testing.T) {
-	if *oldProgram == "" {
-		t.Skip("needs -upgrade.old")
-	}
-	c := harness.StartCluster(t, harness.Shape{
-		Coordinators: 2, Nodes: 3, NoTLS: true, NoTokens: true, Program: *oldProgram,
-	})
-	awaitHealth(c)
-	if status(c).GetClusterVersion() != 3 {
-		t.Skip("needs an old program with cluster version 3")
-	}
-	upgrade := func(m *harness.Member) {
-		m.Stop()
-		start(c, m, harness.Program())
-	}
-	upgraded := c.Coordinators[0]
-	old := c.Coordinators[1]
-
-	backup := partitionedBackup(t)
-	wantFeaturesRefused(t, old, backup)
-	wantUndoRefused(t, old)
-
-	upgrade(upgraded)
-	for _, m := range c.Nodes {
-		upgrade(m)
-	}
-	wantFeaturesRefused(t, old, backup)
-	wantFeaturesRefused(t, upgraded, backup)
-
-	// After a client's check has passed, a balancer may send the request to a coordinator that has missed the finish.
-	late := old.Dial()
-	must.Value(late.ListTenants(t.Context(), &pb.ListTenantsRequest{}))(t)
-	old.Pause()
-	finish(c, upgraded)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	time.AfterFunc(time.Second, old.Resume) // The request should already wait when the process continues.
-	_, err := late.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: "tagged", PartitionBy: "tag"})
-	if err == nil {
-		t.Error("the old coordinator has created a tenant after the finish")
-	}
-	t.Logf("the old coordinator says: %v", err)
-	upgraded.Expect(0, "partition by tag", "tenant", "create", "tagged", "-partition-by", "tag")
-}
-
-// partitionedBackup returns a backup of the tenant "tagged", which has a partition rule.
-func partitionedBackup(t *testing.T) string {
-	dev := harness.StartDev(t)
-	defer dev.Terminate()
-	file := filepath.Join(t.TempDir(), "backup")
-	dev.Run("tenant", "create", "tagged", "-partition-by", "tag")
-	dev.Run("backup", "-tenant", "tagged", "-out", file)
-	return file
-}
-
-func wantFeaturesRefused(t *testing.T, m *harness.Member, backup string) {
-	for _, args := range [][]string{
-		{"tenant", "create", "tagged", "-partition-by", "tag"},
-		{"restore", backup},
-		{"tenant", "set", "default", "-frozen"},
-		{"tenant", "set", "default", "-audit"},
-		{"backup", "-out", t.TempDir() + "/", "-every", "1m", "-keep", "30d"},
-		{"compact"},
-	} {
-		m.Expect(1, "0.4.0", args...)
-	}
-	m.Expect(3, "TENANT_NOT_FOUND", "tenant", "get", "tagged")
-}
-
-func wantUndoRefused(t *testing.T, m *harness.Member) {
-	bucket := t.TempDir() + "/"
-	m.Run("tenant", "create", "mistaken", "-partition-by", "key") // The default rule needs no upgrade.
-	m.Run("backup", "-out", bucket)
-	from := time.Now().Format(time.RFC3339Nano)
-	m.Run("put", "-tenant", "mistaken", "key", "wrong")
-	to := time.Now().Format(time.RFC3339Nano)
-	m.Run("backup", "-out", bucket)
-	m.Expect(1, "0.4.0", "undo", bucket, "-tenant", "mistaken", "-from", from, "-to", to)
 }

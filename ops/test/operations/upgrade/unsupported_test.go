@@ -9,10 +9,10 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-// laterBuild is to the version first what this build is to the versions of 0.1.0 and 0.2.0.
+// laterBuild is to the version first what this build is to the versions of 0.3.0 and earlier.
 var laterBuild = coord.ClusterVersions{Oldest: second, Newest: second}
 
-const advice = "upgrade through release 0.3.0 (commit 95b4b380) first"
+const advice = "upgrade through release 0.4.0 (commit 5742622b) first"
 
 // onlyLaterBuild crashes the coordinators, and returns one that starts with the later build.
 func (c mixed) onlyLaterBuild() *cluster.Coordinator {

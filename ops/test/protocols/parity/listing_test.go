@@ -197,13 +197,21 @@ func TestScanFoldersWithMetadata(t *testing.T) {
 	})
 }
 
+// hideIndexes makes all nodes respond as if they were rebuilding their index by name.
+func (s *site) hideIndexes() {
+	for _, n := range s.Nodes() {
+		n.Intercept(cluster.WithoutIndex{Replica: n.Store()})
+	}
+}
+
 // In a listing by token, the nodes report no sizes.
 func TestListedMetadataIsThatOfARead(t *testing.T) {
-	for name, config := range map[string]cluster.Config{
-		"by name": {}, "by token": cluster.WithoutIndex(cluster.Config{}),
-	} {
+	for name, indexed := range map[string]bool{"by name": true, "by token": false} {
 		t.Run(name, func(t *testing.T) {
-			withListers(t, config, func(s *site, c lister) {
+			withListers(t, cluster.Config{}, func(s *site, c lister) {
+				if !indexed {
+					s.hideIndexes()
+				}
 				redis := connectRedis(s, "").(*redisClient)
 				reader := connectGRPC(s, "").(*grpcClient)
 				redis.expect("HSET hash f v -> 1")
@@ -230,7 +238,8 @@ func TestListedMetadataIsThatOfARead(t *testing.T) {
 }
 
 func TestRangesNeedTheIndex(t *testing.T) {
-	withListers(t, cluster.WithoutIndex(cluster.Config{}), func(s *site, c lister) {
+	withListers(t, cluster.Config{}, func(s *site, c lister) {
+		s.hideIndexes()
 		s.Put("k", "v")
 		for _, r := range []*pb.ListKeysRequest{
 			{Start: "a"}, {End: "z"}, {Reverse: true}, {After: "a"}, {Delimiter: "/"},
@@ -291,7 +300,10 @@ func TestListValues(t *testing.T) {
 }
 
 func TestListValuesWithoutTheIndex(t *testing.T) {
-	withListers(t, cluster.WithoutIndex(cluster.Config{}), func(s *site, c lister) { checkValues(s, c, false) })
+	withListers(t, cluster.Config{}, func(s *site, c lister) {
+		s.hideIndexes()
+		checkValues(s, c, false)
+	})
 }
 
 // Each read counts against the tenant's rate, so a listing fails here if short values are read, or if a rejected read

@@ -54,13 +54,6 @@ def test_older_coordinator_ignores_no_safeguard(connect: Connect, relay: Relay, 
     relay.requests = lambda data: data.replace(b"?partition_by", b"?unknown")
     relay.responses = lambda data: data.replace(b"generation", b"irrelevant")
     db = connect(relay.address)
-    assert "0.4.0" in str(failure(db.create_tenant, f"{tenant}-new", partition_by="tag"))
+    assert failure(db.create_tenant, f"{tenant}-new", partition_by="tag").reason == "INVALID_REQUEST"
     assert db.get_tenant(f"{tenant}-new") is None
     assert failure(db.delete_tenant, tenant).reason == "UPGRADE_UNFINISHED"
-
-
-def test_missing_route_names_the_release(connect: Connect, relay: Relay, tenant: str) -> None:
-    relay.requests = lambda data: data.replace(b"GET /v1/t", b"PATCH /v1/t").replace(b"PUT /v1/t", b"PATCH /v1/t")
-    db = connect(relay.address)
-    assert "0.4.0" in str(failure(lambda: list(db.list_tenants())))
-    assert "0.4.0" in str(failure(db.set_tenant_limits, tenant, concurrency=1))

@@ -76,7 +76,7 @@ export class Gatherer {
     }
     members.forEach((member, index) => member.scope.onAbort(() => leave(index)));
 
-    // The calls of one tenant take that tenant's route, which older coordinators and more proxies know.
+    // The calls of one tenant take that tenant's route, which more proxies know.
     const { tenant } = members[0]!;
     const mixed = members.some((member) => member.tenant !== tenant);
     const path = mixed ? "/v1/batch/calls" : "batch/calls";

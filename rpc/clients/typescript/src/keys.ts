@@ -54,7 +54,7 @@ export interface Stat {
   /** The length of the value in bytes. */
   size: number;
   expiresAt: Date | undefined;
-  /** When the key was last written. Undefined if `version` is empty, and possibly from a coordinator of 0.3.0. */
+  /** When the key was last written. Undefined if `version` is empty. */
   updatedAt: Date | undefined;
 }
 

@@ -63,12 +63,11 @@ const PAGE_SIZE = 1000;
 const NUMBERS = { unlimited: -1, default: 0 };
 
 export async function createTenant(transport: Transport, id: string, options: CreateTenantOptions): Promise<Tenant> {
-  // A coordinator of 0.3.0 would ignore the rule in the body, but refuses it in the query.
+  // A coordinator that is too old would ignore the rule in the body, but refuses it in the query.
   const query = { partition_by: options.partitionBy === "key" ? undefined : options.partitionBy };
   const tenant_id = expect("the tenant", id, TENANT);
   const body = JSON.stringify({ tenant_id, replication_factor: options.replicationFactor, ...query });
-  const sent = transport.send({ method: "POST", path: PATH, query, body, write: true, read: readTenant }, options);
-  return adviseIfUnknown(sent, "partitionBy needs a finished upgrade to 0.4.0");
+  return transport.send({ method: "POST", path: PATH, query, body, write: true, read: readTenant }, options);
 }
 
 export async function getTenant(transport: Transport, id: string, options: CallOptions): Promise<Tenant | undefined> {
@@ -88,8 +87,7 @@ export async function* listTenants(transport: Transport, options: CallOptions): 
   let page_token: string | undefined;
   do {
     const query = { page_size: PAGE_SIZE, page_token };
-    const sent = transport.send({ method: "GET", path: PATH, query, read }, options);
-    const page = await adviseIfUnknown(sent, "listing tenants needs a coordinator of 0.4.0");
+    const page = await transport.send({ method: "GET", path: PATH, query, read }, options);
     yield* page.tenants;
     page_token = page.next_page_token;
   } while (page_token);
@@ -108,8 +106,7 @@ export function setTenantLimits(transport: Transport, id: string, limits: Partia
     stored_bytes: numberOf(limits.storedBytes),
   });
   const path = `${pathOf(id)}/limits`;
-  const sent = transport.send({ method: "PUT", path, body, write: true, read: readLimits }, options);
-  return adviseIfUnknown(sent, "setting limits needs a coordinator of 0.4.0");
+  return transport.send({ method: "PUT", path, body, write: true, read: readLimits }, options);
 }
 
 export async function deleteTenant(transport: Transport, id: string, options: CallOptions): Promise<string[]> {
@@ -127,18 +124,6 @@ export async function deleteTenant(transport: Transport, id: string, options: Ca
   } catch (error) {
     // An earlier copy of the request, or another caller, has deleted the tenant.
     if (hasReason(error, "TENANT_NOT_FOUND")) return [];
-    throw error;
-  }
-}
-
-/** Adds advice to the error with which an older coordinator refuses a new parameter or method. */
-async function adviseIfUnknown<T>(sent: Promise<T>, advice: string): Promise<T> {
-  try {
-    return await sent;
-  } catch (error) {
-    if (hasReason(error, "INVALID_REQUEST") && /unknown query parameter|has only the methods/.test(error.message)) {
-      error.message += `; ${advice}`;
-    }
     throw error;
   }
 }

@@ -56,7 +56,7 @@ export class Entry extends Item {
   /** Identifies this state of the key, for `ifVersion`. */
   readonly version: string;
   readonly expiresAt: Date | undefined;
-  /** When the key was last written. Undefined if `version` is empty, and possibly from a coordinator of 0.3.0. */
+  /** When the key was last written. Undefined if `version` is empty. */
   readonly updatedAt: Date | undefined;
 
   constructor(

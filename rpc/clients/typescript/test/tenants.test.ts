@@ -54,13 +54,7 @@ test("an older coordinator ignores neither a partition rule nor a generation", a
     const response = await pass();
     return new Response((await response.text()).replace("generation", "irrelevant"), response);
   });
-  await assert.rejects(client.createTenant("old", { partitionBy: "tag" }), /upgrade to 0.4.0/);
+  await assert.rejects(client.createTenant("old", { partitionBy: "tag" }), { reason: "INVALID_REQUEST" });
   await client.createTenant("old", { partitionBy: "key" });
   await assert.rejects(client.deleteTenant("old"), { reason: "UPGRADE_UNFINISHED", outcome: "not_applied" });
-});
-
-test("the error for a route that an older coordinator lacks names the release", async () => {
-  const { client } = proxied((_, { url }) => fetch(url, { method: "PATCH" }));
-  await assert.rejects(collect(client.listTenants()), /coordinator of 0.4.0/);
-  await assert.rejects(client.setTenantLimits("default", { concurrency: 1 }), /coordinator of 0.4.0/);
 });

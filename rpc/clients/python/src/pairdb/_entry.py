@@ -33,7 +33,7 @@ class Entry:
     """Either "string", or a collection of the Redis protocol, shown as JSON: "hash", "set", "zset" or "list"."""
     _codec: Codec = field(default_factory=Codec, compare=False)
     updated_at: datetime | None = field(default=None, compare=False)
-    """When the key was last written. None if `version` is empty, and possibly from a coordinator of 0.3.0."""
+    """When the key was last written. None if `version` is empty."""
 
     @property
     def value(self) -> bytes:

@@ -111,7 +111,7 @@ class Gatherer:
                 call.settle(copy(error) if isinstance(error, Exception) else Unavailable("the response ended early"))
 
     async def _exchange(self, address: Address, authorization: str | None, batch: dict[_Call, bytes]) -> None:
-        # The calls of one tenant take that tenant's route, which older coordinators and more proxies know.
+        # The calls of one tenant take that tenant's route, which more proxies know.
         calls = list(batch)
         tenant = calls[0].request.tenant
         mixed = any(call.request.tenant != tenant for call in calls)

@@ -30,7 +30,7 @@ class Stat:
     expires_at: datetime | None = None
     folder: bool = False
     updated_at: datetime | None = field(default=None, compare=False)
-    """When the key was last written. None if `version` is empty, and possibly from a coordinator of 0.3.0."""
+    """When the key was last written. None if `version` is empty."""
 
 
 def range_(

@@ -1,15 +1,14 @@
 """The management of tenants. Each operation names its tenant, and ignores that of the client."""
 
 import json
-from collections.abc import AsyncGenerator, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, Mapping
 from dataclasses import dataclass, fields
 from datetime import datetime, timezone
 from typing import Any, Literal
 
 from ._addresses import tenant_path
 from ._entry import Duration
-from ._errors import InvalidRequest, PairDBError, TenantNotFound, error_for
+from ._errors import PairDBError, TenantNotFound, error_for
 from ._http import Request, Response
 from ._session import Session
 
@@ -69,12 +68,11 @@ async def create_tenant(
     Raises TenantExists if the id is taken. That includes a retry whose first response was lost, because the client
     cannot tell its own tenant from another's. The outcome is then "in_doubt".
     """
-    # A coordinator of 0.3.0 would ignore the rule in the body, but refuses it in the query.
+    # A coordinator that is too old would ignore the rule in the body, but refuses it in the query.
     query = {} if partition_by == "key" else {"partition_by": partition_by}
     body = {"tenant_id": tenant_id, "replication_factor": replication_factor or 0, **query}
     request = Request("POST", "/v1/tenants", query, body=json.dumps(body).encode(), writes=True)
-    with _advice_if_unknown("partition_by needs a finished upgrade to 0.4.0"):
-        return await session.call(request, session.due(timeout), _read_tenant)
+    return await session.call(request, session.due(timeout), _read_tenant)
 
 
 async def get_tenant(session: Session, tenant_id: str, *, timeout: Duration | None = None) -> Tenant | None:
@@ -95,8 +93,7 @@ async def list_tenants(session: Session, *, timeout: Duration | None = None) -> 
     token = None
     while True:
         request = Request("GET", "/v1/tenants", {"page_size": _PAGE_SIZE, "page_token": token})
-        with _advice_if_unknown("listing tenants needs a coordinator of 0.4.0"):
-            tenants, token = await session.call(request, session.due(timeout), parse)
+        tenants, token = await session.call(request, session.due(timeout), parse)
         for tenant in tenants:
             yield tenant
         if not token:
@@ -123,8 +120,7 @@ async def set_tenant_limits(
     given |= {"concurrency": concurrency, "stored_bytes": stored_bytes}
     body = {name: _NUMBERS.get(limit, limit) for name, limit in given.items() if limit is not None}
     request = Request("PUT", f"{tenant_path(tenant_id)}/limits", body=json.dumps(body).encode(), writes=True)
-    with _advice_if_unknown("setting limits needs a coordinator of 0.4.0"):
-        return await session.call(request, session.due(timeout), _read_limits)
+    return await session.call(request, session.due(timeout), _read_limits)
 
 
 async def delete_tenant(session: Session, tenant_id: str, *, timeout: Duration | None = None) -> list[str]:
@@ -146,17 +142,6 @@ async def delete_tenant(session: Session, tenant_id: str, *, timeout: Duration |
         return await session.call(request, due, _read_warnings)
     except TenantNotFound:
         return []  # An earlier copy of the request, or another caller, has deleted the tenant.
-
-
-@contextmanager
-def _advice_if_unknown(advice: str) -> Iterator[None]:
-    """Add advice to the error with which an older coordinator refuses a new parameter or method."""
-    try:
-        yield
-    except InvalidRequest as error:
-        if "unknown query parameter" in error.args[0] or "has only the methods" in error.args[0]:
-            error.args = (f"{error.args[0]}; {advice}",)
-        raise
 
 
 def _tenant(body: Mapping[str, Any]) -> Tenant:
