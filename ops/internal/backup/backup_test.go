@@ -15,18 +15,6 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
-func head(timestamp int64, tombstone bool) []byte {
-	return headcodec.AppendHead(nil, &coord.Head{
-		Timestamp: timestamp,
-		Writer:    coord.Writer{ID: "c1", Incarnation: 3},
-		Clock:     coord.Clock{}.With("c1", 7, timestamp),
-		Tombstone: tombstone,
-	})
-}
-
-// step is a call of a Writer's method.
-type step func(*Writer) error
-
 // example is a backup of three tenants. One of them is empty, and one was deleted.
 func example() (*Contents, []step) {
 	var steps []step
@@ -69,26 +57,9 @@ func example() (*Contents, []step) {
 	}, steps
 }
 
-func end(w *Writer) error { return w.End(nil) }
-
 func exampleFile(t testing.TB) []byte {
 	c, steps := example()
 	return written(t, c, steps)
-}
-
-func written(t testing.TB, c *Contents, steps []step) []byte {
-	t.Helper()
-	var out bytes.Buffer
-	w, err := NewWriter(&out, c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range steps {
-		if err := s(w); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return out.Bytes()
 }
 
 // read reads a file to its end.

@@ -1,10 +1,8 @@
 package backup
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -81,13 +79,6 @@ func chained(t *testing.T, ids []string, files ...[]byte) string {
 	}
 	slices.Sort(out)
 	return strings.Join(out, " ")
-}
-
-func readers(files [][]byte) (all []io.Reader) {
-	for _, f := range files {
-		all = append(all, bytes.NewReader(f))
-	}
-	return all
 }
 
 func TestChainHasTheNewestOfEachKey(t *testing.T) {

@@ -6,16 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
 
-	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
-	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // backupFile is a backup that was read completely and is valid.
@@ -35,23 +33,6 @@ type backupFile struct {
 func (b *backupFile) has(id string) bool {
 	t := b.tenants[id]
 	return t != nil && !t.Gone && t.Missing == ""
-}
-
-// CheckResult describes a backup file that is complete and valid.
-type CheckResult struct {
-	*Contents
-	Path     string       `json:"-"`
-	Totals   []*TenantEnd `json:"totals"` // Totals has one entry for each tenant.
-	Versions int64        `json:"versions"`
-	Bytes    int64        `json:"bytes"`
-}
-
-func (b *backupFile) checked() CheckResult {
-	c := CheckResult{Contents: b.contents, Path: b.path, Versions: b.end.Versions, Bytes: b.end.Bytes}
-	for _, id := range c.Tenants {
-		c.Totals = append(c.Totals, b.tenants[id])
-	}
-	return c
 }
 
 // checkBackup reads and verifies a whole backup, and calls each (if not nil) with every block. For a compressed
@@ -129,91 +110,11 @@ var unpackers = map[string]string{"gzip": "zcat", "zstd": "zstd -dc"}
 // standardInput is the path of standard input in messages.
 const standardInput = "standard input"
 
-// read opens and checks a file, and counts the versions to restore. It passes each tenant's selected versions to see.
-func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*Version)) (*backupFile, error) {
-	source, again, err := r.open(ctx, path)
-	if err != nil {
-		return nil, err
-	}
-	paths := slices.Clone(r.paths)
-	if at := slices.Index(paths, path); at >= 0 {
-		paths[at] = "-"
-	}
-	if path == "-" {
-		path = standardInput
-	}
-	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
-	tenant := ""
-	refused := map[string]error{}
-	orders := map[string]*keyOrder{}
-	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
-		switch b.Kind {
-		case KindTenant:
-			tenant = b.Tenant.ID
-			selected = 0
-			orders[tenant] = newKeyOrder(tenant)
-		case KindVersions:
-			orders[tenant].add(b.Versions.Versions)
-			versions := r.selected(b.Versions.Versions)
-			selected += int64(len(versions))
-			see(tenant, versions)
-			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
-				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w", tenant, path, err)
-			}
-		case KindTenantEnd:
-			id := b.TenantEnd.ID
-			if (r.opts.Tenant == "" || r.opts.Tenant == id) && !b.TenantEnd.Gone && b.TenantEnd.Missing == "" {
-				r.versions += selected
-			}
-		}
-	})
-	if err != nil {
-		return nil, err
-	}
-	b.again = again
-	b.refused = refused
-	b.orders = orders
-	return b, nil
-}
+// ids returns the sorted ids of the tenants that a file names or has inherited.
+func (b *backupFile) ids() []string { return slices.Sorted(maps.Keys(b.tenants)) }
 
-// checkVersions returns the error with which a coordinator would refuse to import the versions.
-func checkVersions(versions []*Version) error {
-	for _, v := range versions {
-		head, _, err := headcodec.DecodeHead(v.Head, nil)
-		if err = cmp.Or(err, check.Version(v.Key, &coord.Version{Head: head, Value: v.Value})); err != nil {
-			return fmt.Errorf("key %q: %w", v.Key, err)
-		}
-	}
-	return nil
-}
-
-// belongTogether returns an error unless the files are a full backup and its incremental backups, in order.
-func belongTogether(files []*backupFile) error {
-	for i, b := range files {
-		sameID := func(f *backupFile) bool { return f.contents.ID == b.contents.ID }
-		if at := slices.IndexFunc(files[:i], sameID); at >= 0 {
-			if files[at].path == b.path {
-				return fmt.Errorf("%s is named twice", b.path)
-			}
-			return fmt.Errorf("%s and %s are the same backup: name only one of them", files[at].path, b.path)
-		}
-		previous := b.contents.Previous
-		if (previous == nil && i == 0) || (previous != nil && i > 0 && previous.ID == files[i-1].contents.ID) {
-			if b.contents.format() != files[0].contents.format() {
-				return fmt.Errorf("%s has format %d, and cannot continue a backup of format %d",
-					b.path, b.contents.format(), files[0].contents.format())
-			}
-			continue
-		}
-		if previous == nil {
-			return fmt.Errorf("%s is a full backup: restore it without %s", b.path, files[i-1].path)
-		}
-		what := fmt.Sprintf("%s contains only what has changed since the backup of %s",
-			b.path, human.Time(previous.CreatedAt))
-		if at := slices.IndexFunc(files, func(f *backupFile) bool { return f.contents.ID == previous.ID }); at >= 0 {
-			return fmt.Errorf("%s: name it directly after that one, which is %s", what, files[at].path)
-		}
-		return fmt.Errorf("%s, which is missing: name all files from the full backup on, oldest first", what)
-	}
-	return nil
+// plaintext reads a decrypted backup.
+type plaintext struct {
+	io.Reader
+	size int64 // size is the stored size in bytes, or 0 if unknown.
 }

@@ -378,38 +378,3 @@ func (j *continuousJob) wait(ctx context.Context) {
 	}
 	_ = j.cleaning.Wait() // The removal reports its own failure.
 }
-
-// run makes one backup of a continuous job, without listing the store.
-func (s *storeJob) run(ctx context.Context, least Place) outcome {
-	began := time.Now()
-	m, err := s.write(ctx, least)
-	if err == nil {
-		err = s.checkPrevious(ctx, m)
-	}
-	if err != nil {
-		return outcome{err: err}
-	}
-
-	s.record(ctx)
-	r := s.result(s.store.Path(m.object()))
-	r.Level = "full"
-	if r.Incremental {
-		r.Level = labelOf(m.Name).level.String()
-	}
-	return outcome{manifest: m, result: r, took: time.Since(began)}
-}
-
-// checkPrevious withdraws a new backup whose base somebody has removed. Otherwise the job would report useless backups
-// as successes until its next listing.
-func (s *storeJob) checkPrevious(ctx context.Context, m *Manifest) error {
-	if m.Previous == "" {
-		return nil
-	}
-	switch r, err := s.store.Get(ctx, m.Previous+manifestSuffix); {
-	case errors.Is(err, fs.ErrNotExist):
-		return errors.Join(fmt.Errorf("its base was removed: %w", err), s.store.Delete(ctx, m.Name+manifestSuffix))
-	case err == nil:
-		_ = r.Close() // Closing an object that was only opened loses nothing.
-	}
-	return nil // Any other error says nothing about the base.
-}

@@ -101,12 +101,6 @@ func readIdentities(path string) ([]age.Identity, error) {
 		"or an SSH key of type ed25519 or rsa, without a passphrase", path)
 }
 
-// plaintext reads a decrypted backup.
-type plaintext struct {
-	io.Reader
-	size int64 // size is the stored size in bytes, or 0 if unknown.
-}
-
 // decrypt decrypts an encrypted backup, binary or armored, and passes an unencrypted backup through.
 func decrypt(source io.Reader, identities []age.Identity) (*plaintext, error) {
 	buffered := bufio.NewReader(source)

@@ -331,3 +331,10 @@ func (d *fields) bytes(field string, most int) []byte {
 	d.skip(size, len(b) <= most, field)
 	return slices.Clip(b)
 }
+
+func limitsOf(set *pb.TenantLimits) Limits {
+	return Limits{
+		OperationsPerSecond: set.GetOperationsPerSecond(), BytesPerSecond: set.GetBytesPerSecond(),
+		Concurrency: set.GetConcurrency(), StoredBytes: set.GetStoredBytes(),
+	}
+}

@@ -271,12 +271,3 @@ func (b *backupJob) stream(ctx context.Context, w io.Writer) (err error) {
 	}
 	return b.file.End(mark)
 }
-
-// syncDirectory makes a rename durable.
-func syncDirectory(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}

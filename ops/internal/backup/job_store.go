@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"slices"
 	"time"
 
@@ -44,26 +43,6 @@ func WriteStore(
 	return s.finish(ctx, m)
 }
 
-// open lists the store before a command's first backup, and returns the least place of that backup.
-func (s *storeJob) open(ctx context.Context, cluster string) (*index, Place, error) {
-	x, err := openIndex(ctx, s.store, nil)
-	switch {
-	case errors.Is(err, fs.ErrNotExist): // The directory does not exist before the first backup.
-		x = new(index)
-	case err != nil:
-		return nil, Place{}, err
-	default:
-		// Abandoned uploads are removed first, because the leftovers may have filled the store.
-		s.abortAbandoned(ctx)
-	}
-	if other := x.lastForeign(cluster); other != nil {
-		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed",
-			s.store.Path(""), other.Cluster)
-	}
-	place, err := x.nextPlace(ctx)
-	return x, place, err
-}
-
 // write uploads a backup, reads it back, and adds its manifest.
 func (s *storeJob) write(ctx context.Context, least Place) (m *Manifest, err error) {
 	err = s.repeat(func() (err error) {
@@ -92,25 +71,6 @@ type storeJob struct {
 	policy Policy
 	// name is the name of a frequent backup, which never begins again. Other backups get a name for each attempt.
 	name string
-}
-
-// clusterClock tells the time of the cluster.
-type clusterClock struct {
-	ahead time.Duration // ahead is how far the cluster's clock is ahead of the local clock.
-}
-
-// now returns the time by the cluster's clock.
-func (c clusterClock) now() time.Time { return time.Now().Add(c.ahead).UTC() }
-
-// cautiousNow returns the earlier of the cluster's and the local time, so that one wrong clock removes nothing.
-func (c clusterClock) cautiousNow() time.Time { return time.Now().Add(min(c.ahead, 0)) }
-
-// abortAbandoned removes the uploads of killed commands. Such uploads are invisible in a bucket, but cost money.
-func (s *storeJob) abortAbandoned(ctx context.Context) {
-	limit := s.cautiousNow().Add(-abandonedAfter)
-	if err := s.store.Abort(ctx, func(name string) bool { return beganBefore(name, limit) }); err != nil {
-		s.reporter.Printf("warning: %v", err)
-	}
 }
 
 // choosePrevious picks the stored backup that the new incremental backup builds on, unless a full backup is due.

@@ -28,13 +28,6 @@ func settingsOf(id string, known *pb.GetTenantResponse, limits *pb.TenantLimits)
 		Keyspace: known.GetKeyspace(), Limits: limitsOf(limits), PartitionBy: partitionByOf(known)}
 }
 
-func limitsOf(set *pb.TenantLimits) Limits {
-	return Limits{
-		OperationsPerSecond: set.GetOperationsPerSecond(), BytesPerSecond: set.GetBytesPerSecond(),
-		Concurrency: set.GetConcurrency(), StoredBytes: set.GetStoredBytes(),
-	}
-}
-
 var errCreatedAgain = errors.New("it was deleted and created again during the backup; " +
 	"only earlier backups have its former keys")
 

@@ -79,3 +79,6 @@ func labelOf(name string) label {
 	l, _ := parseName(name + manifestSuffix)
 	return l
 }
+
+// FormatMoment formats the moment of a backup exactly.
+func FormatMoment(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }

@@ -46,25 +46,3 @@ func commonRule(files []*backupFile, tenant string) ring.PartitionRule {
 	}
 	return ring.ByKey
 }
-
-// openTenant is like Chain.Tenant, but can also merge files that lack the tenant's rule.
-func (r *restoreJob) openTenant(chain *Chain, id string) (*Tenant, error) {
-	settings, err := chain.Tenant(id)
-	if err != nil || settings.PartitionBy != "" {
-		return settings, err
-	}
-
-	var files []*backupFile
-	for _, f := range chain.open {
-		files = append(files, r.files[slices.Index(chain.files, f)])
-	}
-	rule := commonRule(files, id)
-	for _, f := range chain.open {
-		f.rule = rule
-	}
-	if rule != ring.ByKey {
-		r.reporter.Printf("warning: tenant %q had partitions, probably by %v, but release 0.3.0 has not stored "+
-			"the rule; to keep them, restore into a tenant that you have created with -partition-by", id, rule)
-	}
-	return settings, nil
-}

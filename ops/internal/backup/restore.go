@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // importsAtOnce is the number of ImportVersions requests that a restore has in flight.
@@ -347,3 +348,25 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 type fatalError struct{ error }
 
 func (e fatalError) Unwrap() error { return e.error }
+
+// openTenant is like Chain.Tenant, but can also merge files that lack the tenant's rule.
+func (r *restoreJob) openTenant(chain *Chain, id string) (*Tenant, error) {
+	settings, err := chain.Tenant(id)
+	if err != nil || settings.PartitionBy != "" {
+		return settings, err
+	}
+
+	var files []*backupFile
+	for _, f := range chain.open {
+		files = append(files, r.files[slices.Index(chain.files, f)])
+	}
+	rule := commonRule(files, id)
+	for _, f := range chain.open {
+		f.rule = rule
+	}
+	if rule != ring.ByKey {
+		r.reporter.Printf("warning: tenant %q had partitions, probably by %v, but release 0.3.0 has not stored "+
+			"the rule; to keep them, restore into a tenant that you have created with -partition-by", id, rule)
+	}
+	return settings, nil
+}

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -44,22 +43,4 @@ func (r *restoreJob) suggestTenant(ctx context.Context, id string, err error) er
 	}
 	return fmt.Errorf("%w; for the nearest backup that has it, use -tenant %s -at %s",
 		err, id, nearest.Time.Format(time.RFC3339Nano))
-}
-
-// nearestWith returns the last backup before the located one that has a tenant, or else the first after it, or nil.
-// It considers only the backups that the index has read.
-func (r *restoreJob) nearestWith(ctx context.Context, search *tenantSearch) *Entry {
-	entries := slices.Clone(r.index.entries)
-	slices.Reverse(entries[:slices.Index(entries, r.located)])
-	for _, e := range entries {
-		if e == r.located || e.Cluster != r.located.Cluster || e.Problem != "" {
-			continue
-		}
-		if found, err := search.isIn(ctx, e.Name); err != nil {
-			return nil
-		} else if found {
-			return e
-		}
-	}
-	return nil
 }

@@ -2,10 +2,13 @@ package backup
 
 import (
 	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
-	"unicode/utf8"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
@@ -16,22 +19,6 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
-
-func TestExcerpts(t *testing.T) {
-	long := strings.Repeat("ä", 500)
-	for _, test := range []struct{ a, b, wantA, wantB string }{
-		{"", "text\n", `""`, `"text\n"`},
-		{"\x00\x01", "\xff", "2 bytes", "1 bytes"},
-		{long + "1", long + "2", `…"` + strings.Repeat("ä", 9) + `1"`, `…"` + strings.Repeat("ä", 9) + `2"`},
-		{"x" + long, "y", `"x` + strings.Repeat("ä", 65) + `"…`, `"y"`},
-		{strings.Repeat("\n", 500), "", `"` + strings.Repeat(`\n`, 33) + `"…`, `""`},
-	} {
-		a, b := excerpts([]byte(test.a), []byte(test.b))
-		if a != test.wantA || b != test.wantB || utf8.RuneCountInString(a) > excerptWidth {
-			t.Errorf("%.20q and %.20q: %s and %s, want %s and %s", test.a, test.b, a, b, test.wantA, test.wantB)
-		}
-	}
-}
 
 // slowImports is a coordinator that finds each version in place, as after an attempt that has timed out.
 type slowImports struct {
@@ -92,5 +79,72 @@ func TestInterruptedRestore(t *testing.T) {
 		if got := new(remote.Endpoint).Describe(r.interrupted(failure.Err())).Message; got != test.want {
 			t.Errorf("%+v: %q", test, got)
 		}
+	}
+}
+
+func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
+	h := newHistory(t)
+	stored := newDigest()
+	m := h.add(Manifest{}, nil)
+	h.must(h.Put(t.Context(), m.object(), func(object io.Writer) error {
+		w, err := NewWriter(io.MultiWriter(object, stored), &Contents{
+			ID: "b", Cluster: "a", Previous: &Previous{ID: "a"},
+		})
+		h.must(err)
+		return w.End(nil)
+	}))
+	m.Size = stored.size
+	m.SHA256 = stored.String()
+	h.must(writeManifest(t.Context(), h.directory, m))
+	_, err := Check(t.Context(), []string{string(h.directory)}, RestoreOptions{}, unreported{})
+	if err == nil || !strings.Contains(err.Error(), "only what has changed") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestRestoreWarnsOfANewerObject(t *testing.T) {
+	h := newHistory(t)
+	full := h.add(Manifest{}, nil)
+	last := h.add(Manifest{}, full)
+	h.must(os.Remove(h.Path(last.Name + manifestSuffix)))
+	for at, warns := range map[time.Time]bool{{}: true, last.Time: true, full.Time: false} {
+		said := new(transcript)
+		r := &restoreJob{opts: RestoreOptions{At: at}, reporter: said}
+		h.must(r.locate(t.Context(), h.Path("")))
+		if strings.Contains(said.text, last.object()) != warns {
+			t.Errorf("at %v: %s", at, said.text)
+		}
+	}
+}
+
+// Release 0.3.0 receives the keys in the order of the rule, but does not store the rule.
+func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
+	keys := []string{"a", "a{1}", "a{2}", "b{1}", "b{2}", "c{3}", "d{3}", "e{4}"}
+	files := [][]byte{taggedFile(t, "", 1, 1, keys), taggedFile(t, "", 2, 2, keys[2:3])}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := &restoreJob{reporter: unreported{}}
+	for _, file := range files {
+		path := filepath.Join(t.TempDir(), "backup")
+		must(os.WriteFile(path, file, 0o600))
+		r.paths = append(r.paths, path)
+		checked, err := r.read(t.Context(), path, func(string, []*Version) {})
+		must(err)
+		r.files = append(r.files, checked)
+	}
+
+	chain, err := NewChain(readers(files)...)
+	must(err)
+	_, err = r.openTenant(chain, "t")
+	must(err)
+	merged, err := chain.Next()
+	must(err)
+	wrong := func(v *Version) bool { return (string(v.Value) == "2") != (v.Key == keys[2]) }
+	if len(merged) != len(keys) || slices.ContainsFunc(merged, wrong) {
+		t.Errorf("got %v", merged)
 	}
 }

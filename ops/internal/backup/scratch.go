@@ -3,7 +3,6 @@ package backup
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"math"
 	"os"
@@ -67,24 +66,4 @@ func (s *scratch[T]) each(visit func(T) error) error {
 
 func (s *scratch[T]) close() {
 	_ = s.file.Close() // Nobody needs the file any more.
-}
-
-// createUnlinked returns a temporary file that disappears when the process ends, even after a crash.
-func createUnlinked() (*os.File, error) {
-	f, err := os.CreateTemp("", "pairdb-*")
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Remove(f.Name()); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
-}
-
-// withTempDir adds advice to the error of a temporary file, unless the error is nil.
-func withTempDir(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%w (the directory for temporary files is %s; $TMPDIR changes it)", err, os.TempDir())
 }

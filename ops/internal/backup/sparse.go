@@ -1,10 +1,10 @@
 package backup
 
 import (
-	"context"
 	"fmt"
-	"maps"
 	"slices"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
 )
 
 // inherit gives the last file of a chain the tenants that it omits because they are unchanged.
@@ -28,53 +28,33 @@ func inherit(files []*backupFile) {
 	}
 }
 
-// ids returns the sorted ids of the tenants that a file names or has inherited.
-func (b *backupFile) ids() []string { return slices.Sorted(maps.Keys(b.tenants)) }
-
-// tenantsOf returns by id all tenants that a stored backup holds. If m is sparse, it reads earlier manifests.
-func tenantsOf(ctx context.Context, store Store, m *Manifest) (_ map[string]*Tenant, err error) {
-	bases := []*Base{m.Base}
-	for m.Base.Sparse {
-		if len(bases) > maxChainLength {
-			return nil, fmt.Errorf("the chain of %s %w: it is too long", m.Name, errUnreadable)
+// belongTogether returns an error unless the files are a full backup and its incremental backups, in order.
+func belongTogether(files []*backupFile) error {
+	for i, b := range files {
+		sameID := func(f *backupFile) bool { return f.contents.ID == b.contents.ID }
+		if at := slices.IndexFunc(files[:i], sameID); at >= 0 {
+			if files[at].path == b.path {
+				return fmt.Errorf("%s is named twice", b.path)
+			}
+			return fmt.Errorf("%s and %s are the same backup: name only one of them", files[at].path, b.path)
 		}
-		if m, err = readManifest(ctx, store, m.Previous); err != nil {
-			return nil, err
+		previous := b.contents.Previous
+		if (previous == nil && i == 0) || (previous != nil && i > 0 && previous.ID == files[i-1].contents.ID) {
+			if b.contents.format() != files[0].contents.format() {
+				return fmt.Errorf("%s has format %d, and cannot continue a backup of format %d",
+					b.path, b.contents.format(), files[0].contents.format())
+			}
+			continue
 		}
-		bases = append(bases, m.Base)
-	}
-
-	tenants := map[string]*Tenant{}
-	for _, base := range slices.Backward(bases) {
-		for _, id := range base.Dropped {
-			delete(tenants, id)
+		if previous == nil {
+			return fmt.Errorf("%s is a full backup: restore it without %s", b.path, files[i-1].path)
 		}
-		for _, t := range base.Tenants {
-			tenants[t.ID] = t
+		what := fmt.Sprintf("%s contains only what has changed since the backup of %s",
+			b.path, human.Time(previous.CreatedAt))
+		if at := slices.IndexFunc(files, func(f *backupFile) bool { return f.contents.ID == previous.ID }); at >= 0 {
+			return fmt.Errorf("%s: name it directly after that one, which is %s", what, files[at].path)
 		}
+		return fmt.Errorf("%s, which is missing: name all files from the full backup on, oldest first", what)
 	}
-	return tenants, nil
-}
-
-// tenantSearch finds out which backups of a store hold a tenant, and reads no manifest twice.
-type tenantSearch struct {
-	store Store
-	id    string
-	found map[string]bool // found has the results so far, by the name of the backup.
-}
-
-func (s *tenantSearch) isIn(ctx context.Context, name string) (bool, error) {
-	if found, known := s.found[name]; known {
-		return found, nil
-	}
-	m, err := readManifest(ctx, s.store, name)
-	if err != nil {
-		return false, err
-	}
-
-	s.found[name] = slices.ContainsFunc(m.Base.Tenants, func(t *Tenant) bool { return t.ID == s.id })
-	if !s.found[name] && m.Base.Sparse && !slices.Contains(m.Base.Dropped, s.id) {
-		s.found[name], err = s.isIn(ctx, m.Previous)
-	}
-	return s.found[name], err
+	return nil
 }

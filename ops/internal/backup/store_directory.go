@@ -77,3 +77,12 @@ func (d directory) Abort(ctx context.Context, abandoned func(name string) bool) 
 	}
 	return err
 }
+
+// syncDirectory makes a rename durable.
+func syncDirectory(path string) error {
+	d, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}

@@ -3,9 +3,6 @@ package backup
 import (
 	"bytes"
 	"cmp"
-	"errors"
-	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -187,26 +184,6 @@ func TestImpossibleManifestsAreRejected(t *testing.T) {
 	}
 }
 
-func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
-	h := newHistory(t)
-	stored := newDigest()
-	m := h.add(Manifest{}, nil)
-	h.must(h.Put(t.Context(), m.object(), func(object io.Writer) error {
-		w, err := NewWriter(io.MultiWriter(object, stored), &Contents{
-			ID: "b", Cluster: "a", Previous: &Previous{ID: "a"},
-		})
-		h.must(err)
-		return w.End(nil)
-	}))
-	m.Size = stored.size
-	m.SHA256 = stored.String()
-	h.must(writeManifest(t.Context(), h.directory, m))
-	_, err := Check(t.Context(), []string{string(h.directory)}, RestoreOptions{}, unreported{})
-	if err == nil || !strings.Contains(err.Error(), "only what has changed") {
-		t.Errorf("got %v", err)
-	}
-}
-
 func TestObjectsOutliveLostManifests(t *testing.T) {
 	h := newHistory(t)
 	policy := Policy{Keep: 4 * day}
@@ -233,37 +210,6 @@ func TestObjectsOutliveLostManifests(t *testing.T) {
 	expect(h.now, needed...)
 	expect(h.now.Add(5*day), needed...) // this removes the rest of their chain
 	expect(h.now.Add(5 * day))
-}
-
-func TestRestoreWarnsOfANewerObject(t *testing.T) {
-	h := newHistory(t)
-	full := h.add(Manifest{}, nil)
-	last := h.add(Manifest{}, full)
-	h.must(os.Remove(h.Path(last.Name + manifestSuffix)))
-	for at, warns := range map[time.Time]bool{{}: true, last.Time: true, full.Time: false} {
-		said := new(transcript)
-		r := &restoreJob{opts: RestoreOptions{At: at}, reporter: said}
-		h.must(r.locate(t.Context(), h.Path("")))
-		if strings.Contains(said.text, last.object()) != warns {
-			t.Errorf("at %v: %s", at, said.text)
-		}
-	}
-}
-
-// transcript is a progress.Reporter that keeps its messages.
-type transcript struct {
-	unreported
-	text string
-}
-
-func (t *transcript) Printf(format string, args ...any) { t.text += fmt.Sprintf(format, args...) }
-
-func TestMistypedBucketIsNoDirectory(t *testing.T) {
-	for _, location := range []string{"s3:/backups/p/", "s3:backups/p/", "S3:backups", "gs://backups/"} {
-		if _, err := OpenStore(t.Context(), location, time.Second); err == nil || !IsLocation(location) {
-			t.Errorf("%s passes for a local path", location)
-		}
-	}
 }
 
 func TestReasonsForANewChain(t *testing.T) {
@@ -349,26 +295,5 @@ func TestDamagedManifestsAreFound(t *testing.T) {
 	if len(l.orphans) > 0 || len(policy.expired(l, &Entry{Manifest: *own}, time.Now().Add(day))) > 0 ||
 		l.last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 4") }) == nil {
 		t.Errorf("%+v", l)
-	}
-}
-
-func TestFailedPutLeavesNothing(t *testing.T) {
-	h := newHistory(t)
-	err := h.Put(t.Context(), "a", func(w io.Writer) error {
-		io.WriteString(w, "half")
-		return io.ErrUnexpectedEOF
-	})
-	if left, _ := h.List(t.Context()); !errors.Is(err, io.ErrUnexpectedEOF) || len(left) > 0 {
-		t.Errorf("%v; left: %v", err, left)
-	}
-}
-
-func TestPartsFitS3(t *testing.T) {
-	total := int64(0)
-	for n := range 10_000 {
-		total += int64(partSize(n))
-	}
-	if total < 2000<<30 || partSize(9999) > 1<<30 {
-		t.Errorf("%d bytes in all, %d in the last part", total, partSize(9999))
 	}
 }

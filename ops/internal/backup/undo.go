@@ -59,9 +59,6 @@ func (o *UndoOptions) CommandLine(paths []string) string {
 	return human.ShellLine(words...)
 }
 
-// FormatMoment formats the moment of a backup exactly.
-func FormatMoment(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
-
 // Action is what an undo does with a key.
 type Action string
 

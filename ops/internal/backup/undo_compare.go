@@ -1,11 +1,9 @@
 package backup
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -14,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
@@ -124,21 +121,6 @@ func (u *undoJob) describe(key string, from, to *content) (d difference) {
 	return d
 }
 
-// content is a key in one backup. It is zero if the backup lacks the key.
-type content struct {
-	*Version
-	head coord.Head
-	live bool
-}
-
-// equals compares existence, type, expiry and value.
-func (c *content) equals(other *content) bool {
-	if !c.live || !other.live {
-		return c.live == other.live
-	}
-	return c.head.Type == other.head.Type && c.head.Expires == other.head.Expires && bytes.Equal(c.Value, other.Value)
-}
-
 // mayHaveFailed reports whether a later backup suggests that c never took effect.
 func (c *content) mayHaveFailed(later *content) bool {
 	if later.head.Change() == (coord.ChangeID{}) {
@@ -161,12 +143,6 @@ func (c *content) annotate(excerpt string) string {
 	return excerpt
 }
 
-// chainPair reads one tenant of two chains side by side. A file that is in both chains is read once.
-type chainPair struct {
-	from, to []*cursor // Each has the files with keys of the tenant, newest first.
-	all      []*cursor
-}
-
 func openPair(from, to []*backupFile, tenant string) (*chainPair, error) {
 	cursors := map[*backupFile]*cursor{}
 	earlier, err := openShared(from, tenant, cursors)
@@ -178,77 +154,4 @@ func openPair(from, to []*backupFile, tenant string) (*chainPair, error) {
 		return nil, err
 	}
 	return newPair(earlier, later), nil
-}
-
-func newPair(from, to []*cursor) *chainPair {
-	p := &chainPair{from: from, to: to, all: slices.Clone(from)}
-	for _, f := range p.to {
-		if !slices.Contains(p.from, f) {
-			p.all = append(p.all, f)
-		}
-	}
-	return p
-}
-
-// openShared returns the cursors that have a chain's keys of a tenant. It opens the files that cursors still lacks.
-func openShared(files []*backupFile, tenant string, cursors map[*backupFile]*cursor) ([]*cursor, error) {
-	var chain Chain
-	for _, b := range files {
-		if cursors[b] == nil {
-			file, err := b.again()
-			if err != nil {
-				return nil, err
-			}
-			r, err := NewReader(file)
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", b.path, err)
-			}
-			cursors[b] = &cursor{r: r}
-		}
-		chain.files = append(chain.files, cursors[b])
-	}
-	_, err := chain.Tenant(tenant)
-	return chain.open, err
-}
-
-// next returns the next key of either chain, or "" at the end.
-func (p *chainPair) next(now time.Time) (key string, from, to content, err error) {
-	var least *cursor
-	for _, f := range p.all {
-		if err := f.fill(); err != nil {
-			return "", from, to, err
-		}
-		if f.unordered {
-			// A key would seem to be missing from one backup, and so could be deleted.
-			return "", from, to, fmt.Errorf("the keys of tenant %q are out of order, as when release 0.3.0 backs up "+
-				"a tenant with partitions", f.tenant.ID)
-		}
-		if len(f.rest) > 0 && (least == nil || f.compare(least) < 0) {
-			least = f
-		}
-	}
-	if least == nil {
-		return "", from, to, nil
-	}
-
-	key = least.rest[0].Key
-	from, fromErr := contentOf(p.from, key, now)
-	to, toErr := contentOf(p.to, key, now)
-	for _, f := range p.all {
-		if f.isAt(key) {
-			f.take()
-		}
-	}
-	return key, from, to, cmp.Or(fromErr, toErr)
-}
-
-// contentOf returns the version in the first of the files that is at the key.
-func contentOf(files []*cursor, key string, now time.Time) (content, error) {
-	for _, f := range files {
-		if f.isAt(key) {
-			head, _, err := headcodec.DecodeHead(f.rest[0].Head, nil)
-			return content{f.rest[0], head, head.Live(now)}, err
-		}
-	}
-	return content{}, nil
 }

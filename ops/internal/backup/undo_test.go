@@ -6,16 +6,14 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -29,52 +27,8 @@ var (
 	undoMoment   = secondMoment.Add(time.Hour)
 )
 
-// held is what a backup or the cluster holds of the key "k". The zero value is no version.
-type held coord.KeyVersion
-
-// wrote returns a version with a timestamp. The empty value stands for a deletion.
-func wrote(at int64, value string) (h held) {
-	h.Version.Head = coord.Head{Timestamp: at, Writer: coord.Writer{ID: "c"}, Tombstone: value == ""}
-	h.Version.Value = []byte(value)
-	return h
-}
-
-func (h held) undecided() held {
-	h.Undecided = true
-	return h
-}
-
-func (h held) proposedAgain(at int64) held {
-	h.Version.History = h.Version.Repeated()
-	h.Version.Timestamp = at
-	return h
-}
-
-func (h held) until(t time.Time) held {
-	h.Version.Expires = t.UnixNano()
-	return h
-}
-
 func (h held) line(fields string) string {
 	return fmt.Sprintf(`{"key":"k","version":%q%s}`+"\n", h.Version.Change(), fields)
-}
-
-func (h held) save(t *testing.T, moment time.Time) string {
-	block := new(Versions)
-	if v := h.Version; v.Exists() {
-		block.Versions = []*Version{
-			{Key: "k", Head: headcodec.AppendHead(nil, &v.Head), Value: v.Value, Undecided: h.Undecided},
-		}
-	}
-	file := written(t, &Contents{ID: moment.String(), Tenants: []string{"shop"}, Moment: moment.UnixMilli()}, []step{
-		func(w *Writer) error { return w.Tenant(&Tenant{ID: "shop", Keyspace: "shop"}) },
-		func(w *Writer) error { return w.Versions(block) },
-		func(w *Writer) error { return w.TenantEnd(false) },
-		end,
-	})
-	path := filepath.Join(t.TempDir(), "backup")
-	must.Succeed(t, os.WriteFile(path, file, 0o600))
-	return path
 }
 
 // oneKey is a coordinator that runs the product's UndoChanges on one key.
@@ -254,6 +208,22 @@ func TestUndoMentionsWritesOutsideItsPeriod(t *testing.T) {
 		must.Succeed(t, u.readKeys(t.Context()))
 		if !strings.Contains(said.text, want) {
 			t.Errorf("got %q, want %q", said.text, want)
+		}
+	}
+}
+
+func TestExcerpts(t *testing.T) {
+	long := strings.Repeat("ä", 500)
+	for _, test := range []struct{ a, b, wantA, wantB string }{
+		{"", "text\n", `""`, `"text\n"`},
+		{"\x00\x01", "\xff", "2 bytes", "1 bytes"},
+		{long + "1", long + "2", `…"` + strings.Repeat("ä", 9) + `1"`, `…"` + strings.Repeat("ä", 9) + `2"`},
+		{"x" + long, "y", `"x` + strings.Repeat("ä", 65) + `"…`, `"y"`},
+		{strings.Repeat("\n", 500), "", `"` + strings.Repeat(`\n`, 33) + `"…`, `""`},
+	} {
+		a, b := excerpts([]byte(test.a), []byte(test.b))
+		if a != test.wantA || b != test.wantB || utf8.RuneCountInString(a) > excerptWidth {
+			t.Errorf("%.20q and %.20q: %s and %s, want %s and %s", test.a, test.b, a, b, test.wantA, test.wantB)
 		}
 	}
 }

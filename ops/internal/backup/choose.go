@@ -1,0 +1,81 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// choose returns the backup to restore. A broken backup is an error, because only the user can accept
+// the data loss of falling back to an earlier, intact backup.
+func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
+	if len(l.entries) == 0 {
+		return nil, errors.New("there are no backups")
+	}
+	at := opts.At
+	if !at.IsZero() && at.Nanosecond() == 0 {
+		// A time in whole seconds, as the list of backups shows, covers that entire second.
+		at = at.Add(time.Second - 1)
+	}
+	matching := listing{entries: slices.DeleteFunc(slices.Clone(l.entries), func(e *Entry) bool {
+		return (!at.IsZero() && e.Time.After(at)) ||
+			(e.readable() && ((opts.Cluster != "" && e.Cluster != opts.Cluster) ||
+				(opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)))
+	})}
+	// Unless a tenant was selected, a backup of all tenants is preferred even to a later backup of one tenant.
+	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
+		matching.entries = slices.DeleteFunc(matching.entries, func(e *Entry) bool { return e.Only != "" })
+	}
+	if !at.IsZero() {
+		// The times decide, so that a later backup from a clock that was behind does not hide the earlier ones.
+		slices.SortStableFunc(matching.entries, func(a, b *Entry) int { return a.Time.Compare(b.Time) })
+	}
+	chosen := matching.last(func(*Entry) bool { return true })
+	switch {
+	case chosen == nil:
+		return nil, fmt.Errorf("no backup matches; the oldest one is of %s", l.entries[0].when())
+	case chosen.Problem != "":
+		err := fmt.Errorf("the backup of %s cannot be restored: %s", chosen.when(), chosen.Problem)
+		if good := matching.last(func(e *Entry) bool { return e.Problem == "" }); good != nil {
+			err = withEarlier(err, &good.Manifest)
+		}
+		return nil, err
+	case opts.Tenant == "" && matching.last(func(e *Entry) bool {
+		return e.readable() && e.Only != chosen.Only
+	}) != nil:
+		return nil, errors.New("each backup has only one tenant; choose one with -tenant")
+	}
+	return chosen, matching.checkSuccession(chosen)
+}
+
+// checkSuccession fails unless the chosen backup's cluster has evidently replaced the other clusters in the store.
+// The check fails if two clusters were backed up in turn, or if the new cluster was backed up while still empty.
+func (l listing) checkSuccession(chosen *Entry) error {
+	other := l.lastForeign(chosen.Cluster)
+	if other == nil {
+		return nil
+	}
+	empty := !slices.ContainsFunc(chosen.chain(), func(e *Entry) bool { return e.Versions > 0 })
+	if empty || l.last(func(e *Entry) bool { return e.Cluster == chosen.Cluster && e.Time.Before(other.Time) }) != nil {
+		return fmt.Errorf(
+			"there are backups of several clusters; choose -cluster %s (last at %s) or -cluster %s (last at %s)",
+			chosen.Cluster, chosen.when(), other.Cluster, other.when())
+	}
+	return nil
+}
+
+// withEarlier adds advice to the error about a damaged backup in a store: how to restore the preceding backup.
+func withEarlier(err error, good *Manifest) error {
+	return fmt.Errorf("%w; for the last backup before that, use -at %s", err, good.Time.Format(time.RFC3339Nano))
+}
+
+// orphanAfter returns an object without a manifest that began between t and limit, or "". A zero limit is no limit.
+func (l listing) orphanAfter(t, limit time.Time) string {
+	for _, name := range l.orphans {
+		if !beganBefore(name, t) && (limit.IsZero() || beganBefore(name, limit)) {
+			return name
+		}
+	}
+	return ""
+}

@@ -1,0 +1,87 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+)
+
+// CheckResult describes a backup file that is complete and valid.
+type CheckResult struct {
+	*Contents
+	Path     string       `json:"-"`
+	Totals   []*TenantEnd `json:"totals"` // Totals has one entry for each tenant.
+	Versions int64        `json:"versions"`
+	Bytes    int64        `json:"bytes"`
+}
+
+func (b *backupFile) checked() CheckResult {
+	c := CheckResult{Contents: b.contents, Path: b.path, Versions: b.end.Versions, Bytes: b.end.Bytes}
+	for _, id := range c.Tenants {
+		c.Totals = append(c.Totals, b.tenants[id])
+	}
+	return c
+}
+
+// read opens and checks a file, and counts the versions to restore. It passes each tenant's selected versions to see.
+func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*Version)) (*backupFile, error) {
+	source, again, err := r.open(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	paths := slices.Clone(r.paths)
+	if at := slices.Index(paths, path); at >= 0 {
+		paths[at] = "-"
+	}
+	if path == "-" {
+		path = standardInput
+	}
+	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
+	tenant := ""
+	refused := map[string]error{}
+	orders := map[string]*keyOrder{}
+	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
+		switch b.Kind {
+		case KindTenant:
+			tenant = b.Tenant.ID
+			selected = 0
+			orders[tenant] = newKeyOrder(tenant)
+		case KindVersions:
+			orders[tenant].add(b.Versions.Versions)
+			versions := r.selected(b.Versions.Versions)
+			selected += int64(len(versions))
+			see(tenant, versions)
+			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
+				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w", tenant, path, err)
+			}
+		case KindTenantEnd:
+			id := b.TenantEnd.ID
+			if (r.opts.Tenant == "" || r.opts.Tenant == id) && !b.TenantEnd.Gone && b.TenantEnd.Missing == "" {
+				r.versions += selected
+			}
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	b.again = again
+	b.refused = refused
+	b.orders = orders
+	return b, nil
+}
+
+// checkVersions returns the error with which a coordinator would refuse to import the versions.
+func checkVersions(versions []*Version) error {
+	for _, v := range versions {
+		head, _, err := headcodec.DecodeHead(v.Head, nil)
+		if err = cmp.Or(err, check.Version(v.Key, &coord.Version{Head: head, Value: v.Value})); err != nil {
+			return fmt.Errorf("key %q: %w", v.Key, err)
+		}
+	}
+	return nil
+}
