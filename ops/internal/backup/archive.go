@@ -4,70 +4,114 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 
 	"filippo.io/age"
+
+	"github.com/pairdb/coordinator/ops/internal/progress"
 )
 
-// archive opens and decrypts backups, from a store or from files.
+// archive opens, decrypts and verifies backups, from a store or from files. The caller must close it.
 type archive struct {
-	stdin      io.Reader // stdin is read for the path "-".
+	stdin     io.Reader            // stdin is read for the path "-".
+	store     Store                // store is nil if the paths name plain files.
+	manifests map[string]*Manifest // manifests maps the paths of the store's backups to the manifests.
+
 	identities []age.Identity
-	store      Store                // store is nil if the paths name plain files.
-	manifests  map[string]*Manifest // manifests maps the paths of the store's backups to the manifests.
 	opened     []io.Closer
 }
 
-func (a *archive) readIdentities(files []string) error {
+// readIdentities reads files with the secret keys for encrypted backups.
+func (o *archive) readIdentities(files []string) error {
 	for _, file := range files {
 		identities, err := readIdentities(file)
 		if err != nil {
 			return err
 		}
-		a.identities = append(a.identities, identities...)
+		o.identities = append(o.identities, identities...)
 	}
 	return nil
 }
 
-// open returns a reader for verifying a backup, and a function that reopens the backup for the restore.
+// Check is like the function Verify, for the backup at a path. The result can be reopened until o is closed.
+func (o *archive) Check(
+	ctx context.Context, reporter progress.Reporter, path, command string, each func(*Block),
+) (*backupFile, error) {
+	first, again, err := o.open(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	b, err := checkBackup(ctx, reporter, DisplayName(path), first, command, each)
+	if err != nil {
+		return nil, err
+	}
+	b.again = again
+	return b, nil
+}
+
+// PeekID reads only the id of a backup file.
+func (o *archive) PeekID(ctx context.Context, path string) (string, error) {
+	if info, err := os.Stat(path); path == "-" || (err == nil && !info.Mode().IsRegular()) {
+		return "", fmt.Errorf("%s is not a regular file", path) // A pipe can be read only once.
+	}
+	file, _, err := o.open(ctx, path)
+	if err != nil {
+		return "", err
+	}
+	reader, err := NewReader(file)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	first, err := reader.Next()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return first.Contents.ID, nil
+}
+
+// open returns a reader for verifying a backup, and a function that reopens the backup.
 // An object is downloaded twice, so that a restore needs no disk space.
-func (a *archive) open(
+func (o *archive) open(
 	ctx context.Context, path string,
 ) (first io.Reader, again func() (io.Reader, error), err error) {
-	plain := func(source io.Reader) (io.Reader, error) {
-		p, err := decrypt(source, a.identities)
+	plain := func(stored io.Reader, size int64) (io.Reader, error) {
+		r, err := decrypt(stored, o.identities)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
-		return p, nil
+		return &plaintext{r, size}, nil
 	}
-	if m := a.manifests[path]; m != nil {
+
+	if m := o.manifests[path]; m != nil {
 		again = func() (io.Reader, error) {
-			object, err := openVerified(ctx, a.store, m)
+			object, err := openVerified(ctx, o.store, m)
 			if err != nil {
 				return nil, err
 			}
-			a.opened = append(a.opened, object)
-			return plain(object)
+			o.opened = append(o.opened, object)
+			return plain(object, m.Size)
 		}
 		first, err = again()
 		return first, again, err
 	}
-	f, source, err := open(path, a.stdin)
+
+	f, input, err := open(path, o.stdin)
 	if err != nil {
 		return nil, nil, err
 	}
-	a.opened = append(a.opened, f)
-	first, err = plain(source)
+	o.opened = append(o.opened, f)
+	first, err = plain(input, sizeOf(input))
 	return first, func() (io.Reader, error) {
 		if _, err := f.Seek(0, io.SeekStart); err != nil {
 			return nil, err
 		}
-		return plain(f)
+		return plain(f, sizeOf(f))
 	}, err
 }
 
-func (a *archive) close() {
-	for _, f := range a.opened {
+// close closes all that o has opened.
+func (o *archive) close() {
+	for _, f := range o.opened {
 		_ = f.Close() // Closing a file that was only read loses nothing.
 	}
 }

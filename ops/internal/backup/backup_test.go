@@ -232,6 +232,21 @@ func TestUnknownFormatsAreRejected(t *testing.T) {
 	}
 }
 
+// A release that does not know a tenant's rule would merge the keys in the wrong order.
+func TestUnknownPartitionRulesAreRejected(t *testing.T) {
+	for _, moment := range []int64{0, 1} {
+		file := written(t, &Contents{Tenants: []string{"t"}, Moment: moment, Partitioned: true}, []step{
+			func(w *Writer) error { return w.Tenant(&Tenant{ID: "t", PartitionBy: "future"}) },
+		})
+		if format := file[len(magic)]; format != formatPartitioned {
+			t.Errorf("the file has format %d", format)
+		}
+		if _, err := read(file); !errors.Is(err, ErrUnknownFormat) {
+			t.Errorf("a file with an unknown rule: %v", err)
+		}
+	}
+}
+
 // Every input is either read or rejected. Data that was read is written in the
 // same form again.
 func FuzzReader(f *testing.F) {

@@ -48,7 +48,7 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 			return nil, err
 		}
 		named := f.tenant != nil && f.tenant.ID == id
-		if !named && f.r.contents.Sparse && !slices.Contains(f.r.contents.Deleted, id) {
+		if !named && f.r.Contents().Sparse && !slices.Contains(f.r.Contents().Deleted, id) {
 			continue // The tenant is unchanged in this backup.
 		}
 		if !named || (len(c.open) > 0 && !f.tenant.same(c.open[0].tenant)) {
@@ -65,6 +65,12 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 	}
 	return c.open[0].tenant, nil
 }
+
+// Settings returns the settings of the current tenant.
+func (c *Chain) Settings() *Tenant { return c.open[0].tenant }
+
+// Whole reports whether one of the incremental files has all keys of the current tenant; see format.Tenant.Whole.
+func (c *Chain) Whole() bool { return c.open[len(c.open)-1].tenant.Whole }
 
 // Next returns the next versions of the current tenant. An empty result marks the end of the tenant.
 func (c *Chain) Next() (part []*Version, err error) {
@@ -101,7 +107,7 @@ func (c *Chain) least() (least *cursor, err error) {
 		if least != nil {
 			order = f.compare(least)
 		}
-		if order == 0 && f.r.format == formatMoment {
+		if order == 0 && f.r.Contents().Moment != 0 {
 			f.take()
 		} else if order == 0 {
 			newer, err := isNewer(f.rest[0], least.rest[0])

@@ -18,16 +18,17 @@ import (
 
 // backupFile is a backup that was read completely and is valid.
 type backupFile struct {
-	path     string
-	again    func() (io.Reader, error) // again reopens the backup from the start. A restore or an undo sets it.
+	path     string // path names the backup in messages.
 	contents *Contents
 	end      *End
-	tenants  map[string]*TenantEnd
-	settings map[string]*Tenant
-	refused  map[string]error // refused says for a tenant why a coordinator would refuse one of the versions.
-	// orders has the order of each tenant's keys. Only a restore sets orders.
-	orders map[string]*keyOrder
+	tenants  map[string]*TenantEnd // tenants has the totals of each tenant, by id.
+	settings map[string]*Tenant    // settings has the settings of each tenant, by id.
+
+	again func() (io.Reader, error)
 }
+
+// Reopen reads the decrypted backup from its start. The file must come from Opener.Check.
+func (b *backupFile) Reopen() (io.Reader, error) { return b.again() }
 
 // has reports whether a tenant can be restored from the backup.
 func (b *backupFile) has(id string) bool {
@@ -98,8 +99,6 @@ func sizeOf(source io.Reader) int64 {
 		}
 	case *plaintext:
 		return s.size
-	case *verifiedObject:
-		return s.manifest.Size
 	}
 	return 0
 }
@@ -109,6 +108,14 @@ var unpackers = map[string]string{"gzip": "zcat", "zstd": "zstd -dc"}
 
 // standardInput is the path of standard input in messages.
 const standardInput = "standard input"
+
+// DisplayName returns how messages name a path, which may be "-".
+func DisplayName(path string) string {
+	if path == "-" {
+		return standardInput
+	}
+	return path
+}
 
 // ids returns the sorted ids of the tenants that a file names or has inherited.
 func (b *backupFile) ids() []string { return slices.Sorted(maps.Keys(b.tenants)) }

@@ -7,24 +7,31 @@ import (
 	"time"
 )
 
+// Selection says which backup a user wants to restore.
+type Selection struct {
+	At      time.Time // The last backup whose Manifest.Time is not later is chosen; zero chooses the newest.
+	Cluster string    // An empty Cluster accepts any cluster.
+	Tenant  string    // An empty Tenant stands for all tenants.
+}
+
 // choose returns the backup to restore. A broken backup is an error, because only the user can accept
 // the data loss of falling back to an earlier, intact backup.
-func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
+func (l listing) choose(want Selection) (*Entry, error) {
 	if len(l.entries) == 0 {
 		return nil, errors.New("there are no backups")
 	}
-	at := opts.At
+	at := want.At
 	if !at.IsZero() && at.Nanosecond() == 0 {
 		// A time in whole seconds, as the list of backups shows, covers that entire second.
 		at = at.Add(time.Second - 1)
 	}
 	matching := listing{entries: slices.DeleteFunc(slices.Clone(l.entries), func(e *Entry) bool {
 		return (!at.IsZero() && e.Time.After(at)) ||
-			(e.readable() && ((opts.Cluster != "" && e.Cluster != opts.Cluster) ||
-				(opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)))
+			(e.readable() && ((want.Cluster != "" && e.Cluster != want.Cluster) ||
+				(want.Tenant != "" && e.Only != "" && e.Only != want.Tenant)))
 	})}
 	// Unless a tenant was selected, a backup of all tenants is preferred even to a later backup of one tenant.
-	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
+	if want.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
 		matching.entries = slices.DeleteFunc(matching.entries, func(e *Entry) bool { return e.Only != "" })
 	}
 	if !at.IsZero() {
@@ -41,7 +48,7 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 			err = withEarlier(err, &good.Manifest)
 		}
 		return nil, err
-	case opts.Tenant == "" && matching.last(func(e *Entry) bool {
+	case want.Tenant == "" && matching.last(func(e *Entry) bool {
 		return e.readable() && e.Only != chosen.Only
 	}) != nil:
 		return nil, errors.New("each backup has only one tenant; choose one with -tenant")

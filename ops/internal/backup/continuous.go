@@ -13,7 +13,6 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 const (
@@ -72,7 +71,7 @@ func (messagesOnly) Show(fmt.Stringer) func() { return func() {} }
 // daily or full backup and one removal of old backups run beside that goroutine.
 type continuousJob struct {
 	Schedule
-	clusterClock
+	clock    clusterClock
 	conn     *remote.Conn
 	store    Store
 	reporter progress.Reporter
@@ -105,11 +104,11 @@ type outcome struct {
 
 // step makes or begins the backup that is due, if any, and returns the time until the next step.
 func (j *continuousJob) step(ctx context.Context) (time.Duration, error) {
-	cluster, err := beginBackup(ctx, j.conn, new(pb.BeginBackupRequest))
+	cluster, err := j.conn.DescribeCluster(ctx)
 	if err != nil {
 		return pollInterval, err
 	}
-	j.ahead = time.Until(time.UnixMilli(cluster.GetMomentMs()))
+	j.clock = ClockAt(time.UnixMilli(cluster.GetMomentMs()))
 	if j.cluster != cluster.GetClusterId() {
 		if err := j.findBases(ctx, cluster.GetClusterId()); err != nil {
 			return pollInterval, err
@@ -150,7 +149,7 @@ func (j *continuousJob) stepInMigration(ctx context.Context) {
 // scheduleNext sets the time of the backup after the one that begins now.
 func (j *continuousJob) scheduleNext() {
 	pause := j.Every
-	if now := j.now(); pause < day {
+	if now := j.clock.now(); pause < day {
 		// Daily backups stay a day apart, as tombstone_grace demands, even if the interval does not divide a day.
 		pause = min(pause, now.Truncate(day).Add(day+MinInterval).Sub(now))
 	}
@@ -159,41 +158,53 @@ func (j *continuousJob) scheduleNext() {
 
 // backUp makes a frequent backup, or begins a daily or full one. It reports whether it has done either.
 func (j *continuousJob) backUp(ctx context.Context) bool {
-	now := j.now()
+	// A daily backup may be unable to begin, because one still runs or has just failed. The frequent backups then go
+	// on, or a slow daily backup would leave all its hours without a backup.
+	now := j.clock.now()
 	if j.bases.due(daily, now) && j.beginDaily(ctx) {
 		return true
 	}
-	l := minute
+
+	// The name and the bases follow from one reading of the clock. Otherwise a minute backup could build on one of
+	// the hour before, which is removed earlier.
+	plan := Plan{Level: minute, Began: now, Least: j.place}
 	if j.bases.due(hourly, now) {
-		l = hourly
+		plan.Level = hourly
 	}
-	permitted := j.bases.permitted(l, now)
-	if len(permitted) == 0 {
-		return j.beginDaily(ctx)
+	plan.Bases = j.bases.permitted(plan.Level, now)
+	if len(plan.Bases) == 0 {
+		return j.beginDaily(ctx) // Only a daily backup can begin a chain.
 	}
 
-	s := j.newBackup(permitted)
-	s.name = newFrequentName(now, l, permitted[0].Chain)
-	s.sparse = l == minute
-	s.neverFull = true
-	o := s.run(ctx, j.place)
+	// A frequent backup never becomes a full one: its name ties it to the old chain, and it would hold up this
+	// goroutine. If the full backup cannot begin either, the failure is reported below.
+	o := carryOut(ctx, j.series(), plan)
 	if errors.As(o.err, new(*fullNeededError)) && j.beginDaily(ctx) {
 		return true
 	}
+
+	// Frequent backups do not overlap. So after a slow one, more writes lack a backup than the user expects.
 	if o.took > j.Every && o.err == nil {
-		j.reporter.Printf("warning: the %v backup took %v, which is longer than -every", l, o.took.Round(time.Second))
+		j.reporter.Printf("warning: the %v backup took %v, which is longer than -every",
+			plan.Level, o.took.Round(time.Second))
 	}
-	j.end(ctx, l.String(), o)
+	j.end(ctx, plan.Level.String(), o)
 	return o.err == nil
 }
 
-func (j *continuousJob) newBackup(permitted []*Manifest) *storeJob {
-	s := &storeJob{
-		backupJob: backupJob{conn: j.conn, opts: Options{Tenant: j.Tenant}, reporter: j.reporter, interval: j.Every},
-		store:     j.store, policy: j.Policy, clusterClock: j.clusterClock,
+// series returns a copy of what a backup needs of the job, which another goroutine may use.
+func (j *continuousJob) series() Series {
+	return Series{
+		Conn: j.conn, Store: j.store, Tenant: j.Tenant, Policy: j.Policy,
+		Interval: j.Every, Clock: j.clock, Reporter: j.reporter,
 	}
-	s.buildOn(permitted)
-	return s
+}
+
+// carryOut makes one backup.
+func carryOut(ctx context.Context, series Series, plan Plan) outcome {
+	began := time.Now()
+	m, result, err := series.Take(ctx, plan)
+	return outcome{manifest: m, result: result, took: time.Since(began), err: err}
 }
 
 // beginDaily begins a daily backup, which becomes a full one if need be. It returns false if that has to wait.
@@ -201,18 +212,17 @@ func (j *continuousJob) beginDaily(ctx context.Context) bool {
 	if j.running != nil || !reached(j.retryAt) {
 		return false
 	}
-	permitted := j.bases.permitted(daily, j.now())
+	permitted := j.bases.permitted(daily, j.clock.now())
 	if reason := j.newChainReason(); reason != "" {
 		j.reporter.Printf("making a full backup, because %s", reason)
 		permitted = nil
 	}
 
-	s := j.newBackup(permitted)
-	s.restarts = maxRestarts
-	place := j.place
+	series := j.series()
+	plan := Plan{Level: daily, Bases: permitted, Least: j.place}
 	done := make(chan outcome, 1)
 	j.running = done
-	go func() { done <- s.run(ctx, place) }()
+	go func() { done <- carryOut(ctx, series, plan) }()
 	return true
 }
 
@@ -225,7 +235,7 @@ func (j *continuousJob) newChainReason() string {
 	case last.depth()+frequentInChain >= maxChainLength:
 		return "the last chain has no room for the backups of another day"
 	}
-	return j.Policy.newChainReason(last, j.now())
+	return j.Policy.newChainReason(last, j.clock.now())
 }
 
 // endDaily takes the outcome of a daily or full backup.
@@ -263,12 +273,12 @@ func (j *continuousJob) end(ctx context.Context, kind string, o outcome) {
 	}
 
 	j.bases = j.bases.with(o.manifest)
-	if !hourly.samePeriod(j.listed, j.now()) && ctx.Err() == nil {
-		j.listed = j.now()
+	if !hourly.samePeriod(j.listed, j.clock.now()) && ctx.Err() == nil {
+		j.listed = j.clock.now()
 		if err := j.checkBases(ctx); err != nil {
 			j.warn(ctx, "old backups are neither checked nor removed in this hour", err)
 		} else {
-			j.beginCleaning(ctx, j.index.read[o.manifest.Name])
+			j.beginCleaning(ctx, j.index.Entry(o.manifest.Name))
 		}
 	}
 }
@@ -291,7 +301,7 @@ func (j *continuousJob) newestChain(x *index, cluster string) string {
 
 // findBases continues the newest chain's last daily backup, or the last hourly backup that builds on it.
 func (j *continuousJob) findBases(ctx context.Context, cluster string) error {
-	x, place, err := j.newBackup(nil).open(ctx, cluster)
+	x, place, err := j.series().Open(ctx, cluster)
 	if err != nil {
 		return err
 	}
@@ -332,7 +342,7 @@ func (j *continuousJob) checkBases(ctx context.Context) error {
 	least := j.place.Number
 	j.place = x.next()
 	j.place.Number = max(j.place.Number, least)
-	j.bases = slices.DeleteFunc(j.bases, func(e *Entry) bool { return !j.usable(x.read[e.Name]) })
+	j.bases = slices.DeleteFunc(j.bases, func(e *Entry) bool { return !j.usable(x.Entry(e.Name)) })
 	if lost := len(names) - len(j.bases); lost > 0 {
 		j.reporter.Printf("warning: objects are missing or were modified, so the job no longer builds on %s; see: %s",
 			human.Count(int64(lost), "backup"), human.ShellLine("coordinator", "backup", "list", j.store.Path("")))
@@ -351,11 +361,11 @@ func (j *continuousJob) beginCleaning(ctx context.Context, own *Entry) {
 	if !j.usable(own) {
 		return
 	}
-	s := j.newBackup(nil)
+	s := j.series()
 	l := j.index.listing
 	j.cleaning.TryGo(func() error {
-		s.abortAbandoned(ctx)
-		if removed, err := s.policy.prune(ctx, s.store, l, own, s.cautiousNow()); err != nil {
+		s.AbortAbandoned(ctx)
+		if removed, err := s.Policy.prune(ctx, s.Store, l, own, s.Clock.cautiousNow()); err != nil {
 			j.warn(ctx, "old backups were not removed in this hour", err)
 		} else if removed > 0 {
 			j.reporter.Printf("removed %s", human.Count(int64(removed), "old backup"))

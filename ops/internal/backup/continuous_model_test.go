@@ -62,7 +62,7 @@ func (s *memoryStore) Put(ctx context.Context, name string, write func(io.Writer
 	if err := cmp.Or(write(&b), s.fault(ctx)); err != nil {
 		return err
 	}
-	s.objects.Store(name, memoryObject{Object{name, int64(b.Len()), time.Now()}, b.Bytes()})
+	s.objects.Store(name, memoryObject{Object{Name: name, Size: int64(b.Len()), Modified: time.Now()}, b.Bytes()})
 	return s.fault(ctx)
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
@@ -48,11 +49,11 @@ func simulate(t *testing.T, run func(*simulation)) {
 // start starts a job, and returns half a minute later, so that whole minutes end between two backups.
 func (s *simulation) start() (stop func()) {
 	ctx, cancel := context.WithCancel(s.Context())
-	var job sync.WaitGroup
-	job.Go(func() { WriteContinuously(ctx, s.conn, &s.store, s.Schedule, unreported{}) })
+	var running sync.WaitGroup
+	running.Go(func() { WriteContinuously(ctx, s.conn, &s.store, s.Schedule, progress.Silent{}) })
 	stop = sync.OnceFunc(func() {
 		cancel()
-		job.Wait()
+		running.Wait()
 	})
 	s.Cleanup(stop)
 	time.Sleep(30 * time.Second)
@@ -110,7 +111,7 @@ func (s *simulation) verify(e *Entry) {
 
 // find returns the backup that a restore chooses.
 func (s *simulation) find(at time.Time) (*Entry, error) {
-	return must.Value(listAround(s.Context(), &s.store, at))(s).choose(&RestoreOptions{At: at})
+	return must.Value(listAround(s.Context(), &s.store, at))(s).choose(Selection{At: at})
 }
 
 // disturb causes one random event, which lasts up to two hours.
@@ -134,7 +135,7 @@ func (s *simulation) disturb() {
 	case 8:
 		defer s.start()()
 	case 9:
-		s.Done(must.Value(WriteStore(s.Context(), s.conn, &s.store, "", s.Policy, unreported{}))(s))
+		s.Done(must.Value(WriteStore(s.Context(), s.conn, &s.store, "", s.Policy, progress.Silent{}))(s))
 	}
 	time.Sleep(rand.N(2 * time.Hour))
 }
@@ -322,9 +323,9 @@ func TestFewManifestsAreRead(t *testing.T) {
 		}
 		costs("finding the last backup", 1, 15)
 		middle := must.Value(s.find(time.Now().Add(-2 * time.Hour)))(s)
-		costs("finding an earlier backup", 1, int64(middle.depth()+neighbours))
+		costs("finding an earlier backup", 1, int64(middle.depth()+3)) // Three neighbours are read too.
 
-		single := must.Value(WriteStore(s.Context(), s.conn, &s.store, "", s.Policy, unreported{}))(s)
+		single := must.Value(WriteStore(s.Context(), s.conn, &s.store, "", s.Policy, progress.Silent{}))(s)
 		costs("a single backup", 2, 10)
 		if e := must.Value(s.find(time.Time{}))(s); e.object() != single.File {
 			s.Errorf("%s hides the single backup", e.Name)
@@ -347,14 +348,14 @@ func TestAdviceNamesTheLastMinuteOfADeletedTenant(t *testing.T) {
 	simulate(t, func(s *simulation) {
 		s.start()
 		s.after(70)
-		want := must.Value(s.find(time.Time{}))(s).Time.Format(time.RFC3339Nano)
+		want := must.Value(s.find(time.Time{}))(s).Time
 		s.cluster.deleted.Store(true)
 		s.after(60)
 
 		x := must.Value(listAround(s.Context(), &s.store, time.Time{}))(s)
-		r := &restoreJob{archive: archive{store: &s.store}, index: x, located: x.last((*Entry).readable)}
-		if err := r.suggestTenant(s.Context(), "quiet", io.EOF); !strings.HasSuffix(err.Error(), want) {
-			s.Errorf("got %v, want the backup of %s", err, want)
+		e := x.NearestWith(s.Context(), "quiet", x.last((*Entry).readable))
+		if e == nil || !e.Time.Equal(want) {
+			s.Errorf("got %+v, want the backup of %s", e, want)
 		}
 	})
 }
@@ -363,7 +364,7 @@ func TestJobMovesToAFullBackupOfAnotherCommand(t *testing.T) {
 	simulate(t, func(s *simulation) {
 		s.Every = 10 * time.Minute
 		s.start()
-		full := must.Value(WriteStore(s.Context(), s.conn, &s.store, "", Policy{Full: true}, unreported{}))(s)
+		full := must.Value(WriteStore(s.Context(), s.conn, &s.store, "", Policy{Full: true}, progress.Silent{}))(s)
 		s.after(70)
 
 		newest := must.Value(s.find(time.Time{}))(s)

@@ -23,6 +23,7 @@ const (
 	maxIdentityBytes = 1 << 20
 )
 
+// errNoIdentity means that a backup is encrypted, and no secret key was given.
 var errNoIdentity = errors.New("it is encrypted; name the file with its secret key with -identity")
 
 var resemblesKey = regexp.MustCompile(`age1|ssh-|[[:alnum:]+/]{40}`)
@@ -102,23 +103,25 @@ func readIdentities(path string) ([]age.Identity, error) {
 }
 
 // decrypt decrypts an encrypted backup, binary or armored, and passes an unencrypted backup through.
-func decrypt(source io.Reader, identities []age.Identity) (*plaintext, error) {
-	buffered := bufio.NewReader(source)
-	p := &plaintext{buffered, sizeOf(source)}
+func decrypt(r io.Reader, identities []age.Identity) (io.Reader, error) {
+	buffered := bufio.NewReader(r)
+	var encrypted io.Reader = buffered
 	begun, err := buffered.Peek(len(armor.Header))
 	switch {
 	case err != nil && err != io.EOF:
 		return nil, err
 	case string(begun) == armor.Header:
-		p.Reader = armor.NewReader(buffered)
+		encrypted = armor.NewReader(buffered)
 	case !bytes.HasPrefix(begun, []byte(ageMagic)):
-		return p, nil
+		return buffered, nil
 	}
+
 	if len(identities) == 0 {
 		return nil, errNoIdentity
 	}
-	if p.Reader, err = age.Decrypt(p.Reader, identities...); errors.As(err, new(*age.NoIdentityMatchError)) {
+	plain, err := age.Decrypt(encrypted, identities...)
+	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, fmt.Errorf("it is encrypted for another key than that of -identity: %w", err)
 	}
-	return p, err
+	return plain, err
 }

@@ -332,6 +332,7 @@ func (d *fields) bytes(field string, most int) []byte {
 	return slices.Clip(b)
 }
 
+// limitsOf returns a tenant's own limits as a backup stores them.
 func limitsOf(set *pb.TenantLimits) Limits {
 	return Limits{
 		OperationsPerSecond: set.GetOperationsPerSecond(), BytesPerSecond: set.GetBytesPerSecond(),

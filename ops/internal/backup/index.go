@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	// manifestsAtOnce is the number of manifests that are read at the same time.
-	manifestsAtOnce = 4
 	// neighbours is how many intact backups a search reads on each side of a time. One is too few, because a name
 	// says when a backup began, and the moments of concurrent backups can have another order.
 	neighbours = 3
@@ -78,6 +76,9 @@ func openIndex(ctx context.Context, store Store, earlier *index) (*index, error)
 	return x, x.load(ctx, names...)
 }
 
+// Entry returns the named backup, or nil unless its manifest was loaded.
+func (x *index) Entry(name string) *Entry { return x.read[name] }
+
 // load adds the named backups to the listing, with all that they build on. Unknown names are ignored.
 func (x *index) load(ctx context.Context, names ...string) error {
 	for len(names) > 0 {
@@ -106,7 +107,7 @@ func (x *index) load(ctx context.Context, names ...string) error {
 // readNew reads those of the named manifests that exist and were not read yet.
 func (x *index) readNew(ctx context.Context, names []string) (added []*Entry, _ error) {
 	reads, ctx := errgroup.WithContext(ctx)
-	reads.SetLimit(manifestsAtOnce)
+	reads.SetLimit(ReadsAtOnce)
 	for _, name := range names {
 		o, exists := x.objects[name+manifestSuffix]
 		if !exists || x.read[name] != nil {

@@ -129,29 +129,21 @@ func (b *backupJob) readPrevious(ctx context.Context, out string) error {
 	if b.opts.Since == "" {
 		return nil
 	}
-	f, source, err := open(b.opts.Since, b.opts.Stdin)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
 	again := []string{"coordinator", "backup", "-out", out, "-since", "-"}
 	if b.opts.Tenant != "" {
 		again = append(again, "-tenant", b.opts.Tenant)
 	}
-	path := b.opts.Since
-	if path == "-" {
-		path = standardInput
-	}
-	if source, err = decrypt(source, nil); errors.Is(err, errNoIdentity) {
+	opener := &archive{stdin: b.opts.Stdin}
+	defer opener.close()
+	path := DisplayName(b.opts.Since)
+	previous, err := opener.Check(ctx, b.reporter, b.opts.Since, human.ShellLine(again...), nil)
+	if errors.Is(err, errNoIdentity) {
 		return fmt.Errorf("%s is encrypted; for incremental backups with encryption, give -out a directory or a bucket",
 			path)
 	} else if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	previous, err := checkBackup(ctx, b.reporter, path, source, human.ShellLine(again...), nil)
-	if err != nil {
 		return err
 	}
+
 	if only := previous.contents.Only; only != b.opts.Tenant {
 		return fmt.Errorf("%s is a backup of %s, not of %s", path, scope(only), scope(b.opts.Tenant))
 	}
@@ -227,8 +219,9 @@ func (b *backupJob) result(path string) *Result {
 	c := b.contents
 	r := &Result{
 		File: path, Tenants: len(b.keyspaces) - len(b.unread), MissingTenants: b.unread,
-		DataLoss: c.DataLoss, MissingNodes: b.missing, Versions: b.file.total.Versions, Bytes: b.file.total.Bytes,
+		DataLoss: c.DataLoss, MissingNodes: b.missing,
 	}
+	r.Versions, r.Bytes = b.file.Totals()
 	if c.Moment != 0 {
 		r.Moment = time.UnixMilli(c.Moment).UTC()
 	}

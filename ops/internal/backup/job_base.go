@@ -33,15 +33,15 @@ func (s *storeJob) buildOn(bases []*Manifest) {
 	if len(bases) == 0 {
 		return
 	}
-	permitted := slices.DeleteFunc(slices.Clone(bases), func(m *Manifest) bool { return len(m.mark()) == 0 })
+	permitted := slices.DeleteFunc(slices.Clone(bases), func(m *Manifest) bool { return len(markOf(m)) == 0 })
 	if len(permitted) == 0 {
 		permitted = bases[:1] // The newest supplies the reason for a full backup.
 	}
 	s.bases = &storedBases{store: s.store, permitted: permitted}
 }
 
-// mark returns the mark on which an incremental backup can build, or nil.
-func (m *Manifest) mark() []byte {
+// markOf returns the mark on which an incremental backup can build, or nil.
+func markOf(m *Manifest) []byte {
 	if !m.OneMoment {
 		return nil
 	}
@@ -50,14 +50,14 @@ func (m *Manifest) mark() []byte {
 
 // offer adds the marks to a request.
 func (s *storedBases) offer(req *pb.BeginBackupRequest) {
-	req.PreviousMark = s.permitted[0].mark()
+	req.PreviousMark = markOf(s.permitted[0])
 	size := 0
 	for _, m := range s.permitted[1:] {
-		size += len(m.mark())
+		size += len(markOf(m))
 		if size > maxMarkBytes {
 			return
 		}
-		req.EarlierMarks = append(req.EarlierMarks, m.mark())
+		req.EarlierMarks = append(req.EarlierMarks, markOf(m))
 	}
 }
 
@@ -86,7 +86,7 @@ func (s *storedBases) choose(ctx context.Context, index uint32) (_ *backupFile, 
 	}
 
 	b.contents = &Contents{ID: m.Base.ID, CreatedAt: m.Base.CreatedAt, Cluster: m.Cluster}
-	b.end = &End{Mark: m.mark()}
+	b.end = &End{Mark: markOf(m)}
 	if m.OneMoment {
 		b.contents.Moment = m.Time.UnixMilli()
 	}

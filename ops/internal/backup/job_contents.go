@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -44,7 +45,7 @@ func (b *backupJob) list(ctx context.Context, c *Contents) error {
 	}
 	c.Tenants = slices.Sorted(maps.Keys(b.keyspaces))
 	c.Partitioned = b.partitioned
-	known, err := call(ctx, b.conn, b.conn.GetStatus, &pb.GetStatusRequest{})
+	known, err := remote.Call(ctx, b.conn, b.conn.GetStatus, &pb.GetStatusRequest{})
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
 // clusterClock tells the time of the cluster.
@@ -13,15 +16,40 @@ type clusterClock struct {
 	ahead time.Duration // ahead is how far the cluster's clock is ahead of the local clock.
 }
 
+// ClockAt returns the clock of a cluster that has just told its time.
+func ClockAt(now time.Time) clusterClock { return clusterClock{ahead: time.Until(now)} }
+
 // now returns the time by the cluster's clock.
 func (c clusterClock) now() time.Time { return time.Now().Add(c.ahead).UTC() }
 
 // cautiousNow returns the earlier of the cluster's and the local time, so that one wrong clock removes nothing.
 func (c clusterClock) cautiousNow() time.Time { return time.Now().Add(min(c.ahead, 0)) }
 
-// open lists the store before a command's first backup, and returns the least place of that backup.
-func (s *storeJob) open(ctx context.Context, cluster string) (*index, Place, error) {
-	x, err := openIndex(ctx, s.store, nil)
+// Series describes the backups that one command adds to a store. Its methods are safe for concurrent use.
+type Series struct {
+	Conn     *remote.Conn
+	Store    Store
+	Tenant   string // An empty Tenant selects all tenants.
+	Policy   Policy
+	Interval time.Duration // Interval is that of a continuous job, or 0 for a single backup.
+	Clock    clusterClock
+	Reporter progress.Reporter
+}
+
+// Plan describes one backup of a Series.
+type Plan struct {
+	// Level says what the backup may become. A daily backup becomes a full one if need be, and begins again if it loses
+	// its snapshot. A frequent backup does neither, and a minute backup omits the unchanged tenants.
+	Level level
+	Began time.Time // Began is the time in the name of a frequent backup.
+	// Bases are the backups on which it may build, newest first. A frequent backup needs at least one.
+	Bases []*Manifest
+	Least Place // Least is the least place that the backup may get.
+}
+
+// Open lists the store before a command's first backup, and returns the least place of that backup.
+func (s Series) Open(ctx context.Context, cluster string) (*index, Place, error) {
+	x, err := openIndex(ctx, s.Store, nil)
 	switch {
 	case errors.Is(err, fs.ErrNotExist): // The directory does not exist before the first backup.
 		x = new(index)
@@ -29,42 +57,61 @@ func (s *storeJob) open(ctx context.Context, cluster string) (*index, Place, err
 		return nil, Place{}, err
 	default:
 		// Abandoned uploads are removed first, because the leftovers may have filled the store.
-		s.abortAbandoned(ctx)
+		s.AbortAbandoned(ctx)
 	}
+
 	if other := x.lastForeign(cluster); other != nil {
-		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed",
-			s.store.Path(""), other.Cluster)
+		s.Reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed",
+			s.Store.Path(""), other.Cluster)
 	}
 	place, err := x.nextPlace(ctx)
 	return x, place, err
 }
 
-// abortAbandoned removes the uploads of killed commands. Such uploads are invisible in a bucket, but cost money.
-func (s *storeJob) abortAbandoned(ctx context.Context) {
-	limit := s.cautiousNow().Add(-abandonedAfter)
-	if err := s.store.Abort(ctx, func(name string) bool { return beganBefore(name, limit) }); err != nil {
-		s.reporter.Printf("warning: %v", err)
+// AbortAbandoned removes the uploads of killed commands. A failure is only a warning.
+func (s Series) AbortAbandoned(ctx context.Context) {
+	if err := AbortAbandoned(ctx, s.Store, s.Clock.cautiousNow()); err != nil {
+		s.Reporter.Printf("warning: %v", err)
 	}
 }
 
-// run makes one backup of a continuous job, without listing the store.
-func (s *storeJob) run(ctx context.Context, least Place) outcome {
-	began := time.Now()
-	m, err := s.write(ctx, least)
-	if err == nil {
-		err = s.checkPrevious(ctx, m)
-	}
-	if err != nil {
-		return outcome{err: err}
+// Take makes one backup, without listing the store. If a frequent backup cannot be incremental, the error is a
+// *FullNeededError.
+func (s Series) Take(ctx context.Context, plan Plan) (*Manifest, *Result, error) {
+	job := s.newJob()
+	job.buildOn(plan.Bases)
+	if plan.Level < daily {
+		job.name = newFrequentName(plan.Began, plan.Level, plan.Bases[0].Chain)
+		job.sparse = plan.Level == minute
+		job.neverFull = true
+		job.restarts = 0
 	}
 
-	s.record(ctx)
-	r := s.result(s.store.Path(m.object()))
+	m, err := job.write(ctx, plan.Least)
+	if err == nil {
+		err = job.checkPrevious(ctx, m)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+
+	job.record(ctx)
+	r := job.result(s.Store.Path(m.object()))
 	r.Level = "full"
 	if r.Incremental {
-		r.Level = labelOf(m.Name).level.String()
+		r.Level = plan.Level.String()
 	}
-	return outcome{manifest: m, result: r, took: time.Since(began)}
+	return m, r, nil
+}
+
+func (s Series) newJob() *storeJob {
+	return &storeJob{
+		backupJob: backupJob{
+			conn: s.Conn, opts: Options{Tenant: s.Tenant}, reporter: s.Reporter,
+			restarts: maxRestarts, interval: s.Interval,
+		},
+		store: s.Store, policy: s.Policy, clock: s.Clock,
+	}
 }
 
 // checkPrevious withdraws a new backup whose base somebody has removed. Otherwise the job would report useless backups

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -19,25 +18,6 @@ const (
 	abandonTimeout = 3 * time.Second
 )
 
-// call calls an idempotent method of conn, and retries after temporary errors.
-func call[Request, Response any](
-	ctx context.Context, conn *remote.Conn,
-	method func(context.Context, Request, ...grpc.CallOption) (Response, error), req Request,
-) (response Response, err error) {
-	err = conn.Retry(ctx, func(ctx context.Context) (err error) {
-		response, err = method(ctx, req)
-		return err
-	})
-	return response, err
-}
-
-// beginBackup calls BeginBackup. An empty request only asks for the cluster's id and time.
-func beginBackup(
-	ctx context.Context, conn *remote.Conn, req *pb.BeginBackupRequest,
-) (*pb.BeginBackupResponse, error) {
-	return call(ctx, conn, conn.BeginBackup, req)
-}
-
 // begin takes the snapshot, and decides whether the backup is incremental.
 func (b *backupJob) begin(ctx context.Context) error {
 	req := &pb.BeginBackupRequest{Snapshot: !b.opts.AcceptDataLoss}
@@ -46,10 +26,10 @@ func (b *backupJob) begin(ctx context.Context) error {
 	} else if b.previous != nil {
 		req.PreviousMark = b.previous.end.Mark
 	}
-	begun, err := beginBackup(ctx, b.conn, req)
+	begun, err := remote.Call(ctx, b.conn, b.conn.BeginBackup, req)
 	// Killed commands may have left as many snapshots as a node keeps. These give way later than the usual retries end.
 	for ends := time.Now().Add(b.conn.Timeout); remote.Reason(err) == "OVERLOADED" && time.Now().Before(ends); {
-		begun, err = beginBackup(ctx, b.conn, req)
+		begun, err = remote.Call(ctx, b.conn, b.conn.BeginBackup, req)
 	}
 	if err != nil {
 		return b.suggest(err)
@@ -92,7 +72,7 @@ func (b *backupJob) end(ctx context.Context) (mark []byte) {
 	if len(b.snapshot) == 0 {
 		return nil
 	}
-	ended, err := call(ctx, b.conn, b.conn.EndBackup,
+	ended, err := remote.Call(ctx, b.conn, b.conn.EndBackup,
 		&pb.EndBackupRequest{Snapshot: b.snapshot, MissingNodes: b.missing})
 	if err == nil {
 		b.snapshot = nil

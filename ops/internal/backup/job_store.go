@@ -14,7 +14,6 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // WriteStore adds a backup of one tenant, or of all tenants if tenant is empty, to a store. The backup is
@@ -22,19 +21,20 @@ import (
 func WriteStore(
 	ctx context.Context, conn *remote.Conn, store Store, tenant string, policy Policy, reporter progress.Reporter,
 ) (*Result, error) {
-	s := &storeJob{
-		backupJob: backupJob{conn: conn, opts: Options{Tenant: tenant}, reporter: reporter, restarts: maxRestarts},
-		store:     store, policy: policy,
-	}
-	cluster, err := beginBackup(ctx, conn, new(pb.BeginBackupRequest))
+	cluster, err := conn.DescribeCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s.ahead = time.Until(time.UnixMilli(cluster.GetMomentMs()))
-	before, place, err := s.open(ctx, cluster.GetClusterId())
+	series := Series{
+		Conn: conn, Store: store, Tenant: tenant, Policy: policy, Reporter: reporter,
+		Clock: ClockAt(time.UnixMilli(cluster.GetMomentMs())),
+	}
+	before, place, err := series.Open(ctx, cluster.GetClusterId())
 	if err != nil {
 		return nil, err
 	}
+
+	s := series.newJob()
 	s.choosePrevious(before.listing, cluster.GetClusterId())
 	m, err := s.write(ctx, place)
 	if err != nil {
@@ -66,7 +66,7 @@ func (s *storeJob) write(ctx context.Context, least Place) (m *Manifest, err err
 // storeJob is a backup to a Store in progress.
 type storeJob struct {
 	backupJob
-	clusterClock
+	clock  clusterClock
 	store  Store
 	policy Policy
 	// name is the name of a frequent backup, which never begins again. Other backups get a name for each attempt.
@@ -79,7 +79,7 @@ func (s *storeJob) choosePrevious(l listing, cluster string) {
 	if last == nil || s.policy.Full {
 		return
 	}
-	if reason := s.policy.newChainReason(last, s.now()); reason != "" {
+	if reason := s.policy.newChainReason(last, s.clock.now()); reason != "" {
 		s.reporter.Printf("making a full backup, because %s", reason)
 		return
 	}
@@ -92,18 +92,11 @@ func (s *storeJob) choosePrevious(l listing, cluster string) {
 
 // upload writes the data object of a backup to the store, and returns a manifest whose Place is not yet set.
 func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
-	m := &Manifest{Name: cmp.Or(s.name, newName(s.now())), Recipients: publicKeys(s.policy.Recipients)}
-	stored := newDigest()
+	m := &Manifest{Name: cmp.Or(s.name, newName(s.clock.now())), Recipients: publicKeys(s.policy.Recipients)}
 	var written *backupFile
-	err := s.store.Put(ctx, m.object(), func(object io.Writer) error {
-		w, err := encrypt(io.MultiWriter(object, stored), m.Recipients)
-		if err != nil {
-			return err
-		}
-		if written, err = s.streamChecked(ctx, w); err != nil {
-			return err
-		}
-		return w.Close()
+	err := WriteData(ctx, s.store, m, func(w io.Writer) (err error) {
+		written, err = s.streamChecked(ctx, w)
+		return err
 	})
 	if err != nil {
 		return nil, err
@@ -112,15 +105,13 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	m.Cluster = c.Cluster
 	m.Only = c.Only
 	m.Versions = written.end.Versions
-	m.Size = stored.size
-	m.SHA256 = stored.String()
 	m.Chain = m.Name
 	if c.Previous != nil {
 		m.Chain = s.bases.chosen.Chain
 		m.Previous = s.bases.chosen.Name
 	}
 	m.Base = s.baseOf(written)
-	m.Time = s.now().Truncate(time.Millisecond)
+	m.Time = s.clock.now().Truncate(time.Millisecond)
 	m.Partitioned = c.Partitioned
 	m.Missing = s.unread
 	m.OneMoment = c.Moment != 0
@@ -136,7 +127,7 @@ func (s *storeJob) streamChecked(ctx context.Context, w io.Writer) (written *bac
 	out, in := io.Pipe()
 	var check errgroup.Group
 	check.Go(func() (err error) {
-		written, err = checkBackup(ctx, unreported{}, "the new backup", out, "", nil)
+		written, err = checkBackup(ctx, progress.Silent{}, "the new backup", out, "", nil)
 		out.CloseWithError(err)
 		return err
 	})
@@ -145,12 +136,6 @@ func (s *storeJob) streamChecked(ctx context.Context, w io.Writer) (written *bac
 	err = cmp.Or(err, check.Wait())
 	return written, err
 }
-
-// unreported is a progress.Reporter that shows nothing.
-type unreported struct{}
-
-func (unreported) Show(fmt.Stringer) func() { return func() {} }
-func (unreported) Printf(string, ...any)    {}
 
 // verify downloads the new object, and compares the checksum with the manifest.
 func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
@@ -185,7 +170,7 @@ func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	}
 	s.record(ctx)
 	r := s.result(path)
-	if r.Removed, err = s.policy.prune(ctx, s.store, x.listing, own, s.cautiousNow()); err != nil {
+	if r.Removed, err = s.policy.prune(ctx, s.store, x.listing, own, s.clock.cautiousNow()); err != nil {
 		return nil, fmt.Errorf("%s is complete, but old backups were not removed: %w", path, err)
 	}
 	return r, nil

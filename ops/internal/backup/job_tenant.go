@@ -15,11 +15,11 @@ import (
 
 // tenant fetches a tenant's settings.
 func (b *backupJob) tenant(ctx context.Context, id string) (*Tenant, error) {
-	known, err := call(ctx, b.conn, b.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
+	known, err := remote.Call(ctx, b.conn, b.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
 	if err != nil {
 		return nil, err
 	}
-	limits, err := call(ctx, b.conn, b.conn.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: id})
+	limits, err := remote.Call(ctx, b.conn, b.conn.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: id})
 	return settingsOf(id, known, limits.GetSet()), err
 }
 
@@ -132,8 +132,9 @@ func (b *backupJob) writeVersions(m *pb.ExportVersionsResponse) error {
 	if err := b.file.Versions(&Versions{Token: m.GetResumeToken(), Versions: m.GetVersions()}); err != nil {
 		return err
 	}
-	b.Records.Store(b.file.total.Versions)
-	b.Bytes.Store(b.file.total.Bytes)
+	versions, bytes := b.file.Totals()
+	b.Records.Store(versions)
+	b.Bytes.Store(bytes)
 	b.missing.Add(m)
 	return nil
 }

@@ -17,13 +17,15 @@ type Entry struct {
 	Kind    string `json:"kind"`              // Kind is "full" or "incremental".
 	Problem string `json:"problem,omitempty"` // Problem says why the backup cannot be restored.
 
-	label    label
-	mark     []byte    // mark is kept from the omitted Base.
-	written  time.Time // written is when the manifest was stored, by the store's clock.
-	previous *Entry
-	touched  bool // touched is set if the data object was modified after the manifest.
+	label    label  `json:"-"`
+	mark     []byte `json:"-"` // mark is kept from the omitted Base.
+	previous *Entry `json:"-"` // previous is the entry that Previous names, or nil if there is none.
+
+	written time.Time // written is when the manifest was stored, by the store's clock.
+	touched bool      // touched is set if the data object was modified after the manifest.
 }
 
+// readable reports whether the entry's manifest was read from a store.
 func (e *Entry) readable() bool { return e.Kind != "" }
 
 // when formats the time of the backup for messages.
@@ -38,7 +40,7 @@ func (e *Entry) chain() (all []*Entry) {
 	return all
 }
 
-// asBase returns a copy of the manifest that has at least the mark; see storeJob.buildOn.
+// asBase returns a copy of the manifest that has at least the mark, so that a new backup can build on it.
 func (e *Entry) asBase() *Manifest {
 	m := e.Manifest
 	if m.Base == nil {
@@ -55,7 +57,7 @@ func (e *Entry) depth() (n int) {
 	return n
 }
 
-// listing is what a Store contains. Frequent backups may lack an entry; see index.
+// listing is what a Store contains. Frequent backups may lack an entry; see Index.
 type listing struct {
 	entries []*Entry // entries is sorted oldest first.
 	orphans []string // orphans names the data objects that have no manifest.

@@ -23,10 +23,12 @@ const (
 	momentManifestFormat = 2 // since release 0.2.0
 	manifestFormat       = 3 // since release 0.4.0, for partitions and sparse backups
 
-	maxNumber      = 1 << 53 // maxNumber limits Place.Number, so that the next number cannot overflow.
-	manifestSuffix = ".json"
-	maxManifest    = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
+	maxNumber   = 1 << 53  // maxNumber limits Place.Number, so that the next number cannot overflow.
+	maxManifest = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
 )
+
+// manifestSuffix turns the name of a backup into that of its manifest's object.
+const manifestSuffix = ".json"
 
 // Manifest describes a backup in a Store. A manifest is not encrypted, and contains neither keys nor values.
 //
@@ -114,7 +116,7 @@ type Base struct {
 	Dropped []string `json:"dropped,omitempty"`
 
 	// held has all tenants that the backup holds, if this process has made it. Backups share the unchanged elements.
-	held []*Tenant
+	held []*Tenant `json:"-"`
 }
 
 // storedManifest adds a checksum to a manifest, because a damaged Base could make the next incremental
@@ -134,26 +136,28 @@ func (m *Manifest) object() string {
 	return m.Name + ".backup"
 }
 
+// writeManifest stores a manifest, and so adds its backup to the store.
 func writeManifest(ctx context.Context, store Store, m *Manifest) error {
 	body, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	format := firstManifestFormat
+	version := firstManifestFormat
 	if m.OneMoment || len(m.Missing) > 0 {
-		format = momentManifestFormat
+		version = momentManifestFormat
 	}
 	if m.Partitioned || (m.Base != nil && m.Base.Sparse) {
-		format = manifestFormat
+		version = manifestFormat
 	}
 	return store.Put(ctx, m.Name+manifestSuffix, func(w io.Writer) error {
-		return json.NewEncoder(w).Encode(storedManifest{format, fmt.Sprintf("%x", sha256.Sum256(body)), body})
+		return json.NewEncoder(w).Encode(storedManifest{version, fmt.Sprintf("%x", sha256.Sum256(body)), body})
 	})
 }
 
 // errUnreadable means that a manifest is damaged, or comes from a newer release than this program.
 var errUnreadable = errors.New("cannot be read")
 
+// readManifest reads the manifest of the named backup. The error may wrap fs.ErrNotExist or ErrUnreadable.
 func readManifest(ctx context.Context, store Store, name string) (*Manifest, error) {
 	r, err := store.Get(ctx, name+manifestSuffix)
 	if err != nil {
@@ -216,7 +220,26 @@ type verifiedObject struct {
 	read     *digest
 }
 
-func openVerified(ctx context.Context, store Store, m *Manifest) (*verifiedObject, error) {
+// WriteData stores the data of a backup, encrypted for m.Recipients, and sets m.Size and m.SHA256.
+func WriteData(ctx context.Context, store Store, m *Manifest, write func(io.Writer) error) error {
+	stored := newDigest()
+	err := store.Put(ctx, m.object(), func(object io.Writer) error {
+		w, err := encrypt(io.MultiWriter(object, stored), m.Recipients)
+		if err != nil {
+			return err
+		}
+		if err := write(w); err != nil {
+			return err
+		}
+		return w.Close()
+	})
+	m.Size = stored.size
+	m.SHA256 = stored.String()
+	return err
+}
+
+// openVerified reads the data of a backup as it is stored. The last Read fails if the checksum differs from m's.
+func openVerified(ctx context.Context, store Store, m *Manifest) (io.ReadCloser, error) {
 	r, err := store.Get(ctx, m.object())
 	if err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ const (
 // Minute and hourly backups are called frequent. Only the continuous job makes them.
 type level int
 
+// The levels, in rising order.
 const (
 	minute level = iota
 	hourly

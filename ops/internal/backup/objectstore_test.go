@@ -16,12 +16,12 @@ func TestMistypedBucketIsNoDirectory(t *testing.T) {
 }
 
 func TestFailedPutLeavesNothing(t *testing.T) {
-	h := newHistory(t)
-	err := h.Put(t.Context(), "a", func(w io.Writer) error {
+	store := directory(t.TempDir())
+	err := store.Put(t.Context(), "a", func(w io.Writer) error {
 		io.WriteString(w, "half")
 		return io.ErrUnexpectedEOF
 	})
-	if left, _ := h.List(t.Context()); !errors.Is(err, io.ErrUnexpectedEOF) || len(left) > 0 {
+	if left, _ := store.List(t.Context()); !errors.Is(err, io.ErrUnexpectedEOF) || len(left) > 0 {
 		t.Errorf("%v; left: %v", err, left)
 	}
 }

@@ -14,6 +14,7 @@ type keyOrder struct {
 	last   map[ring.PartitionRule]ring.Token // last has the latest key's token, for each rule that fits so far.
 }
 
+// newKeyOrder returns the order of a tenant without keys, which every rule fits.
 func newKeyOrder(tenant string) *keyOrder {
 	return &keyOrder{tenant, map[ring.PartitionRule]ring.Token{ring.ByKey: 0, ring.ByTag: 0, ring.ByTenant: 0}}
 }
@@ -32,15 +33,29 @@ func (o *keyOrder) add(versions []*Version) {
 	}
 }
 
-// commonRule returns the first rule that sorts a tenant in all of the files, or else ring.ByKey.
+// InferRule lets the chain merge the current tenant although the files lack its rule, and returns the rule that it
+// then uses. The argument has the tenant's order in each file of the chain.
+func (c *Chain) InferRule(orders []*keyOrder) ring.PartitionRule {
+	var merged []*keyOrder
+	for _, f := range c.open {
+		merged = append(merged, orders[slices.Index(c.files, f)])
+	}
+	rule := commonRule(merged)
+	for _, f := range c.open {
+		f.rule = rule
+	}
+	return rule
+}
+
+// commonRule returns the first rule that fits all orders, or else ring.ByKey.
 // Any such rule merges the files correctly, even if the tenant had another one.
-func commonRule(files []*backupFile, tenant string) ring.PartitionRule {
-	for _, rule := range slices.Sorted(maps.Keys(files[0].orders[tenant].last)) {
-		contradicts := func(b *backupFile) bool {
-			_, fits := b.orders[tenant].last[rule]
+func commonRule(orders []*keyOrder) ring.PartitionRule {
+	for _, rule := range slices.Sorted(maps.Keys(orders[0].last)) {
+		contradicts := func(o *keyOrder) bool {
+			_, fits := o.last[rule]
 			return !fits
 		}
-		if !slices.ContainsFunc(files, contradicts) {
+		if !slices.ContainsFunc(orders, contradicts) {
 			return rule
 		}
 	}

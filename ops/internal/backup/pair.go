@@ -14,8 +14,8 @@ import (
 // content is a key in one backup. It is zero if the backup lacks the key.
 type content struct {
 	*Version
-	head coord.Head
-	live bool
+	head coord.Head // head is the decoded Version.Head.
+	live bool       // live is set if the version has a value that has not expired.
 }
 
 // equals compares existence, type, expiry and value.
@@ -32,8 +32,14 @@ type chainPair struct {
 	all      []*cursor
 }
 
-func newPair(from, to []*cursor) *chainPair {
-	p := &chainPair{from: from, to: to, all: slices.Clone(from)}
+// newPair returns a pair for the current tenant of two chains, which must come from one Cursors. A nil from stands
+// for a backup without keys.
+func newPair(from, to *Chain) *chainPair {
+	p := &chainPair{to: slices.Clone(to.open)}
+	if from != nil {
+		p.from = slices.Clone(from.open)
+	}
+	p.all = slices.Clone(p.from)
 	for _, f := range p.to {
 		if !slices.Contains(p.from, f) {
 			p.all = append(p.all, f)
@@ -42,12 +48,18 @@ func newPair(from, to []*cursor) *chainPair {
 	return p
 }
 
-// openShared returns the cursors that have a chain's keys of a tenant. It opens the files that cursors still lacks.
-func openShared(files []*backupFile, tenant string, cursors map[*backupFile]*cursor) ([]*cursor, error) {
-	var chain Chain
+// Cursors keeps one read position in each file, so that chains can share files. The zero value is ready for use.
+type Cursors struct{ of map[*backupFile]*cursor }
+
+// Open returns the chain of the files, at a tenant. Callers must ask for the tenants in id order.
+func (c *Cursors) Open(files []*backupFile, tenant string) (*Chain, error) {
+	if c.of == nil {
+		c.of = map[*backupFile]*cursor{}
+	}
+	chain := new(Chain)
 	for _, b := range files {
-		if cursors[b] == nil {
-			file, err := b.again()
+		if c.of[b] == nil {
+			file, err := b.Reopen()
 			if err != nil {
 				return nil, err
 			}
@@ -55,15 +67,15 @@ func openShared(files []*backupFile, tenant string, cursors map[*backupFile]*cur
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", b.path, err)
 			}
-			cursors[b] = &cursor{r: r}
+			c.of[b] = &cursor{r: r}
 		}
-		chain.files = append(chain.files, cursors[b])
+		chain.files = append(chain.files, c.of[b])
 	}
 	_, err := chain.Tenant(tenant)
-	return chain.open, err
+	return chain, err
 }
 
-// next returns the next key of either chain, or "" at the end.
+// next returns the next key of either chain, or "" at the end. What has expired by now is not live.
 func (p *chainPair) next(now time.Time) (key string, from, to content, err error) {
 	var least *cursor
 	for _, f := range p.all {

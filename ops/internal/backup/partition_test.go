@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -12,9 +11,6 @@ func TestChainMergesInTheOrderOfTheRule(t *testing.T) {
 	keys := []string{"a", "a{1}", "a{2}", "b{1}", "b{2}", "c{3}", "{p}701cee2164b2", "{p}87cfed9f395c"}
 	for _, moment := range []int64{0, 1} {
 		full := taggedFile(t, "tag", moment, 1, keys)
-		if format := full[len(magic)]; format != formatPartitioned {
-			t.Errorf("the file has format %d", format)
-		}
 		for _, key := range keys {
 			want := strings.Replace("t/"+strings.Join(keys, "=1 t/")+"=1", key+"=1", key+"=2", 1)
 			if got := chained(t, []string{"t"}, full, taggedFile(t, "tag", moment, 2, []string{key})); got != want {
@@ -32,8 +28,5 @@ func TestChainMergesInTheOrderOfTheRule(t *testing.T) {
 	}
 	if !strings.Contains(fmt.Sprint(err), "out of order") {
 		t.Errorf("files without their rule: %v", err)
-	}
-	if _, err := read(taggedFile(t, "future", 1, 1, keys)); !errors.Is(err, ErrUnknownFormat) {
-		t.Errorf("a file with an unknown rule: %v", err)
 	}
 }

@@ -185,6 +185,12 @@ func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, 
 	return removed, nil
 }
 
+// AbortAbandoned removes the uploads of killed commands. Such uploads are invisible in a bucket, but cost money.
+func AbortAbandoned(ctx context.Context, store Store, now time.Time) error {
+	limit := now.Add(-abandonedAfter)
+	return store.Abort(ctx, func(name string) bool { return beganBefore(name, limit) })
+}
+
 // beganBefore reports whether an object belongs to a backup that began before a time.
 func beganBefore(object string, t time.Time) bool {
 	l, ok := parseName(object)

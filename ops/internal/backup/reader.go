@@ -72,6 +72,9 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return b, nil
 }
 
+// Contents returns the first block of the file, or nil before it was read.
+func (b *Reader) Contents() *Contents { return b.contents }
+
 // resembles reports whether a file's first bytes mostly match the magic number, as in a slightly damaged backup.
 func resembles(begun []byte) bool {
 	same := 0

@@ -77,7 +77,8 @@ type restoreJob struct {
 	conn     *remote.Conn
 	reporter progress.Reporter
 	files    []*backupFile // files is sorted oldest first.
-	catchUp  *catchUp      // catchUp is nil without RestoreOptions.Since.
+	findings map[*backupFile]findings
+	catchUp  *catchUp // catchUp is nil without RestoreOptions.Since.
 	// versions is how many versions will be restored, or an upper bound if there are several files.
 	versions int64
 	limiting errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
@@ -137,11 +138,11 @@ func Check(
 	results := make([]CheckResult, len(r.files))
 	for i, b := range r.files {
 		for _, id := range b.contents.Tenants {
-			if err := b.refused[id]; err != nil {
+			if err := r.findings[b].refused[id]; err != nil {
 				return nil, err
 			}
 		}
-		results[i] = b.checked()
+		results[i] = checked(b)
 	}
 	for _, id := range r.last().ids() {
 		if !r.chosen(id) {
@@ -192,6 +193,7 @@ func Restore(
 // readAll opens and verifies the files.
 func (r *restoreJob) readAll(ctx context.Context) error {
 	r.stdin = r.opts.Stdin
+	r.findings = map[*backupFile]findings{}
 	if err := r.readIdentities(r.opts.IdentityFiles); err != nil {
 		return err
 	}
@@ -297,7 +299,7 @@ func (r *restoreJob) reopen() (_ tenantOpener, err error) {
 	}
 	files := make([]io.Reader, len(r.files))
 	for i, b := range r.files {
-		if files[i], err = b.again(); err != nil {
+		if files[i], err = b.Reopen(); err != nil {
 			return nil, err
 		}
 	}
@@ -356,14 +358,11 @@ func (r *restoreJob) openTenant(chain *Chain, id string) (*Tenant, error) {
 		return settings, err
 	}
 
-	var files []*backupFile
-	for _, f := range chain.open {
-		files = append(files, r.files[slices.Index(chain.files, f)])
+	var orders []*keyOrder
+	for _, b := range r.files {
+		orders = append(orders, r.findings[b].orders[id])
 	}
-	rule := commonRule(files, id)
-	for _, f := range chain.open {
-		f.rule = rule
-	}
+	rule := chain.InferRule(orders)
 	if rule != ring.ByKey {
 		r.reporter.Printf("warning: tenant %q had partitions, probably by %v, but release 0.3.0 has not stored "+
 			"the rule; to keep them, restore into a tenant that you have created with -partition-by", id, rule)

@@ -20,7 +20,7 @@ type CheckResult struct {
 	Bytes    int64        `json:"bytes"`
 }
 
-func (b *backupFile) checked() CheckResult {
+func checked(b *backupFile) CheckResult {
 	c := CheckResult{Contents: b.contents, Path: b.path, Versions: b.end.Versions, Bytes: b.end.Bytes}
 	for _, id := range c.Tenants {
 		c.Totals = append(c.Totals, b.tenants[id])
@@ -28,24 +28,23 @@ func (b *backupFile) checked() CheckResult {
 	return c
 }
 
+// findings is what a restore learns of each tenant, by id, while it verifies a file.
+type findings struct {
+	refused map[string]error // refused says why a coordinator would refuse one of the versions.
+	orders  map[string]*keyOrder
+}
+
 // read opens and checks a file, and counts the versions to restore. It passes each tenant's selected versions to see.
 func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*Version)) (*backupFile, error) {
-	source, again, err := r.open(ctx, path)
-	if err != nil {
-		return nil, err
-	}
 	paths := slices.Clone(r.paths)
 	if at := slices.Index(paths, path); at >= 0 {
 		paths[at] = "-"
-	}
-	if path == "-" {
-		path = standardInput
 	}
 	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
 	tenant := ""
 	refused := map[string]error{}
 	orders := map[string]*keyOrder{}
-	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
+	b, err := r.Check(ctx, r.reporter, path, r.opts.CommandLine(paths), func(b *Block) {
 		switch b.Kind {
 		case KindTenant:
 			tenant = b.Tenant.ID
@@ -57,7 +56,7 @@ func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*
 			selected += int64(len(versions))
 			see(tenant, versions)
 			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
-				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w", tenant, path, err)
+				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w", tenant, DisplayName(path), err)
 			}
 		case KindTenantEnd:
 			id := b.TenantEnd.ID
@@ -69,9 +68,7 @@ func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*
 	if err != nil {
 		return nil, err
 	}
-	b.again = again
-	b.refused = refused
-	b.orders = orders
+	r.findings[b] = findings{refused, orders}
 	return b, nil
 }
 

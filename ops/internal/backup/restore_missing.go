@@ -17,27 +17,11 @@ func (r *restoreJob) unread(ctx context.Context, id string) error {
 }
 
 // suggestTenant adds advice to the error about a missing tenant: which backup of the store has the tenant.
-// The manifests are read again, because a listing omits their tenants.
 func (r *restoreJob) suggestTenant(ctx context.Context, id string, err error) error {
 	if r.index == nil {
 		return err
 	}
-	search := &tenantSearch{store: r.store, id: id, found: map[string]bool{}}
-	nearest := r.nearestWith(ctx, search)
-
-	// The search narrows from a day to an hour, and then to a minute.
-	for _, l := range []level{hourly, minute} {
-		unreadable := r.index.loadIf(ctx, func(other label) bool {
-			if nearest == nil {
-				return other.level == hourly
-			}
-			return other.level == l && (l+1).samePeriod(other.began, nearest.label.began)
-		})
-		if unreadable != nil {
-			return err
-		}
-		nearest = r.nearestWith(ctx, search)
-	}
+	nearest := r.index.NearestWith(ctx, id, r.located)
 	if nearest == nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -17,7 +16,7 @@ import (
 // The restored backup itself is always read, because it may hold writes that have failed since.
 type catchUp struct {
 	restored []*backupFile // restored is the end of the restored chain, as restoreJob.files is of the chosen one.
-	cursors  map[*backupFile]*cursor
+	cursors  Cursors
 	samples  samples
 
 	before    map[string]*Tenant // before has the tenants of the restored backup, as far as they are known.
@@ -30,7 +29,7 @@ func (c *catchUp) last() *backupFile { return c.restored[len(c.restored)-1] }
 
 // readSince opens and verifies the ends of both chains.
 func (r *restoreJob) readSince(ctx context.Context) (err error) {
-	r.catchUp = &catchUp{cursors: map[*backupFile]*cursor{}, samples: samples{}, unchanged: map[string]bool{}}
+	r.catchUp = &catchUp{samples: samples{}, unchanged: map[string]bool{}}
 	restored := []string{r.opts.Since}
 	var chosen []string
 	if r.store != nil {
@@ -127,35 +126,15 @@ func (r *restoreJob) checkTail() error {
 
 // tailOfFiles returns the restored file, and the files that are named after it or after a copy of it.
 func (r *restoreJob) tailOfFiles(ctx context.Context) ([]string, error) {
-	id, err := r.peekID(ctx, r.opts.Since)
+	id, err := r.PeekID(ctx, r.opts.Since)
 	if err != nil {
 		return nil, fmt.Errorf("-since: %w", err)
 	}
 	at := slices.IndexFunc(r.paths, func(path string) bool {
-		other, _ := r.peekID(ctx, path) // The verification reports a damaged file, unless that is skipped.
+		other, _ := r.PeekID(ctx, path) // The verification reports a damaged file, unless that is skipped.
 		return other == id
 	})
 	return append([]string{r.opts.Since}, r.paths[at+1:]...), nil
-}
-
-// peekID reads only the id of a backup file.
-func (r *restoreJob) peekID(ctx context.Context, path string) (string, error) {
-	if info, err := os.Stat(path); path == "-" || (err == nil && !info.Mode().IsRegular()) {
-		return "", fmt.Errorf("%s is not a regular file", path) // A pipe can be read only once.
-	}
-	file, _, err := r.open(ctx, path)
-	if err != nil {
-		return "", err
-	}
-	reader, err := NewReader(file)
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
-	}
-	first, err := reader.Next()
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
-	}
-	return first.Contents.ID, nil
 }
 
 // tailsInStore returns the paths of both chains from where they part. The chosen chain need not contain the restored
@@ -197,22 +176,22 @@ func (r *restoreJob) tailsInStore(ctx context.Context) (restored, chosen []strin
 // openChanges returns a tenant's settings, and its changes since the restored backup.
 func (r *restoreJob) openChanges(ctx context.Context, id string) (*Tenant, versionSource, error) {
 	c := &changes{ctx: ctx, now: time.UnixMilli(r.last().contents.Moment)}
-	to, err := openShared(r.files, id, r.catchUp.cursors)
+	to, err := r.catchUp.cursors.Open(r.files, id)
 	if err != nil {
 		return nil, nil, fatalError{err}
 	}
-	settings := to[0].tenant
-	c.complete = r.files[0].contents.Previous == nil || to[len(to)-1].tenant.Whole
+	settings := to.Settings()
+	c.complete = r.files[0].contents.Previous == nil || to.Whole()
 
 	since := r.catchUp.last()
 	before := r.catchUp.before[id]
-	var from []*cursor
+	var from *Chain
 	switch {
 	case before != nil && !settings.same(before):
 		return nil, nil, fmt.Errorf("tenant %q was deleted and created again after %s; "+
 			"restore it without -since, into a new tenant", id, human.Time(since.contents.CreatedAt))
 	case since.has(id):
-		if from, err = openShared(r.catchUp.restored, id, r.catchUp.cursors); err != nil {
+		if from, err = r.catchUp.cursors.Open(r.catchUp.restored, id); err != nil {
 			return nil, nil, fatalError{err}
 		}
 	case since.tenants[id] != nil && !c.complete:

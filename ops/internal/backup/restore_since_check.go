@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -61,7 +62,7 @@ func (r *restoreJob) checkRestored(ctx context.Context, id string) error {
 		return fmt.Errorf("%s was not restored here: tenant %q %s; restore the whole chain, without -since",
 			r.opts.Since, id, evidence)
 	}
-	tenant, err := call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
+	tenant, err := remote.Call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
 	if status.Code(err) == codes.NotFound {
 		return lacks("does not exist")
 	} else if err != nil {
@@ -70,7 +71,7 @@ func (r *restoreJob) checkRestored(ctx context.Context, id string) error {
 
 	if len(sample) > 0 {
 		// The admin role may not read values, but the plan of an undo compares them. A match would be deleted.
-		plan, err := call(ctx, r.conn, r.conn.UndoChanges,
+		plan, err := remote.Call(ctx, r.conn, r.conn.UndoChanges,
 			&pb.UndoChangesRequest{TenantId: id, Keyspace: tenant.GetKeyspace(), Changes: sample, Plan: true})
 		if err != nil {
 			return fmt.Errorf("compare tenant %q with %s: %w", id, r.opts.Since, err)

@@ -7,17 +7,18 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-func (h held) content() *content {
+func contentFor(h held) *content {
 	v := h.Version
 	if !v.Exists() {
 		return new(content)
 	}
 	stored := &Version{Key: "k", Head: headcodec.AppendHead(nil, &v.Head), Value: v.Value, Undecided: h.Undecided}
-	return &content{stored, v.Head, v.Live(secondMoment)}
+	return &content{Version: stored, head: v.Head, live: v.Live(secondMoment)}
 }
 
 func TestChangeSinceARestoredVersion(t *testing.T) {
@@ -39,8 +40,8 @@ func TestChangeSinceARestoredVersion(t *testing.T) {
 		"aborted creation":    {from: failed, to: none.proposedAgain(30).until(firstMoment), want: wrote(21, "")},
 		"aborted, expiring":   {from: failed, to: old.until(expiry), want: wrote(21, "old").until(expiry)},
 	} {
-		got := (&changes{complete: test.complete}).between(test.from.content(), test.to.content())
-		if want := test.want.content().Version; got.String() != want.String() {
+		got := (&changes{complete: test.complete}).between(contentFor(test.from), contentFor(test.to))
+		if want := contentFor(test.want).Version; got.String() != want.String() {
 			t.Errorf("%s: sent %v, want %v", name, got, want)
 		}
 		if got != nil {
@@ -51,11 +52,14 @@ func TestChangeSinceARestoredVersion(t *testing.T) {
 
 // storeNext adds a backup with empty tenants to a store. It is a minute backup unless previous is nil.
 func storeNext(t *testing.T, store Store, previous *Manifest, tenants ...*Tenant) *Manifest {
-	m := &Manifest{Name: newName(firstMoment), Time: firstMoment, OneMoment: true, Base: &Base{Tenants: tenants}}
+	m := &Manifest{Time: firstMoment.Add(time.Second / 2), OneMoment: true, Base: &Base{Tenants: tenants}}
+	if previous != nil {
+		m.Time = previous.Time.Add(time.Minute)
+	}
+	m.Name = newName(m.Time)
 	m.Chain = m.Name
 	c := &Contents{ID: m.Name}
 	if previous != nil {
-		m.Time = previous.Time.Add(time.Minute)
 		m.Chain = previous.Chain
 		m.Previous = previous.Name
 		m.Base.Sparse = true
@@ -72,19 +76,20 @@ func storeNext(t *testing.T, store Store, previous *Manifest, tenants ...*Tenant
 			func(w *Writer) error { return w.Versions(new(Versions)) },
 			func(w *Writer) error { return w.TenantEnd(false) })
 	}
-	sum := newDigest()
-	must.Succeed(t, store.Put(t.Context(), m.object(), func(w io.Writer) error {
-		_, err := io.MultiWriter(w, sum).Write(written(t, c, append(steps, end)))
-		return err
-	}))
-	m.Size = sum.size
-	m.SHA256 = sum.String()
-	must.Succeed(t, writeManifest(t.Context(), store, m))
+	storeFile(t, store, m, written(t, c, append(steps, end)))
 	return m
 }
 
+func storeFile(t *testing.T, store Store, m *Manifest, file []byte) {
+	must.Succeed(t, WriteData(t.Context(), store, m, func(w io.Writer) error {
+		_, err := w.Write(file)
+		return err
+	}))
+	must.Succeed(t, writeManifest(t.Context(), store, m))
+}
+
 func TestRestoreSinceChecksTenantsThatMinuteBackupsOmit(t *testing.T) {
-	store := directory(t.TempDir())
+	store := EmptyStore(t)
 	full := storeNext(t, store, nil, &Tenant{ID: "busy"}, &Tenant{ID: "idle"}, &Tenant{ID: "reused"})
 	since := storeNext(t, store, full)
 	changed := storeNext(t, store, since,
@@ -98,7 +103,7 @@ func TestRestoreSinceChecksTenantsThatMinuteBackupsOmit(t *testing.T) {
 		conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: new(remote.Endpoint)}
 		conn.Timeout = time.Minute
 		opts := RestoreOptions{Tenant: tenant, Create: true, Since: since.object()}
-		_, err := Restore(t.Context(), conn, []string{store.Path("")}, opts, unreported{})
+		_, err := Restore(t.Context(), conn, []string{store.Path("")}, opts, progress.Silent{})
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got %v, want %q", tenant, err, want)
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // locate replaces r.paths by the full backup and the incremental backups that the options choose in a store.
@@ -17,7 +16,7 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	if err != nil {
 		return err
 	}
-	chosen, err := l.choose(&r.opts)
+	chosen, err := l.choose(Selection{At: r.opts.At, Cluster: r.opts.Cluster, Tenant: r.opts.Tenant})
 	if err != nil {
 		return fmt.Errorf("%s: %w; see: %s", location, err, human.ShellLine("coordinator", "backup", "list", location))
 	}
@@ -52,7 +51,7 @@ func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) erro
 	if r.opts.check || r.opts.Into != "" {
 		return nil
 	}
-	begun, err := beginBackup(ctx, r.conn, new(pb.BeginBackupRequest))
+	begun, err := r.conn.DescribeCluster(ctx)
 	if err != nil || begun.GetClusterId() != chosen.Cluster {
 		return err
 	}

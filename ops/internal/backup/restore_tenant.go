@@ -22,7 +22,7 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, open tenantOp
 		return err
 	}
 	for _, b := range r.files {
-		if err := b.refused[id]; err != nil {
+		if err := r.findings[b].refused[id]; err != nil {
 			return err
 		}
 	}
@@ -80,7 +80,7 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, versions version
 // tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow.
 func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb.GetTenantResponse, err error) {
 	get := &pb.GetTenantRequest{TenantId: id}
-	made, err = call(ctx, r.conn, r.conn.GetTenant, get)
+	made, err = remote.Call(ctx, r.conn, r.conn.GetTenant, get)
 	if err != nil && status.Code(err) != codes.NotFound {
 		return nil, fatalError{fmt.Errorf("restore tenant %q: %w", id, err)}
 	}
@@ -96,7 +96,7 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 		if err := coord.CheckNewTenantID(id); err != nil {
 			return nil, fmt.Errorf("restore tenant %q: %w; choose another id with -tenant and -into", id, err)
 		}
-		_, err = call(ctx, r.conn, r.conn.CreateTenant,
+		_, err = remote.Call(ctx, r.conn, r.conn.CreateTenant,
 			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor, PartitionBy: t.PartitionBy})
 		if remote.Reason(err) == "INVALID_REPLICATION_FACTOR" {
 			return nil, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
@@ -106,7 +106,7 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 		// An earlier attempt may have created the tenant and lost the response.
 		if err == nil || status.Code(err) == codes.AlreadyExists {
 			r.created = id
-			made, err = call(ctx, r.conn, r.conn.GetTenant, get)
+			made, err = remote.Call(ctx, r.conn, r.conn.GetTenant, get)
 		}
 	}
 	if err != nil {
@@ -158,7 +158,7 @@ func (r *restoreJob) limits(ctx context.Context, id string, l Limits) error {
 
 // stillThere fails if the tenant was deleted during the restore, even if the id was then reused.
 func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
-	now, err := call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
+	now, err := remote.Call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
 	if (err == nil && now.GetKeyspace() != t.GetKeyspace()) || status.Code(err) == codes.NotFound {
 		return fmt.Errorf("tenant %q was deleted during the restore", t.GetTenantId())
 	}

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -52,7 +52,7 @@ func TestNothingIsAlreadyInANewTenant(t *testing.T) {
 	conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: &remote.Endpoint{Timeout: time.Minute}}
 	paths := []string{wrote(10, "v").save(t, firstMoment)}
 	for kept := range int64(2) {
-		r, err := Restore(t.Context(), conn, paths, RestoreOptions{Create: true}, unreported{})
+		r, err := Restore(t.Context(), conn, paths, RestoreOptions{Create: true}, progress.Silent{})
 		must.Succeed(t, err)
 		if r.Kept != kept || r.Written != 1-kept {
 			t.Errorf("restore %d: %+v", kept+1, r)
@@ -83,34 +83,24 @@ func TestInterruptedRestore(t *testing.T) {
 }
 
 func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
-	h := newHistory(t)
-	stored := newDigest()
-	m := h.add(Manifest{}, nil)
-	h.must(h.Put(t.Context(), m.object(), func(object io.Writer) error {
-		w, err := NewWriter(io.MultiWriter(object, stored), &Contents{
-			ID: "b", Cluster: "a", Previous: &Previous{ID: "a"},
-		})
-		h.must(err)
-		return w.End(nil)
-	}))
-	m.Size = stored.size
-	m.SHA256 = stored.String()
-	h.must(writeManifest(t.Context(), h.directory, m))
-	_, err := Check(t.Context(), []string{string(h.directory)}, RestoreOptions{}, unreported{})
+	store := EmptyStore(t)
+	incremental := written(t, &Contents{ID: "b", Previous: &Previous{ID: "a"}}, []step{end})
+	storeFile(t, store, storeNext(t, store, nil), incremental)
+	_, err := Check(t.Context(), []string{store.Path("")}, RestoreOptions{}, progress.Silent{})
 	if err == nil || !strings.Contains(err.Error(), "only what has changed") {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestRestoreWarnsOfANewerObject(t *testing.T) {
-	h := newHistory(t)
-	full := h.add(Manifest{}, nil)
-	last := h.add(Manifest{}, full)
-	h.must(os.Remove(h.Path(last.Name + manifestSuffix)))
+	store := EmptyStore(t)
+	full := storeNext(t, store, nil)
+	last := storeNext(t, store, full)
+	must.Succeed(t, store.Delete(t.Context(), last.Name+manifestSuffix))
 	for at, warns := range map[time.Time]bool{{}: true, last.Time: true, full.Time: false} {
 		said := new(transcript)
 		r := &restoreJob{opts: RestoreOptions{At: at}, reporter: said}
-		h.must(r.locate(t.Context(), h.Path("")))
+		must.Succeed(t, r.locate(t.Context(), store.Path("")))
 		if strings.Contains(said.text, last.object()) != warns {
 			t.Errorf("at %v: %s", at, said.text)
 		}
@@ -127,7 +117,7 @@ func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r := &restoreJob{reporter: unreported{}}
+	r := &restoreJob{reporter: progress.Silent{}, findings: map[*backupFile]findings{}}
 	for _, file := range files {
 		path := filepath.Join(t.TempDir(), "backup")
 		must(os.WriteFile(path, file, 0o600))

@@ -123,7 +123,7 @@ func findCredentials(cc *credentials.CredContext, region string) (*credentials.C
 func newTransport(timeout time.Duration) (*http.Transport, error) {
 	t := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DisableCompression: true,
-		MaxIdleConnsPerHost: manifestsAtOnce, IdleConnTimeout: timeout / 2,
+		MaxIdleConnsPerHost: ReadsAtOnce, IdleConnTimeout: timeout / 2,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, network, address)
 			if err != nil {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
@@ -47,13 +48,13 @@ func (c *countedCalls) NewStream(
 type chainSite struct {
 	*cluster.Cluster
 	conn  *remote.Conn
-	dir   string
+	store Store
 	made  []*Manifest // made is sorted newest first.
 	calls []string    // calls has the last backup's calls for single tenants.
 }
 
 func runChainSite(t *testing.T, config cluster.Config, script func(*chainSite)) {
-	dir := t.TempDir()
+	store := EmptyStore(t)
 	config.Coordinators = 1
 	config.Latency = time.Millisecond
 	cluster.Run(t, config, func(c *cluster.Cluster) {
@@ -73,7 +74,7 @@ func runChainSite(t *testing.T, config cluster.Config, script func(*chainSite)) 
 		conn, err := endpoint.Dial()
 		c.Must(err)
 		defer func() { c.Must(errors.Join(conn.Close(), server.Stop(context.Background()), <-served)) }()
-		script(&chainSite{Cluster: c, conn: conn, dir: dir})
+		script(&chainSite{Cluster: c, conn: conn, store: store})
 	})
 }
 
@@ -83,14 +84,14 @@ func (s *chainSite) backUp(sparse bool) *Manifest {
 	calls := &countedCalls{ClientConnInterface: s.conn.Pipelined.Conn()}
 	conn := *s.conn
 	conn.CoordinatorServiceClient = pb.NewCoordinatorServiceClient(calls)
-	job := &storeJob{store: directory(s.dir)}
-	job.backupJob = backupJob{conn: &conn, reporter: unreported{}, sparse: sparse, neverFull: len(s.made) > 0}
-	job.buildOn(s.made)
-
-	m, err := job.upload(s.Context())
+	plan := Plan{Level: hourly, Began: time.Now(), Bases: s.made}
+	if sparse {
+		plan.Level = minute
+	} else if len(s.made) == 0 {
+		plan.Level = daily
+	}
+	m, _, err := Series{Conn: &conn, Store: s.store, Reporter: progress.Silent{}}.Take(s.Context(), plan)
 	s.Must(err)
-	m.Number = int64(len(s.made) + 1)
-	s.Must(writeManifest(s.Context(), job.store, m))
 	s.made = slices.Insert(s.made, 0, m)
 	s.calls = calls.methods
 	return m
@@ -148,9 +149,9 @@ func (s *chainSite) restored(at time.Time) string {
 		s.remove(t.GetTenantId())
 	}
 	opts := RestoreOptions{Create: true, At: at}
-	_, err = Check(s.Context(), []string{s.dir}, opts, unreported{})
+	_, err = Check(s.Context(), []string{s.store.Path("")}, opts, progress.Silent{})
 	s.Must(err)
-	_, err = Restore(s.Context(), s.conn, []string{s.dir}, opts, unreported{})
+	_, err = Restore(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
 	s.Must(err)
 	return s.state()
 }
@@ -199,13 +200,12 @@ func TestSparseChain(t *testing.T) {
 			backUp(true, "[]", 0)
 			backUp(false, "[a b c d]", 0)
 
-			search := tenantSearch{store: directory(s.dir), id: "b", found: map[string]bool{}}
 			var holders []bool
 			for _, m := range s.made {
 				s.expect("restored state", s.restored(m.Time), states[m])
-				found, err := search.isIn(s.Context(), m.Name)
+				tenants, err := tenantsOf(s.Context(), s.store, m)
 				s.Must(err)
-				holders = append(holders, found)
+				holders = append(holders, tenants["b"] != nil)
 			}
 			s.expect("backups with tenant b", holders, "[true true true false false true true]")
 		})
@@ -221,7 +221,7 @@ func TestUndoBetweenBackupsThatOmitTheTenant(t *testing.T) {
 		s.backUp(true)
 		opts.To = s.backUp(true).Time
 
-		_, err := Undo(s.Context(), s.conn, []string{s.dir}, opts, unreported{})
+		_, err := Undo(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
 		s.Must(err)
 		s.expect("value", s.Get("k"), "good")
 	})
@@ -247,7 +247,7 @@ func TestSingleBackupsStayIncrementalInARollingRestart(t *testing.T) {
 		var incremental []bool
 		backUp := func() {
 			s.Put(fmt.Sprint(len(incremental)), "v")
-			result, err := WriteStore(s.Context(), s.conn, directory(s.dir), "", Policy{}, unreported{})
+			result, err := WriteStore(s.Context(), s.conn, s.store, "", Policy{}, progress.Silent{})
 			s.Must(err)
 			incremental = append(incremental, result.Incremental)
 		}

@@ -9,8 +9,11 @@ import (
 	"time"
 )
 
+// ReadsAtOnce is how many small objects a caller should read at the same time. A bucket keeps as many connections.
+const ReadsAtOnce = 4
+
 // Store is a flat collection of objects: a directory, or a prefix in a bucket. A store needs no locks and no
-// conditional writes, because each name is written once (see Manifest). All methods are safe for concurrent
+// conditional writes, because each name is written once. All methods are safe for concurrent
 // use, and errors name the object.
 type Store interface {
 	// Put stores the output of the callback write. The object appears only as a whole, and only if the callback

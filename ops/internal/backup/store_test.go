@@ -13,13 +13,13 @@ import (
 // history is a directory of backups without contents.
 type history struct {
 	*testing.T
-	directory
+	Store
 	now      time.Time
 	released bool // The field released makes the next backups those of release 0.1.0, which have no Place.
 }
 
 func newHistory(t *testing.T) *history {
-	return &history{t, directory(t.TempDir()), time.Date(2026, 3, 1, 3, 0, 0, 5e8, time.UTC), false}
+	return &history{t, EmptyStore(t), time.Date(2026, 3, 1, 3, 0, 0, 5e8, time.UTC), false}
 }
 
 func (h *history) must(err error) {
@@ -46,12 +46,12 @@ func (h *history) add(m Manifest, previous *Manifest) *Manifest {
 		m.Previous = previous.Name
 	}
 	h.must(os.WriteFile(h.Path(m.object()), []byte{0}, 0o600))
-	h.must(writeManifest(h.Context(), h.directory, &m))
+	h.must(writeManifest(h.Context(), h.Store, &m))
 	return &m
 }
 
 func (h *history) list() listing {
-	l, err := list(h.Context(), h.directory)
+	l, err := list(h.Context(), h.Store)
 	h.must(err)
 	return l
 }
@@ -69,7 +69,7 @@ func TestRetention(t *testing.T) {
 			}
 			h.add(Manifest{}, previous)
 			l = h.list()
-			_, err := policy.prune(t.Context(), h.directory, l, l.entries[len(l.entries)-1], h.now)
+			_, err := policy.prune(t.Context(), h.Store, l, l.entries[len(l.entries)-1], h.now)
 			h.must(err)
 			l = h.list()
 			n := len(l.entries)
@@ -106,7 +106,7 @@ func (h *history) addAhead(offset time.Duration) *Manifest {
 func (h *history) expectAfterPrune(policy Policy, want ...*Manifest) {
 	h.Helper()
 	l := h.list()
-	_, err := policy.prune(h.Context(), h.directory, l, l.last((*Entry).readable), h.now)
+	_, err := policy.prune(h.Context(), h.Store, l, l.last((*Entry).readable), h.now)
 	h.must(err)
 	got := h.list().entries
 	if !slices.EqualFunc(got, want, func(e *Entry, m *Manifest) bool { return e.Name == m.Name }) {
@@ -135,7 +135,7 @@ func TestWrongClocksAndOlderReleasesKeepTheOrder(t *testing.T) {
 	for at, want := range map[time.Time]*Manifest{
 		{}: last, first.Time: first, again.Time: again, ahead.Time: ahead, behind.Time: behind,
 	} {
-		if got, err := h.list().choose(&RestoreOptions{At: at}); err != nil || got.Name != want.Name {
+		if got, err := h.list().choose(Selection{At: at}); err != nil || got.Name != want.Name {
 			t.Errorf("at %v: %+v, %v", at, got, err)
 		}
 	}
@@ -173,12 +173,12 @@ func TestImpossibleManifestsAreRejected(t *testing.T) {
 		h := newHistory(t)
 		m := h.add(Manifest{}, h.add(Manifest{}, nil))
 		change(m)
-		h.must(writeManifest(t.Context(), h.directory, m))
-		if got, err := h.list().choose(new(RestoreOptions)); err == nil || !strings.Contains(err.Error(), "use -at") {
+		h.must(writeManifest(t.Context(), h.Store, m))
+		if got, err := h.list().choose(Selection{}); err == nil || !strings.Contains(err.Error(), "use -at") {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 		next := h.add(Manifest{}, nil)
-		if got, err := h.list().choose(&RestoreOptions{Cluster: "a"}); err != nil || got.Name != next.Name {
+		if got, err := h.list().choose(Selection{Cluster: "a"}); err != nil || got.Name != next.Name {
 			t.Errorf("after %s: %+v, %v", name, got, err)
 		}
 	}
@@ -200,7 +200,7 @@ func TestObjectsOutliveLostManifests(t *testing.T) {
 	expect := func(now time.Time, want ...string) {
 		t.Helper()
 		l := h.list()
-		_, err := policy.prune(t.Context(), h.directory, l, l.last((*Entry).readable), now)
+		_, err := policy.prune(t.Context(), h.Store, l, l.last((*Entry).readable), now)
 		h.must(err)
 		if got := h.list().orphans; !slices.Equal(got, want) {
 			t.Errorf("left %v, want %v", got, want)
@@ -241,33 +241,33 @@ func TestReasonsForANewChain(t *testing.T) {
 
 func TestChoiceOfABackup(t *testing.T) {
 	h := newHistory(t)
-	expect := func(opts RestoreOptions, want *Manifest, problem string) {
+	expect := func(opts Selection, want *Manifest, problem string) {
 		t.Helper()
-		got, err := h.list().choose(&opts)
+		got, err := h.list().choose(opts)
 		if (want != nil && (err != nil || got.Name != want.Name)) ||
 			(want == nil && (err == nil || !strings.Contains(err.Error(), problem))) {
 			t.Errorf("got %+v, %v; want %+v %s", got, err, want, problem)
 		}
 	}
-	var latest RestoreOptions
+	var latest Selection
 	expect(latest, nil, "no backups")
 	shop := h.add(Manifest{Only: "shop"}, nil)
 	expect(latest, shop, "")
 	h.add(Manifest{Only: "blog"}, nil)
 	expect(latest, nil, "-tenant")
-	expect(RestoreOptions{Tenant: "shop"}, shop, "")
+	expect(Selection{Tenant: "shop"}, shop, "")
 
 	full := h.add(Manifest{Versions: 1}, nil)
 	next := h.add(Manifest{}, full)
 	h.add(Manifest{Only: "blog"}, nil)
 	expect(latest, next, "")
-	expect(RestoreOptions{Tenant: "shop"}, next, "")
-	expect(RestoreOptions{At: next.Time.Truncate(time.Second)}, next, "")
-	expect(RestoreOptions{At: next.Time.Add(-time.Millisecond)}, full, "")
+	expect(Selection{Tenant: "shop"}, next, "")
+	expect(Selection{At: next.Time.Truncate(time.Second)}, next, "")
+	expect(Selection{At: next.Time.Add(-time.Millisecond)}, full, "")
 
 	empty := h.add(Manifest{Cluster: "b"}, nil)
 	expect(latest, nil, "several clusters")
-	expect(RestoreOptions{Cluster: "a"}, next, "")
+	expect(Selection{Cluster: "a"}, next, "")
 	restored := h.add(Manifest{Cluster: "b", Versions: 1}, empty)
 	expect(latest, restored, "")
 	h.must(os.Remove(h.Path(empty.object())))

@@ -13,10 +13,12 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
+// head returns the encoded head of a version.
 func head(timestamp int64, tombstone bool) []byte {
 	return headcodec.AppendHead(nil, &coord.Head{
 		Timestamp: timestamp,
@@ -29,8 +31,10 @@ func head(timestamp int64, tombstone bool) []byte {
 // step is a call of a Writer's method.
 type step func(*Writer) error
 
+// end is the last step of a file.
 func end(w *Writer) error { return w.End(nil) }
 
+// written returns the file that the steps write.
 func written(t testing.TB, c *Contents, steps []step) []byte {
 	t.Helper()
 	var out bytes.Buffer
@@ -46,6 +50,7 @@ func written(t testing.TB, c *Contents, steps []step) []byte {
 	return out.Bytes()
 }
 
+// readers returns a reader for each file.
 func readers(files [][]byte) (all []io.Reader) {
 	for _, f := range files {
 		all = append(all, bytes.NewReader(f))
@@ -81,22 +86,26 @@ func wrote(at int64, value string) (h held) {
 	return h
 }
 
+// undecided returns the version as a backup holds it while its write may still fail.
 func (h held) undecided() held {
 	h.Undecided = true
 	return h
 }
 
+// proposedAgain returns the same change under a later timestamp.
 func (h held) proposedAgain(at int64) held {
 	h.Version.History = h.Version.Repeated()
 	h.Version.Timestamp = at
 	return h
 }
 
+// until returns the version with an expiry time.
 func (h held) until(t time.Time) held {
 	h.Version.Expires = t.UnixNano()
 	return h
 }
 
+// save writes a full backup in which the tenant "shop" has the version, and returns the path.
 func (h held) save(t *testing.T, moment time.Time) string {
 	block := new(Versions)
 	if v := h.Version; v.Exists() {
@@ -117,8 +126,13 @@ func (h held) save(t *testing.T, moment time.Time) string {
 
 // transcript is a progress.Reporter that keeps its messages.
 type transcript struct {
-	unreported
+	progress.Silent
 	text string
 }
 
 func (t *transcript) Printf(format string, args ...any) { t.text += fmt.Sprintf(format, args...) }
+
+// EmptyStore returns a store in a temporary directory.
+func EmptyStore(t *testing.T) Store {
+	return must.Value(OpenStore(t.Context(), t.TempDir(), time.Minute))(t)
+}

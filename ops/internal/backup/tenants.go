@@ -54,13 +54,33 @@ func (s *tenantSearch) isIn(ctx context.Context, name string) (bool, error) {
 	return s.found[name], err
 }
 
-// nearestWith returns the last backup before the located one that has a tenant, or else the first after it, or nil.
-// It considers only the backups that the index has read.
-func (r *restoreJob) nearestWith(ctx context.Context, search *tenantSearch) *Entry {
-	entries := slices.Clone(r.index.entries)
-	slices.Reverse(entries[:slices.Index(entries, r.located)])
+// NearestWith returns the last backup of e's cluster before e that holds a tenant, or else the first after e. It
+// returns nil if it finds none. The manifests are read again, because a listing omits their tenants.
+func (x *index) NearestWith(ctx context.Context, tenant string, e *Entry) *Entry {
+	search := &tenantSearch{store: x.store, id: tenant, found: map[string]bool{}}
+	nearest := x.nearestLoaded(ctx, search, e)
+	// The search narrows from a day to an hour, and then to a minute.
+	for _, l := range []level{hourly, minute} {
+		err := x.loadIf(ctx, func(other label) bool {
+			if nearest == nil {
+				return other.level == hourly
+			}
+			return other.level == l && (l+1).samePeriod(other.began, nearest.label.began)
+		})
+		if err != nil {
+			return nil
+		}
+		nearest = x.nearestLoaded(ctx, search, e)
+	}
+	return nearest
+}
+
+// nearestLoaded is like NearestWith, but considers only the backups that the index has loaded.
+func (x *index) nearestLoaded(ctx context.Context, search *tenantSearch, start *Entry) *Entry {
+	entries := slices.Clone(x.entries)
+	slices.Reverse(entries[:slices.Index(entries, start)])
 	for _, e := range entries {
-		if e == r.located || e.Cluster != r.located.Cluster || e.Problem != "" {
+		if e == start || e.Cluster != start.Cluster || e.Problem != "" {
 			continue
 		}
 		if found, err := search.isIn(ctx, e.Name); err != nil {

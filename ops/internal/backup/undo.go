@@ -133,7 +133,7 @@ func Undo(
 	ctx context.Context, conn *remote.Conn, paths []string, opts UndoOptions, reporter progress.Reporter,
 ) (*UndoResult, error) {
 	u := &undoJob{opts: opts, conn: conn, reporter: reporter}
-	cluster, err := beginBackup(ctx, conn, new(pb.BeginBackupRequest))
+	cluster, err := conn.DescribeCluster(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -98,7 +98,7 @@ func (u *undoJob) filter(key string, to *content) bool {
 // describe returns the difference of a selected key.
 func (u *undoJob) describe(key string, from, to *content) (d difference) {
 	switch unnamed := u.keys != nil && !u.keys.permits(key, to.head.Change()); {
-	case from.mayHaveFailed(to):
+	case mayHaveFailed(from, to):
 		d.Conflict = failedRequest
 	case unnamed && to.GetUndecided():
 		d.Conflict = inFlight
@@ -115,14 +115,14 @@ func (u *undoJob) describe(key string, from, to *content) (d difference) {
 
 	if u.selected <= excerptedKeys {
 		a, b := excerpts(readable(from.head.Type, from.GetValue()), readable(to.head.Type, to.GetValue()))
-		d.From = from.annotate(a)
-		d.To = to.annotate(b)
+		d.From = annotate(from, a)
+		d.To = annotate(to, b)
 	}
 	return d
 }
 
 // mayHaveFailed reports whether a later backup suggests that c never took effect.
-func (c *content) mayHaveFailed(later *content) bool {
+func mayHaveFailed(c, later *content) bool {
 	if later.head.Change() == (coord.ChangeID{}) {
 		// Either the creation of the key has failed, or its tombstone was collected.
 		return c.GetUndecided()
@@ -131,7 +131,7 @@ func (c *content) mayHaveFailed(later *content) bool {
 }
 
 // annotate completes an excerpt of the value for display.
-func (c *content) annotate(excerpt string) string {
+func annotate(c *content, excerpt string) string {
 	switch {
 	case !c.live && c.head.Expires != 0:
 		return "(expired)"
@@ -144,12 +144,12 @@ func (c *content) annotate(excerpt string) string {
 }
 
 func openPair(from, to []*backupFile, tenant string) (*chainPair, error) {
-	cursors := map[*backupFile]*cursor{}
-	earlier, err := openShared(from, tenant, cursors)
+	var cursors Cursors
+	earlier, err := cursors.Open(from, tenant)
 	if err != nil {
 		return nil, err
 	}
-	later, err := openShared(to, tenant, cursors)
+	later, err := cursors.Open(to, tenant)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -131,22 +132,9 @@ func filesOf(last *Entry, files map[*Entry]*backupFile) (chain []*backupFile) {
 
 // verify reads all of the backup paths[i].
 func (u *undoJob) verify(ctx context.Context, a *archive, paths []string, i int) (*backupFile, error) {
-	path := paths[i]
-	first, again, err := a.open(ctx, path)
-	if err != nil {
-		return nil, err
-	}
-	if path == "-" {
-		path = standardInput
-	}
 	piped := slices.Clone(paths)
 	piped[i] = "-"
-	b, err := checkBackup(ctx, u.reporter, path, first, u.opts.CommandLine(piped), nil)
-	if err != nil {
-		return nil, err
-	}
-	b.again = again
-	return b, nil
+	return a.Check(ctx, u.reporter, paths[i], u.opts.CommandLine(piped), nil)
 }
 
 // choose returns the two backups, and records their moments. An unusable backup is an error, because its neighbour
@@ -203,7 +191,7 @@ func (u *undoJob) checkTenant(ctx context.Context, paths []string) error {
 	first := from.settings[id]
 	u.keyspace = cmp.Or(first.Keyspace, id)
 
-	live, err := call(ctx, u.conn, u.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
+	live, err := remote.Call(ctx, u.conn, u.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
 	switch second := to.settings[id]; {
 	case status.Code(err) == codes.NotFound:
 		return fmt.Errorf("%w; %s", err, u.suggestRestore(paths))

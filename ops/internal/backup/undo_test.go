@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -27,7 +28,7 @@ var (
 	undoMoment   = secondMoment.Add(time.Hour)
 )
 
-func (h held) line(fields string) string {
+func lineOf(h held, fields string) string {
 	return fmt.Sprintf(`{"key":"k","version":%q%s}`+"\n", h.Version.Change(), fields)
 }
 
@@ -111,14 +112,14 @@ func undoCases() map[string]undoCase {
 		"expiry added":           {good, bad.until(past), bad.until(past), "", "restore"},
 		"earlier value expired":  {good.until(past), bad, bad, "", "delete"},
 		"both expired":           {good.until(past), bad.until(past), wrote(30, "later"), "", "unselected"},
-		"invented id, not named": {good, bad.undecided(), bad, other.line(""), inFlight},
+		"invented id, not named": {good, bad.undecided(), bad, lineOf(other, ""), inFlight},
 
 		"line of a dump":      filtered(`{"key_base64":"aw==","value":"v"}`, "restore"),
 		"other database":      filtered(`{"key":"k","db":1}`, "unselected"),
-		"version named":       filtered(bad.line(`,"target":"shop","outcome":"ok"`)+other.line(""), "restore"),
-		"version not named":   filtered(other.line("")+key, otherVersion),
-		"write of yesterday":  filtered(good.line(yesterday), "unselected"),
-		"slow clock":          filtered(bad.line(yesterday), "restore"),
+		"version named":       filtered(lineOf(bad, `,"target":"shop","outcome":"ok"`)+lineOf(other, ""), "restore"),
+		"version not named":   filtered(lineOf(other, "")+key, otherVersion),
+		"write of yesterday":  filtered(lineOf(good, yesterday), "unselected"),
+		"slow clock":          filtered(lineOf(bad, yesterday), "restore"),
 		"in doubt":            filtered(`{"key":"k","outcome":"in_doubt"}`, otherVersion),
 		"refusal":             filtered(`{"key":"k","outcome":"FORBIDDEN"}`, "names no key"),
 		"other tenant":        filtered(`{"key":"k","target":"crm"}`, "names no key"),
@@ -132,7 +133,7 @@ func undoCases() map[string]undoCase {
 
 		"unknown version": filtered(`{"key":"k","version":"","outcome":"ok"}`, otherVersion),
 		"slow read":       filtered(`{"@level":"warn","@message":"slow","key":"k","version":4}`, "names no key"),
-		"log as text":     filtered("banner\n"+logText+bad.line(""), "restore"),
+		"log as text":     filtered("banner\n"+logText+lineOf(bad, ""), "restore"),
 		"prefixed line":   filtered(logText+key+`host: {"dropped":3}`, "line 3: want JSON"),
 		"line cut off":    filtered(logText+key+`{"time":"20`, "line 3: want JSON"),
 		"others dropped":  filtered(key+`{"dropped":3,"tenant":"crm"}`, "restore"),
@@ -159,7 +160,7 @@ func (c undoCase) try(t *testing.T) error {
 		}
 		server := &oneKey{live: c.live.Version}
 		conn := &remote.Conn{CoordinatorServiceClient: server, Endpoint: &remote.Endpoint{Timeout: time.Minute}}
-		if _, err := Undo(t.Context(), conn, paths, opts, unreported{}); err != nil {
+		if _, err := Undo(t.Context(), conn, paths, opts, progress.Silent{}); err != nil {
 			got = err.Error()
 		}
 
@@ -198,7 +199,7 @@ func TestScratchLeavesNoPlainText(t *testing.T) {
 
 func TestUndoMentionsWritesOutsideItsPeriod(t *testing.T) {
 	for day, want := range map[string]string{"02-28": "an earlier -from", "03-02": "a later -to"} {
-		line := wrote(10, "bad").line(`,"time":"2026-` + day + `T12:00:00Z"`)
+		line := lineOf(wrote(10, "bad"), `,"time":"2026-`+day+`T12:00:00Z"`)
 		said := new(transcript)
 		u := &undoJob{
 			opts:     UndoOptions{KeyFiles: []string{"-"}, Stdin: strings.NewReader(line)},

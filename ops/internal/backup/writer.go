@@ -89,6 +89,9 @@ func (b *Writer) TenantMissing(reason string) error {
 // End writes the last block. The mark must be nil in format 2.
 func (b *Writer) End(mark []byte) error { return b.object(KindEnd, b.end(mark)) }
 
+// Totals returns the number of versions so far, and the bytes of their keys and values.
+func (b *Writer) Totals() (versions, bytes int64) { return b.total.Versions, b.total.Bytes }
+
 func (b *Writer) object(kind Kind, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {

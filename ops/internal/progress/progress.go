@@ -19,6 +19,12 @@ type Reporter interface {
 	Printf(format string, args ...any)
 }
 
+// Silent is a Reporter that shows nothing.
+type Silent struct{}
+
+func (Silent) Show(fmt.Stringer) func() { return func() {} }
+func (Silent) Printf(string, ...any)    {}
+
 // Func adapts a function that returns a line of progress to fmt.Stringer.
 type Func func() string
 

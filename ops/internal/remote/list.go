@@ -108,3 +108,8 @@ func (c *Conn) scanOnce(
 		}
 	}
 }
+
+// DescribeCluster returns the cluster's id, version and time, and whether a migration runs. It begins no backup.
+func (c *Conn) DescribeCluster(ctx context.Context) (*pb.BeginBackupResponse, error) {
+	return Call(ctx, c, c.BeginBackup, new(pb.BeginBackupRequest))
+}

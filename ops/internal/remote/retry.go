@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -63,4 +64,16 @@ func (e *Endpoint) mayHaveNewToken(err error) bool {
 // Transient reports whether an error is temporary or a timeout.
 func Transient(err error) bool {
 	return client.Temporary(err) || status.Code(err) == codes.DeadlineExceeded
+}
+
+// Call calls an idempotent method of conn, and retries after temporary errors.
+func Call[Request, Response any](
+	ctx context.Context, conn *Conn,
+	method func(context.Context, Request, ...grpc.CallOption) (Response, error), req Request,
+) (response Response, err error) {
+	err = conn.Retry(ctx, func(ctx context.Context) (err error) {
+		response, err = method(ctx, req)
+		return err
+	})
+	return response, err
 }
