@@ -11,20 +11,20 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/progress"
 )
 
-// archive opens, decrypts and verifies backups, from a store or from files. The caller must close it.
-type archive struct {
-	stdin     io.Reader            // stdin is read for the path "-".
-	store     Store                // store is nil if the paths name plain files.
-	manifests map[string]*Manifest // manifests maps the paths of the store's backups to the manifests.
+// Opener opens, decrypts and verifies backups, from a store or from files. The caller must close it.
+type Opener struct {
+	Stdin     io.Reader            // Stdin is read for the path "-".
+	Store     Store                // Store is nil if the paths name plain files.
+	Manifests map[string]*Manifest // Manifests maps the paths of the store's backups to the manifests.
 
 	identities []age.Identity
 	opened     []io.Closer
 }
 
-// readIdentities reads files with the secret keys for encrypted backups.
-func (o *archive) readIdentities(files []string) error {
+// ReadIdentities reads files with the secret keys for encrypted backups.
+func (o *Opener) ReadIdentities(files []string) error {
 	for _, file := range files {
-		identities, err := readIdentities(file)
+		identities, err := ReadIdentities(file)
 		if err != nil {
 			return err
 		}
@@ -33,15 +33,15 @@ func (o *archive) readIdentities(files []string) error {
 	return nil
 }
 
-// Check is like the function Verify, for the backup at a path. The result can be reopened until o is closed.
-func (o *archive) Check(
+// Verify is like the function Verify, for the backup at a path. The result can be reopened until o is closed.
+func (o *Opener) Verify(
 	ctx context.Context, reporter progress.Reporter, path, command string, each func(*Block),
-) (*backupFile, error) {
+) (*File, error) {
 	first, again, err := o.open(ctx, path)
 	if err != nil {
 		return nil, err
 	}
-	b, err := checkBackup(ctx, reporter, DisplayName(path), first, command, each)
+	b, err := Verify(ctx, reporter, DisplayName(path), first, command, each)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (o *archive) Check(
 }
 
 // PeekID reads only the id of a backup file.
-func (o *archive) PeekID(ctx context.Context, path string) (string, error) {
+func (o *Opener) PeekID(ctx context.Context, path string) (string, error) {
 	if info, err := os.Stat(path); path == "-" || (err == nil && !info.Mode().IsRegular()) {
 		return "", fmt.Errorf("%s is not a regular file", path) // A pipe can be read only once.
 	}
@@ -71,20 +71,20 @@ func (o *archive) PeekID(ctx context.Context, path string) (string, error) {
 
 // open returns a reader for verifying a backup, and a function that reopens the backup.
 // An object is downloaded twice, so that a restore needs no disk space.
-func (o *archive) open(
+func (o *Opener) open(
 	ctx context.Context, path string,
 ) (first io.Reader, again func() (io.Reader, error), err error) {
 	plain := func(stored io.Reader, size int64) (io.Reader, error) {
-		r, err := decrypt(stored, o.identities)
+		r, err := Decrypt(stored, o.identities)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 		return &plaintext{r, size}, nil
 	}
 
-	if m := o.manifests[path]; m != nil {
+	if m := o.Manifests[path]; m != nil {
 		again = func() (io.Reader, error) {
-			object, err := openVerified(ctx, o.store, m)
+			object, err := OpenData(ctx, o.Store, m)
 			if err != nil {
 				return nil, err
 			}
@@ -95,7 +95,7 @@ func (o *archive) open(
 		return first, again, err
 	}
 
-	f, input, err := open(path, o.stdin)
+	f, input, err := open(path, o.Stdin)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -109,8 +109,8 @@ func (o *archive) open(
 	}, err
 }
 
-// close closes all that o has opened.
-func (o *archive) close() {
+// Close closes all that o has opened.
+func (o *Opener) Close() {
 	for _, f := range o.opened {
 		_ = f.Close() // Closing a file that was only read loses nothing.
 	}

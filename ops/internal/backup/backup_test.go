@@ -16,9 +16,9 @@ import (
 )
 
 // example is a backup of three tenants. One of them is empty, and one was deleted.
-func example() (*Contents, []step) {
-	var steps []step
-	add := func(s step) { steps = append(steps, s) }
+func example() (*Contents, []Step) {
+	var steps []Step
+	add := func(s Step) { steps = append(steps, s) }
 	add(func(w *Writer) error {
 		return w.Tenant(&Tenant{ID: "a", ReplicationFactor: 3, CreatedAt: 4, Limits: Limits{Concurrency: -1}})
 	})
@@ -27,7 +27,7 @@ func example() (*Contents, []step) {
 		for j := range 4 {
 			one := &Version{
 				Key:       fmt.Sprintf("%d/%d", i, j),
-				Head:      head(int64(9+i+j), j == 1),
+				Head:      Head(int64(9+i+j), j == 1),
 				Value:     bytes.Repeat([]byte{0, 0xff}, i*j),
 				Undecided: j == 3,
 			}
@@ -47,7 +47,7 @@ func example() (*Contents, []step) {
 	add(func(w *Writer) error { return w.TenantEnd(false) })
 	add(func(w *Writer) error { return w.Tenant(&Tenant{ID: "c"}) })
 	add(func(w *Writer) error { return w.TenantEnd(true) })
-	add(end)
+	add(EndFile)
 	return &Contents{
 		CreatedAt: 5,
 		Moment:    5000,
@@ -59,7 +59,7 @@ func example() (*Contents, []step) {
 
 func exampleFile(t testing.TB) []byte {
 	c, steps := example()
-	return written(t, c, steps)
+	return Written(t, c, steps)
 }
 
 // read reads a file to its end.
@@ -95,7 +95,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 	want := &Version{
 		Key:       "2/3",
-		Head:      head(14, false),
+		Head:      Head(14, false),
 		Value:     []byte{0, 255, 0, 255, 0, 255, 0, 255, 0, 255, 0, 255},
 		Undecided: true,
 	}
@@ -235,7 +235,7 @@ func TestUnknownFormatsAreRejected(t *testing.T) {
 // A release that does not know a tenant's rule would merge the keys in the wrong order.
 func TestUnknownPartitionRulesAreRejected(t *testing.T) {
 	for _, moment := range []int64{0, 1} {
-		file := written(t, &Contents{Tenants: []string{"t"}, Moment: moment, Partitioned: true}, []step{
+		file := Written(t, &Contents{Tenants: []string{"t"}, Moment: moment, Partitioned: true}, []Step{
 			func(w *Writer) error { return w.Tenant(&Tenant{ID: "t", PartitionBy: "future"}) },
 		})
 		if format := file[len(magic)]; format != formatPartitioned {
@@ -278,7 +278,7 @@ func FuzzReader(f *testing.F) {
 func FuzzVersions(f *testing.F) {
 	f.Add(appendVersions(nil, &Versions{
 		Token:    "t",
-		Versions: []*Version{{Key: "k", Head: head(4, false), Value: []byte("v")}, {Key: "d", Head: head(5, true)}},
+		Versions: []*Version{{Key: "k", Head: Head(4, false), Value: []byte("v")}, {Key: "d", Head: Head(5, true)}},
 	}, formatMoment))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, payload []byte) {

@@ -14,8 +14,8 @@ import (
 // Chain.Next returns at most partVersions versions, with at most partBytes of keys and values.
 // A single larger version is returned alone.
 const (
-	partVersions = 256
-	partBytes    = 512 << 10 // An import request, with version metadata, stays below the 1 MiB that proxies accept.
+	PartVersions = 256
+	PartBytes    = 512 << 10 // An import request, with version metadata, stays below the 1 MiB that proxies accept.
 )
 
 // Chain merges a full backup and the following incremental backups into one stream, which has one version of each
@@ -51,7 +51,7 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 		if !named && f.r.Contents().Sparse && !slices.Contains(f.r.Contents().Deleted, id) {
 			continue // The tenant is unchanged in this backup.
 		}
-		if !named || (len(c.open) > 0 && !f.tenant.same(c.open[0].tenant)) {
+		if !named || (len(c.open) > 0 && !f.tenant.Same(c.open[0].tenant)) {
 			break // This backup has no such tenant, or a former one with the same id.
 		}
 		c.open = append(c.open, f)
@@ -74,14 +74,14 @@ func (c *Chain) Whole() bool { return c.open[len(c.open)-1].tenant.Whole }
 
 // Next returns the next versions of the current tenant. An empty result marks the end of the tenant.
 func (c *Chain) Next() (part []*Version, err error) {
-	for size := int64(0); len(part) < partVersions; {
+	for size := int64(0); len(part) < PartVersions; {
 		f, err := c.least()
 		if err != nil || f == nil {
 			return part, err
 		}
 		v := f.rest[0]
-		size += weight(v)
-		if size > partBytes && len(part) > 0 {
+		size += Weight(v)
+		if size > PartBytes && len(part) > 0 {
 			break
 		}
 		part = append(part, v)

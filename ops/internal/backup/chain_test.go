@@ -34,14 +34,14 @@ func fileAt(t *testing.T, moment int64, created map[string]int64, all ...stored)
 		return cmp.Compare(ring.Partitioner{Tenant: a.tenant}.Token(a.key),
 			ring.Partitioner{Tenant: b.tenant}.Token(b.key))
 	})
-	var steps []step
+	var steps []Step
 	for _, id := range ids {
 		steps = append(steps, func(w *Writer) error { return w.Tenant(&Tenant{ID: id, CreatedAt: created[id]}) })
 		for _, s := range all {
 			if s.tenant != id {
 				continue
 			}
-			v := &Version{Key: s.key, Head: head(max(s.at, -s.at), s.at < 0)}
+			v := &Version{Key: s.key, Head: Head(max(s.at, -s.at), s.at < 0)}
 			if s.at > 0 {
 				v.Value = fmt.Append(nil, s.at)
 			}
@@ -49,13 +49,13 @@ func fileAt(t *testing.T, moment int64, created map[string]int64, all ...stored)
 		}
 		steps = append(steps, func(w *Writer) error { return w.TenantEnd(false) })
 	}
-	return written(t, &Contents{Tenants: ids, Moment: moment}, append(steps, end))
+	return Written(t, &Contents{Tenants: ids, Moment: moment}, append(steps, EndFile))
 }
 
 // chained returns what a chain of files contains.
 func chained(t *testing.T, ids []string, files ...[]byte) string {
 	t.Helper()
-	c, err := NewChain(readers(files)...)
+	c, err := NewChain(Readers(files)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,13 +123,13 @@ func TestChainWithTenantsThatChange(t *testing.T) {
 
 func TestChainTellsTenantsApartByKeyspace(t *testing.T) {
 	file := func(keyspace, key string) []byte {
-		return written(t, &Contents{Tenants: []string{"a"}}, []step{
+		return Written(t, &Contents{Tenants: []string{"a"}}, []Step{
 			func(w *Writer) error { return w.Tenant(&Tenant{ID: "a", CreatedAt: 1, Keyspace: keyspace}) },
 			func(w *Writer) error {
-				return w.Versions(&Versions{Versions: []*Version{{Key: key, Head: head(1, false)}}})
+				return w.Versions(&Versions{Versions: []*Version{{Key: key, Head: Head(1, false)}}})
 			},
 			func(w *Writer) error { return w.TenantEnd(false) },
-			end,
+			EndFile,
 		})
 	}
 	for earlier, want := range map[string]string{"first": "a/new=", "second": "a/new= a/old="} {
@@ -142,17 +142,17 @@ func TestChainTellsTenantsApartByKeyspace(t *testing.T) {
 // Parts are small enough for a request, whatever the sizes of the blocks.
 func TestChainInParts(t *testing.T) {
 	var all []stored
-	for i := range 2 * partVersions {
+	for i := range 2 * PartVersions {
 		all = append(all, stored{"a", fmt.Sprint(i), 1})
 	}
-	c, err := NewChain(readers([][]byte{fileOf(t, map[string]int64{"a": 1}, all...)})...)
+	c, err := NewChain(Readers([][]byte{fileOf(t, map[string]int64{"a": 1}, all...)})...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Tenant("a"); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []int{partVersions, partVersions, 0} {
+	for _, want := range []int{PartVersions, PartVersions, 0} {
 		if part, err := c.Next(); err != nil || len(part) != want {
 			t.Errorf("a part has %d versions, error %v, want %d", len(part), err, want)
 		}

@@ -16,32 +16,32 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/progress"
 )
 
-// backupFile is a backup that was read completely and is valid.
-type backupFile struct {
-	path     string // path names the backup in messages.
-	contents *Contents
-	end      *End
-	tenants  map[string]*TenantEnd // tenants has the totals of each tenant, by id.
-	settings map[string]*Tenant    // settings has the settings of each tenant, by id.
+// File is a backup that was read completely and is valid.
+type File struct {
+	Path     string // Path names the backup in messages.
+	Contents *Contents
+	End      *End
+	Totals   map[string]*TenantEnd // Totals has the totals of each tenant, by id.
+	Settings map[string]*Tenant    // Settings has the settings of each tenant, by id.
 
 	again func() (io.Reader, error)
 }
 
-// Reopen reads the decrypted backup from its start. The file must come from Opener.Check.
-func (b *backupFile) Reopen() (io.Reader, error) { return b.again() }
+// Reopen reads the decrypted backup from its start. The file must come from Opener.Verify.
+func (b *File) Reopen() (io.Reader, error) { return b.again() }
 
-// has reports whether a tenant can be restored from the backup.
-func (b *backupFile) has(id string) bool {
-	t := b.tenants[id]
+// Has reports whether a tenant can be restored from the backup.
+func (b *File) Has(id string) bool {
+	t := b.Totals[id]
 	return t != nil && !t.Gone && t.Missing == ""
 }
 
-// checkBackup reads and verifies a whole backup, and calls each (if not nil) with every block. For a compressed
+// Verify reads and verifies a whole backup, and calls each (if not nil) with every block. For a compressed
 // file, the error suggests a pipeline such as "zcat FILE | COMMAND", in which COMMAND is the argument command.
-func checkBackup(
+func Verify(
 	ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block),
-) (*backupFile, error) {
-	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
+) (*File, error) {
+	b := &File{Path: path, Totals: map[string]*TenantEnd{}, Settings: map[string]*Tenant{}}
 	var done atomic.Int64
 	total := ""
 	if size := sizeOf(source); size != 0 {
@@ -57,20 +57,20 @@ func checkBackup(
 		done.Store(block.Offset)
 		switch block.Kind {
 		case KindContents:
-			b.contents = block.Contents
+			b.Contents = block.Contents
 		case KindTenant:
-			b.settings[block.Tenant.ID] = block.Tenant
+			b.Settings[block.Tenant.ID] = block.Tenant
 		case KindTenantEnd:
-			b.tenants[block.TenantEnd.ID] = block.TenantEnd
+			b.Totals[block.TenantEnd.ID] = block.TenantEnd
 		case KindEnd:
-			b.end = block.End
+			b.End = block.End
 		}
 		if each != nil {
 			each(block)
 		}
 	}
 	damage := (*DamageError)(nil)
-	if errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, partialSuffix) {
+	if errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, PartialSuffix) {
 		err = fmt.Errorf("%w: the backup was interrupted; run it again", err)
 	}
 	err = cmp.Or(err, ctx.Err())
@@ -117,8 +117,8 @@ func DisplayName(path string) string {
 	return path
 }
 
-// ids returns the sorted ids of the tenants that a file names or has inherited.
-func (b *backupFile) ids() []string { return slices.Sorted(maps.Keys(b.tenants)) }
+// IDs returns the sorted ids of the tenants that a file names or has inherited.
+func (b *File) IDs() []string { return slices.Sorted(maps.Keys(b.Totals)) }
 
 // plaintext reads a decrypted backup.
 type plaintext struct {

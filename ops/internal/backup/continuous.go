@@ -71,7 +71,7 @@ func (messagesOnly) Show(fmt.Stringer) func() { return func() {} }
 // daily or full backup and one removal of old backups run beside that goroutine.
 type continuousJob struct {
 	Schedule
-	clock    clusterClock
+	clock    Clock
 	conn     *remote.Conn
 	store    Store
 	reporter progress.Reporter
@@ -79,7 +79,7 @@ type continuousJob struct {
 	cluster string // cluster is the id of the cluster of the bases. If it is empty, the bases must be looked up.
 	bases   bases
 	place   Place     // place is the least place of the next backup.
-	index   *index    // index is the last listing, or nil.
+	index   *Index    // index is the last listing, or nil.
 	listed  time.Time // listed is when the bases were last checked, by the cluster's clock.
 
 	running   chan outcome // running is nil unless a daily or full backup runs.
@@ -149,7 +149,7 @@ func (j *continuousJob) stepInMigration(ctx context.Context) {
 // scheduleNext sets the time of the backup after the one that begins now.
 func (j *continuousJob) scheduleNext() {
 	pause := j.Every
-	if now := j.clock.now(); pause < day {
+	if now := j.clock.Now(); pause < day {
 		// Daily backups stay a day apart, as tombstone_grace demands, even if the interval does not divide a day.
 		pause = min(pause, now.Truncate(day).Add(day+MinInterval).Sub(now))
 	}
@@ -160,16 +160,16 @@ func (j *continuousJob) scheduleNext() {
 func (j *continuousJob) backUp(ctx context.Context) bool {
 	// A daily backup may be unable to begin, because one still runs or has just failed. The frequent backups then go
 	// on, or a slow daily backup would leave all its hours without a backup.
-	now := j.clock.now()
-	if j.bases.due(daily, now) && j.beginDaily(ctx) {
+	now := j.clock.Now()
+	if j.bases.due(Daily, now) && j.beginDaily(ctx) {
 		return true
 	}
 
 	// The name and the bases follow from one reading of the clock. Otherwise a minute backup could build on one of
 	// the hour before, which is removed earlier.
-	plan := Plan{Level: minute, Began: now, Least: j.place}
-	if j.bases.due(hourly, now) {
-		plan.Level = hourly
+	plan := Plan{Level: Minute, Began: now, Least: j.place}
+	if j.bases.due(Hourly, now) {
+		plan.Level = Hourly
 	}
 	plan.Bases = j.bases.permitted(plan.Level, now)
 	if len(plan.Bases) == 0 {
@@ -179,7 +179,7 @@ func (j *continuousJob) backUp(ctx context.Context) bool {
 	// A frequent backup never becomes a full one: its name ties it to the old chain, and it would hold up this
 	// goroutine. If the full backup cannot begin either, the failure is reported below.
 	o := carryOut(ctx, j.series(), plan)
-	if errors.As(o.err, new(*fullNeededError)) && j.beginDaily(ctx) {
+	if errors.As(o.err, new(*FullNeededError)) && j.beginDaily(ctx) {
 		return true
 	}
 
@@ -212,14 +212,14 @@ func (j *continuousJob) beginDaily(ctx context.Context) bool {
 	if j.running != nil || !reached(j.retryAt) {
 		return false
 	}
-	permitted := j.bases.permitted(daily, j.clock.now())
+	permitted := j.bases.permitted(Daily, j.clock.Now())
 	if reason := j.newChainReason(); reason != "" {
 		j.reporter.Printf("making a full backup, because %s", reason)
 		permitted = nil
 	}
 
 	series := j.series()
-	plan := Plan{Level: daily, Bases: permitted, Least: j.place}
+	plan := Plan{Level: Daily, Bases: permitted, Least: j.place}
 	done := make(chan outcome, 1)
 	j.running = done
 	go func() { done <- carryOut(ctx, series, plan) }()
@@ -228,14 +228,14 @@ func (j *continuousJob) beginDaily(ctx context.Context) bool {
 
 // newChainReason returns why the next daily backup must be a full one, or "".
 func (j *continuousJob) newChainReason() string {
-	last := listing{entries: j.bases}.last(func(e *Entry) bool { return e.label.level == daily })
+	last := Listing{Entries: j.bases}.Last(func(e *Entry) bool { return e.Label.Level == Daily })
 	switch {
 	case last == nil:
 		return "there is no intact backup of this cluster for these tenants and recipients"
-	case last.depth()+frequentInChain >= maxChainLength:
+	case last.Depth()+frequentInChain >= MaxChainLength:
 		return "the last chain has no room for the backups of another day"
 	}
-	return j.Policy.newChainReason(last, j.clock.now())
+	return j.Policy.NewChainReason(last, j.clock.Now())
 }
 
 // endDaily takes the outcome of a daily or full backup.
@@ -261,7 +261,7 @@ func (j *continuousJob) endDaily(ctx context.Context, o outcome) {
 func (j *continuousJob) end(ctx context.Context, kind string, o outcome) {
 	if o.err != nil {
 		j.warn(ctx, "the "+kind+" backup has failed, and the job will try again", o.err)
-		if errors.Is(o.err, fs.ErrNotExist) || errors.Is(o.err, errUnreadable) {
+		if errors.Is(o.err, fs.ErrNotExist) || errors.Is(o.err, ErrUnreadable) {
 			j.cluster = ""
 		}
 		return
@@ -273,8 +273,8 @@ func (j *continuousJob) end(ctx context.Context, kind string, o outcome) {
 	}
 
 	j.bases = j.bases.with(o.manifest)
-	if !hourly.samePeriod(j.listed, j.clock.now()) && ctx.Err() == nil {
-		j.listed = j.clock.now()
+	if !Hourly.SamePeriod(j.listed, j.clock.Now()) && ctx.Err() == nil {
+		j.listed = j.clock.Now()
 		if err := j.checkBases(ctx); err != nil {
 			j.warn(ctx, "old backups are neither checked nor removed in this hour", err)
 		} else {
@@ -285,13 +285,13 @@ func (j *continuousJob) end(ctx context.Context, kind string, o outcome) {
 
 // usable reports whether the job can build on a stored backup of its cluster.
 func (j *continuousJob) usable(e *Entry) bool {
-	return e != nil && e.readable() && e.Only == j.Tenant && j.Policy.unusableReason(e) == ""
+	return e != nil && e.Readable() && e.Only == j.Tenant && j.Policy.UnusableReason(e) == ""
 }
 
 // newestChain returns the name of a cluster's last full backup on which the job can build, or "".
-func (j *continuousJob) newestChain(x *index, cluster string) string {
-	full := x.last(func(e *Entry) bool {
-		return e.Cluster == cluster && e.Previous == "" && len(e.mark) > 0 && j.usable(e)
+func (j *continuousJob) newestChain(x *Index, cluster string) string {
+	full := x.Last(func(e *Entry) bool {
+		return e.Cluster == cluster && e.Previous == "" && len(e.Mark) > 0 && j.usable(e)
 	})
 	if full == nil {
 		return ""
@@ -307,16 +307,16 @@ func (j *continuousJob) findBases(ctx context.Context, cluster string) error {
 	}
 	j.bases = nil
 	chain := j.newestChain(x, cluster)
-	if last := x.last(func(e *Entry) bool { return e.Chain == chain && j.usable(e) }); last != nil {
-		err := x.loadIf(ctx, func(l label) bool {
-			return l.level == hourly && l.chain == labelOf(last.Chain).id && !l.began.Before(last.label.began)
+	if last := x.Last(func(e *Entry) bool { return e.Chain == chain && j.usable(e) }); last != nil {
+		err := x.LoadIf(ctx, func(l Label) bool {
+			return l.Level == Hourly && l.Chain == LabelOf(last.Chain).ID && !l.Began.Before(last.Label.Began)
 		})
 		if err != nil {
 			return err
 		}
-		base := x.last(func(e *Entry) bool { return j.usable(e) && slices.Contains(e.chain(), last) })
-		j.reporter.Printf("continuing from the backup of %s", base.when())
-		j.bases = base.chain()
+		base := x.Last(func(e *Entry) bool { return j.usable(e) && slices.Contains(e.Lineage(), last) })
+		j.reporter.Printf("continuing from the backup of %s", base.When())
+		j.bases = base.Lineage()
 	}
 	j.cluster = cluster
 	j.index = x
@@ -326,7 +326,7 @@ func (j *continuousJob) findBases(ctx context.Context, cluster string) error {
 
 // checkBases lists the store, and gives up the bases that can no longer be restored.
 func (j *continuousJob) checkBases(ctx context.Context) error {
-	x, err := openIndex(ctx, j.store, j.index)
+	x, err := OpenIndex(ctx, j.store, j.index)
 	if err != nil {
 		return err
 	}
@@ -334,13 +334,13 @@ func (j *continuousJob) checkBases(ctx context.Context) error {
 	for _, e := range j.bases {
 		names = append(names, e.Name)
 	}
-	if err := x.load(ctx, names...); err != nil {
+	if err := x.Load(ctx, names...); err != nil {
 		return err
 	}
 
 	j.index = x
 	least := j.place.Number
-	j.place = x.next()
+	j.place = x.NextPlace()
 	j.place.Number = max(j.place.Number, least)
 	j.bases = slices.DeleteFunc(j.bases, func(e *Entry) bool { return !j.usable(x.Entry(e.Name)) })
 	if lost := len(names) - len(j.bases); lost > 0 {
@@ -362,10 +362,10 @@ func (j *continuousJob) beginCleaning(ctx context.Context, own *Entry) {
 		return
 	}
 	s := j.series()
-	l := j.index.listing
+	l := j.index.Listing
 	j.cleaning.TryGo(func() error {
 		s.AbortAbandoned(ctx)
-		if removed, err := s.Policy.prune(ctx, s.Store, l, own, s.Clock.cautiousNow()); err != nil {
+		if removed, err := s.Policy.Prune(ctx, s.Store, l, own, s.Clock.CautiousNow()); err != nil {
 			j.warn(ctx, "old backups were not removed in this hour", err)
 		} else if removed > 0 {
 			j.reporter.Printf("removed %s", human.Count(int64(removed), "old backup"))

@@ -24,28 +24,28 @@ func (b bases) chain() []*Entry {
 	if len(b) == 0 {
 		return nil
 	}
-	return b[len(b)-1].chain()
+	return b[len(b)-1].Lineage()
 }
 
 // due reports whether a backup of a level is due, because the current chain has none of this hour or day.
 //
 // When a node returns, a backup may build on an earlier base, and so bypass this period's backup. That one lacks the
 // node's mark. So it is made again, or the node would drop out of the chain in the next period.
-func (b bases) due(l level, now time.Time) bool {
-	current := func(e *Entry) bool { return e.label.level >= l && l.samePeriod(e.label.began, now) }
-	recent := func(e *Entry) bool { return current(e) && now.Sub(e.label.began) < repeatAfter }
+func (b bases) due(l Level, now time.Time) bool {
+	current := func(e *Entry) bool { return e.Label.Level >= l && l.SamePeriod(e.Label.Began, now) }
+	recent := func(e *Entry) bool { return current(e) && now.Sub(e.Label.Began) < repeatAfter }
 	return !slices.ContainsFunc(b.chain(), current) && !slices.ContainsFunc(b, recent)
 }
 
 // permitted returns the bases for a backup of a level, newest first.
-func (b bases) permitted(l level, now time.Time) (manifests []*Manifest) {
+func (b bases) permitted(l Level, now time.Time) (manifests []*Manifest) {
 	for _, e := range slices.Backward(b) {
 		switch {
-		case e.label.level < l || len(e.mark) == 0 || e.depth() >= maxChainLength:
-		case e.label.level == minute && !hourly.samePeriod(e.label.began, now):
+		case e.Label.Level < l || len(e.Mark) == 0 || e.Depth() >= MaxChainLength:
+		case e.Label.Level == Minute && !Hourly.SamePeriod(e.Label.Began, now):
 			// Minute backups are removed hour by hour.
 		default:
-			manifests = append(manifests, e.asBase())
+			manifests = append(manifests, e.AsBase())
 		}
 	}
 	return manifests
@@ -53,7 +53,7 @@ func (b bases) permitted(l level, now time.Time) (manifests []*Manifest) {
 
 // with returns the bases after a backup has finished.
 func (b bases) with(m *Manifest) bases {
-	added := &Entry{Manifest: *m, label: labelOf(m.Name), mark: m.Base.Mark}
+	added := &Entry{Manifest: *m, Label: LabelOf(m.Name), Mark: m.Base.Mark}
 	if m.Previous == "" {
 		return bases{added}
 	}
@@ -61,22 +61,22 @@ func (b bases) with(m *Manifest) bases {
 	if i < 0 { // The base was found damaged meanwhile.
 		return b
 	}
-	added.previous = b[i]
-	chain := added.chain()
+	added.Parent = b[i]
+	chain := added.Lineage()
 	for _, e := range b {
 		e.Base = nil // Only the last backup keeps its tenants in memory.
 	}
 
-	now := added.label.began
-	if added.label.level == daily && daily.samePeriod(added.previous.label.began, now) {
+	now := added.Label.Began
+	if added.Label.Level == Daily && Daily.SamePeriod(added.Parent.Label.Began, now) {
 		// Repeating the daily backup has brought no node back. So nothing may bypass it and cause another repetition.
 		return chain
 	}
 	return append(slices.DeleteFunc(b, func(e *Entry) bool {
-		if e.label.level == minute {
-			return added.label.level > minute
+		if e.Label.Level == Minute {
+			return added.Label.Level > Minute
 		}
 		// A daily backup that is still running may build on any earlier daily backup.
-		return e.label.level == hourly && now.Sub(e.label.began).Abs() > sideLifetime && !slices.Contains(chain, e)
+		return e.Label.Level == Hourly && now.Sub(e.Label.Began).Abs() > sideLifetime && !slices.Contains(chain, e)
 	}), added)
 }

@@ -99,7 +99,7 @@ func modelVersions(tenant string, since, moment int64) (versions []*Version) {
 	for _, period := range modelPeriods[tenant] {
 		if at := moment - moment%(period*60_000); at > since {
 			versions = append(versions, &Version{
-				Key: fmt.Sprint(period), Head: head(at, false), Value: fmt.Append(nil, at),
+				Key: fmt.Sprint(period), Head: Head(at, false), Value: fmt.Append(nil, at),
 			})
 		}
 	}

@@ -83,15 +83,15 @@ func (s *simulation) list() []*Entry { return must.Value(List(s.Context(), &s.st
 
 // verify merges a backup's chain as a restore does, and compares it with the cluster at the backup's moment.
 func (s *simulation) verify(e *Entry) {
-	if e.Problem != "" || e.depth() > maxChainLength {
-		s.Fatalf("%s needs %d files: %s", e.Name, e.depth(), e.Problem)
+	if e.Problem != "" || e.Depth() > MaxChainLength {
+		s.Fatalf("%s needs %d files: %s", e.Name, e.Depth(), e.Problem)
 	}
-	if e.previous != nil && e.previous.label.level < e.label.level {
+	if e.Parent != nil && e.Parent.Label.Level < e.Label.Level {
 		s.Fatalf("%s builds on %s", e.Name, e.Previous)
 	}
 	var files []io.Reader
-	for _, link := range e.chain() {
-		files = append(files, must.Value(s.store.Get(s.Context(), link.object()))(s))
+	for _, link := range e.Lineage() {
+		files = append(files, must.Value(s.store.Get(s.Context(), link.DataObject()))(s))
 	}
 	chain := must.Value(NewChain(files...))(s)
 	for _, id := range slices.Sorted(maps.Keys(modelPeriods)) {
@@ -111,7 +111,7 @@ func (s *simulation) verify(e *Entry) {
 
 // find returns the backup that a restore chooses.
 func (s *simulation) find(at time.Time) (*Entry, error) {
-	return must.Value(listAround(s.Context(), &s.store, at))(s).choose(Selection{At: at})
+	return must.Value(ListAround(s.Context(), &s.store, at))(s).Choose(Selection{At: at})
 }
 
 // disturb causes one random event, which lasts up to two hours.
@@ -190,7 +190,7 @@ func (s *simulation) checkKept() {
 	}
 
 	const slack = 3 * time.Hour
-	current := entries[len(entries)-1].chain()[0] // A chain that overlaps with the current one may stay.
+	current := entries[len(entries)-1].Lineage()[0] // A chain that overlaps with the current one may stay.
 	for chain, last := range lastOfChain {
 		if time.Since(last) > s.Policy.Keep+slack && last.Before(current.Time) {
 			s.Errorf("the chain %s is still there", chain)
@@ -234,7 +234,7 @@ func TestDailyAndFullBackupsRunBesideTheOthers(t *testing.T) {
 			s.start()
 			s.expect(7, "hm"+"hmm"+level+"mm")
 			newest := must.Value(s.find(time.Time{}))(s)
-			if base := newest.previous.previous; base.label.level != daily {
+			if base := newest.Parent.Parent; base.Label.Level != Daily {
 				s.Errorf("the minute backups build on %s", base.Name)
 			}
 		})
@@ -288,7 +288,7 @@ func TestJobOutlivesOutages(t *testing.T) {
 		s.store.objects.Clear()
 		s.expect(3, "fm")
 
-		s.store.objects.Delete(s.list()[0].object())
+		s.store.objects.Delete(s.list()[0].DataObject())
 		s.after(60)
 		s.verify(must.Value(s.find(time.Time{}))(s))
 	})
@@ -318,26 +318,26 @@ func TestFewManifestsAreRead(t *testing.T) {
 		s.start()
 		s.expect(0, "m")
 		costs("a start", 2, 10)
-		if e := must.Value(s.find(time.Time{}))(s); e.previous.label.level != hourly {
+		if e := must.Value(s.find(time.Time{}))(s); e.Parent.Label.Level != Hourly {
 			s.Errorf("after a start, the job builds on %s", e.Previous)
 		}
 		costs("finding the last backup", 1, 15)
 		middle := must.Value(s.find(time.Now().Add(-2 * time.Hour)))(s)
-		costs("finding an earlier backup", 1, int64(middle.depth()+3)) // Three neighbours are read too.
+		costs("finding an earlier backup", 1, int64(middle.Depth()+3)) // Three neighbours are read too.
 
 		single := must.Value(WriteStore(s.Context(), s.conn, &s.store, "", s.Policy, progress.Silent{}))(s)
 		costs("a single backup", 2, 10)
-		if e := must.Value(s.find(time.Time{}))(s); e.object() != single.File {
+		if e := must.Value(s.find(time.Time{}))(s); e.DataObject() != single.File {
 			s.Errorf("%s hides the single backup", e.Name)
 		}
 		s.expect(1, "m")
-		if e := must.Value(s.find(time.Time{}))(s); e.label.level != minute {
+		if e := must.Value(s.find(time.Time{}))(s); e.Label.Level != Minute {
 			s.Errorf("%s hides the job's backup", e.Name)
 		}
 
-		lost := middle.chain()[4]
-		s.store.objects.Delete(lost.Name + manifestSuffix)
-		advice := "use -at " + lost.previous.Time.Format(time.RFC3339Nano)
+		lost := middle.Lineage()[4]
+		s.store.objects.Delete(lost.Name + ManifestSuffix)
+		advice := "use -at " + lost.Parent.Time.Format(time.RFC3339Nano)
 		if _, err := s.find(middle.Time); err == nil || !strings.Contains(err.Error(), advice) {
 			s.Errorf("got %v, want: %s", err, advice)
 		}
@@ -352,8 +352,8 @@ func TestAdviceNamesTheLastMinuteOfADeletedTenant(t *testing.T) {
 		s.cluster.deleted.Store(true)
 		s.after(60)
 
-		x := must.Value(listAround(s.Context(), &s.store, time.Time{}))(s)
-		e := x.NearestWith(s.Context(), "quiet", x.last((*Entry).readable))
+		x := must.Value(ListAround(s.Context(), &s.store, time.Time{}))(s)
+		e := x.NearestWith(s.Context(), "quiet", x.Last((*Entry).Readable))
 		if e == nil || !e.Time.Equal(want) {
 			s.Errorf("got %+v, want the backup of %s", e, want)
 		}
@@ -369,7 +369,7 @@ func TestJobMovesToAFullBackupOfAnotherCommand(t *testing.T) {
 
 		newest := must.Value(s.find(time.Time{}))(s)
 		s.verify(newest)
-		if got := newest.chain()[0].object(); got != full.File || newest.Previous == "" {
+		if got := newest.Lineage()[0].DataObject(); got != full.File || newest.Previous == "" {
 			s.Errorf("the last backup is %s in the chain of %s, want one after %s", newest.Name, got, full.File)
 		}
 	})

@@ -23,13 +23,13 @@ const (
 	maxIdentityBytes = 1 << 20
 )
 
-// errNoIdentity means that a backup is encrypted, and no secret key was given.
-var errNoIdentity = errors.New("it is encrypted; name the file with its secret key with -identity")
+// ErrNoIdentity means that a backup is encrypted, and no secret key was given.
+var ErrNoIdentity = errors.New("it is encrypted; name the file with its secret key with -identity")
 
 var resemblesKey = regexp.MustCompile(`age1|ssh-|[[:alnum:]+/]{40}`)
 
-// publicKeys splits lists of keys at commas, and returns each key once, in order.
-func publicKeys(lists []string) (keys []string) {
+// PublicKeys splits lists of keys at commas, and returns each key once, in order.
+func PublicKeys(lists []string) (keys []string) {
 	for _, list := range lists {
 		inComment := false
 		for key := range strings.SplitSeq(list, ",") {
@@ -51,9 +51,9 @@ func publicKeys(lists []string) (keys []string) {
 	return slices.Compact(keys)
 }
 
-// encrypt returns a writer that encrypts for the given public keys, or passes data through if keys is empty.
+// Encrypt returns a writer that encrypts for the given public keys, or passes data through if keys is empty.
 // Close writes the final chunk. Errors never quote a key, because the user may have passed a secret key by mistake.
-func encrypt(w io.Writer, keys []string) (io.WriteCloser, error) {
+func Encrypt(w io.Writer, keys []string) (io.WriteCloser, error) {
 	if len(keys) == 0 {
 		return unencrypted{w}, nil
 	}
@@ -77,8 +77,8 @@ type unencrypted struct{ io.Writer }
 
 func (unencrypted) Close() error { return nil }
 
-// readIdentities reads a file of secret age keys, or one private SSH key.
-func readIdentities(path string) ([]age.Identity, error) {
+// ReadIdentities reads a file of secret age keys, or one private SSH key.
+func ReadIdentities(path string) ([]age.Identity, error) {
 	if strings.Contains(path, "AGE-SECRET-KEY-") || strings.Contains(path, "PRIVATE KEY-") {
 		return nil, errors.New("-identity wants the name of a file, and not the key, which other users could see")
 	}
@@ -102,8 +102,8 @@ func readIdentities(path string) ([]age.Identity, error) {
 		"or an SSH key of type ed25519 or rsa, without a passphrase", path)
 }
 
-// decrypt decrypts an encrypted backup, binary or armored, and passes an unencrypted backup through.
-func decrypt(r io.Reader, identities []age.Identity) (io.Reader, error) {
+// Decrypt decrypts an encrypted backup, binary or armored, and passes an unencrypted backup through.
+func Decrypt(r io.Reader, identities []age.Identity) (io.Reader, error) {
 	buffered := bufio.NewReader(r)
 	var encrypted io.Reader = buffered
 	begun, err := buffered.Peek(len(armor.Header))
@@ -117,7 +117,7 @@ func decrypt(r io.Reader, identities []age.Identity) (io.Reader, error) {
 	}
 
 	if len(identities) == 0 {
-		return nil, errNoIdentity
+		return nil, ErrNoIdentity
 	}
 	plain, err := age.Decrypt(encrypted, identities...)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {

@@ -24,8 +24,8 @@ func TestErrorsDoNotQuoteSecretKeys(t *testing.T) {
 	}
 	secret := identity.String()
 	for _, argument := range []string{secret, "# as age-keygen writes it\n" + secret} {
-		_, asIdentity := readIdentities(argument)
-		_, asRecipient := encrypt(io.Discard, []string{argument})
+		_, asIdentity := ReadIdentities(argument)
+		_, asRecipient := Encrypt(io.Discard, []string{argument})
 		for _, err := range []error{asIdentity, asRecipient} {
 			if err == nil || strings.Contains(err.Error(), secret) {
 				t.Errorf("got %v", err)
@@ -44,28 +44,28 @@ func TestSSHKeysAndArmor(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "id_ed25519")
 	must.Succeed(t, os.WriteFile(path, pem.EncodeToMemory(block), 0o600))
 	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
-	keys := publicKeys([]string{line + " me@host\n", line + " Doe, Jane," + line})
+	keys := PublicKeys([]string{line + " me@host\n", line + " Doe, Jane," + line})
 	if len(keys) != 1 {
 		t.Errorf("a comment makes another key: %q", keys)
 	}
-	if _, err := encrypt(io.Discard, publicKeys([]string{line + " me@host\n" + line})); err == nil {
+	if _, err := Encrypt(io.Discard, PublicKeys([]string{line + " me@host\n" + line})); err == nil {
 		t.Error("the second line of a recipient is ignored")
 	}
-	if _, err := encrypt(io.Discard, publicKeys([]string{line + " me@host, age1mistyped"})); err == nil {
+	if _, err := Encrypt(io.Discard, PublicKeys([]string{line + " me@host, age1mistyped"})); err == nil {
 		t.Error("a mistyped key counts as a comment")
 	}
-	identities, err := readIdentities(path)
+	identities, err := ReadIdentities(path)
 	must.Succeed(t, err)
 	var binary, text bytes.Buffer
 	armored := armor.NewWriter(&text)
-	w, err := encrypt(io.MultiWriter(&binary, armored), keys)
+	w, err := Encrypt(io.MultiWriter(&binary, armored), keys)
 	must.Succeed(t, err)
 	_, err = io.WriteString(w, "backup")
 	must.Succeed(t, err)
 	must.Succeed(t, w.Close())
 	must.Succeed(t, armored.Close())
 	for _, file := range []io.Reader{&binary, &text} {
-		p, err := decrypt(file, identities)
+		p, err := Decrypt(file, identities)
 		must.Succeed(t, err)
 		if got, err := io.ReadAll(p); err != nil || string(got) != "backup" {
 			t.Errorf("decrypted %q, %v", got, err)

@@ -153,11 +153,11 @@ func (c *Contents) headerFormat() uint32 {
 	if c.Partitioned || c.Sparse {
 		return formatPartitioned
 	}
-	return c.format()
+	return c.Format()
 }
 
-// format returns the format of the blocks.
-func (c *Contents) format() uint32 {
+// Format returns the format of the blocks.
+func (c *Contents) Format() uint32 {
 	if c.Moment != 0 {
 		return formatMoment
 	}
@@ -192,17 +192,17 @@ type Tenant struct {
 	PartitionBy string `json:"partition_by,omitempty"`
 }
 
-// partitionByOf returns a tenant's rule as in Tenant.PartitionBy.
-func partitionByOf(t *pb.GetTenantResponse) string {
+// PartitionByOf returns a tenant's rule as in Tenant.PartitionBy.
+func PartitionByOf(t *pb.GetTenantResponse) string {
 	if t.GetPartitionBy() == ring.ByKey.String() {
 		return ""
 	}
 	return t.GetPartitionBy()
 }
 
-// same reports whether t and other are the same tenant, and not a deleted tenant and a successor with the
+// Same reports whether t and other are the same tenant, and not a deleted tenant and a successor with the
 // same id. The argument may be nil.
-func (t *Tenant) same(other *Tenant) bool {
+func (t *Tenant) Same(other *Tenant) bool {
 	return other != nil && t.ID == other.ID && t.CreatedAt == other.CreatedAt && t.Keyspace == other.Keyspace &&
 		t.PartitionBy == other.PartitionBy
 }
@@ -224,8 +224,8 @@ type Versions struct {
 // Version is a version of a key. Head is the version's metadata, encoded by package headcodec.
 type Version = pb.StoredVersion
 
-// weight returns the bytes of key and value.
-func weight(v *Version) int64 { return int64(len(v.Key) + len(v.Value)) }
+// Weight returns the bytes of key and value.
+func Weight(v *Version) int64 { return int64(len(v.Key) + len(v.Value)) }
 
 // TenantEnd contains the totals of a tenant.
 type TenantEnd struct {
@@ -332,8 +332,8 @@ func (d *fields) bytes(field string, most int) []byte {
 	return slices.Clip(b)
 }
 
-// limitsOf returns a tenant's own limits as a backup stores them.
-func limitsOf(set *pb.TenantLimits) Limits {
+// LimitsOf returns a tenant's own limits as a backup stores them.
+func LimitsOf(set *pb.TenantLimits) Limits {
 	return Limits{
 		OperationsPerSecond: set.GetOperationsPerSecond(), BytesPerSecond: set.GetBytesPerSecond(),
 		Concurrency: set.GetConcurrency(), StoredBytes: set.GetStoredBytes(),

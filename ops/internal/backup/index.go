@@ -19,37 +19,37 @@ const (
 // backupObject is the manifest or the data of a backup.
 type backupObject struct {
 	Object
-	label
+	Label
 }
 
-func (o backupObject) isManifest() bool { return strings.HasSuffix(o.Name, manifestSuffix) }
+func (o backupObject) isManifest() bool { return strings.HasSuffix(o.Name, ManifestSuffix) }
 
 // made returns when the backup began. A name from a clock that was ahead gives way to the store's clock.
 func (o backupObject) made() time.Time {
-	if o.Modified.Before(o.began) {
+	if o.Modified.Before(o.Began) {
 		return o.Modified.UTC()
 	}
-	return o.began
+	return o.Began
 }
 
-// index knows the names of all backups in a store, and the manifests of the full and daily ones. It reads the
+// Index knows the names of all backups in a store, and the manifests of the full and daily ones. It reads the
 // manifests of frequent backups only on request. With each backup, it has all that the backup builds on.
-type index struct {
-	listing
+type Index struct {
+	Listing
 	store   Store
 	objects map[string]Object
 	read    map[string]*Entry // read has the manifests that were asked for, by the backup's name.
 	cached  map[string]*Entry // cached is the field read of an earlier index.
 }
 
-// openIndex lists a store. It does not read a manifest again that is unchanged since an earlier index, if one is given.
-func openIndex(ctx context.Context, store Store, earlier *index) (*index, error) {
+// OpenIndex lists a store. It does not read a manifest again that is unchanged since an earlier index, if one is given.
+func OpenIndex(ctx context.Context, store Store, earlier *Index) (*Index, error) {
 	all, err := store.List(ctx)
 	if err != nil {
 		return nil, err
 	}
 	slices.SortFunc(all, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
-	x := &index{store: store, objects: make(map[string]Object, len(all)), read: map[string]*Entry{}}
+	x := &Index{store: store, objects: make(map[string]Object, len(all)), read: map[string]*Entry{}}
 	if earlier != nil {
 		x.cached = earlier.read
 	}
@@ -59,28 +59,28 @@ func openIndex(ctx context.Context, store Store, earlier *index) (*index, error)
 
 	var names []string
 	for _, listed := range all {
-		l, ok := parseName(listed.Name)
+		l, ok := ParseName(listed.Name)
 		if !ok {
 			continue
 		}
 		o := backupObject{listed, l}
-		if o.level < daily {
+		if o.Level < Daily {
 			x.frequent = append(x.frequent, o)
 		} else if o.isManifest() {
-			names = append(names, o.name)
+			names = append(names, o.Backup)
 		}
-		if x.objects[o.name+manifestSuffix].Name == "" {
+		if x.objects[o.Backup+ManifestSuffix].Name == "" {
 			x.orphans = append(x.orphans, o.Name)
 		}
 	}
-	return x, x.load(ctx, names...)
+	return x, x.Load(ctx, names...)
 }
 
 // Entry returns the named backup, or nil unless its manifest was loaded.
-func (x *index) Entry(name string) *Entry { return x.read[name] }
+func (x *Index) Entry(name string) *Entry { return x.read[name] }
 
-// load adds the named backups to the listing, with all that they build on. Unknown names are ignored.
-func (x *index) load(ctx context.Context, names ...string) error {
+// Load adds the named backups to the listing, with all that they build on. Unknown names are ignored.
+func (x *Index) Load(ctx context.Context, names ...string) error {
 	for len(names) > 0 {
 		added, err := x.readNew(ctx, names)
 		if err != nil {
@@ -92,11 +92,11 @@ func (x *index) load(ctx context.Context, names ...string) error {
 		}
 	}
 
-	x.entries = slices.AppendSeq([]*Entry{}, maps.Values(x.read))
+	x.Entries = slices.AppendSeq([]*Entry{}, maps.Values(x.read))
 	x.sort()
 	earlier := map[string]*Entry{}
-	for _, e := range x.entries {
-		if e.readable() {
+	for _, e := range x.Entries {
+		if e.Readable() {
 			e.link(earlier[e.Previous], x.objects)
 		}
 		earlier[e.Name] = e
@@ -105,51 +105,51 @@ func (x *index) load(ctx context.Context, names ...string) error {
 }
 
 // readNew reads those of the named manifests that exist and were not read yet.
-func (x *index) readNew(ctx context.Context, names []string) (added []*Entry, _ error) {
+func (x *Index) readNew(ctx context.Context, names []string) (added []*Entry, _ error) {
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(ReadsAtOnce)
 	for _, name := range names {
-		o, exists := x.objects[name+manifestSuffix]
+		o, exists := x.objects[name+ManifestSuffix]
 		if !exists || x.read[name] != nil {
 			continue
 		}
-		e := &Entry{label: labelOf(name), written: o.Modified}
+		e := &Entry{Label: LabelOf(name), written: o.Modified}
 		x.read[name] = e
 		added = append(added, e)
-		if old := x.cached[name]; old != nil && old.readable() && old.written.Equal(o.Modified) {
+		if old := x.cached[name]; old != nil && old.Readable() && old.written.Equal(o.Modified) {
 			e.Manifest = old.Manifest
 			e.Kind = old.Kind
-			e.mark = old.mark
+			e.Mark = old.Mark
 			continue
 		}
 		e.Name = name
-		e.Time = backupObject{o, e.label}.made()
+		e.Time = backupObject{o, e.Label}.made()
 		reads.Go(func() error { return e.read(ctx, x.store) })
 	}
 	return added, reads.Wait()
 }
 
-// loadIf adds the frequent backups that match.
-func (x *index) loadIf(ctx context.Context, matches func(label) bool) error {
+// LoadIf adds the frequent backups that match.
+func (x *Index) LoadIf(ctx context.Context, matches func(Label) bool) error {
 	var names []string
 	for _, o := range x.frequent {
-		if matches(o.label) {
-			names = append(names, o.name)
+		if matches(o.Label) {
+			names = append(names, o.Backup)
 		}
 	}
-	return x.load(ctx, names...)
+	return x.Load(ctx, names...)
 }
 
 // series returns the manifests of the frequent backups, with one sorted slice for each cluster and choice of tenants.
-func (x *index) series() [][]backupObject {
+func (x *Index) series() [][]backupObject {
 	type source struct{ cluster, only string }
 	sources := map[string]source{}
-	for _, e := range x.entries {
-		sources[e.label.id] = source{e.Cluster, e.Only}
+	for _, e := range x.Entries {
+		sources[e.Label.ID] = source{e.Cluster, e.Only}
 	}
 	series := map[source][]backupObject{}
 	for _, o := range x.frequent {
-		if of := sources[o.chain]; o.isManifest() {
+		if of := sources[o.Chain]; o.isManifest() {
 			series[of] = append(series[of], o)
 		}
 	}
@@ -157,16 +157,16 @@ func (x *index) series() [][]backupObject {
 }
 
 // loadAround adds the nearest backups of each series on both sides of a time. A zero time adds the newest backups.
-func (x *index) loadAround(ctx context.Context, t time.Time) error {
+func (x *Index) loadAround(ctx context.Context, t time.Time) error {
 	for _, series := range x.series() {
 		split := len(series)
 		if t.IsZero() {
 			// A name from a wrong clock must not hide the newest backup.
 			slices.SortStableFunc(series, byModified)
-			if err := x.load(ctx, slices.MaxFunc(series, byName).name); err != nil {
+			if err := x.Load(ctx, slices.MaxFunc(series, byName).Backup); err != nil {
 				return err
 			}
-		} else if i := slices.IndexFunc(series, func(o backupObject) bool { return o.began.After(t) }); i >= 0 {
+		} else if i := slices.IndexFunc(series, func(o backupObject) bool { return o.Began.After(t) }); i >= 0 {
 			split = i
 		}
 
@@ -184,38 +184,38 @@ func byModified(a, b backupObject) int { return a.Modified.Compare(b.Modified) }
 func byName(a, b backupObject) int     { return strings.Compare(a.Name, b.Name) }
 
 // loadFirst adds the first few backups. It looks past broken ones, so that an error can name one that is intact.
-func (x *index) loadFirst(ctx context.Context, manifests []backupObject) error {
+func (x *Index) loadFirst(ctx context.Context, manifests []backupObject) error {
 	intact := 0
 	for i, o := range manifests {
-		if intact == neighbours || i == maxChainLength {
+		if intact == neighbours || i == MaxChainLength {
 			break
 		}
-		if err := x.load(ctx, o.name); err != nil {
+		if err := x.Load(ctx, o.Backup); err != nil {
 			return err
 		}
-		if e := x.read[o.name]; e.readable() && e.Problem == "" {
+		if e := x.read[o.Backup]; e.Readable() && e.Problem == "" {
 			intact++
 		}
 	}
 	return nil
 }
 
-// nextPlace is like listing.next, but also counts the frequent backups. It reads only the last one's manifest.
-func (x *index) nextPlace(ctx context.Context) (Place, error) {
-	p := x.next()
+// ReadNextPlace is like Listing.NextPlace, but also counts the frequent backups. It reads only the last one's manifest.
+func (x *Index) ReadNextPlace(ctx context.Context) (Place, error) {
+	p := x.NextPlace()
 	manifests := slices.Concat(x.series()...)
 	if len(manifests) == 0 {
 		return p, nil
 	}
-	last := &Entry{Manifest: Manifest{Name: slices.MaxFunc(manifests, byModified).name}}
+	last := &Entry{Manifest: Manifest{Name: slices.MaxFunc(manifests, byModified).Backup}}
 	err := last.read(ctx, x.store)
 	p.Number = max(p.Number, last.Number+1)
 	return p, err
 }
 
-// listAround returns an index with the backups that are nearest to the given times; see loadAround.
-func listAround(ctx context.Context, store Store, times ...time.Time) (*index, error) {
-	x, err := openIndex(ctx, store, nil)
+// ListAround returns an index with the backups that are nearest to the given times; see loadAround.
+func ListAround(ctx context.Context, store Store, times ...time.Time) (*Index, error) {
+	x, err := OpenIndex(ctx, store, nil)
 	if err != nil {
 		return nil, err
 	}

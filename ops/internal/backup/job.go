@@ -90,7 +90,7 @@ type backupJob struct {
 	conn         *remote.Conn
 	reporter     progress.Reporter
 	opts         Options
-	previous     *backupFile  // previous is the backup that an incremental backup builds on, or nil for a full backup.
+	previous     *File        // previous is the backup that an incremental backup builds on, or nil for a full backup.
 	restarts     int          // restarts is how often the backup may still begin again.
 	tenantNumber atomic.Int64 // tenantNumber counts the tenants that were begun.
 
@@ -133,21 +133,21 @@ func (b *backupJob) readPrevious(ctx context.Context, out string) error {
 	if b.opts.Tenant != "" {
 		again = append(again, "-tenant", b.opts.Tenant)
 	}
-	opener := &archive{stdin: b.opts.Stdin}
-	defer opener.close()
+	opener := &Opener{Stdin: b.opts.Stdin}
+	defer opener.Close()
 	path := DisplayName(b.opts.Since)
-	previous, err := opener.Check(ctx, b.reporter, b.opts.Since, human.ShellLine(again...), nil)
-	if errors.Is(err, errNoIdentity) {
+	previous, err := opener.Verify(ctx, b.reporter, b.opts.Since, human.ShellLine(again...), nil)
+	if errors.Is(err, ErrNoIdentity) {
 		return fmt.Errorf("%s is encrypted; for incremental backups with encryption, give -out a directory or a bucket",
 			path)
 	} else if err != nil {
 		return err
 	}
 
-	if only := previous.contents.Only; only != b.opts.Tenant {
+	if only := previous.Contents.Only; only != b.opts.Tenant {
 		return fmt.Errorf("%s is a backup of %s, not of %s", path, scope(only), scope(b.opts.Tenant))
 	}
-	if previous.contents.Sparse {
+	if previous.Contents.Sparse {
 		return fmt.Errorf("%s names only the tenants that had changed; give -since an hourly, daily or full backup",
 			path)
 	}
@@ -167,7 +167,7 @@ func checkAbsent(path string) error {
 }
 
 func (b *backupJob) writeFile(ctx context.Context, path string) error {
-	partial := path + partialSuffix
+	partial := path + PartialSuffix
 	f, err := os.OpenFile(partial, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
@@ -206,13 +206,13 @@ func (b *backupJob) writeFile(ctx context.Context, path string) error {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	if _, err := checkBackup(ctx, b.reporter, partial, f, "", nil); err != nil {
+	if _, err := Verify(ctx, b.reporter, partial, f, "", nil); err != nil {
 		return fmt.Errorf("the backup was written, but cannot be read back: %w", err)
 	}
 	if err := f.Close(); err != nil {
 		return fmt.Errorf("write %s: %w", partial, err)
 	}
-	return errors.Join(os.Rename(partial, path), syncDirectory(filepath.Dir(path)))
+	return errors.Join(os.Rename(partial, path), SyncDirectory(filepath.Dir(path)))
 }
 
 func (b *backupJob) result(path string) *Result {

@@ -13,10 +13,10 @@ import (
 // maxMarkBytes limits the earlier marks in a request, which then stays below the 1 MiB that proxies accept.
 const maxMarkBytes = 768 << 10
 
-// fullNeededError ends a backup that must be incremental, but cannot be.
-type fullNeededError struct{ reason string }
+// FullNeededError ends a backup that must be incremental, but cannot be.
+type FullNeededError struct{ reason string }
 
-func (e *fullNeededError) Error() string {
+func (e *FullNeededError) Error() string {
 	return "an incremental backup is not possible, because " + e.reason
 }
 
@@ -62,33 +62,33 @@ func (s *storedBases) offer(req *pb.BeginBackupRequest) {
 }
 
 // choose returns the description of the base with an index.
-func (s *storedBases) choose(ctx context.Context, index uint32) (_ *backupFile, err error) {
+func (s *storedBases) choose(ctx context.Context, index uint32) (_ *File, err error) {
 	if index >= uint32(len(s.permitted)) {
 		return nil, fmt.Errorf("the coordinator has chosen base %d of %d", index, len(s.permitted))
 	}
 	m := s.permitted[index]
 	s.chosen = m
 
-	b := &backupFile{tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
-	for _, t := range m.Base.held {
-		b.settings[t.ID] = t
+	b := &File{Totals: map[string]*TenantEnd{}, Settings: map[string]*Tenant{}}
+	for _, t := range m.Base.Held {
+		b.Settings[t.ID] = t
 	}
-	if m.Base.held == nil {
-		if m, err = readManifest(ctx, s.store, m.Name); err != nil {
+	if m.Base.Held == nil {
+		if m, err = ReadManifest(ctx, s.store, m.Name); err != nil {
 			return nil, err
 		}
-		if b.settings, err = tenantsOf(ctx, s.store, m); err != nil {
+		if b.Settings, err = TenantsOf(ctx, s.store, m); err != nil {
 			return nil, err
 		}
 	}
-	for id := range b.settings {
-		b.tenants[id] = &TenantEnd{ID: id}
+	for id := range b.Settings {
+		b.Totals[id] = &TenantEnd{ID: id}
 	}
 
-	b.contents = &Contents{ID: m.Base.ID, CreatedAt: m.Base.CreatedAt, Cluster: m.Cluster}
-	b.end = &End{Mark: markOf(m)}
+	b.Contents = &Contents{ID: m.Base.ID, CreatedAt: m.Base.CreatedAt, Cluster: m.Cluster}
+	b.End = &End{Mark: markOf(m)}
 	if m.OneMoment {
-		b.contents.Moment = m.Time.UnixMilli()
+		b.Contents.Moment = m.Time.UnixMilli()
 	}
 	return b, nil
 }
@@ -99,12 +99,12 @@ func (b *backupJob) continueChain(ctx context.Context, begun *pb.BeginBackupResp
 		b.previous, err = b.bases.choose(ctx, begun.GetBaseIndex())
 	}
 	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errUnreadable):
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, ErrUnreadable):
 		return b.fallBackToFull("the previous backup was removed or damaged meanwhile")
 	case err != nil:
 		return err
 	case b.previous == nil && b.neverFull:
-		return &fullNeededError{"there is no previous backup"}
+		return &FullNeededError{"there is no previous backup"}
 	case b.previous == nil:
 		return nil
 	}
@@ -112,14 +112,14 @@ func (b *backupJob) continueChain(ctx context.Context, begun *pb.BeginBackupResp
 	if reason := fullReason(b.previous, begun); reason != "" {
 		return b.fallBackToFull(reason)
 	}
-	b.contents.Previous = &Previous{ID: b.previous.contents.ID, CreatedAt: b.previous.contents.CreatedAt}
+	b.contents.Previous = &Previous{ID: b.previous.Contents.ID, CreatedAt: b.previous.Contents.CreatedAt}
 	b.changes = begun.GetChanges()
 	return nil
 }
 
 // fallBackToFull announces a full backup, or fails if the job must not make one.
 func (b *backupJob) fallBackToFull(reason string) error {
-	err := &fullNeededError{reason}
+	err := &FullNeededError{reason}
 	if b.neverFull {
 		return err
 	}

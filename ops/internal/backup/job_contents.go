@@ -32,7 +32,7 @@ func (b *backupJob) pinKeyspaces(ctx context.Context) error {
 	tenants, err := b.conn.TenantsWithLimits(ctx)
 	b.listed = make(map[string]*Tenant, len(tenants))
 	for _, t := range tenants {
-		pin(t.GetTenantId(), t.GetKeyspace(), partitionByOf(t))
+		pin(t.GetTenantId(), t.GetKeyspace(), PartitionByOf(t))
 		b.listed[t.GetTenantId()] = settingsOf(t.GetTenantId(), t, t.GetLimits())
 	}
 	return err

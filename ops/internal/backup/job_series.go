@@ -11,19 +11,19 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// clusterClock tells the time of the cluster.
-type clusterClock struct {
+// Clock tells the time of the cluster.
+type Clock struct {
 	ahead time.Duration // ahead is how far the cluster's clock is ahead of the local clock.
 }
 
 // ClockAt returns the clock of a cluster that has just told its time.
-func ClockAt(now time.Time) clusterClock { return clusterClock{ahead: time.Until(now)} }
+func ClockAt(now time.Time) Clock { return Clock{ahead: time.Until(now)} }
 
-// now returns the time by the cluster's clock.
-func (c clusterClock) now() time.Time { return time.Now().Add(c.ahead).UTC() }
+// Now returns the time by the cluster's clock.
+func (c Clock) Now() time.Time { return time.Now().Add(c.ahead).UTC() }
 
-// cautiousNow returns the earlier of the cluster's and the local time, so that one wrong clock removes nothing.
-func (c clusterClock) cautiousNow() time.Time { return time.Now().Add(min(c.ahead, 0)) }
+// CautiousNow returns the earlier of the cluster's and the local time, so that one wrong clock removes nothing.
+func (c Clock) CautiousNow() time.Time { return time.Now().Add(min(c.ahead, 0)) }
 
 // Series describes the backups that one command adds to a store. Its methods are safe for concurrent use.
 type Series struct {
@@ -32,7 +32,7 @@ type Series struct {
 	Tenant   string // An empty Tenant selects all tenants.
 	Policy   Policy
 	Interval time.Duration // Interval is that of a continuous job, or 0 for a single backup.
-	Clock    clusterClock
+	Clock    Clock
 	Reporter progress.Reporter
 }
 
@@ -40,7 +40,7 @@ type Series struct {
 type Plan struct {
 	// Level says what the backup may become. A daily backup becomes a full one if need be, and begins again if it loses
 	// its snapshot. A frequent backup does neither, and a minute backup omits the unchanged tenants.
-	Level level
+	Level Level
 	Began time.Time // Began is the time in the name of a frequent backup.
 	// Bases are the backups on which it may build, newest first. A frequent backup needs at least one.
 	Bases []*Manifest
@@ -48,11 +48,11 @@ type Plan struct {
 }
 
 // Open lists the store before a command's first backup, and returns the least place of that backup.
-func (s Series) Open(ctx context.Context, cluster string) (*index, Place, error) {
-	x, err := openIndex(ctx, s.Store, nil)
+func (s Series) Open(ctx context.Context, cluster string) (*Index, Place, error) {
+	x, err := OpenIndex(ctx, s.Store, nil)
 	switch {
 	case errors.Is(err, fs.ErrNotExist): // The directory does not exist before the first backup.
-		x = new(index)
+		x = new(Index)
 	case err != nil:
 		return nil, Place{}, err
 	default:
@@ -60,17 +60,17 @@ func (s Series) Open(ctx context.Context, cluster string) (*index, Place, error)
 		s.AbortAbandoned(ctx)
 	}
 
-	if other := x.lastForeign(cluster); other != nil {
+	if other := x.LastForeign(cluster); other != nil {
 		s.Reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed",
 			s.Store.Path(""), other.Cluster)
 	}
-	place, err := x.nextPlace(ctx)
+	place, err := x.ReadNextPlace(ctx)
 	return x, place, err
 }
 
 // AbortAbandoned removes the uploads of killed commands. A failure is only a warning.
 func (s Series) AbortAbandoned(ctx context.Context) {
-	if err := AbortAbandoned(ctx, s.Store, s.Clock.cautiousNow()); err != nil {
+	if err := AbortAbandoned(ctx, s.Store, s.Clock.CautiousNow()); err != nil {
 		s.Reporter.Printf("warning: %v", err)
 	}
 }
@@ -80,9 +80,9 @@ func (s Series) AbortAbandoned(ctx context.Context) {
 func (s Series) Take(ctx context.Context, plan Plan) (*Manifest, *Result, error) {
 	job := s.newJob()
 	job.buildOn(plan.Bases)
-	if plan.Level < daily {
-		job.name = newFrequentName(plan.Began, plan.Level, plan.Bases[0].Chain)
-		job.sparse = plan.Level == minute
+	if plan.Level < Daily {
+		job.name = NewFrequentName(plan.Began, plan.Level, plan.Bases[0].Chain)
+		job.sparse = plan.Level == Minute
 		job.neverFull = true
 		job.restarts = 0
 	}
@@ -96,7 +96,7 @@ func (s Series) Take(ctx context.Context, plan Plan) (*Manifest, *Result, error)
 	}
 
 	job.record(ctx)
-	r := job.result(s.Store.Path(m.object()))
+	r := job.result(s.Store.Path(m.DataObject()))
 	r.Level = "full"
 	if r.Incremental {
 		r.Level = plan.Level.String()
@@ -120,9 +120,9 @@ func (s *storeJob) checkPrevious(ctx context.Context, m *Manifest) error {
 	if m.Previous == "" {
 		return nil
 	}
-	switch r, err := s.store.Get(ctx, m.Previous+manifestSuffix); {
+	switch r, err := s.store.Get(ctx, m.Previous+ManifestSuffix); {
 	case errors.Is(err, fs.ErrNotExist):
-		return errors.Join(fmt.Errorf("its base was removed: %w", err), s.store.Delete(ctx, m.Name+manifestSuffix))
+		return errors.Join(fmt.Errorf("its base was removed: %w", err), s.store.Delete(ctx, m.Name+ManifestSuffix))
 	case err == nil:
 		_ = r.Close() // Closing an object that was only opened loses nothing.
 	}

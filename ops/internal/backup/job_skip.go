@@ -20,7 +20,7 @@ func (b *backupJob) skipUnchanged() {
 
 	c.Sparse = true
 	c.Tenants = slices.DeleteFunc(c.Tenants, func(id string) bool { return b.skipped[id] })
-	for _, id := range b.previous.ids() {
+	for _, id := range b.previous.IDs() {
 		if _, exists := b.keyspaces[id]; !exists {
 			c.Deleted = append(c.Deleted, id)
 		}
@@ -30,10 +30,10 @@ func (b *backupJob) skipUnchanged() {
 // unchanged reports whether the previous backup is known to hold a tenant's present keys and settings.
 func (b *backupJob) unchanged(id string) bool {
 	t := b.listed[id]
-	if t == nil || !b.previous.has(id) {
+	if t == nil || !b.previous.Has(id) {
 		return false
 	}
-	before := *b.previous.settings[id]
+	before := *b.previous.Settings[id]
 	before.Whole = false // That describes a file, and is no setting.
 
 	_, written := slices.BinarySearch(b.changes.GetKeyspaces(), t.Keyspace)
@@ -42,23 +42,23 @@ func (b *backupJob) unchanged(id string) bool {
 }
 
 // baseOf returns what the next backup must know of the file that this job has written.
-func (b *backupJob) baseOf(written *backupFile) *Base {
-	c := written.contents
-	base := &Base{ID: c.ID, CreatedAt: c.CreatedAt, Mark: written.end.Mark, Sparse: c.Sparse, Dropped: c.Deleted}
+func (b *backupJob) baseOf(written *File) *Base {
+	c := written.Contents
+	base := &Base{ID: c.ID, CreatedAt: c.CreatedAt, Mark: written.End.Mark, Sparse: c.Sparse, Dropped: c.Deleted}
 	for _, id := range c.Tenants {
-		if written.has(id) {
-			base.Tenants = append(base.Tenants, written.settings[id])
+		if written.Has(id) {
+			base.Tenants = append(base.Tenants, written.Settings[id])
 		} else if c.Sparse {
 			base.Dropped = append(base.Dropped, id)
 		}
 	}
 
-	base.held = make([]*Tenant, 0, len(b.keyspaces))
+	base.Held = make([]*Tenant, 0, len(b.keyspaces))
 	for id := range b.keyspaces {
 		if b.skipped[id] {
-			base.held = append(base.held, b.previous.settings[id])
-		} else if written.has(id) {
-			base.held = append(base.held, written.settings[id])
+			base.Held = append(base.Held, b.previous.Settings[id])
+		} else if written.Has(id) {
+			base.Held = append(base.Held, written.Settings[id])
 		}
 	}
 	return base

@@ -24,7 +24,7 @@ func (b *backupJob) begin(ctx context.Context) error {
 	if b.bases != nil {
 		b.bases.offer(req)
 	} else if b.previous != nil {
-		req.PreviousMark = b.previous.end.Mark
+		req.PreviousMark = b.previous.End.Mark
 	}
 	begun, err := remote.Call(ctx, b.conn, b.conn.BeginBackup, req)
 	// Killed commands may have left as many snapshots as a node keeps. These give way later than the usual retries end.
@@ -50,17 +50,17 @@ func (b *backupJob) begin(ctx context.Context) error {
 }
 
 // fullReason returns why a backup cannot build on the previous backup, or "".
-func fullReason(previous *backupFile, begun *pb.BeginBackupResponse) string {
+func fullReason(previous *File, begun *pb.BeginBackupResponse) string {
 	switch {
-	case previous.contents.DataLoss:
+	case previous.Contents.DataLoss:
 		return "the previous backup was read without a quorum"
-	case previous.contents.Cluster != begun.GetClusterId():
+	case previous.Contents.Cluster != begun.GetClusterId():
 		return "the previous backup is of another cluster"
 	case len(begun.GetSnapshot()) == 0:
 		return cmp.Or(begun.GetFullReason(), "the upgrade of the cluster is not finished")
-	case previous.contents.Moment == 0:
+	case previous.Contents.Moment == 0:
 		return "the previous backup is not of one moment"
-	case len(previous.end.Mark) == 0:
+	case len(previous.End.Mark) == 0:
 		return "the previous backup could not close its snapshot"
 	}
 	return begun.GetFullReason()

@@ -35,7 +35,7 @@ func WriteStore(
 	}
 
 	s := series.newJob()
-	s.choosePrevious(before.listing, cluster.GetClusterId())
+	s.choosePrevious(before.Listing, cluster.GetClusterId())
 	m, err := s.write(ctx, place)
 	if err != nil {
 		return nil, err
@@ -56,17 +56,17 @@ func (s *storeJob) write(ctx context.Context, least Place) (m *Manifest, err err
 	if err := s.verify(ctx, m); err != nil {
 		if s.interval > 0 {
 			// The attempts of a continuous job must not fill the store. If this fails too, the object expires.
-			_ = s.store.Delete(ctx, m.object())
+			_ = s.store.Delete(ctx, m.DataObject())
 		}
 		return nil, err
 	}
-	return m, writeManifest(ctx, s.store, m)
+	return m, WriteManifest(ctx, s.store, m)
 }
 
 // storeJob is a backup to a Store in progress.
 type storeJob struct {
 	backupJob
-	clock  clusterClock
+	clock  Clock
 	store  Store
 	policy Policy
 	// name is the name of a frequent backup, which never begins again. Other backups get a name for each attempt.
@@ -74,26 +74,26 @@ type storeJob struct {
 }
 
 // choosePrevious picks the stored backup that the new incremental backup builds on, unless a full backup is due.
-func (s *storeJob) choosePrevious(l listing, cluster string) {
-	last := l.last(func(e *Entry) bool { return e.readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
+func (s *storeJob) choosePrevious(l Listing, cluster string) {
+	last := l.Last(func(e *Entry) bool { return e.Readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
 	if last == nil || s.policy.Full {
 		return
 	}
-	if reason := s.policy.newChainReason(last, s.clock.now()); reason != "" {
+	if reason := s.policy.NewChainReason(last, s.clock.Now()); reason != "" {
 		s.reporter.Printf("making a full backup, because %s", reason)
 		return
 	}
 	var bases []*Manifest
-	for _, e := range slices.Backward(last.chain()) {
-		bases = append(bases, e.asBase())
+	for _, e := range slices.Backward(last.Lineage()) {
+		bases = append(bases, e.AsBase())
 	}
 	s.buildOn(bases)
 }
 
 // upload writes the data object of a backup to the store, and returns a manifest whose Place is not yet set.
 func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
-	m := &Manifest{Name: cmp.Or(s.name, newName(s.clock.now())), Recipients: publicKeys(s.policy.Recipients)}
-	var written *backupFile
+	m := &Manifest{Name: cmp.Or(s.name, NewName(s.clock.Now())), Recipients: PublicKeys(s.policy.Recipients)}
+	var written *File
 	err := WriteData(ctx, s.store, m, func(w io.Writer) (err error) {
 		written, err = s.streamChecked(ctx, w)
 		return err
@@ -101,17 +101,17 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := written.contents
+	c := written.Contents
 	m.Cluster = c.Cluster
 	m.Only = c.Only
-	m.Versions = written.end.Versions
+	m.Versions = written.End.Versions
 	m.Chain = m.Name
 	if c.Previous != nil {
 		m.Chain = s.bases.chosen.Chain
 		m.Previous = s.bases.chosen.Name
 	}
 	m.Base = s.baseOf(written)
-	m.Time = s.clock.now().Truncate(time.Millisecond)
+	m.Time = s.clock.Now().Truncate(time.Millisecond)
 	m.Partitioned = c.Partitioned
 	m.Missing = s.unread
 	m.OneMoment = c.Moment != 0
@@ -123,11 +123,11 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 
 // streamChecked writes the backup, and verifies the stream as a restore would. After encryption, the
 // verification would need the secret key.
-func (s *storeJob) streamChecked(ctx context.Context, w io.Writer) (written *backupFile, err error) {
+func (s *storeJob) streamChecked(ctx context.Context, w io.Writer) (written *File, err error) {
 	out, in := io.Pipe()
 	var check errgroup.Group
 	check.Go(func() (err error) {
-		written, err = checkBackup(ctx, progress.Silent{}, "the new backup", out, "", nil)
+		written, err = Verify(ctx, progress.Silent{}, "the new backup", out, "", nil)
 		out.CloseWithError(err)
 		return err
 	})
@@ -140,13 +140,13 @@ func (s *storeJob) streamChecked(ctx context.Context, w io.Writer) (written *bac
 // verify downloads the new object, and compares the checksum with the manifest.
 func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
 	defer s.reporter.Show(progress.Func(func() string { return "verifying " + human.Size(m.Size) }))()
-	r, err := openVerified(ctx, s.store, m)
+	r, err := OpenData(ctx, s.store, m)
 	if err == nil {
 		defer r.Close()
 		_, err = io.Copy(io.Discard, r)
 	}
 	if err != nil {
-		return fmt.Errorf("%s was written, but cannot be read back: %w", s.store.Path(m.object()), err)
+		return fmt.Errorf("%s was written, but cannot be read back: %w", s.store.Path(m.DataObject()), err)
 	}
 	return nil
 }
@@ -154,23 +154,23 @@ func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
 // finish makes sure that a restore would find the new backup and all backups that the new backup builds on.
 // Only then does finish report the backup to the cluster's metrics and remove expired backups.
 func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
-	path := s.store.Path(m.object())
-	x, err := openIndex(ctx, s.store, nil)
+	path := s.store.Path(m.DataObject())
+	x, err := OpenIndex(ctx, s.store, nil)
 	if err != nil {
 		return nil, err
 	}
-	own := x.last(func(e *Entry) bool { return e.Name == m.Name })
+	own := x.Last(func(e *Entry) bool { return e.Name == m.Name })
 	if own == nil {
 		return nil, fmt.Errorf("%s was written, but its manifest is not listed", path)
 	}
 	if own.Problem != "" {
 		err := fmt.Errorf("%s was written, but cannot be restored: %s; run the command again", path, own.Problem)
 		// The broken backup is withdrawn, or a restore would pick it as the newest.
-		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix))
+		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+ManifestSuffix))
 	}
 	s.record(ctx)
 	r := s.result(path)
-	if r.Removed, err = s.policy.prune(ctx, s.store, x.listing, own, s.clock.cautiousNow()); err != nil {
+	if r.Removed, err = s.policy.Prune(ctx, s.store, x.Listing, own, s.clock.CautiousNow()); err != nil {
 		return nil, fmt.Errorf("%s is complete, but old backups were not removed: %w", path, err)
 	}
 	return r, nil

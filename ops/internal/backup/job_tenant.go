@@ -25,7 +25,7 @@ func (b *backupJob) tenant(ctx context.Context, id string) (*Tenant, error) {
 
 func settingsOf(id string, known *pb.GetTenantResponse, limits *pb.TenantLimits) *Tenant {
 	return &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
-		Keyspace: known.GetKeyspace(), Limits: limitsOf(limits), PartitionBy: partitionByOf(known)}
+		Keyspace: known.GetKeyspace(), Limits: LimitsOf(limits), PartitionBy: PartitionByOf(known)}
 }
 
 var errCreatedAgain = errors.New("it was deleted and created again during the backup; " +
@@ -117,9 +117,9 @@ func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err erro
 	// Only changes are exported, unless the tenant was created after the previous backup or is missing
 	// from that backup.
 	if p := b.previous; b.contents.Previous != nil {
-		t.Whole = !t.same(p.settings[id]) || !p.has(id)
+		t.Whole = !t.Same(p.Settings[id]) || !p.Has(id)
 		if !t.Whole {
-			req.Since = p.end.Mark
+			req.Since = p.End.Mark
 		}
 	}
 	if err := b.file.Tenant(t); err != nil {

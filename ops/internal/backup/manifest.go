@@ -27,8 +27,8 @@ const (
 	maxManifest = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
 )
 
-// manifestSuffix turns the name of a backup into that of its manifest's object.
-const manifestSuffix = ".json"
+// ManifestSuffix turns the name of a backup into that of its manifest's object.
+const ManifestSuffix = ".json"
 
 // Manifest describes a backup in a Store. A manifest is not encrypted, and contains neither keys nor values.
 //
@@ -115,8 +115,8 @@ type Base struct {
 	Sparse  bool     `json:"sparse,omitempty"`
 	Dropped []string `json:"dropped,omitempty"`
 
-	// held has all tenants that the backup holds, if this process has made it. Backups share the unchanged elements.
-	held []*Tenant `json:"-"`
+	// Held has all tenants that the backup holds, if this process has made it. Backups share the unchanged elements.
+	Held []*Tenant `json:"-"`
 }
 
 // storedManifest adds a checksum to a manifest, because a damaged Base could make the next incremental
@@ -128,16 +128,16 @@ type storedManifest struct {
 	Backup   json.RawMessage `json:"backup"`
 }
 
-// object returns the name of the object with the data.
-func (m *Manifest) object() string {
+// DataObject returns the name of the object with the data.
+func (m *Manifest) DataObject() string {
 	if len(m.Recipients) > 0 {
 		return m.Name + ".backup.age"
 	}
 	return m.Name + ".backup"
 }
 
-// writeManifest stores a manifest, and so adds its backup to the store.
-func writeManifest(ctx context.Context, store Store, m *Manifest) error {
+// WriteManifest stores a manifest, and so adds its backup to the store.
+func WriteManifest(ctx context.Context, store Store, m *Manifest) error {
 	body, err := json.Marshal(m)
 	if err != nil {
 		return err
@@ -149,17 +149,17 @@ func writeManifest(ctx context.Context, store Store, m *Manifest) error {
 	if m.Partitioned || (m.Base != nil && m.Base.Sparse) {
 		version = manifestFormat
 	}
-	return store.Put(ctx, m.Name+manifestSuffix, func(w io.Writer) error {
+	return store.Put(ctx, m.Name+ManifestSuffix, func(w io.Writer) error {
 		return json.NewEncoder(w).Encode(storedManifest{version, fmt.Sprintf("%x", sha256.Sum256(body)), body})
 	})
 }
 
-// errUnreadable means that a manifest is damaged, or comes from a newer release than this program.
-var errUnreadable = errors.New("cannot be read")
+// ErrUnreadable means that a manifest is damaged, or comes from a newer release than this program.
+var ErrUnreadable = errors.New("cannot be read")
 
-// readManifest reads the manifest of the named backup. The error may wrap fs.ErrNotExist or ErrUnreadable.
-func readManifest(ctx context.Context, store Store, name string) (*Manifest, error) {
-	r, err := store.Get(ctx, name+manifestSuffix)
+// ReadManifest reads the manifest of the named backup. The error may wrap fs.ErrNotExist or ErrUnreadable.
+func ReadManifest(ctx context.Context, store Store, name string) (*Manifest, error) {
+	r, err := store.Get(ctx, name+ManifestSuffix)
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func readManifest(ctx context.Context, store Store, name string) (*Manifest, err
 		err = fmt.Errorf("it describes %q", m.Name)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s%s %w: %w", name, manifestSuffix, errUnreadable, err)
+		return nil, fmt.Errorf("%s%s %w: %w", name, ManifestSuffix, ErrUnreadable, err)
 	}
 	return m, nil
 }
@@ -223,8 +223,8 @@ type verifiedObject struct {
 // WriteData stores the data of a backup, encrypted for m.Recipients, and sets m.Size and m.SHA256.
 func WriteData(ctx context.Context, store Store, m *Manifest, write func(io.Writer) error) error {
 	stored := newDigest()
-	err := store.Put(ctx, m.object(), func(object io.Writer) error {
-		w, err := encrypt(io.MultiWriter(object, stored), m.Recipients)
+	err := store.Put(ctx, m.DataObject(), func(object io.Writer) error {
+		w, err := Encrypt(io.MultiWriter(object, stored), m.Recipients)
 		if err != nil {
 			return err
 		}
@@ -238,9 +238,9 @@ func WriteData(ctx context.Context, store Store, m *Manifest, write func(io.Writ
 	return err
 }
 
-// openVerified reads the data of a backup as it is stored. The last Read fails if the checksum differs from m's.
-func openVerified(ctx context.Context, store Store, m *Manifest) (io.ReadCloser, error) {
-	r, err := store.Get(ctx, m.object())
+// OpenData reads the data of a backup as it is stored. The last Read fails if the checksum differs from m's.
+func OpenData(ctx context.Context, store Store, m *Manifest) (io.ReadCloser, error) {
+	r, err := store.Get(ctx, m.DataObject())
 	if err != nil {
 		return nil, err
 	}

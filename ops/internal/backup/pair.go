@@ -11,31 +11,31 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
-// content is a key in one backup. It is zero if the backup lacks the key.
-type content struct {
+// Content is a key in one backup. It is zero if the backup lacks the key.
+type Content struct {
 	*Version
-	head coord.Head // head is the decoded Version.Head.
-	live bool       // live is set if the version has a value that has not expired.
+	Decoded coord.Head // Decoded is the decoded Version.Head.
+	Live    bool       // Live is set if the version has a value that has not expired.
 }
 
-// equals compares existence, type, expiry and value.
-func (c *content) equals(other *content) bool {
-	if !c.live || !other.live {
-		return c.live == other.live
+// Equals compares existence, type, expiry and value.
+func (c *Content) Equals(other *Content) bool {
+	if !c.Live || !other.Live {
+		return c.Live == other.Live
 	}
-	return c.head.Type == other.head.Type && c.head.Expires == other.head.Expires && bytes.Equal(c.Value, other.Value)
+	return c.Decoded.Type == other.Decoded.Type && c.Decoded.Expires == other.Decoded.Expires && bytes.Equal(c.Value, other.Value)
 }
 
-// chainPair reads one tenant of two chains side by side. A file that is in both chains is read once.
-type chainPair struct {
+// Pair reads one tenant of two chains side by side. A file that is in both chains is read once.
+type Pair struct {
 	from, to []*cursor // Each has the files with keys of the tenant, newest first.
 	all      []*cursor
 }
 
-// newPair returns a pair for the current tenant of two chains, which must come from one Cursors. A nil from stands
+// NewPair returns a pair for the current tenant of two chains, which must come from one Cursors. A nil from stands
 // for a backup without keys.
-func newPair(from, to *Chain) *chainPair {
-	p := &chainPair{to: slices.Clone(to.open)}
+func NewPair(from, to *Chain) *Pair {
+	p := &Pair{to: slices.Clone(to.open)}
 	if from != nil {
 		p.from = slices.Clone(from.open)
 	}
@@ -49,12 +49,12 @@ func newPair(from, to *Chain) *chainPair {
 }
 
 // Cursors keeps one read position in each file, so that chains can share files. The zero value is ready for use.
-type Cursors struct{ of map[*backupFile]*cursor }
+type Cursors struct{ of map[*File]*cursor }
 
 // Open returns the chain of the files, at a tenant. Callers must ask for the tenants in id order.
-func (c *Cursors) Open(files []*backupFile, tenant string) (*Chain, error) {
+func (c *Cursors) Open(files []*File, tenant string) (*Chain, error) {
 	if c.of == nil {
-		c.of = map[*backupFile]*cursor{}
+		c.of = map[*File]*cursor{}
 	}
 	chain := new(Chain)
 	for _, b := range files {
@@ -65,7 +65,7 @@ func (c *Cursors) Open(files []*backupFile, tenant string) (*Chain, error) {
 			}
 			r, err := NewReader(file)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", b.path, err)
+				return nil, fmt.Errorf("%s: %w", b.Path, err)
 			}
 			c.of[b] = &cursor{r: r}
 		}
@@ -75,8 +75,8 @@ func (c *Cursors) Open(files []*backupFile, tenant string) (*Chain, error) {
 	return chain, err
 }
 
-// next returns the next key of either chain, or "" at the end. What has expired by now is not live.
-func (p *chainPair) next(now time.Time) (key string, from, to content, err error) {
+// Next returns the next key of either chain, or "" at the end. What has expired by now is not live.
+func (p *Pair) Next(now time.Time) (key string, from, to Content, err error) {
 	var least *cursor
 	for _, f := range p.all {
 		if err := f.fill(); err != nil {
@@ -107,12 +107,12 @@ func (p *chainPair) next(now time.Time) (key string, from, to content, err error
 }
 
 // contentOf returns the version in the first of the files that is at the key.
-func contentOf(files []*cursor, key string, now time.Time) (content, error) {
+func contentOf(files []*cursor, key string, now time.Time) (Content, error) {
 	for _, f := range files {
 		if f.isAt(key) {
 			head, _, err := headcodec.DecodeHead(f.rest[0].Head, nil)
-			return content{f.rest[0], head, head.Live(now)}, err
+			return Content{f.rest[0], head, head.Live(now)}, err
 		}
 	}
-	return content{}, nil
+	return Content{}, nil
 }

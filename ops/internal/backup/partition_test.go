@@ -10,16 +10,16 @@ func TestChainMergesInTheOrderOfTheRule(t *testing.T) {
 	// The last two keys have the same token.
 	keys := []string{"a", "a{1}", "a{2}", "b{1}", "b{2}", "c{3}", "{p}701cee2164b2", "{p}87cfed9f395c"}
 	for _, moment := range []int64{0, 1} {
-		full := taggedFile(t, "tag", moment, 1, keys)
+		full := TaggedFile(t, "tag", moment, 1, keys)
 		for _, key := range keys {
 			want := strings.Replace("t/"+strings.Join(keys, "=1 t/")+"=1", key+"=1", key+"=2", 1)
-			if got := chained(t, []string{"t"}, full, taggedFile(t, "tag", moment, 2, []string{key})); got != want {
+			if got := chained(t, []string{"t"}, full, TaggedFile(t, "tag", moment, 2, []string{key})); got != want {
 				t.Errorf("got  %s\nwant %s", got, want)
 			}
 		}
 	}
 
-	c, err := NewChain(readers([][]byte{taggedFile(t, "", 1, 1, keys), taggedFile(t, "", 2, 2, keys[:3])})...)
+	c, err := NewChain(Readers([][]byte{TaggedFile(t, "", 1, 1, keys), TaggedFile(t, "", 2, 2, keys[:3])})...)
 	if err == nil {
 		_, err = c.Tenant("t")
 	}

@@ -13,9 +13,9 @@ const (
 	// maxChainAge forces a full backup every week. Half a day is subtracted, so that with nightly backups
 	// the weekday of the full backup does not depend on how long a backup takes.
 	maxChainAge = 7*24*time.Hour - 12*time.Hour
-	// maxChainLength limits a full backup plus its incremental backups,
+	// MaxChainLength limits a full backup plus its incremental backups,
 	// because a restore holds a block of each in memory.
-	maxChainLength = 128
+	MaxChainLength = 128
 	// abandonedAfter is the age at which a backup without a manifest counts as failed. The limit is well
 	// above a day, so that a nightly backup never aborts a slow backup from the night before.
 	abandonedAfter = 3 * 24 * time.Hour
@@ -40,36 +40,36 @@ type Policy struct {
 
 // Check returns an error if the recipients are invalid.
 func (p *Policy) Check() error {
-	_, err := encrypt(io.Discard, publicKeys(p.Recipients))
+	_, err := Encrypt(io.Discard, PublicKeys(p.Recipients))
 	return err
 }
 
-// unusableReason returns why no backup can build on last, or "".
-func (p *Policy) unusableReason(last *Entry) string {
+// UnusableReason returns why no backup can build on last, or "".
+func (p *Policy) UnusableReason(last *Entry) string {
 	switch {
 	case last.Problem != "":
 		return last.Problem
-	case slices.ContainsFunc(last.chain(), func(e *Entry) bool { return e.touched }):
+	case slices.ContainsFunc(last.Lineage(), func(e *Entry) bool { return e.touched }):
 		return "an object of the last chain was modified after its backup"
-	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)):
+	case !slices.Equal(last.Recipients, PublicKeys(p.Recipients)):
 		// One secret key must decrypt a full backup and all its incremental backups.
 		return "the recipients have changed"
 	}
 	return ""
 }
 
-// newChainReason returns why the policy wants a full backup instead of an incremental backup on top of last, or "".
-func (p *Policy) newChainReason(last *Entry, now time.Time) string {
-	chain := last.chain()
+// NewChainReason returns why the policy wants a full backup instead of an incremental backup on top of last, or "".
+func (p *Policy) NewChainReason(last *Entry, now time.Time) string {
+	chain := last.Lineage()
 	// A full backup and its incremental backups are only removed together, so they must not span more than Keep.
 	age := now.Sub(chain[0].Time).Abs()
-	switch unusable := p.unusableReason(last); {
+	switch unusable := p.UnusableReason(last); {
 	case unusable != "":
 		return unusable
-	case len(chain) >= maxChainLength:
+	case len(chain) >= MaxChainLength:
 		return "the last chain has " + human.Count(int64(len(chain)), "backup")
 	case age > maxChainAge || (p.Keep > 0 && age > p.Keep):
-		return "the last full backup is of " + chain[0].when()
+		return "the last full backup is of " + chain[0].When()
 	}
 	return ""
 }
@@ -77,14 +77,14 @@ func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 // expired returns the full and daily backups to remove after a new backup (own) was written. The newest comes first, so
 // that the remaining backups can still be restored if the removal stops halfway. Backups of other clusters or tenants
 // may have another policy, and stay.
-func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
+func (p *Policy) expired(l Listing, own *Entry, now time.Time) (old []*Entry) {
 	if p.Keep == 0 {
 		return nil
 	}
-	ours := func(e *Entry) bool { return e.readable() && e.Cluster == own.Cluster && e.Only == own.Only }
+	ours := func(e *Entry) bool { return e.Readable() && e.Cluster == own.Cluster && e.Only == own.Only }
 	needed := map[string]bool{own.Chain: true}
 	keepLast := func(complete func(*Entry) bool) {
-		if e := l.last(func(e *Entry) bool { return ours(e) && e.Problem == "" && complete(e) }); e != nil {
+		if e := l.Last(func(e *Entry) bool { return ours(e) && e.Problem == "" && complete(e) }); e != nil {
 			needed[e.Chain] = true
 		}
 	}
@@ -92,9 +92,9 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	for _, id := range own.Missing {
 		keepLast(func(e *Entry) bool { return !slices.Contains(e.Missing, id) })
 	}
-	full := own.chain()[0]
+	full := own.Lineage()[0]
 	made := now
-	for _, e := range slices.Backward(l.entries) {
+	for _, e := range slices.Backward(l.Entries) {
 		if !e.Time.After(now) { // A backup that is dated in the future counts as made with its successor.
 			made = e.Time
 		}
@@ -105,8 +105,8 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 		}
 	}
 	active := l.continuedSince(now.Add(-max(p.Keep, activeFor)))
-	for _, e := range slices.Backward(l.entries) {
-		if ours(e) && e.label.level == daily && !needed[e.Chain] && !active[labelOf(e.Chain).id] {
+	for _, e := range slices.Backward(l.Entries) {
+		if ours(e) && e.Label.Level == Daily && !needed[e.Chain] && !active[LabelOf(e.Chain).ID] {
 			old = append(old, e)
 		}
 	}
@@ -114,11 +114,11 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 }
 
 // continuedSince returns the ids of the full backups whose chains have got a frequent backup since a time.
-func (l listing) continuedSince(t time.Time) map[string]bool {
+func (l Listing) continuedSince(t time.Time) map[string]bool {
 	chains := map[string]bool{}
 	for _, o := range l.frequent {
 		if o.isManifest() && !o.made().Before(t) {
-			chains[o.chain] = true
+			chains[o.Chain] = true
 		}
 	}
 	return chains
@@ -126,13 +126,13 @@ func (l listing) continuedSince(t time.Time) map[string]bool {
 
 // expiredFrequent returns the objects of old minute backups, and of the frequent backups in expired chains (old).
 // A backup comes before its base, and a manifest before its data.
-func (p *Policy) expiredFrequent(l listing, own *Entry, old []*Entry, now time.Time) (objects []backupObject) {
+func (p *Policy) expiredFrequent(l Listing, own *Entry, old []*Entry, now time.Time) (objects []backupObject) {
 	if p.Keep == 0 {
 		return nil
 	}
 	byID := map[string]*Entry{}
-	for _, e := range l.entries {
-		byID[e.label.id] = e
+	for _, e := range l.Entries {
+		byID[e.Label.ID] = e
 	}
 	active := l.continuedSince(now.Add(-max(p.Keep, abandonedAfter)))
 	// A minute backup builds on no minute backup of another hour, so whole hours can go.
@@ -140,11 +140,11 @@ func (p *Policy) expiredFrequent(l listing, own *Entry, old []*Entry, now time.T
 
 	for _, o := range slices.Backward(l.frequent) {
 		var expired bool
-		switch full := byID[o.chain]; {
+		switch full := byID[o.Chain]; {
 		case full == nil: // The full backup has lost its manifest, but a user can still name the files.
-			expired = !active[o.chain] && o.began.Before(limit)
+			expired = !active[o.Chain] && o.Began.Before(limit)
 		case full.Cluster == own.Cluster && full.Only == own.Only:
-			expired = (o.level == minute && o.began.Before(limit)) || slices.Contains(old, full)
+			expired = (o.Level == Minute && o.Began.Before(limit)) || slices.Contains(old, full)
 		}
 		if expired {
 			objects = append(objects, o)
@@ -153,10 +153,10 @@ func (p *Policy) expiredFrequent(l listing, own *Entry, old []*Entry, now time.T
 	return objects
 }
 
-// prune removes expired backups, and returns how many. If Keep is set, prune also removes old data objects without
+// Prune removes expired backups, and returns how many. If Keep is set, prune also removes old data objects without
 // a manifest. Such an object stays while incremental backups may build on the object, because a user can still
 // restore these backups by naming the files.
-func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, now time.Time) (int, error) {
+func (p *Policy) Prune(ctx context.Context, store Store, l Listing, own *Entry, now time.Time) (int, error) {
 	old := p.expired(l, own, now)
 	removed := len(old)
 	var names []string
@@ -167,10 +167,10 @@ func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, 
 		}
 	}
 	for _, e := range old {
-		names = append(names, e.Name+manifestSuffix, e.object())
+		names = append(names, e.Name+ManifestSuffix, e.DataObject())
 	}
 	for _, name := range l.orphans {
-		if lost, _ := parseName(name); lost.level < daily {
+		if lost, _ := ParseName(name); lost.Level < Daily {
 			continue // The object goes with its hour or its chain.
 		}
 		if p.Keep > 0 && beganBefore(name, now.Add(-max(p.Keep, abandonedAfter))) && !l.needs(name) {
@@ -193,6 +193,6 @@ func AbortAbandoned(ctx context.Context, store Store, now time.Time) error {
 
 // beganBefore reports whether an object belongs to a backup that began before a time.
 func beganBefore(object string, t time.Time) bool {
-	l, ok := parseName(object)
-	return ok && l.began.Before(t)
+	l, ok := ParseName(object)
+	return ok && l.Began.Before(t)
 }

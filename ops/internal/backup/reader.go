@@ -221,7 +221,7 @@ func (b *Reader) follow(x *Block) error {
 			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.headerFormat()),
 				"those of format %d", b.format)
 		}
-		b.format = b.contents.format()
+		b.format = b.contents.Format()
 	case KindTenant:
 		if _, err := ring.ParsePartitionRule(x.Tenant.PartitionBy); err != nil {
 			return fmt.Errorf("%w: tenant %q: %w", ErrUnknownFormat, x.Tenant.ID, err)

@@ -68,16 +68,16 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 // restoreJob is a restore in progress.
 type restoreJob struct {
 	progress.Tally
-	archive
+	Opener
 	opts  RestoreOptions
 	paths []string
 	// index is nil unless the backups are in a store. The options have then chosen the backup in located.
-	index    *index
+	index    *Index
 	located  *Entry
 	conn     *remote.Conn
 	reporter progress.Reporter
-	files    []*backupFile // files is sorted oldest first.
-	findings map[*backupFile]findings
+	files    []*File // files is sorted oldest first.
+	findings map[*File]findings
 	catchUp  *catchUp // catchUp is nil without RestoreOptions.Since.
 	// versions is how many versions will be restored, or an upper bound if there are several files.
 	versions int64
@@ -103,7 +103,7 @@ func (r *restoreJob) most() string {
 }
 
 // last returns the newest file, which determines the tenants to restore.
-func (r *restoreJob) last() *backupFile { return r.files[len(r.files)-1] }
+func (r *restoreJob) last() *File { return r.files[len(r.files)-1] }
 
 // RestoreResult is the result of a restore.
 type RestoreResult struct {
@@ -131,20 +131,20 @@ func Check(
 ) ([]CheckResult, error) {
 	opts.check = true
 	r := &restoreJob{opts: opts, paths: paths, reporter: reporter}
-	defer r.close()
+	defer r.Close()
 	if err := r.readAll(ctx); err != nil {
 		return nil, err
 	}
 	results := make([]CheckResult, len(r.files))
 	for i, b := range r.files {
-		for _, id := range b.contents.Tenants {
+		for _, id := range b.Contents.Tenants {
 			if err := r.findings[b].refused[id]; err != nil {
 				return nil, err
 			}
 		}
 		results[i] = checked(b)
 	}
-	for _, id := range r.last().ids() {
+	for _, id := range r.last().IDs() {
 		if !r.chosen(id) {
 			continue
 		}
@@ -163,7 +163,7 @@ func Restore(
 	ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter,
 ) (*RestoreResult, error) {
 	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
-	defer r.close()
+	defer r.Close()
 	if err := r.readAll(ctx); err != nil {
 		return nil, err
 	}
@@ -171,9 +171,9 @@ func Restore(
 		return nil, err
 	}
 	last := r.last()
-	r.result = RestoreResult{File: last.path, DataLoss: last.contents.DataLoss}
-	if last.contents.DataLoss {
-		reporter.Printf("warning: %s was %s", last.path, remote.DataLoss)
+	r.result = RestoreResult{File: last.Path, DataLoss: last.Contents.DataLoss}
+	if last.Contents.DataLoss {
+		reporter.Printf("warning: %s was %s", last.Path, remote.DataLoss)
 	}
 	r.Start = time.Now()
 	hide := r.reporter.Show(r)
@@ -182,8 +182,8 @@ func Restore(
 	if err != nil {
 		return nil, r.interrupted(err)
 	}
-	if r.store != nil && len(r.result.Missing) == 0 {
-		reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine("-since", last.path))
+	if r.Store != nil && len(r.result.Missing) == 0 {
+		reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine("-since", last.Path))
 	}
 	r.result.Versions = r.Records.Load()
 	r.result.Bytes = r.Bytes.Load()
@@ -192,9 +192,9 @@ func Restore(
 
 // readAll opens and verifies the files.
 func (r *restoreJob) readAll(ctx context.Context) error {
-	r.stdin = r.opts.Stdin
-	r.findings = map[*backupFile]findings{}
-	if err := r.readIdentities(r.opts.IdentityFiles); err != nil {
+	r.Stdin = r.opts.Stdin
+	r.findings = map[*File]findings{}
+	if err := r.ReadIdentities(r.opts.IdentityFiles); err != nil {
 		return err
 	}
 	if len(r.paths) == 1 && IsLocation(r.paths[0]) {
@@ -207,32 +207,32 @@ func (r *restoreJob) readAll(ctx context.Context) error {
 	}
 	for _, path := range r.paths {
 		b, err := r.read(ctx, path, func(string, []*Version) {})
-		if err != nil && r.store != nil && len(r.files) > 0 {
-			return withEarlier(err, r.manifests[r.last().path])
+		if err != nil && r.Store != nil && len(r.files) > 0 {
+			return WithEarlier(err, r.Manifests[r.last().Path])
 		}
 		if err != nil {
 			return err
 		}
 		r.files = append(r.files, b)
 	}
-	if r.opts.check && len(r.files) == 1 && r.store == nil { // A single file may be checked without its predecessors.
+	if r.opts.check && len(r.files) == 1 && r.Store == nil { // A single file may be checked without its predecessors.
 		return nil
 	}
-	inherit(r.files)
-	return belongTogether(r.files)
+	Inherit(r.files)
+	return CheckChain(r.files)
 }
 
 // checkSelection fails if the files lack the selected tenant or prefixes.
 func (r *restoreJob) checkSelection(ctx context.Context) error {
 	last := r.last()
 	switch id := r.opts.Tenant; {
-	case id == "" || last.has(id):
-	case last.tenants[id] == nil:
+	case id == "" || last.Has(id):
+	case last.Totals[id] == nil:
 		return r.suggestTenant(ctx, id, fmt.Errorf("%s does not contain tenant %q; it contains %s",
-			last.path, id, cmp.Or(human.Enumerate("and", last.ids()...), "no tenant")))
-	case last.tenants[id].Gone:
+			last.Path, id, cmp.Or(human.Enumerate("and", last.IDs()...), "no tenant")))
+	case last.Totals[id].Gone:
 		return r.suggestTenant(ctx, id,
-			fmt.Errorf("%s lacks tenant %q, which was deleted during the backup", last.path, id))
+			fmt.Errorf("%s lacks tenant %q, which was deleted during the backup", last.Path, id))
 	default:
 		return r.unread(ctx, id)
 	}
@@ -243,7 +243,7 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 		}
 		var names, prefixes []string
 		for _, b := range r.files {
-			names = append(names, b.path)
+			names = append(names, b.Path)
 		}
 		for _, prefix := range r.opts.Prefixes {
 			prefixes = append(prefixes, human.Quote(prefix))
@@ -269,7 +269,7 @@ func (r *restoreJob) interrupted(err error) error {
 
 // chosen reports whether to restore a tenant.
 func (r *restoreJob) chosen(id string) bool {
-	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().tenants[id].Gone
+	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().Totals[id].Gone
 }
 
 // selected returns the versions whose keys begin with one of RestoreOptions.Prefixes, if any prefix is given.
@@ -324,9 +324,9 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 	}
 	r.limiting.SetLimit(limitsAtOnce)
 	defer func() { err = cmp.Or(err, r.limiting.Wait()) }()
-	for _, id := range r.last().ids() {
+	for _, id := range r.last().IDs() {
 		if !r.chosen(id) {
-			if r.last().tenants[id].Gone {
+			if r.last().Totals[id].Gone {
 				r.reporter.Printf("skipping tenant %q, which was deleted during the backup", id)
 			}
 			continue
@@ -336,7 +336,7 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 			r.result.Tenants++
 			continue
 		}
-		if r.opts.Tenant != "" || len(r.last().tenants) == 1 ||
+		if r.opts.Tenant != "" || len(r.last().Totals) == 1 ||
 			ctx.Err() != nil || errors.As(err, new(fatalError)) {
 			return err
 		}
@@ -358,7 +358,7 @@ func (r *restoreJob) openTenant(chain *Chain, id string) (*Tenant, error) {
 		return settings, err
 	}
 
-	var orders []*keyOrder
+	var orders []*KeyOrder
 	for _, b := range r.files {
 		orders = append(orders, r.findings[b].orders[id])
 	}

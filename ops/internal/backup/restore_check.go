@@ -20,10 +20,10 @@ type CheckResult struct {
 	Bytes    int64        `json:"bytes"`
 }
 
-func checked(b *backupFile) CheckResult {
-	c := CheckResult{Contents: b.contents, Path: b.path, Versions: b.end.Versions, Bytes: b.end.Bytes}
+func checked(b *File) CheckResult {
+	c := CheckResult{Contents: b.Contents, Path: b.Path, Versions: b.End.Versions, Bytes: b.End.Bytes}
 	for _, id := range c.Tenants {
-		c.Totals = append(c.Totals, b.tenants[id])
+		c.Totals = append(c.Totals, b.Totals[id])
 	}
 	return c
 }
@@ -31,11 +31,11 @@ func checked(b *backupFile) CheckResult {
 // findings is what a restore learns of each tenant, by id, while it verifies a file.
 type findings struct {
 	refused map[string]error // refused says why a coordinator would refuse one of the versions.
-	orders  map[string]*keyOrder
+	orders  map[string]*KeyOrder
 }
 
 // read opens and checks a file, and counts the versions to restore. It passes each tenant's selected versions to see.
-func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*Version)) (*backupFile, error) {
+func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*Version)) (*File, error) {
 	paths := slices.Clone(r.paths)
 	if at := slices.Index(paths, path); at >= 0 {
 		paths[at] = "-"
@@ -43,15 +43,15 @@ func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*
 	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
 	tenant := ""
 	refused := map[string]error{}
-	orders := map[string]*keyOrder{}
-	b, err := r.Check(ctx, r.reporter, path, r.opts.CommandLine(paths), func(b *Block) {
+	orders := map[string]*KeyOrder{}
+	b, err := r.Verify(ctx, r.reporter, path, r.opts.CommandLine(paths), func(b *Block) {
 		switch b.Kind {
 		case KindTenant:
 			tenant = b.Tenant.ID
 			selected = 0
-			orders[tenant] = newKeyOrder(tenant)
+			orders[tenant] = NewKeyOrder(tenant)
 		case KindVersions:
-			orders[tenant].add(b.Versions.Versions)
+			orders[tenant].Add(b.Versions.Versions)
 			versions := r.selected(b.Versions.Versions)
 			selected += int64(len(versions))
 			see(tenant, versions)

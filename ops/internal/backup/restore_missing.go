@@ -9,9 +9,9 @@ import (
 // unread returns an error if the last file names a tenant that its backup could not read.
 func (r *restoreJob) unread(ctx context.Context, id string) error {
 	last := r.last()
-	if t := last.tenants[id]; t != nil && t.Missing != "" {
+	if t := last.Totals[id]; t != nil && t.Missing != "" {
 		return r.suggestTenant(ctx, id,
-			fmt.Errorf("%s lacks tenant %q, which the backup could not read: %s", last.path, id, t.Missing))
+			fmt.Errorf("%s lacks tenant %q, which the backup could not read: %s", last.Path, id, t.Missing))
 	}
 	return nil
 }

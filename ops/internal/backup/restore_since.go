@@ -15,7 +15,7 @@ import (
 // already with the chosen one, and sends the differences. The files with which both chains begin are not read.
 // The restored backup itself is always read, because it may hold writes that have failed since.
 type catchUp struct {
-	restored []*backupFile // restored is the end of the restored chain, as restoreJob.files is of the chosen one.
+	restored []*File // restored is the end of the restored chain, as restoreJob.files is of the chosen one.
 	cursors  Cursors
 	samples  samples
 
@@ -25,14 +25,14 @@ type catchUp struct {
 	continued bool
 }
 
-func (c *catchUp) last() *backupFile { return c.restored[len(c.restored)-1] }
+func (c *catchUp) last() *File { return c.restored[len(c.restored)-1] }
 
 // readSince opens and verifies the ends of both chains.
 func (r *restoreJob) readSince(ctx context.Context) (err error) {
 	r.catchUp = &catchUp{samples: samples{}, unchanged: map[string]bool{}}
 	restored := []string{r.opts.Since}
 	var chosen []string
-	if r.store != nil {
+	if r.Store != nil {
 		restored, chosen, err = r.tailsInStore(ctx)
 	} else {
 		chosen, err = r.tailOfFiles(ctx)
@@ -52,7 +52,7 @@ func (r *restoreJob) readSince(ctx context.Context) (err error) {
 	since := r.catchUp.last()
 	for _, path := range chosen {
 		b := since
-		if path != since.path {
+		if path != since.Path {
 			if b, err = r.read(ctx, path, r.catchUp.samples.removeChanged); err != nil {
 				return err
 			}
@@ -68,25 +68,25 @@ func (r *restoreJob) readSince(ctx context.Context) (err error) {
 // findOmitted learns of the tenants that minute backups do not name, so that they are checked too.
 func (r *restoreJob) findOmitted(ctx context.Context) (err error) {
 	c := r.catchUp
-	inherit(c.restored)
-	inherit(r.files)
-	c.before = maps.Clone(c.last().settings)
-	maps.DeleteFunc(c.before, func(id string, _ *Tenant) bool { return !c.last().has(id) })
+	Inherit(c.restored)
+	Inherit(r.files)
+	c.before = maps.Clone(c.last().Settings)
+	maps.DeleteFunc(c.before, func(id string, _ *Tenant) bool { return !c.last().Has(id) })
 
 	var ids []string
-	tells := func(b *backupFile) bool {
-		return !b.contents.Sparse || b.tenants[r.opts.Tenant] != nil ||
-			slices.Contains(b.contents.Deleted, r.opts.Tenant)
+	tells := func(b *File) bool {
+		return !b.Contents.Sparse || b.Totals[r.opts.Tenant] != nil ||
+			slices.Contains(b.Contents.Deleted, r.opts.Tenant)
 	}
-	if r.store != nil {
-		if c.before, err = tenantsOf(ctx, r.store, r.manifests[c.last().path]); err != nil {
+	if r.Store != nil {
+		if c.before, err = TenantsOf(ctx, r.Store, r.Manifests[c.last().Path]); err != nil {
 			return err
 		}
-		m, err := readManifest(ctx, r.store, r.manifests[r.last().path].Name) // A listing omits the tenants.
+		m, err := ReadManifest(ctx, r.Store, r.Manifests[r.last().Path].Name) // A listing omits the tenants.
 		if err != nil {
 			return err
 		}
-		after, err := tenantsOf(ctx, r.store, m)
+		after, err := TenantsOf(ctx, r.Store, m)
 		if err != nil {
 			return err
 		}
@@ -96,8 +96,8 @@ func (r *restoreJob) findOmitted(ctx context.Context) (err error) {
 	}
 
 	for _, id := range ids {
-		if r.last().tenants[id] == nil {
-			r.last().tenants[id] = &TenantEnd{ID: id}
+		if r.last().Totals[id] == nil {
+			r.last().Totals[id] = &TenantEnd{ID: id}
 			c.unchanged[id] = true
 		}
 	}
@@ -108,18 +108,18 @@ func (r *restoreJob) findOmitted(ctx context.Context) (err error) {
 func (r *restoreJob) checkTail() error {
 	since := r.catchUp.last()
 	for i, b := range r.files[1:] {
-		if p := b.contents.Previous; p == nil || p.ID != r.files[i].contents.ID {
+		if p := b.Contents.Previous; p == nil || p.ID != r.files[i].Contents.ID {
 			return fmt.Errorf("%s does not continue %s: -since must name a backup of the chain, "+
-				"and all later files must follow, oldest first", b.path, r.files[i].path)
+				"and all later files must follow, oldest first", b.Path, r.files[i].Path)
 		}
 	}
-	for _, b := range []*backupFile{since, r.last()} {
-		if b.contents.Moment == 0 {
-			return fmt.Errorf("%s is not of one moment, which -since needs", b.path)
+	for _, b := range []*File{since, r.last()} {
+		if b.Contents.Moment == 0 {
+			return fmt.Errorf("%s is not of one moment, which -since needs", b.Path)
 		}
 	}
 	if r.last() == since {
-		r.reporter.Printf("warning: there is no later backup than %s, so nothing is restored", since.path)
+		r.reporter.Printf("warning: there is no later backup than %s, so nothing is restored", since.Path)
 	}
 	return nil
 }
@@ -140,20 +140,20 @@ func (r *restoreJob) tailOfFiles(ctx context.Context) ([]string, error) {
 // tailsInStore returns the paths of both chains from where they part. The chosen chain need not contain the restored
 // backup: an hourly backup passes over the minute backups, and a full one over all.
 func (r *restoreJob) tailsInStore(ctx context.Context) (restored, chosen []string, err error) {
-	since, ok := parseName(filepath.Base(r.opts.Since))
+	since, ok := ParseName(filepath.Base(r.opts.Since))
 	if !ok {
 		return nil, nil, fmt.Errorf("-since %s is not a backup in %s; give the file that the earlier restore has named",
-			r.opts.Since, r.store.Path(""))
+			r.opts.Since, r.Store.Path(""))
 	}
 
-	later := r.manifests[r.paths[len(r.paths)-1]]
-	for name := since.name; name != ""; {
-		m, err := readManifest(ctx, r.store, name)
+	later := r.Manifests[r.paths[len(r.paths)-1]]
+	for name := since.Backup; name != ""; {
+		m, err := ReadManifest(ctx, r.Store, name)
 		if err != nil {
-			return nil, nil, fmt.Errorf("-since %s cannot be followed in %s: %w", r.opts.Since, r.store.Path(""), err)
+			return nil, nil, fmt.Errorf("-since %s cannot be followed in %s: %w", r.opts.Since, r.Store.Path(""), err)
 		}
-		path := r.store.Path(m.object())
-		r.manifests[path] = m
+		path := r.Store.Path(m.DataObject())
+		r.Manifests[path] = m
 		switch at := slices.Index(r.paths, path); {
 		case at >= 0 && len(restored) == 0:
 			return []string{path}, r.paths[at:], nil
@@ -175,30 +175,30 @@ func (r *restoreJob) tailsInStore(ctx context.Context) (restored, chosen []strin
 
 // openChanges returns a tenant's settings, and its changes since the restored backup.
 func (r *restoreJob) openChanges(ctx context.Context, id string) (*Tenant, versionSource, error) {
-	c := &changes{ctx: ctx, now: time.UnixMilli(r.last().contents.Moment)}
+	c := &changes{ctx: ctx, now: time.UnixMilli(r.last().Contents.Moment)}
 	to, err := r.catchUp.cursors.Open(r.files, id)
 	if err != nil {
 		return nil, nil, fatalError{err}
 	}
 	settings := to.Settings()
-	c.complete = r.files[0].contents.Previous == nil || to.Whole()
+	c.complete = r.files[0].Contents.Previous == nil || to.Whole()
 
 	since := r.catchUp.last()
 	before := r.catchUp.before[id]
 	var from *Chain
 	switch {
-	case before != nil && !settings.same(before):
+	case before != nil && !settings.Same(before):
 		return nil, nil, fmt.Errorf("tenant %q was deleted and created again after %s; "+
-			"restore it without -since, into a new tenant", id, human.Time(since.contents.CreatedAt))
-	case since.has(id):
+			"restore it without -since, into a new tenant", id, human.Time(since.Contents.CreatedAt))
+	case since.Has(id):
 		if from, err = r.catchUp.cursors.Open(r.catchUp.restored, id); err != nil {
 			return nil, nil, fatalError{err}
 		}
-	case since.tenants[id] != nil && !c.complete:
+	case since.Totals[id] != nil && !c.complete:
 		return nil, nil, fmt.Errorf("%s lacks tenant %q; give -since the backup from which you restored it",
-			since.path, id)
+			since.Path, id)
 	}
-	c.pair = newPair(from, to)
+	c.pair = NewPair(from, to)
 
 	r.catchUp.continued = !c.complete || before != nil
 	if !r.catchUp.continued {

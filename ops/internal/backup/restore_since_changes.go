@@ -14,7 +14,7 @@ import (
 // changes yields the versions that take a tenant from a restored backup to a later one.
 type changes struct {
 	ctx  context.Context
-	pair *chainPair
+	pair *Pair
 	now  time.Time // now is the moment of the later backup.
 	// complete is set if the later files have all keys of the tenant. Otherwise a key that they lack is unchanged.
 	complete bool
@@ -23,16 +23,16 @@ type changes struct {
 
 // Next is like Chain.Next.
 func (c *changes) Next() (part []*Version, err error) {
-	for size := int64(0); len(part) < partVersions; {
+	for size := int64(0); len(part) < PartVersions; {
 		for c.held == nil {
-			key, from, to, err := c.pair.next(c.now)
+			key, from, to, err := c.pair.Next(c.now)
 			if err = cmp.Or(err, c.ctx.Err()); err != nil || key == "" {
 				return part, err
 			}
 			c.held = c.between(&from, &to)
 		}
-		size += weight(c.held)
-		if size > partBytes && len(part) > 0 {
+		size += Weight(c.held)
+		if size > PartBytes && len(part) > 0 {
 			break
 		}
 		part = append(part, proto.CloneOf(c.held)) // A part must not keep a block in memory for each key.
@@ -42,24 +42,24 @@ func (c *changes) Next() (part []*Version, err error) {
 }
 
 // between returns the version to send for a key, or nil.
-func (c *changes) between(from, to *content) *Version {
+func (c *changes) between(from, to *Content) *Version {
 	switch {
-	case from.Version == nil, to.head.Origin() > from.head.Origin():
+	case from.Version == nil, to.Decoded.Origin() > from.Decoded.Origin():
 		return to.Version
-	case to.Version == nil && !c.complete, from.equals(to):
+	case to.Version == nil && !c.complete, from.Equals(to):
 		return nil
 	}
 
 	// The restored version has failed, or the tombstone after it was collected. A restore never replaces a newer
 	// version, so the later content is dated directly after the restored one. It still yields to every later write.
 	head := coord.Head{
-		Timestamp: from.head.Origin() + 1, Writer: from.head.Writer, Clock: from.head.Clock, Tombstone: true,
+		Timestamp: from.Decoded.Origin() + 1, Writer: from.Decoded.Writer, Clock: from.Decoded.Clock, Tombstone: true,
 	}
 	v := &Version{Key: from.Key}
-	if to.live && to.head.Live(time.Unix(0, head.Timestamp)) {
+	if to.Live && to.Decoded.Live(time.Unix(0, head.Timestamp)) {
 		head.Tombstone = false
-		head.Type = to.head.Type
-		head.Expires = to.head.Expires
+		head.Type = to.Decoded.Type
+		head.Expires = to.Decoded.Expires
 		v.Value = to.Value
 	}
 	v.Head = headcodec.AppendHead(nil, &head)

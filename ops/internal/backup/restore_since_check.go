@@ -88,7 +88,7 @@ func (r *restoreJob) checkRestored(ctx context.Context, id string) error {
 		return fmt.Errorf("restore tenant %q: %w", id, err)
 	case hadValues:
 		return lacks("is empty")
-	case r.catchUp.restored[0].contents.Previous != nil:
+	case r.catchUp.restored[0].Contents.Previous != nil:
 		r.reporter.Printf("warning: tenant %q is empty here; if it had keys at the time of %s, restore without -since",
 			id, r.opts.Since)
 	}

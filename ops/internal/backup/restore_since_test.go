@@ -12,33 +12,33 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-func contentFor(h held) *content {
+func contentFor(h Held) *Content {
 	v := h.Version
 	if !v.Exists() {
-		return new(content)
+		return new(Content)
 	}
 	stored := &Version{Key: "k", Head: headcodec.AppendHead(nil, &v.Head), Value: v.Value, Undecided: h.Undecided}
-	return &content{Version: stored, head: v.Head, live: v.Live(secondMoment)}
+	return &Content{Version: stored, Decoded: v.Head, Live: v.Live(secondMoment)}
 }
 
 func TestChangeSinceARestoredVersion(t *testing.T) {
-	var none held
-	old := wrote(10, "old")
-	failed := wrote(20, "failed").undecided()
+	var none Held
+	old := Wrote(10, "old")
+	failed := Wrote(20, "failed").AsUndecided()
 	expiry := secondMoment.Add(time.Hour)
 	for name, test := range map[string]struct {
-		from, to, want held
+		from, to, want Held
 		complete       bool
 	}{
 		"created":             {to: old, want: old},
-		"written again":       {from: old, to: wrote(20, "old"), want: wrote(20, "old")},
-		"proposed again":      {from: old, to: old.proposedAgain(30)},
+		"written again":       {from: old, to: Wrote(20, "old"), want: Wrote(20, "old")},
+		"proposed again":      {from: old, to: old.ProposedAgain(30)},
 		"not listed":          {from: old},
-		"tombstone collected": {from: old, complete: true, want: wrote(11, "")},
-		"deleted before":      {from: wrote(10, ""), complete: true},
-		"aborted":             {from: failed, to: old.proposedAgain(30), want: wrote(21, "old")},
-		"aborted creation":    {from: failed, to: none.proposedAgain(30).until(firstMoment), want: wrote(21, "")},
-		"aborted, expiring":   {from: failed, to: old.until(expiry), want: wrote(21, "old").until(expiry)},
+		"tombstone collected": {from: old, complete: true, want: Wrote(11, "")},
+		"deleted before":      {from: Wrote(10, ""), complete: true},
+		"aborted":             {from: failed, to: old.ProposedAgain(30), want: Wrote(21, "old")},
+		"aborted creation":    {from: failed, to: none.ProposedAgain(30).Until(firstMoment), want: Wrote(21, "")},
+		"aborted, expiring":   {from: failed, to: old.Until(expiry), want: Wrote(21, "old").Until(expiry)},
 	} {
 		got := (&changes{complete: test.complete}).between(contentFor(test.from), contentFor(test.to))
 		if want := contentFor(test.want).Version; got.String() != want.String() {
@@ -56,7 +56,7 @@ func storeNext(t *testing.T, store Store, previous *Manifest, tenants ...*Tenant
 	if previous != nil {
 		m.Time = previous.Time.Add(time.Minute)
 	}
-	m.Name = newName(m.Time)
+	m.Name = NewName(m.Time)
 	m.Chain = m.Name
 	c := &Contents{ID: m.Name}
 	if previous != nil {
@@ -68,7 +68,7 @@ func storeNext(t *testing.T, store Store, previous *Manifest, tenants ...*Tenant
 	}
 	c.Moment = m.Time.UnixMilli()
 
-	var steps []step
+	var steps []Step
 	for _, tenant := range tenants {
 		c.Tenants = append(c.Tenants, tenant.ID)
 		steps = append(steps,
@@ -76,7 +76,7 @@ func storeNext(t *testing.T, store Store, previous *Manifest, tenants ...*Tenant
 			func(w *Writer) error { return w.Versions(new(Versions)) },
 			func(w *Writer) error { return w.TenantEnd(false) })
 	}
-	storeFile(t, store, m, written(t, c, append(steps, end)))
+	storeFile(t, store, m, Written(t, c, append(steps, EndFile)))
 	return m
 }
 
@@ -85,7 +85,7 @@ func storeFile(t *testing.T, store Store, m *Manifest, file []byte) {
 		_, err := w.Write(file)
 		return err
 	}))
-	must.Succeed(t, writeManifest(t.Context(), store, m))
+	must.Succeed(t, WriteManifest(t.Context(), store, m))
 }
 
 func TestRestoreSinceChecksTenantsThatMinuteBackupsOmit(t *testing.T) {
@@ -102,7 +102,7 @@ func TestRestoreSinceChecksTenantsThatMinuteBackupsOmit(t *testing.T) {
 	} {
 		conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: new(remote.Endpoint)}
 		conn.Timeout = time.Minute
-		opts := RestoreOptions{Tenant: tenant, Create: true, Since: since.object()}
+		opts := RestoreOptions{Tenant: tenant, Create: true, Since: since.DataObject()}
 		_, err := Restore(t.Context(), conn, []string{store.Path("")}, opts, progress.Silent{})
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got %v, want %q", tenant, err, want)

@@ -9,19 +9,19 @@ import (
 
 // locate replaces r.paths by the full backup and the incremental backups that the options choose in a store.
 func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
-	if r.store, err = OpenStore(ctx, location, r.opts.Timeout); err != nil {
+	if r.Store, err = OpenStore(ctx, location, r.opts.Timeout); err != nil {
 		return err
 	}
-	l, err := listAround(ctx, r.store, r.opts.At)
+	l, err := ListAround(ctx, r.Store, r.opts.At)
 	if err != nil {
 		return err
 	}
-	chosen, err := l.choose(Selection{At: r.opts.At, Cluster: r.opts.Cluster, Tenant: r.opts.Tenant})
+	chosen, err := l.Choose(Selection{At: r.opts.At, Cluster: r.opts.Cluster, Tenant: r.opts.Tenant})
 	if err != nil {
 		return fmt.Errorf("%s: %w; see: %s", location, err, human.ShellLine("coordinator", "backup", "list", location))
 	}
-	r.reporter.Printf("using the backup of %s", chosen.when())
-	other := l.lastForeign(chosen.Cluster)
+	r.reporter.Printf("using the backup of %s", chosen.When())
+	other := l.LastForeign(chosen.Cluster)
 	if other != nil && r.opts.Cluster == "" {
 		if err := r.checkNotOwn(ctx, chosen, other); err != nil {
 			return fmt.Errorf("%s: %w", location, err)
@@ -29,18 +29,18 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 		r.reporter.Printf("it is of cluster %s; for the backups of another one, add: -cluster %s",
 			chosen.Cluster, other.Cluster)
 	}
-	if name := l.orphanAfter(chosen.Time, r.opts.At); name != "" {
+	if name := l.OrphanAfter(chosen.Time, r.opts.At); name != "" {
 		r.reporter.Printf("warning: %s is newer, but has no manifest: that backup is running or has failed, "+
 			"or its manifest was lost", name)
 	}
 	r.index = l
 	r.located = chosen
 	r.paths = nil
-	r.manifests = map[string]*Manifest{}
-	for _, e := range chosen.chain() {
-		path := r.store.Path(e.object())
+	r.Manifests = map[string]*Manifest{}
+	for _, e := range chosen.Lineage() {
+		path := r.Store.Path(e.DataObject())
 		r.paths = append(r.paths, path)
-		r.manifests[path] = &e.Manifest
+		r.Manifests[path] = &e.Manifest
 	}
 	return nil
 }
@@ -57,5 +57,5 @@ func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) erro
 	}
 	return fmt.Errorf("that backup is of this cluster itself; choose -cluster %s for it, "+
 		"or -cluster %s for the other one (last at %s)",
-		chosen.Cluster, other.Cluster, other.when())
+		chosen.Cluster, other.Cluster, other.When())
 }

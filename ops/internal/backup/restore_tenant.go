@@ -38,7 +38,7 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, open tenantOp
 	if err != nil {
 		return err
 	}
-	if partitionByOf(tenant) != settings.PartitionBy {
+	if PartitionByOf(tenant) != settings.PartitionBy {
 		r.reporter.Printf("tenant %q keeps its partition rule %s; the backup has the rule %s",
 			id, cmp.Or(tenant.GetPartitionBy(), "key"), cmp.Or(settings.PartitionBy, "key"))
 	}
@@ -144,7 +144,7 @@ func (r *restoreJob) limits(ctx context.Context, id string, l Limits) error {
 	}
 	return r.conn.Retry(ctx, func(ctx context.Context) error {
 		now, err := r.conn.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: id})
-		if err != nil || limitsOf(now.GetSet()) != (Limits{}) {
+		if err != nil || LimitsOf(now.GetSet()) != (Limits{}) {
 			return err
 		}
 		_, err = r.conn.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{
@@ -178,7 +178,7 @@ func (r *restoreJob) restore(ctx context.Context, tenant string, versions []*Ver
 	}
 	r.Records.Add(int64(len(versions)))
 	for _, v := range versions {
-		r.Bytes.Add(weight(v))
+		r.Bytes.Add(Weight(v))
 	}
 	r.mu.Lock()
 	r.result.Written += done.GetWritten()

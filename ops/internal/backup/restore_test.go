@@ -50,7 +50,7 @@ func (*slowImports) ImportVersions(
 
 func TestNothingIsAlreadyInANewTenant(t *testing.T) {
 	conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: &remote.Endpoint{Timeout: time.Minute}}
-	paths := []string{wrote(10, "v").save(t, firstMoment)}
+	paths := []string{Wrote(10, "v").Save(t, firstMoment)}
 	for kept := range int64(2) {
 		r, err := Restore(t.Context(), conn, paths, RestoreOptions{Create: true}, progress.Silent{})
 		must.Succeed(t, err)
@@ -84,7 +84,7 @@ func TestInterruptedRestore(t *testing.T) {
 
 func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
 	store := EmptyStore(t)
-	incremental := written(t, &Contents{ID: "b", Previous: &Previous{ID: "a"}}, []step{end})
+	incremental := Written(t, &Contents{ID: "b", Previous: &Previous{ID: "a"}}, []Step{EndFile})
 	storeFile(t, store, storeNext(t, store, nil), incremental)
 	_, err := Check(t.Context(), []string{store.Path("")}, RestoreOptions{}, progress.Silent{})
 	if err == nil || !strings.Contains(err.Error(), "only what has changed") {
@@ -96,13 +96,13 @@ func TestRestoreWarnsOfANewerObject(t *testing.T) {
 	store := EmptyStore(t)
 	full := storeNext(t, store, nil)
 	last := storeNext(t, store, full)
-	must.Succeed(t, store.Delete(t.Context(), last.Name+manifestSuffix))
+	must.Succeed(t, store.Delete(t.Context(), last.Name+ManifestSuffix))
 	for at, warns := range map[time.Time]bool{{}: true, last.Time: true, full.Time: false} {
-		said := new(transcript)
+		said := new(Transcript)
 		r := &restoreJob{opts: RestoreOptions{At: at}, reporter: said}
 		must.Succeed(t, r.locate(t.Context(), store.Path("")))
-		if strings.Contains(said.text, last.object()) != warns {
-			t.Errorf("at %v: %s", at, said.text)
+		if strings.Contains(said.Text, last.DataObject()) != warns {
+			t.Errorf("at %v: %s", at, said.Text)
 		}
 	}
 }
@@ -110,14 +110,14 @@ func TestRestoreWarnsOfANewerObject(t *testing.T) {
 // Release 0.3.0 receives the keys in the order of the rule, but does not store the rule.
 func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
 	keys := []string{"a", "a{1}", "a{2}", "b{1}", "b{2}", "c{3}", "d{3}", "e{4}"}
-	files := [][]byte{taggedFile(t, "", 1, 1, keys), taggedFile(t, "", 2, 2, keys[2:3])}
+	files := [][]byte{TaggedFile(t, "", 1, 1, keys), TaggedFile(t, "", 2, 2, keys[2:3])}
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	r := &restoreJob{reporter: progress.Silent{}, findings: map[*backupFile]findings{}}
+	r := &restoreJob{reporter: progress.Silent{}, findings: map[*File]findings{}}
 	for _, file := range files {
 		path := filepath.Join(t.TempDir(), "backup")
 		must(os.WriteFile(path, file, 0o600))
@@ -127,7 +127,7 @@ func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
 		r.files = append(r.files, checked)
 	}
 
-	chain, err := NewChain(readers(files)...)
+	chain, err := NewChain(Readers(files)...)
 	must(err)
 	_, err = r.openTenant(chain, "t")
 	must(err)

@@ -24,30 +24,30 @@ func newScratch[T any]() (s *scratch[T], err error) {
 	if s.key, err = age.GenerateX25519Identity(); err != nil {
 		return nil, err
 	}
-	if s.file, err = createUnlinked(); err != nil {
-		return nil, withTempDir(err)
+	if s.file, err = CreateUnlinked(); err != nil {
+		return nil, WithAdvice(err)
 	}
 	if s.writer, err = age.Encrypt(s.file, s.key.Recipient()); err != nil {
-		return nil, errors.Join(withTempDir(err), s.file.Close())
+		return nil, errors.Join(WithAdvice(err), s.file.Close())
 	}
 	s.encoder = json.NewEncoder(s.writer)
 	return s, nil
 }
 
-func (s *scratch[T]) add(item T) error { return withTempDir(s.encoder.Encode(item)) }
+func (s *scratch[T]) add(item T) error { return WithAdvice(s.encoder.Encode(item)) }
 
 // each completes the list, and visits its items in order. It may be called again.
 func (s *scratch[T]) each(visit func(T) error) error {
 	if s.writer != nil {
 		if err := s.writer.Close(); err != nil {
-			return withTempDir(err)
+			return WithAdvice(err)
 		}
 		s.writer = nil
 	}
 
 	plain, err := age.Decrypt(io.NewSectionReader(s.file, 0, math.MaxInt64), s.key)
 	if err != nil {
-		return withTempDir(err)
+		return WithAdvice(err)
 	}
 	for decoder := json.NewDecoder(plain); ; {
 		var item T
@@ -56,7 +56,7 @@ func (s *scratch[T]) each(visit func(T) error) error {
 			return nil
 		}
 		if err != nil {
-			return withTempDir(err)
+			return WithAdvice(err)
 		}
 		if err := visit(item); err != nil {
 			return err

@@ -84,11 +84,11 @@ func (s *chainSite) backUp(sparse bool) *Manifest {
 	calls := &countedCalls{ClientConnInterface: s.conn.Pipelined.Conn()}
 	conn := *s.conn
 	conn.CoordinatorServiceClient = pb.NewCoordinatorServiceClient(calls)
-	plan := Plan{Level: hourly, Began: time.Now(), Bases: s.made}
+	plan := Plan{Level: Hourly, Began: time.Now(), Bases: s.made}
 	if sparse {
-		plan.Level = minute
+		plan.Level = Minute
 	} else if len(s.made) == 0 {
-		plan.Level = daily
+		plan.Level = Daily
 	}
 	m, _, err := Series{Conn: &conn, Store: s.store, Reporter: progress.Silent{}}.Take(s.Context(), plan)
 	s.Must(err)
@@ -117,7 +117,7 @@ func (s *chainSite) remove(ids ...string) {
 }
 
 func (s *chainSite) add(key string, tenants ...string) {
-	version := wrote(time.Now().UnixNano(), "v").Version
+	version := Wrote(time.Now().UnixNano(), "v").Version
 	for _, id := range tenants {
 		_, err := s.Engine().Backups.Import(s.Context(), id, []coord.KeyVersion{{Key: key, Version: version}})
 		s.Must(err)
@@ -177,7 +177,7 @@ func TestSparseChain(t *testing.T) {
 				s.expect("calls", s.calls, fmt.Sprint(slices.Repeat([]string{"ExportVersions"}, exports)))
 				states[m] = s.state()
 				if !remembered {
-					m.Base.held = nil
+					m.Base.Held = nil
 				}
 			}
 			s.create(3, "a", "b", "c", "d")
@@ -203,7 +203,7 @@ func TestSparseChain(t *testing.T) {
 			var holders []bool
 			for _, m := range s.made {
 				s.expect("restored state", s.restored(m.Time), states[m])
-				tenants, err := tenantsOf(s.Context(), s.store, m)
+				tenants, err := TenantsOf(s.Context(), s.store, m)
 				s.Must(err)
 				holders = append(holders, tenants["b"] != nil)
 			}

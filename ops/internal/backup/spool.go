@@ -18,7 +18,7 @@ func open(path string, stdin io.Reader) (f *os.File, source io.Reader, err error
 		f, err = os.Open(path)
 		return f, f, err
 	}
-	if f, err = createUnlinked(); err != nil {
+	if f, err = CreateUnlinked(); err != nil {
 		return nil, nil, fmt.Errorf("copy standard input: %w", err)
 	}
 	return f, io.TeeReader(stdin, &spool{f, maxSpool}), nil
@@ -37,5 +37,5 @@ func (s *spool) Write(b []byte) (int, error) {
 			human.Size(maxSpool))
 	}
 	n, err := s.f.Write(b)
-	return n, withTempDir(err)
+	return n, WithAdvice(err)
 }

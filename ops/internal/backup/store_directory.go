@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// partialSuffix ends the name of a file that is being written.
-const partialSuffix = ".partial"
+// PartialSuffix ends the name of a file that is being written.
+const PartialSuffix = ".partial"
 
 // directory is a Store of local files. The first Put creates the directory.
 type directory string
@@ -22,7 +22,7 @@ func (d directory) Put(_ context.Context, name string, write func(io.Writer) err
 	if err := os.MkdirAll(string(d), 0o700); err != nil {
 		return err
 	}
-	partial := d.Path(name + partialSuffix)
+	partial := d.Path(name + PartialSuffix)
 	f, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
@@ -36,7 +36,7 @@ func (d directory) Put(_ context.Context, name string, write func(io.Writer) err
 	if err := os.Rename(partial, d.Path(name)); err != nil {
 		return err
 	}
-	return syncDirectory(string(d))
+	return SyncDirectory(string(d))
 }
 
 func (d directory) Get(_ context.Context, name string) (io.ReadCloser, error) {
@@ -71,15 +71,15 @@ func (d directory) Delete(_ context.Context, name string) error {
 func (d directory) Abort(ctx context.Context, abandoned func(name string) bool) error {
 	all, err := d.List(ctx)
 	for _, o := range all {
-		if name, ok := strings.CutSuffix(o.Name, partialSuffix); ok && abandoned(name) {
+		if name, ok := strings.CutSuffix(o.Name, PartialSuffix); ok && abandoned(name) {
 			err = errors.Join(err, d.Delete(ctx, o.Name))
 		}
 	}
 	return err
 }
 
-// syncDirectory makes a rename durable.
-func syncDirectory(path string) error {
+// SyncDirectory makes a rename durable.
+func SyncDirectory(path string) error {
 	d, err := os.Open(path)
 	if err != nil {
 		return err

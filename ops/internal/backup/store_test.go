@@ -38,19 +38,19 @@ func (h *history) add(m Manifest, previous *Manifest) *Manifest {
 	m.Size = 1
 	m.Cluster = cmp.Or(m.Cluster, "a")
 	if !h.released {
-		m.Place = h.list().next()
+		m.Place = h.list().NextPlace()
 	}
 	m.Chain = m.Name
 	if previous != nil {
 		m.Chain = previous.Chain
 		m.Previous = previous.Name
 	}
-	h.must(os.WriteFile(h.Path(m.object()), []byte{0}, 0o600))
-	h.must(writeManifest(h.Context(), h.Store, &m))
+	h.must(os.WriteFile(h.Path(m.DataObject()), []byte{0}, 0o600))
+	h.must(WriteManifest(h.Context(), h.Store, &m))
 	return &m
 }
 
-func (h *history) list() listing {
+func (h *history) list() Listing {
 	l, err := list(h.Context(), h.Store)
 	h.must(err)
 	return l
@@ -61,20 +61,20 @@ func TestRetention(t *testing.T) {
 	for keep, most := range map[time.Duration]int{time.Hour: 1, 3 * day: 7, 14 * day: 21} {
 		h := newHistory(t)
 		policy := Policy{Keep: keep}
-		var l listing
+		var l Listing
 		for night := 1; night <= 25; night++ {
 			var previous *Manifest
-			if last := l.last((*Entry).readable); last != nil && policy.newChainReason(last, h.now.Add(day)) == "" {
+			if last := l.Last((*Entry).Readable); last != nil && policy.NewChainReason(last, h.now.Add(day)) == "" {
 				previous = &last.Manifest
 			}
 			h.add(Manifest{}, previous)
 			l = h.list()
-			_, err := policy.prune(t.Context(), h.Store, l, l.entries[len(l.entries)-1], h.now)
+			_, err := policy.Prune(t.Context(), h.Store, l, l.Entries[len(l.Entries)-1], h.now)
 			h.must(err)
 			l = h.list()
-			n := len(l.entries)
+			n := len(l.Entries)
 			if n < min(night, int(keep/day)+1) || n > most || len(l.orphans) > 0 ||
-				l.last(func(e *Entry) bool { return e.Problem != "" }) != nil {
+				l.Last(func(e *Entry) bool { return e.Problem != "" }) != nil {
 				t.Fatalf("-keep %v leaves %d backups after night %d: %+v", keep, n, night, l)
 			}
 		}
@@ -88,7 +88,7 @@ func TestBackupsAtOnceDoNotRemoveEachOther(t *testing.T) {
 	h.add(Manifest{}, nil) // its command has not seen the last one, and removes that chain
 	h.add(Manifest{}, first)
 	l := h.list()
-	for _, own := range []*Entry{l.entries[0], l.entries[2]} {
+	for _, own := range []*Entry{l.Entries[0], l.Entries[2]} {
 		if old := policy.expired(l, own, h.now.Add(day)); len(old) > 0 {
 			t.Errorf("%s removes %s", own.Name, old[0].Name)
 		}
@@ -106,9 +106,9 @@ func (h *history) addAhead(offset time.Duration) *Manifest {
 func (h *history) expectAfterPrune(policy Policy, want ...*Manifest) {
 	h.Helper()
 	l := h.list()
-	_, err := policy.prune(h.Context(), h.Store, l, l.last((*Entry).readable), h.now)
+	_, err := policy.Prune(h.Context(), h.Store, l, l.Last((*Entry).Readable), h.now)
 	h.must(err)
-	got := h.list().entries
+	got := h.list().Entries
 	if !slices.EqualFunc(got, want, func(e *Entry, m *Manifest) bool { return e.Name == m.Name }) {
 		for _, e := range got {
 			h.Errorf("left %s", e.Name)
@@ -135,7 +135,7 @@ func TestWrongClocksAndOlderReleasesKeepTheOrder(t *testing.T) {
 	for at, want := range map[time.Time]*Manifest{
 		{}: last, first.Time: first, again.Time: again, ahead.Time: ahead, behind.Time: behind,
 	} {
-		if got, err := h.list().choose(Selection{At: at}); err != nil || got.Name != want.Name {
+		if got, err := h.list().Choose(Selection{At: at}); err != nil || got.Name != want.Name {
 			t.Errorf("at %v: %+v, %v", at, got, err)
 		}
 	}
@@ -149,7 +149,7 @@ func TestRetentionKeepsTheLastCompleteBackups(t *testing.T) {
 	lacking()
 	complete := lacking()
 	broken := lacking()
-	h.must(os.Remove(h.Path(broken.object())))
+	h.must(os.Remove(h.Path(broken.DataObject())))
 	lacking("b")
 	withA := lacking("b")
 	lacking("a", "b")
@@ -173,12 +173,12 @@ func TestImpossibleManifestsAreRejected(t *testing.T) {
 		h := newHistory(t)
 		m := h.add(Manifest{}, h.add(Manifest{}, nil))
 		change(m)
-		h.must(writeManifest(t.Context(), h.Store, m))
-		if got, err := h.list().choose(Selection{}); err == nil || !strings.Contains(err.Error(), "use -at") {
+		h.must(WriteManifest(t.Context(), h.Store, m))
+		if got, err := h.list().Choose(Selection{}); err == nil || !strings.Contains(err.Error(), "use -at") {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 		next := h.add(Manifest{}, nil)
-		if got, err := h.list().choose(Selection{Cluster: "a"}); err != nil || got.Name != next.Name {
+		if got, err := h.list().Choose(Selection{Cluster: "a"}); err != nil || got.Name != next.Name {
 			t.Errorf("after %s: %+v, %v", name, got, err)
 		}
 	}
@@ -195,18 +195,18 @@ func TestObjectsOutliveLostManifests(t *testing.T) {
 	h.add(Manifest{}, third)
 	h.add(Manifest{}, nil)
 	for _, m := range []*Manifest{failed, full, second, third} {
-		h.must(os.Remove(h.Path(m.Name + manifestSuffix)))
+		h.must(os.Remove(h.Path(m.Name + ManifestSuffix)))
 	}
 	expect := func(now time.Time, want ...string) {
 		t.Helper()
 		l := h.list()
-		_, err := policy.prune(t.Context(), h.Store, l, l.last((*Entry).readable), now)
+		_, err := policy.Prune(t.Context(), h.Store, l, l.Last((*Entry).Readable), now)
 		h.must(err)
 		if got := h.list().orphans; !slices.Equal(got, want) {
 			t.Errorf("left %v, want %v", got, want)
 		}
 	}
-	needed := []string{full.object(), second.object(), third.object()}
+	needed := []string{full.DataObject(), second.DataObject(), third.DataObject()}
 	expect(h.now, needed...)
 	expect(h.now.Add(5*day), needed...) // this removes the rest of their chain
 	expect(h.now.Add(5 * day))
@@ -219,7 +219,7 @@ func TestReasonsForANewChain(t *testing.T) {
 	expect := func(want string, recipients ...string) {
 		t.Helper()
 		policy := Policy{Recipients: recipients}
-		got := policy.newChainReason(h.list().last((*Entry).readable), h.now)
+		got := policy.NewChainReason(h.list().Last((*Entry).Readable), h.now)
 		if !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -227,15 +227,15 @@ func TestReasonsForANewChain(t *testing.T) {
 	expect("", "b, a", "a")
 	expect("recipients", "a")
 	h.released = true // That spares a listing for each backup.
-	for range maxChainLength - 2 {
+	for range MaxChainLength - 2 {
 		last = h.add(Manifest{Recipients: full.Recipients}, last)
 	}
 	expect("has 128 backups", "a,b")
-	h.must(os.Chtimes(h.Path(full.object()), time.Time{}, time.Now().Add(time.Hour)))
+	h.must(os.Chtimes(h.Path(full.DataObject()), time.Time{}, time.Now().Add(time.Hour)))
 	expect("modified", "a,b")
-	h.must(os.Truncate(h.Path(full.object()), 0))
+	h.must(os.Truncate(h.Path(full.DataObject()), 0))
 	expect("has 0 bytes instead of 1", "a,b")
-	h.must(os.Remove(h.Path(full.Name + manifestSuffix)))
+	h.must(os.Remove(h.Path(full.Name + ManifestSuffix)))
 	expect(".json is missing", "a,b")
 }
 
@@ -243,7 +243,7 @@ func TestChoiceOfABackup(t *testing.T) {
 	h := newHistory(t)
 	expect := func(opts Selection, want *Manifest, problem string) {
 		t.Helper()
-		got, err := h.list().choose(opts)
+		got, err := h.list().Choose(opts)
 		if (want != nil && (err != nil || got.Name != want.Name)) ||
 			(want == nil && (err == nil || !strings.Contains(err.Error(), problem))) {
 			t.Errorf("got %+v, %v; want %+v %s", got, err, want, problem)
@@ -270,14 +270,14 @@ func TestChoiceOfABackup(t *testing.T) {
 	expect(Selection{Cluster: "a"}, next, "")
 	restored := h.add(Manifest{Cluster: "b", Versions: 1}, empty)
 	expect(latest, restored, "")
-	h.must(os.Remove(h.Path(empty.object())))
+	h.must(os.Remove(h.Path(empty.DataObject())))
 	expect(latest, nil, "use -at "+next.Time.Format(time.RFC3339Nano))
 }
 
 func TestDamagedManifestsAreFound(t *testing.T) {
 	h := newHistory(t)
 	m := h.add(Manifest{}, nil)
-	path := h.Path(m.Name + manifestSuffix)
+	path := h.Path(m.Name + ManifestSuffix)
 	text, err := os.ReadFile(path)
 	h.must(err)
 	for i := range bytes.TrimSpace(text) {
@@ -293,7 +293,7 @@ func TestDamagedManifestsAreFound(t *testing.T) {
 	policy := Policy{Keep: 1}
 	l := h.list()
 	if len(l.orphans) > 0 || len(policy.expired(l, &Entry{Manifest: *own}, time.Now().Add(day))) > 0 ||
-		l.last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 4") }) == nil {
+		l.Last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 4") }) == nil {
 		t.Errorf("%+v", l)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// createUnlinked returns a temporary file that disappears when the process ends, even after a crash.
-func createUnlinked() (*os.File, error) {
+// CreateUnlinked returns a temporary file that disappears when the process ends, even after a crash.
+func CreateUnlinked() (*os.File, error) {
 	f, err := os.CreateTemp("", "pairdb-*")
 	if err != nil {
 		return nil, err
@@ -18,8 +18,8 @@ func createUnlinked() (*os.File, error) {
 	return f, nil
 }
 
-// withTempDir adds advice to the error of a temporary file, unless the error is nil.
-func withTempDir(err error) error {
+// WithAdvice adds advice to the error of a temporary file, unless the error is nil.
+func WithAdvice(err error) error {
 	if err == nil {
 		return nil
 	}

@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// tenantsOf returns by id all tenants that a stored backup holds. If m is sparse, it reads earlier manifests.
-func tenantsOf(ctx context.Context, store Store, m *Manifest) (_ map[string]*Tenant, err error) {
+// TenantsOf returns by id all tenants that a stored backup holds. If m is sparse, it reads earlier manifests.
+func TenantsOf(ctx context.Context, store Store, m *Manifest) (_ map[string]*Tenant, err error) {
 	bases := []*Base{m.Base}
 	for m.Base.Sparse {
-		if len(bases) > maxChainLength {
-			return nil, fmt.Errorf("the chain of %s %w: it is too long", m.Name, errUnreadable)
+		if len(bases) > MaxChainLength {
+			return nil, fmt.Errorf("the chain of %s %w: it is too long", m.Name, ErrUnreadable)
 		}
-		if m, err = readManifest(ctx, store, m.Previous); err != nil {
+		if m, err = ReadManifest(ctx, store, m.Previous); err != nil {
 			return nil, err
 		}
 		bases = append(bases, m.Base)
@@ -42,7 +42,7 @@ func (s *tenantSearch) isIn(ctx context.Context, name string) (bool, error) {
 	if found, known := s.found[name]; known {
 		return found, nil
 	}
-	m, err := readManifest(ctx, s.store, name)
+	m, err := ReadManifest(ctx, s.store, name)
 	if err != nil {
 		return false, err
 	}
@@ -56,16 +56,16 @@ func (s *tenantSearch) isIn(ctx context.Context, name string) (bool, error) {
 
 // NearestWith returns the last backup of e's cluster before e that holds a tenant, or else the first after e. It
 // returns nil if it finds none. The manifests are read again, because a listing omits their tenants.
-func (x *index) NearestWith(ctx context.Context, tenant string, e *Entry) *Entry {
+func (x *Index) NearestWith(ctx context.Context, tenant string, e *Entry) *Entry {
 	search := &tenantSearch{store: x.store, id: tenant, found: map[string]bool{}}
 	nearest := x.nearestLoaded(ctx, search, e)
 	// The search narrows from a day to an hour, and then to a minute.
-	for _, l := range []level{hourly, minute} {
-		err := x.loadIf(ctx, func(other label) bool {
+	for _, l := range []Level{Hourly, Minute} {
+		err := x.LoadIf(ctx, func(other Label) bool {
 			if nearest == nil {
-				return other.level == hourly
+				return other.Level == Hourly
 			}
-			return other.level == l && (l+1).samePeriod(other.began, nearest.label.began)
+			return other.Level == l && (l+1).SamePeriod(other.Began, nearest.Label.Began)
 		})
 		if err != nil {
 			return nil
@@ -76,8 +76,8 @@ func (x *index) NearestWith(ctx context.Context, tenant string, e *Entry) *Entry
 }
 
 // nearestLoaded is like NearestWith, but considers only the backups that the index has loaded.
-func (x *index) nearestLoaded(ctx context.Context, search *tenantSearch, start *Entry) *Entry {
-	entries := slices.Clone(x.entries)
+func (x *Index) nearestLoaded(ctx context.Context, search *tenantSearch, start *Entry) *Entry {
+	entries := slices.Clone(x.Entries)
 	slices.Reverse(entries[:slices.Index(entries, start)])
 	for _, e := range entries {
 		if e == start || e.Cluster != start.Cluster || e.Problem != "" {

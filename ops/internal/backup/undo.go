@@ -118,7 +118,7 @@ type undoJob struct {
 	conn     *remote.Conn
 	reporter progress.Reporter
 
-	from, to    []*backupFile // Each chain is sorted oldest first. The two may share files.
+	from, to    []*File // Each chain is sorted oldest first. The two may share files.
 	keyspace    string
 	keys        *keySet // keys is nil without UndoOptions.KeyFiles.
 	differences *scratch[[]difference]

@@ -42,7 +42,7 @@ func (u *undoJob) compare(ctx context.Context, now time.Time) error {
 	var batch []difference
 	size := 0
 	for {
-		key, from, to, err := pair.next(now)
+		key, from, to, err := pair.Next(now)
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
@@ -50,14 +50,14 @@ func (u *undoJob) compare(ctx context.Context, now time.Time) error {
 			break
 		}
 		compared.Add(1)
-		if from.equals(&to) || !u.filter(key, &to) {
+		if from.Equals(&to) || !u.filter(key, &to) {
 			continue
 		}
 
 		// The later value is not sent, but counts because the coordinator reads it.
 		d := u.describe(key, &from, &to)
 		cost := d.Change.SizeVT() + len(to.GetValue())
-		if len(batch) == partVersions || (len(batch) > 0 && size+cost > partBytes) {
+		if len(batch) == PartVersions || (len(batch) > 0 && size+cost > PartBytes) {
 			if err := u.differences.add(batch); err != nil {
 				return err
 			}
@@ -74,7 +74,7 @@ func (u *undoJob) compare(ctx context.Context, now time.Time) error {
 }
 
 // filter counts a key that differs, and reports whether the options select it.
-func (u *undoJob) filter(key string, to *content) bool {
+func (u *undoJob) filter(key string, to *Content) bool {
 	db, name, _ := keyname.Parse(key)
 	selected := len(u.opts.Prefixes) == 0 || slices.ContainsFunc(u.opts.Prefixes, func(prefix string) bool {
 		return db == 0 && strings.HasPrefix(name, prefix)
@@ -82,7 +82,7 @@ func (u *undoJob) filter(key string, to *content) bool {
 	if u.keys != nil {
 		if u.keys.names(key) {
 			u.result.Unchanged--
-		} else if !u.keys.namesVersion(key, to.head.Change()) {
+		} else if !u.keys.namesVersion(key, to.Decoded.Change()) {
 			selected = false
 		}
 	}
@@ -96,8 +96,8 @@ func (u *undoJob) filter(key string, to *content) bool {
 }
 
 // describe returns the difference of a selected key.
-func (u *undoJob) describe(key string, from, to *content) (d difference) {
-	switch unnamed := u.keys != nil && !u.keys.permits(key, to.head.Change()); {
+func (u *undoJob) describe(key string, from, to *Content) (d difference) {
+	switch unnamed := u.keys != nil && !u.keys.permits(key, to.Decoded.Change()); {
 	case mayHaveFailed(from, to):
 		d.Conflict = failedRequest
 	case unnamed && to.GetUndecided():
@@ -114,7 +114,7 @@ func (u *undoJob) describe(key string, from, to *content) (d difference) {
 	d.Change = proto.CloneOf(d.Change) // A batch must not keep a block of the backup in memory for each key.
 
 	if u.selected <= excerptedKeys {
-		a, b := excerpts(readable(from.head.Type, from.GetValue()), readable(to.head.Type, to.GetValue()))
+		a, b := excerpts(readable(from.Decoded.Type, from.GetValue()), readable(to.Decoded.Type, to.GetValue()))
 		d.From = annotate(from, a)
 		d.To = annotate(to, b)
 	}
@@ -122,28 +122,28 @@ func (u *undoJob) describe(key string, from, to *content) (d difference) {
 }
 
 // mayHaveFailed reports whether a later backup suggests that c never took effect.
-func mayHaveFailed(c, later *content) bool {
-	if later.head.Change() == (coord.ChangeID{}) {
+func mayHaveFailed(c, later *Content) bool {
+	if later.Decoded.Change() == (coord.ChangeID{}) {
 		// Either the creation of the key has failed, or its tombstone was collected.
 		return c.GetUndecided()
 	}
-	return later.head.Origin() < c.head.Origin()
+	return later.Decoded.Origin() < c.Decoded.Origin()
 }
 
 // annotate completes an excerpt of the value for display.
-func annotate(c *content, excerpt string) string {
+func annotate(c *Content, excerpt string) string {
 	switch {
-	case !c.live && c.head.Expires != 0:
+	case !c.Live && c.Decoded.Expires != 0:
 		return "(expired)"
-	case !c.live:
+	case !c.Live:
 		return "(absent)"
-	case c.head.Expires != 0:
-		return excerpt + ", expires at " + human.Time(c.head.Expires/int64(time.Second))
+	case c.Decoded.Expires != 0:
+		return excerpt + ", expires at " + human.Time(c.Decoded.Expires/int64(time.Second))
 	}
 	return excerpt
 }
 
-func openPair(from, to []*backupFile, tenant string) (*chainPair, error) {
+func openPair(from, to []*File, tenant string) (*Pair, error) {
 	var cursors Cursors
 	earlier, err := cursors.Open(from, tenant)
 	if err != nil {
@@ -153,5 +153,5 @@ func openPair(from, to []*backupFile, tenant string) (*chainPair, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newPair(earlier, later), nil
+	return NewPair(earlier, later), nil
 }

@@ -18,9 +18,9 @@ import (
 
 // readBackups chooses and verifies the two backups, and stores their differences.
 func (u *undoJob) readBackups(ctx context.Context, paths []string, cluster *pb.BeginBackupResponse) (err error) {
-	a := &archive{stdin: u.opts.Stdin}
-	defer a.close()
-	if err := a.readIdentities(u.opts.IdentityFiles); err != nil {
+	a := &Opener{Stdin: u.opts.Stdin}
+	defer a.Close()
+	if err := a.ReadIdentities(u.opts.IdentityFiles); err != nil {
 		return err
 	}
 	if len(paths) == 1 && IsLocation(paths[0]) {
@@ -32,36 +32,36 @@ func (u *undoJob) readBackups(ctx context.Context, paths []string, cluster *pb.B
 		return err
 	}
 
-	if err := cmp.Or(belongTogether(u.from), belongTogether(u.to)); err != nil {
+	if err := cmp.Or(CheckChain(u.from), CheckChain(u.to)); err != nil {
 		return err
 	}
-	inherit(u.from)
-	inherit(u.to)
+	Inherit(u.from)
+	Inherit(u.to)
 	if err := u.checkTenant(ctx, paths); err != nil {
 		return err
 	}
-	if of := u.to[0].contents.Cluster; of != cluster.GetClusterId() {
+	if of := u.to[0].Contents.Cluster; of != cluster.GetClusterId() {
 		u.reporter.Printf("warning: the backups are of cluster %s, but this is cluster %s", of, cluster.GetClusterId())
 	}
 	return u.compare(ctx, time.UnixMilli(cluster.GetMomentMs()))
 }
 
 // openStore finds the two chains in a directory or a bucket. It prefers the backups of the live cluster.
-func (u *undoJob) openStore(ctx context.Context, a *archive, location, live string) (err error) {
-	if a.store, err = OpenStore(ctx, location, u.opts.Timeout); err != nil {
+func (u *undoJob) openStore(ctx context.Context, a *Opener, location, live string) (err error) {
+	if a.Store, err = OpenStore(ctx, location, u.opts.Timeout); err != nil {
 		return err
 	}
-	x, err := listAround(ctx, a.store, u.opts.From, u.opts.To)
+	x, err := ListAround(ctx, a.Store, u.opts.From, u.opts.To)
 	if err != nil {
 		return err
 	}
-	entries := x.entries
+	entries := x.Entries
 	cluster := u.opts.Cluster
 	if cluster == "" && slices.ContainsFunc(entries, func(e *Entry) bool { return e.Cluster == live }) {
 		cluster = live
 	}
 	entries = slices.DeleteFunc(entries, func(e *Entry) bool {
-		return e.readable() && cluster != "" && e.Cluster != cluster
+		return e.Readable() && cluster != "" && e.Cluster != cluster
 	})
 	from, to, err := u.choose(entries)
 	if err != nil {
@@ -71,14 +71,14 @@ func (u *undoJob) openStore(ctx context.Context, a *archive, location, live stri
 		return err
 	}
 
-	a.manifests = map[string]*Manifest{}
-	files := map[*Entry]*backupFile{}
-	for _, e := range slices.Concat(from.chain(), to.chain()) {
+	a.Manifests = map[string]*Manifest{}
+	files := map[*Entry]*File{}
+	for _, e := range slices.Concat(from.Lineage(), to.Lineage()) {
 		if files[e] != nil {
 			continue
 		}
-		path := a.store.Path(e.object())
-		a.manifests[path] = &e.Manifest
+		path := a.Store.Path(e.DataObject())
+		a.Manifests[path] = &e.Manifest
 		if files[e], err = u.verify(ctx, a, []string{path}, 0); err != nil {
 			return err
 		}
@@ -89,16 +89,16 @@ func (u *undoJob) openStore(ctx context.Context, a *archive, location, live stri
 }
 
 // openFiles finds the two chains among single files.
-func (u *undoJob) openFiles(ctx context.Context, a *archive, paths []string) error {
+func (u *undoJob) openFiles(ctx context.Context, a *Opener, paths []string) error {
 	var entries []*Entry
-	files := map[*Entry]*backupFile{}
+	files := map[*Entry]*File{}
 	byID := map[string]*Entry{}
 	for i := range paths {
 		b, err := u.verify(ctx, a, paths, i)
 		if err != nil {
 			return err
 		}
-		c := b.contents
+		c := b.Contents
 		e := &Entry{Manifest: Manifest{
 			Time: time.UnixMilli(cmp.Or(c.Moment, c.CreatedAt*1000)), OneMoment: c.Moment != 0,
 			Cluster: c.Cluster, Only: c.Only,
@@ -109,8 +109,8 @@ func (u *undoJob) openFiles(ctx context.Context, a *archive, paths []string) err
 	}
 	for _, e := range entries {
 		// Forged files could continue each other in a circle.
-		if p := files[e].contents.Previous; p != nil && !slices.Contains(byID[p.ID].chain(), e) {
-			e.previous = byID[p.ID]
+		if p := files[e].Contents.Previous; p != nil && !slices.Contains(byID[p.ID].Lineage(), e) {
+			e.Parent = byID[p.ID]
 		}
 	}
 
@@ -123,18 +123,18 @@ func (u *undoJob) openFiles(ctx context.Context, a *archive, paths []string) err
 	return u.readKeys(ctx)
 }
 
-func filesOf(last *Entry, files map[*Entry]*backupFile) (chain []*backupFile) {
-	for _, e := range last.chain() {
+func filesOf(last *Entry, files map[*Entry]*File) (chain []*File) {
+	for _, e := range last.Lineage() {
 		chain = append(chain, files[e])
 	}
 	return chain
 }
 
 // verify reads all of the backup paths[i].
-func (u *undoJob) verify(ctx context.Context, a *archive, paths []string, i int) (*backupFile, error) {
+func (u *undoJob) verify(ctx context.Context, a *Opener, paths []string, i int) (*File, error) {
 	piped := slices.Clone(paths)
 	piped[i] = "-"
-	return a.Check(ctx, u.reporter, paths[i], u.opts.CommandLine(piped), nil)
+	return a.Verify(ctx, u.reporter, paths[i], u.opts.CommandLine(piped), nil)
 }
 
 // choose returns the two backups, and records their moments. An unusable backup is an error, because its neighbour
@@ -159,16 +159,16 @@ func (u *undoJob) choose(entries []*Entry) (from, to *Entry, err error) {
 	case to == nil:
 		return nil, nil, fmt.Errorf("no backup is as new as -to: the last is of %s; make a backup now, and try again",
 			FormatMoment(entries[len(entries)-1].Time))
-	case !from.Time.Before(to.Time) || slices.Contains(from.chain(), to):
+	case !from.Time.Before(to.Time) || slices.Contains(from.Lineage(), to):
 		return nil, nil, fmt.Errorf("-from selects the backup of %s and -to that of %s, want a later one",
 			FormatMoment(from.Time), FormatMoment(to.Time))
 	}
 	for _, e := range []*Entry{from, to} {
 		if e.Problem != "" {
-			return nil, nil, fmt.Errorf("the backup of %s cannot be used: %s", e.when(), e.Problem)
+			return nil, nil, fmt.Errorf("the backup of %s cannot be used: %s", e.When(), e.Problem)
 		}
 		if !e.OneMoment {
-			return nil, nil, fmt.Errorf("the backup of %s is not of one moment, which an undo needs", e.when())
+			return nil, nil, fmt.Errorf("the backup of %s is not of one moment, which an undo needs", e.When())
 		}
 	}
 	if from.Cluster != to.Cluster {
@@ -185,21 +185,21 @@ func (u *undoJob) checkTenant(ctx context.Context, paths []string) error {
 	id := u.opts.Tenant
 	from := u.from[len(u.from)-1]
 	to := u.to[len(u.to)-1]
-	if !from.has(id) {
+	if !from.Has(id) {
 		return fmt.Errorf("the backup of %s lacks tenant %q", FormatMoment(u.result.From), id)
 	}
-	first := from.settings[id]
+	first := from.Settings[id]
 	u.keyspace = cmp.Or(first.Keyspace, id)
 
 	live, err := remote.Call(ctx, u.conn, u.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
-	switch second := to.settings[id]; {
+	switch second := to.Settings[id]; {
 	case status.Code(err) == codes.NotFound:
 		return fmt.Errorf("%w; %s", err, u.suggestRestore(paths))
 	case err != nil:
 		return err
-	case live.GetKeyspace() != u.keyspace, to.has(id) && cmp.Or(second.Keyspace, id) != u.keyspace:
+	case live.GetKeyspace() != u.keyspace, to.Has(id) && cmp.Or(second.Keyspace, id) != u.keyspace:
 		return fmt.Errorf("tenant %q was deleted and created again; %s", id, u.suggestRestore(paths))
-	case !to.has(id):
+	case !to.Has(id):
 		return fmt.Errorf("the backup of %s lacks tenant %q", FormatMoment(u.result.To), id)
 	case first.PartitionBy != second.PartitionBy:
 		return errors.New("the two backups disagree about the tenant's partition rule")
@@ -217,7 +217,7 @@ func (u *undoJob) suggestRestore(paths []string) string {
 	} else {
 		paths = nil
 		for _, b := range u.from {
-			paths = append(paths, b.path)
+			paths = append(paths, b.Path)
 		}
 	}
 	return "restore -into brings back its former keys: " + o.CommandLine(paths)

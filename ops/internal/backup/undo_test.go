@@ -28,7 +28,7 @@ var (
 	undoMoment   = secondMoment.Add(time.Hour)
 )
 
-func lineOf(h held, fields string) string {
+func lineOf(h Held, fields string) string {
 	return fmt.Sprintf(`{"key":"k","version":%q%s}`+"\n", h.Version.Change(), fields)
 }
 
@@ -73,17 +73,17 @@ func (c *oneKey) update(ctx context.Context, req coord.UpdateRequest, done func(
 
 // undoCase is the history of one key.
 type undoCase struct {
-	from, to, live held
+	from, to, live Held
 	keys           string
 	want           string // want is an action, the reason of a conflict, a part of an error, or "unselected".
 }
 
 func undoCases() map[string]undoCase {
-	var none held
-	good := wrote(10, "good")
-	bad := wrote(20, "bad")
-	deleted := wrote(20, "")
-	other := wrote(15, "other")
+	var none Held
+	good := Wrote(10, "good")
+	bad := Wrote(20, "bad")
+	deleted := Wrote(20, "")
+	other := Wrote(15, "other")
 	past := undoMoment.Add(-time.Minute)
 	future := undoMoment.Add(time.Minute)
 	const key, yesterday = `{"key":"k"}` + "\n", `,"time":"2026-02-28T12:00:00Z"`
@@ -93,26 +93,26 @@ func undoCases() map[string]undoCase {
 		"overwritten":            {good, bad, bad, "", "restore"},
 		"deleted":                {good, deleted, deleted, "", "restore"},
 		"created":                {none, bad, bad, "", "delete"},
-		"undone":                 {good, bad, wrote(30, "good"), "", "none"},
+		"undone":                 {good, bad, Wrote(30, "good"), "", "none"},
 		"created and deleted":    {none, deleted, deleted, "", "unselected"},
-		"same content":           {good, wrote(20, "good"), wrote(30, "later"), "", "unselected"},
-		"proposed again":         {good, bad.proposedAgain(25), bad.proposedAgain(30), "", "restore"},
-		"written again":          {good, bad, wrote(30, "later"), "", changedSince},
-		"bad value again":        {good, bad, wrote(30, "bad"), "", changedSince},
-		"deleted again":          {good, deleted, wrote(30, ""), "", changedSince},
-		"invented id":            {good, bad.undecided(), wrote(21, "bad"), "", "restore"},
-		"undecided, and changed": {good, bad.undecided(), wrote(21, "later"), "", changedSince},
+		"same content":           {good, Wrote(20, "good"), Wrote(30, "later"), "", "unselected"},
+		"proposed again":         {good, bad.ProposedAgain(25), bad.ProposedAgain(30), "", "restore"},
+		"written again":          {good, bad, Wrote(30, "later"), "", changedSince},
+		"bad value again":        {good, bad, Wrote(30, "bad"), "", changedSince},
+		"deleted again":          {good, deleted, Wrote(30, ""), "", changedSince},
+		"invented id":            {good, bad.AsUndecided(), Wrote(21, "bad"), "", "restore"},
+		"undecided, and changed": {good, bad.AsUndecided(), Wrote(21, "later"), "", changedSince},
 		"collected since":        {good, deleted, none, "", "restore"},
 		"collected before":       {good, none, none, "", "restore"},
-		"collected, and created": {good, none, wrote(30, "later"), "", changedSince},
+		"collected, and created": {good, none, Wrote(30, "later"), "", changedSince},
 		"later deletion is gone": {good, bad, none, "", changedSince},
-		"failed write":           {bad.undecided(), good.proposedAgain(25), good, "", failedRequest},
-		"failed creation":        {bad.undecided(), none, none, "", failedRequest},
-		"expiry removed":         {good.until(future), wrote(20, "good"), wrote(20, "good"), "", "restore"},
-		"expiry added":           {good, bad.until(past), bad.until(past), "", "restore"},
-		"earlier value expired":  {good.until(past), bad, bad, "", "delete"},
-		"both expired":           {good.until(past), bad.until(past), wrote(30, "later"), "", "unselected"},
-		"invented id, not named": {good, bad.undecided(), bad, lineOf(other, ""), inFlight},
+		"failed write":           {bad.AsUndecided(), good.ProposedAgain(25), good, "", failedRequest},
+		"failed creation":        {bad.AsUndecided(), none, none, "", failedRequest},
+		"expiry removed":         {good.Until(future), Wrote(20, "good"), Wrote(20, "good"), "", "restore"},
+		"expiry added":           {good, bad.Until(past), bad.Until(past), "", "restore"},
+		"earlier value expired":  {good.Until(past), bad, bad, "", "delete"},
+		"both expired":           {good.Until(past), bad.Until(past), Wrote(30, "later"), "", "unselected"},
+		"invented id, not named": {good, bad.AsUndecided(), bad, lineOf(other, ""), inFlight},
 
 		"line of a dump":      filtered(`{"key_base64":"aw==","value":"v"}`, "restore"),
 		"other database":      filtered(`{"key":"k","db":1}`, "unselected"),
@@ -144,7 +144,7 @@ func undoCases() map[string]undoCase {
 
 // try returns an error unless both the plan and the undo decide as the case wants.
 func (c undoCase) try(t *testing.T) error {
-	paths := []string{c.to.save(t, secondMoment), c.from.save(t, firstMoment)}
+	paths := []string{c.to.Save(t, secondMoment), c.from.Save(t, firstMoment)}
 	for _, plan := range []bool{true, false} {
 		got := "unselected"
 		opts := UndoOptions{
@@ -199,16 +199,16 @@ func TestScratchLeavesNoPlainText(t *testing.T) {
 
 func TestUndoMentionsWritesOutsideItsPeriod(t *testing.T) {
 	for day, want := range map[string]string{"02-28": "an earlier -from", "03-02": "a later -to"} {
-		line := lineOf(wrote(10, "bad"), `,"time":"2026-`+day+`T12:00:00Z"`)
-		said := new(transcript)
+		line := lineOf(Wrote(10, "bad"), `,"time":"2026-`+day+`T12:00:00Z"`)
+		said := new(Transcript)
 		u := &undoJob{
 			opts:     UndoOptions{KeyFiles: []string{"-"}, Stdin: strings.NewReader(line)},
 			result:   UndoResult{From: firstMoment, To: secondMoment},
 			reporter: said,
 		}
 		must.Succeed(t, u.readKeys(t.Context()))
-		if !strings.Contains(said.text, want) {
-			t.Errorf("got %q, want %q", said.text, want)
+		if !strings.Contains(said.Text, want) {
+			t.Errorf("got %q, want %q", said.Text, want)
 		}
 	}
 }

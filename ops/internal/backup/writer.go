@@ -30,8 +30,8 @@ func (l *ledger) count(block *Versions) {
 	for _, v := range block.Versions {
 		l.tenant.Versions++
 		l.total.Versions++
-		l.tenant.Bytes += weight(v)
-		l.total.Bytes += weight(v)
+		l.tenant.Bytes += Weight(v)
+		l.total.Bytes += Weight(v)
 	}
 }
 
@@ -45,7 +45,7 @@ func (l *ledger) end(mark []byte) *End {
 
 // NewWriter writes the file header and the first block. The contents select the format.
 func NewWriter(w io.Writer, c *Contents) (*Writer, error) {
-	b := &Writer{w: w, buffer: make([]byte, blockHeader), ledger: ledger{format: c.format(), sum: sha256.New()}}
+	b := &Writer{w: w, buffer: make([]byte, blockHeader), ledger: ledger{format: c.Format(), sum: sha256.New()}}
 	header := binary.LittleEndian.AppendUint32([]byte(magic), c.headerFormat())
 	header = binary.LittleEndian.AppendUint32(header, crc32.Checksum(header, castagnoli))
 	if err := b.write(header); err != nil {
