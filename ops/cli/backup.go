@@ -13,7 +13,11 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
+	"github.com/pairdb/coordinator/ops/internal/backup/continuous"
+	"github.com/pairdb/coordinator/ops/internal/backup/objectstore"
+	"github.com/pairdb/coordinator/ops/internal/backup/restore"
+	"github.com/pairdb/coordinator/ops/internal/backup/take"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/internal/service"
@@ -25,11 +29,11 @@ type backupCommands struct {
 	conn *connection
 	out  *terminal
 
-	saving    backup.Options
-	policy    backup.Policy
+	saving    take.Options
+	policy    archive.Policy
 	every     period
 	place     string // place is the file, directory or bucket for the backup, or "-" for standard output.
-	restoring backup.RestoreOptions
+	restoring restore.RestoreOptions
 	at        string
 	check     bool
 }
@@ -88,7 +92,7 @@ the others have in a file.`,
 				Usage: "write only what has changed since the backup in `FILE`",
 			}, salvageFlag(&g.saving.AcceptDataLoss)),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
-			switch location := backup.IsLocation(g.place); {
+			switch location := objectstore.IsLocation(g.place); {
 			case g.place == "":
 				return wrongUsage("backup needs -out FILE, -out DIR/ or -out s3://BUCKET/PREFIX/")
 			case g.saving.AcceptDataLoss && g.saving.Since != "":
@@ -125,11 +129,11 @@ restore -at wants it. The command notices missing and truncated objects;
 restore -check reads every byte.`,
 		Flags: []cli.Flag{g.out.jsonFlag()},
 		Action: func(ctx context.Context, cmd *cli.Command) error {
-			store, err := backup.OpenStore(ctx, args(cmd)[0], g.conn.endpoint.Timeout)
+			store, err := objectstore.OpenStore(ctx, args(cmd)[0], g.conn.endpoint.Timeout)
 			if err != nil {
 				return err
 			}
-			all, err := backup.List(ctx, store)
+			all, err := archive.List(ctx, store)
 			if err != nil {
 				return err
 			}
@@ -139,7 +143,7 @@ restore -check reads every byte.`,
 }
 
 // formatBackups lists the backups of a store. The column CLUSTER appears only if they come from several clusters.
-func (g *backupCommands) formatBackups(all []*backup.Entry) string {
+func (g *backupCommands) formatBackups(all []*archive.Entry) string {
 	if len(all) == 0 {
 		return "There are no backups here. Longer prefixes and subdirectories are not searched.\n"
 	}
@@ -197,18 +201,18 @@ func salvageFlag(accept *bool) cli.Flag {
 
 func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remote.Conn) (err error) {
 	defer saveMemory()()
-	var r *backup.Result
+	var r *take.Result
 	if g.place == "-" {
-		r, err = backup.WriteStream(ctx, conn, g.out.stdout, g.saving, g.out)
+		r, err = take.WriteStream(ctx, conn, g.out.stdout, g.saving, g.out)
 		g.out.stdout = g.out.stderr // The summary goes to standard error, because standard output carries the backup.
-	} else if backup.IsLocation(g.place) {
-		var store backup.Store
-		if store, err = backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
-			r, err = backup.WriteStore(ctx, conn, store, g.saving.Tenant, g.policy, g.out)
+	} else if objectstore.IsLocation(g.place) {
+		var store objectstore.Store
+		if store, err = objectstore.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
+			r, err = take.WriteStore(ctx, conn, store, g.saving.Tenant, g.policy, g.out)
 			g.warnOfVersions(store)
 		}
 	} else {
-		r, err = backup.WriteFile(ctx, conn, g.place, g.saving, g.out)
+		r, err = take.WriteFile(ctx, conn, g.place, g.saving, g.out)
 	}
 	if err != nil {
 		return err
@@ -228,7 +232,7 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
 	every := time.Duration(g.every)
 	switch {
-	case every < backup.MinInterval:
+	case every < continuous.MinInterval:
 		return wrongUsage("-every must be at least 1m")
 	case g.policy.Keep == 0:
 		return wrongUsage("-every needs -keep, such as -keep 30d")
@@ -236,7 +240,7 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 		return wrongUsage("-every makes full backups as needed: leave out -full")
 	}
 	defer saveMemory()()
-	store, err := backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout)
+	store, err := objectstore.OpenStore(ctx, g.place, g.conn.endpoint.Timeout)
 	if err != nil {
 		return err
 	}
@@ -246,7 +250,7 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 	}
 
 	var first sync.Once
-	schedule := backup.Schedule{Every: every, Tenant: g.saving.Tenant, Policy: g.policy, Done: func(r *backup.Result) {
+	schedule := continuous.Schedule{Every: every, Tenant: g.saving.Tenant, Policy: g.policy, Done: func(r *take.Result) {
 		first.Do(func() { g.warnOfVersions(store) })
 		// A log that cannot be written must not stop the backups.
 		if g.out.json {
@@ -255,19 +259,19 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 			_ = g.out.print(r.Level + ": " + formatBackup(r))
 		}
 	}}
-	backup.WriteContinuously(ctx, conn, store, schedule, g.out)
+	continuous.WriteContinuously(ctx, conn, store, schedule, g.out)
 	return nil
 }
 
-func (g *backupCommands) warnOfVersions(store backup.Store) {
-	if g.policy.Keep > 0 && backup.Versioned(store) {
+func (g *backupCommands) warnOfVersions(store objectstore.Store) {
+	if g.policy.Keep > 0 && objectstore.Versioned(store) {
 		g.out.Printf("the bucket is versioned: -keep only hides old backups, and only a lifecycle rule for " +
 			"noncurrent versions frees their space")
 	}
 }
 
 // formatBackup describes a backup that was written.
-func formatBackup(r *backup.Result) string {
+func formatBackup(r *take.Result) string {
 	since := ""
 	if r.Incremental {
 		since = ", changed since " + human.Time(r.Since)
@@ -344,7 +348,7 @@ restore was interrupted, run the command again to continue it.`,
 			if i := slices.Index(args(cmd), "-"); i >= 0 && slices.Contains(args(cmd)[i+1:], "-") {
 				return wrongUsage("only one FILE can be standard input")
 			}
-			switch location := slices.ContainsFunc(args(cmd), backup.IsLocation); {
+			switch location := slices.ContainsFunc(args(cmd), objectstore.IsLocation); {
 			case location && len(args(cmd)) > 1:
 				return wrongUsage("a bucket or a directory must be the only argument")
 			case !location && (g.at != "" || g.restoring.Cluster != ""):
@@ -391,7 +395,7 @@ func (g *backupCommands) checkTenantFlags() error {
 }
 
 func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error {
-	files, err := backup.Check(ctx, paths, g.restoring, g.out)
+	files, err := restore.Check(ctx, paths, g.restoring, g.out)
 	if err != nil {
 		return err
 	}
@@ -409,7 +413,7 @@ func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error
 
 func (g *backupCommands) restore(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 	defer saveMemory()()
-	result, err := backup.Restore(ctx, conn, args(cmd), g.restoring, g.out)
+	result, err := restore.Restore(ctx, conn, args(cmd), g.restoring, g.out)
 	if err != nil {
 		return err
 	}
@@ -431,7 +435,7 @@ func (t *texts) String() string { return strings.Join(*t, " ") }
 func (t *texts) Get() any { return []string(*t) }
 
 // formatRestore describes the result of a restore.
-func formatRestore(r *backup.RestoreResult) string {
+func formatRestore(r *restore.RestoreResult) string {
 	what := fmt.Sprintf("%s of %s: %d written",
 		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), r.Written)
 	if r.Newer > 0 {
@@ -447,7 +451,7 @@ func formatRestore(r *backup.RestoreResult) string {
 }
 
 // formatCheck describes what a backup file contains.
-func (g *backupCommands) formatCheck(c backup.CheckResult) string {
+func (g *backupCommands) formatCheck(c restore.CheckResult) string {
 	what := "\nof cluster " + c.Cluster
 	if c.Previous != nil {
 		what += "\nit continues the backup of " + human.Time(c.Previous.CreatedAt)

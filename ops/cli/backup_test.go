@@ -19,7 +19,8 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
+	"github.com/pairdb/coordinator/ops/internal/backup/merge"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -29,18 +30,18 @@ import (
 func saved(t *testing.T, id string, keys ...string) []byte {
 	t.Helper()
 	var file bytes.Buffer
-	w, err := backup.NewWriter(&file, &backup.Contents{
+	w, err := format.NewWriter(&file, &format.Contents{
 		ID: id, CreatedAt: 1_700_000_000, Version: "v1", Cluster: "c1", Tenants: []string{"shop"},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	block := new(backup.Versions)
+	block := new(format.Versions)
 	for _, key := range keys {
 		head := coord.Head{
 			Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}, Tombstone: strings.HasSuffix(key, "deleted"),
 		}
-		v := &backup.Version{Key: key}
+		v := &format.Version{Key: key}
 		if !head.Tombstone {
 			v.Value = []byte("value of " + key)
 		}
@@ -51,7 +52,7 @@ func saved(t *testing.T, id string, keys ...string) []byte {
 		block.Versions = append(block.Versions, v)
 	}
 	for _, err := range []error{
-		w.Tenant(&backup.Tenant{ID: "shop", ReplicationFactor: 3}), w.Versions(block), w.TenantEnd(false), w.End(nil),
+		w.Tenant(&format.Tenant{ID: "shop", ReplicationFactor: 3}), w.Versions(block), w.TenantEnd(false), w.End(nil),
 	} {
 		if err != nil {
 			t.Fatal(err)
@@ -411,7 +412,7 @@ func keysOf(t *testing.T, tenant string, paths ...string) string {
 		}
 		files = append(files, bytes.NewReader(file))
 	}
-	chain, err := backup.NewChain(files...)
+	chain, err := merge.NewChain(files...)
 	if err == nil {
 		_, err = chain.Tenant(tenant)
 	}

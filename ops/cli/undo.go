@@ -10,7 +10,9 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
+	"github.com/pairdb/coordinator/ops/internal/backup/objectstore"
+	"github.com/pairdb/coordinator/ops/internal/backup/undo"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
@@ -20,7 +22,7 @@ type undoCommand struct {
 	conn *connection
 	out  *terminal
 
-	opts     backup.UndoOptions
+	opts     undo.UndoOptions
 	from, to string
 }
 
@@ -73,7 +75,7 @@ func (g *undoCommand) parse(paths []string) error {
 	o := &g.opts
 	files := slices.Concat(paths, o.KeyFiles)
 	stdin := slices.Index(files, "-")
-	switch location := slices.ContainsFunc(paths, backup.IsLocation); {
+	switch location := slices.ContainsFunc(paths, objectstore.IsLocation); {
 	case o.Tenant == "":
 		return wrongUsage("undo needs -tenant ID")
 	case g.from == "" || g.to == "":
@@ -107,9 +109,9 @@ func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.C
 	if g.out.json {
 		lines := json.NewEncoder(g.out.stdout)
 		lines.SetEscapeHTML(false)
-		g.opts.Each = func(key *backup.UndoKey) error { return lines.Encode(key) }
+		g.opts.Each = func(key *undo.UndoKey) error { return lines.Encode(key) }
 	}
-	r, err := backup.Undo(ctx, conn, args(cmd), g.opts, g.out)
+	r, err := undo.Undo(ctx, conn, args(cmd), g.opts, g.out)
 	if err != nil {
 		return err
 	}
@@ -119,7 +121,7 @@ func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.C
 		return err
 	}
 
-	switch conflicts := r.Counts[backup.ActionConflict]; {
+	switch conflicts := r.Counts[undo.ActionConflict]; {
 	case conflicts == 0:
 		return nil
 	case r.Applied:
@@ -130,21 +132,21 @@ func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.C
 }
 
 // formatCounts names the two moments, and counts the keys.
-func (g *undoCommand) formatCounts(r *backup.UndoResult) string {
+func (g *undoCommand) formatCounts(r *undo.UndoResult) string {
 	text := fmt.Sprintf("Changes of tenant %s\n  from the backup of %s\n  to the backup of   %s (%s later)\n\n",
-		human.Text(g.opts.Tenant), backup.FormatMoment(r.From), backup.FormatMoment(r.To),
+		human.Text(g.opts.Tenant), archive.FormatMoment(r.From), archive.FormatMoment(r.To),
 		r.To.Sub(r.From).Round(time.Second))
 	count := func(n int64, what string) { text += fmt.Sprintf("%9d %s\n", n, what) }
 	if r.Applied {
-		count(r.Counts[backup.ActionRestore], "restored")
-		count(r.Counts[backup.ActionDelete], "deleted")
+		count(r.Counts[undo.ActionRestore], "restored")
+		count(r.Counts[undo.ActionDelete], "deleted")
 	} else {
-		count(r.Counts[backup.ActionRestore], "to restore")
-		count(r.Counts[backup.ActionDelete], "to delete")
+		count(r.Counts[undo.ActionRestore], "to restore")
+		count(r.Counts[undo.ActionDelete], "to delete")
 	}
-	count(r.Counts[backup.ActionConflict], "in conflict")
+	count(r.Counts[undo.ActionConflict], "in conflict")
 
-	if n := r.Counts[backup.ActionNone]; n > 0 {
+	if n := r.Counts[undo.ActionNone]; n > 0 {
 		count(n, "left alone: already as in the first backup")
 	}
 	if r.Excluded > 0 {
@@ -157,7 +159,7 @@ func (g *undoCommand) formatCounts(r *backup.UndoResult) string {
 }
 
 // formatUndoKeys lists the first changes of a plan, and the first conflicts.
-func formatUndoKeys(r *backup.UndoResult) (text string) {
+func formatUndoKeys(r *undo.UndoResult) (text string) {
 	if !r.Applied && len(r.Examples) > 0 {
 		text += "\nFor example (-json lists all keys):\n"
 		for _, e := range r.Examples {
@@ -171,24 +173,24 @@ func formatUndoKeys(r *backup.UndoResult) (text string) {
 	for _, c := range r.Conflicts {
 		text += fmt.Sprintf("  %s: %s\n", c.Label(), c.Reason)
 	}
-	if more := r.Counts[backup.ActionConflict] - int64(len(r.Conflicts)); more > 0 {
+	if more := r.Counts[undo.ActionConflict] - int64(len(r.Conflicts)); more > 0 {
 		text += fmt.Sprintf("  and %d more (-json lists all keys)\n", more)
 	}
 	return text
 }
 
 // formatAdvice says what to do after a check.
-func (g *undoCommand) formatAdvice(cmd *cli.Command, r *backup.UndoResult) string {
+func (g *undoCommand) formatAdvice(cmd *cli.Command, r *undo.UndoResult) string {
 	if r.Applied {
 		return ""
 	}
-	conflicts := r.Counts[backup.ActionConflict] > 0
+	conflicts := r.Counts[undo.ActionConflict] > 0
 	var advice []string
 	if conflicts {
 		advice = append(advice, "If the mistake went on after the second backup, stop it, make a backup, "+
 			"and give a later -to.")
 	}
-	if r.Counts[backup.ActionRestore]+r.Counts[backup.ActionDelete] == 0 {
+	if r.Counts[undo.ActionRestore]+r.Counts[undo.ActionDelete] == 0 {
 		return paragraphs(append(advice, "There is nothing to write.")...)
 	}
 	if len(g.opts.Prefixes)+len(g.opts.KeyFiles) == 0 {

@@ -13,7 +13,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
@@ -73,7 +73,7 @@ func TestNightlyBackups(t *testing.T) {
 
 	undo := []string{
 		"undo", location, "-identity", identity, "-tenant", "shop",
-		"-from", backup.FormatMoment(all[1].Time), "-to", backup.FormatMoment(all[2].Time),
+		"-from", archive.FormatMoment(all[1].Time), "-to", archive.FormatMoment(all[2].Time),
 	}
 	source.fails("$TMPDIR changes it", undo...)
 	source.with("TMPDIR=" + t.TempDir()).run(undo...)

@@ -16,7 +16,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
@@ -67,9 +67,9 @@ func (s shell) fails(message string, args ...string) {
 }
 
 // expect returns the backups of a location. They must be of these kinds; "broken" cannot be restored.
-func (s shell) expect(location, kinds string) []backup.Entry {
+func (s shell) expect(location, kinds string) []archive.Entry {
 	s.Helper()
-	var list struct{ Backups []backup.Entry }
+	var list struct{ Backups []archive.Entry }
 	must.Succeed(s.T, json.Unmarshal([]byte(s.run("backup", "list", location, "-json")), &list))
 	var found []string
 	for _, e := range list.Backups {

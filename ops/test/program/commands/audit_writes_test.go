@@ -15,7 +15,7 @@ import (
 
 	driver "github.com/redis/go-redis/v9"
 
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/undo"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
@@ -25,7 +25,7 @@ import (
 
 // writeLine is a line of the log of writes.
 type writeLine struct {
-	backup.KeyName
+	undo.KeyName
 	Subject, Peer, Operation, Tenant, Version, Outcome string
 }
 

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -74,7 +74,7 @@ func newOrders(first, count int) (orders []order) {
 // nextBackup runs the continuous backup until it has made a backup, which it does at its start.
 // The results are a time before that backup, and one after it.
 func (s undoSite) nextBackup() (before, after string) {
-	before = backup.FormatMoment(time.Now())
+	before = archive.FormatMoment(time.Now())
 	job := exec.CommandContext(s.T.Context(), harness.Program(),
 		"backup", "-out", s.store, "-every", "1m", "-keep", "30d", "-addr", s.GRPC)
 	job.Env = append(os.Environ(), s.Env()...)
@@ -84,7 +84,7 @@ func (s undoSite) nextBackup() (before, after string) {
 	must.Value(bufio.NewReader(output).ReadString('\n'))(s.T)
 	must.Succeed(s.T, job.Process.Signal(syscall.SIGTERM))
 	must.Succeed(s.T, job.Wait())
-	return before, backup.FormatMoment(time.Now())
+	return before, archive.FormatMoment(time.Now())
 }
 
 // searchAsDocumented runs the documented search of the audit logs in a directory, which writes the file bad.jsonl.

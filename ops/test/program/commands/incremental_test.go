@@ -16,7 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
@@ -115,11 +116,11 @@ func TestIncrementalBackups(t *testing.T) {
 
 	// A restore keeps the ids of changes, so the backups of the first cluster can undo them in the second.
 	moment := func(path string) string {
-		var contents backup.Contents
+		var contents format.Contents
 		if err := json.Unmarshal([]byte(p.Run("restore", "-check", "-json", path)), &contents); err != nil {
 			t.Fatal(err)
 		}
-		return backup.FormatMoment(time.UnixMilli(contents.Moment))
+		return archive.FormatMoment(time.UnixMilli(contents.Moment))
 	}
 	undo := []string{"undo", "-tenant", "default", "-from", moment(second), "-to", moment(third), second}
 	fails("which is missing", append(undo, third)...)
@@ -170,26 +171,26 @@ func age(t *testing.T, from, to string) {
 	}
 	defer in.Close()
 	var out bytes.Buffer
-	r, err := backup.NewReader(in)
+	r, err := format.NewReader(in)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var w *backup.Writer
+	var w *format.Writer
 	for err == nil {
-		var b *backup.Block
+		var b *format.Block
 		if b, err = r.Next(); err != nil {
 			break
 		}
 		switch b.Kind {
-		case backup.KindContents:
-			w, err = backup.NewWriter(&out, b.Contents)
-		case backup.KindTenant:
+		case format.KindContents:
+			w, err = format.NewWriter(&out, b.Contents)
+		case format.KindTenant:
 			err = w.Tenant(b.Tenant)
-		case backup.KindVersions:
+		case format.KindVersions:
 			err = w.Versions(b.Versions)
-		case backup.KindTenantEnd:
+		case format.KindTenantEnd:
 			err = w.TenantEnd(b.TenantEnd.Gone)
-		case backup.KindEnd:
+		case format.KindEnd:
 			err = w.End(regexp.MustCompile(`"at":\d+`).ReplaceAll(b.End.Mark, []byte(`"at":1700000000000`)))
 		}
 	}

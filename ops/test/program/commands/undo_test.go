@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -29,7 +29,7 @@ func momentOf(t *testing.T, output string) string {
 	t.Helper()
 	var result struct{ Moment time.Time }
 	must.Succeed(t, json.Unmarshal([]byte(output), &result))
-	return backup.FormatMoment(result.Moment)
+	return archive.FormatMoment(result.Moment)
 }
 
 // undoSite is a cluster with the tenant shop, and a directory for its backups.

@@ -1,0 +1,378 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
+	"github.com/pairdb/coordinator/ops/internal/backup/merge"
+	"github.com/pairdb/coordinator/ops/internal/backup/objectstore"
+	"github.com/pairdb/coordinator/ops/internal/backup/source"
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// importsAtOnce is the number of ImportVersions requests that a restore has in flight.
+const importsAtOnce = 4
+
+// RestoreOptions select what is restored, and how.
+type RestoreOptions struct {
+	Tenant   string   // Tenant selects one tenant. An empty Tenant selects all tenants.
+	Into     string   // Into, together with Tenant, is the id under which the tenant is restored.
+	Prefixes []string // Prefixes select keys. Without prefixes, all keys are restored.
+	// Create creates missing tenants instead of failing. With Into, Create also refuses a tenant that has keys.
+	Create bool
+	Stdin  io.Reader // Stdin is read for the path "-".
+	Since  string    // The field Since names a backup that was restored already, so that only later changes are sent.
+
+	IdentityFiles []string // IdentityFiles hold the secret keys for encrypted backups.
+	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
+	At      time.Time     // The last backup whose Manifest.Time is not later is chosen; zero chooses the newest.
+	Cluster string        // Cluster selects by cluster id. An empty Cluster accepts any cluster.
+	Timeout time.Duration // Timeout is how long an S3 request may transfer no byte; see OpenStore.
+
+	check bool // check is set by Check, which verifies without restoring.
+}
+
+// CommandLine returns the equivalent shell command, for advice in messages.
+func (o *RestoreOptions) CommandLine(paths []string) string {
+	words := []string{"coordinator", "restore"}
+	add := func(set bool, flag ...string) {
+		if set {
+			words = append(words, flag...)
+		}
+	}
+	add(!o.Create, "-create=false")
+	add(o.check, "-check")
+	add(o.Tenant != "", "-tenant", o.Tenant)
+	add(o.Into != "", "-into", o.Into)
+	add(o.Since != "", "-since", o.Since)
+	for _, file := range o.IdentityFiles {
+		words = append(words, "-identity", file)
+	}
+	add(!o.At.IsZero(), "-at", o.At.Format(time.RFC3339Nano))
+	add(o.Cluster != "", "-cluster", o.Cluster)
+	for _, prefix := range o.Prefixes {
+		words = append(words, "-prefix", prefix)
+	}
+	return human.ShellLine(append(words, paths...)...)
+}
+
+// restoreJob is a restore in progress.
+type restoreJob struct {
+	progress.Tally
+	source.Opener
+	opts  RestoreOptions
+	paths []string
+	// index is nil unless the backups are in a store. The options have then chosen the backup in located.
+	index    *archive.Index
+	located  *archive.Entry
+	conn     *remote.Conn
+	reporter progress.Reporter
+	files    []*source.File // files is sorted oldest first.
+	findings map[*source.File]findings
+	catchUp  *catchUp // catchUp is nil without RestoreOptions.Since.
+	// versions is how many versions will be restored, or an upper bound if there are several files.
+	versions int64
+	limiting errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
+	created  string         // created is the id of the last tenant that this restore has created.
+
+	mu     sync.Mutex
+	result RestoreResult // While versions are imported, mu guards the counts in result.
+}
+
+func (r *restoreJob) String() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return fmt.Sprintf("of %s versions %s; %d already existed or were newer", r.most(), &r.Tally, r.result.Kept)
+}
+
+// most formats the number of versions to restore, with "at most" if there are several files.
+func (r *restoreJob) most() string {
+	if len(r.files) > 1 || r.catchUp != nil { // A key is counted for each file that has it, but restored once.
+		return fmt.Sprintf("at most %d", r.versions)
+	}
+	return fmt.Sprint(r.versions)
+}
+
+// last returns the newest file, which determines the tenants to restore.
+func (r *restoreJob) last() *source.File { return r.files[len(r.files)-1] }
+
+// RestoreResult is the result of a restore.
+type RestoreResult struct {
+	File     string `json:"file"`
+	Tenants  int    `json:"tenants"`
+	Versions int64  `json:"versions"`
+	Written  int64  `json:"written"`
+	// Kept counts keys that the cluster had in the backup's version or a newer one.
+	Kept int64 `json:"kept"`
+	// Newer counts the keys not restored because the cluster has a newer version.
+	Newer int64 `json:"newer"`
+	Bytes int64 `json:"bytes"`
+
+	// Missing lists the tenants that were not restored completely. The reporter has received the reasons.
+	Missing []string `json:"missing_tenants,omitempty"`
+
+	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
+
+}
+
+// Check verifies backup files without a coordinator. Several files must be a full backup and its incremental
+// backups, in order. At most one path may be "-".
+func Check(
+	ctx context.Context, paths []string, opts RestoreOptions, reporter progress.Reporter,
+) ([]CheckResult, error) {
+	opts.check = true
+	r := &restoreJob{opts: opts, paths: paths, reporter: reporter}
+	defer r.Close()
+	if err := r.readAll(ctx); err != nil {
+		return nil, err
+	}
+	results := make([]CheckResult, len(r.files))
+	for i, b := range r.files {
+		for _, id := range b.Contents.Tenants {
+			if err := r.findings[b].refused[id]; err != nil {
+				return nil, err
+			}
+		}
+		results[i] = checked(b)
+	}
+	for _, id := range r.last().IDs() {
+		if !r.chosen(id) {
+			continue
+		}
+		if err := r.unread(ctx, id); err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
+// Restore restores a full backup and the following incremental backups, oldest first.
+// All files are verified before anything changes. At most one path may be "-".
+// If the only path is a directory or a bucket (see IsLocation), the options choose among the backups there.
+// The failure of one among several tenants is no error; see RestoreResult.Missing.
+func Restore(
+	ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter,
+) (*RestoreResult, error) {
+	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
+	defer r.Close()
+	if err := r.readAll(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.checkSelection(ctx); err != nil {
+		return nil, err
+	}
+	last := r.last()
+	r.result = RestoreResult{File: last.Path, DataLoss: last.Contents.DataLoss}
+	if last.Contents.DataLoss {
+		reporter.Printf("warning: %s was %s", last.Path, remote.DataLoss)
+	}
+	r.Start = time.Now()
+	hide := r.reporter.Show(r)
+	err := r.send(ctx)
+	hide()
+	if err != nil {
+		return nil, r.interrupted(err)
+	}
+	if r.Store != nil && len(r.result.Missing) == 0 {
+		reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine("-since", last.Path))
+	}
+	r.result.Versions = r.Records.Load()
+	r.result.Bytes = r.Bytes.Load()
+	return &r.result, nil
+}
+
+// readAll opens and verifies the files.
+func (r *restoreJob) readAll(ctx context.Context) error {
+	r.Stdin = r.opts.Stdin
+	r.findings = map[*source.File]findings{}
+	if err := r.ReadIdentities(r.opts.IdentityFiles); err != nil {
+		return err
+	}
+	if len(r.paths) == 1 && objectstore.IsLocation(r.paths[0]) {
+		if err := r.locate(ctx, r.paths[0]); err != nil {
+			return err
+		}
+	}
+	if r.opts.Since != "" {
+		return r.readSince(ctx)
+	}
+	for _, path := range r.paths {
+		b, err := r.read(ctx, path, func(string, []*format.Version) {})
+		if err != nil && r.Store != nil && len(r.files) > 0 {
+			return archive.WithEarlier(err, r.Manifests[r.last().Path])
+		}
+		if err != nil {
+			return err
+		}
+		r.files = append(r.files, b)
+	}
+	if r.opts.check && len(r.files) == 1 && r.Store == nil { // A single file may be checked without its predecessors.
+		return nil
+	}
+	source.Inherit(r.files)
+	return source.CheckChain(r.files)
+}
+
+// checkSelection fails if the files lack the selected tenant or prefixes.
+func (r *restoreJob) checkSelection(ctx context.Context) error {
+	last := r.last()
+	switch id := r.opts.Tenant; {
+	case id == "" || last.Has(id):
+	case last.Totals[id] == nil:
+		return r.suggestTenant(ctx, id, fmt.Errorf("%s does not contain tenant %q; it contains %s",
+			last.Path, id, cmp.Or(human.Enumerate("and", last.IDs()...), "no tenant")))
+	case last.Totals[id].Gone:
+		return r.suggestTenant(ctx, id,
+			fmt.Errorf("%s lacks tenant %q, which was deleted during the backup", last.Path, id))
+	default:
+		return r.unread(ctx, id)
+	}
+	if r.versions == 0 && len(r.opts.Prefixes) > 0 && r.catchUp == nil {
+		contain := "contains"
+		if len(r.files) > 1 {
+			contain = "contain"
+		}
+		var names, prefixes []string
+		for _, b := range r.files {
+			names = append(names, b.Path)
+		}
+		for _, prefix := range r.opts.Prefixes {
+			prefixes = append(prefixes, human.Quote(prefix))
+		}
+		return fmt.Errorf("%s %s no key that begins with %s",
+			human.Enumerate("and", names...), contain, human.Enumerate("or", prefixes...))
+	}
+	return nil
+}
+
+// interrupted adds to an error how many versions were restored before the error.
+func (r *restoreJob) interrupted(err error) error {
+	done := r.Records.Load()
+	again := ""
+	if done == 0 {
+		return err
+	}
+	if remote.Transient(err) {
+		again = "; run it again to continue"
+	}
+	return fmt.Errorf("%w (%d of %s versions were restored%s)", err, done, r.most(), again)
+}
+
+// chosen reports whether to restore a tenant.
+func (r *restoreJob) chosen(id string) bool {
+	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().Totals[id].Gone
+}
+
+// selected returns the versions whose keys begin with one of RestoreOptions.Prefixes, if any prefix is given.
+func (r *restoreJob) selected(versions []*format.Version) []*format.Version {
+	if len(r.opts.Prefixes) == 0 {
+		return versions
+	}
+	return slices.DeleteFunc(versions, func(v *format.Version) bool {
+		return !slices.ContainsFunc(r.opts.Prefixes, func(prefix string) bool {
+			return strings.HasPrefix(v.Key, prefix)
+		})
+	})
+}
+
+const limitsAtOnce = 64
+
+// versionSource yields a tenant's versions as Chain.Next does.
+type versionSource interface {
+	Next() ([]*format.Version, error)
+}
+
+// tenantOpener returns a tenant's settings, and the versions to send. Callers must ask in id order.
+type tenantOpener func(ctx context.Context, id string) (*format.Tenant, versionSource, error)
+
+// reopen prepares to read the verified files again.
+func (r *restoreJob) reopen() (_ tenantOpener, err error) {
+	if r.catchUp != nil {
+		return r.openChanges, nil
+	}
+	files := make([]io.Reader, len(r.files))
+	for i, b := range r.files {
+		if files[i], err = b.Reopen(); err != nil {
+			return nil, err
+		}
+	}
+	chain, err := merge.NewChain(files...)
+	if err != nil {
+		return nil, err
+	}
+	return func(_ context.Context, id string) (*format.Tenant, versionSource, error) {
+		settings, err := r.openTenant(chain, id)
+		if err != nil {
+			return nil, nil, fatalError{err}
+		}
+		return settings, chain, nil
+	}, nil
+}
+
+// send restores one tenant after another. A tenant that fails does not stop the following tenants.
+func (r *restoreJob) send(ctx context.Context) (err error) {
+	open, err := r.reopen()
+	if err != nil {
+		return err
+	}
+	r.limiting.SetLimit(limitsAtOnce)
+	defer func() { err = cmp.Or(err, r.limiting.Wait()) }()
+	for _, id := range r.last().IDs() {
+		if !r.chosen(id) {
+			if r.last().Totals[id].Gone {
+				r.reporter.Printf("skipping tenant %q, which was deleted during the backup", id)
+			}
+			continue
+		}
+		err := r.restoreTenant(ctx, id, open)
+		if err == nil {
+			r.result.Tenants++
+			continue
+		}
+		if r.opts.Tenant != "" || len(r.last().Totals) == 1 ||
+			ctx.Err() != nil || errors.As(err, new(fatalError)) {
+			return err
+		}
+		r.reporter.Printf("error: %s", r.conn.Describe(err))
+		r.result.Missing = append(r.result.Missing, id)
+	}
+	return nil
+}
+
+// fatalError is a failure that would recur for every tenant, because the backup or the coordinator cannot be read.
+type fatalError struct{ error }
+
+func (e fatalError) Unwrap() error { return e.error }
+
+// openTenant is like Chain.Tenant, but can also merge files that lack the tenant's rule.
+func (r *restoreJob) openTenant(chain *merge.Chain, id string) (*format.Tenant, error) {
+	settings, err := chain.Tenant(id)
+	if err != nil || settings.PartitionBy != "" {
+		return settings, err
+	}
+
+	var orders []*merge.KeyOrder
+	for _, b := range r.files {
+		orders = append(orders, r.findings[b].orders[id])
+	}
+	rule := chain.InferRule(orders)
+	if rule != ring.ByKey {
+		r.reporter.Printf("warning: tenant %q had partitions, probably by %v, but release 0.3.0 has not stored "+
+			"the rule; to keep them, restore into a tenant that you have created with -partition-by", id, rule)
+	}
+	return settings, nil
+}

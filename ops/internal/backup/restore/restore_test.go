@@ -1,0 +1,145 @@
+package restore
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
+	"github.com/pairdb/coordinator/ops/internal/backup/backuptest"
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
+	"github.com/pairdb/coordinator/ops/internal/backup/merge"
+	"github.com/pairdb/coordinator/ops/internal/backup/source"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// slowImports is a coordinator that finds each version in place, as after an attempt that has timed out.
+type slowImports struct {
+	pb.CoordinatorServiceClient
+	exists bool
+}
+
+func (c *slowImports) GetTenant(
+	context.Context, *pb.GetTenantRequest, ...grpc.CallOption,
+) (*pb.GetTenantResponse, error) {
+	if !c.exists {
+		return nil, status.Error(codes.NotFound, "no tenant")
+	}
+	return new(pb.GetTenantResponse), nil
+}
+
+func (c *slowImports) CreateTenant(
+	context.Context, *pb.CreateTenantRequest, ...grpc.CallOption,
+) (*pb.CreateTenantResponse, error) {
+	c.exists = true
+	return new(pb.CreateTenantResponse), nil
+}
+
+func (*slowImports) ImportVersions(
+	_ context.Context, req *pb.ImportVersionsRequest, _ ...grpc.CallOption,
+) (*pb.ImportVersionsResponse, error) {
+	return &pb.ImportVersionsResponse{Kept: int64(len(req.Versions))}, nil
+}
+
+func TestNothingIsAlreadyInANewTenant(t *testing.T) {
+	conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: &remote.Endpoint{Timeout: time.Minute}}
+	paths := []string{backuptest.Wrote(10, "v").Save(t, firstMoment)}
+	for kept := range int64(2) {
+		r, err := Restore(t.Context(), conn, paths, RestoreOptions{Create: true}, progress.Silent{})
+		must.Succeed(t, err)
+		if r.Kept != kept || r.Written != 1-kept {
+			t.Errorf("restore %d: %+v", kept+1, r)
+		}
+	}
+}
+
+func TestInterruptedRestore(t *testing.T) {
+	for _, test := range []struct {
+		done int64
+		code codes.Code
+		want string
+	}{
+		{0, codes.Unavailable, "no"},
+		{2, codes.NotFound, "no (2 of 5 versions were restored)"},
+		{2, codes.Unavailable, "no (2 of 5 versions were restored; run it again to continue)"},
+	} {
+		r := &restoreJob{versions: 5}
+		r.Records.Store(test.done)
+		failure, err := status.New(test.code, "no").WithDetails(&errdetails.ErrorInfo{Reason: "REASON"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := new(remote.Endpoint).Describe(r.interrupted(failure.Err())).Message; got != test.want {
+			t.Errorf("%+v: %q", test, got)
+		}
+	}
+}
+
+func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
+	store := backuptest.EmptyStore(t)
+	incremental := backuptest.Written(t, &format.Contents{ID: "b", Previous: &format.Previous{ID: "a"}}, []backuptest.Step{backuptest.EndFile})
+	storeFile(t, store, storeNext(t, store, nil), incremental)
+	_, err := Check(t.Context(), []string{store.Path("")}, RestoreOptions{}, progress.Silent{})
+	if err == nil || !strings.Contains(err.Error(), "only what has changed") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestRestoreWarnsOfANewerObject(t *testing.T) {
+	store := backuptest.EmptyStore(t)
+	full := storeNext(t, store, nil)
+	last := storeNext(t, store, full)
+	must.Succeed(t, store.Delete(t.Context(), last.Name+archive.ManifestSuffix))
+	for at, warns := range map[time.Time]bool{{}: true, last.Time: true, full.Time: false} {
+		said := new(backuptest.Transcript)
+		r := &restoreJob{opts: RestoreOptions{At: at}, reporter: said}
+		must.Succeed(t, r.locate(t.Context(), store.Path("")))
+		if strings.Contains(said.Text, last.DataObject()) != warns {
+			t.Errorf("at %v: %s", at, said.Text)
+		}
+	}
+}
+
+// Release 0.3.0 receives the keys in the order of the rule, but does not store the rule.
+func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
+	keys := []string{"a", "a{1}", "a{2}", "b{1}", "b{2}", "c{3}", "d{3}", "e{4}"}
+	files := [][]byte{backuptest.TaggedFile(t, "", 1, 1, keys), backuptest.TaggedFile(t, "", 2, 2, keys[2:3])}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := &restoreJob{reporter: progress.Silent{}, findings: map[*source.File]findings{}}
+	for _, file := range files {
+		path := filepath.Join(t.TempDir(), "backup")
+		must(os.WriteFile(path, file, 0o600))
+		r.paths = append(r.paths, path)
+		checked, err := r.read(t.Context(), path, func(string, []*format.Version) {})
+		must(err)
+		r.files = append(r.files, checked)
+	}
+
+	chain, err := merge.NewChain(backuptest.Readers(files)...)
+	must(err)
+	_, err = r.openTenant(chain, "t")
+	must(err)
+	merged, err := chain.Next()
+	must(err)
+	wrong := func(v *format.Version) bool { return (string(v.Value) == "2") != (v.Key == keys[2]) }
+	if len(merged) != len(keys) || slices.ContainsFunc(merged, wrong) {
+		t.Errorf("got %v", merged)
+	}
+}

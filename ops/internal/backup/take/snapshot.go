@@ -1,0 +1,124 @@
+package take
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
+	"github.com/pairdb/coordinator/ops/internal/backup/source"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const (
+	// maxRestarts is how often a backup begins again after losing its snapshot.
+	maxRestarts = 2
+	// abandonTimeout is how long a failed or interrupted backup waits for its snapshot to be closed.
+	abandonTimeout = 3 * time.Second
+)
+
+// begin takes the snapshot, and decides whether the backup is incremental.
+func (b *backupJob) begin(ctx context.Context) error {
+	req := &pb.BeginBackupRequest{Snapshot: !b.opts.AcceptDataLoss}
+	if b.bases != nil {
+		b.bases.offer(req)
+	} else if b.previous != nil {
+		req.PreviousMark = b.previous.End.Mark
+	}
+	begun, err := remote.Call(ctx, b.conn, b.conn.BeginBackup, req)
+	// Killed commands may have left as many snapshots as a node keeps. These give way later than the usual retries end.
+	for ends := time.Now().Add(b.conn.Timeout); remote.Reason(err) == "OVERLOADED" && time.Now().Before(ends); {
+		begun, err = remote.Call(ctx, b.conn, b.conn.BeginBackup, req)
+	}
+	if err != nil {
+		return b.suggest(err)
+	}
+	c := &format.Contents{
+		ID: uuid.NewString(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant,
+		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss,
+	}
+	b.contents = c
+	b.snapshot = begun.GetSnapshot()
+	if len(b.snapshot) > 0 {
+		c.Moment = begun.GetMomentMs()
+	} else if !c.DataLoss {
+		b.reporter.Printf("warning: this backup is not of one moment, and may have only a part of a transaction, " +
+			"because the upgrade of the cluster is not finished; see: coordinator upgrade status")
+	}
+	return b.continueChain(ctx, begun)
+}
+
+// fullReason returns why a backup cannot build on the previous backup, or "".
+func fullReason(previous *source.File, begun *pb.BeginBackupResponse) string {
+	switch {
+	case previous.Contents.DataLoss:
+		return "the previous backup was read without a quorum"
+	case previous.Contents.Cluster != begun.GetClusterId():
+		return "the previous backup is of another cluster"
+	case len(begun.GetSnapshot()) == 0:
+		return cmp.Or(begun.GetFullReason(), "the upgrade of the cluster is not finished")
+	case previous.Contents.Moment == 0:
+		return "the previous backup is not of one moment"
+	case len(previous.End.Mark) == 0:
+		return "the previous backup could not close its snapshot"
+	}
+	return begun.GetFullReason()
+}
+
+// end closes the snapshot, and returns the mark for the next backup. A backup without a mark can still be restored,
+// so a failure is only a warning.
+func (b *backupJob) end(ctx context.Context) (mark []byte) {
+	if len(b.snapshot) == 0 {
+		return nil
+	}
+	ended, err := remote.Call(ctx, b.conn, b.conn.EndBackup,
+		&pb.EndBackupRequest{Snapshot: b.snapshot, MissingNodes: b.missing})
+	if err == nil {
+		b.snapshot = nil
+	} else if ctx.Err() == nil {
+		b.reporter.Printf("warning: the next backup will be a full one, because the snapshot could not be closed: %s",
+			b.conn.Describe(err))
+	}
+	return ended.GetMark()
+}
+
+// abandon closes a snapshot that is still open. All nodes are named as missing, so that no node remembers a mark
+// that no backup will use.
+func (b *backupJob) abandon(ctx context.Context) {
+	if len(b.snapshot) == 0 {
+		return
+	}
+	req := &pb.EndBackupRequest{Snapshot: b.snapshot}
+	for _, n := range b.contents.Nodes {
+		req.MissingNodes = append(req.MissingNodes, n.ID)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
+	defer cancel()
+	_, _ = b.conn.EndBackup(ctx, req) // A node also closes a snapshot that nobody reads.
+}
+
+// repeat calls write, which must discard its earlier output, until the snapshot lasts or b.restarts is used up.
+func (b *backupJob) repeat(write func() error) error {
+	for ; ; b.restarts-- {
+		err := write()
+		if !b.beginsAgain(err) {
+			return err
+		}
+		b.reporter.Printf("beginning again: %s", b.conn.Describe(err))
+	}
+}
+
+func (b *backupJob) beginsAgain(err error) bool {
+	return remote.Reason(err) == "SNAPSHOT_LOST" && b.restarts > 0
+}
+
+// suggest adds a hint about -accept-data-loss to an error, unless the backup already has that flag.
+func (b *backupJob) suggest(err error) error {
+	if b.opts.AcceptDataLoss {
+		return err
+	}
+	return remote.SuggestDataLoss(err)
+}
