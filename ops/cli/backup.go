@@ -33,7 +33,7 @@ type backupCommands struct {
 	policy    archive.Policy
 	every     period
 	place     string // place is the file, directory or bucket for the backup, or "-" for standard output.
-	restoring restore.RestoreOptions
+	restoring restore.Options
 	at        string
 	check     bool
 }
@@ -129,7 +129,7 @@ restore -at wants it. The command notices missing and truncated objects;
 restore -check reads every byte.`,
 		Flags: []cli.Flag{g.out.jsonFlag()},
 		Action: func(ctx context.Context, cmd *cli.Command) error {
-			store, err := objectstore.OpenStore(ctx, args(cmd)[0], g.conn.endpoint.Timeout)
+			store, err := objectstore.Open(ctx, args(cmd)[0], g.conn.endpoint.Timeout)
 			if err != nil {
 				return err
 			}
@@ -203,16 +203,16 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 	defer saveMemory()()
 	var r *take.Result
 	if g.place == "-" {
-		r, err = take.WriteStream(ctx, conn, g.out.stdout, g.saving, g.out)
+		r, err = take.ToStream(ctx, conn, g.out.stdout, g.saving, g.out)
 		g.out.stdout = g.out.stderr // The summary goes to standard error, because standard output carries the backup.
 	} else if objectstore.IsLocation(g.place) {
 		var store objectstore.Store
-		if store, err = objectstore.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
-			r, err = take.WriteStore(ctx, conn, store, g.saving.Tenant, g.policy, g.out)
+		if store, err = objectstore.Open(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
+			r, err = take.ToStore(ctx, conn, store, g.saving.Tenant, g.policy, g.out)
 			g.warnOfVersions(store)
 		}
 	} else {
-		r, err = take.WriteFile(ctx, conn, g.place, g.saving, g.out)
+		r, err = take.ToFile(ctx, conn, g.place, g.saving, g.out)
 	}
 	if err != nil {
 		return err
@@ -240,7 +240,7 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 		return wrongUsage("-every makes full backups as needed: leave out -full")
 	}
 	defer saveMemory()()
-	store, err := objectstore.OpenStore(ctx, g.place, g.conn.endpoint.Timeout)
+	store, err := objectstore.Open(ctx, g.place, g.conn.endpoint.Timeout)
 	if err != nil {
 		return err
 	}
@@ -250,7 +250,8 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 	}
 
 	var first sync.Once
-	schedule := continuous.Schedule{Every: every, Tenant: g.saving.Tenant, Policy: g.policy, Done: func(r *take.Result) {
+	schedule := continuous.Schedule{Every: every, Tenant: g.saving.Tenant, Policy: g.policy}
+	schedule.Done = func(r *take.Result) {
 		first.Do(func() { g.warnOfVersions(store) })
 		// A log that cannot be written must not stop the backups.
 		if g.out.json {
@@ -258,8 +259,8 @@ func (g *backupCommands) backUpContinuously(ctx context.Context, _ *cli.Command,
 		} else {
 			_ = g.out.print(r.Level + ": " + formatBackup(r))
 		}
-	}}
-	continuous.WriteContinuously(ctx, conn, store, schedule, g.out)
+	}
+	continuous.Run(ctx, conn, store, schedule, g.out)
 	return nil
 }
 
@@ -413,7 +414,7 @@ func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error
 
 func (g *backupCommands) restore(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 	defer saveMemory()()
-	result, err := restore.Restore(ctx, conn, args(cmd), g.restoring, g.out)
+	result, err := restore.Run(ctx, conn, args(cmd), g.restoring, g.out)
 	if err != nil {
 		return err
 	}
@@ -435,7 +436,7 @@ func (t *texts) String() string { return strings.Join(*t, " ") }
 func (t *texts) Get() any { return []string(*t) }
 
 // formatRestore describes the result of a restore.
-func formatRestore(r *restore.RestoreResult) string {
+func formatRestore(r *restore.Result) string {
 	what := fmt.Sprintf("%s of %s: %d written",
 		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), r.Written)
 	if r.Newer > 0 {

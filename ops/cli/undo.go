@@ -22,7 +22,7 @@ type undoCommand struct {
 	conn *connection
 	out  *terminal
 
-	opts     undo.UndoOptions
+	opts     undo.Options
 	from, to string
 }
 
@@ -109,9 +109,9 @@ func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.C
 	if g.out.json {
 		lines := json.NewEncoder(g.out.stdout)
 		lines.SetEscapeHTML(false)
-		g.opts.Each = func(key *undo.UndoKey) error { return lines.Encode(key) }
+		g.opts.Each = func(key *undo.Decision) error { return lines.Encode(key) }
 	}
-	r, err := undo.Undo(ctx, conn, args(cmd), g.opts, g.out)
+	r, err := undo.Run(ctx, conn, args(cmd), g.opts, g.out)
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.C
 }
 
 // formatCounts names the two moments, and counts the keys.
-func (g *undoCommand) formatCounts(r *undo.UndoResult) string {
+func (g *undoCommand) formatCounts(r *undo.Result) string {
 	text := fmt.Sprintf("Changes of tenant %s\n  from the backup of %s\n  to the backup of   %s (%s later)\n\n",
 		human.Text(g.opts.Tenant), archive.FormatMoment(r.From), archive.FormatMoment(r.To),
 		r.To.Sub(r.From).Round(time.Second))
@@ -159,7 +159,7 @@ func (g *undoCommand) formatCounts(r *undo.UndoResult) string {
 }
 
 // formatUndoKeys lists the first changes of a plan, and the first conflicts.
-func formatUndoKeys(r *undo.UndoResult) (text string) {
+func formatUndoKeys(r *undo.Result) (text string) {
 	if !r.Applied && len(r.Examples) > 0 {
 		text += "\nFor example (-json lists all keys):\n"
 		for _, e := range r.Examples {
@@ -180,7 +180,7 @@ func formatUndoKeys(r *undo.UndoResult) (text string) {
 }
 
 // formatAdvice says what to do after a check.
-func (g *undoCommand) formatAdvice(cmd *cli.Command, r *undo.UndoResult) string {
+func (g *undoCommand) formatAdvice(cmd *cli.Command, r *undo.Result) string {
 	if r.Applied {
 		return ""
 	}

@@ -154,10 +154,10 @@ func (s *chainSite) restored(at time.Time) string {
 	for _, t := range tenants {
 		s.remove(t.GetTenantId())
 	}
-	opts := restore.RestoreOptions{Create: true, At: at}
+	opts := restore.Options{Create: true, At: at}
 	_, err = restore.Check(s.Context(), []string{s.store.Path("")}, opts, progress.Silent{})
 	s.Must(err)
-	_, err = restore.Restore(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
+	_, err = restore.Run(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
 	s.Must(err)
 	return s.state()
 }
@@ -222,12 +222,12 @@ func TestBackup_UndoBetweenBackupsThatOmitTheTenant(t *testing.T) {
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		s.Put("k", "good")
 		s.backUp(false)
-		opts := undo.UndoOptions{Tenant: cluster.Tenant, From: s.backUp(true).Time}
+		opts := undo.Options{Tenant: cluster.Tenant, From: s.backUp(true).Time}
 		s.Put("k", "bad")
 		s.backUp(true)
 		opts.To = s.backUp(true).Time
 
-		_, err := undo.Undo(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
+		_, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
 		s.Must(err)
 		s.expect("value", s.Get("k"), "good")
 	})
@@ -253,7 +253,7 @@ func TestBackup_SingleBackupsStayIncrementalInARollingRestart(t *testing.T) {
 		var incremental []bool
 		backUp := func() {
 			s.Put(fmt.Sprint(len(incremental)), "v")
-			result, err := take.WriteStore(s.Context(), s.conn, s.store, "", archive.Policy{}, progress.Silent{})
+			result, err := take.ToStore(s.Context(), s.conn, s.store, "", archive.Policy{}, progress.Silent{})
 			s.Must(err)
 			incremental = append(incremental, result.Incremental)
 		}

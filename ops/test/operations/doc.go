@@ -5,7 +5,7 @@
 //   - remedies: each problem that the command "status" reports is caused, and the printed advice must lead to a
 //     healthy cluster with all keys. Some problems need real processes.
 //   - recovery: how a cluster is founded, and how an empty metadata store becomes the cluster's store.
-//   - continuous: the command "backup -every".
+//   - continuous: the command "backup -every", and the chains of backups that it makes.
 //
 // The packages below this one start real processes, or read the files of earlier releases.
 package operations

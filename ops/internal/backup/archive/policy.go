@@ -158,7 +158,9 @@ func (p *Policy) expiredFrequent(l Listing, own *Entry, old []*Entry, now time.T
 // Prune removes expired backups, and returns how many. If Keep is set, prune also removes old data objects without
 // a manifest. Such an object stays while incremental backups may build on the object, because a user can still
 // restore these backups by naming the files.
-func (p *Policy) Prune(ctx context.Context, store objectstore.Store, l Listing, own *Entry, now time.Time) (int, error) {
+func (p *Policy) Prune(
+	ctx context.Context, store objectstore.Store, l Listing, own *Entry, now time.Time,
+) (int, error) {
 	old := p.expired(l, own, now)
 	removed := len(old)
 	var names []string

@@ -1,3 +1,6 @@
+// Package backuptest builds backup files and stores for the tests of the packages beside it.
+//
+// The command "go test ./ops/internal/backup/merge ./ops/internal/backup/undo" tests this package.
 package backuptest
 
 import (
@@ -115,7 +118,8 @@ func (h Held) Save(t *testing.T, moment time.Time) string {
 			{Key: "k", Head: headcodec.AppendHead(nil, &v.Head), Value: v.Value, Undecided: h.Undecided},
 		}
 	}
-	file := Written(t, &format.Contents{ID: moment.String(), Tenants: []string{"shop"}, Moment: moment.UnixMilli()}, []Step{
+	contents := &format.Contents{ID: moment.String(), Tenants: []string{"shop"}, Moment: moment.UnixMilli()}
+	file := Written(t, contents, []Step{
 		func(w *format.Writer) error { return w.Tenant(&format.Tenant{ID: "shop", Keyspace: "shop"}) },
 		func(w *format.Writer) error { return w.Versions(block) },
 		func(w *format.Writer) error { return w.TenantEnd(false) },
@@ -136,5 +140,5 @@ func (t *Transcript) Printf(format string, args ...any) { t.Text += fmt.Sprintf(
 
 // EmptyStore returns a store in a temporary directory.
 func EmptyStore(t *testing.T) objectstore.Store {
-	return must.Value(objectstore.OpenStore(t.Context(), t.TempDir(), time.Minute))(t)
+	return must.Value(objectstore.Open(t.Context(), t.TempDir(), time.Minute))(t)
 }

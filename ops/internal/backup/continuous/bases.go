@@ -79,6 +79,7 @@ func (b bases) with(m *archive.Manifest) bases {
 			return added.Label.Level > archive.Minute
 		}
 		// A daily backup that is still running may build on any earlier daily backup.
-		return e.Label.Level == archive.Hourly && now.Sub(e.Label.Began).Abs() > sideLifetime && !slices.Contains(chain, e)
+		old := now.Sub(e.Label.Began).Abs() > sideLifetime
+		return e.Label.Level == archive.Hourly && old && !slices.Contains(chain, e)
 	}), added)
 }

@@ -39,14 +39,14 @@ type Schedule struct {
 	Done   func(*take.Result) // Done is called for each finished backup, one call at a time.
 }
 
-// WriteContinuously adds backups to a store until ctx ends. It reports failures and tries again.
+// Run adds backups to a store until ctx ends. It reports failures and tries again.
 //
 // Several jobs and single backups can share a store without locks. Each job continues its own backups, until it
 // finds a newer full backup.
-func WriteContinuously(
+func Run(
 	ctx context.Context, conn *remote.Conn, store objectstore.Store, schedule Schedule, reporter progress.Reporter,
 ) {
-	j := &continuousJob{Schedule: schedule, conn: conn, store: store, reporter: messagesOnly{reporter}}
+	j := &job{Schedule: schedule, conn: conn, store: store, reporter: messagesOnly{reporter}}
 	j.cleaning.SetLimit(1)
 	ctx, cancel := context.WithCancel(ctx)
 	defer j.wait(ctx)
@@ -72,9 +72,9 @@ type messagesOnly struct{ progress.Reporter }
 
 func (messagesOnly) Show(fmt.Stringer) func() { return func() {} }
 
-// continuousJob is the state of WriteContinuously. One goroutine owns it, and makes the frequent backups. At most one
+// job is the state of Run. One goroutine owns it, and makes the frequent backups. At most one
 // daily or full backup and one removal of old backups run beside that goroutine.
-type continuousJob struct {
+type job struct {
 	Schedule
 	clock    take.Clock
 	conn     *remote.Conn
@@ -108,7 +108,7 @@ type outcome struct {
 }
 
 // step makes or begins the backup that is due, if any, and returns the time until the next step.
-func (j *continuousJob) step(ctx context.Context) (time.Duration, error) {
+func (j *job) step(ctx context.Context) (time.Duration, error) {
 	cluster, err := j.conn.DescribeCluster(ctx)
 	if err != nil {
 		return pollInterval, err
@@ -140,7 +140,7 @@ func (j *continuousJob) step(ctx context.Context) (time.Duration, error) {
 func reached(t time.Time) bool { return !time.Now().Before(t) }
 
 // stepInMigration begins a full backup, unless the job is resting. A migration allows no other kind.
-func (j *continuousJob) stepInMigration(ctx context.Context) {
+func (j *job) stepInMigration(ctx context.Context) {
 	if !j.migrating {
 		j.reporter.Printf("a migration runs: until it ends, all backups are full, "+
 			"and each is followed by a pause of %d times its duration", migrationRest)
@@ -152,7 +152,7 @@ func (j *continuousJob) stepInMigration(ctx context.Context) {
 }
 
 // scheduleNext sets the time of the backup after the one that begins now.
-func (j *continuousJob) scheduleNext() {
+func (j *job) scheduleNext() {
 	pause := j.Every
 	if now := j.clock.Now(); pause < day {
 		// Daily backups stay a day apart, as tombstone_grace demands, even if the interval does not divide a day.
@@ -162,7 +162,7 @@ func (j *continuousJob) scheduleNext() {
 }
 
 // backUp makes a frequent backup, or begins a daily or full one. It reports whether it has done either.
-func (j *continuousJob) backUp(ctx context.Context) bool {
+func (j *job) backUp(ctx context.Context) bool {
 	// A daily backup may be unable to begin, because one still runs or has just failed. The frequent backups then go
 	// on, or a slow daily backup would leave all its hours without a backup.
 	now := j.clock.Now()
@@ -198,7 +198,7 @@ func (j *continuousJob) backUp(ctx context.Context) bool {
 }
 
 // series returns a copy of what a backup needs of the job, which another goroutine may use.
-func (j *continuousJob) series() take.Series {
+func (j *job) series() take.Series {
 	return take.Series{
 		Conn: j.conn, Store: j.store, Tenant: j.Tenant, Policy: j.Policy,
 		Interval: j.Every, Clock: j.clock, Reporter: j.reporter,
@@ -213,7 +213,7 @@ func carryOut(ctx context.Context, series take.Series, plan take.Plan) outcome {
 }
 
 // beginDaily begins a daily backup, which becomes a full one if need be. It returns false if that has to wait.
-func (j *continuousJob) beginDaily(ctx context.Context) bool {
+func (j *job) beginDaily(ctx context.Context) bool {
 	if j.running != nil || !reached(j.retryAt) {
 		return false
 	}
@@ -232,8 +232,9 @@ func (j *continuousJob) beginDaily(ctx context.Context) bool {
 }
 
 // newChainReason returns why the next daily backup must be a full one, or "".
-func (j *continuousJob) newChainReason() string {
-	last := archive.Listing{Entries: j.bases}.Last(func(e *archive.Entry) bool { return e.Label.Level == archive.Daily })
+func (j *job) newChainReason() string {
+	isDaily := func(e *archive.Entry) bool { return e.Label.Level == archive.Daily }
+	last := archive.Listing{Entries: j.bases}.Last(isDaily)
 	switch {
 	case last == nil:
 		return "there is no intact backup of this cluster for these tenants and recipients"
@@ -244,7 +245,7 @@ func (j *continuousJob) newChainReason() string {
 }
 
 // endDaily takes the outcome of a daily or full backup.
-func (j *continuousJob) endDaily(ctx context.Context, o outcome) {
+func (j *job) endDaily(ctx context.Context, o outcome) {
 	j.running = nil
 	now := time.Now()
 	if o.err == nil {
@@ -263,7 +264,7 @@ func (j *continuousJob) endDaily(ctx context.Context, o outcome) {
 }
 
 // end takes the outcome of any backup. Only a success leads to the removal of old backups.
-func (j *continuousJob) end(ctx context.Context, kind string, o outcome) {
+func (j *job) end(ctx context.Context, kind string, o outcome) {
 	if o.err != nil {
 		j.warn(ctx, "the "+kind+" backup has failed, and the job will try again", o.err)
 		if errors.Is(o.err, fs.ErrNotExist) || errors.Is(o.err, archive.ErrUnreadable) {
@@ -289,12 +290,12 @@ func (j *continuousJob) end(ctx context.Context, kind string, o outcome) {
 }
 
 // usable reports whether the job can build on a stored backup of its cluster.
-func (j *continuousJob) usable(e *archive.Entry) bool {
+func (j *job) usable(e *archive.Entry) bool {
 	return e != nil && e.Readable() && e.Only == j.Tenant && j.Policy.UnusableReason(e) == ""
 }
 
 // newestChain returns the name of a cluster's last full backup on which the job can build, or "".
-func (j *continuousJob) newestChain(x *archive.Index, cluster string) string {
+func (j *job) newestChain(x *archive.Index, cluster string) string {
 	full := x.Last(func(e *archive.Entry) bool {
 		return e.Cluster == cluster && e.Previous == "" && len(e.Mark) > 0 && j.usable(e)
 	})
@@ -305,7 +306,7 @@ func (j *continuousJob) newestChain(x *archive.Index, cluster string) string {
 }
 
 // findBases continues the newest chain's last daily backup, or the last hourly backup that builds on it.
-func (j *continuousJob) findBases(ctx context.Context, cluster string) error {
+func (j *job) findBases(ctx context.Context, cluster string) error {
 	x, place, err := j.series().Open(ctx, cluster)
 	if err != nil {
 		return err
@@ -314,7 +315,8 @@ func (j *continuousJob) findBases(ctx context.Context, cluster string) error {
 	chain := j.newestChain(x, cluster)
 	if last := x.Last(func(e *archive.Entry) bool { return e.Chain == chain && j.usable(e) }); last != nil {
 		err := x.LoadIf(ctx, func(l archive.Label) bool {
-			return l.Level == archive.Hourly && l.Chain == archive.LabelOf(last.Chain).ID && !l.Began.Before(last.Label.Began)
+			return l.Level == archive.Hourly && l.Chain == archive.LabelOf(last.Chain).ID &&
+				!l.Began.Before(last.Label.Began)
 		})
 		if err != nil {
 			return err
@@ -330,7 +332,7 @@ func (j *continuousJob) findBases(ctx context.Context, cluster string) error {
 }
 
 // checkBases lists the store, and gives up the bases that can no longer be restored.
-func (j *continuousJob) checkBases(ctx context.Context) error {
+func (j *job) checkBases(ctx context.Context) error {
 	x, err := archive.OpenIndex(ctx, j.store, j.index)
 	if err != nil {
 		return err
@@ -362,7 +364,7 @@ func (j *continuousJob) checkBases(ctx context.Context) error {
 }
 
 // beginCleaning removes old backups and abandoned uploads in the background, if the job's new backup is intact.
-func (j *continuousJob) beginCleaning(ctx context.Context, own *archive.Entry) {
+func (j *job) beginCleaning(ctx context.Context, own *archive.Entry) {
 	if !j.usable(own) {
 		return
 	}
@@ -380,14 +382,14 @@ func (j *continuousJob) beginCleaning(ctx context.Context, own *archive.Entry) {
 }
 
 // warn reports a failure, unless the end of the job has caused it. Any goroutine may call warn.
-func (j *continuousJob) warn(ctx context.Context, what string, err error) {
+func (j *job) warn(ctx context.Context, what string, err error) {
 	if ctx.Err() == nil {
 		j.reporter.Printf("warning: %s: %s", what, j.conn.Describe(err))
 	}
 }
 
 // wait waits for the background work after ctx has ended, so that a running backup closes its snapshot.
-func (j *continuousJob) wait(ctx context.Context) {
+func (j *job) wait(ctx context.Context) {
 	if j.running != nil {
 		j.endDaily(ctx, <-j.running)
 	}

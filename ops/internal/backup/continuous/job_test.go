@@ -54,7 +54,7 @@ func simulate(t *testing.T, run func(*simulation)) {
 func (s *simulation) start() (stop func()) {
 	ctx, cancel := context.WithCancel(s.Context())
 	var running sync.WaitGroup
-	running.Go(func() { WriteContinuously(ctx, s.conn, &s.store, s.Schedule, progress.Silent{}) })
+	running.Go(func() { Run(ctx, s.conn, &s.store, s.Schedule, progress.Silent{}) })
 	stop = sync.OnceFunc(func() {
 		cancel()
 		running.Wait()
@@ -141,7 +141,7 @@ func (s *simulation) disturb() {
 	case 8:
 		defer s.start()()
 	case 9:
-		s.Done(must.Value(take.WriteStore(s.Context(), s.conn, &s.store, "", s.Policy, progress.Silent{}))(s))
+		s.Done(must.Value(take.ToStore(s.Context(), s.conn, &s.store, "", s.Policy, progress.Silent{}))(s))
 	}
 	time.Sleep(rand.N(2 * time.Hour))
 }
@@ -331,7 +331,7 @@ func TestFewManifestsAreRead(t *testing.T) {
 		middle := must.Value(s.find(time.Now().Add(-2 * time.Hour)))(s)
 		costs("finding an earlier backup", 1, int64(middle.Depth()+3)) // Three neighbours are read too.
 
-		single := must.Value(take.WriteStore(s.Context(), s.conn, &s.store, "", s.Policy, progress.Silent{}))(s)
+		single := must.Value(take.ToStore(s.Context(), s.conn, &s.store, "", s.Policy, progress.Silent{}))(s)
 		costs("a single backup", 2, 10)
 		if e := must.Value(s.find(time.Time{}))(s); e.DataObject() != single.File {
 			s.Errorf("%s hides the single backup", e.Name)
@@ -370,7 +370,8 @@ func TestJobMovesToAFullBackupOfAnotherCommand(t *testing.T) {
 	simulate(t, func(s *simulation) {
 		s.Every = 10 * time.Minute
 		s.start()
-		full := must.Value(take.WriteStore(s.Context(), s.conn, &s.store, "", archive.Policy{Full: true}, progress.Silent{}))(s)
+		policy := archive.Policy{Full: true}
+		full := must.Value(take.ToStore(s.Context(), s.conn, &s.store, "", policy, progress.Silent{}))(s)
 		s.after(70)
 
 		newest := must.Value(s.find(time.Time{}))(s)

@@ -65,7 +65,8 @@ func (s *memoryStore) Put(ctx context.Context, name string, write func(io.Writer
 	if err := cmp.Or(write(&b), s.fault(ctx)); err != nil {
 		return err
 	}
-	s.objects.Store(name, memoryObject{objectstore.Object{Name: name, Size: int64(b.Len()), Modified: time.Now()}, b.Bytes()})
+	object := objectstore.Object{Name: name, Size: int64(b.Len()), Modified: time.Now()}
+	s.objects.Store(name, memoryObject{object, b.Bytes()})
 	return s.fault(ctx)
 }
 

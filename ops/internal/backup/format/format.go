@@ -1,28 +1,3 @@
-// Package backup backs up and restores tenants. Backup files contain the tenants' data
-// version by version, and can be checked and restored. A Store keeps chains of
-// such files, each with a Manifest.
-//
-// A file consists of a header and blocks. Integers are little-endian. Checksums are CRC-32C.
-//
-//	header  magic (8 bytes) | format (4) | checksum of the 12 bytes before (4)
-//	block   checksum of the rest of the block (4) | length of the payload (4) | number (8) | kind (1) | payload
-//
-// Blocks are numbered from 0. A file has one Contents block; then, for each tenant, one Tenant block,
-// any number of Versions blocks and one TenantEnd block; and finally one End block. Payloads are JSON
-// objects of the type named like the kind, except for Versions:
-//
-//	token | number of versions | per version: flags (1, only in format 3) | key | head | value
-//
-// The number is a varint. Token, key, head and value are a length as a varint, followed by the bytes. The token says
-// where the export continues after this block, and is empty at the end of a tenant. The head is a version
-// without the value, in the binary form of headcodec.AppendHead, which has a separate format byte.
-//
-// A reader rejects files with unknown formats, kinds or fields, because the unknown data might be important.
-//
-// A backup of one moment has format 3. Every other backup has format 2, as do all backups of release 0.1.0.
-// But if a tenant has partitions, the header says 4, because earlier releases would merge the keys in the wrong order.
-// So it does in a sparse file (see Contents.Sparse), whose omitted tenants earlier releases would not restore.
-// The blocks of such a file are those of format 3 or 2, as Contents.Moment decides.
 package format
 
 import (

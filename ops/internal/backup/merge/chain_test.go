@@ -38,7 +38,8 @@ func fileAt(t *testing.T, moment int64, created map[string]int64, all ...stored)
 	})
 	var steps []backuptest.Step
 	for _, id := range ids {
-		steps = append(steps, func(w *format.Writer) error { return w.Tenant(&format.Tenant{ID: id, CreatedAt: created[id]}) })
+		tenant := &format.Tenant{ID: id, CreatedAt: created[id]}
+		steps = append(steps, func(w *format.Writer) error { return w.Tenant(tenant) })
 		for _, s := range all {
 			if s.tenant != id {
 				continue
@@ -47,7 +48,8 @@ func fileAt(t *testing.T, moment int64, created map[string]int64, all ...stored)
 			if s.at > 0 {
 				v.Value = fmt.Append(nil, s.at)
 			}
-			steps = append(steps, func(w *format.Writer) error { return w.Versions(&format.Versions{Versions: []*format.Version{v}}) })
+			block := &format.Versions{Versions: []*format.Version{v}}
+			steps = append(steps, func(w *format.Writer) error { return w.Versions(block) })
 		}
 		steps = append(steps, func(w *format.Writer) error { return w.TenantEnd(false) })
 	}
@@ -130,7 +132,8 @@ func TestChainTellsTenantsApartByKeyspace(t *testing.T) {
 				return w.Tenant(&format.Tenant{ID: "a", CreatedAt: 1, Keyspace: keyspace})
 			},
 			func(w *format.Writer) error {
-				return w.Versions(&format.Versions{Versions: []*format.Version{{Key: key, Head: backuptest.Head(1, false)}}})
+				v := &format.Version{Key: key, Head: backuptest.Head(1, false)}
+				return w.Versions(&format.Versions{Versions: []*format.Version{v}})
 			},
 			func(w *format.Writer) error { return w.TenantEnd(false) },
 			backuptest.EndFile,

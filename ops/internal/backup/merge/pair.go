@@ -25,7 +25,8 @@ func (c *Content) Equals(other *Content) bool {
 	if !c.Live || !other.Live {
 		return c.Live == other.Live
 	}
-	return c.Decoded.Type == other.Decoded.Type && c.Decoded.Expires == other.Decoded.Expires && bytes.Equal(c.Value, other.Value)
+	return c.Decoded.Type == other.Decoded.Type && c.Decoded.Expires == other.Decoded.Expires &&
+		bytes.Equal(c.Value, other.Value)
 }
 
 // Pair reads one tenant of two chains side by side. A file that is in both chains is read once.

@@ -15,13 +15,15 @@ func TestChainMergesInTheOrderOfTheRule(t *testing.T) {
 		full := backuptest.TaggedFile(t, "tag", moment, 1, keys)
 		for _, key := range keys {
 			want := strings.Replace("t/"+strings.Join(keys, "=1 t/")+"=1", key+"=1", key+"=2", 1)
-			if got := chained(t, []string{"t"}, full, backuptest.TaggedFile(t, "tag", moment, 2, []string{key})); got != want {
+			changed := backuptest.TaggedFile(t, "tag", moment, 2, []string{key})
+			if got := chained(t, []string{"t"}, full, changed); got != want {
 				t.Errorf("got  %s\nwant %s", got, want)
 			}
 		}
 	}
 
-	c, err := NewChain(backuptest.Readers([][]byte{backuptest.TaggedFile(t, "", 1, 1, keys), backuptest.TaggedFile(t, "", 2, 2, keys[:3])})...)
+	files := [][]byte{backuptest.TaggedFile(t, "", 1, 1, keys), backuptest.TaggedFile(t, "", 2, 2, keys[:3])}
+	c, err := NewChain(backuptest.Readers(files)...)
 	if err == nil {
 		_, err = c.Tenant("t")
 	}

@@ -51,9 +51,9 @@ func IsLocation(path string) bool {
 // namesS3 reports whether a path begins with "s3:". Typos like s3:/BUCKET must not be taken for local directories.
 func namesS3(path string) bool { return strings.HasPrefix(strings.ToLower(path), "s3:") }
 
-// OpenStore opens s3://BUCKET/PREFIX/ or a directory. A request to S3 fails if no byte moves
+// Open opens s3://BUCKET/PREFIX/ or a directory. A request to S3 fails if no byte moves
 // for timeout, and is then retried for as long again.
-func OpenStore(ctx context.Context, location string, timeout time.Duration) (Store, error) {
+func Open(ctx context.Context, location string, timeout time.Duration) (Store, error) {
 	switch scheme, rest, isURL := strings.Cut(location, "://"); {
 	case location == "" || (isURL && scheme != "s3") || (!isURL && namesS3(location)):
 		return nil, fmt.Errorf("%q is neither s3://BUCKET/PREFIX/ nor a directory", location)

@@ -9,7 +9,7 @@ import (
 
 func TestMistypedBucketIsNoDirectory(t *testing.T) {
 	for _, location := range []string{"s3:/backups/p/", "s3:backups/p/", "S3:backups", "gs://backups/"} {
-		if _, err := OpenStore(t.Context(), location, time.Second); err == nil || !IsLocation(location) {
+		if _, err := Open(t.Context(), location, time.Second); err == nil || !IsLocation(location) {
 			t.Errorf("%s passes for a local path", location)
 		}
 	}

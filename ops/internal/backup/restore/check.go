@@ -38,12 +38,12 @@ type findings struct {
 }
 
 // read opens and checks a file, and counts the versions to restore. It passes each tenant's selected versions to see.
-func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*format.Version)) (*source.File, error) {
+func (r *job) read(ctx context.Context, path string, see func(string, []*format.Version)) (*source.File, error) {
 	paths := slices.Clone(r.paths)
 	if at := slices.Index(paths, path); at >= 0 {
 		paths[at] = "-"
 	}
-	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
+	selected := int64(0) // selected counts the current tenant's versions that match Options.Prefixes.
 	tenant := ""
 	refused := map[string]error{}
 	orders := map[string]*merge.KeyOrder{}
@@ -59,7 +59,8 @@ func (r *restoreJob) read(ctx context.Context, path string, see func(string, []*
 			selected += int64(len(versions))
 			see(tenant, versions)
 			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
-				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w", tenant, source.DisplayName(path), err)
+				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w",
+					tenant, source.DisplayName(path), err)
 			}
 		case format.KindTenantEnd:
 			id := b.TenantEnd.ID

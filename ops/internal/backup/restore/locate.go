@@ -10,8 +10,8 @@ import (
 )
 
 // locate replaces r.paths by the full backup and the incremental backups that the options choose in a store.
-func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
-	if r.Store, err = objectstore.OpenStore(ctx, location, r.opts.Timeout); err != nil {
+func (r *job) locate(ctx context.Context, location string) (err error) {
+	if r.Store, err = objectstore.Open(ctx, location, r.opts.Timeout); err != nil {
 		return err
 	}
 	l, err := archive.ListAround(ctx, r.Store, r.opts.At)
@@ -49,7 +49,7 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 
 // checkNotOwn fails if a cluster would be rebuilt from its own backup although the store also has backups of
 // another cluster. A nightly backup may have saved the replacement for a lost cluster before the data was restored.
-func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *archive.Entry) error {
+func (r *job) checkNotOwn(ctx context.Context, chosen, other *archive.Entry) error {
 	if r.opts.check || r.opts.Into != "" {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // unread returns an error if the last file names a tenant that its backup could not read.
-func (r *restoreJob) unread(ctx context.Context, id string) error {
+func (r *job) unread(ctx context.Context, id string) error {
 	last := r.last()
 	if t := last.Totals[id]; t != nil && t.Missing != "" {
 		return r.suggestTenant(ctx, id,
@@ -17,7 +17,7 @@ func (r *restoreJob) unread(ctx context.Context, id string) error {
 }
 
 // suggestTenant adds advice to the error about a missing tenant: which backup of the store has the tenant.
-func (r *restoreJob) suggestTenant(ctx context.Context, id string, err error) error {
+func (r *job) suggestTenant(ctx context.Context, id string, err error) error {
 	if r.index == nil {
 		return err
 	}

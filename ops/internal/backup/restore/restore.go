@@ -27,8 +27,8 @@ import (
 // importsAtOnce is the number of ImportVersions requests that a restore has in flight.
 const importsAtOnce = 4
 
-// RestoreOptions select what is restored, and how.
-type RestoreOptions struct {
+// Options select what is restored, and how.
+type Options struct {
 	Tenant   string   // Tenant selects one tenant. An empty Tenant selects all tenants.
 	Into     string   // Into, together with Tenant, is the id under which the tenant is restored.
 	Prefixes []string // Prefixes select keys. Without prefixes, all keys are restored.
@@ -38,16 +38,16 @@ type RestoreOptions struct {
 	Since  string    // The field Since names a backup that was restored already, so that only later changes are sent.
 
 	IdentityFiles []string // IdentityFiles hold the secret keys for encrypted backups.
-	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
+	// At and Cluster choose among the backups in a directory or bucket (see objectstore.IsLocation).
 	At      time.Time     // The last backup whose Manifest.Time is not later is chosen; zero chooses the newest.
 	Cluster string        // Cluster selects by cluster id. An empty Cluster accepts any cluster.
-	Timeout time.Duration // Timeout is how long an S3 request may transfer no byte; see OpenStore.
+	Timeout time.Duration // Timeout is how long an S3 request may transfer no byte; see objectstore.Open.
 
 	check bool // check is set by Check, which verifies without restoring.
 }
 
 // CommandLine returns the equivalent shell command, for advice in messages.
-func (o *RestoreOptions) CommandLine(paths []string) string {
+func (o *Options) CommandLine(paths []string) string {
 	words := []string{"coordinator", "restore"}
 	add := func(set bool, flag ...string) {
 		if set {
@@ -70,11 +70,11 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 	return human.ShellLine(append(words, paths...)...)
 }
 
-// restoreJob is a restore in progress.
-type restoreJob struct {
+// job is a restore in progress.
+type job struct {
 	progress.Tally
 	source.Opener
-	opts  RestoreOptions
+	opts  Options
 	paths []string
 	// index is nil unless the backups are in a store. The options have then chosen the backup in located.
 	index    *archive.Index
@@ -83,24 +83,24 @@ type restoreJob struct {
 	reporter progress.Reporter
 	files    []*source.File // files is sorted oldest first.
 	findings map[*source.File]findings
-	catchUp  *catchUp // catchUp is nil without RestoreOptions.Since.
+	catchUp  *catchUp // catchUp is nil without Options.Since.
 	// versions is how many versions will be restored, or an upper bound if there are several files.
 	versions int64
 	limiting errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
 	created  string         // created is the id of the last tenant that this restore has created.
 
 	mu     sync.Mutex
-	result RestoreResult // While versions are imported, mu guards the counts in result.
+	result Result // While versions are imported, mu guards the counts in result.
 }
 
-func (r *restoreJob) String() string {
+func (r *job) String() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return fmt.Sprintf("of %s versions %s; %d already existed or were newer", r.most(), &r.Tally, r.result.Kept)
 }
 
 // most formats the number of versions to restore, with "at most" if there are several files.
-func (r *restoreJob) most() string {
+func (r *job) most() string {
 	if len(r.files) > 1 || r.catchUp != nil { // A key is counted for each file that has it, but restored once.
 		return fmt.Sprintf("at most %d", r.versions)
 	}
@@ -108,10 +108,10 @@ func (r *restoreJob) most() string {
 }
 
 // last returns the newest file, which determines the tenants to restore.
-func (r *restoreJob) last() *source.File { return r.files[len(r.files)-1] }
+func (r *job) last() *source.File { return r.files[len(r.files)-1] }
 
-// RestoreResult is the result of a restore.
-type RestoreResult struct {
+// Result is the result of a restore.
+type Result struct {
 	File     string `json:"file"`
 	Tenants  int    `json:"tenants"`
 	Versions int64  `json:"versions"`
@@ -132,10 +132,10 @@ type RestoreResult struct {
 // Check verifies backup files without a coordinator. Several files must be a full backup and its incremental
 // backups, in order. At most one path may be "-".
 func Check(
-	ctx context.Context, paths []string, opts RestoreOptions, reporter progress.Reporter,
+	ctx context.Context, paths []string, opts Options, reporter progress.Reporter,
 ) ([]CheckResult, error) {
 	opts.check = true
-	r := &restoreJob{opts: opts, paths: paths, reporter: reporter}
+	r := &job{opts: opts, paths: paths, reporter: reporter}
 	defer r.Close()
 	if err := r.readAll(ctx); err != nil {
 		return nil, err
@@ -160,14 +160,14 @@ func Check(
 	return results, nil
 }
 
-// Restore restores a full backup and the following incremental backups, oldest first.
+// Run restores a full backup and the following incremental backups, oldest first.
 // All files are verified before anything changes. At most one path may be "-".
-// If the only path is a directory or a bucket (see IsLocation), the options choose among the backups there.
-// The failure of one among several tenants is no error; see RestoreResult.Missing.
-func Restore(
-	ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter,
-) (*RestoreResult, error) {
-	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
+// If the only path is a directory or a bucket (see objectstore.IsLocation), the options choose among the backups there.
+// The failure of one among several tenants is no error; see Result.Missing.
+func Run(
+	ctx context.Context, conn *remote.Conn, paths []string, opts Options, reporter progress.Reporter,
+) (*Result, error) {
+	r := &job{conn: conn, opts: opts, paths: paths, reporter: reporter}
 	defer r.Close()
 	if err := r.readAll(ctx); err != nil {
 		return nil, err
@@ -176,7 +176,7 @@ func Restore(
 		return nil, err
 	}
 	last := r.last()
-	r.result = RestoreResult{File: last.Path, DataLoss: last.Contents.DataLoss}
+	r.result = Result{File: last.Path, DataLoss: last.Contents.DataLoss}
 	if last.Contents.DataLoss {
 		reporter.Printf("warning: %s was %s", last.Path, remote.DataLoss)
 	}
@@ -196,7 +196,7 @@ func Restore(
 }
 
 // readAll opens and verifies the files.
-func (r *restoreJob) readAll(ctx context.Context) error {
+func (r *job) readAll(ctx context.Context) error {
 	r.Stdin = r.opts.Stdin
 	r.findings = map[*source.File]findings{}
 	if err := r.ReadIdentities(r.opts.IdentityFiles); err != nil {
@@ -228,7 +228,7 @@ func (r *restoreJob) readAll(ctx context.Context) error {
 }
 
 // checkSelection fails if the files lack the selected tenant or prefixes.
-func (r *restoreJob) checkSelection(ctx context.Context) error {
+func (r *job) checkSelection(ctx context.Context) error {
 	last := r.last()
 	switch id := r.opts.Tenant; {
 	case id == "" || last.Has(id):
@@ -260,7 +260,7 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 }
 
 // interrupted adds to an error how many versions were restored before the error.
-func (r *restoreJob) interrupted(err error) error {
+func (r *job) interrupted(err error) error {
 	done := r.Records.Load()
 	again := ""
 	if done == 0 {
@@ -273,12 +273,12 @@ func (r *restoreJob) interrupted(err error) error {
 }
 
 // chosen reports whether to restore a tenant.
-func (r *restoreJob) chosen(id string) bool {
+func (r *job) chosen(id string) bool {
 	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().Totals[id].Gone
 }
 
-// selected returns the versions whose keys begin with one of RestoreOptions.Prefixes, if any prefix is given.
-func (r *restoreJob) selected(versions []*format.Version) []*format.Version {
+// selected returns the versions whose keys begin with one of Options.Prefixes, if any prefix is given.
+func (r *job) selected(versions []*format.Version) []*format.Version {
 	if len(r.opts.Prefixes) == 0 {
 		return versions
 	}
@@ -300,7 +300,7 @@ type versionSource interface {
 type tenantOpener func(ctx context.Context, id string) (*format.Tenant, versionSource, error)
 
 // reopen prepares to read the verified files again.
-func (r *restoreJob) reopen() (_ tenantOpener, err error) {
+func (r *job) reopen() (_ tenantOpener, err error) {
 	if r.catchUp != nil {
 		return r.openChanges, nil
 	}
@@ -324,7 +324,7 @@ func (r *restoreJob) reopen() (_ tenantOpener, err error) {
 }
 
 // send restores one tenant after another. A tenant that fails does not stop the following tenants.
-func (r *restoreJob) send(ctx context.Context) (err error) {
+func (r *job) send(ctx context.Context) (err error) {
 	open, err := r.reopen()
 	if err != nil {
 		return err
@@ -359,7 +359,7 @@ type fatalError struct{ error }
 func (e fatalError) Unwrap() error { return e.error }
 
 // openTenant is like Chain.Tenant, but can also merge files that lack the tenant's rule.
-func (r *restoreJob) openTenant(chain *merge.Chain, id string) (*format.Tenant, error) {
+func (r *job) openTenant(chain *merge.Chain, id string) (*format.Tenant, error) {
 	settings, err := chain.Tenant(id)
 	if err != nil || settings.PartitionBy != "" {
 		return settings, err

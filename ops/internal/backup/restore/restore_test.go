@@ -57,7 +57,7 @@ func TestNothingIsAlreadyInANewTenant(t *testing.T) {
 	conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: &remote.Endpoint{Timeout: time.Minute}}
 	paths := []string{backuptest.Wrote(10, "v").Save(t, firstMoment)}
 	for kept := range int64(2) {
-		r, err := Restore(t.Context(), conn, paths, RestoreOptions{Create: true}, progress.Silent{})
+		r, err := Run(t.Context(), conn, paths, Options{Create: true}, progress.Silent{})
 		must.Succeed(t, err)
 		if r.Kept != kept || r.Written != 1-kept {
 			t.Errorf("restore %d: %+v", kept+1, r)
@@ -75,7 +75,7 @@ func TestInterruptedRestore(t *testing.T) {
 		{2, codes.NotFound, "no (2 of 5 versions were restored)"},
 		{2, codes.Unavailable, "no (2 of 5 versions were restored; run it again to continue)"},
 	} {
-		r := &restoreJob{versions: 5}
+		r := &job{versions: 5}
 		r.Records.Store(test.done)
 		failure, err := status.New(test.code, "no").WithDetails(&errdetails.ErrorInfo{Reason: "REASON"})
 		if err != nil {
@@ -89,9 +89,10 @@ func TestInterruptedRestore(t *testing.T) {
 
 func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
 	store := backuptest.EmptyStore(t)
-	incremental := backuptest.Written(t, &format.Contents{ID: "b", Previous: &format.Previous{ID: "a"}}, []backuptest.Step{backuptest.EndFile})
+	contents := &format.Contents{ID: "b", Previous: &format.Previous{ID: "a"}}
+	incremental := backuptest.Written(t, contents, []backuptest.Step{backuptest.EndFile})
 	storeFile(t, store, storeNext(t, store, nil), incremental)
-	_, err := Check(t.Context(), []string{store.Path("")}, RestoreOptions{}, progress.Silent{})
+	_, err := Check(t.Context(), []string{store.Path("")}, Options{}, progress.Silent{})
 	if err == nil || !strings.Contains(err.Error(), "only what has changed") {
 		t.Errorf("got %v", err)
 	}
@@ -104,7 +105,7 @@ func TestRestoreWarnsOfANewerObject(t *testing.T) {
 	must.Succeed(t, store.Delete(t.Context(), last.Name+archive.ManifestSuffix))
 	for at, warns := range map[time.Time]bool{{}: true, last.Time: true, full.Time: false} {
 		said := new(backuptest.Transcript)
-		r := &restoreJob{opts: RestoreOptions{At: at}, reporter: said}
+		r := &job{opts: Options{At: at}, reporter: said}
 		must.Succeed(t, r.locate(t.Context(), store.Path("")))
 		if strings.Contains(said.Text, last.DataObject()) != warns {
 			t.Errorf("at %v: %s", at, said.Text)
@@ -122,7 +123,7 @@ func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r := &restoreJob{reporter: progress.Silent{}, findings: map[*source.File]findings{}}
+	r := &job{reporter: progress.Silent{}, findings: map[*source.File]findings{}}
 	for _, file := range files {
 		path := filepath.Join(t.TempDir(), "backup")
 		must(os.WriteFile(path, file, 0o600))

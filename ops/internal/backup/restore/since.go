@@ -15,16 +15,16 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 )
 
-// catchUp is the state of a restore with RestoreOptions.Since. Such a restore compares the chain that was restored
+// catchUp is the state of a restore with Options.Since. Such a restore compares the chain that was restored
 // already with the chosen one, and sends the differences. The files with which both chains begin are not read.
 // The restored backup itself is always read, because it may hold writes that have failed since.
 type catchUp struct {
-	restored []*source.File // restored is the end of the restored chain, as restoreJob.files is of the chosen one.
+	restored []*source.File // restored is the end of the restored chain, as job.files is of the chosen one.
 	cursors  merge.Cursors
 	samples  samples
 
 	before    map[string]*format.Tenant // before has the tenants of the restored backup, as far as they are known.
-	unchanged map[string]bool           // unchanged has the tenants of the chosen backup that restoreJob.files omit.
+	unchanged map[string]bool           // unchanged has the tenants of the chosen backup that job.files omit.
 	// continued is set if the current tenant needs keys from the earlier restore, and so is not new.
 	continued bool
 }
@@ -32,7 +32,7 @@ type catchUp struct {
 func (c *catchUp) last() *source.File { return c.restored[len(c.restored)-1] }
 
 // readSince opens and verifies the ends of both chains.
-func (r *restoreJob) readSince(ctx context.Context) (err error) {
+func (r *job) readSince(ctx context.Context) (err error) {
 	r.catchUp = &catchUp{samples: samples{}, unchanged: map[string]bool{}}
 	restored := []string{r.opts.Since}
 	var chosen []string
@@ -70,7 +70,7 @@ func (r *restoreJob) readSince(ctx context.Context) (err error) {
 }
 
 // findOmitted learns of the tenants that minute backups do not name, so that they are checked too.
-func (r *restoreJob) findOmitted(ctx context.Context) (err error) {
+func (r *job) findOmitted(ctx context.Context) (err error) {
 	c := r.catchUp
 	source.Inherit(c.restored)
 	source.Inherit(r.files)
@@ -109,7 +109,7 @@ func (r *restoreJob) findOmitted(ctx context.Context) (err error) {
 }
 
 // checkTail fails unless r.files lead on from the restored backup.
-func (r *restoreJob) checkTail() error {
+func (r *job) checkTail() error {
 	since := r.catchUp.last()
 	for i, b := range r.files[1:] {
 		if p := b.Contents.Previous; p == nil || p.ID != r.files[i].Contents.ID {
@@ -129,7 +129,7 @@ func (r *restoreJob) checkTail() error {
 }
 
 // tailOfFiles returns the restored file, and the files that are named after it or after a copy of it.
-func (r *restoreJob) tailOfFiles(ctx context.Context) ([]string, error) {
+func (r *job) tailOfFiles(ctx context.Context) ([]string, error) {
 	id, err := r.PeekID(ctx, r.opts.Since)
 	if err != nil {
 		return nil, fmt.Errorf("-since: %w", err)
@@ -143,7 +143,7 @@ func (r *restoreJob) tailOfFiles(ctx context.Context) ([]string, error) {
 
 // tailsInStore returns the paths of both chains from where they part. The chosen chain need not contain the restored
 // backup: an hourly backup passes over the minute backups, and a full one over all.
-func (r *restoreJob) tailsInStore(ctx context.Context) (restored, chosen []string, err error) {
+func (r *job) tailsInStore(ctx context.Context) (restored, chosen []string, err error) {
 	since, ok := archive.ParseName(filepath.Base(r.opts.Since))
 	if !ok {
 		return nil, nil, fmt.Errorf("-since %s is not a backup in %s; give the file that the earlier restore has named",
@@ -178,7 +178,7 @@ func (r *restoreJob) tailsInStore(ctx context.Context) (restored, chosen []strin
 }
 
 // openChanges returns a tenant's settings, and its changes since the restored backup.
-func (r *restoreJob) openChanges(ctx context.Context, id string) (*format.Tenant, versionSource, error) {
+func (r *job) openChanges(ctx context.Context, id string) (*format.Tenant, versionSource, error) {
 	c := &changes{ctx: ctx, now: time.UnixMilli(r.last().Contents.Moment)}
 	to, err := r.catchUp.cursors.Open(r.files, id)
 	if err != nil {

@@ -54,9 +54,9 @@ func (s samples) removeChanged(tenant string, versions []*format.Version) {
 	})
 }
 
-// checkRestored fails if the cluster plainly lacks a tenant of the backup RestoreOptions.Since. It is no proof of the
+// checkRestored fails if the cluster plainly lacks a tenant of the backup Options.Since. It is no proof of the
 // opposite, which would cost as much as the skipped part.
-func (r *restoreJob) checkRestored(ctx context.Context, id string) error {
+func (r *job) checkRestored(ctx context.Context, id string) error {
 	sample, hadValues := r.catchUp.samples[id]
 	id = cmp.Or(r.opts.Into, id)
 	lacks := func(evidence string) error {

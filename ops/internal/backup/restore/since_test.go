@@ -28,28 +28,31 @@ func contentFor(h backuptest.Held) *merge.Content {
 	if !v.Exists() {
 		return new(merge.Content)
 	}
-	stored := &format.Version{Key: "k", Head: headcodec.AppendHead(nil, &v.Head), Value: v.Value, Undecided: h.Undecided}
+	stored := &format.Version{
+		Key: "k", Head: headcodec.AppendHead(nil, &v.Head), Value: v.Value, Undecided: h.Undecided,
+	}
 	return &merge.Content{Version: stored, Decoded: v.Head, Live: v.Live(secondMoment)}
 }
 
 func TestChangeSinceARestoredVersion(t *testing.T) {
 	var none backuptest.Held
-	old := backuptest.Wrote(10, "old")
-	failed := backuptest.Wrote(20, "failed").AsUndecided()
+	wrote := backuptest.Wrote
+	old := wrote(10, "old")
+	failed := wrote(20, "failed").AsUndecided()
 	expiry := secondMoment.Add(time.Hour)
 	for name, test := range map[string]struct {
 		from, to, want backuptest.Held
 		complete       bool
 	}{
 		"created":             {to: old, want: old},
-		"written again":       {from: old, to: backuptest.Wrote(20, "old"), want: backuptest.Wrote(20, "old")},
+		"written again":       {from: old, to: wrote(20, "old"), want: wrote(20, "old")},
 		"proposed again":      {from: old, to: old.ProposedAgain(30)},
 		"not listed":          {from: old},
-		"tombstone collected": {from: old, complete: true, want: backuptest.Wrote(11, "")},
-		"deleted before":      {from: backuptest.Wrote(10, ""), complete: true},
-		"aborted":             {from: failed, to: old.ProposedAgain(30), want: backuptest.Wrote(21, "old")},
-		"aborted creation":    {from: failed, to: none.ProposedAgain(30).Until(firstMoment), want: backuptest.Wrote(21, "")},
-		"aborted, expiring":   {from: failed, to: old.Until(expiry), want: backuptest.Wrote(21, "old").Until(expiry)},
+		"tombstone collected": {from: old, complete: true, want: wrote(11, "")},
+		"deleted before":      {from: wrote(10, ""), complete: true},
+		"aborted":             {from: failed, to: old.ProposedAgain(30), want: wrote(21, "old")},
+		"aborted creation":    {from: failed, to: none.ProposedAgain(30).Until(firstMoment), want: wrote(21, "")},
+		"aborted, expiring":   {from: failed, to: old.Until(expiry), want: wrote(21, "old").Until(expiry)},
 	} {
 		got := (&changes{complete: test.complete}).between(contentFor(test.from), contentFor(test.to))
 		if want := contentFor(test.want).Version; got.String() != want.String() {
@@ -62,8 +65,11 @@ func TestChangeSinceARestoredVersion(t *testing.T) {
 }
 
 // storeNext adds a backup with empty tenants to a store. It is a minute backup unless previous is nil.
-func storeNext(t *testing.T, store objectstore.Store, previous *archive.Manifest, tenants ...*format.Tenant) *archive.Manifest {
-	m := &archive.Manifest{Time: firstMoment.Add(time.Second / 2), OneMoment: true, Base: &archive.Base{Tenants: tenants}}
+func storeNext(
+	t *testing.T, store objectstore.Store, previous *archive.Manifest, tenants ...*format.Tenant,
+) *archive.Manifest {
+	m := &archive.Manifest{Time: firstMoment.Add(time.Second / 2), OneMoment: true}
+	m.Base = &archive.Base{Tenants: tenants}
 	if previous != nil {
 		m.Time = previous.Time.Add(time.Minute)
 	}
@@ -101,10 +107,12 @@ func storeFile(t *testing.T, store objectstore.Store, m *archive.Manifest, file 
 
 func TestRestoreSinceChecksTenantsThatMinuteBackupsOmit(t *testing.T) {
 	store := backuptest.EmptyStore(t)
-	full := storeNext(t, store, nil, &format.Tenant{ID: "busy"}, &format.Tenant{ID: "idle"}, &format.Tenant{ID: "reused"})
+	full := storeNext(t, store, nil,
+		&format.Tenant{ID: "busy"}, &format.Tenant{ID: "idle"}, &format.Tenant{ID: "reused"})
 	since := storeNext(t, store, full)
 	changed := storeNext(t, store, since,
-		&format.Tenant{ID: "busy"}, &format.Tenant{ID: "new", Whole: true}, &format.Tenant{ID: "reused", Keyspace: "2", Whole: true})
+		&format.Tenant{ID: "busy"}, &format.Tenant{ID: "new", Whole: true},
+		&format.Tenant{ID: "reused", Keyspace: "2", Whole: true})
 	storeNext(t, store, changed)
 
 	for tenant, want := range map[string]string{
@@ -113,8 +121,8 @@ func TestRestoreSinceChecksTenantsThatMinuteBackupsOmit(t *testing.T) {
 	} {
 		conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: new(remote.Endpoint)}
 		conn.Timeout = time.Minute
-		opts := RestoreOptions{Tenant: tenant, Create: true, Since: since.DataObject()}
-		_, err := Restore(t.Context(), conn, []string{store.Path("")}, opts, progress.Silent{})
+		opts := Options{Tenant: tenant, Create: true, Since: since.DataObject()}
+		_, err := Run(t.Context(), conn, []string{store.Path("")}, opts, progress.Silent{})
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got %v, want %q", tenant, err, want)
 		}

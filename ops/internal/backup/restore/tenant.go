@@ -18,7 +18,7 @@ import (
 )
 
 // restoreTenant restores the settings and the versions of one of the backup's tenants.
-func (r *restoreJob) restoreTenant(ctx context.Context, id string, open tenantOpener) error {
+func (r *job) restoreTenant(ctx context.Context, id string, open tenantOpener) error {
 	if err := r.unread(ctx, id); err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, open tenantOp
 }
 
 // sendTenant restores the versions of a tenant.
-func (r *restoreJob) sendTenant(ctx context.Context, id string, versions versionSource) error {
+func (r *job) sendTenant(ctx context.Context, id string, versions versionSource) error {
 	imports, of := errgroup.WithContext(ctx)
 	imports.SetLimit(importsAtOnce)
 	for of.Err() == nil {
@@ -79,7 +79,7 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, versions version
 }
 
 // tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow.
-func (r *restoreJob) tenant(ctx context.Context, id string, t *format.Tenant) (made *pb.GetTenantResponse, err error) {
+func (r *job) tenant(ctx context.Context, id string, t *format.Tenant) (made *pb.GetTenantResponse, err error) {
 	get := &pb.GetTenantRequest{TenantId: id}
 	made, err = remote.Call(ctx, r.conn, r.conn.GetTenant, get)
 	if err != nil && status.Code(err) != codes.NotFound {
@@ -119,9 +119,9 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *format.Tenant) (m
 var errNotEmpty = errors.New("the tenant is not empty; choose another name for -into, " +
 	"or add -create=false to merge into the tenant or to continue a restore")
 
-// checkEmpty fails if a tenant has any version, so that a mistyped RestoreOptions.Into cannot merge two tenants.
+// checkEmpty fails if a tenant has any version, so that a mistyped Options.Into cannot merge two tenants.
 // Unlike a listing of keys, an export is permitted for the admin role.
-func (r *restoreJob) checkEmpty(ctx context.Context, id string) error {
+func (r *job) checkEmpty(ctx context.Context, id string) error {
 	stream, err := r.conn.ExportVersions(ctx, &pb.ExportVersionsRequest{
 		TenantId: id, MaxResponseBytes: remote.MaxMessageBytes,
 	})
@@ -139,7 +139,7 @@ func (r *restoreJob) checkEmpty(ctx context.Context, id string) error {
 }
 
 // limits restores the tenant's limits from the backup, unless the tenant already has limits.
-func (r *restoreJob) limits(ctx context.Context, id string, l format.Limits) error {
+func (r *job) limits(ctx context.Context, id string, l format.Limits) error {
 	if l == (format.Limits{}) {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (r *restoreJob) limits(ctx context.Context, id string, l format.Limits) err
 }
 
 // stillThere fails if the tenant was deleted during the restore, even if the id was then reused.
-func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
+func (r *job) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
 	now, err := remote.Call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
 	if (err == nil && now.GetKeyspace() != t.GetKeyspace()) || status.Code(err) == codes.NotFound {
 		return fmt.Errorf("tenant %q was deleted during the restore", t.GetTenantId())
@@ -167,7 +167,7 @@ func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) er
 }
 
 // restore imports one batch of a tenant's versions.
-func (r *restoreJob) restore(ctx context.Context, tenant string, versions []*format.Version) error {
+func (r *job) restore(ctx context.Context, tenant string, versions []*format.Version) error {
 	done, err := r.importVersions(ctx, tenant, versions)
 	if err != nil {
 		return err
@@ -190,7 +190,7 @@ func (r *restoreJob) restore(ctx context.Context, tenant string, versions []*for
 }
 
 // importVersions sends versions, and retries after transient errors.
-func (r *restoreJob) importVersions(
+func (r *job) importVersions(
 	ctx context.Context, tenant string, versions []*format.Version,
 ) (done *pb.ImportVersionsResponse, err error) {
 	req := &pb.ImportVersionsRequest{TenantId: tenant, Versions: versions}

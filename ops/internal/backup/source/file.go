@@ -41,16 +41,17 @@ func (b *File) Has(id string) bool {
 // Verify reads and verifies a whole backup, and calls each (if not nil) with every block. For a compressed
 // file, the error suggests a pipeline such as "zcat FILE | COMMAND", in which COMMAND is the argument command.
 func Verify(
-	ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*format.Block),
+	ctx context.Context, reporter progress.Reporter, path string, input io.Reader, command string,
+	each func(*format.Block),
 ) (*File, error) {
 	b := &File{Path: path, Totals: map[string]*format.TenantEnd{}, Settings: map[string]*format.Tenant{}}
 	var done atomic.Int64
 	total := ""
-	if size := sizeOf(source); size != 0 {
+	if size := sizeOf(input); size != 0 {
 		total = " of " + human.Size(size)
 	}
 	defer reporter.Show(progress.Func(func() string { return "checked " + human.Size(done.Load()) + total }))()
-	reader, err := format.NewReader(source)
+	reader, err := format.NewReader(input)
 	for err == nil && ctx.Err() == nil {
 		var block *format.Block
 		if block, err = reader.Next(); err != nil {
@@ -93,8 +94,8 @@ func Verify(
 }
 
 // sizeOf returns the size of a backup in bytes, or 0 if it is unknown.
-func sizeOf(source io.Reader) int64 {
-	switch s := source.(type) {
+func sizeOf(input io.Reader) int64 {
+	switch s := input.(type) {
 	case *os.File:
 		if info, err := s.Stat(); err == nil {
 			return info.Size()

@@ -12,14 +12,14 @@ import (
 // maxSpool limits the temporary copy of standard input, in bytes.
 const maxSpool = 64 << 30
 
-// open opens a backup that is read twice: from source for verification, and then from f. Standard input can be read
-// only once, so reading source copies the input to the temporary file f. Copying stops if the verification fails.
-func open(path string, stdin io.Reader) (f *os.File, source io.Reader, err error) {
+// open opens a backup that is read twice: from input for verification, and then from f. Standard input can be read
+// only once, so reading input copies the input to the temporary file f. Copying stops if the verification fails.
+func open(path string, stdin io.Reader) (f *os.File, input io.Reader, err error) {
 	if path != "-" {
 		f, err = os.Open(path)
 		return f, f, err
 	}
-	if f, err = tempfile.CreateUnlinked(); err != nil {
+	if f, err = tempfile.Create(); err != nil {
 		return nil, nil, fmt.Errorf("copy standard input: %w", err)
 	}
 	return f, io.TeeReader(stdin, &spool{f, maxSpool}), nil

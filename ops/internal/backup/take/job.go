@@ -54,9 +54,9 @@ type Result struct {
 	MissingNodes remote.MissingNodes `json:"missing_nodes,omitempty"`
 }
 
-// WriteFile writes a backup to path, which must not exist. The file is named path.partial until the backup is
-// written and verified. A later WriteFile replaces a partial file.
-func WriteFile(
+// ToFile writes a backup to path, which must not exist. The file is named path.partial until the backup is
+// written and verified. A later ToFile replaces a partial file.
+func ToFile(
 	ctx context.Context, conn *remote.Conn, path string, opts Options, reporter progress.Reporter,
 ) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter, restarts: maxRestarts}
@@ -73,8 +73,8 @@ func WriteFile(
 	return b.result(path), nil
 }
 
-// WriteStream writes a backup to stdout, and cannot begin again. Nothing is written unless a coordinator is reached.
-func WriteStream(
+// ToStream writes a backup to stdout, and cannot begin again. Nothing is written unless a coordinator is reached.
+func ToStream(
 	ctx context.Context, conn *remote.Conn, stdout io.Writer, opts Options, reporter progress.Reporter,
 ) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter}

@@ -124,7 +124,8 @@ func (s *storeJob) checkPrevious(ctx context.Context, m *archive.Manifest) error
 	}
 	switch r, err := s.store.Get(ctx, m.Previous+archive.ManifestSuffix); {
 	case errors.Is(err, fs.ErrNotExist):
-		return errors.Join(fmt.Errorf("its base was removed: %w", err), s.store.Delete(ctx, m.Name+archive.ManifestSuffix))
+		err = fmt.Errorf("its base was removed: %w", err)
+		return errors.Join(err, s.store.Delete(ctx, m.Name+archive.ManifestSuffix))
 	case err == nil:
 		_ = r.Close() // Closing an object that was only opened loses nothing.
 	}

@@ -50,7 +50,9 @@ func (b *backupJob) unchanged(id string) bool {
 // baseOf returns what the next backup must know of the file that this job has written.
 func (b *backupJob) baseOf(written *source.File) *archive.Base {
 	c := written.Contents
-	base := &archive.Base{ID: c.ID, CreatedAt: c.CreatedAt, Mark: written.End.Mark, Sparse: c.Sparse, Dropped: c.Deleted}
+	base := &archive.Base{
+		ID: c.ID, CreatedAt: c.CreatedAt, Mark: written.End.Mark, Sparse: c.Sparse, Dropped: c.Deleted,
+	}
 	for _, id := range c.Tenants {
 		if written.Has(id) {
 			base.Tenants = append(base.Tenants, written.Settings[id])

@@ -20,10 +20,11 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// WriteStore adds a backup of one tenant, or of all tenants if tenant is empty, to a store. The backup is
+// ToStore adds a backup of one tenant, or of all tenants if tenant is empty, to a store. The backup is
 // incremental if possible. Old backups are removed only after the new backup was verified.
-func WriteStore(
-	ctx context.Context, conn *remote.Conn, store objectstore.Store, tenant string, policy archive.Policy, reporter progress.Reporter,
+func ToStore(
+	ctx context.Context, conn *remote.Conn, store objectstore.Store, tenant string, policy archive.Policy,
+	reporter progress.Reporter,
 ) (*Result, error) {
 	cluster, err := conn.DescribeCluster(ctx)
 	if err != nil {
@@ -79,7 +80,9 @@ type storeJob struct {
 
 // choosePrevious picks the stored backup that the new incremental backup builds on, unless a full backup is due.
 func (s *storeJob) choosePrevious(l archive.Listing, cluster string) {
-	last := l.Last(func(e *archive.Entry) bool { return e.Readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
+	last := l.Last(func(e *archive.Entry) bool {
+		return e.Readable() && e.Cluster == cluster && e.Only == s.opts.Tenant
+	})
 	if last == nil || s.policy.Full {
 		return
 	}
@@ -96,7 +99,10 @@ func (s *storeJob) choosePrevious(l archive.Listing, cluster string) {
 
 // upload writes the data object of a backup to the store, and returns a manifest whose Place is not yet set.
 func (s *storeJob) upload(ctx context.Context) (*archive.Manifest, error) {
-	m := &archive.Manifest{Name: cmp.Or(s.name, archive.NewName(s.clock.Now())), Recipients: format.PublicKeys(s.policy.Recipients)}
+	m := &archive.Manifest{
+		Name:       cmp.Or(s.name, archive.NewName(s.clock.Now())),
+		Recipients: format.PublicKeys(s.policy.Recipients),
+	}
 	var written *source.File
 	err := archive.WriteData(ctx, s.store, m, func(w io.Writer) (err error) {
 		written, err = s.streamChecked(ctx, w)

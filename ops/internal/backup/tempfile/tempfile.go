@@ -1,3 +1,6 @@
+// Package tempfile creates temporary files that have no name, so that no crash leaves a copy of a backup behind.
+//
+// The command "go test ./ops/internal/backup/undo" tests this package.
 package tempfile
 
 import (
@@ -6,8 +9,8 @@ import (
 	"os"
 )
 
-// CreateUnlinked returns a temporary file that disappears when the process ends, even after a crash.
-func CreateUnlinked() (*os.File, error) {
+// Create returns a temporary file that disappears when the process ends, even after a crash.
+func Create() (*os.File, error) {
 	f, err := os.CreateTemp("", "pairdb-*")
 	if err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ import (
 )
 
 // readBackups chooses and verifies the two backups, and stores their differences.
-func (u *undoJob) readBackups(ctx context.Context, paths []string, cluster *pb.BeginBackupResponse) (err error) {
+func (u *job) readBackups(ctx context.Context, paths []string, cluster *pb.BeginBackupResponse) (err error) {
 	a := &source.Opener{Stdin: u.opts.Stdin}
 	defer a.Close()
 	if err := a.ReadIdentities(u.opts.IdentityFiles); err != nil {
@@ -51,8 +51,8 @@ func (u *undoJob) readBackups(ctx context.Context, paths []string, cluster *pb.B
 }
 
 // openStore finds the two chains in a directory or a bucket. It prefers the backups of the live cluster.
-func (u *undoJob) openStore(ctx context.Context, a *source.Opener, location, live string) (err error) {
-	if a.Store, err = objectstore.OpenStore(ctx, location, u.opts.Timeout); err != nil {
+func (u *job) openStore(ctx context.Context, a *source.Opener, location, live string) (err error) {
+	if a.Store, err = objectstore.Open(ctx, location, u.opts.Timeout); err != nil {
 		return err
 	}
 	x, err := archive.ListAround(ctx, a.Store, u.opts.From, u.opts.To)
@@ -93,7 +93,7 @@ func (u *undoJob) openStore(ctx context.Context, a *source.Opener, location, liv
 }
 
 // openFiles finds the two chains among single files.
-func (u *undoJob) openFiles(ctx context.Context, a *source.Opener, paths []string) error {
+func (u *job) openFiles(ctx context.Context, a *source.Opener, paths []string) error {
 	var entries []*archive.Entry
 	files := map[*archive.Entry]*source.File{}
 	byID := map[string]*archive.Entry{}
@@ -135,7 +135,7 @@ func filesOf(last *archive.Entry, files map[*archive.Entry]*source.File) (chain 
 }
 
 // verify reads all of the backup paths[i].
-func (u *undoJob) verify(ctx context.Context, a *source.Opener, paths []string, i int) (*source.File, error) {
+func (u *job) verify(ctx context.Context, a *source.Opener, paths []string, i int) (*source.File, error) {
 	piped := slices.Clone(paths)
 	piped[i] = "-"
 	return a.Verify(ctx, u.reporter, paths[i], u.opts.CommandLine(piped), nil)
@@ -143,7 +143,7 @@ func (u *undoJob) verify(ctx context.Context, a *source.Opener, paths []string, 
 
 // choose returns the two backups, and records their moments. An unusable backup is an error, because its neighbour
 // would widen the period, and so revert more good writes.
-func (u *undoJob) choose(entries []*archive.Entry) (from, to *archive.Entry, err error) {
+func (u *job) choose(entries []*archive.Entry) (from, to *archive.Entry, err error) {
 	entries = slices.DeleteFunc(entries, func(e *archive.Entry) bool { return e.Only != "" && e.Only != u.opts.Tenant })
 	slices.SortStableFunc(entries, func(a, b *archive.Entry) int { return a.Time.Compare(b.Time) })
 	for _, e := range entries {
@@ -159,7 +159,8 @@ func (u *undoJob) choose(entries []*archive.Entry) (from, to *archive.Entry, err
 	case len(entries) == 0:
 		return nil, nil, fmt.Errorf("there are no backups of tenant %q", u.opts.Tenant)
 	case from == nil:
-		return nil, nil, fmt.Errorf("no backup is as old as -from: the first is of %s", archive.FormatMoment(entries[0].Time))
+		return nil, nil, fmt.Errorf("no backup is as old as -from: the first is of %s",
+			archive.FormatMoment(entries[0].Time))
 	case to == nil:
 		return nil, nil, fmt.Errorf("no backup is as new as -to: the last is of %s; make a backup now, and try again",
 			archive.FormatMoment(entries[len(entries)-1].Time))
@@ -185,7 +186,7 @@ func (u *undoJob) choose(entries []*archive.Entry) (from, to *archive.Entry, err
 }
 
 // checkTenant fails unless both backups hold the live tenant, and not a former one with its id.
-func (u *undoJob) checkTenant(ctx context.Context, paths []string) error {
+func (u *job) checkTenant(ctx context.Context, paths []string) error {
 	id := u.opts.Tenant
 	from := u.from[len(u.from)-1]
 	to := u.to[len(u.to)-1]
@@ -212,8 +213,8 @@ func (u *undoJob) checkTenant(ctx context.Context, paths []string) error {
 }
 
 // suggestRestore says how to get the keys of the first backup without an undo.
-func (u *undoJob) suggestRestore(paths []string) string {
-	o := restore.RestoreOptions{
+func (u *job) suggestRestore(paths []string) string {
+	o := restore.Options{
 		Tenant: u.opts.Tenant, Into: "NEW", Create: true, IdentityFiles: u.opts.IdentityFiles, Cluster: u.opts.Cluster,
 	}
 	if objectstore.IsLocation(paths[0]) {

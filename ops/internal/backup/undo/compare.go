@@ -31,7 +31,7 @@ type difference struct {
 }
 
 // compare stores the differences, in batches that each fit a request. What has expired by now counts as absent.
-func (u *undoJob) compare(ctx context.Context, now time.Time) error {
+func (u *job) compare(ctx context.Context, now time.Time) error {
 	var compared atomic.Int64
 	defer u.reporter.Show(progress.Func(func() string {
 		return "comparing the backups: " + human.Count(compared.Load(), "key")
@@ -76,7 +76,7 @@ func (u *undoJob) compare(ctx context.Context, now time.Time) error {
 }
 
 // filter counts a key that differs, and reports whether the options select it.
-func (u *undoJob) filter(key string, to *merge.Content) bool {
+func (u *job) filter(key string, to *merge.Content) bool {
 	db, name, _ := keyname.Parse(key)
 	selected := len(u.opts.Prefixes) == 0 || slices.ContainsFunc(u.opts.Prefixes, func(prefix string) bool {
 		return db == 0 && strings.HasPrefix(name, prefix)
@@ -98,7 +98,7 @@ func (u *undoJob) filter(key string, to *merge.Content) bool {
 }
 
 // describe returns the difference of a selected key.
-func (u *undoJob) describe(key string, from, to *merge.Content) (d difference) {
+func (u *job) describe(key string, from, to *merge.Content) (d difference) {
 	switch unnamed := u.keys != nil && !u.keys.permits(key, to.Decoded.Change()); {
 	case mayHaveFailed(from, to):
 		d.Conflict = failedRequest

@@ -111,7 +111,7 @@ func digestOf(key, version string) keyDigest {
 	return keyDigest(sum[:])
 }
 
-// keySet is what the lines of UndoOptions.KeyFiles name.
+// keySet is what the lines of Options.KeyFiles name.
 type keySet struct {
 	tenant   string
 	from, to time.Time
@@ -138,8 +138,8 @@ func (s *keySet) permits(key string, version coord.ChangeID) bool {
 	return !s.keys[digestOf(key, "")] || s.namesVersion(key, version)
 }
 
-// readKeys reads UndoOptions.KeyFiles, once the two moments are known.
-func (u *undoJob) readKeys(ctx context.Context) error {
+// readKeys reads Options.KeyFiles, once the two moments are known.
+func (u *job) readKeys(ctx context.Context) error {
 	if len(u.opts.KeyFiles) == 0 {
 		return nil
 	}

@@ -26,7 +26,7 @@ func newScratch[T any]() (s *scratch[T], err error) {
 	if s.key, err = age.GenerateX25519Identity(); err != nil {
 		return nil, err
 	}
-	if s.file, err = tempfile.CreateUnlinked(); err != nil {
+	if s.file, err = tempfile.Create(); err != nil {
 		return nil, tempfile.WithAdvice(err)
 	}
 	if s.writer, err = age.Encrypt(s.file, s.key.Recipient()); err != nil {

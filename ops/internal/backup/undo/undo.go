@@ -16,8 +16,8 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// UndoOptions select the changes that Undo takes back.
-type UndoOptions struct {
+// Options select the changes that Run takes back.
+type Options struct {
 	Tenant   string
 	From, To time.Time // From selects the last backup up to then, and To the first one from then on.
 	Prefixes []string  // Prefixes, if any, select keys of Redis database 0.
@@ -26,9 +26,9 @@ type UndoOptions struct {
 	Plan          bool // Plan stops after the check.
 	SkipConflicts bool // SkipConflicts writes the other keys although some conflict.
 	// Each, unless nil, is called once for every selected key that differs between the backups.
-	Each func(*UndoKey) error
+	Each func(*Decision) error
 
-	// These fields are as in RestoreOptions.
+	// These fields are as in restore.Options.
 	IdentityFiles []string
 	Cluster       string
 	Stdin         io.Reader
@@ -36,7 +36,7 @@ type UndoOptions struct {
 }
 
 // CommandLine returns the equivalent shell command, for advice in messages.
-func (o *UndoOptions) CommandLine(paths []string) string {
+func (o *Options) CommandLine(paths []string) string {
 	words := append([]string{"coordinator", "undo"}, paths...)
 	add := func(flag string, values ...string) {
 		for _, value := range values {
@@ -80,8 +80,8 @@ const (
 	inFlight      = "being written during the second backup; try a later -to"
 )
 
-// UndoKey is the decision about one key. Its JSON is a line that UndoOptions.KeyFiles accept.
-type UndoKey struct {
+// Decision is the decision about one key. Its JSON is a line that Options.KeyFiles accept.
+type Decision struct {
 	Tenant string `json:"tenant"`
 	KeyName
 	Action  Action `json:"action"`
@@ -89,52 +89,52 @@ type UndoKey struct {
 	Planned bool   `json:"planned,omitempty"` // Planned is set if the undo has stopped after the check.
 }
 
-// UndoExample is a key with excerpts of its content in the two backups.
-type UndoExample struct {
-	UndoKey
+// Example is a key with excerpts of its content in the two backups.
+type Example struct {
+	Decision
 	From, To string
 }
 
-// UndoResult says what an undo has done, or would do.
-type UndoResult struct {
+// Result says what an undo has done, or would do.
+type Result struct {
 	From, To time.Time // From and To are the moments of the two backups.
 	Applied  bool      // Applied is false if the undo has stopped after the check.
 	Counts   map[Action]int64
 	Excluded int64 // Excluded counts the keys that differ between the backups, but do not pass the filters.
-	// Unchanged counts the keys that UndoOptions.KeyFiles name, but that do not differ between the backups.
+	// Unchanged counts the keys that Options.KeyFiles name, but that do not differ between the backups.
 	Unchanged int64
 
-	Examples  []UndoExample // Examples has the first keys to restore or delete.
-	Conflicts []UndoKey     // Conflicts has the first keys that conflict.
+	Examples  []Example  // Examples has the first keys to restore or delete.
+	Conflicts []Decision // Conflicts has the first keys that conflict.
 }
 
-// An UndoResult lists at most so many keys.
+// A Result lists at most so many keys.
 const (
 	listedExamples  = 5
 	listedConflicts = 10
 )
 
-// undoJob is an undo in progress.
-type undoJob struct {
-	opts     UndoOptions
+// job is an undo in progress.
+type job struct {
+	opts     Options
 	conn     *remote.Conn
 	reporter progress.Reporter
 
 	from, to    []*source.File // Each chain is sorted oldest first. The two may share files.
 	keyspace    string
-	keys        *keySet // keys is nil without UndoOptions.KeyFiles.
+	keys        *keySet // keys is nil without Options.KeyFiles.
 	differences *scratch[[]difference]
 	selected    int64 // selected counts the keys in differences.
-	result      UndoResult
+	result      Result
 }
 
-// Undo takes back the changes between two backups in the live tenant. It replaces only what the second backup holds,
+// Run takes back the changes between two backups in the live tenant. It replaces only what the second backup holds,
 // so it destroys nothing, and can be repeated. Nothing is written before both backups are verified and all keys are
-// checked. The paths are one directory or bucket, or files in any order. A conflict is no error; see UndoResult.Counts.
-func Undo(
-	ctx context.Context, conn *remote.Conn, paths []string, opts UndoOptions, reporter progress.Reporter,
-) (*UndoResult, error) {
-	u := &undoJob{opts: opts, conn: conn, reporter: reporter}
+// checked. The paths are one directory or bucket, or files in any order. A conflict is no error; see Result.Counts.
+func Run(
+	ctx context.Context, conn *remote.Conn, paths []string, opts Options, reporter progress.Reporter,
+) (*Result, error) {
+	u := &job{opts: opts, conn: conn, reporter: reporter}
 	cluster, err := conn.DescribeCluster(ctx)
 	if err != nil {
 		return nil, err
@@ -165,13 +165,13 @@ func Undo(
 }
 
 // check asks what would happen to each key, and reports whether to write.
-func (u *undoJob) check(ctx context.Context) (proceed bool, err error) {
+func (u *job) check(ctx context.Context) (proceed bool, err error) {
 	if u.opts.Plan {
 		return false, u.sendAll(ctx, "checking", u.opts.Each)
 	}
 
 	// The decisions are held back, because each key is reported only once.
-	decisions, err := newScratch[*UndoKey]()
+	decisions, err := newScratch[*Decision]()
 	if err != nil {
 		return false, err
 	}
@@ -187,7 +187,7 @@ func (u *undoJob) check(ctx context.Context) (proceed bool, err error) {
 }
 
 // sendAll lets the coordinator decide all differences, and records the decisions. The function each may be nil.
-func (u *undoJob) sendAll(ctx context.Context, step string, each func(*UndoKey) error) error {
+func (u *job) sendAll(ctx context.Context, step string, each func(*Decision) error) error {
 	u.result.Counts = map[Action]int64{}
 	u.result.Examples = nil
 	u.result.Conflicts = nil
@@ -216,7 +216,7 @@ func (u *undoJob) sendAll(ctx context.Context, step string, each func(*UndoKey) 
 }
 
 // send makes one request, and retries after transient errors.
-func (u *undoJob) send(ctx context.Context, batch []difference) ([]pb.UndoChangesResponse_Outcome, error) {
+func (u *job) send(ctx context.Context, batch []difference) ([]pb.UndoChangesResponse_Outcome, error) {
 	req := &pb.UndoChangesRequest{TenantId: u.opts.Tenant, Keyspace: u.keyspace, Plan: !u.result.Applied}
 	for _, d := range batch {
 		req.Changes = append(req.Changes, d.Change)
@@ -236,9 +236,9 @@ func (u *undoJob) send(ctx context.Context, batch []difference) ([]pb.UndoChange
 }
 
 // record adds the outcome for one key to the result.
-func (u *undoJob) record(d *difference, outcome pb.UndoChangesResponse_Outcome) (*UndoKey, error) {
+func (u *job) record(d *difference, outcome pb.UndoChangesResponse_Outcome) (*Decision, error) {
 	r := &u.result
-	key := UndoKey{Tenant: u.opts.Tenant, KeyName: nameOf(d.Change.Key), Planned: !r.Applied}
+	key := Decision{Tenant: u.opts.Tenant, KeyName: nameOf(d.Change.Key), Planned: !r.Applied}
 	switch outcome {
 	case pb.UndoChangesResponse_OUTCOME_RESTORED:
 		key.Action = ActionRestore
@@ -259,7 +259,7 @@ func (u *undoJob) record(d *difference, outcome pb.UndoChangesResponse_Outcome) 
 	}
 	writes := key.Action == ActionRestore || key.Action == ActionDelete
 	if writes && d.From != "" && len(r.Examples) < listedExamples {
-		r.Examples = append(r.Examples, UndoExample{key, d.From, d.To})
+		r.Examples = append(r.Examples, Example{key, d.From, d.To})
 	}
 	return &key, nil
 }

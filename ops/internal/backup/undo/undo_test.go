@@ -81,10 +81,11 @@ type undoCase struct {
 
 func undoCases() map[string]undoCase {
 	var none backuptest.Held
-	good := backuptest.Wrote(10, "good")
-	bad := backuptest.Wrote(20, "bad")
-	deleted := backuptest.Wrote(20, "")
-	other := backuptest.Wrote(15, "other")
+	wrote := backuptest.Wrote
+	good := wrote(10, "good")
+	bad := wrote(20, "bad")
+	deleted := wrote(20, "")
+	other := wrote(15, "other")
 	past := undoMoment.Add(-time.Minute)
 	future := undoMoment.Add(time.Minute)
 	const key, yesterday = `{"key":"k"}` + "\n", `,"time":"2026-02-28T12:00:00Z"`
@@ -94,25 +95,25 @@ func undoCases() map[string]undoCase {
 		"overwritten":            {good, bad, bad, "", "restore"},
 		"deleted":                {good, deleted, deleted, "", "restore"},
 		"created":                {none, bad, bad, "", "delete"},
-		"undone":                 {good, bad, backuptest.Wrote(30, "good"), "", "none"},
+		"undone":                 {good, bad, wrote(30, "good"), "", "none"},
 		"created and deleted":    {none, deleted, deleted, "", "unselected"},
-		"same content":           {good, backuptest.Wrote(20, "good"), backuptest.Wrote(30, "later"), "", "unselected"},
+		"same content":           {good, wrote(20, "good"), wrote(30, "later"), "", "unselected"},
 		"proposed again":         {good, bad.ProposedAgain(25), bad.ProposedAgain(30), "", "restore"},
-		"written again":          {good, bad, backuptest.Wrote(30, "later"), "", changedSince},
-		"bad value again":        {good, bad, backuptest.Wrote(30, "bad"), "", changedSince},
-		"deleted again":          {good, deleted, backuptest.Wrote(30, ""), "", changedSince},
-		"invented id":            {good, bad.AsUndecided(), backuptest.Wrote(21, "bad"), "", "restore"},
-		"undecided, and changed": {good, bad.AsUndecided(), backuptest.Wrote(21, "later"), "", changedSince},
+		"written again":          {good, bad, wrote(30, "later"), "", changedSince},
+		"bad value again":        {good, bad, wrote(30, "bad"), "", changedSince},
+		"deleted again":          {good, deleted, wrote(30, ""), "", changedSince},
+		"invented id":            {good, bad.AsUndecided(), wrote(21, "bad"), "", "restore"},
+		"undecided, and changed": {good, bad.AsUndecided(), wrote(21, "later"), "", changedSince},
 		"collected since":        {good, deleted, none, "", "restore"},
 		"collected before":       {good, none, none, "", "restore"},
-		"collected, and created": {good, none, backuptest.Wrote(30, "later"), "", changedSince},
+		"collected, and created": {good, none, wrote(30, "later"), "", changedSince},
 		"later deletion is gone": {good, bad, none, "", changedSince},
 		"failed write":           {bad.AsUndecided(), good.ProposedAgain(25), good, "", failedRequest},
 		"failed creation":        {bad.AsUndecided(), none, none, "", failedRequest},
-		"expiry removed":         {good.Until(future), backuptest.Wrote(20, "good"), backuptest.Wrote(20, "good"), "", "restore"},
+		"expiry removed":         {good.Until(future), wrote(20, "good"), wrote(20, "good"), "", "restore"},
 		"expiry added":           {good, bad.Until(past), bad.Until(past), "", "restore"},
 		"earlier value expired":  {good.Until(past), bad, bad, "", "delete"},
-		"both expired":           {good.Until(past), bad.Until(past), backuptest.Wrote(30, "later"), "", "unselected"},
+		"both expired":           {good.Until(past), bad.Until(past), wrote(30, "later"), "", "unselected"},
 		"invented id, not named": {good, bad.AsUndecided(), bad, lineOf(other, ""), inFlight},
 
 		"line of a dump":      filtered(`{"key_base64":"aw==","value":"v"}`, "restore"),
@@ -148,9 +149,9 @@ func (c undoCase) try(t *testing.T) error {
 	paths := []string{c.to.Save(t, secondMoment), c.from.Save(t, firstMoment)}
 	for _, plan := range []bool{true, false} {
 		got := "unselected"
-		opts := UndoOptions{
+		opts := Options{
 			Tenant: "shop", From: firstMoment, To: secondMoment, Plan: plan, SkipConflicts: true,
-			Each: func(k *UndoKey) error {
+			Each: func(k *Decision) error {
 				got = cmp.Or(k.Reason, string(k.Action))
 				return nil
 			},
@@ -161,7 +162,7 @@ func (c undoCase) try(t *testing.T) error {
 		}
 		server := &oneKey{live: c.live.Version}
 		conn := &remote.Conn{CoordinatorServiceClient: server, Endpoint: &remote.Endpoint{Timeout: time.Minute}}
-		if _, err := Undo(t.Context(), conn, paths, opts, progress.Silent{}); err != nil {
+		if _, err := Run(t.Context(), conn, paths, opts, progress.Silent{}); err != nil {
 			got = err.Error()
 		}
 
@@ -202,9 +203,9 @@ func TestUndoMentionsWritesOutsideItsPeriod(t *testing.T) {
 	for day, want := range map[string]string{"02-28": "an earlier -from", "03-02": "a later -to"} {
 		line := lineOf(backuptest.Wrote(10, "bad"), `,"time":"2026-`+day+`T12:00:00Z"`)
 		said := new(backuptest.Transcript)
-		u := &undoJob{
-			opts:     UndoOptions{KeyFiles: []string{"-"}, Stdin: strings.NewReader(line)},
-			result:   UndoResult{From: firstMoment, To: secondMoment},
+		u := &job{
+			opts:     Options{KeyFiles: []string{"-"}, Stdin: strings.NewReader(line)},
+			result:   Result{From: firstMoment, To: secondMoment},
 			reporter: said,
 		}
 		must.Succeed(t, u.readKeys(t.Context()))

@@ -17,6 +17,12 @@ func TestArrowsPointOneWay(t *testing.T) {
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster coord/internal/witness"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
+
+		backup   = " ops/internal/backup/"
+		helpers  = contract + " rpc/coordinatorpb ops/internal/human ops/internal/progress"
+		stored   = helpers + backup + "format" + backup + "objectstore"
+		verified = stored + backup + "archive" + backup + "tempfile" + backup + "source"
+		commands = verified + " ops/internal/remote"
 	)
 	// The first line that matches a package applies.
 	ours := []struct{ room, may string }{
@@ -46,6 +52,17 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"ops/process", contract + " coord/engine rpc backends ops/config ops/internal"},
 		// settings are decoded into the options of their users
 		{"ops/config", tools + " coord/engine rpc/limit backends"},
+		{"ops/internal/backup/format", helpers},
+		{"ops/internal/backup/objectstore", helpers},
+		{"ops/internal/backup/tempfile", ""},
+		{"ops/internal/backup/archive", stored},
+		{"ops/internal/backup/source", verified},
+		{"ops/internal/backup/merge", verified},
+		{"ops/internal/backup/take", commands},
+		{"ops/internal/backup/continuous", commands + backup + "take"},
+		{"ops/internal/backup/restore", commands + backup + "merge rpc/entry/check"},
+		{"ops/internal/backup/undo", commands + backup + "merge" + backup + "restore rpc/collection"},
+		{"ops/internal/backup/backuptest", stored + " ops/test/support/must"},
 		{"ops/internal/wiring", "coord/engine rpc/entry"},
 		{"ops/internal/rollcall", contract + " rpc/storage"},
 		{"ops/internal/scaffold", "rpc/auth ops/internal/certs ops/deploy/systemd"},
@@ -66,7 +83,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		"github.com/yuin/gopher-lua":         "rpc/redis/internal/script/lua",
 		"github.com/hashicorp/hcl":           "ops/config ops/internal/scaffold",
 		"github.com/hashicorp/go-hclog":      "ops/process ops/internal/telemetry/logging",
-		"github.com/minio/minio-go":          "ops/internal/backup ops/test",
+		"github.com/minio/minio-go":          "ops/internal/backup/objectstore ops/test",
 		"filippo.io/age":                     "ops/internal/backup ops/test",
 		"github.com/urfave/cli":              "ops/cli",
 		"github.com/VictoriaMetrics/metrics": "ops/internal/telemetry/metrics",

@@ -1,0 +1,6 @@
+// Package restore sends a chain of backups to a cluster, or only the changes since a backup that was restored before.
+// Check verifies a chain without a cluster.
+//
+// The invariants: nothing is written before all files that will be read are verified. A restore never replaces a newer
+// version, so it can be repeated, and can run beside clients.
+package restore
