@@ -151,6 +151,8 @@ func (c *Idempotency) apply(txn *badger.Txn, call *recordCall) (changed bool, er
 	if err := c.older(now); err != nil {
 		return false, err
 	}
+
+	// A deferred record is newer than the stored one.
 	before, isDeferred := c.deferred.get(call.key)
 	if !isDeferred {
 		if before, err = getRecord(txn, call.key[:]); err != nil {
@@ -158,24 +160,29 @@ func (c *Idempotency) apply(txn *badger.Txn, call *recordCall) (changed bool, er
 		}
 	}
 	if !now.Before(before.ends) {
+		// The record has ended, even if Badger has not removed it yet.
 		before = storedRecord{}
 	}
+
 	after := before
 	call.change(&after, now)
 	call.result = after.IdempotencyRecord
 	if after.State == before.State && after.Level == before.Level {
 		return false, nil
 	}
+
 	if after.State == 0 && isDeferred {
 		c.deferred.remove(call.key)
 		return false, nil
 	}
 	if after.State == 0 {
+		// A removal may use half of the free space that is kept, so that it works while new records are refused.
 		if err := c.disk.want(c.disk.minFree / 2); err != nil {
 			return false, err
 		}
 		return true, txn.Delete(call.key[:])
 	}
+
 	if err := c.diskFull(); err != nil {
 		return false, err
 	}

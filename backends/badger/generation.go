@@ -44,6 +44,7 @@ func (c *Idempotency) recognise() error {
 	if c.opts.Checkpoints == nil {
 		return nil
 	}
+
 	d := &c.directory
 	err := c.db.View(func(txn *badger.Txn) error {
 		item, err := txn.Get(directoryKey)
@@ -59,6 +60,7 @@ func (c *Idempotency) recognise() error {
 	if err != nil {
 		return fmt.Errorf("read the description of the directory: %w", err)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), checkpointTimeout)
 	defer cancel()
 	saved, err := c.opts.Checkpoints.Checkpoint(ctx, d.checkpoint())
@@ -71,12 +73,17 @@ func (c *Idempotency) recognise() error {
 			return fmt.Errorf("read checkpoint %q: %w: %w", d.checkpoint(), coord.ErrCorrupt, err)
 		}
 	}
+
+	// An outdated copy lacks the records of requests that took effect, and would let their retries take effect again.
 	if d.Generation < known {
 		d.Generation = known
 		if !c.opts.AcceptOlder {
 			d.Older = c.opts.Wall().UTC()
 		}
 	}
+
+	// The directory's counter rises first. After a crash in between, the other order would make a sound directory look
+	// outdated.
 	if err := c.raise(); err != nil {
 		return err
 	}

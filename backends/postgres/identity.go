@@ -121,6 +121,8 @@ func (r *identities) take(ctx context.Context, last holder) (coord.Identity, err
 		INSERT INTO leases (name, holder, ends)
 		SELECT 'node id/' || node_id, $5, clock_timestamp() + $6::interval FROM taken
 		ON CONFLICT (name) DO UPDATE SET holder = excluded.holder, ends = excluded.ends RETURNING ends`
+
+	// One statement raises the incarnation and takes the lease, so two processes never write as the same incarnation.
 	ctx, cancel := context.WithTimeout(ctx, r.db.timeout)
 	defer cancel()
 	w := coord.Writer{ID: last.NodeID, Incarnation: last.Incarnation + 1}
@@ -129,6 +131,7 @@ func (r *identities) take(ctx context.Context, last holder) (coord.Identity, err
 	if err := row.Scan(&l.ends); err != nil {
 		return coord.Identity{}, err
 	}
+
 	held, stop := context.WithCancel(r.db.life)
 	lost := make(chan struct{})
 	r.db.background.Go(func() {

@@ -60,6 +60,7 @@ func (s *Store) do(ctx context.Context, script *script, key *coord.IdempotentReq
 	name := redisKey(s.opts.KeyPrefix, key)
 	st := &step{ctx: ctx, script: script, args: append([]any{nil, nil, 1, name}, args...), done: make(chan struct{})}
 	s.count.steps.Add(1)
+
 	err := ctx.Err()
 	if err == nil {
 		err = s.queue(st, name, key.Tenant)
@@ -81,6 +82,7 @@ func (s *Store) do(ctx context.Context, script *script, key *coord.IdempotentReq
 			err = context.Cause(ctx)
 		}
 	}
+
 	if err != nil {
 		if absent := st.absent.Load(); absent != nil && ctx.Err() != nil {
 			err = fmt.Errorf("%w; before: %w", err, *absent)

@@ -162,9 +162,12 @@ func (s *Store) setUp(ctx context.Context, schema sqlstore.Schema) (err error) {
 			err = errors.Join(err, fmt.Errorf("unlock %s: %w", path, unlockErr))
 		}
 	}()
+
+	// This check comes before the first write, so that another program's database stays as it is.
 	if err := s.checkApplication(ctx); err != nil {
 		return err
 	}
+
 	var mode string
 	if err := s.db.write.QueryRowContext(ctx, "PRAGMA journal_mode = WAL").Scan(&mode); err != nil {
 		return failed(ctx, "switch to a write-ahead log", err)
@@ -174,6 +177,7 @@ func (s *Store) setUp(ctx context.Context, schema sqlstore.Schema) (err error) {
 			"switch to a write-ahead log: SQLite keeps journal mode %q, expected wal; is the file on a local disk?",
 			mode)
 	}
+
 	return failed(ctx, "set up tables", s.db.Update(ctx, schema.Open))
 }
 

@@ -88,8 +88,10 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 	for _, r := range records {
 		old := stored[r.ID]
 		if !r.After(old) && !r.Conflicts(old) {
+			// Records only move forward, or a restore could bring a deleted tenant back.
 			continue
 		}
+
 		replaced = append(replaced, []any{r.ID})
 		if l := r.Limits; !r.Deleted {
 			tenants = append(tenants, []any{r.ID, r.ReplicationFactor, r.CreatedAt, r.UpdatedAt,
@@ -102,16 +104,20 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		if r.Frozen || r.Audit {
 			flags = append(flags, []any{r.ID, r.Frozen, r.Audit})
 		}
+
+		// Without the count, a new tenant with this id would get the keyspace of a deleted one, and see its keys.
 		if r.Deletions() > 0 {
 			generations = append(generations, []any{r.ID, r.Deletions()})
 		}
 		if _, ok := r.Revocation(); ok {
 			continue // A revocation has no keys to purge.
 		}
+		// The store has missed these deletions, so nothing else would purge their keys.
 		for g := r.Deletions() - min(r.Deletions()-old.Deletions(), maxRestoredDeletions); g < r.Deletions(); g++ {
 			keyspaces = append(keyspaces, []any{coord.TenantKeyspace(r.ID, g)})
 		}
 	}
+
 	for _, step := range []struct {
 		statement string
 		lists     [][]any

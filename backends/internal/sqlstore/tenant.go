@@ -74,6 +74,8 @@ func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch u
 		if err := tx.Exec("SELECT epoch FROM topology" + s.dialect.ForShare); err != nil {
 			return fmt.Errorf("lock the topology: %w", err)
 		}
+
+		// Each deletion raises the generation, so the tenant never sees the keys of a former one with its id.
 		var generation uint64
 		if _, err := tx.Get([]any{&generation}, "SELECT generation FROM tenant_generations WHERE id = $1",
 			id); err != nil {
@@ -88,6 +90,7 @@ func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch u
 		if err != nil {
 			return err
 		}
+
 		if err := t.CheckEpoch(epoch); err != nil || spec.PartitionBy == ring.ByKey {
 			return err
 		}

@@ -72,11 +72,15 @@ func (s *Store) replaceTopology(
 	if next.Epoch > math.MaxInt64 {
 		return fmt.Errorf("%s: epoch %d is above %d", doing, next.Epoch, math.MaxInt64)
 	}
+
 	s.topologyBytes.Add(int64(len(document)))
 	return s.update(ctx, doing, func(tx Tx) error {
 		if err := s.dialect.Schema.Migrate(tx, next.ClusterVersion()); err != nil {
 			return err
 		}
+
+		// The row stays locked until the commit. Otherwise two coordinators could both replace one version, and issue
+		// the same epoch for different rings.
 		var current uint64
 		if _, err := tx.Get([]any{&current}, "SELECT version FROM topology"+s.dialect.ForUpdate); err != nil {
 			return err
@@ -84,6 +88,7 @@ func (s *Store) replaceTopology(
 		if current != version {
 			return fmt.Errorf("%w: %s: the current version is %d", coord.ErrMigrationConflict, doing, current)
 		}
+
 		if err := others(tx); err != nil {
 			return err
 		}

@@ -40,18 +40,23 @@ func (s *Service) EndBackup(ctx context.Context, snapshot *coord.Snapshot, missi
 	if err := checkCluster(v, snapshot.Cluster); err != nil {
 		return coord.BackupMark{}, err
 	}
+
+	// A node gets a mark only if the backup has read all its changes. The next backup asks the node only for what
+	// follows the mark, and so would never see the rest.
 	missing = slices.Concat(missing, unconfirmed(snapshot))
 	mark := snapshot.BackupMark
 	nodes := slices.DeleteFunc(v.AllPeers(), func(p *cluster.Peer) bool {
 		return nodeMark(&mark, p).Snapshot == 0
 	})
 	whole := func(p *cluster.Peer) bool { return !slices.Contains(missing, p.Node.ID) }
+
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	_, errs := cluster.AskEnough(bounded, nodes, cluster.AtLeast(len(nodes)-1), protocol.RequestStragglerWait,
 		func(ctx context.Context, p *cluster.Peer) (none struct{}, _ error) {
 			return none, p.Replica.CloseSnapshot(ctx, nodeMark(&snapshot.BackupMark, p), whole(p))
 		})
+
 	mark.Nodes = map[string]coord.Moment{}
 	for _, p := range cluster.Succeeded(nodes, errs) {
 		if whole(p) {
@@ -78,6 +83,7 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 	if reason := c.unfit(previous, c.At, grace); reason != "" {
 		return nil, reason
 	}
+
 	base := *previous
 	base.Nodes = map[string]coord.Moment{}
 	var confirmed []*cluster.Peer
@@ -98,6 +104,9 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 				"its disk has gone back or was damaged, or the backup is of a clone", p.Node.ID)
 		}
 	}
+
+	// Only the confirmed nodes can list what has changed. Unless they include a member of every quorum, the backup
+	// could miss an acknowledged write.
 	if !c.covers(confirmed) {
 		return nil, full
 	}

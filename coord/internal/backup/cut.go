@@ -87,10 +87,13 @@ func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, err
 		if err := c.narrow(ctx); err != nil {
 			return nil, err
 		}
+
+		// Each try may hold the writes twice as long as the one before, so that slow nodes get their turn.
 		limit := min(min(max(holdPings*slowest, minHold), maxHold)<<(try-1), coord.MaxHoldTime)
 		c.baseIndex = c.chooseBase(bases, s.cluster.Clock.Wall(), s.options.TombstoneGrace)
 		held := c.take(ctx, limit, bases[c.baseIndex], s.cluster.Clock.Wall)
 		s.pause.Store(int64(c.pause))
+
 		err := c.check()
 		if err != nil && try == maxCuts {
 			err = c.narrow(ctx)
@@ -98,6 +101,7 @@ func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, err
 		if err == nil {
 			err = s.checkRing(ctx, c)
 		}
+
 		// No backup that builds on this one can use a node that is left out,
 		// so a node that was only slow gets a second chance.
 		again := try == 1 && len(c.Nodes) < len(held)
@@ -106,6 +110,8 @@ func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, err
 			c.Base, c.full = c.base(bases[c.baseIndex], s.options.TombstoneGrace)
 			return c, nil
 		}
+
+		// The snapshots of a failed try are closed, because a node keeps only a few.
 		c.close(ctx, held)
 		failures := errors.Join(c.errs...)
 		if stale, ok := errors.AsType[*coord.StaleRingError](failures); ok && try < maxCuts {
@@ -119,6 +125,7 @@ func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, err
 		} else if try == maxCuts && err != nil {
 			return nil, err
 		}
+
 		// The random pause lets the waiting writes pass, and separates two backups that have held each other up.
 		if !backoff.Sleep(ctx, limit+rand.N(limit)) {
 			return nil, cluster.AbandonError(ctx)
@@ -231,6 +238,7 @@ func (c *cut) take(
 	id := coord.SnapshotID(1 + rand.Uint64N(math.MaxUint64))
 	nodes := cluster.Succeeded(c.asked, c.errs)
 	began := time.Now()
+	// A node ends its hold by itself after the limit. Half of that is left for the release to arrive.
 	holding, cancel := context.WithTimeout(ctx, limit/2)
 	defer cancel()
 	moments, holdErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Moment, error) {
@@ -240,12 +248,14 @@ func (c *cut) take(
 	})
 	mark := coord.BackupMark{Snapshot: id, At: wall(), Epoch: t.Epoch, Nodes: map[string]coord.Moment{}}
 	c.pause = time.Since(began)
+
 	// The nodes are released even if the client has gone away, because writes are waiting.
 	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit+protocol.RequestStragglerWait)
 	defer cancel()
 	deltas, releaseErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Delta, error) {
 		return p.Replica.Release(releasing, id, nodeMark(previous, p))
 	})
+
 	c.deltas = make([]coord.Delta, len(c.asked))
 	for n, p := range nodes {
 		i := slices.Index(c.asked, p)

@@ -93,18 +93,21 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 		if err == nil && page.After != nil && s.cluster.InFlight.Yield(ctx, time.Since(began)) {
 			x.limit = min(x.limit, busyExportPage)
 		}
+		// The keys of a deleted tenant are being purged, so its export could end early and still look complete.
 		if err == nil && page.After == nil {
 			err = x.stillThere(ctx)
 		}
 		if err != nil {
 			return err
 		}
+
 		x.reader.complete(&page)
 		if len(page.Versions) > 0 || page.After == nil {
 			if err := send(page); err != nil {
 				return err
 			}
 		}
+
 		x.After = page.After
 		if x.After == nil {
 			return nil
@@ -132,14 +135,17 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 			return coord.ExportPage{}, err
 		}
 	}
+
 	for {
 		v, tenant, err := x.cluster.Tenants.Await(ctx, x.Tenant, time.Time{})
 		if err != nil {
 			return coord.ExportPage{}, err
 		}
+		// Otherwise an export could continue in a later tenant with the same id, and mix the keys of both.
 		if err := x.sameKeyspace(tenant); err != nil {
 			return coord.ExportPage{}, err
 		}
+
 		var page coord.ExportPage
 		found, next, err := x.reader.list(ctx, v, tenant, coord.ScanRequest{
 			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit,
@@ -148,6 +154,7 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 		if err == nil {
 			page, err = x.read(ctx, v, tenant, found, next)
 		}
+
 		if errors.Is(err, errAgain) {
 			continue
 		}
@@ -191,25 +198,32 @@ func (x *export) read(
 		if err != nil {
 			return coord.ExportPage{}, err
 		}
+
 		// An incremental export keeps a key that was never written: the previous backup may have judged that the
 		// transaction which has locked the key would create it.
 		if x.Snapshot == nil || x.Since == nil {
 			versions = slices.DeleteFunc(versions, unwritten)
 		}
+
 		bytes := 0
 		for i := range versions {
+			// The transaction's record is not exported, so nothing could decide a restored lock.
 			versions[i].Version.Lock = nil
 			bytes += len(versions[i].Key) + len(versions[i].Version.Value)
 		}
 		page.Versions = append(page.Versions, versions...)
 		size += bytes
 		at += len(window)
+
+		// The window follows the size of the values, so that small ones need few round trips, and large ones little
+		// memory.
 		switch {
 		case bytes > exportBytes:
 			x.window = max(x.window/2, 1)
 		case bytes < exportBytes/4:
 			x.window = min(2*x.window, exportWindow)
 		}
+
 		if err := cluster.Spend(ctx, x.throttle, int64(bytes)); err != nil {
 			return coord.ExportPage{}, cluster.AbandonError(ctx)
 		}
@@ -221,6 +235,7 @@ func (x *export) read(
 			return page, nil
 		}
 	}
+
 	if size >= exportBytes { // The nodes that send no values need not list more keys than the values of a page allow.
 		x.limit = min(max(len(found), exportWindow), exportPage)
 	} else {

@@ -65,14 +65,18 @@ func offer(
 	for i, k := range versions {
 		at := coord.Position{Token: tenant.Token(k.Key), Keyspace: tenant.Keyspace, Key: k.Key}
 		offers[i] = cluster.Offer{Position: at, Version: backdated(k.Version), Intent: coord.IntentPropose}
+
 		var where cluster.Placement
 		v.Place(&where, at.Keyspace, at.Token, tenant.ReplicationFactor)
+		// A direct write counts only if all replicas of a settled ring accept it. Every other version is left to the
+		// quorum operations of restore.
 		if v.Migration == nil && !k.Undecided && len(k.Version.Value) <= coord.ShortValueBytes &&
 			len(where.Peers()) == tenant.ReplicationFactor {
 			peers = append(peers, where.Peers()...)
 			offers[i].To = peers[len(peers)-tenant.ReplicationFactor:]
 		}
 	}
+
 	cluster.NewOfferer(v, v.Members).Send(offers, protocol.RequestStragglerWait)
 	for i, o := range offers {
 		switch {
@@ -99,6 +103,7 @@ func (s *Service) restore(
 	if err := s.awaitUnlocked(ctx, v, tenant, offers); err != nil {
 		return nil, err
 	}
+
 	keys := make([]kv.Key, len(offers))
 	for i := range offers {
 		keys[i] = kv.Key{
@@ -109,12 +114,14 @@ func (s *Service) restore(
 	if _, err := s.kv.ReadKeys(protocol.ModeRestore, v, keys); err != nil {
 		return nil, err
 	}
+
 	var locked []coord.KeyVersion
 	for i, key := range keys {
 		t := key.Transfer
 		// The key is newer than the backup only if its ChangeID differs: Paxos may have raised the imported ballot.
 		switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
 		case t.Version.Lock != nil && t.Version.Origin() < t.Restored.Origin():
+			// The version has yielded to the lock, and not to a newer value. Counting it as kept would lose it.
 			again = append(again, offers[i])
 			locked = append(locked, coord.KeyVersion{Key: key.Name, Version: t.Version})
 		case newer:
@@ -126,6 +133,7 @@ func (s *Service) restore(
 			result.Kept++
 		}
 	}
+
 	if ctx.Err() != nil {
 		return nil, cluster.AbandonError(ctx)
 	}

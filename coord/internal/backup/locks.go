@@ -65,14 +65,17 @@ func (j *judge) resolve(k *coord.KeyVersion, copies func(key string) ([]coord.Ve
 func (j *judge) changes(
 	lock *coord.Lock, copies func(key string) ([]coord.Version, error),
 ) (map[string]coord.Mutation, error) {
+	// A transaction is judged once. If its keys were judged one by one, the backup could get only some of its changes.
 	committed, judged := j.verdicts[lock.ID]
 	if changes := j.commits[lock.ID]; changes != nil || (judged && !committed) {
 		return changes, nil
 	}
+
 	records, err := copies(coord.RecordKey(lock.Record))
 	if err != nil {
 		return nil, err
 	}
+
 	// The highest version of the record decides. After that decision, any copy of the commit supplies the changes.
 	slices.SortFunc(records, func(a, b coord.Version) int { return b.Compare(&a.Head) })
 	for i := range records {
@@ -91,6 +94,8 @@ func (j *judge) changes(
 			return changes, nil
 		}
 	}
+
+	// Other keys already have the commit's changes, so leaving this key unchanged would tear the transaction.
 	return nil, fmt.Errorf("%w: the storage nodes that have the commit of transaction %v no longer respond",
 		coord.ErrSnapshotLost, lock.ID)
 }

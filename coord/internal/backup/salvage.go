@@ -32,6 +32,7 @@ func (s *salvage) list(
 		all.Go(func() {
 			pages[i], errs[i] = s.scan(ctx, p, req)
 			if errors.Is(errs[i], coord.ErrCorrupt) {
+				// The node's readable keys may be the last copies.
 				s.fail(p.Node.ID, errs[i])
 				pages[i], errs[i] = s.scanAroundDamage(ctx, p, req)
 			}
@@ -41,6 +42,7 @@ func (s *salvage) list(
 	if ctx.Err() != nil {
 		return nil, nil, cluster.AbandonError(ctx)
 	}
+
 	quorum := &coord.QuorumError{Phase: "list keys", Level: coord.One, Need: 1}
 	var responses []cluster.ScanResponse
 	for i, p := range peers {
@@ -52,6 +54,7 @@ func (s *salvage) list(
 			quorum.Add(p.Node.ID, errs[i])
 			continue
 		}
+		// A replaced disk supplies what it has, but its lack of keys proves nothing.
 		if !topology.Lost(v.Migration, p.Node.ID) {
 			quorum.Have++
 		}
@@ -60,6 +63,7 @@ func (s *salvage) list(
 	if quorum.Have == 0 {
 		return nil, nil, quorum
 	}
+
 	found, next := s.merge(v, tenant, responses)
 	return found, next, nil
 }

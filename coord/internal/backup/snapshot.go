@@ -87,6 +87,7 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 	if err != nil {
 		return nil, err
 	}
+
 	// Each key has rf replicas, so rf - 1 members need not send values.
 	// Members that have failed are the first of these.
 	healthy := slices.DeleteFunc(slices.Clone(nodes), func(p *cluster.Peer) bool { return r.failure(p.Node.ID) != nil })
@@ -105,13 +106,17 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 		}
 		return page, err
 	}
+
 	responses, err := scan.Page(ctx, req)
 	if err != nil {
+		// A lost snapshot matters more than the error of this page: no retry helps, and the backup must begin again.
 		if _, lost := r.usable(rf); lost != nil {
 			return nil, lost
 		}
 		return nil, err
 	}
+
+	// A node that has missed one page must not get a mark (see EndBackup).
 	r.nodes = cluster.Responders(responses)
 	for _, p := range cluster.Without(nodes, r.nodes) {
 		if r.failure(p.Node.ID) == nil {

@@ -44,11 +44,14 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		if err != nil {
 			return nil, err
 		}
+
 		foreign := k.known.topology.Stamp().Foreign(stored.topology.Stamp())
 		switch lost := foreign || k.known.ahead(&stored); {
 		case stored.topology.Version == 0 && k.known.topology.Version == 0 && !k.sought && c.leads.any():
+			// An empty store proves no new cluster: the nodes may belong to one whose store was lost.
 			err = c.seek(ctx, p, &k)
 		case stored.topology.Version == 0 && k.known.topology.Version > 0:
+			// The address of the store may be a mistake, so only Recover may fill it.
 			c.memory.remember(&k.known.topology)
 			return nil, c.fenceOff(ctx, "it is empty;")
 		case otherStore(&k.known.topology, &stored.topology) && k.known.topology.Stamp().After(stored.topology.Stamp()):
@@ -56,6 +59,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		case lost && s.since != nil:
 			return nil, errNoBaseline
 		case lost && !s.all:
+			// A store that has lost one record may have lost others, so all are compared before it is restored.
 			err = c.escalate(ctx, p, k, restorations)
 			k = comparison{known: c.memory.recall(s)}
 		case foreign && len(k.known.tenants) == 0 && !k.sought && c.fence.open():
@@ -66,6 +70,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			reason := fmt.Sprintf("it holds cluster %s, not %s;", stored.topology.Cluster, k.known.topology.Cluster)
 			return nil, c.fenceOff(ctx, reason)
 		case lost && k.consulted != k.known.topology.Stamp():
+			// The nodes may know more than this coordinator. A store that was restored without that could issue an
+			// epoch a second time.
 			err = c.consult(ctx, p, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
@@ -92,6 +98,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 				return c.accept(last), nil
 			}
 		}
+
+		// A conflict means that another coordinator has changed the store, which the next step reads again.
 		if err != nil && !errors.Is(err, coord.ErrMigrationConflict) {
 			return nil, err
 		}

@@ -20,6 +20,8 @@ const startWait = 2 * time.Second
 func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
 	c.leads.seeds = seeds
 	c.leads.last = last
+
+	// The wait for the store is limited only if the nodes could supply the topology instead.
 	bounded := ctx
 	cancel := func() {}
 	if c.leads.any() {
@@ -27,6 +29,7 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 	}
 	t, down := c.options.Store.Topology(bounded)
 	cancel()
+
 	if down == nil && t.Version == 0 && c.leads.any() {
 		t, down = c.loadEmpty(ctx)
 	} else if down == nil {
@@ -36,8 +39,11 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 		c.memory.remember(&t)
 		return t, down
 	}
+
 	c.outage.Store(true)
 	c.fence.reason.Store(&down) // Nobody has seen yet which cluster the store holds.
+
+	// A single node's copy may be outdated, so it only says whom to ask. A majority has every acknowledged change.
 	held := new(round)
 	t, err := c.leads.discover(ctx)
 	if err == nil {
@@ -68,11 +74,14 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 	for _, r := range replies {
 		failures = errors.Join(failures, r.err)
 	}
+
 	confirms := func(r reply) bool { return r.topology != nil && r.Stamp.Cluster == last.Cluster }
 	if slices.ContainsFunc(replies, confirms) {
 		// The cluster is beyond doubt, so another machine with a wrong disk must not stop this coordinator.
 		replies = slices.DeleteFunc(replies, func(r reply) bool { return r.Stamp.Cluster != last.Cluster })
 	}
+
+	// If the sources belong to several clusters, any choice could send this coordinator's writes to the wrong one.
 	candidates := []*coord.Topology{&last}
 	cluster := last.Cluster
 	source := "the last topology in data_dir"
@@ -93,6 +102,7 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 	if conflict {
 		return last, conflictError(newest.Epoch)
 	}
+
 	// One mistyped address must not lead a new coordinator into another cluster while the right seeds are down.
 	strangers := slices.DeleteFunc(replies, func(r reply) bool {
 		n := newest.Node(r.node.ID)
@@ -103,6 +113,7 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology",
 			len(strangers), len(seeds)), failures)
 	}
+
 	if err := l.ownership.MayServeWithoutStore(ctx, newest); err != nil {
 		return last, err
 	}

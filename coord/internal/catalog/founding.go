@@ -30,6 +30,7 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 	defer l.awaited.Store(&err)
 	ctx, cancel := context.WithTimeout(ctx, p.majority)
 	defer cancel()
+
 	nodes := slices.Clone(l.seeds)
 	for _, n := range l.last.Nodes {
 		if !slices.ContainsFunc(l.seeds, sameAddress(n)) {
@@ -37,6 +38,7 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 			nodes = append(nodes, n)
 		}
 	}
+
 	replies := l.copies.readNodes(ctx, nodes, everything, func(r reply) {
 		if r.belongs() {
 			cancel()
@@ -45,6 +47,7 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 	if slices.ContainsFunc(replies, reply.belongs) {
 		return true, nil
 	}
+
 	var silent []string
 	var advice string
 	for i, r := range replies {

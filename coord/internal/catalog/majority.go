@@ -28,13 +28,16 @@ func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, e
 	if known.topology.Members() == 0 {
 		return new(round), fmt.Errorf("%w, and no storage node is known", coord.ErrMetadataUnavailable)
 	}
+
 	for retry := (backoff.Backoff{First: retryMin / 2, Limit: 4 * retryMin}); ; {
 		r, err := c.copies.exchange(ctx, s, known.clone(), p)
 		if err != nil {
 			return new(round), err
 		}
+
 		newest, conflict := newestOf(r.candidates(&known))
 		if conflict {
+			// Two rings have the same epoch. Their quorums need not intersect, so neither may be used.
 			return r, conflictError(newest.Epoch)
 		}
 		known.topology = *newest
@@ -47,6 +50,7 @@ func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, e
 		if known.ahead(&r.stored) || len(r.overruling) > 0 {
 			continue // The next exchange asks the members of the newer topology, and is the write-back.
 		}
+
 		// A member without a UUID does not count, because any data directory may respond for such a member.
 		have, need := r.count(&known.topology, false, func(r *reply) bool { return r.err == nil && r.node.UUID != "" })
 		c.memory.adopt(&r.stored)

@@ -25,10 +25,12 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	for _, r := range k.reached {
 		named = append(named, coord.StorageNode{ID: r.NodeID, UUID: r.UUID, Host: r.node.Host, Port: r.node.Port})
 	}
+
 	stored, err := c.load(ctx, everything)
 	if err != nil {
 		return coord.Recovery{}, err
 	}
+
 	found := k.known.topology.Stamp()
 	old := stored.topology.Stamp()
 	newest := &k.known.topology
@@ -38,6 +40,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	if err := c.options.Ownership.MayRecover(ctx, newest, named); err != nil {
 		return coord.Recovery{}, err
 	}
+
 	switch {
 	case found.Foreign(old) && len(stored.tenants) > 0:
 		return coord.Recovery{}, fmt.Errorf(
@@ -49,8 +52,11 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 		}
 	case found.Conflicts(old), c.Stats().Diverged != nil && found.Epoch >= old.Epoch,
 		epoch > found.Epoch && (found.Foreign(old) || epoch > old.Epoch):
+		// The nodes may have seen another ring under this epoch or a later one. Only a higher epoch replaces that ring
+		// everywhere.
 		k.known.topology = topology.Reissued(&k.known.topology, epoch)
 	}
+
 	restoration := k.restoration(&stored)
 	c.leads.completeMove(newest, &restoration.Topology, named)
 	result := summary(&restoration, &stored)
@@ -62,6 +68,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	if plan || !result.Needed {
 		return result, nil
 	}
+
 	if _, err := c.restore(ctx, restoration, &stored); err != nil {
 		return coord.Recovery{}, err
 	}
@@ -117,6 +124,7 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 		}
 		k.reached = append(k.reached, r)
 	}
+
 	tenants := slices.ContainsFunc(k.reached, func(r reply) bool { return len(r.tenants) > 0 })
 	for _, r := range k.reached {
 		if !r.belongs() || (tenants && len(r.tenants) == 0) {
@@ -131,6 +139,7 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 		epoch = max(epoch, r.Epoch)
 		k.known.learnAll(r.tenants)
 	}
+
 	if len(topologies) == 0 {
 		return k, 0, fmt.Errorf("%w: none of the nodes knows a tenant; name nodes that were members",
 			coord.ErrInvalidRequest)

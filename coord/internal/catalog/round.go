@@ -60,6 +60,7 @@ func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts
 	if err := c.guard.supports.CheckEpoch(stored.topology.Epoch); err != nil {
 		return nil, c.guard.note(err)
 	}
+
 	encoded, err := stored.topology.Encode()
 	if err != nil {
 		return nil, err
@@ -68,6 +69,9 @@ func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts
 		copies: c, scope: s, state: &stored, narrow: !s.coversAll(),
 		stamp: stored.topology.Stamp(), encoded: encoded, checksum: stored.checksum(),
 	}
+
+	// Once a majority has responded, the other nodes get only a short time, so that a silent node does not delay every
+	// change.
 	ctx, cancel := context.WithTimeout(ctx, p.majority)
 	defer cancel()
 	nodes := stored.topology.Nodes
@@ -87,6 +91,7 @@ func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts
 			defer cutoff.Stop()
 		}
 	}
+
 	o.settleRules(ctx, r)
 	return r, cmp.Or(c.guard.note(nil), r.checkRule())
 }
@@ -185,6 +190,7 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 	if r.topology != nil && otherStore(r.topology, &o.state.topology) {
 		return coord.ErrFenced // The node must not get records that only a former store has.
 	}
+
 	// A former store may change tenants until the node has the new epoch,
 	// so the node's records are read again afterwards.
 	again := r.Stamp.Epoch < o.stamp.Epoch && o.scope != onlyTopology
@@ -196,6 +202,7 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 			lacking = append(lacking, record)
 		}
 	}
+
 	for behind := o.stamp.After(r.Stamp); behind || len(lacking) > 0; behind = false {
 		n := min(len(lacking), coord.MaxCatalogPage)
 		req := coord.CatalogRequest{Tenants: lacking[:n]}
@@ -207,6 +214,7 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 			return err
 		}
 	}
+
 	if again {
 		return o.read(ctx, r)
 	}

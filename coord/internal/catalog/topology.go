@@ -74,6 +74,9 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	queues := needsMajority && topology.Unfinished(&step.Next, func(m *coord.Migration) bool {
 		return seen.Migration(m.ID) == nil && !topology.Rebuilds(m)
 	}) != nil
+
+	// Before a new epoch, all records are compared with the nodes. A store that has lost a tenant would otherwise begin
+	// a migration that does not copy that tenant's keys.
 	s := onlyTopology
 	p := brief
 	if step.Next.Epoch != seen.Epoch {
@@ -93,6 +96,7 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	if err != nil {
 		return err
 	}
+
 	// The change is based on an outdated topology if the metadata store has just been restored from the nodes.
 	if now := r.stored.topology; now.Version != step.Next.Version-1 {
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
@@ -106,10 +110,13 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 			return err
 		}
 	}
+
 	if err := c.fence.SetTopology(ctx, step); err != nil {
 		return err
 	}
 	c.memory.remember(&step.Next)
+
+	// The change is acknowledged only once a majority has it, or a store that goes back in time could lose it.
 	s = onlyTopology
 	if step.Resize != nil {
 		s = scope{tenant: step.Resize.Tenant}

@@ -66,6 +66,7 @@ func AskEnough[T any](
 	for i, p := range peers {
 		start(i, p)
 	}
+
 	began := time.Now()
 	stale := false
 	cancelled := false
@@ -90,6 +91,8 @@ func AskEnough[T any](
 					p.queries.Note(silentAfter)
 				}
 			}
+
+			// Corrupt data and a lost snapshot are not retried, because they would fail again.
 			if !cancelled && ctx.Err() == nil {
 				for i, p := range peers {
 					if !slices.Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) &&
@@ -101,6 +104,7 @@ func AskEnough[T any](
 			}
 			i = <-finished
 		}
+
 		panics.Resume(errs[i])
 		pending = slices.DeleteFunc(pending, func(p *Peer) bool { return p == peers[i] })
 		switch {
@@ -110,6 +114,7 @@ func AskEnough[T any](
 		case errors.As(errs[i], new(*coord.StaleRingError)):
 			stale = true
 		case cancelled:
+			// The node's own error would only name the cancellation.
 			errs[i] = ErrSilent
 		}
 	}

@@ -172,12 +172,14 @@ func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 	if len(peers) == 0 {
 		return nil
 	}
+
 	now := c.Clock.Now()
 	// Another coordinator may just have raised the disks' counters. Without reading the topology again, this raise
 	// could let an outdated copy of a disk catch up with the recorded counter.
 	if err := c.refreshWithin(ctx, BackgroundTimeout); err != nil {
 		return err
 	}
+
 	asking, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) {
@@ -188,6 +190,8 @@ func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 			p.Disk.rise(raised[i])
 		}
 	}
+
+	// The disks rise before the record. In the other order, a crash would make a sound disk look like an outdated copy.
 	recording, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	// Without a majority the counters are still in the metadata store, and raising them again would not help.
@@ -195,6 +199,8 @@ func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 		!errors.Is(err, coord.ErrNoQuorum) {
 		return err
 	}
+
+	// A raise counts as done only now. Otherwise keys could be dropped under a counter that nobody has recorded.
 	for i, p := range peers {
 		if errs[i] == nil {
 			p.Disk.raisedAt.Store(int64(now))

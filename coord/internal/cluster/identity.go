@@ -136,6 +136,7 @@ func (k *Identity) renew(ctx context.Context) {
 		id = k.options.NodeID
 	}
 	_ = k.Release() // An error does not matter: the node id is already lost, or is acquired again below.
+
 	for ctx.Err() == nil {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
 		identity, err := k.options.Metadata.AcquireIdentity(bounded, id)
@@ -146,14 +147,17 @@ func (k *Identity) renew(ctx context.Context) {
 			k.report(ctx, "announce this coordinator", k.record(ctx, announcementTTL))
 			return
 		}
+
 		if errors.Is(err, coord.ErrNodeIDTaken) {
 			k.report(ctx, "take node id", err)
 			id = k.options.NodeID
 			if id != coord.AutoNodeID && k.Taken() == nil {
+				// Two processes with the same writer could issue one version for different values.
 				identity = provisionalIdentity(k.options)
 				k.hold(identity, randomWriter(identity.Writer.ID), err)
 			}
 		}
+
 		select {
 		case <-time.After(identityRetry):
 		case <-k.hlc.Stuck:

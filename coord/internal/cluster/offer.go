@@ -58,6 +58,8 @@ func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 			!slices.ContainsFunc(offers[i].To, func(p *Peer) bool { return !usable[p] })
 		count += len(offers[i].To)
 	}
+
+	// The capacity suffices for all calls. The slice must not grow, because the calls in flight point into it.
 	calls := make([]coord.Call, 0, count)
 	out := new(CallGroup)
 	deadline := time.Now().Add(timeout)
@@ -75,6 +77,7 @@ func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 		}
 	}
 	out.Wait()
+
 	late := !time.Now().Before(deadline)
 	for i := range offers {
 		offer := &offers[i]
@@ -86,6 +89,9 @@ func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 			if late && errors.Is(call.Err, coord.ErrReplicaUnavailable) {
 				p.Repairs.Note(timeout)
 			}
+
+			// A replica with a higher version does not count: that version may be an unfinished write (see package
+			// protocol).
 			holds := call.Err == nil && call.Held.Compare(&offer.Version.Head) == 0
 			offer.Accepted = offer.Accepted && holds
 			offer.Stored = offer.Stored || (holds && call.Age == 0)

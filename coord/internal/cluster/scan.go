@@ -72,6 +72,7 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 // MergeInOrder merges the responses to one scan, up to the last position that all responses cover.
 // The scan continues after next, or is complete if next is nil.
 func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey, next *coord.Position) {
+	// Beyond the end of the shortest page, a key would seem to be missing from that page's node.
 	at := make([]int, len(responses))
 	longest := 0
 	for i := range responses {
@@ -80,6 +81,7 @@ func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey
 			next = n
 		}
 	}
+
 	found = make([]FoundKey, 0, longest)
 	var holders []*Peer // The Holders of many keys share one allocation.
 	width := min(len(responses), protocol.MaxTargets)
@@ -95,6 +97,7 @@ func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey
 		if least == nil || (next != nil && order.Compare(*least, *next) > 0) {
 			return found, next
 		}
+
 		if len(holders) == 0 {
 			holders = make([]*Peer, width*longest)
 		}

@@ -139,6 +139,7 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 		if err != nil {
 			return err
 		}
+
 		if now.Cluster == "" {
 			step.Next = topology.Founded(step.Next, c.options.Supports.Newest)
 		}
@@ -166,6 +167,7 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	case failure = <-fromStore:
 	case <-time.After(protocol.SilentAfter):
 	}
+
 	if v := c.View(); v.Topology.Epoch < epoch {
 		asking.Go(func() {
 			select {
@@ -180,6 +182,8 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 		}
 		failure = errors.Join(failure, err)
 	}
+
+	// One source is enough, so the failure of the other does not matter.
 	if c.View().Topology.Epoch >= epoch {
 		failure = nil
 	}

@@ -59,12 +59,16 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 		return coord.ErrShuttingDown // The load of a tenant has outlived its request.
 	default:
 	}
+
+	// Topologies arrive from the store and from the nodes, in any order. An older one would bring back replicas that no
+	// longer have their keys.
 	old := c.View()
 	stamp := t.Stamp()
 	was := old.Topology.Stamp()
 	if old.Peers != nil && !stamp.After(was) && !(stamp.Foreign(was) && t.Version > was.Version) {
 		return nil
 	}
+
 	peers := make(map[string]*Peer, len(t.Nodes))
 	for _, n := range t.Nodes {
 		// A node that has left and joined again gets a new Peer, which knows nothing about the former disk.
@@ -76,6 +80,7 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 			// The connection is reused. Other fields of p.Node may be outdated: the topology has the current ones.
 			continue
 		}
+
 		target := n
 		if known && (p.Node.UUID == n.UUID || p.Node.UUID == "") {
 			target.Synced = p.Replica.Heartbeat().Synced
@@ -88,6 +93,7 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 		peers[n.ID] = &Peer{Node: n, Replica: replica, clock: c.Clock}
 		c.note(peers[n.ID], &n)
 	}
+
 	next, err := newView(t, peers)
 	if err != nil {
 		closeNew(peers, old)
@@ -101,6 +107,8 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	if keep := c.options.KeepTopology; keep != nil && t.Version > 0 {
 		keep(t)
 	}
+
+	// Operations that began with the old View may still use its connections, so these are closed later.
 	for id, p := range old.Peers {
 		if next.Peers[id] != p {
 			c.retire(p)

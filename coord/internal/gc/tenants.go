@@ -84,18 +84,13 @@ type purged struct {
 // such writes, but a new disk may not know it yet.
 func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	name := "purge/" + strings.ToValidUTF8(keyspace, "")
-	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	defer cancel()
-	saved, err := k.metadata.Checkpoint(bounded, name)
+	state, err := k.loadPurged(ctx, name)
 	if err != nil {
 		return err
 	}
-	var state purged
-	if saved != nil {
-		if err := json.Unmarshal(saved, &state); err != nil {
-			return fmt.Errorf("read checkpoint %q: %w: %w", name, coord.ErrCorrupt, err)
-		}
-	}
+
+	// The clock is read before the nodes are asked. A pass that only ends after the delay could have missed a late
+	// write to a node that it visited first.
 	now := k.cluster.Clock.Wall().UTC()
 	if state.Since.IsZero() {
 		state.Since = now
@@ -105,6 +100,8 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 		return nil // The nodes had none of the tenant's keys, and are checked once more after PurgeDelay.
 	}
 
+	// A node that is down does not delay the removal on the others. But the purge stays incomplete, or that node would
+	// keep the keys for ever.
 	v := k.cluster.View()
 	holders := holdersOf(v)
 	available := slices.DeleteFunc(slices.Clone(holders), func(p *cluster.Peer) bool { return p.Unavailable() != nil })
@@ -113,25 +110,44 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	}
 	whole := len(available) == len(holders)
 
-	bounded, cancel2 := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	defer cancel2()
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
 	if whole && final {
 		// A disk snapshot would still have the purged keys. Raising the disks' counters exposes a node started on one.
 		if err := k.cluster.RaiseGenerations(ctx, holders); err != nil {
 			return err
 		}
+
+		// The checkpoint goes last. Without it, a keyspace that is still listed would wait for the whole delay again.
 		if err := k.metadata.ForgetKeyspace(bounded, keyspace); err != nil {
 			return err
 		}
 		return k.metadata.SaveCheckpoint(bounded, name, nil)
 	}
+
+	// Only a pass over all nodes lets the purge rest. Otherwise the next pass looks for the missing ones.
 	if whole {
 		state.Empty = now
 	}
-	if saved, err = json.Marshal(&state); err != nil {
+	saved, err := json.Marshal(&state)
+	if err != nil {
 		return err
 	}
 	return k.metadata.SaveCheckpoint(bounded, name, saved)
+}
+
+// loadPurged reads the checkpoint of a purge, which is zero before the first pass.
+func (k *Collector) loadPurged(ctx context.Context, name string) (state purged, err error) {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	saved, err := k.metadata.Checkpoint(ctx, name)
+	if err != nil || saved == nil {
+		return purged{}, err
+	}
+	if err := json.Unmarshal(saved, &state); err != nil {
+		return purged{}, fmt.Errorf("read checkpoint %q: %w: %w", name, coord.ErrCorrupt, err)
+	}
+	return state, nil
 }
 
 // holdersOf returns the nodes that may have keys. A node that waits to join has none, or drops them before it joins.

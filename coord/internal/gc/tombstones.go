@@ -54,6 +54,7 @@ func (c *collection) collectPage(
 	if err != nil {
 		return nil, err
 	}
+	// After a partial drop, some replica may still have each version, so all count towards the age of garbage.
 	if !complete {
 		clear(work.dropped)
 	}
@@ -63,6 +64,7 @@ func (c *collection) collectPage(
 	}
 	c.mu.Unlock()
 
+	// These failures concern single keys, and must not keep the rest of the ring from being collected.
 	c.report(ctx, "delete ended leases and receipts", k.deleteEnded(ctx, work.ended))
 	c.report(ctx, "end abandoned transactions", k.sweeper.Sweep(ctx, work.abandoned))
 	if !c.awaitsLocks {
@@ -78,6 +80,9 @@ func (c *collection) classify(
 	ctx context.Context, replicas []*cluster.Peer, found []cluster.FoundKey,
 ) (pageWork, error) {
 	work := pageWork{drops: map[*cluster.Peer][]coord.ScanItem{}, dropped: map[coord.Position]bool{}}
+
+	// During a migration, nodes beyond the scanned replicas may hold the value that a tombstone hides. Without the
+	// store, a drop cannot be recorded in the disks' generations.
 	mayDrop := c.view.Migration == nil && !c.cluster.StoreDown()
 	for i := range found {
 		key := &found[i]
@@ -86,6 +91,7 @@ func (c *collection) classify(
 			return pageWork{}, err
 		}
 		if tenant == nil || tenant.Unrecorded {
+			// The replication factor is unknown, and so is whether all replicas have the version.
 			continue
 		}
 
@@ -97,8 +103,10 @@ func (c *collection) classify(
 
 		switch {
 		case key.Newest.Lock != nil || isRecord:
+			// The transaction may have committed a change, which a drop would lose.
 			work.abandoned = append(work.abandoned, *key)
 		case isLease || (!droppable && coord.EndsByAge(key.Key, &key.Newest)):
+			// A version that only a minority lists may have been renewed on the others.
 			if cluster.Common(natural, key.Holders) >= coord.Majority(tenant.ReplicationFactor) {
 				work.ended = append(work.ended, key.Position)
 			}

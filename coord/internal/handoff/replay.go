@@ -61,37 +61,22 @@ func (h *Handoff) replay(ctx context.Context, node string) error {
 func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []coord.Hint, failure error) {
 	v := h.cluster.View()
 	out := new(cluster.CallGroup)
+	// The calls share one link, so each may have to wait for the bytes of all.
 	deadline := time.Now().Add(replayTimeout)
 	for i := range hints {
 		deadline = deadline.Add(time.Duration(len(hints[i].Version.Value)) * replayTimePerByte)
 	}
+
 	owners := make([][]*coord.Call, len(hints))
 	for i := range hints {
 		hint := &hints[i]
-		id := coord.TenantOfKeyspace(hint.Keyspace)
-		tenant, err := h.cluster.Tenants.Cached(ctx, id, v.Topology.TenantsEpoch)
-		if errors.Is(err, coord.ErrTenantNotFound) || (err == nil && tenant.Keyspace != hint.Keyspace) {
-			continue // The tenant was deleted, so the hint can be dropped.
-		}
-		if err == nil && !v.Serves(tenant) {
-			err = fmt.Errorf("%w: the ring is older than tenant %q", coord.ErrMetadataUnavailable, id)
-		}
+		targets, err := h.targets(ctx, v, hint)
 		if err != nil {
 			owners[i] = []*coord.Call{{Err: err}}
-			continue
-		}
-		var where cluster.Placement
-		v.Place(&where, tenant.Keyspace, hint.Token, tenant.ReplicationFactor)
-		// While a migration moves the key, both its current and its future replicas receive the hint.
-		targets := where.Peers()
-		at := slices.IndexFunc(targets, func(p *cluster.Peer) bool { return p.Node.ID == hint.Node })
-		if at >= 0 && where.PendingCount == 0 {
-			targets = targets[at : at+1]
-		}
-		if len(targets) == 0 {
-			owners[i] = []*coord.Call{{Err: errNoOwner}}
 		}
 		for _, p := range targets {
+			// A version without a quorum must yield to Paxos promises. Otherwise it could slip in below a conditional
+			// write that has not seen it.
 			intent := coord.IntentPropose
 			if hint.Committed {
 				intent = coord.IntentRepair
@@ -102,6 +87,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 			call.Deadline = deadline
 			p.NodeClock().Stamp(call)
 			owners[i] = append(owners[i], call)
+
 			// This process may have been paused since reading the hint, and a tombstone that replaced the hint's
 			// version may have been collected meanwhile. If the pause comes after this check, the node rejects the
 			// call as too old.
@@ -113,11 +99,13 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 		}
 	}
 	out.Wait()
+
+	// A hint stays until all its targets have it. Sending it again does no harm to those that have.
 	for i, calls := range owners {
 		kept := false
 		for _, call := range calls {
 			if errors.As(call.Err, new(*coord.PreemptedError)) {
-				continue // The replica has promised a higher Paxos ballot, so the hint is dropped.
+				continue // The replica has promised a higher Paxos ballot, and would reject every further replay too.
 			}
 			if call.Err != nil {
 				kept = true
@@ -129,6 +117,38 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 		}
 	}
 	return settled, failure
+}
+
+// targets returns the nodes that must store a hint before it can be dropped. There are none if its tenant was deleted.
+func (h *Handoff) targets(ctx context.Context, v *cluster.View, hint *coord.Hint) ([]*cluster.Peer, error) {
+	id := coord.TenantOfKeyspace(hint.Keyspace)
+	tenant, err := h.cluster.Tenants.Cached(ctx, id, v.Topology.TenantsEpoch)
+	switch {
+	case errors.Is(err, coord.ErrTenantNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case tenant.Keyspace != hint.Keyspace:
+		return nil, nil // The id belongs to a later tenant. The hint would only add a key to those being purged.
+	case !v.Serves(tenant):
+		// The tenant's replication factor belongs to a newer ring, so this one could name the wrong replicas.
+		return nil, fmt.Errorf("%w: the ring is older than tenant %q", coord.ErrMetadataUnavailable, id)
+	}
+
+	var where cluster.Placement
+	v.Place(&where, tenant.Keyspace, hint.Token, tenant.ReplicationFactor)
+	replicas := where.Peers()
+	if len(replicas) == 0 {
+		return nil, errNoOwner
+	}
+
+	// If the key has moved or is moving, its new replicas may have been filled from the node that missed the write.
+	// So all current and future replicas then receive the hint.
+	at := slices.IndexFunc(replicas, func(p *cluster.Peer) bool { return p.Node.ID == hint.Node })
+	if at < 0 || where.PendingCount > 0 {
+		return replicas, nil
+	}
+	return replicas[at : at+1], nil
 }
 
 var (

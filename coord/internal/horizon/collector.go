@@ -93,10 +93,15 @@ func (k *Collector) choose(v *cluster.View) []*cluster.Peer {
 func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	ctx, cancel := context.WithTimeout(ctx, passEvery)
 	defer cancel()
+
+	// The median keeps one wrong clock from raising the horizons so far that the nodes reject current stamps.
 	var raise int64
 	if median, known := k.cluster.Clock.MedianWall(); known && k.found {
 		raise = median.UnixNano()
 	}
+
+	// The nodes drop only up to the previous pass's horizon. Whether a majority stores the new one is known only once
+	// they have responded.
 	peers := k.choose(v)
 	enough := cluster.AtLeast(coord.Majority(min(len(v.Members), len(peers))))
 	responses, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
@@ -106,16 +111,23 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 				Raise: raise, Drop: k.promised, Keyspaces: k.droppable[p],
 			})
 		})
+
+	// If no node has responded, the results of the previous pass are still true, and serve the next one.
 	responded := cluster.Succeeded(peers, errs)
 	if len(responded) == 0 {
 		return
 	}
+
+	// Each node has checked the epoch, so the promises are of one ring. A keyspace may be dropped only if they cover
+	// all its replica sets: otherwise a retry could find a quorum without the key or the horizon, and take effect
+	// again.
 	k.epoch = v.Topology.Epoch
 	k.found = false
 	k.promised = raise
 	k.droppable = map[*cluster.Peer][]string{}
 	promises := quorums{view: v, tenants: k.cluster.Tenants, peers: responded, known: map[[2]int]bool{}}
 	var highest int64
+	// A node that was not asked may still have the highest timestamp.
 	if len(peers) < len(v.Peers) {
 		highest = k.highest.Load()
 	}
@@ -128,6 +140,7 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 			}
 		}
 	}
+
 	k.highest.Store(highest)
 	k.polled.Store(true)
 }

@@ -101,6 +101,7 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 		return nil, err
 	}
 	defer x.Cluster.InFlight.End()
+
 	s := &scan{Scanner: x, Request: req, known: map[string]*coord.Entry{}}
 	s.room.Store(int64(req.ValueBytes))
 	started := x.Cluster.Clock.Now()
@@ -118,6 +119,7 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 		page.After = next
 		page.Limit = min(pageGrowth*page.Limit, maxPage)
 	}
+
 	// The pages have brought the nodes' clocks, and a wrong clock would have hidden values as expired.
 	if err := x.Cluster.Clock.CheckAll(wall, started); err != nil {
 		return nil, err
@@ -181,12 +183,14 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 	if s.Previous == nil {
 		page.ValueBytes = min(max(int(s.room.Load()), 0), cluster.ScanValueBytes)
 	}
+
 	members := s.Cluster.ScanForClient(view, tenant, s.CommonPrefix())
 	members.SilentAfter = s.Keys.Trip(s.Tenant, s.CommonPrefix())
 	responses, err := members.Page(ctx, page)
 	if err != nil {
 		return nil, err
 	}
+
 	found, next := cluster.MergeInOrder(page.Order, responses)
 	if n := s.needed(found); n < len(found) {
 		next = &found[n-1].Position
@@ -195,6 +199,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 	if page.ValueBytes > 0 {
 		members.FetchValues(ctx, s.lackingValues(view, tenant, found))
 	}
+
 	entries, err := s.settle(ctx, found, func(k *cluster.FoundKey) bool {
 		// A version on a minority may vanish again, and the extension of an expired value may be under way.
 		return k.Committed(view, tenant) && (k.Decided || !k.Newest.Expired(s.At))

@@ -91,6 +91,7 @@ func (r *Rebalancer) supplied(
 	if planned == nil {
 		return errors.Join(err, coord.ErrMigrationConflict)
 	}
+
 	for _, s := range rangeMoves(planned, factors) {
 		sources := slices.DeleteFunc(slices.Clone(s.old), func(p *cluster.Peer) bool {
 			return s.lost(p) || !intact(p) || slices.ContainsFunc(p.Damaged(), s.Overlaps)

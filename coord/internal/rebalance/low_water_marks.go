@@ -44,6 +44,9 @@ func movedMarks(moves []rangeMove, responses marksByNode) marksByNode {
 		horizon = max(horizon, a.horizon)
 		held[p] = tableOf(a.marks)
 	}
+
+	// Any old replica may be the only one that has dropped a tombstone or made a promise. So each new replica gets the
+	// highest mark of them all.
 	wanted := make(map[*cluster.Peer]*markTable)
 	for _, s := range moves {
 		asked := s.asked()
@@ -65,6 +68,7 @@ func movedMarks(moves []rangeMove, responses marksByNode) marksByNode {
 			}
 		}
 	}
+
 	raises := marksByNode{}
 	for p, table := range wanted {
 		raise := nodeMarks{horizon: horizon}
@@ -111,6 +115,8 @@ func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	if cp.MarksMoved {
 		return nil
 	}
+
+	// Without a member of every old quorum, the highest mark could be missing.
 	var asked []*cluster.Peer
 	for _, s := range moves {
 		asked = cluster.Union(asked, s.asked())
@@ -119,6 +125,7 @@ func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	if err := allFenced(moves, cluster.Among(held.nodes())); err != nil {
 		return errors.Join(err, failure)
 	}
+
 	raises := movedMarks(moves, held)
 	gaining := slices.DeleteFunc(asked, func(p *cluster.Peer) bool {
 		_, gains := raises[p]
@@ -138,6 +145,7 @@ func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	if err := shortfall(held.nodes()); err != nil {
 		return errors.Join(err, failure)
 	}
+
 	cp.MarksMoved = true
 	return cp.checkpoint(ctx, true)
 }

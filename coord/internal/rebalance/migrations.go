@@ -66,6 +66,7 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 	if idle && time.Since(r.polled) < migrationPoll {
 		return false, nil // An idle Rebalancer rarely polls the topology: the view already follows the nodes.
 	}
+
 	r.polled = time.Now()
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	err = r.cluster.Refresh(bounded)
@@ -73,6 +74,7 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	v = r.cluster.View()
 	if v.Migration != nil {
 		return true, r.note(v.Migration.ID, withWayOut(v.Migration, r.execute(ctx, v)))
@@ -185,6 +187,7 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 		if next == nil || next.Status != coord.MigrationPending || t.Current() != nil {
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
+		// The checks were made for other disks, so the next step repeats them.
 		if !sameDisks(&checked.Topology, t, id) {
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
@@ -192,6 +195,7 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 			// A node must first drop keys that it does not own (see Rebalancer.step).
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
+
 		reason, err := r.impossible(bounded, t, next)
 		if err != nil {
 			return coord.TopologyStep{}, err

@@ -125,6 +125,7 @@ func (r *Rebalancer) addNode(
 		return coord.Migration{}, err
 	}
 	n.UUID = who.UUID
+
 	vacated := n.Address() // The check of a move takes seconds, and so is not repeated after a conflict.
 	err = r.submit(ctx, &begun, policy, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if err := cmp.Or(check(t), topology.CheckDescription(t, n, who)); err != nil {
@@ -135,6 +136,7 @@ func (r *Rebalancer) addNode(
 				return step, fmt.Errorf("%w: node %q: %w", coord.ErrMigrationConflict, n.ID, err)
 			}
 		}
+
 		begun = coord.Migration{}
 		known := t.Node(n.ID)
 		switch {
@@ -156,6 +158,8 @@ func (r *Rebalancer) addNode(
 			return step, err
 		case known.UUID == "" || known.UUID == who.UUID:
 			if known.UUID != "" && known.Address() != n.Address() && known.Address() != vacated {
+				// A copy of a directory has the same UUID. If the original still runs, the two would vote as one node
+				// with different data.
 				if err := r.cluster.Ownership.MayMove(ctx, t, n); err != nil {
 					return coord.TopologyStep{}, err
 				}
@@ -171,18 +175,24 @@ func (r *Rebalancer) addNode(
 			}
 			return coord.TopologyStep{Next: topology.WithNode(t, same)}, nil
 		}
+
+		// The id is registered with another data directory, so the node can only replace a lost disk. A rebuild would
+		// mix the keys of an unknown directory into the cluster.
 		if who.Keys > 0 {
 			return coord.TopologyStep{}, fmt.Errorf("%w: node %q has data directory %s, the node at %s has %s,"+
 				" which is not empty; that directory is wrong or was replaced, and is neither used nor erased;"+
 				" keep it, and start the node on its registered directory, or on an empty one",
 				coord.ErrNodeInUse, n.ID, known.UUID, n.Address(), who.UUID)
 		}
+		// A disk that still responds is not lost. Replacing it would discard a good replica.
 		if r.cluster.Holds(ctx, known) {
 			return step, heldBy(known)
 		}
+
 		if known.Status == coord.NodeInactive {
 			return coord.TopologyStep{Next: topology.WithJoiningDisk(t, n)}, nil
 		}
+
 		n.VirtualNodes = known.VirtualNodes
 		if m := topology.Replacement(t, n.ID); m != nil {
 			begun = *m
@@ -210,6 +220,7 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 	if err := r.ready.dropObsolete(ctx); err != nil {
 		return coord.Migration{}, err
 	}
+
 	var damaged []ring.Span
 	if p := r.cluster.View().Peers[id]; p != nil && p.Unavailable() == nil {
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
@@ -217,6 +228,7 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 		cancel()
 		damaged = who.Damaged
 	}
+
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if damaged != nil && t.Node(id) != nil && topology.Replacement(t, id) == nil {
 			m := r.newMigration(coord.MigrationReplace, id)
@@ -247,6 +259,7 @@ func (r *Rebalancer) join(
 	if err != nil {
 		return coord.TopologyStep{}, coord.Migration{}, err
 	}
+
 	members := t.Members()
 	needsCopy := func(rf int) bool { return rf <= members || (members > 0 && members < protocol.Fence(rf, rf)) }
 	direct = direct && !slices.ContainsFunc(factors, needsCopy) && n.CleanupEpoch == 0 &&
@@ -254,6 +267,9 @@ func (r *Rebalancer) join(
 	if direct && n.UUID == "" && t.Version > 0 { // The catalog checks the nodes before it stores the first topology.
 		who, err := r.cluster.Identify(ctx, n)
 		direct = err == nil && topology.CheckDescription(t, n, who) == nil
+
+		// The store checks the factors again, because a tenant that needs a copy may have been created since they were
+		// read.
 		if direct {
 			n.Zone = cmp.Or(n.Zone, who.Zone)
 		}
@@ -286,6 +302,7 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 		if n == nil {
 			return coord.TopologyStep{}, fmt.Errorf("%w: %q", coord.ErrNodeNotFound, id)
 		}
+
 		conflicts := func(m *coord.Migration) bool { return m.Node == id && !topology.Yields(t, m, how.Force) }
 		if m := topology.Unfinished(t, conflicts); m != nil {
 			switch {
@@ -309,6 +326,7 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 			begun = *step.Next.Migration(m.ID)
 			return step, nil
 		}
+
 		factors, err := r.metadata.ReplicationFactors(ctx)
 		if err != nil {
 			return coord.TopologyStep{}, err
@@ -398,6 +416,7 @@ func (r *Rebalancer) SetReplicationFactor(
 		}
 		return r.SetReplicationFactor(ctx, id, replicationFactor)
 	}
+
 	if before.ReplicationFactor == replicationFactor {
 		if err := r.checkFactorStays(ctx, &before); err != nil {
 			return coord.Tenant{}, coord.Migration{}, err
@@ -405,6 +424,7 @@ func (r *Rebalancer) SetReplicationFactor(
 		// The nodes may not know the factor yet.
 		return before, coord.Migration{}, r.cluster.Catalog().Replicate(ctx, id)
 	}
+
 	if err := r.cluster.View().CheckReplicationFactor(replicationFactor); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}

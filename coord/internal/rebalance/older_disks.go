@@ -50,12 +50,16 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 		return nil
 	}
 	slices.Sort(older)
+
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	factors, err := r.metadata.ReplicationFactors(ctx)
 	if err != nil {
 		return err
 	}
+
+	// A rebuild wipes the outdated disk. If the other nodes cannot supply its ranges, that disk has the best copy that
+	// is left.
 	intact := v.Intact(ctx)
 	for _, queue := range []bool{false, true} { // The first pass only checks that every node can be rebuilt.
 		for _, id := range older {
@@ -137,6 +141,7 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 	if err := r.cluster.Refresh(ctx); err != nil {
 		return nil, err
 	}
+
 	v := r.cluster.View()
 	generations := map[*cluster.Peer]uint64{}
 	for _, id := range ids {
@@ -156,6 +161,8 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 			accepted = append(accepted, id)
 		}
 	}
+
+	// The rebuilds are cancelled first, or they would wipe the disks that are accepted here.
 	for _, id := range accepted {
 		if err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 			m := topology.Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Older != 0 })
@@ -168,6 +175,8 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 			return nil, err
 		}
 	}
+
+	// A counter above the recorded one gives the disk its vote back, and makes every other copy of it outdated.
 	for p, generation := range generations {
 		if _, err := p.Replica.Advance(ctx, generation, p.Disk.Generation()+1); err != nil {
 			return nil, fmt.Errorf("accept the disk of storage node %s: %w", p.Node.ID, err)
@@ -176,6 +185,7 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 			return nil, err
 		}
 	}
+
 	return accepted, r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
 		step, err := r.cluster.View().RecordGenerations(t)
 		if err != nil {

@@ -36,6 +36,9 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	if len(members) == 0 {
 		return nil
 	}
+
+	// The replicas for a lower factor are the first of those for a higher one, so the highest factor covers all
+	// tenants.
 	most := slices.Max(factors)
 	from, to := most, most
 	if m.Kind == coord.MigrationResize {
@@ -85,6 +88,7 @@ func (s *rangeMove) fenced(responded func(*cluster.Peer) bool) error {
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.From}
 	}
+
 	for _, rf := range factors {
 		old := cluster.First(s.old, rf)
 		have := 0
@@ -94,6 +98,7 @@ func (s *rangeMove) fenced(responded func(*cluster.Peer) bool) error {
 				left++
 			}
 		}
+
 		need := protocol.Fence(len(old), rf)
 		if m.AcceptLoss {
 			need = min(need, 1)
@@ -101,6 +106,7 @@ func (s *rangeMove) fenced(responded func(*cluster.Peer) bool) error {
 		if m.AcceptLoss || len(m.AlsoLost) > 0 || (m.Kind == coord.MigrationReplace && m.Older == 0 && !m.Partial) {
 			need = min(need, left) // The copy needs no more old replicas than have survived, even if that is none.
 		}
+
 		for _, p := range old {
 			if !s.lost(p) && responded(p) {
 				have++

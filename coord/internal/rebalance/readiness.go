@@ -23,12 +23,14 @@ func (r readiness) check(ctx context.Context, v *cluster.View, m *coord.Migratio
 	if m.Older != 0 || m.Force || (m.Node != "" && t.Node(m.Node) == nil) {
 		return nil // Rebalancer.wipe, queueRemoval and impossible check these migrations.
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	factors, err := r.metadata.ReplicationFactors(bounded)
 	if err != nil {
 		return err
 	}
+
 	if m.Kind == coord.MigrationReplace {
 		return r.checkReplacement(ctx, v, m, factors)
 	}
@@ -38,6 +40,7 @@ func (r readiness) check(ctx context.Context, v *cluster.View, m *coord.Migratio
 			return err
 		}
 	}
+
 	planned, err := plannedView(v, *t, m.ID)
 	if planned == nil {
 		return err

@@ -48,21 +48,28 @@ func (cp *streaming) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	cp.throttle = cluster.NewThrottle(cp.r.options.CopyRate)
 	moves := rangeMoves(cp.v, cp.factors)
 	cp.targets = targets(cp.v, moves, cp.factors)
 	if err := checkTargets(ctx, cp.targets); err != nil {
 		return err
 	}
+
+	// The marks are all that is left of dropped tombstones. Without them, a new version of a key could get a lower
+	// timestamp than its deletion.
 	if err := cp.moveMarks(ctx, moves); err != nil {
 		return err
 	}
+
 	whole := share(moves, nil)
 	if cp.Total == 0 {
 		cp.Total = cp.count(ctx, moves)
 	}
 	for i := range moves {
 		s := &moves[i]
+
+		// An earlier attempt has copied everything up to its checkpoint.
 		if cp.After != nil && cp.After.Token > s.Last {
 			continue
 		}
@@ -89,6 +96,8 @@ func (cp *streaming) run(ctx context.Context) error {
 			}
 		}
 	}
+
+	// A target that has failed during the copy may lack keys, and must not become a replica.
 	return checkTargets(ctx, cp.targets)
 }
 
@@ -126,11 +135,14 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after,
 		Limit: cluster.ScanPage, ValueBytes: cluster.ScanValueBytes,
 	}
+	// The offerer notes the targets' clocks before the scan, so that they reject a version that was read too long ago.
+	// Its tombstone could have been collected since.
 	offerer := cluster.NewOfferer(cp.v, s.new)
 	found, next, err := cp.sources.scan(ctx, s, req)
 	if err != nil {
 		return nil, err
 	}
+
 	var keys []kv.Key
 	offers := make([]cluster.Offer, 0, len(found))
 	var offered []kv.Key // offered[i] is the key of offers[i].
@@ -145,6 +157,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		if tenant == nil {
 			continue
 		}
+
 		var where cluster.Placement
 		cp.v.Place(&where, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
 		if cp.guard.leavesOut(k, &where) {
@@ -162,12 +175,15 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 			offers = append(offers, k.RepairOffer(pending))
 			offered = append(offered, key)
 		default:
+			// The scan lacks the value, or the version may belong to a failed write. A quorum read settles both.
 			keys = append(keys, key)
 		}
 	}
 	if err := cluster.Spend(ctx, cp.throttle, unused); err != nil {
 		return nil, err
 	}
+
+	// Direct writes come first, because the keys whose offers fail join those that need a quorum read.
 	err = cp.inWindows(ctx, s, len(offers), offersPerRead, func(from, to int) (copied int, bytes int64, err error) {
 		offerer.Send(offers[from:to], protocol.MaintenanceStragglerWait)
 		for i := from; i < to; i++ {
@@ -189,6 +205,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 	if err != nil {
 		return nil, err
 	}
+
 	if len(keys) > 0 { // Unlike a direct write, a quorum read may succeed without the target.
 		for p, lacked := range owed {
 			if err := checkStored(ctx, p, req, lacked); err != nil {
@@ -196,6 +213,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 			}
 		}
 	}
+
 	cp.Keys += countedKeys(found)
 	cp.r.copied.Store(&copied{cp.m.ID, cp.MigrationProgress})
 	return next, ctx.Err()

@@ -39,6 +39,7 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 		if len(responded) < len(s.Replicas) {
 			p.skip()
 		}
+
 		for _, keyspace := range cluster.KeyspacesOf(responded) {
 			tenant, err := p.r.cluster.Tenants.OfKeyspace(ctx, p.v, keyspace)
 			if err != nil {
@@ -47,6 +48,8 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 			if tenant == nil {
 				continue // The tenant was deleted, and the keys are being purged.
 			}
+
+			// Nodes beyond the tenant's replication factor rightly lack its keys, and must not get them.
 			replicas := cluster.First(s.Replicas, tenant.ReplicationFactor)
 			if keys, equal := cluster.CompareChecksums(responded, replicas, keyspace); !equal {
 				p.progress.Differed++
@@ -63,6 +66,7 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 			}
 		}
 	}
+
 	return p.pace(ctx, 0)
 }
 
@@ -153,6 +157,8 @@ func (p *comparison) reconcile(
 		if err := p.pace(ctx, read); err != nil {
 			return err
 		}
+
+		// The offerer notes the replicas' clocks before the scan, by which they judge the age of what was read.
 		offerer := cluster.NewOfferer(p.v, s.Replicas)
 		responses, failure := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
 		for _, replica := range cluster.Without(s.Replicas, cluster.Responders(responses)) {
@@ -175,6 +181,7 @@ func (p *comparison) reconcile(
 			req.ValueBytes = cluster.ScanValueBytes // Listing the page again with values is cheaper than so many reads.
 			continue
 		}
+
 		stale, err := p.copyCommitted(ctx, offerer, s.Replicas, t, stale)
 		if err != nil {
 			return err
@@ -184,6 +191,7 @@ func (p *comparison) reconcile(
 				return err
 			}
 		}
+
 		req.After = next
 		if req.After == nil {
 			return p.pace(ctx, read)
@@ -225,6 +233,9 @@ func (p *comparison) repairKeys(
 	if err != nil {
 		return fmt.Errorf("repair keys of tenant %q: %w", t.ID, err)
 	}
+
+	// A quorum read can succeed without the stale replica. That replica then counts as silent, or its dirty ranges
+	// would be marked as clean.
 	var repaired int64
 	missed := false
 	for i, k := range keys {

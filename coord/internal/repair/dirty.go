@@ -54,6 +54,7 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 	if err != nil || len(dirty) == 0 {
 		return err
 	}
+
 	slices.Sort(dirty)
 	for len(dirty) > 0 {
 		// Nearby ranges are compared together, because the clean ones between them cost only their checksums.
@@ -61,6 +62,7 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 		v := r.cluster.View()
 		if p := v.Peers[node]; p != nil { // A removed node needs no repair, so its ranges are simply marked as clean.
 			if p.Unavailable() != nil || v.Migration != nil {
+				// The ranges stay dirty: the node cannot be compared now, and a round does not run during a migration.
 				return nil
 			}
 			span := widen(v, ring.Span{First: dirtySpan(dirty[0]).First, Last: dirtySpan(dirty[n-1]).Last})
@@ -75,6 +77,8 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 				return fmt.Errorf("%w: it was not compared or repaired completely", coord.ErrReplicaUnavailable)
 			}
 		}
+
+		// The ranges are clean only now. If this call fails, they are merely compared again.
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 		err := r.options.Hints.MarkClean(bounded, node, dirty[:n])
 		cancel()

@@ -148,6 +148,7 @@ func (r *Repairer) round(
 			"%w: migration %s is in progress and compares what it moves; repair again when it has ended",
 			coord.ErrMigrationConflict, v.Migration.ID)
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	factors, err := r.options.ReplicationFactors(bounded)
 	cancel()
@@ -158,6 +159,7 @@ func (r *Repairer) round(
 	if in > 0 {
 		all = dueFirst(all, r.cluster.Clock.Wall(), in)
 	}
+
 	progress.Spans = int64(len(all))
 	pass := newComparison(r, v, progress)
 	if req.Tenant != "" {
@@ -167,6 +169,7 @@ func (r *Repairer) round(
 		}
 		pass.keyspace = t.Keyspace
 	}
+
 	began := time.Now()
 	done := 0
 	for batch := range slices.Chunk(all, cluster.ChecksumBatch) {
@@ -178,6 +181,7 @@ func (r *Repairer) round(
 		}
 		done += len(batch)
 		callback()
+
 		ahead := time.Duration(float64(in)*float64(done)/float64(len(all))) - time.Since(began)
 		if in > 0 && done < len(all) {
 			r.rest(ctx, ahead)
@@ -185,6 +189,8 @@ func (r *Repairer) round(
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+
+		// The remaining ranges were computed from the old ring, and may have other replicas now.
 		if r.cluster.View().Topology.Epoch != v.Topology.Epoch {
 			return nil, fmt.Errorf("%w: the topology has changed", coord.ErrMigrationConflict)
 		}

@@ -36,12 +36,16 @@ func (s *Selector) Switch(ctx context.Context, discard bool) (names coord.Idempo
 		if err != nil {
 			return step, err
 		}
+
 		old := t.Idempotency
 		names = old
 		changed = name.ID != old.Current.ID || (discard && old.Previous.ID != "")
 		if !changed {
 			return step, cluster.ErrRepeated
 		}
+
+		// A coordinator that still uses the former store has an older epoch. The nodes then reject its writes, so it
+		// learns of the switch.
 		step.Next = topology.NextVersion(t)
 		step.Next.Epoch++
 		names = coord.IdempotencyStores{Current: name, Since: step.Next.Epoch}

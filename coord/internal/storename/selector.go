@@ -110,6 +110,7 @@ func (s *Selector) Reserve(
 		}
 		return reserved, s.options.Stamped, err
 	}
+
 	for sealedAt := uint64(0); ; {
 		t := &s.cluster.View().Topology
 		since := t.Idempotency.Since
@@ -117,10 +118,14 @@ func (s *Selector) Reserve(
 		if err != nil {
 			return coord.IdempotencyRecord{}, nil, err
 		}
+
 		if blind && previous == nil && store.place == coord.ClusterStore {
 			s.options.Prepare(key, attempt)
 			return reserved, &binding{store.records, s.cluster, since}, nil
 		}
+
+		// During a change, the former store is asked first, because it may have the request's record. If it has none,
+		// it gets a seal, so that a coordinator that still uses it cannot run the request a second time.
 		sealing := previous != nil && sealedAt != since
 		if sealing {
 			store = previous
@@ -131,6 +136,7 @@ func (s *Selector) Reserve(
 				Timestamp: int64(since), Writer: coord.Writer{ID: sealWriter},
 			}, nil)
 		}
+
 		switch epoch := uint64(record.Version.Timestamp); {
 		case err != nil, record.State == 0:
 			// A missing record means that the reservation expired before the seal was stored.

@@ -97,6 +97,7 @@ func AcceptLostDisks(t *coord.Topology, id string, now time.Time) (next coord.To
 	default:
 		next = NextVersion(t)
 	}
+
 	m := next.Current()
 	before := len(m.AlsoLost)
 	Unfinished(&next, func(waiting *coord.Migration) bool {
@@ -106,6 +107,7 @@ func AcceptLostDisks(t *coord.Topology, id string, now time.Time) (next coord.To
 		}
 		return false
 	})
+
 	m.AcceptLoss = m.AcceptLoss || len(m.AlsoLost) == before
 	restart(&next)
 	return next, nil

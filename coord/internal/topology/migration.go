@@ -73,11 +73,13 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	if m == nil || m.Status != coord.MigrationPending {
 		return coord.Topology{}, fmt.Errorf("%w: migration %s is not pending", coord.ErrMigrationConflict, id)
 	}
+
 	next.Epoch++
 	m.Status = coord.MigrationInProgress
 	m.Joint = next.Epoch
 	m.StartedAt = now
 	m.PausedFor = ""
+
 	switch n := next.Node(m.Node); m.Kind {
 	case coord.MigrationAdd:
 		n.PlacedZone = zoneOfJoining(t, n)
@@ -100,6 +102,7 @@ func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, er
 	if err != nil {
 		return coord.Topology{}, nil, err
 	}
+
 	var resize *coord.Resize
 	switch m.Kind {
 	case coord.MigrationAdd:
@@ -115,11 +118,14 @@ func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, er
 		dropNode(&next, m.Node)
 	case coord.MigrationResize:
 		resize = &coord.Resize{Tenant: m.Tenant, Keyspace: m.Keyspace, ReplicationFactor: m.To}
+		// Cached tenants become invalid, or a coordinator would use the old factor with the new epoch.
 		next.TenantsEpoch = next.Epoch
 		if m.To < m.From {
 			markKeyspaceForCleanup(&next, m.Keyspace)
 		}
 	}
+
+	// This migration has also filled the disks whose replacements it took over (see AcceptLostDisks).
 	for _, id := range m.AlsoLost {
 		other := Replacement(&next, id)
 		other.Status = coord.MigrationCompleted
@@ -149,6 +155,9 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 		return coord.Topology{}, fmt.Errorf("%w: migration %s rebuilds what a lost node held and cannot be cancelled",
 			coord.ErrMigrationConflict, id)
 	}
+
+	// Every write has also reached a quorum of the former replicas, so these are complete. The nodes that have received
+	// keys must drop them: such keys get no more deletions, and could come back with a later migration.
 	next, ended, err := endMigration(t, coord.MigrationCancelled, now)
 	if err != nil {
 		return coord.Topology{}, err
@@ -167,6 +176,7 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 			markKeyspaceForCleanup(&next, ended.Keyspace)
 		}
 	}
+
 	forgetEndedMigrations(&next)
 	return next, nil
 }

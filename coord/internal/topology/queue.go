@@ -68,6 +68,7 @@ func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 		return coord.Topology{}, fmt.Errorf("%w: %d migrations are already waiting",
 			coord.ErrMigrationConflict, waiting)
 	}
+
 	next := NextVersion(t)
 	if replacement := next.WaitingReplacement(m.Node); replacement != nil {
 		replacement.Status = coord.MigrationCancelled

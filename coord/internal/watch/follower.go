@@ -97,6 +97,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		return false // The keys may have moved away and back, and have changed on nodes that the watch never knew.
 	}
 	f.alone = r.quorum == 1
+
 	// A change of zones can replace most replicas of a partition. No log that remains need then have a version from
 	// before the watch has reached the joining nodes, so the watch is never done with the leaving ones.
 	dispensable := !r.bypassesStayers()
@@ -115,6 +116,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 			delete(f.logs, id)
 		}
 	}
+
 	absent := 0
 	for id, role := range r.disks {
 		if f.logs[id] != nil {
@@ -133,6 +135,8 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 			absent++
 		}
 	}
+
+	// If a whole quorum is absent, a committed version could be in none of the logs that the watch reads.
 	f.epoch = r.epoch
 	return !begins || absent < r.quorum
 }

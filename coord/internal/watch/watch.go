@@ -192,6 +192,7 @@ func (w *watch) follow(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for {
 		v, tenant, err := w.hub.cluster.Tenants.Await(ctx, w.req.Tenant, time.Time{})
 		if err != nil {
@@ -203,6 +204,7 @@ func (w *watch) follow(ctx context.Context) error {
 		if v == w.view && !(w.incomplete && time.Since(w.checked) > watchComplete) {
 			return nil
 		}
+
 		ring, peers := logsOf(v, tenant, w.req.Prefix)
 		fresh := make([]*cluster.Peer, 0, len(peers))
 		for id, p := range peers {
@@ -215,6 +217,8 @@ func (w *watch) follow(ctx context.Context) error {
 			func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
 				return p.Changes(ctx, w.keyspace, nil, 0, 0)
 			})
+
+		// A node with a newer epoch shows that writes may already go to nodes whose logs this ring lacks.
 		ends := map[uint64]coord.ChangesPage{}
 		newest := v.Topology.Epoch
 		for i, p := range fresh {
@@ -229,6 +233,7 @@ func (w *watch) follow(ctx context.Context) error {
 			}
 			continue
 		}
+
 		continues := w.follower.logs != nil
 		if !continues {
 			// Cached key reads of other watches may lack changes from before this watch began, and so are not used.
@@ -246,6 +251,7 @@ func (w *watch) follow(ctx context.Context) error {
 		if !continues {
 			w.follower.settle(w.keyspace)
 		}
+
 		w.quorum = ring.quorum
 		w.spare = tenant.ReplicationFactor - coord.Majority(tenant.ReplicationFactor)
 		w.view = v
@@ -348,6 +354,9 @@ func (w *watch) update() error {
 			size = 0
 		}
 	}
+
+	// The token advances only after the messages above. With a later token, they would let a client resume past changes
+	// that it has not received.
 	f.settle(w.keyspace)
 	overdue := w.followLocks()
 	if w.listing && w.listed && len(f.pending) == 0 && f.token != nil {
@@ -364,6 +373,7 @@ func (w *watch) update() error {
 			return err
 		}
 	}
+
 	if !w.due || len(f.pending) > 0 || overdue || !w.current() {
 		return nil
 	}
