@@ -160,9 +160,6 @@ const MaxCatalogPage = 1000
 
 // CatalogRequest first updates and then reads a storage node's copy of the topology and the tenant records.
 type CatalogRequest struct {
-	// Summary asks only for the node's UUID, Stamp and Checksum, and never waits for the disk. The other fields of the
-	// request are then ignored.
-	Summary bool
 	// NodeID and UUID name the intended node; any other node rejects the request. Empty strings match every node.
 	NodeID, UUID string
 	// Stamp identifies the topology that the calling coordinator has.
@@ -196,6 +193,13 @@ type CatalogResponse struct {
 	// Unrecorded names up to 100 keyspaces that have keys on the node, but no record of their tenant or its deletion.
 	// A node may omit Unrecorded if the request's Limit is 1, or if Tenants is a full page.
 	Unrecorded []string
+}
+
+// CatalogSummary has the fields of a CatalogResponse that show whether a node's catalog has changed.
+type CatalogSummary struct {
+	UUID     string
+	Stamp    TopologyStamp
+	Checksum uint64
 }
 
 // ChangeMark is a position in a metadata store's log of changed tenant records. The zero value is no position.

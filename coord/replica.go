@@ -1,11 +1,8 @@
 package coord
 
 import (
-	"cmp"
 	"context"
 	"io"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/ring"
@@ -84,8 +81,8 @@ type Call struct {
 	// Generation is the highest known counter of the node's disk (see Replica.Advance). A node whose counter is
 	// lower runs on an outdated copy of the disk, and returns an *OlderDiskError.
 	Generation uint64
-	// A nonzero Snapshot makes CallHead or CallRead read from that snapshot, as in ScanRequest. Only Held and Omitted
-	// are set in the response.
+	// A nonzero Snapshot makes CallHead or CallRead read from that snapshot, as in SnapshotRequest. Only Held and
+	// Omitted are set in the response.
 	Snapshot SnapshotID
 	// Trace identifies the call's span in a distributed trace, and is zero if the call is not traced.
 	Trace TraceContext
@@ -134,6 +131,7 @@ func (c *Call) Finish(err error) {
 type Replica interface {
 	KeyServer
 	NodeReporter
+	Lister
 	Scanner
 	NodeMaintainer
 	Pruner
@@ -167,23 +165,13 @@ type NodeReporter interface {
 	Sizes(ctx context.Context, keyspaces []string) ([]Usage, error)
 }
 
-// Scanner is the role of a storage node that reads many keys at once.
-type Scanner interface {
-	// Scan lists keys in the order that the request asks for.
-	Scan(context.Context, ScanRequest) (ScanPage, error)
-	// Checksums returns a checksum of each span, so that nodes can be compared without listing keys. To limit the
-	// work, a replica may respond for the first spans only, but always for at least one span.
-	Checksums(context.Context, ChecksumRequest) ([]SpanChecksums, error)
-	// Changes reads a keyspace's change log after a position. The replica starts the log at the first call for the
-	// keyspace. Changes fails with ErrChangesForgotten if the log lacks some changes since the position.
-	Changes(context.Context, ChangesRequest) (ChangesPage, error)
-}
-
 // NodeMaintainer is the role of a storage node that serves the background work of coordinators.
 type NodeMaintainer interface {
 	// Catalog updates and then reads the node's copy of the topology and the tenant records. Other calls with a higher
 	// epoch make the node adopt only the epoch, without the topology.
 	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
+	// CatalogSummary identifies the contents of that copy. It never waits for the disk.
+	CatalogSummary(context.Context) (CatalogSummary, error)
 	// Floors durably raises the low-water marks (see Call.LowWaterMark) of ranges to at least the given
 	// timestamps, and returns all marks in the order of ranges. Each returned mark is at least the highest ballot
 	// that was promised for any key before the epoch. The node checks epoch and generation as in ScanRequest.
@@ -280,124 +268,6 @@ type NodeDescription struct {
 	ErasedBefore int64
 }
 
-// Position is a place in a replica's key order, which is by token, then keyspace, then key.
-type Position struct {
-	Token    ring.Token `json:"token"`
-	Keyspace string     `json:"keyspace"`
-	Key      string     `json:"key"`
-}
-
-// Compare orders positions by token, keyspace and key.
-func (p Position) Compare(q Position) int {
-	return cmp.Or(cmp.Compare(p.Token, q.Token), cmp.Compare(p.Keyspace, q.Keyspace), cmp.Compare(p.Key, q.Key))
-}
-
-// Order is the order of a scan or a listing.
-type Order uint8
-
-const (
-	// ByToken is the order of Position.Compare, in which replicas store keys.
-	ByToken Order = iota
-	// ByName is the ascending order of the keys' bytes, within one keyspace.
-	ByName
-	// ByNameReversed is ByName from the end.
-	ByNameReversed
-)
-
-// Compare returns a negative number if p comes before q in this order, and 0 if both are the same.
-func (o Order) Compare(p, q Position) int {
-	switch o {
-	case ByName:
-		return cmp.Compare(p.Key, q.Key)
-	case ByNameReversed:
-		return cmp.Compare(q.Key, p.Key)
-	}
-	return p.Compare(q)
-}
-
-// ScanRequest asks for the keys in a span of tokens, or in a range of names, after a position.
-type ScanRequest struct {
-	// Epoch is the epoch of the caller's ring, or 0 to skip the check of the epoch. The page includes the effects of
-	// all calls with lower epochs, and no call with a lower epoch takes effect afterwards.
-	Epoch      uint64
-	Generation uint64 // Generation lets the node detect that its disk is an outdated copy (see Call.Generation).
-	Span       ring.Span
-	Keyspace   string    // An empty Keyspace selects all keyspaces.
-	Prefix     string    // Prefix limits the scan to keys with this prefix.
-	After      *Position // A nil After starts at the beginning of Span.
-	// ForClient marks a scan that serves a request of the keyspace's tenant. Such scans take turns by keyspace when the
-	// node is busy. All other scans are background work, which takes its turns together.
-	ForClient bool
-	// An Order other than ByToken needs a Keyspace, excludes Snapshot, Since and DeadFor, and ignores Span.
-	// The scan then costs only as much as its result, or fails with ErrIndexIncomplete.
-	// Start and End apply only to such a scan.
-	// It leaves out placeholders (see IsPlaceholder).
-	Order Order
-	// Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
-	Start, End string
-	// Skip has the prefixes of keys that are not listed.
-	Skip []string
-	// Brief asks a scan by name for what a listing of keys needs: the items have a Size, and may lack everything but
-	// Position, Value, EndsFolder, Decided, and Head without its Clock.
-	Brief bool
-	// Delimiter lets a brief scan leave out the rest of a folder (see Folder) after the folder's first live key.
-	Delimiter string
-	// A nonzero DeadFor limits the scan to the candidates for garbage collection:
-	//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
-	//     timestamps are before the node's wall clock,
-	//   - all leases that have run out, and all locked versions,
-	//   - younger placeholders (see IsPlaceholder), unless a snapshot may hold an earlier version of their key,
-	//   - transaction records that the node has held for DeadFor or for RecordLifetime.
-	// A node may leave out a tombstone or receipt until its timestamp is old enough by the wall clock too.
-	DeadFor time.Duration
-	// A nonzero ReceiptTTL adds to those candidates the versions that end by age (see EndsByAge), and that the node has
-	// held for at least ReceiptTTL.
-	ReceiptTTL time.Duration
-	// A nonzero Snapshot makes the scan read that snapshot instead of the current keys. The epoch is not checked then.
-	// The scan fails with ErrSnapshotLost if the node lacks the snapshot.
-	Snapshot SnapshotID
-	// A nonzero Since limits the scan to locked versions, and to versions that the node has stored after this moment.
-	Since Moment
-	Limit int // Limit is the maximum number of keys, from 1 to MaxScanPage.
-	// A nonzero MaxVisited ends the page once ScanPage.Visited has reached it.
-	MaxVisited int
-	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes.
-	// The page ends once these values add up to ValueBytes, even if ValueFilter leaves them out.
-	// A scan by name may also leave out a value that is replaced during the scan.
-	ValueBytes int
-	// ValueFilter lets a scan leave out values that another replica can supply.
-	ValueFilter ValueFilter
-	// A nonzero Claim makes a scan by name claim its range up to the end of the page, for the time ClaimFor, as the
-	// exclusive Priority of a transaction. With a ClaimFor of 0, the scan lists nothing, and ends the claims of that
-	// transaction in Keyspace, even those that arrive later.
-	Claim    Since
-	ClaimFor time.Duration
-
-	// Journal makes a scan by token return up to Limit entries of ScanPage.Journal for Keyspace and Span, and no items.
-	// That reads nothing from the disk.
-	Journal bool
-	// Tokens, unless empty, lets a scan by token of one Keyspace leave out the keys at all other tokens.
-	// There are at most MaxScanPage tokens, in ascending order.
-	Tokens []ring.Token
-}
-
-// ValueFilter selects the values that a page of a scan includes.
-type ValueFilter uint8
-
-const (
-	// AllValues selects every value of up to ShortValueBytes.
-	AllValues ValueFilter = iota
-	// CheapValues selects the values that need no further read of the disk, as long as they are few or very short.
-	CheapValues
-	// NoValues selects none.
-	NoValues
-)
-
-// Skips reports whether a key begins with a prefix in r.Skip.
-func (r *ScanRequest) Skips(key string) bool {
-	return slices.ContainsFunc(r.Skip, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
-}
-
 // Moment is a reading of a storage node's Heartbeat.Clock in one incarnation of the node.
 type Moment struct {
 	Incarnation uint64
@@ -407,58 +277,6 @@ type Moment struct {
 // After reports whether m is later than o, a moment of the same node.
 func (m Moment) After(o Moment) bool {
 	return m.Incarnation > o.Incarnation || (m.Incarnation == o.Incarnation && m.Clock > o.Clock)
-}
-
-// MaxScanPage is the maximum number of keys in one page of a scan.
-const MaxScanPage = 10_000
-
-// ScanPage is a part of a scan, in order.
-type ScanPage struct {
-	Items []ScanItem
-	// Next is the position after which the scan continues, or nil at the end. A replica limits the work for a page,
-	// so Next may be beyond the last item, and a page may be empty before the end.
-	Next *Position
-	// At is the moment of the node's last write before the scan began. Every later call sees all versions that the
-	// node had stored by that moment.
-	At Moment
-	// OldestUnlisted is the age of the oldest tombstone or expired value that was too young for ScanRequest.DeadFor.
-	OldestUnlisted time.Duration
-	// Visited is how many names of ScanRequest.Keyspace the node has looked at, listed or not.
-	// A scan with DeadFor and without a Keyspace counts the records of all keyspaces.
-	Visited int
-	// ReadBytes is the size of the records that a scan by token has visited.
-	ReadBytes int64
-
-	// Journal has the recent changes that the node still remembers, in any order (see ScanRequest.Journal).
-	// It is valid only if HasJournal is set. The node then also honours ScanRequest.Tokens.
-	Journal    []JournalEntry
-	HasJournal bool
-}
-
-// JournalEntry is a node's latest change at a token. It only suggests where replicas differ, and proves nothing.
-type JournalEntry struct {
-	Token    ring.Token
-	Checksum uint32        // Checksum is the lower half of the VersionChecksum.
-	Age      time.Duration // Age is the node's running time since the change.
-}
-
-// ScanItem is one key that a replica holds, possibly as a tombstone.
-type ScanItem struct {
-	Size       int32 // Size is the length of the stored value in bytes, if Sized is set (see ScanRequest.Brief).
-	Sized      bool
-	EndsFolder bool // EndsFolder is set if the node may have left out the further keys of this key's folder.
-
-	Position Position
-	Head     Head
-	Value    []byte
-	Valued   bool // Valued is set if Value is included (see ScanRequest.ValueBytes).
-	// Dead is how long the node has held the record as a tombstone, an expired value or a lease that has run out.
-	// Only a scan with ScanRequest.DeadFor sets Dead.
-	Dead time.Duration
-	// Decided is set for a value with an expiry, in a scan by name, if a read would report no Call.Undecided.
-	Decided bool
-	// Lease is set if the key stores a lease that was not released.
-	Lease *LeaseState
 }
 
 // ChecksumRequest asks for the checksums of spans.

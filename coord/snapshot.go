@@ -18,6 +18,9 @@ type Snapshotter interface {
 	// Release lets the node commit again. If the node was not holding its commits any more, the node closes the
 	// snapshot and returns ErrSnapshotLost. The result relates the snapshot to an earlier snapshot, the base.
 	Release(ctx context.Context, id SnapshotID, base NodeMark) (Delta, error)
+	// ExportSnapshot returns a page of the users' keys (see IsInternalKey) in a snapshot, in the order of tokens.
+	// It fails with ErrSnapshotLost if the node lacks the snapshot.
+	ExportSnapshot(context.Context, SnapshotRequest) (ScanPage, error)
 	// CloseSnapshot ends a snapshot. If remember is set, the node durably records the mark as the possible base of
 	// later snapshots, or fails with ErrSnapshotLost if the snapshot has ended without that record.
 	// The call is idempotent.
@@ -41,6 +44,20 @@ type HoldRequest struct {
 	Epoch, Generation uint64        // Epoch and Generation are checked as in ScanRequest.
 }
 
+// SnapshotRequest is the argument of Snapshotter.ExportSnapshot. Fields without a comment mean the same as in
+// ScanRequest. There is no epoch, because a snapshot keeps its keys when the ring changes.
+type SnapshotRequest struct {
+	Generation uint64
+	Snapshot   SnapshotID // Snapshot is required.
+	Keyspace   string     // Keyspace is required.
+	// A nonzero Since limits the export to locked versions, and to versions that the node has stored after this moment.
+	Since Moment
+
+	After      *Position
+	Limit      int
+	ValueBytes int
+}
+
 // NodeMark identifies a snapshot of one storage node.
 type NodeMark struct {
 	Snapshot SnapshotID
@@ -60,7 +77,7 @@ type Delta struct {
 // MaxDeltaBytes limits the total length of the names in a list of changed keyspaces.
 const MaxDeltaBytes = 1 << 20
 
-// Lineage says whether a scan of a snapshot with ScanRequest.Since finds every change since an earlier snapshot.
+// Lineage says whether an export with SnapshotRequest.Since finds every change since an earlier snapshot.
 type Lineage uint8
 
 const (
@@ -69,7 +86,7 @@ const (
 	LineageUnknown Lineage = iota
 	// LineageCollected means that the node has dropped a tombstone that was stored after the earlier snapshot.
 	LineageCollected
-	// LineageIntact means that the scan finds every change.
+	// LineageIntact means that the export finds every change.
 	LineageIntact
 )
 

@@ -216,9 +216,10 @@ func TestDroppedRecordsLeaveTheCache(t *testing.T) {
 func TestScanReadsFewSkippedRecords(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	callEach(t, n, coord.CallApply, receiptKey, 0, 2000)
-	req := coord.ScanRequest{Keyspace: "t", Span: ring.Everything(), Skip: coord.InternalPrefixes()}
+	filter := keyFilter{keyspace: "t", skip: coord.InternalPrefixes()}
 	visits := 0
-	err := n.records.walk(t.Context(), n.db, req, func(coord.Position, *record) (bool, error) {
+	all := ring.Everything()
+	err := n.records.walkFiltered(t.Context(), n.db, filter, all, nil, func(coord.Position, *record) (bool, error) {
 		visits++
 		return true, nil
 	})

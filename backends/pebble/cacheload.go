@@ -134,7 +134,7 @@ func (l *cacheLoader) highestGuest() resident.Rank {
 	highest := resident.Rank(1) // This is the rank of receipts without a stamp.
 	for _, keyspace := range keyspaces {
 		// The order by name is the order by stamp.
-		scan := coord.ScanRequest{Keyspace: keyspace, Order: coord.ByNameReversed, Prefix: coord.StampedPrefix}
+		scan := coord.ListRequest{Keyspace: keyspace, Order: coord.ByNameReversed, Prefix: coord.StampedPrefix}
 		err := n.names.Walk(n.db, &scan, func(at coord.Position, _ []byte) (more bool, err error) {
 			highest = max(highest, rank(new(scratch).key(&at)))
 			return coord.StampOf(at.Key) <= 0, l.pace.step(n.background, &at, &record{})

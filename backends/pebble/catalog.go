@@ -81,11 +81,13 @@ func (c *catalog) put(r coord.TenantRecord) {
 	}
 }
 
+// CatalogSummary implements coord.Replica.
+func (n *Node) CatalogSummary(context.Context) (coord.CatalogSummary, error) {
+	return n.catalog.summary(n.disk.State().UUID), n.Unavailable()
+}
+
 // Catalog implements coord.Replica. It stores what is new in the request, and then reads the node's catalog.
 func (n *Node) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	if req.Summary {
-		return n.catalog.summary(n.disk.State().UUID), n.Unavailable()
-	}
 	self, err := n.Describe(ctx)
 	if err == nil {
 		err = checkCatalogRequest(&req, &self)
@@ -148,11 +150,11 @@ func (c *catalog) read(req *coord.CatalogRequest, keys int64) coord.CatalogRespo
 	return resp
 }
 
-// summary returns the response to coord.CatalogRequest.Summary.
-func (c *catalog) summary(uuid string) coord.CatalogResponse {
+// summary identifies the catalog on the disk with a UUID.
+func (c *catalog) summary(uuid string) coord.CatalogSummary {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return coord.CatalogResponse{UUID: uuid, Stamp: c.topology.Stamp, Checksum: c.checksum}
+	return coord.CatalogSummary{UUID: uuid, Stamp: c.topology.Stamp, Checksum: c.checksum}
 }
 
 // unrecorded returns at most maxUnrecorded of the keyspaces that no tenant record covers.

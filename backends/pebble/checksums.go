@@ -56,13 +56,12 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		}
 		return true, nil
 	}
-	filter := &coord.ScanRequest{Keyspace: req.Keyspace}
 	addFromDatabase := func(span ring.Span) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		first, end := recordsOf(span, nil)
-		return n.records.visitKeyspace(ctx, it, filter, first, end, addRecord)
+		return n.records.visitKeyspace(ctx, it, keyFilter{keyspace: req.Keyspace}, first, end, addRecord)
 	}
 
 	all := make([]coord.SpanChecksums, len(req.Spans))

@@ -227,7 +227,7 @@ func TestDeadFor(t *testing.T) {
 	want := func(age time.Duration, keys ...string) {
 		t.Helper()
 		age -= time.Microsecond // each commit has a time of its own, if only a nanosecond later
-		page, err := n.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), DeadFor: age, Limit: 100})
+		page, err := n.FindGarbage(t.Context(), coord.GarbageRequest{Span: ring.Everything(), DeadFor: age, Limit: 100})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -96,7 +96,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, err)
 			check(f.WriteAt([]byte("damaged"), at))
 			check(nil, f.Close())
-			if page, err := n.Scan(t.Context(), byName()); err == nil && len(page.Items) != keys {
+			if page, err := n.List(t.Context(), byName()); err == nil && len(page.Items) != keys {
 				t.Errorf("damage at byte %d: a scan by name has %d keys and no error", at, len(page.Items))
 			}
 
@@ -148,7 +148,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			if got := n.records.count.Load(); got != left {
 				t.Errorf("damage at byte %d: the node counts %d keys, and has %d", at, got, left)
 			}
-			if named, _ := scanToEnd(t, n, byName()); int64(len(named)) != left {
+			if named, _ := listToEnd(t, n, byName()); int64(len(named)) != left {
 				t.Errorf("damage at byte %d: a scan by name has %d of %d keys", at, len(named), left)
 			}
 			time.Sleep(2 * period)

@@ -200,7 +200,7 @@ func (f *forgetter) stage(keyspace string, end int64) {
 	}
 
 	firstKept := ""
-	scan := coord.ScanRequest{Keyspace: keyspace, Order: coord.ByName, Prefix: coord.StampedPrefix, Start: from}
+	scan := coord.ListRequest{Keyspace: keyspace, Order: coord.ByName, Prefix: coord.StampedPrefix, Start: from}
 	err := n.names.Walk(n.db, &scan, func(at coord.Position, head []byte) (bool, error) {
 		// The order by name is the order by end, so no key after a key that is too young may be dropped.
 		tooYoung := coord.StampOf(at.Key).End() > end

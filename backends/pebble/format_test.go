@@ -3,6 +3,7 @@ package pebble
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/hex"
 	"errors"
 	"flag"
@@ -246,15 +247,28 @@ func fillKeyspace(t *testing.T, n *Node, keyspace string, keys int) (positions [
 
 func scanToEnd(t *testing.T, n *Node, req coord.ScanRequest) (found []coord.Position, pages int) {
 	t.Helper()
+	return readToEnd(t, n.Scan, &req, &req.After)
+}
+
+func listToEnd(t *testing.T, n *Node, req coord.ListRequest) (found []coord.Position, pages int) {
+	t.Helper()
+	return readToEnd(t, n.List, &req, &req.After)
+}
+
+// readToEnd returns the keys of all pages of a request. after points to the request's position.
+func readToEnd[Request any](
+	t *testing.T, read func(context.Context, Request) (coord.ScanPage, error), req *Request, after **coord.Position,
+) (found []coord.Position, pages int) {
+	t.Helper()
 	for pages = 1; ; pages++ {
-		page, err := n.Scan(t.Context(), req)
+		page, err := read(t.Context(), *req)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, item := range page.Items {
 			found = append(found, item.Position)
 		}
-		req.After = page.Next
+		*after = page.Next
 		if page.Next == nil {
 			return found, pages
 		}
@@ -283,7 +297,7 @@ func TestWorkOfAScan(t *testing.T) {
 		keyspace, prefix string
 		keys, pages      int
 	}{{"small", "", 20, 1}, {"empty", "", 0, 1}, {"large", "k0", 1, 2}} {
-		found, pages := scanToEnd(t, n, coord.ScanRequest{
+		found, pages := listToEnd(t, n, coord.ListRequest{
 			Span: ring.Everything(), Keyspace: c.keyspace, Prefix: c.prefix, Limit: 100,
 		})
 		if len(found) != c.keys || pages != c.pages {

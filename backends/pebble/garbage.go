@@ -7,6 +7,8 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/garbage"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
+	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -22,20 +24,94 @@ func (x *garbageIndex) add(b *layout.Batch, at *coord.Position, rec *record) {
 	x.Update(b, at, &coord.Head{}, &rec.head)
 }
 
-// isCollection reports whether a scan asks for the current garbage of all keyspaces.
-// The scan for a single placeholder names its keyspace, and finds its record faster without the index.
-func isCollection(req *coord.ScanRequest) bool {
-	return req.DeadFor != 0 && req.Keyspace == "" && req.Snapshot == 0
+// FindGarbage implements coord.Replica.
+func (n *Node) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
+	if req.DeadFor == 0 {
+		return coord.ScanPage{}, invalidScan("a search for garbage needs a grace period")
+	}
+
+	b := &garbagePage{req: &req, pins: n.pins}
+	b.pageBuilder = pageBuilder{
+		filter: keyFilter{keyspace: req.Keyspace, prefix: req.Prefix}, limit: req.Limit, refine: b.onlyGarbage,
+	}
+	return n.readPage(ctx, scanslots.Background, req.Epoch, req.Generation, &b.pageBuilder, func() error {
+		if req.Keyspace != "" {
+			return b.walk(ctx, &n.records) // The search for a single placeholder is faster without the index.
+		}
+		err := n.garbage.scan(ctx, &n.records, b)
+		b.page.Visited = b.visits // The coordinator paces the collection by this number.
+		return err
+	})
+}
+
+// garbagePage builds the page of FindGarbage.
+type garbagePage struct {
+	pageBuilder
+	req  *coord.GarbageRequest
+	pins *snapshot.Pins
+}
+
+// walk fills the page from all records of its range.
+func (b *garbagePage) walk(ctx context.Context, s *records) error {
+	return s.walkFiltered(ctx, s.db, b.filter, b.req.Span, b.req.After, b.visit)
+}
+
+// onlyGarbage is the pageBuilder.refine of the page.
+func (b *garbagePage) onlyGarbage(item coord.ScanItem, rec *record) (_ coord.ScanItem, listed bool) {
+	item.Dead, listed = b.deadFor(&item, b.clock.heldSince(rec.stored))
+	if !listed {
+		// This tells garbage collection how old the garbage is that must still wait.
+		b.page.OldestUnlisted = max(b.page.OldestUnlisted, item.Dead)
+	}
+	return item, listed
+}
+
+// deadFor returns how long an item has been deleted or expired, or 0, and whether FindGarbage lists the item.
+// Package garbage must index whatever can be listed.
+func (b *garbagePage) deadFor(item *coord.ScanItem, storedAt time.Duration) (dead time.Duration, listed bool) {
+	req := b.req
+	age := b.age(storedAt)
+	key := item.Position.Key
+	head := &item.Head
+	// A drop raises the low-water mark to the version's timestamp. A mark in the future would preempt new writes.
+	// That does not concern a placeholder, whose drop raises no mark, or a lease, which first gets a tombstone.
+	inPast := head.Timestamp <= b.wall.UnixNano()
+
+	switch {
+	case coord.IsStampedKey(key):
+		// The record of a short-lived idempotency key may go only once the nodes refuse its retries. Forget does both.
+		return 0, false
+	case item.Lease != nil:
+		return max(-item.Lease.Left, 0), item.Lease.Left <= 0 // A lease is garbage once it has run out.
+	case head.Lock != nil:
+		// Only the caller can find out whether a lock is abandoned, and then resolves it. A lock is never dead,
+		// because its transaction may have committed.
+		return 0, true
+	case coord.IsRecordKey(key) && !head.Tombstone:
+		// A dead coordinator may have left a transaction's record behind. The caller applies and deletes it, which
+		// is safe at any age. So the record is not dead yet, and need not wait for a long grace period.
+		return 0, age >= min(req.DeadFor, coord.RecordLifetime)
+	case b.pins.MayDropEarly(&item.Position, head, storedAt):
+		return age, true // This placeholder hides no value, not even in a backup, and so needs no grace period.
+	case req.ReceiptTTL != 0 && coord.EndsByAge(key, head):
+		return max(age-req.ReceiptTTL, 0), age >= req.ReceiptTTL && inPast // Retries need the receipt until then.
+	case head.Tombstone:
+		dead = age
+	case head.Expires != 0:
+		// The age is the limit, so that a wall clock which jumps ahead cannot make a new record old.
+		dead = max(min(age, b.wall.Sub(time.Unix(0, head.Expires))), 0)
+	}
+	return dead, dead >= req.DeadFor && inPast
 }
 
 // scan fills the page of a collection. It reads all records of the page's range only if the index cannot help.
-func (x *garbageIndex) scan(ctx context.Context, s *records, b *pageBuilder) error {
+func (x *garbageIndex) scan(ctx context.Context, s *records, b *garbagePage) error {
 	if !x.Complete() {
-		return s.walk(ctx, s.db, b.walk, b.visit)
+		return b.walk(ctx, s)
 	}
-	candidates, err := garbage.Search(s.db, &b.req, b.wall)
+	candidates, err := garbage.Search(s.db, b.req, b.wall)
 	if errors.Is(err, garbage.ErrCrowded) {
-		return s.walk(ctx, s.db, b.walk, b.visit)
+		return b.walk(ctx, s)
 	}
 	if err != nil {
 		return err

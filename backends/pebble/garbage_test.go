@@ -94,8 +94,14 @@ func (n *agingNode) wantNoEntriesAfterDrops() {
 	}
 }
 
-func garbageScan() coord.ScanRequest {
-	return coord.ScanRequest{Span: ring.Everything(), DeadFor: 2 * time.Hour, ReceiptTTL: time.Hour, Limit: 100}
+func garbageScan() coord.GarbageRequest {
+	return coord.GarbageRequest{Span: ring.Everything(), DeadFor: 2 * time.Hour, ReceiptTTL: time.Hour, Limit: 100}
+}
+
+func (n *agingNode) allGarbage(req coord.GarbageRequest) []coord.Position {
+	n.t.Helper()
+	found, _ := readToEnd(n.t, n.FindGarbage, &req, &req.After)
+	return found
 }
 
 // wantSameAsWalk compares a collection with a scan that names the keyspace, and so reads all records.
@@ -106,9 +112,9 @@ func (n *agingNode) wantSameAsWalk() {
 			req := garbageScan()
 			req.Span = span
 			req.Limit = limit
-			got, _ := scanToEnd(n.t, n.Node, req)
+			got := n.allGarbage(req)
 			req.Keyspace = "t"
-			want, _ := scanToEnd(n.t, n.Node, req)
+			want := n.allGarbage(req)
 			if !slices.Equal(got, want) || len(want) == 0 {
 				n.t.Errorf("span %v in pages of %d: got %d keys, want %d", span, limit, len(got), len(want))
 			}
@@ -167,7 +173,7 @@ func TestCollectionReadsOnlyDueRecords(t *testing.T) {
 	}
 	n.elapsed.advance(time.Minute)
 
-	page := must.Value(n.Scan(t.Context(), garbageScan()))(t)
+	page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t)
 	if len(page.Items) != 1 || page.Visited != 1 || page.Next != nil || page.OldestUnlisted != time.Minute {
 		t.Errorf("got %+v, want one visited record, and tombstones of one minute", page)
 	}
@@ -189,10 +195,10 @@ func TestSlowDiskShortensThePagesOfACollection(t *testing.T) {
 		defer disk.delay.Store(0)
 		req := garbageScan()
 		req.DeadFor = time.Millisecond
-		if page := must.Value(n.Scan(t.Context(), req))(t); len(page.Items) == keys {
+		if page := must.Value(n.FindGarbage(t.Context(), req))(t); len(page.Items) == keys {
 			t.Error("one page has waited for all records")
 		}
-		if found, _ := scanToEnd(t, n, req); len(found) != keys {
+		if found, _ := readToEnd(t, n.FindGarbage, &req, &req.After); len(found) != keys {
 			t.Errorf("the pages have %d keys, want %d", len(found), keys)
 		}
 	})
@@ -206,7 +212,7 @@ func TestWrongClockCollectsNothingEarly(t *testing.T) {
 		n.elapsed.advance(time.Hour)
 		n.skew.advance(skew)
 
-		page := must.Value(n.Scan(t.Context(), garbageScan()))(t)
+		page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t)
 		if len(page.Items) != 0 || page.OldestUnlisted.Round(time.Second) != time.Hour {
 			t.Errorf("with a skew of %v: got %+v, want an unlisted tombstone of one hour", skew, page)
 		}
@@ -228,11 +234,11 @@ func TestCollectionWalksOnlyWhereManyEntriesAreDue(t *testing.T) {
 		return n.db.commit(b)
 	}))
 
-	if page := must.Value(n.Scan(t.Context(), garbageScan()))(t); page.Visited != 0 {
+	if page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t); page.Visited != 0 {
 		t.Errorf("%d records were visited while the entries are young", page.Visited)
 	}
 	n.elapsed.advance(3 * time.Hour)
-	if page := must.Value(n.Scan(t.Context(), garbageScan()))(t); page.Visited != 3 || len(page.Items) != 0 {
+	if page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t); page.Visited != 3 || len(page.Items) != 0 {
 		t.Errorf("got %+v, want a walk over the three live records", page)
 	}
 }
@@ -250,7 +256,7 @@ func TestStaleGarbageEntryListsNothing(t *testing.T) {
 	mustApply(t, n.Node, "k", deletion(n.now()))
 	storeRaw(t, n.Node, stale, nil)
 
-	if page := must.Value(n.Scan(t.Context(), garbageScan()))(t); page.Visited != 1 || len(page.Items) != 0 {
+	if page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t); page.Visited != 1 || len(page.Items) != 0 {
 		t.Errorf("got %+v, want the young tombstone visited but not listed", page)
 	}
 }

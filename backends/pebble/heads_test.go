@@ -25,7 +25,7 @@ func wantListedHeads(t *testing.T, n *Node, when string) int {
 	all := coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: coord.MaxScanPage}
 	want := must.Value(n.Scan(t.Context(), all))(t).Items
 	slices.SortFunc(want, func(a, b coord.ScanItem) int { return coord.ByName.Compare(a.Position, b.Position) })
-	if got := must.Value(n.Scan(t.Context(), byName()))(t).Items; !reflect.DeepEqual(got, want) {
+	if got := must.Value(n.List(t.Context(), byName()))(t).Items; !reflect.DeepEqual(got, want) {
 		t.Fatalf("%s: the %d listed versions differ from the %d records", when, len(got), len(want))
 	}
 	return len(want)
@@ -37,7 +37,7 @@ func TestListingReadsNoRecords(t *testing.T) {
 		n, disk := openColdNode(t, 2000, 1<<10)
 		req := byName()
 		req.Limit = 1
-		must.Value(n.Scan(t.Context(), req))(t) // The first scan opens the table.
+		must.Value(n.List(t.Context(), req))(t) // The first scan opens the table.
 
 		req.Limit = pageKeys
 		for i, filter := range []coord.ValueFilter{coord.AllValues, coord.CheapValues, coord.NoValues} {
@@ -47,7 +47,7 @@ func TestListingReadsNoRecords(t *testing.T) {
 				req.ValueBytes = 1 << 20
 			}
 			disk.bytes.Store(0)
-			found, _ := scanToEnd(t, n, req)
+			found, _ := listToEnd(t, n, req)
 			each := disk.bytes.Load() / pageKeys
 			t.Logf("filter %d: %d bytes are read for each key", filter, each)
 			if len(found) != pageKeys || each == 0 || each > mostForEachKey {
@@ -70,7 +70,7 @@ func TestListingNeitherShowsNorAwaitsAnUnsyncedCommit(t *testing.T) {
 		synctest.Wait()
 		var listed []coord.ScanItem
 		go func() {
-			page, _ := n.Scan(t.Context(), byName())
+			page, _ := n.List(t.Context(), byName())
 			listed = page.Items
 		}()
 		synctest.Wait()

@@ -3,13 +3,13 @@ package pebble
 import (
 	"bytes"
 	"context"
-	"slices"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/journal"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -31,42 +31,62 @@ func (j *nodeJournal) note(ch *change, now coord.Moment) {
 	}
 }
 
-// fillPage runs a scan by token. It visits only selected tokens if the request or the journal names them.
-func (j *nodeJournal) fillPage(ctx context.Context, r pebble.Reader, b *pageBuilder) error {
-	req := &b.req
-	indexed := b.walk.Keyspace != "" && !j.records.unindexed.Load() // Only that index has the keys of a token.
-	snap, ofSnapshot := r.(*snapshot.Snapshot)
-
-	switch {
-	case req.Journal:
-		b.page.HasJournal = indexed
-		b.page.Journal = j.Recent(req.Keyspace, req.Span, b.now, req.Limit)
-		return nil
-	case len(req.Tokens) > 0 && indexed:
-		_, err := j.records.walkTokens(ctx, r, req, req.Tokens, b.visit)
-		return err
-	case ofSnapshot && isExport(req):
-		return j.export(ctx, snap, indexed, b)
+// Journal implements coord.Replica.
+func (n *Node) Journal(ctx context.Context, req coord.JournalRequest) (entries []coord.JournalEntry, err error) {
+	if err := checkLimit(req.Limit); err != nil {
+		return nil, err
 	}
-	return j.records.walk(ctx, r, b.walk, b.visit)
+	err = n.inTurn(ctx, scanslots.Background, req.Epoch, req.Generation, func() error {
+		if !n.records.findsTokens(req.Keyspace) {
+			return coord.ErrIndexIncomplete // Each token that the caller looked up would cost a scan of the whole span.
+		}
+		entries = n.journal.Recent(req.Keyspace, req.Span, n.clock.now(), req.Limit)
+		return nil
+	})
+	return entries, err
 }
 
-// isExport reports whether a scan covers exactly the users' keys of one keyspace, as that of a backup does.
-func isExport(req *coord.ScanRequest) bool {
-	wholeKeyspace := req.Keyspace != "" && req.Span == ring.Everything() && req.Prefix == ""
-	return wholeKeyspace && req.DeadFor == 0 && slices.Equal(req.Skip, coord.InternalPrefixes())
+// ExportSnapshot implements coord.Replica.
+func (n *Node) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
+	if req.Snapshot == 0 || req.Keyspace == "" {
+		return coord.ScanPage{}, invalidScan("an export needs a snapshot and a keyspace")
+	}
+
+	b := newExportPage(&req)
+	return n.readPage(ctx, scanslots.Background, 0, req.Generation, b, func() error {
+		return n.snapshots.Read(req.Snapshot, func(snap *snapshot.Snapshot) error {
+			return n.journal.export(ctx, snap, &req, b)
+		})
+	})
+}
+
+func newExportPage(req *coord.SnapshotRequest) *pageBuilder {
+	return &pageBuilder{
+		filter: keyFilter{keyspace: req.Keyspace, skip: coord.InternalPrefixes()},
+		limit:  req.Limit, maxValueBytes: req.ValueBytes,
+		refine: func(item coord.ScanItem, rec *record) (_ coord.ScanItem, changed bool) {
+			// A locked key counts as changed, because its transaction may have committed without unlocking it yet.
+			return item, rec.stored.After(req.Since) || rec.head.Lock != nil
+		},
+	}
 }
 
 // export fills a page of a full or incremental backup.
-func (j *nodeJournal) export(ctx context.Context, snap *snapshot.Snapshot, indexed bool, b *pageBuilder) (err error) {
-	req := &b.req
+func (j *nodeJournal) export(
+	ctx context.Context, snap *snapshot.Snapshot, req *coord.SnapshotRequest, b *pageBuilder,
+) (err error) {
+	rest := coord.ScanRequest{Span: ring.Everything(), Keyspace: req.Keyspace, After: req.After, Limit: req.Limit}
 	incremental := req.Since != coord.Moment{}
 	served := false
-	if incremental && indexed && !req.Since.After(snap.Mark.At) {
-		served, err = j.walkChanged(ctx, snap, &b.walk, b.visit)
+	if incremental && snap.Indexed && j.records.findsTokens(req.Keyspace) && !req.Since.After(snap.Mark.At) {
+		served, err = j.walkChanged(ctx, snap, &rest, req.Since, b.visit)
 	}
 	if err == nil && !served {
-		err = j.records.walk(ctx, snap, b.walk, b.visit)
+		visited := b.filter
+		if !snap.Indexed {
+			visited = keyFilter{} // The snapshot's index would skip records that are wanted. The builder filters.
+		}
+		err = j.records.walkFiltered(ctx, snap, visited, rest.Span, rest.After, b.visit)
 	}
 	if err != nil {
 		return err
@@ -79,17 +99,17 @@ func (j *nodeJournal) export(ctx context.Context, snap *snapshot.Snapshot, index
 	return nil
 }
 
-// walkChanged passes to a visitor the records that may be locked, or have changed after req.Since. The journal can
+// walkChanged passes to a visitor the records that may be locked, or have changed after a moment. The journal can
 // overflow at any time. walkChanged then reports false, and leaves in req.Span the tokens that are still to be visited.
 func (j *nodeJournal) walkChanged(
-	ctx context.Context, r pebble.Reader, req *coord.ScanRequest, each visitor,
+	ctx context.Context, r pebble.Reader, req *coord.ScanRequest, since coord.Moment, each visitor,
 ) (served bool, err error) {
 	if req.After != nil {
 		req.Span.First = req.After.Token
 	}
 	limit := req.Limit + 2 // A page also visits the token of req.After, and the record after its last item.
 	for {
-		tokens, known := j.Changed(req.Keyspace, req.Span, req.Since, limit)
+		tokens, known := j.Changed(req.Keyspace, req.Span, since, limit)
 		if !known || len(tokens) == 0 {
 			return known, nil
 		}
@@ -101,6 +121,9 @@ func (j *nodeJournal) walkChanged(
 		req.Span.First = last + 1
 	}
 }
+
+// findsTokens reports whether walkTokens can be used. Only the index by keyspace has the keys of a token.
+func (s *records) findsTokens(keyspace string) bool { return keyspace != "" && !s.unindexed.Load() }
 
 // walkTokens is like walk, but visits only the keyspace's records at some ascending tokens, and reports whether the
 // visitor wants more. The index by keyspace must be complete.

@@ -8,16 +8,20 @@ import (
 	"testing/synctest"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/journal"
+	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 )
 
-func exportRequest(keyspace string, of, since coord.NodeMark) coord.ScanRequest {
-	return coord.ScanRequest{
-		Span: ring.Everything(), Keyspace: keyspace, Skip: coord.InternalPrefixes(), Limit: 100,
-		Snapshot: of.Snapshot, Since: since.At,
-	}
+func exportRequest(keyspace string, of, since coord.NodeMark) coord.SnapshotRequest {
+	return coord.SnapshotRequest{Keyspace: keyspace, Limit: 100, Snapshot: of.Snapshot, Since: since.At}
+}
+
+func exportToEnd(t *testing.T, n *Node, req coord.SnapshotRequest) (found []coord.Position, pages int) {
+	t.Helper()
+	return readToEnd(t, n.ExportSnapshot, &req, &req.After)
 }
 
 // shrinkJournal gives a node that has just started a journal for about 25 keys.
@@ -63,19 +67,32 @@ func (r *journalRun) change(most int) {
 	}
 }
 
-// export compares an export with a plain scan, while keys change. It may begin late or end early.
-func (r *journalRun) export(req coord.ScanRequest) (complete bool) {
+// walk finds the keys of an export without the journal.
+func (r *journalRun) walk(req coord.SnapshotRequest) (found []coord.Position) {
+	add := func(at coord.Position, rec *record) (more bool, err error) {
+		if at.Keyspace == req.Keyspace && (rec.stored.After(req.Since) || rec.head.Lock != nil) {
+			found = append(found, at)
+		}
+		return true, nil
+	}
+	must.Succeed(r.t, r.node.snapshots.Read(req.Snapshot, func(snap *snapshot.Snapshot) error {
+		rest := coord.ScanRequest{Span: ring.Everything(), After: req.After}
+		return r.node.records.walk(r.t.Context(), snap, rest, add)
+	}))
+	return found
+}
+
+// export compares an export with a plain walk, while keys change. It may begin late or end early.
+func (r *journalRun) export(req coord.SnapshotRequest) (complete bool) {
 	if r.IntN(8) == 0 {
 		req.After = &coord.Position{Token: -ring.Token(r.IntN(20)), Keyspace: req.Keyspace}
 	}
-	plain := req
-	plain.Skip = nil // The journal serves no scan that includes internal keys.
-	want, _ := scanToEnd(r.t, r.node, plain)
+	want := r.walk(req)
 
 	var got []coord.Position
 	for r.IntN(20) != 0 {
 		req.Limit = 1 + r.IntN(8)
-		page, err := r.node.Scan(r.t.Context(), req)
+		page, err := r.node.ExportSnapshot(r.t.Context(), req)
 		if err != nil {
 			r.t.Fatal(err)
 		}
@@ -149,14 +166,14 @@ func TestWhatOverflowsTheJournal(t *testing.T) {
 			shrinkJournal(n)
 			base := rememberedMark(t, n, 1)
 			mark, _ := takeSnapshot(t, n, 2, base)
-			scanToEnd(t, n, exportRequest("t", mark, coord.NodeMark{}))
+			exportToEnd(t, n, exportRequest("t", mark, coord.NodeMark{}))
 			for i := range 200 {
 				mustApply(t, n, c.key(i), testVersion(int64(i+1), nil))
 			}
 			synctest.Wait() // The journal merges in the background.
 
 			mark, _ = takeSnapshot(t, n, 3, base)
-			scanToEnd(t, n, exportRequest("t", mark, base))
+			exportToEnd(t, n, exportRequest("t", mark, base))
 			if got := n.Stats().Snapshots.JournalMisses; got != c.misses {
 				t.Errorf("%s: got %d misses, want %d", name, got, c.misses)
 			}
@@ -186,7 +203,7 @@ func TestSkippedTenantOutlastsAnOverflow(t *testing.T) {
 		n := openTestNode(t, NodeOptions{})
 		shrinkJournal(n)
 		full, _ := takeSnapshot(t, n, 1, coord.NodeMark{})
-		scanToEnd(t, n, exportRequest("t", full, coord.NodeMark{}))
+		exportToEnd(t, n, exportRequest("t", full, coord.NodeMark{}))
 		for i := range 30_000 { // Some of these keyspaces share the record of evictions with "t".
 			n.journal.Add(&coord.Position{Keyspace: fmt.Sprint(i), Key: "k"}, new(coord.Head), full.At.Clock+1)
 		}
@@ -196,7 +213,7 @@ func TestSkippedTenantOutlastsAnOverflow(t *testing.T) {
 		skipped, _ := takeSnapshot(t, n, 3, base)
 		mustApply(t, n, "k", testVersion(1, nil))
 		mark, _ := takeSnapshot(t, n, 4, base)
-		keys, _ := scanToEnd(t, n, exportRequest("t", mark, skipped))
+		keys, _ := exportToEnd(t, n, exportRequest("t", mark, skipped))
 		if misses := n.Stats().Snapshots.JournalMisses; misses != 0 || len(keys) != 1 {
 			t.Errorf("got %v with %d misses, want one key and no miss", keys, misses)
 		}

@@ -102,7 +102,7 @@ func withGatedNode(t *testing.T, test func(t *testing.T, n *Node, disk *gatedDis
 		n, disk := openColdNode(t, keys+1, inlineBytes)
 		// All reads share the table's filter and index, and would otherwise wait for one read of those.
 		must.Succeed(t, read(n, coldKey(keys)).Err)
-		scanToEnd(t, n, byName())
+		listToEnd(t, n, byName())
 		disk.closed.Store(true)
 		test(t, n, disk, keys)
 	})
@@ -153,7 +153,7 @@ func TestValuesOfAPageAreReadSideBySide(t *testing.T) {
 		req.Limit = keys
 		pages := make(chan coord.ScanPage)
 		go func() {
-			page, err := n.Scan(t.Context(), req)
+			page, err := n.List(t.Context(), req)
 			if err != nil || len(page.Items) != keys {
 				t.Errorf("%d items, error %v", len(page.Items), err)
 			}

@@ -44,8 +44,8 @@ const (
 	cheapPageBytes = 16 << 10
 )
 
-// valueLimitOfScan returns the size up to which a scan by name wants the next value, after some bytes of values.
-func valueLimitOfScan(req *coord.ScanRequest, valueBytes int) int {
+// valueLimitOfScan returns the size up to which a listing by name wants the next value, after some bytes of values.
+func valueLimitOfScan(req *coord.ListRequest, valueBytes int) int {
 	switch {
 	case req.ValueBytes == 0 || req.ValueFilter == coord.NoValues:
 		return headOnly
@@ -84,9 +84,9 @@ func (x *nameIndex) resolve(e *entry, head []byte, buffer *[]byte, valueLimit in
 	return nil
 }
 
-// walk passes the records of a scan by name to a visitor, with the values that resolve finds.
+// walk passes the records of a listing by name to a visitor, with the values that resolve finds.
 // A placeholder, and a record whose index entry is stale, have the zero head.
-func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visitor) error {
+func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, each visitor) error {
 	n := x.node
 	// All keys share these variables, which saves allocations.
 	var buffer []byte
@@ -139,22 +139,13 @@ func (x *nameIndex) readValues(ctx context.Context, items []coord.ScanItem, unre
 	return nil
 }
 
-// finishPage does for a page what Node.finishRead does for a key: it consults the promises, and records the claim.
-func (x *nameIndex) finishPage(req *coord.ScanRequest, page *coord.ScanPage) {
+// markDecided does for a page what Node.finishRead does for a key: it consults the promises.
+func (x *nameIndex) markDecided(items []coord.ScanItem) {
 	n := x.node
-	for i := range page.Items {
-		if item := &page.Items[i]; item.Head.Expires != 0 {
+	for i := range items {
+		if item := &items[i]; item.Head.Expires != 0 {
 			_, undecided := n.promises.Report(&item.Position, &item.Head, n.lowWaterMarks.of(item.Position.Token))
 			item.Decided = undecided == 0
 		}
 	}
-
-	if req.Claim == 0 {
-		return
-	}
-	walked := coord.IntervalOf(req.Prefix, req.Start, req.End)
-	if page.Next != nil {
-		walked = walked.Through(page.Next.Key, req.Order == coord.ByNameReversed)
-	}
-	n.claims.ClaimInterval(req.Keyspace, walked, req.Claim, req.ClaimFor)
 }

@@ -20,8 +20,8 @@ import (
 )
 
 // byName returns a scan of the keyspace "t", whose epoch gives a node cluster version 2.
-func byName() coord.ScanRequest {
-	return coord.ScanRequest{
+func byName() coord.ListRequest {
+	return coord.ListRequest{
 		Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: "t", Order: coord.ByName, Limit: coord.MaxScanPage,
 	}
 }
@@ -29,7 +29,7 @@ func byName() coord.ScanRequest {
 // openIndexedNode opens an empty node, whose index is complete at once.
 func openIndexedNode(t *testing.T) *Node {
 	n := openTestNode(t, NodeOptions{})
-	scanToEnd(t, n, byName())
+	listToEnd(t, n, byName())
 	return n
 }
 
@@ -44,9 +44,9 @@ func nameEntries(t *testing.T, n *Node) (entries int) {
 // wantNames checks that the index has exactly the records of the keyspace "t".
 func wantNames(t *testing.T, n *Node, count int) {
 	t.Helper()
-	want, _ := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: coord.MaxScanPage})
+	want, _ := listToEnd(t, n, coord.ListRequest{Span: ring.Everything(), Keyspace: "t", Limit: coord.MaxScanPage})
 	slices.SortFunc(want, coord.ByName.Compare)
-	got, _ := scanToEnd(t, n, byName())
+	got, _ := listToEnd(t, n, byName())
 	if !slices.Equal(got, want) || len(got) != count || nameEntries(t, n) != count {
 		t.Fatalf("%d entries list %d of %d records, want %d", nameEntries(t, n), len(got), len(want), count)
 	}
@@ -81,7 +81,7 @@ func TestNameIndexChangesOnlyWithCreationAndRemoval(t *testing.T) {
 	mustApply(t, n, "k", testVersion(2, make([]byte, 2*inlineBytes)))
 	mustApply(t, n, "k", deletion(3))
 	wantEntry("after an overwrite and a deletion", []byte("mark"))
-	if _, err := n.Scan(t.Context(), byName()); !errors.Is(err, coord.ErrCorrupt) ||
+	if _, err := n.List(t.Context(), byName()); !errors.Is(err, coord.ErrCorrupt) ||
 		strings.Contains(err.Error(), `"k"`) {
 		t.Errorf("a scan of a malformed entry: got error %v", err)
 	}
@@ -118,7 +118,7 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 			}
 			wantIncomplete := func(when string) {
 				t.Helper()
-				page, err := n.Scan(t.Context(), byName())
+				page, err := n.List(t.Context(), byName())
 				if !errors.Is(err, coord.ErrIndexIncomplete) || n.Stats().IndexedByName {
 					t.Fatalf("%s: %d items, error %v", when, len(page.Items), err)
 				}
@@ -187,7 +187,7 @@ func (i interruption) Err() error {
 func TestScanByNameFailsIfAKeyMovesAway(t *testing.T) {
 	n := openIndexedNode(t)
 	last := slices.MaxFunc(fillKeyspace(t, n, "t", checkEvery+10), coord.ByName.Compare)
-	page, err := n.Scan(interruption{t.Context(), func() {
+	page, err := n.List(interruption{t.Context(), func() {
 		do(n, &coord.Call{
 			Kind: coord.CallDrop, Epoch: byName().Epoch + 1, Keyspace: "t", Key: last.Key, Version: testVersion(1, nil),
 		})
@@ -204,13 +204,13 @@ func TestWorkOfAScanByName(t *testing.T) {
 	mustApply(t, n, "a", testVersion(1, nil))
 	mustApply(t, n, "z", testVersion(1, nil))
 	for _, order := range []coord.Order{coord.ByName, coord.ByNameReversed} {
-		for _, req := range []coord.ScanRequest{
+		for _, req := range []coord.ListRequest{
 			{Skip: []string{"k"}}, {Prefix: "k999", End: "k9991"}, {Start: "k9999"}, {End: "k1"},
 		} {
 			req.Keyspace = "t"
 			req.Order = order
 			req.Limit = 10
-			if found, pages := scanToEnd(t, n, req); len(found) != 2 || pages != 1 {
+			if found, pages := listToEnd(t, n, req); len(found) != 2 || pages != 1 {
 				t.Errorf("%+v: %d keys in %d pages, want 2 in 1", req, len(found), pages)
 			}
 		}
@@ -234,8 +234,8 @@ func TestScanWaitsOnlyForItsOwnersSlots(t *testing.T) {
 		{keyspace: "busy"},
 	} {
 		// A scan of an empty keyspace notices the cancellation only if it has to wait.
-		req := coord.ScanRequest{Keyspace: c.keyspace, ForClient: c.forClient, Order: coord.ByName, Limit: 1}
-		if _, err := n.Scan(impatient, req); (err != nil) != c.waits {
+		req := coord.ListRequest{Keyspace: c.keyspace, ForClient: c.forClient, Order: coord.ByName, Limit: 1}
+		if _, err := n.List(impatient, req); (err != nil) != c.waits {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

@@ -86,7 +86,7 @@ func (s *pruneStep) run() (err error) {
 		if err := s.checkCatalog(); err != nil {
 			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 		}
-		scan := coord.ScanRequest{Keyspace: req.Keyspace, Order: coord.ByName, Start: req.Start}
+		scan := coord.ListRequest{Keyspace: req.Keyspace, Order: coord.ByName, Start: req.Start}
 		if err := n.names.Walk(n.db, &scan, s.visit); err != nil {
 			return err
 		}

@@ -119,7 +119,7 @@ func TestPruneReadsNoValues(t *testing.T) {
 func TestPruneWithoutHeadsOnAFullDisk(t *testing.T) {
 	disk := testDisk(900 * mib)
 	n := openTestNode(t, NodeOptions{FS: disk, MinFreeBytes: 64 * mib})
-	scanToEnd(t, n, byName())
+	listToEnd(t, n, byName())
 	const keys = 3 * maxPruneLookups
 	fillKeyspace(t, n, "t", keys)
 	others := fillKeyspace(t, n, "t2", 10)

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
-	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -26,28 +24,42 @@ const (
 	maxScanBytes  = 4 << 20
 )
 
-// A listing that has found growAtItems keys grows its room by growFactor each time, which saves copying the items.
-const (
-	growAtItems = 16
-	growFactor  = 8
-)
-
 // checkEvery is the number of records that a scan reads between two checks whether its context has ended.
 const checkEvery = 256
 
 // visitor is called for each key that a scan reads. The key's record is valid only during the call.
 type visitor func(coord.Position, *record) (more bool, err error)
 
+// keyFilter selects keys. The zero keyFilter selects all.
+type keyFilter struct {
+	keyspace string // An empty keyspace selects all keyspaces.
+	prefix   string
+	skip     coord.Prefixes
+}
+
+// selects reports whether the filter selects a key.
+func (f *keyFilter) selects(at *coord.Position) bool {
+	inKeyspace := f.keyspace == "" || at.Keyspace == f.keyspace
+	return inKeyspace && strings.HasPrefix(at.Key, f.prefix) && !f.skip.Match(at.Key)
+}
+
 // walk passes the records in req.Span after req.After to a visitor, in order, until the visitor returns false or fails.
-// If req has a keyspace, the walk leaves out most records of other keyspaces, and most of those that req skips.
+// If req has a keyspace, the walk leaves out most records of other keyspaces.
 func (s *records) walk(ctx context.Context, r pebble.Reader, req coord.ScanRequest, each visitor) error {
-	first, end := recordsOf(req.Span, req.After)
+	return s.walkFiltered(ctx, r, keyFilter{keyspace: req.Keyspace}, req.Span, req.After, each)
+}
+
+// walkFiltered is like walk. If the filter has a keyspace, the walk also leaves out most records that the filter skips.
+func (s *records) walkFiltered(
+	ctx context.Context, r pebble.Reader, filter keyFilter, span ring.Span, after *coord.Position, each visitor,
+) error {
+	first, end := recordsOf(span, after)
 	it, err := layout.NewIter(r, first, end)
 	if err != nil {
 		return err
 	}
 	defer it.Close()
-	return s.visitKeyspace(ctx, it, &req, first, end, each)
+	return s.visitKeyspace(ctx, it, filter, first, end, each)
 }
 
 // recordsOf returns the Pebble keys at which the records of a token range begin and end.
@@ -116,104 +128,100 @@ func (n *Node) beginScan(ctx context.Context, owner string, epoch, generation ui
 	}, nil
 }
 
-// Scan implements coord.Replica. It returns one page of the current keys, or of a snapshot.
-func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.ScanPage, err error) {
-	if err := checkScan(&req); err != nil {
-		return page, err
-	}
-	if req.Claim != 0 && req.ClaimFor == 0 {
-		// The request only ends a transaction's claims. Writers wait for this, so it does not queue behind other scans.
-		n.claims.EndIntervals(req.Keyspace, req.Claim)
-		return page, nil
-	}
-	if req.Snapshot != 0 {
-		req.Epoch = 0 // A snapshot keeps its keys when the ring changes, so the epoch is not checked.
-	}
-
-	// Tenants and background work take turns, so that none of them can starve the others.
-	owner := scanslots.Background
-	if req.ForClient {
-		owner = req.Keyspace
-	}
-	end, err := n.beginScan(ctx, owner, req.Epoch, req.Generation)
+// inTurn calls read between beginScan and its end, and gives the errors their meaning for a coordinator.
+func (n *Node) inTurn(ctx context.Context, owner string, epoch, generation uint64, read func() error) error {
+	end, err := n.beginScan(ctx, owner, epoch, generation)
 	if err != nil {
-		return page, fmt.Errorf("scan: %w", err)
+		return fmt.Errorf("scan: %w", err)
 	}
 	defer end()
 
-	if req.Snapshot == 0 {
-		page, err = n.scan(ctx, n.db, true, &req)
-	} else {
-		err = n.snapshots.Read(req.Snapshot, func(s *snapshot.Snapshot) (err error) {
-			page, err = n.scan(ctx, s, s.Indexed, &req)
-			return err
-		})
-	}
+	err = read()
 	if errors.Is(err, coord.ErrIndexIncomplete) {
-		return coord.ScanPage{}, err // The node is available, and only cannot list by name yet.
+		return err // The node is available, and only lacks an index yet.
 	}
 	if err != nil {
-		return coord.ScanPage{}, fmt.Errorf("%w: scan: %w", coord.ErrReplicaUnavailable, err)
+		return fmt.Errorf("%w: scan: %w", coord.ErrReplicaUnavailable, err)
 	}
-	return page, n.epoch.check(req.Epoch) // Keys may have left the node during the scan, if the ring has changed.
+	return n.epoch.check(epoch) // Keys may have left the node during the scan, if the ring has changed.
 }
 
-// checkScan rejects a malformed request.
-func checkScan(req *coord.ScanRequest) error {
-	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Limit)
+// readPage calls fill in the owner's turn, and returns the page that fill has built with b.
+func (n *Node) readPage(
+	ctx context.Context, owner string, epoch, generation uint64, b *pageBuilder, fill func() error,
+) (page coord.ScanPage, err error) {
+	if err := checkLimit(b.limit); err != nil {
+		return page, err
 	}
-	if len(req.Tokens) > coord.MaxScanPage || !ascending(req.Tokens) {
-		return fmt.Errorf("%w: %w: a scan takes at most %d tokens, in ascending order",
-			coord.ErrReplicaRejected, coord.ErrInvalidRequest, coord.MaxScanPage)
-	}
-	if req.Order == coord.ByToken {
+	err = n.inTurn(ctx, owner, epoch, generation, func() error {
+		b.clock = &n.clock
+		b.now = n.clock.now()
+		b.wall = n.opts.Wall()
+		b.page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
+		if err := fill(); err != nil {
+			return err
+		}
+		page = b.page
 		return nil
-	}
+	})
+	return page, err
+}
 
-	// A scan by name may read through the cache, which has no snapshots, and no moments of storing.
-	allCurrentKeys := req.Snapshot == 0 && req.DeadFor == 0 && req.Since == coord.Moment{}
-	if req.Order > coord.ByNameReversed || req.Keyspace == "" || !allCurrentKeys {
-		return fmt.Errorf("%w: %w: a scan by name needs a keyspace, and reads all current keys",
-			coord.ErrReplicaRejected, coord.ErrInvalidRequest)
+// checkLimit rejects a request for no items, or for too many.
+func checkLimit(limit int) error {
+	if limit < 1 || limit > coord.MaxScanPage {
+		return invalidScan(fmt.Sprintf("limit %d", limit))
 	}
 	return nil
 }
 
-// scan reads a page from the database or a snapshot. indexed allows the use of the index by keyspace.
-func (n *Node) scan(
-	ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest,
-) (coord.ScanPage, error) {
-	b := pageBuilder{req: *req, walk: *req, clock: &n.clock, pins: n.pins, now: n.clock.now(), wall: n.opts.Wall()}
-	b.walk.Skip = slices.Clip(req.Skip) // An append must not write to the caller's array.
-	if !indexed {
-		b.walk.Keyspace = "" // The walk reads all keyspaces, and the builder filters.
-	}
-	b.page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
-
-	if isCollection(req) {
-		err := n.garbage.scan(ctx, &n.records, &b)
-		b.page.Visited = b.visits // The coordinator paces the collection by this number.
-		return b.page, err
-	}
-	if req.Order == coord.ByToken {
-		err := n.journal.fillPage(ctx, r, &b)
-		return b.page, err
-	}
-	err := n.names.walk(ctx, &b.walk, b.visit)
-	n.names.finishPage(req, &b.page)
-	if err == nil && len(b.unread) > 0 {
-		err = n.names.readValues(ctx, b.page.Items, b.unread)
-	}
-	return b.page, err
+// invalidScan returns the error for a malformed request.
+func invalidScan(reason string) error {
+	return fmt.Errorf("%w: %w: %s", coord.ErrReplicaRejected, coord.ErrInvalidRequest, reason)
 }
 
-// pageBuilder turns the records that a walk visits into one page of a scan.
+// Scan implements coord.Replica.
+func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	if len(req.Tokens) > coord.MaxScanPage || !ascending(req.Tokens) {
+		reason := fmt.Sprintf("a scan takes at most %d tokens, in ascending order", coord.MaxScanPage)
+		return coord.ScanPage{}, invalidScan(reason)
+	}
+
+	b := &pageBuilder{
+		filter: keyFilter{keyspace: req.Keyspace},
+		limit:  req.Limit, maxValueBytes: req.ValueBytes, values: req.ValueFilter,
+	}
+	return n.readPage(ctx, scanslots.Background, req.Epoch, req.Generation, b, func() error {
+		if len(req.Tokens) == 0 || !n.records.findsTokens(req.Keyspace) {
+			return n.records.walk(ctx, n.db, req, b.visit)
+		}
+		_, err := n.records.walkTokens(ctx, n.db, &req, req.Tokens, b.visit)
+		return err
+	})
+}
+
+// Incarnation implements coord.Replica.
+func (n *Node) Incarnation(ctx context.Context, epoch, generation uint64) (incarnation uint64, err error) {
+	err = n.inTurn(ctx, scanslots.Background, epoch, generation, func() error {
+		incarnation = n.clock.incarnation
+		return nil
+	})
+	return incarnation, err
+}
+
+// pageBuilder turns the records that a walk visits into one page.
 type pageBuilder struct {
-	req   coord.ScanRequest // req decides what is listed.
-	walk  coord.ScanRequest // walk decides what is visited. Its Skip also has the folder that the walk is leaving.
+	// The call sets these fields, from those of its request.
+	filter        keyFilter // filter is needed because a walk also visits other keys, even those of other keyspaces.
+	byName        bool
+	limit         int
+	maxVisited    int
+	maxValueBytes int
+	values        coord.ValueFilter
+	// refine, unless nil, completes the item of a record that the filter selects, and says whether the page lists it.
+	refine func(coord.ScanItem, *record) (_ coord.ScanItem, listed bool)
+
 	clock *nodeClock
-	pins  *snapshot.Pins
 	now   time.Duration // now is the node's running time at the start of the page.
 	wall  time.Time
 
@@ -227,94 +235,58 @@ type pageBuilder struct {
 
 // visit is the visitor of the walk. It lists a record if the request asks for it, and ends the page at a limit.
 func (b *pageBuilder) visit(at coord.Position, rec *record) (more bool, err error) {
-	req := &b.req
 	page := &b.page
 
 	// A full page ends only at the next record, so that the page with the very last record has no Next.
-	// A scan without values has a ValueBytes of 0, which must not make an empty page full.
-	valuesFull := b.valueBytes >= max(req.ValueBytes, 1)
-	if len(page.Items) == req.Limit || b.bytes > maxScanBytes || valuesFull {
+	// A scan without values has a maxValueBytes of 0, which must not make an empty page full.
+	valuesFull := b.valueBytes >= max(b.maxValueBytes, 1)
+	if len(page.Items) == b.limit || b.bytes > maxScanBytes || valuesFull {
 		page.Next = &page.Items[len(page.Items)-1].Position
 		return false, nil
 	}
 
-	if rec.head.Exists() && b.matches(&at) {
+	if rec.head.Exists() && b.filter.selects(&at) {
 		b.add(&at, rec)
-	}
-	if listed := len(page.Items); req.Brief && listed >= growAtItems && listed == cap(page.Items) {
-		page.Items = slices.Grow(page.Items, min(req.Limit, growFactor*listed)-listed)
 	}
 
 	// Records that are not listed cost work too. Without this limit, a page with few matches could read the whole disk.
 	b.visits++
-	if req.Order == coord.ByToken {
+	if !b.byName {
 		page.ReadBytes += int64(coord.HeadBytes + len(at.Key) + len(rec.value))
 	}
-	if at.Keyspace == req.Keyspace {
+	if at.Keyspace == b.filter.keyspace {
 		page.Visited++ // A tenant must neither pay for the keys of others, nor learn their number.
 	}
-	if b.visits == maxScanVisits || (req.MaxVisited != 0 && page.Visited == req.MaxVisited) {
+	if b.visits == maxScanVisits || (b.maxVisited != 0 && page.Visited == b.maxVisited) {
 		page.Next = new(at)
 		return false, nil
 	}
 	return true, nil
 }
 
-// matches reports whether the request asks for a key. A walk also visits other keys, even those of other keyspaces.
-func (b *pageBuilder) matches(at *coord.Position) bool {
-	inKeyspace := b.req.Keyspace == "" || at.Keyspace == b.req.Keyspace
-	return inKeyspace && strings.HasPrefix(at.Key, b.req.Prefix) && !b.req.Skips(at.Key)
-}
-
-// add lists a matching record, unless the request asks only for changed records or for garbage, and this is none.
+// add lists a record that the filter selects, unless refine leaves it out.
 func (b *pageBuilder) add(at *coord.Position, rec *record) {
-	req := &b.req
-
-	// A locked key always counts as changed, because its transaction may have committed without unlocking it yet.
-	unchanged := !rec.stored.After(req.Since) && rec.head.Lock == nil
-	if unchanged {
-		return
-	}
-
 	item := coord.ScanItem{Position: *at, Head: rec.head}
-	storedAt := b.clock.heldSince(rec.stored)
 	if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
 		// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
-		item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, b.age(storedAt))
-	}
-	if req.Brief {
-		b.describeForListing(&item, rec) // A client's listing needs the value's size, and where a folder ends.
+		age := b.age(b.clock.heldSince(rec.stored))
+		item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, age)
 	}
 
 	listed := true
-	if req.DeadFor != 0 {
-		item.Dead, listed = b.deadFor(&item, storedAt)
+	if b.refine != nil {
+		item, listed = b.refine(item, rec)
 	}
 	if !listed {
-		// This tells garbage collection how old the garbage is that must still wait.
-		b.page.OldestUnlisted = max(b.page.OldestUnlisted, item.Dead)
 		return
 	}
 
-	if req.ValueBytes > 0 {
+	if b.maxValueBytes > 0 {
 		b.includeValue(&item, rec)
 	}
 	b.page.Items = append(b.page.Items, item)
 	const metadataBytes = 64 // This is an estimate for the head, and for each entry of its clock.
 	b.bytes += len(at.Keyspace) + len(at.Key) + metadataBytes*(1+len(rec.head.Clock))
-}
-
-// describeForListing sets the fields of coord.ScanRequest.Brief.
-func (b *pageBuilder) describeForListing(item *coord.ScanItem, rec *record) {
-	item.Size = int32(rec.size)
-	item.Sized = true
-
-	// One live key shows that its folder exists, so the walk skips the rest. It never returns to an earlier folder.
-	folder := coord.Folder(item.Position.Key, b.req.Prefix, b.req.Delimiter)
-	item.EndsFolder = folder != "" && rec.head.Live(b.wall)
-	if item.EndsFolder {
-		b.walk.Skip = append(b.walk.Skip[:len(b.req.Skip)], folder)
-	}
 }
 
 // includeValue gives an item the record's value, if that is short and needs no further read.
@@ -326,62 +298,24 @@ func (b *pageBuilder) includeValue(item *coord.ScanItem, rec *record) {
 	b.valueBytes += rec.size
 	b.bytes += rec.size
 
-	if b.req.ValueFilter == coord.NoValues && rec.size > 0 {
+	if b.values == coord.NoValues && rec.size > 0 {
 		return
 	}
 	item.Valued = rec.loaded
-	if !rec.loaded && b.req.ValueFilter == coord.AllValues {
+	if !rec.loaded && b.values == coord.AllValues {
 		b.unread = append(b.unread, len(b.page.Items))
 	}
 	if !item.Valued || rec.size == 0 {
 		return
 	}
 	item.Value = rec.value
-	if b.req.Order == coord.ByToken { // A scan by name has copied the value already.
+	if !b.byName { // A walk by name has copied the value already.
 		item.Value = bytes.Clone(rec.value)
 	}
 }
 
 // age returns how long the node has held a record. storedAt is the node's running time when it stored the record.
 func (b *pageBuilder) age(storedAt time.Duration) time.Duration { return max(b.now-storedAt, 0) }
-
-// deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see
-// coord.ScanRequest.DeadFor) lists the item. Package garbage must index whatever can be listed.
-func (b *pageBuilder) deadFor(item *coord.ScanItem, storedAt time.Duration) (dead time.Duration, listed bool) {
-	req := &b.req
-	age := b.age(storedAt)
-	key := item.Position.Key
-	head := &item.Head
-	// A drop raises the low-water mark to the version's timestamp. A mark in the future would preempt new writes.
-	// That does not concern a placeholder, whose drop raises no mark, or a lease, which first gets a tombstone.
-	inPast := head.Timestamp <= b.wall.UnixNano()
-
-	switch {
-	case coord.IsStampedKey(key):
-		// The record of a short-lived idempotency key may go only once the nodes refuse its retries. Forget does both.
-		return 0, false
-	case item.Lease != nil:
-		return max(-item.Lease.Left, 0), item.Lease.Left <= 0 // A lease is garbage once it has run out.
-	case head.Lock != nil:
-		// Only the caller can find out whether a lock is abandoned, and then resolves it. A lock is never dead,
-		// because its transaction may have committed.
-		return 0, true
-	case coord.IsRecordKey(key) && !head.Tombstone:
-		// A dead coordinator may have left a transaction's record behind. The caller applies and deletes it, which
-		// is safe at any age. So the record is not dead yet, and need not wait for a long grace period.
-		return 0, age >= min(req.DeadFor, coord.RecordLifetime)
-	case b.pins.MayDropEarly(&item.Position, head, storedAt):
-		return age, true // This placeholder hides no value, not even in a backup, and so needs no grace period.
-	case req.ReceiptTTL != 0 && coord.EndsByAge(key, head):
-		return max(age-req.ReceiptTTL, 0), age >= req.ReceiptTTL && inPast // Retries need the receipt until then.
-	case head.Tombstone:
-		dead = age
-	case head.Expires != 0:
-		// The age is the limit, so that a wall clock which jumps ahead cannot make a new record old.
-		dead = max(min(age, b.wall.Sub(time.Unix(0, head.Expires))), 0)
-	}
-	return dead, dead >= req.DeadFor && inPast
-}
 
 const (
 	// maxSequentialSkip is how many consecutive unwanted records a walk reads before using the index.
@@ -391,15 +325,15 @@ const (
 )
 
 // visitKeyspace passes the records in [first, end) to a visitor, but uses the index to skip long runs of records of
-// other keyspaces, or in req.Skip. The work is proportional to the size of the keyspace.
+// other keyspaces, or that the filter skips. The work is proportional to the size of the keyspace.
 func (s *records) visitKeyspace(
-	ctx context.Context, records *pebble.Iterator, req *coord.ScanRequest, first, end []byte, each visitor,
+	ctx context.Context, records *pebble.Iterator, filter keyFilter, first, end []byte, each visitor,
 ) error {
 	// The keyspace "" means all keyspaces. An index that is being rebuilt would skip records that are wanted.
-	if req.Keyspace == "" || s.unindexed.Load() {
+	if filter.keyspace == "" || s.unindexed.Load() {
 		return s.visit(ctx, records, first, end, each)
 	}
-	index, err := keyspaceIndex(records, req.Keyspace)
+	index, err := keyspaceIndex(records, filter.keyspace)
 	if err != nil {
 		return layout.Explain(err)
 	}
@@ -416,7 +350,7 @@ func (s *records) visitKeyspace(
 				return false, err
 			}
 			last = at
-			if at.Keyspace == req.Keyspace && !req.Skips(at.Key) {
+			if at.Keyspace == filter.keyspace && !filter.skip.Match(at.Key) {
 				unwanted = 0
 			} else {
 				unwanted++
@@ -430,7 +364,7 @@ func (s *records) visitKeyspace(
 			return nil // The range has ended, or the visitor has enough.
 		}
 
-		first, err = nextRecord(index, req, last)
+		first, err = nextRecord(index, &filter, last)
 		if err != nil {
 			return err
 		}
@@ -451,9 +385,9 @@ func keyspaceIndex(records *pebble.Iterator, keyspace string) (*pebble.Iterator,
 
 // nextRecord returns the Pebble key of the record after a position at which a walk continues, or nil.
 // The iterator is bounded by the index entries of the keyspace.
-func nextRecord(index *pebble.Iterator, req *coord.ScanRequest, after coord.Position) ([]byte, error) {
+func nextRecord(index *pebble.Iterator, filter *keyFilter, after coord.Position) ([]byte, error) {
 	skipped := 0
-	start := layout.AppendIndexKey(nil, &coord.Position{Token: after.Token, Keyspace: req.Keyspace})
+	start := layout.AppendIndexKey(nil, &coord.Position{Token: after.Token, Keyspace: filter.keyspace})
 	for valid := index.SeekGE(start); valid; valid = index.Next() {
 		// An entry ends with the token and the key. The key of start is empty.
 		entry := index.Key()
@@ -464,13 +398,13 @@ func nextRecord(index *pebble.Iterator, req *coord.ScanRequest, after coord.Posi
 		key := entry[len(start):]
 
 		// Now and then even a skipped key is returned, because a page can end only at a visited record.
-		if skipped < maxIndexSkip && req.Skips(string(key)) {
+		if skipped < maxIndexSkip && filter.skip.Match(string(key)) {
 			skipped++
 			continue
 		}
 
 		// The seek was by token alone, so it may have found records that the walk has passed.
-		at := coord.Position{Token: token, Keyspace: req.Keyspace, Key: string(key)}
+		at := coord.Position{Token: token, Keyspace: filter.keyspace, Key: string(key)}
 		if at.Compare(after) > 0 {
 			return layout.AppendKey(nil, layout.Record, &at), nil
 		}

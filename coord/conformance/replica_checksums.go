@@ -16,9 +16,6 @@ func scanSpan(c *replicaCase) {
 	c.open()
 	all := append(c.fill("t", "key", 60), c.fill("u", "key", 60)...)
 	slices.SortFunc(all, coord.Position.Compare)
-	c.wantPositions(c.scan("", "", 7), all)
-	c.wantPositions(c.scan("", "key000", 7),
-		slices.DeleteFunc(slices.Clone(all), func(p coord.Position) bool { return p.Key >= "key001" }))
 	for _, cut := range []struct{ from, to int }{{0, 0}, {0, 119}, {30, 31}, {40, 90}, {119, 119}} {
 		span := ring.Span{First: all[cut.from].Token, Last: all[cut.to].Token}
 		for _, tenant := range []string{"", "u"} {
@@ -54,7 +51,8 @@ func scanSpan(c *replicaCase) {
 
 func (c *replicaCase) dead(age time.Duration) []string {
 	c.t.Helper()
-	page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), DeadFor: age, Limit: 100})
+	req := coord.GarbageRequest{Span: ring.Everything(), DeadFor: age, Limit: 100}
+	page, err := c.r.FindGarbage(context.Background(), req)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -21,22 +21,22 @@ var nameCases = []struct {
 	{"a scan by name needs cluster version 2, and then finds the older keys", scanOlderNames},
 	{"a scan by name has the current versions and short values", scanNamedVersions},
 	{"a brief scan has sizes, and leaves each folder after a live key", scanBrief},
-	{"a scan by name rejects what only a scan by token can do", scanNamesRejected},
+	{"a listing needs a keyspace and an order, and a claim needs a duration", scanNamesRejected},
 }
 
 // byName returns a scan of a whole keyspace, whose epoch gives the replica cluster version 2.
-func byName(keyspace string) coord.ScanRequest {
-	return coord.ScanRequest{
+func byName(keyspace string) coord.ListRequest {
+	return coord.ListRequest{
 		Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: keyspace, Order: coord.ByName, Limit: coord.MaxScanPage,
 	}
 }
 
 // scanNames returns the items of all pages of a scan by name, once the index is complete.
 // Each page but the last must be full.
-func (c *replicaCase) scanNames(req coord.ScanRequest) (items []coord.ScanItem) {
+func (c *replicaCase) scanNames(req coord.ListRequest) (items []coord.ScanItem) {
 	c.t.Helper()
 	for deadline := time.Now().Add(responseTimeout); ; {
-		page, err := c.r.Scan(context.Background(), req)
+		page, err := c.r.List(context.Background(), req)
 		if errors.Is(err, coord.ErrIndexIncomplete) && time.Now().Before(deadline) {
 			time.Sleep(time.Millisecond)
 			continue
@@ -114,13 +114,13 @@ func scanOlderNames(c *replicaCase) {
 	slices.SortFunc(want, coord.ByName.Compare)
 	early := byName("t")
 	early.Epoch = 1
-	if _, err := c.r.Scan(context.Background(), early); !errors.Is(err, coord.ErrIndexIncomplete) {
+	if _, err := c.r.List(context.Background(), early); !errors.Is(err, coord.ErrIndexIncomplete) {
 		c.t.Errorf("before cluster version 2: got error %v, want ErrIndexIncomplete", err)
 	}
 	c.wantPositions(positionsOf(c.scanNames(byName("t"))), want)
 	c.drop("t", want[0].Key, c.head("t", want[0].Key))
 	c.r = c.suite.Reopen(c.t, c.r)
-	page, err := c.r.Scan(context.Background(), byName("t"))
+	page, err := c.r.List(context.Background(), byName("t"))
 	if err != nil {
 		c.t.Fatalf("after reopening: %v", err)
 	}
@@ -175,18 +175,18 @@ func scanNamedVersions(c *replicaCase) {
 
 func scanNamesRejected(c *replicaCase) {
 	c.open()
-	for i, spoil := range []func(*coord.ScanRequest){
-		func(r *coord.ScanRequest) { r.Keyspace = "" },
-		func(r *coord.ScanRequest) { r.Order = coord.ByNameReversed + 1 },
-		func(r *coord.ScanRequest) { r.Snapshot = 1 },
-		func(r *coord.ScanRequest) { r.DeadFor = time.Second },
-		func(r *coord.ScanRequest) { r.Since.Incarnation = 1 },
+	for i, spoil := range []func(*coord.ListRequest){
+		func(r *coord.ListRequest) { r.Keyspace = "" },
+		func(r *coord.ListRequest) { r.Order = coord.ByNameReversed + 1 },
 	} {
 		req := byName("t")
 		spoil(&req)
-		if _, err := c.r.Scan(context.Background(), req); !strings.Contains(fmt.Sprint(err), "a scan by name needs") {
+		if _, err := c.r.List(context.Background(), req); !strings.Contains(fmt.Sprint(err), "a listing needs") {
 			c.t.Errorf("request %d: got error %v", i, err)
 		}
+	}
+	if _, err := c.r.ClaimRange(context.Background(), byName("t"), coord.Claim{Transaction: 1}); err == nil {
+		c.t.Error("a claim without a duration was accepted")
 	}
 }
 

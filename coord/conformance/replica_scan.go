@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -40,13 +41,13 @@ func (c *replicaCase) fill(tenant, prefix string, n int) []coord.Position {
 	return positions
 }
 
-// scan returns all items of a scan, read in pages of limit.
+// scan returns all items of a listing by token, read in pages of limit.
 func (c *replicaCase) scan(tenant, prefix string, limit int, skip ...string) []coord.Position {
 	c.t.Helper()
 	var positions []coord.Position
-	req := coord.ScanRequest{Span: ring.Everything(), Keyspace: tenant, Prefix: prefix, Limit: limit, Skip: skip}
+	req := coord.ListRequest{Span: ring.Everything(), Keyspace: tenant, Prefix: prefix, Limit: limit, Skip: skip}
 	for {
-		page, err := c.r.Scan(context.Background(), req)
+		page, err := c.r.List(context.Background(), req)
 		if err != nil {
 			c.t.Fatalf("scan: %v", err)
 		}
@@ -103,8 +104,8 @@ func scanCountsVisits(c *replicaCase) {
 	c.fill("a", "listed", 10)
 	c.fill("a", "other", 20)
 	c.fill("b", "listed", 5)
-	req := coord.ScanRequest{Span: ring.Everything(), Keyspace: "a", Prefix: "listed", Limit: 100, ForClient: true}
-	page, err := c.r.Scan(context.Background(), req)
+	req := coord.ListRequest{Span: ring.Everything(), Keyspace: "a", Prefix: "listed", Limit: 100, ForClient: true}
+	page, err := c.r.List(context.Background(), req)
 	if err != nil || len(page.Items) != 10 || page.Visited != 30 {
 		c.t.Errorf("scan: listed %d and visited %d names, want 10 and 30: %v", len(page.Items), page.Visited, err)
 	}
@@ -177,16 +178,45 @@ func scanJournal(c *replicaCase) {
 	v := version(now(), "c1", "value")
 	c.apply("t", "first", v)
 	c.apply("other", "first", v)
-	page := c.scanned(coord.ScanRequest{Keyspace: "t", Journal: true})
+	journal, err := c.r.Journal(c.t.Context(), coord.JournalRequest{Span: ring.Everything(), Keyspace: "t", Limit: 100})
 	checksum := uint32(coord.VersionChecksum("first", &v.Head))
-	if !page.HasJournal || len(page.Journal) != 1 || page.Journal[0].Checksum != checksum {
-		c.t.Fatalf("scan of the journal: %+v", page)
+	if err != nil || len(journal) != 1 || journal[0].Checksum != checksum {
+		c.t.Fatalf("journal: %+v, error %v", journal, err)
 	}
 
 	c.apply("t", "second", v)
-	page = c.scanned(coord.ScanRequest{Keyspace: "t", Tokens: []ring.Token{page.Journal[0].Token}})
+	page := c.scanned(coord.ScanRequest{Keyspace: "t", Tokens: []ring.Token{journal[0].Token}})
 	if len(page.Items) != 1 || page.Items[0].Position.Key != "first" || page.ReadBytes == 0 {
 		c.t.Errorf("scan of one token: %+v", page)
+	}
+}
+
+// storedSince exports the keys of the keyspace "t" that were stored after a moment, from a snapshot of its own.
+func (c *replicaCase) storedSince(since coord.Moment) coord.ScanPage {
+	c.t.Helper()
+	mark := c.snapshot(coord.SnapshotID(rand.Uint64()|1), coord.NodeMark{}, coord.LineageUnknown)
+	page, err := c.r.ExportSnapshot(c.t.Context(), coord.SnapshotRequest{
+		Snapshot: mark.Snapshot, Keyspace: "t", Since: since, Limit: 100,
+	})
+	if err != nil || page.Next != nil {
+		c.t.Fatalf("export: %+v, error %v", page, err)
+	}
+	c.wantError("close", c.r.CloseSnapshot(c.t.Context(), mark, false), nil)
+	return page
+}
+
+func scanIncarnation(c *replicaCase) {
+	c.open()
+	scanned := c.scanned(coord.ScanRequest{}).At.Incarnation
+	if got, err := c.r.Incarnation(c.t.Context(), 0, 0); err != nil || got != scanned {
+		c.t.Errorf("got incarnation %d and error %v, want %d", got, err, scanned)
+	}
+	if c.suite.Reopen == nil {
+		return
+	}
+	c.r = c.suite.Reopen(c.t, c.r)
+	if got, err := c.r.Incarnation(c.t.Context(), 0, 0); err != nil || got == scanned {
+		c.t.Errorf("after a restart: got incarnation %d and error %v, want a new one", got, err)
 	}
 }
 
@@ -199,12 +229,7 @@ func scanSince(c *replicaCase) {
 	}
 	scan := func(since coord.Moment) (found map[string]bool, end coord.Moment) {
 		c.t.Helper()
-		page, err := c.r.Scan(context.Background(), coord.ScanRequest{
-			Span: ring.Everything(), Keyspace: "t", Since: since, Limit: 100,
-		})
-		if err != nil || page.Next != nil {
-			c.t.Fatalf("scan: %+v, error %v", page, err)
-		}
+		page := c.storedSince(since)
 		found = map[string]bool{}
 		for _, item := range page.Items {
 			found[item.Position.Key] = true
@@ -219,17 +244,14 @@ func scanSince(c *replicaCase) {
 	}
 	found, mark := scan(coord.Moment{})
 	want("since ever", found, map[string]bool{"same": true, "changed": true, "deleted": true})
-	found, again := scan(mark)
+	found, _ = scan(mark)
 	want("at once", found, map[string]bool{})
-	if again != mark {
-		c.t.Errorf("nothing was stored, but the moment is %+v after %+v", again, mark)
-	}
 	c.apply("t", "same", version(at, "c1", "old"))
 	c.apply("t", "changed", version(at+1, "c1", "new"))
 	c.apply("t", "deleted", deletion(at+1, "c1"))
 	c.repair("late", version(1, "c1", "written long ago"))
 	changes := map[string]bool{"changed": true, "deleted": true, "late": true}
-	found, again = scan(mark)
+	found, again := scan(mark)
 	want("after changes", found, changes)
 	if !again.After(mark) {
 		c.t.Errorf("after changes the moment is %+v, want one after %+v", again, mark)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 )
 
 var snapshotCases = []struct {
@@ -59,7 +58,7 @@ func (c *replicaCase) mark(id coord.SnapshotID, base coord.NodeMark, want coord.
 
 func (c *replicaCase) wantLost(id coord.SnapshotID) {
 	c.t.Helper()
-	_, err := c.r.Scan(c.t.Context(), coord.ScanRequest{Snapshot: id, Span: ring.Everything(), Limit: 1})
+	_, err := c.r.ExportSnapshot(c.t.Context(), coord.SnapshotRequest{Snapshot: id, Keyspace: "t", Limit: 1})
 	c.wantError("scan", err, coord.ErrSnapshotLost)
 	c.wantError("read", c.do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", Snapshot: id}).Err,
 		coord.ErrSnapshotLost)
@@ -166,19 +165,17 @@ func snapshotKeeps(c *replicaCase) {
 			c.t.Errorf("read of %q after a read of the snapshot: got %.10q, error %v", key, got.Held.Value, got.Err)
 		}
 	}
-	for _, keyspace := range []string{"", "t"} {
-		page, err := c.r.Scan(c.t.Context(), coord.ScanRequest{
-			Snapshot: 1, Epoch: 1, Span: ring.Everything(), Keyspace: keyspace, Limit: 10, ValueBytes: 8 << 10,
-		})
-		if err != nil || len(page.Items) != 3 {
-			c.t.Fatalf("scan: got %d items, error %v", len(page.Items), err)
-		}
-		for _, item := range page.Items {
-			key := item.Position.Key
-			if !sameHead(item.Head, old[key].Head) || (key == "short" && !item.Valued) ||
-				(item.Valued && !bytes.Equal(item.Value, old[key].Value)) {
-				c.t.Errorf("scan: %q has %s with %d bytes", key, &item.Head, len(item.Value))
-			}
+	page, err := c.r.ExportSnapshot(c.t.Context(), coord.SnapshotRequest{
+		Snapshot: 1, Keyspace: "t", Limit: 10, ValueBytes: 8 << 10,
+	})
+	if err != nil || len(page.Items) != 3 {
+		c.t.Fatalf("scan: got %d items, error %v", len(page.Items), err)
+	}
+	for _, item := range page.Items {
+		key := item.Position.Key
+		if !sameHead(item.Head, old[key].Head) || (key == "short" && !item.Valued) ||
+			(item.Valued && !bytes.Equal(item.Value, old[key].Value)) {
+			c.t.Errorf("scan: %q has %s with %d bytes", key, &item.Head, len(item.Value))
 		}
 	}
 	c.wantError("close", c.r.CloseSnapshot(c.t.Context(), mark, false), nil)
@@ -199,8 +196,8 @@ func snapshotSince(c *replicaCase) {
 	c.apply("t", "deleted", deletion(now(), "c1"))
 	c.snapshot(2, base, coord.LineageIntact)
 	c.apply("t", "later", version(now(), "c1", "v"))
-	page, err := c.r.Scan(c.t.Context(), coord.ScanRequest{
-		Snapshot: 2, Since: base.At, Span: ring.Everything(), Keyspace: "t", Limit: 10,
+	page, err := c.r.ExportSnapshot(c.t.Context(), coord.SnapshotRequest{
+		Snapshot: 2, Since: base.At, Keyspace: "t", Limit: 10,
 	})
 	var keys []string
 	for _, item := range page.Items {

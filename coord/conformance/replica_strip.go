@@ -66,7 +66,7 @@ func stripExpired(c *replicaCase) {
 	if got := checksums(); !reflect.DeepEqual(got, whole) {
 		c.t.Errorf("checksums %v, before %v", got, whole)
 	}
-	if changed := c.scanned(coord.ScanRequest{Since: at}).Items; len(changed) > 0 {
+	if changed := c.storedSince(at).Items; len(changed) > 0 {
 		c.t.Errorf("stripped versions count as stored anew: %v", changed)
 	}
 }
@@ -107,14 +107,21 @@ func scanLeases(c *replicaCase) {
 	}
 	c.apply("t", "gone", deletion(at, "c1"))
 	c.apply("t", "later", version(at, "c1", "the node's clock has moved on"))
-	items := c.scanned(coord.ScanRequest{Prefix: coord.LeaseKey("held")}).Items
+	page, err := c.r.List(c.t.Context(), coord.ListRequest{
+		Keyspace: "t", Span: ring.Everything(), Prefix: coord.LeaseKey("held"), Limit: 100,
+	})
+	c.wantError("list", err, nil)
+	items := page.Items
 	if len(items) != 1 || items[0].Lease == nil {
 		c.t.Fatalf("got %v, want a lease", items)
 	}
 	if l := items[0].Lease; l.Holder != "holder" || l.Token != at || l.Left <= 0 || l.Left > time.Hour {
 		c.t.Errorf("got lease %+v", l)
 	}
-	page := c.scanned(coord.ScanRequest{DeadFor: time.Hour})
+	page, err = c.r.FindGarbage(c.t.Context(), coord.GarbageRequest{
+		Span: ring.Everything(), DeadFor: time.Hour, Limit: 100,
+	})
+	c.wantError("find garbage", err, nil)
 	if len(page.Items) != 1 || page.Items[0].Position.Key != coord.LeaseKey("ended") || page.Items[0].Dead <= 0 ||
 		page.OldestUnlisted <= 0 {
 		c.t.Errorf("got %+v, want the ended lease, and the age of the tombstone", page)

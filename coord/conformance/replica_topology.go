@@ -288,6 +288,22 @@ func epochOfScans(c *replicaCase) {
 		_, err := c.r.Scan(context.Background(), coord.ScanRequest{Epoch: epoch, Span: ring.Everything(), Limit: 100})
 		return err
 	}
+	list := func(epoch uint64) error {
+		_, err := c.r.List(c.t.Context(), coord.ListRequest{Epoch: epoch, Keyspace: "t", ForClient: true, Limit: 100})
+		return err
+	}
+	garbage := func(epoch uint64) error {
+		_, err := c.r.FindGarbage(c.t.Context(), coord.GarbageRequest{Epoch: epoch, DeadFor: time.Hour, Limit: 100})
+		return err
+	}
+	journal := func(epoch uint64) error {
+		_, err := c.r.Journal(c.t.Context(), coord.JournalRequest{Epoch: epoch, Keyspace: "t", Limit: 100})
+		return err
+	}
+	incarnation := func(epoch uint64) error {
+		_, err := c.r.Incarnation(c.t.Context(), epoch, 0)
+		return err
+	}
 	sum := func(epoch uint64) error {
 		_, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{
 			Epoch: epoch, Spans: []ring.Span{ring.Everything()},
@@ -305,7 +321,8 @@ func epochOfScans(c *replicaCase) {
 	}
 	at := uint64(1)
 	for name, ask := range map[string]func(uint64) error{
-		"scan": scan, "checksums": sum, "low-water marks": marks, "raised low-water marks": raise,
+		"scan": scan, "list": list, "garbage": garbage, "journal": journal, "incarnation": incarnation,
+		"checksums": sum, "low-water marks": marks, "raised low-water marks": raise,
 	} {
 		at += 2
 		if err := ask(at); err != nil {

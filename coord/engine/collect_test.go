@@ -66,13 +66,10 @@ func TestGC_CollectEndsAbandonedLocks(t *testing.T) {
 // garbageScans calls a function instead of each scan for garbage.
 type garbageScans struct {
 	coord.Replica
-	scan func(context.Context, coord.ScanRequest) (coord.ScanPage, error)
+	scan func(context.Context, coord.GarbageRequest) (coord.ScanPage, error)
 }
 
-func (r garbageScans) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if req.DeadFor == 0 {
-		return r.Replica.Scan(ctx, req)
-	}
+func (r garbageScans) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
 	return r.scan(ctx, req)
 }
 
@@ -80,10 +77,11 @@ func TestGC_CollectPassesAFaultyNode(t *testing.T) {
 	for name, fault := range map[string]func(*cluster.Node){
 		"frozen disk": (*cluster.Node).StallDisk,
 		"silent": func(n *cluster.Node) {
-			n.Intercept(garbageScans{n.Store(), func(ctx context.Context, _ coord.ScanRequest) (coord.ScanPage, error) {
+			hang := func(ctx context.Context, _ coord.GarbageRequest) (coord.ScanPage, error) {
 				<-ctx.Done()
 				return coord.ScanPage{}, ctx.Err()
-			}})
+			}
+			n.Intercept(garbageScans{n.Store(), hang})
 		},
 	} {
 		config := cluster.Config{ReplicationFactor: 1, VirtualNodes: 50}
@@ -109,7 +107,7 @@ func TestGC_CollectionContinuesAtItsCheckpoint(t *testing.T) {
 		// Each range seems to have so many records that the rate limit makes the collection long.
 		var first atomic.Pointer[ring.Token]
 		n := c.Node("n1")
-		n.Intercept(garbageScans{n.Store(), func(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+		n.Intercept(garbageScans{n.Store(), func(_ context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
 			first.CompareAndSwap(nil, &req.Span.First)
 			return coord.ScanPage{Visited: 150_000}, nil
 		}})

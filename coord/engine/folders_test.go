@@ -123,7 +123,7 @@ func TestKV_LargePageAsksAMajorityFirst(t *testing.T) {
 		c := newCluster(t, 3)
 		var failNext atomic.Bool
 		e := start(c, nil)
-		cost := countScans(c, func(coord.ScanRequest) bool { return failNext.Swap(false) })
+		cost := countScans(c, func(coord.ListRequest) bool { return failNext.Swap(false) })
 		at := time.Now().UnixNano()
 		storeOn(t, "same", versionAt(at, "v"), c.Nodes()...)
 		for i, n := range c.Nodes() { // Each node lacks one key.

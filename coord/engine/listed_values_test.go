@@ -17,7 +17,7 @@ import (
 type valueTraffic struct {
 	scans, scanned, reads atomic.Int64
 
-	onScan func(context.Context, *cluster.Node, *coord.ScanRequest) error
+	onScan func(context.Context, *cluster.Node, *coord.ListRequest) error
 	onRead func(*cluster.Node, *coord.Call) (taken bool)
 }
 
@@ -27,9 +27,21 @@ type valueCounter struct {
 	node *cluster.Node
 }
 
-func (v valueCounter) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+func (v valueCounter) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	return v.list(ctx, req, v.Replica.List)
+}
+
+func (v valueCounter) ClaimRange(
+	ctx context.Context, req coord.ListRequest, claim coord.Claim,
+) (coord.ScanPage, error) {
+	return v.list(ctx, req, cluster.Claiming(v.Replica, claim))
+}
+
+func (v valueCounter) list(
+	ctx context.Context, req coord.ListRequest, send cluster.ListFunc,
+) (coord.ScanPage, error) {
 	if !req.ForClient {
-		return v.Replica.Scan(ctx, req)
+		return send(ctx, req)
 	}
 	if v.onScan != nil {
 		if err := v.onScan(ctx, v.node, &req); err != nil {
@@ -37,7 +49,7 @@ func (v valueCounter) Scan(ctx context.Context, req coord.ScanRequest) (coord.Sc
 		}
 	}
 
-	page, err := v.Replica.Scan(ctx, req)
+	page, err := send(ctx, req)
 	v.scans.Add(1)
 	for _, item := range page.Items {
 		if item.Valued {
@@ -102,7 +114,7 @@ func TestKV_ListedValuesComeFromOneReplica(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T) {
-				v := &valueTraffic{onScan: func(_ context.Context, _ *cluster.Node, req *coord.ScanRequest) error {
+				v := &valueTraffic{onScan: func(_ context.Context, _ *cluster.Node, req *coord.ListRequest) error {
 					if tc.old {
 						req.ValueFilter = coord.AllValues
 					}
@@ -122,7 +134,7 @@ func TestKV_ListingAvoidsANodeThatWithholdsValues(t *testing.T) {
 	run(t, func(t *testing.T) {
 		var hanging atomic.Pointer[cluster.Node]
 		var waits atomic.Int64
-		v := &valueTraffic{onScan: func(ctx context.Context, n *cluster.Node, req *coord.ScanRequest) error {
+		v := &valueTraffic{onScan: func(ctx context.Context, n *cluster.Node, req *coord.ListRequest) error {
 			if req.ValueFilter != coord.AllValues {
 				return nil
 			}

@@ -130,7 +130,7 @@ func TestKV_PagePositionsHideOtherTenants(t *testing.T) {
 		for i := range ends {
 			end := &ends[i]
 			for _, node := range c.Nodes() {
-				node.Intercept(scanner{node.Store(), func(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
+				node.Intercept(lister{node.Store(), func(context.Context, coord.ListRequest) (coord.ScanPage, error) {
 					return coord.ScanPage{Next: end}, nil
 				}})
 			}
@@ -162,15 +162,12 @@ func TestKV_PagePositionsHideOtherTenants(t *testing.T) {
 type scanCost struct{ calls, keys atomic.Int64 }
 
 // countScans intercepts all nodes. The optional function chooses the scans that fail.
-func countScans(c *cluster.Cluster, fails func(coord.ScanRequest) bool) *scanCost {
+func countScans(c *cluster.Cluster, fails func(coord.ListRequest) bool) *scanCost {
 	cost := new(scanCost)
 	for _, n := range c.Nodes() {
 		store := n.Store()
-		n.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-			page, err := store.Scan(ctx, r)
-			if r.Prefix == "" && r.Order == coord.ByToken { // The scan belongs to maintenance.
-				return page, err
-			}
+		n.Intercept(lister{store, func(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
+			page, err := store.List(ctx, r)
 			if fails != nil && fails(r) {
 				return coord.ScanPage{}, coord.ErrReplicaUnavailable
 			}
@@ -201,7 +198,7 @@ func TestKV_ListingOfManyNodes(t *testing.T) {
 		var continued atomic.Int64
 		var failing atomic.Bool
 		var from atomic.Pointer[coord.Cursor] // from is the start of the current page.
-		cost := countScans(c, func(r coord.ScanRequest) bool {
+		cost := countScans(c, func(r coord.ListRequest) bool {
 			if r.After == nil || (from.Load() != nil && *r.After == from.Load().Position) {
 				return false
 			}
@@ -282,7 +279,7 @@ func TestKV_PageIsFullDespiteASilentNode(t *testing.T) {
 			put(t, e, key, "v", coord.All)
 		}
 		n := c.Node("n3")
-		n.Intercept(scanner{n.Store(), func(ctx context.Context, _ coord.ScanRequest) (coord.ScanPage, error) {
+		n.Intercept(lister{n.Store(), func(ctx context.Context, _ coord.ListRequest) (coord.ScanPage, error) {
 			<-ctx.Done()
 			return coord.ScanPage{}, ctx.Err()
 		}})

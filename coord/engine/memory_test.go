@@ -16,12 +16,14 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/internal/race"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/fakenode"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
 // memory is a replica without a disk, to measure the engine alone.
 type memory struct {
+	fakenode.Empty
 	coord.Snapshotter
 	coord.Eraser
 	mu   sync.Mutex
@@ -50,9 +52,6 @@ func (m *memory) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPa
 
 func (m *memory) Describe(context.Context) (coord.NodeDescription, error) {
 	return coord.NodeDescription{ID: m.id, UUID: m.id, Generation: 1, Supports: coord.SupportedVersions()}, nil
-}
-func (*memory) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, nil
 }
 func (*memory) Heartbeat() coord.Heartbeat {
 	return coord.Heartbeat{Incarnation: 1, Wall: time.Now(), At: time.Now()}

@@ -111,6 +111,16 @@ func (s scanner) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage,
 	return s.scan(ctx, r)
 }
 
+// lister is a replica with another List.
+type lister struct {
+	coord.Replica
+	list cluster.ListFunc
+}
+
+func (l lister) List(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
+	return l.list(ctx, r)
+}
+
 // checksummer is a replica with another Checksums.
 type checksummer struct {
 	coord.Replica

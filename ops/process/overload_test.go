@@ -23,6 +23,7 @@ import (
 	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
+	"github.com/pairdb/coordinator/ops/test/support/fakenode"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -37,6 +38,7 @@ var overloadFor = flag.Duration("overload.for", 30*time.Second, "how long each p
 // capped is a replica in memory that does so many operations a second, and takes
 // as many in its queue as a storage node's link does.
 type capped struct {
+	fakenode.Empty
 	coord.Snapshotter
 	coord.Eraser
 	id    string
@@ -131,9 +133,6 @@ func (c *capped) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPa
 
 func (c *capped) Sizes(_ context.Context, keyspaces []string) ([]coord.Usage, error) {
 	return make([]coord.Usage, len(keyspaces)), nil
-}
-func (c *capped) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, nil
 }
 func (c *capped) Close() error {
 	close(c.stop)

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-// briefMessage encodes the first items of a brief scan, until they exceed scanPageBytes.
+// briefMessage encodes the first items of a brief listing, until they exceed scanPageBytes.
 func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb.BriefItems {
 	const usualHeadBytes, maxFixedBytes = 32, 20
 	n := len(items)
@@ -37,10 +37,10 @@ func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb
 	return m
 }
 
-// readBrief decodes the items of a brief scan. Only their values share memory with the message.
-func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanItem, error) {
+// readBrief decodes the items of a brief listing. Only their values share memory with the message.
+func readBrief(req *storagepb.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanItem, error) {
 	n := len(m.Keys)
-	if n > req.Limit || len(m.Tokens) != n || len(m.Sizes) != n || len(m.EndsFolder) != n || len(m.Decided) != n {
+	if n > int(req.Limit) || len(m.Tokens) != n || len(m.Sizes) != n || len(m.EndsFolder) != n || len(m.Decided) != n {
 		return nil, corrupt("%d keys, want at most %d, and as many entries in each column",
 			n, req.Limit)
 	}

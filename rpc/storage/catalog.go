@@ -13,9 +13,6 @@ import (
 
 // Catalog updates and then reads the storage node's copy of the topology and the tenant records.
 func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	if req.Summary {
-		return c.small.summary(ctx)
-	}
 	m, err := unary(ctx, c, "catalog of", c.waits(), c.stub.Catalog, &storagepb.CatalogRequest{
 		NodeId: req.NodeID, Uuid: req.UUID, Stamp: stampMessage(req.Stamp), Topology: req.Topology,
 		Tenants: convert.Each(req.Tenants, tenantMessage), From: req.From, Limit: int32(req.Limit),

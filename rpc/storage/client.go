@@ -290,64 +290,6 @@ func (c *Client) Strip(ctx context.Context, before int64) (more bool, err error)
 	return resp.GetMore(), err
 }
 
-// Scan lists a page of keys.
-func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return coord.ScanPage{}, notSent("scan %s: limit is %d, want 1 to %d",
-			c.opts.name(), req.Limit, coord.MaxScanPage)
-	}
-	resp, err := unary(ctx, c, "scan", c.waits(), c.stub.Scan, &storagepb.ScanRequest{
-		Keyspace: req.Keyspace, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
-		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span),
-		DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
-		Since:      momentMessage(req.Since),
-		ValueBytes: uint32(req.ValueBytes), ValueFilter: uint32(req.ValueFilter), Snapshot: uint64(req.Snapshot),
-		Brief: req.Brief, Delimiter: req.Delimiter, ForClient: req.ForClient, MaxVisited: uint32(req.MaxVisited),
-		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
-		Claim: int64(req.Claim), ClaimFor: int64(req.ClaimFor),
-		Journal: req.Journal, Tokens: convertTokens[uint64](req.Tokens),
-	})
-	if err != nil {
-		return coord.ScanPage{}, err
-	}
-	page := coord.ScanPage{
-		Items: make([]coord.ScanItem, len(resp.Items)), Next: readPosition(resp.Next), At: readMoment(resp.At),
-	}
-	page.OldestUnlisted = time.Duration(resp.OldestUnlisted)
-	page.Visited = int(resp.Visited)
-	page.ReadBytes = resp.ReadBytes
-	if err := readJournal(&page, resp.Journal); err != nil {
-		return coord.ScanPage{}, malformed("scan %s: %v", c.opts.name(), err)
-	}
-	shared := new(stream.Strings)
-	for i, m := range resp.Items {
-		if m.Position == nil || m.Head == nil {
-			return coord.ScanPage{}, inDoubt("scan %s: item %d has no position or version", c.opts.name(), i)
-		}
-		var v coord.Version
-		if _, err := readVersion(&v, m.Head, shared); err != nil {
-			return coord.ScanPage{}, malformed("scan %s: item %d: %v", c.opts.name(), i, err)
-		}
-		p := readPosition(m.Position)
-		// Keys are copied, because a key outlives the page and must not keep the whole message in memory.
-		page.Items[i] = coord.ScanItem{
-			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
-			Head:     v.Head, Value: v.Value, Valued: m.Valued,
-			Dead: time.Duration(m.Dead), Lease: readLease(m.Lease), Decided: m.Decided,
-		}
-	}
-	if resp.Brief != nil {
-		if page.Items, err = readBrief(&req, resp.Brief); err != nil {
-			return coord.ScanPage{}, malformed("scan %s: %v", c.opts.name(), err)
-		}
-	}
-	if page.Next != nil {
-		page.Next.Keyspace = strings.Clone(page.Next.Keyspace)
-		page.Next.Key = strings.Clone(page.Next.Key)
-	}
-	return page, nil
-}
-
 // Checksums returns a checksum of the node's data in each requested token range.
 func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {

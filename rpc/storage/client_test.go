@@ -680,25 +680,5 @@ func BenchmarkStream(b *testing.B) {
 	}
 }
 
-// clientsOnly is a replica that fails the scans of background work.
-type clientsOnly struct{ coord.Replica }
-
-func (clientsOnly) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if !req.ForClient {
-		return coord.ScanPage{}, coord.ErrReplicaUnavailable
-	}
-	return coord.ScanPage{}, nil
-}
-
-func TestNodeLearnsWhomAScanServes(t *testing.T) {
-	client := startNode(t, clientsOnly{newMemoryReplica()}).connect(Options{})
-	for _, forClient := range []bool{true, false} {
-		_, err := client.Scan(testContext(t), coord.ScanRequest{Keyspace: "t", Limit: 1, ForClient: forClient})
-		if (err == nil) != forClient {
-			t.Errorf("with ForClient %t: %v", forClient, err)
-		}
-	}
-}
-
 // plainToken returns the token of a key whose tenant has no partitions.
 func plainToken(tenant, key string) ring.Token { return ring.Partitioner{Tenant: tenant}.Token(key) }

@@ -17,13 +17,9 @@ func convertTokens[To, From ~uint64](from []From) (to []To) {
 	return to
 }
 
-// journalMessage returns the journal of a page, or nil if the page has none.
-func journalMessage(page *coord.ScanPage) *storagepb.Journal {
-	if !page.HasJournal {
-		return nil
-	}
+func journalMessage(entries []coord.JournalEntry) *storagepb.Journal {
 	m := new(storagepb.Journal)
-	for _, e := range page.Journal {
+	for _, e := range entries {
 		m.Tokens = append(m.Tokens, uint64(e.Token))
 		m.Checksums = append(m.Checksums, e.Checksum)
 		m.Ages = append(m.Ages, int64(e.Age))
@@ -32,18 +28,14 @@ func journalMessage(page *coord.ScanPage) *storagepb.Journal {
 }
 
 // readJournal is the inverse of journalMessage.
-func readJournal(page *coord.ScanPage, m *storagepb.Journal) error {
-	if m == nil {
-		return nil
-	}
+func readJournal(m *storagepb.Journal) (entries []coord.JournalEntry, err error) {
 	if len(m.Checksums) != len(m.Tokens) || len(m.Ages) != len(m.Tokens) {
-		return errors.New("the columns of the journal differ in length")
+		return nil, errors.New("the columns of the journal differ in length")
 	}
-	page.HasJournal = true
 	for i, token := range m.Tokens {
-		page.Journal = append(page.Journal, coord.JournalEntry{
+		entries = append(entries, coord.JournalEntry{
 			Token: ring.Token(token), Checksum: m.Checksums[i], Age: time.Duration(m.Ages[i]),
 		})
 	}
-	return nil
+	return entries, nil
 }

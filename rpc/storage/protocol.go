@@ -4,7 +4,8 @@
 // Operations on single keys travel in batches over a long-lived gRPC stream
 // (link.go and exchange.go), or over a pipe within one process (pipe.go). So do the polls
 // of the catalog (summary.go). The long polls of watches share another stream (polls.go).
-// All other calls are unary. storagepb/storage.proto describes the protocol.
+// All other calls are unary. Each has the name of its RPC, except that the calls for pages
+// of keys share one RPC (scan.go). storagepb/storage.proto describes the protocol.
 package storage
 
 import (

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,12 +13,14 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
+	"github.com/pairdb/coordinator/ops/test/support/fakenode"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ring"
 )
 
 // memoryReplica is a replica in memory whose responses a test can hold back.
 type memoryReplica struct {
+	fakenode.Empty
 	coord.Snapshotter
 	coord.Eraser
 	coord.Forgetter
@@ -193,8 +194,7 @@ func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.Sc
 	var page coord.ScanPage
 	for at, v := range r.held {
 		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && req.Span.Contains(at.Token) &&
-			strings.HasPrefix(at.Key, req.Prefix) &&
-			!req.Skips(at.Key) && (req.After == nil || at.Compare(*req.After) > 0) {
+			(req.After == nil || at.Compare(*req.After) > 0) {
 			page.Items = append(page.Items, coord.ScanItem{Position: at, Head: v.Head})
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -24,16 +23,12 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
-	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
-
-// scanPageBytes bounds the response to a scan. A larger page ends early, but always keeps at least one item.
-const scanPageBytes = 4 << 20
 
 // DefaultMaxConnections suffices for 256 coordinators. Each keeps up to three connections, and probes with a fourth.
 const DefaultMaxConnections = 1024
@@ -317,60 +312,6 @@ func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*
 	}
 	err := s.replica.Discard(ctx, req.Epoch, convert.Each(req.Spans, readSpan))
 	return new(storagepb.DiscardResponse), unaryStatus(err)
-}
-
-// Scan lists a page of keys. The page ends early if it would exceed scanPageBytes, but keeps at least one item.
-func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storagepb.ScanResponse, error) {
-	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, want 1 to %d", req.Limit, coord.MaxScanPage)
-	}
-	page, err := s.replica.Scan(ctx, coord.ScanRequest{
-		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span),
-		Keyspace: req.Keyspace, Prefix: req.Prefix, Brief: req.Brief, Delimiter: req.Delimiter,
-		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor),
-		ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
-		Since: readMoment(req.Since), ValueBytes: int(req.ValueBytes), ValueFilter: coord.ValueFilter(req.ValueFilter),
-		Snapshot: coord.SnapshotID(req.Snapshot), ForClient: req.ForClient, MaxVisited: int(req.MaxVisited),
-		Order: coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
-		Claim: coord.Since(req.Claim), ClaimFor: time.Duration(req.ClaimFor),
-		Journal: req.Journal, Tokens: convertTokens[ring.Token](req.Tokens),
-	})
-	if epoch := epochOf(err); epoch != 0 {
-		return &storagepb.ScanResponse{StaleEpoch: epoch}, nil
-	}
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	resp := &storagepb.ScanResponse{Next: positionMessage(page.Next), At: momentMessage(page.At)}
-	resp.Visited = uint32(page.Visited)
-	resp.ReadBytes = page.ReadBytes
-	resp.Journal = journalMessage(&page)
-	if req.Brief {
-		resp.Brief = briefMessage(req, page.Items)
-		if sent := len(resp.Brief.Keys); sent < len(page.Items) {
-			resp.Next = positionMessage(&page.Items[sent-1].Position)
-		}
-		return resp, nil
-	}
-	resp.Items = make([]*storagepb.ScanItem, 0, len(page.Items))
-	resp.OldestUnlisted = int64(page.OldestUnlisted)
-	size := 0
-	for i := range page.Items {
-		item := &page.Items[i]
-		m := &storagepb.ScanItem{
-			Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, item.Value),
-			Valued: item.Valued, Decided: item.Decided,
-		}
-		m.Dead = int64(item.Dead)
-		m.Lease = leaseMessage(item.Lease)
-		size += m.SizeVT()
-		if i > 0 && size > scanPageBytes {
-			resp.Next = resp.Items[i-1].Position
-			break
-		}
-		resp.Items = append(resp.Items, m)
-	}
-	return resp, nil
 }
 
 // Changes returns which keys have changed, or waits for the next change.

@@ -12,15 +12,16 @@ import (
 // summaryCaller is the coord.Caller of a request for the summary of a node's catalog. The request travels on the
 // stream of operations. So it shares a message with those, or else replaces the ping of an idle node.
 type summaryCaller struct {
-	summary coord.CatalogResponse
+	summary coord.CatalogSummary
 	done    chan struct{}
 }
 
 // Done wakes the goroutine that waits for the summary.
 func (s *summaryCaller) Done(*coord.Call) { close(s.done) }
 
-// summary serves coord.CatalogRequest.Summary.
-func (l *link) summary(ctx context.Context) (coord.CatalogResponse, error) {
+// CatalogSummary implements coord.NodeMaintainer. Its message is a read without a key.
+func (c *Client) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
+	l := c.small
 	caller := &summaryCaller{done: make(chan struct{})}
 	call := &coord.Call{Kind: coord.CallHead, Caller: caller}
 	call.Deadline, _ = ctx.Deadline()
@@ -28,7 +29,7 @@ func (l *link) summary(ctx context.Context) (coord.CatalogResponse, error) {
 	select {
 	case <-caller.done:
 	case <-ctx.Done():
-		return coord.CatalogResponse{}, fmt.Errorf("%w: catalog of %s: %w",
+		return coord.CatalogSummary{}, fmt.Errorf("%w: catalog of %s: %w",
 			coord.ErrReplicaUnavailable, l.opts.name(), ctx.Err())
 	}
 	if call.Err == nil {
@@ -39,13 +40,13 @@ func (l *link) summary(ctx context.Context) (coord.CatalogResponse, error) {
 
 // summarize responds to a request for the summary of the catalog.
 func (t *task) summarize(ctx context.Context, replica coord.Replica) {
-	resp, err := replica.Catalog(ctx, coord.CatalogRequest{Summary: true})
+	resp, err := replica.CatalogSummary(ctx)
 	t.summary = &storagepb.CatalogResponse{Uuid: resp.UUID, Stamp: stampMessage(resp.Stamp), Checksum: resp.Checksum}
 	t.call.Finish(err)
 }
 
-func readSummary(m *storagepb.CatalogResponse) coord.CatalogResponse {
-	return coord.CatalogResponse{
+func readSummary(m *storagepb.CatalogResponse) coord.CatalogSummary {
+	return coord.CatalogSummary{
 		UUID: strings.Clone(m.GetUuid()), Stamp: readStamp(m.GetStamp()), Checksum: m.GetChecksum(),
 	}
 }

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"reflect"
 	"testing"
 
 	"github.com/pairdb/coordinator/backends/pebble"
@@ -19,9 +18,9 @@ func TestSummaryIsCurrentAndBringsAHeartbeat(t *testing.T) {
 		}))(t)
 		before := s.Heartbeat()
 
-		got := must.Value(s.Catalog(t.Context(), coord.CatalogRequest{Summary: true}))(t)
-		want := coord.CatalogResponse{UUID: full.UUID, Stamp: topology.Stamp(), Checksum: full.Checksum}
-		if !reflect.DeepEqual(got, want) {
+		got := must.Value(s.CatalogSummary(t.Context()))(t)
+		want := coord.CatalogSummary{UUID: full.UUID, Stamp: topology.Stamp(), Checksum: full.Checksum}
+		if got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 		if s.Heartbeat().Clock <= before.Clock {
@@ -30,7 +29,7 @@ func TestSummaryIsCurrentAndBringsAHeartbeat(t *testing.T) {
 	}
 
 	s.stop(t)
-	if _, err := s.Catalog(t.Context(), coord.CatalogRequest{Summary: true}); err == nil {
+	if _, err := s.CatalogSummary(t.Context()); err == nil {
 		t.Error("a closed client has returned a summary")
 	}
 }

@@ -32,7 +32,7 @@ const (
 // reader is what an export reads from: a snapshot, quorums, or the replicas that are left.
 type reader interface {
 	// list returns the next keys, and the position after which the listing continues.
-	list(context.Context, *cluster.View, *coord.Tenant, coord.ScanRequest) ([]cluster.FoundKey, *coord.Position, error)
+	list(context.Context, *cluster.View, *coord.Tenant, coord.ListRequest) ([]cluster.FoundKey, *coord.Position, error)
 	// versions returns the version of each of some listed keys. A key that no longer exists has the zero version.
 	versions(context.Context, *cluster.View, *coord.Tenant, []cluster.FoundKey) ([]coord.KeyVersion, error)
 	// complete adds to a finished page what the client must know besides the versions.
@@ -147,7 +147,7 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 		}
 
 		var page coord.ExportPage
-		found, next, err := x.reader.list(ctx, v, tenant, coord.ScanRequest{
+		found, next, err := x.reader.list(ctx, v, tenant, coord.ListRequest{
 			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit,
 			Skip: coord.InternalPrefixes(), // The record that decides a lock is read by its name.
 		})

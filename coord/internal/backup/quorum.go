@@ -16,7 +16,7 @@ type quorumReader struct {
 }
 
 func (quorumReader) list(
-	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ListRequest,
 ) ([]cluster.FoundKey, *coord.Position, error) {
 	req.ValueBytes = exportBytes
 	responses, err := v.ScanInBackground(tenant).Page(ctx, req)

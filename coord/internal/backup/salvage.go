@@ -22,7 +22,7 @@ type salvage struct{ highest }
 // list returns the next keys. list fails if no node responds, or only nodes with replaced disks, because the result
 // would look like a tenant without keys.
 func (s *salvage) list(
-	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ListRequest,
 ) ([]cluster.FoundKey, *coord.Position, error) {
 	peers := cluster.Union(slices.Clone(v.Members), v.NextMembers)
 	pages := make([]coord.ScanPage, len(peers))
@@ -72,7 +72,7 @@ func (s *salvage) list(
 var errSilent = errors.New("no response in time")
 
 // scan asks a node for a page of keys, and retries while the node may be restarting, unless an earlier scan gave up.
-func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
+func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ListRequest) (page coord.ScanPage, err error) {
 	before := s.failure(p.Node.ID)
 	if errors.Is(before, errSilent) {
 		return page, before
@@ -81,7 +81,7 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 	defer cancel()
 	for ends := time.Now().Add(protocol.RetryLimit); ctx.Err() == nil; {
 		if err = p.Unavailable(); err == nil {
-			page, err = p.Scan(ctx, req)
+			page, err = p.List(ctx, req)
 		}
 		if err != nil && ctx.Err() != nil {
 			break
@@ -99,7 +99,7 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 // ever narrower token spans, and skips the narrowest span if that span is damaged too. So the export gets past the
 // block, and omits little more than the block's keys.
 func (s *salvage) scanAroundDamage(
-	ctx context.Context, p *cluster.Peer, req coord.ScanRequest,
+	ctx context.Context, p *cluster.Peer, req coord.ListRequest,
 ) (page coord.ScanPage, err error) {
 	end := req.Span.Last
 	if req.After != nil {

@@ -55,7 +55,7 @@ func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder, reads *ra
 }
 
 func (r *snapshotReader) list(
-	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ListRequest,
 ) (_ []cluster.FoundKey, _ *coord.Position, err error) {
 	if tenant.Since > r.cut.Epoch {
 		return nil, nil, fmt.Errorf("%w: the replication factor of tenant %q has changed",
@@ -82,7 +82,7 @@ func (r *snapshotReader) list(
 }
 
 // scan asks the usable nodes for a page, and sets r.nodes.
-func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest) ([]cluster.ScanResponse, error) {
+func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ListRequest) ([]cluster.ScanResponse, error) {
 	nodes, err := r.usable(rf)
 	if err != nil {
 		return nil, err
@@ -92,15 +92,16 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 	// Members that have failed are the first of these.
 	healthy := slices.DeleteFunc(slices.Clone(nodes), func(p *cluster.Peer) bool { return r.failure(p.Node.ID) != nil })
 	headsOnly := healthy[:min(max(rf-1-len(r.view.Members)+len(healthy), 0), max(len(healthy)-1, 0))]
-	req.Snapshot = r.snapshot
 	req.ValueBytes = exportBytes
 	scan := r.view.ScanSnapshots(rf, nodes)
-	scan.Ask = func(p *cluster.Peer, ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-		req.Since = nodeMark(r.base, p).At
+	scan.Ask = func(p *cluster.Peer, ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
 		if slices.Contains(headsOnly, p) {
 			req.ValueBytes = 0
 		}
-		page, err := p.Scan(ctx, req)
+		page, err := p.ExportSnapshot(ctx, coord.SnapshotRequest{
+			Snapshot: r.snapshot, Keyspace: req.Keyspace, Since: nodeMark(r.base, p).At,
+			After: req.After, Limit: req.Limit, ValueBytes: req.ValueBytes,
+		})
 		if errors.Is(err, coord.ErrSnapshotLost) {
 			r.fail(p.Node.ID, err)
 		}

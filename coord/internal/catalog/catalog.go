@@ -25,6 +25,8 @@ type Options struct {
 	Ownership Ownership
 	// Call passes a request to a storage node, which need not be a member.
 	Call caller
+	// Summary asks such a node for the summary of its catalog.
+	Summary summarizer
 	// Interval is the longest time between two checks of the topology and all tenant records against the nodes.
 	Interval time.Duration
 	// Restored is called after the metadata store has been restored from the storage nodes.

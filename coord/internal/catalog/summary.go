@@ -17,6 +17,15 @@ const (
 	summaryTimeout = 200 * time.Millisecond
 )
 
+type summarizer = func(context.Context, coord.StorageNode) (coord.CatalogSummary, error)
+
+// summaryReply is one node's reply in a summaryPoll.
+type summaryReply struct {
+	coord.CatalogSummary
+	node coord.StorageNode
+	err  error
+}
+
 // summaryPoll confirms that the catalog has not changed, with one short message to each node of a majority.
 //
 // That renews the leases as safely as a full poll. A change is acknowledged only after a majority has stored it, and
@@ -26,14 +35,14 @@ const (
 //
 // The majority rotates, so two polls reach every member, and find one that is behind or ahead of the others.
 type summaryPoll struct {
-	copies *copies
+	ask    summarizer
 	memory *memory
 	next   int // next is the position among the voters at which the next poll begins.
 }
 
 func newSummaryPoll(c *Catalog) *summaryPoll {
 	// The random start keeps coordinators that start together from asking the same nodes.
-	return &summaryPoll{copies: c.copies, memory: &c.memory, next: rand.IntN(1 << 16)}
+	return &summaryPoll{ask: c.options.Summary, memory: &c.memory, next: rand.IntN(1 << 16)}
 }
 
 // unchanged reports whether a majority of t's members has t and the records in memory. It reports false as soon as one
@@ -48,14 +57,14 @@ func (s *summaryPoll) unchanged(ctx context.Context, t *coord.Topology) bool {
 	hedge := time.NewTimer(summaryHedge)
 	defer hedge.Stop()
 
-	replies := make(chan reply, len(unasked))
+	replies := make(chan summaryReply, len(unasked))
 	ask := func(count int) {
 		for _, n := range unasked[:count] {
 			go func() {
-				r := reply{node: n}
+				r := summaryReply{node: n}
 				defer func() { replies <- r }()
 				defer panics.Catch(&r.err)
-				r.CatalogResponse, r.err = s.copies.send(ctx, n, coord.CatalogRequest{Summary: true})
+				r.CatalogSummary, r.err = s.ask(ctx, n)
 			}()
 		}
 		unasked = unasked[count:]

@@ -30,20 +30,29 @@ func (c *Cluster) keepRevocations(ctx context.Context) {
 	}
 }
 
-// callCatalog reads or updates a node's copy of the topology and tenant records. A node that the current View lacks
-// gets a temporary connection.
+// callCatalog reads or updates a node's copy of the topology and tenant records.
 func (c *Cluster) callCatalog(
 	ctx context.Context, n coord.StorageNode, req coord.CatalogRequest,
 ) (coord.CatalogResponse, error) {
+	return askNode(c, n, func(r coord.NodeMaintainer) (coord.CatalogResponse, error) { return r.Catalog(ctx, req) })
+}
+
+// catalogSummary asks a node for the summary of that copy.
+func (c *Cluster) catalogSummary(ctx context.Context, n coord.StorageNode) (coord.CatalogSummary, error) {
+	return askNode(c, n, func(r coord.NodeMaintainer) (coord.CatalogSummary, error) { return r.CatalogSummary(ctx) })
+}
+
+// askNode makes one call. A node that the current View lacks gets a temporary connection.
+func askNode[T any](c *Cluster, n coord.StorageNode, ask func(coord.NodeMaintainer) (T, error)) (result T, err error) {
 	if p := c.View().Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
-		return p.Replica.Catalog(ctx, req)
+		return ask(p.Replica)
 	}
 	replica, err := c.options.Connect(n)
 	if err != nil {
-		return coord.CatalogResponse{}, fmt.Errorf("connect to the node at %s: %w", n.Address(), err)
+		return result, fmt.Errorf("connect to the node at %s: %w", n.Address(), err)
 	}
 	defer replica.Close()
-	return replica.Catalog(ctx, req)
+	return ask(replica)
 }
 
 // catalogRestored reloads the tenants, which may have come from an outdated metadata store.

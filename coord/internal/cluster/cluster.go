@@ -83,7 +83,8 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	c.HLC = protocol.NewHLC(firstWriter(&c.options), c.Clock.Wall, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
 	c.catalog = catalog.New(catalog.Options{
-		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval,
+		Store: options.Metadata, Call: c.callCatalog,
+		Summary: c.catalogSummary, Interval: options.TopologyInterval,
 		Restored: c.catalogRestored, Report: c.Report, Wall: options.Wall,
 		Supports: options.Supports, Outdated: c.fail, Learned: c.learned, Ownership: options.Ownership,
 		Changed: func(id string) { c.Tenants.cache.Invalidate(id) },

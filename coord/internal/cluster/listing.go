@@ -22,13 +22,15 @@ type MemberScan struct {
 	Nodes []*Peer // Nodes are the nodes to ask.
 	// SilentAfter is how long a node is waited for if enough other nodes have responded.
 	SilentAfter time.Duration
-	Ask         func(*Peer, context.Context, coord.ScanRequest) (coord.ScanPage, error)
+	// Ask gets a page from one node.
+	Ask func(*Peer, context.Context, coord.ListRequest) (coord.ScanPage, error)
 	// CanFallBack makes Page fail with coord.ErrIndexIncomplete, instead of waiting until enough nodes
 	// have their index.
 	CanFallBack bool
 
 	scope           scanScope
 	fullyReplicated bool
+	claims          bool // claims is set by Claim. No node may be spared then.
 	acrossTags      bool // acrossTags is set if the scan passes several partitions, and so keys spread unevenly.
 
 	client  string // client is the tenant whose request the scan serves, or empty for background work.
@@ -41,17 +43,23 @@ type MemberScan struct {
 func (v *View) ScanInBackground(t *coord.Tenant) *MemberScan { return v.scanOf(t, ring.Everything()) }
 
 func (v *View) scanOf(t *coord.Tenant, span ring.Span) *MemberScan {
-	s := &MemberScan{View: v, SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan}
+	s := &MemberScan{View: v, SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).List}
 	s.scope = v.scopeOf(t.Keyspace, t.ReplicationFactor, span)
 	s.limitTo(span)
 	return s
 }
 
 // ScanSnapshots returns a scan of the snapshots that nodes have taken in v's ring, for a tenant with the replication
-// factor rf. Each page needs nodes that cover the ring (see Covers).
+// factor rf. Each page needs nodes that cover the ring (see Covers). The caller must set Ask.
 func (v *View) ScanSnapshots(rf int, nodes []*Peer) *MemberScan {
-	return &MemberScan{
-		View: v, Nodes: nodes, SilentAfter: BackgroundTimeout, Ask: (*Peer).Scan, scope: snapshotScope(rf),
+	return &MemberScan{View: v, Nodes: nodes, SilentAfter: BackgroundTimeout, scope: snapshotScope(rf)}
+}
+
+// Claim makes each page claim its range of names on all nodes.
+func (s *MemberScan) Claim(claim coord.Claim) {
+	s.claims = true
+	s.Ask = func(p *Peer, ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+		return p.ClaimRange(ctx, req, claim)
 	}
 }
 
@@ -71,7 +79,7 @@ func (v *View) intact(peers []*Peer) []*Peer {
 
 // Page asks the nodes for a page of keys. If too few nodes can be reached, Page retries for protocol.RetryLimit, and
 // then returns a *coord.QuorumError.
-func (s *MemberScan) Page(ctx context.Context, req coord.ScanRequest) ([]ScanResponse, error) {
+func (s *MemberScan) Page(ctx context.Context, req coord.ListRequest) ([]ScanResponse, error) {
 	for ends := time.Now().Add(protocol.RetryLimit); ; {
 		responses, err := s.try(ctx, req)
 		if !errors.Is(err, coord.ErrNoQuorum) || time.Now().After(ends) {
@@ -83,7 +91,7 @@ func (s *MemberScan) Page(ctx context.Context, req coord.ScanRequest) ([]ScanRes
 	}
 }
 
-func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResponse, error) {
+func (s *MemberScan) try(ctx context.Context, req coord.ListRequest) ([]ScanResponse, error) {
 	if ctx.Err() != nil {
 		return nil, AbandonError(ctx) // No node has worked yet, so nothing is charged.
 	}
@@ -100,7 +108,7 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	share.MaxVisited = shareOf(req.MaxVisited)
 
 	values := s.planValues(&req)
-	send := func(ctx context.Context, p *Peer, req coord.ScanRequest) (coord.ScanPage, error) {
+	send := func(ctx context.Context, p *Peer, req coord.ListRequest) (coord.ScanPage, error) {
 		req.ValueFilter = values.filterOf(p)
 		page, err := s.Ask(p, ctx, req)
 		work.add(&page)
@@ -117,7 +125,7 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 		}
 		return page, err
 	}
-	if req.Brief && req.Claim == 0 && req.Limit >= mediumPage {
+	if req.Brief && !s.claims && req.Limit >= mediumPage {
 		ask = s.sparing(&req, ask)
 	}
 	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, ask)
@@ -156,8 +164,8 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 // limit keys. Asking every node for limit keys at once would mostly fetch keys of later pages in a large cluster.
 // If a node fails or is silent, that node's response stays unchanged, and the page is shorter.
 func extendScans(
-	ctx context.Context, share *coord.ScanRequest, limit int, responses []ScanResponse,
-	send func(context.Context, *Peer, coord.ScanRequest) (coord.ScanPage, error),
+	ctx context.Context, share *coord.ListRequest, limit int, responses []ScanResponse,
+	send func(context.Context, *Peer, coord.ListRequest) (coord.ScanPage, error),
 ) {
 	order := share.Order
 	for asked := share.Limit; asked < limit; {

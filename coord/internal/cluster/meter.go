@@ -38,7 +38,7 @@ func (v *visits) add(page *coord.ScanPage) {
 }
 
 // bill counts the names of one attempt at a page, to which the given number of nodes has responded.
-func (s *MemberScan) bill(ctx context.Context, req *coord.ScanRequest, work *visits, responded int) {
+func (s *MemberScan) bill(ctx context.Context, req *coord.ListRequest, work *visits, responded int) {
 	names := 0
 	switch {
 	case responded > 0:

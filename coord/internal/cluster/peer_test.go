@@ -8,12 +8,14 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ops/test/support/fakenode"
 	"github.com/pairdb/coordinator/ring"
 )
 
 // idleReplica is a replica that is never called. Only its availability
 // matters.
 type idleReplica struct {
+	fakenode.Empty
 	coord.Snapshotter
 	coord.Eraser
 	coord.Forgetter
@@ -27,9 +29,6 @@ func (idleReplica) Describe(context.Context) (coord.NodeDescription, error) {
 	return coord.NodeDescription{}, nil
 }
 func (idleReplica) Sizes(context.Context, []string) ([]coord.Usage, error) { return nil, nil }
-func (idleReplica) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, nil
-}
 func (idleReplica) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
 	return coord.ChangesPage{}, nil
 }

@@ -40,7 +40,7 @@ type reserve struct {
 }
 
 // sparing wraps the scans of one page in a reserve, if all nodes are healthy replicas of every key.
-func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
+func (s *MemberScan) sparing(req *coord.ListRequest, scan scanFunc) scanFunc {
 	troubled := func(p *Peer) bool { return p.Unavailable() != nil || p.Behind.Load() || p.queries.Waited() > 0 }
 	if !s.FullyReplicated() || slices.ContainsFunc(s.Nodes, troubled) {
 		return scan
@@ -58,7 +58,7 @@ func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
 }
 
 // ranked returns the nodes of a fully replicated scan, in the order in which a page prefers them.
-func (s *MemberScan) ranked(req *coord.ScanRequest) []*Peer {
+func (s *MemberScan) ranked(req *coord.ListRequest) []*Peer {
 	// Listings are spread over the nodes by their range, as reads are by their key.
 	spread := ring.Partitioner{Tenant: req.Keyspace}.Token(req.Prefix + req.Start)
 	if s.scope.span != ring.Everything() {

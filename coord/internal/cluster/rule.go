@@ -24,7 +24,7 @@ func (t *Tenants) checkUnrecordedKeys(ctx context.Context, v *View, spec coord.T
 		need = coord.Majority(len(nodes))
 	}
 
-	req := coord.ScanRequest{Span: ring.Everything(), Keyspace: keyspace, Order: coord.ByName, Limit: coord.MaxScanPage}
+	req := coord.ListRequest{Span: ring.Everything(), Keyspace: keyspace, Order: coord.ByName, Limit: coord.MaxScanPage}
 	for range maxCheckedPages {
 		responses, err := scanAtLeast(ctx, nodes, need, req)
 		if err != nil {
@@ -50,11 +50,11 @@ func (t *Tenants) checkUnrecordedKeys(ctx context.Context, v *View, spec coord.T
 }
 
 // scanAtLeast asks all nodes for a page, and fails if fewer than need respond.
-func scanAtLeast(ctx context.Context, nodes []*Peer, need int, req coord.ScanRequest) ([]ScanResponse, error) {
+func scanAtLeast(ctx context.Context, nodes []*Peer, need int, req coord.ListRequest) ([]ScanResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	pages, errs := AskEnough(ctx, nodes, AtLeast(need), protocol.RequestStragglerWait,
-		func(ctx context.Context, p *Peer) (coord.ScanPage, error) { return p.Scan(ctx, req) })
+		func(ctx context.Context, p *Peer) (coord.ScanPage, error) { return p.List(ctx, req) })
 
 	var responses []ScanResponse
 	for i, p := range nodes {

@@ -10,10 +10,40 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Scan asks the node for a page of keys.
+// Scan calls the method of that name on the node, with the known generation of its disk.
 func (p *Peer) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	req.Generation = p.Disk.Generation()
 	return p.Replica.Scan(ctx, req)
+}
+
+// List calls the method of that name on the node, with the known generation of its disk.
+func (p *Peer) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	req.Generation = p.Disk.Generation()
+	return p.Replica.List(ctx, req)
+}
+
+// ClaimRange calls the method of that name on the node, with the known generation of its disk.
+func (p *Peer) ClaimRange(ctx context.Context, req coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
+	req.Generation = p.Disk.Generation()
+	return p.Replica.ClaimRange(ctx, req, claim)
+}
+
+// FindGarbage calls the method of that name on the node, with the known generation of its disk.
+func (p *Peer) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
+	req.Generation = p.Disk.Generation()
+	return p.Replica.FindGarbage(ctx, req)
+}
+
+// ExportSnapshot calls the method of that name on the node, with the known generation of its disk.
+func (p *Peer) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
+	req.Generation = p.Disk.Generation()
+	return p.Replica.ExportSnapshot(ctx, req)
+}
+
+// Journal calls the method of that name on the node, with the known generation of its disk.
+func (p *Peer) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
+	req.Generation = p.Disk.Generation()
+	return p.Replica.Journal(ctx, req)
 }
 
 // ScanResponse is one node's response to a scan that several nodes were asked for.
@@ -27,19 +57,23 @@ type ScanResponse struct {
 func ScanAll(
 	ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRequest,
 ) (responses []ScanResponse, failure error) {
-	return ScanEach(ctx, peers, enough, func(*Peer) coord.ScanRequest { return req })
+	return ScanEach(ctx, peers, enough, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+		return p.Scan(ctx, req)
+	})
 }
 
-// ScanEach is like ScanAll, but each node has its own request. requestOf is called concurrently.
+// FindGarbage is like ScanAll for coord.Scanner.FindGarbage. One response is enough to stop waiting for silent nodes.
+func FindGarbage(ctx context.Context, peers []*Peer, req coord.GarbageRequest) ([]ScanResponse, error) {
+	return ScanEach(ctx, peers, AtLeast(1), func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+		return p.FindGarbage(ctx, req)
+	})
+}
+
+// ScanEach is like ScanAll, but gets each node's page from ask, which is called concurrently.
 func ScanEach(
-	ctx context.Context, peers []*Peer, enough Enough, requestOf func(*Peer) coord.ScanRequest,
+	ctx context.Context, peers []*Peer, enough Enough, ask func(context.Context, *Peer) (coord.ScanPage, error),
 ) (responses []ScanResponse, failure error) {
-	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
-	defer cancel()
-	pages, errs := AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
-		func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-			return p.Scan(ctx, requestOf(p))
-		})
+	pages, errs := AskInBackground(ctx, peers, enough, ask)
 	for i, p := range peers {
 		if errs[i] == nil {
 			responses = append(responses, ScanResponse{p, pages[i]})
@@ -48,6 +82,15 @@ func ScanEach(
 		}
 	}
 	return responses, failure
+}
+
+// AskInBackground is AskEnough with the time limits of background work.
+func AskInBackground[T any](
+	ctx context.Context, peers []*Peer, enough Enough, ask func(context.Context, *Peer) (T, error),
+) (responses []T, errs []error) {
+	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
+	return AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait, ask)
 }
 
 // FoundKey is a key in the responses to a scan.

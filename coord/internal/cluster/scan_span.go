@@ -43,8 +43,8 @@ func (s *MemberScan) FullyReplicated() bool { return s.fullyReplicated }
 // page, but neighbouring keys with one tag are all on the same few nodes. Those nodes now get the rest of the whole
 // request's limits. If one of them fails, its response stays unchanged, and the page is shorter.
 func extendPartition(
-	ctx context.Context, whole, share *coord.ScanRequest, responses []ScanResponse,
-	send func(context.Context, *Peer, coord.ScanRequest) (coord.ScanPage, error),
+	ctx context.Context, whole, share *coord.ListRequest, responses []ScanResponse,
+	send func(context.Context, *Peer, coord.ListRequest) (coord.ScanPage, error),
 ) {
 	// The merged page ends where the shortest response ends.
 	var shortest *coord.ScanPage

@@ -22,7 +22,7 @@ type valuePlan struct {
 	began  time.Time
 }
 
-func (s *MemberScan) planValues(req *coord.ScanRequest) valuePlan {
+func (s *MemberScan) planValues(req *coord.ListRequest) valuePlan {
 	switch {
 	case req.ValueBytes == 0 || !req.Brief || s.scope.rf == 1:
 		return valuePlan{others: coord.AllValues}

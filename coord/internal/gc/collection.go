@@ -109,7 +109,7 @@ func (c *collection) plan(ctx context.Context, from ring.Token) ([]cluster.Repli
 // collectRange collects a range page by page. An error ends the whole collection.
 func (c *collection) collectRange(ctx context.Context, r *cluster.ReplicaRange) error {
 	options := &c.collector.options
-	req := coord.ScanRequest{
+	req := coord.GarbageRequest{
 		Epoch: c.view.Topology.Epoch, Span: r.Span, Limit: cluster.ScanPage,
 		DeadFor: options.TombstoneGrace, ReceiptTTL: options.Receipts.TTL,
 	}
@@ -131,7 +131,9 @@ func (c *collection) collectRange(ctx context.Context, r *cluster.ReplicaRange) 
 }
 
 // scan returns the pages of the replicas that respond in time.
-func (c *collection) scan(ctx context.Context, replicas []*cluster.Peer, req coord.ScanRequest) []cluster.ScanResponse {
+func (c *collection) scan(
+	ctx context.Context, replicas []*cluster.Peer, req coord.GarbageRequest,
+) []cluster.ScanResponse {
 	c.mu.Lock()
 	allSilent := cluster.Common(replicas, c.silent) == len(replicas)
 	c.mu.Unlock()
@@ -140,7 +142,7 @@ func (c *collection) scan(ctx context.Context, replicas []*cluster.Peer, req coo
 	}
 
 	began := time.Now()
-	responses, err := cluster.ScanAll(ctx, replicas, cluster.AtLeast(1), req)
+	responses, err := cluster.FindGarbage(ctx, replicas, req)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

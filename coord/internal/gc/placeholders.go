@@ -97,7 +97,7 @@ func (p *Placeholders) drop(ctx context.Context, noted placeholder) error {
 	}
 
 	// The nodes say what is garbage, because only they know whether a backup may hold an earlier version of the key.
-	responses, _ := cluster.ScanAll(ctx, replicas, cluster.AtLeast(1), coord.ScanRequest{
+	responses, _ := cluster.FindGarbage(ctx, replicas, coord.GarbageRequest{
 		Epoch: v.Topology.Epoch, Span: ring.Span{First: token, Last: token},
 		Keyspace: tenant.Keyspace, Prefix: noted.key, Limit: 1, DeadFor: p.grace,
 	})

@@ -38,7 +38,7 @@ func (f *folders) inListed(key string) bool {
 }
 
 // narrow lets a scan leave out the keys that cannot add a folder. Nodes that ignore the delimiter still obey Skip.
-func (f *folders) narrow(scan coord.ScanRequest) coord.ScanRequest {
+func (f *folders) narrow(scan coord.ListRequest) coord.ListRequest {
 	if scan.After != nil && f.inListed(scan.After.Key) {
 		scan.Skip = append(slices.Clip(scan.Skip), f.listed)
 		f.needsAllKeys = false

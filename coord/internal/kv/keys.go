@@ -129,7 +129,7 @@ type listing struct {
 
 // fill scans until the page is full or has cost too much. One scan may not be enough, because the nodes also return
 // deleted and expired keys. The result is the position after which the next page begins, or nil after the last page.
-func (l *listing) fill(ctx context.Context, scan coord.ScanRequest) (*coord.Position, error) {
+func (l *listing) fill(ctx context.Context, scan coord.ListRequest) (*coord.Position, error) {
 	var firstEnded time.Time
 	for first := true; ; first = false {
 		result, err := l.scanOnce(ctx, scan)
@@ -178,7 +178,7 @@ type scanResult struct {
 }
 
 // scanOnce merges one scan of the nodes, and reads at quorum the keys whose state the responses leave open.
-func (l *listing) scanOnce(ctx context.Context, scan coord.ScanRequest) (scanResult, error) {
+func (l *listing) scanOnce(ctx context.Context, scan coord.ListRequest) (scanResult, error) {
 	responses, err := l.members.Page(ctx, l.folders.narrow(scan))
 	if err != nil {
 		return scanResult{}, err
@@ -226,8 +226,8 @@ func (l *listing) lackingValues(found []cluster.FoundKey, now time.Time) (keys [
 }
 
 // firstScan returns the scan with which the page begins.
-func (l *listing) firstScan() coord.ScanRequest {
-	scan := coord.ScanRequest{
+func (l *listing) firstScan() coord.ListRequest {
+	scan := coord.ListRequest{
 		Epoch: l.view.Topology.Epoch, Keyspace: l.tenant.Keyspace,
 		Prefix: l.Prefix, Limit: l.room, MaxVisited: l.MaxVisited,
 		Order: coord.ByName, Start: l.Start, End: l.End,

@@ -201,6 +201,21 @@ func (w *walk) scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage,
 	return page, nil
 }
 
+// checkSameRun fails with errRestarted if the node has restarted since the walk scanned its records.
+func (w *walk) checkSameRun(ctx context.Context) error {
+	incarnations, errs := cluster.AskInBackground(ctx, []*cluster.Peer{w.peer}, cluster.AtLeast(1),
+		func(ctx context.Context, p *cluster.Peer) (uint64, error) {
+			return p.Replica.Incarnation(ctx, w.view.Topology.Epoch, p.Disk.Generation())
+		})
+	if errs[0] != nil {
+		return fmt.Errorf("ask storage node %s whether it has restarted: %w", w.peer.Node.ID, errs[0])
+	}
+	if incarnations[0] != w.scannedIn {
+		return errRestarted
+	}
+	return nil
+}
+
 // rest pauses after a step, for the clients and for the rate limit.
 func (w *walk) rest(ctx context.Context, began time.Time, entries int64) error {
 	w.job.cluster.InFlight.Yield(ctx, time.Since(began))
@@ -216,7 +231,7 @@ func (w *walk) confirm(ctx context.Context) error {
 
 	// The counter proves nothing if the node went back in time just before it was raised.
 	if w.scannedIn != 0 {
-		if _, err := w.scan(ctx, coord.ScanRequest{Limit: 1}); err != nil {
+		if err := w.checkSameRun(ctx); err != nil {
 			return err
 		}
 	}

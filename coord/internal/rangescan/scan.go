@@ -137,22 +137,21 @@ func (x Scanner) EndClaims(ctx context.Context, tenant string, since coord.Since
 		return
 	}
 
-	req := coord.ScanRequest{
-		Keyspace: t.Keyspace, ForClient: true, Span: ring.Everything(), Order: coord.ByName,
-		Skip: []string{""}, Limit: 1, Claim: since,
-	}
 	var scanned []*cluster.Peer
 	for _, r := range ranges {
 		scanned = cluster.Union(scanned, x.Cluster.ScanForClient(view, t, r.CommonPrefix()).Nodes)
 	}
-	cluster.ScanAll(ctx, scanned, cluster.AtLeast(0), req)
+	end := func(ctx context.Context, p *cluster.Peer) (struct{}, error) {
+		return struct{}{}, p.Replica.EndClaims(ctx, t.Keyspace, since)
+	}
+	cluster.AskInBackground(ctx, scanned, cluster.AtLeast(0), end)
 }
 
-func (s *scan) firstPage() coord.ScanRequest {
-	page := coord.ScanRequest{
+func (s *scan) firstPage() coord.ListRequest {
+	page := coord.ListRequest{
 		Span: ring.Everything(), Order: coord.ByName, Prefix: s.Prefix, Start: s.Start, End: s.End, Brief: true,
 		Skip:  append(coord.InternalPrefixes(), keyname.OtherDatabases),
-		Limit: min(s.Limit, maxPage), Claim: s.Priority.Since, ClaimFor: s.PriorityFor,
+		Limit: min(s.Limit, maxPage),
 	}
 	if s.Reverse {
 		page.Order = coord.ByNameReversed
@@ -173,7 +172,7 @@ func (s *scan) firstPage() coord.ScanRequest {
 }
 
 // addPage extends the span with one view of the ring, and returns the position after which the scan continues.
-func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Position, error) {
+func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Position, error) {
 	view, tenant, err := s.Cluster.Tenants.Await(ctx, s.Tenant, time.Time{})
 	if err != nil {
 		return nil, err
@@ -186,6 +185,9 @@ func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Posi
 
 	members := s.Cluster.ScanForClient(view, tenant, s.CommonPrefix())
 	members.SilentAfter = s.Keys.Trip(s.Tenant, s.CommonPrefix())
+	if claim := (coord.Claim{Transaction: s.Priority.Since, For: s.PriorityFor}); claim.Valid() {
+		members.Claim(claim)
+	}
 	responses, err := members.Page(ctx, page)
 	if err != nil {
 		return nil, err

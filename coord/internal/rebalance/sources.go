@@ -49,13 +49,14 @@ func (c *sources) scanOld(
 	ctx context.Context, s *rangeMove, old []*cluster.Peer, req coord.ScanRequest,
 ) ([]cluster.ScanResponse, error) {
 	source := c.choose(s)
-	responses, failure := cluster.ScanEach(ctx, old, fences(s.m, *s), func(p *cluster.Peer) coord.ScanRequest {
+	ask := func(ctx context.Context, p *cluster.Peer) (coord.ScanPage, error) {
 		own := req
 		if p != source {
 			own.ValueFilter = coord.NoValues
 		}
-		return own
-	})
+		return p.Scan(ctx, own)
+	}
+	responses, failure := cluster.ScanEach(ctx, old, fences(s.m, *s), ask)
 	responded := cluster.Among(cluster.Responders(responses))
 	if err := s.fenced(responded); err != nil {
 		return nil, errors.Join(err, failure)

@@ -3,6 +3,7 @@ package repair
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -65,16 +66,18 @@ func (p *comparison) bisect(ctx context.Context, s cluster.ReplicaRange, t *coor
 func (p *comparison) findSuspects(
 	ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant,
 ) (suspects []coord.JournalEntry, ok bool) {
-	req := p.scanOf(s, t)
-	req.Journal = true
-	req.Limit = coord.MaxScanPage
-	journals, _ := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
-	missing := func(r cluster.ScanResponse) bool { return !r.Page.HasJournal }
-	if len(journals) < len(s.Replicas) || slices.ContainsFunc(journals, missing) {
+	req := coord.JournalRequest{
+		Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, Limit: coord.MaxScanPage,
+	}
+	journals, errs := cluster.AskInBackground(ctx, s.Replicas, cluster.AtLeast(1),
+		func(ctx context.Context, replica *cluster.Peer) ([]coord.JournalEntry, error) {
+			return replica.Journal(ctx, req)
+		})
+	if errors.Join(errs...) != nil {
 		return nil, false
 	}
 
-	truncated := func(r cluster.ScanResponse) bool { return len(r.Page.Journal) == req.Limit }
+	truncated := func(journal []coord.JournalEntry) bool { return len(journal) == req.Limit }
 	if !slices.ContainsFunc(journals, truncated) {
 		return latestFirst(suspectsOf(journals)), true
 	}
@@ -102,11 +105,11 @@ func latestFirst(suspects []coord.JournalEntry) []coord.JournalEntry {
 }
 
 // suspectsOf returns the latest change of each token for which not all journals have the same version.
-func suspectsOf(journals []cluster.ScanResponse) []coord.JournalEntry {
+func suspectsOf(journals [][]coord.JournalEntry) []coord.JournalEntry {
 	latest := map[ring.Token]coord.JournalEntry{}
 	matches := map[ring.Token]int{}
 	for _, journal := range journals {
-		for _, e := range journal.Page.Journal {
+		for _, e := range journal {
 			first, seen := latest[e.Token]
 			if !seen {
 				first = e

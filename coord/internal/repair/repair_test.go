@@ -78,17 +78,20 @@ func (r crowded) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 	return r.summed.Checksums(ctx, req)
 }
 
-func (r crowded) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	page := coord.ScanPage{HasJournal: req.Journal}
+func (r crowded) Journal(_ context.Context, req coord.JournalRequest) (entries []coord.JournalEntry, _ error) {
 	for _, e := range r.journal {
-		if req.Journal && req.Span.Contains(e.Token) && len(page.Journal) < req.Limit {
-			page.Journal = append(page.Journal, e)
+		if req.Span.Contains(e.Token) && len(entries) < req.Limit {
+			entries = append(entries, e)
 		}
 	}
+	return entries, nil
+}
+
+func (r crowded) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	if len(r.journal) > 0 && slices.Contains(req.Tokens, r.journal[len(r.journal)-1].Token) {
 		r.repaired.Store(true)
 	}
-	return page, nil
+	return coord.ScanPage{}, nil
 }
 
 // A node has the checksum of a range in memory, but may have to read the records for that of a part.

@@ -71,8 +71,43 @@ func (n *node) Catalog(ctx context.Context, r coord.CatalogRequest) (coord.Catal
 	return ask(n, func() (coord.CatalogResponse, error) { return n.replica.Catalog(ctx, r) })
 }
 
+func (n *node) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
+	return ask(n, func() (coord.CatalogSummary, error) { return n.replica.CatalogSummary(ctx) })
+}
+
 func (n *node) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
 	return ask(n, func() (coord.ScanPage, error) { return n.replica.Scan(ctx, r) })
+}
+
+func (n *node) List(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
+	return ask(n, func() (coord.ScanPage, error) { return n.replica.List(ctx, r) })
+}
+
+func (n *node) ClaimRange(ctx context.Context, r coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
+	return ask(n, func() (coord.ScanPage, error) { return n.replica.ClaimRange(ctx, r, claim) })
+}
+
+func (n *node) FindGarbage(ctx context.Context, r coord.GarbageRequest) (coord.ScanPage, error) {
+	return ask(n, func() (coord.ScanPage, error) { return n.replica.FindGarbage(ctx, r) })
+}
+
+func (n *node) ExportSnapshot(ctx context.Context, r coord.SnapshotRequest) (coord.ScanPage, error) {
+	return ask(n, func() (coord.ScanPage, error) { return n.replica.ExportSnapshot(ctx, r) })
+}
+
+func (n *node) Journal(ctx context.Context, r coord.JournalRequest) ([]coord.JournalEntry, error) {
+	return ask(n, func() ([]coord.JournalEntry, error) { return n.replica.Journal(ctx, r) })
+}
+
+func (n *node) Incarnation(ctx context.Context, epoch, generation uint64) (uint64, error) {
+	return ask(n, func() (uint64, error) { return n.replica.Incarnation(ctx, epoch, generation) })
+}
+
+func (n *node) EndClaims(ctx context.Context, keyspace string, transaction coord.Since) error {
+	if n.stopped.Load() {
+		return stoppedError{}
+	}
+	return n.replica.EndClaims(ctx, keyspace, transaction)
 }
 
 func (n *node) Checksums(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {

@@ -451,8 +451,19 @@ type unreadable struct {
 	listed, read string
 }
 
+func (u unreadable) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	return u.spoil(u.Replica.List(ctx, req))
+}
+
+func (u unreadable) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
+	return u.spoil(u.Replica.ExportSnapshot(ctx, req))
+}
+
 func (u unreadable) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	page, err := u.Replica.Scan(ctx, req)
+	return u.spoil(u.Replica.Scan(ctx, req))
+}
+
+func (u unreadable) spoil(page coord.ScanPage, err error) (coord.ScanPage, error) {
 	if slices.ContainsFunc(page.Items, func(item coord.ScanItem) bool { return item.Position.Key == u.listed }) {
 		return coord.ScanPage{}, coord.ErrCorrupt
 	}

@@ -293,6 +293,11 @@ func TestCatalog_RestorationKeepsAQueuedMigration(t *testing.T) {
 // lateCatalog is a node that is slow to respond about its catalog, and misses new topologies.
 type lateCatalog struct{ coord.Replica }
 
+func (l lateCatalog) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
+	time.Sleep(900 * time.Millisecond)
+	return l.Replica.CatalogSummary(context.WithoutCancel(ctx))
+}
+
 func (l lateCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
 	time.Sleep(900 * time.Millisecond)
 	req.Topology = nil
@@ -585,6 +590,10 @@ func TestCatalog_EverythingRestartsDuringALongOutage(t *testing.T) {
 
 // withoutCatalog is a node that serves keys, but does not store the catalog.
 type withoutCatalog struct{ coord.Replica }
+
+func (withoutCatalog) CatalogSummary(context.Context) (coord.CatalogSummary, error) {
+	return coord.CatalogSummary{}, coord.ErrReplicaUnavailable
+}
 
 func (withoutCatalog) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
 	return coord.CatalogResponse{}, coord.ErrReplicaUnavailable

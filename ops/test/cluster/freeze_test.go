@@ -273,6 +273,14 @@ func (n swallowsCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) 
 	return n.Replica.Catalog(ctx, req)
 }
 
+func (n swallowsCatalog) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
+	if time.Now().Before(n.until) {
+		<-ctx.Done()
+		return coord.CatalogSummary{}, coord.ErrReplicaUnavailable
+	}
+	return n.Replica.CatalogSummary(ctx)
+}
+
 // A write after a cut may join a check that began during the cut, and is about to fail.
 func TestCluster_FreezeCheckOutlastsACut(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {

@@ -366,9 +366,11 @@ func TestGC_EndedLeasesAreCollected(t *testing.T) {
 // outdatedScans lists every lease as ended, like a scan from before its renewal.
 type outdatedScans struct{ coord.Replica }
 
-func (r outdatedScans) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	req.DeadFor = 0
-	return r.Replica.Scan(ctx, req)
+func (r outdatedScans) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
+	return r.Scan(ctx, coord.ScanRequest{
+		Epoch: req.Epoch, Generation: req.Generation, Span: req.Span, Keyspace: req.Keyspace,
+		After: req.After, Limit: req.Limit,
+	})
 }
 
 var renewedLeaseIsKept = scenario{cluster.Config{}, func(c *cluster.Cluster) {

@@ -13,12 +13,17 @@ import (
 // WithoutIndex is a wrapper for Intercept that responds like a node whose index by name is never complete.
 type WithoutIndex struct{ coord.Replica }
 
-// Scan fails unless it is by token.
-func (r WithoutIndex) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+// List fails unless it is by token.
+func (r WithoutIndex) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
 	if req.Order != coord.ByToken {
 		return coord.ScanPage{}, coord.ErrIndexIncomplete
 	}
-	return r.Replica.Scan(ctx, req)
+	return r.Replica.List(ctx, req)
+}
+
+// ClaimRange always fails.
+func (WithoutIndex) ClaimRange(context.Context, coord.ListRequest, coord.Claim) (coord.ScanPage, error) {
+	return coord.ScanPage{}, coord.ErrIndexIncomplete
 }
 
 type onlyErrors struct{ lsm.Logger }

@@ -117,21 +117,23 @@ func TestBackup_BackupsAndRepairsReadWhatHasChanged(t *testing.T) {
 // withoutJournal scans like a node that rebuilds its index by keyspace.
 type withoutJournal struct{ coord.Replica }
 
+func (withoutJournal) Journal(context.Context, coord.JournalRequest) ([]coord.JournalEntry, error) {
+	return nil, coord.ErrIndexIncomplete
+}
+
 func (r withoutJournal) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	req.Tokens = nil
-	page, err := r.Replica.Scan(ctx, req)
-	page.HasJournal = false
-	return page, err
+	return r.Replica.Scan(ctx, req)
 }
 
 // crowdedJournal is a node whose journal does not fit into one response, unless the span is narrow.
 type crowdedJournal struct{ coord.Replica }
 
-func (r crowdedJournal) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if req.Journal && req.Span.Last-req.Span.First > 1<<60 {
-		return coord.ScanPage{HasJournal: true, Journal: make([]coord.JournalEntry, req.Limit)}, nil
+func (r crowdedJournal) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
+	if req.Span.Last-req.Span.First > 1<<60 {
+		return make([]coord.JournalEntry, req.Limit), nil
 	}
-	return r.Replica.Scan(ctx, req)
+	return r.Replica.Journal(ctx, req)
 }
 
 func TestRepair_DoesNotDependOnJournals(t *testing.T) {

@@ -34,11 +34,17 @@ func (n countedNode) Scan(ctx context.Context, req coord.ScanRequest) (coord.Sca
 		}
 	}
 	page, err := n.Replica.Scan(ctx, req)
-	n.entries.Add(int64(len(page.Items) + len(page.Journal)))
+	n.entries.Add(int64(len(page.Items)))
 	for _, item := range page.Items {
 		n.valueBytes.Add(int64(len(item.Value)))
 	}
 	return page, err
+}
+
+func (n countedNode) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
+	entries, err := n.Replica.Journal(ctx, req)
+	n.entries.Add(int64(len(entries)))
+	return entries, err
 }
 
 func (n countedNode) Do(call *coord.Call) {

@@ -194,15 +194,70 @@ func (l *link) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.Cat
 	})
 }
 
-func (l *link) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if req.After != nil {
-		req.After = new(*req.After)
+func (l *link) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.CatalogSummary, error) {
+		return r.CatalogSummary(ctx)
+	})
+}
+
+// clonePosition returns a copy of a position, which a call may still read after its caller has left.
+func clonePosition(p *coord.Position) *coord.Position {
+	if p == nil {
+		return nil
 	}
-	// A snapshot has only synced data.
-	return exchange(ctx, l, access{everything: req.Snapshot == 0},
+	return new(*p)
+}
+
+func (l *link) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	req.After = clonePosition(req.After)
+	return exchange(ctx, l, access{everything: true},
+		func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) { return r.Scan(ctx, req) })
+}
+
+func (l *link) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	req.After = clonePosition(req.After)
+	return exchange(ctx, l, access{everything: true},
+		func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) { return r.List(ctx, req) })
+}
+
+func (l *link) ClaimRange(ctx context.Context, req coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
+	req.After = clonePosition(req.After)
+	return exchange(ctx, l, access{everything: true},
 		func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) {
-			return r.Scan(ctx, req)
+			return r.ClaimRange(ctx, req, claim)
 		})
+}
+
+func (l *link) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
+	req.After = clonePosition(req.After)
+	return exchange(ctx, l, access{everything: true},
+		func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) { return r.FindGarbage(ctx, req) })
+}
+
+func (l *link) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
+	req.After = clonePosition(req.After)
+	// A snapshot has only synced data.
+	return exchange(ctx, l, access{},
+		func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) { return r.ExportSnapshot(ctx, req) })
+}
+
+func (l *link) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
+	return exchange(ctx, l, access{everything: true},
+		func(ctx context.Context, r coord.Replica) ([]coord.JournalEntry, error) { return r.Journal(ctx, req) })
+}
+
+func (l *link) Incarnation(ctx context.Context, epoch, generation uint64) (uint64, error) {
+	return exchange(ctx, l, access{everything: true},
+		func(ctx context.Context, r coord.Replica) (uint64, error) {
+			return r.Incarnation(ctx, epoch, generation)
+		})
+}
+
+func (l *link) EndClaims(ctx context.Context, keyspace string, transaction coord.Since) error {
+	_, err := exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (struct{}, error) {
+		return struct{}{}, r.EndClaims(ctx, keyspace, transaction)
+	})
+	return err
 }
 
 func (l *link) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {

@@ -229,6 +229,51 @@ func (OnlyCatalog) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, err
 	return coord.ScanPage{}, coord.ErrReplicaUnavailable
 }
 
+// List always fails.
+func (OnlyCatalog) List(context.Context, coord.ListRequest) (coord.ScanPage, error) {
+	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+}
+
+// ClaimRange always fails.
+func (OnlyCatalog) ClaimRange(context.Context, coord.ListRequest, coord.Claim) (coord.ScanPage, error) {
+	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+}
+
+// FindGarbage always fails.
+func (OnlyCatalog) FindGarbage(context.Context, coord.GarbageRequest) (coord.ScanPage, error) {
+	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+}
+
+// ExportSnapshot always fails.
+func (OnlyCatalog) ExportSnapshot(context.Context, coord.SnapshotRequest) (coord.ScanPage, error) {
+	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+}
+
+// Journal always fails.
+func (OnlyCatalog) Journal(context.Context, coord.JournalRequest) ([]coord.JournalEntry, error) {
+	return nil, coord.ErrReplicaUnavailable
+}
+
+// Incarnation always fails.
+func (OnlyCatalog) Incarnation(context.Context, uint64, uint64) (uint64, error) {
+	return 0, coord.ErrReplicaUnavailable
+}
+
+// EndClaims always fails.
+func (OnlyCatalog) EndClaims(context.Context, string, coord.Since) error {
+	return coord.ErrReplicaUnavailable
+}
+
+// ListFunc is the type of coord.Lister.List.
+type ListFunc = func(context.Context, coord.ListRequest) (coord.ScanPage, error)
+
+// Claiming returns a node's ClaimRange in the form of its List, so that a wrapper can treat both calls alike.
+func Claiming(node coord.Lister, claim coord.Claim) ListFunc {
+	return func(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+		return node.ClaimRange(ctx, req, claim)
+	}
+}
+
 // Contents lists everything that the node holds, including tombstones. The
 // node must be running, and its disk must not be stalled.
 func (n *Node) Contents() []coord.ScanItem {

@@ -69,8 +69,28 @@ func (n scanMeteredNode) Do(call *coord.Call) {
 	n.Replica.Do(call)
 }
 
-func (n scanMeteredNode) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	page, err := n.Replica.Scan(ctx, req)
+func (n scanMeteredNode) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	return n.list(ctx, req, n.Replica.List)
+}
+
+func (n scanMeteredNode) ClaimRange(
+	ctx context.Context, req coord.ListRequest, claim coord.Claim,
+) (coord.ScanPage, error) {
+	return n.list(ctx, req, cluster.Claiming(n.Replica, claim))
+}
+
+func (n scanMeteredNode) EndClaims(ctx context.Context, keyspace string, transaction coord.Since) error {
+	n.meter.mu.Lock()
+	n.meter.costs.asked[n.id] = true
+	n.meter.costs.scans++
+	n.meter.mu.Unlock()
+	return n.Replica.EndClaims(ctx, keyspace, transaction)
+}
+
+func (n scanMeteredNode) list(
+	ctx context.Context, req coord.ListRequest, send cluster.ListFunc,
+) (coord.ScanPage, error) {
+	page, err := send(ctx, req)
 	if !req.ForClient {
 		return page, err
 	}
@@ -265,11 +285,8 @@ func TestKV_CostsOfListingALargePartition(t *testing.T) {
 // withoutCopies keeps a migration in progress.
 type withoutCopies struct{ coord.Replica }
 
-func (n withoutCopies) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if !req.ForClient {
-		return coord.ScanPage{}, coord.ErrReplicaUnavailable
-	}
-	return n.Replica.Scan(ctx, req)
+func (withoutCopies) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
+	return coord.ScanPage{}, coord.ErrReplicaUnavailable
 }
 
 func TestKV_ScansOfAMovingPartition(t *testing.T) {

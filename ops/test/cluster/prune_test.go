@@ -141,7 +141,7 @@ func (l *losesScannedDrops) Prune(context.Context, coord.PruneRequest) (coord.Pr
 
 func (l *losesScannedDrops) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	page, err := l.Replica.Scan(ctx, req)
-	isCleanup := l.cleaning.Load() && req.Span == ring.Everything() && req.Keyspace == "" && req.DeadFor == 0
+	isCleanup := l.cleaning.Load() && req.Span == ring.Everything() && req.Keyspace == ""
 	if isCleanup && !l.restarted.Swap(true) {
 		page.Items = nil
 		page.At.Incarnation++

@@ -50,6 +50,34 @@ func (n countedNode) Scan(ctx context.Context, req coord.ScanRequest) (coord.Sca
 	return page, err
 }
 
+func (n countedNode) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	page, err := n.Replica.List(ctx, req)
+	n.count(len(page.Items))
+	return page, err
+}
+
+func (n countedNode) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
+	page, err := n.Replica.FindGarbage(ctx, req)
+	n.count(len(page.Items))
+	return page, err
+}
+
+func (n countedNode) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
+	page, err := n.Replica.ExportSnapshot(ctx, req)
+	n.count(len(page.Items))
+	return page, err
+}
+
+func (n countedNode) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
+	n.count(0)
+	return n.Replica.Journal(ctx, req)
+}
+
+func (n countedNode) Incarnation(ctx context.Context, epoch, generation uint64) (uint64, error) {
+	n.count(0)
+	return n.Replica.Incarnation(ctx, epoch, generation)
+}
+
 func (n countedNode) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
 	page, err := n.Replica.Changes(ctx, req)
 	n.count(len(page.Changes))

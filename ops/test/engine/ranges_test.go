@@ -302,8 +302,21 @@ func betweenScans(w *world, limit int, change func()) {
 	}
 }
 
-// Scan waits for the turn of the request's prefix, if the prefix has turns.
-func (r tapped) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+func (r tapped) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	return r.list(ctx, req, r.Replica.List)
+}
+
+func (r tapped) ClaimRange(
+	ctx context.Context, req coord.ListRequest, claim coord.Claim,
+) (coord.ScanPage, error) {
+	r.tap.claimingScans.Add(1)
+	return r.list(ctx, req, cluster.Claiming(r.Replica, claim))
+}
+
+// list waits for the turn of the request's prefix, if the prefix has turns.
+func (r tapped) list(
+	ctx context.Context, req coord.ListRequest, send cluster.ListFunc,
+) (coord.ScanPage, error) {
 	if turns := r.tap.turns.Load(); turns != nil && (*turns)[req.Prefix] != nil {
 		select {
 		case <-(*turns)[req.Prefix]:
@@ -313,18 +326,25 @@ func (r tapped) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage
 	if req.Order == coord.ByName && r.tap.short.Load() {
 		req.Limit = 1
 	}
-	if req.ClaimFor > 0 {
-		r.tap.claimingScans.Add(1)
-	}
-	endsClaims := req.Claim != 0 && req.ClaimFor == 0
-	if req.Order == coord.ByName && !endsClaims {
+	if req.Order == coord.ByName {
 		time.Sleep(time.Duration(r.tap.scanTime.Load()))
 	}
-	page, err := r.Replica.Scan(ctx, req)
+	page, err := send(ctx, req)
 	if req.Order == coord.ByName && errors.As(err, new(*coord.StaleRingError)) {
 		r.tap.ignorant.Store(false)
 	}
 	return page, err
+}
+
+// CatalogSummary is like Catalog.
+func (r tapped) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
+	if last, ok := r.tap.catalogs.Load(r.Replica); ok && r.tap.ignorant.Load() {
+		response := last.(coord.CatalogResponse)
+		return coord.CatalogSummary{UUID: response.UUID, Stamp: response.Stamp, Checksum: response.Checksum}, nil
+	}
+	s, err := r.Replica.CatalogSummary(ctx)
+	r.tap.catalogs.Store(r.Replica, coord.CatalogResponse{UUID: s.UUID, Stamp: s.Stamp, Checksum: s.Checksum})
+	return s, err
 }
 
 // Catalog repeats the last response while only a scan may tell the coordinator of a change.

@@ -118,7 +118,7 @@ type counted struct {
 }
 
 func (c counted) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	if req.Limit != 1 && !req.Summary {
+	if req.Limit != 1 {
 		c.calls.Add(1)
 	}
 	return c.Replica.Catalog(ctx, req)

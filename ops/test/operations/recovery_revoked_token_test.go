@@ -388,6 +388,11 @@ func (r countedCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (
 	return r.Replica.Catalog(ctx, req)
 }
 
+func (r countedCatalog) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
+	r.calls.Add(1)
+	return r.Replica.CatalogSummary(ctx)
+}
+
 func TestGuard_LeaseOnRevocationsCostsAHealthyClusterNoCalls(t *testing.T) {
 	inWorld(t, cluster.Config{Latency: 100 * time.Microsecond}, func(w world) {
 		counting := func(calls *atomic.Int64) option {

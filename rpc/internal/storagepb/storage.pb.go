@@ -1933,7 +1933,7 @@ type ScanRequest struct {
 	ValueBytes  uint32                 `protobuf:"varint,11,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"`    // if not 0, include short values, and end the page when they have this size
 	ValueFilter uint32                 `protobuf:"varint,40,opt,name=value_filter,json=valueFilter,proto3" json:"value_filter,omitempty"` // a coord.ValueFilter, which lets a scan by name leave out values
 	Snapshot    uint64                 `protobuf:"fixed64,12,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                         // A scan with a snapshot reads from that snapshot.
-	// The order is a coord.Order, and the next three fields are those of coord.ScanRequest. The status FAILED_PRECONDITION
+	// The order is a coord.Order, and the next three fields are those of coord.ListRequest. The status FAILED_PRECONDITION
 	// means that the index by name is incomplete.
 	Order         uint32   `protobuf:"varint,13,opt,name=order,proto3" json:"order,omitempty"`
 	Start         string   `protobuf:"bytes,14,opt,name=start,proto3" json:"start,omitempty"`
@@ -1944,7 +1944,7 @@ type ScanRequest struct {
 	ReceiptTtl    int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
 	ForClient     bool     `protobuf:"varint,20,opt,name=for_client,json=forClient,proto3" json:"for_client,omitempty"`    // The scan takes the turns of its keyspace, and not those of background work.
 	MaxVisited    uint32   `protobuf:"varint,21,opt,name=max_visited,json=maxVisited,proto3" json:"max_visited,omitempty"` // If not 0, the page ends once ScanResponse.visited has reached this number.
-	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // as in coord.ScanRequest
+	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // the transaction of a coord.Claim
 	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
 	Journal       bool     `protobuf:"varint,32,opt,name=journal,proto3" json:"journal,omitempty"`                         // The response has journal instead of items.
 	Tokens        []uint64 `protobuf:"fixed64,33,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`                   // ascending; if there are any, the node may leave out the keys at other tokens

@@ -68,7 +68,7 @@ type StorageServiceClient interface {
 	Sizes(ctx context.Context, in *SizesRequest, opts ...grpc.CallOption) (*SizesResponse, error)
 	// Strip drops the bytes of expired values, and keeps their heads.
 	Strip(ctx context.Context, in *StripRequest, opts ...grpc.CallOption) (*StripResponse, error)
-	// Scan lists keys in the order of their positions.
+	// Scan returns a page of keys. It carries several calls, which the fields of the request tell apart.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (*ScanResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
 	Checksums(ctx context.Context, in *ChecksumsRequest, opts ...grpc.CallOption) (*ChecksumsResponse, error)
@@ -340,7 +340,7 @@ type StorageServiceServer interface {
 	Sizes(context.Context, *SizesRequest) (*SizesResponse, error)
 	// Strip drops the bytes of expired values, and keeps their heads.
 	Strip(context.Context, *StripRequest) (*StripResponse, error)
-	// Scan lists keys in the order of their positions.
+	// Scan returns a page of keys. It carries several calls, which the fields of the request tell apart.
 	Scan(context.Context, *ScanRequest) (*ScanResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
 	Checksums(context.Context, *ChecksumsRequest) (*ChecksumsResponse, error)

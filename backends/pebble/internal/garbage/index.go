@@ -46,7 +46,7 @@ type schedule struct {
 	time int64 // time is in Unix nanoseconds, and is not negative.
 }
 
-// scheduleOf must give an entry to every version that a scan with coord.ScanRequest.DeadFor may list.
+// scheduleOf must give an entry to every version that coord.Scanner.FindGarbage may list.
 func scheduleOf(key string, head *coord.Head) schedule {
 	switch {
 	case !head.Exists() || coord.IsStampedKey(key):

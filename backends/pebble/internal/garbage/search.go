@@ -32,7 +32,7 @@ type Candidates struct {
 
 // Search returns the first req.Limit records in req.Span after req.After that are due at the given time.
 // The index must be complete.
-func Search(r pebble.Reader, req *coord.ScanRequest, wall time.Time) (Candidates, error) {
+func Search(r pebble.Reader, req *coord.GarbageRequest, wall time.Time) (Candidates, error) {
 	s := search{req: req, now: max(wall.UnixNano(), 0)}
 	first := req.Span.First
 	if req.After != nil {
@@ -58,7 +58,7 @@ func Search(r pebble.Reader, req *coord.ScanRequest, wall time.Time) (Candidates
 
 // search is the state of one call of Search. Positions have the form of appendPosition.
 type search struct {
-	req *coord.ScanRequest
+	req *coord.GarbageRequest
 	now int64
 
 	after  []byte   // after is the position of req.After, or nil.

@@ -161,8 +161,8 @@ func above(prefix []byte) []byte {
 	return append(prefix[:n-1:n-1], prefix[n-1]+1)
 }
 
-// bounds returns the entries that a scan has still to visit, from lower up to but not including upper.
-func bounds(req *coord.ScanRequest) (lower, upper []byte) {
+// bounds returns the entries that a listing has still to visit, from lower up to but not including upper.
+func bounds(req *coord.ListRequest) (lower, upper []byte) {
 	entry := func(key string) []byte { return appendEntry(nil, req.Keyspace, key) }
 	lowers := [][]byte{entry(req.Prefix), entry(req.Start)}
 	uppers := [][]byte{above(entry(req.Prefix))}
@@ -177,10 +177,10 @@ func bounds(req *coord.ScanRequest) (lower, upper []byte) {
 	return slices.MaxFunc(lowers, bytes.Compare), slices.MinFunc(uppers, bytes.Compare)
 }
 
-// Walk passes the entries of a scan by name to visit, in order, until visit returns false or fails.
+// Walk passes the entries of a listing by name to visit, in order, until visit returns false or fails.
 // A prefix that visit adds to req.Skip applies from the next key on.
 // Walk fails with coord.ErrIndexIncomplete unless the index is complete.
-func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit Visitor) error {
+func (x *Index) Walk(r pebble.Reader, req *coord.ListRequest, visit Visitor) error {
 	if !x.Complete() {
 		return coord.ErrIndexIncomplete
 	}

@@ -241,7 +241,7 @@ func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
 		for keyspace, keys := range want {
 			var page coord.ScanPage
 			harness.Eventually(t, harness.StartTimeout, func() (err error) {
-				page, err = node.Scan(t.Context(), coord.ScanRequest{
+				page, err = node.List(t.Context(), coord.ListRequest{
 					Keyspace: keyspace, Order: coord.ByName, Limit: 1000,
 				})
 				return err

@@ -339,14 +339,13 @@ type orders struct {
 	byName, byToken *atomic.Int64
 }
 
-func (o orders) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-	switch {
-	case r.Order != coord.ByToken:
-		o.byName.Add(1)
-	case r.Keyspace != "":
+func (o orders) List(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
+	if r.Order == coord.ByToken {
 		o.byToken.Add(1)
+	} else {
+		o.byName.Add(1)
 	}
-	return o.Replica.Scan(ctx, r)
+	return o.Replica.List(ctx, r)
 }
 
 func TestWhatUsesTheIndex(t *testing.T) {

@@ -45,8 +45,20 @@ type countingReplica struct {
 	*scanCounts
 }
 
-func (c countingReplica) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-	page, err := c.Replica.Scan(ctx, r)
+func (c countingReplica) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	return c.list(ctx, req, c.Replica.List)
+}
+
+func (c countingReplica) ClaimRange(
+	ctx context.Context, req coord.ListRequest, claim coord.Claim,
+) (coord.ScanPage, error) {
+	return c.list(ctx, req, cluster.Claiming(c.Replica, claim))
+}
+
+func (c countingReplica) list(
+	ctx context.Context, r coord.ListRequest, send cluster.ListFunc,
+) (coord.ScanPage, error) {
+	page, err := send(ctx, r)
 	if !r.ForClient || err != nil {
 		return page, err
 	}

@@ -1,0 +1,110 @@
+package pebble
+
+import (
+	"context"
+	"slices"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
+	"github.com/pairdb/coordinator/coord"
+)
+
+// A listing that has found growAtItems keys grows its room by growFactor each time, which saves copying the items.
+const (
+	growAtItems = 16
+	growFactor  = 8
+)
+
+// List implements coord.Replica.
+func (n *Node) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	return n.list(ctx, &req, coord.Claim{})
+}
+
+// ClaimRange implements coord.Replica.
+func (n *Node) ClaimRange(ctx context.Context, req coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
+	if !claim.Valid() || req.Order == coord.ByToken {
+		return coord.ScanPage{}, invalidScan("a claim needs a transaction, a duration and an order by name")
+	}
+	return n.list(ctx, &req, claim)
+}
+
+// EndClaims implements coord.Replica. Writers wait for it, so it does not queue behind scans.
+func (n *Node) EndClaims(_ context.Context, keyspace string, transaction coord.Since) error {
+	n.claims.EndIntervals(keyspace, transaction)
+	return nil
+}
+
+// list reads a page of a listing, and claims its range unless the claim is zero.
+func (n *Node) list(ctx context.Context, req *coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
+	if req.Keyspace == "" || req.Order > coord.ByNameReversed {
+		return coord.ScanPage{}, invalidScan("a listing needs a keyspace and an order")
+	}
+
+	// Tenants and background work take turns, so that none of them can starve the others.
+	owner := scanslots.Background
+	if req.ForClient {
+		owner = req.Keyspace
+	}
+
+	b := newListingPage(req)
+	return n.readPage(ctx, owner, req.Epoch, req.Generation, &b.pageBuilder, func() error {
+		if !b.byName {
+			return n.records.walkFiltered(ctx, n.db, b.filter, req.Span, req.After, b.visit)
+		}
+
+		err := n.names.walk(ctx, &b.walk, b.visit)
+		n.names.markDecided(b.page.Items)
+		if claim.Valid() {
+			n.claims.ClaimInterval(req.Keyspace, b.walked(), claim.Transaction, claim.For)
+		}
+		if err != nil || len(b.unread) == 0 {
+			return err
+		}
+		return n.names.readValues(ctx, b.page.Items, b.unread)
+	})
+}
+
+// listingPage builds the page of List.
+type listingPage struct {
+	pageBuilder
+	walk coord.ListRequest // walk is the request, but its Skip also has the folder that the walk is leaving.
+}
+
+func newListingPage(req *coord.ListRequest) *listingPage {
+	b := &listingPage{walk: *req, pageBuilder: pageBuilder{
+		filter: keyFilter{keyspace: req.Keyspace, prefix: req.Prefix, skip: req.Skip},
+		byName: req.Order != coord.ByToken,
+		limit:  req.Limit, maxVisited: req.MaxVisited, maxValueBytes: req.ValueBytes, values: req.ValueFilter,
+	}}
+	b.walk.Skip = slices.Clip(req.Skip) // An append must not write to the caller's array.
+	if req.Brief {
+		b.refine = b.describe
+	}
+	return b
+}
+
+// describe is the pageBuilder.refine of a brief listing. A client needs the value's size, and where a folder ends.
+func (b *listingPage) describe(item coord.ScanItem, rec *record) (_ coord.ScanItem, listed bool) {
+	item.Size = int32(rec.size)
+	item.Sized = true
+
+	// One live key shows that its folder exists, so the walk skips the rest. It never returns to an earlier folder.
+	folder := coord.Folder(item.Position.Key, b.walk.Prefix, b.walk.Delimiter)
+	item.EndsFolder = folder != "" && rec.head.Live(b.wall)
+	if item.EndsFolder {
+		b.walk.Skip = append(b.walk.Skip[:len(b.filter.skip)], folder)
+	}
+
+	if found := len(b.page.Items); found >= growAtItems && found == cap(b.page.Items) {
+		b.page.Items = slices.Grow(b.page.Items, min(b.limit, growFactor*found)-found)
+	}
+	return item, true
+}
+
+// walked returns the names that the finished page covers.
+func (b *listingPage) walked() coord.Interval {
+	names := coord.IntervalOf(b.walk.Prefix, b.walk.Start, b.walk.End)
+	if b.page.Next == nil {
+		return names
+	}
+	return names.Through(b.page.Next.Key, b.walk.Order == coord.ByNameReversed)
+}

@@ -1,0 +1,234 @@
+package coord
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Lister is the role of a storage node that lists the keys of one tenant.
+type Lister interface {
+	// List returns a page of a keyspace's keys, with its tombstones. A listing by name costs only as much as its
+	// result, or fails with ErrIndexIncomplete. It leaves out placeholders (see IsPlaceholder).
+	List(context.Context, ListRequest) (ScanPage, error)
+	// ClaimRange is like a List by name, and also claims the range of names up to the end of the page.
+	ClaimRange(context.Context, ListRequest, Claim) (ScanPage, error)
+	// EndClaims ends a transaction's claims of ranges in a keyspace, even those that arrive later.
+	EndClaims(ctx context.Context, keyspace string, transaction Since) error
+}
+
+// Scanner is the role of a storage node that lets background work read many keys at once.
+type Scanner interface {
+	// Scan returns a page of all that the node holds in a span of tokens, so that replicas can be compared or copied.
+	Scan(context.Context, ScanRequest) (ScanPage, error)
+	// FindGarbage returns a page of the candidates for garbage collection, in the order of tokens:
+	//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
+	//     timestamps are before the node's wall clock,
+	//   - all leases that have run out, and all locked versions,
+	//   - younger placeholders (see IsPlaceholder), unless a snapshot may hold an earlier version of their key,
+	//   - transaction records that the node has held for DeadFor or for RecordLifetime.
+	// A node may leave out a tombstone or receipt until its timestamp is old enough by the wall clock too.
+	FindGarbage(context.Context, GarbageRequest) (ScanPage, error)
+	// Journal returns recent changes that the node still remembers, in any order, and reads nothing from the disk.
+	// It fails with ErrIndexIncomplete while the node cannot look up keys by their tokens (see ScanRequest.Tokens).
+	Journal(context.Context, JournalRequest) ([]JournalEntry, error)
+	// Incarnation identifies the node's present run, and so shows whether the node has restarted since a ScanPage.At.
+	// Unlike Heartbeat, it asks the node, which checks epoch and generation as in ScanRequest.
+	Incarnation(ctx context.Context, epoch, generation uint64) (uint64, error)
+	// Checksums returns a checksum of each span, so that nodes can be compared without listing keys. To limit the
+	// work, a replica may respond for the first spans only, but always for at least one span.
+	Checksums(context.Context, ChecksumRequest) ([]SpanChecksums, error)
+	// Changes reads a keyspace's change log after a position. The replica starts the log at the first call for the
+	// keyspace. Changes fails with ErrChangesForgotten if the log lacks some changes since the position.
+	Changes(context.Context, ChangesRequest) (ChangesPage, error)
+}
+
+// ScanRequest is the argument of Scanner.Scan. The other requests for pages refer to its fields.
+type ScanRequest struct {
+	// Epoch is the epoch of the caller's ring, or 0 to skip the check of the epoch. The page includes the effects of
+	// all calls with lower epochs, and no call with a lower epoch takes effect afterwards.
+	Epoch      uint64
+	Generation uint64 // Generation lets the node detect that its disk is an outdated copy (see Call.Generation).
+
+	Span     ring.Span
+	Keyspace string // An empty Keyspace selects all keyspaces.
+	// Tokens, unless empty, lets a scan of one Keyspace leave out the keys at all other tokens.
+	// There are at most MaxScanPage tokens, in ascending order.
+	Tokens []ring.Token
+
+	After *Position // A nil After starts at the beginning.
+	Limit int       // Limit is the maximum number of keys, from 1 to MaxScanPage.
+	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes.
+	// The page ends once these values add up to ValueBytes, even if ValueFilter leaves them out.
+	ValueBytes  int
+	ValueFilter ValueFilter // ValueFilter lets the page leave out values that another replica can supply.
+}
+
+// ListRequest is the argument of Lister.List. Fields without a comment mean the same as in ScanRequest.
+type ListRequest struct {
+	Epoch, Generation uint64
+	Keyspace          string // Keyspace is required.
+	// ForClient marks a listing that serves a request of the keyspace's tenant. Such listings take turns by keyspace
+	// when the node is busy. All other calls for pages are background work, which takes its turns together.
+	ForClient bool
+
+	Order Order     // Order is the order of the items.
+	Span  ring.Span // Span limits a listing by token.
+	// Start and End limit a listing by name. Start is the lowest key to list, and End the key above the highest.
+	// An empty End means no limit.
+	Start, End string
+	Prefix     string   // Prefix limits the listing to keys with this prefix.
+	Skip       Prefixes // Skip has the prefixes of keys that are not listed.
+
+	// Brief asks a listing by name only for what a client needs: the items have a Size, and may lack everything but
+	// Position, Value, EndsFolder, Decided, and Head without its Clock.
+	Brief bool
+	// Delimiter lets a brief listing leave out the rest of a folder (see Folder) after the folder's first live key.
+	Delimiter string
+
+	After       *Position
+	Limit       int
+	MaxVisited  int // A nonzero MaxVisited ends the page once ScanPage.Visited has reached it.
+	ValueBytes  int // A listing by name may also leave out a value that is replaced meanwhile.
+	ValueFilter ValueFilter
+}
+
+// Prefixes is a set of prefixes of keys, in any order.
+type Prefixes []string
+
+// Match reports whether a key begins with one of the prefixes.
+func (p Prefixes) Match(key string) bool {
+	return slices.ContainsFunc(p, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+}
+
+// Claim gives a transaction the exclusive Priority on a range of names, so that requests which began later wait.
+type Claim struct {
+	Transaction Since         // Transaction is when the transaction began, and is not 0.
+	For         time.Duration // For is how long the claim lasts, and is positive.
+}
+
+// Valid reports whether the claim has a transaction and a duration.
+func (c Claim) Valid() bool { return c.Transaction != 0 && c.For > 0 }
+
+// GarbageRequest is the argument of Scanner.FindGarbage. Fields without a comment mean the same as in ScanRequest.
+type GarbageRequest struct {
+	Epoch, Generation uint64
+	Span              ring.Span
+	// Keyspace and Prefix narrow the search, and may be empty. With a Keyspace the node reads all its records in
+	// Span, which suits only a narrow span.
+	Keyspace, Prefix string
+
+	DeadFor time.Duration // DeadFor is the grace period of tombstones and expired versions, and is not 0.
+	// A nonzero ReceiptTTL adds to the candidates the versions that end by age (see EndsByAge), and that the node has
+	// held for at least ReceiptTTL.
+	ReceiptTTL time.Duration
+
+	After *Position
+	Limit int
+}
+
+// JournalRequest is the argument of Scanner.Journal. Fields without a comment mean the same as in ScanRequest.
+type JournalRequest struct {
+	Epoch, Generation uint64
+	Span              ring.Span
+	Keyspace          string // Keyspace is required.
+	Limit             int    // Limit is the maximum number of entries, from 1 to MaxScanPage.
+}
+
+// JournalEntry is a node's latest change at a token. It only suggests where replicas differ, and proves nothing.
+type JournalEntry struct {
+	Token    ring.Token
+	Checksum uint32        // Checksum is the lower half of the VersionChecksum.
+	Age      time.Duration // Age is the node's running time since the change.
+}
+
+// Position is a place in a replica's key order, which is by token, then keyspace, then key.
+type Position struct {
+	Token    ring.Token `json:"token"`
+	Keyspace string     `json:"keyspace"`
+	Key      string     `json:"key"`
+}
+
+// Compare orders positions by token, keyspace and key.
+func (p Position) Compare(q Position) int {
+	return cmp.Or(cmp.Compare(p.Token, q.Token), cmp.Compare(p.Keyspace, q.Keyspace), cmp.Compare(p.Key, q.Key))
+}
+
+// Order is the order of a scan or a listing.
+type Order uint8
+
+const (
+	// ByToken is the order of Position.Compare, in which replicas store keys.
+	ByToken Order = iota
+	// ByName is the ascending order of the keys' bytes, within one keyspace.
+	ByName
+	// ByNameReversed is ByName from the end.
+	ByNameReversed
+)
+
+// Compare returns a negative number if p comes before q in this order, and 0 if both are the same.
+func (o Order) Compare(p, q Position) int {
+	switch o {
+	case ByName:
+		return cmp.Compare(p.Key, q.Key)
+	case ByNameReversed:
+		return cmp.Compare(q.Key, p.Key)
+	}
+	return p.Compare(q)
+}
+
+// ValueFilter selects the values that a page of a scan includes.
+type ValueFilter uint8
+
+const (
+	// AllValues selects every value of up to ShortValueBytes.
+	AllValues ValueFilter = iota
+	// CheapValues selects the values that need no further read of the disk, as long as they are few or very short.
+	CheapValues
+	// NoValues selects none.
+	NoValues
+)
+
+// MaxScanPage is the maximum number of keys in one page.
+const MaxScanPage = 10_000
+
+// ScanPage is a part of the keys that a call asks for, in order.
+type ScanPage struct {
+	Items []ScanItem
+	// Next is the position after which the next page begins, or nil at the end. A replica limits the work for a page,
+	// so Next may be beyond the last item, and a page may be empty before the end.
+	Next *Position
+	// At is the moment of the node's last write before the page was read. Every later call sees all versions that the
+	// node had stored by that moment.
+	At Moment
+	// OldestUnlisted is the age of the oldest tombstone or expired value that was too young for FindGarbage.
+	OldestUnlisted time.Duration
+	// Visited is how many names of the request's keyspace the node has looked at, listed or not.
+	// FindGarbage without a keyspace counts the records of all keyspaces.
+	Visited int
+	// ReadBytes is the size of the records that the node has visited in the order of tokens.
+	ReadBytes int64
+}
+
+// ScanItem is one key that a replica holds, possibly as a tombstone.
+type ScanItem struct {
+	Size       int32 // Size is the length of the stored value in bytes, if Sized is set (see ListRequest.Brief).
+	Sized      bool
+	EndsFolder bool // EndsFolder is set if the node may have left out the further keys of this key's folder.
+
+	Position Position
+	Head     Head
+	Value    []byte
+	Valued   bool // Valued is set if Value is included (see ScanRequest.ValueBytes).
+	// Dead is how long the node has held the record as a tombstone, an expired value or a lease that has run out.
+	// Only FindGarbage sets Dead.
+	Dead time.Duration
+	// Decided is set for a value with an expiry, in a listing by name, if a read would report no Call.Undecided.
+	Decided bool
+	// Lease is set if the key stores a lease that was not released.
+	Lease *LeaseState
+}
