@@ -267,14 +267,14 @@ func (a *auditor) checkMemory(ctx context.Context) error {
 		load.Finish()
 	}
 
-	// Values have expired during the pass. The sizes can be compared only at the same horizon.
+	// Values have expired during the pass. The sizes can be compared only at the same cutoff.
 	var difference error
 	for arrived := false; !arrived; {
 		err := n.commitDerived(func(b *layout.Batch) (err error) {
 			if !n.tree.Running(r) {
 				return errRecountCancelled
 			}
-			arrived, err = r.CatchUp(n.expiries, n.tree.Horizon())
+			arrived, err = r.CatchUp(n.expiries, n.tree.Cutoff())
 			if arrived {
 				difference = a.settle(b, r)
 			}

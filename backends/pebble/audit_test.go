@@ -216,7 +216,7 @@ func TestAuditCorrectsDifferences(t *testing.T) {
 		fillKeyspace(t, n, "t", 10)
 		for want, spoil := range map[string]func(*layout.Batch){
 			"in memory, the checksums": func(*layout.Batch) { n.tree.Apply(overwrite) },
-			"in memory, the size":      func(*layout.Batch) { n.tree.MoveHorizon(n.tree.Horizon(), growth) },
+			"in memory, the size":      func(*layout.Batch) { n.tree.MoveCutoff(n.tree.Cutoff(), growth) },
 			"in memory, the number":    func(*layout.Batch) { n.records.count.Add(1) },
 			"on disk, the checksums":   func(b *layout.Batch) { n.tree.Log(b, overwrite) },
 			"on disk, the number":      func(b *layout.Batch) { b.PutNumber(layout.KeyCountKey, 7) },

@@ -15,23 +15,23 @@ const countExpiredEvery = time.Second
 // countExpired subtracts the values that have expired by now from the keyspace sizes that the hash tree keeps.
 func (n *Node) countExpired() {
 	to := expiry.After(n.opts.Wall())
-	if min(n.tree.Horizon().At, to.At) > n.expiries.Last() {
+	if min(n.tree.Cutoff().At, to.At) > n.expiries.Last() {
 		return // The index has no entry between the two times, even if the clock was set back.
 	}
 
-	step := func() error { return n.moveHorizon(to) }
-	for n.tree.Horizon() != to {
+	step := func() error { return n.moveCutoff(to) }
+	for n.tree.Cutoff() != to {
 		if err := n.calls.run(context.Background(), 0, step); err != nil {
 			return // Pebble's event listener already reports a damaged file, so the error is dropped here.
 		}
 	}
 }
 
-// moveHorizon moves the hash tree's horizon one step towards a position. It runs on the committer goroutine.
-func (n *Node) moveHorizon(to expiry.Position) error {
-	reached, growth, err := n.expiries.Move(n.tree.Horizon(), to)
+// moveCutoff moves the hash tree's cutoff one step towards a position. It runs on the committer goroutine.
+func (n *Node) moveCutoff(to expiry.Position) error {
+	reached, growth, err := n.expiries.Move(n.tree.Cutoff(), to)
 	if err == nil {
-		n.tree.MoveHorizon(reached, growth)
+		n.tree.MoveCutoff(reached, growth)
 	}
 	return err
 }

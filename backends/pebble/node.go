@@ -227,7 +227,7 @@ func (n *Node) loadState() error {
 	}
 	incarnation := n.clock.incarnation
 	n.pins = snapshot.NewPins(n.clock.ranBefore)
-	n.tree.MoveHorizon(expiry.After(n.opts.Wall()), nil) // Values that have expired by now do not count as live.
+	n.tree.MoveCutoff(expiry.After(n.opts.Wall()), nil) // Values that have expired by now do not count as live.
 	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db), n.history.Load(db), n.names.Load(db)); err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func (k *treeKeeper) load(b *layout.Batch) {
 		n.warn(fmt.Errorf("the stored hash tree is unusable, so the keys are counted again: %w", err))
 	}
 	if n.tree.Totals().Counted {
-		_ = n.moveHorizon(expiry.After(n.opts.Wall())) // countExpired does the rest, and tries again after an error.
+		_ = n.moveCutoff(expiry.After(n.opts.Wall())) // countExpired does the rest, and tries again after an error.
 		n.forgetter.noteKeyspaces()
 		k.signal() // The previous run may have left splits undone.
 	}

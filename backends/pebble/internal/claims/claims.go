@@ -58,7 +58,7 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.prune()
+	now := t.removeEnded()
 	h, known := t.byKey[*key]
 	h.keep(func(e entry) bool { return now.Before(e.ends) && e.claim.Since != claim.Since })
 	if claim.Since != 0 && !h[1].claim.Before(claim.Since) && (known || len(t.byKey) < maxClaims) {
@@ -77,8 +77,8 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 	return h[0].claim.Older(t.covering(key, now))
 }
 
-// prune removes ended claims from time to time, and returns the current time. The caller holds mu.
-func (t *Table) prune() time.Time {
+// removeEnded removes ended claims from time to time, and returns the current time. The caller holds mu.
+func (t *Table) removeEnded() time.Time {
 	now := time.Now()
 	if now.Sub(t.pruned) > maxHold {
 		maps.DeleteFunc(t.byKey, func(_ coord.Position, h held) bool {

@@ -23,7 +23,7 @@ type interval struct {
 func (t *Table) ClaimInterval(keyspace string, names coord.Interval, since coord.Since, hold time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.prune()
+	now := t.removeEnded()
 	if _, ended := t.ended[since]; ended {
 		return // The scan was overtaken by the end of its transaction.
 	}
@@ -51,7 +51,7 @@ func (t *Table) ClaimInterval(keyspace string, names coord.Interval, since coord
 func (t *Table) EndIntervals(keyspace string, since coord.Since) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.prune()
+	now := t.removeEnded()
 	if t.ended == nil {
 		t.ended = map[coord.Since]time.Time{}
 	}

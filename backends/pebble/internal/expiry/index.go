@@ -7,8 +7,8 @@
 //
 // The value of an entry is the LiveBytes of the record, as a varint. A record and the entry change in one commit.
 //
-// Two positions move through the index. The horizon follows the node's wall clock, also backwards, and values
-// before the horizon do not count as live in the sizes of keyspaces. A wrong clock therefore loses nothing.
+// Two positions move through the index. The cutoff follows the node's wall clock, also backwards, and values
+// before the cutoff do not count as live in the sizes of keyspaces. A wrong clock therefore loses nothing.
 // Dropping a value cannot be undone, so Drain follows later, and only as far as a coordinator says.
 // A Reporter has a third position, for watches.
 package expiry

@@ -38,19 +38,19 @@ func filledIndex(t *testing.T, entries int64) *Index {
 	return x
 }
 
-func TestHorizonMovesBothWays(t *testing.T) {
+func TestCutoffMovesBothWays(t *testing.T) {
 	const entries = MovedAtOnce + 10
 	x := filledIndex(t, entries)
-	horizon := Position{}
+	cutoff := Position{}
 	live := int64(entries) * entryBytes
 	for _, c := range []struct{ to, steps, live int64 }{{entries + 1, 2, 0}, {1, 2, entries}, {4, 1, entries - 3}} {
 		steps := int64(0)
-		for to := (Position{At: c.to}); horizon != to; steps++ {
-			reached, growth, err := x.Move(horizon, to)
+		for to := (Position{At: c.to}); cutoff != to; steps++ {
+			reached, growth, err := x.Move(cutoff, to)
 			if err != nil {
 				t.Fatal(err)
 			}
-			horizon = reached
+			cutoff = reached
 			live = live + growth["t"].Live
 		}
 		if steps != c.steps || live != c.live*entryBytes {

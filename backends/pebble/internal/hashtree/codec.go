@@ -16,14 +16,14 @@ import (
 // Numbers are signed varints, and tokens and checksums have 8 bytes. A name is its length and its bytes,
 // or the length -1 for the record's previous name.
 const (
-	opBegin   = 1 // Limits.MaxEntries, bits of the grid: begins a checkpoint, and zeroes the sizes and totals.
-	opEnd     = 2 // size of the checkpoint: ends a checkpoint.
-	opHorizon = 3 // time, token, keyspace, key: sets the horizon.
-	opTotals  = 4 // the numbers of Totals: adds to the totals.
-	opSize    = 5 // keyspace, the numbers of coord.Usage: adds to a size.
-	opDelta   = 6 // token, keyspace, keys, checksum, bytes: adds to a leaf.
-	opLeaves  = 7 // last token, count, and each leaf's offset, count and entries: replaces leaves.
-	opCuts    = 8 // count, tokens: divides empty leaves.
+	opBegin  = 1 // Limits.MaxEntries, bits of the grid: begins a checkpoint, and zeroes the sizes and totals.
+	opEnd    = 2 // size of the checkpoint: ends a checkpoint.
+	opCutoff = 3 // time, token, keyspace, key: sets the cutoff.
+	opTotals = 4 // the numbers of Totals: adds to the totals.
+	opSize   = 5 // keyspace, the numbers of coord.Usage: adds to a size.
+	opDelta  = 6 // token, keyspace, keys, checksum, bytes: adds to a leaf.
+	opLeaves = 7 // last token, count, and each leaf's offset, count and entries: replaces leaves.
+	opCuts   = 8 // count, tokens: divides empty leaves.
 )
 
 var (
@@ -66,7 +66,7 @@ func (e *encoder) begin(c *counts) {
 	e.op(opBegin)
 	e.number(int64(c.limits.MaxEntries))
 	e.number(int64(c.bits))
-	e.horizon(c.horizon)
+	e.cutoff(c.cutoff)
 	e.totals(c.totals)
 	e.sizes(c.sizes)
 }
@@ -76,8 +76,8 @@ func (e *encoder) end(checkpointBytes int64) {
 	e.number(checkpointBytes)
 }
 
-func (e *encoder) horizon(p expiry.Position) {
-	e.op(opHorizon)
+func (e *encoder) cutoff(p expiry.Position) {
+	e.op(opCutoff)
 	e.number(p.At)
 	e.word(uint64(p.Key.Token))
 	e.name(p.Key.Keyspace)
@@ -220,9 +220,9 @@ func (d *decoder) replay(record []byte) error {
 			d.begin()
 		case opEnd:
 			d.checkpointBytes = d.number()
-		case opHorizon:
-			c.horizon.At = d.number()
-			c.horizon.Key = coord.Position{Token: d.token(), Keyspace: d.name(), Key: d.name()}
+		case opCutoff:
+			c.cutoff.At = d.number()
+			c.cutoff.Key = coord.Position{Token: d.token(), Keyspace: d.name(), Key: d.name()}
 		case opTotals:
 			for _, n := range numbersOfTotals(&c.totals) {
 				*n += d.number()

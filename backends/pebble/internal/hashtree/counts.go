@@ -26,7 +26,7 @@ type counts struct {
 	totals Totals
 	sizes  sizes
 	// Values that expire before this position in the expiry index do not count as live bytes.
-	horizon expiry.Position
+	cutoff expiry.Position
 }
 
 type leaf struct {
@@ -80,9 +80,9 @@ func oneLeaf(limits Limits) counts {
 	return counts{limits: limits, leaves: make([]leaf, 1), sizes: sizes{}}
 }
 
-// blank returns empty counts with the edges and the horizon of c, and the finest grid.
+// blank returns empty counts with the edges and the cutoff of c, and the finest grid.
 func (c *counts) blank() counts {
-	blank := counts{limits: c.limits, edges: c.edges, bits: c.limits.Bits, sizes: sizes{}, horizon: c.horizon}
+	blank := counts{limits: c.limits, edges: c.edges, bits: c.limits.Bits, sizes: sizes{}, cutoff: c.cutoff}
 	blank.leaves = make([]leaf, 1<<blank.bits)
 	for i := range blank.leaves {
 		blank.leaves[i].first = ring.Token(i) << (64 - blank.bits)
@@ -119,7 +119,7 @@ func (c *counts) addVersion(d *delta, key *coord.Position, h *coord.Head, value 
 	}
 	d.totals.Keys += sign
 	d.totals.Bytes += sign * KeyBytes(key, value)
-	expired := h.Expires != 0 && (expiry.Position{At: h.Expires, Key: *key}).Compare(c.horizon) < 0
+	expired := h.Expires != 0 && (expiry.Position{At: h.Expires, Key: *key}).Compare(c.cutoff) < 0
 	d.size.Add(expiry.Usage(key.Key, h, value, expired), sign)
 
 	if !coord.IsStampedKey(key.Key) { // Replicas drop stamped keys at different times, and need no repair for that.

@@ -41,9 +41,9 @@ type log struct {
 	key     []byte // key is a reusable buffer.
 	extent
 
-	// The horizon moves without a commit. The next record catches up, and the log is right for its own horizon.
-	horizon expiry.Position
-	moved   sizes // moved is what the sizes have gained since that horizon.
+	// The cutoff moves without a commit. The next record catches up, and the log is right for its own cutoff.
+	cutoff expiry.Position
+	moved  sizes // moved is what the sizes have gained since that cutoff.
 
 	checkpoint *checkpoint // checkpoint is in progress, or nil.
 }
@@ -95,14 +95,14 @@ func (l *log) trim(b *layout.Batch, below uint64) {
 	}
 }
 
-// beginRecord starts the next record, with the move of the horizon since the previous one.
+// beginRecord starts the next record, with the move of the cutoff since the previous one.
 func (t *Tree) beginRecord() *encoder {
 	l := &t.log
 	l.record = encoder{bytes: l.record.bytes[:0]}
-	if l.horizon != t.horizon || len(l.moved) > 0 {
-		l.record.horizon(t.horizon)
+	if l.cutoff != t.cutoff || len(l.moved) > 0 {
+		l.record.cutoff(t.cutoff)
 		l.record.sizes(l.moved)
-		l.horizon = t.horizon
+		l.cutoff = t.cutoff
 		clear(l.moved)
 	}
 	return &l.record
@@ -253,7 +253,7 @@ func (t *Tree) Load(r pebble.Reader, b *layout.Batch, keys int64) error {
 	t.mergeLeaves() // The log may have the edges of former rings.
 	t.fit()
 	t.log.extent = extent
-	t.log.horizon = t.horizon
+	t.log.cutoff = t.cutoff
 	return nil
 }
 
@@ -263,7 +263,7 @@ func (t *Tree) LogSummary() *Summary {
 		return nil
 	}
 	s := t.Summary()
-	s.horizon = t.log.horizon
+	s.cutoff = t.log.cutoff
 	for name, growth := range t.log.moved {
 		s.sizes.add(name, *growth, -1)
 	}

@@ -107,17 +107,17 @@ func (r *Recount) follow(changes []Change) {
 	}
 }
 
-// CatchUp moves the horizon of a finished recount of all tokens one step towards a position, and reports whether it
-// has arrived. The horizon cannot move earlier, because the index also lists the values that are not counted yet.
+// CatchUp moves the cutoff of a finished recount of all tokens one step towards a position, and reports whether it
+// has arrived. The cutoff cannot move earlier, because the index also lists the values that are not counted yet.
 func (r *Recount) CatchUp(index *expiry.Index, to expiry.Position) (arrived bool, err error) {
-	if r.horizon == to {
+	if r.cutoff == to {
 		return true, nil
 	}
-	reached, growth, err := index.Move(r.horizon, to)
+	reached, growth, err := index.Move(r.cutoff, to)
 	if err != nil {
 		return false, err
 	}
-	r.horizon = reached
+	r.cutoff = reached
 	r.sizes.addAll(growth)
 	return reached == to, nil
 }

@@ -15,7 +15,7 @@ type Summary struct {
 	prefixes []prefix // prefixes has an element for each leaf.
 	totals   Totals
 	sizes    sizes
-	horizon  expiry.Position
+	cutoff   expiry.Position
 }
 
 // prefix is a digest of all keys up to a token. It does not depend on how those keys are divided into leaves.
@@ -26,7 +26,7 @@ type prefix struct {
 
 // Summary returns the current summary. It belongs to the goroutine that commits.
 func (c *counts) Summary() *Summary {
-	s := &Summary{prefixes: make([]prefix, len(c.leaves)), totals: c.totals, sizes: sizes{}, horizon: c.horizon}
+	s := &Summary{prefixes: make([]prefix, len(c.leaves)), totals: c.totals, sizes: sizes{}, cutoff: c.cutoff}
 	s.limits = c.limits
 	s.totals.Counted = true
 	for name, size := range c.sizes {
@@ -53,8 +53,8 @@ func (s *Summary) Compare(want *Summary) error {
 	if s.totals != want.totals {
 		return fmt.Errorf("the totals are %+v, want %+v", s.totals, want.totals)
 	}
-	if s.horizon != want.horizon {
-		return fmt.Errorf("values count as expired up to %d, want %d", s.horizon.At, want.horizon.At)
+	if s.cutoff != want.cutoff {
+		return fmt.Errorf("values count as expired up to %d, want %d", s.cutoff.At, want.cutoff.At)
 	}
 	for _, names := range []sizes{s.sizes, want.sizes} {
 		for name := range names {

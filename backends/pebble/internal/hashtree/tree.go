@@ -96,22 +96,22 @@ func (t *Tree) Apply(changes []Change) {
 	}
 }
 
-// MoveHorizon sets the point before which values count as expired, and adds the given bytes to the keyspaces' sizes.
-func (t *Tree) MoveHorizon(to expiry.Position, by map[string]coord.Usage) {
+// MoveCutoff sets the point before which values count as expired, and adds the given bytes to the keyspaces' sizes.
+func (t *Tree) MoveCutoff(to expiry.Position, by map[string]coord.Usage) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.horizon = to
+	t.cutoff = to
 	t.sizes.addAll(by)
 	if t.log.active {
 		t.log.moved.addAll(by)
 	}
 }
 
-// Horizon returns the position in the expiry index before which values count as expired.
-func (t *Tree) Horizon() expiry.Position {
+// Cutoff returns the position in the expiry index before which values count as expired.
+func (t *Tree) Cutoff() expiry.Position {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.horizon
+	return t.cutoff
 }
 
 // Invalidate forgets all counts, also on disk, and cancels all recounts. It belongs into every batch that removes

@@ -19,8 +19,8 @@ type entry struct {
 
 const (
 	entryBytes = 24
-	// minBacklog is how many entries may wait for a merge even in a small table. One commit can add thousands.
-	minBacklog = 8 << 10
+	// minPending is how many entries may wait for a merge even in a small table. One commit can add thousands.
+	minPending = 8 << 10
 	// keyspaceGroups is the number of groups of keyspaces for which evictions are tracked separately.
 	keyspaceGroups = 1024
 	// evictionSamples is about how many entries are sampled to find the age of the oldest ones.
@@ -48,50 +48,50 @@ func keepNewest(entries []entry) []entry {
 }
 
 // table has the newest entry of each recently changed key, so a key that changes often takes no more room than others.
-// New entries are appended to a backlog, which a goroutine merges into a sorted array from time to time.
+// New entries are appended to a pending list, which a goroutine merges into a sorted array from time to time.
 type table struct {
 	capacity int // capacity is the number of entries that stay after a merge.
-	mergeAt  int // mergeAt is the length of the backlog at which a merge begins.
+	mergeAt  int // mergeAt is the length of the pending list at which a merge begins.
 
-	// sortedMu is held during a merge or a search, and is locked before backlogMu.
+	// sortedMu is held during a merge or a search, and is locked before pendingMu.
 	sortedMu sync.Mutex
 	sorted   []entry
 	// evicted has the time of each group's newest evicted entry. So a busy tenant forces no scan of an idle one.
 	evicted [keyspaceGroups]time.Duration
 
-	backlogMu sync.Mutex
-	backlog   []entry
-	refused   time.Duration // refused is the time of the newest entry that has found the backlog full.
+	pendingMu sync.Mutex
+	pending   []entry
+	refused   time.Duration // refused is the time of the newest entry that has found the pending list full.
 }
 
-// newTable returns a table that leaves a quarter of its memory for the backlog and for merging.
+// newTable returns a table that leaves a quarter of its memory for the pending list and for merging.
 func newTable(bytes int64) *table {
 	entries := int(bytes / entryBytes)
 	return &table{capacity: entries / 4 * 3, mergeAt: max(entries/16, 1)}
 }
 
 func (t *table) add(e entry) {
-	t.backlogMu.Lock()
-	defer t.backlogMu.Unlock()
-	if len(t.backlog) >= max(2*t.mergeAt, minBacklog) {
+	t.pendingMu.Lock()
+	defer t.pendingMu.Unlock()
+	if len(t.pending) >= max(2*t.mergeAt, minPending) {
 		t.refused = max(t.refused, e.at) // Commits must not wait for a merge that has fallen behind.
 		return
 	}
-	t.backlog = append(t.backlog, e)
-	if len(t.backlog) == t.mergeAt {
+	t.pending = append(t.pending, e)
+	if len(t.pending) == t.mergeAt {
 		go t.merge() // A merge uses only the table's memory, so a node that closes need not wait for it.
 	}
 }
 
-// merge moves the backlog into the sorted array, and evicts what exceeds the capacity.
+// merge moves the pending list into the sorted array, and evicts what exceeds the capacity.
 func (t *table) merge() {
 	t.sortedMu.Lock()
 	defer t.sortedMu.Unlock()
 	empty := make([]entry, 0, t.mergeAt)
-	t.backlogMu.Lock()
-	added := t.backlog
-	t.backlog = empty
-	t.backlogMu.Unlock()
+	t.pendingMu.Lock()
+	added := t.pending
+	t.pending = empty
+	t.pendingMu.Unlock()
 	slices.SortFunc(added, compareEntries)
 
 	old := t.sorted
@@ -147,10 +147,10 @@ func (t *table) find(
 ) (found []entry, forgotten time.Duration) {
 	t.sortedMu.Lock()
 	defer t.sortedMu.Unlock()
-	t.backlogMu.Lock()
-	backlog := t.backlog // Only a merge changes these entries, so they can be read while others are appended.
+	t.pendingMu.Lock()
+	pending := t.pending // Only a merge changes these entries, so they can be read while others are appended.
 	forgotten = max(t.refused, t.evicted[keyspace%keyspaceGroups])
-	t.backlogMu.Unlock()
+	t.pendingMu.Unlock()
 
 	first, _ := slices.BinarySearchFunc(t.sorted, entry{keyspace: keyspace, token: span.First}, compareKeys)
 	for _, e := range t.sorted[first:] {
@@ -158,14 +158,14 @@ func (t *table) find(
 			break
 		}
 		if len(found) == limit {
-			span.Last = e.token // Later entries of the backlog would be sorted in vain.
+			span.Last = e.token // Later entries of the pending list would be sorted in vain.
 			break
 		}
 		if e.at > since {
 			found = append(found, e)
 		}
 	}
-	for _, e := range backlog {
+	for _, e := range pending {
 		if e.keyspace == keyspace && e.at > since && span.Contains(e.token) {
 			found = append(found, e)
 		}
