@@ -18,8 +18,8 @@ const (
 	maxConflictBackoff = 100 * time.Millisecond
 	// maxTurn is how long a call may keep others waiting, because the call's function or coordinator may be stuck.
 	maxTurn = time.Second
-	// commitReserve is the time before a long deadline in which no commit begins, as the outcome might stay unknown.
-	commitReserve = 250 * time.Millisecond
+	// commitSlack is the time before a long deadline in which no commit begins, as the outcome might stay unknown.
+	commitSlack = 250 * time.Millisecond
 )
 
 // queues makes the calls of Update and Transact take turns on the keys that have had a conflict. Of all calls that have
@@ -39,9 +39,9 @@ type queue struct {
 // contender is one call of Update or Transact.
 type contender struct {
 	*queues
-	tenant  string
-	due     time.Time
-	reserve time.Duration // reserve is the least time that the call keeps for a commit.
+	tenant string
+	due    time.Time
+	slack  time.Duration // slack is the least time that the call keeps for a commit.
 	// took is the duration of the slowest recent commit on the call's keys, or 0. Writers hold queues.mu.
 	took   time.Duration
 	rounds int      // rounds counts the commits that the call has sent.
@@ -53,7 +53,7 @@ type contender struct {
 func (qs *queues) contend(ctx context.Context, tenant string) *contender {
 	due, _ := ctx.Deadline()
 	return &contender{
-		queues: qs, tenant: tenant, due: due, reserve: min(time.Until(due)/8, commitReserve), leave: func() {},
+		queues: qs, tenant: tenant, due: due, slack: min(time.Until(due)/8, commitSlack), leave: func() {},
 	}
 }
 
@@ -124,7 +124,7 @@ func (c *contender) acquire(ctx context.Context, key probe) (release func()) {
 
 // hasTime reports whether the deadline leaves time for a number of commits.
 func (c *contender) hasTime(commits time.Duration) bool {
-	return time.Until(c.due) > commits*max(c.took, c.reserve/2)
+	return time.Until(c.due) > commits*max(c.took, c.slack/2)
 }
 
 // commit calls send, unless the response might come after the deadline.

@@ -63,7 +63,7 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 		return false
 	case e.Outcome != NotApplied && call.retrySafety() == unsafeRetry:
 		return false
-	case call.mutates() && e.Reason == "CONTENTION" && time.Until(call.due) < 2*commitReserve:
+	case call.mutates() && e.Reason == "CONTENTION" && time.Until(call.due) < 2*commitSlack:
 		// The coordinator gives up early to report a certain outcome, which a hasty attempt would put in doubt.
 		return false
 	}

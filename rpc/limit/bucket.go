@@ -8,8 +8,8 @@ import (
 
 // bucket is a token bucket with a burst of one second, which two classes of requests share.
 //
-// A small request spends tokens at once. A large request adds its cost to the backlog instead. The backlog gets half
-// of the new tokens, and all that would fill the bucket beyond its reserve. So each class can count on half of the
+// A small request spends tokens at once. A large request adds its cost to the loan instead. The loan gets half
+// of the new tokens, and all that would fill the bucket beyond its cushion. So each class can count on half of the
 // rate, and gets what the other leaves. A rate.Limiter cannot do that, because it serves reservations in order.
 //
 // A bucket is not safe for concurrent use.
@@ -18,9 +18,9 @@ type bucket struct {
 	tokens float64 // tokens is negative while the bucket is overdrawn.
 	at     time.Time
 
-	backlog  float64
-	paid     float64 // paid is the total that has ever left the backlog.
-	promised float64 // promised is what admitted requests have yet to add to the backlog (see installments).
+	loan     float64
+	paid     float64 // paid is the total that has ever left the loan.
+	promised float64 // promised is what admitted requests have yet to add to the loan (see installments).
 }
 
 // newBucket returns a full bucket, or nil for coord.NoLimit.
@@ -31,18 +31,18 @@ func newBucket(perSecond int64) *bucket {
 	return &bucket{rate: float64(perSecond), tokens: float64(perSecond), at: time.Now()}
 }
 
-// reserve returns how many tokens the backlog leaves in the bucket.
-func (b *bucket) reserve() float64 { return max(b.rate/2, 1) }
+// cushion returns how many tokens the loan leaves in the bucket.
+func (b *bucket) cushion() float64 { return max(b.rate/2, 1) }
 
-// refill divides the tokens that have arisen until now between the bucket and the backlog.
+// refill divides the tokens that have arisen until now between the bucket and the loan.
 func (b *bucket) refill(now time.Time) {
 	var fresh float64
 	if now.After(b.at) {
 		fresh = now.Sub(b.at).Seconds() * b.rate
 		b.at = now
 	}
-	payment := min(b.backlog, max(fresh/2, b.tokens+fresh-b.reserve()))
-	b.backlog -= payment
+	payment := min(b.loan, max(fresh/2, b.tokens+fresh-b.cushion()))
+	b.loan -= payment
 	b.paid += payment
 	b.tokens = min(b.tokens+fresh-payment, b.rate)
 }
@@ -53,11 +53,11 @@ func (b *bucket) spend(n int, now time.Time) {
 	b.tokens -= float64(n)
 }
 
-// owe adds n tokens to the backlog, and returns the value of b.paid at which they have been paid.
+// owe adds n tokens to the loan, and returns the value of b.paid at which they have been paid.
 func (b *bucket) owe(n int, now time.Time) float64 {
 	b.refill(now)
-	b.backlog += float64(n)
-	return b.paid + b.backlog
+	b.loan += float64(n)
+	return b.paid + b.loan
 }
 
 // affords reports whether n tokens are few enough to be spent at once.
@@ -73,10 +73,10 @@ func (b *bucket) until(tokens float64, now time.Time) time.Duration {
 	switch {
 	case missing <= 0:
 		return 0
-	case tokens > b.reserve():
-		return b.timeFor(missing + b.backlog)
+	case tokens > b.cushion():
+		return b.timeFor(missing + b.loan)
 	}
-	return b.timeFor(missing + min(missing, b.backlog))
+	return b.timeFor(missing + min(missing, b.loan))
 }
 
 // maxPromised limits what admitted requests may have yet to pay, in time at the full rate.
@@ -85,7 +85,7 @@ const maxPromised = 10 * time.Second
 // congestion returns for how long at least the bucket takes no further large request, or 0.
 func (b *bucket) congestion(now time.Time) time.Duration {
 	b.refill(now)
-	return b.timeFor(max(b.backlog-b.reserve(), b.promised-b.rate*maxPromised.Seconds()))
+	return b.timeFor(max(b.loan-b.cushion(), b.promised-b.rate*maxPromised.Seconds()))
 }
 
 // maxDebt caps a computed wait, so that the duration cannot overflow.
@@ -96,20 +96,20 @@ func (b *bucket) timeFor(tokens float64) time.Duration {
 	return time.Duration(min(max(tokens/b.rate, 0), maxDebt.Seconds()) * float64(time.Second))
 }
 
-// hasBacklog reports whether large requests are unpaid. A nil bucket has none.
-func (b *bucket) hasBacklog(now time.Time) bool {
+// hasLoan reports whether large requests are unpaid. A nil bucket has none.
+func (b *bucket) hasLoan(now time.Time) bool {
 	if b == nil {
 		return false
 	}
 	b.refill(now)
-	return b.backlog > 0
+	return b.loan > 0
 }
 
 // installments is how one large request pays a bucket as it goes. The zero value has nothing to pay, and never waits.
 // It needs the same lock as its bucket.
 type installments struct {
 	bucket *bucket
-	left   int     // left is the known cost that is not in the backlog yet.
+	left   int     // left is the known cost that is not in the loan yet.
 	mark   float64 // mark is the result of the last bucket.owe.
 }
 
@@ -123,7 +123,7 @@ func (p *installments) setLeft(left int) {
 	}
 }
 
-// owe adds the next n tokens of the request to the backlog.
+// owe adds the next n tokens of the request to the loan.
 func (p *installments) owe(n int, now time.Time) {
 	if p.bucket != nil && n > 0 {
 		p.mark = p.bucket.owe(n, now)
@@ -131,7 +131,7 @@ func (p *installments) owe(n int, now time.Time) {
 	}
 }
 
-// unpaid returns how many tokens must leave the backlog until the request has paid all that it owes.
+// unpaid returns how many tokens must leave the loan until the request has paid all that it owes.
 func (p *installments) unpaid(now time.Time) float64 {
 	if p.bucket == nil {
 		return 0
@@ -140,7 +140,7 @@ func (p *installments) unpaid(now time.Time) float64 {
 	return max(p.mark-p.bucket.paid, 0)
 }
 
-// lead is how far a request may run ahead of its payments. Otherwise the backlog would be empty, and lose its share
+// lead is how far a request may run ahead of its payments. Otherwise the loan would be empty, and lose its share
 // of the rate, while the request waits for a timer or a response.
 const lead = 100 * time.Millisecond
 

@@ -217,7 +217,7 @@ func (g *Grant) Extend(id string, operations int) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	// The transaction's own backlog must not get it rejected, because that would happen in every retry.
+	// The transaction's own loan must not get it rejected, because that would happen in every retry.
 	if g.operations.bucket == nil {
 		if err := t.checkRoom(operations-g.paid, now); err != nil {
 			g.limiter.limited.Add(1)
@@ -310,8 +310,8 @@ func (g *Grant) Fetched(bytes int) {
 }
 
 // BeginDeletion is for a transaction that deletes a range. The size of the values is unknown until they have been
-// charged, and must not put the tenant's other requests in debt. So EndDeletion moves that cost to the backlog, and
-// BeginDeletion fails with a *Rejection while the backlog is too long.
+// charged, and must not put the tenant's other requests in debt. So EndDeletion moves that cost to the loan, and
+// BeginDeletion fails with a *Rejection while the loan is too large.
 func (g *Grant) BeginDeletion() error {
 	t := g.pass.tenant
 	if !t.rated.Load() {
@@ -326,7 +326,7 @@ func (g *Grant) BeginDeletion() error {
 		g.limiter.limited.Add(1)
 		return t.bytesCongested(wait)
 	}
-	g.deletion = deletion{bucket: t.bytes, floor: min(t.bytes.tokens, t.bytes.reserve())}
+	g.deletion = deletion{bucket: t.bytes, floor: min(t.bytes.tokens, t.bytes.cushion())}
 	return nil
 }
 

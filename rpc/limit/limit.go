@@ -323,7 +323,7 @@ func (l *Limiter) evictIdle(now int64) {
 		if busy || now-t.used.Load() <= int64(idle) {
 			return true
 		}
-		if t.delay(0) > 0 || t.hasBacklog() {
+		if t.delay(0) > 0 || t.hasLoan() {
 			return true // The debt of the tenant's scans and large requests would be forgiven.
 		}
 		if l.tenants.CompareAndDelete(id, value) {
@@ -333,12 +333,12 @@ func (l *Limiter) evictIdle(now int64) {
 	})
 }
 
-// hasBacklog reports whether the tenant has yet to pay for large requests.
-func (t *tenant) hasBacklog() bool {
+// hasLoan reports whether the tenant has yet to pay for large requests.
+func (t *tenant) hasLoan() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	return t.operations.hasBacklog(now) || t.bytes.hasBacklog(now)
+	return t.operations.hasLoan(now) || t.bytes.hasLoan(now)
 }
 
 // checkLimits charges an operation to the tenant's limits and counts the operation as in flight,

@@ -28,10 +28,10 @@ func TestTenantsTakeTurns(t *testing.T) {
 			t.Errorf("%d turns are in progress, want %d", len(l.turns), allTurns())
 		}
 		if err := l.Compute(t.Context(), "other", time.Now().Add(8*time.Second), 0, func() {}); err != nil {
-			t.Errorf("a tenant has waited behind the backlog of other tenants: %v", err)
+			t.Errorf("a tenant has waited behind the waiting work of other tenants: %v", err)
 		}
 		err := l.Compute(t.Context(), "a", time.Now().Add(4*time.Second), 1, func() {
-			t.Error("work has overtaken the tenant's backlog")
+			t.Error("work has overtaken the tenant's waiting work")
 		})
 		running.Wait()
 		if !errors.Is(err, ErrOverloaded) || l.Bytes() != 0 || len(l.turns) != 0 {

@@ -92,8 +92,8 @@ func (w *window) adjust() {
 	w.allowed.Store(min(allowed, w.max))
 }
 
-// An eighth (1/reserve) of the limit on operations in flight is kept for tenants that use less than an equal share.
-const reserve = 8
+// An eighth (1/keptBack) of the limit on operations in flight is kept for tenants that use less than an equal share.
+const keptBack = 8
 
 // checkLoad rejects an operation that would overload the coordinator.
 // Near the limit, the busiest tenants are rejected first.
@@ -103,11 +103,11 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	// At the limit on operations in flight, only tenants far below an equal share pass, up to MaxInFlight. Those must
 	// pass, because one tenant's running operations may exceed a limit that has shrunk for a long time.
 	if inFlight >= allowed &&
-		(inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/reserve) {
+		(inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/keptBack) {
 		return errTooMuch
 	}
-	if inFlight >= allowed-max(allowed/reserve, 1) {
-		if share := allowed / max(l.busy.Load(), 1); t.inFlight.Load() >= max(share-share/reserve, 1) {
+	if inFlight >= allowed-max(allowed/keptBack, 1) {
+		if share := allowed / max(l.busy.Load(), 1); t.inFlight.Load() >= max(share-share/keptBack, 1) {
 			return errTooMuch
 		}
 	}

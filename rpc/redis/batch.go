@@ -79,16 +79,16 @@ func (r *round) has(key string) bool {
 
 func (r *round) add(s runningStep, otherKeys []string) {
 	if n := len(r.steps); n > 0 {
-		r.reserve(r.steps[n-1].Key)
+		r.occupy(r.steps[n-1].Key)
 	}
 	for _, key := range otherKeys {
-		r.reserve(key)
+		r.occupy(key)
 	}
 	r.steps = append(r.steps, s)
 	r.left.Add(1)
 }
 
-func (r *round) reserve(key string) {
+func (r *round) occupy(key string) {
 	if r.keys == nil {
 		r.keys = map[string]struct{}{}
 	}

@@ -20,8 +20,8 @@ const (
 	censusTimeout  = time.Second
 	censusLifetime = 10 * time.Second // A count of keys that failed or needed several pages is cached this long.
 	maxCensuses    = 4096
-	// censusReserve is how many operations the tenant's rate must have left for a count to list another page.
-	censusReserve = 2 * check.MaxPageSize / limit.NamesPerOperation
+	// censusMargin is how many operations the tenant's rate must have left for a count to list another page.
+	censusMargin = 2 * check.MaxPageSize / limit.NamesPerOperation
 )
 
 // census counts a tenant's keys at the beginning of the ring. The keys are a random sample, because tokens are hashes.
@@ -141,7 +141,7 @@ func (s *session) countKeys(fresh bool) census {
 					known.put(s.tenant, counted)
 				}
 				// A larger sample must not use up the rate that the client needs for its commands.
-				affordable := s.gate.Limiter().Delay(s.tenant, censusReserve) == 0
+				affordable := s.gate.Limiter().Delay(s.tenant, censusMargin) == 0
 				return affordable && pages < censusPages && time.Since(began) < censusTimeout/2, nil
 			})
 		})

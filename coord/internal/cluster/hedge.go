@@ -24,10 +24,10 @@ var errSpared = errors.New("not asked, because a majority agrees")
 // scanFunc asks one node for a page.
 type scanFunc func(context.Context, *Peer) (coord.ScanPage, error)
 
-// reserve holds back the scans of a minority, if every node has every key of the scan. If the nodes of a majority
+// hedge holds back the scans of a minority, if every node has every key of the scan. If the nodes of a majority
 // send the same versions, those versions are committed, and further pages would change nothing that was acknowledged at
 // quorum. The minority is asked after a difference, a failure, or a delay.
-type reserve struct {
+type hedge struct {
 	scan     scanFunc
 	majority []*Peer
 	delay    time.Duration
@@ -39,7 +39,7 @@ type reserve struct {
 	differs bool
 }
 
-// sparing wraps the scans of one page in a reserve, if all nodes are healthy replicas of every key.
+// sparing wraps the scans of one page in a hedge, if all nodes are healthy replicas of every key.
 func (s *MemberScan) sparing(req *coord.ListRequest, scan scanFunc) scanFunc {
 	troubled := func(p *Peer) bool { return p.Unavailable() != nil || p.Behind.Load() || p.queries.Waited() > 0 }
 	if !s.FullyReplicated() || slices.ContainsFunc(s.Nodes, troubled) {
@@ -47,14 +47,14 @@ func (s *MemberScan) sparing(req *coord.ListRequest, scan scanFunc) scanFunc {
 	}
 
 	ranked := s.ranked(req)
-	r := &reserve{
+	h := &hedge{
 		scan: scan, majority: ranked[:coord.Majority(len(ranked))],
 		delay: s.SilentAfter / 8, decided: make(chan struct{}),
 	}
 	if req.Limit >= largePage {
-		r.delay = s.SilentAfter / 2
+		h.delay = s.SilentAfter / 2
 	}
-	return r.ask
+	return h.ask
 }
 
 // ranked returns the nodes of a fully replicated scan, in the order in which a page prefers them.
@@ -69,35 +69,35 @@ func (s *MemberScan) ranked(req *coord.ListRequest) []*Peer {
 	return peers
 }
 
-func (r *reserve) ask(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-	if slices.Contains(r.majority, p) {
-		page, err := r.scan(ctx, p)
-		r.count(page, err)
+func (h *hedge) ask(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+	if slices.Contains(h.majority, p) {
+		page, err := h.scan(ctx, p)
+		h.count(page, err)
 		return page, err
 	}
 	select {
-	case <-r.decided:
-		if !r.differs {
+	case <-h.decided:
+		if !h.differs {
 			return coord.ScanPage{}, errSpared
 		}
-	case <-time.After(r.delay):
+	case <-time.After(h.delay):
 	case <-ctx.Done():
 	}
-	return r.scan(ctx, p)
+	return h.scan(ctx, p)
 }
 
 // count compares the response of a node of the majority with the earlier ones.
-func (r *reserve) count(page coord.ScanPage, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.differs {
+func (h *hedge) count(page coord.ScanPage, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.differs {
 		return
 	}
-	r.differs = err != nil || (r.agreed > 0 && !slices.EqualFunc(page.Items, r.page.Items, sameVersion))
-	r.page = page
-	r.agreed++
-	if r.differs || r.agreed == len(r.majority) {
-		close(r.decided)
+	h.differs = err != nil || (h.agreed > 0 && !slices.EqualFunc(page.Items, h.page.Items, sameVersion))
+	h.page = page
+	h.agreed++
+	if h.differs || h.agreed == len(h.majority) {
+		close(h.decided)
 	}
 }
 

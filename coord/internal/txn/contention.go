@@ -17,7 +17,7 @@ const (
 	graceTrips = 8
 	// claimTrips is the least number of round trips for which replicas remember a waiting request's claim on a key.
 	claimTrips = 4
-	// commitTrips is how many round trips a delayed transaction keeps in reserve for the commit and the response.
+	// commitTrips is how many round trips a delayed transaction keeps back for the commit and the response.
 	commitTrips = 4
 	// minTrip is the shortest result of Store.Trip.
 	minTrip = 2 * time.Millisecond

@@ -13,7 +13,7 @@ import { get, type KeysOptions, order } from "./keys.js";
 import type { CallOptions, Expiry, Idempotence } from "./options.js";
 import { backoff, type Scope } from "./scope.js";
 import { Semaphore } from "./semaphore.js";
-import { reserveOf, type Transport } from "./transport.js";
+import { slackOf, type Transport } from "./transport.js";
 import type { Entry, Item, Value, Values } from "./value.js";
 
 export type TransactOptions = CallOptions & Idempotence;
@@ -209,7 +209,7 @@ export class Transactor {
 
         let valid = then.length === 0 && compare.length <= 1;
         if (!valid && (endTurn || compare.length === 0 || !this.transport.turns.has(key))) {
-          if (scope.left < reserveOf(timeout)) notApplied(late());
+          if (scope.left < slackOf(timeout)) notApplied(late());
           const send = (then: Step[]) => commit(this.transport, { compare, then }, rest());
           const committed = then.length > 0 ? await send(then).catch((error) => run.refuse(error)) : null;
           valid = committed?.matched ?? (compare.length <= 1 || (await send([]).catch(notApplied)).matched);

@@ -38,7 +38,7 @@ interface Call<T> {
   readonly request: Request<T>;
   readonly scope: Scope;
   /** The last milliseconds of the scope, in which no attempt begins. */
-  readonly reserve: number;
+  readonly slack: number;
   readonly traceparent: string | undefined;
   /** The URLs that the client's configuration does not fit. */
   readonly unfit: Set<string>;
@@ -132,10 +132,10 @@ export class Transport {
     scope.expireIn(timeout + (request.wait ?? 0), () => {
       return new PairDBError("DEADLINE_EXCEEDED", `no response within ${Math.round(timeout)} ms`, { cause: last });
     });
-    const reserve = reserveOf(timeout);
+    const slack = slackOf(timeout);
     using span = startSpan(`pairdb ${request.method} ${request.path}`);
     const { traceparent } = span;
-    const call: Call<T> = { request, scope, reserve, traceparent, unfit: new Set(), patience: SILENCE };
+    const call: Call<T> = { request, scope, slack, traceparent, unfit: new Set(), patience: SILENCE };
     const shareable = request.call && (request.body?.length ?? 0) <= MAX_SHARED_BODY;
 
     for (let attempts = 1; ; attempts++) {
@@ -152,7 +152,7 @@ export class Transport {
         const yields = options.bulk && reason === "RATE_LIMIT_EXCEEDED" && timeout > 3 * BULK_INTERVAL;
         const pause = yields ? untilBulkRetry(asked) : Math.max(asked, Math.min(backoff(attempts), scope.left / 2));
         // A hasty last attempt would only turn a certain outcome into doubt.
-        const hasTime = !scope.reason && scope.left - pause > reserve;
+        const hasTime = !scope.reason && scope.left - pause > slack;
         const unsafe = call.inDoubt && !isRepeatable(request);
         if (!(error.temporary || refresh) || !hasTime || unsafe) {
           const usesDefault = !this.#options.tenant && !request.path.startsWith("/");
@@ -179,7 +179,7 @@ export class Transport {
       const searching = !call.to && !scope.reason && this.#pool.coordinators.refresh(scope);
       if (searching) await searching;
       scope.throwIfAborted();
-      if (request.write && scope.left < call.reserve) {
+      if (request.write && scope.left < call.slack) {
         throw new PairDBError("DEADLINE_EXCEEDED", "the write has waited too long to be sent, as behind other calls");
       }
       return await this.#exchange(call, shared, token);
@@ -195,7 +195,7 @@ export class Transport {
     const contends = request.contends?.map((key) => this.qualify(key)) ?? [];
     // The coordinator gives up a little before the client does, and can then often report a certain outcome.
     const left = Math.min(scope.left, 3_600_000);
-    const timeout_ms = Math.max(1, Math.floor(left - reserveOf(left) / 2));
+    const timeout_ms = Math.max(1, Math.floor(left - slackOf(left) / 2));
     const envelope = { tenant: this.#tenant, token: token.text, timeout_ms, traceparent: call.traceparent };
     const favorite = request.favorite ?? coordinators.favorite(contends);
     using exchange = new Scope(scope);
@@ -276,7 +276,7 @@ export class Transport {
 }
 
 /** Returns the last milliseconds of a timeout, in which no attempt begins. */
-export function reserveOf(timeout: number): number {
+export function slackOf(timeout: number): number {
   return Math.min(timeout / 8, 250);
 }
 

@@ -16,7 +16,7 @@ from ._errors import InvalidRequest, ManyError, PairDBError, decode_error, final
 from ._http import Request, Response, split
 from ._keys import WriteResult
 from ._listing import keys as list_keys
-from ._session import Session, backoff, reserve
+from ._session import Session, backoff, slack
 
 _MAX_ITEMS = 1000
 _MAX_BYTES = 1_000_000  # nginx refuses a body above 1 MiB by default.
@@ -113,7 +113,7 @@ async def _run(
     failed: dict[str, PairDBError] = {}
     doubted: set[str] = set()
     field = "items" if request.writes else "keys"
-    last_start, fruitless = due - reserve(due), 0
+    last_start, fruitless = due - slack(due), 0
     while pending:
         batch = next(split(((key, to_json(item)) for key, item in pending.items()), _MAX_ITEMS, _MAX_BYTES))
         body = {field: [pending[key] for key in batch], "consistency": session.consistency or ""}

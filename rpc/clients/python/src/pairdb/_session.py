@@ -47,7 +47,7 @@ def backoff(failures: int, shortest: float = 0.02, longest: float = 1) -> float:
     return min(shortest * 2.0 ** min(failures - 1, 20), longest) * random.uniform(0.5, 1)
 
 
-def reserve(due: float) -> float:
+def slack(due: float) -> float:
     """Return how long before the deadline retries end. A hasty attempt would put a certain outcome in doubt."""
     return min((due - monotonic()) / 8, 0.25)
 
@@ -145,7 +145,7 @@ class Session:
         return self._retry(request, due, receive)
 
     async def _retry(self, request: Request, due: float, receive: Receive[T]) -> T:
-        local, last_start = self.local, due - reserve(due)
+        local, last_start = self.local, due - slack(due)
         # The time after which a coordinator counts as silent doubles, so that a large response arrives in the end.
         patience = min(max((due - monotonic() - request.wait) / 3, 1), _MAX_PATIENCE_SECONDS)
         tokens = self.pool.tokens
@@ -242,7 +242,7 @@ class Session:
         request.gives_up = wait.gives_up if wait else None
 
         # The coordinator and the dialer give up a little earlier, because both can report a certain outcome.
-        early = due - reserve(due)
+        early = due - slack(due)
         if early <= now:
             raise DeadlineExceeded("no time was left for the request", "not_applied")
         if not request.streams:

@@ -27,7 +27,7 @@ from ._entry import Duration, Entry
 from ._errors import Contention, Forbidden, InvalidRequest, LeaseLost, PairDBError
 from ._help import internal
 from ._keys import read
-from ._session import Session, backoff, reserve
+from ._session import Session, backoff, slack
 
 # How many runs may find that a range is too large to be read beside its writers. Each downloads the range again.
 _MAX_OVERTAKEN = 3
@@ -166,7 +166,7 @@ async def transact(
     only if the reads were consistent. Raises Contention if others keep changing the keys until the timeout.
     """
     due = session.due(timeout)
-    last_start, conflicts, queued = due - 2 * reserve(due), 0, False
+    last_start, conflicts, queued = due - 2 * slack(due), 0, False
     overtaken = 0
     with ExitStack() as turn:
         while True:
