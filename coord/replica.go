@@ -181,7 +181,7 @@ type NodeMaintainer interface {
 	// also expired by the node's wall clock. The metadata stays, with Head.Stripped set. Checksums, ages and change
 	// logs do not change. A replica limits the work of one call, and reports whether more work is left.
 	Strip(ctx context.Context, before int64) (more bool, err error)
-	// Discard deletes the keys of each damaged span (see NodeDescription.Damaged) that lies within spans, so
+	// Discard drops the keys of each damaged span (see NodeDescription.Damaged) that lies within spans, so
 	// that the keys can be written again. Promises and low-water marks stay. The node checks epoch as in
 	// ScanRequest, and epoch must not be 0.
 	Discard(ctx context.Context, epoch uint64, spans []ring.Span) error
@@ -189,7 +189,7 @@ type NodeMaintainer interface {
 	// Any copy of the disk that lacks a write from before the call then has a lower generation. A disk that has not
 	// changed since the last raise needs no new generation. A generation below expected causes an *OlderDiskError.
 	Advance(ctx context.Context, expected, minGeneration uint64) (generation uint64, err error)
-	// Clear atomically deletes everything on the node's disk and gives the disk a new UUID, if the disk's generation
+	// Clear atomically drops everything on the node's disk and gives the disk a new UUID, if the disk's generation
 	// (see Advance) is less than the argument below. Clear reports whether the disk has that UUID afterwards.
 	Clear(ctx context.Context, below uint64, uuid string) (bool, error)
 }
@@ -261,7 +261,7 @@ type NodeDescription struct {
 	Damaged []ring.Span
 	Stalled time.Duration // Stalled is how long a commit has been waiting for a hanging disk, or 0.
 	// LostGeneration is the value that Generation had when CheckLostCommits found lost writes, or 0. Coordinators
-	// require at least this generation until the disk is wiped or an operator accepts the loss, because coordinators
+	// require at least this generation until the disk is cleared or an operator accepts the loss, because coordinators
 	// and the metadata store can forget generations.
 	LostGeneration uint64
 	// ErasedBefore is a time in Unix nanoseconds, or 0. No file of the node holds a value that has died before it.

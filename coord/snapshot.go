@@ -9,7 +9,7 @@ import (
 // a snapshot. Together, the snapshots are the disks after a power failure at that moment.
 //
 // A snapshot lives in the node's memory. A snapshot ends with CloseSnapshot, after SnapshotIdleTime without a read, at
-// a restart, when the disk is about to fill up, and before Discard or Clear deletes anything.
+// a restart, when the disk is about to fill up, and before Discard or Clear drops anything.
 type Snapshotter interface {
 	// Hold takes a snapshot, and returns the snapshot's moment. The node then commits nothing until
 	// Release or the time limit. Reads go on.

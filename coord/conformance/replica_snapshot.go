@@ -19,7 +19,7 @@ var snapshotCases = []struct {
 	{"a snapshot keeps its versions, whatever the epoch", snapshotKeeps},
 	{"a scan of a snapshot since a mark finds changed and locked keys", snapshotSince},
 	{"the number of snapshots is limited", snapshotsLimited},
-	{"a wipe ends snapshots and forgets marks", wipeEndsSnapshots},
+	{"clearing a disk ends snapshots and forgets marks", clearEndsSnapshots},
 	{"only the drop of a newer tombstone breaks a lineage", lineageOfDrops},
 }
 
@@ -222,12 +222,12 @@ func snapshotsLimited(c *replicaCase) {
 	c.snapshot(101, coord.NodeMark{}, coord.LineageUnknown)
 }
 
-func wipeEndsSnapshots(c *replicaCase) {
+func clearEndsSnapshots(c *replicaCase) {
 	c.open()
 	base := c.mark(1, coord.NodeMark{}, coord.LineageUnknown)
 	open := c.snapshot(2, base, coord.LineageIntact)
 	_, err := c.r.Clear(c.t.Context(), 9, "fresh")
-	c.wantError("wipe", err, nil)
+	c.wantError("clear", err, nil)
 	c.wantLost(2)
 	c.wantError("remember", c.r.CloseSnapshot(c.t.Context(), open, true), coord.ErrSnapshotLost)
 	c.snapshot(3, base, coord.LineageUnknown)

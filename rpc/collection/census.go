@@ -75,11 +75,11 @@ func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mut
 	entry.Database = database
 	entry.Key = keyname.Stored(0, name)
 	c.large = append(c.large, entry)
-	c.prune()
+	c.trim()
 	return entry, warn
 }
 
-func (c *Census) prune() {
+func (c *Census) trim() {
 	slices.SortStableFunc(c.large, func(a, b Large) int { return cmp.Compare(b.Members, a.Members) })
 	kept := c.large[:0]
 	ofTenant := map[string]int{}
@@ -96,7 +96,7 @@ func (c *Census) prune() {
 func (c *Census) Large() []Large {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.prune()
+	c.trim()
 	return slices.Clone(c.large)
 }
 

@@ -82,7 +82,7 @@ func (p *pollServer) receivePolls(ctx context.Context, requests chan<- *storagep
 
 // start cancels and starts the polls of a message. An error ends the stream.
 func (p *pollServer) start(ctx context.Context, batch *storagepb.PollsRequest) error {
-	// A wipe gives the disk another UUID while the stream stays open.
+	// Clear gives the disk another UUID while the stream stays open.
 	if err := p.service.server.checkDisk(ctx); err != nil {
 		return err
 	}

@@ -27,8 +27,8 @@ import (
 // the last synced commit that the node has reported (coord.LostCommitChecker). A node that lacks this commit
 // durably marks the generation as lost.
 //
-// In both cases the disk is wiped and rebuilt from the other replicas. If too few other replicas are left, nothing
-// is wiped, and an operator decides (see AcceptOlder).
+// In both cases the disk is cleared and rebuilt from the other replicas. If too few other replicas are left, nothing
+// is cleared, and an operator decides (see AcceptOlder).
 type Disk struct {
 	known atomic.Uint64                        // known is the highest generation (see Disk) seen for this disk.
 	Older atomic.Pointer[coord.OlderDiskError] // Older is set while the node runs on an outdated copy of its disk.

@@ -31,11 +31,11 @@ type Options struct {
 	PurgeDelay time.Duration
 }
 
-// Sweeper removes what transactions have left behind.
-type Sweeper interface {
-	// Sweep ends the transactions that have locked the found keys, and deletes the found transaction records
+// Resolver removes what transactions have left behind.
+type Resolver interface {
+	// ResolveAbandoned ends the transactions that have locked the found keys, and deletes the found transaction records
 	// that have not changed since the scan.
-	Sweep(ctx context.Context, found []cluster.FoundKey) error
+	ResolveAbandoned(ctx context.Context, found []cluster.FoundKey) error
 	// AwaitUnlocked waits until the locks of the found keys are gone.
 	AwaitUnlocked(ctx context.Context, found []cluster.FoundKey) error
 }
@@ -46,7 +46,7 @@ type Collector struct {
 	cluster   *cluster.Cluster
 	metadata  Metadata
 	updater   Updater
-	sweeper   Sweeper
+	resolver  Resolver
 	purges    *prune.Job
 	collected atomic.Int64
 	// oldestDeath is the earliest deletion or expiry among the versions that the last collection left, or nil.
@@ -56,9 +56,9 @@ type Collector struct {
 }
 
 // New returns a Collector.
-func New(c *cluster.Cluster, metadata Metadata, updater Updater, sweeper Sweeper, options Options) *Collector {
+func New(c *cluster.Cluster, metadata Metadata, updater Updater, resolver Resolver, options Options) *Collector {
 	return &Collector{
-		options: options, cluster: c, metadata: metadata, updater: updater, sweeper: sweeper,
+		options: options, cluster: c, metadata: metadata, updater: updater, resolver: resolver,
 		purges: prune.New(c, metadata),
 	}
 }

@@ -32,7 +32,7 @@
 // disks' generations. Values are still stripped, and ended leases and receipts are deleted with a tombstone.
 //
 // A locked version is never dropped or stripped, because the lock's transaction may have committed a
-// change. The Sweeper receives locked versions, and the transaction records that have long been idle.
+// change. The Resolver receives locked versions, and the transaction records that have long been idle.
 //
 // A collection goes once around the ring, and works on several ranges at a time. The nodes find their candidates in an
 // index. An interrupted collection leaves a checkpoint, at which the next one begins.

@@ -66,13 +66,13 @@ func (c *collection) collectPage(
 
 	// These failures concern single keys, and must not keep the rest of the ring from being collected.
 	c.report(ctx, "delete ended leases and receipts", k.deleteEnded(ctx, work.ended))
-	c.report(ctx, "end abandoned transactions", k.sweeper.Sweep(ctx, work.abandoned))
+	c.report(ctx, "end abandoned transactions", k.resolver.ResolveAbandoned(ctx, work.abandoned))
 	if !c.awaitsLocks {
 		return next, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, unlockTimeout)
 	defer cancel()
-	return next, k.sweeper.AwaitUnlocked(ctx, work.abandoned)
+	return next, k.resolver.AwaitUnlocked(ctx, work.abandoned)
 }
 
 // classify decides what happens to each key of a page.

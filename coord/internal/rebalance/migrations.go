@@ -114,11 +114,11 @@ func (r *Rebalancer) start(ctx context.Context, v *cluster.View, next *coord.Mig
 		return false, err
 	}
 	if next.Older != 0 {
-		wiped, err := r.wipe(ctx, v, next)
+		cleared, err := r.clearDisk(ctx, v, next)
 		if err != nil {
 			return false, err
 		}
-		if !wiped { // An operator has accepted the outdated disk, or has put the up-to-date disk back.
+		if !cleared { // An operator has accepted the outdated disk, or has put the up-to-date disk back.
 			return true, r.CancelMigration(ctx, next.ID)
 		}
 	}

@@ -58,7 +58,7 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 		return err
 	}
 
-	// A rebuild wipes the outdated disk. If the other nodes cannot supply its ranges, that disk has the best copy that
+	// A rebuild clears the outdated disk. If the other nodes cannot supply its ranges, that disk has the best copy that
 	// is left.
 	intact := v.Intact(ctx)
 	for _, queue := range []bool{false, true} { // The first pass only checks that every node can be rebuilt.
@@ -88,7 +88,7 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 	return nil
 }
 
-// queueOlder returns t with a pending migration that wipes a node's outdated copy of its disk and rebuilds the data
+// queueOlder returns t with a pending migration that clears a node's outdated copy of its disk and rebuilds the data
 // under a new UUID. If the node has a pending migration to join or leave, queueOlder only marks that one as failed.
 func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid string) (coord.Topology, error) {
 	n := t.Node(m.Node)
@@ -114,10 +114,10 @@ func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid stri
 	return topology.Queue(t, m)
 }
 
-// wipe deletes the data on the outdated disk copy that a migration replaces, but only while the other nodes can
+// clearDisk drops the data on the outdated disk copy that a migration replaces, but only while the other nodes can
 // rebuild the data. done is false if the disk is not outdated after all.
-func (r *Rebalancer) wipe(ctx context.Context, v *cluster.View, next *coord.Migration) (done bool, err error) {
-	// An earlier attempt may have wiped the disk. After a restart, such a node responds only to the new UUID.
+func (r *Rebalancer) clearDisk(ctx context.Context, v *cluster.View, next *coord.Migration) (done bool, err error) {
+	// An earlier attempt may have cleared the disk. After a restart, such a node responds only to the new UUID.
 	if who, err := r.cluster.Identify(ctx, *next.Joining); err == nil && who.UUID == next.Joining.UUID {
 		return true, nil
 	}

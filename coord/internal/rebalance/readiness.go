@@ -21,7 +21,7 @@ type readiness struct {
 func (r readiness) check(ctx context.Context, v *cluster.View, m *coord.Migration) error {
 	t := &v.Topology
 	if m.Older != 0 || m.Force || (m.Node != "" && t.Node(m.Node) == nil) {
-		return nil // Rebalancer.wipe, queueRemoval and impossible check these migrations.
+		return nil // Rebalancer.clearDisk, queueRemoval and impossible check these migrations.
 	}
 
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)

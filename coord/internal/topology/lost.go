@@ -49,7 +49,7 @@ func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topolog
 	next := NextVersion(t)
 	m := Replacement(&next, joining.ID)
 	if m.Joining.UUID != joining.UUID {
-		m.Older = 0 // The replacement disk is empty, so there is no outdated disk copy to wipe.
+		m.Older = 0 // The replacement disk is empty, so there is no outdated disk copy to clear.
 		if m.Partial {
 			// Any consent to data loss covered only the old disk's corrupt token spans.
 			m.Partial = false

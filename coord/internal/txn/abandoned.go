@@ -13,14 +13,15 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// sweepWindow limits how many abandoned transaction records are deleted concurrently.
-const sweepWindow = 8
+// abandonedWindow limits how many abandoned transaction records are deleted concurrently.
+const abandonedWindow = 8
 
-// Sweep cleans up after dead coordinators, in case no request does. found holds locked keys, whose locks are removed,
-// and abandoned transaction records, which are deleted. A record stays if the record has changed since the scan.
-func (m *Manager) Sweep(ctx context.Context, found []cluster.FoundKey) error {
+// ResolveAbandoned cleans up after dead coordinators, in case no request does. found holds locked keys, whose locks are
+// removed, and abandoned transaction records, which are deleted. A record stays if the record has changed since the
+// scan.
+func (m *Manager) ResolveAbandoned(ctx context.Context, found []cluster.FoundKey) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(sweepWindow)
+	group.SetLimit(abandonedWindow)
 	for _, k := range found {
 		tenant := coord.TenantOfKeyspace(k.Keyspace)
 		if lock := k.Newest.Lock; lock != nil {

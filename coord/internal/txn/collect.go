@@ -60,7 +60,7 @@ func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding)
 				take(&f)
 			}
 		case <-g.memberEnded:
-			g.prune()
+			g.removeEnded()
 			g.abandonUnused(keys, &flow)
 		case <-stalled.C:
 			// Silent replicas must not delay the transactions on other keys. The members that need those replicas move
@@ -333,7 +333,7 @@ func (g *group) checkKeys(heads protocol.ReadOptions) error {
 		}
 	}
 	err := g.gather(keys, len(keys), start, take) // Versions are small, so all reads start at once.
-	g.prune()
+	g.removeEnded()
 	if err != nil {
 		return err
 	}

@@ -158,7 +158,7 @@ func (g *group) run() (unfinished []*member) {
 				tx.fail(err)
 			}
 		}
-		g.prune()
+		g.removeEnded()
 	}
 
 	g.release(nil) // An attempt that has not committed may still hold locks.
@@ -221,8 +221,8 @@ func (g *group) signalMemberEnded() {
 	}
 }
 
-// prune removes the members that have ended.
-func (g *group) prune() { g.remove((*member).ended) }
+// removeEnded removes the members that have ended.
+func (g *group) removeEnded() { g.remove((*member).ended) }
 
 // remove takes members out of the group, and returns those that have not ended.
 func (g *group) remove(leaves func(*member) bool) (removed []*member) {

@@ -21,7 +21,8 @@ const (
 	maxSpares = 3 * targetGroups
 	// quarantineTime is how long a transaction record is not reused after an operation on it has failed.
 	quarantineTime = time.Minute
-	// poolLifetime is how long a tenant's unused pool of transaction records is kept. Sweep deletes the records later.
+	// poolLifetime is how long a tenant's unused pool of transaction records is kept.
+	// ResolveAbandoned deletes the records later.
 	poolLifetime = coord.RecordLifetime / 4
 )
 
@@ -90,7 +91,8 @@ func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) 
 	r := p.next()
 
 	// A record is named after its coordinator, whose former name another process may have taken. Sharing its records
-	// would be safe, but the two would abort each other's transactions. So the former record is left to Sweep.
+	// would be safe, but the two would abort each other's transactions. So the former record is left to
+	// ResolveAbandoned.
 	owner := nodeID()
 	isNew := r.pool == nil
 	if isNew || r.owner != owner {

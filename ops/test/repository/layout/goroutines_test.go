@@ -20,7 +20,7 @@ func withoutRecovery() []string {
 		console.serveChanges`,
 		// The work is maintenance, for which no request waits.
 		`cluster.RunAll cluster.retire console.New entry.writeUnlessRepeated gc.deleteEnded gc.Run handoff.Run
-		gc.run handoff.startReplays isolation.probeMajority kv.Run txn.Sweep writelog.New`,
+		gc.run handoff.startReplays isolation.probeMajority kv.Run txn.ResolveAbandoned writelog.New`,
 		// The goroutine calls only what recovers by itself: a state machine through operation.step, a waiter through
 		// operation.callBack, the loading of a tenant, the opening of an operation, or the serving of a stream.
 		`kv.Done kv.setTimer kv.cancellable kv.reserveOrYield kv.resume kv.StartTransfer kv.StartWrite kv.StartRead
