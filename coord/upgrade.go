@@ -19,9 +19,6 @@ const (
 	NewestClusterVersion ClusterVersion = ClusterVersion5
 )
 
-// ClusterVersion2 is the version with which a data directory begins its index of the keys by name.
-const ClusterVersion2 ClusterVersion = 2
-
 // ClusterVersion3 is the cluster version of release 0.3.0.
 const ClusterVersion3 ClusterVersion = 3
 

@@ -48,7 +48,7 @@ func TestAllocations(t *testing.T) {
 // A cached key needs memory only for its name, its clock and its value.
 func TestAllocationsOfAScanByName(t *testing.T) {
 	const keys = 1000
-	n := openIndexedNode(t)
+	n := openTestNode(t, NodeOptions{})
 	for i := range keys {
 		mustApply(t, n, fmt.Sprint("key", i), testVersion(1, []byte("value")))
 	}

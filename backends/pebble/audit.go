@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
+	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
@@ -24,79 +25,73 @@ var ErrMiscounted = errors.New("corrected a difference from the records")
 // hash tree, the sizes and the number of keys, both in memory and as a restart would load them.
 // A node audits itself once in each NodeOptions.ScrubPeriod.
 func (n *Node) Audit(ctx context.Context) error {
-	// The node's own goroutine does the work, so that passes do not overlap, and Close waits for them.
-	result := make(chan error, 1)
-	audit := func() {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(n.background, cancel)()
-		result <- n.auditor.audit(ctx)
-	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.background, cancel)()
 
-	for requests := n.auditor.requests; ; {
-		select {
-		case requests <- audit:
-			requests = nil
-		case err := <-result:
-			return err
-		case <-n.background.Done():
-			return fmt.Errorf("audit: %w", errClosed)
-		case <-ctx.Done():
-			return fmt.Errorf("audit: %w", ctx.Err())
-		}
+	err := n.auditor.exclusively(ctx, n.auditor.audit)
+	if err != nil && n.closed.Load() {
+		return fmt.Errorf("audit: %w", errClosed)
 	}
+	if err != nil {
+		return fmt.Errorf("audit: %w", err)
+	}
+	return nil
 }
 
 // auditor makes the passes over all records. The same pass checks a counted hash tree, and builds a missing one.
 type auditor struct {
-	node     *Node
-	wake     chan struct{} // wake is signalled when the tree may need to be counted.
-	requests chan func()
+	records  *records
+	tree     *hashTree
+	expiries *expiryIndex
+	stamped  *stampedKeys
+	tasks    tasks
+	jobs     *jobs.Set
 
-	// audited is when the last pass ended, in Unix nanoseconds.
-	audited atomic.Int64
-	// stored is set if that time and the tree are kept on disk. It belongs to the committer goroutine.
-	stored bool
+	nodeID string
+	period time.Duration
+	wall   func() time.Time
+
+	busy    chan struct{} // busy has an element during a pass, and for ever once the node is closed.
+	audited atomic.Int64  // audited is when the last pass ended, in Unix nanoseconds.
 }
 
-// load takes the number under layout.AuditedKey, which exists from cluster version 4 on.
-func (a *auditor) load(audited uint64) {
-	a.stored = audited != 0
-	a.audited.Store(cmp.Or(int64(audited), a.node.opts.Wall().UnixNano()))
-}
-
-// beginStoring makes the node keep its tree on disk from now on.
-func (a *auditor) beginStoring(b *layout.Batch) {
-	if !a.stored {
-		a.stored = true
-		a.save(b)
-		a.node.tree.EnableLog()
+func (a *auditor) load(db *pebble.DB, w *writer) error {
+	audited, err := layout.Number(db, layout.AuditedKey)
+	a.audited.Store(cmp.Or(int64(audited), a.wall().UnixNano()))
+	if audited == 0 {
+		a.save(w) // Otherwise each restart would postpone the first audit.
 	}
+	return err
 }
 
-func (a *auditor) save(b *layout.Batch) {
-	if a.stored {
-		b.PutNumber(layout.AuditedKey, uint64(max(a.audited.Load(), 1)))
-		b.PutNumber(layout.AuditResumeKey, 0)
-	}
+func (a *auditor) save(w *writer) {
+	w.PutNumber(layout.AuditedKey, uint64(max(a.audited.Load(), 1)))
+	w.PutNumber(layout.AuditResumeKey, 0)
 }
 
-func (a *auditor) signal() {
+// exclusively makes a pass when no other is running.
+func (a *auditor) exclusively(ctx context.Context, pass func(context.Context) error) error {
 	select {
-	case a.wake <- struct{}{}:
-	default:
+	case a.busy <- struct{}{}:
+		defer func() { <-a.busy }()
+		return pass(ctx)
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
+
+// close waits for a running pass, whose context has ended, and allows no further one.
+func (a *auditor) close() { a.busy <- struct{}{} }
 
 // untilDue returns the time until the next audit, or 0. Each node has its own fixed moment in the period,
 // so restarts postpone nothing, and the replicas of a key rarely read their disks at the same time.
 func (a *auditor) untilDue() time.Duration {
-	opts := &a.node.opts
-	period := opts.ScrubPeriod
-	phase := time.Duration(uint64(ring.VnodeToken(opts.ID, 0)) % uint64(period))
+	period := a.period
+	phase := time.Duration(uint64(ring.VnodeToken(a.nodeID, 0)) % uint64(period))
 	due := time.Unix(0, a.audited.Load()).Add(phase).Truncate(period).Add(period - phase)
 
-	wait := due.Sub(opts.Wall())
+	wait := due.Sub(a.wall())
 	if wait > 2*period {
 		return 0 // The clock was far ahead at the last audit, which must not suspend all further ones.
 	}
@@ -109,41 +104,25 @@ const (
 	recountRest  = 4
 )
 
-// run makes the passes that are due or requested, until the node is closed.
-func (a *auditor) run() {
-	n := a.node
-	for {
-		var pause time.Duration
-		if !n.tree.Totals().Counted || a.untilDue() == 0 {
-			began := time.Now()
-			if err := a.resume(n.background); err != nil && n.Unavailable() == nil {
-				n.warn(err)
-			}
-			pause = n.opts.ScrubPeriod / 16 // A pass that keeps failing must not keep the disk busy.
-			if !n.tree.Totals().Counted {
-				pause = min(pause, recountAfter+recountRest*time.Since(began)) // Quotas and repair wait for the tree.
-			}
-		}
-		if n.tree.Totals().Counted {
-			pause = max(pause, a.untilDue())
-		}
-
-		select {
-		case <-n.background.Done():
-			return
-		case <-time.After(pause):
-		case <-a.wake:
-		case audit := <-a.requests:
-			audit()
-		}
+// work is the job that makes a pass when one is due.
+func (a *auditor) work(ctx context.Context) (rest time.Duration, err error) {
+	if a.tree.Totals().Counted && a.untilDue() > 0 {
+		return a.untilDue(), nil
 	}
+
+	began := time.Now()
+	err = a.exclusively(ctx, a.resume)
+	rest = a.period / 16 // A pass that keeps failing must not keep the disk busy.
+	if !a.tree.Totals().Counted {
+		return min(rest, recountAfter+recountRest*time.Since(began)), err // Quotas and repair wait for the tree.
+	}
+	return max(rest, a.untilDue()), err
 }
 
 // resume finishes the pass that a restart has interrupted, or else makes a complete one.
 func (a *auditor) resume(ctx context.Context) error {
-	n := a.node
-	next, err := layout.Number(n.db, layout.AuditResumeKey)
-	if err != nil || next == 0 || !n.tree.Totals().Counted {
+	next, err := layout.Number(a.records.db, layout.AuditResumeKey)
+	if err != nil || next == 0 || !a.tree.Totals().Counted {
 		return a.audit(ctx)
 	}
 
@@ -151,34 +130,29 @@ func (a *auditor) resume(ctx context.Context) error {
 	if errors.Is(err, errRemainderDiffers) || errors.Is(err, errRecountCancelled) {
 		return a.audit(ctx) // Only a count of all records can replace the tree.
 	}
-	if err == nil {
-		err = a.checkDisk()
-	}
 	if err != nil {
-		return fmt.Errorf("audit: %w", err)
+		return err
 	}
-	return nil
+	return a.checkDisk(ctx)
 }
 
 var errRemainderDiffers = errors.New("the remaining records differ from the hash tree")
 
 // checkRemainder compares the tree's checksums with the records from a token on. The sizes wait for the next pass.
 func (a *auditor) checkRemainder(ctx context.Context, next ring.Token) error {
-	n := a.node
-	r := n.tree.Begin(n.tree.Remainder(next))
-	defer n.tree.End(r)
-	pace := a.pacer(r)
-	if err := n.recount(ctx, r, pace, nil); err != nil {
+	r := a.tree.Begin(a.tree.Remainder(next))
+	defer a.tree.End(r)
+	pace := a.pacer(ctx, r)
+	if err := a.tree.recount(ctx, r, pace, nil); err != nil {
 		return err
 	}
 
-	return n.commitDerived(func(b *layout.Batch) error {
-		if _, ok := n.tree.Confirm(r); !ok {
+	return a.tasks.await(ctx, func(t *turn) error {
+		if _, ok := a.tree.Confirm(r); !ok {
 			return errRemainderDiffers
 		}
-		a.finish(b)
-		pace.job.Report(1)
-		return nil
+		pace.pass.Report(1)
+		return a.finish(t)
 	})
 }
 
@@ -186,35 +160,34 @@ func (a *auditor) checkRemainder(ctx context.Context, next ring.Token) error {
 const auditCheckpoints = 64
 
 // pacer begins the job of a pass, which records its progress on disk.
-func (a *auditor) pacer(r *hashtree.Recount) *recordPacer {
-	n := a.node
-	pace := &recordPacer{job: n.jobs.Begin("audit")}
+func (a *auditor) pacer(ctx context.Context, r *hashtree.Recount) *recordPacer {
+	pace := &recordPacer{pass: a.jobs.Begin("audit")}
 	var recordedAt int64
 	pace.betweenParts = func() error {
-		if pace.records-recordedAt < n.records.count.Load()/auditCheckpoints {
+		if pace.records-recordedAt < a.records.count.Load()/auditCheckpoints {
 			return nil
 		}
 		recordedAt = pace.records
 
-		return n.commitDerived(func(b *layout.Batch) error {
-			if !a.stored || !n.tree.Totals().Counted || n.space.CheckSmall() != nil {
-				return nil
+		return unlessFull(a.tasks.commit(ctx, bookkeeping, func(w *writer) error {
+			if a.tree.Totals().Counted {
+				// After a difference, next is 0, so that a restart cannot skip the correction.
+				next, _ := a.tree.Confirm(r)
+				w.PutNumber(layout.AuditResumeKey, uint64(next))
 			}
-			// After a difference, next is 0, so that a restart cannot skip the correction.
-			next, _ := n.tree.Confirm(r)
-			b.PutNumber(layout.AuditResumeKey, uint64(next))
 			return nil
-		})
+		}))
 	}
 	return pace
 }
 
 // finish records the end of a pass.
-func (a *auditor) finish(b *layout.Batch) {
-	a.audited.Store(a.node.opts.Wall().UnixNano())
-	if a.node.space.CheckSmall() == nil {
-		a.save(b)
-	}
+func (a *auditor) finish(t *turn) error {
+	a.audited.Store(a.wall().UnixNano())
+	return unlessFull(t.commit(bookkeeping, func(w *writer) error {
+		a.save(w)
+		return nil
+	}))
 }
 
 // audit makes one complete pass.
@@ -223,28 +196,24 @@ func (a *auditor) audit(ctx context.Context) error {
 	for errors.Is(err, errRecountCancelled) {
 		err = a.checkMemory(ctx)
 	}
-	if err == nil {
-		err = a.checkDisk()
-	}
 	if err != nil {
-		return fmt.Errorf("audit: %w", err)
+		return err
 	}
-	return nil
+	return a.checkDisk(ctx)
 }
 
 // checkMemory recounts the records, and makes the tree in memory equal the result.
 func (a *auditor) checkMemory(ctx context.Context) error {
-	n := a.node
-	r := n.tree.Begin(ring.Everything())
-	defer n.tree.End(r)
+	r := a.tree.Begin(ring.Everything())
+	defer a.tree.End(r)
 
 	// A node without a tree has an empty key cache too, and fills both in one pass.
 	var load resident.Load
 	var building bool
-	err := n.betweenCommits(func() error {
-		building = !n.tree.Totals().Counted
+	err := a.tasks.await(ctx, func(*turn) error {
+		building = !a.tree.Totals().Counted
 		if building {
-			load = n.records.cache.BeginLoad()
+			load = a.records.cache.BeginLoad()
 		}
 		return nil
 	})
@@ -255,12 +224,12 @@ func (a *auditor) checkMemory(ctx context.Context) error {
 	// Whatever else needs to see each record belongs here, so that the records are read only once.
 	eachRecord := func(_ pebble.Reader, at coord.Position, rec *record) error {
 		if building {
-			n.records.cache.load(load, new(n.records.entryOf(at, rec)))
+			a.records.cache.add(load, new(a.records.entryOf(at, rec)))
 		}
 		return nil
 	}
-	pace := a.pacer(r)
-	if err := n.recount(ctx, r, pace, eachRecord); err != nil {
+	pace := a.pacer(ctx, r)
+	if err := a.tree.recount(ctx, r, pace, eachRecord); err != nil {
 		return err
 	}
 	if building {
@@ -270,48 +239,50 @@ func (a *auditor) checkMemory(ctx context.Context) error {
 	// Values have expired during the pass. The sizes can be compared only at the same cutoff.
 	var difference error
 	for arrived := false; !arrived; {
-		err := n.commitDerived(func(b *layout.Batch) (err error) {
-			if !n.tree.Running(r) {
+		err := a.tasks.await(ctx, func(t *turn) (err error) {
+			if !a.tree.Running(r) {
 				return errRecountCancelled
 			}
-			arrived, err = r.CatchUp(n.expiries, n.tree.Cutoff())
-			if arrived {
-				difference = a.settle(b, r)
+			arrived, err = r.CatchUp(a.expiries.Index, a.tree.Cutoff())
+			if !arrived {
+				return err
 			}
-			return err
+			err = t.commit(refresh, func(w *writer) error {
+				difference = a.settle(w, r)
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			return a.finish(t)
 		})
 		if err != nil {
 			return err
 		}
 	}
-	pace.job.Report(1)
+	pace.pass.Report(1)
 	return difference
 }
 
 // settle corrects the tree and the number of keys by a finished recount, and returns what was wrong.
-// settle runs on the committer goroutine.
-func (a *auditor) settle(b *layout.Batch, r *hashtree.Recount) (difference error) {
-	n := a.node
-
+func (a *auditor) settle(w *writer, r *hashtree.Recount) (difference error) {
 	// After damage, differences are expected: nobody could count the lost keys, or the lost entries of expiries.
-	trusted := n.tree.Totals().Counted && !n.records.unindexed.Load()
+	trusted := a.tree.Totals().Counted && !a.records.unindexed.Load()
 	if trusted {
-		difference = n.tree.Summary().Compare(r.Summary())
+		difference = a.tree.Summary().Compare(r.Summary())
 	}
-	if !trusted || difference != nil || r.Refines(n.tree) {
-		n.tree.Adopt(b, r)
-		n.forgetter.noteKeyspaces()
+	if !trusted || difference != nil || r.Refines(a.tree.Tree) {
+		a.tree.Adopt(w.Batch, r)
+		a.stamped.noteKeyspaces()
 	}
-	n.treeKeeper.signal() // The ring may have changed during the pass, or there may be memory for more edges now.
+	a.tree.noteRing() // The ring may have changed during the pass, or there may be memory for more edges now.
 
-	keys := n.tree.Totals().Keys
-	previous := n.records.count.Swap(keys)
-	if previous != keys {
-		b.PutNumber(layout.KeyCountKey, uint64(keys))
+	keys := a.tree.Totals().Keys
+	if previous := a.records.count.Load(); previous != keys {
+		a.records.count.set(w, keys)
 		difference = cmp.Or(difference, fmt.Errorf("the number of keys is %d, want %d", previous, keys))
 	}
 
-	a.finish(b)
 	if !trusted || difference == nil {
 		return nil
 	}
@@ -319,15 +290,14 @@ func (a *auditor) settle(b *layout.Batch, r *hashtree.Recount) (difference error
 }
 
 // checkDisk compares what a restart would load with the tree in memory, and has it written again if it differs.
-func (a *auditor) checkDisk() error {
-	n := a.node
+func (a *auditor) checkDisk(ctx context.Context) error {
 	var snapshot *pebble.Snapshot
 	var want *hashtree.Summary
 	var wantKeys int64
-	err := n.betweenCommits(func() error {
-		snapshot = n.db.NewSnapshot()
-		want = n.tree.LogSummary()
-		wantKeys = n.records.count.Load()
+	err := a.tasks.await(ctx, func(*turn) error {
+		snapshot = a.records.db.NewSnapshot()
+		want = a.tree.LogSummary()
+		wantKeys = a.records.count.Load()
 		return nil
 	})
 	if err != nil {
@@ -342,13 +312,13 @@ func (a *auditor) checkDisk() error {
 	if difference == nil && want != nil {
 		difference = hashtree.VerifyLog(snapshot, want)
 	}
-	if difference == nil || !n.tree.Totals().Counted { // The removal of damage also cuts into snapshots.
+	if difference == nil || !a.tree.Totals().Counted { // The removal of damage also cuts into snapshots.
 		return nil
 	}
 
-	err = n.commitDerived(func(b *layout.Batch) error {
-		n.tree.DiscardLog(b)
-		b.PutNumber(layout.KeyCountKey, uint64(n.records.count.Load()))
+	err = a.tasks.commit(ctx, refresh, func(w *writer) error {
+		a.tree.DiscardLog(w.Batch)
+		a.records.count.save(w)
 		return nil
 	})
 	return cmp.Or(err, fmt.Errorf("%w: on disk, %w", ErrMiscounted, difference))

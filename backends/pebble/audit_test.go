@@ -23,7 +23,7 @@ import (
 // withStoredTree runs a test in virtual time, on a node that has written its first checkpoint.
 func withStoredTree(t *testing.T, opts NodeOptions, test func(*testing.T, *Node)) {
 	virtualtime.Test(t, func(t *testing.T) {
-		n := upgrade(t, openTestNode(t, opts))
+		n := openTestNode(t, opts)
 		time.Sleep(time.Second)
 		test(t, n)
 	})
@@ -111,7 +111,7 @@ func TestCountsSurviveACrash(t *testing.T) {
 		if got, err := n.Sizes(t.Context(), []string{"t"}); !slices.Equal(got, want) || hasRecounted(n) {
 			t.Errorf("sizes %+v, error %v, want %+v without a recount", got, err, want)
 		}
-		if got := n.forgetter.keyspaces(); len(got) != 1 {
+		if got := n.stamped.keyspaces(); len(got) != 1 {
 			t.Errorf("the keyspaces with stamped keys are %q", got)
 		}
 		must.Succeed(t, n.Audit(t.Context()))
@@ -148,7 +148,7 @@ func TestCacheLoadStopsWithoutRoom(t *testing.T) {
 		time.Sleep(time.Second)
 
 		before := visitedBlocks(n)
-		must.Succeed(t, loadCache(n))
+		must.Succeed(t, n.cacheLoader.fill(t.Context()))
 		if blocks := visitedBlocks(n) - before; blocks > 20 {
 			t.Errorf("the load has visited %d blocks", blocks)
 		}
@@ -166,7 +166,7 @@ func TestCacheLoadStopsWithoutRoom(t *testing.T) {
 func TestUnusableLogIsReplaced(t *testing.T) {
 	for name, spoil := range map[string]func(*testing.T, *Node) *Node{
 		"malformed": func(t *testing.T, n *Node) *Node {
-			storeRaw(t, n, []byte{layout.Tree, 0xff}, nil)
+			spoilTree(t, n)
 			return reopen(t, n)
 		},
 		"much less memory": func(t *testing.T, n *Node) *Node {
@@ -193,6 +193,7 @@ func TestFailedCountIsRepeatedSoon(t *testing.T) {
 		n := openTestNode(t, NodeOptions{})
 		unreadable := layout.AppendKey(nil, layout.Record, &coord.Position{Keyspace: "t", Key: "k"})
 		storeRaw(t, n, unreadable, nil)
+		spoilTree(t, n)
 		n = reopen(t, n)
 		time.Sleep(time.Second)
 		if n.tree.Totals().Counted {
@@ -221,10 +222,7 @@ func TestAuditCorrectsDifferences(t *testing.T) {
 			"on disk, the checksums":   func(b *layout.Batch) { n.tree.Log(b, overwrite) },
 			"on disk, the number":      func(b *layout.Batch) { b.PutNumber(layout.KeyCountKey, 7) },
 		} {
-			must.Succeed(t, n.commitDerived(func(b *layout.Batch) error {
-				spoil(b)
-				return nil
-			}))
+			mustCommit(t, n, func(w *writer) { spoil(w.Batch) })
 			if err := n.Audit(t.Context()); !errors.Is(err, ErrMiscounted) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got error %v, want %q", err, want)
 			}
@@ -242,7 +240,7 @@ func TestAuditDuringWritesAndExpiries(t *testing.T) {
 		for i := 0; len(result) == 0; i++ {
 			mustApply(t, n, fmt.Sprint("k", i), expiringVersion(2, time.Now().Add(time.Millisecond).UnixNano(), 10))
 			time.Sleep(100 * time.Microsecond)
-			n.countExpired()
+			n.expirer.countExpired(t.Context())
 		}
 		must.Succeed(t, <-result)
 	})
@@ -261,20 +259,19 @@ func TestAuditContinuesAfterARestart(t *testing.T) {
 		// An audit warns of an error that appears during the restart only if it reads that part of the ring.
 		for want, token := range []ring.Token{0, ring.Everything().Last} {
 			weeks.Add(1)
-			n.auditor.signal()
+			n.tree.uncounted.Notify()
 			for resumesAt() == 0 {
 				if n.auditor.untilDue() > 0 {
 					t.Fatal("the audit has ended without recording its progress")
 				}
 				time.Sleep(100 * time.Microsecond)
 			}
-			must.Succeed(t, n.commitDerived(func(b *layout.Batch) error {
-				n.tree.Log(b, []hashtree.Change{{
+			mustCommit(t, n, func(w *writer) {
+				n.tree.Log(w.Batch, []hashtree.Change{{
 					Key:    &coord.Position{Token: token, Keyspace: "t", Key: "k"},
 					Before: new(testVersion(1, nil).Head), After: new(testVersion(2, nil).Head),
 				}})
-				return nil
-			}))
+			})
 
 			n = reopen(t, n)
 			time.Sleep(time.Second)
@@ -315,6 +312,7 @@ func TestLargeNodeReadsNoChecksumsWhileItCounts(t *testing.T) {
 			mustApply(t, n, fmt.Sprint(i), testVersion(1, value))
 		}
 
+		spoilTree(t, n)
 		n = reopen(t, n)
 		req := coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}}
 		if _, err := n.Checksums(t.Context(), req); !errors.Is(err, coord.ErrReplicaUnavailable) {

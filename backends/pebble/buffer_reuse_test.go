@@ -12,12 +12,12 @@ type reusesBuffer struct{}
 
 func (reusesBuffer) Done(c *coord.Call) { clear(c.Version.Value) }
 
-func TestPrepareOutlivesTheBufferOfAWriteInItsBatch(t *testing.T) {
+func TestPrepareOutlivesTheBufferOfAWriteInItsGroup(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	prepared := make(finished, 1)
 
-	// Calls that arrive while the committer runs a task form the next batch.
-	must.Succeed(t, n.calls.run(t.Context(), 0, func() error {
+	// Calls that arrive while the committer runs a task form the next group.
+	must.Succeed(t, n.tasks.run(t.Context(), 0, func(*turn) error {
 		n.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k",
 			Version: testVersion(1, []byte("value")), Caller: reusesBuffer{},

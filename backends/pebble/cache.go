@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
@@ -111,8 +113,22 @@ func (c *cache) fill(e *entry, stamp resident.Stamp) {
 	c.Fill(new(scratch).key(&e.key), new(scratch).record(e), stamp)
 }
 
-func (c *cache) commit(e *entry) { c.Commit(new(scratch).key(&e.key), new(scratch).record(e)) }
-
-func (c *cache) load(l resident.Load, e *entry) {
+// add adds a stored key to a load of the cache.
+func (c *cache) add(l resident.Load, e *entry) {
 	l.Add(new(scratch).key(&e.key), new(scratch).record(e))
 }
+
+func (c *cache) apply(w *writer, changes []change) {
+	w.whenDurable(func() {
+		for i := range changes {
+			e := changes[i].after
+			c.Commit(new(scratch).key(&e.key), new(scratch).record(e))
+		}
+	})
+}
+
+// lose forgets all keys, because the cache cannot find those of a span. After a wipe, it knows that all are absent.
+func (c *cache) lose(w *writer, l *loss) { w.whenDurable(func() { c.Reset(l.wipe) }) }
+
+func (*cache) load(*pebble.DB, *writer) error { return nil } // The cacheLoader does that in the background.
+func (*cache) save(*writer)                   {}

@@ -171,8 +171,10 @@ func TestRecordsDoNotEvictTheKeysOfUsers(t *testing.T) {
 		if misses := callEach(t, n, coord.CallApply, stampedKey, 0, 2000); misses != 0 {
 			t.Errorf("%d new stamped keys were looked up on disk", misses)
 		}
+		// A start loads no values unless all of them fit.
+		kinds := map[string]coord.CallKind{"before": coord.CallRead, "after": coord.CallHead}
 		for _, when := range []string{"before", "after"} {
-			if misses := callEach(t, n, coord.CallRead, userKey, 0, 400); misses != 0 {
+			if misses := callEach(t, n, kinds[when], userKey, 0, 400); misses != 0 {
 				t.Errorf("%d reads of present and absent keys went to disk %s a restart", misses, when)
 			}
 			if !read(n, receiptKey(0)).Held.Exists() || !read(n, stampedKey(0)).Held.Exists() {

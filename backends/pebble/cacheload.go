@@ -1,14 +1,15 @@
 package pebble
 
 import (
+	"context"
 	"errors"
-	"fmt"
 	"math"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
+	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -20,43 +21,49 @@ const (
 	recordsPerIterator = 16 << 10
 )
 
-// keepCacheComplete loads the cache at the start if asked to, and again whenever evicted keys would all fit,
-// until the node is closed. While the hash tree is not counted, the auditor loads the cache instead.
-func keepCacheComplete(n *Node, load bool) {
-	cache := n.records.cache
-	for {
-		began := time.Now()
-		cache.Lend(n.tree.ExcessBytes())
-		if load {
-			cache.DropAbsent()
-			err := loadCache(n)
-			if err != nil && !errors.Is(err, coord.ErrIndexIncomplete) && n.Unavailable() == nil {
-				n.warn(fmt.Errorf("load the key cache: %w", err))
-			}
-		}
-		if !backoff.Sleep(n.background, reloadEvery+reloadRest*time.Since(began)) {
-			return
-		}
-
-		totals := n.tree.Totals()
-		load = totals.Counted && cache.HasRoom(n.records.count.Load()-totals.Receipts, totals.Receipts)
-	}
+// cacheLoader fills the key cache at the start, and again whenever evicted keys would all fit.
+// While the hash tree is not counted, the auditor fills the cache instead.
+type cacheLoader struct {
+	records *records
+	names   *nameIndex
+	tree    *hashtree.Tree
+	tasks   tasks
+	jobs    *jobs.Set
+	due     bool // due is set if the next call of work must load, even if the keys do not fit.
 }
 
-// cacheLoader is one load of the key cache.
-type cacheLoader struct {
-	node *Node
+func (c *cacheLoader) work(ctx context.Context) (rest time.Duration, err error) {
+	began := time.Now()
+	cache := c.records.cache
+	cache.Lend(c.tree.ExcessBytes())
+
+	totals := c.tree.Totals()
+	if c.due || (totals.Counted && cache.HasRoom(c.records.count.Load()-totals.Receipts, totals.Receipts)) {
+		c.due = false
+		cache.DropAbsent()
+		err = c.fill(ctx)
+	}
+	if errors.Is(err, coord.ErrIndexIncomplete) {
+		err = nil // Damage has interrupted the load, and is reported elsewhere.
+	}
+	return reloadEvery + reloadRest*time.Since(began), err
+}
+
+// cacheLoad is one load of the key cache.
+type cacheLoad struct {
+	*cacheLoader
+	ctx  context.Context
 	load resident.Load
 	pace recordPacer
 	last *coord.Position // last is the key after which a walk has paused, or nil at the start and at the end.
 }
 
-// loadCache fills the cache until it has all keys, or no more room.
-func loadCache(n *Node) error {
-	job := n.jobs.Begin("key_cache")
-	l := cacheLoader{node: n, pace: recordPacer{job: job}}
-	err := n.betweenCommits(func() error {
-		l.load = n.records.cache.BeginLoad()
+// fill loads the cache until it has all keys, or no more room.
+func (c *cacheLoader) fill(ctx context.Context) error {
+	pass := c.jobs.Begin("key_cache")
+	l := cacheLoad{cacheLoader: c, ctx: ctx, pace: recordPacer{pass: pass}}
+	err := c.tasks.await(ctx, func(*turn) error {
+		l.load = c.records.cache.BeginLoad()
 		return nil
 	})
 	if err != nil {
@@ -64,13 +71,13 @@ func loadCache(n *Node) error {
 	}
 
 	// The index by name is much smaller than the records, which are worth reading only if their values can stay.
-	totals := n.tree.Totals()
+	totals := c.tree.Totals()
 	walk := l.walkHeads
-	if totals.Bytes <= n.records.cache.Capacity() || !n.names.Heads.Complete() {
+	if totals.Bytes <= c.records.cache.Capacity() || !c.names.Heads.Complete() {
 		walk = l.walkRecords
 	}
 	for more := true; more; {
-		job.Report(float64(l.pace.records) / float64(max(totals.Keys, 1)))
+		pass.Report(float64(l.pace.records) / float64(max(totals.Keys, 1)))
 		after := l.last
 		l.last = nil
 		if err := walk(after); err != nil {
@@ -83,26 +90,24 @@ func loadCache(n *Node) error {
 	}
 
 	// The walk may have missed a key whose removal is not durable yet. That key must not seem absent before it is.
-	return n.betweenCommits(func() error {
+	return c.tasks.await(ctx, func(*turn) error {
 		l.load.Finish()
-		job.Report(1)
+		pass.Report(1)
 		return nil
 	})
 }
 
-func (l *cacheLoader) walkRecords(after *coord.Position) error {
-	n := l.node
-	return n.records.walk(n.background, n.db, coord.ScanRequest{Span: ring.Everything(), After: after}, l.visit)
+func (l *cacheLoad) walkRecords(after *coord.Position) error {
+	return l.records.walk(l.ctx, l.records.db, coord.ScanRequest{Span: ring.Everything(), After: after}, l.visit)
 }
 
-func (l *cacheLoader) walkHeads(after *coord.Position) error {
-	n := l.node
+func (l *cacheLoad) walkHeads(after *coord.Position) error {
 	var from coord.Position
 	if after != nil {
 		from = coord.Position{Keyspace: after.Keyspace, Key: after.Key + "\x00"}
 	}
-	return n.names.WalkHeads(n.db, from, func(at coord.Position, head []byte) (more bool, err error) {
-		rec, err := n.names.decode(&at, head)
+	return l.names.WalkHeads(l.records.db, from, func(at coord.Position, head []byte) (more bool, err error) {
+		rec, err := l.names.decode(&at, head)
 		if err != nil {
 			return false, err
 		}
@@ -110,10 +115,9 @@ func (l *cacheLoader) walkHeads(after *coord.Position) error {
 	})
 }
 
-func (l *cacheLoader) visit(at coord.Position, rec *record) (more bool, err error) {
-	n := l.node
-	n.records.cache.load(l.load, new(n.records.entryOf(at, rec)))
-	err = l.pace.step(n.background, &at, rec)
+func (l *cacheLoad) visit(at coord.Position, rec *record) (more bool, err error) {
+	l.records.cache.add(l.load, new(l.records.entryOf(at, rec)))
+	err = l.pace.step(l.ctx, &at, rec)
 
 	visits := l.pace.records
 	if visits%recordsPerIterator == 0 || (visits%checkEvery == 0 && l.load.Full()) {
@@ -124,9 +128,8 @@ func (l *cacheLoader) visit(at coord.Position, rec *record) (more bool, err erro
 
 // highestGuest returns an upper bound of the stored keys' ranks. With it, even a cache that has not seen all keys
 // knows that a new stamped key is absent.
-func (l *cacheLoader) highestGuest() resident.Rank {
-	n := l.node
-	keyspaces, known := n.tree.StampedKeyspaces()
+func (l *cacheLoad) highestGuest() resident.Rank {
+	keyspaces, known := l.tree.StampedKeyspaces()
 	if !known {
 		return math.MaxInt64
 	}
@@ -135,9 +138,9 @@ func (l *cacheLoader) highestGuest() resident.Rank {
 	for _, keyspace := range keyspaces {
 		// The order by name is the order by stamp.
 		scan := coord.ListRequest{Keyspace: keyspace, Order: coord.ByNameReversed, Prefix: coord.StampedPrefix}
-		err := n.names.Walk(n.db, &scan, func(at coord.Position, _ []byte) (more bool, err error) {
+		err := l.names.Walk(l.records.db, &scan, func(at coord.Position, _ []byte) (more bool, err error) {
 			highest = max(highest, rank(new(scratch).key(&at)))
-			return coord.StampOf(at.Key) <= 0, l.pace.step(n.background, &at, &record{})
+			return coord.StampOf(at.Key) <= 0, l.pace.step(l.ctx, &at, &record{})
 		})
 		if err != nil {
 			return math.MaxInt64

@@ -21,7 +21,8 @@ const (
 	maxUnrecorded    = 100
 )
 
-// catalog is the in-memory copy of the node's stored topology and tenant records. Only the committer goroutine writes.
+// catalog is the in-memory copy of the node's stored topology and tenant records. It changes only in a turn,
+// so a turn may read it without the lock.
 type catalog struct {
 	mu       sync.Mutex
 	topology storedTopology
@@ -36,7 +37,7 @@ type storedTopology struct {
 	Encoded []byte              `json:"encoded"`
 }
 
-func (c *catalog) load(db pebble.Reader) error {
+func (c *catalog) load(db *pebble.DB, _ *writer) error {
 	text, err := layout.Get(db, []byte(layout.CatalogKey))
 	if err == nil && text != nil {
 		err = json.Unmarshal(text, &c.topology)
@@ -54,6 +55,22 @@ func (c *catalog) load(db pebble.Reader) error {
 	})
 }
 
+func (c *catalog) save(w *writer) {
+	w.PutJSON([]byte(layout.CatalogKey), c.topology)
+	for _, r := range c.tenants {
+		putTenant(w, r)
+	}
+}
+
+func putTenant(w *writer, r coord.TenantRecord) { w.PutJSON(append([]byte{layout.Tenant}, r.ID...), r) }
+
+// encodedTopology returns the stored topology, which is empty until the node has joined a cluster.
+func (c *catalog) encodedTopology() []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.topology.Encoded
+}
+
 // find returns a tenant's record, or the zero record, and the index in c.tenants at which the record belongs.
 func (c *catalog) find(id string) (r coord.TenantRecord, at int) {
 	at, found := slices.BinarySearchFunc(c.tenants, id, func(r coord.TenantRecord, id string) int {
@@ -65,8 +82,8 @@ func (c *catalog) find(id string) (r coord.TenantRecord, at int) {
 	return r, at
 }
 
-// deleted reports whether the deletion of a keyspace's tenant is recorded. Only the committer may call deleted.
-func (c *catalog) deleted(keyspace string) bool {
+// deleted reports whether the deletion of a keyspace's tenant is recorded.
+func (c *catalog) deleted(_ *writer, keyspace string) bool {
 	r, _ := c.find(coord.TenantOfKeyspace(keyspace))
 	return r.Deletes(keyspace)
 }
@@ -121,7 +138,8 @@ func (n *Node) offerCatalog(ctx context.Context, req *coord.CatalogRequest) erro
 	// The task gets copies, because it may still run after ctx has ended the call.
 	topology := storedTopology{Stamp: req.Stamp, Encoded: bytes.Clone(req.Topology)}
 	tenants := slices.Clone(req.Tenants)
-	return n.calls.run(ctx, 0, func() error { return n.mergeCatalog(topology, tenants) })
+	merge := func(w *writer) error { return n.mergeCatalog(w, topology, tenants) }
+	return n.tasks.run(ctx, 0, func(t *turn) error { return t.commit(refresh, merge) })
 }
 
 // read returns the topology and the tenant records that req asks for. The node has the given number of keys.
@@ -190,21 +208,15 @@ func checkCatalogRequest(req *coord.CatalogRequest, self *coord.NodeDescription)
 	return fmt.Errorf("%w: %s", coord.ErrReplicaRejected, problem)
 }
 
-// mergeCatalog stores the offered topology and tenant records where they are newer than the node's own, in one commit.
-// mergeCatalog runs on the committer goroutine.
-func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord) error {
-	// This commit must not count as a change, which would raise the disk's generation. Each rise is recorded in the
-	// topology, which is then stored here, so an idle node's generation would rise for ever.
-	defer n.db.changed.Store(n.db.changed.Load())
-	c := &n.catalog
-	b := n.db.newBatch()
-	defer b.Close()
-	b.Sync = true // A metadata store that has lost writes is restored from this copy.
+// mergeCatalog stores the offered topology and tenant records where they are newer than the node's own.
+func (n *Node) mergeCatalog(w *writer, offered storedTopology, tenants []coord.TenantRecord) error {
+	c := n.catalog
+	w.Sync = true // A metadata store that has lost writes is restored from this copy.
 
 	topology := c.topology
-	if c.accepts(offered, n.records.count.Load()) {
+	if c.accepts(w, offered, n.records.count.Load()) {
 		topology = offered
-		b.PutJSON([]byte(layout.CatalogKey), topology)
+		w.PutJSON([]byte(layout.CatalogKey), topology)
 	}
 
 	// Another cluster's records say nothing about the tenants here, even if the ids are the same.
@@ -215,33 +227,38 @@ func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord
 		outdated := stored.After(r) || updates[r.ID].After(r) // A request may have several records of one id.
 		if sameCluster && r != stored && !outdated {
 			updates[r.ID] = r
-			b.PutJSON(append([]byte{layout.Tenant}, r.ID...), r)
+			putTenant(w, r)
 		}
 	}
-	if b.Empty() {
-		return b.Err // Nothing is new, unless the encoding has failed.
+	if w.Empty() {
+		return w.Err // Nothing is new, unless the encoding has failed.
 	}
 
-	// The topology's epoch is stored in the same commit. Readers see the new catalog only once it is durable.
-	if err := n.adopt(topology.Stamp.Epoch, b); err != nil {
+	// The topology's epoch is stored in the same commit.
+	if err := n.epoch.adopt(w, topology.Stamp.Epoch); err != nil {
 		return err
 	}
+	newRing := topology.Stamp.Epoch != c.topology.Stamp.Epoch || topology.Stamp.Cluster != c.topology.Stamp.Cluster
+	w.whenDurable(func() { c.publish(topology, updates) })
+	if newRing {
+		w.whenDurable(n.tree.noteRing)
+	}
+	return nil
+}
+
+// publish shows readers a topology and tenant records that are durable.
+func (c *catalog) publish(topology storedTopology, updates map[string]coord.TenantRecord) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if topology.Stamp.Epoch != c.topology.Stamp.Epoch || topology.Stamp.Cluster != c.topology.Stamp.Cluster {
-		n.treeKeeper.signal() // The ring may have changed.
-	}
 	c.topology = topology
 	for _, r := range updates {
 		c.history.add(r.ID, c.checksum)
 		c.put(r)
 	}
-	return nil
 }
 
 // accepts reports whether a topology replaces that of a node with the given number of keys.
-// Only the committer may call accepts.
-func (c *catalog) accepts(offered storedTopology, keys int64) bool {
+func (c *catalog) accepts(_ *writer, offered storedTopology, keys int64) bool {
 	if len(offered.Encoded) == 0 {
 		return false
 	}
@@ -250,7 +267,7 @@ func (c *catalog) accepts(offered storedTopology, keys int64) bool {
 }
 
 // vacant reports whether the node has neither tenants nor keys, so that another cluster may take over the node.
-// The caller must be the committer or hold c.mu.
+// The caller must have a turn or hold c.mu.
 func (c *catalog) vacant(keys int64) bool { return len(c.tenants) == 0 && keys == 0 }
 
 // cluster returns the id of the cluster that the node belongs to, or "".

@@ -7,12 +7,73 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/pairdb/coordinator/backends/pebble/internal/changelog"
+	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
 
 // maxLogReaders limits the concurrent reads of change logs, each of which builds a page in memory.
 const maxLogReaders = 32
+
+// changeLog tells watchers which keys have changed.
+type changeLog struct {
+	*changelog.Log
+	clock    *nodeClock
+	maxBytes int64
+	reporter expiry.Reporter
+	readers  chan struct{} // readers has an element for each running read.
+}
+
+func (c *changeLog) load(db *pebble.DB, _ *writer) (err error) {
+	c.Log, err = changelog.Open(db, c.clock.incarnation, c.maxBytes)
+	return err
+}
+
+func (c *changeLog) save(*writer) {}
+
+func (c *changeLog) apply(w *writer, changes []change) {
+	if !c.Watching() {
+		return
+	}
+	for i := range changes {
+		after := changes[i].after
+		// A copy that arrives after its expiry is logged now, because the reporter does not return to it.
+		expires := expiry.Position{At: after.head.Expires, Key: after.key}
+		late := expiry.Indexed(&after.head) && c.reporter.Passed(expires)
+		// A key that the commit has dropped again has no version to log.
+		if (changes[i].logged || late) && after.head.Exists() {
+			c.Add(w.Batch, &after.key, &after.head)
+		}
+	}
+	c.finish(w)
+}
+
+// finish follows the last entry that a commit adds.
+func (c *changeLog) finish(w *writer) {
+	c.Trim(w.Batch)
+	w.whenDurable(c.Publish)
+}
+
+// lose ends all logs if one may have a hole, which would hide changes. Watchers then learn that changes were forgotten.
+func (c *changeLog) lose(w *writer, l *loss) {
+	if l.touches(layout.Change) || l.touches(layout.Watch) {
+		w.RemoveAll(layout.Change, layout.Watch)
+		w.whenDurable(c.Clear)
+	}
+}
+
+// watch starts the log of a keyspace, unless it has one.
+func (c *changeLog) watch(t *turn, keyspace string) error {
+	return t.commit(fence, func(w *writer) error {
+		if !c.Watches(keyspace) {
+			w.whenDurable(c.Watch(w.Batch, keyspace))
+		}
+		return nil
+	})
+}
 
 // Changes implements coord.Replica. It returns the keyspace's matching changes after req.After, and waits up to
 // req.Wait if there are none yet.
@@ -29,7 +90,7 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 	}
 	if req.Now != 0 {
 		// Expiries are logged by the coordinators' clocks, because a coordinator ignores one that comes too early.
-		n.reporter.Hear(time.Unix(0, req.Now), n.opts.Wall())
+		n.changes.reporter.Hear(time.Unix(0, req.Now), n.opts.Wall())
 	}
 
 	// The epoch is read before the end of the log, so that all changes of earlier epochs lie before that end.
@@ -76,10 +137,10 @@ func (n *Node) awaitChange(ctx context.Context, req *coord.ChangesRequest) (*cha
 			return waiter, nil
 		}
 
-		// A keyspace has no log until somebody asks for it, and only the committer may start one.
+		// A keyspace has no log until somebody asks for it.
 		keyspace := strings.Clone(req.Keyspace)
-		watch := func() error { return n.changes.Watch(keyspace, n.db.commit) }
-		if err := n.calls.run(ctx, 0, watch); err != nil {
+		watch := func(t *turn) error { return n.changes.watch(t, keyspace) }
+		if err := n.tasks.run(ctx, 0, watch); err != nil {
 			return nil, fmt.Errorf("watch a keyspace: %w", err)
 		}
 	}
@@ -93,8 +154,8 @@ func (n *Node) readChanges(
 		return coord.ChangesPage{Next: end, Epoch: epoch}, nil
 	}
 	select {
-	case n.readers <- struct{}{}:
-		defer func() { <-n.readers }()
+	case n.changes.readers <- struct{}{}:
+		defer func() { <-n.changes.readers }()
 	case <-ctx.Done():
 		return coord.ChangesPage{}, fmt.Errorf("%w: read changes: %w", coord.ErrReplicaUnavailable, ctx.Err())
 	}

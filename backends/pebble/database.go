@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -77,9 +76,7 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log *logger) (*datab
 		return nil, layout.Explain(err)
 	}
 
-	opened := &database{DB: db, files: fs, lock: lock, log: log, latency: latency.NewMonitor()}
-	opened.changed.Store(true) // The previous run may have written after the disk's generation last rose.
-	return opened, nil
+	return &database{DB: db, files: fs, lock: lock, log: log, latency: latency.NewMonitor()}, nil
 }
 
 // lockDirectory locks a data directory, or fails with ErrInUse if another store has the lock.
@@ -104,22 +101,16 @@ type database struct {
 	lock    *pebble.Lock
 	log     *logger
 	latency *latency.Monitor
-	// changed is set if data may have been committed since diskstate.State.Generation, the counter by which
-	// coordinators detect a disk restored from an old copy, was last raised.
-	changed atomic.Bool
 	closing sync.RWMutex // closing keeps Close from running while the metrics are read.
 }
 
-func (db *database) newBatch() *layout.Batch { return layout.NewBatch(db.DB) }
-
-// commit makes a batch durable. A failed commit stops the node, because reads might still see the batch's changes.
+// commit makes a batch durable, for turn.commit. A failure stops the node, because reads might still see the batch.
 func (db *database) commit(b *layout.Batch) error {
 	if b.Err == nil && !b.Empty() {
 		db.files.forceSync.Store(b.Sync)
 		db.latency.Begin()
 		b.Err = b.Commit(pebble.Sync)
 		db.latency.End()
-		db.changed.Store(true)
 	}
 	if b.Err != nil {
 		db.files.freeze(fmt.Errorf("commit: %w", b.Err))
@@ -133,6 +124,14 @@ func (db *database) failure() error {
 		return fmt.Errorf("%w: storage node has failed: %w", coord.ErrReplicaUnavailable, err)
 	}
 	return nil
+}
+
+// fileBytes returns the size of all files, or 0 if Pebble must not be used after a fatal error.
+func (db *database) fileBytes() uint64 {
+	if db.files.inconsistent.Load() {
+		return 0
+	}
+	return db.Metrics().DiskSpaceUsage()
 }
 
 // Close closes the database and unlocks the directory.

@@ -1,9 +1,23 @@
 // Package pebble implements a storage node (coord.Replica) on Pebble, an embedded key-value store.
 //
-// One goroutine, the committer, decides on all writes and commits the waiting writes together (group commit).
+// The node has one record for each key, with the key's newest version. Everything else on its disk is either derived
+// from the records, such as the indexes and the hash tree, or is a little state of its own, such as the epoch.
+// derived.go lists both, and shows how to add an index. The package internal/layout lists the stored keys.
+//
+// # Writing
+//
+// One goroutine, the committer, makes all changes. It decides on the waiting writes and commits them together
+// (group.go). Any other goroutine that wants to change something asks the committer for a turn (committer.go).
+// Both end in turn.commit (commit.go), which writes the records and all that derives from them in one batch.
+// The invariants are checked on that way, and a violation fails the call (verify.go).
+//
+// Background work, such as building an index, consists of jobs. They share one loop (internal/jobs), and take short
+// turns, so that writes come first. Node.listJobs has them all.
+//
+// # Reading
+//
 // The heads of all keys, and then short values, stay in memory as far as the memory allows. A pool of readers
-// serves the remaining reads. The uncached keys of one batch or page are read concurrently too.
-// The package internal/layout lists the stored keys.
+// serves the remaining reads. The uncached keys of one group or page are read concurrently too.
 //
 // # Failures
 //
@@ -11,7 +25,10 @@
 // The node therefore stops at the first failed commit, and also when the data directory is removed. A stopped node
 // finishes every call with coord.ErrReplicaUnavailable, and reports the error through Node.Failed.
 //
-// A damaged block fails only the calls that need the block. The node reports the affected tokens, and deletes their
-// keys only when a coordinator is ready to rebuild the keys. Indexes, change logs and the node's own state are
-// repaired without help from other replicas.
+// A damaged block fails only the calls that need the block. If the block has records, the node reports their tokens,
+// and discards them only when a coordinator is ready to rebuild them from other replicas. Any other damage is cut out
+// at once. In both cases, each derived structure is told what is lost. An index is then built again in the background,
+// and is not read until it is complete. The node's own state is written again from memory.
+//
+// The command "make test PART=node" tests this package.
 package pebble

@@ -12,7 +12,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/erasure"
+	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -22,20 +24,59 @@ const (
 	maxErasePause = 10 * time.Minute
 	// onTimeSlowdown is how much slower than other jobs the eraser works while it keeps up with its schedule.
 	onTimeSlowdown = 4
-	// eraseLeastFree is the space that the eraser's own commits need. They may use more of the reserve than any
-	// other commit, because nothing else is sure to free a full disk.
-	eraseLeastFree = 1 << 20
 )
+
+// ledger records where the files may hold dead values. Package erasure describes it.
+type ledger struct {
+	*erasure.Ledger
+	wall func() time.Time
+	// unused reports, at a start, whether the node has never held a value.
+	unused func() bool
+}
+
+func (l *ledger) apply(w *writer, changes []change) {
+	for i := range changes {
+		ch := &changes[i]
+		if ch.before.size > 0 || !ch.exists() {
+			l.Note(w.Batch, erasure.SegmentOf(ch.after.key.Token))
+		}
+		if !ch.exists() {
+			l.Note(w.Batch, erasure.Indexes)
+		}
+	}
+}
+
+func (l *ledger) lose(w *writer, lost *loss) {
+	for _, span := range lost.tokens {
+		l.NoteSpan(w.Batch, span)
+	}
+}
+
+func (l *ledger) load(db *pebble.DB, w *writer) error {
+	l.Ledger = erasure.Load(db, w.Batch, l.wall, l.unused())
+	return nil
+}
+
+func (l *ledger) save(w *writer) { l.Save(w.Batch) }
 
 // eraser removes dead values from the node's files, and so also frees their space. It rewrites a dirty segment when the
 // segment is due. It rewrites all dirty segments if that frees much space, or if a coordinator asks for it.
 type eraser struct {
-	node   *Node
-	ledger *erasure.Ledger
-	wake   chan struct{}
-	own    *erasePass // own is the unfinished pass that the node has begun by itself, or nil. Only run uses it.
+	ledger   *ledger
+	expiries *expiryIndex
+	freed    *freedBytes
+	db       *database
+	dir      string
+	space    *space.Monitor
+	tasks    tasks
+	jobs     *jobs.Set
+	wake     jobs.Signal
 
-	// Only the committer goroutine uses these two fields.
+	// Only the job uses these two fields.
+	own   *erasePass // own is the unfinished pass that the node has begun by itself, or nil.
+	pause time.Duration
+
+	// Only turns use these two fields.
 	prepared     *erasePass // prepared is the pass that was cut when a time was last settled, or nil.
 	requestedFor int64      // requestedFor is the settled time that identifies the latest compaction.
 
@@ -63,8 +104,11 @@ type erasePass struct {
 var errOlderSnapshot = errors.New("a snapshot can still read the dead values")
 
 // Erase implements coord.Replica.
-func (n *Node) Erase(ctx context.Context, req coord.EraseRequest) (coord.EraseResponse, error) {
-	resp, err := n.eraser.serve(ctx, req)
+func (n *Node) Erase(ctx context.Context, req coord.EraseRequest) (resp coord.EraseResponse, err error) {
+	err = cmp.Or(n.Unavailable(), n.disk.Check(req.Generation))
+	if err == nil {
+		resp, err = n.eraser.serve(ctx, req)
+	}
 	if err != nil {
 		return coord.EraseResponse{}, fmt.Errorf("erase dead values: %w", err)
 	}
@@ -72,75 +116,76 @@ func (n *Node) Erase(ctx context.Context, req coord.EraseRequest) (coord.EraseRe
 }
 
 func (e *eraser) serve(ctx context.Context, req coord.EraseRequest) (resp coord.EraseResponse, err error) {
-	n := e.node
-	if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
-		return resp, err
+	if req.Compact {
+		if err := e.tasks.run(ctx, 0, func(t *turn) error { return e.request(t, req.Settled) }); err != nil {
+			return resp, err
+		}
+		return e.renewRequest(), nil
 	}
 
 	holdsExpired := make(chan bool, 1) // The task may still run after ctx has ended the call.
-	err = n.calls.run(ctx, 0, func() error {
-		expired, err := e.accept(req)
+	err = e.tasks.run(ctx, 0, func(t *turn) error {
+		expired, err := e.accept(t, req.Deadline, req.Settled)
 		holdsExpired <- expired
 		return err
 	})
 	if err != nil {
 		return resp, err
 	}
-	if req.Compact {
-		resp = e.renewRequest()
-	}
-	resp.HoldsExpired = <-holdsExpired
-	return resp, nil
+	return coord.EraseResponse{HoldsExpired: <-holdsExpired}, nil
 }
 
-// accept stores what a request tells, and prepares the requested pass. It runs on the committer goroutine.
-func (e *eraser) accept(req coord.EraseRequest) (holdsExpired bool, err error) {
-	if req.Compact {
-		return false, e.request(req.Settled)
-	}
-
-	n := e.node
-	if req.Settled > 0 {
-		holdsExpired, err = n.expiries.HasBefore(req.Settled)
+// accept stores a deadline and a settled time, as far as they are positive. A settled time says that the node has been
+// told of every death before it. The node later claims to have erased all those, so it checks the part that it can.
+func (e *eraser) accept(t *turn, deadline time.Duration, settled int64) (holdsExpired bool, err error) {
+	if settled > 0 {
+		holdsExpired, err = e.expiries.HasBefore(settled)
 		if err != nil {
 			return false, err
 		}
-		holdsExpired = holdsExpired || n.records.unindexed.Load()
+		// An incomplete index may lack the entry of such a value.
+		holdsExpired = holdsExpired || len(e.expiries.next()) > 0
 	}
 	if holdsExpired {
-		req.Settled = 0
+		// An expired value that is not stripped yet is still a record to Pebble, and every rewrite would keep it.
+		settled = 0
 	}
-	if req.Settled > 0 || req.Deadline > 0 {
-		if _, err := e.commit(func(b *layout.Batch) { e.ledger.Set(b, req.Deadline, req.Settled) }); err != nil {
+
+	if settled > 0 || deadline > 0 {
+		err := t.commit(erasing, func(w *writer) error {
+			e.ledger.Set(w.Batch, deadline, settled)
+			return nil
+		})
+		if err != nil {
 			return false, err
 		}
 	}
-
-	if req.Settled <= 0 {
+	if settled <= 0 {
 		return holdsExpired, nil
 	}
-	// The cut is made now, although the node's turn may come much later. So no later snapshot delays the pass.
-	return false, e.prepare()
+
+	// The cut is made now, although the node's turn to compact may come much later. So no later snapshot delays it.
+	return false, e.prepare(t)
 }
 
-// prepare makes the pass for the next compaction. It runs on the committer goroutine.
-func (e *eraser) prepare() error {
+// prepare makes the pass for the next compaction.
+func (e *eraser) prepare(t *turn) error {
 	pass := new(erasePass)
-	if err := e.begin(pass); err != nil {
+	if err := e.begin(t, pass); err != nil {
 		return err
 	}
 	e.prepared = pass
 	return nil
 }
 
-// request chooses the pass for the compaction that has settled the given time. It runs on the committer goroutine.
-func (e *eraser) request(settled int64) error {
+// request chooses the pass for the compaction that has settled the given time.
+func (e *eraser) request(t *turn, settled int64) error {
 	// A running compaction keeps its pass. On a busy node, it would otherwise start over whenever a time is settled.
 	if settled > 0 && settled == e.requestedFor {
 		return nil
 	}
 	if e.prepared == nil { // A restart has lost the pass.
-		if err := e.prepare(); err != nil {
+		if err := e.prepare(t); err != nil {
 			return err
 		}
 	}
@@ -157,10 +202,7 @@ func (e *eraser) renewRequest() coord.EraseResponse {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.requestEnds = time.Now().Add(coord.CompactLease)
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
+	e.wake.Notify()
 
 	pass := e.requested
 	resp := coord.EraseResponse{Left: len(e.left(pass)), Waiting: errors.Is(pass.result, errOlderSnapshot)}
@@ -170,46 +212,20 @@ func (e *eraser) renewRequest() coord.EraseResponse {
 	return resp
 }
 
-// noteChange records in a batch what a change of a key leaves in the files.
-func (e *eraser) noteChange(b *layout.Batch, ch *change) {
-	removed := !ch.after.head.Exists()
-	if ch.before.size > 0 || removed {
-		e.ledger.Note(b, erasure.SegmentOf(ch.after.key.Token))
+// work is the eraser's job.
+func (e *eraser) work(ctx context.Context) (rest time.Duration, err error) {
+	err = e.finishPasses(ctx)
+	if err == nil || errors.Is(err, errOlderSnapshot) {
+		e.pause = eraseEvery
+		return e.pause, nil
 	}
-	if removed {
-		e.ledger.Note(b, erasure.Indexes)
-	}
+	e.pause = min(2*e.pause, maxErasePause) // Each attempt may rewrite much before it fails.
+	return e.pause, err
 }
 
-// run erases until the node is closed.
-func (e *eraser) run() {
-	n := e.node
-	pause := eraseEvery
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-
-	for {
-		select {
-		case <-n.background.Done():
-			return
-		case <-timer.C:
-		case <-e.wake:
-		}
-
-		err := e.work()
-		if err == nil || errors.Is(err, errOlderSnapshot) {
-			pause = eraseEvery
-		} else if n.Unavailable() == nil {
-			n.warn(fmt.Errorf("erase dead values: %w", err))
-			pause = min(2*pause, maxErasePause)
-		}
-		timer.Reset(pause)
-	}
-}
-
-// work finishes the requested pass and one own pass, as far as there are any.
-func (e *eraser) work() error {
-	if err := e.plan(); err != nil {
+// finishPasses finishes the requested pass and one own pass, as far as there are any.
+func (e *eraser) finishPasses(ctx context.Context) error {
+	if err := e.plan(ctx); err != nil {
 		return err
 	}
 	for {
@@ -219,7 +235,7 @@ func (e *eraser) work() error {
 			return nil
 		}
 
-		err := e.advance(pass)
+		err := e.advance(ctx, pass)
 		e.mu.Lock()
 		pass.result = err
 		e.mu.Unlock()
@@ -234,9 +250,8 @@ func (e *eraser) work() error {
 }
 
 // plan begins an own pass if one is needed.
-func (e *eraser) plan() error {
-	n := e.node
-	pass := erasePass{forSpace: n.space.Reclaimable(func() uint64 { return n.Stats().FileBytes }) > 0}
+func (e *eraser) plan(ctx context.Context) error {
+	pass := erasePass{forSpace: e.space.Reclaimable(e.db.fileBytes) > 0}
 	if !pass.forSpace {
 		pass.only = e.ledger.Due()
 	}
@@ -244,25 +259,27 @@ func (e *eraser) plan() error {
 		return nil
 	}
 
-	if err := n.betweenCommits(func() error { return e.begin(&pass) }); err != nil {
+	if err := e.tasks.await(ctx, func(t *turn) error { return e.begin(t, &pass) }); err != nil {
 		return err
 	}
 	e.own = &pass
 	return nil
 }
 
-// begin makes the cut of a pass. It runs on the committer goroutine.
-func (e *eraser) begin(pass *erasePass) (err error) {
-	pass.sequence, err = e.commit(func(b *layout.Batch) {
+// begin makes the cut of a pass.
+func (e *eraser) begin(t *turn, pass *erasePass) error {
+	return t.commit(erasing, func(w *writer) error {
 		if pass.forSpace {
-			e.ledger.Note(b, erasure.Indexes) // Deletions also leave dead entries of indexes.
+			e.ledger.Note(w.Batch, erasure.Indexes) // Deletions also leave dead entries of indexes.
 		}
 		pass.cut = e.ledger.Cut()
 		pass.dirty = len(e.ledger.Dirty(pass.cut))
-		pass.deleted = e.node.space.Deleted.Load()
-		b.PutNumber(layout.DeletedKey, uint64(pass.deleted)) // An empty batch would get no sequence number.
+		pass.deleted = e.space.Deleted.Load()
+
+		e.freed.save(w) // An empty batch would get no sequence number.
+		w.whenDurable(func() { pass.sequence = w.SeqNum() })
+		return nil
 	})
-	return err
 }
 
 // next returns the pass to work on, or nil.
@@ -286,57 +303,57 @@ func (e *eraser) left(pass *erasePass) []erasure.Segment {
 }
 
 // advance erases the next group of segments of an unfinished pass, and stores that progress.
-func (e *eraser) advance(pass *erasePass) error {
-	n := e.node
-	if err := n.Unavailable(); err != nil {
+func (e *eraser) advance(ctx context.Context, pass *erasePass) error {
+	if err := cmp.Or(ctx.Err(), e.db.failure()); err != nil {
 		return err
 	}
 	left := e.left(pass)
 	total := float64(cmp.Or(len(pass.only), pass.dirty))
-	job := n.jobs.Begin("erase")
-	job.Report(1 - float64(len(left))/total)
+	progress := e.jobs.Begin("erase")
+	progress.Report(1 - float64(len(left))/total)
 
-	metrics := n.db.Metrics()
+	// A rewrite keeps what a snapshot can read, and the ledger would then call the segment clean.
+	metrics := e.db.Metrics()
 	if metrics.Snapshots.Count > 0 && metrics.Snapshots.EarliestSeqNum < pass.sequence {
 		return errOlderSnapshot
 	}
 
-	rewriter := e.rewriter(pass, job.Rest)
+	// The write-ahead logs have values of all segments, so they are replaced once, before the first is called clean.
+	rewriter := e.rewriter(ctx, pass, progress)
 	if !pass.logsReplaced {
-		n.db.files.noReuse.Store(true)
-		err := rewriter.ReplaceLogs(n.background)
-		n.db.files.noReuse.Store(false)
+		e.db.files.noReuse.Store(true)
+		err := rewriter.ReplaceLogs(ctx)
+		e.db.files.noReuse.Store(false)
 		if err != nil {
 			return err
 		}
 		pass.logsReplaced = true
 	}
 	group := erasure.Group(left, metrics.DiskSpaceUsage())
-	if err := rewriter.ReplaceTables(n.background, group); err != nil {
+	if err := rewriter.ReplaceTables(ctx, group); err != nil {
 		return err
 	}
 
-	job.Report(1 - float64(len(left)-len(group))/total)
+	progress.Report(1 - float64(len(left)-len(group))/total)
 	return rewriter.Commit(func(b *layout.Batch) {
 		e.ledger.Erased(b, pass.cut, group)
 		// The deleted bytes are not counted by segment, so each dirty segment is taken to have had an equal share.
 		freed := (pass.deleted/int64(pass.dirty) + 1) * int64(len(group))
-		n.space.Deleted.Store(max(n.space.Deleted.Load()-freed, 0))
+		e.space.Deleted.Store(max(e.space.Deleted.Load()-freed, 0))
 	})
 }
 
 // rewriter returns a Rewriter with the pace of a pass.
-func (e *eraser) rewriter(pass *erasePass, rest func(context.Context, int64) error) *erasure.Rewriter {
-	n := e.node
+func (e *eraser) rewriter(ctx context.Context, pass *erasePass, progress *jobs.Pass) *erasure.Rewriter {
 	commit := func(fill func(*layout.Batch)) error {
-		return n.betweenCommits(func() error {
-			_, err := e.commit(fill)
-			return err
+		return e.tasks.commit(ctx, erasing, func(w *writer) error {
+			fill(w.Batch)
+			return nil
 		})
 	}
 	pace := func(bytes uint64, step func() error) error {
 		// A pass for space writes less than it reads, and may be a full disk's only way out.
-		if free := n.space.Free(); bytes > free && !pass.forSpace {
+		if free := e.space.Free(); bytes > free && !pass.forSpace {
 			return fmt.Errorf("%w: %d MiB are free, and %d MiB are needed", coord.ErrDiskFull, free>>20, bytes>>20+1)
 		}
 		if err := step(); err != nil {
@@ -345,25 +362,9 @@ func (e *eraser) rewriter(pass *erasePass, rest func(context.Context, int64) err
 		if len(pass.only) == 1 {
 			bytes *= onTimeSlowdown
 		}
-		return rest(n.background, int64(bytes))
+		return progress.Rest(ctx, int64(bytes))
 	}
 	return &erasure.Rewriter{
-		DB: n.db.DB, FS: n.db.files, Dir: n.opts.Dir, Commit: commit, Free: n.space.Free, Pace: pace,
+		DB: e.db.DB, FS: e.db.files, Dir: e.dir, Commit: commit, Free: e.space.Free, Pace: pace,
 	}
-}
-
-// commit commits what a function adds to a batch, and returns its sequence number. It runs on the committer goroutine.
-func (e *eraser) commit(fill func(*layout.Batch)) (pebble.SeqNum, error) {
-	n := e.node
-	if err := n.space.CheckSmall(); err != nil && n.space.Free() < eraseLeastFree {
-		return 0, err
-	}
-	b := n.db.newBatch()
-	defer b.Close()
-	fill(b)
-
-	// No key changes, so this commit is no reason to raise the disk's generation.
-	defer n.db.changed.Store(n.db.changed.Load())
-	err := n.db.commit(b)
-	return b.SeqNum(), err
 }

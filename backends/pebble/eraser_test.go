@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
@@ -25,7 +24,7 @@ type erasingNode struct {
 	skipped atomic.Int64
 }
 
-// withErasingNode runs a test in virtual time, on a node before cluster version 4.
+// withErasingNode runs a test in virtual time.
 func withErasingNode(t *testing.T, test func(*erasingNode)) {
 	virtualtime.Test(t, func(t *testing.T) {
 		n := &erasingNode{t: t}
@@ -142,14 +141,11 @@ func TestCompactionErasesDeadValues(t *testing.T) {
 		},
 		"excised": func(n *erasingNode) {
 			n.sink()
-			all := pebble.KeyRange{Start: []byte{layout.Record}, End: []byte{layout.Value + 1}}
-			n.check(n.calls.run(n.t.Context(), 0, func() error { return n.deleteDependents(all) }))
-			n.check(n.calls.run(n.t.Context(), 0, func() error { return n.excise(all) }))
+			cutOut(n.t, n.Node, []byte{layout.Record}, []byte{layout.Value + 1})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withErasingNode(t, func(n *erasingNode) {
-				upgrade(n.t, n.Node)
 				dead := n.fill(keys, 1)
 				kill(n)
 				mustApply(n.t, n.Node, "alive", testVersion(3, []byte("v")))
@@ -172,7 +168,6 @@ func TestCompactionErasesDeadValues(t *testing.T) {
 
 func TestCompactionWaitsOnlyForOlderReaders(t *testing.T) {
 	withErasingNode(t, func(n *erasingNode) {
-		upgrade(n.t, n.Node)
 		dead := n.fill(10, 1)
 		n.sink()
 		older := n.db.NewSnapshot()
@@ -206,7 +201,6 @@ func TestRunningCompactionDoesNotStartOver(t *testing.T) {
 		left := func(settled int64) int {
 			return must.Value(n.Erase(n.t.Context(), coord.EraseRequest{Compact: true, Settled: settled}))(n.t).Left
 		}
-		upgrade(n.t, n.Node)
 		dead := n.fill(10, 1)
 		n.fill(10, 2)
 		first := n.settle()
@@ -226,17 +220,16 @@ func TestRunningCompactionDoesNotStartOver(t *testing.T) {
 }
 
 func TestDeadlineOfErasureHoldsAcrossCrashes(t *testing.T) {
-	for _, upgraded := range []bool{true, false} {
-		t.Run(fmt.Sprint("version 4 at the deaths: ", upgraded), func(t *testing.T) {
+	for _, ledgerLost := range []bool{true, false} {
+		t.Run(fmt.Sprint("ledger lost: ", ledgerLost), func(t *testing.T) {
 			withErasingNode(t, func(n *erasingNode) {
-				if upgraded {
-					upgrade(n.t, n.Node)
-				}
 				dead := n.fill(40, 1)
 				n.sink()
 				alive := n.fill(40, 2)
+				if ledgerLost {
+					storeRaw(n.t, n.Node, []byte(layout.ErasureKey), nil)
+				}
 				n.crash()
-				upgrade(n.t, n.Node)
 				now := n.settle()
 
 				n.skip(time.Hour)
@@ -260,7 +253,6 @@ func TestDeadlineOfErasureHoldsAcrossCrashes(t *testing.T) {
 
 func TestErasureRewritesOnlyAroundDeadValues(t *testing.T) {
 	withErasingNode(t, func(n *erasingNode) {
-		upgrade(n.t, n.Node)
 		for i := range 200 {
 			value := make([]byte, mib/5)
 			rand.Read(value)
@@ -288,19 +280,18 @@ func TestErasureRewritesOnlyAroundDeadValues(t *testing.T) {
 
 func TestScrubCatchesUpAfterDowntime(t *testing.T) {
 	withErasingNode(t, func(n *erasingNode) {
-		upgrade(n.t, n.Node)
 		n.sink()
 		n.check(n.Close())
 		n.opts.ScrubPeriod = 16 * time.Second
 		n.Node = openTestNode(n.t, n.opts)
 		time.Sleep(2 * time.Second)
 		n.check(n.Close())
-		stopped := n.scrubbed.Load()
+		stopped := n.healer.scrubbed.Load() / 1e9 * 1e9 // Only whole seconds are stored.
 
 		time.Sleep(10 * time.Second)
 		n.Node = openTestNode(n.t, n.opts)
 		time.Sleep(1500 * time.Millisecond)
-		if got := n.scrubbed.Load() - stopped; got != scrubCatchUp {
+		if got := (n.healer.scrubbed.Load() - stopped) / 1e9; got != scrubCatchUp {
 			n.t.Errorf("the first check ends %d s after the last one, want %d", got, scrubCatchUp)
 		}
 	})

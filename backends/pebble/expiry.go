@@ -5,53 +5,107 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
 
+// expiryIndex lists the values by expiry time. Package expiry describes the entries.
+type expiryIndex struct {
+	*expiry.Index
+	*sharedCursor
+	// recount is called when a rebuild ends. Values may have expired meanwhile, which the tenants' sizes have missed.
+	recount func(*writer)
+}
+
+func (x *expiryIndex) apply(w *writer, changes []change) {
+	for i := range changes {
+		before, after := changes[i].before, changes[i].after
+		x.Update(w.Batch, &after.key, &before.head, &after.head, after.size)
+	}
+}
+
+// lose keeps no entries of lost records, because they would later shrink tenants' sizes wrongly.
+func (x *expiryIndex) lose(w *writer, l *loss) {
+	staleEntries := l.takesRecords() && x.Last() >= 0
+	if !staleEntries && !l.touches(layout.Expiry) {
+		return
+	}
+	w.RemoveAll(layout.Expiry)
+	if !l.wipe {
+		x.restart(w)
+	}
+}
+
+func (x *expiryIndex) advance(w *writer, next []byte) {
+	x.sharedCursor.advance(w, next)
+	if len(next) == 0 {
+		x.recount(w)
+	}
+}
+
+func (x *expiryIndex) load(db *pebble.DB, w *writer) (err error) {
+	x.Index, err = expiry.Open(db)
+	if err != nil {
+		return err
+	}
+	return x.sharedCursor.load(db, w)
+}
+
+func (x *expiryIndex) namespace() byte { return layout.Expiry }
+
 const countExpiredEvery = time.Second
 
+// expirer does what follows from the passing of time: it tells watchers of expired values, subtracts those from the
+// keyspaces' sizes, and strips them when a coordinator asks for it.
+type expirer struct {
+	records  *records
+	expiries *expiryIndex
+	tree     *hashTree
+	changes  *changeLog
+	tasks    tasks
+	wall     func() time.Time
+	key      []byte // key is a reusable buffer of turns.
+}
+
+// work reports no errors. Pebble's event listener reports a damaged file, and the entries stay due on a full disk.
+func (x *expirer) work(ctx context.Context) (rest time.Duration, err error) {
+	x.reportExpired(ctx)
+	x.countExpired(ctx)
+	return countExpiredEvery, nil
+}
+
 // countExpired subtracts the values that have expired by now from the keyspace sizes that the hash tree keeps.
-func (n *Node) countExpired() {
-	to := expiry.After(n.opts.Wall())
-	if min(n.tree.Cutoff().At, to.At) > n.expiries.Last() {
+func (x *expirer) countExpired(ctx context.Context) {
+	to := expiry.After(x.wall())
+	if min(x.tree.Cutoff().At, to.At) > x.expiries.Last() {
 		return // The index has no entry between the two times, even if the clock was set back.
 	}
 
-	step := func() error { return n.moveCutoff(to) }
-	for n.tree.Cutoff() != to {
-		if err := n.calls.run(context.Background(), 0, step); err != nil {
-			return // Pebble's event listener already reports a damaged file, so the error is dropped here.
+	step := func(*turn) error { return x.tree.expireUpTo(to) }
+	for x.tree.Cutoff() != to {
+		if err := x.tasks.await(ctx, step); err != nil {
+			return
 		}
 	}
-}
-
-// moveCutoff moves the hash tree's cutoff one step towards a position. It runs on the committer goroutine.
-func (n *Node) moveCutoff(to expiry.Position) error {
-	reached, growth, err := n.expiries.Move(n.tree.Cutoff(), to)
-	if err == nil {
-		n.tree.MoveCutoff(reached, growth)
-	}
-	return err
 }
 
 // reportExpired adds the values whose expiry is due to the change logs, in commits between which writes can run.
-func (c *committer) reportExpired() {
-	n := c.node
+func (x *expirer) reportExpired(ctx context.Context) {
 	for {
-		from, to := n.reporter.Due(n.opts.Wall())
-		if from.At > n.expiries.Last() || from.Compare(to) >= 0 {
+		from, to := x.changes.reporter.Due(x.wall())
+		if from.At > x.expiries.Last() || from.Compare(to) >= 0 {
 			return // No entry is due.
-		}
-		if err := n.space.CheckSmall(); err != nil {
-			return // The entries stay due until the disk has room.
 		}
 
 		var more bool
-		err := n.calls.run(context.Background(), 0, func() (err error) {
-			more, err = c.logExpiries(from, to)
-			return err
+		err := x.tasks.await(ctx, func(t *turn) error {
+			return t.commit(note, func(w *writer) error {
+				more = x.logExpiries(w, &t.stall, from, to)
+				return nil
+			})
 		})
 		if err != nil || !more {
 			return
@@ -59,40 +113,35 @@ func (c *committer) reportExpired() {
 	}
 }
 
-// logExpiries logs the first entries of a range of the expiry index in one commit, and reports whether more are left.
-// logExpiries runs on the committer goroutine.
-func (c *committer) logExpiries(from, to expiry.Position) (more bool, err error) {
-	n := c.node
-	if !n.changes.Watching() {
+// logExpiries logs the first entries of a range of the expiry index, and reports whether more are left.
+func (x *expirer) logExpiries(w *writer, stall *stallDetector, from, to expiry.Position) (more bool) {
+	if !x.changes.Watching() {
 		from = to // There is no log to add to, so the whole range is skipped.
 	}
 
-	b := n.db.newBatch()
-	defer b.Close()
-	// Pebble's event listener already reports a damaged file, and the other replicas log the expiry.
-	more, _ = n.expiries.Visit(&from, to, func(e expiry.Position) error { return c.logExpiry(b, e.Key) })
-	n.changes.Trim(b)
-	if err := n.db.commit(b); err != nil {
-		return false, err
-	}
-
-	n.reporter.Advance(from)
-	n.changes.Publish()
-	return more, nil
+	// If a record is damaged, the other replicas log its expiry.
+	more, _ = x.expiries.Visit(&from, to, func(e expiry.Position) error {
+		stall.progress()
+		return x.logExpiry(w, e.Key)
+	})
+	w.whenDurable(func() { x.changes.reporter.Advance(from) })
+	x.changes.finish(w)
+	return more
 }
 
-// logExpiry makes a batch log the stored version of a key again, if clients watch the keyspace.
-func (c *committer) logExpiry(b *layout.Batch, key coord.Position) error {
-	n := c.node
-	if coord.IsInternalKey(key.Key) || !n.changes.Watches(key.Keyspace) {
+// logExpiry logs the stored version of a key again, if clients watch the keyspace.
+func (x *expirer) logExpiry(w *writer, key coord.Position) error {
+	if coord.IsInternalKey(key.Key) || !x.changes.Watches(key.Keyspace) {
 		return nil
 	}
 	current := entry{key: key}
-	if err := c.load(&current, headOnly); err != nil {
-		return err
+	if !x.records.cache.lookUp(&current, headOnly) {
+		if err := x.records.load(&current, &x.key, headOnly); err != nil {
+			return err
+		}
 	}
 	if current.head.Exists() {
-		n.changes.Add(b, &key, &current.head)
+		x.changes.Add(w.Batch, &key, &current.head)
 	}
 	return nil
 }
@@ -106,42 +155,26 @@ func (n *Node) Strip(ctx context.Context, before int64) (more bool, err error) {
 
 	// A value must have expired by the node's clock too, so that one wrong clock cannot destroy it.
 	end := expiry.Position{At: min(max(before, 0), expiry.After(n.opts.Wall()).At)}
-	// Dropping values frees space, and so is allowed on an almost full disk.
-	if err := n.space.CheckSmall(); err != nil {
-		return false, fmt.Errorf("strip expired values: %w", err)
-	}
-
 	hasMore := make(chan bool, 1) // The task may still run after ctx has ended the call.
-	err = n.calls.run(ctx, 0, func() error {
-		more, err := n.committer.strip(end)
+	strip := func(w *writer) error {
+		more, err := n.expiries.Drain(end, func(e expiry.Position) error { return n.expirer.strip(w, e) })
 		hasMore <- more
-		if err != nil { // An unreadable record must not keep the caller from dropping the other values.
+		if err != nil { // An unreadable record must not keep the caller from stripping the other values.
 			n.warn(fmt.Errorf("strip expired values: %w", err))
 		}
-		// Only a failure of the whole node, such as a failed commit, fails the call.
-		return n.db.failure()
-	})
-	if err != nil {
+		return nil
+	}
+
+	if err := n.tasks.run(ctx, 0, func(t *turn) error { return t.commit(removal, strip) }); err != nil {
 		return false, fmt.Errorf("strip expired values: %w", err)
 	}
 	return <-hasMore, nil
 }
 
-// strip removes some expired values, up to a position in the expiry index, in one commit. The versions' metadata stays.
-func (c *committer) strip(end expiry.Position) (more bool, err error) {
-	more, err = c.node.expiries.Drain(end, c.stageStrip)
-	if len(c.batch.changes) > 0 {
-		c.tick()
-		c.commit()
-	}
-	return more, err
-}
-
-// stageStrip adds the removal of an expired value's bytes to the batch, given the value's entry in the expiry index.
-func (c *committer) stageStrip(e expiry.Position) error {
-	n := c.node
-	c.key = layout.AppendKey(c.key[:0], layout.Record, &e.Key)
-	rec, err := n.records.get(n.db, c.key)
+// strip stages the removal of an expired value, given its entry in the expiry index. The version's head stays.
+func (x *expirer) strip(w *writer, e expiry.Position) error {
+	x.key = layout.AppendKey(x.key[:0], layout.Record, &e.Key)
+	rec, err := x.records.get(x.records.db, x.key)
 	if err != nil {
 		return err
 	}
@@ -152,41 +185,16 @@ func (c *committer) stageStrip(e expiry.Position) error {
 		return nil // A value that a transaction has locked is visited again after the write that unlocks the key.
 	}
 
-	changedAt := n.clock.heldSince(rec.stored)
+	changedAt := x.records.clock.heldSince(rec.stored)
 	before := &entry{key: e.Key, storedVersion: storedVersion{head: rec.head, size: rec.size}, changedAt: changedAt}
 	after := &entry{key: e.Key, storedVersion: storedVersion{head: rec.head, loaded: true}, changedAt: changedAt}
 	after.head.Stripped = true
-	c.batch.changes = append(c.batch.changes, change{
+	return w.stage(change{
 		before: before,
 		after:  after,
 		// The record must not look new to garbage collection or to an incremental backup.
 		stored: rec.stored,
 		// The index entry goes with the value, so this is the last chance to tell watchers of the expiry.
-		logged: !n.reporter.Passed(e),
+		logged: !x.changes.reporter.Passed(e),
 	})
-	return nil
-}
-
-// stageStripped adds to the batch a version whose sender has already dropped the expired value. If this node holds that
-// value under a lower ballot, the node keeps the value, because only Strip may drop a value.
-func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, wall time.Time) {
-	v := &call.Version
-	sameValue := current.head.Expires == v.Expires && current.head.Change() == v.Change()
-	keepValue := sameValue && expiry.Indexed(&current.head)
-
-	value := ch.value
-	if keepValue && ch.after == nil { // The value is not from this batch, so it must be read.
-		committed := entry{key: current.key}
-		err := c.node.records.load(&committed, &c.key, maxValueBytes)
-		keepValue = err == nil
-		value = committed.value
-	}
-
-	c.stage(ch, current, call, wall)
-	if keepValue {
-		ch.after.head.Stripped = false
-		ch.after.size = len(value)
-		ch.after.loaded = false
-		ch.value = value
-	}
 }

@@ -31,10 +31,9 @@ func storedState(t *testing.T, n *Node) map[string]string {
 	state := map[string]string{}
 	for it.First(); it.Valid(); it.Next() {
 		ns := it.Key()[0]
-		if !slices.Contains([]byte{
-			layout.Record, layout.Value, layout.Index, layout.Name, layout.Expiry, layout.Change, layout.Watch,
-			layout.Tree,
-		}, ns) {
+		isIndex := slices.ContainsFunc(n.indexer.indexes, func(x index) bool { return x.namespace() == ns })
+		others := []byte{layout.Record, layout.Value, layout.Change, layout.Watch, layout.Tree}
+		if !isIndex && !slices.Contains(others, ns) {
 			state[string(it.Key())] = string(it.Value())
 		}
 	}
@@ -84,7 +83,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, do(n, &coord.Call{
 				Kind: coord.CallPrepare, Keyspace: "t", Key: "promised", Version: testVersion(2, nil),
 			}).Err)
-			check(nil, n.calls.run(t.Context(), 0, n.saveProgress))
+			check(nil, n.tasks.run(t.Context(), 0, n.saveProgress))
 			check(nil, n.db.Flush())
 			before := storedState(t, n)
 			tables, err := n.db.SSTables()
@@ -118,7 +117,8 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			for name, was := range before {
 				now, kept := after[name]
 				if !kept || (now != was && name != layout.KeyCountKey && name != layout.RunningKey &&
-					name != layout.DeletedKey && name != layout.AuditedKey && name != layout.ScrubbedKey) {
+					name != layout.DeletedKey && name != layout.AuditedKey && name != layout.ScrubbedKey &&
+					name != layout.HeadGenerationKey) {
 					t.Errorf("damage at byte %d: state %q is %q, was %q", at, name, now, was)
 				}
 			}

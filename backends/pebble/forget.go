@@ -9,6 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
+	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
@@ -24,32 +28,16 @@ const (
 	maxForgetKeyspaces = 4096
 )
 
-// forgetter implements coord.Forgetter for a Node.
-type forgetter struct {
-	node    *Node
-	horizon atomic.Int64 // horizon is already on disk.
-	drops   chan coord.ForgetRequest
-
-	mu sync.Mutex
-	// oldest has, for each keyspace that may have stamped keys, a name below which there are none.
-	// A drop starts there, and so does not step over Pebble's tombstones of all earlier drops.
-	oldest map[string]string
-}
-
 // Forget implements coord.Replica.
 func (n *Node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.ForgetResponse, error) {
-	f := &n.forgetter
-	if err := f.raise(ctx, &req); err != nil {
+	if err := n.raiseHorizon(ctx, &req); err != nil {
 		return coord.ForgetResponse{}, fmt.Errorf("forget stamped keys: %w", err)
 	}
 	if len(req.Keyspaces) > 0 {
-		select {
-		case f.drops <- req:
-		default: // The node is busy with earlier drops, and a later call asks for these keys again.
-		}
+		n.forgetter.request(req)
 	}
 
-	resp := coord.ForgetResponse{Horizon: f.horizon.Load(), Keyspaces: f.keyspaces()}
+	resp := coord.ForgetResponse{Horizon: n.horizon.current.Load(), Keyspaces: n.stamped.keyspaces()}
 	resp.Highest = max(resp.Horizon, n.promises.Stored())
 	for at := range n.lowWaterMarks {
 		resp.Highest = max(resp.Highest, n.lowWaterMarks[at].Load())
@@ -57,10 +45,8 @@ func (n *Node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.Forge
 	return resp, n.epoch.check(req.Epoch)
 }
 
-// raise durably raises the horizon, which is a Paxos promise for all stamped keys that end up to it.
-// A stamped key is an idempotency record or receipt whose name tells when it ends.
-func (f *forgetter) raise(ctx context.Context, req *coord.ForgetRequest) error {
-	n := f.node
+// raiseHorizon returns when the horizon that a request needs is durable.
+func (n *Node) raiseHorizon(ctx context.Context, req *coord.ForgetRequest) error {
 	// The horizon covers whatever is dropped. Otherwise a late retry would find no record, and repeat its write.
 	to := max(req.Raise, req.Drop)
 
@@ -71,62 +57,93 @@ func (f *forgetter) raise(ctx context.Context, req *coord.ForgetRequest) error {
 	if err := n.ensureEpoch(ctx, req.Epoch); err != nil {
 		return err
 	}
-	if to <= f.horizon.Load() {
+	if to <= n.horizon.current.Load() {
 		return nil
 	}
-	// Forgetting frees space, and so is allowed on an almost full disk.
-	if err := n.space.CheckSmall(); err != nil {
-		return err
-	}
+	return n.tasks.run(ctx, req.Epoch, func(t *turn) error { return n.horizon.raise(t, to) })
+}
 
-	return n.calls.run(ctx, req.Epoch, func() error {
-		to = max(to, f.horizon.Load()) // Another call may have raised the horizon further meanwhile.
-		b := n.db.newBatch()
-		defer b.Close()
-		b.PutNumber(layout.HorizonKey, uint64(to))
-		// The commit is numbered, so that a disk which loses the promise loses its vote.
-		if err := n.committer.makeDurable(b); err != nil {
-			return err
-		}
-		f.horizon.Store(to)
+// horizon is a Paxos promise for all stamped keys that end up to it.
+// A stamped key is an idempotency record or receipt whose name tells when it ends.
+type horizon struct {
+	current atomic.Int64 // current is already on disk.
+}
+
+func (h *horizon) load(db *pebble.DB, _ *writer) error {
+	stored, err := layout.Number(db, layout.HorizonKey)
+	h.current.Store(int64(stored))
+	return err
+}
+
+func (h *horizon) save(w *writer) { w.PutNumber(layout.HorizonKey, uint64(h.current.Load())) }
+
+func (h *horizon) raise(t *turn, to int64) error {
+	to = max(to, h.current.Load()) // Another call may have raised the horizon further meanwhile.
+	return t.commit(removal, func(w *writer) error {
+		w.PutNumber(layout.HorizonKey, uint64(to))
+		w.whenDurable(func() { h.current.Store(to) })
 		return nil
 	})
 }
 
 // admit rejects a prepare, or a version that may be uncommitted, whose ballot the horizon has promised to reject.
-func (f *forgetter) admit(call *coord.Call) error {
+func (h *horizon) admit(call *coord.Call) error {
 	end := coord.StampOf(call.Key).End()
 	exempt := end == 0 || call.Kind == coord.CallDrop || call.Intent == coord.IntentRepair
-	if exempt || end > f.horizon.Load() || call.Version.Timestamp > end {
+	if exempt || end > h.current.Load() || call.Version.Timestamp > end {
 		return nil
 	}
 	return &coord.PreemptedError{Above: end}
 }
 
-// note learns of a stored key. A late unlock or a copy can bring back a stamped key that was dropped before.
-func (f *forgetter) note(key *coord.Position) {
-	if !coord.IsStampedKey(key.Key) {
-		return
+// stampedKeys knows where the stamped keys of each keyspace begin. It is kept in memory.
+type stampedKeys struct {
+	tree *hashtree.Tree
+
+	mu sync.Mutex
+	// oldest has, for each keyspace that may have stamped keys, a name below which there are none.
+	// A drop starts there, and so does not step over Pebble's tombstones of all earlier drops.
+	oldest map[string]string
+}
+
+// apply looks at each new key, because a late unlock or a copy can bring back a stamped key that was dropped before.
+func (s *stampedKeys) apply(_ *writer, changes []change) {
+	for i := range changes {
+		ch := &changes[i]
+		if ch.exists() && !ch.existed() && coord.IsStampedKey(ch.after.key.Key) {
+			s.note(ch.after.key.Keyspace, ch.after.key.Key)
+		}
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if from, known := f.oldest[key.Keyspace]; !known || key.Key < from {
-		f.oldest[strings.Clone(key.Keyspace)] = strings.Clone(min(from, key.Key))
+}
+
+func (s *stampedKeys) load(*pebble.DB, *writer) error {
+	s.noteKeyspaces()
+	return nil
+}
+
+func (s *stampedKeys) save(*writer)        {}
+func (s *stampedKeys) lose(*writer, *loss) {} // A lower bound stays right.
+
+func (s *stampedKeys) note(keyspace, name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if from, known := s.oldest[keyspace]; !known || name < from {
+		s.oldest[strings.Clone(keyspace)] = strings.Clone(min(from, name))
 	}
 }
 
 // noteKeyspaces learns from a hash tree that was just loaded or counted which keyspaces have stamped keys.
-func (f *forgetter) noteKeyspaces() {
-	keyspaces, _ := f.node.tree.StampedKeyspaces()
+func (s *stampedKeys) noteKeyspaces() {
+	keyspaces, _ := s.tree.StampedKeyspaces()
 	for _, keyspace := range keyspaces {
-		f.note(&coord.Position{Keyspace: keyspace, Key: coord.StampedPrefix})
+		s.note(keyspace, coord.StampedPrefix)
 	}
 }
 
-func (f *forgetter) keyspaces() (names []string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for name := range f.oldest {
+func (s *stampedKeys) keyspaces() (names []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name := range s.oldest {
 		if len(names) < maxForgetKeyspaces {
 			names = append(names, name)
 		}
@@ -134,101 +151,119 @@ func (f *forgetter) keyspaces() (names []string) {
 	return names
 }
 
-// run drops keys as Forget asks, until the node is closed. After a failure, the next call of Forget tries again.
-func (f *forgetter) run() {
-	for {
-		select {
-		case <-f.node.background.Done():
-			return
-		case req := <-f.drops:
-			f.drop(req.Keyspaces, req.Drop)
-		}
+// from returns the name at which a keyspace's stamped keys begin at the earliest, or false if it has none.
+func (s *stampedKeys) from(keyspace string) (name string, found bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	name, found = s.oldest[keyspace]
+	return name, found
+}
+
+// droppedBelow records that a commit leaves a keyspace no stamped key below a name, or none at all if name is empty.
+func (s *stampedKeys) droppedBelow(_ *writer, keyspace, name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if name == "" {
+		delete(s.oldest, keyspace)
+	} else {
+		s.oldest[keyspace] = name
 	}
 }
 
-// drop drops the keyspaces' stamped keys up to an end, in commits between which writes can run.
-func (f *forgetter) drop(keyspaces []string, end int64) {
-	n := f.node
-	step := func() error {
-		keyspaces = f.dropBatch(keyspaces, end)
-		return nil
+// forgetter drops the stamped keys that Forget names.
+type forgetter struct {
+	stamped *stampedKeys
+	names   *nameIndex
+	db      *database
+	checker *checker
+	tasks   tasks
+	jobs    *jobs.Set
+
+	waiting atomic.Pointer[coord.ForgetRequest]
+	wake    jobs.Signal
+	key     []byte // key is a reusable buffer of turns.
+}
+
+// request asks for drops. If earlier ones are still waiting, a later call of Forget asks for these keys again.
+func (f *forgetter) request(req coord.ForgetRequest) {
+	f.waiting.CompareAndSwap(nil, &req)
+	f.wake.Notify()
+}
+
+// work makes the requested drops, in commits between which writes can run.
+func (f *forgetter) work(ctx context.Context) (rest time.Duration, err error) {
+	req := f.waiting.Swap(nil)
+	if req == nil {
+		return jobs.UntilWoken, nil
 	}
 
-	job := n.jobs.Begin("forget")
-	total := len(keyspaces)
+	keyspaces := req.Keyspaces
+	step := func(t *turn) error {
+		return t.commit(removal, func(w *writer) error {
+			keyspaces = f.stageBatch(w, &t.stall, keyspaces, req.Drop)
+			return nil
+		})
+	}
+	pass := f.jobs.Begin("forget")
 	for len(keyspaces) > 0 {
 		began := time.Now()
-		if err := n.space.CheckSmall(); err != nil {
-			return
+		if err := f.tasks.await(ctx, step); err != nil {
+			return jobs.UntilWoken, unlessFull(err)
 		}
-		if err := n.calls.run(n.background, 0, step); err != nil {
-			return
-		}
-		job.Report(1 - float64(len(keyspaces))/float64(total))
+		pass.Report(1 - float64(len(keyspaces))/float64(len(req.Keyspaces)))
 		if len(keyspaces) > 0 {
-			backoff.Sleep(n.background, minForgetStep-time.Since(began))
+			backoff.Sleep(ctx, minForgetStep-time.Since(began))
 		}
 	}
+	return jobs.UntilWoken, nil
 }
 
-// dropBatch drops some keys up to an end in one commit, and returns the keyspaces that may have more.
-// dropBatch runs on the committer goroutine.
-func (f *forgetter) dropBatch(keyspaces []string, end int64) []string {
-	c := f.node.committer
-	for len(keyspaces) > 0 {
-		f.stage(keyspaces[0], end)
-		if len(c.batch.changes) == forgetBatch {
+// stageBatch stages the drops of some keys up to an end, and returns the keyspaces that may have more.
+func (f *forgetter) stageBatch(w *writer, stall *stallDetector, keyspaces []string, end int64) []string {
+	for ; len(keyspaces) > 0; keyspaces = keyspaces[1:] {
+		f.stage(w, stall, keyspaces[0], end)
+		if len(w.changes) == forgetBatch {
 			break
 		}
-		keyspaces = keyspaces[1:]
 	}
-	c.tick()
-	c.commit()
 	return keyspaces
 }
 
-// stage adds the drops of a keyspace's stamped keys up to an end to the committer's batch, as far as they fit.
+// stage stages the drops of a keyspace's stamped keys up to an end, as far as they fit.
 // The drops raise no low-water mark, which would affect the keys of users.
-func (f *forgetter) stage(keyspace string, end int64) {
-	n := f.node
-	c := n.committer
-	f.mu.Lock()
-	from, hasStampedKeys := f.oldest[keyspace]
-	f.mu.Unlock()
+func (f *forgetter) stage(w *writer, stall *stallDetector, keyspace string, end int64) {
+	from, hasStampedKeys := f.stamped.from(keyspace)
 	if !hasStampedKeys {
 		return
 	}
 
 	firstKept := ""
 	scan := coord.ListRequest{Keyspace: keyspace, Order: coord.ByName, Prefix: coord.StampedPrefix, Start: from}
-	err := n.names.Walk(n.db, &scan, func(at coord.Position, head []byte) (bool, error) {
+	err := f.names.Walk(f.db, &scan, func(at coord.Position, head []byte) (bool, error) {
 		// The order by name is the order by end, so no key after a key that is too young may be dropped.
 		tooYoung := coord.StampOf(at.Key).End() > end
-		if tooYoung || len(c.batch.changes) == forgetBatch {
+		if tooYoung || len(w.changes) == forgetBatch {
 			firstKept = at.Key
 			return false, nil
 		}
 
-		c.progress()
+		stall.progress()
 		current := &entry{key: at}
-		if err := n.names.resolve(current, head, &c.key, headOnly); err != nil {
-			return true, nil // A key that cannot be read is skipped, because its damaged range is deleted as a whole.
+		if err := f.names.resolve(current, head, &f.key, headOnly); err != nil {
+			return true, nil // A key that cannot be read is skipped, because its damaged range is discarded as a whole.
 		}
-		if current.head.Exists() { // The index entry may be stale.
-			c.batch.changes = append(c.batch.changes, change{before: current, after: &entry{key: at}})
+		if !current.head.Exists() {
+			return true, nil // The entry has outlived its record.
 		}
-		return true, nil
+		if err := f.checker.checkForget(&at); err != nil {
+			return false, err
+		}
+		return true, w.stage(change{before: current, after: &entry{key: at}})
 	})
 	if err != nil {
-		return // The index is incomplete or damaged, which the node reports elsewhere.
+		return // The index is incomplete or damaged, or an invariant is violated. The node reports each elsewhere.
 	}
 
 	// The next walk starts at the first kept key, and so does not step over Pebble's tombstones of these drops.
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if firstKept == "" {
-		delete(f.oldest, keyspace)
-	} else {
-		f.oldest[keyspace] = firstKept
-	}
+	f.stamped.droppedBelow(w, keyspace, firstKept)
 }

@@ -16,29 +16,21 @@ import (
 // long for a slow replica, and drops nothing without it.
 const maxLookupTime = 250 * time.Millisecond
 
-// garbageIndex connects the index of the records that can become garbage to a Node.
-type garbageIndex struct{ garbage.Index }
-
-// add sets the entry of a record in a batch. add runs on the committer goroutine.
-func (x *garbageIndex) add(b *layout.Batch, at *coord.Position, rec *record) {
-	x.Update(b, at, &coord.Head{}, &rec.head)
-}
-
 // FindGarbage implements coord.Replica.
 func (n *Node) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
 	if req.DeadFor == 0 {
 		return coord.ScanPage{}, invalidScan("a search for garbage needs a grace period")
 	}
 
-	b := &garbagePage{req: &req, pins: n.pins}
+	b := &garbagePage{req: &req, pins: n.pins.Pins}
 	b.pageBuilder = pageBuilder{
 		filter: keyFilter{keyspace: req.Keyspace, prefix: req.Prefix}, limit: req.Limit, refine: b.onlyGarbage,
 	}
 	return n.readPage(ctx, scanslots.Background, req.Epoch, req.Generation, &b.pageBuilder, func() error {
 		if req.Keyspace != "" {
-			return b.walk(ctx, &n.records) // The search for a single placeholder is faster without the index.
+			return b.walk(ctx, n.records) // The search for a single placeholder is faster without the index.
 		}
-		err := n.garbage.scan(ctx, &n.records, b)
+		err := b.search(ctx, n.garbage, n.records)
 		b.page.Visited = b.visits // The coordinator paces the collection by this number.
 		return err
 	})
@@ -104,8 +96,8 @@ func (b *garbagePage) deadFor(item *coord.ScanItem, storedAt time.Duration) (dea
 	return dead, dead >= req.DeadFor && inPast
 }
 
-// scan fills the page of a collection. It reads all records of the page's range only if the index cannot help.
-func (x *garbageIndex) scan(ctx context.Context, s *records, b *garbagePage) error {
+// search fills the page from the index. It reads all records of the page's range only if the index cannot help.
+func (b *garbagePage) search(ctx context.Context, x *keyIndex, s *records) error {
 	if !x.Complete() {
 		return b.walk(ctx, s)
 	}

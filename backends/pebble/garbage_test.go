@@ -36,7 +36,6 @@ func openAgingNode(t *testing.T) *agingNode {
 func (n *agingNode) now() int64 { return n.opts.Wall().UnixNano() }
 
 func (n *agingNode) awaitIndex() {
-	upgrade(n.t, n.Node)
 	must.Eventually(n.t, "the garbage index is complete", n.garbage.Complete)
 }
 
@@ -127,12 +126,6 @@ func TestGarbageIndexFindsWhatAWalkFinds(t *testing.T) {
 	n := openAgingNode(t)
 	n.writeMixture(r)
 	n.wantSameAsWalk()
-	if n.entries() != 0 {
-		t.Error("the index has entries before cluster version 4")
-	}
-
-	n.awaitIndex()
-	n.wantSameAsWalk()
 	n.writeMixture(r)
 	n.wantSameAsWalk()
 	n.wantNoEntriesAfterDrops()
@@ -144,14 +137,8 @@ func TestGarbageIndexIsRebuiltAfterDamage(t *testing.T) {
 		{Start: []byte{layout.Record}, End: []byte{layout.Record, 0, 0x80}},
 	} {
 		n := openAgingNode(t)
-		n.awaitIndex()
 		n.writeMixture(rand.New(rand.NewPCG(1, 2)))
-		must.Succeed(t, n.calls.run(t.Context(), 0, func() error {
-			if err := n.deleteDependents(lost); err != nil {
-				return err
-			}
-			return n.db.DeleteRange(lost.Start, lost.End, nil)
-		}))
+		cutOut(t, n.Node, lost.Start, lost.End)
 		n.awaitIndex()
 		n.wantSameAsWalk()
 		n.wantNoEntriesAfterDrops()
@@ -160,7 +147,6 @@ func TestGarbageIndexIsRebuiltAfterDamage(t *testing.T) {
 
 func TestCollectionReadsOnlyDueRecords(t *testing.T) {
 	n := openAgingNode(t)
-	n.awaitIndex()
 	mustApply(t, n.Node, "due", deletion(n.now()))
 	n.elapsed.advance(3 * time.Hour)
 	for i := range 50 {
@@ -207,7 +193,6 @@ func TestSlowDiskShortensThePagesOfACollection(t *testing.T) {
 func TestWrongClockCollectsNothingEarly(t *testing.T) {
 	for _, skew := range []time.Duration{-100 * time.Hour, 100 * time.Hour} {
 		n := openAgingNode(t)
-		n.awaitIndex()
 		mustApply(t, n.Node, "k", deletion(n.now()))
 		n.elapsed.advance(time.Hour)
 		n.skew.advance(skew)
@@ -222,17 +207,13 @@ func TestWrongClockCollectsNothingEarly(t *testing.T) {
 // The entries have no records, so the number of visited records shows which way the scan has taken.
 func TestCollectionWalksOnlyWhereManyEntriesAreDue(t *testing.T) {
 	n := openAgingNode(t)
-	n.awaitIndex()
 	fillKeyspace(t, n.Node, "t", 3)
-	must.Succeed(t, n.calls.run(t.Context(), 0, func() error {
-		b := n.db.newBatch()
-		defer b.Close()
+	mustCommit(t, n.Node, func(w *writer) {
 		head := deletion(n.now()).Head
 		for token := range ring.Token(garbage.MaxVisits + 1) {
-			n.garbage.Update(b, &coord.Position{Token: token, Keyspace: "t", Key: "k"}, &coord.Head{}, &head)
+			w.Put(garbage.AppendEntry(nil, &coord.Position{Token: token, Keyspace: "t", Key: "k"}, &head), nil)
 		}
-		return n.db.commit(b)
-	}))
+	})
 
 	if page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t); page.Visited != 0 {
 		t.Errorf("%d records were visited while the entries are young", page.Visited)
@@ -245,7 +226,6 @@ func TestCollectionWalksOnlyWhereManyEntriesAreDue(t *testing.T) {
 
 func TestStaleGarbageEntryListsNothing(t *testing.T) {
 	n := openAgingNode(t)
-	n.awaitIndex()
 	mustApply(t, n.Node, "k", deletion(n.now()))
 	stale := []byte{layout.Garbage}
 	must.Succeed(t, layout.Each(n.db, layout.Garbage, func(key, _ []byte) error {
@@ -263,7 +243,6 @@ func TestStaleGarbageEntryListsNothing(t *testing.T) {
 
 func TestGarbageIndexSeparatesKeysWithOneToken(t *testing.T) {
 	n := openAgingNode(t)
-	n.awaitIndex()
 	for _, key := range []string{"a", "ab", "b"} {
 		n.send(coord.CallApply, coord.Position{Token: 1 << 54, Key: key}, deletion(n.now()))
 	}

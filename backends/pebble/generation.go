@@ -5,10 +5,42 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/pairdb/coordinator/backends/pebble/internal/diskstate"
-	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
-	"github.com/pairdb/coordinator/ring"
 )
+
+// diskState is the identity of the data directory, and the numbers that expose an older copy of it.
+type diskState struct {
+	*diskstate.Disk
+	nodeID string
+	clock  *nodeClock
+}
+
+func (d *diskState) load(db *pebble.DB, w *writer) error {
+	uuid, err := diskstate.Identify(db, d.nodeID, w.Batch)
+	if err != nil {
+		return err
+	}
+	d.Disk, err = diskstate.Load(db, d.nodeID, uuid, d.clock.incarnation)
+	return err
+}
+
+func (d *diskState) save(w *writer) { d.Write(w.Batch, d.State()) }
+
+// replace makes a commit store a new state, which takes effect when it is durable.
+func (d *diskState) replace(w *writer, next diskstate.State) {
+	d.Write(w.Batch, next)
+	w.whenDurable(func() { d.Set(next) })
+}
+
+// commit stores a new state by itself.
+func (d *diskState) commit(t *turn, next diskstate.State) error {
+	return t.commit(fence, func(w *writer) error {
+		d.replace(w, next)
+		return nil
+	})
+}
 
 // CheckLostCommits implements coord.LostCommitChecker. An empty UUID means the node's current disk,
 // because the caller has not registered a disk yet.
@@ -27,43 +59,32 @@ func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	}
 
 	// The loss is also stored, so that a restart does not give the vote back.
-	n.calls.post(func() error {
+	n.tasks.start(context.Background(), 0, func(t *turn) error {
 		current := n.disk.State()
 		if current.UUID != s.UUID || !current.Lacks(synced) {
 			return nil // The disk has since been wiped, or a coordinator has accepted the loss.
 		}
 		next := current.Lose(former)
 		n.disk.Set(next) // The node must reject calls at once, even before the loss of commits is recorded on disk.
-		return n.commitDisk(n.db.newBatch(), next)
+		return n.disk.commit(t, next)
 	})
-}
-
-// commitDisk commits a batch together with a new diskstate.State, puts that state into effect, and closes the batch.
-func (n *Node) commitDisk(b *layout.Batch, next diskstate.State) error {
-	defer b.Close()
-	n.disk.Write(b, next)
-	if err := n.db.commit(b); err != nil {
-		return err
-	}
-	n.disk.Set(next)
-	return nil
 }
 
 // Advance implements coord.Replica.
 func (n *Node) Advance(ctx context.Context, expected, minGeneration uint64) (uint64, error) {
-	raise := func() error {
+	raise := func(t *turn) error {
 		current := n.disk.State()
-		next, err := current.Raise(expected, minGeneration, n.db.changed.Load())
+		next, err := current.Raise(expected, minGeneration, t.changed)
 		if next == current {
 			return err // The disk is older than expected, or needs no new generation.
 		}
-		if err := n.commitDisk(n.db.newBatch(), next); err != nil {
+		if err := n.disk.commit(t, next); err != nil {
 			return err
 		}
-		n.db.changed.Store(false)
+		t.changed = false
 		return nil
 	}
-	if err := n.calls.run(ctx, 0, raise); err != nil {
+	if err := n.tasks.run(ctx, 0, raise); err != nil {
 		return 0, fmt.Errorf("raise the generation: %w", err)
 	}
 	return n.disk.State().Generation, nil
@@ -72,8 +93,8 @@ func (n *Node) Advance(ctx context.Context, expected, minGeneration uint64) (uin
 // Clear implements coord.Replica.
 func (n *Node) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
 	var wiped bool
-	err := n.calls.run(ctx, 0, func() (err error) {
-		wiped, err = n.wipe(below, uuid)
+	err := n.tasks.run(ctx, 0, func(t *turn) (err error) {
+		wiped, err = n.wipe(t, below, uuid)
 		return err
 	})
 	if err != nil {
@@ -83,9 +104,8 @@ func (n *Node) Clear(ctx context.Context, below uint64, uuid string) (bool, erro
 }
 
 // wipe gives a disk whose generation is below a bound a new UUID, and reports whether the disk has that UUID.
-// It deletes all keys, indexes, change logs and low-water marks.
-// The epoch, Paxos promises, the topology and the tenant records stay.
-func (n *Node) wipe(below uint64, uuid string) (bool, error) {
+// All records go, with all that derives from them. The node's own state stays.
+func (n *Node) wipe(t *turn, below uint64, uuid string) (bool, error) {
 	n.content.Lock()
 	defer n.content.Unlock()
 	s := n.disk.State()
@@ -97,25 +117,10 @@ func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 	}
 
 	// The data and the UUID change in one commit, so that an empty disk never votes under the old UUID.
-	b := n.db.newBatch()
-	b.RemoveAll(layout.LowWater, layout.Expiry, layout.Index, layout.Name, layout.Garbage,
-		layout.Record, layout.Value, layout.Change, layout.Watch)
-	b.PutNumber(layout.KeyCountKey, 0)
-	n.tree.Invalidate(b)
-	n.eraser.ledger.NoteSpan(b, ring.Everything())
-	n.invalidateBackups(b)
-	if err := n.commitDisk(b, s.Wipe(uuid)); err != nil {
-		return false, err
-	}
-
-	// The state in memory follows the disk, which is now empty.
-	n.records.count.Store(0)
-	for at := range n.lowWaterMarks {
-		n.lowWaterMarks[at].Store(0)
-	}
-	n.records.cache.Reset(true)
-	n.tree.Empty()
-	n.changes.Clear()
-	n.space.Wiped(n.db.Metrics().DiskSpaceUsage())
-	return true, nil
+	err := t.commit(fence, func(w *writer) error {
+		n.disk.replace(w, s.Wipe(uuid)) // The disk loses its vote before the cache says that all keys are absent.
+		t.lose(w, lossOfEverything())
+		return nil
+	})
+	return err == nil, err
 }

@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"encoding/binary"
 	"fmt"
 	"reflect"
 	"slices"
@@ -60,7 +61,7 @@ func TestListingReadsNoRecords(t *testing.T) {
 func TestListingNeitherShowsNorAwaitsAnUnsyncedCommit(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		hang := newHang()
-		n := upgrade(t, openTestNode(t, NodeOptions{FS: errorfs.Wrap(vfs.NewMem(), hang), Sync: true}))
+		n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(vfs.NewMem(), hang), Sync: true})
 		wantTimestamps(t, startCalls(n, coord.CallApply, 1, 1, 1), 1)
 		wantListedHeads(t, n, "before the commit")
 		synctest.Wait()
@@ -86,9 +87,9 @@ func TestListingNeitherShowsNorAwaitsAnUnsyncedCommit(t *testing.T) {
 
 func TestHalfBuiltHeadsAgreeWithRecords(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		n := openIndexedNode(t)
+		n := openTestNode(t, NodeOptions{})
 		wantTimestamps(t, startCalls(n, coord.CallApply, 3*indexStepRecords, 1, 1), 1)
-		upgrade(t, n)
+		voidHeads(t, n)
 		synctest.Wait()
 		wantTimestamps(t, startCalls(n, coord.CallApply, 100, 2, 2), 2)
 		mustApply(t, n, coldKey(200), deletion(2))
@@ -109,11 +110,9 @@ func TestHalfBuiltHeadsAgreeWithRecords(t *testing.T) {
 
 func TestHeadsEndWithTheirLostRecords(t *testing.T) {
 	const keys = 100
-	n := upgrade(t, openTestNode(t, NodeOptions{}))
+	n := openTestNode(t, NodeOptions{})
 	fillKeyspace(t, n, "t", keys)
-	must.Succeed(t, n.calls.run(t.Context(), 0, func() error {
-		return n.deleteDependents(pebble.KeyRange{Start: []byte{layout.Record}, End: []byte{layout.Record, 0x80}})
-	}))
+	cutOut(t, n, []byte{layout.Record}, []byte{layout.Record, 0x80})
 	if left := wantListedHeads(t, n, "after the loss"); left == 0 || left == keys {
 		t.Fatalf("%d of %d keys are left", left, keys)
 	}
@@ -121,6 +120,16 @@ func TestHeadsEndWithTheirLostRecords(t *testing.T) {
 	n = reopen(t, n)
 	must.Eventually(t, "the heads are rebuilt", n.names.Heads.Complete)
 	wantListedHeads(t, n, "after a restart")
+}
+
+// Release 0.4.0 may have been stopped before it had added the heads to the entries of older releases.
+func TestEntryWithoutAHeadIsListed(t *testing.T) {
+	n := openTestNode(t, NodeOptions{})
+	mustApply(t, n, "k", testVersion(1, nil))
+	storeRaw(t, n, []byte("nt\x00k"), binary.BigEndian.AppendUint64(nil, uint64(plainToken("t", "k"))))
+	if listed := wantListedHeads(t, n, "with only a token in the entry"); listed != 1 {
+		t.Errorf("%d keys are listed", listed)
+	}
 }
 
 // observedReader remembers its last iterator.
@@ -135,7 +144,7 @@ func (r *observedReader) NewIter(o *pebble.IterOptions) (_ *pebble.Iterator, err
 }
 
 func TestListingSkipsOverwrittenEntries(t *testing.T) {
-	n := upgrade(t, openTestNode(t, NodeOptions{}))
+	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "last", testVersion(1, nil))
 	for i := range int64(200) {
 		mustApply(t, n, "hot", testVersion(1+i, nil))

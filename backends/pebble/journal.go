@@ -15,28 +15,39 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// nodeJournal connects the journal of recent changes to a Node.
+// nodeJournal has the recent changes, in memory.
 type nodeJournal struct {
 	*journal.Journal
-	records *records
-	misses  atomic.Uint64 // misses counts the incremental scans that have ended without the journal.
+	records  *records
+	maxBytes int64
+	misses   atomic.Uint64 // misses counts the incremental scans that have ended without the journal.
 }
 
-// note records a change that the committer writes now.
-func (j *nodeJournal) note(ch *change, now coord.Moment) {
-	stored := ch.after.head.Exists() && ch.stored == coord.Moment{}
-	// An open snapshot may still have a lock that is dropped here, and which no later export can meet.
-	if stored || ch.before.head.Lock != nil {
-		j.Add(&ch.after.key, &ch.after.head, now.Clock)
+func (j *nodeJournal) apply(w *writer, changes []change) {
+	for i := range changes {
+		ch := &changes[i]
+		stored := ch.exists() && ch.stored == coord.Moment{}
+		// An open snapshot may still have a lock that is dropped here, and which no later export can meet.
+		if stored || ch.before.head.Lock != nil {
+			j.Add(&ch.after.key, &ch.after.head, w.now.Clock)
+		}
 	}
 }
+
+func (j *nodeJournal) load(*pebble.DB, *writer) error {
+	j.Journal = journal.New(j.records.clock.incarnation, j.maxBytes)
+	return nil
+}
+
+func (j *nodeJournal) save(*writer)        {}
+func (j *nodeJournal) lose(*writer, *loss) {} // The tokens of lost records only cost a reader a lookup.
 
 // Journal implements coord.Replica.
 func (n *Node) Journal(ctx context.Context, req coord.JournalRequest) (entries []coord.JournalEntry, err error) {
 	if err := checkLimit(req.Limit); err != nil {
 		return nil, err
 	}
-	err = n.inTurn(ctx, scanslots.Background, req.Epoch, req.Generation, func() error {
+	err = n.inSlot(ctx, scanslots.Background, req.Epoch, req.Generation, func() error {
 		if !n.records.findsTokens(req.Keyspace) {
 			return coord.ErrIndexIncomplete // Each token that the caller looked up would cost a scan of the whole span.
 		}

@@ -52,7 +52,7 @@ func (n *Node) list(ctx context.Context, req *coord.ListRequest, claim coord.Cla
 		}
 
 		err := n.names.walk(ctx, &b.walk, b.visit)
-		n.names.markDecided(b.page.Items)
+		n.markDecided(b.page.Items)
 		if claim.Valid() {
 			n.claims.ClaimInterval(req.Keyspace, b.walked(), claim.Transaction, claim.For)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// maxLookups is how many keys of one batch of writes, or of one page, are read from the database at once.
+// maxLookups is how many keys of one group of writes, or of one page, are read from the database at once.
 const maxLookups = 16
 
 // errNotRead is the result of a lookup whose goroutine was ended by a fatal error of Pebble (see logger.Fatalf).
@@ -54,35 +54,38 @@ func (s *records) loadAll(lookups []*lookup, admit func() error) {
 	work(1)
 }
 
-// prefetcher finds the committed versions for the calls of one batch. At the first key that the cache lacks, it looks
-// up the keys of all remaining calls concurrently. The results stay valid until the batch is committed.
+// prefetcher finds the committed versions for the calls of one group. At the first key that the cache lacks, it looks
+// up the keys of all remaining calls concurrently. The results stay valid until the group is committed.
 type prefetcher struct {
+	records   *records
+	stall     *stallDetector
 	remaining []*coord.Call // remaining begins with the call that the committer is deciding.
 	now       time.Time     // now is the time at which the committer judges deadlines.
 	fetched   map[*coord.Call]*lookup
 }
 
 // committed returns the committed version of the key of the first remaining call.
-func (p *prefetcher) committed(c *committer, call *coord.Call) (*entry, error) {
+func (p *prefetcher) committed(call *coord.Call) (*entry, error) {
 	if l := p.fetched[call]; l != nil {
 		return &l.entry, l.err
 	}
-	records := &c.node.records
+	records := p.records
 	e := &entry{key: records.keyOf(call)}
 	if records.cache.lookUp(e, valueLimitOf(call)) {
 		return e, nil
 	}
 
 	first := newLookup(e.key, valueLimitOf(call))
-	records.loadAll(append(p.uncached(records), first), func() error {
-		c.progress() // A lookup that hangs shows as a stall once the others have ended.
+	records.loadAll(append(p.uncached(), first), func() error {
+		p.stall.progress() // A lookup that hangs shows as a stall once the others have ended.
 		return nil
 	})
 	return &first.entry, first.err
 }
 
 // uncached gives each later call a lookup, and returns the lookups that the cache cannot serve.
-func (p *prefetcher) uncached(records *records) (missed []*lookup) {
+func (p *prefetcher) uncached() (missed []*lookup) {
+	records := p.records
 	later := p.remaining[1:]
 	p.fetched = make(map[*coord.Call]*lookup, len(later))
 	for _, call := range later {

@@ -86,7 +86,7 @@ func wantTimestamps(t *testing.T, done finished, timestamp int64) {
 // openColdNode returns a node whose keys have timestamp 2, and are in no cache. It needs virtual time.
 func openColdNode(t *testing.T, keys, valueBytes int) (*Node, *gatedDisk) {
 	disk := &gatedDisk{FS: vfs.NewMem(), pass: make(chan struct{})}
-	n := upgrade(t, openTestNode(t, NodeOptions{FS: disk}))
+	n := openTestNode(t, NodeOptions{FS: disk})
 	synctest.Wait()
 	wantTimestamps(t, startCalls(n, coord.CallApply, keys, 2, valueBytes), 2)
 	must.Succeed(t, n.db.Flush())
@@ -127,7 +127,7 @@ func TestQueuedReadsRunSideBySide(t *testing.T) {
 func TestLookupsOfABatchRunSideBySide(t *testing.T) {
 	withGatedNode(t, func(t *testing.T, n *Node, disk *gatedDisk, keys int) {
 		queued := make(chan error)
-		n.calls.post(func() error { return <-queued })
+		holdCommitter(n, queued)
 		synctest.Wait()
 		outdated := startCalls(n, coord.CallApply, keys, 1, 1)
 		newest := startCalls(n, coord.CallApply, keys, 4, 1)

@@ -20,17 +20,46 @@ type lowWaterMarks [1 << coord.RangeBits]atomic.Int64
 
 func (m *lowWaterMarks) of(t ring.Token) int64 { return m[coord.RangeOf(t)].Load() }
 
-// raise lifts the timestamp that new versions in a token range must exceed, in memory and in a batch. The timestamp
-// never falls. raise runs on the committer goroutine.
-func (m *lowWaterMarks) raise(at uint16, timestamp int64, b *layout.Batch) {
+// raise lifts the timestamp that new versions in a token range must exceed. The timestamp never falls.
+func (m *lowWaterMarks) raise(w *writer, at uint16, timestamp int64) {
 	if timestamp > m[at].Load() {
 		m[at].Store(timestamp)
-		b.PutNumber(string(layout.LowWaterKey(at)), uint64(timestamp))
+		w.PutNumber(string(layout.LowWaterKey(at)), uint64(timestamp))
 	}
 }
 
-func (m *lowWaterMarks) load(r pebble.Reader) error {
-	return layout.Each(r, layout.LowWater, func(key, value []byte) error {
+// apply lets the mark replace a dropped tombstone in the same commit, so that no crash leaves neither.
+func (m *lowWaterMarks) apply(w *writer, changes []change) {
+	for i := range changes {
+		if ch := &changes[i]; ch.lowWater != 0 {
+			m.raise(w, coord.RangeOf(ch.after.key.Token), ch.lowWater)
+		}
+	}
+}
+
+// lose keeps the marks after damage, because the node keeps its vote. A wiped node gets them from the other replicas.
+func (m *lowWaterMarks) lose(w *writer, l *loss) {
+	if !l.wipe {
+		return
+	}
+	w.RemoveAll(layout.LowWater)
+	w.whenDurable(func() {
+		for at := range m {
+			m[at].Store(0)
+		}
+	})
+}
+
+func (m *lowWaterMarks) save(w *writer) {
+	for at := range m {
+		if mark := m[at].Load(); mark != 0 {
+			w.PutNumber(string(layout.LowWaterKey(uint16(at))), uint64(mark))
+		}
+	}
+}
+
+func (m *lowWaterMarks) load(db *pebble.DB, _ *writer) error {
+	return layout.Each(db, layout.LowWater, func(key, value []byte) error {
 		if len(key) != 2 || len(value) != 8 {
 			return fmt.Errorf("read low-water mark %x: %w", key, coord.ErrCorrupt)
 		}
@@ -64,7 +93,7 @@ func (n *Node) Floors(
 
 	// Each mark includes this node's Paxos promises, so that a node that takes over the range keeps them.
 	var all []coord.LowWaterMark
-	promised := n.epoch.promised.Load()
+	promised := n.promises.beforeEpoch.Load()
 	for at := range n.lowWaterMarks {
 		if timestamp := max(n.lowWaterMarks[at].Load(), promised); timestamp != 0 {
 			all = append(all, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
@@ -73,18 +102,17 @@ func (n *Node) Floors(
 	return all, n.epoch.check(epoch) // The ring may have changed during the call.
 }
 
-// raiseLowWaterMarks makes the committer raise marks in one commit.
+// raiseLowWaterMarks raises marks in one commit.
 func (n *Node) raiseLowWaterMarks(ctx context.Context, epoch uint64, marks []coord.LowWaterMark) error {
 	if len(marks) == 0 {
 		return nil
 	}
 	marks = slices.Clone(marks) // The task may still run after ctx has ended the call.
-	return n.calls.run(ctx, epoch, func() error {
-		b := n.db.newBatch()
-		defer b.Close()
+	raise := func(w *writer) error {
 		for _, mark := range marks {
-			n.lowWaterMarks.raise(mark.Range, mark.Timestamp, b)
+			n.lowWaterMarks.raise(w, mark.Range, mark.Timestamp)
 		}
-		return n.db.commit(b)
-	})
+		return nil
+	}
+	return n.tasks.run(ctx, epoch, func(t *turn) error { return t.commit(fence, raise) })
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -15,6 +17,7 @@ const (
 )
 
 // maintain enforces deadlines and watches the disk until the node is closed. If the node fails, it ends all calls.
+// It is no job, and takes no turn, because it must go on while the committer waits for the disk.
 func (n *Node) maintain() {
 	expire := time.NewTicker(expireEvery)
 	defer expire.Stop()
@@ -76,6 +79,30 @@ type nodeClock struct {
 	incarnation uint64        // incarnation identifies this run of the node, and rises each time the node is opened.
 	ranBefore   time.Duration // ranBefore is the total running time before the node was last opened.
 	sinceOpen   func() time.Duration
+	wall        func() time.Time
+}
+
+// load gives this run a new incarnation. It is stored before any call is served, so the next run gets a higher one.
+func (c *nodeClock) load(db *pebble.DB, w *writer) error {
+	previous, err := layout.Number(db, layout.IncarnationKey)
+	if err != nil {
+		return err
+	}
+	ranBefore, err := layout.Number(db, layout.RunningKey)
+	if err != nil {
+		return err
+	}
+
+	// The incarnation follows the wall clock, so a disk that was restored from a copy repeats no incarnation.
+	c.incarnation = max(previous+1, uint64(max(c.wall().UnixMilli(), 0)))
+	c.ranBefore = time.Duration(ranBefore)
+	w.PutNumber(layout.IncarnationKey, c.incarnation)
+	return nil
+}
+
+func (c *nodeClock) save(w *writer) {
+	w.PutNumber(layout.IncarnationKey, c.incarnation)
+	w.PutNumber(layout.RunningKey, uint64(c.now()))
 }
 
 func (c *nodeClock) now() time.Duration { return c.ranBefore + c.sinceOpen() }
@@ -91,39 +118,20 @@ func (c *nodeClock) heldSince(stored coord.Moment) time.Duration {
 // saveEvery is how often the node stores its running time. A crash loses at most this much of the count.
 const saveEvery = 5 * time.Second
 
-// saveProgress stores the running time, the deleted bytes and the scrub's place, unless the disk is full or the node
-// has failed. saveProgress runs on the committer goroutine, or after that goroutine has ended.
-func (n *Node) saveProgress() error {
-	if n.db.failure() != nil || n.space.CheckSmall() != nil {
+// saveProgress stores the numbers that change without a commit, unless the disk is full or the node has failed.
+func (n *Node) saveProgress(t *turn) error {
+	if n.db.failure() != nil {
 		return nil
 	}
-	b := n.db.newBatch()
-	defer b.Close()
-	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
-	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
-	n.saveScrubbed(b)
-	// These numbers are not user data, so this commit is no reason to raise the disk's generation.
-	defer n.db.changed.Store(n.db.changed.Load())
-	return n.db.commit(b)
+	return unlessFull(t.commit(bookkeeping, func(w *writer) error {
+		n.clock.save(w)
+		n.freed.save(w)
+		n.healer.save(w)
+		return nil
+	}))
 }
 
-// keepTime periodically logs expired values, subtracts them from the keyspaces' sizes, and stores the running time.
-// After a failure, the next tick tries again.
-func (n *Node) keepTime() {
-	count := time.NewTicker(countExpiredEvery)
-	defer count.Stop()
-	save := time.NewTicker(saveEvery)
-	defer save.Stop()
-
-	for {
-		select {
-		case <-n.background.Done():
-			return
-		case <-count.C:
-			n.committer.reportExpired()
-			n.countExpired()
-		case <-save.C:
-			_ = n.calls.run(context.Background(), 0, n.saveProgress)
-		}
-	}
+// keepProgress is the job that calls saveProgress.
+func (n *Node) keepProgress(ctx context.Context) (rest time.Duration, err error) {
+	return saveEvery, n.tasks.await(ctx, n.saveProgress)
 }

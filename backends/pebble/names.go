@@ -3,31 +3,78 @@ package pebble
 import (
 	"context"
 
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/backfill"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/names"
 	"github.com/pairdb/coordinator/coord"
 )
 
-// nameIndex connects the index by name to a Node.
+// nameIndex lists the keys of each keyspace by name, with their heads. Package names describes the entries.
 type nameIndex struct {
 	names.Index
-	node *Node
-	head []byte // head is a reusable buffer of the committer.
+	records *records
+	head    []byte // head is a reusable buffer.
 }
 
-// add sets the entry of a record in a batch. add runs on the committer goroutine.
-func (x *nameIndex) add(b *layout.Batch, at *coord.Position, rec *record) {
-	x.head = x.head[:0]
-	if rec.head.Exists() { // If the record cannot be decoded, neither can its head, and a listing fails as a read does.
-		x.head = appendRecordHead(x.head, &rec.storedVersion, rec.stored)
+func (x *nameIndex) apply(w *writer, changes []change) {
+	for i := range changes {
+		ch := &changes[i]
+		switch {
+		case ch.undecodable:
+			x.Put(w.Batch, &ch.after.key, nil) // The head cannot be decoded either, so a listing fails as a read does.
+		case ch.exists():
+			x.head = appendRecordHead(x.head[:0], &ch.after.storedVersion, ch.storedAt(w))
+			x.Put(w.Batch, &ch.after.key, x.head)
+		case ch.existed():
+			x.Remove(w.Batch, &ch.after.key)
+		}
 	}
-	x.Put(b, at, x.head)
 }
+
+// lose keeps the index readable if only records are lost, because listings have no other way to the names.
+func (x *nameIndex) lose(w *writer, l *loss) {
+	if l.wipe {
+		w.RemoveAll(layout.Name)
+		return
+	}
+	if l.touches(layout.Name) {
+		x.LoseEntries(w.Batch)
+	}
+	if l.takesRecords() {
+		x.LoseRecords(w.Batch) // Otherwise listings would show versions that the node no longer has.
+	}
+}
+
+func (x *nameIndex) begin(w *writer, _ coord.ClusterVersion, noRecords bool) {
+	x.Entries.Begin(w.Batch, noRecords)
+	x.Heads.Begin(w.Batch, noRecords)
+	w.whenDurable(x.publish)
+}
+
+func (x *nameIndex) next() []byte { return backfill.Lowest(x.Entries.Next(), x.Heads.Next()) }
+
+func (x *nameIndex) advance(w *writer, next []byte) {
+	x.Entries.Advance(w.Batch, next)
+	x.Heads.Advance(w.Batch, next)
+	w.whenDurable(x.publish)
+}
+
+func (x *nameIndex) publish() {
+	x.Entries.Publish()
+	x.Heads.Publish()
+}
+
+func (x *nameIndex) load(db *pebble.DB, _ *writer) error { return x.Load(db) }
+func (x *nameIndex) save(w *writer)                      { x.Save(w.Batch) }
+func (x *nameIndex) namespace() byte                     { return layout.Name }
+func (x *nameIndex) harmless(value []byte) bool          { return !x.HasHead(value) }
 
 // decode returns the record of an entry's head, without the value, once that record is durable.
 func (x *nameIndex) decode(at *coord.Position, head []byte) (record, error) {
-	records := &x.node.records
-	rec, _, err := decodeRecordHead(head, records.ids.bytes)
+	records := x.records
+	rec, _, err := decodeRecordHead(head, records.intern)
 	if err == nil {
 		err = records.awaitDurable(rec.stored) // Pebble shows entries that a crash could still take back.
 	}
@@ -58,7 +105,7 @@ func valueLimitOfScan(req *coord.ListRequest, valueBytes int) int {
 // resolve fills in e with the durable version of e.key, given the head of the key's index entry. A value of up to
 // valueLimit bytes is included if it needs no further read of the database. A lease always has its value.
 func (x *nameIndex) resolve(e *entry, head []byte, buffer *[]byte, valueLimit int) error {
-	records := &x.node.records
+	records := x.records
 	isLease := coord.IsLeaseKey(e.key.Key)
 	if isLease {
 		valueLimit = inlineBytes // A scan reports the state of a lease, which is in the value.
@@ -72,7 +119,7 @@ func (x *nameIndex) resolve(e *entry, head []byte, buffer *[]byte, valueLimit in
 		}
 	}
 
-	rec, _, err := decodeRecordHead(head, records.ids.bytes)
+	rec, _, err := decodeRecordHead(head, records.intern)
 	if err != nil {
 		return readError(e.key.Token, e.key.Keyspace, err)
 	}
@@ -87,7 +134,6 @@ func (x *nameIndex) resolve(e *entry, head []byte, buffer *[]byte, valueLimit in
 // walk passes the records of a listing by name to a visitor, with the values that resolve finds.
 // A placeholder, and a record whose index entry is stale, have the zero head.
 func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, each visitor) error {
-	n := x.node
 	// All keys share these variables, which saves allocations.
 	var buffer []byte
 	var e entry
@@ -95,7 +141,7 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, each visit
 
 	visits := 0
 	valueBytes := 0
-	return x.Walk(n.db, req, func(at coord.Position, head []byte) (more bool, err error) {
+	return x.Walk(x.records.db, req, func(at coord.Position, head []byte) (more bool, err error) {
 		visits++
 		if visits%checkEvery == 0 && ctx.Err() != nil {
 			return false, ctx.Err()
@@ -105,7 +151,7 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, each visit
 		if err := x.resolve(&e, head, &buffer, valueLimitOfScan(req, valueBytes)); err != nil {
 			return false, err
 		}
-		rec = record{e.storedVersion, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changedAt}}
+		rec = record{e.storedVersion, coord.Moment{Incarnation: x.records.clock.incarnation, Clock: e.changedAt}}
 		valueBytes += len(rec.value)
 
 		// Tombstones are passed on, because they outvote stale values of other replicas. A placeholder hides no value.
@@ -123,7 +169,7 @@ func (x *nameIndex) readValues(ctx context.Context, items []coord.ScanItem, unre
 	for i, at := range unread {
 		lookups[i] = newLookup(items[at].Position, inlineBytes)
 	}
-	x.node.records.loadAll(lookups, ctx.Err)
+	x.records.loadAll(lookups, ctx.Err)
 
 	for i, l := range lookups {
 		if l.err != nil {
@@ -139,9 +185,8 @@ func (x *nameIndex) readValues(ctx context.Context, items []coord.ScanItem, unre
 	return nil
 }
 
-// markDecided does for a page what Node.finishRead does for a key: it consults the promises.
-func (x *nameIndex) markDecided(items []coord.ScanItem) {
-	n := x.node
+// markDecided does for a page what readerPool.finish does for a key: it consults the promises.
+func (n *Node) markDecided(items []coord.ScanItem) {
 	for i := range items {
 		if item := &items[i]; item.Head.Expires != 0 {
 			_, undecided := n.promises.Report(&item.Position, &item.Head, n.lowWaterMarks.of(item.Position.Token))

@@ -2,7 +2,6 @@ package pebble
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"slices"
 	"strings"
@@ -13,24 +12,18 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 )
 
-// byName returns a scan of the keyspace "t", whose epoch gives a node cluster version 2.
+// byName returns a listing of the keyspace "t".
 func byName() coord.ListRequest {
 	return coord.ListRequest{
-		Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: "t", Order: coord.ByName, Limit: coord.MaxScanPage,
+		Epoch: coord.OldestClusterVersion.FirstEpoch(), Keyspace: "t", Order: coord.ByName, Limit: coord.MaxScanPage,
 	}
-}
-
-// openIndexedNode opens an empty node, whose index is complete at once.
-func openIndexedNode(t *testing.T) *Node {
-	n := openTestNode(t, NodeOptions{})
-	listToEnd(t, n, byName())
-	return n
 }
 
 func nameEntries(t *testing.T, n *Node) (entries int) {
@@ -52,49 +45,19 @@ func wantNames(t *testing.T, n *Node, count int) {
 	}
 }
 
-// Release 0.1.0 would not maintain an index that it found after a rollback.
-func TestNoNameIndexBeforeVersion2(t *testing.T) {
+func TestMalformedEntryFailsAListingUntilItsKeyChanges(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
-	if err := n.ensureEpoch(t.Context(), coord.ClusterVersion2.FirstEpoch()-1); err != nil {
-		t.Fatal(err)
-	}
-	fillKeyspace(t, n, "t", 10)
-	n = reopen(t, n)
-	state, err := layout.Get(n.db, []byte(layout.NamedKey))
-	if state != nil || err != nil || nameEntries(t, n) > 0 || n.Stats().IndexedByName {
-		t.Errorf("the index has the state %q and %d entries, error %v", state, nameEntries(t, n), err)
-	}
-}
-
-func TestNameIndexChangesOnlyWithCreationAndRemoval(t *testing.T) {
-	n := openIndexedNode(t)
-	entry := []byte("nt\x00k")
-	wantEntry := func(when string, want []byte) {
-		t.Helper()
-		if got, err := layout.Get(n.db, entry); err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: the entry is %q, want %q; error %v", when, got, want, err)
-		}
-	}
 	mustApply(t, n, "k", testVersion(1, nil))
-	wantEntry("after the creation", binary.BigEndian.AppendUint64(nil, uint64(plainToken("t", "k"))))
-	storeRaw(t, n, entry, []byte("mark"))
-	mustApply(t, n, "k", testVersion(2, make([]byte, 2*inlineBytes)))
-	mustApply(t, n, "k", deletion(3))
-	wantEntry("after an overwrite and a deletion", []byte("mark"))
-	if _, err := n.List(t.Context(), byName()); !errors.Is(err, coord.ErrCorrupt) ||
-		strings.Contains(err.Error(), `"k"`) {
-		t.Errorf("a scan of a malformed entry: got error %v", err)
+	storeRaw(t, n, []byte("nt\x00k"), []byte("mark"))
+	_, err := n.List(t.Context(), byName())
+	if !errors.Is(err, coord.ErrCorrupt) || strings.Contains(err.Error(), `"k"`) {
+		t.Errorf("got error %v, want one that does not name the key", err)
 	}
-	do(n, &coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: deletion(3)})
-	wantEntry("after the removal", nil)
 
-	fillKeyspace(t, n, "t", 10)
-	if _, err := n.Clear(t.Context(), 1, "new"); err != nil {
-		t.Fatal(err)
-	}
+	mustApply(t, n, "k", deletion(2))
+	wantNames(t, n, 1)
+	do(n, &coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: deletion(2)})
 	wantNames(t, n, 0)
-	fillKeyspace(t, n, "t", 3)
-	wantNames(t, reopen(t, n), 3)
 }
 
 // A full disk makes the node pause its build, so the test can take single steps until virtual time passes.
@@ -125,8 +88,8 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 				synctest.Wait()
 			}
 			step := func() {
-				err := n.calls.run(t.Context(), 0, func() error {
-					_, err := n.indexer.step()
+				err := n.tasks.run(t.Context(), 0, func(turn *turn) error {
+					_, err := n.indexer.step(turn)
 					return err
 				})
 				if err != nil {
@@ -137,6 +100,7 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 			later := slices.Concat(all[:10], all[keys-10:])
 			mutate(t, n, coord.CallDrop, later)
 			setFree(reserve / 2)
+			cutOut(t, n, []byte{layout.Name}, []byte{layout.Name + 1})
 			wantIncomplete("on a full disk")
 			if nameEntries(t, n) != 0 || warnings.Load() != 1 {
 				t.Fatalf("on a full disk: %d entries and %d warnings", nameEntries(t, n), warnings.Load())
@@ -167,7 +131,7 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 				}
 				want = len(fillKeyspace(t, n, "t", 20))
 			}
-			time.Sleep(warnEvery + time.Second)
+			time.Sleep(jobs.RetryAfter + time.Second)
 			wantNames(t, n, want)
 		})
 	}
@@ -185,7 +149,7 @@ func (i interruption) Err() error {
 }
 
 func TestScanByNameFailsIfAKeyMovesAway(t *testing.T) {
-	n := openIndexedNode(t)
+	n := openTestNode(t, NodeOptions{})
 	last := slices.MaxFunc(fillKeyspace(t, n, "t", checkEvery+10), coord.ByName.Compare)
 	page, err := n.List(interruption{t.Context(), func() {
 		do(n, &coord.Call{
@@ -199,7 +163,7 @@ func TestScanByNameFailsIfAKeyMovesAway(t *testing.T) {
 
 // The work for a page is limited, so a single page shows that the other keys were not visited.
 func TestWorkOfAScanByName(t *testing.T) {
-	n := openIndexedNode(t)
+	n := openTestNode(t, NodeOptions{})
 	fillKeyspace(t, n, "t", maxScanVisits+1000)
 	mustApply(t, n, "a", testVersion(1, nil))
 	mustApply(t, n, "z", testVersion(1, nil))
@@ -218,7 +182,7 @@ func TestWorkOfAScanByName(t *testing.T) {
 }
 
 func TestScanWaitsOnlyForItsOwnersSlots(t *testing.T) {
-	n := openIndexedNode(t)
+	n := openTestNode(t, NodeOptions{})
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
 	for n.calls.scans.Acquire(impatient, "busy") == nil {

@@ -12,22 +12,12 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/pairdb/coordinator/backends/pebble/internal/changelog"
 	"github.com/pairdb/coordinator/backends/pebble/internal/claims"
-	"github.com/pairdb/coordinator/backends/pebble/internal/diskstate"
-	"github.com/pairdb/coordinator/backends/pebble/internal/erasure"
-	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
-	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
-	"github.com/pairdb/coordinator/backends/pebble/internal/journal"
-	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
-	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
-	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/acceptor"
 )
 
 // ErrInUse is returned if another store has the data directory open.
@@ -35,56 +25,58 @@ var ErrInUse = errors.New("data directory is in use")
 
 // Node is a storage node on a directory. Node implements coord.Replica.
 type Node struct {
-	opts  NodeOptions
-	clock nodeClock
+	opts NodeOptions
 
-	// A call waits in the backlog for the committer or a reader.
-	calls     backlog
-	committer *committer
-	jobs      *jobs.Set // jobs paces the background work, so that calls come first.
-
-	// The records, and what is derived from them.
-	records   records
-	names     nameIndex
-	keyspaces keyspaceIndexes
-	garbage   garbageIndex
-	indexer   indexer
-	tree      *hashtree.Tree
-	changes   *changelog.Log
-	readers   chan struct{} // readers has an element for each running read of a change log.
-	expiries  *expiry.Index
-	reporter  expiry.Reporter
-
-	// The background work on the hash tree.
-	treeKeeper treeKeeper
-	auditor    auditor
-
-	// The data directory and its health.
+	// The data directory.
 	db       *database
-	disk     *diskstate.Disk
 	space    *space.Monitor
 	scrubber *scrub.Scrubber
-	scrubbed atomic.Int64 // scrubbed is the Unix time up to which the tables that were due have been checked.
-	eraser   eraser
-
+	// content is read-locked during reads of the database, and locked while whole ranges are deleted.
+	content     diskLock
 	writeStalls atomic.Uint64 // writeStalls counts how often Pebble has made commits wait for its background work.
 
-	// The backups in progress, and the past ones.
+	// The node's own state (see listParts).
+	epoch    *epochState
+	clock    *nodeClock
+	disk     *diskState
+	promises *promises
+	horizon  *horizon
+	catalog  *catalog
+
+	// The records, and those of the derived structures that calls or jobs read (see listDerived).
+	records       *records
+	keyspaces     *keyspaceIndex
+	names         *nameIndex
+	expiries      *expiryIndex
+	garbage       *keyIndex
+	tree          *hashTree
+	stamped       *stampedKeys
+	lowWaterMarks *lowWaterMarks
+	changes       *changeLog
+	journal       *nodeJournal
+	pins          *pins
+	backups       *backups
+	freed         *freedBytes
+	ledger        *ledger
+
+	// The calls in progress, and what they leave behind in memory.
+	calls     pendingCalls
+	tasks     tasks
+	turn      *turn // turn belongs to the committer while that runs, except for its statistics.
+	committer *committer
+	readers   *readerPool
 	snapshots snapshot.Table
-	history   snapshot.History
-	pins      *snapshot.Pins
-	journal   nodeJournal
+	claims    claims.Table
 
-	// What coordinators have told the node, and what the node has promised them.
-	epoch         epochState
-	catalog       catalog
-	lowWaterMarks lowWaterMarks
-	forgetter     forgetter
-	promises      *acceptor.Promises
-	claims        claims.Table
-
-	// content is read-locked during reads of the database, and locked while whole ranges are deleted.
-	content diskLock
+	// The background work (see listJobs).
+	jobs        *jobs.Set
+	indexer     *indexer
+	auditor     *auditor
+	healer      *healer
+	eraser      *eraser
+	expirer     *expirer
+	forgetter   *forgetter
+	cacheLoader *cacheLoader
 
 	lifecycle
 }
@@ -135,18 +127,18 @@ func openNode(opts NodeOptions) (*Node, error) {
 		return nil, err
 	}
 	m := divideMemory(opts.MemoryBytes)
-	n := newNode(opts, m)
+	n := &Node{
+		opts:      opts,
+		space:     space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
+		content:   newDiskLock(),
+		lifecycle: lifecycle{failed: make(chan error, 1)},
+	}
 	if err := n.openFiles(m); err != nil {
 		return nil, err
 	}
+	n.assemble(m)
 
-	ids := newInternTable()
-	n.records = records{
-		db: n.db, clock: &n.clock, ids: ids, committing: newDiskLock(), longReads: make(chan struct{}, maxLongReads),
-		cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache), rank), intern: ids.bytes},
-	}
-
-	err := n.loadState()
+	err := n.turn.commit(fence, n.load)
 	if err == nil {
 		err = n.space.Measure() // Until the first measurement, the disk counts as full.
 	}
@@ -156,34 +148,8 @@ func openNode(opts NodeOptions) (*Node, error) {
 		return nil, err
 	}
 
-	n.journal = nodeJournal{Journal: journal.New(n.clock.incarnation, m.journal), records: &n.records}
-	n.start(m)
+	n.start()
 	return n, nil
-}
-
-// newNode returns a node with the parts that need no database.
-func newNode(opts NodeOptions, m memory) *Node {
-	n := &Node{
-		opts: opts,
-		calls: backlog{
-			writes: newQueue(opts.MaxQueuedCalls, m.writeQueue),
-			reads:  newQueue(opts.MaxQueuedCalls, m.readQueue),
-			scans:  scanslots.New(),
-		},
-		tree:      hashtree.New(m.treeLimits()),
-		space:     space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
-		content:   newDiskLock(),
-		lifecycle: lifecycle{failed: make(chan error, 1)},
-	}
-	n.treeKeeper = treeKeeper{node: n, wake: make(chan struct{}, 1)}
-	n.auditor = auditor{node: n, wake: make(chan struct{}, 1), requests: make(chan func())}
-	n.names = nameIndex{node: n}
-	n.keyspaces = keyspaceIndexes{node: n}
-	n.indexer = newIndexer(n)
-	n.jobs = jobs.NewSet(func() uint64 { return n.records.cache.hits.Load() + n.records.cache.misses.Load() })
-	n.eraser = eraser{node: n, wake: make(chan struct{}, 1)}
-	n.forgetter = forgetter{node: n, drops: make(chan coord.ForgetRequest, 1), oldest: map[string]string{}}
-	return n
 }
 
 // openFiles opens the database, which reports a full disk to the space monitor, and damage to the scrubber.
@@ -207,106 +173,51 @@ func (n *Node) openFiles(m memory) (err error) {
 	return err
 }
 
-// loadState reads the state that the node keeps in memory, and gives this run of the node a new incarnation number.
-func (n *Node) loadState() error {
-	db := n.db.DB
-	b := n.db.newBatch()
-	defer b.Close()
-
-	// Nothing else is read before the format and the owner are known to be right. The epoch includes the format.
-	if err := n.epoch.load(db, n.opts.Supports); err != nil {
-		return err
-	}
-	uuid, err := diskstate.Identify(db, n.opts.ID, b)
-	if err != nil {
-		return err
-	}
-
-	if err := n.loadNumbers(); err != nil {
-		return err
-	}
-	incarnation := n.clock.incarnation
-	n.pins = snapshot.NewPins(n.clock.ranBefore)
-	n.tree.MoveCutoff(expiry.After(n.opts.Wall()), nil) // Values that have expired by now do not count as live.
-	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db), n.history.Load(db), n.names.Load(db)); err != nil {
-		return err
-	}
-	n.disk, err = diskstate.Load(db, n.opts.ID, uuid, incarnation)
-	if err != nil {
-		return err
-	}
-	n.readers = make(chan struct{}, maxLogReaders)
-	n.changes, err = changelog.Open(db, incarnation, n.opts.MaxChangeBytes)
-	if err != nil {
-		return err
-	}
-	if err := n.garbage.Load(db, layout.GarbageKey); err != nil {
-		return err
-	}
-	n.expiries, err = expiry.Open(db)
-	if err != nil {
-		return err
-	}
-	n.treeKeeper.load(b)
-	unused := n.epoch.current.Load() == 0 && n.records.count.Load() == 0 && n.space.Deleted.Load() == 0
-	n.eraser.ledger = erasure.Load(db, n.opts.Wall, unused)
-
-	// The incarnation is stored before the node serves a call, so that the next start gets a higher one.
-	b.PutNumber(layout.IncarnationKey, incarnation)
-	return n.commitFormats(n.epoch.current.Load(), b) // An index may have lost its cursor with a damaged table.
-}
-
-// loadNumbers reads the node's clock, counters and promises. A number that was never stored is 0.
-func (n *Node) loadNumbers() (err error) {
-	number := func(key string) (value uint64) {
-		if err == nil { // The first error is kept.
-			value, err = layout.Number(n.db.DB, key)
+// load reads what the parts of the node keep in memory.
+func (n *Node) load(w *writer) error {
+	for _, part := range n.listParts() {
+		if err := part.load(n.db.DB, w); err != nil {
+			return err
 		}
-		return value
 	}
-
-	// The incarnation follows the wall clock, so a disk that was restored from a copy repeats no incarnation.
-	incarnation := max(number(layout.IncarnationKey)+1, uint64(max(n.opts.Wall().UnixMilli(), 0)))
-	ranBefore := time.Duration(number(layout.RunningKey))
-	n.clock = nodeClock{incarnation: incarnation, ranBefore: ranBefore, sinceOpen: n.opts.Clock}
-
-	n.records.count.Store(int64(number(layout.KeyCountKey)))
-	n.auditor.load(number(layout.AuditedKey))
-	n.keyspaces.load(number(layout.UnindexedKey))
-	n.space.Deleted.Store(int64(number(layout.DeletedKey)))
-	n.scrubbed.Store(int64(number(layout.ScrubbedKey)))
-	n.forgetter.horizon.Store(int64(number(layout.HorizonKey)))
-	promiseBound := int64(number(layout.PromiseKey))
-	if err != nil {
-		return err
-	}
-
-	// Only an upper bound of the Paxos promises is stored, so every key now counts as promised up to that bound.
-	n.promises = acceptor.NewPromises(promiseBound, n.opts.Wall, n.opts.MaxClockOffset)
-	n.epoch.promised.Store(promiseBound)
+	n.indexer.begin(w, n.epoch.current.Load()) // The node may be new, or an index may have lost its cursor.
 	return nil
 }
 
+// listJobs returns the node's background work.
+func (n *Node) listJobs() []jobs.Job {
+	return []jobs.Job{
+		{Task: "build indexes", Work: n.indexer.work, Wake: n.indexer.wake, Delay: jobs.UntilWoken},
+		{Task: "audit", Work: n.auditor.work, Wake: n.tree.uncounted},
+		{Task: "store the hash tree", Work: n.tree.checkpoint, Wake: n.tree.CheckpointSignal()},
+		{Task: "divide the hash tree", Work: n.tree.divide, Wake: n.tree.SplitSignal(), Delay: jobs.UntilWoken},
+		{Task: "load the key cache", Work: n.cacheLoader.work},
+		{Task: "repair damaged tables", Work: n.healer.work, Wake: n.scrubber.Suspected(), Delay: n.healer.interval()},
+		{Task: "erase dead values", Work: n.eraser.work, Wake: n.eraser.wake, Delay: eraseEvery},
+		{Task: "forget stamped keys", Work: n.forgetter.work, Wake: n.forgetter.wake, Delay: jobs.UntilWoken},
+		{Task: "count expired values", Work: n.expirer.work, Delay: countExpiredEvery},
+		{Task: "store the running time", Work: n.keepProgress, Delay: saveEvery},
+	}
+}
+
 // start starts the goroutines that serve calls, and those of the background work.
-func (n *Node) start(m memory) {
+func (n *Node) start() {
 	n.background, n.stop = context.WithCancel(context.Background())
 	n.closeOnce = sync.OnceValue(n.close)
+	n.cacheLoader.due = n.tree.Totals().Counted
 
-	n.calls.inFlight = append(n.calls.inFlight, &startReaders(n).inFlight)
-	n.committer = newCommitter(n, int64(m.memTable/4))
-	n.calls.inFlight = append(n.calls.inFlight, &n.committer.inFlight)
+	n.readers.start()
 	n.running.Go(n.committer.run)
-
-	n.running.Go(n.keepTime)
 	n.running.Go(n.maintain)
-	treeLoaded := n.tree.Totals().Counted
-	n.running.Go(func() { keepCacheComplete(n, treeLoaded) })
-	n.running.Go(n.auditor.run)
-	n.running.Go(n.treeKeeper.run)
-	n.running.Go(n.eraser.run)
-	n.running.Go(n.scrub)
-	n.running.Go(n.indexer.run)
-	n.running.Go(n.forgetter.run)
+
+	warn := func(err error) {
+		if n.Unavailable() == nil { // The errors of a node that has stopped are only consequences.
+			n.warn(err)
+		}
+	}
+	for _, job := range n.listJobs() {
+		n.running.Go(func() { job.Run(n.background, warn) })
+	}
 	n.db.files.running.Store(true)
 }
 
@@ -349,7 +260,7 @@ func (n *Node) Do(call *coord.Call) {
 			// The committer stores the new epoch first, so that no write of an older epoch succeeds after this read.
 			n.calls.writes.submit(call)
 		default:
-			n.read(call)
+			n.readers.read(call)
 		}
 
 	default:
@@ -377,7 +288,7 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 	return coord.Heartbeat{
 		Incarnation: n.clock.incarnation, Clock: n.clock.now(), Wall: n.opts.Wall(), At: time.Now(),
 		Synced:     n.disk.State().Synced,
-		Degraded:   n.hasDamagedKeys() || n.committer.stalled() > 0 || n.space.Full(),
+		Degraded:   n.hasDamagedKeys() || n.turn.stall.stalled() > 0 || n.space.Full(),
 		SlowCommit: n.db.latency.Slow(),
 	}
 }
@@ -412,9 +323,9 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		ID: n.opts.ID, UUID: disk.UUID, Version: n.opts.Version, Supports: n.opts.Supports,
 		Keys: n.records.count.Load(), Bytes: totals.Bytes, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
-		Damaged: n.scrubber.DamagedSpans(), Stalled: n.committer.stalled(),
+		Damaged: n.scrubber.DamagedSpans(), Stalled: n.turn.stall.stalled(),
 		Space:          n.space.Space(),
-		ErasedBefore:   n.eraser.ledger.ErasedBefore(),
+		ErasedBefore:   n.ledger.ErasedBefore(),
 		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(), InternalKeys: max(totals.Internal, 0),
 	}, nil
 }
@@ -442,10 +353,11 @@ func (n *Node) close() error {
 	n.calls.close(n.Unavailable())
 	n.stop()
 	n.running.Wait()
+	n.auditor.close()
 	n.calls.scans.Close()
 	n.snapshots.EndAll()
 
-	_ = n.saveProgress() // A failed write is not lost: n.db.files.failure returns the error afterwards.
+	_ = n.saveProgress(n.turn) // A failed write is not lost: n.db.files.failure returns the error afterwards.
 	err := n.db.Close()
 	err = cmp.Or(n.db.files.failure(), err)
 	if space.IsFull(err) {
@@ -478,7 +390,7 @@ func (n *Node) Stats() coord.NodeStats {
 		Keys: n.records.count.Load(), DiskUsedFraction: n.space.UsedFraction(),
 		DiskFreeBytes: n.space.Free(), DiskFull: n.space.Check() != nil,
 
-		Commits: uint64(n.committer.commits.Load()), CommitTime: time.Duration(n.committer.commitNanos.Load()),
+		Commits: uint64(n.turn.commits.Load()), CommitTime: time.Duration(n.turn.commitNanos.Load()),
 
 		FileBytes: m.DiskSpaceUsage(), LogBytesWritten: m.WAL.BytesWritten,
 		Flushes: uint64(m.Flush.Count), Compactions: uint64(m.Compact.Count),
@@ -499,7 +411,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.KeyCache.Hits = n.records.cache.hits.Load()
 	s.KeyCache.Misses = n.records.cache.misses.Load()
 	s.WriteStalls = n.writeStalls.Load()
-	s.DiskStalled = n.committer.stalled()
+	s.DiskStalled = n.turn.stall.stalled()
 	s.SlowCommit = n.db.latency.Slow()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	s.IndexedByName = n.names.Complete()

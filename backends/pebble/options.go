@@ -54,6 +54,10 @@ type NodeOptions struct {
 	// InMemory replaces FS by 1 GiB of the process's memory.
 	InMemory bool
 
+	// CheckInvariants adds the checks that read the disk: each change is compared with the stored record and indexes.
+	// The cheap checks always run. A violation fails the call with coord.ErrInvariant, and causes a warning.
+	CheckInvariants bool
+
 	// Warn receives one line for each problem of background work, from any goroutine. Warn must not call the node.
 	Warn func(message string)
 }

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -27,8 +29,21 @@ func (n *Node) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneRe
 			coord.ErrReplicaRejected, coord.ErrInvalidRequest, err)
 	}
 	req.Spans = slices.Clone(req.Spans) // The task may still run after ctx has ended the call.
-	step := pruneStep{node: n, req: req}
-	if err := n.calls.run(ctx, req.Topology.Epoch, step.run); err != nil {
+	step := pruneStep{
+		records: n.records, names: n.names, catalog: n.catalog, pins: n.pins, space: n.space, wall: n.opts.Wall,
+		req: req,
+	}
+	prune := func(t *turn) error {
+		// Under a later ring, the node may own the keys again.
+		if err := n.epoch.check(req.Topology.Epoch); err != nil {
+			return err
+		}
+		if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
+			return err
+		}
+		return step.run(t)
+	}
+	if err := n.tasks.run(ctx, req.Topology.Epoch, prune); err != nil {
 		return coord.PruneResponse{}, fmt.Errorf("prune: %w", err)
 	}
 
@@ -44,8 +59,8 @@ func (n *Node) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneRe
 
 // checkPrune rejects a malformed request.
 func checkPrune(req *coord.PruneRequest) error {
-	if coord.ClusterVersionOf(req.Topology.Epoch) < coord.ClusterVersion4 {
-		return fmt.Errorf("epoch %d precedes cluster version 4", req.Topology.Epoch)
+	if req.Topology.Epoch == 0 {
+		return errors.New("no epoch is given")
 	}
 	for i, span := range req.Spans {
 		if span.First > span.Last || (i > 0 && span.First <= req.Spans[i-1].Last) {
@@ -55,14 +70,15 @@ func checkPrune(req *coord.PruneRequest) error {
 	return layout.CheckKey(req.Keyspace, req.Start)
 }
 
-// refusesNewKeys reports whether a keyspace gets no further keys (see coord.Pruner). Only the committer may call it.
-func (n *Node) refusesNewKeys(keyspace string) bool {
-	return coord.ClusterVersionOf(n.epoch.current.Load()) >= coord.ClusterVersion4 && n.catalog.deleted(keyspace)
-}
-
-// pruneStep is one call of Prune. It runs on the committer goroutine, so no key changes between its visit and its drop.
+// pruneStep is one call of Prune. It takes one turn, so no key changes between its visit and its drop.
 type pruneStep struct {
-	node *Node
+	records *records
+	names   *nameIndex
+	catalog *catalog
+	pins    *pins
+	space   *space.Monitor
+	wall    func() time.Time
+
 	req  coord.PruneRequest
 	resp coord.PruneResponse
 
@@ -71,40 +87,35 @@ type pruneStep struct {
 	kept    bool // kept is set if a visited key stays.
 }
 
-func (s *pruneStep) run() (err error) {
-	n := s.node
+func (s *pruneStep) run(t *turn) (err error) {
 	req := &s.req
-	// Under a later ring, the node may own the keys again.
-	if err := n.epoch.check(req.Topology.Epoch); err != nil {
-		return err
-	}
-	if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
-		return err
-	}
-
 	if req.Deleted || len(req.Spans) > 0 {
-		if err := s.checkCatalog(); err != nil {
+		if err := s.checkCatalog(t); err != nil {
 			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 		}
 		scan := coord.ListRequest{Keyspace: req.Keyspace, Order: coord.ByName, Start: req.Start}
-		if err := n.names.Walk(n.db, &scan, s.visit); err != nil {
+		visit := func(at coord.Position, head []byte) (more bool, err error) {
+			t.stall.progress()
+			return s.visit(at, head)
+		}
+		if err := s.names.Walk(s.records.db, &scan, visit); err != nil {
 			return err
 		}
-		if err := s.commit(); err != nil {
+		if err := s.commit(t); err != nil {
 			return err
 		}
 	}
 
 	if s.resp.Keyspace == "" { // The walk has met no limit, so the keyspace is finished.
-		s.resp.Keyspace, err = n.names.KeyspaceAfter(n.db, req.Keyspace)
+		s.resp.Keyspace, err = s.names.KeyspaceAfter(s.records.db, req.Keyspace)
 	}
 	return err
 }
 
 // checkCatalog returns an error if the node's own catalog contradicts the request.
-func (s *pruneStep) checkCatalog() error {
+func (s *pruneStep) checkCatalog(*turn) error {
 	req := &s.req
-	catalog := &s.node.catalog
+	catalog := s.catalog
 	own := catalog.topology.Stamp
 	tenant, _ := catalog.find(coord.TenantOfKeyspace(req.Keyspace))
 
@@ -123,7 +134,6 @@ func (s *pruneStep) checkCatalog() error {
 
 // visit is the visitor of the index. It adds a selected key to the drops, and ends the walk at a limit.
 func (s *pruneStep) visit(at coord.Position, head []byte) (more bool, err error) {
-	n := s.node
 	if s.resp.Visited == maxPruneVisits || len(s.drops) == maxPruneDrops || s.lookups == maxPruneLookups {
 		s.resp.Keyspace = at.Keyspace
 		s.resp.Start = at.Key
@@ -143,24 +153,20 @@ func (s *pruneStep) visit(at coord.Position, head []byte) (more bool, err error)
 		return true, nil // The entry has outlived its record.
 	}
 
-	drop := change{before: new(n.records.entryOf(at, &rec)), after: &entry{key: at}, beforeStored: rec.stored}
-	if n.committer.dropRaisesLowWater(drop.before, n.opts.Wall()) {
-		drop.lowWater = rec.head.Timestamp
-	}
+	drop := change{before: new(s.records.entryOf(at, &rec)), after: &entry{key: at}, beforeStored: rec.stored}
+	drop.lowWater = s.pins.lowWaterOfDrop(drop.before, s.wall())
 	s.drops = append(s.drops, drop)
 	return true, nil
 }
 
 // recordOf returns the record of an index entry, possibly without the value.
 func (s *pruneStep) recordOf(at *coord.Position, head []byte) (record, error) {
-	n := s.node
 	if head != nil {
-		return n.names.decode(at, head)
+		return s.names.decode(at, head)
 	}
 
 	s.lookups++
-	n.committer.progress()
-	rec, err := n.records.get(n.db, layout.AppendKey(nil, layout.Record, at))
+	rec, err := s.records.get(s.records.db, layout.AppendKey(nil, layout.Record, at))
 	if err != nil {
 		return rec, readError(at.Token, at.Keyspace, err)
 	}
@@ -168,35 +174,29 @@ func (s *pruneStep) recordOf(at *coord.Position, head []byte) (record, error) {
 }
 
 // commit commits the drops as ordinary changes, which keeps everything right that is derived from the records.
-func (s *pruneStep) commit() error {
-	n := s.node
-	c := n.committer
+func (s *pruneStep) commit(t *turn) error {
 	if len(s.drops) == 0 {
-		return nil
-	}
-	if err := n.space.Admit(&coord.Call{Kind: coord.CallDrop}, nil); err != nil {
-		return err
-	}
-	for i := range s.drops {
-		key := &s.drops[i].before.key
-		n.space.Write(callBytes(&coord.Call{Kind: coord.CallDrop, Keyspace: key.Keyspace, Key: key.Key}))
+		return nil // A search needs no free space.
 	}
 
-	c.batch.changes = append(c.batch.changes, s.drops...)
-	c.tick()
-	c.commit()
-	if err := n.db.failure(); err != nil { // A failed commit stops the node.
-		return err
-	}
-	s.resp.Dropped = int64(len(s.drops))
-	if s.kept || s.resp.Start == "" {
-		return nil
-	}
+	err := t.commit(removal, func(w *writer) error {
+		for _, drop := range s.drops {
+			if err := w.stage(drop); err != nil {
+				return err
+			}
+			key := &drop.before.key
+			s.space.Write(callBytes(&coord.Call{Kind: coord.CallDrop, Keyspace: key.Keyspace, Key: key.Key}))
+		}
 
-	// A whole run of entries is gone. Without a range deletion, a later walk would step over Pebble's tombstone of
-	// each entry, which no limit could interrupt. The range begins at an entry that existed, so ranges do not nest.
-	b := n.db.newBatch()
-	defer b.Close()
-	n.names.RemoveRange(b, s.req.Keyspace, s.drops[0].before.key.Key, s.resp.Start)
-	return n.db.commit(b)
+		// If a whole run of entries goes, a later walk would step over Pebble's tombstone of each, and no limit could
+		// interrupt that. The range begins at an entry that existed, so ranges do not nest.
+		if !s.kept && s.resp.Start != "" {
+			s.names.RemoveRange(w.Batch, s.req.Keyspace, s.drops[0].before.key.Key, s.resp.Start)
+		}
+		return nil
+	})
+	if err == nil {
+		s.resp.Dropped = int64(len(s.drops))
+	}
+	return err
 }

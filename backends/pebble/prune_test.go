@@ -78,7 +78,7 @@ func TestPruneReadsNoValues(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
 				disk := &tableReads{FS: vfs.NewMem()}
-				n := upgrade(t, openTestNode(t, NodeOptions{FS: disk}))
+				n := openTestNode(t, NodeOptions{FS: disk})
 				synctest.Wait()
 				random := rand.NewChaCha8([32]byte{})
 				kept := 0
@@ -119,12 +119,12 @@ func TestPruneReadsNoValues(t *testing.T) {
 func TestPruneWithoutHeadsOnAFullDisk(t *testing.T) {
 	disk := testDisk(900 * mib)
 	n := openTestNode(t, NodeOptions{FS: disk, MinFreeBytes: 64 * mib})
-	listToEnd(t, n, byName())
 	const keys = 3 * maxPruneLookups
 	fillKeyspace(t, n, "t", keys)
 	others := fillKeyspace(t, n, "t2", 10)
 	setFree(disk, 32*mib) // A full disk keeps the node from adding the heads.
 	must.Succeed(t, n.space.Measure())
+	voidHeads(t, n)
 
 	recordTenant(t, n, coord.TenantRecord{ID: "t", Deleted: true})
 	dropped := pruneToEnd(t, n, coord.PruneRequest{Deleted: true})
@@ -165,7 +165,7 @@ func TestWrongPruneDropsNothing(t *testing.T) {
 }
 
 func TestPrunedTombstoneLeavesItsMarks(t *testing.T) {
-	n := upgrade(t, openTestNode(t, NodeOptions{}))
+	n := openTestNode(t, NodeOptions{})
 	before := rememberedMark(t, n, 1)
 	mustApply(t, n, "k", deletion(7))
 	after := rememberedMark(t, n, 2)

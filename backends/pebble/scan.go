@@ -88,7 +88,7 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 			keyspace = string(keyspaceBytes)
 		}
 
-		rec, err := decodeRecord(it.Value(), s.ids.bytes)
+		rec, err := decodeRecord(it.Value(), s.intern)
 		if err == nil {
 			err = s.awaitDurable(rec.stored) // Pebble shows records that a crash could still take back.
 		}
@@ -128,8 +128,8 @@ func (n *Node) beginScan(ctx context.Context, owner string, epoch, generation ui
 	}, nil
 }
 
-// inTurn calls read between beginScan and its end, and gives the errors their meaning for a coordinator.
-func (n *Node) inTurn(ctx context.Context, owner string, epoch, generation uint64, read func() error) error {
+// inSlot calls read between beginScan and its end, and gives the errors their meaning for a coordinator.
+func (n *Node) inSlot(ctx context.Context, owner string, epoch, generation uint64, read func() error) error {
 	end, err := n.beginScan(ctx, owner, epoch, generation)
 	if err != nil {
 		return fmt.Errorf("scan: %w", err)
@@ -153,8 +153,8 @@ func (n *Node) readPage(
 	if err := checkLimit(b.limit); err != nil {
 		return page, err
 	}
-	err = n.inTurn(ctx, owner, epoch, generation, func() error {
-		b.clock = &n.clock
+	err = n.inSlot(ctx, owner, epoch, generation, func() error {
+		b.clock = n.clock
 		b.now = n.clock.now()
 		b.wall = n.opts.Wall()
 		b.page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
@@ -202,7 +202,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage,
 
 // Incarnation implements coord.Replica.
 func (n *Node) Incarnation(ctx context.Context, epoch, generation uint64) (incarnation uint64, err error) {
-	err = n.inTurn(ctx, scanslots.Background, epoch, generation, func() error {
+	err = n.inSlot(ctx, scanslots.Background, epoch, generation, func() error {
 		incarnation = n.clock.incarnation
 		return nil
 	})
@@ -333,7 +333,7 @@ func (s *records) visitKeyspace(
 	if filter.keyspace == "" || s.unindexed.Load() {
 		return s.visit(ctx, records, first, end, each)
 	}
-	index, err := keyspaceIndex(records, filter.keyspace)
+	index, err := keyspaceEntries(records, filter.keyspace)
 	if err != nil {
 		return layout.Explain(err)
 	}
@@ -375,8 +375,8 @@ func (s *records) visitKeyspace(
 	return ctx.Err()
 }
 
-// keyspaceIndex returns an iterator over a keyspace's index entries, which sees the same snapshot as records does.
-func keyspaceIndex(records *pebble.Iterator, keyspace string) (*pebble.Iterator, error) {
+// keyspaceEntries returns an iterator over a keyspace's index entries, which sees the same snapshot as records does.
+func keyspaceEntries(records *pebble.Iterator, keyspace string) (*pebble.Iterator, error) {
 	lower := layout.AppendIndexPrefix(nil, keyspace)
 	upper := layout.AppendIndexPrefix(nil, keyspace)
 	upper[len(upper)-1]++

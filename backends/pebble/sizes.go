@@ -3,7 +3,6 @@ package pebble
 import (
 	"fmt"
 
-	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -40,9 +39,9 @@ func (n *Node) liveDiskBytes(records int64) int64 {
 	}
 
 	uncompressed := records
-	for _, index := range []byte{layout.Index, layout.Name, layout.Expiry, layout.Garbage} {
+	for _, x := range n.indexer.indexes {
 		// A damaged table must not prevent an estimate.
-		if bytes, err := n.db.EstimateDiskUsage([]byte{index}, []byte{index + 1}); err == nil {
+		if bytes, err := n.db.EstimateDiskUsage([]byte{x.namespace()}, []byte{x.namespace() + 1}); err == nil {
 			uncompressed += int64(bytes)
 		}
 	}

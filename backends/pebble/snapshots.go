@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
@@ -13,9 +16,9 @@ import (
 
 // Hold implements coord.Replica. It takes a snapshot, and returns while commits are still held back.
 func (n *Node) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
-	// The hold is a task of the committer, so all queued writes wait.
+	// The hold is a turn of the committer, so all queued writes wait.
 	taken := make(chan coord.Moment, 1)
-	ended := n.calls.start(ctx, req.Epoch, func() error { return n.hold(ctx, req, taken) })
+	ended := n.tasks.start(ctx, req.Epoch, func(t *turn) error { return n.hold(ctx, t, req, taken) })
 
 	select {
 	case at := <-taken:
@@ -31,14 +34,13 @@ func (n *Node) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, e
 }
 
 // hold takes a snapshot, sends its moment on taken, and blocks the committer until the release or the time limit.
-func (n *Node) hold(ctx context.Context, req coord.HoldRequest, taken chan<- coord.Moment) error {
+func (n *Node) hold(ctx context.Context, t *turn, req coord.HoldRequest, taken chan<- coord.Moment) error {
 	// The task may have waited in the queue. Writes must not stop for a snapshot that nobody can use any more.
 	if err := cmp.Or(ctx.Err(), n.Unavailable(), n.epoch.check(req.Epoch), n.disk.Check(req.Generation)); err != nil {
 		return err
 	}
 
-	n.committer.tick() // The snapshot's moment lies between those of the previous commit and the next commit.
-	mark := coord.NodeMark{Snapshot: req.Snapshot, At: n.committer.now}
+	mark := coord.NodeMark{Snapshot: req.Snapshot, At: t.tick()}
 	n.pins.NoteSnapshot(mark.At.Clock)
 	snap := &snapshot.Snapshot{
 		Snapshot: n.db.NewSnapshot(), Mark: mark, Indexed: !n.records.unindexed.Load(),
@@ -80,18 +82,13 @@ func (n *Node) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember 
 	if !remember {
 		return nil
 	}
-	return n.calls.run(ctx, 0, func() error {
+	return n.tasks.run(ctx, 0, func(t *turn) error {
 		// An earlier call whose response was lost may have stored the mark.
 		if lineage, err := snapshot.Lineage(n.db, mark); err != nil || lineage != coord.LineageUnknown {
 			return err
 		}
 		return n.snapshots.Read(mark.Snapshot, func(snap *snapshot.Snapshot) error {
-			b := n.db.newBatch()
-			defer b.Close()
-			if err := cmp.Or(n.space.CheckSmall(), snapshot.Remember(n.db, b, snap.Mark)); err != nil {
-				return err
-			}
-			return n.db.commit(b)
+			return t.commit(note, func(w *writer) error { return snapshot.Remember(n.db, w.Batch, snap.Mark) })
 		})
 	})
 }
@@ -117,31 +114,81 @@ func (s *records) loadFromSnapshot(snapshots *snapshot.Table, id coord.SnapshotI
 	})
 }
 
-// invalidateBackups ends all snapshots and makes a batch remove all marks, before the node deletes whole ranges.
-// Pebble removes an excised range from open snapshots too.
-// The caller runs on the committer and has locked Node.content.
-func (n *Node) invalidateBackups(b *layout.Batch) {
-	n.snapshots.EndAll()
-	n.history.Clear(b)
+// backups knows on which earlier snapshots an incremental backup can build.
+type backups struct {
+	history   snapshot.History
+	snapshots *snapshot.Table
+	records   *records
+	catalog   *catalog
+	key       []byte // key is a reusable buffer.
 }
 
-// noteDrop records in a batch that the batch drops a key's tombstone or expired version, so that no incremental backup
-// builds on a mark from before that version. Backups contain neither internal keys nor the keys of deleted tenants.
-func (c *committer) noteDrop(b *layout.Batch, ch *change) {
-	n := c.node
-	key := &ch.before.key
-	if coord.IsInternalKey(key.Key) || n.catalog.deleted(key.Keyspace) {
-		return
+// apply records the drops of tombstones and expired versions, so that no backup builds on a mark from before such a
+// version. Backups contain neither internal keys nor the keys of deleted tenants.
+func (b *backups) apply(w *writer, changes []change) {
+	for i := range changes {
+		ch := &changes[i]
+		key := &ch.before.key
+		if ch.lowWater != 0 && !coord.IsInternalKey(key.Key) && !b.catalog.deleted(w, key.Keyspace) {
+			b.history.Drop(w.Batch, b.storedAt(w, ch))
+		}
 	}
-	if ch.beforeStored != (coord.Moment{}) {
-		n.history.Drop(b, ch.beforeStored)
-		return
-	}
+}
 
-	c.key = layout.AppendKey(c.key[:0], layout.Record, key)
-	stored := c.now // The present moment is an upper bound if this batch has written the version, or the read fails.
-	if rec, err := n.records.get(n.db, c.key); err == nil && !ch.applied {
-		stored = rec.stored
+// storedAt returns when the node stored the version that a change drops, or a later moment.
+func (b *backups) storedAt(w *writer, ch *change) coord.Moment {
+	if ch.beforeStored != (coord.Moment{}) {
+		return ch.beforeStored
 	}
-	n.history.Drop(b, stored)
+	b.key = layout.AppendKey(b.key[:0], layout.Record, &ch.before.key)
+	rec, err := b.records.get(b.records.db, b.key)
+	if err != nil || ch.applied {
+		return w.now
+	}
+	return rec.stored
+}
+
+// lose removes all marks, because no backup would learn of the lost keys. It also ends all snapshots, because Pebble
+// cuts an excised range out of them too.
+func (b *backups) lose(w *writer, _ *loss) {
+	b.snapshots.EndAll()
+	b.history.Clear(w.Batch)
+}
+
+func (b *backups) load(db *pebble.DB, _ *writer) error { return b.history.Load(db) }
+func (b *backups) save(*writer)                        {}
+
+// pins knows which placeholders the next incremental backup must see. They are kept in memory.
+type pins struct {
+	*snapshot.Pins
+	clock *nodeClock
+}
+
+func (p *pins) apply(w *writer, changes []change) {
+	for i := range changes {
+		before, after := changes[i].before, changes[i].after
+		p.NoteChange(&after.key, &before.head, &after.head, before.changedAt, w.now.Clock)
+	}
+}
+
+func (p *pins) load(*pebble.DB, *writer) error {
+	p.Pins = snapshot.NewPins(p.clock.ranBefore)
+	return nil
+}
+
+func (p *pins) save(*writer)        {}
+func (p *pins) lose(*writer, *loss) {} // A surplus pin only delays a drop.
+
+// lowWaterOfDrop returns the timestamp that the low-water mark must take over if a version is dropped, or 0.
+// Without the mark, a new write could get a lower timestamp, and lose against a tombstone on another replica.
+func (p *pins) lowWaterOfDrop(e *entry, wall time.Time) int64 {
+	if p.MayDropEarly(&e.key, &e.head, e.changedAt) {
+		// The promise of a placeholder's ballot keeps later versions above it.
+		// A mark this recent would preempt the range's writes.
+		return 0
+	}
+	if e.head.Tombstone || e.head.Expired(wall) || coord.EndsByAge(e.key.Key, &e.head) {
+		return e.head.Timestamp
+	}
+	return 0
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -12,52 +13,141 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
-	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ring"
 )
 
-// treeKeeper writes the checkpoints of the hash tree, makes its leaves end where the ring's ranges end, and divides
-// crowded leaves.
-type treeKeeper struct {
-	node *Node
-	wake chan struct{} // wake is signalled when the leaves may no longer match the ring.
+// hashTree has the checksums and sizes of the keys. Its two jobs write the checkpoints of the tree's log, and divide
+// leaves: where a range of the ring ends, and where they are crowded.
+type hashTree struct {
+	*hashtree.Tree
+	records  *records
+	expiries *expiryIndex
+	catalog  *catalog
+	tasks    tasks
+	jobs     *jobs.Set
+	wall     func() time.Time
+	warn     func(error)
+
+	uncounted   jobs.Signal       // uncounted wakes the auditor.
+	ringChanged atomic.Bool       // ringChanged is set while the leaves may not match the ring.
+	changes     []hashtree.Change // changes are those of the current commit.
 }
 
-func (k *treeKeeper) signal() {
-	select {
-	case k.wake <- struct{}{}:
-	default:
+func (h *hashTree) apply(w *writer, changes []change) {
+	h.changes = emptied(h.changes)
+	for i := range changes {
+		before, after := changes[i].before, changes[i].after
+		h.changes = append(h.changes, hashtree.Change{
+			Key: &after.key, Before: &before.head, After: &after.head, SizeBefore: before.size, SizeAfter: after.size,
+		})
+	}
+	h.Log(w.Batch, h.changes)
+	w.whenDurable(func() {
+		h.Apply(h.changes)
+		clear(h.changes) // They would keep values alive.
+	})
+}
+
+// lose starts over after any damage. Nobody can name the lost keys, and the range may have had a part of the log.
+func (h *hashTree) lose(w *writer, l *loss) {
+	if l.wipe {
+		h.Invalidate(w.Batch)
+		w.whenDurable(h.Empty)
+	} else {
+		h.countAgain(w)
 	}
 }
 
-// load restores the tree at a start, after the node's other state. Without a usable log, the auditor counts the tree.
-func (k *treeKeeper) load(b *layout.Batch) {
-	n := k.node
-	n.tree.SetEdges(b, k.edges())
-	if !n.auditor.stored {
-		return
+// countAgain empties the tree, and has the auditor count the records.
+func (h *hashTree) countAgain(w *writer) {
+	h.Invalidate(w.Batch)
+	h.uncounted.Notify()
+}
+
+// load replays the tree's log. Without a usable log, the auditor counts the records.
+func (h *hashTree) load(db *pebble.DB, w *writer) error {
+	now := expiry.After(h.wall())
+	h.MoveCutoff(now, nil) // Values that have expired by now do not count as live.
+	h.SetEdges(w.Batch, h.edges())
+	if err := h.Load(db, w.Batch, h.records.count.Load()); err != nil {
+		h.warn(fmt.Errorf("the stored hash tree is unusable, so the keys are counted again: %w", err))
+	}
+	if h.Totals().Counted {
+		_ = h.expireUpTo(now) // The expirer does the rest, and tries again after an error.
+		h.noteRing()          // The previous run may have left splits undone.
+	}
+	return nil
+}
+
+func (h *hashTree) save(*writer) {}
+
+// expireUpTo takes one step towards counting exactly the values before a position as expired. It needs a turn.
+func (h *hashTree) expireUpTo(to expiry.Position) error {
+	reached, growth, err := h.expiries.Move(h.Cutoff(), to)
+	if err == nil {
+		h.MoveCutoff(reached, growth)
+	}
+	return err
+}
+
+// checkpoint is the job that writes a checkpoint, if one is due.
+func (h *hashTree) checkpoint(ctx context.Context) (rest time.Duration, err error) {
+	pass := h.jobs.Begin("checkpoint")
+	var written int
+	write := func(w *writer) error {
+		pass.Report(h.Checkpoint(w.Batch))
+		written = w.Len()
+		return nil
+	}
+	step := func(t *turn) error {
+		// Until the expiry index is complete, the sizes may be wrong, and must not outlast a restart.
+		if !h.CheckpointDue() || h.records.unindexed.Load() {
+			return nil
+		}
+		return t.commit(rebuild, write)
 	}
 
-	n.tree.EnableLog()
-	if err := n.tree.Load(n.db, b, n.records.count.Load()); err != nil {
-		n.warn(fmt.Errorf("the stored hash tree is unusable, so the keys are counted again: %w", err))
+	for {
+		written = 0
+		if err := h.tasks.await(ctx, step); err != nil {
+			return jobs.RetryAfter, unlessFull(err)
+		}
+		if written == 0 {
+			return jobs.UntilWoken, nil
+		}
+		if err := pass.Rest(ctx, int64(written)); err != nil {
+			return 0, err
+		}
 	}
-	if n.tree.Totals().Counted {
-		_ = n.moveCutoff(expiry.After(n.opts.Wall())) // countExpired does the rest, and tries again after an error.
-		n.forgetter.noteKeyspaces()
-		k.signal() // The previous run may have left splits undone.
+}
+
+// noteRing makes the leaves follow the ring, in the background.
+func (h *hashTree) noteRing() {
+	h.ringChanged.Store(true)
+	h.SignalSplit()
+}
+
+// divide is the job that divides leaves. It reads only the records of those leaves.
+func (h *hashTree) divide(ctx context.Context) (rest time.Duration, err error) {
+	pace := &recordPacer{pass: h.jobs.Begin("split")}
+	ringChanged := h.ringChanged.Swap(false)
+	if ringChanged {
+		err = h.followRing(ctx, pace)
 	}
+	if err == nil {
+		err = h.divideCrowded(ctx, pace)
+	}
+	if err != nil {
+		h.ringChanged.Store(true)
+		return jobs.RetryAfter, unlessFull(err)
+	}
+	return jobs.UntilWoken, nil
 }
 
 // edges returns the tokens at which a range can begin, in the current ring and with the nodes that are joining.
-func (k *treeKeeper) edges() (edges []ring.Token) {
-	c := &k.node.catalog
-	c.mu.Lock()
-	encoded := c.topology.Encoded
-	c.mu.Unlock()
-	topology, err := coord.DecodeTopology(encoded)
+func (h *hashTree) edges() (edges []ring.Token) {
+	topology, err := coord.DecodeTopology(h.catalog.encodedTopology())
 	if err != nil {
 		return nil // The node has no topology yet. Checksums are right without edges, and only cost more.
 	}
@@ -71,88 +161,24 @@ func (k *treeKeeper) edges() (edges []ring.Token) {
 	return slices.Compact(edges)
 }
 
-// run works until the node is closed.
-func (k *treeKeeper) run() {
-	n := k.node
-	for {
-		var err error
-		select {
-		case <-n.background.Done():
-			return
-		case <-n.tree.CheckpointSignal():
-			err = k.checkpoint()
-		case <-k.wake:
-			err = k.followRing()
-		case <-n.tree.CrowdedSignal():
-			err = k.divideCrowded(&recordPacer{job: n.jobs.Begin("split")})
-		}
-
-		if err == nil || n.Unavailable() != nil {
-			continue
-		}
-		if !errors.Is(err, coord.ErrDiskFull) { // A full disk is reported elsewhere.
-			n.warn(fmt.Errorf("maintain the hash tree: %w", err))
-		}
-		backoff.Sleep(n.background, warnEvery)
-		k.signal() // followRing also writes a checkpoint that is due.
-	}
-}
-
-// checkpoint writes a checkpoint, if one is due.
-func (k *treeKeeper) checkpoint() error {
-	n := k.node
-	job := n.jobs.Begin("checkpoint")
-	for {
-		written := 0
-		err := n.commitDerived(func(b *layout.Batch) error {
-			// Until the expiry index is complete, the sizes may be wrong, and must not outlast a restart.
-			if !n.tree.CheckpointDue() || n.records.unindexed.Load() {
-				return nil
-			}
-			if err := n.space.Check(); err != nil {
-				return err // A checkpoint must not use up the reserve that deletions need.
-			}
-			job.Report(n.tree.Checkpoint(b))
-			written = b.Len()
-			n.space.Write(int64(written))
-			return nil
-		})
-		if err != nil || written == 0 {
-			return err
-		}
-		if err := job.Rest(n.background, int64(written)); err != nil {
-			return err
-		}
-	}
-}
-
-// followRing gives the tree the ring's edges. It reads only records of those leaves that it divides.
-func (k *treeKeeper) followRing() error {
-	n := k.node
-	edges := k.edges()
-	err := n.commitDerived(func(b *layout.Batch) error {
-		if err := n.space.CheckSmall(); err != nil {
-			return err
-		}
-		n.tree.SetEdges(b, edges)
+// followRing gives the tree the ring's edges, and makes a leaf begin at each.
+func (h *hashTree) followRing(ctx context.Context, pace *recordPacer) error {
+	edges := h.edges()
+	err := h.tasks.commit(ctx, bookkeeping, func(w *writer) error {
+		h.SetEdges(w.Batch, edges)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 
-	pace := &recordPacer{job: n.jobs.Begin("split")}
-	var done ring.Token
-	for {
-		if err := k.checkpoint(); err != nil { // The log must not grow for as long as all splits take.
-			return err
-		}
-		span, found := n.tree.NextSplit(done)
+	for done := ring.Token(0); ; {
+		span, found := h.NextSplit(done)
 		if !found {
-			return k.divideCrowded(pace)
+			return nil
 		}
 
-		err := k.split(span, pace)
+		err := h.split(ctx, span, pace)
 		if errors.Is(err, errRecountCancelled) {
 			continue
 		}
@@ -164,15 +190,15 @@ func (k *treeKeeper) followRing() error {
 }
 
 // divideCrowded halves the crowded leaves until none is left.
-func (k *treeKeeper) divideCrowded(pace *recordPacer) error {
+func (h *hashTree) divideCrowded(ctx context.Context, pace *recordPacer) error {
 	for from := ring.Token(0); ; {
-		half, found := k.node.tree.NextCrowded(from)
+		half, found := h.NextCrowded(from)
 		if !found {
-			pace.job.Report(1)
+			pace.pass.Report(1)
 			return nil
 		}
 
-		err := k.split(half, pace)
+		err := h.split(ctx, half, pace)
 		switch {
 		case errors.Is(err, coord.ErrCorrupt):
 			from = half.Last + 1 // Damage must not hold up the other leaves.
@@ -181,25 +207,18 @@ func (k *treeKeeper) divideCrowded(pace *recordPacer) error {
 		default:
 			return err
 		}
-		if err := k.checkpoint(); err != nil {
-			return err
-		}
 	}
 }
 
 // split gives a span its own leaf.
-func (k *treeKeeper) split(span ring.Span, pace *recordPacer) error {
-	n := k.node
-	r := n.tree.Begin(span)
-	defer n.tree.End(r)
-	if err := n.recount(n.background, r, pace, nil); err != nil {
+func (h *hashTree) split(ctx context.Context, span ring.Span, pace *recordPacer) error {
+	r := h.Begin(span)
+	defer h.End(r)
+	if err := h.recount(ctx, r, pace, nil); err != nil {
 		return err
 	}
-	return n.commitDerived(func(b *layout.Batch) error {
-		if err := n.space.CheckSmall(); err != nil {
-			return err
-		}
-		if !n.tree.Split(b, r) {
+	return h.tasks.commit(ctx, bookkeeping, func(w *writer) error {
+		if !h.Split(w.Batch, r) {
 			return errRecountCancelled
 		}
 		return nil
@@ -215,15 +234,15 @@ var errRecountCancelled = errors.New("the hash tree was reset during a recount")
 type recordHook func(snapshot pebble.Reader, at coord.Position, rec *record) error
 
 // recount passes the records of a recount's span to the recount, and to a hook unless that is nil.
-func (n *Node) recount(ctx context.Context, r *hashtree.Recount, pace *recordPacer, hook recordHook) error {
-	parts := max(n.records.count.Load(), 0)/recordsPerSnapshot + 1
+func (h *hashTree) recount(ctx context.Context, r *hashtree.Recount, pace *recordPacer, hook recordHook) error {
+	parts := max(h.records.count.Load(), 0)/recordsPerSnapshot + 1
 	width := ^ring.Token(0) / ring.Token(parts)
 	for first := r.Span.First; ; {
 		part := ring.Span{First: first, Last: first + min(width, r.Span.Last-first)}
-		part = n.tree.Shorten(part, 2*recordsPerSnapshot) // A partition has far more keys than its share of the ring.
-		pace.job.Report(ring.Span{Last: first}.Share())
-		err := n.recountPart(ctx, r, part, pace, hook)
-		if !n.tree.Running(r) {
+		part = h.Shorten(part, 2*recordsPerSnapshot) // A partition has far more keys than its share of the ring.
+		pace.pass.Report(ring.Span{Last: first}.Share())
+		err := h.recountPart(ctx, r, part, pace, hook)
+		if !h.Running(r) {
 			return errRecountCancelled
 		}
 		if err != nil || part.Last == r.Span.Last {
@@ -238,12 +257,12 @@ func (n *Node) recount(ctx context.Context, r *hashtree.Recount, pace *recordPac
 	}
 }
 
-func (n *Node) recountPart(
+func (h *hashTree) recountPart(
 	ctx context.Context, r *hashtree.Recount, part ring.Span, pace *recordPacer, hook recordHook,
 ) error {
 	var snapshot *pebble.Snapshot
-	err := n.betweenCommits(func() error {
-		snapshot = n.db.NewSnapshot()
+	err := h.tasks.await(ctx, func(*turn) error {
+		snapshot = h.records.db.NewSnapshot()
 		r.Cover(part.Last)
 		return nil
 	})
@@ -261,12 +280,12 @@ func (n *Node) recountPart(
 		}
 		return true, pace.step(ctx, &at, rec)
 	}
-	return n.records.walk(ctx, snapshot, coord.ScanRequest{Span: part}, visit)
+	return h.records.walk(ctx, snapshot, coord.ScanRequest{Span: part}, visit)
 }
 
 // recordPacer lets a job rest after every checkEvery records.
 type recordPacer struct {
-	job     *jobs.Job
+	pass    *jobs.Pass
 	records int64
 	bytes   int64 // bytes were read since the last rest.
 	// betweenParts, unless nil, is called after each part of a recount but the last.
@@ -280,33 +299,7 @@ func (p *recordPacer) step(ctx context.Context, at *coord.Position, rec *record)
 	if p.records%checkEvery != 0 {
 		return nil
 	}
-	err := p.job.Rest(ctx, p.bytes)
+	err := p.pass.Rest(ctx, p.bytes)
 	p.bytes = 0
 	return err
-}
-
-// betweenCommits runs a function on the committer goroutine, and never returns while the function may still run.
-// It waits for room in the queue, because a burst of writes must not undo hours of counting.
-func (n *Node) betweenCommits(do func() error) error {
-	const retryEvery = 10 * time.Millisecond
-	for {
-		err := n.calls.run(context.Background(), 0, do)
-		if !errors.Is(err, errQueueFull) || !backoff.Sleep(n.background, retryEvery) {
-			return err
-		}
-	}
-}
-
-// commitDerived fills a batch on the committer goroutine, and commits it. The batch has only what can be derived from
-// the records, and so is no reason to raise the disk's generation.
-func (n *Node) commitDerived(fill func(*layout.Batch) error) error {
-	return n.betweenCommits(func() error {
-		defer n.db.changed.Store(n.db.changed.Load())
-		b := n.db.newBatch()
-		defer b.Close()
-		if err := fill(b); err != nil {
-			return err
-		}
-		return n.db.commit(b)
-	})
 }

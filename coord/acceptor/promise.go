@@ -225,6 +225,7 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 
 	if !stored {
 		// The replica holds this version or a higher one, so other proposers need not wait for the round.
+		// Only the round's own promise is amended. That of a later ballot still guards a proposal in flight.
 		p.amend(key, h.Ballot(), func(known *promise) {
 			known.busyUntil = 0
 			known.superseded = true
@@ -234,9 +235,14 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 
 	known := p.find(key)
 	if h.Ballot().Compare(known.ballot) < 0 {
-		// Only a repair may store a version below the promised ballot, and the promise stays.
+		// Only a repair may store a version below the promised ballot. The promise stays, because its proposer may
+		// have counted this replica for a majority, and a lower promise would let a rival's version in between.
 		return Cover{}
 	}
+
+	// Accepting promises the ballot too, even if its prepare never came here. Otherwise a lower ballot could still
+	// prepare once the version has been dropped. The round is over, so the new promise keeps nobody waiting.
+	//
 	// The warning stays for now, because reads do not see the accepted version until it is on disk. A Release of
 	// the ballot resets the warning to undecidedBefore, and must not withdraw it either.
 	return p.keep(key, promise{

@@ -18,8 +18,6 @@ type ReplicaSuite struct {
 	// Open returns an empty replica that uses this machine's wall clock, and
 	// closes it at the end of the test.
 	Open func(t *testing.T) coord.Replica
-	// OpenOld is like Open, but the replica has the formats of cluster version 1. The default is Open.
-	OpenOld func(t *testing.T) coord.Replica
 	// OpenNarrow returns a replica that accepts only a few waiting calls.
 	OpenNarrow func(t *testing.T) coord.Replica
 	// Reopen closes a replica of Open and returns one with the same data. The

@@ -18,7 +18,7 @@ var nameCases = []struct {
 	run  func(*replicaCase)
 }{
 	{"a scan by name keeps to its range, in both directions and in pages", scanRanges},
-	{"a scan by name needs cluster version 2, and then finds the older keys", scanOlderNames},
+	{"a listing finds the same keys after a restart", scanNamesAfterReopening},
 	{"a scan by name has the current versions and short values", scanNamedVersions},
 	{"a brief scan has sizes, and leaves each folder after a live key", scanBrief},
 	{"a listing needs a keyspace and an order, and a claim needs a duration", scanNamesRejected},
@@ -27,7 +27,8 @@ var nameCases = []struct {
 // byName returns a scan of a whole keyspace, whose epoch gives the replica cluster version 2.
 func byName(keyspace string) coord.ListRequest {
 	return coord.ListRequest{
-		Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: keyspace, Order: coord.ByName, Limit: coord.MaxScanPage,
+		Epoch: coord.OldestClusterVersion.FirstEpoch(), Keyspace: keyspace, Order: coord.ByName,
+		Limit: coord.MaxScanPage,
 	}
 }
 
@@ -104,19 +105,10 @@ func scanRanges(c *replicaCase) {
 	}
 }
 
-func scanOlderNames(c *replicaCase) {
-	if c.suite.OpenOld != nil {
-		c.r = c.suite.OpenOld(c.t)
-	} else {
-		c.open()
-	}
+func scanNamesAfterReopening(c *replicaCase) {
+	c.open()
 	want := c.fill("t", "key", 100)
 	slices.SortFunc(want, coord.ByName.Compare)
-	early := byName("t")
-	early.Epoch = 1
-	if _, err := c.r.List(context.Background(), early); !errors.Is(err, coord.ErrIndexIncomplete) {
-		c.t.Errorf("before cluster version 2: got error %v, want ErrIndexIncomplete", err)
-	}
 	c.wantPositions(positionsOf(c.scanNames(byName("t"))), want)
 	c.drop("t", want[0].Key, c.head("t", want[0].Key))
 	c.r = c.suite.Reopen(c.t, c.r)

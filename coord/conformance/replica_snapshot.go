@@ -245,8 +245,9 @@ func lineageOfDrops(c *replicaCase) {
 	}
 	c.drop("t", "older", older.Head)
 	collect("t", coord.ReceiptKey("k"))
+	c.apply("deleted", "k", older)
 	c.catalog(coord.CatalogRequest{Tenants: []coord.TenantRecord{{ID: "deleted", Deleted: true}}})
-	collect("deleted", "k")
+	c.drop("deleted", "k", older.Head)
 	c.mark(2, base, coord.LineageIntact)
 	collect("t", "newer")
 	next := c.mark(3, base, coord.LineageCollected)

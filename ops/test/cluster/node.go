@@ -74,16 +74,18 @@ func (n *Node) open() *nodeProcess {
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now,
 		ScrubPeriod:   n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
-		Warn: n.warn,
+		CheckInvariants: true, Warn: n.warn,
 	})
 	n.cluster.Must(err)
 	return &nodeProcess{process: newProcess(), store: store, disk: d}
 }
 
 // warn logs a warning of the node. A wrong count fails the run, because the node's audit would hide it from Recount.
+// So does a violated invariant, which a quorum would hide.
 func (n *Node) warn(message string) {
 	report := n.cluster.Logf
-	if strings.Contains(message, pebble.ErrMiscounted.Error()) {
+	says := func(err error) bool { return strings.Contains(message, err.Error()) }
+	if says(pebble.ErrMiscounted) || says(coord.ErrInvariant) {
 		report = n.cluster.Errorf
 	}
 	report("%s: %s", n.ID, message)

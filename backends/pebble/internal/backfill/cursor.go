@@ -9,6 +9,7 @@
 package backfill
 
 import (
+	"bytes"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -48,28 +49,41 @@ func (c *Cursor) Begin(b *layout.Batch, empty bool) {
 		return
 	}
 	if empty {
-		c.Advance(b, []byte{})
+		c.set(b, []byte{})
 	} else {
-		c.Advance(b, []byte{layout.Record})
+		c.set(b, []byte{layout.Record})
 	}
 }
 
 // Restart makes the index incomplete, because entries are about to be lost. Nobody may be reading the index.
 func (c *Cursor) Restart(b *layout.Batch) {
-	if c.Begun() {
-		c.Advance(b, []byte{layout.Record})
-		c.Publish()
-	}
+	c.set(b, []byte{layout.Record})
+	c.Publish()
 }
 
 // Next returns the Pebble key of the first record that may lack entries. It is empty if there is nothing to build.
 func (c *Cursor) Next() []byte { return c.next }
 
 // Advance records that a batch adds the entries of the records below next. After the last record, next is empty but
-// not nil.
+// not nil. Indexes share a pass, and one that is ahead keeps its cursor until the others have caught up.
 func (c *Cursor) Advance(b *layout.Batch, next []byte) {
+	ahead := len(c.next) == 0 || (len(next) > 0 && bytes.Compare(c.next, next) > 0)
+	if !ahead {
+		c.set(b, next)
+	}
+}
+
+func (c *Cursor) set(b *layout.Batch, next []byte) {
 	c.next = next
 	c.Save(b)
+}
+
+// Lowest returns the lower of two results of Next. An empty one has nothing left to build, and so is the higher.
+func Lowest(a, b []byte) []byte {
+	if len(a) == 0 || (len(b) > 0 && bytes.Compare(b, a) < 0) {
+		return b
+	}
+	return a
 }
 
 // Publish lets readers use an index that the last commit has completed.

@@ -260,22 +260,16 @@ func (l *Log) Clear() {
 	clear(l.keyspaces)
 }
 
-// Watch starts the change log of a keyspace, and makes the starting point durable through the callback commit.
-func (l *Log) Watch(keyspace string, commit func(*layout.Batch) error) error {
-	if l.Watches(keyspace) {
-		return nil
-	}
+// Watch makes a batch start the change log of a keyspace that has none. The caller calls begin once that is durable.
+func (l *Log) Watch(b *layout.Batch, keyspace string) (begin func()) {
 	l.last++
-	b := layout.NewBatch(l.db)
-	defer b.Close()
-	b.PutNumber(watchKey(keyspace), l.last)
-	if err := commit(b); err != nil {
-		return err
+	since := l.last
+	b.PutNumber(watchKey(keyspace), since)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.keyspaces[keyspace] = &watchedKeyspace{since: since, written: since, durable: since, asked: time.Now()}
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.keyspaces[keyspace] = &watchedKeyspace{since: l.last, written: l.last, durable: l.last, asked: time.Now()}
-	return nil
 }
 
 // Ask returns where the log of a keyspace begins and ends. Ask reports false if the keyspace is not watched.

@@ -73,10 +73,18 @@ func (l *testLog) read(after uint64, limit int) (coord.ChangesPage, error) {
 	return l.Read(&coord.ChangesRequest{Keyspace: "t", After: after, Limit: limit}, end, 1)
 }
 
+func (l *testLog) watch(keyspace string) {
+	b := layout.NewBatch(l.db)
+	defer b.Close()
+	begin := l.Watch(b, keyspace)
+	l.check(l.commit(b))
+	begin()
+}
+
 func TestChangesAreShownOnceDurable(t *testing.T) {
 	l := newTestLog(t)
 	l.change("unwatched", 0)
-	l.check(l.Watch("t", l.commit))
+	l.watch("t")
 	since, _, _ := l.Ask("t")
 	changed := l.Await("t", nil).Woken()
 	l.change("a", 0)
@@ -98,7 +106,7 @@ func TestChangesAreShownOnceDurable(t *testing.T) {
 
 func TestOldAndUnknownPositionsAreForgotten(t *testing.T) {
 	l := newTestLog(t)
-	l.check(l.Watch("t", l.commit))
+	l.watch("t")
 	first, _, _ := l.Ask("t")
 	for range 6 {
 		l.change("k", coord.ChangeMemory/2)
@@ -118,7 +126,7 @@ func TestOldAndUnknownPositionsAreForgotten(t *testing.T) {
 func TestRangeDeletionsDoNotOverlap(t *testing.T) {
 	l := newTestLog(t)
 	for range 2 {
-		l.check(l.Watch("t", l.commit))
+		l.watch("t")
 		for i := range 12 {
 			l.change("k", coord.ChangeMemory/2)
 			l.Publish()
@@ -139,7 +147,7 @@ func TestRangeDeletionsDoNotOverlap(t *testing.T) {
 
 func TestWaiterSleepsThroughOtherKeys(t *testing.T) {
 	l := newTestLog(t)
-	l.check(l.Watch("t", l.commit))
+	l.watch("t")
 	matched := l.Await("t", coord.KeyFilter{"own"})
 	quiet := l.Await("t", coord.KeyFilter{"quiet"})
 	for _, step := range []struct {
@@ -160,7 +168,7 @@ func TestWaiterSleepsThroughOtherKeys(t *testing.T) {
 
 func TestFilteredReadIsBounded(t *testing.T) {
 	l := newTestLog(t)
-	l.check(l.Watch("t", l.commit))
+	l.watch("t")
 	for range maxVisited + 1 {
 		l.change("k", 0)
 	}

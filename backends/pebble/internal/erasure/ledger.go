@@ -63,9 +63,7 @@ type Cut struct {
 type Ledger struct {
 	wall func() time.Time
 
-	mu sync.Mutex
-	// stored is set from cluster version 4 on. Before that, the Ledger is only in memory.
-	stored   bool
+	mu       sync.Mutex
 	deadline time.Duration
 	settled  int64
 	cuts     uint64
@@ -77,19 +75,22 @@ type Ledger struct {
 const newNodeMargin = time.Hour
 
 // Load reads the Ledger of a database. unused says that the database has never held a value.
-// If the Ledger is absent or unreadable, all segments of a used database are dirty.
-func Load(db pebble.Reader, wall func() time.Time, unused bool) *Ledger {
+// If the Ledger is absent or unreadable, all segments of a used database are dirty, and the batch stores that.
+func Load(db pebble.Reader, b *layout.Batch, wall func() time.Time, unused bool) *Ledger {
 	l := &Ledger{wall: wall, deadline: coord.DefaultErasureDeadline}
-	l.stored = l.read(db)
-	switch {
-	case l.stored:
-	case unused:
+	complete := l.read(db)
+	if complete {
+		return l
+	}
+
+	if unused {
 		l.settled = max(wall().Add(-newNodeMargin).UnixNano(), 0)
-	default:
+	} else {
 		for s := range l.segments {
 			l.segments[s] = segmentState{dirty: true, mark: mark{wall: wall().UnixNano()}}
 		}
 	}
+	l.Save(b)
 	return l
 }
 
@@ -129,24 +130,6 @@ func decodePair(pair []byte) (a, b int64) {
 	return int64(binary.BigEndian.Uint64(pair)), int64(binary.BigEndian.Uint64(pair[8:]))
 }
 
-// Begin makes the Ledger a part of the database, unless it is one already.
-func (l *Ledger) Begin(b *layout.Batch) {
-	l.mu.Lock()
-	begun := l.stored
-	l.stored = true
-	l.mu.Unlock()
-	if !begun {
-		l.Save(b)
-	}
-}
-
-// Stored reports whether the Ledger is a part of the database.
-func (l *Ledger) Stored() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.stored
-}
-
 // Save writes everything that Load reads.
 func (l *Ledger) Save(b *layout.Batch) {
 	l.mu.Lock()
@@ -160,17 +143,13 @@ func (l *Ledger) Save(b *layout.Batch) {
 }
 
 func (l *Ledger) saveHeader(b *layout.Batch) {
-	if l.stored {
-		b.Put([]byte(layout.ErasureKey), encodePair(int64(l.deadline), l.settled))
-	}
+	b.Put([]byte(layout.ErasureKey), encodePair(int64(l.deadline), l.settled))
 }
 
 func (l *Ledger) saveSegment(b *layout.Batch, s Segment) {
-	switch state := &l.segments[s]; {
-	case !l.stored:
-	case state.dirty:
+	if state := &l.segments[s]; state.dirty {
 		b.Put(s.key(), encodePair(state.wall, state.settled))
-	default:
+	} else {
 		b.Remove(s.key())
 	}
 }
@@ -275,9 +254,6 @@ func (l *Ledger) Due() (due []Segment) {
 func (l *Ledger) ErasedBefore() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.stored {
-		return 0
-	}
 	before := l.settled
 	for s := range Indexes {
 		if l.segments[s].dirty {

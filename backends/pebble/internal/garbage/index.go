@@ -18,7 +18,6 @@ package garbage
 import (
 	"encoding/binary"
 
-	"github.com/pairdb/coordinator/backends/pebble/internal/backfill"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -88,42 +87,11 @@ func appendPosition(dst []byte, at *coord.Position) []byte {
 	return append(dst, at.Key...)
 }
 
-// Index is the state of the index. Update and Clear belong to the goroutine that commits.
-type Index struct {
-	backfill.Cursor
-	buffer []byte
-}
-
-// Update makes a batch replace the entry of a key whose version changes. A zero head means that there is no record.
-func (x *Index) Update(b *layout.Batch, at *coord.Position, before, after *coord.Head) {
-	if !x.Begun() {
-		return
+// AppendEntry appends the Pebble key of a version's entry, or nothing if the version cannot become garbage.
+func AppendEntry(dst []byte, at *coord.Position, head *coord.Head) []byte {
+	s := scheduleOf(at.Key, head)
+	if s.kind == unlisted {
+		return dst
 	}
-	old := scheduleOf(at.Key, before)
-	next := scheduleOf(at.Key, after)
-	if old == next {
-		return
-	}
-
-	if old.kind != unlisted {
-		b.Remove(x.entry(at, old))
-	}
-	if next.kind != unlisted {
-		b.Put(x.entry(at, next), nil)
-	}
-}
-
-// entry returns a Pebble key that is valid until the next call.
-func (x *Index) entry(at *coord.Position, s schedule) []byte {
-	x.buffer = appendPrefix(x.buffer[:0], bucketOf(at.Token), s)
-	x.buffer = appendPosition(x.buffer, at)
-	return x.buffer
-}
-
-// Clear makes a batch remove all entries, so that the index is built again. No search may be running.
-func (x *Index) Clear(b *layout.Batch) {
-	if x.Begun() {
-		b.RemoveAll(layout.Garbage)
-		x.Restart(b)
-	}
+	return appendPosition(appendPrefix(dst, bucketOf(at.Token), s), at)
 }

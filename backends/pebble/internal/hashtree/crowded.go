@@ -38,15 +38,11 @@ func (c *counts) staysDivided(a, b *leaf) bool {
 	return c.entries <= c.limits.MaxEntries && a.mostKeys()+b.mostKeys() > capacity/2
 }
 
-// CrowdedSignal returns a channel that receives when NextCrowded may have a new result.
-func (t *Tree) CrowdedSignal() <-chan struct{} { return t.crowded }
+// SplitSignal returns a channel that receives when NextCrowded may have a new result, and after SignalSplit.
+func (t *Tree) SplitSignal() <-chan struct{} { return t.splits }
 
-func (t *Tree) signalCrowded() {
-	select {
-	case t.crowded <- struct{}{}:
-	default:
-	}
-}
+// SignalSplit wakes whoever divides the leaves. Any goroutine may call it.
+func (t *Tree) SignalSplit() { t.splits.Notify() }
 
 // NextCrowded finds the first crowded leaf that begins at a token or later, and whose halves fit in memory.
 // It returns the leaf's first half. The caller recounts that span, and calls Split.

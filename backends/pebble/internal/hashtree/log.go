@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -35,10 +36,9 @@ const (
 //
 // Splits of leaves are logged, and merges are not. So a replay has a boundary wherever the tree has one.
 type log struct {
-	enabled bool          // enabled is set once the data directory may have a log.
-	due     chan struct{} // due is signalled when a checkpoint may be needed.
-	record  encoder
-	key     []byte // key is a reusable buffer.
+	due    jobs.Signal // due is signalled when a checkpoint may be needed.
+	record encoder
+	key    []byte // key is a reusable buffer.
 	extent
 
 	// The cutoff moves without a commit. The next record catches up, and the log is right for its own cutoff.
@@ -69,13 +69,6 @@ func appendLogKey(dst []byte, sequence uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(dst, layout.Tree), sequence)
 }
 
-func (l *log) signal() {
-	select {
-	case l.due <- struct{}{}:
-	default:
-	}
-}
-
 func (l *log) dueAt() int64 { return logFactor*l.checkpointBytes + minLogBytes }
 
 // put adds the current record to a batch.
@@ -84,6 +77,9 @@ func (l *log) put(b *layout.Batch) {
 	b.Put(l.key, l.record.bytes)
 	l.next++
 	l.bytes += int64(logKeyBytes + len(l.record.bytes))
+	if l.bytes > l.dueAt() {
+		l.due.Notify()
+	}
 }
 
 // trim deletes the records below a sequence number. It begins where the last deletion ended, because Pebble keeps
@@ -108,12 +104,6 @@ func (t *Tree) beginRecord() *encoder {
 	return &l.record
 }
 
-// EnableLog allows checkpoints. Until then, the tree writes nothing.
-func (t *Tree) EnableLog() {
-	t.log.enabled = true
-	t.log.signal()
-}
-
 // DiscardLog deletes the log. The next checkpoint begins a new one.
 func (t *Tree) DiscardLog(b *layout.Batch) {
 	l := &t.log
@@ -122,7 +112,7 @@ func (t *Tree) DiscardLog(b *layout.Batch) {
 	}
 	l.extent = extent{first: l.next, next: l.next}
 	l.checkpoint = nil
-	l.signal()
+	l.due.Notify()
 }
 
 // Log adds the changes of a batch to that batch. The caller passes them to Apply after the commit.
@@ -152,10 +142,6 @@ func (t *Tree) Log(b *layout.Batch, changes []Change) {
 	}
 	record.totals(totals)
 	l.put(b)
-
-	if l.bytes > l.dueAt() {
-		l.signal()
-	}
 }
 
 // CheckpointSignal returns a channel that receives when CheckpointDue may have become true.
@@ -164,7 +150,7 @@ func (t *Tree) CheckpointSignal() <-chan struct{} { return t.log.due }
 // CheckpointDue reports whether Checkpoint should be called.
 func (t *Tree) CheckpointDue() bool {
 	l := &t.log
-	return l.enabled && t.totals.Counted && (l.checkpointBytes == 0 || l.bytes > l.dueAt())
+	return t.totals.Counted && (l.checkpointBytes == 0 || l.bytes > l.dueAt())
 }
 
 // Checkpoint adds the next step of a checkpoint to a batch, and returns which part is done, from 0 to 1.

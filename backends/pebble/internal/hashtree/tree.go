@@ -19,6 +19,7 @@ import (
 	"sync"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -30,7 +31,7 @@ type Tree struct {
 	mu sync.Mutex
 	counts
 	recounts []*Recount // recounts are in progress, and receive the commits too.
-	crowded  chan struct{}
+	splits   jobs.Signal
 
 	log log
 }
@@ -76,9 +77,9 @@ type Change struct {
 // New returns a tree that is not counted yet. It reports no sizes or checksums until Load, Adopt or Empty.
 func New(limits Limits) *Tree {
 	return &Tree{
-		counts:  oneLeaf(limits),
-		crowded: make(chan struct{}, 1),
-		log:     log{due: make(chan struct{}, 1), moved: sizes{}},
+		counts: oneLeaf(limits),
+		splits: jobs.NewSignal(),
+		log:    log{due: jobs.NewSignal(), moved: sizes{}},
 	}
 }
 
@@ -88,7 +89,7 @@ func (t *Tree) Apply(changes []Change) {
 	defer t.mu.Unlock()
 	for i := range changes {
 		if crowded := t.apply(&changes[i]); crowded {
-			t.signalCrowded()
+			t.SignalSplit()
 		}
 	}
 	for _, r := range t.recounts {
@@ -129,7 +130,7 @@ func (t *Tree) Empty() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.totals.Counted = true
-	t.log.signal()
+	t.log.due.Notify()
 }
 
 // SetEdges replaces the edges, which are sorted and distinct. Leaves that need not be apart any more are merged.

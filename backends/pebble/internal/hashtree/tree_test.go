@@ -66,7 +66,6 @@ func newModel(t *testing.T, limits Limits) *model {
 	db := must.Value(pebble.Open("", &pebble.Options{FS: vfs.NewMem()}))(t)
 	t.Cleanup(func() { must.Succeed(t, db.Close()) })
 	m := &model{t: t, rng: rand.New(rand.NewPCG(1, 2)), db: db, tree: New(limits), all: naiveTree{}}
-	m.tree.EnableLog()
 	m.write(100)
 	r := m.recount(ring.Everything())
 	m.commit(func(b *layout.Batch) { m.tree.Adopt(b, r) })
@@ -140,7 +139,6 @@ func (m *model) changeRing(count int) {
 func (m *model) restart() {
 	old := m.tree
 	m.tree = New(old.limits)
-	m.tree.EnableLog()
 	m.commit(func(b *layout.Batch) {
 		m.tree.SetEdges(b, old.edges)
 		must.Succeed(m.t, m.tree.Load(m.db, b, int64(len(m.all))))

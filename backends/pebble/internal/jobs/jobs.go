@@ -1,6 +1,8 @@
-// Package jobs paces the background work of a storage node, and keeps its progress for the metrics.
+// Package jobs runs and paces the background work of a storage node, and keeps its progress for the metrics.
 //
-// A job works in short steps, and rests after each. The rest keeps the job below BytesPerSecond, and is longer while
+// Each Job has its own goroutine, so a long one delays no other. All run the same loop, with one rule for failures.
+//
+// A Pass works in short steps, and rests after each. The rest keeps it below BytesPerSecond, and is longer while
 // the node serves clients.
 package jobs
 
@@ -42,8 +44,8 @@ func (s *Set) Progress() coord.JobProgress {
 	return maps.Clone(s.progress)
 }
 
-// Job is one pass of a job. It belongs to one goroutine.
-type Job struct {
+// Pass is one run of a job through its work. It belongs to one goroutine.
+type Pass struct {
 	set  *Set
 	name string
 
@@ -52,31 +54,31 @@ type Job struct {
 }
 
 // Begin starts a pass of the named job, and its first step. The name becomes the label of a metric.
-func (s *Set) Begin(name string) *Job {
-	return &Job{set: s, name: name, stepBegan: time.Now(), calls: s.calls()}
+func (s *Set) Begin(name string) *Pass {
+	return &Pass{set: s, name: name, stepBegan: time.Now(), calls: s.calls()}
 }
 
 // Report records which part of the pass is done, from 0 to 1.
-func (j *Job) Report(done float64) {
-	j.set.mu.Lock()
-	defer j.set.mu.Unlock()
-	j.set.progress[j.name] = min(max(done, 0), 1)
+func (p *Pass) Report(done float64) {
+	p.set.mu.Lock()
+	defer p.set.mu.Unlock()
+	p.set.progress[p.name] = min(max(done, 0), 1)
 }
 
 // Rest pauses after a step that has read or rewritten the given bytes. It fails only if ctx ends.
-func (j *Job) Rest(ctx context.Context, bytes int64) error {
-	worked := time.Since(j.stepBegan)
+func (p *Pass) Rest(ctx context.Context, bytes int64) error {
+	worked := time.Since(p.stepBegan)
 	pause := time.Duration(float64(bytes)/BytesPerSecond*float64(time.Second)) - worked
 
-	calls := j.set.calls()
-	if calls != j.calls {
+	calls := p.set.calls()
+	if calls != p.calls {
 		pause = max(pause, min(yieldFactor*worked, maxYield))
 	}
-	j.calls = calls
+	p.calls = calls
 
 	if pause > 0 {
 		backoff.Sleep(ctx, pause)
 	}
-	j.stepBegan = time.Now()
+	p.stepBegan = time.Now()
 	return ctx.Err()
 }

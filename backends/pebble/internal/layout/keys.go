@@ -31,7 +31,7 @@ const (
 	Mark     = 'b' // Mark holds the marks of backups, and which tombstones were dropped.
 )
 
-// The following keys hold the node's state. A new key must be added to saveState in the parent package.
+// The following keys hold the state that the parts of a node load at a start.
 const (
 	IdentityKey       = "midentity"
 	KeyCountKey       = "mkeys"

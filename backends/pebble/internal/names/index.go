@@ -4,8 +4,8 @@
 //
 //	namespace | keyspace | NUL | key  ->  token (8 bytes, big-endian) | generation (varint) | head
 //
-// The head is a copy of the record without its value, and saves a lookup of the record. Older releases would not keep
-// heads current, so entries have only the token before cluster version 4. Package backfill adds the heads later.
+// The head is a copy of the record without its value, and saves a lookup of the record.
+// An entry from before release 0.4.0 has only the token, until package backfill has added the head.
 //
 // An entry may outlive its record, because a damaged range of records is dropped without being read. The node then
 // raises the generation, which voids all heads at once, and writes the heads again.
@@ -54,9 +54,7 @@ func (x *Index) Load(r pebble.Reader) error {
 func (x *Index) Save(b *layout.Batch) {
 	x.Entries.Save(b)
 	x.Heads.Save(b)
-	if x.Heads.Begun() {
-		b.PutNumber(layout.HeadGenerationKey, x.generation.Load())
-	}
+	b.PutNumber(layout.HeadGenerationKey, x.generation.Load())
 }
 
 // Complete reports whether Walk may be called.
@@ -70,34 +68,25 @@ func (x *Index) LoseEntries(b *layout.Batch) {
 
 // LoseRecords voids all heads, because a batch removes records without their entries. No walk may be running.
 func (x *Index) LoseRecords(b *layout.Batch) {
-	if x.Heads.Begun() {
-		x.Heads.Restart(b)
-		x.generation.Add(1)
-		x.Save(b)
-	}
+	x.Heads.Restart(b)
+	x.generation.Add(1)
+	x.Save(b)
 }
 
-// Put sets the entry of a record that a batch writes. The head is ignored until the heads have begun.
+// Put sets the entry of a record that a batch writes.
 func (x *Index) Put(b *layout.Batch, p *coord.Position, head []byte) {
-	if !x.Entries.Begun() {
-		return
-	}
 	x.key = appendEntry(x.key[:0], p.Keyspace, p.Key)
 	keyEnd := len(x.key)
 	x.key = binary.BigEndian.AppendUint64(x.key, uint64(p.Token))
-	if x.Heads.Begun() {
-		x.key = binary.AppendUvarint(x.key, x.generation.Load())
-		x.key = append(x.key, head...)
-	}
+	x.key = binary.AppendUvarint(x.key, x.generation.Load())
+	x.key = append(x.key, head...)
 	b.Put(x.key[:keyEnd], x.key[keyEnd:])
 }
 
 // Remove removes the entry of a record that a batch removes.
 func (x *Index) Remove(b *layout.Batch, p *coord.Position) {
-	if x.Entries.Begun() {
-		x.key = appendEntry(x.key[:0], p.Keyspace, p.Key)
-		b.Remove(x.key)
-	}
+	x.key = appendEntry(x.key[:0], p.Keyspace, p.Key)
+	b.Remove(x.key)
 }
 
 // RemoveRange removes a keyspace's entries from one name up to but not including another. None may have a record.

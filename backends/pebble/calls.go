@@ -1,8 +1,6 @@
 package pebble
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -11,66 +9,31 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// backlog holds the calls that a node has accepted and not finished yet.
-type backlog struct {
+// pendingCalls holds the calls that a node has accepted and not finished yet.
+type pendingCalls struct {
 	writes, reads *queue
 	inFlight      []*inFlight // inFlight has the calls in progress of the committer and of the readers.
 	scans         *scanslots.Slots
 }
 
 // close finishes all waiting and future calls with an error. Calls in flight continue.
-func (b *backlog) close(err error) {
-	b.writes.close(err)
-	b.reads.close(err)
+func (p *pendingCalls) close(err error) {
+	p.writes.close(err)
+	p.reads.close(err)
 }
 
 // expire finishes the calls whose deadline has passed.
-func (b *backlog) expire(now time.Time) {
-	late := b.writes.expire(now, nil)
-	late = b.reads.expire(now, late)
+func (p *pendingCalls) expire(now time.Time) {
+	late := p.writes.expire(now, nil)
+	late = p.reads.expire(now, late)
 	for _, call := range late {
 		call.Finish(errLate)
 	}
 
 	// A call in progress may still take effect, so its error must not say that it was rejected.
-	for _, f := range b.inFlight {
+	for _, f := range p.inFlight {
 		f.finish(errOverdue, func(call *coord.Call) bool { return expired(call, now) })
 	}
-}
-
-// callTask is the kind of a pseudo call that carries a function (a *task in the field Caller) through the write queue.
-const callTask = ^coord.CallKind(0)
-
-// task is a function that the node's only writing goroutine, the committer, runs between two batches of writes.
-type task struct {
-	do   func() error
-	done chan error // done receives the task's result, and is buffered so that the sender never waits.
-}
-
-// Done implements coord.Caller.
-func (t *task) Done(c *coord.Call) { t.done <- c.Err }
-
-// post asks the committer goroutine to run a function, and does not wait. A full queue drops the function.
-func (b *backlog) post(do func() error) { b.start(context.Background(), 0, do) }
-
-// run makes the committer goroutine run a function, and waits for the result. The node first adopts the given epoch
-// if higher than the node's. A lower epoch, except 0, makes the result an error.
-func (b *backlog) run(ctx context.Context, epoch uint64, do func() error) error {
-	select {
-	case err := <-b.start(ctx, epoch, do):
-		return err
-	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, ctx.Err())
-	}
-}
-
-// start is like run, but returns at once. The channel receives the result.
-func (b *backlog) start(ctx context.Context, epoch uint64, do func() error) <-chan error {
-	t := &task{do, make(chan error, 1)}
-	call := &coord.Call{Kind: callTask, Epoch: epoch, Caller: t}
-	call.Deadline, _ = ctx.Deadline()
-	b.writes.submit(call)
-	return t.done
 }
 
 // inFlight holds the calls that a goroutine is working on, so that another goroutine can finish the calls

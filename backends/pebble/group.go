@@ -1,0 +1,410 @@
+package pebble
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/claims"
+	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/space"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
+)
+
+// group accepts or rejects the waiting applies, drops and Paxos prepares, and commits them together (group commit).
+// Only the committer uses it.
+type group struct {
+	records       *records
+	epoch         *epochState
+	catalog       *catalog
+	horizon       *horizon
+	promises      *promises
+	lowWaterMarks *lowWaterMarks
+	pins          *pins
+	claims        *claims.Table
+	space         *space.Monitor
+	checker       *checker
+	read          func(*coord.Call)
+
+	wall           func() time.Time
+	maxClockOffset time.Duration
+
+	// The following fields belong to one commit, and keep their memory for the next one.
+	prefetcher prefetcher
+	byKey      map[coord.Position]int // byKey has the index in writer.changes of each key that a call has changed.
+	waiting    []*coord.Call          // waiting has the calls that are finished after the commit.
+	responses  []response             // responses[i] is what waiting[i] receives.
+	inFlight   inFlight
+}
+
+// response is what a call receives once the commit is durable.
+type response struct {
+	change int // change is the index in writer.changes, for a call that writes or removes a key.
+	// held is the key's version. For a prepare, that includes the earlier writes of the group, and otherwise all.
+	held *entry
+
+	// The remaining fields are set for a prepare.
+	value         []byte // value is the value of held, if includesValue is set.
+	includesValue bool
+	undecided     int64 // undecided bounds the timestamps of earlier rounds in flight; see coord.Call.Undecided.
+}
+
+// commit decides on calls, commits their changes, and finishes them. No call is ahead of the node's epoch.
+func (g *group) commit(t *turn, calls []*coord.Call) {
+	err := t.commit(writes, func(w *writer) error {
+		g.decideAll(w, calls, &t.stall)
+		// Once the batch has its own copy of the values, another goroutine may finish the calls. So their deadlines
+		// hold even if the disk hangs.
+		w.sealed = func() { g.inFlight.set(g.waiting) }
+		return nil
+	})
+
+	for i := range g.responses {
+		call := g.inFlight.take(i)
+		if call == nil {
+			continue // The call's deadline, or the node's failure, has finished it already.
+		}
+		if err == nil {
+			g.fillResponse(call, &g.responses[i], t.now)
+		}
+		call.Finish(err)
+	}
+
+	g.inFlight.set(nil)
+	clear(g.byKey)
+	g.waiting = emptied(g.waiting)
+	g.responses = emptied(g.responses)
+}
+
+// decideAll finishes each call, or makes it wait for the commit.
+func (g *group) decideAll(w *writer, calls []*coord.Call, stall *stallDetector) {
+	now := time.Now()
+	wall := g.wall()
+	g.prefetcher = prefetcher{records: g.records, stall: stall, now: now}
+
+	var size int64
+	for i, call := range calls {
+		g.prefetcher.remaining = calls[i:]
+		switch {
+		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
+			// The read was queued here only to have its epoch stored, which is done. read checks the deadline itself.
+			g.read(call)
+		case expired(call, now):
+			call.Finish(errLate)
+		default:
+			size += callBytes(call)
+			if err := g.decide(w, call, wall); err != nil {
+				call.Finish(err)
+			}
+		}
+	}
+	g.prefetcher = prefetcher{}
+
+	if len(g.waiting) > 0 {
+		g.space.Write(size) // A burst of writes could fill the disk between two periodic measurements.
+	}
+	for i, call := range g.waiting {
+		if call.Kind != coord.CallPrepare {
+			g.responses[i].held = w.changes[g.responses[i].change].after
+		}
+	}
+}
+
+// decide handles an apply, a drop or a prepare. It either makes the call wait for the commit, or finishes it at once.
+// If decide returns an error, the caller must finish the call.
+func (g *group) decide(w *writer, call *coord.Call, wall time.Time) error {
+	if err := g.checkCall(call, w.now); err != nil {
+		return err
+	}
+	key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
+	state, err := g.stateOf(w, call, &key)
+	if err != nil {
+		return err
+	}
+	current := state.current
+
+	var changesKey bool
+	switch call.Kind {
+	case coord.CallPrepare:
+		return g.prepare(w, call, &key, state)
+	case coord.CallDrop:
+		// A version that has arrived since the caller chose the key must survive.
+		changesKey = current.head.Compare(&call.Version.Head) == 0
+	default:
+		// An apply changes the key only if its version is higher than the current one.
+		changesKey, err = g.accept(w, call, &key, state, wall)
+		if err != nil {
+			return err
+		}
+	}
+
+	switch {
+	case changesKey:
+		return g.stage(w, call, state, wall)
+	case state.staged:
+		// The response names a version of this commit, which a crash could still lose.
+		g.respondAfterCommit(call, response{change: state.change})
+	default:
+		// The current version is durable already. A positive age tells the caller that nothing has changed.
+		call.Held = coord.Version{Head: current.head}
+		call.Age = max(w.now.Clock-current.changedAt, 1)
+		call.Finish(nil)
+	}
+	return nil
+}
+
+// respondAfterCommit makes a call wait until the commit is durable.
+func (g *group) respondAfterCommit(call *coord.Call, r response) {
+	g.waiting = append(g.waiting, call)
+	g.responses = append(g.responses, r)
+}
+
+// checkCall makes the checks of an apply, a drop or a prepare that do not depend on the key's version.
+func (g *group) checkCall(call *coord.Call, now coord.Moment) error {
+	if err := g.epoch.check(call.Epoch); err != nil {
+		return err
+	}
+	if err := checkAge(call, now); err != nil {
+		return err
+	}
+	if err := checkMutation(call); err != nil {
+		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
+	}
+	return g.horizon.admit(call)
+}
+
+// checkMutation returns an error if a call that writes or removes a key is malformed.
+func checkMutation(call *coord.Call) error {
+	if err := layout.CheckKey(call.Keyspace, call.Key); err != nil {
+		return err
+	}
+	if call.Kind == coord.CallApply {
+		return checkVersion(&call.Version)
+	}
+	if !call.Version.Exists() || call.Version.Writer.ID == "" {
+		return fmt.Errorf("no version to %s is given", call.Kind)
+	}
+	return nil
+}
+
+// checkAge rejects a mutation that was sent too long ago, or before the node's last restart. Such a
+// mutation could bring back a key whose tombstone has been dropped in the meantime.
+func checkAge(call *coord.Call, now coord.Moment) error {
+	if call.Incarnation == 0 {
+		return nil // The call names no heartbeat from which to count its age.
+	}
+	if call.Incarnation != now.Incarnation {
+		return fmt.Errorf("%w, %w: the message was sent to incarnation %d of the node, this is incarnation %d",
+			coord.ErrReplicaRejected, coord.ErrReplicaUnavailable, call.Incarnation, now.Incarnation)
+	}
+	if age := now.Clock - call.NodeClock; age > coord.MessageLifetime {
+		return fmt.Errorf("%w: the message is %v old", coord.ErrReplicaRejected, age.Round(time.Millisecond))
+	}
+	return nil
+}
+
+// keyState is a key as the next call of a group must see it: with the effects of the group's earlier calls.
+type keyState struct {
+	current  *entry
+	lowWater int64 // lowWater is the timestamp that a new version must exceed.
+	staged   bool  // staged is set if the commit changes the key, so that current is not durable yet.
+	change   int   // change is the index in writer.changes, if staged is set.
+}
+
+// stateOf finds the key of a call among the staged changes, or else among the committed keys.
+func (g *group) stateOf(w *writer, call *coord.Call, key *coord.Position) (keyState, error) {
+	lowWater := g.lowWaterMarks.of(call.Token)
+	if at, staged := g.byKey[*key]; staged {
+		ch := &w.changes[at]
+		// A drop in this commit has not raised the range's mark yet, but must keep older versions out already.
+		return keyState{current: ch.after, lowWater: max(lowWater, ch.lowWater), staged: true, change: at}, nil
+	}
+
+	current, err := g.prefetcher.committed(call)
+	if err != nil {
+		return keyState{}, fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
+	}
+	return keyState{current: current, lowWater: lowWater}, nil
+}
+
+// accept reports whether the version of an apply replaces the key's current version. It is phase 2 of Paxos.
+func (g *group) accept(w *writer, call *coord.Call, key *coord.Position, state keyState, wall time.Time) (bool, error) {
+	current := &state.current.head
+	if !current.Exists() && g.catalog.deleted(w, key.Keyspace) {
+		return false, errTenantDeleted // A late write would stay on the disk after the tenant's keys were pruned.
+	}
+
+	incoming := &call.Version.Head
+	promised := g.promises.Of(key)
+	replaces, err := acceptor.Admit(current, state.lowWater, promised, incoming, call.Intent, wall, g.maxClockOffset)
+	if err != nil {
+		return false, err
+	}
+
+	// A version that is not stored breaks no promise, and needs no space.
+	if replaces {
+		if err := g.checker.checkAccept(call, current, promised); err != nil {
+			return false, err
+		}
+		// A call's share of the disk's reserve depends on the current version, which Node.Do did not know.
+		if err := g.space.Admit(call, current); err != nil {
+			return false, err
+		}
+	}
+
+	g.persist(w, key, g.promises.Accept(key, incoming, replaces, w.now.Clock))
+	return replaces, nil
+}
+
+// prepare promises the Paxos ballot of a call. The response waits for the commit, because the promise must be
+// durable, and the response may contain a version that the commit writes.
+func (g *group) prepare(w *writer, call *coord.Call, key *coord.Position, state keyState) error {
+	r := response{held: state.current, value: state.current.value, includesValue: state.current.loaded}
+	if state.staged {
+		// A staged entry lacks a value above inlineBytes, but the change always has the value.
+		r.value = w.changes[state.change].value
+		r.includesValue = true
+	}
+	if r.held.size > coord.ShortValueBytes {
+		r.includesValue = false // A proposer that needs a long value reads it separately.
+	}
+	if r.includesValue {
+		// A staged value belongs to an earlier call of the group, whose caller may reuse it before this call ends.
+		r.value = bytes.Clone(r.value)
+	}
+
+	// The report precedes the promise. Otherwise this very ballot would count as an undecided earlier round.
+	head := &r.held.head
+	_, r.undecided = g.promises.Report(key, head, state.lowWater)
+	earlier := g.promises.Of(key)
+	cover, err := g.promises.Prepare(
+		key, call.Version.Ballot(), call.Intent, call.Repeats, head, state.lowWater, w.now.Clock, call.Hold)
+	if err != nil {
+		return err
+	}
+	g.persist(w, key, cover)
+	if err := g.checker.checkPromise(call, earlier); err != nil {
+		return err
+	}
+
+	g.respondAfterCommit(call, r)
+	return nil
+}
+
+// persist adds what must be stored so that a Paxos promise for a key survives a restart.
+func (g *group) persist(w *writer, key *coord.Position, cover acceptor.Cover) {
+	if cover.Stored != 0 {
+		g.promises.save(w)
+	}
+	if cover.LowWaterMark != 0 {
+		g.lowWaterMarks.raise(w, coord.RangeOf(key.Token), cover.LowWaterMark)
+	}
+}
+
+// stage adds an accepted apply or drop to the commit. All calls for one key share one change.
+func (g *group) stage(w *writer, call *coord.Call, state keyState, wall time.Time) (err error) {
+	current := state.current
+	ch := change{before: current}
+	if state.staged {
+		ch = w.changes[state.change]
+	}
+	if call.Kind == coord.CallDrop {
+		g.drop(&ch, current, w.now, wall)
+	} else {
+		g.replace(&ch, current, call, w.now)
+	}
+
+	at := state.change
+	if state.staged {
+		err = w.restage(at, ch)
+	} else {
+		at = len(w.changes)
+		err = w.stage(ch)
+	}
+	if err != nil {
+		return err
+	}
+	g.byKey[current.key] = at
+	g.respondAfterCommit(call, response{change: at})
+
+	// A transaction that unlocks the key no longer waits for it. Its claim would only hold up later transactions.
+	// Unlocks are Paxos proposals. If a plain write replaces the lock instead, the transaction must lock the key again.
+	oldLock := current.head.Lock
+	newLock := call.Version.Lock
+	unlocks := oldLock != nil && (newLock == nil || newLock.Since != oldLock.Since)
+	if unlocks && call.Kind == coord.CallApply && call.Intent == coord.IntentPropose {
+		g.claims.End(&current.key, oldLock.Since)
+	}
+	return nil
+}
+
+// drop makes ch end with the removal of the key's current version.
+func (g *group) drop(ch *change, current *entry, now coord.Moment, wall time.Time) {
+	ch.after = &entry{key: current.key, changedAt: now.Clock}
+	ch.value = nil
+	ch.lowWater = max(ch.lowWater, g.pins.lowWaterOfDrop(current, wall))
+}
+
+// replace makes ch end with the version of an apply.
+func (g *group) replace(ch *change, current *entry, call *coord.Call, now coord.Moment) {
+	v := &call.Version
+	var kept []byte
+	var keepsValue bool
+	if v.Stripped {
+		kept, keepsValue = g.unstrippedValue(ch, current, v)
+	}
+
+	ch.after = &entry{key: current.key, storedVersion: g.records.retain(call), changedAt: now.Clock}
+	ch.value = v.Value
+	ch.applied = true
+	ch.logged = ch.logged || call.Intent.Reported() // Watches need every change, but no repair of an earlier one.
+
+	// Paxos may propose the stored value again under a new ballot. If that reset the age, it would extend a lease.
+	// Such a version has a history, which names the same change.
+	reproposed := current.head.Exists() && v.History != nil && v.Change() == current.head.Change()
+	if reproposed {
+		ch.after.changedAt = current.changedAt
+	}
+
+	if keepsValue {
+		ch.after.head.Stripped = false
+		ch.after.size = len(kept)
+		ch.after.loaded = false
+		ch.value = kept
+	}
+}
+
+// unstrippedValue returns the expired value of a stripped version, if this node holds it under a lower ballot.
+// The node then keeps the value, because only Strip may remove one.
+func (g *group) unstrippedValue(ch *change, current *entry, stripped *coord.Version) (value []byte, held bool) {
+	sameValue := current.head.Expires == stripped.Expires && current.head.Change() == stripped.Change()
+	if !sameValue || !expiry.Indexed(&current.head) {
+		return nil, false
+	}
+	if ch.after != nil {
+		return ch.value, true // The value is from this group.
+	}
+
+	committed := entry{key: current.key}
+	err := g.records.load(&committed, new([]byte), maxValueBytes)
+	return committed.value, err == nil
+}
+
+// fillResponse sets the response of a call whose commit, from the given moment, is durable.
+func (g *group) fillResponse(call *coord.Call, r *response, now coord.Moment) {
+	call.Held = coord.Version{Head: r.held.head}
+	if call.Kind != coord.CallPrepare {
+		return
+	}
+
+	call.Valued = r.includesValue
+	if r.includesValue {
+		call.Held.Value = r.value
+	}
+	call.Undecided = r.undecided
+	call.LowWaterMark = g.lowWaterMarks.of(call.Token)
+	call.Age = now.Clock - r.held.changedAt
+	call.OldestPriority = g.claims.Meet(&r.held.key, coord.Priority{}, 0)
+}
