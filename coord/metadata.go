@@ -83,7 +83,7 @@ type TenantStore interface {
 	CreateTenant(ctx context.Context, spec TenantSpec, epoch uint64) (Tenant, error)
 	// SetTenantLimits changes a tenant's limits and returns the changed tenant, or ErrTenantNotFound.
 	SetTenantLimits(ctx context.Context, id string, change LimitsChange) (Tenant, error)
-	// SetTenant is like SetTenantLimits for a tenant's settings. It fails in a store without a topology.
+	// SetTenant is like SetTenantLimits for a tenant's settings.
 	SetTenant(ctx context.Context, id string, change SettingsChange) (Tenant, error)
 	// DeleteTenant deletes a tenant, or returns ErrTenantNotFound.
 	// DeletedKeyspaces lists the tenant's keyspace from then on.

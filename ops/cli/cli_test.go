@@ -694,7 +694,9 @@ func TestAdministration(t *testing.T) {
 		Progress: &pb.MigrationProgress{KeysMigrated: 5, TotalKeys: 10, Percentage: 50}, StartedAt: 1767225600,
 		ErrorMessage: "it waits",
 	}
-	tenant := &pb.GetTenantResponse{TenantId: "t", ReplicationFactor: 3, CreatedAt: 1767225600, UpdatedAt: 1767225601}
+	tenant := &pb.GetTenantResponse{
+		TenantId: "t", ReplicationFactor: 3, PartitionBy: "key", CreatedAt: 1767225600, UpdatedAt: 1767225601,
+	}
 	coordinators := &pb.ListCoordinatorsResponse{Coordinators: []*pb.CoordinatorInfo{
 		{NodeId: "coordinator-1", Version: "9", StartedAt: 1767225600},
 		{NodeId: "coordinator-2", Version: "8", StartedAt: 1767225601},

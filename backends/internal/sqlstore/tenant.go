@@ -129,7 +129,13 @@ func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.Lim
 func (s *Store) SetTenant(ctx context.Context, id string, change coord.SettingsChange) (coord.Tenant, error) {
 	var t coord.Tenant
 	err := s.update(ctx, fmt.Sprintf("change settings of tenant %q", id), func(tx Tx) error {
-		_, err := oneTenant(tx, coord.ErrTenantNotFound, id,
+		// An empty store lacks the columns of the settings, so the update itself would be an error.
+		_, err := oneTenant(tx, coord.ErrTenantNotFound, id, "SELECT "+tenantColumns+" FROM tenants WHERE id = $1", id)
+		if err != nil {
+			return err
+		}
+
+		_, err = oneTenant(tx, coord.ErrTenantNotFound, id,
 			"UPDATE tenants SET frozen = coalesce($2, frozen), audit = coalesce($3, audit), "+
 				s.touch(1)+whereCommitted+" RETURNING "+tenantColumns, id, change.Frozen, change.Audit)
 		if err != nil {

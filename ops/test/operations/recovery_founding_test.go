@@ -79,6 +79,26 @@ func TestCatalog_NodeOfAnOlderReleaseFoundsNoCluster(t *testing.T) {
 	})
 }
 
+// The store may be empty by mistake, and the nodes of its former cluster may still hold dead values.
+func TestErase_ClusterWithoutNodesConfirmsNoCompaction(t *testing.T) {
+	inWorld(t, cluster.Config{}, func(w world) {
+		err := w.start().Engine().Erasure.Compact(w.Context(), nil, func(coord.CompactProgress) {})
+		if !errors.Is(err, coord.ErrNoQuorum) {
+			t.Errorf("got %v, want ErrNoQuorum", err)
+		}
+	})
+}
+
+func TestCatalog_ClusterWithoutNodesHasNoTenantToFreeze(t *testing.T) {
+	inWorld(t, cluster.Config{}, func(w world) {
+		freeze := coord.SettingsChange{Frozen: new(true)}
+		_, err := w.start().Engine().Tenants.SetTenant(w.Context(), cluster.Tenant, freeze)
+		if !errors.Is(err, coord.ErrTenantNotFound) {
+			t.Errorf("got %v, want ErrTenantNotFound", err)
+		}
+	})
+}
+
 // overtaken is a metadata store that calls a function after each complete read of the catalog.
 type overtaken struct {
 	coord.Metadata
