@@ -5,7 +5,9 @@ import (
 	"database/sql"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"modernc.org/sqlite"
@@ -16,6 +18,10 @@ import (
 // readers bounds the connections that read at the same time. Writes share a single connection and so wait in
 // order, because SQLite allows only one writer.
 const readers = 4
+
+// nowParameter stands for the current time in a statement, in Unix nanoseconds. SQLite's own functions read the same
+// clock of the machine, but would not follow the virtual time of a test.
+const nowParameter = ":now"
 
 // database implements sqlstore.DB.
 type database struct{ read, write *sql.DB }
@@ -33,7 +39,7 @@ func connect(path string, busy time.Duration, size int, option, value string) (*
 	if err != nil {
 		return nil, err
 	}
-	db := sql.OpenDB(connector)
+	db := sql.OpenDB(cachingConnector{connector})
 	db.SetMaxOpenConns(size)
 	db.SetMaxIdleConns(size)
 	return db, nil
@@ -72,6 +78,9 @@ func run(ctx context.Context, tx *sql.Tx, statement string, lists [][]any, row f
 	}
 	defer prepared.Close()
 	for i, args := range lists {
+		if strings.Contains(statement, nowParameter) {
+			args = append(slices.Clip(args), sql.Named(nowParameter[1:], time.Now().UnixNano()))
+		}
 		if row == nil {
 			_, err = prepared.ExecContext(ctx, args...)
 		} else {

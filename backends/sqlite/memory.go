@@ -28,7 +28,7 @@ func OpenMemory(ctx context.Context) (*Memory, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open metadata in memory: %w", err)
 	}
-	db := sql.OpenDB(connector)
+	db := sql.OpenDB(cachingConnector{connector})
 	db.SetMaxOpenConns(1) // Every further connection would get a separate database.
 	schema := newSchema()
 	if err := (connection{db}).Update(ctx, schema.Open); err != nil {

@@ -41,7 +41,7 @@ type Store struct {
 func dialect(schema sqlstore.Schema) sqlstore.Dialect {
 	return sqlstore.Dialect{
 		Schema:   schema,
-		Now:      "CAST(unixepoch('subsec') * 1000 AS INTEGER) * 1000000",
+		Now:      nowParameter,
 		Greater:  "max",
 		Rejected: isRejected,
 	}

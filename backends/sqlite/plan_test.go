@@ -24,7 +24,7 @@ func testPlans(t *testing.T, rows int) {
 		}
 		defer conn.Close()
 		if err := conn.Raw(func(driver any) error {
-			hits, _, err := driver.(sqlite.DBStatus).Status(sqlite.DBStatusCacheHit, false)
+			hits, _, err := driver.(*cachingConn).driverConn.(sqlite.DBStatus).Status(sqlite.DBStatusCacheHit, false)
 			pages = int64(hits)
 			return err
 		}); err != nil {

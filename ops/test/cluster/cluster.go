@@ -139,13 +139,12 @@ func Try(t *testing.T, config Config, scenario func(*Cluster)) (err error) {
 	return err
 }
 
-// InVirtualTime runs a test in a bubble of package synctest, for use with New.
+// InVirtualTime runs a test in a bubble of package synctest, for use with New. The time is always
+// 2026-01-05 10:20:30 UTC at first, so that no test depends on the time of day at which it runs.
 func InVirtualTime(t *testing.T, test func(*testing.T)) {
 	t.Helper()
-	realTime := time.Now().Round(0)
 	virtualtime.Test(t, func(t *testing.T) {
-		// SQLite stamps tenants with the real clock, so virtual time must not lag behind it.
-		time.Sleep(time.Until(realTime))
+		time.Sleep(time.Until(time.Date(2026, time.January, 5, 10, 20, 30, 0, time.UTC)))
 		test(t)
 	})
 }

@@ -25,6 +25,5 @@
 //
 // Virtual time advances only while every goroutine is durably blocked, which
 // excludes waiting for a mutex. Code that holds a contended mutex across a
-// call on a store or node therefore hangs the test. SQLite's own clock is real:
-// it does not expire the announcements of coordinators in virtual time.
+// call on a store or node therefore hangs the test.
 package cluster

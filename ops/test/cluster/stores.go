@@ -183,10 +183,6 @@ func (l metadataLink) ReleaseLease(ctx context.Context, name, holder string) err
 }
 
 func (l metadataLink) Announce(ctx context.Context, self coord.RunningCoordinator, ttl time.Duration) error {
-	// SQLite counts the TTL in real time. On a busy machine, a record could expire between two renewals.
-	if ttl > 0 {
-		ttl += time.Hour
-	}
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.Announce(ctx, self, ttl) })
 }
 

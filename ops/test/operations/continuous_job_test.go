@@ -38,7 +38,6 @@ func atJobSiteWithTokens(t *testing.T, config cluster.Config, verifier func() *a
 	config.Options = func(o *engine.Options) { o.TombstoneGrace = time.Hour }
 	place := t.TempDir()
 	cluster.Run(t, config, func(c *cluster.Cluster) {
-		skipEndOfHour()
 
 		e := c.Engine()
 		parts := wiring.Gate(e)
@@ -53,16 +52,6 @@ func atJobSiteWithTokens(t *testing.T, config cluster.Config, verifier func() *a
 		defer server.Stop(context.Background())
 		scenario(s)
 	})
-}
-
-// skipEndOfHour ensures that no hour begins during a scenario, which would then get an hourly backup instead of a
-// minute backup. The cluster's virtual time starts at the real time of day.
-func skipEndOfHour() {
-	const longestScenario = 10 * time.Minute
-	nextHour := time.Now().Truncate(time.Hour).Add(time.Hour)
-	if left := time.Until(nextHour); left < longestScenario {
-		time.Sleep(left)
-	}
 }
 
 // lines is an output that passes on each write.

@@ -176,7 +176,7 @@ func TestAnOldCoordinatorThatWasCutOffExits(t *testing.T) {
 		c.Must(write())
 		old.Metadata.Set(cluster.Silent)
 		time.Sleep(time.Second)
-		// Its record ends. SQLite would wait for that in real time.
+		// Its record ends at once, while the coordinator still trusts its view of the cluster.
 		c.Must(c.Metadata.Announce(c.Context(),
 			coord.RunningCoordinator{Writer: coord.Writer{ID: old.ID, Incarnation: 1}}, 0))
 		_, err := c.finish()
