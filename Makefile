@@ -9,6 +9,8 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 TEST    = $(GO) test -vet=off
 PROGRAM = PAIRDB_TEST_PROGRAM="$(CURDIR)/coordinator"
 PLANTED = ops/test/support/mutant/go.sh test -vet=off
+# With -short, the tests that call tier.Long are left to CI.
+QUICK_TIER = -timeout 20m $(if $(LONG),,-short)
 
 SIM       = ./coord/internal/sim
 CLUSTER   = ./ops/test/cluster
@@ -46,18 +48,24 @@ clean: ## remove ./coordinator and the cached test results
 
 help: ## this list
 	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z].*:.*## / { printf "%-13s %s\n", $$1, $$2 }' Makefile
+	@printf '\nThe parts, for make test PART=NAME\n'
+	@.ci/part -list
 
 ## Before a merge (.ci/run runs all of these)
 
-test: ## the quick tier: unit, conformance, simulator and cluster tests, and a few process tests
+test: ## the quick tier; PART=NAME runs only the tests of one part (see below); LONG=1 adds the long tests, as CI does
+ifdef PART
+	@GOGC=200 .ci/part '$(PART)' -vet=off $(QUICK_TIER)
+else
 	@$(MAKE) --no-print-directory -j 2 test-real test-virtual
+endif
 
-test-real: build ## the part of the quick tier that waits in real time, and the small packages
-	$(PROGRAM) $(TEST) -timeout 20m $$($(GO) list ./... | grep -vxF "$$($(GO) list $(VIRTUAL))")
+test-real: build ## the half of the quick tier that waits in real time, and the small packages
+	$(PROGRAM) $(TEST) $(QUICK_TIER) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(VIRTUAL))")
 
 # In virtual time, goroutines mostly take turns. A second processor would spend its time on looking for work.
-test-virtual: ## the part that only computes; at a low priority, it uses the time in which other tests wait
-	GOGC=200 nice $(TEST) -timeout 20m -cpu 1 -parallel 1 $(VIRTUAL)
+test-virtual: ## the half that only computes; at a low priority, it uses the time in which other tests wait
+	GOGC=200 nice $(TEST) $(QUICK_TIER) -cpu 1 -parallel 1 $(VIRTUAL)
 
 test-docs: build ## the links, tables and examples of the documentation
 	$(PROGRAM) $(TEST) -tags ci ./ops/test/repository/docs

@@ -4,7 +4,7 @@
 // the id. So a check at the request's arrival is not enough: the engine asks the context's Guard each time it has
 // turned the id into a tenant, before it reads or writes anything of that tenant.
 //
-// The command "go test ./ops/test/operations/recovery -run Revo" tests this package.
+// The command "make test PART=guard" tests this package.
 package guard
 
 import (

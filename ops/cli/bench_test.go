@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/ops/internal/loadgen"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -55,6 +56,7 @@ func TestBenchCountsRequests(t *testing.T) {
 
 // The keys of a killed bench expire, and people see that it works.
 func TestBenchKeysExpire(t *testing.T) {
+	tier.Long(t)
 	srv := newStore().server()
 	write := srv.write
 	var written, forever atomic.Int64

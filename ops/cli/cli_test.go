@@ -31,6 +31,7 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -448,6 +449,7 @@ func TestWrongUsage(t *testing.T) {
 
 // TestEmptyFlagsAreRejected gives every flag of every command an empty value, in each way.
 func TestEmptyFlagsAreRejected(t *testing.T) {
+	tier.Long(t)
 	harmless := []string{
 		"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "keys start", "keys end",
 		"watch prefix", "dump prefix", "lease list prefix",

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -124,6 +125,7 @@ func (s stalledOutput) Write(p []byte) (int, error) {
 
 // A service manager restarts the job only if the program ends.
 func TestLeaseRunEndsAlthoughItsOutputIsStalled(t *testing.T) {
+	tier.Long(t)
 	var requests atomic.Int64
 	addr := (&server{other: func(any) (any, error) {
 		if requests.Add(1) == 1 {

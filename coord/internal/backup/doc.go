@@ -21,5 +21,5 @@
 //
 // Only the client knows whether a backup has been stored safely, so the client reports success (last.go).
 //
-// The command "go test ./coord/engine ./ops/test/cluster" tests this package.
+// The command "make test PART=backup" tests this package.
 package backup

@@ -35,6 +35,5 @@
 // majority holds that epoch, every change through the former store meets a node of that majority, and fails. The epoch
 // is thus a fencing token (Burrows, "The Chubby lock service", 2006, section 2.4).
 //
-// The command "go test ./ops/test/cluster ./ops/test/operations/recovery ./ops/test/operations/upgrade"
-// tests this package.
+// The command "make test PART=catalog" tests this package.
 package catalog

@@ -13,4 +13,6 @@
 //   - Every call states the highest known generation (see Disk) of the node's disk, so that an outdated
 //     copy of the disk has no vote.
 //   - InFlight.Drain waits for everything between Begin and End.
+//
+// The command "make test PART=cluster" tests this package.
 package cluster

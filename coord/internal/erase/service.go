@@ -7,7 +7,7 @@
 // The invariant: a time is settled only after all replicas were repaired, deleted tenants and moved ranges were
 // removed, and abandoned locks were resolved. Each node checks by itself that its expired values are stripped.
 //
-// The command "go test ./ops/test/cluster" tests this package.
+// The command "make test PART=erase" tests this package.
 package erase
 
 import (

@@ -37,5 +37,5 @@
 // A collection goes once around the ring, and works on several ranges at a time. The nodes find their candidates in an
 // index. An interrupted collection leaves a checkpoint, at which the next one begins.
 //
-// The command "go test ./coord/engine ./ops/test/cluster ./ops/test/engine/transactions" tests this package.
+// The command "make test PART=gc" tests this package.
 package gc

@@ -12,4 +12,6 @@
 // The invariants: a write never waits for a hint. No key or value reaches the store. No expired hint is sent,
 // because a tombstone that replaced the hint's version may have been collected by then. If the process dies before
 // it has stored a range, the next round of anti-entropy repairs the affected keys.
+//
+// The command "make test PART=handoff" tests this package.
 package handoff

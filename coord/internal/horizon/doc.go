@@ -16,5 +16,5 @@
 // Nothing else ends a stamped key. Hints, hash trees and package gc omit stamped keys. An unlock or a repair may use
 // any ballot, and the next pass drops what it has written.
 //
-// The command "go test ./ops/test/engine/transactions" tests this package.
+// The command "make test PART=horizon" tests this package.
 package horizon

@@ -6,6 +6,8 @@
 // Hot keys that occur in one transaction form a connected component, which follows its key of the lowest rank.
 // Coordinators find that key without messages, by label propagation (Kang et al., "PEGASUS", 2009). A label expires
 // unless the key that it names renews it, so a component falls apart when transactions stop linking its keys.
+//
+// The command "make test PART=hotkey" tests this package.
 package hotkey
 
 import (

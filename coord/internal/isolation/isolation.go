@@ -9,7 +9,7 @@
 // written and after reading the report. So if the nodes or the store fail for all coordinators, none is
 // isolated, and a load balancer does not remove every coordinator.
 //
-// The command "go test ./ops/test/cluster" tests this package.
+// The command "make test PART=isolation" tests this package.
 package isolation
 
 import (

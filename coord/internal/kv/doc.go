@@ -15,5 +15,5 @@
 // The only background work, Executor.Run, fetches newer rings. An Executor keeps no totals and so has no Stats:
 // coord.Events reports what happens, and package cluster counts the operations in flight.
 //
-// The command "go test ./coord/engine ./ops/test/cluster" tests this package.
+// The command "make test PART=kv" tests this package.
 package kv

@@ -16,5 +16,5 @@
 //
 // A refusal wraps coord.ErrWrongCluster, and is final. An error that wraps coord.ErrUnverified may pass.
 //
-// The command "go test ./ops/test/operations/mistakes" tests this package.
+// The command "make test PART=ownership" tests this package.
 package ownership

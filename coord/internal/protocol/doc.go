@@ -70,5 +70,5 @@
 // section 4.3). When {A,B,C} becomes {B,C,D}, responses from A and B are not enough: a later read of C and D would
 // miss the write.
 //
-// The command "go test ./coord/internal/protocol ./coord/internal/sim" tests this package.
+// The command "make test PART=protocol" tests this package.
 package protocol

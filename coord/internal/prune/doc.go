@@ -13,5 +13,5 @@
 // A node cannot prune while it rebuilds its index, which a full disk delays. The coordinator then scans the node's
 // records, and drops the keys one by one.
 //
-// The command "go test ./ops/test/cluster" tests this package.
+// The command "make test PART=prune" tests this package.
 package prune

@@ -8,7 +8,7 @@
 // The scanned nodes meet every majority, so they miss no finished write. A key whose state these nodes leave open is
 // read on its own, which also makes that state last.
 //
-// The command "go test ./ops/test/engine/transactions" tests this package.
+// The command "make test PART=rangescan" tests this package.
 package rangescan
 
 import (

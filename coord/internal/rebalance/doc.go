@@ -28,5 +28,5 @@
 // Every step can be repeated, so another coordinator continues from the last
 // checkpoint if the lease holder dies.
 //
-// The command "go test ./coord/engine ./ops/test/cluster" tests this package.
+// The command "make test PART=rebalance" tests this package.
 package rebalance

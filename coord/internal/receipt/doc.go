@@ -22,5 +22,5 @@
 // A record is the completion record of RIFL (Lee et al., "Implementing Linearizability at Large Scale and Low
 // Latency", 2015).
 //
-// The command "go test ./ops/test/engine/idempotency" tests this package.
+// The command "make test PART=receipt" tests this package.
 package receipt

@@ -15,4 +15,6 @@
 // The invariant: a repair copies a version that a majority holds, or is a quorum read with write-back. So it
 // never creates a version, and never overrules a Paxos promise with a version that
 // is not committed. Any number of coordinators may repair at once.
+//
+// The command "make test PART=repair" tests this package.
 package repair

@@ -17,5 +17,5 @@
 // service for loosely-coupled distributed systems", 2006, section 2.4),
 // with a forwarding record for the requests in flight.
 //
-// The command "go test ./ops/test/engine/idempotency" tests this package.
+// The command "make test PART=storename" tests this package.
 package storename

@@ -76,5 +76,5 @@
 // overtake it for ever. A range, and the keys of a transaction that only reads, are claimed only after a failed check.
 // Claims end with the transaction.
 //
-// The command "go test ./ops/test/engine/transactions" tests this package.
+// The command "make test PART=txn" tests this package, and PART=rangescan adds the transactions with ranges.
 package txn

@@ -12,7 +12,7 @@
 // Installing a build and raising the version are separate steps, as with Kafka's metadata.version
 // (KIP-778) and CockroachDB's cluster version.
 //
-// The command "go test ./ops/test/operations/upgrade" tests this package.
+// The command "make test PART=upgrade" tests this package.
 package upgrade
 
 import (

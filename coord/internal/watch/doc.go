@@ -27,4 +27,6 @@
 // so a position is valid for every prefix. A response counts only for the prefixes that its request has named.
 // A watch with a new prefix cancels the waiting request. The feed then advances to the end of the log with the old
 // filter, and continues with the new one. The watch itself asks the node for what lies between its position and there.
+//
+// The command "make test PART=watch" tests this package.
 package watch

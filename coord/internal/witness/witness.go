@@ -8,7 +8,7 @@
 // The invariant: a process counts as alive only if its clock has advanced between two reports that were both written
 // after the question. So neither an old report nor a connection to a dead process proves anything.
 //
-// The command "go test ./ops/test/operations/mistakes" tests this package.
+// The command "make test PART=witness" tests this package.
 package witness
 
 import (

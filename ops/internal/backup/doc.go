@@ -10,5 +10,5 @@
 // A package imports only those below it, which ops/test/repository/layout enforces. Package backuptest has what their
 // tests share. The coordinator's side of a backup is in coord/internal/backup.
 //
-// The command "go test ./ops/test/operations" tests the packages together, on a whole cluster.
+// The command "make test PART=backup" tests the packages, also together on a whole cluster.
 package backup

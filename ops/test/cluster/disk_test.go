@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -464,6 +465,7 @@ func TestRebalance_NodesWithDifferentDamageHealEachOther(t *testing.T) {
 }
 
 func TestRebalance_SameDamageOnTwoNodesNeedsConsent(t *testing.T) {
+	tier.Long(t)
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n1 := c.Node("n1")
 		values := n1.Pad(40)

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -58,6 +59,7 @@ func repairEverything(c *cluster.Cluster) (last coord.RepairProgress) {
 }
 
 func TestBackup_BackupsAndRepairsReadWhatHasChanged(t *testing.T) {
+	tier.Long(t)
 	const keys = 16_000
 	const size = 1 << 10
 	config := cluster.Config{

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -76,6 +77,7 @@ func (n alwaysAhead) Checksums(ctx context.Context, req coord.ChecksumRequest) (
 }
 
 func TestRepair_RepairOfABusyPartitionListsLittle(t *testing.T) {
+	tier.Long(t)
 	const keys = 20_000
 	config := wholeTenant
 	config.MemoryBytes = 64 << 20 // The journals have room for all keys.
@@ -152,6 +154,7 @@ func TestEngine_MaintenanceOfKeysWithOneToken(t *testing.T) {
 }
 
 func TestRebalance_MigrationTakesEachValueFromOneReplica(t *testing.T) {
+	tier.Long(t)
 	const keys, size, page = 1100, 100, 512
 	for name, tc := range map[string]struct {
 		stale  bool

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -322,7 +323,10 @@ func silenceCostsLittle(s silence, migrating bool) scenario {
 func TestKV_SilenceCostsLessThanASecond(t *testing.T) {
 	for name, s := range silences {
 		t.Run(name, silenceCostsLittle(s, false).run)
-		t.Run(name+" during a migration", silenceCostsLittle(s, true).run)
+		t.Run(name+" during a migration", func(t *testing.T) {
+			tier.Long(t)
+			silenceCostsLittle(s, true).run(t)
+		})
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -107,6 +108,9 @@ func eachRun(t *testing.T, adjust func(*randomRun), workloads ...cluster.Workloa
 	for i := range uint64(*runs) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			if i > 0 {
+				tier.Long(t)
+			}
 			t.Parallel()
 			run := newRandomRun(seed)
 			adjust(run)

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 // transfersPerClient lets clients move money among ten keys for 600 round trips of virtual time, and returns how many
@@ -114,6 +115,7 @@ func TestKV_ReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
 // With slow links, the write timeout ends a transaction in each of its phases. DEADLINE_EXCEEDED would tell the client
 // that its own time is up, and the client would not try again.
 func TestKV_WriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	const latency = 50 * time.Millisecond
 	succeeded := 0

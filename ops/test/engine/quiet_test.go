@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
@@ -197,7 +198,9 @@ func (q *quietCluster) liveWeek(t *testing.T) usage {
 
 // The last of four weeks may cost no more than the second.
 // Tombstones live for a day, so the first week fills the nodes.
+// The test measures the heap and the goroutines of the whole process, so it must not be parallel.
 func TestEngine_QuietMonth(t *testing.T) {
+	tier.Long(t)
 	// These amounts rise and fall with flushes and compactions, which are hours or days apart.
 	// The heap includes the files of the nodes.
 	slack := usage{

@@ -26,19 +26,29 @@ type scenario struct {
 
 func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 
-func scenarios() (all []scenario) {
-	for _, of := range [][]scenario{
-		lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios,
-		groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios,
-		recordScenarios, stampScenarios, appliedScenarios,
-	} {
-		all = append(all, of...)
-	}
-	return slices.Concat(all, rangeScenarios, claimScenarios, placeholderScenarios, pinScenarios, panicScenarios)
+// The scenarios are grouped by the part whose rules they test.
+var (
+	txnScenarios = slices.Concat(lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios,
+		contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios,
+		appliedScenarios, claimScenarios, panicScenarios)
+	chainScenarios = slices.Concat(backupScenarios, pinScenarios)
+)
+
+func scenarios() []scenario {
+	return slices.Concat(txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios,
+		recordScenarios)
 }
 
-func TestTxn_Scenarios(t *testing.T) {
-	for _, s := range scenarios() {
+func TestTxn_Scenarios(t *testing.T)             { runScenarios(t, txnScenarios) }
+func TestBackup_BesideTransactions(t *testing.T) { runScenarios(t, chainScenarios) }
+func TestGC_Placeholders(t *testing.T)           { runScenarios(t, placeholderScenarios) }
+func TestHorizon_Scenarios(t *testing.T)         { runScenarios(t, stampScenarios) }
+func TestRangescan_Scenarios(t *testing.T)       { runScenarios(t, rangeScenarios) }
+func TestReceipt_Scenarios(t *testing.T)         { runScenarios(t, recordScenarios) }
+
+func runScenarios(t *testing.T, scenarios []scenario) {
+	t.Parallel()
+	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			if err := s.try(t, 1); err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 // row is a way to start the first machine, or all three.
@@ -32,6 +33,9 @@ func TestOwnership_EveryStart(t *testing.T) {
 				for _, address := range []string{"own", "new"} {
 					name := fmt.Sprintf("machines=%d,disk=%s,store=%s,address=%s", machines, disk, store, address)
 					t.Run(name, func(t *testing.T) {
+						if machines > 1 || (disk != "own" && store != "own") {
+							tier.Long(t) // The quick tier has one machine, whose disk or store is right.
+						}
 						deployed(t, func(s deployment) {
 							(&trial{deployment: s, row: row{machines, disk, store, address}}).run()
 						})

@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
@@ -43,8 +44,12 @@ type site struct {
 }
 
 func TestVerdict_RemediesHeal(t *testing.T) {
-	for _, story := range clusterStories {
+	const quickStories = 5 // The first stories are those of a node that is down.
+	for i, story := range clusterStories {
 		t.Run(story.name, func(t *testing.T) {
+			if i >= quickStories {
+				tier.Long(t)
+			}
 			t.Parallel()
 			cluster.InVirtualTime(t, func(t *testing.T) {
 				s := newSite(t, story.remedy)

@@ -12,9 +12,11 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
-func TestVerdict_VerdictOnSlowDisksIsSteady(t *testing.T) {
+func TestVerdict_IsSteadyOnSlowDisks(t *testing.T) {
+	tier.Long(t)
 	const (
 		oneIsSlow  = "DEGRADED: The disk of node n1 is too slow."
 		allAreSlow = "DEGRADED: The disks of nodes n1, n2, n3 are too slow."

@@ -5,7 +5,7 @@
 //
 // The invariant: every record below the cursor has its entries in the index.
 //
-// The command "go test ./backends/pebble" tests this package.
+// The command "make test PART=node" tests this package.
 package backfill
 
 import (

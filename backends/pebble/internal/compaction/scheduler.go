@@ -1,6 +1,6 @@
 // Package compaction schedules the compactions of a Pebble database.
 //
-// The command "go test ./backends/pebble" tests this package.
+// The command "make test PART=node" tests this package.
 package compaction
 
 import (

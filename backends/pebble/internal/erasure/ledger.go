@@ -6,7 +6,7 @@
 // The invariant: a segment becomes dirty in the commit in which one of its values dies. It becomes clean only when no
 // table and no write-ahead log that may hold this value is left in the directory.
 //
-// The command "go test ./backends/pebble" tests this package.
+// The command "make test PART=node" tests this package.
 package erasure
 
 import (

@@ -12,7 +12,7 @@
 //
 // The invariant: a complete index has exactly one entry for each record that can become garbage.
 //
-// The command "go test ./backends/pebble" tests this package.
+// The command "make test PART=node" tests this package.
 package garbage
 
 import (

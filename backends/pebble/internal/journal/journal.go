@@ -8,7 +8,7 @@
 // does not know. So a restart or an overflow costs only time. Surplus tokens are harmless, so a node that loses
 // records by damage or a wipe need not tell the journal.
 //
-// The command "go test ./backends/pebble" tests this package.
+// The command "make test PART=node" tests this package.
 package journal
 
 import (

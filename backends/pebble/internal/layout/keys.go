@@ -1,6 +1,6 @@
 // Package layout defines the keys in the Pebble database of a storage node, and reads and writes their values.
 //
-// The command "go test ./backends/pebble" tests this package.
+// The command "make test PART=node" tests this package.
 package layout
 
 import (

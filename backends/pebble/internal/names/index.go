@@ -13,7 +13,7 @@
 // The invariants: a complete index has an entry for every record, and an incomplete index is never read.
 // A head of the current generation equals its record.
 //
-// The command "go test ./backends/pebble" tests this package.
+// The command "make test PART=node" tests this package.
 package names
 
 import (

@@ -4,7 +4,7 @@
 // Pins keeps the placeholders that the next incremental backup must see.
 // The invariant of a Table: a snapshot that has ended is never read, and the attempt is an error.
 //
-// The command "go test ./backends/pebble" tests this package.
+// The command "make test PART=node" tests this package.
 package snapshot
 
 import (

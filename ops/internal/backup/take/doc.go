@@ -4,5 +4,5 @@
 // The invariant: a file gets its name, and a stored backup its manifest, only after the data was read back. So a
 // failed backup never hides a good one. A tenant that could not be read is recorded as missing, and never as empty.
 //
-// The command "go test ./ops/internal/backup/continuous ./ops/test/operations" tests this package.
+// The command "make test PART=backup" tests this package.
 package take

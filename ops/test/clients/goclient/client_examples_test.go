@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 const (
@@ -18,6 +20,7 @@ const (
 
 // The examples stay in the client's documentation, and run here against a server.
 func TestClientExamples(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	address, _ := serve(t, newEngine(t), "", nil)
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-v", "-run=^Example", clientPackage)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -109,6 +110,7 @@ func TestContendedCallsMeetAtOneCoordinator(t *testing.T) {
 }
 
 func TestAContendedKeyLeavesAFaultyCoordinator(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	withEngines(t, func(t *testing.T, p *pair, engines []*engine) {
 		c := p.client(client.Options{IdempotentWrites: true})

@@ -19,6 +19,7 @@ import (
 	realengine "github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -282,6 +283,7 @@ func inDoubt(err error) bool {
 }
 
 func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
+	tier.Long(t)
 	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
 		c := p.client(client.Options{})
 		ctx := t.Context()
@@ -330,6 +332,7 @@ func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
 }
 
 func TestLeaseSurvivesFaultyCoordinator(t *testing.T) {
+	tier.Long(t)
 	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
 		c := p.client(client.Options{})
 		var leases []*client.Lease // several, so that the renewals of each do not alternate between the coordinators
@@ -354,6 +357,7 @@ func TestLeaseSurvivesFaultyCoordinator(t *testing.T) {
 // A write that has left its coordinator may still take effect there, so it is repeated only
 // with an idempotency key.
 func TestIncrementsCountOnceDespiteFaultyCoordinator(t *testing.T) {
+	tier.Long(t)
 	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
 		clients := [2]*client.Client{p.client(client.Options{}), p.client(client.Options{IdempotentWrites: true})}
 		var succeeded, doubts [4]int
@@ -457,6 +461,7 @@ func TestSlowClusterCausesNoErrors(t *testing.T) {
 
 // Each coordinator is often much slower than the other, but neither is faulty.
 func TestSaturatedCoordinatorsLeaveNoWriteInDoubt(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	withPair(t, func(t *testing.T, p *pair) {
 		c := p.client(client.Options{})
@@ -509,6 +514,7 @@ func TestSlowListingIsTestedWithinItsPrefix(t *testing.T) {
 }
 
 func TestLateCoordinatorIsAvoidedUntilItRecovers(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	withPair(t, func(t *testing.T, p *pair) {
 		c := p.client(client.Options{})

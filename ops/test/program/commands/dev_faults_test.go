@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package commands
 
 import (

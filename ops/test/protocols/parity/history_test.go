@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -23,6 +24,9 @@ var (
 func TestSharedKeys(t *testing.T) {
 	for i := range uint64(*runs) {
 		t.Run(fmt.Sprint("seed=", *firstSeed+i), func(t *testing.T) {
+			if i > 0 {
+				tier.Long(t)
+			}
 			t.Parallel()
 			cluster.InVirtualTime(t, func(t *testing.T) { shareKeys(t, *firstSeed+i) })
 		})

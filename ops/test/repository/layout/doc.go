@@ -1,4 +1,4 @@
 // Package layout tests the structure of the repository: which package may import which, how
-// statements and lines are written, and where tests enter virtual time.
+// statements and lines are written, where tests enter virtual time, and to which part each test belongs.
 // The package consists of tests only.
 package layout

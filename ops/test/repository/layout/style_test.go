@@ -187,8 +187,8 @@ func TestEveryPackageIsTested(t *testing.T) {
 	for dir, doc := range docs {
 		command := testCommand.FindStringSubmatch(doc)
 		if command == nil {
-			if !slices.Contains(tested, dir) {
-				t.Errorf("%s has no tests, and its package comment names no go test command", dir)
+			if !slices.Contains(tested, dir) && !partCommand.MatchString(doc) {
+				t.Errorf("%s has no tests, and its package comment names no command that tests it", dir)
 			}
 			continue
 		}
