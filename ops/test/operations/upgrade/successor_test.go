@@ -13,6 +13,9 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
+// storeEpoch replaces each statement by which a storage node takes an epoch.
+const storeEpoch = "s.current.Store(epoch); upgraded.Store(coord.ClusterVersionOf(epoch) == coord.NewestClusterVersion)"
+
 // successorEdits turn this tree into a release with one more cluster version. From that version
 // on, the tables have another column, and storage nodes write records that this tree cannot read.
 var successorEdits = []struct{ file, old, new string }{
@@ -22,10 +25,8 @@ var successorEdits = []struct{ file, old, new string }{
 		`{ClusterVersion: coord.NewestClusterVersion, Script: "ALTER TABLE tenants ADD COLUMN note TEXT"}}, ` +
 			`s.later...)`},
 	{"backends/pebble/epoch.go", "type epochState struct", "var upgraded atomic.Bool\ntype epochState struct"},
-	{"backends/pebble/epoch.go", "\ts.current.Store(epoch)",
-		"s.current.Store(epoch); upgraded.Store(coord.ClusterVersionOf(epoch) == coord.NewestClusterVersion)"},
-	{"backends/pebble/epoch.go", "n.epoch.current.Store(epoch)",
-		"n.epoch.current.Store(epoch); upgraded.Store(coord.ClusterVersionOf(epoch) == coord.NewestClusterVersion)"},
+	{"backends/pebble/epoch.go", "\n\ts.current.Store(epoch)", "\n" + storeEpoch},
+	{"backends/pebble/epoch.go", "\t\ts.current.Store(epoch)", storeEpoch},
 	{"backends/pebble/record.go", "dst = append(dst, recordFormat)",
 		"if upgraded.Load() { dst = append(dst, recordFormat+1) } else { dst = append(dst, recordFormat) }"},
 	{"backends/pebble/record.go", "b[0] != recordFormat", "b[0] != recordFormat && b[0] != recordFormat+1"},
