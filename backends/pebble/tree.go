@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -111,7 +112,7 @@ func (h *hashTree) checkpoint(ctx context.Context) (rest time.Duration, err erro
 	for {
 		written = 0
 		if err := h.tasks.await(ctx, step); err != nil {
-			return jobs.RetryAfter, unlessFull(err)
+			return restAfter(ctx, err)
 		}
 		if written == 0 {
 			return jobs.UntilWoken, nil
@@ -140,9 +141,19 @@ func (h *hashTree) divide(ctx context.Context) (rest time.Duration, err error) {
 	}
 	if err != nil {
 		h.ringChanged.Store(true)
-		return jobs.RetryAfter, unlessFull(err)
+		return restAfter(ctx, err)
 	}
 	return jobs.UntilWoken, nil
+}
+
+// restAfter returns the result of a job of the tree that has failed.
+func restAfter(ctx context.Context, err error) (rest time.Duration, _ error) {
+	if unlessFull(err) != nil {
+		return jobs.RetryAfter, err
+	}
+	// Deletions go on while the disk is full. Each of their commits would wake the job, whose turn would end a group.
+	backoff.Sleep(ctx, jobs.RetryAfter)
+	return 0, nil
 }
 
 // edges returns the tokens at which a range can begin, in the current ring and with the nodes that are joining.
