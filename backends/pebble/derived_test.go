@@ -73,7 +73,9 @@ func newLossCase(t *testing.T) *lossCase {
 	mustApply(t, n, pinnedKey, placeholder)
 
 	recordTenant(t, n, coord.TenantRecord{ID: "t"})
-	time.Sleep(time.Second) // The node writes a checkpoint.
+	// An index that has not begun would pass every check.
+	must.Succeed(t, n.ensureEpoch(t.Context(), coord.NewestClusterVersion.FirstEpoch()))
+	time.Sleep(time.Second) // The node builds its indexes, and writes a checkpoint.
 	must.Succeed(t, n.tasks.run(t.Context(), 0, n.saveProgress))
 
 	c.keys, _ = scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage})
