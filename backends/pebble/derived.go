@@ -16,8 +16,11 @@ import (
 // listDerived returns everything that derives from the records. Commits, starts, the removal of damage, wipes, the
 // indexer and VerifyIndexes all go through this list, in its order, and know no structure by name.
 //
-// To add an index, write a file with a function that returns a *keyIndex, as newGarbageIndex does, and add it here.
-// A structure that is more than a set of keys implements derived itself, and also index if the indexer can build it.
+// To add an index, write a function that returns a *keyIndex, as newGarbageIndex does, and call it in this list, which
+// is made once for each node. The index is then maintained, built and repaired, and
+// TestDerivedStructuresOutlastEveryLoss checks that. A call that reads the index needs it as a field of Node, like
+// n.garbage. A structure that is more than a set of keys implements derived itself, and also index if the indexer can
+// build it.
 func (n *Node) listDerived() []derived {
 	return []derived{
 		// The cache is first, so that a watcher whom the change log wakes cannot read the previous version.
@@ -142,14 +145,17 @@ func newGarbageIndex() *keyIndex {
 }
 
 // keyIndex is the simplest kind of index: a set of Pebble keys, with at most one for each record.
-// After damage to the index or to any record, it is emptied and built again. A wipe leaves it empty, and complete.
+// After damage to the index or to any record, it is emptied and built again. A wipe only empties it.
 type keyIndex struct {
-	prefix    byte   // prefix is a namespace that package layout does not list yet.
+	// A new index adds these two to the constants of package layout, which show what is taken.
+	prefix    byte   // prefix is the index's own namespace.
 	cursorKey string // cursorKey stores how far the index is built. Like all keys of state, it begins with 'm'.
-	// since is the first cluster version with the index. An older release would not maintain it after a rollback.
+	// since is the first cluster version with the index. For a new index, no earlier release may support that version.
+	// After a rollback, such a release would change records without their entries.
 	since coord.ClusterVersion
 	// appendEntry appends the entry of a version, which begins with prefix, or nothing if the version has no entry.
-	// The entry must name the key, and may depend on nothing but the arguments.
+	// It also gets tombstones and internal keys. The entry may depend on nothing but the arguments, and must contain
+	// both the keyspace and the key, so that no two records share an entry.
 	appendEntry func(dst []byte, key *coord.Position, version *coord.Head) []byte
 
 	backfill.Cursor        // A reader asks Complete before it opens an iterator.

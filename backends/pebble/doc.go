@@ -27,8 +27,11 @@
 //
 // A damaged block fails only the calls that need the block. If the block has records, the node reports their tokens,
 // and discards them only when a coordinator is ready to rebuild them from other replicas. Any other damage is cut out
-// at once. In both cases, each derived structure is told what is lost. An index is then built again in the background,
-// and is not read until it is complete. The node's own state is written again from memory.
+// at once (damage.go). In both cases, each derived structure is told what is lost. An index that the loss makes wrong
+// is built again in the background, and is not read until it is complete. The node's own state is written again from
+// memory.
+//
+// A wipe (Node.Clear) is the loss of all records. A coordinator asks for it if the disk is an outdated copy.
 //
 // The command "make test PART=node" tests this package.
 package pebble
