@@ -127,8 +127,8 @@ func (c *cache) apply(w *writer, changes []change) {
 	})
 }
 
-// lose forgets all keys, because the cache cannot find those of a span. After a wipe, it knows that all are absent.
-func (c *cache) lose(w *writer, l *loss) { w.whenDurable(func() { c.Reset(l.wipe) }) }
+// lose forgets all keys, because the cache cannot find those of a span. After Clear, it knows that all are absent.
+func (c *cache) lose(w *writer, l *loss) { w.whenDurable(func() { c.Reset(l.total) }) }
 
 func (*cache) load(*pebble.DB, *writer) error { return nil } // The cacheLoader does that in the background.
 func (*cache) save(*writer)                   {}

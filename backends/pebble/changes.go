@@ -160,7 +160,7 @@ func (n *Node) readChanges(
 		return coord.ChangesPage{}, fmt.Errorf("%w: read changes: %w", coord.ErrReplicaUnavailable, ctx.Err())
 	}
 
-	n.content.RLock() // A wipe must not delete the log during the read.
+	n.content.RLock() // Clear must not delete the log during the read.
 	defer n.content.RUnlock()
 	if err := n.Unavailable(); err != nil {
 		return coord.ChangesPage{}, err

@@ -37,7 +37,7 @@ func (c *keyCount) apply(w *writer, changes []change) {
 
 // lose leaves the number too high after damage, until the auditor has counted the records again.
 func (c *keyCount) lose(w *writer, l *loss) {
-	if l.wipe {
+	if l.total {
 		c.set(w, 0)
 	}
 }
@@ -74,8 +74,8 @@ func (f *freedBytes) apply(_ *writer, changes []change) {
 
 // lose counts nothing for damage, because cutting out a range frees its space.
 func (f *freedBytes) lose(w *writer, l *loss) {
-	if l.wipe {
-		w.whenDurable(func() { f.space.Wiped(f.db.fileBytes()) })
+	if l.total {
+		w.whenDurable(func() { f.space.Cleared(f.db.fileBytes()) })
 	}
 }
 

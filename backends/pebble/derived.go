@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// listDerived returns everything that derives from the records. Commits, starts, the removal of damage, wipes, the
+// listDerived returns everything that derives from the records. Commits, starts, the removal of damage, Clear, the
 // indexer and VerifyIndexes all go through this list, in its order, and know no structure by name.
 //
 // To add an index, write a function that returns a *keyIndex, as newGarbageIndex does, and call it in this list, which
@@ -49,7 +49,7 @@ func (n *Node) listDerived() []derived {
 }
 
 // listParts returns all that a start loads, in that order: the node's own state, and then the derived structures.
-// No record can tell the own state, and a wipe leaves it.
+// No record can tell the own state, and Clear leaves it.
 func (n *Node) listParts() []persistent {
 	// The epoch and the disk's identity tell whether this release and this node may read the rest.
 	parts := []persistent{n.epoch, n.clock, n.disk, n.promises, n.horizon, n.catalog, n.auditor, n.healer}
@@ -77,7 +77,7 @@ type derived interface {
 	lose(w *writer, l *loss)
 }
 
-// loss is what damage or a wipe takes from the database.
+// loss is what damage or Clear takes from the database.
 //
 // A damaged range of Pebble's keys may have records, entries of indexes, or both. One commit removes those records
 // and calls lose. Only then is the range cut out. A crash may come in between, so after lose, a structure must be
@@ -86,14 +86,15 @@ type derived interface {
 type loss struct {
 	keys   pebble.KeyRange
 	tokens []ring.Span // tokens are those whose records the commit removes. It is empty if no record is lost.
-	wipe   bool        // wipe is set if no record is left. Nothing is cut out then, so lose must remove all entries.
+	// total is set if the disk is cleared. Nothing is cut out then, so lose must remove all entries.
+	total bool
 }
 
 func damageOf(keys pebble.KeyRange) *loss { return &loss{keys: keys, tokens: scrub.TokensOf(keys)} }
 
 func lossOfEverything() *loss {
 	keys := pebble.KeyRange{Start: []byte{0}, End: []byte{0xff}}
-	return &loss{keys: keys, tokens: []ring.Span{ring.Everything()}, wipe: true}
+	return &loss{keys: keys, tokens: []ring.Span{ring.Everything()}, total: true}
 }
 
 func (l *loss) takesRecords() bool { return len(l.tokens) > 0 }
@@ -145,7 +146,7 @@ func newGarbageIndex() *keyIndex {
 }
 
 // keyIndex is the simplest kind of index: a set of Pebble keys, with at most one for each record.
-// After damage to the index or to any record, it is emptied and built again. A wipe only empties it.
+// After damage to the index or to any record, it is emptied and built again. Clear only empties it.
 type keyIndex struct {
 	// A new index adds these two to the constants of package layout, which show what is taken.
 	prefix    byte   // prefix is the index's own namespace.
@@ -194,7 +195,7 @@ func (x *keyIndex) lose(w *writer, l *loss) {
 		return
 	}
 	w.RemoveAll(x.prefix)
-	if !l.wipe {
+	if !l.total {
 		x.Restart(w.Batch)
 	}
 }

@@ -122,7 +122,7 @@ func (c *lossCase) suffer(l *loss) {
 		}
 	}
 
-	if l.wipe {
+	if l.total {
 		must.Value(c.node.Clear(t.Context(), 1, "new"))(t)
 	} else {
 		cutOut(t, c.node, l.keys.Start, l.keys.End)
@@ -166,13 +166,13 @@ func (c *lossCase) check(d derived) error {
 	// No rebuild can tell the history, so the remaining structures must be either complete or on the safe side.
 	case *lowWaterMarks:
 		mark := d.of(plainToken("t", "dropped"))
-		return unless((mark == 7 && !c.loss.wipe) || (mark == 0 && c.loss.wipe), fmt.Sprint("the mark is ", mark))
+		return unless((mark == 7 && !c.loss.total) || (mark == 0 && c.loss.total), fmt.Sprint("the mark is ", mark))
 	case *changeLog:
 		page, err := n.Changes(t.Context(), c.watching)
 		if errors.Is(err, coord.ErrChangesForgotten) {
 			return nil
 		}
-		return errors.Join(err, unless(len(page.Changes) == c.changes && !c.loss.wipe, "the log has other changes"))
+		return errors.Join(err, unless(len(page.Changes) == c.changes && !c.loss.total, "the log has other changes"))
 	case *nodeJournal:
 		tokens, known := d.Changed("t", ring.Everything(), c.mark.At, coord.MaxScanPage)
 		return unless(!known || slices.Contains(tokens, plainToken("t", pinnedKey)), "a change is missing")
@@ -204,7 +204,7 @@ func unless(holds bool, problem string) error {
 	return errors.New(problem)
 }
 
-// Whatever a structure stores is damaged in turn, and so are the records. Then the node is wiped.
+// Whatever a structure stores is damaged in turn, and so are the records. Then the node is cleared.
 func TestDerivedStructuresOutlastEveryLoss(t *testing.T) {
 	losses := []*loss{lossOfEverything()}
 	virtualtime.Test(t, func(t *testing.T) {

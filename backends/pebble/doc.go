@@ -31,7 +31,7 @@
 // is built again in the background, and is not read until it is complete. The node's own state is written again from
 // memory.
 //
-// A wipe (Node.Clear) is the loss of all records. A coordinator asks for it if the disk is an outdated copy.
+// Node.Clear is the loss of all records. A coordinator asks for it if the disk is an outdated copy.
 //
 // The command "make test PART=node" tests this package.
 package pebble

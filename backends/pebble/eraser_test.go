@@ -135,7 +135,7 @@ func TestCompactionErasesDeadValues(t *testing.T) {
 			n.check(snapshot.Close())
 			n.crash()
 		},
-		"wiped": func(n *erasingNode) {
+		"cleared": func(n *erasingNode) {
 			n.sink()
 			must.Value(n.Clear(n.t.Context(), 1<<60, "new"))(n.t)
 		},

@@ -34,7 +34,7 @@ func (x *expiryIndex) lose(w *writer, l *loss) {
 		return
 	}
 	w.RemoveAll(layout.Expiry)
-	if !l.wipe {
+	if !l.total {
 		x.restart(w)
 	}
 }

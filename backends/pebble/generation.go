@@ -62,7 +62,7 @@ func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	n.tasks.start(context.Background(), 0, func(t *turn) error {
 		current := n.disk.State()
 		if current.UUID != s.UUID || !current.Lacks(synced) {
-			return nil // The disk has since been wiped, or a coordinator has accepted the loss.
+			return nil // The disk has since been cleared, or a coordinator has accepted the loss.
 		}
 		next := current.Lose(former)
 		n.disk.Set(next) // The node must reject calls at once, even before the loss of commits is recorded on disk.
@@ -92,20 +92,20 @@ func (n *Node) Advance(ctx context.Context, expected, minGeneration uint64) (uin
 
 // Clear implements coord.Replica.
 func (n *Node) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
-	var wiped bool
+	var cleared bool
 	err := n.tasks.run(ctx, 0, func(t *turn) (err error) {
-		wiped, err = n.wipe(t, below, uuid)
+		cleared, err = n.clearDisk(t, below, uuid)
 		return err
 	})
 	if err != nil {
 		return false, fmt.Errorf("clear the data directory: %w", err)
 	}
-	return wiped, nil
+	return cleared, nil
 }
 
-// wipe gives a disk whose generation is below a bound a new UUID, and reports whether the disk has that UUID.
+// clearDisk gives a disk whose generation is below a bound a new UUID, and reports whether it has that UUID.
 // All records go, with all that derives from them. The node's own state stays.
-func (n *Node) wipe(t *turn, below uint64, uuid string) (bool, error) {
+func (n *Node) clearDisk(t *turn, below uint64, uuid string) (bool, error) {
 	n.content.Lock()
 	defer n.content.Unlock()
 	s := n.disk.State()
@@ -118,7 +118,7 @@ func (n *Node) wipe(t *turn, below uint64, uuid string) (bool, error) {
 
 	// The data and the UUID change in one commit, so that an empty disk never votes under the old UUID.
 	err := t.commit(fence, func(w *writer) error {
-		n.disk.replace(w, s.Wipe(uuid)) // The disk loses its vote before the cache says that all keys are absent.
+		n.disk.replace(w, s.Clear(uuid)) // The disk loses its vote before the cache says that all keys are absent.
 		t.lose(w, lossOfEverything())
 		return nil
 	})

@@ -34,7 +34,7 @@ func (x *keyspaceIndex) apply(w *writer, changes []change) {
 // lose leaves the entries of lost records. They only name a key, which a reader then finds absent.
 func (x *keyspaceIndex) lose(w *writer, l *loss) {
 	switch {
-	case l.wipe:
+	case l.total:
 		w.RemoveAll(layout.Index)
 	case l.touches(layout.Index):
 		x.restart(w)

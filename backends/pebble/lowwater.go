@@ -37,9 +37,9 @@ func (m *lowWaterMarks) apply(w *writer, changes []change) {
 	}
 }
 
-// lose keeps the marks after damage, because the node keeps its vote. A wiped node gets them from the other replicas.
+// lose keeps the marks after damage, because the node keeps its vote. A cleared node gets them from the other replicas.
 func (m *lowWaterMarks) lose(w *writer, l *loss) {
-	if !l.wipe {
+	if !l.total {
 		return
 	}
 	w.RemoveAll(layout.LowWater)

@@ -35,7 +35,7 @@ func (x *nameIndex) apply(w *writer, changes []change) {
 
 // lose keeps the index readable if only records are lost, because listings have no other way to the names.
 func (x *nameIndex) lose(w *writer, l *loss) {
-	if l.wipe {
+	if l.total {
 		w.RemoveAll(layout.Name)
 		return
 	}

@@ -63,7 +63,7 @@ func TestMalformedEntryFailsAListingUntilItsKeyChanges(t *testing.T) {
 // A full disk makes the node pause its build, so the test can take single steps until virtual time passes.
 func TestNameIndexIsBuiltInSteps(t *testing.T) {
 	const keys, reserve = 2500, 1 << 30
-	for _, wiped := range []bool{false, true} {
+	for _, cleared := range []bool{false, true} {
 		virtualtime.Test(t, func(t *testing.T) {
 			var warnings atomic.Int64
 			disk := vfs.NewCrashableMem()
@@ -125,7 +125,7 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 				t.Errorf("the build was not resumed: a step led from %d to %d entries", before, nameEntries(t, n))
 			}
 			want := keys - 10
-			if wiped {
+			if cleared {
 				if _, err := n.Clear(t.Context(), 1, "new"); err != nil {
 					t.Fatal(err)
 				}

@@ -315,7 +315,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		totals.Bytes = int64(n.Stats().FileBytes)
 	}
 
-	// Without the lock, a wipe could show the new UUID together with the old number of keys.
+	// Without the lock, Clear could show the new UUID together with the old number of keys.
 	n.content.RLock()
 	defer n.content.RUnlock()
 	disk := n.disk.State()

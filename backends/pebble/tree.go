@@ -52,7 +52,7 @@ func (h *hashTree) apply(w *writer, changes []change) {
 
 // lose starts over after any damage. Nobody can name the lost keys, and the range may have had a part of the log.
 func (h *hashTree) lose(w *writer, l *loss) {
-	if l.wipe {
+	if l.total {
 		h.Invalidate(w.Batch)
 		w.whenDurable(h.Empty)
 	} else {

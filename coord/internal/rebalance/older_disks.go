@@ -162,7 +162,7 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 		}
 	}
 
-	// The rebuilds are cancelled first, or they would wipe the disks that are accepted here.
+	// The rebuilds are cancelled first, or they would clear the disks that are accepted here.
 	for _, id := range accepted {
 		if err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 			m := topology.Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Older != 0 })

@@ -28,7 +28,7 @@ import (
 
 // State is what a node knows about the data directory.
 type State struct {
-	UUID       string // UUID identifies the data directory, and changes when the directory is wiped.
+	UUID       string // UUID identifies the data directory, and changes when the directory is cleared.
 	Generation uint64
 	// LostGeneration is the value of the counter Generation when the disk was found to lack commits, or 0.
 	LostGeneration uint64
@@ -74,9 +74,9 @@ func (s State) Lose(former uint64) State {
 	return s
 }
 
-// Wipe returns the state of an emptied directory. Generation becomes 0, so coordinators that still expect
+// Clear returns the state of an emptied directory. Generation becomes 0, so coordinators that still expect
 // the directory's former contents are rejected.
-func (s State) Wipe(uuid string) State {
+func (s State) Clear(uuid string) State {
 	s.UUID = uuid
 	s.Generation = 0
 	s.LostGeneration = 0

@@ -41,13 +41,13 @@ func TestRaise(t *testing.T) {
 	}
 }
 
-func TestLoseAndWipe(t *testing.T) {
+func TestLoseAndClear(t *testing.T) {
 	for name, c := range map[string]struct{ got, want State }{
 		"lose":                 {State{Synced: 7}.Lose(5), State{LostGeneration: 5, Synced: 7}},
 		"lose after a raise":   {State{Generation: 6}.Lose(5), State{LostGeneration: 6}},
 		"lose for second time": {State{LostGeneration: 5}.Lose(0), State{LostGeneration: 5}},
-		"wipe": {
-			State{UUID: "a", Generation: 1, LostGeneration: 5, Synced: 7}.Wipe("b"), State{UUID: "b", Synced: 7},
+		"clear": {
+			State{UUID: "a", Generation: 1, LostGeneration: 5, Synced: 7}.Clear("b"), State{UUID: "b", Synced: 7},
 		},
 	} {
 		if c.got != c.want {

@@ -6,7 +6,7 @@
 //
 // The invariant: Journal.Changed either returns the token of every key that a backup must list, or reports that it
 // does not know. So a restart or an overflow costs only time. Surplus tokens are harmless, so a node that loses
-// records by damage or a wipe need not tell the journal.
+// records by damage or by clearing its disk need not tell the journal.
 //
 // The command "make test PART=node" tests this package.
 package journal

@@ -210,8 +210,8 @@ const reclaimLeast = 4 << 20
 // tight is the used share of a disk above which operators are asked to make room.
 const tight = 0.85
 
-// Wiped records that all data was deleted, so that a compaction follows even if the files are small.
-func (m *Monitor) Wiped(fileBytes uint64) { m.Deleted.Add(max(int64(fileBytes), reclaimLeast)) }
+// Cleared records that all data was deleted, so that a compaction follows even if the files are small.
+func (m *Monitor) Cleared(fileBytes uint64) { m.Deleted.Add(max(int64(fileBytes), reclaimLeast)) }
 
 // Reclaimable returns the count of deleted bytes if a compaction of all files is worthwhile, and otherwise 0. That is
 // the case if the node was idle since the previous call and the deleted bytes amount to a quarter of the files.
