@@ -47,7 +47,7 @@ func Measure(
 				return progressed, err
 			}
 			if !page.Ordered || len(page.Metadata) != len(page.Keys) {
-				return progressed, errors.New("the cluster cannot list sizes in order while its nodes rebuild their index")
+				return progressed, errors.New("sizes cannot be listed while the nodes rebuild their index")
 			}
 			for i, key := range page.Keys {
 				bytes := int64(len(key)) + page.Metadata[i].Size
