@@ -52,7 +52,7 @@ func putFor(t *testing.T, e *engine.Coordinator, key string, ttl time.Duration) 
 	}
 }
 
-func TestTxn_ObservationsNoticeChanges(t *testing.T) {
+func TestKV_ObservationsNoticeChanges(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		steps := map[string]func(key string){

@@ -146,7 +146,7 @@ func TestHandoff_HintIsReplayedOnASlowLink(t *testing.T) {
 	})
 }
 
-func TestTxn_TransactionOnSlowLinks(t *testing.T) {
+func TestKV_TransactionOnSlowLinks(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)

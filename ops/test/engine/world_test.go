@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 type values = cluster.Values
@@ -46,10 +47,20 @@ func TestHorizon_Scenarios(t *testing.T)         { runScenarios(t, stampScenario
 func TestRangescan_Scenarios(t *testing.T)       { runScenarios(t, rangeScenarios) }
 func TestReceipt_Scenarios(t *testing.T)         { runScenarios(t, recordScenarios) }
 
+// longScenarios are the names of those that take seconds.
+var longScenarios = []string{
+	"too large values",
+	"the largest transaction succeeds among writers",
+	withStamps + "a counter stays exact through kills, a migration, and clocks a minute apart",
+}
+
 func runScenarios(t *testing.T, scenarios []scenario) {
 	t.Parallel()
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
+			if slices.Contains(longScenarios, s.name) {
+				tier.Long(t)
+			}
 			t.Parallel()
 			if err := s.try(t, 1); err != nil {
 				t.Fatal(err)

@@ -65,7 +65,7 @@ func TestCatalog_FormerStoreHidesNoTenant(t *testing.T) {
 }
 
 // The store has given the id of a coordinator that is cut off to another coordinator.
-func TestTxn_CoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
+func TestCatalog_CoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
 	inWorld(t, cluster.Config{Latency: time.Millisecond}, func(w world) {
 		c1 := w.found()
 		c1.Metadata.Set(cluster.Rejected)

@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -163,6 +164,7 @@ func typeFor(p rejections.Protocol, name string) coord.ValueType {
 
 // The requests come from each protocol's own description, so a new request is weighed without further ado.
 func TestCostIsBoundedByTheCharge(t *testing.T) {
+	tier.Long(t)
 	for _, p := range protocols {
 		t.Run(string(p.name), func(t *testing.T) {
 			withScale(t, 1<<40, func(s *scale) {

@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -202,6 +203,7 @@ func TestFailedListingKeepsTheValuesThatItsBlockHasRemoved(t *testing.T) {
 }
 
 func TestLimitsAreCheckedBeforeValuesAreRewritten(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	withScale(t, 1<<40, func(s *scale) {
 		keys := numbered("job/", 40)
@@ -275,6 +277,7 @@ func (c crowded) Do(call *coord.Call) {
 }
 
 func TestRangeLocksFewLargeValuesAtOnce(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	withRanges(t, false, func(s *rangeSite) {
 		s.Fill("job/", 30, strings.Repeat("j", 2*largeBytes))

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -185,6 +186,7 @@ func TestLeasesAndReceiptsAreBounded(t *testing.T) {
 }
 
 func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
+	tier.Long(t)
 	var set settings
 	set.RecordsCount = true
 	withQuotaAnd(t, set, func(r renter) {
@@ -281,6 +283,7 @@ func testStampedAllowance(r renter) {
 
 // Garbage collection frees the allowance while the metadata store or a storage node is down.
 func TestEndedRecordsDuringOutages(t *testing.T) {
+	tier.Long(t)
 	var set settings
 	set.RecordsCount = true
 	withQuotaAnd(t, set, func(r renter) {
@@ -350,6 +353,7 @@ func TestReceiptsOfAnOlderVersionDoNotCount(t *testing.T) {
 }
 
 func TestLocksLeaveFewTombstones(t *testing.T) {
+	tier.Long(t)
 	withQuota(t, func(r renter) {
 		r.Nodes()[0].SetReach(cluster.Rejected) // With all replicas, the coordinator would drop what the locks leave.
 		for round := range 10 {
@@ -369,6 +373,7 @@ func TestLocksLeaveFewTombstones(t *testing.T) {
 }
 
 func TestTombstonesAreBounded(t *testing.T) {
+	tier.Long(t)
 	withQuota(t, func(r renter) {
 		r.redis.expect("MSET a v b v c v -> OK", "SET expires v PX 1 -> OK")
 		if got, want := r.usage().TombstoneBytes, int64(coord.HeadBytes+len("expires")); got != want {

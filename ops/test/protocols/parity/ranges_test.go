@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -172,6 +173,7 @@ func (s *seeding) Done(call *coord.Call) {
 }
 
 func TestLimitsOfRanges(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	withRanges(t, false, func(s *rangeSite) {
 		// Sixteen ranges count each name sixteen times.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	goclient "github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -188,6 +189,7 @@ func TestRangeDeletionsKeepToTheByteRate(t *testing.T) {
 
 // These jobs send single operations, so the coordinator cannot tell them from the tenant's other requests.
 func TestBulkJobOfSingleOperationsLeavesAShareOfTheRate(t *testing.T) {
+	tier.Long(t)
 	const count, seconds = 300, 12
 	jobs := map[string]func(context.Context, *goclient.Client, []string) error{
 		"PutMany": func(ctx context.Context, c *goclient.Client, keys []string) error {

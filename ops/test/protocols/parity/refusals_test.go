@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/redis"
@@ -95,6 +96,7 @@ func TestErrorsOfRedisAbortNothing(t *testing.T) {
 
 // Each loop would exceed the bounds of a script many times over if every command paid for the whole collection.
 func TestLoopsOverACollectionFitIntoAScript(t *testing.T) {
+	tier.Long(t)
 	const members = 4000
 	withRedis(t, settings{}, func(_ *site, c *redisClient) {
 		for _, body := range []string{
@@ -131,6 +133,7 @@ func TestCommandsOfABlockShareACollection(t *testing.T) {
 }
 
 func TestLargestCollectionIsUsableAndReported(t *testing.T) {
+	tier.Long(t)
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		add := []string{"ZADD", "z"}
 		all := strconv.Itoa(collection.MaxMembers)
