@@ -14,3 +14,7 @@ var ErrInvariant = errors.New("an invariant is violated")
 func Invariant(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrInvariant, fmt.Errorf(format, args...))
 }
+
+// InvariantWork is the kind of work under which Events.Background receives each violation. It is reported where it is
+// found, because a quorum or a retry may hide the error.
+const InvariantWork = "check an invariant"

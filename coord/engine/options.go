@@ -76,6 +76,9 @@ type Options struct {
 	// TopologyInterval is the time between checks of the registered nodes. The default is 30 s.
 	TopologyInterval time.Duration
 
+	// CheckInvariants adds the checks that cost too much outside of tests. The cheap ones always run.
+	CheckInvariants bool
+
 	Wall   func() time.Time // The default is time.Now.
 	Events coord.Events
 }

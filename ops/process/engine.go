@@ -244,6 +244,10 @@ func (c *coordinator) engineEvents(server *grpcapi.Server) coord.Events {
 			return
 		}
 		countFailure(what, err)
+		if what == coord.InvariantWork {
+			c.log.Error("a check of the coordinator's own state has failed; this is a bug", "error", err)
+			return
+		}
 		logFailure(what, err)
 	}
 	return e

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
@@ -21,6 +22,12 @@ func (c *Cluster) Report(ctx context.Context, what string, err error) {
 	if f := c.options.Events.Background; f != nil && err != nil && ctx.Err() == nil {
 		f(what, err)
 	}
+}
+
+// Violated passes a violated invariant (see coord.Invariant) to Events.Background, and returns it. It ignores nil.
+func (c *Cluster) Violated(err error) error {
+	c.Report(context.Background(), coord.InvariantWork, err)
+	return err
 }
 
 // ReportPanic passes a recovered panic to Events.Background, which logs and counts it.

@@ -13,10 +13,11 @@ import (
 
 // Peer is a storage node, with the response times and failures that this coordinator has observed.
 type Peer struct {
-	Node    coord.StorageNode
-	Replica coord.Replica
-	clock   *Clock
-	far     atomic.Bool // far is set if the node is in another zone than the coordinator.
+	Node     coord.StorageNode
+	Replica  coord.Replica
+	clock    *Clock
+	violated func(error) error // violated is Cluster.Violated, or nil.
+	far      atomic.Bool       // far is set if the node is in another zone than the coordinator.
 
 	Outstanding atomic.Int64
 	respondedAt atomic.Int64 // respondedAt is the instant of the last response, or of the first call after idling.

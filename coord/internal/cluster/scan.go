@@ -13,31 +13,36 @@ import (
 // Scan calls the method of that name on the node, with the known generation of its disk.
 func (p *Peer) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	req.Generation = p.Disk.Generation()
-	return p.Replica.Scan(ctx, req)
+	page, err := p.Replica.Scan(ctx, req)
+	return p.checked(page, err, pageBounds{req.Keyspace, coord.ByToken, req.After})
 }
 
 // List calls the method of that name on the node, with the known generation of its disk.
 func (p *Peer) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
 	req.Generation = p.Disk.Generation()
-	return p.Replica.List(ctx, req)
+	page, err := p.Replica.List(ctx, req)
+	return p.checked(page, err, pageBounds{req.Keyspace, req.Order, req.After})
 }
 
 // ClaimRange calls the method of that name on the node, with the known generation of its disk.
 func (p *Peer) ClaimRange(ctx context.Context, req coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
 	req.Generation = p.Disk.Generation()
-	return p.Replica.ClaimRange(ctx, req, claim)
+	page, err := p.Replica.ClaimRange(ctx, req, claim)
+	return p.checked(page, err, pageBounds{req.Keyspace, req.Order, req.After})
 }
 
 // FindGarbage calls the method of that name on the node, with the known generation of its disk.
 func (p *Peer) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
 	req.Generation = p.Disk.Generation()
-	return p.Replica.FindGarbage(ctx, req)
+	page, err := p.Replica.FindGarbage(ctx, req)
+	return p.checked(page, err, pageBounds{req.Keyspace, coord.ByToken, req.After})
 }
 
 // ExportSnapshot calls the method of that name on the node, with the known generation of its disk.
 func (p *Peer) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
 	req.Generation = p.Disk.Generation()
-	return p.Replica.ExportSnapshot(ctx, req)
+	page, err := p.Replica.ExportSnapshot(ctx, req)
+	return p.checked(page, err, pageBounds{req.Keyspace, coord.ByToken, req.After})
 }
 
 // Journal calls the method of that name on the node, with the known generation of its disk.

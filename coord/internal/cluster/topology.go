@@ -143,6 +143,9 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 		if now.Cluster == "" {
 			step.Next = topology.Founded(step.Next, c.options.Supports.Newest)
 		}
+		if err := topology.CheckStep(&now, &step); err != nil {
+			return c.Violated(err)
+		}
 		err = c.catalog.SetTopology(ctx, step)
 		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
 			continue

@@ -111,6 +111,9 @@ func (c *collection) classify(
 				work.ended = append(work.ended, key.Position)
 			}
 		case droppable:
+			if err := checkDroppable(key); err != nil {
+				return pageWork{}, c.cluster.Violated(err)
+			}
 			for _, p := range natural {
 				work.drops[p] = append(work.drops[p], coord.ScanItem{Position: key.Position, Head: key.Newest})
 			}
@@ -166,6 +169,16 @@ func (c *collection) raiseGenerations(ctx context.Context, peers []*cluster.Peer
 		c.noteWrite(ctx, p, c.cluster.RaiseDueGenerations(ctx, []*cluster.Peer{p}))
 	}
 	return false
+}
+
+// checkDroppable returns a coord.ErrInvariant if the nodes have listed as garbage a value that never ends. Whether an
+// expiry has passed is for the nodes' clocks to say.
+func checkDroppable(k *cluster.FoundKey) error {
+	if h := &k.Newest; !h.Tombstone && h.Expires == 0 && !coord.EndsByAge(k.Key, h) {
+		return coord.Invariant("the live version %d at token %d of keyspace %q is listed as garbage",
+			h.Timestamp, k.Token, k.Keyspace)
+	}
+	return nil
 }
 
 // collectable reports whether a tombstone or expired value can be dropped. Every replica of the key must have

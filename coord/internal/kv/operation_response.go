@@ -160,8 +160,11 @@ func (o *operation) noteStragglers() {
 	}
 }
 
-// noteFailure reports err to coord.Events if the operation has missed its quorum.
+// noteFailure reports err to coord.Events if the operation has missed its quorum, or has found a violated invariant.
 func (x *Executor) noteFailure(operation string, err error) {
+	if errors.Is(err, coord.ErrInvariant) {
+		x.cluster.Violated(err)
+	}
 	if quorum, ok := errors.AsType[*coord.QuorumError](err); ok && x.options.Events.QuorumFailure != nil {
 		x.options.Events.QuorumFailure(operation, quorum)
 	}

@@ -4,6 +4,11 @@ import "github.com/pairdb/coordinator/coord"
 
 // propose asks the replicas to accept the version next, under the ballot of the current Paxos round.
 func (p *proposer) propose(next coord.Version, now Instant, fx *Effects) {
+	if err := p.checkMayPropose(); err != nil {
+		p.failInDoubt(err) // The idempotency record may have the version already, and a retry would send it.
+		return
+	}
+
 	proposals := &p.round.proposals
 	proposals.open(p.Targets, p.quorums(max(p.level, coord.Quorum))) // Paxos needs a quorum even at level one.
 	if proposals.tally.verdict() == lost {
@@ -38,6 +43,19 @@ func (p *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 			fx.call(coord.CallApply, coord.IntentPropose, PhasePropose, i)
 		}
 	}
+}
+
+// checkMayPropose returns a coord.ErrInvariant unless the rules of Paxos permit the round a proposal.
+func (p *proposer) checkMayPropose() error {
+	switch r := &p.round; {
+	case r.ringChanged || r.prepares.tally.verdict() != won:
+		return coord.Invariant("no quorum at epoch %d has promised ballot %d", p.Epoch, p.ballot.Timestamp)
+	case r.proposal.Exists():
+		return coord.Invariant("ballot %d has had a proposal already", p.ballot.Timestamp)
+	case r.found.Timestamp >= p.ballot.Timestamp:
+		return coord.Invariant("ballot %d is not above the version %d", p.ballot.Timestamp, r.found.Timestamp)
+	}
+	return nil
 }
 
 // proposeReply counts replica i's response to the proposal. The Paxos round ends once enough replicas have accepted,

@@ -1,7 +1,9 @@
 package protocol
 
 import (
+	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,6 +71,30 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 	expect("after a change of the ring", coord.CallPrepare, 2)
 	if p.ballot.Ballot() == prepared {
 		t.Error("the ballot that the old replicas have promised is used again")
+	}
+}
+
+func TestProposalsAgainstTheRulesAreNotSent(t *testing.T) {
+	for want, spoil := range map[string]func(*round){
+		"no quorum":    func(r *round) { r.prepares.tally.yes = FirstN(1) },
+		"has promised": func(r *round) { r.ringChanged = true },
+		"already":      func(r *round) { r.proposal.Timestamp = 1 },
+		"not above":    func(r *round) { r.found.Timestamp = time.Unix(2000, 0).UnixNano() },
+	} {
+		key := replicasOf(1, "n1", "n2", "n3")
+		p := proposer{
+			ReplicaPlan: &key, hlc: newTestHLC(func() time.Time { return time.Unix(1000, 0) }), chooser: createIt{},
+			deadline: Instant(time.Minute), roundTrip: time.Millisecond,
+		}
+		p.begin(0, new(Effects))
+		p.round.prepares.tally.yes = FirstN(2)
+		spoil(&p.round)
+
+		var fx Effects
+		p.propose(coord.Version{}, 0, &fx)
+		if !errors.Is(p.err, coord.ErrInvariant) || !strings.Contains(p.err.Error(), want) || fx.n > 0 {
+			t.Errorf("%d calls and %v, want none and %q", fx.n, p.err, want)
+		}
 	}
 }
 

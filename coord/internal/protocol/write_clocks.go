@@ -133,6 +133,12 @@ func (w *Write) proceed(now Instant, fx *Effects) {
 
 	// Below the low-water mark, the version could lose to a promise, or to a tombstone that only some replicas dropped.
 	w.issue(max(w.seen.highest.Timestamp, w.seen.lowWaterMark))
+	if seen := w.seen.highest.Timestamp; w.version.Timestamp <= seen {
+		// The replicas would acknowledge the write, and keep what they have.
+		w.fail(coord.NotApplied, coord.Invariant("the clock has issued %d after %d", w.version.Timestamp, seen), fx)
+		return
+	}
+
 	if w.idempotent {
 		// The record gets the version before any replica. Otherwise a retry could write again under a higher version.
 		w.stage = writeAssigning

@@ -225,9 +225,17 @@ func (s *sim) storing(n *simReplica, k *simKey, held *simHeld, v coord.Version, 
 	}
 }
 
+// checkOwnInvariants fails the run if a check in the product has ended an attempt, which a client would just repeat.
+func (s *sim) checkOwnInvariants(a *simAttempt, err error) {
+	if errors.Is(err, coord.ErrInvariant) {
+		s.violate(a.key, "invariant", "attempt %d: %v", a.serial, err)
+	}
+}
+
 // checkResponse checks the result of an attempt.
 func (s *sim) checkResponse(a *simAttempt) {
 	k := a.key
+	s.checkOwnInvariants(a, a.err())
 	if a.reading {
 		s.checkRead(a)
 		return

@@ -189,6 +189,7 @@ func (a *simAttempt) finishedUpdate() {
 	k := a.key
 	e := a.update
 	updates, results, err := e.Response()
+	s.checkOwnInvariants(a, err)
 	state := e.Snapshot()
 	result := &state.Version.Head
 	if s.traced(k) {

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -99,6 +100,12 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 	began := time.Now()
 	r := g.attempt.record
 	value := encodeCommit(r.id, d.changes)
+	if err := g.checkCommit(d.changes, value); err != nil {
+		g.m.options.Report(context.Background(), coord.InvariantWork, err)
+		g.release(nil)
+		return false, err
+	}
+
 	totals := d.totals()
 	g.attempt.report = d.newChangeReport()
 
@@ -133,6 +140,31 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 	g.m.countCommit(len(value), totals)
 	g.release(d.changes)
 	return true, nil
+}
+
+// checkCommit returns a coord.ErrInvariant unless the unlocks can apply all changes of an encoded commit.
+func (g *group) checkCommit(changes map[string]coord.Mutation, encoded []byte) error {
+	id := g.attempt.record.id
+	for name := range changes {
+		// Only an unlock applies a change, so the client would be told of a change that never happens.
+		if k := g.byName[name]; k == nil || !k.locked || !g.attempt.tried[name] {
+			return coord.Invariant("transaction %v changes a key that it has not locked", id)
+		}
+	}
+	if !g.m.options.CheckInvariants {
+		return nil
+	}
+
+	// The owner unlocks from its memory. Only after its crash does anybody depend on the record.
+	held, err := decodeEntry(&coord.State{Exists: true, Value: encoded})
+	decoded, changesErr := held.changesOf(id)
+	same := maps.EqualFunc(changes, decoded, func(a, b coord.Mutation) bool {
+		return a.Kind == b.Kind && a.Type == b.Type && a.Expires == b.Expires && bytes.Equal(a.Value, b.Value)
+	})
+	if err != nil || changesErr != nil || !same {
+		return coord.Invariant("the record of transaction %v does not yield its %d changes", id, len(changes))
+	}
+	return nil
 }
 
 // storeCommit writes an encoded commit to the attempt's record, if the record is still open for the attempt.

@@ -40,6 +40,7 @@ type Options struct {
 	// The following fields mean the same as in engine.Options.
 	DefaultLevel              coord.Level
 	WriteTimeout, ReadTimeout time.Duration
+	CheckInvariants           bool
 
 	Receipts receipt.Lifetime // Receipts says how long the responses for idempotency keys are kept.
 

@@ -112,7 +112,7 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 		Discovery:    engine.Discovery{KeepTopology: func(t coord.Topology) { co.kept.Store(&t) }},
 		Wall:         co.clock.now,
 		HintLifetime: HintLifetime, IdempotencyTTL: IdempotencyTTL, TombstoneGrace: TombstoneGrace,
-		RepairInterval: RepairInterval, CleanupDelay: time.Second,
+		RepairInterval: RepairInterval, CleanupDelay: time.Second, CheckInvariants: true,
 		Events: coord.Events{
 			Background:       func(what string, err error) { c.Logf("%s: %s: %v", co.ID, what, err) },
 			MetadataRestored: func(r coord.Recovery) { c.Logf("%s restores the metadata store: %+v", co.ID, r) },
@@ -131,6 +131,17 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 	}
 	if co.options != nil {
 		co.options(&options)
+	}
+
+	// A violation fails the test even if a retry succeeds, and even if the test observes the background work itself.
+	observe := options.Events.Background
+	options.Events.Background = func(what string, err error) {
+		if errors.Is(err, coord.ErrInvariant) {
+			c.Errorf("%s: %s: %v", co.ID, what, err)
+		}
+		if observe != nil {
+			observe(what, err)
+		}
 	}
 	return options
 }

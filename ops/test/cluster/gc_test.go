@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -383,3 +384,18 @@ var renewedLeaseIsKept = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 }}
 
 func TestGC_RenewedLeaseIsKept(t *testing.T) { renewedLeaseIsKept.run(t) }
+
+func TestGC_LiveValueThatIsListedAsGarbageViolatesAnInvariant(t *testing.T) {
+	var value string
+	err := cluster.Try(t, cluster.Config{}, func(c *cluster.Cluster) {
+		c.Put("k", "v")
+		for _, n := range c.Nodes() {
+			n.Intercept(outdatedScans{n.Store()})
+		}
+		time.Sleep(15 * time.Second)
+		value = c.Get("k")
+	})
+	if value != "v" || !strings.Contains(fmt.Sprint(err), coord.InvariantWork) {
+		t.Errorf("the key has %q, and the run ends with: %v", value, err)
+	}
+}
