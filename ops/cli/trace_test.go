@@ -181,8 +181,8 @@ func golden(t *testing.T, name, got string) {
 // explained returns a response for a level, with some nodes down.
 func explained(level string, down ...string) *pb.ExplainResponse {
 	a := &pb.ExplainResponse{
-		PartitionBy: "key",
-		TenantId:    "shop", Key: "cart", Epoch: 4, Token: 0x4a5b000000000000, ReplicationFactor: 3, Consistency: level,
+		TenantId: "shop", PartitionBy: "key", ReplicationFactor: 3,
+		Key: "cart", Epoch: 4, Token: 0x4a5b000000000000, Consistency: level,
 		HedgeAfterUs: 2400,
 	}
 	up := 0
