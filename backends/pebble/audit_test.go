@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -59,6 +60,7 @@ func offerRing(t *testing.T, n *Node, members int) (spans []ring.Span) {
 
 // The tenants need more entries than the grid may have.
 func TestChecksumsOfRangesReadNothing(t *testing.T) {
+	tier.Long(t)
 	withStoredTree(t, NodeOptions{MemoryBytes: MinMemoryBytes}, func(t *testing.T, n *Node) {
 		const tenants, keys = 10_000, 25_000
 		positions := make([]coord.Position, keys)
@@ -303,6 +305,7 @@ func TestRestartsNeitherPostponeNorCauseAudits(t *testing.T) {
 }
 
 func TestLargeNodeReadsNoChecksumsWhileItCounts(t *testing.T) {
+	tier.Long(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		n := openTestNode(t, NodeOptions{MemoryBytes: MinMemoryBytes})
 		value := make([]byte, inlineBytes)

@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
@@ -252,6 +253,7 @@ func TestDeadlineOfErasureHoldsAcrossCrashes(t *testing.T) {
 }
 
 func TestErasureRewritesOnlyAroundDeadValues(t *testing.T) {
+	tier.Long(t)
 	withErasingNode(t, func(n *erasingNode) {
 		for i := range 200 {
 			value := make([]byte, mib/5)

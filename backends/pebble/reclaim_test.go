@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
@@ -44,6 +45,7 @@ func (d *meteredDisk) measure(reset bool) (size, peak int64) {
 }
 
 func TestFullDiskFreesASmallShareWithinItsReserve(t *testing.T) {
+	tier.Long(t)
 	virtualtime.Test(t, func(t *testing.T) {
 		const keys, reserve = 2000, 64 * mib
 		disk := &meteredDisk{MemFS: testDisk(900 * mib)}
