@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -92,6 +93,7 @@ func TestReclaimOnHangingDisk(t *testing.T) {
 				hang.suffix = tc.file
 				n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(disk, hang), MemoryBytes: MinMemoryBytes})
 				mustApply(t, n, "small", testVersion(1, nil))
+				synctest.Wait() // The node's first checkpoint must not be the commit that hangs.
 				hang.armed.Store(true)
 				if tc.largeCommit {
 					go apply(n, "large", testVersion(1, make([]byte, mib)))

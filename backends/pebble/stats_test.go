@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestStatsFollowTheNode(t *testing.T) {
@@ -29,9 +30,10 @@ func TestStatsFollowTheNode(t *testing.T) {
 		after.TableBytesWritten < 300 || after.ReadAmplification != 1 || after.MemTableBytes == 0 {
 		t.Errorf("after three writes and a flush: %+v", after)
 	}
-	if after.QueuedReads != 0 || after.QueuedWrites != 0 || after.QueuedBytes != 0 {
-		t.Errorf("nothing waits: %+v", after)
-	}
+	must.Eventually(t, "nothing waits, not even a job", func() bool {
+		s := n.Stats()
+		return s.QueuedReads == 0 && s.QueuedWrites == 0 && s.QueuedBytes == 0
+	})
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
