@@ -19,7 +19,7 @@ func (b pageBounds) check(page *coord.ScanPage) error {
 	for i := range page.Items {
 		at := &page.Items[i].Position
 		if b.keyspace != "" && at.Keyspace != b.keyspace {
-			return coord.Invariant("a page of keyspace %q has a key of %q", b.keyspace, at.Keyspace)
+			return coord.Invariant("a page of keyspace %q has a key of another keyspace", b.keyspace)
 		}
 		// A merge would take a misplaced key for one that the other replicas lack, or return it twice.
 		if previous != nil && b.order.Compare(*previous, *at) >= 0 {

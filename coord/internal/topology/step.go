@@ -45,8 +45,10 @@ func CheckStep(t *coord.Topology, step *coord.TopologyStep) error {
 // sameQuorums reports whether two topologies give each key the same replicas, on the same disks, with the same votes.
 func sameQuorums(t, next *coord.Topology) bool {
 	for _, n := range t.Nodes {
-		// Learning a UUID replaces no disk.
-		if later := next.Node(n.ID); later != nil && isMember(n) && n.UUID != "" && later.UUID != n.UUID {
+		if n.UUID == "" || RemovedByForce(t, n.ID) {
+			continue // Learning a UUID replaces no disk, and WithLostDisk only takes a vote away.
+		}
+		if later := next.Node(n.ID); later != nil && isMember(n) && later.UUID != n.UUID {
 			return false
 		}
 	}
