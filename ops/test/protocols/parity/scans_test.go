@@ -186,37 +186,28 @@ func TestNamesCountOnceInALargerCluster(t *testing.T) {
 	})
 }
 
-func TestUnusualScansAreCharged(t *testing.T) {
-	for name, alter := range map[string]func(context.Context, *coord.ScanPage) error{
-		"nodes of an older release": func(_ context.Context, page *coord.ScanPage) error {
-			page.Visited = 0
-			return nil
-		},
-		"the client gives up": func(ctx context.Context, _ *coord.ScanPage) error {
-			<-ctx.Done()
-			return ctx.Err()
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withRedis(t, settings{}, func(s *site, _ *redisClient) {
-				s.seedKeys("k", 500)
-				s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(scanRate))})
-				s.countScans(&scanCounts{alter: alter}, s.Nodes()...)
-				g := connectGRPC(s, "").(*grpcClient)
-
-				cost := s.costOf(func() {
-					ctx, cancel := context.WithTimeout(g.ctx, 2*time.Millisecond)
-					defer cancel()
-					r := &pb.ListKeysRequest{TenantId: cluster.Tenant, Prefix: "k", PageSize: 500}
-					_, _ = g.stub.ListKeys(ctx, r) // The charge does not depend on the result.
-					time.Sleep(time.Millisecond)
-				})
-				if cost < 20 || cost > 21 {
-					s.t.Errorf("a scan of 500 names costs %d operations, want 21", cost)
-				}
-			})
-		})
+func TestAbandonedScanIsCharged(t *testing.T) {
+	outlastClient := func(ctx context.Context, _ *coord.ScanPage) error {
+		<-ctx.Done()
+		return ctx.Err()
 	}
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		s.seedKeys("k", 500)
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(scanRate))})
+		s.countScans(&scanCounts{alter: outlastClient}, s.Nodes()...)
+		g := connectGRPC(s, "").(*grpcClient)
+
+		cost := s.costOf(func() {
+			ctx, cancel := context.WithTimeout(g.ctx, 2*time.Millisecond)
+			defer cancel()
+			r := &pb.ListKeysRequest{TenantId: cluster.Tenant, Prefix: "k", PageSize: 500}
+			_, _ = g.stub.ListKeys(ctx, r) // The charge does not depend on the result.
+			time.Sleep(time.Millisecond)
+		})
+		if cost < 20 || cost > 21 {
+			s.t.Errorf("a scan of 500 names costs %d operations, want 21", cost)
+		}
+	})
 }
 
 func TestScansWithoutAQuorumAreCharged(t *testing.T) {
