@@ -292,8 +292,8 @@ func formatBackup(r *take.Result) string {
 func (g *backupCommands) restoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "restore", ArgsUsage: "s3://BUCKET/PREFIX/|DIR|FILE...", Usage: "Restore a backup",
-		Description: `Checks the whole backup before it changes anything. Restores all its tenants
-unless -tenant names one, and creates missing tenants with their replication
+		Description: `Checks the backup before it changes anything. Restores all its tenants, or reads
+only the one that -tenant names. Creates missing tenants with their replication
 factor and limits. Needs the admin role if tokens are required.
 
 From a bucket or a directory, it restores the last backup, or the last one whose

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -22,6 +21,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/merge"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -404,21 +404,16 @@ func (s *snapshots) expect(t *testing.T, recorded int, ended ...string) {
 // keysOf returns what the restore of files would import for a tenant. An undecided version ends with a question mark.
 func keysOf(t *testing.T, tenant string, paths ...string) string {
 	t.Helper()
-	var files []io.Reader
+	var files []format.Blocks
 	for _, path := range paths {
 		file, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		files = append(files, bytes.NewReader(file))
+		files = append(files, must.Value(format.NewReader(bytes.NewReader(file)))(t))
 	}
-	chain, err := merge.NewChain(files...)
-	if err == nil {
-		_, err = chain.Tenant(tenant)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	chain := merge.NewChain(files...)
+	must.Value(chain.Tenant(tenant))(t)
 	versions, err := chain.Next()
 	if err != nil {
 		t.Fatal(err)

@@ -24,7 +24,8 @@ const (
 	// nor remove the backup.
 	firstManifestFormat  = 1
 	momentManifestFormat = 2 // since release 0.2.0
-	manifestFormat       = 3 // since release 0.4.0, for partitions and sparse backups
+	sparseManifestFormat = 3 // since release 0.4.0, for partitions and sparse backups
+	manifestFormat       = 4 // since release 0.5.0, for backups with an index
 
 	maxNumber   = 1 << 53  // maxNumber limits Place.Number, so that the next number cannot overflow.
 	maxManifest = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
@@ -63,6 +64,8 @@ type Manifest struct {
 
 	// Base holds the starting point of the next incremental backup. List omits Base, which may be large.
 	Base *Base `json:"base,omitempty"`
+
+	outline outline // outline is set if the manifest was read from a store.
 }
 
 // Place orders the backups of a store without trusting a clock. Release 0.1.0 writes no Place, but dates each backup
@@ -107,7 +110,7 @@ func (m *Manifest) check() error {
 	return nil
 }
 
-// Base is what the next incremental backup needs to know of a backup.
+// Base is what the next incremental backup, and a reader of single tenants, need to know of a backup.
 type Base struct {
 	ID        string `json:"id"` // ID, CreatedAt and Mark are copied from the backup file.
 	CreatedAt int64  `json:"created_at"`
@@ -117,6 +120,11 @@ type Base struct {
 	// Sparse means that the backup also holds the previous backup's other tenants, except for those in Dropped.
 	Sparse  bool     `json:"sparse,omitempty"`
 	Dropped []string `json:"dropped,omitempty"`
+
+	// IndexSHA256 and Previous are copied from a file with an index. The checksum ties the file's parts to this
+	// manifest, as Manifest.SHA256 does for the whole object.
+	IndexSHA256 string           `json:"index_sha256,omitempty"`
+	Previous    *format.Previous `json:"previous,omitempty"`
 
 	// Held has all tenants that the backup holds, if this process has made it. Backups share the unchanged elements.
 	Held []*format.Tenant `json:"-"`
@@ -150,6 +158,9 @@ func WriteManifest(ctx context.Context, store objectstore.Store, m *Manifest) er
 		version = momentManifestFormat
 	}
 	if m.Partitioned || (m.Base != nil && m.Base.Sparse) {
+		version = sparseManifestFormat
+	}
+	if m.Base != nil && m.Base.IndexSHA256 != "" {
 		version = manifestFormat
 	}
 	return store.Put(ctx, m.Name+ManifestSuffix, func(w io.Writer) error {
@@ -198,7 +209,11 @@ func decodeManifest(text []byte) (*Manifest, error) {
 	if err := json.Unmarshal(stored.Backup, m); err != nil {
 		return nil, err
 	}
-	return m, m.check()
+	if err := m.check(); err != nil {
+		return nil, err
+	}
+	m.outline = outlineOf(m.Base)
+	return m, nil
 }
 
 // digest is a writer that computes the size and SHA-256 checksum of the written data.

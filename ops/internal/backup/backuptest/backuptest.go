@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,9 +55,9 @@ func Written(t testing.TB, c *format.Contents, steps []Step) []byte {
 }
 
 // Readers returns a reader for each file.
-func Readers(files [][]byte) (all []io.Reader) {
+func Readers(t testing.TB, files [][]byte) (all []format.Blocks) {
 	for _, f := range files {
-		all = append(all, bytes.NewReader(f))
+		all = append(all, must.Value(format.NewReader(bytes.NewReader(f)))(t))
 	}
 	return all
 }

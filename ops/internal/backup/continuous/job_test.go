@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"flag"
-	"io"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -95,11 +94,12 @@ func (s *simulation) verify(e *archive.Entry) {
 	if e.Parent != nil && e.Parent.Label.Level < e.Label.Level {
 		s.Fatalf("%s builds on %s", e.Name, e.Previous)
 	}
-	var files []io.Reader
+	var files []format.Blocks
 	for _, link := range e.Lineage() {
-		files = append(files, must.Value(s.store.Get(s.Context(), link.DataObject()))(s))
+		data := must.Value(s.store.Get(s.Context(), link.DataObject()))(s)
+		files = append(files, must.Value(format.NewReader(data))(s))
 	}
-	chain := must.Value(merge.NewChain(files...))(s)
+	chain := merge.NewChain(files...)
 	for _, id := range slices.Sorted(maps.Keys(modelPeriods)) {
 		must.Value(chain.Tenant(id))(s)
 		var got []*format.Version

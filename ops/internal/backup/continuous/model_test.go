@@ -79,6 +79,10 @@ func (s *memoryStore) Get(ctx context.Context, name string) (io.ReadCloser, erro
 	return io.NopCloser(bytes.NewReader(o.(memoryObject).data)), s.fault(ctx)
 }
 
+func (*memoryStore) GetRange(context.Context, string, int64, int64) (io.ReadCloser, error) {
+	return nil, objectstore.ErrNoRanges
+}
+
 func (s *memoryStore) List(ctx context.Context) (all []objectstore.Object, _ error) {
 	s.lists.Add(1)
 	for _, o := range s.objects.Range {

@@ -2,6 +2,7 @@
 // encrypted with age. The package knows neither where a file is kept nor how files build on each other.
 //
 // The invariant: a Reader returns io.EOF only after every byte of a complete file has passed its checksums.
+// A Selection does so only after every byte of its tenants' parts has matched the file's index.
 //
 // A file consists of a header and blocks. Integers are little-endian. Checksums are CRC-32C.
 //
@@ -24,4 +25,17 @@
 // But if a tenant has partitions, the header says 4, because earlier releases would merge the keys in the wrong order.
 // So it does in a sparse file (see Contents.Sparse), whose omitted tenants earlier releases would not restore.
 // The blocks of such a file are those of format 3 or 2, as Contents.Moment decides.
+//
+// With cluster version 5, the header always says 5, and the file has an index. A tenant's blocks are called its part.
+// After the last part come pages, which each list the extents of 128 parts, then the End block, and then a trailer:
+//
+//	trailer    position (8) and checksum (32) of the End block
+//	End        the contents without tenants and nodes; position and checksum of each page
+//	page       position and checksum of each part
+//
+// So the index is a hash tree (Merkle, 1979), and three small reads find and authenticate a part. Its checksums, and
+// that of the whole file, are SHA-256 over the SHA-256 digests of the blocks.
+//
+// The encryption authenticates chunks of 64 KiB, so damage destroys a whole chunk, which several parts can share. Parts
+// are not padded to chunks: damage to the padding would destroy a small part just as well.
 package format

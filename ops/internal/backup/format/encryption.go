@@ -120,8 +120,29 @@ func Decrypt(r io.Reader, identities []age.Identity) (io.Reader, error) {
 		return nil, ErrNoIdentity
 	}
 	plain, err := age.Decrypt(encrypted, identities...)
-	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, fmt.Errorf("it is encrypted for another key than that of -identity: %w", err)
+	return plain, explainMismatch(err)
+}
+
+// IsEncrypted reports whether a file is encrypted without armor, so that DecryptAt can read it.
+func IsEncrypted(file io.ReaderAt) bool {
+	begun := make([]byte, len(ageMagic))
+	n, _ := file.ReadAt(begun, 0) // The file's next reader reports the error.
+	return string(begun[:n]) == ageMagic
+}
+
+// DecryptAt decrypts any range of an encrypted backup of size bytes. It also returns the size after the decryption.
+func DecryptAt(file io.ReaderAt, size int64, identities []age.Identity) (io.ReaderAt, int64, error) {
+	if len(identities) == 0 {
+		return nil, 0, ErrNoIdentity
 	}
-	return plain, err
+	plain, size, err := age.DecryptReaderAt(file, size, identities...)
+	return plain, size, explainMismatch(err)
+}
+
+// explainMismatch explains the error about a wrong secret key, and returns any other error as it is.
+func explainMismatch(err error) error {
+	if errors.As(err, new(*age.NoIdentityMatchError)) {
+		return fmt.Errorf("it is encrypted for another key than that of -identity: %w", err)
+	}
+	return err
 }

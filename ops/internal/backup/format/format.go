@@ -24,6 +24,7 @@ const (
 	// A file of formatPartitioned has the blocks of one of the other formats, and may have Tenant.PartitionBy
 	// and Contents.Sparse.
 	formatPartitioned = 4
+	formatIndexed     = 5 // A file of formatIndexed is like one of formatPartitioned, and ends with an index.
 
 	flagUndecided = 1 // The bit flagUndecided of a version's flags stores Version.Undecided.
 
@@ -46,6 +47,10 @@ const (
 	KindVersions  Kind = 3
 	KindTenantEnd Kind = 4
 	KindEnd       Kind = 5
+
+	// A Reader checks the blocks of these kinds, but does not return them.
+	kindPage    Kind = 6
+	kindTrailer Kind = 7
 )
 
 func (k Kind) String() string {
@@ -60,6 +65,10 @@ func (k Kind) String() string {
 		return "end of a tenant"
 	case KindEnd:
 		return "end"
+	case kindPage:
+		return "page of the index"
+	case kindTrailer:
+		return "trailer"
 	}
 	return fmt.Sprintf("kind %d", byte(k))
 }
@@ -121,10 +130,16 @@ type Contents struct {
 	// Deleted, with the same keys and settings.
 	Sparse  bool     `json:"sparse,omitempty"`
 	Deleted []string `json:"deleted,omitempty"`
+	// Indexed means that each tenant's part can be read by itself; see Index. Tenants must then be sorted. Release
+	// 0.4.0 cannot read such a file. The file's header stores this field.
+	Indexed bool `json:"-"`
 }
 
 // headerFormat returns the format in the file's header.
 func (c *Contents) headerFormat() uint32 {
+	if c.Indexed {
+		return formatIndexed
+	}
 	if c.Partitioned || c.Sparse {
 		return formatPartitioned
 	}
@@ -218,9 +233,13 @@ type End struct {
 	Blocks   int64  `json:"blocks"` // Blocks counts all blocks before the End block.
 	Versions int64  `json:"versions"`
 	Bytes    int64  `json:"bytes"`
-	SHA256   string `json:"sha256"` // SHA256 is the hexadecimal digest of all bytes before the End block.
+	SHA256   string `json:"sha256"` // SHA256 is hexadecimal, and covers all bytes before the End block.
 	// Mark is an opaque position from the coordinator. The next incremental backup exports the changes after Mark.
 	Mark []byte `json:"mark,omitempty"`
+	Root *root  `json:"index,omitempty"` // Root is nil if the file has no index.
+	// IndexSHA256 is the hexadecimal checksum of the End block of a file with an index, and otherwise empty. Through the
+	// index, it covers every part. The trailer stores this field.
+	IndexSHA256 string `json:"-"`
 }
 
 func (e *End) String() string {

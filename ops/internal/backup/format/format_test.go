@@ -226,7 +226,7 @@ func TestBlocksInAnotherOrderAreFound(t *testing.T) {
 
 func TestUnknownFormatsAreRejected(t *testing.T) {
 	for other, want := range map[uint32]string{
-		1: "a build before 0.1.0", formatPartitioned + 1: "use the newer release",
+		1: "a build before 0.1.0", formatIndexed + 1: "use the newer release",
 	} {
 		file := exampleFile(t)
 		binary.LittleEndian.PutUint32(file[len(magic):], other)
@@ -278,7 +278,9 @@ func FuzzReader(f *testing.F) {
 	whole := exampleFile(f)
 	f.Add(whole)
 	f.Add(whole[:len(whole)/2])
+	f.Add(indexedFile(f, "id", "v", "a", "b"))
 	f.Fuzz(func(t *testing.T, file []byte) {
+		_, _ = readParts(file, "", "a") // It must not panic.
 		blocks, err := read(file)
 		if err != nil {
 			if len(blocks) > 0 && blocks[len(blocks)-1].Kind == KindEnd &&

@@ -3,13 +3,13 @@ package format
 import (
 	"bufio"
 	"bytes"
-	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/pairdb/coordinator/ring"
 )
@@ -18,28 +18,29 @@ import (
 type Block struct {
 	Kind      Kind
 	Offset    int64 // Offset is the block's byte position in the file.
+	Size      int64 // Size is in bytes.
 	Contents  *Contents
 	Tenant    *Tenant
 	Versions  *Versions
 	TenantEnd *TenantEnd
 	End       *End
+	page      []extent
 }
 
 // Reader reads a backup file and verifies each block's checksum, the order and number of blocks, the totals,
-// and at the end the checksum of the whole file. A Reader keeps one block in memory.
+// and at the end the index and the checksum of the whole file. A Reader keeps one block and the index in memory.
 type Reader struct {
 	ledger
-	r        *bufio.Reader
-	offset   int64
-	last     Kind
-	contents *Contents
-	tenants  int // tenants counts the Tenant blocks read so far.
-	buffer   []byte
+	r       io.Reader
+	header  uint32 // header is the format in the file's header.
+	last    Kind
+	tenants int // tenants counts the Tenant blocks read so far.
+	buffer  []byte
 }
 
 // NewReader reads the header. A bad header causes ErrUnknownFormat, a *NotBackupError or a *DamageError.
 func NewReader(r io.Reader) (*Reader, error) {
-	b := &Reader{r: bufio.NewReaderSize(r, 1<<16), ledger: ledger{sum: sha256.New()}}
+	b := &Reader{r: bufio.NewReaderSize(r, 1<<16), ledger: newLedger(nil)}
 	header := make([]byte, headerBytes)
 	n, err := io.ReadFull(b.r, header)
 	begun := header[:min(n, len(magic))]
@@ -58,14 +59,14 @@ func NewReader(r io.Reader) (*Reader, error) {
 	if want := crc32.Checksum(body, castagnoli); sum != want {
 		return nil, b.damaged(fmt.Sprintf("a header with the checksum %08x", sum), "%08x", want)
 	}
-	b.format = binary.LittleEndian.Uint32(header[len(magic):])
+	b.header = binary.LittleEndian.Uint32(header[len(magic):])
 	switch {
-	case b.format < formatQuorum:
-		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.format)
-	case b.format > formatPartitioned:
+	case b.header < formatQuorum:
+		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.header)
+	case b.header > formatIndexed:
 		return nil, fmt.Errorf(
 			"%w: %d, but this release supports formats up to %d; use the newer release that wrote the file",
-			ErrUnknownFormat, b.format, formatPartitioned)
+			ErrUnknownFormat, b.header, formatIndexed)
 	}
 	b.sum.Write(header)
 	b.offset = int64(headerBytes)
@@ -113,7 +114,7 @@ func (b *Reader) damaged(found, want string, args ...any) error {
 }
 
 // Next returns the next block, which the caller owns. After the last block the error is
-// io.EOF. An incomplete file ends with a *DamageError.
+// io.EOF. An incomplete file ends with a *DamageError. A *PartError wraps other errors within a tenant's part.
 func (b *Reader) Next() (*Block, error) {
 	if b.last == KindEnd {
 		if extra, err := io.CopyN(io.Discard, b.r, 1); extra > 0 {
@@ -123,22 +124,68 @@ func (b *Reader) Next() (*Block, error) {
 		}
 		return nil, io.EOF
 	}
-	if err := b.read(); err != nil {
-		return nil, err
+
+	block, err := b.next()
+	for err == nil && block.Kind == kindPage {
+		block, err = b.next()
 	}
-	kind := Kind(b.buffer[16])
-	block := &Block{Kind: kind, Offset: b.offset}
-	if err := block.decode(b.buffer[blockHeader:], b.format); err != nil {
-		return nil, b.damaged(fmt.Sprintf("in a block of kind %q %v", kind, err), "what this release writes")
+	if err != nil {
+		return nil, b.blame(err)
+	}
+	if block.Kind == KindEnd && b.contents.Indexed {
+		block.End.IndexSHA256 = b.extent.SHA256.String()
+		if err := b.checkTrailer(); err != nil {
+			return nil, err
+		}
+	}
+	return block, nil
+}
+
+// blame adds to an error the tenant in whose part it has occurred, if the other parts could still be read.
+func (b *Reader) blame(err error) error {
+	damage, _ := errors.AsType[*DamageError](err)
+	lostIndex := damage != nil && damage.Short
+	if b.last == 0 || !b.contents.Indexed || len(b.parts) == len(b.contents.Tenants) || lostIndex {
+		return err
+	}
+	return &PartError{b.contents.Tenants[len(b.parts)], err}
+}
+
+// next returns the next block, after it has checked the block against the preceding ones.
+func (b *Reader) next() (*Block, error) {
+	block, err := b.decodeNext()
+	if err != nil {
+		return nil, err
 	}
 	if err := b.follow(block); err != nil {
 		return nil, err
 	}
-	b.sum.Write(b.buffer)
-	b.offset += int64(len(b.buffer))
-	b.total.Blocks++
-	b.last = kind
+	b.add(block.Kind, b.buffer)
+	b.last = block.Kind
 	return block, nil
+}
+
+// decodeNext reads and decodes a block.
+func (b *Reader) decodeNext() (*Block, error) {
+	if err := b.readNumbered(); err != nil {
+		return nil, err
+	}
+	block := &Block{Kind: b.kind(), Offset: b.offset, Size: int64(len(b.buffer))}
+	if err := block.decode(b.buffer[blockHeader:], b.format); err != nil {
+		return nil, b.damaged(fmt.Sprintf("in a block of kind %q %v", block.Kind, err), "what this release writes")
+	}
+	return block, nil
+}
+
+// readNumbered is like read, but also checks the block's number.
+func (b *Reader) readNumbered() error {
+	if err := b.read(); err != nil {
+		return err
+	}
+	if b.number() != b.total.Blocks {
+		return b.damaged(fmt.Sprintf("block %d", b.number()), "block %d", b.total.Blocks)
+	}
+	return nil
 }
 
 // read reads a block into the buffer.
@@ -165,11 +212,12 @@ func (b *Reader) read() error {
 		return b.damaged(fmt.Sprintf("a block whose bytes have the checksum %08x", is),
 			"%08x, which it says", sum)
 	}
-	if number := binary.LittleEndian.Uint64(b.buffer[8:]); number != uint64(b.total.Blocks) {
-		return b.damaged(fmt.Sprintf("block %d", number), "block %d", b.total.Blocks)
-	}
 	return nil
 }
+
+// kind and number return fields of the block in the buffer.
+func (b *Reader) kind() Kind    { return Kind(b.buffer[16]) }
+func (b *Reader) number() int64 { return int64(binary.LittleEndian.Uint64(b.buffer[8:])) }
 
 func (x *Block) decode(payload []byte, format uint32) (err error) {
 	object := func(v any) error {
@@ -199,6 +247,8 @@ func (x *Block) decode(payload []byte, format uint32) (err error) {
 	case KindEnd:
 		x.End = new(End)
 		return object(x.End)
+	case kindPage:
+		return object(&x.page)
 	}
 	return errors.New("an unknown kind")
 }
@@ -217,9 +267,13 @@ func (b *Reader) follow(x *Block) error {
 	switch x.Kind {
 	case KindContents:
 		b.contents = x.Contents
-		if b.contents.headerFormat() != b.format {
+		b.contents.Indexed = b.header == formatIndexed
+		if b.contents.headerFormat() != b.header {
 			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.headerFormat()),
-				"those of format %d", b.format)
+				"those of format %d", b.header)
+		}
+		if b.contents.Indexed && !slices.IsSorted(b.contents.Tenants) {
+			return b.damaged("tenants that the index could not find", "them sorted by id")
 		}
 		b.format = b.contents.Format()
 	case KindTenant:
@@ -247,11 +301,18 @@ func (b *Reader) follow(x *Block) error {
 				"that of %q with %d and %d", b.tenant.ID, b.tenant.Versions, b.tenant.Bytes)
 		}
 	case KindEnd:
-		want := b.end(nil)
+		want := b.end(nil, "")
 		if x.End.String() != want.String() || b.tenants != len(b.contents.Tenants) {
 			return b.damaged(fmt.Sprintf("the end of %d tenants with %s", b.tenants, x.End), "that of %d with %s",
 				len(b.contents.Tenants), want)
 		}
 	}
-	return nil
+	return b.followIndex(x)
+}
+
+// sameJSON reports whether two values have the same encoding.
+func sameJSON(a, b any) bool {
+	first, firstErr := json.Marshal(a)
+	second, secondErr := json.Marshal(b)
+	return firstErr == nil && secondErr == nil && bytes.Equal(first, second)
 }

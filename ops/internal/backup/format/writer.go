@@ -1,12 +1,10 @@
 package format
 
 import (
-	"crypto/sha256"
+	"crypto/rand"
 	"encoding/binary"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"hash"
 	"hash/crc32"
 	"io"
 )
@@ -18,36 +16,14 @@ type Writer struct {
 	buffer []byte
 }
 
-// ledger keeps the totals of a file so far, which a Writer stores and a Reader verifies.
-type ledger struct {
-	format uint32
-	sum    hash.Hash
-	total  End       // total has no checksum and no mark.
-	tenant TenantEnd // tenant counts the versions of the current tenant.
-}
-
-func (l *ledger) count(block *Versions) {
-	for _, v := range block.Versions {
-		l.tenant.Versions++
-		l.total.Versions++
-		l.tenant.Bytes += Weight(v)
-		l.total.Bytes += Weight(v)
-	}
-}
-
-// end returns the End block that would follow the blocks so far.
-func (l *ledger) end(mark []byte) *End {
-	end := l.total
-	end.SHA256 = hex.EncodeToString(l.sum.Sum(nil))
-	end.Mark = mark
-	return &end
-}
-
-// NewWriter writes the file header and the first block. The contents select the format.
+// NewWriter writes the file header and the first block. The contents select the format, and must not change afterwards.
 func NewWriter(w io.Writer, c *Contents) (*Writer, error) {
-	b := &Writer{w: w, buffer: make([]byte, blockHeader), ledger: ledger{format: c.Format(), sum: sha256.New()}}
+	b := &Writer{w: w, buffer: make([]byte, blockHeader), ledger: newLedger(c)}
+	b.format = c.Format()
 	header := binary.LittleEndian.AppendUint32([]byte(magic), c.headerFormat())
 	header = binary.LittleEndian.AppendUint32(header, crc32.Checksum(header, castagnoli))
+	b.sum.Write(header)
+	b.offset = int64(headerBytes)
 	if err := b.write(header); err != nil {
 		return nil, err
 	}
@@ -55,7 +31,6 @@ func NewWriter(w io.Writer, c *Contents) (*Writer, error) {
 }
 
 func (b *Writer) write(p []byte) error {
-	b.sum.Write(p)
 	if _, err := b.w.Write(p); err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
@@ -86,8 +61,18 @@ func (b *Writer) TenantMissing(reason string) error {
 	return b.TenantEnd(false)
 }
 
-// End writes the last block. The mark must be nil in format 2.
-func (b *Writer) End(mark []byte) error { return b.object(KindEnd, b.end(mark)) }
+// End writes the index, if the file has one, and the End block. The mark must be nil in format 2.
+func (b *Writer) End(mark []byte) error {
+	for len(b.nextPage()) > 0 {
+		if err := b.object(kindPage, b.nextPage()); err != nil {
+			return err
+		}
+	}
+	if err := b.object(KindEnd, b.end(mark, rand.Text())); err != nil || !b.contents.Indexed {
+		return err
+	}
+	return b.block(kindTrailer, append(b.buffer[:blockHeader], b.trailer()...))
+}
 
 // Totals returns the number of versions so far, and the bytes of their keys and values.
 func (b *Writer) Totals() (versions, bytes int64) { return b.total.Versions, b.total.Bytes }
@@ -111,6 +96,6 @@ func (b *Writer) block(kind Kind, block []byte) error {
 	binary.LittleEndian.PutUint64(block[8:], uint64(b.total.Blocks))
 	block[16] = byte(kind)
 	binary.LittleEndian.PutUint32(block, crc32.Checksum(block[4:], castagnoli))
-	b.total.Blocks++
+	b.add(kind, block)
 	return b.write(block)
 }

@@ -28,17 +28,13 @@ type Chain struct {
 	open  []*cursor // open lists the backup files that have keys of the tenant being read, newest first.
 }
 
-// NewChain opens backup files, which must be valid: a full backup, and then its incremental backups in order.
-func NewChain(files ...io.Reader) (*Chain, error) {
+// NewChain merges backup files, which must be valid: a full backup, and then its incremental backups in order.
+func NewChain(files ...format.Blocks) *Chain {
 	c := new(Chain)
 	for _, f := range files {
-		r, err := format.NewReader(f)
-		if err != nil {
-			return nil, err
-		}
-		c.files = append(c.files, &cursor{r: r})
+		c.files = append(c.files, &cursor{r: f})
 	}
-	return c, nil
+	return c
 }
 
 // Tenant advances to a tenant of the newest backup, and returns the tenant's settings. Callers must ask in id order.
@@ -137,7 +133,7 @@ func isNewer(v, than *format.Version) (bool, error) {
 
 // cursor is the read position in one backup file.
 type cursor struct {
-	r      *format.Reader
+	r      format.Blocks
 	tenant *format.Tenant // tenant is the tenant that the cursor is in.
 	ended  bool           // ended is set once the backup file has no more blocks of the current tenant.
 	rule   ring.PartitionRule

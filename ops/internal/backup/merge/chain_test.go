@@ -59,10 +59,7 @@ func fileAt(t *testing.T, moment int64, created map[string]int64, all ...stored)
 // chained returns what a chain of files contains.
 func chained(t *testing.T, ids []string, files ...[]byte) string {
 	t.Helper()
-	c, err := NewChain(backuptest.Readers(files)...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := NewChain(backuptest.Readers(t, files)...)
 	var out []string
 	for _, id := range ids {
 		if _, err := c.Tenant(id); err != nil {
@@ -152,10 +149,7 @@ func TestChainInParts(t *testing.T) {
 	for i := range 2 * PartVersions {
 		all = append(all, stored{"a", fmt.Sprint(i), 1})
 	}
-	c, err := NewChain(backuptest.Readers([][]byte{fileOf(t, map[string]int64{"a": 1}, all...)})...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := NewChain(backuptest.Readers(t, [][]byte{fileOf(t, map[string]int64{"a": 1}, all...)})...)
 	if _, err := c.Tenant("a"); err != nil {
 		t.Fatal(err)
 	}

@@ -61,14 +61,14 @@ func (c *Cursors) Open(files []*source.File, tenant string) (*Chain, error) {
 	}
 	chain := new(Chain)
 	for _, b := range files {
+		if !b.Selects(tenant) {
+			// The file would seem to leave the tenant unchanged, and the chain would yield outdated values.
+			return nil, fmt.Errorf("%s was not opened for tenant %q", b.Path, tenant)
+		}
 		if c.of[b] == nil {
-			file, err := b.Reopen()
+			r, err := b.Reopen()
 			if err != nil {
 				return nil, err
-			}
-			r, err := format.NewReader(file)
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", b.Path, err)
 			}
 			c.of[b] = &cursor{r: r}
 		}

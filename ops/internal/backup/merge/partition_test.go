@@ -23,10 +23,8 @@ func TestChainMergesInTheOrderOfTheRule(t *testing.T) {
 	}
 
 	files := [][]byte{backuptest.TaggedFile(t, "", 1, 1, keys), backuptest.TaggedFile(t, "", 2, 2, keys[:3])}
-	c, err := NewChain(backuptest.Readers(files)...)
-	if err == nil {
-		_, err = c.Tenant("t")
-	}
+	c := NewChain(backuptest.Readers(t, files)...)
+	_, err := c.Tenant("t")
 	if err == nil {
 		_, err = c.Next()
 	}

@@ -43,6 +43,17 @@ func (d directory) Get(_ context.Context, name string) (io.ReadCloser, error) {
 	return os.Open(d.Path(name))
 }
 
+func (d directory) GetRange(_ context.Context, name string, offset, size int64) (io.ReadCloser, error) {
+	f, err := os.Open(d.Path(name))
+	if err != nil {
+		return nil, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.NewSectionReader(f, offset, size), f}, nil
+}
+
 func (d directory) List(context.Context) (all []Object, _ error) {
 	files, err := os.ReadDir(string(d))
 	if err != nil {

@@ -1,6 +1,7 @@
 package objectstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -68,7 +69,8 @@ func temporary(err error) bool {
 	case r.StatusCode >= http.StatusMultipleChoices:
 		return r.StatusCode >= http.StatusInternalServerError && r.StatusCode != http.StatusNotImplemented
 	}
-	return !errors.As(err, new(*tls.CertificateVerificationError)) && !errors.Is(err, http.ErrSchemeMismatch)
+	return !errors.As(err, new(*tls.CertificateVerificationError)) && !errors.Is(err, http.ErrSchemeMismatch) &&
+		!errors.Is(err, ErrNoRanges)
 }
 
 // explain adds to an error of the S3 library what a user needs to know.
@@ -109,41 +111,60 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 }
 
 func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	d := &download{ctx: ctx, bucket: b, name: name}
+	return b.download(ctx, name, 0, 0)
+}
+
+func (b *bucket) GetRange(ctx context.Context, name string, offset, size int64) (io.ReadCloser, error) {
+	return b.download(ctx, name, offset, offset+size)
+}
+
+func (b *bucket) download(ctx context.Context, name string, offset, end int64) (io.ReadCloser, error) {
+	d := &download{ctx: ctx, bucket: b, name: name, offset: offset, end: end}
 	if err := b.do(ctx, "read", name, d.request); err != nil {
 		return nil, err
 	}
 	return d, nil
 }
 
-// download reads an object, and resumes after a broken connection. Broken connections are normal in a restore,
-// which may leave an incremental backup unread for long while reading the full backup.
+// download reads an object or a range, and resumes after a broken connection. Broken connections are normal in a
+// restore, which may leave an incremental backup unread for long while reading the full backup.
 type download struct {
-	ctx          context.Context
-	bucket       *bucket
-	name         string
-	body         io.ReadCloser // body is nil after a failure.
-	offset, size int64
+	ctx    context.Context
+	bucket *bucket
+	name   string
+	body   io.ReadCloser // body is nil after a failure.
+	// The bytes from offset to end are left to read. For a whole object, end is 0 until the first response.
+	offset, end int64
 }
 
-// request asks for the rest of the object.
+// request asks for the bytes that are left.
 func (d *download) request() error {
 	var opts minio.GetObjectOptions
-	if d.offset > 0 {
-		if err := opts.SetRange(d.offset, 0); err != nil {
+	if d.end > 0 {
+		if err := opts.SetRange(d.offset, d.end-1); err != nil {
 			return err
 		}
 	}
-	body, info, _, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, opts)
-	if err == nil {
-		d.body = body
-		d.size = d.offset + info.Size
+	body, info, header, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, opts)
+	if err != nil {
+		return err
 	}
-	return err
+	if d.end == 0 {
+		d.end = info.Size
+	}
+
+	// HTTP permits a server to ignore the range, and to send the whole object.
+	sent := cmp.Or(header.Get("Content-Range"), fmt.Sprintf("bytes 0-%d/%d", info.Size-1, info.Size))
+	if want := fmt.Sprintf("bytes %d-%d", d.offset, d.end-1); !strings.HasPrefix(sent, want+"/") {
+		_ = body.Close() // The wrong range matters more than an error of Close.
+		return fmt.Errorf("%w: found %s, expected %s", ErrNoRanges, sent, want)
+	}
+	d.body = body
+	return nil
 }
 
 func (d *download) Read(p []byte) (n int, err error) {
-	if d.offset == d.size {
+	if d.offset == d.end {
 		return 0, io.EOF
 	}
 	err = d.bucket.do(d.ctx, "read", d.name, func() (err error) {

@@ -2,6 +2,7 @@ package objectstore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,6 +13,9 @@ import (
 // ReadsAtOnce is how many small objects a caller should read at the same time. A bucket keeps as many connections.
 const ReadsAtOnce = 4
 
+// ErrNoRanges means that a server was asked for a range of an object, and has responded with other bytes.
+var ErrNoRanges = errors.New("the server does not send the requested range")
+
 // Store is a flat collection of objects: a directory, or a prefix in a bucket. A store needs no locks and no
 // conditional writes, because each name is written once. All methods are safe for concurrent
 // use, and errors name the object.
@@ -21,6 +25,9 @@ type Store interface {
 	Put(ctx context.Context, name string, write func(io.Writer) error) error
 	// Get reads an object. The error for a missing object wraps fs.ErrNotExist.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
+	// GetRange reads size bytes of an object, from an offset on. The size must be positive, and the object must have
+	// those bytes. The error can also wrap ErrNoRanges.
+	GetRange(ctx context.Context, name string, offset, size int64) (io.ReadCloser, error)
 	// List returns all objects, in any order.
 	List(ctx context.Context) ([]Object, error)
 	// Delete removes an object. A missing object is no error.

@@ -3,6 +3,7 @@ package restore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -69,6 +70,9 @@ func (r *job) read(ctx context.Context, path string, see func(string, []*format.
 			}
 		}
 	})
+	if part, ok := errors.AsType[*format.PartError](err); ok && part.Tenant != r.opts.Tenant && path != "-" {
+		return nil, fmt.Errorf("%w; a restore with -tenant reads only that tenant's part", err)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -198,6 +198,9 @@ func Run(
 // readAll opens and verifies the files.
 func (r *job) readAll(ctx context.Context) error {
 	r.Stdin = r.opts.Stdin
+	if r.opts.Tenant != "" && !r.opts.check { // A check finds damage to any tenant.
+		r.Tenants = []string{r.opts.Tenant}
+	}
 	r.findings = map[*source.File]findings{}
 	if err := r.ReadIdentities(r.opts.IdentityFiles); err != nil {
 		return err
@@ -233,8 +236,7 @@ func (r *job) checkSelection(ctx context.Context) error {
 	switch id := r.opts.Tenant; {
 	case id == "" || last.Has(id):
 	case last.Totals[id] == nil:
-		return r.suggestTenant(ctx, id, fmt.Errorf("%s does not contain tenant %q; it contains %s",
-			last.Path, id, cmp.Or(human.Enumerate("and", last.IDs()...), "no tenant")))
+		return r.suggestTenant(ctx, id, r.lacksTenant(id))
 	case last.Totals[id].Gone:
 		return r.suggestTenant(ctx, id,
 			fmt.Errorf("%s lacks tenant %q, which was deleted during the backup", last.Path, id))
@@ -304,16 +306,13 @@ func (r *job) reopen() (_ tenantOpener, err error) {
 	if r.catchUp != nil {
 		return r.openChanges, nil
 	}
-	files := make([]io.Reader, len(r.files))
+	files := make([]format.Blocks, len(r.files))
 	for i, b := range r.files {
 		if files[i], err = b.Reopen(); err != nil {
 			return nil, err
 		}
 	}
-	chain, err := merge.NewChain(files...)
-	if err != nil {
-		return nil, err
-	}
+	chain := merge.NewChain(files...)
 	return func(_ context.Context, id string) (*format.Tenant, versionSource, error) {
 		settings, err := r.openTenant(chain, id)
 		if err != nil {

@@ -133,9 +133,8 @@ func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
 		r.files = append(r.files, checked)
 	}
 
-	chain, err := merge.NewChain(backuptest.Readers(files)...)
-	must(err)
-	_, err = r.openTenant(chain, "t")
+	chain := merge.NewChain(backuptest.Readers(t, files)...)
+	_, err := r.openTenant(chain, "t")
 	must(err)
 	merged, err := chain.Next()
 	must(err)

@@ -29,6 +29,33 @@ func Inherit(files []*File) {
 	}
 }
 
+// AllIDs returns the sorted ids of the tenants that a chain names, also of those that are not selected. It may read the
+// files' indexes, and is meant for messages.
+func AllIDs(files []*File) ([]string, error) {
+	last := files[len(files)-1]
+	if len(last.selected) == 0 {
+		return last.IDs(), nil
+	}
+	var ids, deleted []string
+	for _, b := range slices.Backward(files) {
+		named, err := b.named()
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", b.Path, err)
+		}
+		for _, id := range named {
+			if !slices.Contains(deleted, id) {
+				ids = append(ids, id)
+			}
+		}
+		if !b.Contents.Sparse {
+			break
+		}
+		deleted = append(deleted, b.Contents.Deleted...)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}
+
 // CheckChain returns an error unless the files are a full backup and its incremental backups, in order.
 func CheckChain(files []*File) error {
 	for i, b := range files {

@@ -1,7 +1,6 @@
 package source
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,19 +17,29 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/progress"
 )
 
-// File is a backup that was read completely and is valid.
+// File is a backup that was read and is valid. With Opener.Tenants, it describes only those tenants, as if the backup
+// had no others.
 type File struct {
 	Path     string // Path names the backup in messages.
 	Contents *format.Contents
-	End      *format.End
+	End      *format.End                  // End has the totals of all tenants, whether selected or not.
 	Totals   map[string]*format.TenantEnd // Totals has the totals of each tenant, by id.
 	Settings map[string]*format.Tenant    // Settings has the settings of each tenant, by id.
 
-	again func() (io.Reader, error)
+	selected []string // selected is the sorted Opener.Tenants.
+	again    func() (format.Blocks, error)
+	named    func() ([]string, error) // named returns the ids of all tenants that the backup names.
 }
 
-// Reopen reads the decrypted backup from its start. The file must come from Opener.Verify.
-func (b *File) Reopen() (io.Reader, error) { return b.again() }
+// Reopen reads the backup from its start. It may pass over the tenants that are not selected. The file must come from
+// Opener.Verify.
+func (b *File) Reopen() (format.Blocks, error) { return b.again() }
+
+// Selects reports whether the file was opened for a tenant. It says nothing of other tenants, not even their absence.
+func (b *File) Selects(id string) bool {
+	_, found := slices.BinarySearch(b.selected, id)
+	return found || len(b.selected) == 0
+}
 
 // Has reports whether a tenant can be restored from the backup.
 func (b *File) Has(id string) bool {
@@ -44,39 +53,75 @@ func Verify(
 	ctx context.Context, reporter progress.Reporter, path string, input io.Reader, command string,
 	each func(*format.Block),
 ) (*File, error) {
-	b := &File{Path: path, Totals: map[string]*format.TenantEnd{}, Settings: map[string]*format.Tenant{}}
+	reader, err := format.NewReader(input)
+	if err != nil {
+		return nil, explain(err, path, command)
+	}
+	b := &File{Path: path}
+	if err := b.verify(ctx, reporter, reader, sizeOf(input), each); err != nil {
+		return nil, explain(err, path, command)
+	}
+	return b, nil
+}
+
+// verify reads all blocks, fills in b, and calls each (if not nil) with the blocks that concern the selected tenants.
+// The size is that of the blocks in bytes, or 0 if it is unknown.
+func (b *File) verify(
+	ctx context.Context, reporter progress.Reporter, blocks format.Blocks, size int64, each func(*format.Block),
+) error {
 	var done atomic.Int64
 	total := ""
-	if size := sizeOf(input); size != 0 {
+	if size != 0 {
 		total = " of " + human.Size(size)
 	}
 	defer reporter.Show(progress.Func(func() string { return "checked " + human.Size(done.Load()) + total }))()
-	reader, err := format.NewReader(input)
-	for err == nil && ctx.Err() == nil {
-		var block *format.Block
-		if block, err = reader.Next(); err != nil {
-			break
+
+	b.Totals = map[string]*format.TenantEnd{}
+	b.Settings = map[string]*format.Tenant{}
+	selected := true // selected is false within the part of another tenant.
+	for ctx.Err() == nil {
+		block, err := blocks.Next()
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
 		}
-		done.Store(block.Offset)
-		switch block.Kind {
-		case format.KindContents:
-			b.Contents = block.Contents
-		case format.KindTenant:
-			b.Settings[block.Tenant.ID] = block.Tenant
-		case format.KindTenantEnd:
-			b.Totals[block.TenantEnd.ID] = block.TenantEnd
-		case format.KindEnd:
-			b.End = block.End
+		done.Add(block.Size)
+		if block.Kind == format.KindTenant {
+			selected = b.Selects(block.Tenant.ID)
 		}
+		if !selected && block.Kind != format.KindEnd {
+			continue
+		}
+		b.note(block)
 		if each != nil {
 			each(block)
 		}
 	}
-	damage := (*format.DamageError)(nil)
-	if errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, objectstore.PartialSuffix) {
-		err = fmt.Errorf("%w: the backup was interrupted; run it again", err)
+	return ctx.Err()
+}
+
+// note keeps what a block says of the backup or of a selected tenant.
+func (b *File) note(block *format.Block) {
+	switch block.Kind {
+	case format.KindContents:
+		all := block.Contents.Tenants
+		if b.named == nil {
+			b.named = func() ([]string, error) { return all, nil }
+		}
+		b.Contents = new(*block.Contents)
+		b.Contents.Tenants = slices.DeleteFunc(slices.Clone(all), func(id string) bool { return !b.Selects(id) })
+	case format.KindTenant:
+		b.Settings[block.Tenant.ID] = block.Tenant
+	case format.KindTenantEnd:
+		b.Totals[block.TenantEnd.ID] = block.TenantEnd
+	case format.KindEnd:
+		b.End = block.End
 	}
-	err = cmp.Or(err, ctx.Err())
+}
+
+// explain adds the path and advice to the error of a verification.
+func explain(err error, path, command string) error {
 	if other, ok := errors.AsType[*format.NotBackupError](err); ok {
 		err = fmt.Errorf("%s is %w", path, err)
 		if unpack := unpackers[other.Compressed]; unpack != "" {
@@ -85,12 +130,13 @@ func Verify(
 			}
 			err = fmt.Errorf("%w; decompress it first: %s | %s", err, unpack, command)
 		}
-		return nil, err
+		return err
 	}
-	if err != io.EOF {
-		return nil, fmt.Errorf("%s: %w", path, err)
+	damage := (*format.DamageError)(nil)
+	if errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, objectstore.PartialSuffix) {
+		err = fmt.Errorf("%w: the backup was interrupted; run it again", err)
 	}
-	return b, nil
+	return fmt.Errorf("%s: %w", path, err)
 }
 
 // sizeOf returns the size of a backup in bytes, or 0 if it is unknown.

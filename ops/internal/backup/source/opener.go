@@ -2,9 +2,12 @@ package source
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"sync"
 
 	"filippo.io/age"
 
@@ -15,13 +18,30 @@ import (
 )
 
 // Opener opens, decrypts and verifies backups, from a store or from files. The caller must close it.
+// Verify is safe for concurrent use while the exported fields do not change.
 type Opener struct {
 	Stdin     io.Reader                    // Stdin is read for the path "-".
 	Store     objectstore.Store            // Store is nil if the paths name plain files.
 	Manifests map[string]*archive.Manifest // Manifests maps the paths of the store's backups to the manifests.
+	// Tenants selects the tenants to read, in any order. Without any, all are read. Of a backup with an index, only
+	// their parts are downloaded and verified. Any other backup, and standard input, is still verified as a whole.
+	Tenants []string
 
 	identities []age.Identity
-	opened     []io.Closer
+
+	mu      sync.Mutex
+	closers []io.Closer
+	kept    int64 // kept counts the bytes of the parts that stay in memory.
+}
+
+// opened is a backup that is ready to be verified.
+type opened struct {
+	first      format.Blocks
+	size       int64     // size is that of first in bytes, or 0 if it is unknown.
+	afterFirst io.Closer // afterFirst, unless nil, frees what only first needs.
+
+	again func() (format.Blocks, error) // See File for again and named, which may be nil.
+	named func() ([]string, error)
 }
 
 // ReadIdentities reads files with the secret keys for encrypted backups.
@@ -40,16 +60,48 @@ func (o *Opener) ReadIdentities(files []string) error {
 func (o *Opener) Verify(
 	ctx context.Context, reporter progress.Reporter, path, command string, each func(*format.Block),
 ) (*File, error) {
-	first, again, err := o.open(ctx, path)
+	b := &File{Path: DisplayName(path), selected: slices.Compact(slices.Sorted(slices.Values(o.Tenants)))}
+	backup, err := o.openParts(ctx, path, b.selected)
+	if errors.Is(err, errReadWhole) {
+		backup, err = o.openWhole(ctx, path, command)
+	}
 	if err != nil {
 		return nil, err
 	}
-	b, err := Verify(ctx, reporter, DisplayName(path), first, command, each)
-	if err != nil {
-		return nil, err
+	if backup.afterFirst != nil {
+		defer backup.afterFirst.Close()
 	}
-	b.again = again
+
+	b.again = backup.again
+	b.named = backup.named
+	if err := b.verify(ctx, reporter, backup.first, backup.size, each); err != nil {
+		return nil, explain(err, b.Path, command)
+	}
 	return b, nil
+}
+
+// openWhole opens a backup for reading all its bytes.
+func (o *Opener) openWhole(ctx context.Context, path, command string) (*opened, error) {
+	input, reopen, err := o.open(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	first, err := format.NewReader(input)
+	if err != nil {
+		return nil, explain(err, DisplayName(path), command)
+	}
+	again := func() (format.Blocks, error) {
+		input, err := reopen()
+		if err != nil {
+			return nil, err
+		}
+		r, err := format.NewReader(input)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", DisplayName(path), err)
+		}
+		return r, nil
+	}
+	return &opened{first: first, size: sizeOf(input), again: again}, nil
 }
 
 // PeekID reads only the id of a backup file.
@@ -91,7 +143,7 @@ func (o *Opener) open(
 			if err != nil {
 				return nil, err
 			}
-			o.opened = append(o.opened, object)
+			o.closeLater(object)
 			return plain(object, m.Size)
 		}
 		first, err = again()
@@ -102,7 +154,7 @@ func (o *Opener) open(
 	if err != nil {
 		return nil, nil, err
 	}
-	o.opened = append(o.opened, f)
+	o.closeLater(f)
 	first, err = plain(input, sizeOf(input))
 	return first, func() (io.Reader, error) {
 		if _, err := f.Seek(0, io.SeekStart); err != nil {
@@ -112,9 +164,15 @@ func (o *Opener) open(
 	}, err
 }
 
+func (o *Opener) closeLater(c io.Closer) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.closers = append(o.closers, c)
+}
+
 // Close closes all that o has opened.
 func (o *Opener) Close() {
-	for _, f := range o.opened {
+	for _, f := range o.closers {
 		_ = f.Close() // Closing a file that was only read loses nothing.
 	}
 }

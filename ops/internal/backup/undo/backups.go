@@ -22,7 +22,7 @@ import (
 
 // readBackups chooses and verifies the two backups, and stores their differences.
 func (u *job) readBackups(ctx context.Context, paths []string, cluster *pb.BeginBackupResponse) (err error) {
-	a := &source.Opener{Stdin: u.opts.Stdin}
+	a := &source.Opener{Stdin: u.opts.Stdin, Tenants: []string{u.opts.Tenant}}
 	defer a.Close()
 	if err := a.ReadIdentities(u.opts.IdentityFiles); err != nil {
 		return err
@@ -134,7 +134,7 @@ func filesOf(last *archive.Entry, files map[*archive.Entry]*source.File) (chain 
 	return chain
 }
 
-// verify reads all of the backup paths[i].
+// verify reads the tenant's part of the backup paths[i].
 func (u *job) verify(ctx context.Context, a *source.Opener, paths []string, i int) (*source.File, error) {
 	piped := slices.Clone(paths)
 	piped[i] = "-"
