@@ -126,7 +126,7 @@ func (x *Index) readNew(ctx context.Context, names []string) (added []*Entry, _ 
 		}
 		e.Name = name
 		e.Time = backupObject{o, e.Label}.made()
-		reads.Go(func() error { return e.read(ctx, x.store) })
+		reads.Go(func() error { return e.read(ctx, x.store, o.Size) })
 	}
 	return added, reads.Wait()
 }
@@ -210,7 +210,7 @@ func (x *Index) ReadNextPlace(ctx context.Context) (Place, error) {
 		return p, nil
 	}
 	last := &Entry{Manifest: Manifest{Name: slices.MaxFunc(manifests, byModified).Backup}}
-	err := last.read(ctx, x.store)
+	err := last.read(ctx, x.store, x.objects[last.Name+ManifestSuffix].Size)
 	p.Number = max(p.Number, last.Number+1)
 	return p, err
 }

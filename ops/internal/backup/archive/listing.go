@@ -108,9 +108,10 @@ func (l Listing) NextPlace() (p Place) {
 	return p
 }
 
-// read fills the entry from the manifest. The entry stays unchanged if another command has just removed the manifest.
-func (e *Entry) read(ctx context.Context, store objectstore.Store) error {
-	switch m, err := ReadManifest(ctx, store, e.Name); {
+// read fills the entry from its manifest of size bytes. The entry stays unchanged if another command has just removed
+// the manifest.
+func (e *Entry) read(ctx context.Context, store objectstore.Store, size int64) error {
+	switch m, err := readSummary(ctx, store, e.Name, size); {
 	case errors.Is(err, fs.ErrNotExist):
 	case errors.Is(err, ErrUnreadable):
 		e.Problem = err.Error()

@@ -134,6 +134,8 @@ type Base struct {
 // backup miss keys.
 type storedManifest struct {
 	Format int `json:"format"`
+	// Summary comes early, so that it can be read alone; see summaryOf.
+	Summary *storedManifest `json:"summary,omitempty"`
 	// Checksum is the hexadecimal SHA-256 of the JSON in the field Backup, without white space.
 	Checksum string          `json:"checksum"`
 	Backup   json.RawMessage `json:"backup"`
@@ -149,9 +151,20 @@ func (m *Manifest) DataObject() string {
 
 // WriteManifest stores a manifest, and so adds its backup to the store.
 func WriteManifest(ctx context.Context, store objectstore.Store, m *Manifest) error {
-	body, err := json.Marshal(m)
+	stored, err := encodeManifest(m)
 	if err != nil {
 		return err
+	}
+	if stored.Summary, err = summaryOf(m); err != nil {
+		return err
+	}
+	return store.Put(ctx, m.Name+ManifestSuffix, func(w io.Writer) error { return json.NewEncoder(w).Encode(stored) })
+}
+
+func encodeManifest(m *Manifest) (*storedManifest, error) {
+	body, err := json.Marshal(m)
+	if err != nil {
+		return nil, err
 	}
 	version := firstManifestFormat
 	if m.OneMoment || len(m.Missing) > 0 {
@@ -163,9 +176,7 @@ func WriteManifest(ctx context.Context, store objectstore.Store, m *Manifest) er
 	if m.Base != nil && m.Base.IndexSHA256 != "" {
 		version = manifestFormat
 	}
-	return store.Put(ctx, m.Name+ManifestSuffix, func(w io.Writer) error {
-		return json.NewEncoder(w).Encode(storedManifest{version, fmt.Sprintf("%x", sha256.Sum256(body)), body})
-	})
+	return &storedManifest{Format: version, Checksum: fmt.Sprintf("%x", sha256.Sum256(body)), Backup: body}, nil
 }
 
 // ErrUnreadable means that a manifest is damaged, or comes from a newer release than this program.

@@ -140,6 +140,11 @@ func Check(
 	if err := r.readAll(ctx); err != nil {
 		return nil, err
 	}
+	for _, m := range r.Manifests { // A listing reads only the beginning of a large manifest.
+		if _, err := archive.ReadManifest(ctx, r.Store, m.Name); err != nil {
+			return nil, err
+		}
+	}
 	results := make([]CheckResult, len(r.files))
 	for i, b := range r.files {
 		for _, id := range b.Contents.Tenants {

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -94,6 +95,22 @@ func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
 	storeFile(t, store, storeNext(t, store, nil), incremental)
 	_, err := Check(t.Context(), []string{store.Path("")}, Options{}, progress.Silent{})
 	if err == nil || !strings.Contains(err.Error(), "only what has changed") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestCheckReadsAllOfALargeManifest(t *testing.T) {
+	store := backuptest.EmptyStore(t)
+	m := storeNext(t, store, nil)
+	m.Base.IndexSHA256 = "any"
+	m.Base.Tenants = slices.Repeat([]*format.Tenant{{ID: "t"}}, 500)
+	must.Succeed(t, archive.WriteManifest(t.Context(), store, m))
+	path := store.Path(m.Name + archive.ManifestSuffix)
+	text := must.Value(os.ReadFile(path))(t)
+	text[len(text)/2] ^= 1
+	must.Succeed(t, os.WriteFile(path, text, 0o600))
+	_, err := Check(t.Context(), []string{store.Path("")}, Options{}, progress.Silent{})
+	if !errors.Is(err, archive.ErrUnreadable) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -164,6 +164,12 @@ func TestSmallTenantAmongTenThousandCostsLittle(t *testing.T) {
 		s.add(true, sizes)
 		s.expect(true, map[string]int{"customer-5000": 100})
 		s.expectCost(10, 400<<10)
+
+		listed := must.Value(archive.List(s.Context(), s))(s)[0]
+		s.expectCost(11, 410<<10)
+		if listed.Problem != "" || listed.IndexSHA256() != s.chain[0].IndexSHA256() {
+			s.Errorf("the listing has %+v", listed)
+		}
 	})
 }
 
@@ -242,8 +248,15 @@ func TestObjectOfAnotherManifestIsRefused(t *testing.T) {
 
 func TestStoreWithoutRangesIsReadAsAWhole(t *testing.T) {
 	eachSite(t, func(s *site) {
-		s.add(true, map[string]int{"a": 1, "b": 2})
+		sizes := map[string]int{}
+		for i := range 200 {
+			sizes[fmt.Sprint(i)] = i
+		}
+		s.add(true, sizes)
 		s.noRanges = true
-		s.expect(true, map[string]int{"b": 2})
+		s.expect(true, map[string]int{"2": 2})
+		if problem := must.Value(archive.List(s.Context(), s))(s)[0].Problem; problem != "" {
+			s.Error(problem)
+		}
 	})
 }
