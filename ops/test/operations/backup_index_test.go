@@ -29,8 +29,10 @@ func TestBackup_IndexBeginsWithTheFinishOfTheUpgrade(t *testing.T) {
 		s.expect("formats of a minute backup", s.formats(s.backUp(true)), "4 3")
 
 		s.FinishUpgrade()
+		s.made = nil // The finish forces a full backup.
+		s.expect("formats after the finish", s.formats(s.backUp(false)), "5 4")
 		s.add("third", "shop")
-		s.expect("formats after the finish", s.formats(s.backUp(true)), "5 4")
+		s.backUp(true)
 
 		// The tenant is not in the last backup, whose data therefore does not matter.
 		s.Put("k", "v")

@@ -237,8 +237,8 @@ type End struct {
 	// Mark is an opaque position from the coordinator. The next incremental backup exports the changes after Mark.
 	Mark []byte `json:"mark,omitempty"`
 	Root *root  `json:"index,omitempty"` // Root is nil if the file has no index.
-	// IndexSHA256 is the hexadecimal checksum of the End block of a file with an index, and otherwise empty. Through the
-	// index, it covers every part. The trailer stores this field.
+	// IndexSHA256 is the hexadecimal checksum of the End block of a file with an index, and otherwise empty. Through
+	// the index, it covers every part. The trailer stores this field.
 	IndexSHA256 string `json:"-"`
 }
 

@@ -20,7 +20,8 @@ func indexedFile(t testing.TB, id, value string, tenants ...string) []byte {
 	for _, tenant := range tenants {
 		steps = append(steps, func(w *Writer) error {
 			put := func(key string) error {
-				return w.Versions(&Versions{Versions: []*Version{{Key: key, Head: head(1, false), Value: []byte(value)}}})
+				v := &Version{Key: key, Head: head(1, false), Value: []byte(value)}
+				return w.Versions(&Versions{Versions: []*Version{v}})
 			}
 			return errors.Join(w.Tenant(&Tenant{ID: tenant}), put(tenant+"1"), put(tenant+"2"), w.TenantEnd(false))
 		})
