@@ -68,7 +68,7 @@ func (c *coordinator) recordAdmin(a *entry.Admin) entry.AuditWait {
 // closes later: the engine reports the keys of a transaction after the response.
 func (c *coordinator) startAudit() {
 	c.audit = logging.NewAudit(c.output, c.guard.Audit)
-	c.writes = writelog.New(c.audit.WriteLines)
+	c.writes = writelog.New(c.audit.WriteLines, func() time.Time { return c.core.Load().wall() })
 	c.onClose("log of writes", func() error { return c.audit.CloseWriteLog(c.writes) })
 	c.metrics.Counter("coordinator_audit_dropped_lines_total",
 		"Lines that the audit log lacks, because its queue was full or its output failed.",

@@ -65,6 +65,13 @@ func (g *Gate) logFailure(c *Call) {
 	}
 }
 
+// markBackup marks the log at the end of a backup, so that a copy from right afterwards is known to reach that far.
+func (g *Gate) markBackup(c *Call) {
+	if g.opts.Writes != nil && c.Err == nil && c.Method.Name == "EndBackup" {
+		g.opts.Writes.Mark()
+	}
+}
+
 // request returns the Call that is reported for the operation, and that knows the sender.
 func (o *Operation) request() *Call {
 	if o.blockingCtx != nil {

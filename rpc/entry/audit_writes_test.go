@@ -37,16 +37,16 @@ func TestWriteInDoubtGetsOneLineWithoutAVersion(t *testing.T) {
 	log := writelog.New(func(lines []byte) error {
 		text += string(lines)
 		return nil
-	})
+	}, time.Now)
 	loggedWrite(t, log, "shop", coord.Failed(coord.InDoubt, coord.ErrNoQuorum))()
 	must.Succeed(t, log.Close(t.Context()))
-	if strings.Count(text, "\n") != 1 || !strings.Contains(text, `"key":"k","version":"","outcome":"in_doubt"`) {
+	if strings.Count(text, `"seq"`) != 1 || !strings.Contains(text, `"key":"k","version":"","outcome":"in_doubt"`) {
 		t.Errorf("the log has %q", text)
 	}
 }
 
 func TestLogOfWritesAllocatesNothing(t *testing.T) {
-	log := writelog.New(func([]byte) error { return nil })
+	log := writelog.New(func([]byte) error { return nil }, time.Now)
 	defer log.Close(t.Context())
 	want := testing.AllocsPerRun(1000, loggedWrite(t, nil, "shop", nil))
 	for _, tenant := range []string{"shop", "other"} {

@@ -31,7 +31,7 @@ type Line struct {
 	Duplicate bool           // Duplicate marks a retry that has got the result of an earlier request.
 }
 
-// appendJSON appends the line and a newline. It avoids reflection, because it runs for every write.
+// appendJSON appends the line up to its number. It avoids reflection, because it runs for every write.
 func (l *Line) appendJSON(b []byte, now time.Time) []byte {
 	b = append(b, `{"time":"`...)
 	b = now.UTC().AppendFormat(b, time.RFC3339Nano)
@@ -47,7 +47,6 @@ func (l *Line) appendJSON(b []byte, now time.Time) []byte {
 
 	if l.Key != "" {
 		b = appendKey(b, l.Key)
-		// An empty version is written too. Without the field, an undo would take back anybody's change of the key.
 		b = append(b, `,"version":"`...)
 		b = l.Version.Append(b)
 		b = append(b, '"')
@@ -57,6 +56,14 @@ func (l *Line) appendJSON(b []byte, now time.Time) []byte {
 	if l.Duplicate {
 		b = append(b, `,"duplicate":true`...)
 	}
+	return b
+}
+
+// appendNumber completes a line that appendJSON has begun.
+func appendNumber(b []byte, run string, seq uint64) []byte {
+	b = appendPlainField(b, "run", run)
+	b = append(b, `,"seq":`...)
+	b = strconv.AppendUint(b, seq, 10)
 	return append(b, "}\n"...)
 }
 

@@ -2,12 +2,19 @@
 //
 // No request waits for the output, and the queue is bounded in bytes. Every line is either written, or counted in a
 // report of dropped lines as soon as the output works again. Only the end of the process can lose both.
+//
+// A reader can find every loss, also one that happens behind the output. Each line has the id of the Log, called its
+// run, and the next sequence number, which a dropped line uses up too. Numbers cannot show that the last lines are
+// missing. So from its first line on, a Log that has nothing to write adds a mark with the last number, and a closed
+// Log ends with a mark that says so.
 package writelog
 
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,11 +29,15 @@ const (
 	gatherTime = 20 * time.Millisecond
 	// retryTime is the pause after the output has failed.
 	retryTime = time.Second
+	// runIDLength is the number of random characters in the id of a run.
+	runIDLength = 12
 )
 
 // Log is a queue of lines before an output. A Log is safe for concurrent use.
 type Log struct {
 	output  func(lines []byte) error
+	now     func() time.Time
+	runID   string
 	dropped atomic.Uint64
 
 	wake    chan struct{}
@@ -41,12 +52,17 @@ type Log struct {
 	drops  drops
 	// flushing covers the lines that a flush has taken, and has neither written, reported nor given back to drops.
 	flushing gap
+
+	seq     uint64    // seq is the number of the last line. The first line has 1.
+	latest  time.Time // latest is the latest time of any line.
+	markDue bool
 }
 
-// New starts a Log. The output gets whole lines from one goroutine, and must not keep them.
-func New(output func(lines []byte) error) *Log {
+// New starts a Log. The output gets whole lines from one goroutine, and must not keep them. The function now is
+// the wall clock.
+func New(output func(lines []byte) error, now func() time.Time) *Log {
 	l := &Log{
-		output: output, drops: drops{},
+		output: output, now: now, runID: strings.ToLower(rand.Text()[:runIDLength]), drops: drops{},
 		wake: make(chan struct{}, 1), closing: make(chan struct{}), closed: make(chan error, 1),
 	}
 	go l.run()
@@ -55,7 +71,7 @@ func New(output func(lines []byte) error) *Log {
 
 // Add queues a line with the current time, or drops it if the queue is full. Add never waits for the output.
 func (l *Log) Add(line *Line) {
-	now := time.Now()
+	now := l.now()
 	text := line.appendJSON(make([]byte, 0, 512), now)
 	room := maxQueueBytes
 	if line.Outcome != OK {
@@ -64,6 +80,12 @@ func (l *Log) Add(line *Line) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.seq++
+	text = appendNumber(text, l.runID, l.seq)
+	if now.After(l.latest) {
+		l.latest = now
+	}
+
 	if len(l.queue) == 0 {
 		l.oldest = now
 		l.signal()
@@ -106,7 +128,7 @@ func (l *Log) Gap() []byte {
 
 // waiting returns the gap that the loss of the queue and of the unreported drops would leave. The caller holds mu.
 func (l *Log) waiting() (all gap) {
-	all.add(gap{l.queued, l.oldest, time.Now()})
+	all.add(gap{l.queued, l.oldest, l.now()})
 	for _, g := range l.drops {
 		all.add(*g)
 	}
@@ -124,18 +146,24 @@ func (l *Log) run() {
 	pause := gatherTime
 	for l.await(pause) {
 		pause = gatherTime
-		if err := l.flush(); err != nil {
+		if err := l.flush(false); err != nil {
 			pause = retryTime
 			l.signal() // The loss must be reported even if no further line comes.
 		}
 	}
-	l.closed <- l.flush()
+	l.closed <- l.flush(true)
 }
 
 // await waits until there is something to write, and then pauses. It returns false as soon as the Log closes.
 func (l *Log) await(pause time.Duration) bool {
+	var silence <-chan time.Time
+	if l.hasBegun() {
+		silence = time.After(MarkInterval)
+	}
 	select {
 	case <-l.wake:
+	case <-silence:
+		l.Mark()
 	case <-l.closing:
 		return false
 	}
@@ -147,9 +175,16 @@ func (l *Log) await(pause time.Duration) bool {
 	}
 }
 
-// flush empties the queue. The lines that the output does not take count as dropped.
-func (l *Log) flush() error {
+func (l *Log) hasBegun() bool {
 	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.seq > 0
+}
+
+// flush empties the queue, for the last time if end is set. The lines that the output does not take count as dropped.
+func (l *Log) flush(end bool) error {
+	l.mu.Lock()
+	mark := l.takeMark(end)
 	l.flushing = l.waiting()
 	l.queue, l.spare = l.spare[:0], l.queue
 	l.queued = 0
@@ -160,13 +195,16 @@ func (l *Log) flush() error {
 
 	unwritten, err := l.write(unreported, l.spare)
 	if err == nil {
+		if mark != nil {
+			_ = l.output(mark) // A reader who misses a mark assumes a gap, so this loss needs no report.
+		}
 		return nil
 	}
 
 	lost := bytes.Count(unwritten, []byte("\n"))
 	if lost > 0 {
 		l.dropped.Add(uint64(lost))
-		unreported.add(owner{}, gap{lost, oldest, time.Now()})
+		unreported.add(owner{}, gap{lost, oldest, l.now()})
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,9 +19,10 @@ type record struct {
 	Time, Since                   time.Time
 	Subject, Tenant, Key, Outcome string
 	Dropped                       int
+	LastSeq                       int `json:"last_seq"`
 }
 
-// collect returns a Log whose output first calls before. The records are complete once the Log is closed.
+// collect returns a Log whose output first calls before. The records, which omit marks, are complete after Close.
 func collect(t *testing.T, before func() error) (*Log, *[]record) {
 	records := new([]record)
 	return New(func(lines []byte) error {
@@ -33,10 +34,12 @@ func collect(t *testing.T, before func() error) (*Log, *[]record) {
 			if err := json.Unmarshal(line, &r); err != nil {
 				t.Errorf("%q: %v", line, err)
 			}
-			*records = append(*records, r)
+			if r.LastSeq == 0 {
+				*records = append(*records, r)
+			}
 		}
 		return nil
-	}), records
+	}, time.Now), records
 }
 
 func TestStalledOutputDropsAndCountsLines(t *testing.T) {

@@ -185,7 +185,7 @@ func TestEntriesBeyondTheQueueAreCounted(t *testing.T) {
 }
 
 func addWrites(audit *Audit, lines int) *writelog.Log {
-	writes := writelog.New(audit.WriteLines)
+	writes := writelog.New(audit.WriteLines, time.Now)
 	for range lines {
 		writes.Add(&writelog.Line{Tenant: "shop", Key: strings.Repeat("k", 1000), Outcome: writelog.OK})
 	}
