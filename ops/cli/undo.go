@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +11,6 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/objectstore"
 	"github.com/pairdb/coordinator/ops/internal/backup/undo"
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -24,6 +24,7 @@ type undoCommand struct {
 
 	opts     undo.Options
 	from, to string
+	issuer   string
 }
 
 func (g *undoCommand) command() *cli.Command {
@@ -31,22 +32,31 @@ func (g *undoCommand) command() *cli.Command {
 		Name: "undo", ArgsUsage: "s3://BUCKET/PREFIX/|DIR|FILE...", Usage: "Take back the changes between two backups",
 		Description: `Stop the cause of the mistake, make a backup, and look at the plan:
 
-  coordinator undo s3://backups/pairdb/ -tenant shop -prefix cart/ -plan \
+  coordinator undo s3://backups/pairdb/ -subject deploy-42 -plan \
+    -log audit-1.jsonl -log audit-2.jsonl \
     -from 2026-03-01T12:00:00Z -to 2026-03-01T12:20:00Z
 
-Keys that differ between the two backups get their earlier content back, in the
-live tenant. Keys that were created in between are deleted. That also reverts
-good writes, unless -prefix or -keys excludes their keys.
+With -subject, each key returns to its last version before that token's first
+write, in every tenant in which the token wrote. That needs the whole logs of
+writes of all coordinators. A key is a conflict if no backup holds that version,
+or if somebody else wrote it afterwards.
 
-A key that was written again after the second backup is a conflict, and stays.
-With any conflict, the exit code is 1, and only -skip-conflicts writes the rest.
-An undo is not atomic. If it was interrupted, run the command again.
+Without -subject, all keys of -tenant that differ between the two backups get
+their earlier content back, and those created in between are deleted. That also
+reverts good writes, unless -prefix or -keys excludes their keys.
+
+A key that was written again after the second backup is a conflict too. With any
+conflict, the exit code is 1, and only -skip-conflicts writes the tenant's other
+keys. An undo is not atomic. If it was interrupted, run the command again.
 
 With -json, each key gets a line, which -keys accepts. Of single files, name
-both backups and all that they build on. Needs the admin role if tokens are
-required.`,
+both backups, all that they build on, and those in between. Needs the admin role
+if tokens are required.`,
 		Flags: g.conn.flags("tenant",
-			&cli.StringFlag{Name: "tenant", Local: true, Destination: &g.opts.Tenant, Usage: "tenant `ID`; required"},
+			&cli.StringFlag{
+				Name: "tenant", Local: true, Destination: &g.opts.Tenant,
+				Usage: "tenant `ID`; required without -subject",
+			},
 			stringFlag(&g.from, "from", "a `TIME` before the mistake; selects the last backup up to then"),
 			stringFlag(&g.to, "to", "a `TIME` after the mistake; selects the first backup from then on"),
 			&cli.GenericFlag{
@@ -55,13 +65,23 @@ required.`,
 			},
 			&cli.GenericFlag{
 				Name: "keys", Value: (*texts)(&g.opts.KeyFiles),
-				Usage: "undo only the keys in this `FILE` with lines of a dump or an audit log; can be repeated",
+				Usage: "undo only the keys in this `FILE` with lines of a dump or an undo; can be repeated",
 			},
+			stringFlag(&g.opts.Subject, "subject", "undo only the writes of the tokens with this subject `NAME`"),
+			stringFlag(&g.issuer, "issuer", "the issuer `NAME` of those tokens, if several have the subject"),
+			&cli.GenericFlag{
+				Name: "log", Value: (*texts)(&g.opts.Logs),
+				Usage: "a `FILE` with a coordinator's log of writes, for -subject; can be repeated",
+			},
+			boolFlag(&g.opts.AcceptGaps, "accept-gaps", "proceed although the logs lack lines of the period"),
 			boolFlag(&g.opts.Plan, "plan", "show what would change, and change nothing"),
 			boolFlag(&g.opts.SkipConflicts, "skip-conflicts", "undo the other keys although some conflict"),
 			identityFlag(&g.opts.IdentityFiles),
-			stringFlag(&g.opts.Cluster, "cluster", "choose among the backups of the cluster with this `ID`")),
+			stringFlag(&g.opts.Cluster, "cluster", "use the backups of the cluster with this `ID`")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
+			if cmd.IsSet("issuer") {
+				g.opts.Issuer = &g.issuer // The empty name selects the tokens without an issuer.
+			}
 			if err := g.parse(args(cmd)); err != nil {
 				return err
 			}
@@ -73,11 +93,17 @@ required.`,
 // parse validates the command line, and completes the options.
 func (g *undoCommand) parse(paths []string) error {
 	o := &g.opts
-	files := slices.Concat(paths, o.KeyFiles)
+	files := slices.Concat(paths, o.KeyFiles, o.Logs)
 	stdin := slices.Index(files, "-")
 	switch location := slices.ContainsFunc(paths, objectstore.IsLocation); {
-	case o.Tenant == "":
-		return wrongUsage("undo needs -tenant ID")
+	case o.Subject == "" && (len(o.Logs) > 0 || o.Issuer != nil || o.AcceptGaps):
+		return wrongUsage("-log, -issuer and -accept-gaps need -subject NAME")
+	case o.Subject != "" && len(o.Logs) == 0:
+		return wrongUsage("-subject needs the log of writes of each coordinator: -log FILE")
+	case o.Tenant == "" && o.Subject == "":
+		return wrongUsage("undo needs -tenant ID, or -subject NAME")
+	case o.Tenant == "" && len(o.KeyFiles) > 0:
+		return wrongUsage("-keys needs -tenant ID")
 	case g.from == "" || g.to == "":
 		return wrongUsage("undo needs -from and -to: a time before the mistake, and one after it")
 	case o.From.UnmarshalText([]byte(g.from)) != nil:
@@ -87,16 +113,19 @@ func (g *undoCommand) parse(paths []string) error {
 	case o.To.Before(o.From):
 		return wrongUsage("-from must be before -to")
 	case location && len(paths) > 1:
-		return wrongUsage("a bucket or a directory must be the only argument; each file of keys needs its own -keys")
-	case !location && o.Cluster != "":
-		return wrongUsage("-cluster needs a bucket or a directory")
+		return wrongUsage("a bucket or a directory must be the only argument; each file needs its own -keys or -log")
 	case stdin >= 0 && slices.Contains(files[stdin+1:], "-"):
 		return wrongUsage("only one FILE can be standard input")
 	}
 
+	// A time in whole seconds, as the list of backups shows, covers that entire second.
+	o.Start = o.From
+	o.End = o.To
 	if !strings.ContainsAny(g.from, ".,") {
-		// A time in whole seconds, as the list of backups shows, covers that entire second.
 		o.From = o.From.Add(time.Second - 1)
+	}
+	if !strings.ContainsAny(g.to, ".,") {
+		o.End = o.End.Add(time.Second - 1)
 	}
 	o.To = o.To.Truncate(time.Millisecond) // The moments of backups are truncated likewise.
 	o.Stdin = g.out.stdin
@@ -115,101 +144,53 @@ func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.C
 	if err != nil {
 		return err
 	}
-	if g.out.json {
-		fmt.Fprint(g.out.stderr, g.formatCounts(r)) // Standard output has only the lines that -keys accepts.
-	} else if err := g.out.print(g.formatCounts(r) + formatUndoKeys(r) + g.formatAdvice(cmd, r)); err != nil {
-		return err
-	}
 
-	switch conflicts := r.Counts[undo.ActionConflict]; {
-	case conflicts == 0:
-		return nil
-	case r.Applied:
-		return fmt.Errorf("%s; the other keys are undone", human.Count(conflicts, "conflict"))
-	default:
-		return fmt.Errorf("%s; nothing was written", human.Count(conflicts, "conflict"))
-	}
-}
-
-// formatCounts names the two moments, and counts the keys.
-func (g *undoCommand) formatCounts(r *undo.Result) string {
-	text := fmt.Sprintf("Changes of tenant %s\n  from the backup of %s\n  to the backup of   %s (%s later)\n\n",
-		human.Text(g.opts.Tenant), archive.FormatMoment(r.From), archive.FormatMoment(r.To),
-		r.To.Sub(r.From).Round(time.Second))
-	count := func(n int64, what string) { text += fmt.Sprintf("%9d %s\n", n, what) }
-	if r.Applied {
-		count(r.Counts[undo.ActionRestore], "restored")
-		count(r.Counts[undo.ActionDelete], "deleted")
-	} else {
-		count(r.Counts[undo.ActionRestore], "to restore")
-		count(r.Counts[undo.ActionDelete], "to delete")
-	}
-	count(r.Counts[undo.ActionConflict], "in conflict")
-
-	if n := r.Counts[undo.ActionNone]; n > 0 {
-		count(n, "left alone: already as in the first backup")
-	}
-	if r.Excluded > 0 {
-		count(r.Excluded, "left alone: changed, but not selected")
-	}
-	if r.Unchanged > 0 {
-		count(r.Unchanged, "left alone: named by -keys, but the same in both backups")
-	}
-	return text
-}
-
-// formatUndoKeys lists the first changes of a plan, and the first conflicts.
-func formatUndoKeys(r *undo.Result) (text string) {
-	if !r.Applied && len(r.Examples) > 0 {
-		text += "\nFor example (-json lists all keys):\n"
-		for _, e := range r.Examples {
-			text += fmt.Sprintf("  %s %s\n    now    %s\n    after  %s\n", e.Action, e.Label(), e.To, e.From)
+	var text strings.Builder
+	for i, t := range r.Tenants {
+		if i > 0 {
+			text.WriteString("\n")
+		}
+		text.WriteString(g.formatCounts(r, t))
+		if !g.out.json {
+			text.WriteString(formatUndoKeys(t))
 		}
 	}
-
-	if len(r.Conflicts) > 0 {
-		text += "\nThese keys conflict, and stay as they are:\n"
+	text.WriteString(paragraphs(g.warnings(r)...))
+	if g.out.json {
+		fmt.Fprint(g.out.stderr, text.String()) // Standard output has only the lines that -keys accepts.
+	} else if err := g.out.print(text.String() + g.formatAdvice(cmd, r)); err != nil {
+		return err
 	}
-	for _, c := range r.Conflicts {
-		text += fmt.Sprintf("  %s: %s\n", c.Label(), c.Reason)
-	}
-	if more := r.Counts[undo.ActionConflict] - int64(len(r.Conflicts)); more > 0 {
-		text += fmt.Sprintf("  and %d more (-json lists all keys)\n", more)
-	}
-	return text
+	return g.failure(r)
 }
 
-// formatAdvice says what to do after a check.
-func (g *undoCommand) formatAdvice(cmd *cli.Command, r *undo.Result) string {
-	if r.Applied {
-		return ""
-	}
-	conflicts := r.Counts[undo.ActionConflict] > 0
-	var advice []string
-	if conflicts {
-		advice = append(advice, "If the mistake went on after the second backup, stop it, make a backup, "+
-			"and give a later -to.")
-	}
-	if r.Counts[undo.ActionRestore]+r.Counts[undo.ActionDelete] == 0 {
-		return paragraphs(append(advice, "There is nothing to write.")...)
-	}
-	if len(g.opts.Prefixes)+len(g.opts.KeyFiles) == 0 {
-		advice = append(advice, "Without -prefix or -keys, the good writes of this period are reverted too.")
-	}
-	if conflicts {
-		advice = append(advice, "Nothing was written. To undo only the other keys, which can leave related keys "+
-			"such as indexes inconsistent:")
-	} else {
-		advice = append(advice, "Nothing was written. To undo these changes:")
+// failure returns an error if any tenant has failed, or has a conflict.
+func (g *undoCommand) failure(r *undo.Report) error {
+	var problems []string
+	for _, t := range r.Tenants {
+		conflicts := human.Count(t.Counts[undo.ActionConflict], "conflict")
+		var problem string
+		switch {
+		case t.Err != nil:
+			problem = "failed"
+		case t.Counts[undo.ActionConflict] == 0:
+			continue
+		case t.Applied:
+			problem = conflicts + "; the other keys are undone"
+		default:
+			problem = conflicts + "; nothing was written"
+		}
+		if g.opts.Tenant != "" {
+			return errors.New(problem)
+		}
+		problems = append(problems, fmt.Sprintf("%s (%s)", human.Text(t.Tenant), problem))
 	}
 
-	// The exact moments select the same backups, even if another one is finished meanwhile.
-	next := g.opts
-	next.From = r.From
-	next.To = r.To
-	next.Plan = false
-	next.SkipConflicts = conflicts
-	return paragraphs(advice...) + "  " + next.CommandLine(args(cmd)) + connectionFlags(cmd) + "\n"
+	if len(problems) == 0 {
+		return nil
+	}
+	return fmt.Errorf("problems in %d of %s: %s",
+		len(problems), human.Count(int64(len(r.Tenants)), "tenant"), human.Abridge(problems, ", "))
 }
 
 // connectionFlags repeats the flags with which a command has reached its cluster.

@@ -115,3 +115,12 @@ func OneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // ScreenWidth is the width that all output fits into, unless names are long.
 const ScreenWidth = 80
+
+// Abridge joins the first few texts, and counts the others.
+func Abridge(texts []string, separator string) string {
+	const listed = 10
+	if len(texts) <= listed {
+		return strings.Join(texts, separator)
+	}
+	return fmt.Sprintf("%s%sand %d more", strings.Join(texts[:listed], separator), separator, len(texts)-listed)
+}

@@ -3,6 +3,7 @@
 package operations_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
@@ -29,4 +30,14 @@ func TestPlantedBugs(t *testing.T) {
 			t.Logf("found with %.200s", err)
 		})
 	}
+}
+
+func TestPlantedBugsInUndo(t *testing.T) {
+	mutant.Planted = mutant.UndoesToFirstBackup
+	defer func() { mutant.Planted = mutant.None }()
+	err := tryBadDeploy(t, 1)
+	if err == nil || !strings.Contains(err.Error(), ", want ") {
+		t.Fatalf("no good write was lost: %v", err)
+	}
+	t.Logf("found with %.200s", err)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
+	"github.com/pairdb/coordinator/ops/internal/backup/merge"
 	"github.com/pairdb/coordinator/ops/internal/backup/objectstore"
 	"github.com/pairdb/coordinator/ops/internal/backup/restore"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
@@ -20,15 +23,25 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// readBackups chooses and verifies the two backups, and stores their differences.
-func (u *job) readBackups(ctx context.Context, paths []string, cluster *pb.BeginBackupResponse) (err error) {
-	a := &source.Opener{Stdin: u.opts.Stdin, Tenants: []string{u.opts.Tenant}}
+// readBackups chooses and verifies the backups, and stores the differences of all tenants.
+func (u *job) readBackups(ctx context.Context, paths []string) (err error) {
+	defer func() {
+		u.log.close()
+		u.log = nil // The histories can be large.
+	}()
+	a := &source.Opener{Stdin: u.opts.Stdin}
 	defer a.Close()
+	if u.opts.Tenant != "" {
+		a.Tenants = []string{u.opts.Tenant}
+	}
 	if err := a.ReadIdentities(u.opts.IdentityFiles); err != nil {
 		return err
 	}
+	if err := u.readKeys(ctx); err != nil {
+		return err
+	}
 	if len(paths) == 1 && objectstore.IsLocation(paths[0]) {
-		err = u.openStore(ctx, a, paths[0], cluster.GetClusterId())
+		err = u.openStore(ctx, a, paths[0])
 	} else {
 		err = u.openFiles(ctx, a, paths)
 	}
@@ -41,17 +54,62 @@ func (u *job) readBackups(ctx context.Context, paths []string, cluster *pb.Begin
 	}
 	source.Inherit(u.from)
 	source.Inherit(u.to)
-	if err := u.checkTenant(ctx, paths); err != nil {
-		return err
+
+	// All tenants are checked first, and written last, so that no download waits for the cluster.
+	for _, id := range u.tenantIDs() {
+		u.tenants[id].Err = u.checkTenant(ctx, u.tenants[id], paths)
 	}
-	if of := u.to[0].Contents.Cluster; of != cluster.GetClusterId() {
-		u.reporter.Printf("warning: the backups are of cluster %s, but this is cluster %s", of, cluster.GetClusterId())
+	var cursors merge.Cursors
+	for _, id := range u.tenantIDs() {
+		if t := u.tenants[id]; t.Err == nil {
+			t.Err = u.compare(ctx, t, &cursors)
+		}
 	}
-	return u.compare(ctx, time.UnixMilli(cluster.GetMomentMs()))
+	return ctx.Err()
+}
+
+// selectTenants finds the tenants to undo, once the two moments are known.
+func (u *job) selectTenants(ctx context.Context) error {
+	ids := []string{u.opts.Tenant}
+	if u.opts.Subject != "" {
+		if err := u.findUnlogged(ctx); err != nil {
+			return err
+		}
+		if err := u.readLogs(ctx); err != nil {
+			return err
+		}
+		ids = slices.Collect(maps.Keys(u.log.histories))
+	}
+
+	u.tenants = map[string]*tenant{}
+	for _, id := range ids {
+		u.tenants[id] = &tenant{Result: Result{Tenant: id}}
+	}
+	return nil
+}
+
+// findUnlogged lists the selected tenants in which the subject may have written without leaving a line.
+func (u *job) findUnlogged(ctx context.Context) error {
+	if id := u.opts.Tenant; id != "" {
+		// An error is left to checkTenant, which has better advice.
+		live, err := remote.Call(ctx, u.conn, u.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
+		if err == nil && !live.GetAudit() {
+			u.report.Unlogged = []string{id}
+		}
+		return nil
+	}
+
+	tenants, err := u.conn.Tenants(ctx, false)
+	for _, t := range tenants {
+		if !t.GetAudit() {
+			u.report.Unlogged = append(u.report.Unlogged, t.GetTenantId())
+		}
+	}
+	return err
 }
 
 // openStore finds the two chains in a directory or a bucket. It prefers the backups of the live cluster.
-func (u *job) openStore(ctx context.Context, a *source.Opener, location, live string) (err error) {
+func (u *job) openStore(ctx context.Context, a *source.Opener, location string) (err error) {
 	if a.Store, err = objectstore.Open(ctx, location, u.opts.Timeout); err != nil {
 		return err
 	}
@@ -59,31 +117,65 @@ func (u *job) openStore(ctx context.Context, a *source.Opener, location, live st
 	if err != nil {
 		return err
 	}
-	entries := x.Entries
 	cluster := u.opts.Cluster
-	if cluster == "" && slices.ContainsFunc(entries, func(e *archive.Entry) bool { return e.Cluster == live }) {
-		cluster = live
+	if cluster == "" && slices.ContainsFunc(x.Entries, func(e *archive.Entry) bool { return e.Cluster == u.cluster }) {
+		cluster = u.cluster
 	}
-	entries = slices.DeleteFunc(entries, func(e *archive.Entry) bool {
+	from, to, err := u.choose(slices.DeleteFunc(slices.Clone(x.Entries), func(e *archive.Entry) bool {
 		return e.Readable() && cluster != "" && e.Cluster != cluster
-	})
-	from, to, err := u.choose(entries)
+	}))
 	if err != nil {
 		return fmt.Errorf("%s: %w; see: %s", location, err, human.ShellLine("coordinator", "backup", "list", location))
 	}
-	if err := u.readKeys(ctx); err != nil {
+
+	if err := u.selectTenants(ctx); err != nil {
 		return err
 	}
+	if err := u.loadBetween(ctx, x); err != nil {
+		return err
+	}
+	err = u.readStored(ctx, a, from, to, u.between(x.Entries, from, to))
+	if _, damaged := errors.AsType[*format.DamageError](err); damaged && len(u.tenants) > 1 {
+		return fmt.Errorf("%w; with -tenant, only that tenant's parts must be intact", err)
+	}
+	return err
+}
 
+// readStored verifies the two chains, and inspects the backups in between. It reads each backup once.
+func (u *job) readStored(
+	ctx context.Context, a *source.Opener, from, to *archive.Entry, between []*archive.Entry,
+) (err error) {
+	a.Tenants = u.tenantIDs()
 	a.Manifests = map[string]*archive.Manifest{}
-	files := map[*archive.Entry]*source.File{}
-	for _, e := range slices.Concat(from.Lineage(), to.Lineage()) {
-		if files[e] != nil {
-			continue
+	verify := func(e *archive.Entry, each func(*format.Block)) (*source.File, error) {
+		if !e.Readable() {
+			return nil, errors.New(e.Problem)
 		}
 		path := a.Store.Path(e.DataObject())
 		a.Manifests[path] = &e.Manifest
-		if files[e], err = u.verify(ctx, a, []string{path}, 0); err != nil {
+		return u.verify(ctx, a, []string{path}, 0, each)
+	}
+
+	chains := slices.Concat(from.Lineage(), to.Lineage())
+	files := map[*archive.Entry]*source.File{}
+	for i, e := range between {
+		n := &inspection{job: u, number: int32(i + 1)}
+		b, err := verify(e, n.visit)
+		if slices.Contains(chains, e) {
+			files[e] = b
+		} else if err != nil {
+			err = u.skipBetween(ctx, e, err)
+		}
+		if err = cmp.Or(err, n.err); err != nil {
+			return err
+		}
+	}
+
+	for _, e := range chains {
+		if files[e] != nil {
+			continue
+		}
+		if files[e], err = verify(e, nil); err != nil {
 			return err
 		}
 	}
@@ -98,7 +190,7 @@ func (u *job) openFiles(ctx context.Context, a *source.Opener, paths []string) e
 	files := map[*archive.Entry]*source.File{}
 	byID := map[string]*archive.Entry{}
 	for i := range paths {
-		b, err := u.verify(ctx, a, paths, i)
+		b, err := u.verify(ctx, a, paths, i, nil)
 		if err != nil {
 			return err
 		}
@@ -124,7 +216,16 @@ func (u *job) openFiles(ctx context.Context, a *source.Opener, paths []string) e
 	}
 	u.from = filesOf(from, files)
 	u.to = filesOf(to, files)
-	return u.readKeys(ctx)
+	if err := u.selectTenants(ctx); err != nil {
+		return err
+	}
+	for i, e := range u.between(entries, from, to) {
+		n := &inspection{job: u, number: int32(i + 1)}
+		if err := n.reread(ctx, files[e]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func filesOf(last *archive.Entry, files map[*archive.Entry]*source.File) (chain []*source.File) {
@@ -134,18 +235,20 @@ func filesOf(last *archive.Entry, files map[*archive.Entry]*source.File) (chain 
 	return chain
 }
 
-// verify reads the tenant's part of the backup paths[i].
-func (u *job) verify(ctx context.Context, a *source.Opener, paths []string, i int) (*source.File, error) {
+// verify reads the selected tenants' parts of the backup paths[i].
+func (u *job) verify(
+	ctx context.Context, a *source.Opener, paths []string, i int, each func(*format.Block),
+) (*source.File, error) {
 	piped := slices.Clone(paths)
 	piped[i] = "-"
-	return a.Verify(ctx, u.reporter, paths[i], u.opts.CommandLine(piped), nil)
+	return a.Verify(ctx, u.reporter, paths[i], u.opts.CommandLine(piped), each)
 }
 
 // choose returns the two backups, and records their moments. An unusable backup is an error, because its neighbour
 // would widen the period, and so revert more good writes.
 func (u *job) choose(entries []*archive.Entry) (from, to *archive.Entry, err error) {
+	entries = byTime(entries)
 	entries = slices.DeleteFunc(entries, func(e *archive.Entry) bool { return e.Only != "" && e.Only != u.opts.Tenant })
-	slices.SortStableFunc(entries, func(a, b *archive.Entry) int { return a.Time.Compare(b.Time) })
 	for _, e := range entries {
 		if !e.Time.After(u.opts.From) {
 			from = e
@@ -156,6 +259,8 @@ func (u *job) choose(entries []*archive.Entry) (from, to *archive.Entry, err err
 	}
 
 	switch {
+	case len(entries) == 0 && u.opts.Tenant == "":
+		return nil, nil, errors.New("there are no backups of all tenants; those of one tenant need -tenant")
 	case len(entries) == 0:
 		return nil, nil, fmt.Errorf("there are no backups of tenant %q", u.opts.Tenant)
 	case from == nil:
@@ -179,33 +284,59 @@ func (u *job) choose(entries []*archive.Entry) (from, to *archive.Entry, err err
 	if from.Cluster != to.Cluster {
 		return nil, nil, fmt.Errorf("the backups are of two clusters, %s and %s", from.Cluster, to.Cluster)
 	}
+	// Two clusters can have tenants with the same id and keyspace, as staging and production often do.
+	if to.Cluster != cmp.Or(u.opts.Cluster, u.cluster) {
+		return nil, nil, fmt.Errorf("the backups are of cluster %s, and this is cluster %s; "+
+			"to use them here, give -cluster %[1]s", to.Cluster, u.cluster)
+	}
 
-	u.result.From = from.Time
-	u.result.To = to.Time
+	u.setPeriod(from.Time, to.Time)
 	return from, to, nil
 }
 
+func byTime(entries []*archive.Entry) []*archive.Entry {
+	entries = slices.Clone(entries)
+	slices.SortStableFunc(entries, func(a, b *archive.Entry) int { return a.Time.Compare(b.Time) })
+	return entries
+}
+
+// setPeriod records the moments of the two backups, and the period of the subject's writes between them.
+func (u *job) setPeriod(from, to time.Time) {
+	r := &u.report
+	r.From = from
+	r.To = to
+	r.Start = from
+	r.End = to
+	if u.opts.Start.After(from) {
+		r.Start = u.opts.Start
+	}
+	if !u.opts.End.IsZero() && u.opts.End.Before(to) {
+		r.End = u.opts.End
+	}
+}
+
 // checkTenant fails unless both backups hold the live tenant, and not a former one with its id.
-func (u *job) checkTenant(ctx context.Context, paths []string) error {
-	id := u.opts.Tenant
+func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error {
+	id := t.Tenant
 	from := u.from[len(u.from)-1]
 	to := u.to[len(u.to)-1]
 	if !from.Has(id) {
-		return fmt.Errorf("the backup of %s lacks tenant %q", archive.FormatMoment(u.result.From), id)
+		return fmt.Errorf("the backup of %s lacks tenant %q; if the tenant is newer, give a later -from",
+			archive.FormatMoment(u.report.From), id)
 	}
 	first := from.Settings[id]
-	u.keyspace = cmp.Or(first.Keyspace, id)
+	t.keyspace = cmp.Or(first.Keyspace, id)
 
 	live, err := remote.Call(ctx, u.conn, u.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
 	switch second := to.Settings[id]; {
 	case status.Code(err) == codes.NotFound:
-		return fmt.Errorf("%w; %s", err, u.suggestRestore(paths))
+		return fmt.Errorf("%w; %s", err, u.suggestRestore(id, paths))
 	case err != nil:
 		return err
-	case live.GetKeyspace() != u.keyspace, to.Has(id) && cmp.Or(second.Keyspace, id) != u.keyspace:
-		return fmt.Errorf("tenant %q was deleted and created again; %s", id, u.suggestRestore(paths))
+	case live.GetKeyspace() != t.keyspace, to.Has(id) && cmp.Or(second.Keyspace, id) != t.keyspace:
+		return fmt.Errorf("tenant %q was deleted and created again; %s", id, u.suggestRestore(id, paths))
 	case !to.Has(id):
-		return fmt.Errorf("the backup of %s lacks tenant %q", archive.FormatMoment(u.result.To), id)
+		return fmt.Errorf("the backup of %s lacks tenant %q", archive.FormatMoment(u.report.To), id)
 	case first.PartitionBy != second.PartitionBy:
 		return errors.New("the two backups disagree about the tenant's partition rule")
 	}
@@ -213,12 +344,12 @@ func (u *job) checkTenant(ctx context.Context, paths []string) error {
 }
 
 // suggestRestore says how to get the keys of the first backup without an undo.
-func (u *job) suggestRestore(paths []string) string {
+func (u *job) suggestRestore(id string, paths []string) string {
 	o := restore.Options{
-		Tenant: u.opts.Tenant, Into: "NEW", Create: true, IdentityFiles: u.opts.IdentityFiles, Cluster: u.opts.Cluster,
+		Tenant: id, Into: "NEW", Create: true, IdentityFiles: u.opts.IdentityFiles, Cluster: u.opts.Cluster,
 	}
 	if objectstore.IsLocation(paths[0]) {
-		o.At = u.result.From
+		o.At = u.report.From
 	} else {
 		paths = nil
 		for _, b := range u.from {

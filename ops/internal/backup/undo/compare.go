@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/backup/merge"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -20,31 +21,44 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// excerptedKeys is how many differences get excerpts, and so can become examples.
-const excerptedKeys = 100
-
-// difference is a selected key whose content differs between the two backups.
+// difference is a selected key whose content in the second backup is not the one that it should have.
 type difference struct {
 	Change   *pb.UndoChange
-	Conflict string // Conflict says why the key must not be written, if that is known without the cluster.
-	From, To string // From and To are excerpts, or empty.
+	Reason   string // Reason is what to report if the key conflicts.
+	NoTarget bool   // NoTarget is set if the content that the key should have is unknown.
+	Expires  bool   // Expires is set if the earlier value expires, at a time after the first backup.
+	From, To string // From and To are excerpts.
 }
 
-// compare stores the differences, in batches that each fit a request. What has expired by now counts as absent.
-func (u *job) compare(ctx context.Context, now time.Time) error {
+// comparison finds the differences of one tenant, and stores them in batches that each fit a request.
+type comparison struct {
+	*job
+	tenant *tenant
+	batch  []difference
+	bytes  int
+}
+
+// compare reads a tenant in both backups. What has expired by now counts as absent.
+func (u *job) compare(ctx context.Context, t *tenant, cursors *merge.Cursors) error {
 	var compared atomic.Int64
 	defer u.reporter.Show(progress.Func(func() string {
-		return "comparing the backups: " + human.Count(compared.Load(), "key")
+		return fmt.Sprintf("comparing the backups of %s: %s", human.Text(t.Tenant), human.Count(compared.Load(), "key"))
 	}))()
-	pair, err := openPair(u.from, u.to, u.opts.Tenant)
+	pair, err := openPair(cursors, u.from, u.to, t.Tenant)
 	if err != nil {
 		return err
 	}
 
-	var batch []difference
-	size := 0
+	c := &comparison{job: u, tenant: t}
+	t.start = u.differences.size
+	add := c.addChanged
+	if u.log != nil {
+		add = c.addWritten
+	} else if u.keys != nil {
+		t.Unchanged = int64(len(u.keys.keys)) // addChanged subtracts each key that differs.
+	}
 	for {
-		key, from, to, err := pair.Next(now)
+		key, from, to, err := pair.Next(u.now)
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
@@ -52,75 +66,168 @@ func (u *job) compare(ctx context.Context, now time.Time) error {
 			break
 		}
 		compared.Add(1)
-		if from.Equals(&to) || !u.filter(key, &to) {
-			continue
+		if err := add(key, &from, &to); err != nil {
+			return err
 		}
+	}
 
-		// The later value is not sent, but counts because the coordinator reads it.
-		d := u.describe(key, &from, &to)
-		cost := d.Change.SizeVT() + len(to.GetValue())
-		if len(batch) == merge.PartVersions || (len(batch) > 0 && size+cost > merge.PartBytes) {
-			if err := u.differences.add(batch); err != nil {
+	// A key that neither backup has may still have lost a good value in between.
+	if u.log != nil {
+		for _, key := range slices.Sorted(maps.Keys(u.log.histories[t.Tenant])) {
+			if err := c.addWritten(key, new(merge.Content), new(merge.Content)); err != nil {
 				return err
 			}
-			batch = nil
-			size = 0
 		}
-		batch = append(batch, d)
-		size += cost
 	}
-	if len(batch) == 0 {
+	return c.flush()
+}
+
+// addChanged returns a key to the first backup, if the key differs and the filters select it.
+func (c *comparison) addChanged(key string, from, to *merge.Content) error {
+	if from.Equals(to) {
 		return nil
 	}
-	return u.differences.add(batch)
+	named := c.keys != nil && c.keys.names(key)
+	if named {
+		c.tenant.Unchanged--
+	}
+	if !c.opts.selects(key) || (c.keys != nil && !named) {
+		c.tenant.Excluded++
+		return nil
+	}
+
+	conflict := c.doubtOfKeys(key, from, to)
+	if mayHaveFailed(from, to) {
+		conflict = failedRequest
+	}
+	return c.add(c.describe(key, from, to, conflict), to)
 }
 
-// filter counts a key that differs, and reports whether the options select it.
-func (u *job) filter(key string, to *merge.Content) bool {
-	db, name, _ := keyname.Parse(key)
-	selected := len(u.opts.Prefixes) == 0 || slices.ContainsFunc(u.opts.Prefixes, func(prefix string) bool {
-		return db == 0 && strings.HasPrefix(name, prefix)
-	})
-	if u.keys != nil {
-		if u.keys.names(key) {
-			u.result.Unchanged--
-		} else if !u.keys.namesVersion(key, to.Decoded.Change()) {
-			selected = false
+// doubtOfKeys says why the versions in Options.KeyFiles forbid the undo of a key, or returns "".
+func (c *comparison) doubtOfKeys(key string, from, to *merge.Content) string {
+	if c.keys == nil {
+		return ""
+	}
+	switch permitted := c.keys.permits(key, to.Decoded.Change()); {
+	case !permitted && to.GetUndecided():
+		return inFlight
+	case !permitted:
+		return otherVersion
+	case c.keys.hasStranger(key, from.Decoded.Change()):
+		return otherBetween
+	}
+	return ""
+}
+
+// addWritten returns a key to its last version before the subject's first write, if the subject wrote it. It uses up
+// the key's history.
+func (c *comparison) addWritten(key string, from, to *merge.Content) error {
+	id := c.tenant.Tenant
+	h := c.log.histories[id][key]
+	delete(c.log.histories[id], key)
+	if h == nil && to.Decoded.Change() != from.Decoded.Change() {
+		c.log.countIfUnexplained(id, to.Version, to.Decoded.Change())
+	}
+
+	v := verdict{untouched: true}
+	if h != nil && (c.keys == nil || c.keys.names(key)) {
+		v = h.judge(from, to, c.report.From, c.report.To)
+		c.report.Earlier += v.earlier
+		c.report.Later += v.later
+	}
+	if v.untouched {
+		if !from.Equals(to) {
+			c.tenant.Excluded++
+		}
+		return nil
+	}
+	if v.conflict != "" {
+		return c.addConflict(key, to, v.conflict)
+	}
+
+	target, err := c.contentOf(v.target, from)
+	if err != nil {
+		return err
+	}
+	// The subject has stored what was there, or an undo, which leaves no line, has preceded the second backup.
+	last := to.Decoded.Change()
+	lastUnexplained := last != coord.ChangeID{} && h.find(last) == nil
+	if target.Equals(to) && (!v.unexplained || lastUnexplained) {
+		c.tenant.Unchanged++
+		return nil
+	}
+	if lastUnexplained && to.GetUndecided() {
+		return c.addConflict(key, to, inFlight)
+	}
+	if v.unexplained {
+		return c.addConflict(key, to, unexplained)
+	}
+
+	d := c.describe(key, target, to, c.doubtOfKeys(key, from, to))
+	if w := h.laterWrite(last); w != nil && !d.Change.Keep {
+		d.Reason = fmt.Sprintf(changedSinceBy, w)
+	}
+	return c.add(d, to)
+}
+
+// contentOf returns the content of a write that a backup in between holds, or first if the write is nil.
+func (c *comparison) contentOf(w *write, first *merge.Content) (*merge.Content, error) {
+	if w == nil {
+		return first, nil
+	}
+	v, err := c.log.contents.at(w.content)
+	if err != nil {
+		return nil, err
+	}
+	head, _, err := headcodec.DecodeHead(v.Head, nil)
+	return &merge.Content{Version: v, Decoded: head, Live: head.Live(c.now)}, err
+}
+
+// addConflict adds a key that conflicts whatever its present content is.
+func (c *comparison) addConflict(key string, to *merge.Content, reason string) error {
+	return c.add(difference{Change: &pb.UndoChange{Key: key, Keep: true}, Reason: reason, NoTarget: true}, to)
+}
+
+// describe returns the difference that takes a key back from the content to to the content from. A conflict, unless
+// empty, says why the key must not be written.
+func (c *comparison) describe(key string, from, to *merge.Content, conflict string) difference {
+	sum := sha256.Sum256(to.GetValue())
+	change := &pb.UndoChange{
+		Key: key, FromHead: from.GetHead(), FromValue: from.GetValue(),
+		ToHead: to.GetHead(), ToUndecided: to.GetUndecided(), ToSha256: sum[:], Keep: conflict != "",
+	}
+	a, b := excerpts(readable(from.Decoded.Type, from.GetValue()), readable(to.Decoded.Type, to.GetValue()))
+	return difference{
+		Change:  proto.CloneOf(change), // A batch must not keep a block of the backup in memory for each key.
+		Reason:  cmp.Or(conflict, changedSince),
+		Expires: from.Decoded.Expires > c.report.From.UnixNano(),
+		From:    annotate(from, a),
+		To:      annotate(to, b),
+	}
+}
+
+// add puts a difference into the batch. The later value is not sent, but counts because the coordinator reads it.
+func (c *comparison) add(d difference, to *merge.Content) error {
+	cost := d.Change.SizeVT() + len(to.GetValue())
+	if len(c.batch) == merge.PartVersions || c.bytes+cost > merge.PartBytes {
+		if err := c.flush(); err != nil {
+			return err
 		}
 	}
-
-	if selected {
-		u.selected++
-	} else {
-		u.result.Excluded++
-	}
-	return selected
+	c.batch = append(c.batch, d)
+	c.bytes += cost
+	c.tenant.selected++
+	return nil
 }
 
-// describe returns the difference of a selected key.
-func (u *job) describe(key string, from, to *merge.Content) (d difference) {
-	switch unnamed := u.keys != nil && !u.keys.permits(key, to.Decoded.Change()); {
-	case mayHaveFailed(from, to):
-		d.Conflict = failedRequest
-	case unnamed && to.GetUndecided():
-		d.Conflict = inFlight
-	case unnamed:
-		d.Conflict = otherVersion
+func (c *comparison) flush() (err error) {
+	if len(c.batch) > 0 {
+		err = c.differences.add(c.batch)
 	}
-
-	sum := sha256.Sum256(to.GetValue())
-	d.Change = &pb.UndoChange{
-		Key: key, FromHead: from.GetHead(), FromValue: from.GetValue(),
-		ToHead: to.GetHead(), ToUndecided: to.GetUndecided(), ToSha256: sum[:], Keep: d.Conflict != "",
-	}
-	d.Change = proto.CloneOf(d.Change) // A batch must not keep a block of the backup in memory for each key.
-
-	if u.selected <= excerptedKeys {
-		a, b := excerpts(readable(from.Decoded.Type, from.GetValue()), readable(to.Decoded.Type, to.GetValue()))
-		d.From = annotate(from, a)
-		d.To = annotate(to, b)
-	}
-	return d
+	c.tenant.end = c.differences.size
+	c.batch = nil
+	c.bytes = 0
+	return err
 }
 
 // mayHaveFailed reports whether a later backup suggests that c never took effect.
@@ -145,8 +252,7 @@ func annotate(c *merge.Content, excerpt string) string {
 	return excerpt
 }
 
-func openPair(from, to []*source.File, tenant string) (*merge.Pair, error) {
-	var cursors merge.Cursors
+func openPair(cursors *merge.Cursors, from, to []*source.File, tenant string) (*merge.Pair, error) {
 	earlier, err := cursors.Open(from, tenant)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,11 @@
-// Package undo takes back the changes between two backups in a live tenant. It compares the backups, asks the
-// coordinator what would happen to each key that differs, and then has the earlier contents written.
+// Package undo takes back changes in live tenants: all between two backups, or those of one token's subject. It finds
+// the content that each key returns to, asks the coordinator what would happen, and then has the contents written.
 //
 // The invariant: an undo replaces only what the second backup holds. A key that was written since is a conflict, and
 // stays as it is.
+//
+// An undo by subject joins two sources. The log of writes says who wrote each version, and the backups have the
+// contents of some versions. A key returns to its last version before the subject's first write, and only if the two
+// sources prove which version that is, and that nobody else wrote after it. See history.judge for the proof, and
+// coverage for how the log is known to be complete.
 package undo

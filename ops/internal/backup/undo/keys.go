@@ -1,7 +1,6 @@
 package undo
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -10,11 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"regexp"
 	"sync/atomic"
-	"time"
 	"unicode/utf8"
 
 	"github.com/pairdb/coordinator/coord"
@@ -23,14 +18,12 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/progress"
 )
 
-const (
-	maxKeyLine = 17 << 20  // maxKeyLine is a number of bytes that no line of a dump reaches.
-	maxNamed   = 5_000_000 // maxNamed limits the keys and versions in a keySet, and so its memory.
+// maxNamed limits the keys and versions in a keySet, and so its memory.
+const maxNamed = 5_000_000
 
-	// A report of dropped lines also counts outside of the period: clocks differ, and the report follows the loss.
-	dropsBefore = time.Second
-	dropsAfter  = time.Minute
-)
+// errLogAsKeys refuses a log of writes. An excerpt of it hides the other writers, whose writes would be lost.
+var errLogAsKeys = errors.New("this is a line of a log, which -keys does not take; to undo what one token wrote, " +
+	"give -subject NAME, and each whole log with -log FILE")
 
 // KeyName names a key as a dump does.
 type KeyName struct {
@@ -76,7 +69,7 @@ func (n *KeyName) Label() string {
 	return label
 }
 
-// keyLine has the fields that matter in a line of a dump, of an audit log, or of an undo.
+// keyLine has the fields that matter in a line of a dump or of an undo.
 type keyLine struct {
 	KeyName
 	Version *string `json:"version"` // An empty Version says that the version of a write is unknown.
@@ -84,23 +77,10 @@ type keyLine struct {
 
 	Tenant   string `json:"tenant"`
 	TenantID string `json:"tenant_id"`
-	Target   string `json:"target"`
 
-	Time      time.Time `json:"time"`
-	Operation string    `json:"operation"`
-	Outcome   string    `json:"outcome"`
-	Dropped   int64     `json:"dropped"`
-	Since     time.Time `json:"since"` // Lines were dropped from Since until Time.
-
-	Message string `json:"@message"` // Message is set in a line of a process's log.
-}
-
-// concerns reports whether the lines that l reports as dropped may be of a period.
-func (l *keyLine) concerns(from, to time.Time) bool {
-	if l.Time.IsZero() {
-		return true
-	}
-	return l.Time.After(from.Add(-dropsBefore)) && cmp.Or(l.Since, l.Time).Before(to.Add(dropsAfter))
+	// Only the lines of logs have these fields.
+	Outcome any `json:"outcome"`
+	Message any `json:"@message"`
 }
 
 // keyDigest stands for a key, or for a key and a version. Its size does not depend on the key.
@@ -113,15 +93,13 @@ func digestOf(key, version string) keyDigest {
 
 // keySet is what the lines of Options.KeyFiles name.
 type keySet struct {
-	tenant   string
-	from, to time.Time
+	tenant string
 
-	keys     map[keyDigest]bool // keys has true for a key of which only the named versions may be undone.
-	versions map[keyDigest]bool
-	lines    atomic.Int64
-	ignored  int64
-	// before and after count the lines whose times are outside the period.
-	before, after int64
+	keys      map[keyDigest]bool // keys has true for a key of which only the named versions may be undone.
+	versions  map[keyDigest]bool
+	strangers map[keyDigest]strangers // strangers has the other versions of such keys in the backups in between.
+	lines     atomic.Int64
+	ignored   int64
 }
 
 func (s *keySet) names(key string) bool {
@@ -129,123 +107,77 @@ func (s *keySet) names(key string) bool {
 	return named
 }
 
-func (s *keySet) namesVersion(key string, version coord.ChangeID) bool {
-	return s.versions[digestOf(key, version.String())]
-}
-
 // permits reports whether a version of a selected key may be undone.
 func (s *keySet) permits(key string, version coord.ChangeID) bool {
-	return !s.keys[digestOf(key, "")] || s.namesVersion(key, version)
+	return !s.keys[digestOf(key, "")] || s.versions[digestOf(key, version.String())]
 }
 
-// readKeys reads Options.KeyFiles, once the two moments are known.
+// see notes a version that a backup in between holds.
+func (s *keySet) see(key string, version coord.ChangeID) {
+	if s.permits(key, version) {
+		return
+	}
+	d := digestOf(key, "")
+	seen := s.strangers[d]
+	seen.add(version)
+	s.strangers[d] = seen
+}
+
+// hasStranger reports whether a backup in between holds a version that is neither permitted nor the first backup's.
+func (s *keySet) hasStranger(key string, first coord.ChangeID) bool {
+	seen := s.strangers[digestOf(key, "")]
+	return seen.besides(first)
+}
+
+// readKeys reads Options.KeyFiles.
 func (u *job) readKeys(ctx context.Context) error {
 	if len(u.opts.KeyFiles) == 0 {
 		return nil
 	}
 	s := &keySet{
-		tenant: u.opts.Tenant, from: u.result.From, to: u.result.To,
-		keys: map[keyDigest]bool{}, versions: map[keyDigest]bool{},
+		tenant: u.opts.Tenant, keys: map[keyDigest]bool{}, versions: map[keyDigest]bool{},
+		strangers: map[keyDigest]strangers{},
 	}
 	defer u.reporter.Show(progress.Func(func() string {
 		return "reading -keys: " + human.Count(s.lines.Load(), "line")
 	}))()
 	for _, path := range u.opts.KeyFiles {
-		if err := s.read(ctx, path, u.opts.Stdin); err != nil {
+		if err := eachLine(ctx, path, u.opts.Stdin, s.addLine); err != nil {
 			return fmt.Errorf("-keys %s: %w", path, err)
 		}
 	}
 
 	if s.ignored > 0 {
-		u.reporter.Printf("-keys: ignored %s of other tenants, refusals, conflicts or requests without a key",
-			human.Count(s.ignored, "line"))
+		u.reporter.Printf("-keys: ignored %s of other tenants or of conflicts", human.Count(s.ignored, "line"))
 	}
-	if s.before > 0 {
-		u.reporter.Printf("-keys: has %s from before the first backup; if the mistake began then, "+
-			"give an earlier -from", human.Count(s.before, "write"))
-	}
-	if s.after > 0 {
-		u.reporter.Printf("-keys: has %s from after the second backup; if the mistake went on, give a later -to",
-			human.Count(s.after, "write"))
-	}
-	if len(s.keys)+len(s.versions) == 0 {
+	if len(s.keys) == 0 {
 		return fmt.Errorf("-keys names no key of tenant %q", s.tenant)
 	}
 	u.keys = s
-	u.result.Unchanged = int64(len(s.keys)) // The comparison subtracts each key that differs.
 	return nil
 }
 
-func (s *keySet) read(ctx context.Context, path string, stdin io.Reader) error {
-	input := stdin
-	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		input = f
-	}
-
-	lines := bufio.NewScanner(input)
-	lines.Buffer(nil, maxKeyLine)
-	// A process's log has lines of plain text, which are a mistake in any other file.
-	var isLog bool
-	var plainErr error
-	logLine := regexp.MustCompile(`^(\{"@level":|\d{4}-\S+ \[[A-Z]+\] )`)
-	for number := 1; ctx.Err() == nil && lines.Scan(); number++ {
-		s.lines.Add(1)
-		text := bytes.TrimSpace(lines.Bytes())
-		isLog = isLog || logLine.Match(text)
-		if err := s.addLine(text); err != nil {
-			err = fmt.Errorf("line %d: %w", number, err)
-			if !isPlainText(text) {
-				return err
-			}
-			plainErr = cmp.Or(plainErr, err)
-		}
-	}
-
-	if isLog {
-		plainErr = nil
-	}
-	return cmp.Or(plainErr, lines.Err(), ctx.Err())
-}
-
-// isPlainText reports whether a line is certainly no audit line, not even one that was cut off or has got a prefix.
-func isPlainText(line []byte) bool {
-	return !bytes.HasPrefix(line, []byte("{")) &&
-		!bytes.Contains(line, []byte(`"outcome":`)) && !bytes.Contains(line, []byte(`"dropped":`))
-}
-
 func (s *keySet) addLine(text []byte) error {
+	s.lines.Add(1)
+	text = bytes.TrimSpace(text)
 	if len(text) == 0 {
 		return nil
 	}
 	if !utf8.Valid(text) {
 		return errors.New("not valid UTF-8")
 	}
+
 	var l keyLine
 	err := json.Unmarshal(text, &l)
-	if l.Message != "" && l.Message != "audit" {
-		return nil // Other messages name keys too, such as that of a slow read, and their fields may have other types.
-	}
-	if err != nil {
-		return fmt.Errorf(`want JSON such as {"key":"cart/7"}: %w`, err)
-	}
-
-	keyless := l.Key == "" && l.KeyBase64 == nil
 	switch {
-	case cmp.Or(l.Tenant, l.TenantID, l.Target, s.tenant) != s.tenant:
-	case keyless && l.Operation != "" && l.Outcome != "":
-		// This request concerns no single key. Its field "dropped" counts repeats, and not lost writes.
-	case l.Dropped > 0 && l.concerns(s.from, s.to):
-		return fmt.Errorf("the log has dropped %s, so keys may be missing; remove this line to go on without them",
-			human.Count(l.Dropped, "line"))
-	case l.Dropped > 0 && keyless:
+	case l.Outcome != nil || l.Message != nil || parseLogLine(text) != nil:
+		return errLogAsKeys
+	case err != nil:
+		return fmt.Errorf(`want JSON such as {"key":"cart/7"}, or else a log with -subject and -log: %w`, err)
+	case cmp.Or(l.Tenant, l.TenantID, s.tenant) != s.tenant:
 	case l.Action == ActionConflict:
 		// The undo has left this key to another writer, whose change must not be taken for that of the undo.
-	case l.Outcome == "" || l.Outcome == "ok" || l.Outcome == coord.InDoubt.String():
+	default:
 		return s.add(&l)
 	}
 	s.ignored++
@@ -263,20 +195,8 @@ func (s *keySet) add(l *keyLine) error {
 		}
 		s.versions[digestOf(key, *l.Version)] = true
 	}
-
-	// If the version of a write is unknown, the key's change can be anybody's.
-	restricted := l.Version != nil || l.Outcome == coord.InDoubt.String()
-	// A write from before the period must not turn another writer's change into a conflict.
-	earlier := !l.Time.IsZero() && l.Time.Before(s.from)
-	if !restricted || !earlier {
-		d := digestOf(key, "")
-		s.keys[d] = s.keys[d] || restricted
-	}
-	if earlier {
-		s.before++
-	} else if l.Time.After(s.to) {
-		s.after++
-	}
+	d := digestOf(key, "")
+	s.keys[d] = s.keys[d] || l.Version != nil
 
 	if len(s.keys)+len(s.versions) > maxNamed {
 		return fmt.Errorf("more than %d keys and versions; use -prefix, or undo the keys in parts", maxNamed)

@@ -1,13 +1,16 @@
 package undo
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -18,10 +21,18 @@ import (
 
 // Options select the changes that Run takes back.
 type Options struct {
-	Tenant   string
+	Tenant   string    // Tenant may be empty with a Subject, and then stands for all tenants in which it wrote.
 	From, To time.Time // From selects the last backup up to then, and To the first one from then on.
 	Prefixes []string  // Prefixes, if any, select keys of Redis database 0.
-	KeyFiles []string  // KeyFiles, if any, select keys by JSON lines. A key must pass both filters.
+	KeyFiles []string  // KeyFiles, if any, select keys of Tenant by JSON lines. A key must pass all filters.
+
+	// Subject, unless empty, selects the writes of the tokens with that subject, which Logs must have.
+	Subject string
+	Issuer  *string  // Issuer, unless nil, is the issuer of those tokens.
+	Logs    []string // Logs are the files with the logs of writes of all coordinators.
+	// Start and End, unless zero, narrow the period of the subject's writes, which is that between the two backups.
+	Start, End time.Time
+	AcceptGaps bool // AcceptGaps proceeds although the logs are incomplete.
 
 	Plan          bool // Plan stops after the check.
 	SkipConflicts bool // SkipConflicts writes the other keys although some conflict.
@@ -47,11 +58,23 @@ func (o *Options) CommandLine(paths []string) string {
 	if o.Cluster != "" {
 		add("-cluster", o.Cluster)
 	}
-	add("-tenant", o.Tenant)
+	if o.Tenant != "" {
+		add("-tenant", o.Tenant)
+	}
 	add("-from", archive.FormatMoment(o.From))
 	add("-to", archive.FormatMoment(o.To))
 	add("-prefix", o.Prefixes...)
 	add("-keys", o.KeyFiles...)
+	if o.Subject != "" {
+		add("-subject", o.Subject)
+	}
+	if o.Issuer != nil {
+		add("-issuer", *o.Issuer)
+	}
+	add("-log", o.Logs...)
+	if o.AcceptGaps {
+		words = append(words, "-accept-gaps")
+	}
 	if o.Plan {
 		words = append(words, "-plan")
 	}
@@ -59,6 +82,14 @@ func (o *Options) CommandLine(paths []string) string {
 		words = append(words, "-skip-conflicts")
 	}
 	return human.ShellLine(words...)
+}
+
+// selects reports whether a stored key passes the prefixes.
+func (o *Options) selects(key string) bool {
+	db, name, _ := keyname.Parse(key)
+	return len(o.Prefixes) == 0 || slices.ContainsFunc(o.Prefixes, func(prefix string) bool {
+		return db == 0 && strings.HasPrefix(name, prefix)
+	})
 }
 
 // Action is what an undo does with a key.
@@ -77,7 +108,17 @@ const (
 	changedSince  = "written again after the second backup"
 	failedRequest = "the first backup may hold a write that failed; try an earlier -from"
 	otherVersion  = "-keys does not name its version in the second backup"
+	otherBetween  = "-keys does not name its version in a backup in between; repair the key by hand"
 	inFlight      = "being written during the second backup; try a later -to"
+	unexplained   = "a backup holds a version that no line explains; add the missing log, or repair the key by hand"
+
+	// These formats take writes and authors.
+	changedSinceBy     = changedSince + ", by %s; if that was bad too, make a backup and give a later -to"
+	writtenByOther     = "written by %s, after the first write of %s; check the key, and repair it by hand"
+	writtenAfterPeriod = "written again after -to, by %s; if that was bad too, give a later -to"
+	notBackedUp        = "no backup holds the last good write, by %s; have that write repeated"
+	unknownVersion     = "the log cannot tell the effect of a write without a version, by %s; repair the key by hand"
+	unknownOrder       = "the log cannot tell which write was last, by %s or by %s; repair the key by hand"
 )
 
 // Decision is the decision about one key. Its JSON is a line that Options.KeyFiles accept.
@@ -95,20 +136,38 @@ type Example struct {
 	From, To string
 }
 
-// Result says what an undo has done, or would do.
-type Result struct {
+// Report says what an undo has done, or would do.
+type Report struct {
 	From, To time.Time // From and To are the moments of the two backups.
-	Applied  bool      // Applied is false if the undo has stopped after the check.
-	Counts   map[Action]int64
-	Excluded int64 // Excluded counts the keys that differ between the backups, but do not pass the filters.
-	// Unchanged counts the keys that Options.KeyFiles name, but that do not differ between the backups.
-	Unchanged int64
+	Tenants  []*Result // Tenants is sorted by id.
 
-	Examples  []Example  // Examples has the first keys to restore or delete.
+	// The other fields are set only with Options.Subject.
+	Start, End     time.Time // Start and End bound the period of the subject's writes.
+	Earlier, Later int64     // These count the subject's writes before and after the period, which stay.
+	Gaps           []string  // Gaps describes the gaps that Options.AcceptGaps has accepted.
+	StaleLogs      []string  // StaleLogs describes the logs that break off before the period.
+	Unlogged       []string  // Unlogged has the ids of the selected tenants whose log of writes is off.
+	// Unexplained counts the versions from the period that no line names, of keys that the subject did not write.
+	Unexplained int64
+}
+
+// Result is the part of a Report about one tenant.
+type Result struct {
+	Tenant string
+	// Err says why the tenant was not undone, or only in part if Applied is set. The counts are then incomplete.
+	Err     error
+	Applied bool // Applied is false if the undo has stopped after the check.
+	Counts  map[Action]int64
+	Expired int64 // Expired counts the keys that are deleted only because their earlier value has expired.
+
+	Excluded  int64 // Excluded counts the keys that differ between the backups, but do not pass the filters.
+	Unchanged int64 // Unchanged counts the selected keys that have their earlier content in the second backup.
+
+	Examples  []Example  // Examples has the first keys of each action, except for conflicts.
 	Conflicts []Decision // Conflicts has the first keys that conflict.
 }
 
-// A Result lists at most so many keys.
+// A Result lists at most so many keys of one action.
 const (
 	listedExamples  = 5
 	listedConflicts = 10
@@ -119,55 +178,88 @@ type job struct {
 	opts     Options
 	conn     *remote.Conn
 	reporter progress.Reporter
+	cluster  string    // cluster is the id of the live cluster.
+	now      time.Time // now is the start of the undo by the cluster's clock.
 
 	from, to    []*source.File // Each chain is sorted oldest first. The two may share files.
-	keyspace    string
-	keys        *keySet // keys is nil without Options.KeyFiles.
+	keys        *keySet        // keys is nil without Options.KeyFiles.
+	log         *subjectLog    // log is nil without Options.Subject.
+	tenants     map[string]*tenant
 	differences *scratch[[]difference]
-	selected    int64 // selected counts the keys in differences.
-	result      Result
+	report      Report
 }
 
-// Run takes back the changes between two backups in the live tenant. It replaces only what the second backup holds,
-// so it destroys nothing, and can be repeated. Nothing is written before both backups are verified and all keys are
-// checked. The paths are one directory or bucket, or files in any order. A conflict is no error; see Result.Counts.
+// tenant is the part of a job that concerns one tenant.
+type tenant struct {
+	Result
+	keyspace   string
+	start, end int64 // The tenant's differences lie between these positions.
+	selected   int64 // selected counts the keys in those differences.
+}
+
+// Run takes back the selected changes in the live tenants. It replaces only what the second backup holds, so it
+// destroys nothing, and can be repeated. Nothing is written to a tenant before the backups are verified and all its
+// keys are checked. The paths are one directory or bucket, or files in any order.
+//
+// A conflict is no error; see Result.Counts. Without Options.Tenant, neither is a tenant's failure; see Result.Err.
 func Run(
 	ctx context.Context, conn *remote.Conn, paths []string, opts Options, reporter progress.Reporter,
-) (*Result, error) {
-	u := &job{opts: opts, conn: conn, reporter: reporter}
+) (*Report, error) {
 	cluster, err := conn.DescribeCluster(ctx)
 	if err != nil {
 		return nil, err
+	}
+	u := &job{
+		opts: opts, conn: conn, reporter: reporter,
+		cluster: cluster.GetClusterId(), now: time.UnixMilli(cluster.GetMomentMs()),
 	}
 	if u.differences, err = newScratch[[]difference](); err != nil {
 		return nil, err
 	}
 	defer u.differences.close()
-	if err := u.readBackups(ctx, paths, cluster); err != nil {
+	if err := u.readBackups(ctx, paths); err != nil {
 		return nil, err
 	}
 
-	proceed, err := u.check(ctx)
+	for _, id := range u.tenantIDs() {
+		t := u.tenants[id]
+		if t.Err == nil {
+			t.Err = u.undo(ctx, t)
+		}
+		if t.Err != nil && (opts.Tenant != "" || ctx.Err() != nil) {
+			return nil, t.Err
+		}
+		u.report.Tenants = append(u.report.Tenants, &t.Result)
+	}
+	return &u.report, nil
+}
+
+// tenantIDs returns the ids of the tenants to undo, in the order of a backup.
+func (u *job) tenantIDs() []string { return slices.Sorted(maps.Keys(u.tenants)) }
+
+// undo checks the keys of one tenant, and writes them if the options and the check permit that.
+func (u *job) undo(ctx context.Context, t *tenant) error {
+	proceed, err := u.check(ctx, t)
 	if err != nil {
-		return nil, fmt.Errorf("check the keys: %w; nothing was written", err)
+		return fmt.Errorf("check the keys: %w; nothing was written", err)
 	}
 	if !proceed {
-		return &u.result, nil
+		return nil
 	}
 
 	// A conflict that arises now does not stop the undo, because that would leave even more keys damaged.
-	u.result.Applied = true
-	if err := u.sendAll(ctx, "undoing", opts.Each); err != nil {
-		reporter.Printf("the undo is incomplete; run the same command again to continue")
-		return nil, err
+	t.Applied = true
+	if err := u.sendAll(ctx, t, "undoing", u.opts.Each); err != nil {
+		u.reporter.Printf("the undo is incomplete; run the same command again to continue")
+		return err
 	}
-	return &u.result, nil
+	return nil
 }
 
 // check asks what would happen to each key, and reports whether to write.
-func (u *job) check(ctx context.Context) (proceed bool, err error) {
+func (u *job) check(ctx context.Context, t *tenant) (proceed bool, err error) {
 	if u.opts.Plan {
-		return false, u.sendAll(ctx, "checking", u.opts.Each)
+		return false, u.sendAll(ctx, t, "checking", u.opts.Each)
 	}
 
 	// The decisions are held back, because each key is reported only once.
@@ -176,33 +268,34 @@ func (u *job) check(ctx context.Context) (proceed bool, err error) {
 		return false, err
 	}
 	defer decisions.close()
-	if err := u.sendAll(ctx, "checking", decisions.add); err != nil {
+	if err := u.sendAll(ctx, t, "checking", decisions.add); err != nil {
 		return false, err
 	}
-	proceed = u.opts.SkipConflicts || u.result.Counts[ActionConflict] == 0
+	proceed = u.opts.SkipConflicts || t.Counts[ActionConflict] == 0
 	if proceed || u.opts.Each == nil {
 		return proceed, nil
 	}
-	return false, decisions.each(u.opts.Each)
+	return false, decisions.each(0, decisions.size, u.opts.Each)
 }
 
-// sendAll lets the coordinator decide all differences, and records the decisions. The function each may be nil.
-func (u *job) sendAll(ctx context.Context, step string, each func(*Decision) error) error {
-	u.result.Counts = map[Action]int64{}
-	u.result.Examples = nil
-	u.result.Conflicts = nil
+// sendAll lets the coordinator decide a tenant's differences, and records the decisions. The function each may be nil.
+func (u *job) sendAll(ctx context.Context, t *tenant, step string, each func(*Decision) error) error {
+	t.Counts = map[Action]int64{}
+	t.Expired = 0
+	t.Examples = nil
+	t.Conflicts = nil
 	var done atomic.Int64
 	defer u.reporter.Show(progress.Func(func() string {
-		return fmt.Sprintf("%s: %d of %s", step, done.Load(), human.Count(u.selected, "key"))
+		return fmt.Sprintf("%s %s: %d of %s", step, human.Text(t.Tenant), done.Load(), human.Count(t.selected, "key"))
 	}))()
 
-	return u.differences.each(func(batch []difference) error {
-		outcomes, err := u.send(ctx, batch)
+	return u.differences.each(t.start, t.end, func(batch []difference) error {
+		outcomes, err := u.send(ctx, t, batch)
 		if err != nil {
 			return err
 		}
 		for i, outcome := range outcomes {
-			key, err := u.record(&batch[i], outcome)
+			key, err := t.record(&batch[i], outcome)
 			if err == nil && each != nil {
 				err = each(key)
 			}
@@ -216,8 +309,8 @@ func (u *job) sendAll(ctx context.Context, step string, each func(*Decision) err
 }
 
 // send makes one request, and retries after transient errors.
-func (u *job) send(ctx context.Context, batch []difference) ([]pb.UndoChangesResponse_Outcome, error) {
-	req := &pb.UndoChangesRequest{TenantId: u.opts.Tenant, Keyspace: u.keyspace, Plan: !u.result.Applied}
+func (u *job) send(ctx context.Context, t *tenant, batch []difference) ([]pb.UndoChangesResponse_Outcome, error) {
+	req := &pb.UndoChangesRequest{TenantId: t.Tenant, Keyspace: t.keyspace, Plan: !t.Applied}
 	for _, d := range batch {
 		req.Changes = append(req.Changes, d.Change)
 	}
@@ -236,9 +329,11 @@ func (u *job) send(ctx context.Context, batch []difference) ([]pb.UndoChangesRes
 }
 
 // record adds the outcome for one key to the result.
-func (u *job) record(d *difference, outcome pb.UndoChangesResponse_Outcome) (*Decision, error) {
-	r := &u.result
-	key := Decision{Tenant: u.opts.Tenant, KeyName: nameOf(d.Change.Key), Planned: !r.Applied}
+func (r *Result) record(d *difference, outcome pb.UndoChangesResponse_Outcome) (*Decision, error) {
+	if d.NoTarget {
+		outcome = pb.UndoChangesResponse_OUTCOME_CONFLICT // An absent key would otherwise count as undone.
+	}
+	key := Decision{Tenant: r.Tenant, KeyName: nameOf(d.Change.Key), Planned: !r.Applied}
 	switch outcome {
 	case pb.UndoChangesResponse_OUTCOME_RESTORED:
 		key.Action = ActionRestore
@@ -248,17 +343,20 @@ func (u *job) record(d *difference, outcome pb.UndoChangesResponse_Outcome) (*De
 		key.Action = ActionNone
 	case pb.UndoChangesResponse_OUTCOME_CONFLICT:
 		key.Action = ActionConflict
-		key.Reason = cmp.Or(d.Conflict, changedSince)
+		key.Reason = d.Reason
 	default:
 		return nil, fmt.Errorf("the coordinator reports the unknown outcome %d for %s", outcome, key.Label())
 	}
 
 	r.Counts[key.Action]++
-	if key.Action == ActionConflict && len(r.Conflicts) < listedConflicts {
-		r.Conflicts = append(r.Conflicts, key)
+	if key.Action == ActionDelete && d.Expires {
+		r.Expired++
 	}
-	writes := key.Action == ActionRestore || key.Action == ActionDelete
-	if writes && d.From != "" && len(r.Examples) < listedExamples {
+	if key.Action == ActionConflict {
+		if len(r.Conflicts) < listedConflicts {
+			r.Conflicts = append(r.Conflicts, key)
+		}
+	} else if r.Counts[key.Action] <= listedExamples {
 		r.Examples = append(r.Examples, Example{key, d.From, d.To})
 	}
 	return &key, nil

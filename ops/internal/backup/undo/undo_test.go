@@ -37,14 +37,19 @@ func lineOf(h backuptest.Held, fields string) string {
 type oneKey struct {
 	pb.CoordinatorServiceClient
 	admin.Reads
+	cluster  string
 	live     coord.Version
 	mutation coord.Mutation
 }
 
-func (*oneKey) BeginBackup(
+func (c *oneKey) conn() *remote.Conn {
+	return &remote.Conn{CoordinatorServiceClient: c, Endpoint: &remote.Endpoint{Timeout: time.Minute}}
+}
+
+func (c *oneKey) BeginBackup(
 	context.Context, *pb.BeginBackupRequest, ...grpc.CallOption,
 ) (*pb.BeginBackupResponse, error) {
-	return &pb.BeginBackupResponse{MomentMs: undoMoment.UnixMilli()}, nil
+	return &pb.BeginBackupResponse{ClusterId: c.cluster, MomentMs: undoMoment.UnixMilli()}, nil
 }
 
 func (*oneKey) GetTenant(context.Context, *pb.GetTenantRequest, ...grpc.CallOption) (*pb.GetTenantResponse, error) {
@@ -88,8 +93,7 @@ func undoCases() map[string]undoCase {
 	other := wrote(15, "other")
 	past := undoMoment.Add(-time.Minute)
 	future := undoMoment.Add(time.Minute)
-	const key, yesterday = `{"key":"k"}` + "\n", `,"time":"2026-02-28T12:00:00Z"`
-	const logText = "2026-03-01T12:00:00.000Z [INFO]  coordinator: serving\n"
+	const key = `{"key":"k"}` + "\n"
 	filtered := func(keys, want string) undoCase { return undoCase{good, bad, bad, keys, want} }
 	return map[string]undoCase{
 		"overwritten":            {good, bad, bad, "", "restore"},
@@ -118,29 +122,18 @@ func undoCases() map[string]undoCase {
 
 		"line of a dump":      filtered(`{"key_base64":"aw==","value":"v"}`, "restore"),
 		"other database":      filtered(`{"key":"k","db":1}`, "unselected"),
-		"version named":       filtered(lineOf(bad, `,"target":"shop","outcome":"ok"`)+lineOf(other, ""), "restore"),
+		"version named":       filtered(lineOf(bad, `,"tenant":"shop"`)+lineOf(other, ""), "restore"),
 		"version not named":   filtered(lineOf(other, "")+key, otherVersion),
-		"write of yesterday":  filtered(lineOf(good, yesterday), "unselected"),
-		"slow clock":          filtered(lineOf(bad, yesterday), "restore"),
-		"in doubt":            filtered(`{"key":"k","outcome":"in_doubt"}`, otherVersion),
-		"refusal":             filtered(`{"key":"k","outcome":"FORBIDDEN"}`, "names no key"),
-		"other tenant":        filtered(`{"key":"k","target":"crm"}`, "names no key"),
+		"unknown version":     filtered(`{"key":"k","version":""}`, otherVersion),
+		"other tenant":        filtered(`{"key":"k","tenant":"crm"}`, "names no key"),
 		"conflict of an undo": filtered(`{"key":"k","action":"conflict"}`, "names no key"),
 		"empty file":          filtered("\n", "names no key"),
 		"no JSON":             filtered(key+"k", "line 2: want JSON"),
 		"no key":              filtered(`{"name":"k"}`, "need either"),
-		"dropped lines":       filtered(key+`{"dropped":3,"time":"2026-03-01T12:30:00Z"}`, "dropped 3 lines"),
-		"dropped yesterday":   filtered(key+`{"dropped":3`+yesterday+"}", "restore"),
-		"repeated requests":   filtered(key+`{"operation":"UndoChanges","outcome":"ok","dropped":3}`, "restore"),
 
-		"unknown version": filtered(`{"key":"k","version":"","outcome":"ok"}`, otherVersion),
-		"slow read":       filtered(`{"@level":"warn","@message":"slow","key":"k","version":4}`, "names no key"),
-		"log as text":     filtered("banner\n"+logText+lineOf(bad, ""), "restore"),
-		"prefixed line":   filtered(logText+key+`host: {"dropped":3}`, "line 3: want JSON"),
-		"line cut off":    filtered(logText+key+`{"time":"20`, "line 3: want JSON"),
-		"others dropped":  filtered(key+`{"dropped":3,"tenant":"crm"}`, "restore"),
-		"dropped for days": filtered(
-			key+`{"dropped":3,"since":"2026-02-28T12:00:00Z","time":"2026-03-02T12:00:00Z"}`, "dropped 3 lines"),
+		"line of a write": filtered(key+lineOf(bad, `,"tenant":"shop","outcome":"ok"`), errLogAsKeys.Error()),
+		"dropped lines":   filtered(key+`host: {"dropped":3}`, errLogAsKeys.Error()),
+		"ordinary log":    filtered(`{"@level":"warn","@message":"slow","key":"k"}`, errLogAsKeys.Error()),
 	}
 }
 
@@ -161,8 +154,7 @@ func (c undoCase) try(t *testing.T) error {
 			opts.Stdin = strings.NewReader(c.keys)
 		}
 		server := &oneKey{live: c.live.Version}
-		conn := &remote.Conn{CoordinatorServiceClient: server, Endpoint: &remote.Endpoint{Timeout: time.Minute}}
-		if _, err := Run(t.Context(), conn, paths, opts, progress.Silent{}); err != nil {
+		if _, err := Run(t.Context(), server.conn(), paths, opts, progress.Silent{}); err != nil {
 			got = err.Error()
 		}
 
@@ -192,26 +184,21 @@ func TestScratchLeavesNoPlainText(t *testing.T) {
 	must.Succeed(t, err)
 	defer s.close()
 	must.Succeed(t, s.add("secret"))
-	must.Succeed(t, s.each(func(string) error { return nil }))
+	must.Succeed(t, s.each(0, s.size, func(string) error { return nil }))
 	file, err := io.ReadAll(io.NewSectionReader(s.file, 0, 1<<20))
 	if err != nil || len(file) == 0 || bytes.Contains(file, []byte("secret")) {
 		t.Errorf("the file has %q: %v", file, err)
 	}
 }
 
-func TestUndoMentionsWritesOutsideItsPeriod(t *testing.T) {
-	for day, want := range map[string]string{"02-28": "an earlier -from", "03-02": "a later -to"} {
-		line := lineOf(backuptest.Wrote(10, "bad"), `,"time":"2026-`+day+`T12:00:00Z"`)
-		said := new(backuptest.Transcript)
-		u := &job{
-			opts:     Options{KeyFiles: []string{"-"}, Stdin: strings.NewReader(line)},
-			result:   Result{From: firstMoment, To: secondMoment},
-			reporter: said,
-		}
-		must.Succeed(t, u.readKeys(t.Context()))
-		if !strings.Contains(said.Text, want) {
-			t.Errorf("got %q, want %q", said.Text, want)
-		}
+func TestUndoWithBackupsOfAnotherClusterNeedsItsID(t *testing.T) {
+	bad := backuptest.Wrote(20, "bad")
+	paths := []string{backuptest.Wrote(10, "good").Save(t, firstMoment), bad.Save(t, secondMoment)}
+	server := &oneKey{cluster: "other", live: bad.Version}
+	opts := Options{Tenant: "shop", From: firstMoment, To: secondMoment}
+	_, err := Run(t.Context(), server.conn(), paths, opts, progress.Silent{})
+	if err == nil || !strings.Contains(err.Error(), "-cluster") || server.mutation.Kind != coord.MutationNone {
+		t.Errorf("got %v with %v, want a refusal", err, server.mutation)
 	}
 }
 

@@ -127,9 +127,9 @@ func TestAuditHasTheWritesOfAllProtocols(t *testing.T) {
 	for _, key := range []string{"old", "kept", "range/1", "range/2"} {
 		s.Run("put", "-tenant", "shop", key, "first")
 	}
+	s.Run("tenant", "set", "shop", "-audit=true")
 	from := s.backUp()
 	before := s.values()
-	s.Run("tenant", "set", "shop", "-audit=true")
 
 	m.Stop()
 	m.Flags = []string{"-log-level", "error", "-log-format", "text"}
@@ -164,7 +164,7 @@ func TestAuditHasTheWritesOfAllProtocols(t *testing.T) {
 	m.Flags = nil
 	m.Start()
 	s.Await("first", "get", "-tenant", "shop", "kept")
-	s.Run(s.undo(from, s.backUp(), "-keys", s.file(log), "-keys", s.file(m.Output()))...)
+	s.Run(s.undo(from, s.backUp(), "-subject", "app", "-log", s.file(log))...)
 	if after := s.values(); !maps.Equal(after, before) {
 		t.Errorf("the undo has left %v, want %v", after, before)
 	}

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -87,14 +86,6 @@ func (s undoSite) nextBackup() (before, after string) {
 	return before, archive.FormatMoment(time.Now())
 }
 
-// searchAsDocumented runs the documented search of the audit logs in a directory, which writes the file bad.jsonl.
-func searchAsDocumented(t *testing.T, dir string) {
-	page := must.Value(os.ReadFile("../../../docs/operations/security.md"))(t)
-	search := exec.Command("sh", "-c", regexp.MustCompile(`grep .*bad\.jsonl`).FindString(string(page)))
-	search.Dir = dir
-	must.Succeed(t, search.Run())
-}
-
 func TestUndoOfABadDeployByItsSubject(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -161,9 +152,11 @@ func TestUndoOfABadDeployByItsSubject(t *testing.T) {
 	})
 	to, beforeUndo := s.nextBackup()
 
-	// The remedy is three commands: the search, the plan and the undo.
-	searchAsDocumented(t, c.Path(""))
-	undo := s.undo(from, to, "-keys", c.Path("bad.jsonl"))
+	// The remedy is two commands: the plan and the undo.
+	undo := []string{"undo", s.store, "-from", from, "-to", to, "-subject", "deploy-42"}
+	for _, log := range logs {
+		undo = append(undo, "-log", log)
+	}
 	s.Expect(0, "600 to restore\n      400 to delete\n        0 in conflict", append(undo, "-plan")...)
 	s.killHalfway(undo)
 	undone := s.Run(append(undo, "-json")...)
@@ -181,4 +174,44 @@ func TestUndoOfABadDeployByItsSubject(t *testing.T) {
 	if !maps.Equal(s.values(), keysOf(damaged, others)) {
 		t.Error("wrong orders or indexes after the undo of the undo")
 	}
+}
+
+func TestUndoBySubjectTreatsEachTenantByItself(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, harness.Shape{Coordinators: 1, Nodes: 1, Embedded: true})
+	log := c.Path("audit.jsonl")
+	c.Coordinators[0].Config += fmt.Sprintf("audit { file = %q }", log)
+	c.Start()
+	s := undoSite{c.Endpoint, t.TempDir() + "/"}
+	put := func(subject, value string, tenants ...string) {
+		for _, tenant := range tenants {
+			e := c.Endpoint
+			e.Token = tokenFor(c, subject, tenant)
+			e.Run("put", "-tenant", tenant, "order", value)
+		}
+	}
+	logged := []string{"acme", "gone", "shop"}
+	s.Run("tenant", "create", "quiet", "-rf", "1")
+	for _, tenant := range logged {
+		s.Run("tenant", "create", tenant, "-rf", "1")
+		s.Run("tenant", "set", tenant, "-audit=true")
+	}
+
+	from := s.backUp()
+	put("checkout", "paid", logged...)
+	s.backUp()
+	put("deploy-42", "null", logged...)
+	put("checkout", "sent", "acme")
+	to := s.backUp()
+	s.Run("tenant", "delete", "-yes", "gone")
+
+	said, _, code := s.Command("undo", s.store, "-from", from, "-to", to, "-subject", "deploy-42", "-log", log)
+	said = strings.Join(strings.Fields(said), " ")
+	for _, want := range []string{`order: written by "checkout"`, "failed:", "1 restored", "quiet", "idempotency key"} {
+		if code != 1 || !strings.Contains(said, want) {
+			t.Errorf("exit %d, want 1 and %q: %s", code, want, said)
+		}
+	}
+	s.Expect(0, "sent", "get", "-tenant", "acme", "order")
+	s.Expect(0, "paid", "get", "-tenant", "shop", "order")
 }

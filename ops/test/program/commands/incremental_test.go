@@ -115,8 +115,8 @@ func TestIncrementalBackups(t *testing.T) {
 	}
 
 	// A restore keeps the ids of changes, so the backups of the first cluster can undo them in the second.
+	var contents format.Contents
 	moment := func(path string) string {
-		var contents format.Contents
 		if err := json.Unmarshal([]byte(p.Run("restore", "-check", "-json", path)), &contents); err != nil {
 			t.Fatal(err)
 		}
@@ -124,8 +124,10 @@ func TestIncrementalBackups(t *testing.T) {
 	}
 	undo := []string{"undo", "-tenant", "default", "-from", moment(second), "-to", moment(third), second}
 	fails("which is missing", append(undo, third)...)
+	other.Expect(1, "give -cluster "+contents.Cluster, append(undo, full, third)...)
+	undo = append(undo, "-cluster", contents.Cluster)
 	says(on(other, streamed, append(undo, "-plan", full, "-")...), "2 to restore", "1 to delete")
-	other.Expect(0, "warning: the backups are of cluster", append(undo, full, third, "-prefix", "changed")...)
+	other.Expect(0, "1 restored", append(undo, full, third, "-prefix", "changed")...)
 	want["changed"] = "2"
 	has(other, want)
 }

@@ -61,7 +61,8 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"ops/internal/backup/take", commands},
 		{"ops/internal/backup/continuous", commands + backup + "take"},
 		{"ops/internal/backup/restore", commands + backup + "merge rpc/entry/check"},
-		{"ops/internal/backup/undo", commands + backup + "merge" + backup + "restore rpc/collection"},
+		{"ops/internal/backup/undo", commands + backup + "merge" + backup + "restore rpc/collection" +
+			" rpc/entry/writelog"},
 		{"ops/internal/backup/backuptest", stored + " ops/test/support/must"},
 		{"ops/internal/wiring", "coord/engine rpc/entry"},
 		{"ops/internal/rollcall", contract + " rpc/storage"},

@@ -149,6 +149,7 @@ const (
 	ComparesBallot
 	ComparesValue
 	TrustsUndecidedID
+	UndoesToFirstBackup
 	DirtyInMemory
 	ReusesLogs
 	ErasesUnderSnapshot

@@ -1,0 +1,266 @@
+package undo
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
+	"github.com/pairdb/coordinator/ops/internal/backup/merge"
+	"github.com/pairdb/coordinator/ops/internal/human"
+)
+
+// Times matter only for a line without a version, and for which lines are worth keeping.
+const (
+	// clockSlack is how far a version's timestamp may be ahead of the time of its line.
+	clockSlack = time.Second
+	// writeSlack is how far it may be behind, because a line is written when the request ends.
+	writeSlack = time.Minute
+)
+
+// author is the holder of a token.
+type author struct {
+	Subject string `json:"subject"`
+	Issuer  string `json:"issuer"`
+}
+
+func (a *author) String() string {
+	if a.Issuer == "" {
+		return human.Quote(a.Subject)
+	}
+	return human.Quote(a.Subject) + " of " + human.Quote(a.Issuer)
+}
+
+// write is what the log and the backups know of one write to a key.
+type write struct {
+	version   coord.ChangeID // version is zero if the line has none.
+	at        int64          // at is the time of the line, in Unix nanoseconds.
+	author    *author
+	bad       bool // bad is set for the subject's writes in the period.
+	duplicate bool
+
+	// backup numbers the first backup in between that holds the version, from 1. It is 0 if none does.
+	backup int32
+	// content is the position of the version in subjectLog.contents, if a backup holds it and the write is not bad.
+	content int64
+}
+
+func (w *write) String() string {
+	return fmt.Sprintf("%s at %s", w.author, archive.FormatMoment(time.Unix(0, w.at)))
+}
+
+// precedes reports whether a version is known to be older than another. An id has only a hash of its writer, so two
+// writers with the same timestamp have no known order.
+func precedes(a, b coord.ChangeID) bool {
+	if a.Timestamp != b.Timestamp {
+		return a.Timestamp < b.Timestamp
+	}
+	return a.Writer == b.Writer && a.Part < b.Part
+}
+
+func compareVersions(a, b coord.ChangeID) int {
+	return cmp.Or(cmp.Compare(a.Timestamp, b.Timestamp), cmp.Compare(a.Writer, b.Writer), cmp.Compare(a.Part, b.Part))
+}
+
+// strangers has versions of a key that backups hold, and that no line names. One of them may be the version of the
+// first backup, which needs no line. So two are enough to know whether there is another.
+type strangers [2]coord.ChangeID
+
+func (s *strangers) add(version coord.ChangeID) {
+	if s[0] == (coord.ChangeID{}) {
+		s[0] = version
+	} else if version != s[0] && version != (coord.ChangeID{}) {
+		s[1] = version
+	}
+}
+
+// besides reports whether there is another version than the given one.
+func (s *strangers) besides(version coord.ChangeID) bool {
+	return slices.ContainsFunc(s[:], func(v coord.ChangeID) bool { return v != version && v != coord.ChangeID{} })
+}
+
+// history has the writes around the period to a key that the subject wrote in the period.
+type history struct {
+	writes      []write // writes has the lines with a version. The method sort orders them.
+	versionless []write
+	strangers   strangers
+	afterwards  *write // afterwards is a write from long after the second backup, or nil.
+}
+
+// sort orders the writes by version, and removes the lines that only repeat a write.
+func (h *history) sort() {
+	// A duplicate has the version of the first request, whose author may be another one. So it must come last.
+	rank := func(w write) int {
+		if w.duplicate {
+			return 1
+		}
+		return 0
+	}
+	slices.SortFunc(h.writes, func(a, b write) int {
+		return cmp.Or(compareVersions(a.version, b.version), cmp.Compare(rank(a), rank(b)))
+	})
+
+	kept := h.writes[:0]
+	for _, w := range h.writes {
+		last := len(kept) - 1
+		repeats := last >= 0 && kept[last].version == w.version && (w.duplicate || w.author == kept[last].author)
+		if !repeats {
+			kept = append(kept, w)
+		}
+	}
+	h.writes = kept
+}
+
+// find returns the write of a version, or nil.
+func (h *history) find(version coord.ChangeID) *write {
+	i, found := slices.BinarySearchFunc(h.writes, version, func(w write, v coord.ChangeID) int {
+		return compareVersions(w.version, v)
+	})
+	if !found {
+		return nil
+	}
+	return &h.writes[i]
+}
+
+// verdict says what to do with a key. The zero verdict returns the key to its version in the first backup.
+type verdict struct {
+	untouched bool   // untouched is set if no write of the subject has changed the key between the two backups.
+	conflict  string // conflict says why the key must stay as it is.
+	target    *write // target is the write that the key returns to, if a backup in between holds it.
+	// unexplained is set if a backup holds a version that no line names. That is a conflict, unless the key has
+	// returned to the target already, as after an earlier undo.
+	unexplained bool
+
+	earlier, later int64 // These count the bad writes that turn out to be before the first backup or after the second.
+}
+
+// judge finds the key's last version before the subject's first write. It gets the key as the first and the second
+// backup hold it, and their moments.
+func (h *history) judge(from, to *merge.Content, fromMoment, toMoment time.Time) (v verdict) {
+	base := from.Decoded.Change()
+	last := to.Decoded.Change()
+	if h.find(last) == nil {
+		h.strangers.add(last)
+	}
+
+	var since []*write // since has the writes after the first backup's version.
+	for i := range h.writes {
+		w := &h.writes[i]
+		// A write that was delayed can follow a higher version. Only a later backup shows that.
+		held := w.backup > 0 || w.version == last
+		if w.version != base && (held || !precedes(w.version, base)) {
+			since = append(since, w)
+		} else if w.bad {
+			v.earlier++
+		}
+	}
+
+	tooLate := func(w *write) bool {
+		if last == (coord.ChangeID{}) { // The key was never written, or its tombstone was collected.
+			return w.version.Timestamp > toMoment.UnixNano()
+		}
+		return precedes(last, w.version)
+	}
+	for _, w := range since {
+		if w.bad && tooLate(w) {
+			v.later++
+		}
+	}
+
+	first := slices.IndexFunc(since, func(w *write) bool { return w.bad })
+	if first < 0 || tooLate(since[first]) {
+		v.conflict = h.doubtWithoutBadVersion(from, to)
+		v.untouched = v.conflict == ""
+		return v
+	}
+
+	if first > 0 {
+		v.target = since[first-1]
+	}
+	v.unexplained = h.strangers.besides(base)
+	v.conflict = cmp.Or(
+		overwritten(since, first), doubtAboutTarget(since[:first]), h.doubtAboutVersionless(v.target, fromMoment))
+	if v.conflict == "" && v.target == nil && from.GetUndecided() && h.find(base) == nil {
+		v.conflict = failedRequest
+	}
+	return v
+}
+
+// doubtWithoutBadVersion says why the subject may have changed a key although no line names such a version, or "".
+func (h *history) doubtWithoutBadVersion(from, to *merge.Content) string {
+	if from.Decoded.Change() == to.Decoded.Change() {
+		return ""
+	}
+	// A transaction that holds its locks during a backup gives the key another version than the one in the backup.
+	if to.GetUndecided() && h.find(to.Decoded.Change()) == nil {
+		return inFlight
+	}
+	if i := slices.IndexFunc(h.versionless, func(w write) bool { return w.bad }); i >= 0 {
+		return fmt.Sprintf(unknownVersion, &h.versionless[i])
+	}
+	return ""
+}
+
+// overwritten names a good write that does not precede the first bad one, which has the index first, or returns "".
+func overwritten(writes []*write, first int) string {
+	bad := writes[first]
+	for _, w := range writes {
+		switch {
+		case w.bad || precedes(w.version, bad.version):
+		case w.author == bad.author:
+			return fmt.Sprintf(writtenAfterPeriod, w)
+		default:
+			return fmt.Sprintf(writtenByOther, w, bad.author)
+		}
+	}
+	return ""
+}
+
+// doubtAboutTarget says why the key cannot return to the last of the good writes, or "".
+func doubtAboutTarget(good []*write) string {
+	if len(good) == 0 {
+		return ""
+	}
+	target := good[len(good)-1]
+	if target.backup == 0 {
+		return fmt.Sprintf(notBackedUp, target)
+	}
+	for _, w := range good[:len(good)-1] {
+		if w.version != target.version && (w.backup > target.backup || !precedes(w.version, target.version)) {
+			return fmt.Sprintf(unknownOrder, w, target)
+		}
+	}
+	return ""
+}
+
+// doubtAboutVersionless names a write without a version that could change the verdict, or returns "". A nil target
+// stands for the version of the first backup.
+func (h *history) doubtAboutVersionless(target *write, fromMoment time.Time) string {
+	written := fromMoment
+	if target != nil {
+		written = time.Unix(0, target.version.Timestamp)
+	}
+	for i := range h.versionless {
+		w := &h.versionless[i]
+		at := time.Unix(0, w.at)
+		// A good write must be older than the target, and a bad one newer.
+		harmless := at.Add(clockSlack).Before(written)
+		if w.bad {
+			harmless = target == nil || at.Add(-writeSlack).After(written)
+		}
+		if !harmless {
+			return fmt.Sprintf(unknownVersion, w)
+		}
+	}
+	return ""
+}
+
+// laterWrite returns a write that is newer than a version, or nil if the log has none.
+func (h *history) laterWrite(version coord.ChangeID) *write {
+	if n := len(h.writes); n > 0 && version != (coord.ChangeID{}) && precedes(version, h.writes[n-1].version) {
+		return &h.writes[n-1]
+	}
+	return h.afterwards
+}

@@ -1,0 +1,207 @@
+package undo
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/backup/archive"
+	"github.com/pairdb/coordinator/ops/internal/backup/backuptest"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+)
+
+// minute returns a time relative to the first backup. The second backup is at minute 60.
+func minute(m float64) time.Time { return firstMoment.Add(time.Duration(m * float64(time.Minute))) }
+
+func wroteAt(m float64, value string) backuptest.Held {
+	return backuptest.Wrote(minute(m).UnixNano(), value)
+}
+
+// request is a line without its number. A later field replaces an earlier one of the same name.
+type request string
+
+func by(subject string, h backuptest.Held) request {
+	return request(fmt.Sprintf(`{"time":%q,"subject":%q,"tenant":"shop","key":"k","version":%q,"outcome":"ok"`,
+		archive.FormatMoment(time.Unix(0, h.Version.Timestamp)), subject, h.Version.Change()))
+}
+
+func (r request) with(fields string) request { return r + "," + request(fields) }
+
+// wholeLog numbers the lines, and ends the run.
+func wholeLog(requests []request) (log string) {
+	for i, r := range requests {
+		log += fmt.Sprintf(`%s,"run":"r","seq":%d}`+"\n", r, i+1)
+	}
+	return log + fmt.Sprintf(`{"run":"r","last_seq":%d,"end":true}`, len(requests))
+}
+
+// subjectCase is the history of one key, which the subject "deploy" has damaged.
+type subjectCase struct {
+	backups []backuptest.Held // The live key is as in the last backup.
+	log     []request
+	want    string // want is a part of what try returns.
+}
+
+// try runs the undo, and describes the decision and what was written.
+func (c subjectCase) try(t *testing.T, opts Options) (string, *Report) {
+	var paths []string
+	for i, h := range c.backups {
+		paths = append(paths, h.Save(t, minute(float64(60*i/(len(c.backups)-1)))))
+	}
+	got := "unselected"
+	opts.From = firstMoment
+	opts.To = secondMoment
+	opts.SkipConflicts = true
+	opts.Each = func(k *Decision) error {
+		got = cmp.Or(k.Reason, string(k.Action))
+		return nil
+	}
+	opts.Tenant = "shop"
+	if opts.KeyFiles == nil {
+		opts.Subject = "deploy"
+		opts.Logs = []string{"-"}
+	}
+	if opts.Stdin == nil {
+		opts.Stdin = strings.NewReader(wholeLog(c.log))
+	}
+
+	server := &oneKey{live: c.backups[len(c.backups)-1].Version}
+	report, err := Run(t.Context(), server.conn(), paths, opts, progress.Silent{})
+	if err != nil {
+		got = err.Error()
+	}
+	if written := server.mutation.Kind != coord.MutationNone; written != (got == "restore" || got == "delete") {
+		t.Errorf("%q with the mutation %v", got, server.mutation)
+	}
+	return fmt.Sprintf("%s %s", got, server.mutation.Value), report
+}
+
+func TestUndoBySubjectDecidesEachKey(t *testing.T) {
+	type held = []backuptest.Held
+	type log = []request
+	var none backuptest.Held
+	old := wroteAt(-0.5, "old")
+	good := wroteAt(10, "good")
+	better := wroteAt(20, "better")
+	removed := wroteAt(20, "")
+	bad := wroteAt(40, "bad")
+	later := wroteAt(45, "later")
+	worse := wroteAt(50, "worse")
+	erased := wroteAt(50, "")
+	inDoubt := func(subject string, m float64) request {
+		return by(subject, wroteAt(m, "?")).with(`"version":"","outcome":"in_doubt"`)
+	}
+	app := func(h backuptest.Held) request { return by("app", h) }
+	deploy := func(h backuptest.Held) request { return by("deploy", h) }
+
+	for name, c := range map[string]subjectCase{
+		"overwritten twice": {held{old, bad, worse}, log{deploy(bad), deploy(worse)}, "restore old"},
+		"created":           {held{none, bad}, log{deploy(bad)}, "delete"},
+		"good in between":   {held{old, good, bad}, log{app(good), deploy(bad)}, "restore good"},
+		"good deletion":     {held{old, removed, bad}, log{app(removed), deploy(bad)}, "delete"},
+		"back to the first": {held{old, good, wroteAt(40, "old")}, log{app(good), deploy(bad)}, "restore good"},
+		"only in between":   {held{none, good, none}, log{app(good), deploy(erased)}, "restore good"},
+		"times mislead": {
+			held{old, good, bad}, log{deploy(bad), app(good).with(`"time":"2026-03-01T12:55:00Z"`)}, "restore good",
+		},
+
+		"good write not held":    {held{old, good, bad}, log{app(good), app(better), deploy(bad)}, "no backup holds"},
+		"good creation not held": {held{none, erased}, log{app(good), deploy(erased)}, "no backup holds"},
+		"good deletion not held": {held{old, bad}, log{app(removed), deploy(bad)}, "no backup holds"},
+		"good write last":        {held{old, later}, log{deploy(bad), app(later)}, `written by "app" at`},
+		"good write enclosed":    {held{old, worse}, log{deploy(bad), app(later), deploy(worse)}, `written by "app"`},
+		"delayed good write":     {held{old, better, good, bad}, log{app(good), app(better), deploy(bad)}, "was last"},
+		"version without a line": {held{old, good, bad}, log{deploy(bad)}, unexplained},
+		"last without a line":    {held{old, later}, log{deploy(bad)}, unexplained},
+		"undone before":          {held{old, bad, wroteAt(55, "old")}, log{deploy(bad)}, "unselected"},
+
+		"wrote before too": {held{old, bad}, log{deploy(old), deploy(bad)}, "restore old"},
+		"only before":      {held{old, good}, log{deploy(old), app(good)}, "unselected"},
+		"only afterwards":  {held{old, good}, log{app(good), deploy(wroteAt(60.5, "late"))}, "unselected"},
+		"slow clock":       {held{old, wroteAt(-0.1, "bad")}, log{deploy(wroteAt(-0.1, "bad"))}, "restore old"},
+
+		"refusal":             {held{old, bad}, log{deploy(bad), app(later).with(`"outcome":"FORBIDDEN"`)}, "restore"},
+		"no change":           {held{old, bad}, log{deploy(bad), app(later).with(`"outcome":"unchanged"`)}, "restore"},
+		"other database":      {held{old, bad}, log{deploy(bad), app(later).with(`"db":1`)}, "restore"},
+		"other tenant":        {held{old, bad}, log{deploy(bad), app(later).with(`"tenant":"crm"`)}, "restore"},
+		"replay of a good":    {held{old, good}, log{deploy(good).with(`"duplicate":true`), app(good)}, "unselected"},
+		"replay of a bad":     {held{old, bad}, log{app(bad).with(`"duplicate":true`), deploy(bad)}, "restore old"},
+		"two claim a version": {held{old, bad}, log{app(bad), deploy(bad)}, `written by "app"`},
+		"two issuers":         {held{old, bad}, log{deploy(good).with(`"issuer":"x"`), deploy(bad)}, "-issuer"},
+
+		"good in doubt":         {held{old, bad}, log{inDoubt("app", 10), deploy(bad)}, "cannot tell"},
+		"good in doubt, before": {held{old, good, bad}, log{inDoubt("app", 5), app(good), deploy(bad)}, "restore good"},
+		"bad in doubt":          {held{old, bad}, log{inDoubt("deploy", 40)}, "cannot tell"},
+		"bad in doubt, retried": {held{old, bad}, log{inDoubt("deploy", 39), deploy(bad)}, "restore old"},
+		"bad in doubt, first":   {held{old, good, bad}, log{inDoubt("deploy", 5), app(good), deploy(bad)}, "cannot"},
+		"bad without effect":    {held{old, old}, log{inDoubt("deploy", 40)}, "unselected"},
+
+		"first undecided":       {held{old.AsUndecided(), bad}, log{deploy(bad)}, failedRequest},
+		"undecided, but logged": {held{old, good.AsUndecided(), bad}, log{app(good), deploy(bad)}, "restore good"},
+		"locked in the second":  {held{old, worse.AsUndecided()}, log{deploy(wroteAt(60.1, "worse"))}, inFlight},
+	} {
+		if got, _ := c.try(t, Options{}); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestUndoBySubjectObeysItsOptions(t *testing.T) {
+	old := wroteAt(-5, "old")
+	good := wroteAt(10, "good")
+	bad := wroteAt(40, "bad")
+	c := subjectCase{backups: []backuptest.Held{old, good, bad}}
+	c.log = []request{by("deploy", good).with(`"issuer":"x"`), by("deploy", bad)}
+	if got, _ := c.try(t, Options{Issuer: new("")}); got != "restore good" {
+		t.Errorf("with an issuer: %q", got)
+	}
+
+	c.log = []request{by("deploy", good), by("deploy", bad)}
+	if got, r := c.try(t, Options{Start: minute(20)}); got != "restore good" || r.Earlier != 1 {
+		t.Errorf("with a start: %q and %+v", got, r)
+	}
+	if got, r := c.try(t, Options{End: minute(20)}); !strings.Contains(got, "after -to") || r.Later != 1 {
+		t.Errorf("with an end: %q and %+v", got, r)
+	}
+
+	lacking := strings.SplitN(wholeLog(c.log), "\n", 2)[1]
+	c.backups = []backuptest.Held{old, bad}
+	if got, _ := c.try(t, Options{Stdin: strings.NewReader(lacking)}); !strings.Contains(got, "1 gap") {
+		t.Errorf("with a gap: %q", got)
+	}
+	got, r := c.try(t, Options{Stdin: strings.NewReader(lacking), AcceptGaps: true})
+	if got != "restore old" || len(r.Gaps) != 1 {
+		t.Errorf("with an accepted gap: %q and %+v", got, r)
+	}
+}
+
+func TestUndoCountsExpiredValuesAndUnexplainedVersions(t *testing.T) {
+	good := wroteAt(10, "good")
+	bad := wroteAt(40, "bad")
+	c := subjectCase{backups: []backuptest.Held{{}, good.Until(minute(90)), bad}}
+	c.log = []request{by("app", good), by("deploy", bad)}
+	if got, r := c.try(t, Options{}); got != "delete " || r.Tenants[0].Expired != 1 {
+		t.Errorf("got %q and %+v, want an expired value", got, r.Tenants[0])
+	}
+
+	c.backups = []backuptest.Held{{}, good, bad, bad}
+	c.log = []request{by("app", good), by("deploy", bad).with(`"key":"other"`)}
+	if _, r := c.try(t, Options{}); r.Unexplained != 1 {
+		t.Errorf("got %+v, want one unexplained version", r)
+	}
+}
+
+func TestVersionsInKeysMustCoverTheBackupsInBetween(t *testing.T) {
+	old := wroteAt(-5, "old")
+	bad := wroteAt(40, "bad")
+	for want, between := range map[string]backuptest.Held{"restore old": old, otherBetween: wroteAt(10, "good")} {
+		c := subjectCase{backups: []backuptest.Held{old, between, bad}}
+		opts := Options{KeyFiles: []string{"-"}, Stdin: strings.NewReader(lineOf(bad, ""))}
+		if got, _ := c.try(t, opts); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

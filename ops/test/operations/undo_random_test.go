@@ -1,0 +1,263 @@
+package operations_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/backup/backuptest"
+	"github.com/pairdb/coordinator/ops/internal/backup/undo"
+	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/client"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
+	"github.com/pairdb/coordinator/rpc/entry/writelog"
+	"github.com/pairdb/coordinator/rpc/grpcapi"
+)
+
+const badSubject = "deploy"
+
+// modelKey is what an undo of badSubject must know of a key. The empty value stands for an absent key.
+type modelKey struct {
+	value    string
+	lastGood string
+	held     bool // held is set if a backup holds the last good write.
+	damaged  bool
+	conflict bool
+}
+
+func (k *modelKey) write(subject, value string) {
+	k.value = value
+	if subject == badSubject {
+		k.conflict = k.conflict || !k.held
+		k.damaged = true
+		return
+	}
+	k.conflict = k.damaged
+	k.lastGood = value
+	k.held = false
+}
+
+// deploySite is a cluster whose coordinators check tokens, and log the writes of two tenants.
+type deploySite struct {
+	chainSite
+	dir     string
+	logs    []string
+	clients map[[2]string][]*client.Client // clients has a client of each coordinator, by subject and tenant.
+	model   map[[2]string]*modelKey        // model is by tenant and key.
+	closers []func() error
+}
+
+var (
+	deploySubjects = []string{badSubject, "checkout", "billing"}
+	deployTenants  = []string{"acme", "globex"}
+)
+
+func (s *deploySite) tokenFile(token certs.Token) string {
+	token.TTL = time.Hour
+	text, _, err := certs.Sign(s.dir, token)
+	s.Must(err)
+	path := filepath.Join(s.dir, token.Subject+".token")
+	s.Must(os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// serve opens a coordinator to the operator and to all writers.
+func (s *deploySite) serve(e *engine.Coordinator) {
+	operator := s.tokenFile(certs.Token{Subject: "operator", Roles: []string{"admin"}})
+	verifier, err := auth.New(auth.Options{Keys: []auth.Key{
+		{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: filepath.Join(s.dir, "token.pem")},
+	}})
+	s.Must(err)
+	file, err := os.CreateTemp(s.dir, "audit-")
+	s.Must(err)
+	s.logs = append(s.logs, file.Name())
+	log := writelog.New(func(lines []byte) error {
+		_, err := file.Write(lines)
+		return err
+	}, time.Now)
+
+	parts := wiring.Gate(e)
+	gate, err := entry.New(entry.Options{Engine: parts, Auth: verifier, Writes: log})
+	s.Must(err)
+	service := admin.New(gate, func() *admin.Engine { return wiring.Admin(e, parts) })
+	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
+	s.Must(err)
+	listener := bufconn.Listen(64 << 10)
+	go server.Serve(listener)
+	s.closers = append(s.closers, func() error {
+		return errors.Join(server.Stop(context.Background()), log.Close(context.Background()), file.Close())
+	})
+
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
+	endpoint := func(tokenFile string) *remote.Endpoint {
+		return &remote.Endpoint{
+			Addr: "passthrough:///c", Timeout: time.Minute, TokenFile: tokenFile, Warnings: io.Discard,
+			DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
+		}
+	}
+	s.conn, err = endpoint(operator).Dial()
+	s.Must(err)
+	s.closers = append(s.closers, s.conn.Close)
+	for _, subject := range deploySubjects {
+		token := s.tokenFile(certs.Token{Subject: subject, Tenants: deployTenants})
+		for _, tenant := range deployTenants {
+			c, err := endpoint(token).Client(client.Options{Tenant: tenant})
+			s.Must(err)
+			s.closers = append(s.closers, c.Close)
+			s.clients[[2]string{subject, tenant}] = append(s.clients[[2]string{subject, tenant}], c)
+		}
+	}
+}
+
+// writeAtRandom puts or deletes one key, or changes several in a transaction.
+func (s *deploySite) writeAtRandom(subject string) {
+	const keys = 40
+	tenant := deployTenants[s.Rand.IntN(len(deployTenants))]
+	clients := s.clients[[2]string{subject, tenant}]
+	c := clients[s.Rand.IntN(len(clients))]
+
+	var steps []client.Step
+	for _, i := range s.Rand.Perm(keys)[:1+s.Rand.IntN(3)] {
+		name := [2]string{tenant, fmt.Sprint("key-", i)}
+		if s.model[name] == nil {
+			s.model[name] = &modelKey{held: true}
+		}
+		// With few values, a key often gets an earlier content again.
+		step := client.Step{Kind: client.StepWrite, Key: name[1], Value: fmt.Append(nil, s.Rand.IntN(8))}
+		if s.model[name].value != "" && s.Rand.IntN(3) == 0 {
+			step = client.Step{Kind: client.StepDelete, Key: name[1]}
+		}
+		s.model[name].write(subject, string(step.Value))
+		steps = append(steps, step)
+	}
+
+	switch step := steps[0]; {
+	case len(steps) > 1:
+		_, err := c.Commit(s.Context(), client.TransactRequest{Then: steps})
+		s.Must(err)
+	case step.Kind == client.StepDelete:
+		s.Must(c.Delete(s.Context(), step.Key))
+	default:
+		s.Must(c.Put(s.Context(), step.Key, step.Value))
+	}
+	// Without a pause, the next write can meet a transaction's lock, whose line then lacks the version.
+	if s.Rand.IntN(4) > 0 {
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// backUpAll makes the next backup, and returns its moment.
+func (s *deploySite) backUpAll() time.Time {
+	moment := s.backUp(len(s.made)%4 != 0).Time
+	for _, k := range s.model {
+		k.held = k.held || !k.damaged
+	}
+	return moment
+}
+
+// undoAndCompare undoes the bad subject in all tenants, compares each key with the model, and counts the actions.
+func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
+	conflicts := map[[2]string]string{}
+	actions := map[undo.Action]int{}
+	report, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, undo.Options{
+		From: from, To: to, Subject: badSubject, Logs: s.logs, SkipConflicts: true,
+		Each: func(d *undo.Decision) error {
+			conflicts[[2]string{d.Tenant, d.Key}] = d.Reason
+			actions[d.Action]++
+			return nil
+		},
+	}, progress.Silent{})
+	s.Must(err)
+	s.expect("unexplained versions", report.Unexplained, "0")
+	s.expect("tenants without a log", report.Unlogged, "["+cluster.Tenant+"]")
+
+	for name, k := range s.model {
+		found, err := s.Engine().Transactions.Read(s.Context(), coord.ReadRequest{Tenant: name[0], Key: name[1]})
+		if !errors.Is(err, coord.ErrKeyNotFound) {
+			s.Must(err)
+		}
+		reason := conflicts[name]
+		want := k.lastGood
+		if reason != "" {
+			want = k.value
+		}
+		if string(found.Value) != want {
+			s.Errorf("%v is %q, want %q; the model has %+v, and the conflict is %q", name, found.Value, want, k, reason)
+		}
+		versionless := strings.Contains(reason, "without a version")
+		if k.conflict != (reason != "") && !versionless {
+			s.Errorf("%v has the conflict %q, but the model has %+v", name, reason, k)
+		}
+	}
+	return actions
+}
+
+// tryBadDeploy lets good writers and a bad one write at random between minute backups, and undoes the bad one.
+func tryBadDeploy(t *testing.T, seed uint64) error {
+	s := &deploySite{dir: t.TempDir(), clients: map[[2]string][]*client.Client{}, model: map[[2]string]*modelKey{}}
+	s.store = backuptest.EmptyStore(t)
+	return cluster.Try(t, cluster.Config{Seed: seed, Latency: time.Millisecond}, func(c *cluster.Cluster) {
+		s.Cluster = c
+		defer func() {
+			for _, closer := range slices.Backward(s.closers) {
+				s.Must(closer())
+			}
+		}()
+		s.create(3, deployTenants...)
+		for _, id := range deployTenants {
+			_, err := s.Engine().Tenants.SetTenant(s.Context(), id, coord.SettingsChange{Audit: new(true)})
+			s.Must(err)
+		}
+		for _, co := range c.Coordinators {
+			s.serve(co.Engine())
+		}
+		time.Sleep(5 * time.Second) // All coordinators learn of the setting.
+
+		for range 30 {
+			s.writeAtRandom("checkout")
+		}
+		from := s.backUpAll()
+		var to time.Time
+		for range 6 {
+			for range 12 {
+				s.writeAtRandom(deploySubjects[s.Rand.IntN(len(deploySubjects))])
+			}
+			to = s.backUpAll()
+		}
+
+		first := s.undoAndCompare(from, to)
+		if first[undo.ActionRestore] == 0 || first[undo.ActionDelete] == 0 || first[undo.ActionConflict] == 0 {
+			s.Errorf("the run lacks an action: %v", first)
+		}
+		if again := s.undoAndCompare(from, to); again[undo.ActionRestore]+again[undo.ActionDelete] > 0 {
+			s.Errorf("the repeated undo has written: %v", again)
+		}
+	})
+}
+
+func TestBackup_UndoBySubjectKeepsEveryGoodWrite(t *testing.T) {
+	for seed := range uint64(3) {
+		if err := tryBadDeploy(t, seed+1); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
