@@ -13,6 +13,8 @@ const MaxRevocations = 10_000
 type Revocation struct {
 	Subject, Tenant string
 	Before          int64 // Tokens that were issued before this Unix second are revoked.
+	// UnusedID is set in a listing if no tenant of the cluster has ever had the id Tenant.
+	UnusedID bool
 }
 
 // The ids of the records of revocations begin with a colon, which no tenant's id contains.

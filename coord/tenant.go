@@ -93,6 +93,7 @@ type TenantSpec struct {
 	ID                string
 	ReplicationFactor int
 	PartitionBy       ring.PartitionRule
+	Audit             bool
 	// Tentative makes the store create a tentative record (see TenantRecord.Tentative). Only the engine sets it.
 	Tentative bool
 }

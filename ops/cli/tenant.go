@@ -22,6 +22,7 @@ type tenantCommands struct {
 
 	replicationFactor int32
 	partitionBy       string
+	audit             bool
 	limits            struct{ operations, bytes, concurrency, stored string }
 	yes               bool
 }
@@ -63,7 +64,8 @@ all keys do. With key, there are no partitions. The rule cannot be changed.`,
 				Validator: func(text string) error {
 					_, err := ring.ParsePartitionRule(text)
 					return err
-				}}),
+				}},
+			boolFlag(&g.audit, "audit", "add the tenant's writes and refusals to the audit log")),
 		Action: g.conn.connected(g.create),
 	}
 }
@@ -72,18 +74,21 @@ func (g *tenantCommands) create(ctx context.Context, cmd *cli.Command, conn *rem
 	ctx, cancel := context.WithTimeout(ctx, g.conn.endpoint.Timeout)
 	defer cancel()
 	a, err := conn.CreateTenant(ctx, &pb.CreateTenantRequest{
-		TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor, PartitionBy: g.partitionBy,
+		TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor, PartitionBy: g.partitionBy, Audit: g.audit,
 	})
 	if err != nil {
 		return err
 	}
 
-	var rule string
+	var settings string
 	if g.partitionBy != "" {
-		rule = ", partition by " + a.GetPartitionBy()
+		settings = ", partition by " + a.GetPartitionBy()
+	}
+	if a.GetAudit() {
+		settings += ", with the log of writes"
 	}
 	return g.out.messagef(a, "created tenant %s, replication factor %d%s\n",
-		a.GetTenantId(), a.GetReplicationFactor(), rule)
+		a.GetTenantId(), a.GetReplicationFactor(), settings)
 }
 
 func (g *tenantCommands) get(ctx context.Context, cmd *cli.Command) error {

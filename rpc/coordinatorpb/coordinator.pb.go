@@ -4501,7 +4501,10 @@ type CreateTenantRequest struct {
 	TenantId          string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
 	ReplicationFactor int32                  `protobuf:"varint,2,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"` // 1 to 10; 0: 3
 	// Which keys share their replicas: key (none; the default), tag or tenant. The rule never changes.
-	PartitionBy   string `protobuf:"bytes,3,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
+	PartitionBy string `protobuf:"bytes,3,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
+	// Adds the tenant's writes and refusals to the audit log. A coordinator of release 0.4.0 ignores this field, so
+	// check the response.
+	Audit         bool `protobuf:"varint,4,opt,name=audit,proto3" json:"audit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4557,6 +4560,13 @@ func (x *CreateTenantRequest) GetPartitionBy() string {
 	return ""
 }
 
+func (x *CreateTenantRequest) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
+}
+
 type CreateTenantResponse struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Success           bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
@@ -4565,6 +4575,7 @@ type CreateTenantResponse struct {
 	CreatedAt         int64                  `protobuf:"varint,4,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	ErrorMessage      string                 `protobuf:"bytes,5,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
 	PartitionBy       string                 `protobuf:"bytes,6,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // key, tag or tenant
+	Audit             bool                   `protobuf:"varint,7,opt,name=audit,proto3" json:"audit,omitempty"`                               // writes and refusals are in the audit log
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -4639,6 +4650,13 @@ func (x *CreateTenantResponse) GetPartitionBy() string {
 		return x.PartitionBy
 	}
 	return ""
+}
+
+func (x *CreateTenantResponse) GetAudit() bool {
+	if x != nil {
+		return x.Audit
+	}
+	return false
 }
 
 type UpdateReplicationFactorRequest struct {
@@ -5544,12 +5562,13 @@ func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
 
 // Revocation has either a subject or a tenant. A very long name ends in a hash.
 type Revocation struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Subject       string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
-	TenantId      string                 `protobuf:"bytes,2,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
-	IssuedBefore  int64                  `protobuf:"varint,3,opt,name=issued_before,json=issuedBefore,proto3" json:"issued_before,omitempty"` // Unix seconds
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Subject        string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
+	TenantId       string                 `protobuf:"bytes,2,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	IssuedBefore   int64                  `protobuf:"varint,3,opt,name=issued_before,json=issuedBefore,proto3" json:"issued_before,omitempty"`         // Unix seconds
+	UnusedTenantId bool                   `protobuf:"varint,4,opt,name=unused_tenant_id,json=unusedTenantId,proto3" json:"unused_tenant_id,omitempty"` // no tenant of this cluster has ever had the id
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Revocation) Reset() {
@@ -5601,6 +5620,13 @@ func (x *Revocation) GetIssuedBefore() int64 {
 		return x.IssuedBefore
 	}
 	return 0
+}
+
+func (x *Revocation) GetUnusedTenantId() bool {
+	if x != nil {
+		return x.UnusedTenantId
+	}
+	return false
 }
 
 // TenantLimits limit one tenant. Operations are counted on each coordinator.
@@ -9984,8 +10010,11 @@ type BeginBackupResponse struct {
 	Changes        *BackupChanges `protobuf:"bytes,7,opt,name=changes,proto3" json:"changes,omitempty"`                       // If absent, every tenant must be exported.
 	Migrating      bool           `protobuf:"varint,10,opt,name=migrating,proto3" json:"migrating,omitempty"`                 // A migration runs, so every backup is a full one.
 	ClusterVersion uint32         `protobuf:"varint,11,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The storage nodes that have taken the snapshot, but cannot continue the chosen base. Only a full backup lets them
+	// take part again.
+	StrandedNodes []string `protobuf:"bytes,12,rep,name=stranded_nodes,json=strandedNodes,proto3" json:"stranded_nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BeginBackupResponse) Reset() {
@@ -10079,6 +10108,13 @@ func (x *BeginBackupResponse) GetClusterVersion() uint32 {
 		return x.ClusterVersion
 	}
 	return 0
+}
+
+func (x *BeginBackupResponse) GetStrandedNodes() []string {
+	if x != nil {
+		return x.StrandedNodes
+	}
+	return nil
 }
 
 // An incremental backup may skip a tenant that its base holds completely, whose replication factor is listed here, and
@@ -10569,6 +10605,7 @@ type ImportVersionsRequest struct {
 	AsNew         bool                   `protobuf:"varint,3,opt,name=as_new,json=asNew,proto3" json:"as_new,omitempty"`                // refused: use UndoChanges
 	Plan          bool                   `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`                               // refused: use UndoChanges
 	OnlyAbsent    bool                   `protobuf:"varint,5,opt,name=only_absent,json=onlyAbsent,proto3" json:"only_absent,omitempty"` // refused: use UndoChanges
+	Keyspace      string                 `protobuf:"bytes,6,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                        // of GetTenant; with another one the tenant counts as not found. Empty: any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10636,6 +10673,13 @@ func (x *ImportVersionsRequest) GetOnlyAbsent() bool {
 		return x.OnlyAbsent
 	}
 	return false
+}
+
+func (x *ImportVersionsRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
 }
 
 type ImportVersionsResponse struct {
@@ -11323,11 +11367,12 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rvalue_omitted\x18\x06 \x01(\bR\fvalueOmitted\x12\"\n" +
 	"\rexpires_at_ms\x18\a \x01(\x03R\vexpiresAtMs\x12\x12\n" +
 	"\x04type\x18\b \x01(\tR\x04type\x12\x18\n" +
-	"\aexpired\x18\t \x01(\bR\aexpired\"\x84\x01\n" +
+	"\aexpired\x18\t \x01(\bR\aexpired\"\x9a\x01\n" +
 	"\x13CreateTenantRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12-\n" +
 	"\x12replication_factor\x18\x02 \x01(\x05R\x11replicationFactor\x12!\n" +
-	"\fpartition_by\x18\x03 \x01(\tR\vpartitionBy\"\xe3\x01\n" +
+	"\fpartition_by\x18\x03 \x01(\tR\vpartitionBy\x12\x14\n" +
+	"\x05audit\x18\x04 \x01(\bR\x05audit\"\xf9\x01\n" +
 	"\x14CreateTenantResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x12-\n" +
@@ -11335,7 +11380,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x04 \x01(\x03R\tcreatedAt\x12#\n" +
 	"\rerror_message\x18\x05 \x01(\tR\ferrorMessage\x12!\n" +
-	"\fpartition_by\x18\x06 \x01(\tR\vpartitionBy\"s\n" +
+	"\fpartition_by\x18\x06 \x01(\tR\vpartitionBy\x12\x14\n" +
+	"\x05audit\x18\a \x01(\bR\x05audit\"s\n" +
 	"\x1eUpdateReplicationFactorRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x124\n" +
 	"\x16new_replication_factor\x18\x02 \x01(\x05R\x14newReplicationFactor\"\xab\x02\n" +
@@ -11402,12 +11448,13 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x18\n" +
 	"\x16ListRevocationsRequest\"^\n" +
 	"\x17ListRevocationsResponse\x12C\n" +
-	"\vrevocations\x18\x01 \x03(\v2!.pairdb.coordinator.v1.RevocationR\vrevocations\"h\n" +
+	"\vrevocations\x18\x01 \x03(\v2!.pairdb.coordinator.v1.RevocationR\vrevocations\"\x92\x01\n" +
 	"\n" +
 	"Revocation\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x12#\n" +
-	"\rissued_before\x18\x03 \x01(\x03R\fissuedBefore\"\xb1\x01\n" +
+	"\rissued_before\x18\x03 \x01(\x03R\fissuedBefore\x12(\n" +
+	"\x10unused_tenant_id\x18\x04 \x01(\bR\x0eunusedTenantId\"\xb1\x01\n" +
 	"\fTenantLimits\x122\n" +
 	"\x15operations_per_second\x18\x01 \x01(\x03R\x13operationsPerSecond\x12(\n" +
 	"\x10bytes_per_second\x18\x02 \x01(\x03R\x0ebytesPerSecond\x12 \n" +
@@ -11770,7 +11817,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x12BeginBackupRequest\x12#\n" +
 	"\rprevious_mark\x18\x01 \x01(\fR\fpreviousMark\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\bR\bsnapshot\x12#\n" +
-	"\rearlier_marks\x18\x03 \x03(\fR\fearlierMarks\"\xc8\x02\n" +
+	"\rearlier_marks\x18\x03 \x03(\fR\fearlierMarks\"\xef\x02\n" +
 	"\x13BeginBackupResponse\x12\x12\n" +
 	"\x04mark\x18\x01 \x01(\fR\x04mark\x12\x1f\n" +
 	"\vfull_reason\x18\x02 \x01(\tR\n" +
@@ -11784,7 +11831,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\achanges\x18\a \x01(\v2$.pairdb.coordinator.v1.BackupChangesR\achanges\x12\x1c\n" +
 	"\tmigrating\x18\n" +
 	" \x01(\bR\tmigrating\x12'\n" +
-	"\x0fcluster_version\x18\v \x01(\rR\x0eclusterVersion\"^\n" +
+	"\x0fcluster_version\x18\v \x01(\rR\x0eclusterVersion\x12%\n" +
+	"\x0estranded_nodes\x18\f \x03(\tR\rstrandedNodes\"^\n" +
 	"\rBackupChanges\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\x12/\n" +
 	"\x13replication_factors\x18\x02 \x03(\x05R\x12replicationFactors\"S\n" +
@@ -11818,14 +11866,15 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\bversions\x18\x01 \x03(\v2$.pairdb.coordinator.v1.StoredVersionR\bversions\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12#\n" +
 	"\rmissing_nodes\x18\x03 \x03(\tR\fmissingNodes\x12E\n" +
-	"\bverdicts\x18\x04 \x03(\v2).pairdb.coordinator.v1.TransactionVerdictR\bverdicts\"\xc2\x01\n" +
+	"\bverdicts\x18\x04 \x03(\v2).pairdb.coordinator.v1.TransactionVerdictR\bverdicts\"\xde\x01\n" +
 	"\x15ImportVersionsRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12@\n" +
 	"\bversions\x18\x02 \x03(\v2$.pairdb.coordinator.v1.StoredVersionR\bversions\x12\x15\n" +
 	"\x06as_new\x18\x03 \x01(\bR\x05asNew\x12\x12\n" +
 	"\x04plan\x18\x04 \x01(\bR\x04plan\x12\x1f\n" +
 	"\vonly_absent\x18\x05 \x01(\bR\n" +
-	"onlyAbsent\"\xb3\x01\n" +
+	"onlyAbsent\x12\x1a\n" +
+	"\bkeyspace\x18\x06 \x01(\tR\bkeyspace\"\xb3\x01\n" +
 	"\x16ImportVersionsResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x18\n" +
 	"\awritten\x18\x02 \x01(\x03R\awritten\x12\x12\n" +

@@ -58,6 +58,7 @@ type createTenantInput struct {
 		TenantID          string `json:"tenant_id,omitempty"`
 		ReplicationFactor int32  `json:"replication_factor,omitempty" doc:"default 3"`
 		PartitionBy       string `json:"partition_by,omitempty" doc:"key (default), tag or tenant; never changes"`
+		Audit             bool   `json:"audit,omitempty" doc:"adds writes and refusals to the audit log"`
 	}
 }
 
@@ -72,13 +73,14 @@ func (s *service) createTenant(ctx context.Context, in *createTenantInput, out *
 	}
 	t, err := s.admin.CreateTenant(ctx, &pb.CreateTenantRequest{
 		TenantId: in.Body.TenantID, ReplicationFactor: in.Body.ReplicationFactor, PartitionBy: rule,
+		Audit: in.Body.Audit,
 	})
 	if err != nil {
 		return err
 	}
 	out.Body = tenantBody{"success", TenantFields{
 		TenantID: t.TenantId, ReplicationFactor: int(t.ReplicationFactor), PartitionBy: t.PartitionBy,
-		CreatedAt: t.CreatedAt, UpdatedAt: t.CreatedAt,
+		CreatedAt: t.CreatedAt, UpdatedAt: t.CreatedAt, Audit: t.Audit,
 	}}
 	return nil
 }

@@ -91,10 +91,19 @@ func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch u
 			return err
 		}
 
-		if err := t.CheckEpoch(epoch); err != nil || spec.PartitionBy == ring.ByKey {
+		if err := t.CheckEpoch(epoch); err != nil {
 			return err
 		}
 		t.PartitionBy = spec.PartitionBy
+		t.Audit = spec.Audit
+		if spec.Audit {
+			if err := tx.Exec("UPDATE tenants SET audit = true WHERE id = $1", id); err != nil {
+				return err
+			}
+		}
+		if spec.PartitionBy == ring.ByKey {
+			return nil
+		}
 		return tx.Exec(setPartitionBy, id, int(spec.PartitionBy))
 	})
 	if err != nil {

@@ -84,8 +84,13 @@ func (v Revocations) List(ctx context.Context) ([]coord.Revocation, error) {
 }
 
 func (s *state) revocations() (all []coord.Revocation) {
+	used := map[string]bool{} // A revocation shortens a long id, so the ids are compared in that form.
+	for id := range s.tenants {
+		used[coord.Revocation{Tenant: id}.Record().ID] = true
+	}
 	for _, record := range s.beyond(new(state)) {
 		if r, ok := record.Revocation(); ok {
+			r.UnusedID = r.Tenant != "" && !used[record.ID]
 			all = append(all, r)
 		}
 	}

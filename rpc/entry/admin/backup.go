@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -43,12 +44,27 @@ func (s *Service) BeginBackup(ctx context.Context, req *pb.BeginBackupRequest) (
 	if start.Snapshot != nil {
 		resp.BaseIndex = uint32(start.BaseIndex)
 		resp.Changes = changesMessage(start.Changes)
+		resp.StrandedNodes = strandedNodes(start.Snapshot)
 		resp.Snapshot, err = encodeSnapshot(start.Snapshot)
 	} else {
 		// The API promises a mark, although no coordinator builds an incremental backup on it.
 		resp.Mark, err = json.Marshal(textOfMark(&coord.BackupMark{At: start.At}))
 	}
 	return resp, err
+}
+
+// strandedNodes returns the sorted ids of the nodes that have a part in a snapshot, but none in its base.
+func strandedNodes(s *coord.Snapshot) (ids []string) {
+	if s.Base == nil {
+		return nil
+	}
+	for id := range s.Nodes {
+		if _, continues := s.Base.Nodes[id]; !continues {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 func changesMessage(changes *coord.BackupChanges) *pb.BackupChanges {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -44,6 +45,9 @@ func (s *Service) ImportVersions(
 		return nil, err
 	}
 	defer s.endImport()
+	if req.Keyspace != "" { // The tenant may be deleted during a restore, and another customer may get its id.
+		ctx = guard.With(ctx, fence{guard.Of(ctx), guard.Keyspace(req.Keyspace)})
+	}
 	result, err := s.Engine().Backups.Import(ctx, req.TenantId, versions)
 	if err != nil {
 		return nil, err

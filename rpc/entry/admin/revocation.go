@@ -56,7 +56,7 @@ func (s *Service) ListRevocations(
 	resp := new(pb.ListRevocationsResponse)
 	for _, r := range all {
 		resp.Revocations = append(resp.Revocations,
-			&pb.Revocation{Subject: r.Subject, TenantId: r.Tenant, IssuedBefore: r.Before})
+			&pb.Revocation{Subject: r.Subject, TenantId: r.Tenant, IssuedBefore: r.Before, UnusedTenantId: r.UnusedID})
 	}
 	return resp, nil
 }

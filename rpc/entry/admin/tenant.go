@@ -30,7 +30,7 @@ func (s *Service) CreateTenant(ctx context.Context, req *pb.CreateTenantRequest)
 		return nil, fmt.Errorf("%w: partition_by: %w", coord.ErrInvalidRequest, err)
 	}
 
-	spec := coord.TenantSpec{ID: req.TenantId, ReplicationFactor: int(factor), PartitionBy: rule}
+	spec := coord.TenantSpec{ID: req.TenantId, ReplicationFactor: int(factor), PartitionBy: rule, Audit: req.Audit}
 	tenant, err := s.Engine().Tenants.CreateTenant(ctx, spec)
 	if err != nil {
 		return nil, err
@@ -40,6 +40,7 @@ func (s *Service) CreateTenant(ctx context.Context, req *pb.CreateTenantRequest)
 		TenantId:          tenant.ID,
 		ReplicationFactor: int32(tenant.ReplicationFactor),
 		PartitionBy:       tenant.PartitionBy.String(),
+		Audit:             tenant.Audit,
 		CreatedAt:         tenant.CreatedAt.Unix(),
 	}, nil
 }

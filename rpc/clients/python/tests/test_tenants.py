@@ -8,7 +8,8 @@ from pairdb import Client, Limits, TenantExists, TenantNotFound
 
 def test_life_of_a_tenant(db: Client, tenant: str, monkeypatch: pytest.MonkeyPatch) -> None:
     name = f"{tenant}/../ä +?&"
-    created = db.create_tenant(name, replication_factor=2, partition_by="tag")
+    created = db.create_tenant(name, replication_factor=2, partition_by="tag", audit=True)
+    assert created.audit
     assert (created.id, created.replication_factor, created.partition_by) == (name, 2, "tag")
     assert db.get_tenant(name) == created
     assert failure(db.create_tenant, name).outcome == "not_applied"

@@ -73,7 +73,7 @@ export const FIELDS = {
   watch: { ...call, fromNow: flag, resumeToken: name },
   mirror: { ...call, onChange: callback },
   lease: { ...call, ttl, margin, holder: name, value: text, wait: flag },
-  createTenant: { ...call, replicationFactor: positive, partitionBy },
+  createTenant: { ...call, replicationFactor: positive, partitionBy, audit: flag },
   limits: { operationsPerSecond: allowance, bytesPerSecond: allowance, concurrency: allowance, storedBytes: allowance },
   program: { compare: list, then: list, otherwise: list },
   comparison: { key: TEXT, absent: yes, present: yes, version, value },

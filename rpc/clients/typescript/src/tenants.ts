@@ -25,6 +25,8 @@ export interface CreateTenantOptions extends CallOptions {
   replicationFactor?: number | undefined;
   /** The default is `key`. */
   partitionBy?: PartitionRule | undefined;
+  /** The audit log records the tenant's writes. A coordinator of release 0.4.0 refuses that. */
+  audit?: boolean | undefined;
 }
 
 /** A positive number, no limit, or what the coordinator's configuration says. */
@@ -66,7 +68,8 @@ export async function createTenant(transport: Transport, id: string, options: Cr
   // A coordinator that is too old would ignore the rule in the body, but refuses it in the query.
   const query = { partition_by: options.partitionBy === "key" ? undefined : options.partitionBy };
   const tenant_id = expect("the tenant", id, TENANT);
-  const body = JSON.stringify({ tenant_id, replication_factor: options.replicationFactor, ...query });
+  const audit = options.audit || undefined;
+  const body = JSON.stringify({ tenant_id, replication_factor: options.replicationFactor, audit, ...query });
   return transport.send({ method: "POST", path: PATH, query, body, write: true, read: readTenant }, options);
 }
 

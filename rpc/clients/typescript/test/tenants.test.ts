@@ -6,7 +6,8 @@ const db = cluster.client;
 
 test("a tenant is created, listed, limited and deleted", async () => {
   const id = "shop/../ä +?&";
-  const created = await db.createTenant(id, { replicationFactor: 2, partitionBy: "tag" });
+  const created = await db.createTenant(id, { replicationFactor: 2, partitionBy: "tag", audit: true });
+  assert.equal(created.audit, true);
   assert.deepEqual(await db.getTenant(id), { ...created, id, replicationFactor: 2, partitionBy: "tag" });
   await assert.rejects(db.createTenant(id), { reason: "TENANT_EXISTS", outcome: "not_applied" });
   const { client: paging } = proxied((pass, request) => {

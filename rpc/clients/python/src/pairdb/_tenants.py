@@ -61,9 +61,12 @@ async def create_tenant(
     *,
     replication_factor: int | None = None,
     partition_by: PartitionRule = "key",
+    audit: bool = False,
     timeout: Duration | None = None,
 ) -> Tenant:
     """Create a tenant, by default with 3 replicas. `partition_by` says which keys share replicas, and never changes.
+
+    With `audit`, the audit log records the tenant's writes. A coordinator of release 0.4.0 refuses that.
 
     Raises TenantExists if the id is taken. That includes a retry whose first response was lost, because the client
     cannot tell its own tenant from another's. The outcome is then "in_doubt".
@@ -71,6 +74,8 @@ async def create_tenant(
     # A coordinator that is too old would ignore the rule in the body, but refuses it in the query.
     query = {} if partition_by == "key" else {"partition_by": partition_by}
     body = {"tenant_id": tenant_id, "replication_factor": replication_factor or 0, **query}
+    if audit:
+        body["audit"] = True
     request = Request("POST", "/v1/tenants", query, body=json.dumps(body).encode(), writes=True)
     return await session.call(request, session.due(timeout), _read_tenant)
 
