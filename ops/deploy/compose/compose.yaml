@@ -20,6 +20,10 @@ x-coordinator: &coordinator
     DATABASE_PASSWORD: ${DATABASE_PASSWORD:?put it into .env}
     REDIS_HOST: redis
     REDIS_PASSWORD: ${REDIS_PASSWORD:?put it into .env}
+  # The log includes the log of writes. This driver has no rate limit, and keeps the last 1 GB.
+  logging:
+    driver: local
+    options: {max-size: 100m, max-file: "10", mode: blocking}
   # These need not be healthy: a coordinator waits for what it needs.
   depends_on: [postgres, redis, storage-1, storage-2, storage-3]
 

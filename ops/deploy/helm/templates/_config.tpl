@@ -1,4 +1,8 @@
-{{/* The configuration of coordinators. coordinator.hcl at the top of the repository explains all settings. */}}
+{{/*
+The configuration of coordinators. coordinator.hcl at the top of the repository explains all settings.
+It names no audit file, so the log of writes goes to the container's log. That has no rate limit, is not on the data's
+volume, and is rotated by the kubelet. Nothing would rotate a file, and a full emptyDir evicts its pod.
+*/}}
 {{- define "pairdb.config" -}}
 {{- if .Values.config -}}
 {{ .Values.config }}
