@@ -155,6 +155,10 @@ func (g *backupCommands) formatBackups(all []*archive.Entry) string {
 		if e.Problem != "" {
 			problems = append(problems, at+" cannot be restored: "+e.Problem)
 		}
+		if e.Misdated {
+			problems = append(problems, at+" is misdated: a backup with a higher number has an earlier time, "+
+				"so a clock was wrong. It is never chosen by its time")
+		}
 		if len(e.Missing) > 0 {
 			problems = append(problems,
 				at+" lacks tenants that could not be read: "+human.Enumerate("and", e.Missing...))
@@ -294,7 +298,11 @@ func (g *backupCommands) restoreCommand() *cli.Command {
 		Name: "restore", ArgsUsage: "s3://BUCKET/PREFIX/|DIR|FILE...", Usage: "Restore a backup",
 		Description: `Checks the backup before it changes anything. Restores all its tenants, or reads
 only the one that -tenant names. Creates missing tenants with their replication
-factor and limits. Needs the admin role if tokens are required.
+factor, limits and log of writes. Needs the admin role if tokens are required.
+
+A tenant that was deleted in this cluster is skipped unless -tenant names it.
+Nothing is written into a tenant that has keys of another origin, unless
+-into ID -create=false asks for that.
 
 From a bucket or a directory, it restores the last backup, or the last one whose
 moment is not later than -at:
@@ -387,8 +395,9 @@ func (g *backupCommands) checkTenantFlags() error {
 	switch o, into := &g.restoring, g.restoring.Into != ""; {
 	case into && o.Tenant == "":
 		return wrongUsage("-into needs -tenant, which names the tenant in the backup")
-	case into && o.Into == o.Tenant:
-		return wrongUsage("-into needs another name than -tenant; leave it out to restore the tenant in place")
+	case into && o.Into == o.Tenant && o.Create:
+		return wrongUsage("-into needs another name than -tenant; leave it out to restore the tenant in place, " +
+			"or add -create=false to merge into any tenant of that name")
 	case into && check.Tenant(o.Into) != nil:
 		return wrongUsage("-into: %w", check.Tenant(o.Into))
 	}

@@ -83,7 +83,11 @@ func (r *restores) start(t *testing.T) string {
 			if !r.exists {
 				return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "", "no such tenant")
 			}
-			return &pb.GetTenantResponse{TenantId: "shop", ReplicationFactor: 3}, nil
+			return &pb.GetTenantResponse{TenantId: "shop", Keyspace: "shop", ReplicationFactor: 3}, nil
+		case *pb.BeginBackupRequest:
+			return &pb.BeginBackupResponse{ClusterId: "c1"}, nil
+		case *pb.ListRevocationsRequest:
+			return new(pb.ListRevocationsResponse), nil
 		case *pb.ImportVersionsRequest:
 			r.imports = append(r.imports, q)
 			n := int64(len(q.GetVersions()))

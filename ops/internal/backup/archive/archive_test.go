@@ -136,7 +136,7 @@ func TestWrongClocksAndOlderReleasesKeepTheOrder(t *testing.T) {
 	last := h.add(Manifest{}, nil)
 	h.expectAfterPrune(Policy{}, first, ahead, behind, right, rolledBack, stuck, again, last)
 	for at, want := range map[time.Time]*Manifest{
-		{}: last, first.Time: first, again.Time: again, ahead.Time: ahead, behind.Time: behind,
+		{}: last, again.Time: again, behind.Time: behind, right.Time: right, ahead.Time: last, first.Time: behind,
 	} {
 		if got, err := h.list().Choose(Selection{At: at}); err != nil || got.Name != want.Name {
 			t.Errorf("at %v: %+v, %v", at, got, err)
@@ -144,6 +144,42 @@ func TestWrongClocksAndOlderReleasesKeepTheOrder(t *testing.T) {
 	}
 	h.expectAfterPrune(Policy{Keep: day}, stuck, again, last)
 	h.expectAfterPrune(Policy{Keep: 1}, last)
+}
+
+// The backups that disprove the wrong times are far from the time that is asked for, and their manifests are not read
+// routinely.
+func TestMisdatedFrequentBackupsAreNotChosen(t *testing.T) {
+	h := newHistory(t)
+	full := h.add(Manifest{}, nil)
+	stored := time.Now()
+	number := full.Number
+	add := func(minute int) *Manifest {
+		m := *full
+		m.Time = full.Time.Add(time.Duration(minute) * time.Minute)
+		m.Name = NewFrequentName(m.Time, Minute, full.Name)
+		m.Previous = full.Name
+		number++
+		m.Number = number
+		h.must(os.WriteFile(h.Path(m.DataObject()), []byte{0}, 0o600))
+		h.must(WriteManifest(t.Context(), h.Store, &m))
+		stored = stored.Add(time.Minute)
+		h.must(os.Chtimes(h.Path(m.Name+ManifestSuffix), time.Time{}, stored))
+		return &m
+	}
+	for minute := range 10 {
+		add(100 + minute)
+	}
+	right := add(11)
+
+	at := full.Time.Add(106 * time.Minute)
+	x, err := ListAround(t.Context(), h.Store, at)
+	h.must(err)
+	if got, err := x.Choose(Selection{At: at}); err != nil || got.Name != right.Name {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	if dated := ByTime(h.list().Entries); len(dated) != 2 {
+		t.Errorf("%d backups are not marked, want 2", len(dated))
+	}
 }
 
 func TestRetentionKeepsTheLastCompleteBackups(t *testing.T) {

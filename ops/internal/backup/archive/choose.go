@@ -20,11 +20,7 @@ func (l Listing) Choose(want Selection) (*Entry, error) {
 	if len(l.Entries) == 0 {
 		return nil, errors.New("there are no backups")
 	}
-	at := want.At
-	if !at.IsZero() && at.Nanosecond() == 0 {
-		// A time in whole seconds, as the list of backups shows, covers that entire second.
-		at = at.Add(time.Second - 1)
-	}
+	at := endOfSecond(want.At)
 	matching := Listing{Entries: slices.DeleteFunc(slices.Clone(l.Entries), func(e *Entry) bool {
 		return (!at.IsZero() && e.Time.After(at)) ||
 			(e.Readable() && ((want.Cluster != "" && e.Cluster != want.Cluster) ||
@@ -35,16 +31,17 @@ func (l Listing) Choose(want Selection) (*Entry, error) {
 		matching.Entries = slices.DeleteFunc(matching.Entries, func(e *Entry) bool { return e.Only != "" })
 	}
 	if !at.IsZero() {
-		// The times decide, so that a later backup from a clock that was behind does not hide the earlier ones.
-		slices.SortStableFunc(matching.Entries, func(a, b *Entry) int { return a.Time.Compare(b.Time) })
+		matching.Entries = ByTime(matching.Entries)
 	}
 	chosen := matching.Last(func(*Entry) bool { return true })
 	switch {
+	case chosen == nil && l.Entries[0].Misdated:
+		return nil, errors.New("no backup matches, apart from those whose time is in doubt")
 	case chosen == nil:
 		return nil, fmt.Errorf("no backup matches; the oldest one is of %s", l.Entries[0].When())
 	case chosen.Problem != "":
 		err := fmt.Errorf("the backup of %s cannot be restored: %s", chosen.When(), chosen.Problem)
-		if good := matching.Last(func(e *Entry) bool { return e.Problem == "" }); good != nil {
+		if good := matching.Last(func(e *Entry) bool { return e.Problem == "" && !e.Misdated }); good != nil {
 			err = WithEarlier(err, &good.Manifest)
 		}
 		return nil, err
@@ -75,6 +72,19 @@ func (l Listing) checkSuccession(chosen *Entry) error {
 // WithEarlier adds advice to the error about a damaged backup in a store: how to restore the preceding backup.
 func WithEarlier(err error, good *Manifest) error {
 	return fmt.Errorf("%w; for the last backup before that, use -at %s", err, good.Time.Format(time.RFC3339Nano))
+}
+
+// MisdatedAfter returns the last misdated backup whose time lies after t and not after limit, or nil.
+func (l Listing) MisdatedAfter(t, limit time.Time) *Entry {
+	return l.Last(func(e *Entry) bool { return e.Misdated && e.Time.After(t) && !e.Time.After(endOfSecond(limit)) })
+}
+
+// endOfSecond extends a time in whole seconds, as the list of backups shows it, to cover that entire second.
+func endOfSecond(t time.Time) time.Time {
+	if t.IsZero() || t.Nanosecond() != 0 {
+		return t
+	}
+	return t.Add(time.Second - 1)
 }
 
 // OrphanAfter returns an object without a manifest that began between t and limit, or "". A zero limit is no limit.

@@ -185,7 +185,8 @@ func (x *Index) loadAround(ctx context.Context, t time.Time) error {
 func byModified(a, b backupObject) int { return a.Modified.Compare(b.Modified) }
 func byName(a, b backupObject) int     { return strings.Compare(a.Name, b.Name) }
 
-// loadFirst adds the first few backups. It looks past broken ones, so that an error can name one that is intact.
+// loadFirst adds the first few backups. It looks past misdated ones, and past broken ones, so that an error can
+// name one that is intact.
 func (x *Index) loadFirst(ctx context.Context, manifests []backupObject) error {
 	intact := 0
 	for i, o := range manifests {
@@ -195,11 +196,33 @@ func (x *Index) loadFirst(ctx context.Context, manifests []backupObject) error {
 		if err := x.Load(ctx, o.Backup); err != nil {
 			return err
 		}
-		if e := x.read[o.Backup]; e.Readable() && e.Problem == "" {
+		e := x.read[o.Backup]
+		if err := x.checkTimes(ctx, e); err != nil {
+			return err
+		}
+		if e.Readable() && e.Problem == "" && !e.Misdated {
 			intact++
 		}
 	}
 	return nil
+}
+
+// checkTimes loads the backups that may show entries to be misdated. For each entry, that is the frequent backup with
+// the earliest name among those that were stored later. The store's clock only finds it, and the numbers decide.
+func (x *Index) checkTimes(ctx context.Context, entries ...*Entry) error {
+	var names []string
+	for _, e := range entries {
+		i := slices.IndexFunc(x.frequent, func(o backupObject) bool {
+			return o.Modified.After(e.written) && o.isManifest()
+		})
+		if i >= 0 && x.frequent[i].Began.Before(e.Label.Began) {
+			names = append(names, x.frequent[i].Backup)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return x.Load(ctx, names...)
 }
 
 // ReadNextPlace is like Listing.NextPlace, but also counts the frequent backups. It reads only the last one's manifest.
@@ -226,5 +249,5 @@ func ListAround(ctx context.Context, store objectstore.Store, times ...time.Time
 			return nil, err
 		}
 	}
-	return x, nil
+	return x, x.checkTimes(ctx, x.Entries...)
 }

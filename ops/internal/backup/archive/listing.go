@@ -17,6 +17,9 @@ type Entry struct {
 	Manifest
 	Kind    string `json:"kind"`              // Kind is "full" or "incremental".
 	Problem string `json:"problem,omitempty"` // Problem says why the backup cannot be restored.
+	// Misdated is set if a backup with a higher number has an earlier time. One of the two clocks was wrong, so the
+	// entry is never chosen by its time; see ByTime.
+	Misdated bool `json:"misdated,omitempty"`
 
 	Label  Label  `json:"-"`
 	Mark   []byte `json:"-"` // Mark is kept from the omitted Base.
@@ -88,12 +91,32 @@ func (l *Listing) sort() {
 	all := l.Entries
 	l.Entries = slices.DeleteFunc(slices.Clone(all), func(e *Entry) bool { return !e.Readable() })
 	slices.SortFunc(l.Entries, func(a, b *Entry) int { return a.compare(&b.Manifest) })
+	markMisdated(l.Entries)
 	for _, e := range all {
 		if !e.Readable() && e.Problem != "" {
 			before := l.Last(func(other *Entry) bool { return !other.Time.After(e.Time) })
 			l.Entries = slices.Insert(l.Entries, slices.Index(l.Entries, before)+1, e)
 		}
 	}
+}
+
+// markMisdated sets Entry.Misdated. The entries are readable, and sorted oldest first.
+func markMisdated(entries []*Entry) {
+	var earliest time.Time // earliest is the least time of the later backups.
+	for _, e := range slices.Backward(entries) {
+		if !earliest.IsZero() && e.Time.After(earliest) {
+			e.Misdated = true
+		} else {
+			earliest = e.Time
+		}
+	}
+}
+
+// ByTime returns the entries that may be chosen by their time, earliest first. It does not change its argument.
+func ByTime(entries []*Entry) []*Entry {
+	dated := slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool { return e.Misdated })
+	slices.SortStableFunc(dated, func(a, b *Entry) int { return a.Time.Compare(b.Time) })
+	return dated
 }
 
 // NextPlace returns the place of a new backup.

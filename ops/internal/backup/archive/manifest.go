@@ -53,6 +53,8 @@ type Manifest struct {
 	Missing   []string `json:"missing_tenants,omitempty"` // Missing lists the tenants that could not be read.
 	// Partitioned is set if a tenant has partitions.
 	Partitioned bool `json:"partitioned,omitempty"`
+	// BegunFor lists the storage nodes for whose return the chain's full backup was made. They cause no further one.
+	BegunFor []string `json:"begun_for,omitempty"`
 
 	Cluster  string `json:"cluster"`
 	Only     string `json:"only,omitempty"` // Only names the tenant of a single-tenant backup.

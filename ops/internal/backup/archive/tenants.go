@@ -83,7 +83,7 @@ func (x *Index) nearestLoaded(ctx context.Context, search *tenantSearch, start *
 	entries := slices.Clone(x.Entries)
 	slices.Reverse(entries[:slices.Index(entries, start)])
 	for _, e := range entries {
-		if e == start || e.Cluster != start.Cluster || e.Problem != "" {
+		if e == start || e.Cluster != start.Cluster || e.Problem != "" || e.Misdated {
 			continue
 		}
 		if found, err := search.isIn(ctx, e.Name); err != nil {

@@ -194,6 +194,9 @@ func (j *job) backUp(ctx context.Context) bool {
 			plan.Level, o.took.Round(time.Second))
 	}
 	j.end(ctx, plan.Level.String(), o)
+	if o.err == nil && o.result.FullDue {
+		j.beginDaily(ctx) // That backup finds the same nodes stranded, and so becomes a full one.
+	}
 	return o.err == nil
 }
 

@@ -180,6 +180,8 @@ type Tenant struct {
 	Whole bool `json:"whole,omitempty"`
 	// PartitionBy is "tag", "tenant", or empty for the rule "key". It decides the order of the tenant's keys.
 	PartitionBy string `json:"partition_by,omitempty"`
+	// Audit means that the tenant's log of writes is on. Releases before 0.5.0 refuse a file with this field.
+	Audit bool `json:"audit,omitempty"`
 }
 
 // PartitionByOf returns a tenant's rule as in Tenant.PartitionBy.

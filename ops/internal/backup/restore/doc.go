@@ -2,5 +2,6 @@
 // Check verifies a chain without a cluster.
 //
 // The invariants: nothing is written before all files that will be read are verified. A restore never replaces a newer
-// version, so it can be repeated, and can run beside clients.
+// version, so it can be repeated, and can run beside clients. Unless the user asks for it, a restore writes into no
+// other customer's tenant, and brings back no deleted one (target.go).
 package restore

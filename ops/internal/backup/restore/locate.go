@@ -35,6 +35,10 @@ func (r *job) locate(ctx context.Context, location string) (err error) {
 		r.reporter.Printf("warning: %s is newer, but has no manifest: that backup is running or has failed, "+
 			"or its manifest was lost", name)
 	}
+	if e := l.MisdatedAfter(chosen.Time, r.opts.At); e != nil {
+		r.reporter.Printf("warning: the backup of %s is passed over, because a later backup has an earlier time; "+
+			"one of their clocks was wrong", e.When())
+	}
 	r.index = l
 	r.located = chosen
 	r.paths = nil

@@ -32,7 +32,7 @@ type Options struct {
 	Tenant   string   // Tenant selects one tenant. An empty Tenant selects all tenants.
 	Into     string   // Into, together with Tenant, is the id under which the tenant is restored.
 	Prefixes []string // Prefixes select keys. Without prefixes, all keys are restored.
-	// Create creates missing tenants instead of failing. With Into, Create also refuses a tenant that has keys.
+	// Create creates missing tenants instead of failing. Into without Create merges into any tenant.
 	Create bool
 	Stdin  io.Reader // Stdin is read for the path "-".
 	Since  string    // The field Since names a backup that was restored already, so that only later changes are sent.
@@ -86,7 +86,7 @@ type job struct {
 	catchUp  *catchUp // catchUp is nil without Options.Since.
 	// versions is how many versions will be restored, or an upper bound if there are several files.
 	versions int64
-	limiting errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
+	limiting errgroup.Group // limiting changes settings concurrently, because each waits for all coordinators.
 	created  string         // created is the id of the last tenant that this restore has created.
 
 	mu     sync.Mutex
@@ -124,6 +124,10 @@ type Result struct {
 
 	// Missing lists the tenants that were not restored completely. The reporter has received the reasons.
 	Missing []string `json:"missing_tenants,omitempty"`
+	// Created and Skipped list the tenants that were created, and those that were left out because they are deleted.
+	// The reporter has received a line for each.
+	Created []string `json:"created_tenants,omitempty"`
+	Skipped []string `json:"skipped_tenants,omitempty"`
 
 	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
 
@@ -185,9 +189,17 @@ func Run(
 	if last.Contents.DataLoss {
 		reporter.Printf("warning: %s was %s", last.Path, remote.DataLoss)
 	}
+	targets, err := r.findTargets(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if targets, err = r.admit(ctx, targets); err != nil {
+		return nil, err
+	}
+
 	r.Start = time.Now()
 	hide := r.reporter.Show(r)
-	err := r.send(ctx)
+	err = r.send(ctx, targets)
 	hide()
 	if err != nil {
 		return nil, r.interrupted(err)
@@ -327,33 +339,61 @@ func (r *job) reopen() (_ tenantOpener, err error) {
 	}, nil
 }
 
-// send restores one tenant after another. A tenant that fails does not stop the following tenants.
-func (r *job) send(ctx context.Context) (err error) {
+// admit reports the tenants that are skipped or refused, and returns the others.
+func (r *job) admit(ctx context.Context, targets []*target) (admitted []*target, _ error) {
+	for _, id := range r.last().IDs() {
+		if r.last().Totals[id].Gone {
+			r.reporter.Printf("skipping tenant %q, which was deleted during the backup", id)
+			r.result.Skipped = append(r.result.Skipped, id)
+		}
+	}
+	skipped := 0
+	for _, t := range targets {
+		switch {
+		case t.err != nil:
+			if err := r.fail(ctx, t, t.err); err != nil {
+				return nil, err
+			}
+		case t.standing == deleted:
+			r.reporter.Printf("skipping tenant %q, which was deleted in this cluster; to bring it back, use: %s",
+				t.id, human.ShellLine("-tenant", t.id))
+			r.result.Skipped = append(r.result.Skipped, t.id)
+			skipped++
+		default:
+			admitted = append(admitted, t)
+		}
+	}
+	if skipped > 0 && skipped == len(targets) {
+		return nil, errors.New("nothing was restored, because each tenant of the backup was deleted in this cluster")
+	}
+	return admitted, nil
+}
+
+// send restores one tenant after another.
+func (r *job) send(ctx context.Context, targets []*target) (err error) {
 	open, err := r.reopen()
 	if err != nil {
 		return err
 	}
 	r.limiting.SetLimit(limitsAtOnce)
 	defer func() { err = cmp.Or(err, r.limiting.Wait()) }()
-	for _, id := range r.last().IDs() {
-		if !r.chosen(id) {
-			if r.last().Totals[id].Gone {
-				r.reporter.Printf("skipping tenant %q, which was deleted during the backup", id)
-			}
-			continue
-		}
-		err := r.restoreTenant(ctx, id, open)
-		if err == nil {
+	for _, t := range targets {
+		if err := r.restoreTenant(ctx, t, open); err == nil {
 			r.result.Tenants++
-			continue
-		}
-		if r.opts.Tenant != "" || len(r.last().Totals) == 1 ||
-			ctx.Err() != nil || errors.As(err, new(fatalError)) {
+		} else if err := r.fail(ctx, t, err); err != nil {
 			return err
 		}
-		r.reporter.Printf("error: %s", r.conn.Describe(err))
-		r.result.Missing = append(r.result.Missing, id)
 	}
+	return nil
+}
+
+// fail records that a tenant cannot be restored, so that the others go on. It returns err if there is no use in that.
+func (r *job) fail(ctx context.Context, t *target, err error) error {
+	if r.opts.Tenant != "" || len(r.last().Totals) == 1 || ctx.Err() != nil || errors.As(err, new(fatalError)) {
+		return err
+	}
+	r.reporter.Printf("error: %s", r.conn.Describe(err))
+	r.result.Missing = append(r.result.Missing, t.from)
 	return nil
 }
 

@@ -32,13 +32,25 @@ type slowImports struct {
 	exists bool
 }
 
+func (*slowImports) BeginBackup(
+	context.Context, *pb.BeginBackupRequest, ...grpc.CallOption,
+) (*pb.BeginBackupResponse, error) {
+	return new(pb.BeginBackupResponse), nil
+}
+
+func (*slowImports) ListRevocations(
+	context.Context, *pb.ListRevocationsRequest, ...grpc.CallOption,
+) (*pb.ListRevocationsResponse, error) {
+	return new(pb.ListRevocationsResponse), nil
+}
+
 func (c *slowImports) GetTenant(
 	context.Context, *pb.GetTenantRequest, ...grpc.CallOption,
 ) (*pb.GetTenantResponse, error) {
 	if !c.exists {
 		return nil, status.Error(codes.NotFound, "no tenant")
 	}
-	return new(pb.GetTenantResponse), nil
+	return &pb.GetTenantResponse{TenantId: "shop", Keyspace: "shop"}, nil
 }
 
 func (c *slowImports) CreateTenant(

@@ -22,11 +22,11 @@ type catchUp struct {
 	restored []*source.File // restored is the end of the restored chain, as job.files is of the chosen one.
 	cursors  merge.Cursors
 	samples  samples
+	// witnesses are like samples, but include the keys that have changed since.
+	witnesses samples
 
 	before    map[string]*format.Tenant // before has the tenants of the restored backup, as far as they are known.
 	unchanged map[string]bool           // unchanged has the tenants of the chosen backup that job.files omit.
-	// continued is set if the current tenant needs keys from the earlier restore, and so is not new.
-	continued bool
 }
 
 func (c *catchUp) last() *source.File { return c.restored[len(c.restored)-1] }
@@ -51,6 +51,10 @@ func (r *job) readSince(ctx context.Context) (err error) {
 			return err
 		}
 		r.catchUp.restored = append(r.catchUp.restored, b)
+	}
+	r.catchUp.witnesses = samples{}
+	for id, sample := range r.catchUp.samples {
+		r.catchUp.witnesses[id] = slices.Clone(sample)
 	}
 	r.versions = 0
 	since := r.catchUp.last()
@@ -130,13 +134,13 @@ func (r *job) checkTail() error {
 
 // tailOfFiles returns the restored file, and the files that are named after it or after a copy of it.
 func (r *job) tailOfFiles(ctx context.Context) ([]string, error) {
-	id, err := r.PeekID(ctx, r.opts.Since)
+	since, err := r.Peek(ctx, r.opts.Since)
 	if err != nil {
 		return nil, fmt.Errorf("-since: %w", err)
 	}
 	at := slices.IndexFunc(r.paths, func(path string) bool {
-		other, _ := r.PeekID(ctx, path) // The verification reports a damaged file, unless that is skipped.
-		return other == id
+		other, err := r.Peek(ctx, path) // The verification reports a damaged file, unless that is skipped.
+		return err == nil && other.ID == since.ID
 	})
 	return append([]string{r.opts.Since}, r.paths[at+1:]...), nil
 }
@@ -204,8 +208,7 @@ func (r *job) openChanges(ctx context.Context, id string) (*format.Tenant, versi
 	}
 	c.pair = merge.NewPair(from, to)
 
-	r.catchUp.continued = !c.complete || before != nil
-	if !r.catchUp.continued {
+	if c.complete && before == nil { // The tenant is new, and needs no keys from the earlier restore.
 		return settings, c, nil
 	}
 	return settings, c, r.checkRestored(ctx, id)

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -83,8 +82,8 @@ func (r *job) checkRestored(ctx context.Context, id string) error {
 		return nil
 	}
 
-	switch err := r.conn.Retry(ctx, func(ctx context.Context) error { return r.checkEmpty(ctx, id) }); {
-	case errors.Is(err, errNotEmpty):
+	switch written, err := r.holds(ctx, tenant, anyChange); {
+	case written:
 	case err != nil:
 		return fmt.Errorf("restore tenant %q: %w", id, err)
 	case hadValues:

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
@@ -18,40 +17,45 @@ import (
 )
 
 // restoreTenant restores the settings and the versions of one of the backup's tenants.
-func (r *job) restoreTenant(ctx context.Context, id string, open tenantOpener) error {
-	if err := r.unread(ctx, id); err != nil {
+func (r *job) restoreTenant(ctx context.Context, t *target, open tenantOpener) error {
+	if err := r.unread(ctx, t.from); err != nil {
 		return err
 	}
 	for _, b := range r.files {
-		if err := r.findings[b].refused[id]; err != nil {
+		if err := r.findings[b].refused[t.from]; err != nil {
 			return err
 		}
 	}
-	if r.catchUp != nil && r.catchUp.unchanged[id] {
-		return r.checkRestored(ctx, id)
+	if r.catchUp != nil && r.catchUp.unchanged[t.from] {
+		return r.checkRestored(ctx, t.from)
 	}
-	settings, versions, err := open(ctx, id)
-	if err != nil {
+	settings, versions, err := open(ctx, t.from)
+	if err != nil || t.standing == idle {
 		return err
 	}
-	id = cmp.Or(r.opts.Into, id)
-	tenant, err := r.tenant(ctx, id, settings)
+
+	tenant, err := r.claim(ctx, t, settings)
 	if err != nil {
 		return err
 	}
 	if format.PartitionByOf(tenant) != settings.PartitionBy {
 		r.reporter.Printf("tenant %q keeps its partition rule %s; the backup has the rule %s",
-			id, cmp.Or(tenant.GetPartitionBy(), "key"), cmp.Or(settings.PartitionBy, "key"))
+			t.id, cmp.Or(tenant.GetPartitionBy(), "key"), cmp.Or(settings.PartitionBy, "key"))
 	}
-	if err := r.sendTenant(ctx, id, versions); err != nil {
-		return fmt.Errorf("restore tenant %q: %w", id, err)
+	// In the backup's own tenant, somebody has switched the log off on purpose.
+	if settings.Audit && !tenant.GetAudit() && t.standing != own {
+		r.limiting.Go(func() error { return r.switchOnAudit(ctx, t.id) })
+	}
+
+	if err := r.sendTenant(ctx, tenant, versions); err != nil {
+		return fmt.Errorf("restore tenant %q: %w", t.id, err)
 	}
 	if err := r.stillThere(ctx, tenant); err != nil {
 		return err
 	}
 	r.limiting.Go(func() error {
-		if err := r.limits(ctx, id, settings.Limits); err != nil {
-			return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
+		if err := r.limits(ctx, t.id, settings.Limits); err != nil {
+			return fmt.Errorf("restore the limits of tenant %q: %w", t.id, err)
 		}
 		return nil
 	})
@@ -59,7 +63,7 @@ func (r *job) restoreTenant(ctx context.Context, id string, open tenantOpener) e
 }
 
 // sendTenant restores the versions of a tenant.
-func (r *job) sendTenant(ctx context.Context, id string, versions versionSource) error {
+func (r *job) sendTenant(ctx context.Context, tenant *pb.GetTenantResponse, versions versionSource) error {
 	imports, of := errgroup.WithContext(ctx)
 	imports.SetLimit(importsAtOnce)
 	for of.Err() == nil {
@@ -72,70 +76,93 @@ func (r *job) sendTenant(ctx context.Context, id string, versions versionSource)
 		}
 		part = r.selected(part)
 		if len(part) > 0 {
-			imports.Go(func() error { return r.restore(of, id, part) })
+			imports.Go(func() error { return r.restore(of, tenant, part) })
 		}
 	}
 	return cmp.Or(imports.Wait(), ctx.Err())
 }
 
-// tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow.
-func (r *job) tenant(ctx context.Context, id string, t *format.Tenant) (made *pb.GetTenantResponse, err error) {
-	get := &pb.GetTenantRequest{TenantId: id}
-	made, err = remote.Call(ctx, r.conn, r.conn.GetTenant, get)
-	if err != nil && status.Code(err) != codes.NotFound {
-		return nil, fatalError{fmt.Errorf("restore tenant %q: %w", id, err)}
+// claim returns the tenant into which a target's versions go, and creates it if need be. Hours may have passed since
+// findTargets, so claim fails if a customer has taken the id or written keys meanwhile.
+func (r *job) claim(ctx context.Context, t *target, settings *format.Tenant) (*pb.GetTenantResponse, error) {
+	mayHaveKeys := t.standing == empty
+	if t.standing == missing {
+		certain, err := r.create(ctx, t.id, settings)
+		if err != nil {
+			return nil, err
+		}
+		mayHaveKeys = !certain
 	}
-	if err == nil && r.opts.Into != "" && r.opts.Create && (r.catchUp == nil || !r.catchUp.continued) {
-		err = r.conn.Retry(ctx, func(ctx context.Context) error { return r.checkEmpty(ctx, id) })
-	}
-	if status.Code(err) == codes.NotFound {
-		if !r.opts.Create {
-			return nil, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
-				id, err)
-		}
-		// A coordinator of an earlier release would accept a reserved id.
-		if err := coord.CheckNewTenantID(id); err != nil {
-			return nil, fmt.Errorf("restore tenant %q: %w; choose another id with -tenant and -into", id, err)
-		}
-		_, err = remote.Call(ctx, r.conn, r.conn.CreateTenant,
-			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor, PartitionBy: t.PartitionBy})
-		if remote.Reason(err) == "INVALID_REPLICATION_FACTOR" {
-			return nil, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
-				"does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
-				id, t.ReplicationFactor, id, err)
-		}
-		// An earlier attempt may have created the tenant and lost the response.
-		if err == nil || status.Code(err) == codes.AlreadyExists {
-			r.created = id
-			made, err = remote.Call(ctx, r.conn, r.conn.GetTenant, get)
-		}
-	}
+
+	now, err := r.lookUp(ctx, t.id)
 	if err != nil {
-		return nil, fmt.Errorf("restore tenant %q: %w", id, err)
+		return nil, err
 	}
-	return made, nil
+	if now == nil || (t.live != nil && now.GetKeyspace() != t.live.GetKeyspace()) {
+		return nil, fmt.Errorf("tenant %q was deleted during the restore", t.id)
+	}
+	if mayHaveKeys {
+		switch written, err := r.holds(ctx, now, anyChange); {
+		case err != nil:
+			return nil, fmt.Errorf("look at the keys of tenant %q: %w", t.id, err)
+		case written:
+			return nil, r.errForeign(t)
+		}
+	}
+
+	if t.standing == missing {
+		r.created = t.id
+		r.result.Created = append(r.result.Created, t.id)
+		r.reporter.Printf("created tenant %q", t.id)
+	}
+	return now, nil
 }
 
-var errNotEmpty = errors.New("the tenant is not empty; choose another name for -into, " +
-	"or add -create=false to merge into the tenant or to continue a restore")
+// create creates a tenant like t, if the options allow. The result certain is false if a retry has found the tenant,
+// which an earlier attempt may have created before it lost the response.
+func (r *job) create(ctx context.Context, id string, t *format.Tenant) (certain bool, err error) {
+	if !r.opts.Create {
+		_, err := remote.Call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
+		return false, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
+			id, cmp.Or(err, errSignedUp))
+	}
+	// A coordinator of an earlier release would accept a reserved id.
+	if err := coord.CheckNewTenantID(id); err != nil {
+		return false, fmt.Errorf("restore tenant %q: %w; choose another id with -tenant and -into", id, err)
+	}
 
-// checkEmpty fails if a tenant has any version, so that a mistyped Options.Into cannot merge two tenants.
-// Unlike a listing of keys, an export is permitted for the admin role.
-func (r *job) checkEmpty(ctx context.Context, id string) error {
-	stream, err := r.conn.ExportVersions(ctx, &pb.ExportVersionsRequest{
-		TenantId: id, MaxResponseBytes: remote.MaxMessageBytes,
+	req := &pb.CreateTenantRequest{
+		TenantId: id, ReplicationFactor: t.ReplicationFactor, PartitionBy: t.PartitionBy, Audit: t.Audit,
+	}
+	attempts := 0
+	err = r.conn.Retry(ctx, func(ctx context.Context) error {
+		attempts++
+		_, err := r.conn.CreateTenant(ctx, req)
+		return err
 	})
-	for err == nil {
-		var page *pb.ExportVersionsResponse
-		page, err = stream.Recv()
-		if len(page.GetVersions()) > 0 {
-			return errNotEmpty
-		}
+	switch exists := status.Code(err) == codes.AlreadyExists; {
+	case err == nil:
+		return true, nil
+	case exists && attempts > 1:
+		return false, nil
+	case exists:
+		err = errSignedUp
+	case remote.Reason(err) == "INVALID_REPLICATION_FACTOR":
+		return false, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
+			"does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
+			id, t.ReplicationFactor, id, err)
 	}
-	if err == io.EOF {
-		return nil
+	return false, fmt.Errorf("restore tenant %q: %w", id, err)
+}
+
+var errSignedUp = errors.New("somebody else has created it during the restore")
+
+func (r *job) switchOnAudit(ctx context.Context, id string) error {
+	_, err := remote.Call(ctx, r.conn, r.conn.SetTenant, &pb.SetTenantRequest{TenantId: id, Audit: new(true)})
+	if err != nil {
+		return fmt.Errorf("switch on the log of writes of tenant %q: %w", id, err)
 	}
-	return err
+	return nil
 }
 
 // limits restores the tenant's limits from the backup, unless the tenant already has limits.
@@ -167,12 +194,12 @@ func (r *job) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
 }
 
 // restore imports one batch of a tenant's versions.
-func (r *job) restore(ctx context.Context, tenant string, versions []*format.Version) error {
+func (r *job) restore(ctx context.Context, tenant *pb.GetTenantResponse, versions []*format.Version) error {
 	done, err := r.importVersions(ctx, tenant, versions)
 	if err != nil {
 		return err
 	}
-	if tenant == r.created {
+	if tenant.GetTenantId() == r.created {
 		// A new tenant has a version already only if a slow attempt of this restore has written it.
 		done.Written += done.Kept - done.Newer
 		done.Kept = done.Newer
@@ -191,9 +218,9 @@ func (r *job) restore(ctx context.Context, tenant string, versions []*format.Ver
 
 // importVersions sends versions, and retries after transient errors.
 func (r *job) importVersions(
-	ctx context.Context, tenant string, versions []*format.Version,
+	ctx context.Context, tenant *pb.GetTenantResponse, versions []*format.Version,
 ) (done *pb.ImportVersionsResponse, err error) {
-	req := &pb.ImportVersionsRequest{TenantId: tenant, Versions: versions}
+	req := &pb.ImportVersionsRequest{TenantId: tenant.GetTenantId(), Keyspace: tenant.GetKeyspace(), Versions: versions}
 	err = r.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
 		done, err = r.conn.ImportVersions(ctx, req)
 		return err

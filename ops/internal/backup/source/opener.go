@@ -104,24 +104,26 @@ func (o *Opener) openWhole(ctx context.Context, path, command string) (*opened, 
 	return &opened{first: first, size: sizeOf(input), again: again}, nil
 }
 
-// PeekID reads only the id of a backup file.
-func (o *Opener) PeekID(ctx context.Context, path string) (string, error) {
+// Peek reads only the first block of a backup file, and leaves nothing open.
+func (o *Opener) Peek(ctx context.Context, path string) (*format.Contents, error) {
 	if info, err := os.Stat(path); path == "-" || (err == nil && !info.Mode().IsRegular()) {
-		return "", fmt.Errorf("%s is not a regular file", path) // A pipe can be read only once.
+		return nil, fmt.Errorf("%s is not a regular file", path) // A pipe can be read only once.
 	}
-	file, _, err := o.open(ctx, path)
+	brief := &Opener{identities: o.identities}
+	defer brief.Close()
+	file, _, err := brief.open(ctx, path)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	reader, err := format.NewReader(file)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	first, err := reader.Next()
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return first.Contents.ID, nil
+	return first.Contents, nil
 }
 
 // open returns a reader for verifying a backup, and a function that reopens the backup.

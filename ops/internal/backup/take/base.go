@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/objectstore"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -116,9 +117,45 @@ func (b *backupJob) continueChain(ctx context.Context, begun *pb.BeginBackupResp
 	if reason := fullReason(b.previous, begun); reason != "" {
 		return b.fallBackToFull(reason)
 	}
+	b.findStranded(begun)
 	b.contents.Previous = &format.Previous{ID: b.previous.Contents.ID, CreatedAt: b.previous.Contents.CreatedAt}
 	b.changes = begun.GetChanges()
 	return nil
+}
+
+// findStranded sets b.stranded.
+//
+// A node that has missed a full backup can take part in none that builds on it. The next outage of another node would
+// force a full backup, which in turn misses that node, and so on. A full backup while the node is up ends that series.
+func (b *backupJob) findStranded(begun *pb.BeginBackupResponse) {
+	nodes := begun.GetStrandedNodes()
+	if len(nodes) == 0 {
+		return
+	}
+	if b.bases == nil { // The user has named the base, and a move needs the file to be incremental.
+		b.reporter.Printf("warning: this chain lacks %s, so the outage of another node may force a full backup",
+			human.Enumerate("and", nodes...))
+		return
+	}
+
+	// A node that fails in every backup must not cause one full backup after another.
+	untried := func(id string) bool { return !slices.Contains(b.bases.chosen.BegunFor, id) }
+	if slices.ContainsFunc(nodes, untried) {
+		b.stranded = nodes
+	}
+}
+
+// beginNewChain replaces the snapshot by one without a base. A node gets no mark from a snapshot whose base lacks it.
+func (b *backupJob) beginNewChain(ctx context.Context) error {
+	b.reporter.Printf("making a full backup, so that it includes %s again", human.Enumerate("and", b.stranded...))
+	b.abandon(ctx)
+	b.bases = nil
+	b.previous = nil
+	b.changes = nil
+	if err := b.begin(ctx); err != nil {
+		return err
+	}
+	return b.list(ctx, b.contents)
 }
 
 // fallBackToFull announces a full backup, or fails if the job must not make one.

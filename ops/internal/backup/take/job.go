@@ -48,6 +48,8 @@ type Result struct {
 	Moment time.Time `json:"moment,omitzero"`
 	// MissingTenants lists the tenants that could not be read. Tenants does not count them.
 	MissingTenants []string `json:"missing_tenants,omitempty"`
+	// FullDue is set after a frequent backup if a storage node can take part again only in a new chain.
+	FullDue bool `json:"-"`
 
 	// DataLoss is set if the data was read without a quorum.
 	DataLoss     bool                `json:"data_loss,omitempty"`
@@ -101,6 +103,8 @@ type backupJob struct {
 	bases     *storedBases
 	sparse    bool // sparse leaves unchanged tenants out of the file, instead of naming them without keys.
 	neverFull bool // neverFull causes a *fullNeededError instead of a full backup.
+	// stranded lists the storage nodes for which a full backup is due; see findStranded.
+	stranded []string
 	attempt
 
 	interval time.Duration // interval is that of the continuous job, or 0 for a single backup.
@@ -116,6 +120,8 @@ type attempt struct {
 	// keyspaces has the keyspace that each tenant had at the cut, by the tenant's id.
 	keyspaces   map[string]string
 	partitioned bool // partitioned is set if one of the keyspaces has partitions.
+	keepsAudit  bool // keepsAudit is set if no rollback to a release that refuses Tenant.Audit is possible.
+	dropsAudit  bool // dropsAudit is set if a tenant has that setting, and the backup cannot keep it.
 
 	listed  map[string]*format.Tenant // listed has the settings from the last listing of the tenants, by id.
 	changes *pb.BackupChanges         // changes is nil unless the backup may skip tenants.
@@ -230,6 +236,7 @@ func (b *backupJob) result(path string) *Result {
 	}
 	if c.Previous != nil {
 		r.Incremental = true
+		r.FullDue = len(b.stranded) > 0
 		r.Since = c.Previous.CreatedAt
 	}
 	return r
@@ -249,6 +256,11 @@ func (b *backupJob) stream(ctx context.Context, w io.Writer) (err error) {
 	}
 	if err := b.list(ctx, b.contents); err != nil {
 		return err
+	}
+	if len(b.stranded) > 0 && b.bases != nil && !b.neverFull {
+		if err := b.beginNewChain(ctx); err != nil {
+			return err
+		}
 	}
 	b.skipUnchanged()
 	if b.file, err = format.NewWriter(w, b.contents); err != nil {

@@ -44,6 +44,8 @@ func (b *backupJob) begin(ctx context.Context) error {
 		Indexed: coord.ClusterVersion(begun.GetClusterVersion()) >= coord.ClusterVersion5,
 	}
 	b.contents = c
+	b.keepsAudit = c.Indexed
+	b.dropsAudit = false
 	b.snapshot = begun.GetSnapshot()
 	if len(b.snapshot) > 0 {
 		c.Moment = begun.GetMomentMs()

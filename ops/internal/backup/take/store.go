@@ -116,7 +116,9 @@ func (s *storeJob) upload(ctx context.Context) (*archive.Manifest, error) {
 	m.Only = c.Only
 	m.Versions = written.End.Versions
 	m.Chain = m.Name
+	m.BegunFor = s.stranded
 	if c.Previous != nil {
+		m.BegunFor = s.bases.chosen.BegunFor
 		m.Chain = s.bases.chosen.Chain
 		m.Previous = s.bases.chosen.Name
 	}

@@ -21,12 +21,16 @@ func (b *backupJob) tenant(ctx context.Context, id string) (*format.Tenant, erro
 		return nil, err
 	}
 	limits, err := remote.Call(ctx, b.conn, b.conn.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: id})
-	return settingsOf(id, known, limits.GetSet()), err
+	return b.settingsOf(id, known, limits.GetSet()), err
 }
 
-func settingsOf(id string, known *pb.GetTenantResponse, limits *pb.TenantLimits) *format.Tenant {
-	return &format.Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
-		Keyspace: known.GetKeyspace(), Limits: format.LimitsOf(limits), PartitionBy: format.PartitionByOf(known)}
+func (b *backupJob) settingsOf(id string, known *pb.GetTenantResponse, limits *pb.TenantLimits) *format.Tenant {
+	b.dropsAudit = b.dropsAudit || (known.GetAudit() && !b.keepsAudit)
+	return &format.Tenant{
+		ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
+		Keyspace: known.GetKeyspace(), Limits: format.LimitsOf(limits), PartitionBy: format.PartitionByOf(known),
+		Audit: known.GetAudit() && b.keepsAudit,
+	}
 }
 
 var errCreatedAgain = errors.New("it was deleted and created again during the backup; " +

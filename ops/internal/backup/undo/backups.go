@@ -247,7 +247,7 @@ func (u *job) verify(
 // choose returns the two backups, and records their moments. An unusable backup is an error, because its neighbour
 // would widen the period, and so revert more good writes.
 func (u *job) choose(entries []*archive.Entry) (from, to *archive.Entry, err error) {
-	entries = byTime(entries)
+	entries = archive.ByTime(entries)
 	entries = slices.DeleteFunc(entries, func(e *archive.Entry) bool { return e.Only != "" && e.Only != u.opts.Tenant })
 	for _, e := range entries {
 		if !e.Time.After(u.opts.From) {
@@ -292,12 +292,6 @@ func (u *job) choose(entries []*archive.Entry) (from, to *archive.Entry, err err
 
 	u.setPeriod(from.Time, to.Time)
 	return from, to, nil
-}
-
-func byTime(entries []*archive.Entry) []*archive.Entry {
-	entries = slices.Clone(entries)
-	slices.SortStableFunc(entries, func(a, b *archive.Entry) int { return a.Time.Compare(b.Time) })
-	return entries
 }
 
 // setPeriod records the moments of the two backups, and the period of the subject's writes between them.

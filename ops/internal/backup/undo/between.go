@@ -25,7 +25,7 @@ func (u *job) between(entries []*archive.Entry, from, to *archive.Entry) (betwee
 	if !u.needsBetween() {
 		return nil
 	}
-	for _, e := range byTime(entries) {
+	for _, e := range archive.ByTime(entries) {
 		ofCluster := e.Cluster == to.Cluster || e.Cluster == "" // An unreadable manifest names no cluster.
 		ofTenants := e.Only == "" || u.tenants[e.Only] != nil
 		if ofCluster && ofTenants && e.Time.After(from.Time) && e.Time.Before(to.Time) {

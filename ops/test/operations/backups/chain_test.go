@@ -91,7 +91,8 @@ func TestNightlyBackups(t *testing.T) {
 	source.run("backup", "-out", location, "-keep", "1ns")
 	left := s.expect(location, "full full full")
 	s.get("night ly/notes.json")
-	target.run("restore", location) // the last one is not encrypted
+	// The last one is not encrypted. It shares no version with the target, whose only key has changed since.
+	target.run("restore", location, "-tenant", "shop", "-into", "shop", "-create=false")
 	target.fails("it is encrypted", "restore", location, "-cluster", left[0].Cluster)
 }
 

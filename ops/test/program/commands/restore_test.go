@@ -69,15 +69,15 @@ func TestRestoreIntoAnotherTenant(t *testing.T) {
 		t.Errorf("the live tenant has %q", got)
 	}
 
-	// The tenant copy fails, and comes before shop.
+	// Deleted tenants stay deleted, also if another customer has the id by now.
 	p.Run("backup", "-out", dir)
 	p.Run("tenant", "delete", "-yes", "copy")
 	p.Run("tenant", "delete", "-yes", "shop")
 	p.Run("tenant", "create", "shop")
-	_, stderr, code := p.Command("restore", dir, "-create=false")
-	if code != 1 || !strings.Contains(stderr, `"copy" of the backup does not exist`) ||
-		!strings.Contains(stderr, "1 tenant could not be restored completely: copy") {
+	_, stderr, code := p.Command("restore", dir)
+	if code != 0 || !strings.Contains(stderr, `skipping tenant "copy"`) ||
+		!strings.Contains(stderr, `skipping tenant "shop"`) {
 		t.Errorf("exit %d, %s", code, stderr)
 	}
-	p.Run("get", "-tenant", "shop", "k0")
+	p.Expect(3, "", "get", "-tenant", "shop", "k0")
 }
