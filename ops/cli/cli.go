@@ -274,6 +274,8 @@ func mayBeEmpty(command, flag string) bool {
 		return command == "keys"
 	case "read": // This is the only way to a token that reads all keys. To write all keys, -tenant alone is enough.
 		return command == "token"
+	case "issuer": // An empty issuer selects the tokens that have none.
+		return command == "undo"
 	case "zone": // Kubernetes passes an empty zone for a machine without a zone.
 		return command == "coordinator" || command == "storage"
 	case "ops-listen", "trace-endpoint": // An empty address turns the feature off.

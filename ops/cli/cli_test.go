@@ -453,7 +453,7 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 	harmless := []string{
 		"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "keys start", "keys end",
 		"watch prefix", "dump prefix", "lease list prefix",
-		"top prefix", "du prefix", "token read",
+		"top prefix", "du prefix", "token read", "undo issuer",
 	}
 	// The command lines are parsed and checked, but do nothing.
 	parse := func(args ...string) error {

@@ -80,7 +80,7 @@ if tokens are required.`,
 			stringFlag(&g.opts.Cluster, "cluster", "use the backups of the cluster with this `ID`")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			if cmd.IsSet("issuer") {
-				g.opts.Issuer = &g.issuer // The empty name selects the tokens without an issuer.
+				g.opts.Issuer = &g.issuer
 			}
 			if err := g.parse(args(cmd)); err != nil {
 				return err
