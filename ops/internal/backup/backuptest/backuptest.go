@@ -110,7 +110,10 @@ func (h Held) Until(t time.Time) Held {
 }
 
 // Save writes a full backup in which the tenant "shop" has the version, and returns the path.
-func (h Held) Save(t *testing.T, moment time.Time) string {
+func (h Held) Save(t *testing.T, moment time.Time) string { return h.SaveWithAudit(t, moment, false) }
+
+// SaveWithAudit is like Save, and sets whether the tenant's log of writes is on.
+func (h Held) SaveWithAudit(t *testing.T, moment time.Time, audit bool) string {
 	block := new(format.Versions)
 	if v := h.Version; v.Exists() {
 		block.Versions = []*format.Version{
@@ -119,7 +122,9 @@ func (h Held) Save(t *testing.T, moment time.Time) string {
 	}
 	contents := &format.Contents{ID: moment.String(), Tenants: []string{"shop"}, Moment: moment.UnixMilli()}
 	file := Written(t, contents, []Step{
-		func(w *format.Writer) error { return w.Tenant(&format.Tenant{ID: "shop", Keyspace: "shop"}) },
+		func(w *format.Writer) error {
+			return w.Tenant(&format.Tenant{ID: "shop", Keyspace: "shop", Audit: audit})
+		},
 		func(w *format.Writer) error { return w.Versions(block) },
 		func(w *format.Writer) error { return w.TenantEnd(false) },
 		EndFile,

@@ -334,7 +334,19 @@ func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error 
 	case first.PartitionBy != second.PartitionBy:
 		return errors.New("the two backups disagree about the tenant's partition rule")
 	}
-	return nil
+	return u.checkAudit(t, first, to.Settings[id])
+}
+
+// checkAudit treats it as a gap if a tenant's log of writes was switched on in the period. A good write from before
+// then has no line, and its key would return to an older version.
+func (u *job) checkAudit(t *tenant, first, second *format.Tenant) error {
+	audits := slices.Concat([]bool{first.Audit}, t.audits, []bool{second.Audit})
+	off := slices.Index(audits, false)
+	if u.log == nil || off < 0 || !slices.Contains(audits[off:], true) {
+		return nil
+	}
+	return u.noteGaps(fmt.Sprintf("the backups show the log of writes of tenant %q as on only in a part of the "+
+		"period; a later -from may help", t.Tenant))
 }
 
 // suggestRestore says how to get the keys of the first backup without an undo.

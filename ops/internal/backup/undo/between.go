@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -70,6 +71,9 @@ type inspection struct {
 func (n *inspection) visit(block *format.Block) {
 	if block.Kind == format.KindTenant {
 		n.tenant = block.Tenant.ID
+		if t := n.job.tenants[n.tenant]; t != nil {
+			t.audits = slices.Compact(append(t.audits, block.Tenant.Audit))
+		}
 	}
 	if block.Kind != format.KindVersions || n.job.tenants[n.tenant] == nil {
 		return

@@ -123,7 +123,7 @@ func (u *job) noteGaps(gaps ...string) error {
 }
 
 func gapError(gaps []string) error {
-	return fmt.Errorf("the period has %s, so nothing was written: %s. Give the whole, unfiltered logs, "+
+	return fmt.Errorf("the period has %s, so nothing was written: %s. The undo needs whole, unfiltered logs, "+
 		"with their rotated files. With -accept-gaps, the undo proceeds, but may miss bad writes and overwrite "+
 		"good ones", human.Count(int64(len(gaps)), "gap"), human.Abridge(gaps, "; "))
 }

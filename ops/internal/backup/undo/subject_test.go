@@ -205,3 +205,23 @@ func TestVersionsInKeysMustCoverTheBackupsInBetween(t *testing.T) {
 		}
 	}
 }
+
+func TestLogThatIsSwitchedOnInThePeriodIsAGap(t *testing.T) {
+	bad := wroteAt(40, "bad")
+	for audits, gap := range map[[3]bool]bool{
+		{true, true, true}: false, {true, true, false}: false, {false, true, true}: true, {true, false, true}: true,
+	} {
+		var paths []string
+		for i, h := range []backuptest.Held{{}, {}, bad} {
+			paths = append(paths, h.SaveWithAudit(t, minute(float64(30*i)), audits[i]))
+		}
+		server := &oneKey{live: bad.Version}
+		_, err := Run(t.Context(), server.conn(), paths, Options{
+			Tenant: "shop", From: firstMoment, To: secondMoment, Subject: "deploy", Logs: []string{"-"},
+			Stdin: strings.NewReader(wholeLog([]request{by("deploy", bad)})),
+		}, progress.Silent{})
+		if (err != nil) != gap || (server.mutation.Kind == coord.MutationNone) != gap {
+			t.Errorf("%v: got %v with %v", audits, err, server.mutation)
+		}
+	}
+}

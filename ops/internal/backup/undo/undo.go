@@ -193,8 +193,9 @@ type job struct {
 type tenant struct {
 	Result
 	keyspace   string
-	start, end int64 // The tenant's differences lie between these positions.
-	selected   int64 // selected counts the keys in those differences.
+	audits     []bool // audits has the values that the setting Audit takes in the backups in between, in order.
+	start, end int64  // The tenant's differences lie between these positions.
+	selected   int64  // selected counts the keys in those differences.
 }
 
 // Run takes back the selected changes in the live tenants. It replaces only what the second backup holds, so it
