@@ -123,9 +123,9 @@ func TestIncrementalBackups(t *testing.T) {
 		return archive.FormatMoment(time.UnixMilli(contents.Moment))
 	}
 	undo := []string{"undo", "-tenant", "default", "-from", moment(second), "-to", moment(third), second}
-	fails("which is missing", append(undo, third)...)
 	other.Expect(1, "give -cluster "+contents.Cluster, append(undo, full, third)...)
 	undo = append(undo, "-cluster", contents.Cluster)
+	fails("which is missing", append(undo, third)...)
 	says(on(other, streamed, append(undo, "-plan", full, "-")...), "2 to restore", "1 to delete")
 	other.Expect(0, "1 restored", append(undo, full, third, "-prefix", "changed")...)
 	want["changed"] = "2"
