@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/backup/take"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -166,6 +167,7 @@ func TestBackup_MoveRecognisesOnlyItsOwnTenant(t *testing.T) {
 }
 
 func TestBackup_SharedTemplateIsNoCommonOrigin(t *testing.T) {
+	tier.Long(t)
 	dir := t.TempDir()
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		for i := range 300 { // That is more than a restore takes as a sample.
@@ -217,6 +219,7 @@ func TestBackup_RestoreNoticesACustomerWhoArrivesMeanwhile(t *testing.T) {
 }
 
 func TestBackup_InterruptedCopyIsContinued(t *testing.T) {
+	tier.Long(t)
 	dir := t.TempDir()
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		for i := range 300 {

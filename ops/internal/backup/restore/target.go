@@ -162,10 +162,16 @@ func generation(keyspace string) uint64 {
 
 // changesNothing reports whether a restore with Options.Since has neither a version nor a setting for a target.
 func (r *job) changesNothing(t *target) bool {
-	if r.catchUp == nil || (t.saved.Audit && !t.live.GetAudit()) {
+	if r.catchUp == nil {
 		return false
 	}
-	if before := r.catchUp.before[t.from]; before == nil || before.Limits != t.saved.Limits {
+	before := r.catchUp.before[t.from]
+	switch {
+	case before == nil:
+		return false
+	case !t.saved.Same(before): // The tenant was created again, which openChanges refuses.
+		return true
+	case before.Limits != t.saved.Limits, t.saved.Audit && !t.live.GetAudit():
 		return false
 	}
 	hasVersions := func(b *source.File) bool { return b.Totals[t.from] != nil && b.Totals[t.from].Versions > 0 }
