@@ -27,7 +27,7 @@ type standing int
 const (
 	foreign standing = iota // The tenant has keys, and nothing shows that they are the backup's. It gets no writes.
 	deleted                 // The cluster has deleted a tenant with the id, so the backup's is skipped.
-	idle                    // A restore with Options.Since has nothing to write, and so need not know more.
+	idle                    // The restore has nothing to write, and so need not know more.
 	missing                 // No tenant has the id.
 	empty                   // The tenant has no versions.
 	own                     // The backup was made of this very tenant.
@@ -160,22 +160,24 @@ func generation(keyspace string) uint64 {
 	return (&coord.Tenant{Keyspace: keyspace}).Record().Generation
 }
 
-// changesNothing reports whether a restore with Options.Since has neither a version nor a setting for a target.
+// changesNothing reports whether the restore has neither a version nor a setting for a target.
 func (r *job) changesNothing(t *target) bool {
-	if r.catchUp == nil {
+	files := r.files
+	var limits format.Limits // limits are those that an earlier restore has seen to.
+	if c := r.catchUp; c != nil {
+		files = slices.Concat(c.restored, files)
+		if before := c.before[t.from]; before != nil && !t.saved.Same(before) {
+			return true // The tenant was created again, which openChanges refuses.
+		} else if before != nil {
+			limits = before.Limits
+		}
+	}
+	if t.saved.Limits != limits || (t.saved.Audit && !t.live.GetAudit()) {
 		return false
 	}
-	before := r.catchUp.before[t.from]
-	switch {
-	case before == nil:
-		return false
-	case !t.saved.Same(before): // The tenant was created again, which openChanges refuses.
-		return true
-	case before.Limits != t.saved.Limits, t.saved.Audit && !t.live.GetAudit():
-		return false
-	}
-	hasVersions := func(b *source.File) bool { return b.Totals[t.from] != nil && b.Totals[t.from].Versions > 0 }
-	return !slices.ContainsFunc(r.catchUp.restored, hasVersions) && !slices.ContainsFunc(r.files, hasVersions)
+	return !slices.ContainsFunc(files, func(b *source.File) bool {
+		return b.Totals[t.from] != nil && b.Totals[t.from].Versions > 0
+	})
 }
 
 // errForeign says why a target gets no writes, and what the user can do.

@@ -215,7 +215,13 @@ func TestBackupAndRestore(t *testing.T) {
 		if code != 0 {
 			return errors.New(stderr)
 		}
-		return harness.Write(t, client, "warm", "up", "all")
+		return nil
+	})
+	harness.Eventually(t, harness.StartTimeout, func() error { // A write would make the restore refuse the tenant.
+		if _, err := harness.Read(t, client, "warm", "all"); status.Code(err) != codes.NotFound {
+			return fmt.Errorf("read from all replicas: %w", err)
+		}
+		return nil
 	})
 
 	damaged := filepath.Join(t.TempDir(), "damaged")
