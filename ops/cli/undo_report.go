@@ -100,7 +100,7 @@ func (g *undoCommand) warnings(r *undo.Report) (warnings []string) {
 			"coordinator's log may be missing.", human.Count(r.Unexplained, "version"))
 	}
 	if len(r.Unlogged) > 0 {
-		warn("The log of writes is off in these tenants, so writes of %s may remain there: %s",
+		warn("The log of writes is or was off in these tenants, so writes of %s may remain there: %s",
 			subject, strings.Join(r.Unlogged, ", "))
 	}
 	if r.Earlier > 0 {
@@ -125,9 +125,11 @@ func (g *undoCommand) warnings(r *undo.Report) (warnings []string) {
 func (g *undoCommand) formatAdvice(cmd *cli.Command, r *undo.Report) string {
 	var checked, conflicts, writes bool
 	unwritten := "Nothing was written."
+	finished := "There is nothing to write."
 	for _, t := range r.Tenants {
 		if t.Applied {
 			unwritten = "Nothing was written in the tenants with conflicts."
+			finished = "There is nothing more to write."
 		} else if t.Err == nil {
 			checked = true
 			conflicts = conflicts || t.Counts[undo.ActionConflict] > 0
@@ -144,7 +146,7 @@ func (g *undoCommand) formatAdvice(cmd *cli.Command, r *undo.Report) string {
 			"and give a later -to.")
 	}
 	if !writes {
-		return paragraphs(append(advice, "There is nothing to write.")...)
+		return paragraphs(append(advice, finished)...)
 	}
 	if len(g.opts.Prefixes)+len(g.opts.KeyFiles) == 0 && g.opts.Subject == "" {
 		advice = append(advice, "Without -subject, -prefix or -keys, the good writes of this period are reverted too.")

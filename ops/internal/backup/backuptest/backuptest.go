@@ -109,22 +109,28 @@ func (h Held) Until(t time.Time) Held {
 	return h
 }
 
-// Save writes a full backup in which the tenant "shop" has the version, and returns the path.
-func (h Held) Save(t *testing.T, moment time.Time) string { return h.SaveWithAudit(t, moment, false) }
+// Save writes a full backup without an index, in which the tenant "shop" has the version, and returns the path.
+func (h Held) Save(t *testing.T, moment time.Time) string {
+	return h.save(t, moment, &format.Tenant{ID: "shop", Keyspace: "shop"}, false)
+}
 
-// SaveWithAudit is like Save, and sets whether the tenant's log of writes is on.
-func (h Held) SaveWithAudit(t *testing.T, moment time.Time, audit bool) string {
+// SaveIn is like Save for a backup with an index, and for any tenant.
+func (h Held) SaveIn(t *testing.T, moment time.Time, tenant format.Tenant) string {
+	return h.save(t, moment, &tenant, true)
+}
+
+func (h Held) save(t *testing.T, moment time.Time, tenant *format.Tenant, indexed bool) string {
 	block := new(format.Versions)
 	if v := h.Version; v.Exists() {
 		block.Versions = []*format.Version{
 			{Key: "k", Head: headcodec.AppendHead(nil, &v.Head), Value: v.Value, Undecided: h.Undecided},
 		}
 	}
-	contents := &format.Contents{ID: moment.String(), Tenants: []string{"shop"}, Moment: moment.UnixMilli()}
+	contents := &format.Contents{
+		ID: moment.String(), Tenants: []string{tenant.ID}, Moment: moment.UnixMilli(), Indexed: indexed,
+	}
 	file := Written(t, contents, []Step{
-		func(w *format.Writer) error {
-			return w.Tenant(&format.Tenant{ID: "shop", Keyspace: "shop", Audit: audit})
-		},
+		func(w *format.Writer) error { return w.Tenant(tenant) },
 		func(w *format.Writer) error { return w.Versions(block) },
 		func(w *format.Writer) error { return w.TenantEnd(false) },
 		EndFile,

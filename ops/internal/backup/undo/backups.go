@@ -54,10 +54,17 @@ func (u *job) readBackups(ctx context.Context, paths []string) (err error) {
 	}
 	source.Inherit(u.from)
 	source.Inherit(u.to)
+	for _, chain := range [][]*source.File{u.from, u.to} {
+		if last := chain[len(chain)-1]; u.log != nil && recordsAudit(last.Contents) {
+			u.noteUnlogged(last.Settings)
+		}
+	}
 
 	// All tenants are checked first, and written last, so that no download waits for the cluster.
 	for _, id := range u.tenantIDs() {
-		u.tenants[id].Err = u.checkTenant(ctx, u.tenants[id], paths)
+		if t := u.tenants[id]; t.Err == nil {
+			t.Err = u.checkTenant(ctx, t, paths)
+		}
 	}
 	var cursors merge.Cursors
 	for _, id := range u.tenantIDs() {
@@ -88,26 +95,6 @@ func (u *job) selectTenants(ctx context.Context) error {
 	return nil
 }
 
-// findUnlogged lists the selected tenants in which the subject may have written without leaving a line.
-func (u *job) findUnlogged(ctx context.Context) error {
-	if id := u.opts.Tenant; id != "" {
-		// An error is left to checkTenant, which has better advice.
-		live, err := remote.Call(ctx, u.conn, u.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
-		if err == nil && !live.GetAudit() {
-			u.report.Unlogged = []string{id}
-		}
-		return nil
-	}
-
-	tenants, err := u.conn.Tenants(ctx, false)
-	for _, t := range tenants {
-		if !t.GetAudit() {
-			u.report.Unlogged = append(u.report.Unlogged, t.GetTenantId())
-		}
-	}
-	return err
-}
-
 // openStore finds the two chains in a directory or a bucket. It prefers the backups of the live cluster.
 func (u *job) openStore(ctx context.Context, a *source.Opener, location string) (err error) {
 	if a.Store, err = objectstore.Open(ctx, location, u.opts.Timeout); err != nil {
@@ -128,6 +115,8 @@ func (u *job) openStore(ctx context.Context, a *source.Opener, location string) 
 		return fmt.Errorf("%s: %w; see: %s", location, err, human.ShellLine("coordinator", "backup", "list", location))
 	}
 
+	u.findFormerlyUnlogged(ctx, a.Store, from)
+	u.findFormerlyUnlogged(ctx, a.Store, to)
 	if err := u.selectTenants(ctx); err != nil {
 		return err
 	}
@@ -135,7 +124,7 @@ func (u *job) openStore(ctx context.Context, a *source.Opener, location string) 
 		return err
 	}
 	err = u.readStored(ctx, a, from, to, u.between(x.Entries, from, to))
-	if _, damaged := errors.AsType[*format.DamageError](err); damaged && len(u.tenants) > 1 {
+	if _, damaged := errors.AsType[*format.PartError](err); damaged && len(u.tenants) > 1 {
 		return fmt.Errorf("%w; with -tenant, only that tenant's parts must be intact", err)
 	}
 	return err
@@ -147,16 +136,22 @@ func (u *job) readStored(
 ) (err error) {
 	a.Tenants = u.tenantIDs()
 	a.Manifests = map[string]*archive.Manifest{}
+	chains := slices.Concat(from.Lineage(), to.Lineage())
 	verify := func(e *archive.Entry, each func(*format.Block)) (*source.File, error) {
 		if !e.Readable() {
 			return nil, errors.New(e.Problem)
 		}
 		path := a.Store.Path(e.DataObject())
 		a.Manifests[path] = &e.Manifest
-		return u.verify(ctx, a, []string{path}, 0, each)
+		dispensable := u.opts.AcceptGaps && !slices.Contains(chains, e)
+		for {
+			b, err := u.verify(ctx, a, []string{path}, 0, each)
+			if err == nil || dispensable || !u.dropDamaged(a, err) {
+				return b, err
+			}
+		}
 	}
 
-	chains := slices.Concat(from.Lineage(), to.Lineage())
 	files := map[*archive.Entry]*source.File{}
 	for i, e := range between {
 		n := &inspection{job: u, number: int32(i + 1)}
@@ -182,6 +177,24 @@ func (u *job) readStored(
 	u.from = filesOf(from, files)
 	u.to = filesOf(to, files)
 	return nil
+}
+
+// maxDamaged limits the tenants that dropDamaged gives up, because a backup is read again after each.
+const maxDamaged = 16
+
+// dropDamaged fails the tenant in whose part of a backup err has occurred, and stops reading that tenant. It reports
+// whether the others can go on.
+func (u *job) dropDamaged(a *source.Opener, err error) bool {
+	part, ofTenant := errors.AsType[*format.PartError](err)
+	if !ofTenant || !slices.Contains(a.Tenants, part.Tenant) { // Without ranges, all parts are read in any case.
+		return false
+	}
+	if len(a.Tenants) == 1 || len(u.tenants)-len(a.Tenants) == maxDamaged {
+		return false
+	}
+	u.tenants[part.Tenant].Err = err
+	a.Tenants = slices.DeleteFunc(a.Tenants, func(id string) bool { return id == part.Tenant })
+	return true
 }
 
 // openFiles finds the two chains among single files.
@@ -314,11 +327,17 @@ func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error 
 	id := t.Tenant
 	from := u.from[len(u.from)-1]
 	to := u.to[len(u.to)-1]
-	if !from.Has(id) {
+	first := from.Settings[id]
+	switch {
+	case from.Has(id):
+	// The time of the creation tells a new tenant from one that the first backup has failed to read.
+	case u.log != nil && first == nil && to.Has(id) && to.Settings[id].CreatedAt >= u.report.From.Unix():
+		first = to.Settings[id]
+		t.created = time.Unix(first.CreatedAt, 0)
+	default:
 		return fmt.Errorf("the backup of %s lacks tenant %q; if the tenant is newer, give a later -from",
 			archive.FormatMoment(u.report.From), id)
 	}
-	first := from.Settings[id]
 	t.keyspace = cmp.Or(first.Keyspace, id)
 
 	live, err := remote.Call(ctx, u.conn, u.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
@@ -329,24 +348,14 @@ func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error 
 		return err
 	case live.GetKeyspace() != t.keyspace, to.Has(id) && cmp.Or(second.Keyspace, id) != t.keyspace:
 		return fmt.Errorf("tenant %q was deleted and created again; %s", id, u.suggestRestore(id, paths))
+	case slices.ContainsFunc(t.keyspaces, func(k string) bool { return k != t.keyspace }):
+		return fmt.Errorf("a former tenant had the id %q in the period; give a later -from", id)
 	case !to.Has(id):
 		return fmt.Errorf("the backup of %s lacks tenant %q", archive.FormatMoment(u.report.To), id)
 	case first.PartitionBy != second.PartitionBy:
 		return errors.New("the two backups disagree about the tenant's partition rule")
 	}
-	return u.checkAudit(t, first, to.Settings[id])
-}
-
-// checkAudit treats it as a gap if a tenant's log of writes was switched on in the period. A good write from before
-// then has no line, and its key would return to an older version.
-func (u *job) checkAudit(t *tenant, first, second *format.Tenant) error {
-	audits := slices.Concat([]bool{first.Audit}, t.audits, []bool{second.Audit})
-	off := slices.Index(audits, false)
-	if u.log == nil || off < 0 || !slices.Contains(audits[off:], true) {
-		return nil
-	}
-	return u.noteGaps(fmt.Sprintf("the backups show the log of writes of tenant %q as on only in a part of the "+
-		"period; a later -from may help", t.Tenant))
+	return u.checkAudit(t, from, to)
 }
 
 // suggestRestore says how to get the keys of the first backup without an undo.

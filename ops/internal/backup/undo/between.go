@@ -64,23 +64,30 @@ func (u *job) skipBetween(ctx context.Context, e *archive.Entry, problem error) 
 type inspection struct {
 	job    *job
 	number int32 // number counts the backups in between from 1, oldest first.
-	tenant string
-	err    error // err is the first failure of visit.
+
+	recordsAudit bool
+	tenant       string
+	err          error // err is the first failure of visit.
 }
 
 func (n *inspection) visit(block *format.Block) {
 	if block.Kind == format.KindTenant {
 		n.tenant = block.Tenant.ID
-		if t := n.job.tenants[n.tenant]; t != nil {
+	}
+	switch t := n.job.tenants[n.tenant]; {
+	case block.Kind == format.KindContents:
+		n.recordsAudit = recordsAudit(block.Contents)
+	case t == nil:
+	case block.Kind == format.KindTenant:
+		t.keyspaces = slices.Compact(append(t.keyspaces, cmp.Or(block.Tenant.Keyspace, n.tenant)))
+		if n.recordsAudit {
 			t.audits = slices.Compact(append(t.audits, block.Tenant.Audit))
 		}
-	}
-	if block.Kind != format.KindVersions || n.job.tenants[n.tenant] == nil {
-		return
-	}
-	for _, v := range block.Versions.Versions {
-		if n.err == nil {
-			n.err = n.see(v)
+	case block.Kind == format.KindVersions:
+		for _, v := range block.Versions.Versions {
+			if n.err == nil {
+				n.err = n.see(v)
+			}
 		}
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/backup/merge"
-	"github.com/pairdb/coordinator/ops/internal/backup/source"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -44,7 +43,7 @@ func (u *job) compare(ctx context.Context, t *tenant, cursors *merge.Cursors) er
 	defer u.reporter.Show(progress.Func(func() string {
 		return fmt.Sprintf("comparing the backups of %s: %s", human.Text(t.Tenant), human.Count(compared.Load(), "key"))
 	}))()
-	pair, err := openPair(cursors, u.from, u.to, t.Tenant)
+	pair, err := u.openPair(cursors, t)
 	if err != nil {
 		return err
 	}
@@ -122,6 +121,9 @@ func (c *comparison) doubtOfKeys(key string, from, to *merge.Content) string {
 // addWritten returns a key to its last version before the subject's first write, if the subject wrote it. It uses up
 // the key's history.
 func (c *comparison) addWritten(key string, from, to *merge.Content) error {
+	if err := c.tenant.checkNative(to.Decoded.Change()); err != nil {
+		return err
+	}
 	id := c.tenant.Tenant
 	h := c.log.histories[id][key]
 	delete(c.log.histories[id], key)
@@ -252,14 +254,26 @@ func annotate(c *merge.Content, excerpt string) string {
 	return excerpt
 }
 
-func openPair(cursors *merge.Cursors, from, to []*source.File, tenant string) (*merge.Pair, error) {
-	earlier, err := cursors.Open(from, tenant)
-	if err != nil {
-		return nil, err
+// openPair opens a tenant in both backups. A tenant that was created in between has no keys in the first.
+func (u *job) openPair(cursors *merge.Cursors, t *tenant) (_ *merge.Pair, err error) {
+	var earlier *merge.Chain
+	if t.created.IsZero() {
+		if earlier, err = cursors.Open(u.from, t.Tenant); err != nil {
+			return nil, err
+		}
 	}
-	later, err := cursors.Open(to, tenant)
+	later, err := cursors.Open(u.to, t.Tenant)
 	if err != nil {
 		return nil, err
 	}
 	return merge.NewPair(earlier, later), nil
+}
+
+// checkNative fails if a new tenant has a version that is older than the tenant. A restore has then brought keys
+// without lines, which the subject would seem to have created.
+func (t *tenant) checkNative(version coord.ChangeID) error {
+	if version != (coord.ChangeID{}) && time.Unix(0, version.Timestamp).Add(clockSlack).Before(t.created) {
+		return fmt.Errorf("tenant %q was restored after the first backup; give a later -from", t.Tenant)
+	}
+	return nil
 }

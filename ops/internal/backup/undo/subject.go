@@ -256,7 +256,7 @@ func (s *subjectLog) checkSelection() error {
 		problem += "; the subject's issuers are " + human.Abridge(issuers, ", ")
 	}
 	if len(s.report.Unlogged) > 0 {
-		problem += "; the log of writes is off in these tenants: " + human.Abridge(s.report.Unlogged, ", ")
+		problem += "; the log of writes is or was off in these tenants: " + human.Abridge(s.report.Unlogged, ", ")
 	}
 	return errors.New(problem)
 }

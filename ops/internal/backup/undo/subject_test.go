@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/backuptest"
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 )
 
@@ -206,22 +207,52 @@ func TestVersionsInKeysMustCoverTheBackupsInBetween(t *testing.T) {
 	}
 }
 
-func TestLogThatIsSwitchedOnInThePeriodIsAGap(t *testing.T) {
+func TestUndoBySubjectFollowsTheTenantThroughThePeriod(t *testing.T) {
+	type backup func(backuptest.Held, time.Time) string
+	in := func(tenant format.Tenant) backup {
+		return func(h backuptest.Held, moment time.Time) string { return h.SaveIn(t, moment, tenant) }
+	}
+	createdAt := func(m float64) backup {
+		return in(format.Tenant{ID: "shop", Keyspace: "shop", Audit: true, CreatedAt: minute(m).Unix()})
+	}
+	on := createdAt(-5)
+	off := in(format.Tenant{ID: "shop", Keyspace: "shop"})
+	unknown := func(h backuptest.Held, moment time.Time) string { return h.Save(t, moment) }
+	absent := in(format.Tenant{ID: "other"})
+	former := in(format.Tenant{ID: "shop", Keyspace: "former", Audit: true})
+
+	good := wroteAt(10, "good")
 	bad := wroteAt(40, "bad")
-	for audits, gap := range map[[3]bool]bool{
-		{true, true, true}: false, {true, true, false}: false, {false, true, true}: true, {true, false, true}: true,
+	for name, c := range map[string]struct {
+		backups [3]backup
+		want    string
+	}{
+		"always on":        {[3]backup{on, on, on}, "good []"},
+		"switched off":     {[3]backup{on, on, off}, "good [shop]"},
+		"switched on":      {[3]backup{off, on, on}, "1 gap"},
+		"off for a while":  {[3]backup{on, off, on}, "1 gap"},
+		"older backups":    {[3]backup{unknown, unknown, on}, "good []"},
+		"new":              {[3]backup{absent, createdAt(5), createdAt(5)}, "good []"},
+		"not new":          {[3]backup{absent, on, on}, "lacks tenant"},
+		"restored":         {[3]backup{absent, absent, createdAt(45)}, "was restored"},
+		"another customer": {[3]backup{absent, former, createdAt(35)}, "a former tenant"},
 	} {
 		var paths []string
-		for i, h := range []backuptest.Held{{}, {}, bad} {
-			paths = append(paths, h.SaveWithAudit(t, minute(float64(30*i)), audits[i]))
+		for i, h := range []backuptest.Held{{}, good, bad} {
+			paths = append(paths, c.backups[i](h, minute(float64(30*i))))
 		}
 		server := &oneKey{live: bad.Version}
-		_, err := Run(t.Context(), server.conn(), paths, Options{
+		r, err := Run(t.Context(), server.conn(), paths, Options{
 			Tenant: "shop", From: firstMoment, To: secondMoment, Subject: "deploy", Logs: []string{"-"},
-			Stdin: strings.NewReader(wholeLog([]request{by("deploy", bad)})),
+			Stdin: strings.NewReader(wholeLog([]request{by("app", good), by("deploy", bad)})),
 		}, progress.Silent{})
-		if (err != nil) != gap || (server.mutation.Kind == coord.MutationNone) != gap {
-			t.Errorf("%v: got %v with %v", audits, err, server.mutation)
+
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprintf("%s %v", server.mutation.Value, r.Unlogged)
+		}
+		if !strings.Contains(got, c.want) || (err != nil) != (server.mutation.Kind == coord.MutationNone) {
+			t.Errorf("%s: got %q with %v, want %q", name, got, server.mutation, c.want)
 		}
 	}
 }

@@ -146,7 +146,7 @@ type Report struct {
 	Earlier, Later int64     // These count the subject's writes before and after the period, which stay.
 	Gaps           []string  // Gaps describes the gaps that Options.AcceptGaps has accepted.
 	StaleLogs      []string  // StaleLogs describes the logs that break off before the period.
-	Unlogged       []string  // Unlogged has the ids of the selected tenants whose log of writes is off.
+	Unlogged       []string  // Unlogged has the ids of the selected tenants whose log of writes is or was off.
 	// Unexplained counts the versions from the period that no line names, of keys that the subject did not write.
 	Unexplained int64
 }
@@ -192,10 +192,14 @@ type job struct {
 // tenant is the part of a job that concerns one tenant.
 type tenant struct {
 	Result
-	keyspace   string
-	audits     []bool // audits has the values that the setting Audit takes in the backups in between, in order.
-	start, end int64  // The tenant's differences lie between these positions.
-	selected   int64  // selected counts the keys in those differences.
+	keyspace string
+	created  time.Time // created is zero unless the tenant was created after the first backup.
+	// audits and keyspaces have the values that these settings take in the backups in between, in order.
+	audits    []bool
+	keyspaces []string
+
+	start, end int64 // The tenant's differences lie between these positions.
+	selected   int64 // selected counts the keys in those differences.
 }
 
 // Run takes back the selected changes in the live tenants. It replaces only what the second backup holds, so it

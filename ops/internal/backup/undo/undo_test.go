@@ -53,7 +53,7 @@ func (c *oneKey) BeginBackup(
 }
 
 func (*oneKey) GetTenant(context.Context, *pb.GetTenantRequest, ...grpc.CallOption) (*pb.GetTenantResponse, error) {
-	return &pb.GetTenantResponse{Keyspace: "shop"}, nil
+	return &pb.GetTenantResponse{Keyspace: "shop", Audit: true}, nil
 }
 
 func (c *oneKey) UndoChanges(

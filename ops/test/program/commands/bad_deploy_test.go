@@ -4,11 +4,13 @@ package commands
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -190,7 +192,7 @@ func TestUndoBySubjectTreatsEachTenantByItself(t *testing.T) {
 			e.Run("put", "-tenant", tenant, "order", value)
 		}
 	}
-	logged := []string{"acme", "gone", "shop"}
+	logged := []string{"acme", "damaged", "gone", "shop"}
 	s.Run("tenant", "create", "quiet", "-rf", "1")
 	for _, tenant := range logged {
 		s.Run("tenant", "create", tenant, "-rf", "1")
@@ -199,19 +201,31 @@ func TestUndoBySubjectTreatsEachTenantByItself(t *testing.T) {
 
 	from := s.backUp()
 	put("checkout", "paid", logged...)
+	put("checkout", "fragile", "damaged")
 	s.backUp()
-	put("deploy-42", "null", logged...)
+	s.Run("tenant", "create", "new", "-rf", "1", "-audit")
+	put("deploy-42", "null", append(logged, "new", "quiet")...)
 	put("checkout", "sent", "acme")
 	to := s.backUp()
 	s.Run("tenant", "delete", "-yes", "gone")
+	s.Run("tenant", "set", "quiet", "-audit=true")
+	for _, path := range must.Value(filepath.Glob(s.store + "*.backup"))(t) {
+		intact := must.Value(os.ReadFile(path))(t)
+		must.Succeed(t, os.WriteFile(path, bytes.ReplaceAll(intact, []byte("fragile"), []byte("cracked")), 0o600))
+	}
 
 	said, _, code := s.Command("undo", s.store, "-from", from, "-to", to, "-subject", "deploy-42", "-log", log)
 	said = strings.Join(strings.Fields(said), " ")
-	for _, want := range []string{`order: written by "checkout"`, "failed:", "1 restored", "quiet", "idempotency key"} {
+	for _, want := range []string{
+		`order: written by "checkout"`, "failed:", `in the part of tenant "damaged"`, "1 restored", "1 deleted",
+		"there: default, quiet", "idempotency key", "nothing more to write",
+	} {
 		if code != 1 || !strings.Contains(said, want) {
 			t.Errorf("exit %d, want 1 and %q: %s", code, want, said)
 		}
 	}
 	s.Expect(0, "sent", "get", "-tenant", "acme", "order")
+	s.Expect(0, "null", "get", "-tenant", "damaged", "order")
+	s.Expect(3, "", "get", "-tenant", "new", "order")
 	s.Expect(0, "paid", "get", "-tenant", "shop", "order")
 }
