@@ -76,6 +76,7 @@ func TestGapsInTheLog(t *testing.T) {
 		"cut off while idle": {log[:at("first")-1], "breaks off"},
 		"damaged":            {replaced(`"middle.*`, ""), "lines 3 to 3 are missing"},
 		"quoted in a key":    {replaced(`.*"middle`, "  | $0"), "lines 3 to 3 are missing"},
+		"quoted and trimmed": {replaced(`.*"middle`, "| $0"), "lines 3 to 3 are missing"},
 		"of release 0.4.0":   {replaced(`,"run":.*`, "}"), "3 lines without a number"},
 		"reported":           {[]string{`{"dropped":3}`}, "dropped 3 lines"},
 	} {

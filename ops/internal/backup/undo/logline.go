@@ -106,9 +106,10 @@ func parseLogLine(text []byte) *logLine {
 		return nil
 	}
 
-	// A log in text format quotes a key with line breaks behind bars. Such a key must not pass for a line.
+	// A log in text format quotes a key with line breaks behind bars. Such a key must not pass for a line, even
+	// if a collector has removed the spaces before the bar.
 	prefix := text[:start]
-	if bytes.Contains(prefix[len(composePrefix.Find(prefix)):], []byte("  | ")) {
+	if bytes.Contains(prefix[len(composePrefix.Find(prefix)):], []byte("| ")) {
 		return nil
 	}
 
