@@ -4,6 +4,7 @@ package engine_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,7 +15,9 @@ import (
 func TestPlantedBugs(t *testing.T) {
 	const seeds = 5
 	covered := map[mutant.Bug]bool{}
-	for _, s := range scenarios() {
+	scenarios := slices.Concat(
+		txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios, recordScenarios)
+	for _, s := range scenarios {
 		for _, bug := range s.finds {
 			covered[bug] = true
 			t.Run(fmt.Sprint(s.name, "/", bug), func(t *testing.T) {

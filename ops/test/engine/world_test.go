@@ -35,11 +35,6 @@ var (
 	chainScenarios = slices.Concat(backupScenarios, pinScenarios)
 )
 
-func scenarios() []scenario {
-	return slices.Concat(txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios,
-		recordScenarios)
-}
-
 func TestTxn_Scenarios(t *testing.T)             { runScenarios(t, txnScenarios) }
 func TestBackup_BesideTransactions(t *testing.T) { runScenarios(t, chainScenarios) }
 func TestGC_Placeholders(t *testing.T)           { runScenarios(t, placeholderScenarios) }
