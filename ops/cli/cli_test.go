@@ -685,24 +685,6 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-func TestAuditIsSwitchedOnAtACoordinatorThatIgnoresTheField(t *testing.T) {
-	var refusal error
-	old := &server{other: func(request any) (any, error) {
-		if set, ok := request.(*pb.SetTenantRequest); ok && set.GetAudit() {
-			return new(pb.SetTenantResponse), refusal
-		}
-		return &pb.CreateTenantResponse{TenantId: "t", ReplicationFactor: 3}, nil
-	}}
-	run(t, old.start(t), "", "tenant", "create", "t", "-audit").expect(t, ExitDone,
-		"created tenant t, replication factor 3, with the log of writes\n", "")
-
-	refusal = errors.New("no")
-	o := run(t, old.start(t), "", "tenant", "create", "t", "-audit")
-	if o.code != ExitFailed || !strings.Contains(o.stderr, "log of writes may be off") {
-		t.Errorf("%+v", o)
-	}
-}
-
 // The requests and output of the commands for tenants, nodes, migrations and status.
 func TestAdministration(t *testing.T) {
 	node := &pb.StorageNodeInfo{

@@ -36,30 +36,6 @@ type failover struct {
 var sizeLimits = []grpc.CallOption{grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)}
 
 func (f *failover) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
-	if err := f.invoke(ctx, method, request, response, options); err != nil {
-		return err
-	}
-	asked, _ := request.(*coordinatorpb.CreateTenantRequest)
-	created, ok := response.(*coordinatorpb.CreateTenantResponse)
-	if ok && asked.GetAudit() && !created.GetAudit() {
-		return f.switchOnAudit(ctx, created)
-	}
-	return nil
-}
-
-// switchOnAudit completes the creation of a tenant at a coordinator of release 0.4.0, which ignores the field audit.
-func (f *failover) switchOnAudit(ctx context.Context, created *coordinatorpb.CreateTenantResponse) error {
-	req := &coordinatorpb.SetTenantRequest{TenantId: created.GetTenantId(), Audit: new(true)}
-	if _, err := coordinatorpb.NewCoordinatorServiceClient(f).SetTenant(ctx, req); err != nil {
-		// The details of err are dropped, because they could say that the creation has had no effect.
-		return status.Errorf(codes.Unknown, "tenant %q was created, but its log of writes may be off: %v",
-			req.TenantId, err)
-	}
-	created.Audit = true
-	return nil
-}
-
-func (f *failover) invoke(ctx context.Context, method string, request, response any, options []grpc.CallOption) error {
 	p := probeOf(request)
 	reads := onlyReads(method, request)
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {

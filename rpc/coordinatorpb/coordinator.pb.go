@@ -4502,8 +4502,8 @@ type CreateTenantRequest struct {
 	ReplicationFactor int32                  `protobuf:"varint,2,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"` // 1 to 10; 0: 3
 	// Which keys share their replicas: key (none; the default), tag or tenant. The rule never changes.
 	PartitionBy string `protobuf:"bytes,3,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
-	// Adds the tenant's writes and refusals to the audit log. A coordinator of release 0.4.0 ignores this field, so
-	// check the response.
+	// Adds the tenant's writes and refusals to the audit log. A coordinator of release 0.4.0 refuses a request
+	// that sets this field.
 	Audit         bool `protobuf:"varint,4,opt,name=audit,proto3" json:"audit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
