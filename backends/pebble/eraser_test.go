@@ -151,7 +151,10 @@ func TestCompactionErasesDeadValues(t *testing.T) {
 				kill(n)
 				mustApply(n.t, n.Node, "alive", testVersion(3, []byte("v")))
 				now := n.settle()
-				n.wantReadable(dead, keys)
+				// Later commits may have overwritten the first values of a log that is reused.
+				if left := n.readable(dead); left < keys/2 {
+					n.t.Fatalf("before the compaction, the files hold only %d of %d values", left, keys)
+				}
 				n.wantErased(now, false)
 
 				n.compact()
