@@ -160,7 +160,8 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 			n.pause(time.Second)
 			if round == 1 && run.BeforeUpgrade {
 				c.FinishUpgrade()
-				oneOf(n, c.Members()...).InterruptRebuild()
+				// In a tenant that is one partition, only the replicas of that partition can be given keys.
+				oneOf(n, replicasOf(c, "pad0")...).InterruptRebuild()
 			}
 			n.misconfigure()
 			await := n.changeTopology()
