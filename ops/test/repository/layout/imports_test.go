@@ -13,7 +13,7 @@ const module = "github.com/pairdb/coordinator/"
 func TestArrowsPointOneWay(t *testing.T) {
 	const (
 		contract = ".coord coord/acceptor coord/backoff coord/guard coord/headcodec " +
-			"coord/idempotency coord/keyname coord/panics ring"
+			"coord/idempotency coord/keyname coord/panics coord/workers ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster coord/internal/witness"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
