@@ -106,6 +106,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.horizon = horizon.New(state, o.checkStamps())
 	c.Idempotency = storename.New(state, o.stores(records, c.horizon))
 	keys.Reserve = c.Idempotency.Reserve
+	keys.Prepare = c.Idempotency.Prepare
 	keys.Nested = false
 	c.KV = kv.New(state, hints, keys)
 	scanner := rangescan.Scanner{Cluster: state, Keys: c.KV}

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -246,5 +248,53 @@ func TestKV_AllocationBudgetOfStartedOperations(t *testing.T) {
 	if writes > writeAllocations || reads > readAllocations {
 		t.Errorf("%.1f allocations per write, %.1f per read; the budget is %d and %d",
 			writes, reads, writeAllocations, readAllocations)
+	}
+}
+
+// stampedWrite returns a write with an automatic idempotency key, as the clients send it by default.
+func stampedWrite(idempotencyKey string) coord.WriteRequest {
+	return coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: "k", Value: []byte("value"),
+		IdempotencyKey: idempotencyKey, Stamp: coord.Stamp(time.Now().UnixMilli()),
+	}
+}
+
+// These replicas finish each call at once. So a write that leaves no step to another goroutine ends within StartWrite.
+func TestReceipt_StampedWriteNeedsNoGoroutine(t *testing.T) {
+	e := startOnMemory(t)
+	put(t, e, "k", "v", coord.Quorum)
+
+	for i := range 100 {
+		request := stampedWrite(fmt.Sprint("call-", i))
+		ended := new(atomic.Bool)
+		request.Trace = &coord.Trace{Ended: func(*coord.Trace) { ended.Store(true) }}
+		w := newWaiter()
+		e.KV.StartWrite(t.Context(), request, w)
+		if !ended.Load() {
+			t.Fatalf("write %d has steps left after StartWrite", i)
+		}
+		must.Succeed(t, w.wait(t))
+	}
+}
+
+// stampedWriteAllocations includes the round of Paxos for the record, and the replicas' copies of it.
+const stampedWriteAllocations = 44
+
+func TestReceipt_AllocationBudgetOfStampedWrite(t *testing.T) {
+	if race.Enabled {
+		t.Log("the race detector allocates; the budget is checked without it")
+		return
+	}
+	e := startOnMemory(t)
+	put(t, e, "k", "v", coord.Quorum)
+
+	calls := 0
+	allocations := testing.AllocsPerRun(2000, func() {
+		calls++
+		_, err := e.KV.Write(context.Background(), stampedWrite(strconv.Itoa(calls)))
+		must.Succeed(t, err)
+	})
+	if allocations > stampedWriteAllocations {
+		t.Errorf("%.0f allocations per write; the budget is %d", allocations, stampedWriteAllocations)
 	}
 }

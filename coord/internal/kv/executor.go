@@ -10,15 +10,18 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/handoff"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/workers"
 )
 
 // Options configures an Executor. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
 	// Reserve is coord.Idempotency.Reserve, and also returns the store in which the attempt takes its further steps.
-	// The last argument is protocol.RecordArguments.Blind.
 	Reserve func(
-		context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration, bool,
+		context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration,
 	) (coord.IdempotencyRecord, coord.Idempotency, error)
+	// Prepare takes the place of Reserve for an attempt with protocol.RecordArguments.Blind, and must not block.
+	// It returns nil if the attempt needs Reserve after all.
+	Prepare func(coord.IdempotentRequest, coord.AttemptID) coord.Idempotency
 
 	DefaultLevel   coord.Level
 	WriteTimeout   time.Duration
@@ -39,10 +42,11 @@ type Executor struct {
 	handoff *handoff.Handoff
 
 	env     protocol.Environment
-	queue   Queue     // queue orders the conditional operations on each key.
-	rings   ringWaits // rings holds the operations that wait for a newer ring.
-	pool    sync.Pool // pool holds *operation values.
-	futures sync.Pool // futures holds *future values.
+	queue   Queue        // queue orders the conditional operations on each key.
+	rings   ringWaits    // rings holds the operations that wait for a newer ring.
+	pool    sync.Pool    // pool holds *operation values.
+	futures sync.Pool    // futures holds *future values.
+	workers workers.Pool // workers run the calls on idempotency stores that may block.
 
 	// charge bills a tenant for bytes, and is nil before ChargeTo.
 	charge atomic.Pointer[func(tenant string, bytes int)]

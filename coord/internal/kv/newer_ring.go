@@ -151,6 +151,8 @@ const (
 // Run fetches newer rings for the operations that wait for a newer ring, until ctx ends. If no ring arrives, an
 // operation still responds by its deadline, and is released soon after.
 func (x *Executor) Run(ctx context.Context) {
+	defer x.workers.Close()
+
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	checks.Go(func() { x.checkRings(ctx) })

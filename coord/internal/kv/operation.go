@@ -296,17 +296,18 @@ func (o *operation) dispatch() {
 	o.setTimer()
 
 	// The operation may be recycled once mu is released and no reference is left. The code after the unlock uses only
-	// the replica calls and the waiter, each of which holds a reference.
+	// the calls and the waiter, each of which holds a reference.
 	if o.refs == 0 {
 		o.recycle()
 		return
 	}
-	if fx.Store != protocol.NoStep {
-		go o.runStoreStep(fx.Store, o.recordStore)
-	}
 	x := o.x
+	store := o.recordStore
 	o.mu.Unlock()
 
+	if fx.Store != protocol.NoStep {
+		o.startStoreStep(fx.Store, store)
+	}
 	for _, call := range calls[:len(sends)] {
 		x.send(call)
 	}

@@ -10,11 +10,66 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// runStoreStep makes one call on the operation's idempotency record, and passes the result to the state machine.
-// It runs on its own goroutine, and drops the reference that dispatch has added for the call.
+// preparedStore is a result of Options.Prepare whose usual steps never block. It serves one attempt of a plain write.
+type preparedStore interface {
+	// StartAssignVersion is coord.Idempotency.AssignVersion, but returns at once. done must not block.
+	StartAssignVersion(
+		fp coord.Fingerprint, version coord.Head, deadline time.Time, done func(coord.IdempotencyRecord, error))
+	// SkipsComplete reports whether coord.Idempotency.Complete would do nothing.
+	SkipsComplete(version coord.Head, level coord.Level) bool
+}
+
+// startStoreStep starts one call on the operation's idempotency record, and returns at once. Only a call that may block
+// gets a goroutine. The caller holds no lock, and has added a reference for the call, which endStoreStep drops.
+func (o *operation) startStoreStep(step protocol.StoreStep, store coord.Idempotency) {
+	// The arguments are fixed until the call ends, so mu is not needed.
+	args := o.machine.(protocol.Recorder).RecordArguments()
+	prepared, isPrepared := store.(preparedStore)
+
+	switch {
+	case step == protocol.StepReserve && args.Blind:
+		o.prepareRecord(&args)
+	case step == protocol.StepAssignVersion && isPrepared:
+		o.startAssignment(prepared, &args)
+	case step == protocol.StepComplete && isPrepared && prepared.SkipsComplete(args.Version, args.Level):
+		o.endStoreStep(step, nil, coord.IdempotencyRecord{}, nil)
+	default:
+		o.x.workers.Go(func() { o.runStoreStep(step, store) })
+	}
+}
+
+// prepareRecord takes the place of a blind attempt's reservation, if the store that decides the request needs none.
+func (o *operation) prepareRecord(args *protocol.RecordArguments) {
+	var store coord.Idempotency
+	fault := panics.Try(func() { store = o.x.options.Prepare(o.record, args.Attempt) })
+
+	switch {
+	case fault != nil:
+		o.failStoreStep(fault)
+	case store == nil:
+		o.x.workers.Go(func() { o.runStoreStep(protocol.StepReserve, nil) })
+	default:
+		reserved := coord.IdempotencyRecord{
+			State: coord.RecordReserved, Fingerprint: args.Fingerprint, Attempt: args.Attempt,
+		}
+		o.endStoreStep(protocol.StepReserve, store, reserved, nil)
+	}
+}
+
+// startAssignment starts to store the write's version in its record. The goroutine that finishes the assignment
+// continues the write.
+func (o *operation) startAssignment(store preparedStore, args *protocol.RecordArguments) {
+	// Only a panic before the assignment has begun arrives here, so nothing else will end the step.
+	defer panics.Handle(o.failStoreStep)
+	done := func(record coord.IdempotencyRecord, err error) {
+		o.endStoreStep(protocol.StepAssignVersion, nil, record, err)
+	}
+	store.StartAssignVersion(args.Fingerprint, args.Version, o.deadlineTime, done)
+}
+
+// runStoreStep makes a call on the operation's idempotency record, and waits for its result.
 func (o *operation) runStoreStep(step protocol.StoreStep, store coord.Idempotency) {
-	machine := o.machine.(protocol.Recorder)
-	args := machine.RecordArguments() // The arguments are fixed until the call ends, so mu is not needed.
+	args := o.machine.(protocol.Recorder).RecordArguments()
 	ctx, cancel := context.WithDeadline(context.Background(), o.deadlineTime)
 	defer cancel()
 
@@ -35,13 +90,26 @@ func (o *operation) runStoreStep(step protocol.StoreStep, store coord.Idempotenc
 			err = store.Retract(ctx, o.record, args.Attempt, args.Version)
 		}
 	})
-
-	o.mu.Lock()
-	if fault != nil { // A panic of the store fails this request, not the process.
-		o.fail(fault)
-		o.leave()
+	if fault != nil {
+		o.failStoreStep(fault)
 		return
 	}
+	o.endStoreStep(step, store, record, err)
+}
+
+// failStoreStep ends a call of the store that has panicked, which fails this request and not the process.
+func (o *operation) failStoreStep(fault error) {
+	o.mu.Lock()
+	o.fail(fault)
+	o.leave()
+}
+
+// endStoreStep passes the result of a call on the idempotency record to the state machine. After a reservation, store
+// is the store that has the record.
+func (o *operation) endStoreStep(
+	step protocol.StoreStep, store coord.Idempotency, record coord.IdempotencyRecord, err error,
+) {
+	o.mu.Lock()
 	if step == protocol.StepReserve && store != nil {
 		// The cluster may change its store at any time, but the further steps must go where the record is.
 		o.recordStore = store
@@ -52,6 +120,7 @@ func (o *operation) runStoreStep(step protocol.StoreStep, store coord.Idempotenc
 
 	switch step {
 	case protocol.StepReserve, protocol.StepAssignVersion, protocol.StepRetract:
+		machine := o.machine.(protocol.Recorder)
 		o.step(func() { machine.Recorded(step, record, err, o.x.cluster.Clock.Now(), &o.fx) })
 	default:
 		// A failure to complete or release an idempotency record is only reported: at worst, a retry does more work.
@@ -67,8 +136,7 @@ func (o *operation) reserveRecord(
 	err = o.reserveOrYield(func() (err error) {
 		// A panic passes reserveOrYield as an error, because that must stop its timer before the operation ends.
 		defer panics.Catch(&err)
-		record, store, err = o.x.options.Reserve(
-			ctx, o.record, args.Fingerprint, args.Attempt, o.reservationTime(), args.Blind)
+		record, store, err = o.x.options.Reserve(ctx, o.record, args.Fingerprint, args.Attempt, o.reservationTime())
 		return err
 	})
 	panics.Resume(err)

@@ -14,7 +14,7 @@
 //	assign 5                          5
 //	                 assign 7         5      attempt 2 receives the record, and continues with version 5
 //
-// A plain write at quorum even skips the read, unless a limit has rejected the write (see storename.Selector.Reserve).
+// A plain write at quorum even skips the read, unless a limit has rejected the write (see storename.Selector.Prepare).
 //
 // An assignment may also arrive after another attempt has released or retracted its own. That assignment is then the
 // first: a retracted version can never take effect, and no replica receives a version before the version is assigned.

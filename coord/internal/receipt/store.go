@@ -20,6 +20,7 @@ import (
 type Keys interface {
 	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
 	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
+	StartUpdate(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
 	Prepare(coord.UpdateRequest)
 }
 
@@ -119,19 +120,6 @@ func (s *Store) find(ctx context.Context, request *coord.IdempotentRequest) (coo
 	}
 }
 
-// Prepare starts the first phase of an attempt's AssignVersion, and returns at once. The assignment then finds what a
-// Reserve in place of Prepare would have found, and takes effect only if the record has not changed since.
-func (s *Store) Prepare(request coord.IdempotentRequest, attempt coord.AttemptID) {
-	tenant, ready := s.tenants.Peek(coord.TenantOfKeyspace(request.Tenant))
-	if !ready {
-		return // The assignment runs both phases.
-	}
-	s.keys.Prepare(coord.UpdateRequest{
-		Tenant: tenant.ID, Key: keyIn(tenant.PartitionBy, &request), Fence: request.Stamp.End(),
-		Invites: coord.Invitation(attempt),
-	})
-}
-
 // AssignVersion implements coord.Idempotency with a write if absent.
 func (s *Store) AssignVersion(
 	ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint,
@@ -140,7 +128,14 @@ func (s *Store) AssignVersion(
 	if _, err := idempotency.EncodeAssigned(&version, response); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
-	return s.changeIn(ctx, coord.Invitation(attempt), &request, func(record *coord.IdempotencyRecord) bool {
+	return s.changeIn(ctx, coord.Invitation(attempt), &request, assignment(fp, attempt, version, response))
+}
+
+// assignment returns the step that creates a record, unless there is one.
+func assignment(
+	fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte,
+) func(*coord.IdempotencyRecord) bool {
+	return func(record *coord.IdempotencyRecord) bool {
 		if record.State != 0 || attempt == (coord.AttemptID{}) {
 			return false
 		}
@@ -148,16 +143,20 @@ func (s *Store) AssignVersion(
 			State: coord.RecordAssigned, Fingerprint: fp, Attempt: attempt, Version: version, Response: response,
 		}
 		return true
-	})
+	}
 }
 
-// Complete implements coord.Idempotency, and makes the record's TTL begin again. Complete skips a plain write at
-// Quorum, which saves a round of Paxos: every later version of the key shows that the write has taken effect
-// (coord.Head.Fate).
+// SkipsComplete reports whether Complete does nothing. That saves a plain write at Quorum a round of Paxos: every later
+// version of the key shows that the write has taken effect (coord.Head.Fate).
+func (*Store) SkipsComplete(version coord.Head, level coord.Level) bool {
+	return level == coord.Quorum && !version.Conditional()
+}
+
+// Complete implements coord.Idempotency, and makes the record's TTL begin again.
 func (s *Store) Complete(
 	ctx context.Context, request coord.IdempotentRequest, version coord.Head, level coord.Level,
 ) error {
-	if err := idempotency.CheckLevel(level); err != nil || (level == coord.Quorum && !version.Conditional()) {
+	if err := idempotency.CheckLevel(level); err != nil || s.SkipsComplete(version, level) {
 		return err
 	}
 	_, err := s.change(ctx, &request, func(record *coord.IdempotencyRecord) bool {
@@ -211,9 +210,18 @@ func (s *Store) changeIn(
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
+	return recordOf(s.keys.Update(inKeyspace(ctx, request), s.update(key, round, request, step)))
+}
 
+// usualRecordBytes is enough for the record of a plain write to a key that three coordinators have written.
+const usualRecordBytes = 160
+
+// update returns the conditional operation that runs a step on the record under a key.
+func (s *Store) update(
+	key string, round coord.Invitation, request *coord.IdempotentRequest, step func(*coord.IdempotencyRecord) bool,
+) coord.UpdateRequest {
 	lifetime := s.lifetime.Of(request.Stamp)
-	result, err := s.keys.Update(inKeyspace(ctx, request), coord.UpdateRequest{
+	return coord.UpdateRequest{
 		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: key, NeedsValue: true, Fence: request.Stamp.End(),
 		Joins: round,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
@@ -231,11 +239,16 @@ func (s *Store) changeIn(
 			case !changed:
 				return coord.Mutation{}, record
 			}
-			set := Set(idempotency.Append(nil, &record))
+			set := Set(idempotency.Append(make([]byte, 0, usualRecordBytes), &record))
 			// Full disks must not stop a deletion, or the end of a request.
 			set.Auxiliary = holds || record.Version.Tombstone
 			return set, record
-		}})
+		},
+	}
+}
+
+// recordOf converts the result of Store.update.
+func recordOf(result coord.UpdateResult, err error) (coord.IdempotencyRecord, error) {
 	record, ok := result.Response.(coord.IdempotencyRecord)
 	if errors.Is(err, coord.ErrLateStamp) {
 		return record, err

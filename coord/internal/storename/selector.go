@@ -22,7 +22,8 @@ type Options struct {
 	Stamped    coord.Idempotency
 	AdmitStamp func(coord.Stamp) error
 	// Prepare announces an assignment to the store on the storage nodes, and does not block.
-	Prepare func(coord.IdempotentRequest, coord.AttemptID)
+	// It returns that store, for the further steps of this attempt only.
+	Prepare func(coord.IdempotentRequest, coord.AttemptID) coord.Idempotency
 }
 
 // Selector leads each request to the store that decides the request. A Selector is safe for concurrent use.
@@ -92,23 +93,38 @@ func (s *Selector) mismatch(names *coord.IdempotencyStores) error {
 // sealWriter marks a version as a seal, whose timestamp is the epoch of the change. No node id has parentheses.
 const sealWriter = "(moved)"
 
+// Prepare takes the place of Reserve for a blind attempt, whose assignment will find any record. It never blocks.
+// Only the cluster store, which keeps no reservations, permits that. In all other cases, Prepare returns nil.
+func (s *Selector) Prepare(key coord.IdempotentRequest, attempt coord.AttemptID) coord.Idempotency {
+	if key.Stamp != 0 {
+		if err := s.options.AdmitStamp(key.Stamp); err != nil {
+			return nil // Reserve returns the error.
+		}
+		return s.options.Prepare(key, attempt)
+	}
+
+	names := &s.cluster.View().Topology.Idempotency
+	store, previous, ok := s.known(names)
+	if !ok || previous != nil || store.place != coord.ClusterStore {
+		return nil
+	}
+	s.options.Prepare(key, attempt)
+	return &binding{store.records, s.cluster, names.Since}
+}
+
 // Reserve is coord.Idempotency.Reserve in the store that decides the request. The attempt must take all further steps
 // in the returned store. Reserve fails with coord.ErrOtherIdempotencyStore if this coordinator lacks a store that the
-// topology names. Outside a change of the store, Reserve makes one call on the store. A blind attempt, whose
-// assignment will find any record, only prepares it in the cluster store, which keeps no reservations.
+// topology names. Outside a change of the store, Reserve makes one call on the store.
 func (s *Selector) Reserve(
 	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
-	attempt coord.AttemptID, lease time.Duration, blind bool,
+	attempt coord.AttemptID, lease time.Duration,
 ) (coord.IdempotencyRecord, coord.Idempotency, error) {
-	reserved := coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}
 	if key.Stamp != 0 {
-		err := s.options.AdmitStamp(key.Stamp)
-		if err == nil && blind {
-			s.options.Prepare(key, attempt)
-		} else if err == nil {
-			reserved, err = s.options.Stamped.Reserve(ctx, key, fp, attempt, lease)
+		if err := s.options.AdmitStamp(key.Stamp); err != nil {
+			return coord.IdempotencyRecord{}, s.options.Stamped, err
 		}
-		return reserved, s.options.Stamped, err
+		record, err := s.options.Stamped.Reserve(ctx, key, fp, attempt, lease)
+		return record, s.options.Stamped, err
 	}
 
 	for sealedAt := uint64(0); ; {
@@ -117,11 +133,6 @@ func (s *Selector) Reserve(
 		store, previous, err := s.find(ctx, t)
 		if err != nil {
 			return coord.IdempotencyRecord{}, nil, err
-		}
-
-		if blind && previous == nil && store.place == coord.ClusterStore {
-			s.options.Prepare(key, attempt)
-			return reserved, &binding{store.records, s.cluster, since}, nil
 		}
 
 		// During a change, the former store is asked first, because it may have the request's record. If it has none,
