@@ -62,22 +62,40 @@ func (l *Limiter) newScanSlots(perSecond int64) chan struct{} {
 // ChargeScan counts names that a scan has visited against a tenant's operations per second, even if that overdraws the
 // limit. ctx is the context of the scan (see DeferScans). ChargeScan does not wait.
 func (l *Limiter) ChargeScan(ctx context.Context, id string, names int) {
-	if deferred, ok := ctx.Value(deferredNames{}).(*atomic.Int64); ok {
-		deferred.Add(int64(names))
+	if deferred, ok := ctx.Value(deferredNames{}).(*DeferredScans); ok {
+		deferred.names.Add(int64(names))
 		return
 	}
 	l.chargeNames(id, names)
 }
 
-// deferredNames is the context key of the names that DeferScans has yet to charge.
+// deferredNames is the context key of a *DeferredScans.
 type deferredNames struct{}
 
-// DeferScans returns a context whose scans are charged only by the call of charge. A request needs that if it runs
-// further operations after a scan: its own scan would have them rejected, in every retry.
-func (l *Limiter) DeferScans(ctx context.Context, id string) (_ context.Context, charge func()) {
-	names := new(atomic.Int64)
-	return context.WithValue(ctx, deferredNames{}, names), func() { l.chargeNames(id, int(names.Load())) }
+// DeferredScans is a context whose scans are charged only by the call of Charge.
+type DeferredScans struct {
+	context.Context
+	limiter *Limiter
+	tenant  string
+	names   atomic.Int64
 }
+
+// DeferScans is for a request that runs further operations after a scan: its own scan would have them rejected,
+// in every retry.
+func (l *Limiter) DeferScans(ctx context.Context, id string) *DeferredScans {
+	return &DeferredScans{Context: ctx, limiter: l, tenant: id}
+}
+
+// Value implements context.Context.
+func (d *DeferredScans) Value(key any) any {
+	if key == (deferredNames{}) {
+		return d
+	}
+	return d.Context.Value(key)
+}
+
+// Charge charges the names that the scans have visited. The request calls Charge once, at its end.
+func (d *DeferredScans) Charge() { d.limiter.chargeNames(d.tenant, int(d.names.Load())) }
 
 func (l *Limiter) chargeNames(id string, names int) {
 	if names == 0 {

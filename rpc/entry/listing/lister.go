@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -50,6 +51,19 @@ type Range struct {
 // Page returns a page of keys or leases, and the next page's token, which is empty at the end.
 // With Range.Values, the page has a value for every key, and large values make the page shorter.
 func (l *Lister) Page(ctx context.Context, r Range, pageSize int32) (page coord.KeysPage, next string, err error) {
+	return l.page(ctx, r, pageSize, maxPageBytes)
+}
+
+// ShortPage is like Page, but ends the page within stream.PageKeys and stream.PageBytes. A large first value, or long
+// escaped names, can still make the page larger.
+func (l *Lister) ShortPage(ctx context.Context, r Range, pageSize int32) (page coord.KeysPage, next string, err error) {
+	return l.page(ctx, r, min(pageSize, stream.PageKeys), stream.PageBytes)
+}
+
+// page lists a page whose keys and values fit into room bytes, unless it has only one key.
+func (l *Lister) page(
+	ctx context.Context, r Range, pageSize int32, room int,
+) (page coord.KeysPage, next string, err error) {
 	request, err := r.Check()
 	if err == nil {
 		request.Limit, err = check.PageSize(pageSize)
@@ -58,7 +72,7 @@ func (l *Lister) Page(ctx context.Context, r Range, pageSize int32) (page coord.
 		return page, "", err
 	}
 	if r.Values || r.Metadata {
-		page, err = l.completeKeys(ctx, request)
+		page, err = l.completeKeys(ctx, request, room)
 	} else {
 		page, err = l.keys(ctx, request, 0)
 	}
@@ -66,14 +80,20 @@ func (l *Lister) Page(ctx context.Context, r Range, pageSize int32) (page coord.
 }
 
 // completeKeys lists one page, and reads the values or sizes that the page lacks.
-func (l *Lister) completeKeys(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
-	ctx, charge := l.Limiter.DeferScans(ctx, r.Tenant)
-	defer charge()
-	page, err := l.keys(ctx, r, 0)
+func (l *Lister) completeKeys(ctx context.Context, r coord.KeysRequest, room int) (coord.KeysPage, error) {
+	scans := l.Limiter.DeferScans(ctx, r.Tenant)
+	defer scans.Charge()
+	page, err := l.keys(scans, r, 0)
 	if err != nil {
 		return page, err
 	}
-	return l.complete(ctx, &r, page)
+	if err := l.showPage(scans, r.Tenant, &page); err != nil {
+		return coord.KeysPage{}, err
+	}
+	if isComplete(&r, &page) && Bytes(&page) <= room {
+		return page, nil
+	}
+	return l.complete(scans, &r, page, room)
 }
 
 // AwaitRate waits until the tenant's rate has paid for the scans so far, so that a request which has listed one page
@@ -144,7 +164,7 @@ func (l *Lister) nextPage(ctx context.Context, r *ScanRequest, request coord.Key
 		return coord.KeysPage{}, err
 	}
 	if r.Metadata {
-		return l.completeKeys(ctx, request)
+		return l.completeKeys(ctx, request, maxPageBytes)
 	}
 	page, err := l.keys(ctx, request, 0)
 	if err == nil && !r.Raw {
@@ -205,24 +225,30 @@ func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page 
 	if err != nil {
 		return coord.KeysPage{}, err
 	}
-	if err = l.Limiter.AwaitSlot(&pass, debt); err == nil {
-		page, err = l.listInSlot(ctx, r, &pass)
+	err = context.Canceled // After a panic, overload detection ignores the duration.
+	defer func() { l.Limiter.Leave(pass, Bytes(&page), err) }()
+	if err := l.Limiter.AwaitSlot(&pass, debt); err != nil {
+		return coord.KeysPage{}, err
 	}
-	found := 0
+	return l.listInSlot(ctx, r, &pass)
+}
+
+// Bytes returns the size of the names and values in a page.
+func Bytes(page *coord.KeysPage) int {
+	bytes := 0
 	for _, key := range page.Keys {
-		found += len(key)
+		bytes += len(key)
 	}
 	for _, folder := range page.Prefixes {
-		found += len(folder)
+		bytes += len(folder)
 	}
 	for _, lease := range page.Leases {
-		found += len(lease.Name) + len(lease.Holder) + len(lease.Value)
+		bytes += len(lease.Name) + len(lease.Holder) + len(lease.Value)
 	}
 	for _, v := range page.Values {
-		found += len(v.Value)
+		bytes += len(v.Value)
 	}
-	l.Limiter.Leave(pass, found, err)
-	return page, err
+	return bytes
 }
 
 // listInSlot lists one page, with a size and at a time that the tenant's operations per second can afford.

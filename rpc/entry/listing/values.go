@@ -50,37 +50,57 @@ type pageValue struct {
 	err  error
 }
 
+// isComplete reports whether a page from the engine is already the response to a request for values or for metadata.
+func isComplete(r *coord.KeysRequest, page *coord.KeysPage) bool {
+	if r.Values {
+		// With both, the sizes must be those of the values as shown.
+		return !r.Metadata && len(page.Values) == len(page.Keys)
+	}
+	for i := range page.Metadata {
+		if !knowsSize(page, i) {
+			return false
+		}
+	}
+	return len(page.Metadata) == len(page.Keys) && len(page.Values) == 0
+}
+
+// knowsSize reports whether the metadata of a page's key has the size that a read would find. The nodes know only the
+// stored size of a collection, not that of its JSON.
+func knowsSize(page *coord.KeysPage, i int) bool {
+	return page.Metadata[i].Size != coord.UnknownSize && page.Types[i] == coord.TypeString
+}
+
 // knownValues returns what a page says about each key, or nil for a key that must be read to satisfy the request.
 func knownValues(r *coord.KeysRequest, page *coord.KeysPage) []*pageValue {
 	values := make([]*pageValue, len(page.Keys))
+	known := make([]pageValue, len(page.Keys))
 	for _, v := range page.Values {
 		found := coord.ReadResult{Value: v.Value, Type: page.Types[v.Index], Expires: v.Expires}
-		values[v.Index] = &pageValue{ReadResult: found, size: len(v.Value)}
+		known[v.Index] = pageValue{ReadResult: found, size: len(v.Value)}
+		values[v.Index] = &known[v.Index]
 	}
 	for i, m := range page.Metadata {
 		switch {
 		case values[i] != nil:
 			values[i].Change = m.Change
-		case !r.Values && m.Size != coord.UnknownSize && page.Types[i] == coord.TypeString:
-			// The nodes know only the stored size of a collection, not that of its JSON.
-			values[i] = &pageValue{ReadResult: coord.ReadResult{Change: m.Change, Expires: m.Expires}, size: m.Size}
+		case !r.Values && knowsSize(page, i):
+			known[i] = pageValue{ReadResult: coord.ReadResult{Change: m.Change, Expires: m.Expires}, size: m.Size}
+			values[i] = &known[i]
 		}
 	}
 	return values
 }
 
 // complete reads the values or sizes that a listed page lacks, and drops the keys that were deleted meanwhile. The page
-// ends early at maxPageBytes, after half of the timeout, or before a failed read. Only the first key can fail the page.
-func (l *Lister) complete(ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage) (coord.KeysPage, error) {
-	if err := l.showPage(ctx, r.Tenant, &listed); err != nil {
-		return coord.KeysPage{}, err
-	}
+// ends early at room bytes, after half of the timeout, or before a failed read. Only the first key can fail the page.
+func (l *Lister) complete(
+	ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage, room int,
+) (coord.KeysPage, error) {
 	values := knownValues(r, &listed)
 	page := coord.KeysPage{
 		Ordered: listed.Ordered, Next: listed.Next, Prefixes: listed.Prefixes, PartitionBy: listed.PartitionBy,
 	}
 	late := time.Now().Add(time.Until(limit.Within(ctx, l.Timeout)) / 2)
-	room := maxPageBytes
 	largest := 1
 	width := 1
 	for _, folder := range listed.Prefixes {
@@ -89,7 +109,7 @@ func (l *Lister) complete(ctx context.Context, r *coord.KeysRequest, listed coor
 	for i, key := range listed.Keys {
 		if values[i] == nil && (i == 0 || (room >= largest && time.Now().Before(late))) {
 			// A value's size is unknown before the read, so the number of concurrent reads begins at 1 and doubles.
-			release := l.readValues(ctx, r.Tenant, listed.Keys[i:], values[i:], min(width, room/largest))
+			release := l.readValues(ctx, r.Tenant, listed.Keys[i:], values[i:], max(min(width, room/largest), 1))
 			defer release()
 			width = min(2*width, maxPageReads)
 		}

@@ -6,8 +6,8 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/binary"
-	"fmt"
 	"hash/crc32"
+	"strconv"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
@@ -65,8 +65,14 @@ func ForKeys(r *coord.KeysRequest, next *coord.Cursor) string {
 
 // rangeOf returns the bytes before the key in a page token of a request's listing by name.
 func rangeOf(r *coord.KeysRequest, pastFolder bool) []byte {
-	text := fmt.Appendf(nil, "%q %q %q %q %t %t", r.Tenant, r.Prefix, r.Start, r.End, r.Reverse, r.Leases)
+	text := make([]byte, 0, 128)
+	for _, name := range [...]string{r.Tenant, r.Prefix, r.Start, r.End} {
+		text = append(strconv.AppendQuote(text, name), ' ')
+	}
+	text = append(strconv.AppendBool(text, r.Reverse), ' ')
+	text = strconv.AppendBool(text, r.Leases)
 	text = append(text, r.Delimiter...)
+
 	kind := byte(tokenName)
 	if pastFolder {
 		kind = tokenFolder
