@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
+	"github.com/pairdb/coordinator/coord/workers"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
@@ -21,6 +22,7 @@ type Traffic struct {
 	serving  context.Context // serving ends when the coordinator begins to shut down.
 	drain    context.CancelFunc
 	idle     stream.Signal // idle is signalled when no requests or no streams are left during a shutdown.
+	workers  workers.Pool  // workers run the operations that block, such as listings.
 }
 
 func newTraffic(starting func() string) *Traffic {
@@ -88,6 +90,7 @@ func (t *Traffic) Closed() error {
 // If ctx ends first, the error says how many requests were still in flight.
 func (t *Traffic) Drain(ctx context.Context) error {
 	t.drain()
+	t.workers.Close()
 	for t.requests.Load() > 0 || t.streams.Load() > 0 {
 		select {
 		case <-t.idle:

@@ -49,6 +49,9 @@ var (
 	}
 )
 
+// ListKeys is the method of a request for one page of keys.
+var ListKeys = &Method{Name: "ListKeys", Operation: OperationRead, access: accessTenant, readOnly: true}
+
 // Transact is the method of all transactions, including read-only transactions.
 var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: accessTenant, ownDeadlines: true}
 
@@ -77,7 +80,7 @@ var (
 var methods = slices.Concat(
 	[]*Method{
 		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
-		BatchCalls, SharedCalls, acquireLease, importVersions, undoChanges,
+		ListKeys, BatchCalls, SharedCalls, acquireLease, importVersions, undoChanges,
 		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true},
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
@@ -88,8 +91,7 @@ var methods = slices.Concat(
 		{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin, roles: backupRoles},
 		{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
 	},
-	Method{Operation: OperationRead, access: accessTenant, readOnly: true}.named(
-		"ListLeases", "ListKeys", "ListHotKeys"),
+	Method{Operation: OperationRead, access: accessTenant, readOnly: true}.named("ListLeases", "ListHotKeys"),
 	Method{Operation: OperationRead, access: accessTenant, readOnly: true, longRunning: true}.named(
 		"WatchLease", "ScanKeys"),
 	Method{Operation: OperationAdmin, access: accessAdmin}.named(

@@ -43,8 +43,9 @@ type Operation struct {
 
 	// The following fields hold the operation's share of the tenant's limits.
 	pass        limit.Pass
-	heldBytes   int         // heldBytes is how much of the read value counts as the tenant's memory, until Release.
-	leftLimiter atomic.Bool // leftLimiter is set once pass has been given back.
+	account     limit.Account // account is charged for heldBytes.
+	heldBytes   int           // heldBytes is how much of the response counts as the tenant's memory, until Release.
+	leftLimiter atomic.Bool   // leftLimiter is set once pass has been given back.
 
 	// The following fields are for the log of writes.
 	transaction *Transaction // transaction is nil for an operation on one key.
@@ -321,18 +322,26 @@ func (o *Operation) endRead(r *coord.ReadResult, err error) {
 		}
 	}
 
-	// The value counts until it is sent, or a client that reads no responses could fill the coordinator's memory.
-	account := o.gate.limiter.AccountOf(o.pass)
-	hasMemory := account.MayKeep(len(r.Value))
+	hasMemory := o.hold(o.gate.limiter.AccountOf(o.pass), len(r.Value))
 	if !hasMemory {
 		*r = coord.ReadResult{}
 		err = limit.ErrNoMemory
 	}
-	o.heldBytes = len(r.Value)
-	account.Hold(o.heldBytes)
 
 	o.Read = *r
 	o.end(err)
+}
+
+// hold counts a response as the tenant's memory until Release, or a client that reads no responses could fill the
+// coordinator's memory. The result is false if the tenant has no room.
+func (o *Operation) hold(account limit.Account, bytes int) bool {
+	if !account.MayKeep(bytes) {
+		return false
+	}
+	o.account = account
+	o.heldBytes = bytes
+	account.Hold(bytes)
+	return true
 }
 
 // leave tells the limiter, at most once, that the operation is no longer in flight.
@@ -374,7 +383,7 @@ func (o *Operation) end(err error) {
 // Release frees the operation's memory. The protocol calls Release after sending or dropping the response.
 func (o *Operation) Release() {
 	if o.heldBytes > 0 {
-		o.gate.limiter.AccountOf(o.pass).Hold(-o.heldBytes)
+		o.account.Hold(-o.heldBytes)
 	}
 	*o = Operation{}
 }

@@ -346,7 +346,7 @@ func badRequests() []badRequest {
 	} {
 		add(name, "UndoChanges", invalid, func(m proto.Message) { change(m.(*coordinatorpb.UndoChangesRequest)) })
 	}
-	for _, kind := range []coordinatorpb.PipelineOperation_Kind{0, 5, -1} {
+	for _, kind := range []coordinatorpb.PipelineOperation_Kind{0, 5, 6, -1} {
 		add(fmt.Sprint("kind ", kind), "Pipeline", invalid, func(m proto.Message) {
 			m.(*coordinatorpb.PipelineRequest).Operations[0].Kind = kind
 		})

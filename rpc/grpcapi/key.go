@@ -10,7 +10,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
-	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // detachAbove is the value size in bytes above which a request's strings are copied. The strings share the
@@ -135,20 +134,29 @@ func rangeOf(req listingRequest, token string) listing.Range {
 func (s *service) ListKeys(
 	ctx context.Context, req *coordinatorpb.ListKeysRequest,
 ) (*coordinatorpb.ListKeysResponse, error) {
+	r := keysOf(req)
+	page, next, err := s.gate.Listings.Page(ctx, r, req.PageSize)
+	if err != nil {
+		return nil, err
+	}
+	return listResponse(&r, &page, next), nil
+}
+
+// keysOf returns the keys that a request selects.
+func keysOf(req *coordinatorpb.ListKeysRequest) listing.Range {
 	r := rangeOf(req, req.PageToken)
 	r.Values = req.IncludeValues
 	r.Metadata = req.IncludeMetadata
 	r.Delimiter = req.Delimiter
 	r.After = req.After
-	page, next, err := s.gate.Listings.Page(ctx, r, req.PageSize)
-	if err != nil {
-		return nil, err
-	}
+	return r
+}
+
+func listResponse(r *listing.Range, page *coord.KeysPage, next string) *coordinatorpb.ListKeysResponse {
 	return &coordinatorpb.ListKeysResponse{
-		Keys: page.Keys, Values: valuesOf(&page), NextPageToken: next, Ordered: page.Ordered,
-		Prefixes: page.Prefixes, Metadata: convert.Each(page.Metadata, metadataOf),
-		Delimiter: r.Delimiter, After: r.After,
-	}, nil
+		Keys: page.Keys, Values: valuesOf(page), NextPageToken: next, Ordered: page.Ordered,
+		Prefixes: page.Prefixes, Metadata: metadataOf(page), Delimiter: r.Delimiter, After: r.After,
+	}
 }
 
 func (s *service) ScanKeys(
@@ -162,25 +170,39 @@ func (s *service) ScanKeys(
 	return s.gate.Listings.Scan(stream.Context(), r, func(page coord.KeysPage, next string) error {
 		return stream.Send(&coordinatorpb.ScanKeysResponse{
 			Keys: page.Keys, Values: valuesOf(&page), ResumeToken: next, Ordered: page.Ordered,
-			Prefixes: page.Prefixes, Metadata: convert.Each(page.Metadata, metadataOf),
-			Delimiter: r.Delimiter, After: r.After,
+			Prefixes: page.Prefixes, Metadata: metadataOf(&page), Delimiter: r.Delimiter, After: r.After,
 		})
 	})
 }
 
-func metadataOf(m coord.KeyMetadata) *coordinatorpb.KeyMetadata {
-	return &coordinatorpb.KeyMetadata{
-		Version: m.Change.String(), Size: int64(m.Size), ExpiresAtMs: entry.Milliseconds(m.Expires),
-		UpdatedAt: entry.Milliseconds(m.Change.Timestamp),
+func metadataOf(page *coord.KeysPage) []*coordinatorpb.KeyMetadata {
+	messages := newMessages[coordinatorpb.KeyMetadata](len(page.Metadata))
+	for i, m := range page.Metadata {
+		*messages[i] = coordinatorpb.KeyMetadata{
+			Version: m.Change.String(), Size: int64(m.Size), ExpiresAtMs: entry.Milliseconds(m.Expires),
+			UpdatedAt: entry.Milliseconds(m.Change.Timestamp),
+		}
 	}
+	return messages
 }
 
-func valuesOf(page *coord.KeysPage) (values []*coordinatorpb.ScannedValue) {
-	for _, v := range page.Values {
-		values = append(values, &coordinatorpb.ScannedValue{
+func valuesOf(page *coord.KeysPage) []*coordinatorpb.ScannedValue {
+	messages := newMessages[coordinatorpb.ScannedValue](len(page.Values))
+	for i, v := range page.Values {
+		*messages[i] = coordinatorpb.ScannedValue{
 			Index: uint32(v.Index), Value: v.Value, Type: entry.TypeName(page.Types[v.Index]),
 			ExpiresAtMs: entry.Milliseconds(v.Expires),
-		})
+		}
 	}
-	return values
+	return messages
+}
+
+// newMessages returns n empty messages that share one allocation.
+func newMessages[T any](n int) []*T {
+	messages := make([]T, n)
+	pointers := make([]*T, n)
+	for i := range messages {
+		pointers[i] = &messages[i]
+	}
+	return pointers
 }

@@ -13,6 +13,7 @@ import (
 	"unsafe"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
@@ -43,6 +44,7 @@ type pipeline struct {
 	stream    grpc.ServerStream
 	caller    *entry.Caller
 	responses responses
+	listings  share  // listings is the part of the stream's capacity that listings may use.
 	tenant    string // tenant belongs to the stream's first operation.
 	mixed     bool   // mixed is set once the stream has carried an operation of another tenant.
 
@@ -76,6 +78,7 @@ func (r *rejection) Error() string { return r.why.Message }
 func newPipeline(s *service, stream grpc.ServerStream) *pipeline {
 	p := &pipeline{service: s, stream: stream, requestID: sync.OnceValue(source{stream.Context()}.ID)}
 	p.flow.Init(s.opts.MaxPipelineOperations, s.opts.MaxPipelineBytes)
+	p.listings.init(s.opts.MaxPipelineOperations, s.opts.MaxPipelineBytes)
 	return p
 }
 
@@ -91,7 +94,7 @@ func (p *pipeline) run() (err error) {
 		gate.Rejections().Add(rejections.GRPC, rejections.Reason(entry.Explain(err, "").Reason))
 		return p.reject(err)
 	}
-	if err := accept(p.stream); err != nil {
+	if err := accept(p.stream, metadata.Pairs(stream.PipelineHeader, stream.PipelineLists)); err != nil {
 		return err
 	}
 	age := time.NewTimer(p.service.opts.MaxPipelineAge)
@@ -173,6 +176,9 @@ func (p *pipeline) receive() error {
 
 // expectedBytes estimates the memory of an operation. A read is assumed to find a value of mean bytes.
 func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
+	if op.Kind == coordinatorpb.PipelineOperation_KIND_LIST {
+		return expectedPageBytes(op.List)
+	}
 	if op.Kind != coordinatorpb.PipelineOperation_KIND_READ {
 		return stream.OperationBytes + len(op.Value)
 	}
@@ -225,6 +231,10 @@ type pipelined struct {
 	id       uint64 // id is the number that the client gave the operation.
 	expected int    // expected is the operation's estimated memory in bytes, which counts against the stream's limit.
 	traced   bool   // traced is set if the operation records a trace for the client.
+
+	// The following fields are for a listing.
+	listing *entry.Listing // listing is set while the operation has a place in pipeline.listings.
+	page    *coordinatorpb.ListKeysResponse
 }
 
 // start starts the operation that op describes. If rejected is not nil, the operation fails with it.
@@ -232,6 +242,11 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	p := o.pipeline
 	gate := o.pipeline.service.gate
 	defer panics.Handle(o.abort)
+	if op.Kind == coordinatorpb.PipelineOperation_KIND_LIST {
+		o.startListing(op, rejected)
+		return
+	}
+
 	r := copyRequest(op, in)
 	if op.Trace {
 		if p.traces.Add(1) <= maxPipelineTraces {
@@ -250,10 +265,9 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 		o.Method = entry.IncrementKey
 	default:
 		o.Method = entry.WriteKey
-		rejected = check.Invalid("kind is %d, want write, delete, read or increment", op.Kind)
+		rejected = check.Invalid("kind is %d, want write, delete, read, increment or list", op.Kind)
 	}
-	p.tenant = cmp.Or(p.tenant, r.Tenant)
-	p.mixed = p.mixed || r.Tenant != p.tenant
+	p.noteTenant(r.Tenant)
 	switch {
 	case rejected != nil:
 		gate.Reject(&o.Operation, &r, rejected, o)
@@ -270,6 +284,12 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	default:
 		o.enter(op, &r)
 	}
+}
+
+// noteTenant records that the stream has carried an operation of a tenant.
+func (p *pipeline) noteTenant(id string) {
+	p.tenant = cmp.Or(p.tenant, id)
+	p.mixed = p.mixed || id != p.tenant
 }
 
 // abort fails an operation that has panicked before the gate got it. The gate itself never panics.
@@ -299,11 +319,16 @@ func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyReque
 }
 
 // checkOperation rejects a pipelined operation with a field that would be ignored. Such a field belongs to
-// another kind of operation, or is unknown. Reads may have unknown fields.
+// another kind of operation, or is unknown. Reads and listings may have unknown fields.
 func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.PipelineRequest) error {
 	read := op.Kind == coordinatorpb.PipelineOperation_KIND_READ
+	list := op.Kind == coordinatorpb.PipelineOperation_KIND_LIST
 	misplaced := ""
 	switch {
+	case !list && op.List != nil:
+		misplaced = "list"
+	case list && (op.Key != "" || op.Consistency != "" || op.Raw || op.Trace || op.MaxValueBytes != 0):
+		misplaced = "key, consistency, raw, trace or max_value_bytes"
 	case op.Kind != coordinatorpb.PipelineOperation_KIND_INCREMENT &&
 		(op.Delta != 0 || op.Min != nil || op.Max != nil || op.Initial != 0):
 		misplaced = "delta, min, max or initial"
@@ -311,9 +336,9 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 		misplaced = "value"
 	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && op.Type != "":
 		misplaced = "type"
-	case read && (op.Condition != nil || entry.ExpiryOf(op) != entry.Expiry{}):
+	case (read || list) && (op.Condition != nil || entry.ExpiryOf(op) != entry.Expiry{}):
 		misplaced = "condition, keep_ttl, ttl_seconds or expires_at_ms"
-	case read:
+	case read, list:
 		return nil
 	}
 	if misplaced != "" {
@@ -391,6 +416,10 @@ func (o *pipelined) Ended() {
 	if o.Failure != nil && o.Failure.Current != nil {
 		found = len(o.Failure.Current.Value)
 	}
+	if o.listing != nil {
+		o.endListing()
+		found = o.page.SizeVT()
+	}
 	if o.Method == entry.ReadKey && o.Failure == nil {
 		// Concurrent reads may overwrite each other's update of the average, which does not matter for an estimate.
 		mean := p.meanValue.Load()
@@ -405,6 +434,7 @@ func (o *pipelined) Ended() {
 // reject replaces the response by an overload error, because too many response bytes are queued.
 func (o *pipelined) reject() {
 	o.Read = coord.ReadResult{}
+	o.page = nil
 	o.Failure = noRoom
 }
 
@@ -441,6 +471,9 @@ func (a *response) fill(o *pipelined) {
 	}
 	switch {
 	case o.Failure != nil:
+	case o.Method == entry.ListKeys:
+		a.Page = o.page
+		a.ValueOmitted = o.Omitted
 	case o.Method == entry.ReadKey:
 		a.Value = o.Read.Value
 		a.Type = entry.TypeName(o.Read.Type)
@@ -461,9 +494,10 @@ func (a *response) fill(o *pipelined) {
 	}
 }
 
-// clear drops the response's value, status and trace, which the reused buffer would otherwise keep in memory.
+// clear drops the response's value, page, status and trace, which the reused buffer would otherwise keep in memory.
 func (a *response) clear() {
 	a.Value = nil
+	a.Page = nil
 	a.Status = nil
 	a.Trace = nil
 }

@@ -35,6 +35,7 @@ const (
 	kindWrite  = pb.PipelineOperation_KIND_WRITE
 	kindDelete = pb.PipelineOperation_KIND_DELETE
 	kindRead   = pb.PipelineOperation_KIND_READ
+	kindList   = pb.PipelineOperation_KIND_LIST
 )
 
 // instant is an engine that answers immediately, before StartWrite or StartRead returns.
@@ -354,6 +355,14 @@ func TestInvalidOperationsFailAlone(t *testing.T) {
 		{Kind: kindRead, TenantId: "t", Key: "k", Consistency: "most"},
 		{Kind: kindDelete, TenantId: "t", Key: "k", IdempotencyKey: strings.Repeat("i", coord.MaxIDBytes+1)},
 		{Kind: kindWrite, TenantId: "t", Key: "k", Value: make([]byte, coord.MaxValueBytes+1)},
+		{Kind: kindRead, TenantId: "t", Key: "k", List: new(pb.ListKeysRequest)},
+		{Kind: kindList, TenantId: "t"},
+		{Kind: kindList, List: new(pb.ListKeysRequest)},
+		{Kind: kindList, TenantId: "t", List: &pb.ListKeysRequest{TenantId: "other"}},
+		{Kind: kindList, TenantId: "t", List: &pb.ListKeysRequest{PageSize: -1}},
+		{Kind: kindList, TenantId: "t", List: &pb.ListKeysRequest{PageToken: "?"}},
+		{Kind: kindList, TenantId: "t", Key: "k", List: new(pb.ListKeysRequest)},
+		{Kind: kindList, TenantId: "t", TtlSeconds: 1, List: new(pb.ListKeysRequest)},
 	}
 	for i, op := range invalid {
 		op.Id = uint64(i)
@@ -363,7 +372,7 @@ func TestInvalidOperationsFailAlone(t *testing.T) {
 			t.Errorf("the operation before %v failed: %v", op.Key, answers[1000])
 		}
 		outcome := "not_applied"
-		if op.Kind == kindRead {
+		if op.Kind == kindRead || op.Kind == kindList {
 			outcome = ""
 		}
 		s := answers[uint64(i)].GetStatus()
@@ -810,6 +819,10 @@ func FuzzPipelineRequest(f *testing.F) {
 		},
 		{{Id: 1, Kind: kindRead, TenantId: "t", Key: "k", TimeoutMs: 1, MaxValueBytes: 1}, {Id: 1, Kind: 9}},
 		{{Kind: kindDelete, TenantId: "\xff", Key: "k"}},
+		{
+			{Id: 1, Kind: kindList, TenantId: "t", List: &pb.ListKeysRequest{Prefix: "p", IncludeValues: true}},
+			{Id: 2, Kind: kindRead, TenantId: "t", Key: "k"}, {Id: 3, Kind: kindList, TenantId: "t"},
+		},
 		{},
 	} {
 		raw, err := (&pb.PipelineRequest{Operations: ops}).MarshalVT()
@@ -821,7 +834,7 @@ func FuzzPipelineRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		recorder := &recorder{}
 		server := newServer(t, entry.Options{Engine: fakeengine.Parts(recorder)})
-		defer server.grpc.Stop()
+		defer server.Stop(t.Context())
 		stream := &oneMessage{ctx: t.Context(), raw: raw}
 		err := newPipeline(server.service, stream).run()
 		decoded := new(pb.PipelineRequest)
@@ -843,16 +856,16 @@ func FuzzPipelineRequest(f *testing.F) {
 			got[a.Id]++
 			if a.Status == nil {
 				valid++
-			} else if a.Status.Reason != "INVALID_REQUEST" {
+			} else if a.Status.Reason != "INVALID_REQUEST" && a.Status.Message != errTooManyListings.Error() {
 				t.Errorf("operation %d failed: %v", a.Id, a.Status)
 			}
 		}
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("answered %v, want %v", got, want)
 		}
-		if valid != len(recorder.writes)+len(recorder.reads) {
-			t.Errorf("%d operations succeeded, the engine was asked for %d writes and %d reads",
-				valid, len(recorder.writes), len(recorder.reads))
+		if listings := int(recorder.listings.Load()); valid != len(recorder.writes)+len(recorder.reads)+listings {
+			t.Errorf("%d operations succeeded, the engine was asked for %d writes, %d reads and %d listings",
+				valid, len(recorder.writes), len(recorder.reads), listings)
 		}
 		for i, w := range recorder.writes {
 			if !reflect.DeepEqual(w, recorder.copies[i]) {
@@ -868,6 +881,13 @@ type recorder struct {
 	reads  []coord.ReadRequest
 	writes []coord.WriteRequest
 	copies []coord.WriteRequest
+
+	listings atomic.Int64
+}
+
+func (r *recorder) Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error) {
+	r.listings.Add(1)
+	return coord.KeysPage{}, nil
 }
 
 func (r *recorder) StartWrite(ctx context.Context, q coord.WriteRequest, w coord.Waiter) {

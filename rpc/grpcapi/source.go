@@ -59,12 +59,15 @@ func expects(ctx context.Context) bool {
 	return metadata.ValueFromIncomingContext(ctx, stream.ExpectHeader) != nil
 }
 
-// accept tells a client that the RPC has reached a coordinator, and not only a proxy.
-func accept(s grpc.ServerStream) error {
-	if expects(s.Context()) {
-		return s.SendMsg(new(emptypb.Empty))
+// accept tells a client that the RPC has reached a coordinator, and not only a proxy. The headers may be nil.
+func accept(s grpc.ServerStream, headers metadata.MD) error {
+	if !expects(s.Context()) {
+		return s.SendHeader(headers)
 	}
-	return s.SendHeader(nil)
+	if err := s.SetHeader(headers); err != nil {
+		return err
+	}
+	return s.SendMsg(new(emptypb.Empty))
 }
 
 // describe copies the tenant, key and administered object (such as a node) from request to c,

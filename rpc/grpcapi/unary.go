@@ -47,7 +47,7 @@ func accepting(handle grpc.MethodHandler) grpc.StreamHandler {
 	return func(srv any, s grpc.ServerStream) error {
 		response, err := handle(srv, s.Context(), func(request any) error {
 			if expects(s.Context()) {
-				if err := accept(s); err != nil {
+				if err := accept(s, nil); err != nil {
 					return err
 				}
 			}

@@ -130,7 +130,7 @@ func (s *session) countKeys(fresh bool) census {
 	var counted census
 	pages := 0
 	began := time.Now()
-	failed := s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")},
+	failed := s.serveCall(&entry.Call{Method: entry.ListKeys},
 		censusTimeout, func(ctx context.Context) error {
 			return s.eachPage(ctx, coord.AllDatabases, "", false, func(page *coord.KeysPage) (bool, error) {
 				counted.add(s.tenant, page)

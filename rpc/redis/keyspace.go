@@ -33,7 +33,7 @@ var errWalkBytes = check.Invalid("the keys take more than %d bytes; use SCAN", m
 func (s *session) Page(
 	db int, prefix string, cursor uint64, limit int, continues bool,
 ) (page coord.KeysPage, next uint64, failed *resp.Reply) {
-	call := entry.Call{Method: entry.MethodNamed("ListKeys")}
+	call := entry.Call{Method: entry.ListKeys}
 	failed = s.serveCall(&call, walkTimeout, func(ctx context.Context) (err error) {
 		page, next, err = pageAt(s.tenant, cursor, func(after *coord.Cursor) (listed coord.KeysPage, err error) {
 			list := func() (err error) {

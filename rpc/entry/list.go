@@ -1,0 +1,75 @@
+package entry
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/panics"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// Listing is a client's request for a short page of keys, not yet validated.
+type Listing struct {
+	listing.Range
+	PageSize    int32
+	Timeout     time.Duration // A Timeout above 0 can shorten the timeout in Options.
+	Traceparent string        // Traceparent is the request's W3C trace context, or empty.
+
+	// The Gate sets Page and NextToken as listing.Lister.ShortPage returns them, if the operation succeeds.
+	Page      coord.KeysPage
+	NextToken string
+}
+
+// StartListing starts a listing like StartWrite, but never blocks. If the page is too large to share a response with
+// others, the operation has Omitted set instead of a page.
+func (g *Gate) StartListing(ctx context.Context, o *Operation, l *Listing, w Waiter) {
+	o.Method = ListKeys
+	if err := check.Tenant(l.Tenant); err != nil {
+		g.Reject(o, &KeyRequest{Tenant: l.Tenant}, err, w)
+		return
+	}
+
+	o.gate = g
+	o.waiter = w
+	o.Tenant = l.Tenant
+	defer panics.Handle(o.abort)
+	o.sample(ctx, l.Traceparent, coord.Quorum)
+	g.Traffic.workers.Go(func() { o.end(o.list(l)) })
+}
+
+// list fetches the page of a listing. A panic becomes the error.
+func (o *Operation) list(l *Listing) (err error) {
+	defer panics.Catch(&err)
+	// Rights come before limits, or a caller could use up the rate of another tenant.
+	if err := o.Allow(); err != nil {
+		return err
+	}
+
+	g := o.gate
+	ctx, cancel := context.WithDeadline(context.Background(), deadline(o.Began, g.opts.ReadTimeout, l.Timeout))
+	defer cancel()
+	// The engine may keep the context for late replies, when the Operation already serves another caller.
+	call := &Call{Method: ListKeys, Caller: o.Caller}
+	call.ctx = callContext{ctx, call}
+	page, next, err := g.Listings.ShortPage(&call.ctx, l.Range, l.PageSize)
+	if err != nil {
+		return err
+	}
+
+	bytes := listing.Bytes(&page)
+	if bytes > stream.PageBytes {
+		o.Omitted = true
+		return nil
+	}
+	hasMemory := o.hold(g.limiter.Account(l.Tenant), bytes)
+	if !hasMemory {
+		return limit.ErrNoMemory
+	}
+	l.Page = page
+	l.NextToken = next
+	return nil
+}
