@@ -37,7 +37,8 @@ type call struct {
 	valueType   string
 	expiresAt   int64             // expiresAt is in Unix milliseconds. If expiresAt is 0, ttl applies.
 	increment   *IncrementRequest // increment is nil for other kinds of operations.
-	unary       request           // A non-nil unary is sent as an RPC instead of a stream operation.
+	unary       request           // A non-nil unary is sent as an RPC, unless the stream carries it as short.
+	short       shortRequest      // short is unary in the form of a stream operation, or nil.
 	traceparent string            // traceparent is the caller's W3C trace context, or empty.
 	home        uint32            // A home other than 0 selects the connection of the first attempt.
 	overflows   bool              // overflows is set for a watch that uses conn.overflow.
@@ -52,9 +53,22 @@ type call struct {
 	done    chan struct{} // done receives one signal when the attempt has finished.
 }
 
-// request is an operation that needs its own RPC, because the shared stream of batched operations cannot carry it.
+// request is an operation that is not about a single key, and has an RPC of its own.
 type request interface {
 	send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error
+}
+
+// shortRequest is a request that is small enough to travel on the shared stream, if the coordinator offers that.
+type shortRequest interface {
+	// feature returns the value of stream.PipelineHeader with which a coordinator offers to take the request.
+	feature() string
+	// size returns the encoded size of the request, and memory what the coordinator expects it to need, in bytes.
+	size() int
+	memory() int
+	// fill sets the kind and the request in an operation.
+	fill(op *coordinatorpb.PipelineOperation)
+	// keep takes the response from a successful answer, and reports false if there is none.
+	keep(a *coordinatorpb.PipelineAnswer) bool
 }
 
 func newCall() any { return &call{done: make(chan struct{}, 1)} }

@@ -338,9 +338,9 @@ func (c *Client) attempt(ctx context.Context, call *call, first uint32, retries 
 		cn = cmp.Or(firstWorking(c.affinity.route(call.tenant, keys, c.conns.Load()), retries), cn)
 	}
 	call.advice = advice{}
-	if len(call.value) > inlineBytes || call.unary != nil {
+	if len(call.value) > inlineBytes || (call.unary != nil && call.short == nil) {
 		err = cn.invoke(ctx, call)
-	} else if err = cn.do(ctx, call); err == errOmitted {
+	} else if err = cn.do(ctx, call); err == errNeedsRPC {
 		err = cn.invoke(ctx, call)
 	}
 	if err != nil && err.kind == ErrClosed && c.ctx.Err() == nil {

@@ -23,6 +23,9 @@ const (
 	inlineBytes = 256 << 10
 	// maxMessage is the size limit of an RPC's messages. Values have up to 10 MiB.
 	maxMessage = 32 << 20
+	// shortBytes limits the expected memory of the short requests in flight on a connection. It is half of what
+	// a coordinator lets one tenant use, because the coordinator may still be busy with calls that were cancelled.
+	shortBytes = 4 << 20
 )
 
 // The backoff between attempts to open a stream grows from reopenMin to reopenMax.
@@ -31,8 +34,9 @@ const (
 	reopenMax = time.Second
 )
 
-// errOmitted means that a value is larger than inlineBytes. The client then repeats the read as a unary RPC.
-var errOmitted = &Error{Message: "value omitted"}
+// errNeedsRPC means that the stream cannot carry a call: a value is larger than inlineBytes, or the coordinator does
+// not take such requests there. The client then sends the call as a unary RPC.
+var errNeedsRPC = &Error{Message: "the call needs an RPC of its own"}
 
 // conn is one gRPC connection to a coordinator, with the calls in flight.
 //
@@ -46,6 +50,9 @@ type conn struct {
 	stub     coordinatorpb.CoordinatorServiceClient
 	capacity *semaphore.Weighted
 	size     int64 // size is the capacity of the semaphore that limits the bytes in flight.
+	// shortCapacity replaces capacity for short requests, which may wait long for their turn at the coordinator.
+	shortCapacity *semaphore.Weighted
+
 	cancel   context.CancelFunc
 	ctx      context.Context // ctx ends when the conn is closed.
 	ended    chan struct{}   // ended is closed when run has returned.
@@ -77,6 +84,7 @@ func newConn(c *Client, cc *grpc.ClientConn, onEnd func()) *conn {
 		wake:     make(stream.Signal, 1),
 		redial:   stream.NewRedial(reopenMin, reopenMax),
 	}
+	cn.shortCapacity = semaphore.NewWeighted(shortBytes)
 	cn.inFlight.init(&c.monitor)
 	go cn.run()
 	return cn
@@ -89,20 +97,20 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 	if err := ctx.Err(); err != nil {
 		return timedOut(call.mutates(), false, err)
 	}
-	weight := min(call.weight(), cn.size)
-	if !cn.capacity.TryAcquire(weight) {
+	capacity, weight := cn.capacityFor(call)
+	if !capacity.TryAcquire(weight) {
 		limited, cancel := context.WithDeadline(ctx, call.due)
-		err := cn.capacity.Acquire(limited, weight)
+		err := capacity.Acquire(limited, weight)
 		cancel()
 		if err != nil {
 			return timedOut(call.mutates(), false, err)
 		}
 		if cn.avoidance.avoided() {
-			cn.capacity.Release(weight)
+			capacity.Release(weight)
 			return avoidedError(call.mutates(), false)
 		}
 	}
-	defer cn.capacity.Release(weight)
+	defer capacity.Release(weight)
 	id, first, err := cn.add(call)
 	if err != nil {
 		cn.redial.Need()
@@ -122,6 +130,14 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 		return call.err
 	}
 	return timedOut(call.mutates(), sent, ctx.Err())
+}
+
+// capacityFor returns the semaphore that limits the calls of a kind, and how much of it a call needs.
+func (cn *conn) capacityFor(c *call) (_ *semaphore.Weighted, weight int64) {
+	if c.short != nil {
+		return cn.shortCapacity, int64(c.short.memory())
+	}
+	return cn.capacity, min(c.weight(), cn.size)
 }
 
 // run sends the queued calls, and opens a new stream whenever the previous stream can no longer be used.

@@ -114,14 +114,27 @@ func (f *inFlight) gather(p *pipeline, m *outgoing) bool {
 	p.spent = p.spent || p.aged(now)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.table.Gather(now, func(id uint64, c *call, left time.Duration) bool {
-		if !p.admit(c) {
-			return false
+
+	// A batch may consist of refused calls alone, and the calls behind it must not be left in the queue.
+	for again := true; again; {
+		var refused []uint64
+		f.table.Gather(now, func(id uint64, c *call, left time.Duration) bool {
+			if !p.carries(c) {
+				refused = append(refused, id)
+				return true
+			}
+			if !p.admit(c) {
+				return false
+			}
+			c.sentOn = p
+			m.add(id, c, left)
+			return true
+		})
+		for _, id := range refused {
+			f.table.TakeSent(id).finish(errNeedsRPC)
 		}
-		c.sentOn = p
-		m.add(id, c, left)
-		return true
-	})
+		again = len(refused) > 0 && m.len() == 0
+	}
 	f.sending = m.len() > 0
 	return m.len() > 0
 }

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // A listing begins with a small page, because its caller may want only the first keys.
@@ -88,9 +91,9 @@ func (c *Client) List(ctx context.Context, req ListRequest) iter.Seq2[Entry, err
 			slices.Values(entries)(func(e Entry) bool { return yield(e, nil) })
 			return
 		}
-		page := keysPage{request: req, size: firstPageKeys}
+		page := keysPage{request: req, pageKeys: firstPageKeys}
 		if req.Limit > 0 && req.Limit <= keysPerPage {
-			page.size = req.Limit
+			page.pageKeys = req.Limit
 		}
 		for {
 			if err := page.fetch(ctx, c); err != nil {
@@ -106,7 +109,7 @@ func (c *Client) List(ctx context.Context, req ListRequest) iter.Seq2[Entry, err
 			if page.response.NextPageToken == "" {
 				return
 			}
-			page.size = min(pageGrowth*page.size, keysPerPage)
+			page.pageKeys = min(pageGrowth*page.pageKeys, keysPerPage)
 		}
 	}
 }
@@ -114,26 +117,29 @@ func (c *Client) List(ctx context.Context, req ListRequest) iter.Seq2[Entry, err
 // keysPage holds the request of a listing, and the response for the latest page.
 type keysPage struct {
 	request  ListRequest
-	response *coordinatorpb.ListKeysResponse
-	listed   int // listed counts the keys of the earlier pages.
-	size     int // size is the most keys to ask for.
+	message  *coordinatorpb.ListKeysRequest  // message asks for the current page, and names no tenant.
+	response *coordinatorpb.ListKeysResponse // response may refer to a buffer with the responses of other calls.
+	listed   int                             // listed counts the keys of the earlier pages.
+	pageKeys int                             // pageKeys is the most keys to ask for.
 }
 
 // entries returns the keys and folders of the latest page, in the order of the listing.
 func (p *keysPage) entries() []Entry {
 	entries := make([]Entry, len(p.response.Keys))
+	names := concat(p.response.Keys)
 	for i, key := range p.response.Keys {
 		e := &entries[i]
-		e.Key = key
+		e.Key = names[:len(key)]
+		names = names[len(key):]
 		if p.request.Values {
 			v := p.response.Values[i]
 			e.Value = append([]byte{}, v.Value...)
-			e.Type = v.Type
+			e.Type = strings.Clone(v.Type)
 			e.ExpiresAt = timeOf(v.ExpiresAtMs)
 		}
 		if p.request.Metadata {
 			m := p.response.Metadata[i]
-			e.Version = m.Version
+			e.Version = strings.Clone(m.Version)
 			e.Size = int(m.Size)
 			e.ExpiresAt = timeOf(m.ExpiresAtMs)
 		}
@@ -142,13 +148,21 @@ func (p *keysPage) entries() []Entry {
 		return entries
 	}
 	for _, folder := range p.response.Prefixes {
-		entries = append(entries, Entry{Key: folder, Folder: true})
+		entries = append(entries, Entry{Key: strings.Clone(folder), Folder: true})
 	}
 	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Compare(a.Key, b.Key) })
 	if p.request.Reverse {
 		slices.Reverse(entries)
 	}
 	return entries
+}
+
+// concat joins strings in new memory.
+func concat(parts []string) string {
+	if len(parts) == 1 {
+		return strings.Clone(parts[0])
+	}
+	return strings.Join(parts, "")
 }
 
 // fetch gets the next page. Every page is checked, because an older coordinator ignores the fields that are
@@ -158,9 +172,20 @@ func (p *keysPage) fetch(ctx context.Context, c *Client) *Error {
 	if r.Limit < 0 {
 		return invalid(false, fmt.Sprintf("Limit is %d, want at least 0", r.Limit))
 	}
+	size := min(cmp.Or(max(r.Limit-p.listed, 0), p.pageKeys), p.pageKeys)
+	p.message = &coordinatorpb.ListKeysRequest{
+		Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, IncludeValues: r.Values,
+		After: r.After, Delimiter: r.Delimiter, IncludeMetadata: r.Metadata,
+		PageSize: int32(size), PageToken: p.response.GetNextPageToken(),
+	}
+
 	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, c.opts.Tenant, "", "")
 	defer c.release(call)
 	call.unary = p
+	// A listing that needs further pages is long or has large values, and the stream would cut its pages short.
+	if p.response == nil && size <= stream.PageKeys && p.size() <= inlineBytes {
+		call.short = p
+	}
 	if err := c.do(ctx, call); err != nil {
 		return err
 	}
@@ -180,15 +205,29 @@ func (p *keysPage) fetch(ctx context.Context, c *Client) *Error {
 func (p *keysPage) send(
 	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
 ) error {
-	r := &p.request
-	size := min(cmp.Or(max(r.Limit-p.listed, 0), p.size), p.size)
-	a, err := stub.ListKeys(ctx, &coordinatorpb.ListKeysRequest{
-		TenantId: c.tenant, Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, IncludeValues: r.Values,
-		After: r.After, Delimiter: r.Delimiter, IncludeMetadata: r.Metadata,
-		PageSize: int32(size), PageToken: p.response.GetNextPageToken(),
-	}, options...)
+	request := proto.CloneOf(p.message)
+	request.TenantId = c.tenant
+	a, err := stub.ListKeys(ctx, request, options...)
 	if err == nil {
 		p.response = a
 	}
 	return err
+}
+
+func (*keysPage) feature() string { return stream.PipelineLists }
+
+func (p *keysPage) size() int { return p.message.SizeVT() }
+
+func (p *keysPage) memory() int {
+	return max(stream.ListingBytes(int(p.message.PageSize), p.message.IncludeValues), p.size())
+}
+
+func (p *keysPage) fill(op *coordinatorpb.PipelineOperation) {
+	op.Kind = coordinatorpb.PipelineOperation_KIND_LIST
+	op.List = p.message
+}
+
+func (p *keysPage) keep(a *coordinatorpb.PipelineAnswer) bool {
+	p.response = a.Page
+	return a.Page != nil
 }

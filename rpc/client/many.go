@@ -69,7 +69,7 @@ func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err err
 		return 0, invalid(true, "the range has all keys, want a Prefix, a Start or an End")
 	}
 	list := ListRequest{Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, Limit: r.Limit}
-	for page := (keysPage{request: list, size: keysPerPage}); ; {
+	for page := (keysPage{request: list, pageKeys: keysPerPage}); ; {
 		failed := page.fetch(ctx, c)
 		if failed != nil || errors.As(c.DeleteMany(ctx, page.response.Keys), &failed) {
 			whole := *failed

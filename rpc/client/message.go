@@ -50,6 +50,10 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 		op.Max = by.Max
 		op.Initial = by.Initial
 	}
+	if c.short != nil {
+		op.MaxValueBytes = 0
+		c.short.fill(op)
+	}
 	m.message.Operations = m.operations[:n+1]
 }
 
@@ -58,6 +62,9 @@ const operationOverhead = 172
 
 // encodedBytes returns an upper bound for the bytes that the call adds to a stream.
 func (c *call) encodedBytes() int {
+	if c.short != nil {
+		return operationOverhead + len(c.tenant) + len(c.traceparent) + c.short.size()
+	}
 	return operationOverhead + len(c.tenant) + len(c.key) + len(c.value) + len(c.level) + len(c.idempotencyKey) +
 		len(c.traceparent) + len(c.valueType) + c.condition.SizeVT()
 }
@@ -66,6 +73,7 @@ func (c *call) encodedBytes() int {
 func (m *outgoing) clear() {
 	for _, op := range m.message.Operations {
 		op.Value = nil
+		op.List = nil
 	}
 	m.message.Operations = m.operations[:0]
 }
@@ -96,7 +104,14 @@ func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known 
 	case a.Status != nil:
 		return operationError(a.Status)
 	case a.ValueOmitted:
-		return errOmitted
+		return errNeedsRPC
+	case c.short != nil:
+		// The caller copies what it needs, which keeps that work off the goroutine that all calls share.
+		in.Detach()
+		if kept := c.short.keep(a); !kept {
+			return errNeedsRPC
+		}
+		return nil
 	}
 	if c.full {
 		clock := clockOf(a.VectorClock, known)

@@ -34,7 +34,7 @@ func (e *watched) Watch(ctx context.Context, r coord.WatchRequest, send func(coo
 }
 
 // inMemory returns a client of e without sockets, for synctest.
-func inMemory(t *testing.T, e served) *client.Client {
+func inMemory(t *testing.T, e served, options ...grpc.DialOption) *client.Client {
 	gate, service, err := newGate(e, entry.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -46,8 +46,9 @@ func inMemory(t *testing.T, e served) *client.Client {
 	lis := bufconn.Listen(1 << 20)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(lis) }()
-	conn, err := grpc.NewClient("passthrough:///memory", grpc.WithTransportCredentials(insecure.NewCredentials()),
+	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
+	conn, err := grpc.NewClient("passthrough:///memory", options...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,17 +30,23 @@ type listings struct {
 func (l *listings) parts() (*entry.Engine, *realengine.Coordinator) {
 	p, inner := l.engine.parts()
 	p.Keys = func(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.asked = append(l.asked, r)
-		if l.change != nil {
-			if err := l.change(len(l.asked), &r); err != nil {
-				return coord.KeysPage{}, err
-			}
+		if err := l.record(&r); err != nil {
+			return coord.KeysPage{}, err
 		}
 		return l.Keys(ctx, r)
 	}
 	return p, inner
+}
+
+// record notes a request, and lets the test change or fail it.
+func (l *listings) record(r *coord.KeysRequest) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.asked = append(l.asked, *r)
+	if l.change == nil {
+		return nil
+	}
+	return l.change(len(l.asked), r)
 }
 
 // reset returns the requests so far, and sets the function that changes further requests.

@@ -1,0 +1,131 @@
+package goclient
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// wire counts a client's RPCs for pages of keys.
+type wire struct {
+	rpcs atomic.Int64
+	old  atomic.Bool // old makes new streams look like those of release 0.4.0, which offer no listings.
+}
+
+type withoutHeaders struct{ grpc.ClientStream }
+
+func (s withoutHeaders) Header() (metadata.MD, error) {
+	_, err := s.ClientStream.Header()
+	return metadata.MD{}, err
+}
+
+func (w *wire) intercept(
+	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string,
+	open grpc.Streamer, options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	s, err := open(ctx, desc, cc, method, options...)
+	if w.old.Load() {
+		s = withoutHeaders{s}
+	}
+	return s, err
+}
+
+func (w *wire) count(
+	ctx context.Context, method string, request, response any, cc *grpc.ClientConn,
+	invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
+	if method == pb.CoordinatorService_ListKeys_FullMethodName {
+		w.rpcs.Add(1)
+	}
+	return invoke(ctx, method, request, response, cc, options...)
+}
+
+// watchedClient is a client whose listings a test can count.
+type watchedClient struct {
+	*client.Client
+	wire
+	t      *testing.T
+	engine *listings
+}
+
+func withWire(t *testing.T, test func(*testing.T, *watchedClient)) {
+	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
+		c := &watchedClient{t: t, engine: &listings{engine: e}}
+		c.Client = inMemory(t, c.engine, grpc.WithStreamInterceptor(c.intercept), grpc.WithUnaryInterceptor(c.count))
+		for i := range 10 {
+			e.put(t, fmt.Sprint("k", i), "v")
+		}
+		test(t, c)
+	})
+}
+
+// expect runs listings concurrently. Each must find ten keys, and together they must need the given pages and RPCs.
+func (c *watchedClient) expect(r client.ListRequest, callers, pages, rpcs int) {
+	c.t.Helper()
+	var all sync.WaitGroup
+	for range callers {
+		all.Go(func() {
+			if got, err := collect(c.t.Context(), c.Client, r); len(got) != 10 || err != nil {
+				c.t.Errorf("%+v: %d keys, %v", r, len(got), err)
+			}
+		})
+	}
+	all.Wait()
+	if asked, sent := len(c.engine.reset(nil)), int(c.rpcs.Swap(0)); asked != pages || sent != rpcs {
+		c.t.Errorf("%+v: %d pages and %d RPCs, want %d and %d", r, asked, sent, pages, rpcs)
+	}
+}
+
+func TestShortListingsNeedNoRPC(t *testing.T) {
+	withWire(t, func(_ *testing.T, c *watchedClient) {
+		c.expect(client.ListRequest{Limit: 10}, 20, 20, 0)
+		c.expect(client.ListRequest{Limit: 129}, 1, 1, 1)
+		// These are more than a coordinator takes at once, so the client makes some wait.
+		c.expect(client.ListRequest{Limit: 128, Values: true}, 150, 150, 0)
+	})
+}
+
+func TestShortListingsFollowAnUpgrade(t *testing.T) {
+	withWire(t, func(_ *testing.T, c *watchedClient) {
+		c.old.Store(true)
+		c.expect(client.ListRequest{Limit: 10}, 20, 20, 20)
+		c.old.Store(false)
+		time.Sleep(time.Minute) // The client replaces its stream meanwhile.
+		c.expect(client.ListRequest{Limit: 10}, 20, 20, 0)
+	})
+}
+
+func TestOverloadedListingStaysOnTheStream(t *testing.T) {
+	withWire(t, func(_ *testing.T, c *watchedClient) {
+		c.engine.reset(func(n int, _ *coord.KeysRequest) error {
+			if n == 1 {
+				return coord.ErrOverloaded
+			}
+			return nil
+		})
+		c.expect(client.ListRequest{Limit: 10}, 1, 2, 0)
+	})
+}
+
+func TestLargePagesLeaveTheStream(t *testing.T) {
+	withWire(t, func(t *testing.T, c *watchedClient) {
+		large := []byte(strings.Repeat("v", 300<<10))
+		// The first page ends before the large value. If that value comes first, the stream has no page at all.
+		for _, key := range []string{"k5", "k0"} {
+			must.Succeed(t, c.Put(t.Context(), key, large))
+			c.expect(client.ListRequest{Limit: 10, Values: true}, 1, 2, 1)
+		}
+	})
+}
