@@ -85,7 +85,7 @@ type ListRequest struct {
 	Skip       Prefixes // Skip has the prefixes of keys that are not listed.
 
 	// Brief asks a listing by name only for what a client needs: the items have a Size, and may lack everything but
-	// Position, Value, EndsFolder, Decided, and Head without its Clock.
+	// Position, Value, EndsFolder, Decided, and a Head without its Clock and with only the newest of its Updates.
 	Brief bool
 	// Delimiter lets a brief listing leave out the rest of a folder (see Folder) after the folder's first live key.
 	Delimiter string

@@ -45,15 +45,16 @@ func TestAllocations(t *testing.T) {
 	t.Logf("an apply alone in its batch allocates %v times", allocs)
 }
 
-// A cached key needs memory only for its name, its clock and its value.
+// A cached key of a brief listing needs memory of its own only for its value.
 func TestAllocationsOfAScanByName(t *testing.T) {
 	const keys = 1000
 	n := openTestNode(t, NodeOptions{})
 	for i := range keys {
 		mustApply(t, n, fmt.Sprint("key", i), testVersion(1, []byte("value")))
 	}
-	for valueBytes, perKey := range map[int]float64{0: 2, 1 << 20: 3} {
+	for valueBytes, perKey := range map[int]float64{0: 0.1, 1 << 20: 1.1} {
 		req := byName()
+		req.Brief = true
 		req.ValueBytes = valueBytes
 		allocs := testing.AllocsPerRun(20, func() {
 			if page, err := n.List(t.Context(), req); err != nil || len(page.Items) != keys {

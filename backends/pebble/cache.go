@@ -70,6 +70,11 @@ func (s *scratch) record(e *entry) resident.Record {
 // get fills in e from the cache, with a copy of the value if that has at most valueLimit bytes. After a miss, the
 // caller may read the database and call fill, which uses the returned stamp to detect a commit in between.
 func (c *cache) get(e *entry, valueLimit int) (stamp resident.Stamp, found bool) {
+	return c.getWith(headcodec.Decoder{Intern: c.intern}, e, valueLimit)
+}
+
+// getWith is like get, but lets the caller choose how much of the head is decoded.
+func (c *cache) getWith(heads headcodec.Decoder, e *entry, valueLimit int) (stamp resident.Stamp, found bool) {
 	stamp = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
 		e.storedVersion = storedVersion{loaded: true}
 		if len(r.Head) == 0 {
@@ -79,7 +84,7 @@ func (c *cache) get(e *entry, valueLimit int) (stamp resident.Stamp, found bool)
 
 		changedAt, n := binary.Uvarint(r.Head)
 		size, m := binary.Uvarint(r.Head[n:])
-		head, _, err := headcodec.DecodeHead(r.Head[n+m:], c.intern)
+		head, _, err := heads.Head(r.Head[n+m:])
 		if err != nil {
 			return // An undecodable entry counts as a miss, so the caller reads the database instead.
 		}

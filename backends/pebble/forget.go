@@ -181,7 +181,6 @@ type forgetter struct {
 
 	waiting atomic.Pointer[coord.ForgetRequest]
 	wake    jobs.Signal
-	key     []byte // key is a reusable buffer of turns.
 }
 
 // request asks for drops. If earlier ones are still waiting, a later call of Forget asks for these keys again.
@@ -238,6 +237,7 @@ func (f *forgetter) stage(w *writer, stall *stallDetector, keyspace string, end 
 	}
 
 	firstKept := ""
+	versions := f.names.newResolver()
 	scan := coord.ListRequest{Keyspace: keyspace, Order: coord.ByName, Prefix: coord.StampedPrefix, Start: from}
 	err := f.names.Walk(f.db, &scan, func(at coord.Position, head []byte) (bool, error) {
 		// The order by name is the order by end, so no key after a key that is too young may be dropped.
@@ -249,7 +249,7 @@ func (f *forgetter) stage(w *writer, stall *stallDetector, keyspace string, end 
 
 		stall.progress()
 		current := &entry{key: at}
-		if err := f.names.resolve(current, head, &f.key, headOnly); err != nil {
+		if err := versions.resolve(current, head, headOnly); err != nil {
 			return true, nil // A key that cannot be read is skipped, because its damaged range is discarded as a whole.
 		}
 		if !current.head.Exists() {

@@ -49,13 +49,13 @@ func (b *garbagePage) walk(ctx context.Context, s *records) error {
 }
 
 // onlyGarbage is the pageBuilder.refine of the page.
-func (b *garbagePage) onlyGarbage(item coord.ScanItem, rec *record) (_ coord.ScanItem, listed bool) {
-	item.Dead, listed = b.deadFor(&item, b.clock.heldSince(rec.stored))
+func (b *garbagePage) onlyGarbage(item *coord.ScanItem, rec *record) (listed bool) {
+	item.Dead, listed = b.deadFor(item, b.clock.heldSince(rec.stored))
 	if !listed {
 		// This tells garbage collection how old the garbage is that must still wait.
 		b.page.OldestUnlisted = max(b.page.OldestUnlisted, item.Dead)
 	}
-	return item, listed
+	return listed
 }
 
 // deadFor returns how long an item has been deleted or expired, or 0, and whether FindGarbage lists the item.

@@ -75,9 +75,9 @@ func newExportPage(req *coord.SnapshotRequest) *pageBuilder {
 	return &pageBuilder{
 		filter: keyFilter{keyspace: req.Keyspace, skip: coord.InternalPrefixes()},
 		limit:  req.Limit, maxValueBytes: req.ValueBytes,
-		refine: func(item coord.ScanItem, rec *record) (_ coord.ScanItem, changed bool) {
+		refine: func(_ *coord.ScanItem, rec *record) (changed bool) {
 			// A locked key counts as changed, because its transaction may have committed without unlocking it yet.
-			return item, rec.stored.After(req.Since) || rec.head.Lock != nil
+			return rec.stored.After(req.Since) || rec.head.Lock != nil
 		},
 	}
 }

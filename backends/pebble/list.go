@@ -8,12 +8,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// A listing that has found growAtItems keys grows its room by growFactor each time, which saves copying the items.
-const (
-	growAtItems = 16
-	growFactor  = 8
-)
-
 // List implements coord.Replica.
 func (n *Node) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
 	return n.list(ctx, &req, coord.Claim{})
@@ -83,7 +77,7 @@ func newListingPage(req *coord.ListRequest) *listingPage {
 }
 
 // describe is the pageBuilder.refine of a brief listing. A client needs the value's size, and where a folder ends.
-func (b *listingPage) describe(item coord.ScanItem, rec *record) (_ coord.ScanItem, listed bool) {
+func (b *listingPage) describe(item *coord.ScanItem, rec *record) (listed bool) {
 	item.Size = int32(rec.size)
 	item.Sized = true
 
@@ -93,11 +87,7 @@ func (b *listingPage) describe(item coord.ScanItem, rec *record) (_ coord.ScanIt
 	if item.EndsFolder {
 		b.walk.Skip = append(b.walk.Skip[:len(b.filter.skip)], folder)
 	}
-
-	if found := len(b.page.Items); found >= growAtItems && found == cap(b.page.Items) {
-		b.page.Items = slices.Grow(b.page.Items, min(b.limit, growFactor*found)-found)
-	}
-	return item, true
+	return true
 }
 
 // walked returns the names that the finished page covers.

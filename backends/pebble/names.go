@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/names"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
 // nameIndex lists the keys of each keyspace by name, with their heads. Package names describes the entries.
@@ -74,7 +75,7 @@ func (x *nameIndex) harmless(value []byte) bool          { return !x.HasHead(val
 // decode returns the record of an entry's head, without the value, once that record is durable.
 func (x *nameIndex) decode(at *coord.Position, head []byte) (record, error) {
 	records := x.records
-	rec, _, err := decodeRecordHead(head, records.intern)
+	rec, _, err := decodeRecordHead(head, headcodec.Decoder{Intern: records.intern})
 	if err == nil {
 		err = records.awaitDurable(rec.stored) // Pebble shows entries that a crash could still take back.
 	}
@@ -102,30 +103,41 @@ func valueLimitOfScan(req *coord.ListRequest, valueBytes int) int {
 	return inlineBytes
 }
 
+// resolver finds the versions of the entries that one walk of the index visits.
+type resolver struct {
+	records *records
+	heads   headcodec.Decoder
+	buffer  []byte
+}
+
+func (x *nameIndex) newResolver() *resolver {
+	return &resolver{records: x.records, heads: headcodec.Decoder{Intern: x.records.intern}}
+}
+
 // resolve fills in e with the durable version of e.key, given the head of the key's index entry. A value of up to
 // valueLimit bytes is included if it needs no further read of the database. A lease always has its value.
-func (x *nameIndex) resolve(e *entry, head []byte, buffer *[]byte, valueLimit int) error {
-	records := x.records
+func (r *resolver) resolve(e *entry, head []byte, valueLimit int) error {
+	records := r.records
 	isLease := coord.IsLeaseKey(e.key.Key)
 	if isLease {
 		valueLimit = inlineBytes // A scan reports the state of a lease, which is in the value.
 	}
 	if head == nil {
-		return records.load(e, buffer, valueLimit)
+		return records.load(e, &r.buffer, valueLimit)
 	}
 	if valueLimit != headOnly {
-		if _, cached := records.cache.get(e, valueLimit); cached {
+		if _, cached := records.cache.getWith(r.heads, e, valueLimit); cached {
 			return nil
 		}
 	}
 
-	rec, _, err := decodeRecordHead(head, records.intern)
+	rec, _, err := decodeRecordHead(head, r.heads)
 	if err != nil {
 		return readError(e.key.Token, e.key.Keyspace, err)
 	}
 	// Pebble shows an entry before it is synced. The cache then has the previous version, which spares the wait.
 	if !records.isDurable(rec.stored) || (isLease && !rec.loaded) {
-		return records.load(e, buffer, valueLimit)
+		return records.load(e, &r.buffer, valueLimit)
 	}
 	*e = records.entryOf(e.key, &rec)
 	return nil
@@ -134,8 +146,10 @@ func (x *nameIndex) resolve(e *entry, head []byte, buffer *[]byte, valueLimit in
 // walk passes the records of a listing by name to a visitor, with the values that resolve finds.
 // A placeholder, and a record whose index entry is stale, have the zero head.
 func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, each visitor) error {
+	versions := x.newResolver()
+	versions.heads.Brief = req.Brief
+
 	// All keys share these variables, which saves allocations.
-	var buffer []byte
 	var e entry
 	var rec record
 
@@ -148,7 +162,7 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, each visit
 		}
 
 		e = entry{key: at}
-		if err := x.resolve(&e, head, &buffer, valueLimitOfScan(req, valueBytes)); err != nil {
+		if err := versions.resolve(&e, head, valueLimitOfScan(req, valueBytes)); err != nil {
 			return false, err
 		}
 		rec = record{e.storedVersion, coord.Moment{Incarnation: x.records.clock.incarnation, Clock: e.changedAt}}

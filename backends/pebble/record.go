@@ -50,7 +50,7 @@ func appendRecordHead(dst []byte, v *storedVersion, now coord.Moment) []byte {
 }
 
 // decodeRecordHead is the inverse of appendRecordHead, and also returns what follows the head.
-func decodeRecordHead(b []byte, intern func([]byte) string) (r record, rest []byte, err error) {
+func decodeRecordHead(b []byte, heads headcodec.Decoder) (r record, rest []byte, err error) {
 	if len(b) == 0 || b[0] != recordFormat {
 		return r, nil, fmt.Errorf("decode record: %w: unknown format", coord.ErrCorrupt)
 	}
@@ -73,13 +73,13 @@ func decodeRecordHead(b []byte, intern func([]byte) string) (r record, rest []by
 	r.size = int(size)
 	r.loaded = r.size == 0
 
-	r.head, rest, err = headcodec.DecodeHead(b, intern)
+	r.head, rest, err = heads.Head(b)
 	return r, rest, err
 }
 
 // decodeRecord is the inverse of appendRecord. The result's value points into b.
 func decodeRecord(b []byte, intern func([]byte) string) (record, error) {
-	r, b, err := decodeRecordHead(b, intern)
+	r, b, err := decodeRecordHead(b, headcodec.Decoder{Intern: intern})
 	if err != nil {
 		return r, err
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,6 +23,12 @@ import (
 const (
 	maxScanVisits = 16 << 10
 	maxScanBytes  = 4 << 20
+)
+
+// A page begins with room for firstItems keys, and grows that by growFactor, so that few items are ever copied.
+const (
+	firstItems = 16
+	growFactor = 8
 )
 
 // checkEvery is the number of records that a scan reads between two checks whether its context has ended.
@@ -219,7 +226,7 @@ type pageBuilder struct {
 	maxValueBytes int
 	values        coord.ValueFilter
 	// refine, unless nil, completes the item of a record that the filter selects, and says whether the page lists it.
-	refine func(coord.ScanItem, *record) (_ coord.ScanItem, listed bool)
+	refine func(*coord.ScanItem, *record) (listed bool)
 
 	clock *nodeClock
 	now   time.Duration // now is the node's running time at the start of the page.
@@ -266,30 +273,35 @@ func (b *pageBuilder) visit(at coord.Position, rec *record) (more bool, err erro
 
 // add lists a record that the filter selects, unless refine leaves it out.
 func (b *pageBuilder) add(at *coord.Position, rec *record) {
-	item := coord.ScanItem{Position: *at, Head: rec.head}
+	// The item is built in its place, and taken back if it is not listed. That saves copies.
+	n := len(b.page.Items)
+	if n == cap(b.page.Items) {
+		b.page.Items = slices.Grow(b.page.Items, min(max(growFactor*n, firstItems), b.limit)-n)
+	}
+	b.page.Items = b.page.Items[:n+1]
+	item := &b.page.Items[n]
+	item.Position = *at
+	item.Head = rec.head
 	if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
 		// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
 		age := b.age(b.clock.heldSince(rec.stored))
 		item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, age)
 	}
 
-	listed := true
-	if b.refine != nil {
-		item, listed = b.refine(item, rec)
-	}
-	if !listed {
+	if b.refine != nil && !b.refine(item, rec) {
+		*item = coord.ScanItem{}
+		b.page.Items = b.page.Items[:n]
 		return
 	}
 
 	if b.maxValueBytes > 0 {
-		b.includeValue(&item, rec)
+		b.includeValue(item, rec)
 	}
-	b.page.Items = append(b.page.Items, item)
 	const metadataBytes = 64 // This is an estimate for the head, and for each entry of its clock.
 	b.bytes += len(at.Keyspace) + len(at.Key) + metadataBytes*(1+len(rec.head.Clock))
 }
 
-// includeValue gives an item the record's value, if that is short and needs no further read.
+// includeValue gives the last item the record's value, if that is short and needs no further read.
 func (b *pageBuilder) includeValue(item *coord.ScanItem, rec *record) {
 	if rec.size > min(inlineBytes, coord.ShortValueBytes) {
 		return
@@ -303,7 +315,7 @@ func (b *pageBuilder) includeValue(item *coord.ScanItem, rec *record) {
 	}
 	item.Valued = rec.loaded
 	if !rec.loaded && b.values == coord.AllValues {
-		b.unread = append(b.unread, len(b.page.Items))
+		b.unread = append(b.unread, len(b.page.Items)-1)
 	}
 	if !item.Valued || rec.size == 0 {
 		return

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -110,6 +111,19 @@ func appendString(dst []byte, s string) []byte {
 // DecodeHead decodes a head from the front of b and returns the remaining bytes. The head does not refer to b.
 // A non-nil intern converts coordinator ids to strings, so that a reader of many heads can share the few ids.
 func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte, err error) {
+	return Decoder{Intern: intern}.Head(b)
+}
+
+// Decoder decodes heads with options. The zero Decoder is ready.
+type Decoder struct {
+	Intern func([]byte) string // Intern is as in DecodeHead.
+	// Brief leaves out what a listing does not need: the vector clock, and all of a history's updates but the newest.
+	Brief bool
+}
+
+// Head is like DecodeHead.
+func (o Decoder) Head(b []byte) (h coord.Head, rest []byte, err error) {
+	intern := o.Intern
 	if intern == nil {
 		intern = func(b []byte) string { return string(b) }
 	}
@@ -121,7 +135,7 @@ func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte
 		return coord.Head{}, nil, fmt.Errorf("decode version: %w: format %d, flags %#x; this release knows format %d",
 			coord.ErrCorrupt, b[0], b[1], headFormat)
 	}
-	d := decoder{rest: b[2:], intern: intern}
+	d := decoder{rest: b[2:], intern: intern, brief: o.Brief}
 	h.Tombstone = b[1]&flagTombstone != 0
 	if h.Tombstone && h.Type != coord.TypeString {
 		d.fail("tombstone with a type")
@@ -129,21 +143,10 @@ func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte
 	h.Timestamp = d.int63("timestamp")
 	h.Writer.ID = d.id("writer")
 	h.Writer.Incarnation = d.uvarint("incarnation")
-	entries := d.uvarint("clock size")
-	if entries > coord.MaxClockEntries {
-		d.fail("clock size")
-	}
-	if d.err == nil && entries > 0 {
-		h.Clock = make(coord.Clock, entries)
-		for i := range h.Clock {
-			e := &h.Clock[i]
-			e.ID = d.id("clock entry")
-			e.Counter = d.int63("clock counter")
-			e.Updated = h.Timestamp - d.int63("clock age")
-			if i > 0 && h.Clock[i-1].ID >= e.ID {
-				d.fail("clock order")
-			}
-		}
+	if d.brief {
+		d.skipClock()
+	} else {
+		h.Clock = d.clock(h.Timestamp)
 	}
 	if b[1]&flagHistory != 0 {
 		h.History = d.history(h.Timestamp)
@@ -183,6 +186,7 @@ func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte
 type decoder struct {
 	rest   []byte
 	intern func([]byte) string
+	brief  bool
 	err    error
 }
 
@@ -212,6 +216,65 @@ func (d *decoder) int63(field string) int64 {
 	return int64(v)
 }
 
+// clockSize decodes the number of entries of a vector clock. The result is 0 after an error.
+func (d *decoder) clockSize() int {
+	entries := d.uvarint("clock size")
+	if entries > coord.MaxClockEntries {
+		d.fail("clock size")
+	}
+	if d.err != nil {
+		return 0
+	}
+	return int(entries)
+}
+
+// clock decodes the vector clock of a version with the given timestamp.
+func (d *decoder) clock(timestamp int64) coord.Clock {
+	entries := d.clockSize()
+	if entries == 0 {
+		return nil
+	}
+	clock := make(coord.Clock, entries)
+	for i := range clock {
+		e := &clock[i]
+		e.ID = d.id("clock entry")
+		e.Counter = d.int63("clock counter")
+		e.Updated = timestamp - d.int63("clock age")
+		if i > 0 && clock[i-1].ID >= e.ID {
+			d.fail("clock order")
+		}
+	}
+	return clock
+}
+
+func (d *decoder) skipClock() {
+	for range d.clockSize() {
+		d.idBytes("clock entry")
+		d.uvarint("clock counter")
+		d.uvarint("clock age")
+	}
+}
+
+// Interner shares the few coordinator ids among the heads of one page. The zero value is ready.
+// An Interner is not safe for concurrent use.
+type Interner struct {
+	ids  [8]string
+	next int // next counts the ids that were added. Each replaces the oldest one.
+}
+
+// Intern returns id as a string, and allocates only for an id that it has not seen recently.
+func (t *Interner) Intern(id []byte) string {
+	for _, known := range &t.ids {
+		if known == string(id) {
+			return known
+		}
+	}
+	added := string(id)
+	t.ids[t.next%len(t.ids)] = added
+	t.next++
+	return added
+}
+
 // DecodeHistory decodes the list of recent changes that led to a conditional version with the given timestamp.
 func DecodeHistory(b []byte, timestamp int64, intern func([]byte) string) (*coord.History, error) {
 	d := decoder{rest: b, intern: intern}
@@ -237,10 +300,16 @@ func (d *decoder) history(timestamp int64) *coord.History {
 	if part > math.MaxUint32 || updates > coord.MaxUpdates || h.Plain.Timestamp > timestamp {
 		d.fail("history")
 	}
+	if d.err != nil {
+		return nil
+	}
+
+	kept := int(updates)
+	if d.brief {
+		kept = min(kept, 1)
+	}
+	h.Updates = slices.Grow(h.Updates, kept)
 	for range updates {
-		if d.err != nil {
-			return nil
-		}
 		e := coord.UpdateID{Timestamp: d.int63("update")}
 		if len(d.rest) < 4 || e.Timestamp == 0 || e.Timestamp > timestamp {
 			d.fail("update")
@@ -248,7 +317,9 @@ func (d *decoder) history(timestamp int64) *coord.History {
 		}
 		e.Writer = binary.BigEndian.Uint32(d.rest)
 		d.rest = d.rest[4:]
-		h.Updates = append(h.Updates, e)
+		if len(h.Updates) < kept {
+			h.Updates = append(h.Updates, e)
+		}
 	}
 	return h
 }
@@ -278,12 +349,21 @@ func (d *decoder) lock() *coord.Lock {
 }
 
 func (d *decoder) id(field string) string {
+	id := d.idBytes(field)
+	if id == nil {
+		return ""
+	}
+	return d.intern(id)
+}
+
+// idBytes returns an id as a part of the input, or nil after an error.
+func (d *decoder) idBytes(field string) []byte {
 	size := d.uvarint(field)
 	if size == 0 || size > coord.MaxIDBytes || size > uint64(len(d.rest)) {
 		d.fail(field)
-		return ""
+		return nil
 	}
-	s := d.intern(d.rest[:size])
+	id := d.rest[:size]
 	d.rest = d.rest[size:]
-	return s
+	return id
 }

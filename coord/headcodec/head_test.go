@@ -65,6 +65,24 @@ func TestHeadRoundTrip(t *testing.T) {
 	}
 }
 
+func TestBriefHeadLacksOnlyTheClockAndOlderUpdates(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 4))
+	brief := Decoder{Intern: new(Interner).Intern, Brief: true}
+	for range 1000 {
+		want := randomHead(rng)
+		got, rest, err := brief.Head(append(AppendHead(nil, &want), "rest"...))
+
+		change := want.Change()
+		want.Clock = nil
+		if want.History != nil && len(want.History.Updates) > 1 {
+			want.History.Updates = want.History.Updates[:1]
+		}
+		if err != nil || string(rest) != "rest" || got.Change() != change || !reflect.DeepEqual(got, want) {
+			t.Fatalf("got %+v, the rest %q and error %v, want %+v", got, rest, err, want)
+		}
+	}
+}
+
 func FuzzDecodeHead(f *testing.F) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	for range 8 {
