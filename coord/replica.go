@@ -88,8 +88,8 @@ type Call struct {
 	Trace TraceContext
 
 	// Held is the version that the replica holds when responding, which is at least Version after CallApply.
-	// The value is included only for CallRead, and for CallPrepare if Valued is set. The caller owns the slices.
-	// Held is meaningless if Err is set.
+	// The value is included only for CallRead, and for CallPrepare if Valued is set. The caller owns the slices,
+	// which after CallApply may be those of Version. Held is meaningless if Err is set.
 	Held    Version
 	Valued  bool // Valued is set if a response to CallPrepare includes the value of Held.
 	Omitted bool // Omitted is set if a response to CallRead lacks the value because of MaxValue.

@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/ops/internal/lasttopology"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
@@ -108,6 +109,7 @@ func (c *coordinator) connector(k *core) func(coord.StorageNode) (coord.Replica,
 	}
 	if c.traces != nil {
 		remote.StatsHandler = c.traces.ClientHandler()
+		remote.Observed = tracing.Sampled
 	}
 	return func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
 }

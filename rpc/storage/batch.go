@@ -13,6 +13,7 @@ type batch struct {
 	message    storagepb.ExchangeRequest
 	operations []*storagepb.Operation
 	versions   []*versionMessage
+	scans      int // scans counts the operations that are short scans.
 }
 
 func (b *batch) len() int { return len(b.message.Operations) }
@@ -49,6 +50,12 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	switch call.Kind {
 	case coord.CallHead:
 		_, op.CatalogSummary = call.Caller.(*summaryCaller)
+	case coord.CallRead:
+		if scan, ok := call.Caller.(*shortScan); ok {
+			op.Kind = storagepb.Kind_KIND_SCAN
+			op.Scan = scan.request
+			b.scans++
+		}
 	case coord.CallApply:
 		op.Version = b.versions[n].set(&call.Version.Head, call.Version.Value)
 	case coord.CallDrop, coord.CallPrepare, coord.CallRelease:
@@ -63,9 +70,11 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 
 // clear empties the batch, and drops the references to values.
 func (b *batch) clear() {
-	for i := range b.message.Operations {
+	for i, op := range b.message.Operations {
+		op.Scan = nil
 		b.versions[i].clear()
 	}
+	b.scans = 0
 	b.message.Operations = b.operations[:0]
 }
 

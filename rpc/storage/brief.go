@@ -44,13 +44,7 @@ func readBrief(req *storagepb.ScanRequest, m *storagepb.BriefItems) ([]coord.Sca
 		return nil, corrupt("%d keys, want at most %d, and as many entries in each column",
 			n, req.Limit)
 	}
-	writer := "" // Neighbouring keys often have the same writer, and then share this string.
-	intern := func(id []byte) string {
-		if writer != string(id) {
-			writer = string(id)
-		}
-		return writer
-	}
+	intern := new(headcodec.Interner).Intern
 	items := make([]coord.ScanItem, n)
 	heads := m.Heads
 	var names strings.Builder

@@ -35,8 +35,8 @@ type Options struct {
 	Synced uint64
 	// TLS secures the connections; nil means plaintext.
 	TLS credentials.TransportCredentials
-	// Local is the server in this process, or nil. If Local responds at Address, operations on keys use no socket.
-	// Unary calls always use one, and so keep showing whether the address works.
+	// Local is the server in this process, or nil. If Local responds at Address, operations on keys and short scans use
+	// no socket. Unary calls always use one, and so keep showing whether the address works.
 	Local *Server
 	// Process is a random number of this process, by which the node ties a RollCall to the streams.
 	// It is 0 for a client that makes no roll calls.
@@ -63,6 +63,9 @@ type Options struct {
 
 	// StatsHandler observes all gRPC calls except the streams of operations. StatsHandler may be nil.
 	StatsHandler stats.Handler
+	// Observed reports whether StatsHandler records the calls of a context. It may be nil. Short scans are then unary
+	// calls, so that the trace of a listing shows its nodes.
+	Observed func(context.Context) bool
 
 	// Dial opens a connection to an address (default: a TCP connection).
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -114,6 +117,8 @@ type Client struct {
 	conn  *grpc.ClientConn // conn carries the unary calls and the polls.
 	stub  storagepb.StorageServiceClient
 	polls poller
+
+	scanPlaces chan struct{} // scanPlaces has an element for each short scan on the stream.
 }
 
 var _ coord.Replica = (*Client)(nil)
@@ -135,6 +140,7 @@ func Dial(opts Options) (*Client, error) {
 		inFlight: opts.MaxCalls, hungAfter: opts.HungAfter}, large.do)
 	c := &Client{
 		opts: opts, clock: clock, small: small, large: large, conn: conn, stub: storagepb.NewStorageServiceClient(conn),
+		scanPlaces: make(chan struct{}, maxShortScans),
 	}
 	c.polls.client = c
 	return c, nil
@@ -222,9 +228,14 @@ func unary[Request, Response any](ctx context.Context, c *Client, action string,
 		return nil, unaryError(ctx, action+" "+c.opts.name(), err)
 	}
 	if m, ok := any(resp).(interface{ GetStaleEpoch() uint64 }); ok && m.GetStaleEpoch() != 0 {
-		return nil, fmt.Errorf("%s: %w", c.opts.name(), &coord.StaleRingError{Epoch: m.GetStaleEpoch()})
+		return nil, c.staleRing(m.GetStaleEpoch())
 	}
 	return resp, nil
+}
+
+// staleRing returns the error of a call that the node has rejected, because it knows a later epoch.
+func (c *Client) staleRing(epoch uint64) error {
+	return fmt.Errorf("%s: %w", c.opts.name(), &coord.StaleRingError{Epoch: epoch})
 }
 
 // Describe returns the node's identity and disk usage.

@@ -35,6 +35,8 @@ type exchange struct {
 	server  *Server
 	stream  messageStream
 	replies replies
+	// knowsHoldsSent is set if the coordinator takes a flag instead of the version that it has sent.
+	knowsHoldsSent bool
 }
 
 // Exchange serves a stream of operations.
@@ -63,7 +65,9 @@ func (s *Server) exchange(coordinator messageStream) (err error) {
 	if err := coordinator.SendMsg(hello); err != nil {
 		return err
 	}
-	return newExchange(s, coordinator).run()
+	x := newExchange(s, coordinator)
+	x.knowsHoldsSent = first.Hello.KnowsHoldsSent
+	return x.run()
 }
 
 // respondToHello returns the first message to a coordinator, which identifies the node.
@@ -82,7 +86,7 @@ func (s *Server) respondToHello(
 	if w, ok := s.opts.Replica.(coord.LostCommitChecker); ok {
 		w.CheckLostCommits(hello.Uuid, hello.Synced)
 	}
-	m := &storagepb.ExchangeResponse{Hello: &storagepb.NodeHello{Id: d.ID, Uuid: d.UUID}}
+	m := &storagepb.ExchangeResponse{Hello: &storagepb.NodeHello{Id: d.ID, Uuid: d.UUID, ServesScans: true}}
 	s.addHeartbeat(m)
 	return m, nil
 }
@@ -175,7 +179,7 @@ func (x *exchange) receive() (err error) {
 }
 
 func operationBytes(op *storagepb.Operation) int {
-	return stream.OperationBytes + len(op.GetVersion().GetValue())
+	return stream.OperationBytes + len(op.GetVersion().GetValue()) + len(op.Scan)
 }
 
 // start passes each received operation to the replica. The result reports whether a large value still points into the
@@ -189,6 +193,11 @@ func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strin
 		t.id = op.Id
 		t.bytes = operationBytes(op)
 		t.call.Caller = t
+		if op.Kind == storagepb.Kind_KIND_SCAN {
+			t.startScan(op, now)
+			continue
+		}
+
 		refers, err := t.read(op, shared, now)
 		aliased = aliased || refers
 		if op.Version != nil {
@@ -215,14 +224,22 @@ func (t *task) Done(*coord.Call) {
 	if tracing := x.server.opts.Tracing; tracing != nil && t.call.Trace.Span != 0 {
 		tracing.Call(&t.call, t.began, t.err)
 	}
-	bytes := stream.OperationBytes
+	bytes := stream.OperationBytes + len(t.scan.GetResponse())
 	if t.sendsValue() {
 		bytes += len(t.call.Held.Value)
 	}
+	t.holdsSent = x.knowsHoldsSent && holdsSent(&t.call)
 	t.call.Version = coord.Version{} // The written value is released now, because the reply may wait long to be sent.
 	if !x.Finish(t, t.bytes, bytes, (*task).reject) {
 		x.server.release(t)
 	}
+}
+
+// holdsSent reports whether a finished call has left the node with exactly the version that the call has brought.
+func holdsSent(call *coord.Call) bool {
+	held := &call.Held.Head
+	sent := &call.Version.Head
+	return call.Kind == coord.CallApply && held.Compare(sent) == 0 && held.Stripped == sent.Stripped
 }
 
 // send sends the replies to finished operations, and returns the task objects to the pool for reuse.
@@ -233,6 +250,7 @@ func (x *exchange) send(tasks []*task) error {
 	err := x.stream.SendMsg(m)
 	for i, t := range tasks {
 		x.replies.versions[i].clear()
+		x.replies.replies[i].Scan = nil
 		x.server.release(t)
 	}
 	return err
@@ -264,13 +282,19 @@ type task struct {
 	bytes    int       // bytes is the request's size, as counted against the stream's memory limit.
 	began    time.Time // began is set only if the operation is traced.
 	err      error
-	summary  *storagepb.CatalogResponse // summary is set only if the operation asks for it.
+
+	holdsSent bool                       // holdsSent is set if the reply need not repeat the version that was applied.
+	summary   *storagepb.CatalogResponse // summary is set only if the operation asks for it.
+	scan      *storagepb.ScanReply       // scan is set only in a short scan.
 }
 
 // reject replaces the operation's response by errNoRoom, because too many bytes wait to be sent.
 func (t *task) reject() {
 	t.err = errNoRoom
 	t.call.Held = coord.Version{}
+	if t.scan != nil {
+		t.scan.Response = nil
+	}
 }
 
 func (s *Server) release(t *task) {
@@ -345,7 +369,7 @@ func (t *task) sendsValue() bool {
 
 // reply encodes the result of the operation into m. version is reusable memory for the version in m.
 func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
-	*m = storagepb.Reply{Id: t.id}
+	*m = storagepb.Reply{Id: t.id, Scan: t.scan}
 	m.Code, m.Text = codeOf(t.err)
 	if t.err != nil {
 		m.Epoch = epochOf(t.err)
@@ -365,6 +389,8 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	held := &t.call.Held
 	switch {
 	case !held.Exists():
+	case t.holdsSent:
+		m.HoldsSent = true
 	case t.call.Valued, t.sendsValue():
 		m.Held = version.set(&held.Head, held.Value)
 	case t.call.Kind != coord.CallRead:

@@ -6,10 +6,12 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
@@ -185,4 +187,44 @@ func TestOperationsInFlightAreLimited(t *testing.T) {
 		}
 		server.Stop(context.Background())
 	})
+}
+
+func TestReplyToAnApplyRepeatsTheVersionOnlyIfItMust(t *testing.T) {
+	sent := version(2, nil)
+	stripped := sent
+	stripped.Stripped = true
+	for name, tc := range map[string]struct {
+		held           coord.Version
+		knowsHoldsSent bool
+		wantFlag       bool
+	}{
+		"the same version":               {held: sent, knowsHoldsSent: true, wantFlag: true},
+		"a higher version":               {held: version(3, nil), knowsHoldsSent: true},
+		"a copy without its value":       {held: stripped, knowsHoldsSent: true},
+		"a coordinator of release 0.4.0": {held: sent},
+	} {
+		conn := dial(t, startNode(t, describing{&steady{held: tc.held}}).address)
+		s, err := storagepb.NewStorageServiceClient(conn).Exchange(testContext(t))
+		must.Succeed(t, err)
+		b := new(batch)
+		b.add(1, applyCall("k", sent, nil), time.Minute, false)
+		hello := &storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{KnowsHoldsSent: tc.knowsHoldsSent}}
+
+		var m *storagepb.ExchangeResponse
+		for _, request := range []*storagepb.ExchangeRequest{hello, &b.message} {
+			must.Succeed(t, s.Send(request))
+			m, err = s.Recv()
+			must.Succeed(t, err)
+		}
+		if r := m.Replies[0]; r.HoldsSent != tc.wantFlag || (r.Held == nil) != tc.wantFlag {
+			t.Errorf("%s: the reply is %v", name, r)
+		}
+	}
+}
+
+// describing gives a replica the description that a greeting needs.
+type describing struct{ coord.Replica }
+
+func (describing) Describe(context.Context) (coord.NodeDescription, error) {
+	return coord.NodeDescription{ID: "storage-1"}, nil
 }

@@ -45,6 +45,7 @@ type link struct {
 	down atomic.Pointer[error] // down is why calls are rejected, or nil while calls are accepted.
 
 	local    atomic.Bool   // local is set if the latest stream is a pipe.
+	scans    atomic.Bool   // scans is set if the node of the latest stream serves short scans.
 	sessions atomic.Uint64 // sessions counts the streams that have connected.
 
 	mu       sync.Mutex
@@ -54,6 +55,7 @@ type link struct {
 	closed   bool
 	timer    *time.Timer
 	// outstanding counts the sent calls that the node has not answered, including calls that timed out.
+	// Short scans do not count, because a healthy node may let one wait long for its tenant's turn.
 	outstanding int
 	waiting     time.Time // waiting is the time since which the node has had unanswered calls and has sent no reply.
 	hung        bool

@@ -101,9 +101,9 @@ func (l *link) choose(ctx context.Context, remote messageStream, conn io.Closer)
 // greet exchanges the first messages of a stream, and checks that the expected node responds.
 func (l *link) greet(s messageStream) (*storagepb.ExchangeResponse, error) {
 	// The error of Send is ignored, because gRPC reports why a stream has failed through the following Recv.
-	_ = s.SendMsg(&storagepb.ExchangeRequest{
-		Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load(), Process: l.opts.Process},
-	})
+	_ = s.SendMsg(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{
+		Uuid: l.opts.UUID, Synced: l.clock.synced.Load(), Process: l.opts.Process, KnowsHoldsSent: true,
+	}})
 	m := new(storagepb.ExchangeResponse)
 	if err := s.RecvMsg(m); err != nil {
 		return nil, errors.New(status.Convert(err).Message())
@@ -118,6 +118,7 @@ func (l *link) greet(s messageStream) (*storagepb.ExchangeResponse, error) {
 		return nil, fmt.Errorf("the data directory there is %s, want %s", hello.Uuid, l.opts.UUID)
 	}
 	l.clock.report(m, time.Now())
+	l.scans.Store(hello.ServesScans)
 	return m, nil
 }
 
@@ -215,7 +216,7 @@ func (l *link) gather(b *batch) bool {
 	if l.outstanding == 0 {
 		l.waiting = now
 	}
-	l.outstanding += b.len()
+	l.outstanding += b.len() - b.scans
 	l.sending = b.len() > 0
 	l.mu.Unlock()
 	return b.len() > 0
@@ -255,8 +256,10 @@ func (l *link) takeCalls(replies []*storagepb.Reply, calls []*coord.Call) []*coo
 	defer l.mu.Unlock()
 	for _, r := range replies {
 		calls = append(calls, l.table.TakeSent(r.Id))
+		if r.Scan == nil {
+			l.outstanding = max(l.outstanding-1, 0)
+		}
 	}
-	l.outstanding = max(l.outstanding-len(replies), 0)
 	l.waiting = time.Now()
 	if l.hung {
 		l.hung = false
@@ -279,11 +282,18 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 		}
 		return false
 	}
-	if caller, ok := call.Caller.(*summaryCaller); ok {
+	switch caller := call.Caller.(type) {
+	case *summaryCaller:
 		caller.summary = readSummary(r.CatalogSummary)
+	case *shortScan:
+		caller.keep(r.Scan)
 	}
+
 	err := errorOf(r)
 	call.Held = coord.Version{}
+	if r.HoldsSent {
+		call.Held.Head = call.Version.Head
+	}
 	call.LowWaterMark = r.Floor
 	call.Valued = r.Valued
 	call.Age = time.Duration(r.Age)

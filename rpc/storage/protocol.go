@@ -3,9 +3,10 @@
 //
 // Operations on single keys travel in batches over a long-lived gRPC stream
 // (link.go and exchange.go), or over a pipe within one process (pipe.go). So do the polls
-// of the catalog (summary.go). The long polls of watches share another stream (polls.go).
-// All other calls are unary. Each has the name of its RPC, except that the calls for pages
-// of keys share one RPC (scan.go). storagepb/storage.proto describes the protocol.
+// of the catalog (summary.go), and the short scans of clients (short_scan.go). The long polls
+// of watches share another stream (polls.go). All other calls are unary. Each has the name of
+// its RPC, except that the calls for pages of keys share one RPC (scan.go).
+// storagepb/storage.proto describes the protocol.
 package storage
 
 import (

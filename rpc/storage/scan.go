@@ -12,9 +12,9 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// All calls in this file travel as the RPC Scan, which is all that release 0.4.0 understands. The fields that a message
-// sets tell the node which call it is (see service.Scan). So a call is not sent without the argument that marks it,
-// because the node would take it for another call.
+// All calls in this file travel as a ScanRequest, which is all that release 0.4.0 understands. The fields that a
+// message sets tell the node which call it is (see service.Scan). So a call is not sent without the argument that marks
+// it, because the node would take it for another call.
 
 // Scan implements coord.Scanner.
 func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
@@ -31,6 +31,9 @@ func (c *Client) List(ctx context.Context, req coord.ListRequest) (coord.ScanPag
 	if req.Keyspace == "" {
 		return coord.ScanPage{}, notSent("scan %s: a listing needs a keyspace", c.opts.name())
 	}
+	if c.InProcess() && c.sparesRPC(ctx, req.ForClient, req.Limit) {
+		return c.listInProcess(ctx, req, coord.Claim{})
+	}
 	return c.page(ctx, listMessage(&req))
 }
 
@@ -38,6 +41,9 @@ func (c *Client) List(ctx context.Context, req coord.ListRequest) (coord.ScanPag
 func (c *Client) ClaimRange(ctx context.Context, req coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
 	if !claim.Valid() {
 		return coord.ScanPage{}, notSent("scan %s: a claim needs a transaction and a duration", c.opts.name())
+	}
+	if c.InProcess() && c.sparesRPC(ctx, req.ForClient, req.Limit) {
+		return c.listInProcess(ctx, req, claim)
 	}
 	m := listMessage(&req)
 	m.Claim = int64(claim.Transaction)
@@ -118,15 +124,18 @@ func (c *Client) Incarnation(ctx context.Context, epoch, generation uint64) (uin
 // limitMessage encodes a limit, so that one out of range stays out of range.
 func limitMessage(limit int) uint32 { return uint32(min(max(limit, 0), coord.MaxScanPage+1)) }
 
-// scan makes the RPC.
+// scan sends a request on the stream of operations if it is short, and otherwise as the RPC Scan.
 func (c *Client) scan(ctx context.Context, req *storagepb.ScanRequest) (*storagepb.ScanResponse, error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return nil, notSent("scan %s: want a limit from 1 to %d", c.opts.name(), coord.MaxScanPage)
 	}
+	if c.small.scans.Load() && c.sparesRPC(ctx, req.ForClient, int(req.Limit)) {
+		return c.scanOnStream(ctx, req)
+	}
 	return unary(ctx, c, "scan", c.waits(), c.stub.Scan, req)
 }
 
-// page makes the RPC, and decodes the response as a page of keys.
+// page sends a request, and decodes the response as a page of keys.
 func (c *Client) page(ctx context.Context, req *storagepb.ScanRequest) (coord.ScanPage, error) {
 	resp, err := c.scan(ctx, req)
 	if err != nil {

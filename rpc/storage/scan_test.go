@@ -115,6 +115,7 @@ func (c scanCall) send(t *testing.T, client *Client) *storagepb.ScanRequest {
 
 func TestEachScanCallSendsTheMessageOfRelease040(t *testing.T) {
 	client := startNode(t, newMemoryReplica()).connect(Options{})
+	client.small.scans.Store(false) // The greeting of that release lacks serves_scans.
 	for name, call := range scanCalls() {
 		if got := call.send(t, client); !proto.Equal(got, call.message) {
 			t.Errorf("%s: got %v, want %v", name, got, call.message)

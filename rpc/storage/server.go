@@ -23,6 +23,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
+	"github.com/pairdb/coordinator/coord/workers"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
@@ -32,6 +33,9 @@ import (
 
 // DefaultMaxConnections suffices for 256 coordinators. Each keeps up to three connections, and probes with a fourth.
 const DefaultMaxConnections = 1024
+
+// defaultMaxOperations is the default of ServerOptions.MaxOperations.
+const defaultMaxOperations = 8192
 
 // ServerOptions configure a Server.
 type ServerOptions struct {
@@ -69,7 +73,7 @@ type Tracing interface {
 
 func (o ServerOptions) withDefaults() (ServerOptions, error) {
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
-	o.MaxOperations = cmp.Or(o.MaxOperations, 8192)
+	o.MaxOperations = cmp.Or(o.MaxOperations, defaultMaxOperations)
 	o.MaxBytes = cmp.Or(o.MaxBytes, 32<<20)
 	var faults []error
 	if o.Replica == nil {
@@ -95,6 +99,9 @@ type Server struct {
 	messages    Messages
 	compared    atomic.Int64 // compared is the total size of the Checksums requests and responses.
 	tasks       sync.Pool
+
+	workers  workers.Pool // workers runs the short scans.
+	scanning sync.RWMutex // Each short scan holds a read lock, so that Stop can wait for all.
 
 	life context.Context // life ends when Stop begins, and new operations are then rejected.
 	end  context.CancelFunc
@@ -168,6 +175,9 @@ func (s *Server) Stop(ctx context.Context) {
 	<-stream.Stop(ctx, s.grpc, s.connections.CloseAll)
 	s.pipes.Lock()
 	defer s.pipes.Unlock()
+	s.scanning.Lock()
+	defer s.scanning.Unlock()
+	s.workers.Close()
 }
 
 func (s *Server) isStopping() bool { return s.life.Err() != nil }

@@ -117,6 +117,9 @@ func (t *Tracing) Handler() stats.Handler { return otelgrpc.NewServerHandler(t.s
 // an existing trace, but never start a trace.
 func (t *Tracing) ClientHandler() stats.Handler { return otelgrpc.NewClientHandler(t.settings()...) }
 
+// Sampled reports whether a context belongs to a trace that is recorded.
+func Sampled(ctx context.Context) bool { return trace.SpanContextFromContext(ctx).IsSampled() }
+
 func (t *Tracing) settings() []otelgrpc.Option {
 	return []otelgrpc.Option{
 		otelgrpc.WithTracerProvider(t.rpcs),
