@@ -163,7 +163,7 @@ func TestKV_ListingOfOneKeyAsksOnlyItsReplicas(t *testing.T) {
 		for _, key := range []string{"aaa", "aa", "a"} {
 			put(t, e, key, key, coord.All)
 			page := listPage(t, e, coord.KeysRequest{Prefix: key, End: key + "\x01", Metadata: true, Limit: 1})
-			if calls, _ := cost.take(); len(page.Keys) != 1 || page.Metadata[0].Size != len(key) || calls != 3 {
+			if calls, _ := cost.take(); len(page.Keys) != 1 || page.Metadata[0].Size != len(key) || calls != 2 {
 				t.Errorf("%s: %+v took %d scans", key, page, calls)
 			}
 		}

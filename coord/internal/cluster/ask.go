@@ -46,101 +46,144 @@ func AskEnough[T any](
 	ctx context.Context, peers []*Peer, enough Enough, silentAfter time.Duration,
 	ask func(context.Context, *Peer) (T, error),
 ) (responses []T, errs []error) {
-	responses = make([]T, len(peers))
-	errs = make([]error, len(peers))
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	finished := make(chan int, len(peers))
-	var pending, responded []*Peer
-	start := func(i int, p *Peer) {
-		errs[i] = p.Unavailable()
-		if errs[i] == nil {
-			pending = append(pending, p)
-			go func() {
-				defer func() { finished <- i }()
-				defer panics.Catch(&errs[i])
-				responses[i], errs[i] = ask(ctx, p)
-			}()
-		}
+	q := newInquiry(ctx, peers, ask)
+	defer q.cancel()
+	for i := range peers {
+		q.start(i)
 	}
-	for i, p := range peers {
-		start(i, p)
-	}
-
-	began := time.Now()
-	stale := false
-	cancelled := false
-	timer := time.NewTimer(silentAfter)
-	defer timer.Stop()
-	for len(pending) > 0 {
-		wait := silentAfter
-		if !slices.ContainsFunc(pending, func(p *Peer) bool { return p.queries.Waited() < silentAfter }) {
-			wait = min(max(time.Since(began), hedgeMin), silentAfter)
-		}
-		timer.Reset(wait)
-		var i int
-		select {
-		case i = <-finished:
-		case <-timer.C:
-			if !cancelled && (stale || enough(responded)) {
-				cancelled = true
-				cancel()
-			}
-			for _, p := range pending {
-				if wait == silentAfter {
-					p.queries.Note(silentAfter)
-				}
-			}
-
-			// Corrupt data and a lost snapshot are not retried, because they would fail again.
-			if !cancelled && ctx.Err() == nil {
-				for i, p := range peers {
-					if !slices.Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) &&
-						!errors.Is(errs[i], coord.ErrCorrupt) && !errors.Is(errs[i], coord.ErrSnapshotLost) {
-						start(i, p)
-					}
-				}
-				continue
-			}
-			i = <-finished
-		}
-
-		panics.Resume(errs[i])
-		pending = slices.DeleteFunc(pending, func(p *Peer) bool { return p == peers[i] })
-		switch {
-		case errs[i] == nil:
-			responded = append(responded, peers[i])
-			peers[i].queries.Clear()
-		case errors.As(errs[i], new(*coord.StaleRingError)):
-			stale = true
-		case cancelled:
-			// The node's own error would only name the cancellation.
-			errs[i] = ErrSilent
-		}
-	}
-	return responses, errs
+	q.awaitEnough(enough, silentAfter)
+	return q.responses, q.errs
 }
 
-// Lag remembers that a wait for a node has timed out. The memory expires, so that a node which is only slow is
-// not left out forever. Lag is safe for concurrent use.
-type Lag struct{ last atomic.Pointer[timedOutWait] }
+// inquiry is one question to several nodes. Only the goroutine that has made it may call its methods.
+type inquiry[T any] struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	peers  []*Peer
+	ask    func(context.Context, *Peer) (T, error)
+	began  time.Time
 
-type timedOutWait struct {
+	// The results are in the order of peers. Those of a pending node belong to its call.
+	responses []T
+	errs      []error
+	finished  chan int // finished receives the index of each node whose call has ended.
+
+	pending, responded []*Peer
+	stale              bool // stale is set once a node has reported a newer ring.
+	cancelled          bool // cancelled is set once the pending nodes count as silent.
+}
+
+// newInquiry returns an inquiry that has asked nobody yet. The caller must call its cancel.
+func newInquiry[T any](ctx context.Context, peers []*Peer, ask func(context.Context, *Peer) (T, error)) *inquiry[T] {
+	n := len(peers)
+	q := &inquiry[T]{
+		peers: peers, ask: ask, began: time.Now(),
+		responses: make([]T, n), errs: make([]error, n), finished: make(chan int, n),
+		pending: make([]*Peer, 0, n), responded: make([]*Peer, 0, n),
+	}
+	q.ctx, q.cancel = context.WithCancel(ctx)
+	return q
+}
+
+// start asks the node with an index, unless it is known to be unavailable.
+func (q *inquiry[T]) start(i int) {
+	p := q.peers[i]
+	q.errs[i] = p.Unavailable()
+	if q.errs[i] != nil {
+		return
+	}
+	q.pending = append(q.pending, p)
+	p.workers.Go(func() {
+		defer func() { q.finished <- i }()
+		defer panics.Catch(&q.errs[i])
+		q.responses[i], q.errs[i] = q.ask(q.ctx, p)
+	})
+}
+
+// record takes note of a call that has ended.
+func (q *inquiry[T]) record(i int) {
+	p := q.peers[i]
+	err := q.errs[i]
+	panics.Resume(err)
+	q.pending = slices.DeleteFunc(q.pending, func(other *Peer) bool { return other == p })
+	switch {
+	case err == nil:
+		q.responded = append(q.responded, p)
+		p.queries.Clear()
+	case errors.As(err, new(*coord.StaleRingError)):
+		q.stale = true
+	case q.cancelled:
+		q.errs[i] = ErrSilent // The node's own error would only name the cancellation.
+	}
+}
+
+// awaitEnough returns when no call is pending, and gives up on silent nodes as AskEnough describes.
+func (q *inquiry[T]) awaitEnough(enough Enough, silentAfter time.Duration) {
+	timer := time.NewTimer(silentAfter)
+	defer timer.Stop()
+	for len(q.pending) > 0 {
+		wait := silentAfter
+		if !slices.ContainsFunc(q.pending, func(p *Peer) bool { return p.queries.Waited() < silentAfter }) {
+			wait = min(max(time.Since(q.began), hedgeMin), silentAfter)
+		}
+		timer.Reset(wait)
+		select {
+		case i := <-q.finished:
+			q.record(i)
+			continue
+		case <-timer.C:
+		}
+
+		if !q.cancelled && (q.stale || enough(q.responded)) {
+			q.cancelled = true
+			q.cancel()
+		}
+		for _, p := range q.pending {
+			if wait == silentAfter {
+				p.queries.Note(silentAfter)
+			}
+		}
+		if q.ctx.Err() == nil {
+			q.retry()
+		} else {
+			q.record(<-q.finished)
+		}
+	}
+}
+
+// retry asks the unavailable nodes again. Corrupt data and a lost snapshot would only fail again.
+func (q *inquiry[T]) retry() {
+	for i, p := range q.peers {
+		if slices.Contains(q.pending, p) {
+			continue
+		}
+		permanent := errors.Is(q.errs[i], coord.ErrCorrupt) || errors.Is(q.errs[i], coord.ErrSnapshotLost)
+		if errors.Is(q.errs[i], coord.ErrReplicaUnavailable) && !permanent {
+			q.start(i)
+		}
+	}
+}
+
+// Lag remembers the longest recent wait for a node, such as one that has timed out. The memory expires, so that a node
+// which is only slow is not left out forever. Lag is safe for concurrent use.
+type Lag struct{ last atomic.Pointer[longWait] }
+
+type longWait struct {
 	waited    time.Duration
 	forgotten time.Time
 }
 
-// A wait that timed out is remembered for lagMemory times the length of the wait.
+// A wait is remembered for lagMemory times the length of the wait.
 const lagMemory = 10
 
-// Note records how long a node was waited for in vain, unless an equal or longer wait is remembered.
+// Note records how long a node was waited for, unless an equal or longer wait is remembered.
 func (l *Lag) Note(waited time.Duration) {
 	if l.Waited() < waited {
-		l.last.Store(&timedOutWait{waited, time.Now().Add(lagMemory * waited)})
+		l.last.Store(&longWait{waited, time.Now().Add(lagMemory * waited)})
 	}
 }
 
-// Waited returns how long a recent wait for the node lasted before timing out, or 0 if there was none.
+// Waited returns how long the remembered wait has lasted, or 0 if there is none.
 func (l *Lag) Waited() time.Duration {
 	if w := l.last.Load(); w != nil && time.Now().Before(w.forgotten) {
 		return w.waited

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/ownership"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/workers"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -67,6 +68,7 @@ type Cluster struct {
 	lastSizes  lastSizes
 	chargeScan atomic.Pointer[func(ctx context.Context, tenant string, names int)] // See ChargeScansTo.
 
+	workers    workers.Pool   // workers is shared by all peers.
 	background sync.WaitGroup // background counts the goroutines that wait to close former peers' connections.
 	retired    chan struct{}  // retired is closed by Disconnect, when no operation uses a connection any more.
 }
@@ -125,6 +127,7 @@ func (c *Cluster) Disconnect() error {
 	close(c.retired)
 	c.applying.Unlock()
 	c.background.Wait()
+	c.workers.Close()
 	return c.View().close()
 }
 

@@ -4,19 +4,18 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
 
-const (
-	// mediumPage is the number of keys from which sparing a node's work is worth the risk of a second round trip.
-	mediumPage = 100
-	// largePage is the number of keys from which the majority gets more time before the other nodes are asked.
-	largePage = 256
-)
+// If every node has every key of a scan, a page asks only a majority. If those send the same versions, the versions are
+// committed, and further responses would change nothing that was acknowledged at quorum. The other nodes are asked
+// after a difference, a failure, or a delay: a hedged request (Dean and Barroso, "The Tail at Scale", 2013).
+
+// largePage is the number of keys from which the majority gets more time before the other nodes are asked.
+const largePage = 256
 
 // errSpared is the result of a node whose scan was not needed.
 var errSpared = errors.New("not asked, because a majority agrees")
@@ -24,83 +23,112 @@ var errSpared = errors.New("not asked, because a majority agrees")
 // scanFunc asks one node for a page.
 type scanFunc func(context.Context, *Peer) (coord.ScanPage, error)
 
-// hedge holds back the scans of a minority, if every node has every key of the scan. If the nodes of a majority
-// send the same versions, those versions are committed, and further pages would change nothing that was acknowledged at
-// quorum. The minority is asked after a difference, a failure, or a delay.
-type hedge struct {
-	scan     scanFunc
-	majority []*Peer
-	delay    time.Duration
-	decided  chan struct{} // decided is closed once the majority agrees, or cannot agree any more.
-
-	mu      sync.Mutex
-	page    coord.ScanPage
-	agreed  int // agreed counts the nodes that have sent page.
-	differs bool
-}
-
-// sparing wraps the scans of one page in a hedge, if all nodes are healthy replicas of every key.
-func (s *MemberScan) sparing(req *coord.ListRequest, scan scanFunc) scanFunc {
-	troubled := func(p *Peer) bool { return p.Unavailable() != nil || p.Behind.Load() || p.queries.Waited() > 0 }
-	if !s.FullyReplicated() || slices.ContainsFunc(s.Nodes, troubled) {
-		return scan
-	}
-
-	ranked := s.ranked(req)
-	h := &hedge{
-		scan: scan, majority: ranked[:coord.Majority(len(ranked))],
-		delay: s.SilentAfter / 8, decided: make(chan struct{}),
-	}
-	if req.Limit >= largePage {
-		h.delay = s.SilentAfter / 2
-	}
-	return h.ask
-}
-
-// ranked returns the nodes of a fully replicated scan, in the order in which a page prefers them.
+// ranked returns the nodes of a brief and fully replicated scan, in the order in which a page prefers them.
+// The result is nil for any other scan.
 func (s *MemberScan) ranked(req *coord.ListRequest) []*Peer {
+	if !req.Brief || !s.FullyReplicated() {
+		return nil
+	}
+
 	// Listings are spread over the nodes by their range, as reads are by their key.
-	spread := ring.Partitioner{Tenant: req.Keyspace}.Token(req.Prefix + req.Start)
-	if s.scope.span != ring.Everything() {
-		spread = s.scope.span.First
+	spread := s.scope.span.First
+	if s.scope.span == ring.Everything() {
+		spread = ring.Partitioner{Tenant: req.Keyspace}.Token(req.Prefix + req.Start)
 	}
 	peers := s.View.Natural(spread, s.scope.rf)
 	rankSources(peers)
 	return peers
 }
 
-func (h *hedge) ask(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-	if slices.Contains(h.majority, p) {
-		page, err := h.scan(ctx, p)
-		h.count(page, err)
-		return page, err
+// majority returns the nodes to ask first, given the result of ranked, or nil if all must be asked at once.
+func (s *MemberScan) majority(ranked []*Peer) []*Peer {
+	troubled := func(p *Peer) bool { return p.Unavailable() != nil || p.Behind.Load() || p.queries.Waited() > 0 }
+	if ranked == nil || s.claims || slices.ContainsFunc(s.Nodes, troubled) {
+		return nil
 	}
-	select {
-	case <-h.decided:
-		if !h.differs {
-			return coord.ScanPage{}, errSpared
+	return ranked[:coord.Majority(len(ranked))]
+}
+
+// askNodes is AskEnough for one page, but spares the nodes outside of a majority that agrees. majority may be nil.
+func (s *MemberScan) askNodes(
+	ctx context.Context, majority []*Peer, limit int, enough Enough, scan scanFunc,
+) ([]coord.ScanPage, []error) {
+	q := newInquiry(ctx, s.Nodes, scan)
+	defer q.cancel()
+	for i, p := range s.Nodes {
+		q.errs[i] = errSpared
+		if slices.Contains(majority, p) {
+			q.start(i)
 		}
-	case <-time.After(h.delay):
-	case <-ctx.Done():
 	}
-	return h.scan(ctx, p)
+	if majority != nil && awaitAgreement(q, len(majority), s.hedgeDelay(ctx, majority, limit)) {
+		return q.responses, q.errs
+	}
+
+	for i, p := range s.Nodes {
+		if !slices.Contains(majority, p) {
+			q.start(i)
+		}
+	}
+	q.awaitEnough(enough, s.SilentAfter)
+	return q.responses, q.errs
 }
 
-// count compares the response of a node of the majority with the earlier ones.
-func (h *hedge) count(page coord.ScanPage, err error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.differs {
-		return
+// hedgeDelay returns how long a page of at most limit keys waits for its majority alone.
+func (s *MemberScan) hedgeDelay(ctx context.Context, majority []*Peer, limit int) time.Duration {
+	least := s.SilentAfter / 8
+	if limit >= largePage {
+		least = s.SilentAfter / 2
 	}
-	h.differs = err != nil || (h.agreed > 0 && !slices.EqualFunc(page.Items, h.page.Items, sameVersion))
-	h.page = page
-	h.agreed++
-	if h.differs || h.agreed == len(h.majority) {
-		close(h.decided)
+
+	// If even the fastest node is slow, the cause is load, and asking more nodes would add to that.
+	usual := majority[0].pages.Waited()
+	for _, p := range majority[1:] {
+		usual = min(usual, p.pages.Waited())
 	}
+	delay := 2 * usual
+	if deadline, ok := ctx.Deadline(); ok && delay > least {
+		delay = min(delay, time.Until(deadline)/2) // The other nodes need time too.
+	}
+	return max(delay, least)
 }
 
-func sameVersion(a, b coord.ScanItem) bool {
-	return a.Position.Key == b.Position.Key && a.Head.Compare(&b.Head) == 0
+// awaitAgreement reports whether the n nodes that an inquiry has asked all send the same versions within a delay.
+// It returns as soon as one of them fails or differs.
+func awaitAgreement(q *inquiry[coord.ScanPage], n int, delay time.Duration) bool {
+	if len(q.pending) < n {
+		return false // A node has just become unavailable.
+	}
+	late := time.NewTimer(delay)
+	defer late.Stop()
+
+	var first *coord.ScanPage
+	for range n {
+		var i int
+		select {
+		case i = <-q.finished:
+		case <-late.C:
+			return false
+		}
+
+		q.record(i)
+		if q.errs[i] != nil || (first != nil && !sameVersions(first.Items, q.responses[i].Items)) {
+			return false
+		}
+		first = &q.responses[i]
+	}
+	return true
+}
+
+// sameVersions reports whether two pages have the same keys in the same versions.
+func sameVersions(a, b []coord.ScanItem) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	for i := range a {
+		if a[i].Position.Key != b[i].Position.Key || a[i].Head.Compare(&b[i].Head) != 0 {
+			return false
+		}
+	}
+	return true
 }

@@ -107,7 +107,8 @@ func (s *MemberScan) try(ctx context.Context, req coord.ListRequest) ([]ScanResp
 	share.ValueBytes = shareOf(req.ValueBytes)
 	share.MaxVisited = shareOf(req.MaxVisited)
 
-	values := s.planValues(&req)
+	ranked := s.ranked(&req)
+	values := s.planValues(&req, ranked)
 	send := func(ctx context.Context, p *Peer, req coord.ListRequest) (coord.ScanPage, error) {
 		req.ValueFilter = values.filterOf(p)
 		page, err := s.Ask(p, ctx, req)
@@ -119,24 +120,25 @@ func (s *MemberScan) try(ctx context.Context, req coord.ListRequest) ([]ScanResp
 		return fallBack.Load() || (s.View.gap(s.scope, responded) == nil && !values.awaitsSource(responded))
 	}
 	ask := func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+		began := time.Now()
 		page, err := send(ctx, p, share)
+		if err == nil && share.ForClient {
+			p.pages.Note(time.Since(began))
+		}
 		if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
 			fallBack.Store(true)
 		}
 		return page, err
 	}
-	if req.Brief && !s.claims && req.Limit >= mediumPage {
-		ask = s.sparing(&req, ask)
-	}
-	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, ask)
+	pages, errs := s.askNodes(ctx, s.majority(ranked), req.Limit, covered, ask)
 	responded = len(Succeeded(s.Nodes, errs))
 
-	var responses []ScanResponse
+	responses := make([]ScanResponse, 0, responded)
 	for i, err := range errs {
 		if s.Nodes[i] == values.source {
 			values.source.noteValues(err)
 		}
-		if errors.As(err, new(*coord.StaleRingError)) {
+		if _, stale := errors.AsType[*coord.StaleRingError](err); stale {
 			return nil, err
 		}
 		if err == nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/workers"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -17,6 +18,7 @@ type Peer struct {
 	Replica  coord.Replica
 	clock    *Clock
 	violated func(error) error // violated is Cluster.Violated, or nil.
+	workers  *workers.Pool     // workers runs the calls of AskEnough, and may be nil.
 	far      atomic.Bool       // far is set if the node is in another zone than the coordinator.
 
 	Outstanding atomic.Int64
@@ -29,6 +31,7 @@ type Peer struct {
 	// A node whose disk hangs may serve scans but no writes, or the reverse, so each has its own record of timeouts.
 	queries Lag // queries remembers timeouts of scans and other requests to several nodes (AskEnough).
 	values  Lag // values remembers timeouts of reads of listed values, which need the disk more often than heads.
+	pages   Lag // pages remembers how long the node has taken for a client's page, if it has sent one.
 	Repairs Lag // Repairs remembers timeouts of bulk writes (Offerer.Send), and of reads that wait for all replicas.
 
 	described atomic.Pointer[coord.NodeDescription] // described is the last result of Describe, or nil.

@@ -22,12 +22,13 @@ type valuePlan struct {
 	began  time.Time
 }
 
-func (s *MemberScan) planValues(req *coord.ListRequest) valuePlan {
+// planValues returns the plan for a page. ranked is the result of MemberScan.ranked.
+func (s *MemberScan) planValues(req *coord.ListRequest, ranked []*Peer) valuePlan {
 	switch {
 	case req.ValueBytes == 0 || !req.Brief || s.scope.rf == 1:
 		return valuePlan{others: coord.AllValues}
-	case s.FullyReplicated():
-		return valuePlan{source: s.ranked(req)[0], others: coord.NoValues, began: time.Now()}
+	case ranked != nil:
+		return valuePlan{source: ranked[0], others: coord.NoValues, began: time.Now()}
 	}
 	return valuePlan{others: coord.CheapValues}
 }

@@ -90,7 +90,7 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 			closeNew(peers, old)
 			return fmt.Errorf("open storage node %s at %s: %w", n.ID, n.Address(), err)
 		}
-		peers[n.ID] = &Peer{Node: n, Replica: replica, clock: c.Clock, violated: c.Violated}
+		peers[n.ID] = &Peer{Node: n, Replica: replica, clock: c.Clock, violated: c.Violated, workers: &c.workers}
 		c.note(peers[n.ID], &n)
 	}
 

@@ -320,6 +320,9 @@ func (l *listing) unsettled(found []cluster.FoundKey, now time.Time) (keys []*cl
 
 // settle gives each key the version that a quorum read finds. Only a lease keeps a value.
 func (l *listing) settle(ctx context.Context, keys []*cluster.FoundKey) error {
+	if len(keys) == 0 {
+		return nil
+	}
 	read := make([]coord.KeyVersion, len(keys))
 	for i, key := range keys {
 		read[i] = coord.KeyVersion{Key: key.Key, Undecided: true}
@@ -347,6 +350,7 @@ const maxListedBytes = 512 << 10
 // add adds the live entries of a scan, as far as there is room. The result is the position after which the listing
 // continues, or nil at the end of the listing.
 func (l *listing) add(scan *scanResult, order coord.Order) *coord.Position {
+	l.grow(min(len(scan.found), l.room))
 	for i := range scan.found {
 		key := &scan.found[i]
 		if l.folders.inListed(key.Key) {
@@ -392,6 +396,23 @@ func (l *listing) add(scan *scanResult, order coord.Order) *coord.Position {
 		}
 	}
 	return scan.next
+}
+
+// grow makes room in the page for n more keys, so that each of its columns is allocated once.
+func (l *listing) grow(n int) {
+	if l.Leases || l.Delimiter != "" {
+		return // Few entries of such a page may be keys.
+	}
+	page := &l.page
+	page.Keys = slices.Grow(page.Keys, n)
+	page.Types = slices.Grow(page.Types, n)
+	page.Expiring = slices.Grow(page.Expiring, n)
+	if l.Values {
+		page.Values = slices.Grow(page.Values, n)
+	}
+	if l.Metadata {
+		page.Metadata = slices.Grow(page.Metadata, n)
+	}
 }
 
 // addKey appends a key to the page, with its value and metadata where the page can have them.
