@@ -10,7 +10,6 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
@@ -32,7 +31,7 @@ type callResult struct {
 	Status       int      `json:"status,omitempty" doc:"the HTTP status of error"`
 	Version      string   `json:"version,omitempty" doc:"with CONDITION_NOT_MET: the current version"`
 	Value        []byte   `json:"value,omitzero"`
-	ValueOmitted bool     `json:"value_omitted,omitempty" doc:"the value has more than 64 KiB: get it separately"`
+	ValueOmitted bool     `json:"value_omitted,omitempty" doc:"the value has more than 64 KiB, or the page more than 256 KiB: get it separately"`
 	ExpiresAtMs  int64    `json:"expires_at_ms,omitempty"`
 	UpdatedAt    int64    `json:"updated_at,omitempty" doc:"of the last write, in milliseconds since 1970"`
 	Type         string   `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string"`
@@ -41,6 +40,7 @@ type callResult struct {
 
 	Transaction *transactOutputBody  `json:"transaction,omitempty"`
 	Increment   *incrementOutputBody `json:"increment,omitempty"`
+	Page        *listOutputBody      `json:"page,omitempty" doc:"of a listing: at most 128 keys"`
 }
 
 // gather adds the routes on which unrelated calls share a request. Each route has its own path, so that a coordinator
@@ -107,9 +107,7 @@ func (g *gathering) run(ctx context.Context) error {
 		o.Source = request.Source
 		o.Caller = request.Caller
 		o.Began = now
-		// A small transaction never waits in start, and is decoded here so that a request decodes one at a time.
-		// A large one waits for the tenant's turn.
-		if len(c.Transaction) > coord.CheapBytes || (c.Transaction == nil && g.gate.Limiter().MayWait(c.Tenant)) {
+		if c.mayWait(g.gate.Limiter()) {
 			go o.startOrReject(ctx, c)
 		} else {
 			o.startOrReject(ctx, c)
@@ -154,6 +152,7 @@ type gathered struct {
 	gathering *gathering
 	index     int
 	program   *steps.Program // program is nil except in a transaction.
+	listing   *entry.Listing // listing is nil except in a listing.
 	held      int            // held is the size of a transaction's response, which counts as the tenant's memory.
 	account   limit.Account  // account is charged for held.
 }
@@ -196,6 +195,13 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 		}
 		r.Timeout = o.timeout(ctx, c)
 		g.gate.StartIncrement(ctx, &o.Operation, r, by, c.Traceparent, o)
+		return nil
+	}
+	if o.Method == entry.ListKeys {
+		o.listing = &entry.Listing{
+			Range: c.keysOf(c.Tenant), PageSize: c.PageSize, Timeout: o.timeout(ctx, c), Traceparent: c.Traceparent,
+		}
+		g.gate.StartListing(ctx, &o.Operation, o.listing, o)
 		return nil
 	}
 	r, err := c.keyRequest()
@@ -248,6 +254,8 @@ func (o *gathered) result() (r *callResult) {
 		r.Increment = new(incrementBody(o.Number, &o.Write))
 	case o.Omitted:
 		r.ValueOmitted = true
+	case o.listing != nil:
+		r.Page = new(listBody(&o.listing.Page, o.listing.NextToken))
 	case o.Method == entry.ReadKey:
 		r.Value = notNull(o.Read.Value)
 		r.Type = entry.TypeName(o.Read.Type)

@@ -7,9 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/strictjson"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // maxCalls and maxGatherBytes limit a request of gathered calls.
@@ -39,7 +41,7 @@ type sharedInput struct {
 // because the attempts of one call may take different routes.
 type gatheredCall struct {
 	Tenant      string `json:"tenant_id,omitempty" doc:"required, unless the path names the tenant"`
-	Op          string `json:"op" enum:"get,put,delete,transact,increment"`
+	Op          string `json:"op" enum:"get,put,delete,transact,increment,list"`
 	TimeoutMs   uint32 `json:"timeout_ms,omitempty" doc:"as the header PairDB-Timeout-Ms"`
 	Traceparent string `json:"traceparent,omitempty"`
 
@@ -58,6 +60,8 @@ type gatheredCall struct {
 
 	Transaction json.RawMessage `json:"transaction,omitempty" doc:"the body of a request to /transactions"`
 	Increment   json.RawMessage `json:"increment,omitempty" doc:"the body of a request to /increments"`
+
+	PageQuery // PageQuery is for a listing.
 }
 
 // nonEmpty is a safeguard that is either left out or has a value, so that a failed read cannot drop a condition.
@@ -133,13 +137,26 @@ func (c *gatheredCall) method() (*entry.Method, error) {
 	case "increment":
 		method = entry.IncrementKey
 		valid = !changes && c.Key == "" && c.Consistency == ""
+	case "list":
+		method = entry.ListKeys
+		valid = !changes && c.Key == "" && c.Consistency == ""
 	}
+	valid = valid && (c.PageQuery == PageQuery{} || method == entry.ListKeys)
 	valid = valid && (c.Transaction != nil) == (method == entry.Transact)
 	valid = valid && (c.Increment != nil) == (method == entry.IncrementKey)
 	if !valid {
 		return method, check.Invalid("op %.20q is unknown, lacks a field, or has a field of another op", c.Op)
 	}
 	return method, nil
+}
+
+// mayWait reports whether starting the call may block. A small transaction never does, and is decoded in turn with
+// the others so that a request decodes one at a time. A large one waits for the tenant's turn.
+func (c *gatheredCall) mayWait(limiter *limit.Limiter) bool {
+	if c.Transaction != nil {
+		return len(c.Transaction) > coord.CheapBytes
+	}
+	return c.Op != "list" && limiter.MayWait(c.Tenant)
 }
 
 // message returns a transaction or an increment as the input of its single route.

@@ -113,7 +113,7 @@ func (s *service) values(api huma.API) {
 		"Delete a value", http.StatusNoContent),
 		served(s, entry.DeleteKey.Name, s.delete))
 	huma.Register(api, route("list-keys", http.MethodGet, "/v1/tenants/{tenant}/keys", "List keys", 0),
-		served(s, "ListKeys", s.list))
+		served(s, entry.ListKeys.Name, s.list))
 
 	// Huma cannot derive the following details of the OpenAPI document from the types.
 	described := api.OpenAPI().Paths[valuePath]
@@ -207,17 +207,30 @@ func (in *ChangeInput) request() (*entry.KeyRequest, error) {
 
 type listInput struct {
 	TenantInput
-	Prefix        string `query:"prefix"`
-	Start         string `query:"start" doc:"the lowest key to list, in the order of bytes"`
-	End           string `query:"end" doc:"only keys below this one; empty: no limit"`
-	Reverse       bool   `query:"reverse" doc:"list the same range from its end"`
-	PageSize      int32  `query:"page_size" doc:"1 to 1000; default 100"`
-	PageToken     string `query:"page_token" doc:"next_page_token of the page before"`
-	IncludeValues bool   `query:"include_values" doc:"large values make a page shorter"`
+	PageQuery
+}
 
-	Delimiter       string `query:"delimiter" doc:"keys that contain it after the prefix are listed as folders"`
-	After           string `query:"after" doc:"only keys and folders after this name, in the listing's direction"`
-	IncludeMetadata bool   `query:"include_metadata" doc:"the version, size, expiry and time of the last write"`
+// PageQuery selects a page of keys, in the query of a request or in a gathered call.
+type PageQuery struct {
+	Prefix        string `query:"prefix" json:"prefix,omitempty"`
+	Start         string `query:"start" json:"start,omitempty" doc:"the lowest key to list, in the order of bytes"`
+	End           string `query:"end" json:"end,omitempty" doc:"only keys below this one; empty: no limit"`
+	Reverse       bool   `query:"reverse" json:"reverse,omitempty" doc:"list the same range from its end"`
+	PageSize      int32  `query:"page_size" json:"page_size,omitempty" doc:"1 to 1000; default 100"`
+	PageToken     string `query:"page_token" json:"page_token,omitempty" doc:"next_page_token of the page before"`
+	IncludeValues bool   `query:"include_values" json:"include_values,omitempty" doc:"large values make a page shorter"`
+
+	Delimiter       string `query:"delimiter" json:"delimiter,omitempty" doc:"keys that contain it after the prefix are listed as folders"`
+	After           string `query:"after" json:"after,omitempty" doc:"only keys and folders after this name, in the listing's direction"`
+	IncludeMetadata bool   `query:"include_metadata" json:"include_metadata,omitempty" doc:"the version, size, expiry and time of the last write"`
+}
+
+// keysOf returns the keys of a tenant that the query selects.
+func (q *PageQuery) keysOf(tenant string) listing.Range {
+	return listing.Range{
+		Tenant: tenant, Prefix: q.Prefix, Start: q.Start, End: q.End, Reverse: q.Reverse, Token: q.PageToken,
+		Values: q.IncludeValues, Metadata: q.IncludeMetadata, Delimiter: q.Delimiter, After: q.After,
+	}
 }
 
 type keyMetadata struct {
@@ -227,45 +240,49 @@ type keyMetadata struct {
 	UpdatedAt   int64  `json:"updated_at" doc:"of the last write, in milliseconds since 1970"`
 }
 
-type listOutput struct {
-	Body struct {
-		Keys          []string `json:"keys"`
-		Values        [][]byte `json:"values,omitempty" doc:"with include_values: in the order of keys"`
-		Types         []string `json:"types,omitempty" doc:"of the values: string, hash, set, zset or list; absent if all are strings. The value of a collection is its members as JSON."`
-		NextPageToken string   `json:"next_page_token,omitempty" doc:"absent on the last page"`
-		Ordered       bool     `json:"ordered" doc:"the keys are in the order of bytes; false while the nodes build their index"`
+type listOutput struct{ Body listOutputBody }
 
-		Prefixes []string      `json:"prefixes,omitempty" doc:"with delimiter: the folders, each with its delimiter"`
-		Metadata []keyMetadata `json:"metadata,omitempty" doc:"with include_metadata: in the order of keys"`
-	}
+type listOutputBody struct {
+	Keys          []string `json:"keys"`
+	Values        [][]byte `json:"values,omitempty" doc:"with include_values: in the order of keys"`
+	Types         []string `json:"types,omitempty" doc:"of the values: string, hash, set, zset or list; absent if all are strings. The value of a collection is its members as JSON."`
+	NextPageToken string   `json:"next_page_token,omitempty" doc:"absent on the last page"`
+	Ordered       bool     `json:"ordered" doc:"the keys are in the order of bytes; false while the nodes build their index"`
+
+	Prefixes []string      `json:"prefixes,omitempty" doc:"with delimiter: the folders, each with its delimiter"`
+	Metadata []keyMetadata `json:"metadata,omitempty" doc:"with include_metadata: in the order of keys"`
 }
 
 // list returns a page of keys.
 func (s *service) list(ctx context.Context, in *listInput, out *listOutput) error {
-	page, next, err := s.gate.Listings.Page(ctx, listing.Range{
-		Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse,
-		Token: in.PageToken, Values: in.IncludeValues,
-		Metadata: in.IncludeMetadata, Delimiter: in.Delimiter, After: in.After,
-	}, in.PageSize)
+	page, next, err := s.gate.Listings.Page(ctx, in.keysOf(in.Tenant), in.PageSize)
 	if err != nil {
 		return err
 	}
-	out.Body.Keys = append([]string{}, page.Keys...)
-	out.Body.NextPageToken = next
-	out.Body.Ordered = page.Ordered
-	out.Body.Prefixes = page.Prefixes
-	for _, m := range page.Metadata {
-		out.Body.Metadata = append(out.Body.Metadata, keyMetadata{
+	out.Body = listBody(&page, next)
+	return nil
+}
+
+func listBody(page *coord.KeysPage, next string) listOutputBody {
+	body := listOutputBody{
+		Keys: page.Keys, NextPageToken: next, Ordered: page.Ordered, Prefixes: page.Prefixes,
+		Values: make([][]byte, len(page.Values)), Metadata: make([]keyMetadata, len(page.Metadata)),
+	}
+	if body.Keys == nil {
+		body.Keys = []string{} // A nil slice would be encoded as null.
+	}
+	for i, m := range page.Metadata {
+		body.Metadata[i] = keyMetadata{
 			Version: m.Change.String(), Size: m.Size, ExpiresAtMs: entry.Milliseconds(m.Expires),
 			UpdatedAt: entry.Milliseconds(m.Change.Timestamp),
-		})
-	}
-	typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })
-	for _, v := range page.Values {
-		out.Body.Values = append(out.Body.Values, notNull(v.Value))
-		if typed {
-			out.Body.Types = append(out.Body.Types, page.Types[v.Index].String())
 		}
 	}
-	return nil
+	typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })
+	for i, v := range page.Values {
+		body.Values[i] = notNull(v.Value)
+		if typed {
+			body.Types = append(body.Types, page.Types[v.Index].String())
+		}
+	}
+	return body
 }

@@ -39,6 +39,7 @@ type callResult struct {
 	Increment struct {
 		Duplicate bool `json:"is_duplicate"`
 	}
+	Page listedPage
 	took time.Duration
 }
 
@@ -160,6 +161,7 @@ func TestGatheredCallsIgnoreNothing(t *testing.T) {
 		for _, r := range c.gather(`{"key":"k"}`, `{"op":"put","key":"k"}`, `{"op":"get","key":"k","if_match":"*"}`,
 			put+`,"ttl_ms":0}`, put+`,"if_match":"bare"}`, put+`,"transaction":{}}`, `{"op":"transact"}`,
 			put+`,"stamp_ms":1}`, `{"op":"transact","stamp_ms":1,"transaction":`+addOne+`}`,
+			`{"op":"list","key":"k"}`, `{"op":"get","key":"k","prefix":"k"}`, `{"op":"list","page_size":-1}`,
 			`{"op":"increment"}`, put+`,"increment":{}}`, `{"op":"increment","key":"k","increment":{"key":"n"}}`,
 			`{"op":"transact","if_match":"*","transaction":`+addOne+`}`) {
 			if r.Status != 400 {
@@ -191,9 +193,11 @@ func TestGatheredCallsContinueTheirOwnTraces(t *testing.T) {
 		seen := new(parents)
 		s := newSite(t, c, c.Engine(), settings{Options: entry.Options{Tracing: seen}})
 		connectHTTP(s, "").(*httpClient).gather(`{"op":"get","key":"k","traceparent":"a"}`,
-			`{"op":"delete","key":"k","traceparent":"b"}`,
+			`{"op":"delete","key":"k","traceparent":"b"}`, `{"op":"list","traceparent":"d"}`,
 			`{"op":"transact","traceparent":"c","transaction":`+addOne+`}`)
-		for method, want := range map[string]string{"ReadKeyValue": "a", "DeleteKeyValue": "b", "Transact": "c"} {
+		for method, want := range map[string]string{
+			"ReadKeyValue": "a", "DeleteKeyValue": "b", "Transact": "c", "ListKeys": "d",
+		} {
 			if got, _ := seen.Load(method); got != want {
 				t.Errorf("the parent of %s is %v, want %s", method, got, want)
 			}

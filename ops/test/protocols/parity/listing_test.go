@@ -38,6 +38,10 @@ type lister interface {
 func (c *grpcClient) page(r *pb.ListKeysRequest) (listedPage, result) {
 	r.TenantId = cluster.Tenant
 	a, err := c.stub.ListKeys(c.ctx, r)
+	return c.pageOf(a), grpcResult(err)
+}
+
+func (c *grpcClient) pageOf(a *pb.ListKeysResponse) listedPage {
 	page := listedPage{Keys: a.GetKeys(), Next: a.GetNextPageToken(), Ordered: a.GetOrdered()}
 	page.Prefixes = a.GetPrefixes()
 	page.Metadata = a.GetMetadata()
@@ -48,7 +52,7 @@ func (c *grpcClient) page(r *pb.ListKeysRequest) (listedPage, result) {
 		page.Values = append(page.Values, append([]byte{}, v.Value...))
 		page.Types = append(page.Types, v.Type)
 	}
-	return page, grpcResult(err)
+	return page
 }
 
 func (c *httpClient) page(r *pb.ListKeysRequest) (page listedPage, _ result) {

@@ -19,6 +19,7 @@ const (
 	sharedPath = "/v1/batch/calls"
 	sharedGet  = `"op":"get","key":"k"`
 	sharedPut  = `"op":"put","key":"k","value":""`
+	sharedList = `"op":"list"`
 	sharedAdd  = `"op":"transact","transaction":` + addOne
 )
 
@@ -71,13 +72,19 @@ func TestSharedCallsAreAuthorizedOneByOne(t *testing.T) {
 			callOf("absent", sharedGet):       "TENANT_NOT_FOUND",
 			callOf("", sharedGet):             "INVALID_REQUEST",
 			callOf("", sharedAdd):             "INVALID_REQUEST",
+
+			callOf("b", sharedList):            "",
+			callOf(cluster.Tenant, sharedList): "FORBIDDEN",
+			callOf("absent", sharedList):       "TENANT_NOT_FOUND",
+			callOf("", sharedList):             "INVALID_REQUEST",
 		})
 
 		s.verifier.Obey(revokedTenant("a"))
 		c.expectShared(map[string]string{
-			callOf("a", sharedGet): "UNAUTHENTICATED",
-			callOf("a", sharedAdd): "UNAUTHENTICATED",
-			callOf("b", sharedGet): "KEY_NOT_FOUND",
+			callOf("a", sharedGet):  "UNAUTHENTICATED",
+			callOf("a", sharedAdd):  "UNAUTHENTICATED",
+			callOf("a", sharedList): "UNAUTHENTICATED",
+			callOf("b", sharedGet):  "KEY_NOT_FOUND",
 		})
 	})
 }
