@@ -1,6 +1,7 @@
 """Concurrent calls of AsyncClient share a request."""
 
 import asyncio
+import re
 import socket
 import time
 
@@ -26,6 +27,28 @@ def test_calls_share_a_request(relay: Relay, tenant: str) -> None:
             assert relay.take(ROUTE) == [b"batch/calls"] * 2
             await asyncio.gather(*(db.put(str(i), bytes(60_000)) for i in range(18)))
             assert max(map(int, relay.take(rb"Content-Length: (\d+)"))) < 1 << 20
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("version", [b"4", b"5"])
+def test_short_listings_share_a_request_after_the_upgrade(relay: Relay, tenant: str, version: bytes) -> None:
+    relay.responses = lambda data: re.sub(rb"(?i)(cluster-version: )\d", rb"\g<1>" + version, data)
+
+    async def main() -> None:
+        async with AsyncClient(relay.address, tenant=tenant) as db:
+
+            async def values(start: str) -> list[int]:
+                return [len(entry.value) async for entry in db.range(start=start, limit=10)]
+
+            await db.put("a", b"1")
+            relay.take(ROUTE)
+            listed, stat = await asyncio.gather(values("a"), db.stat("a"))
+            assert (listed, stat and stat.size) == ([1], 1)
+            assert relay.take(ROUTE) == ([b"batch/calls"] if version == b"5" else [b"keys"] * 2)
+
+            await db.put("large", bytes(300_000))
+            assert list(await asyncio.gather(values("a"), values("large"))) == [[1, 300_000], [300_000]]
 
     asyncio.run(main())
 

@@ -132,7 +132,7 @@ export async function increment(transport: Transport, step: Increment, options: 
         return await incrementAlone(transport, step.increment, fields, rest());
       } catch (error) {
         if (!hasReason(error, "INVALID_REQUEST")) throw error;
-        transport.doubtIncrements(); // The cluster may have been restored with a release that lacks the route.
+        transport.doubtUpgrade(); // The cluster may have been restored with a release that lacks the route.
         if (error.outcome !== "not_applied" || (await hasIncrements(transport, step.increment, rest()))) throw error;
       }
     }
@@ -156,11 +156,11 @@ function incrementAlone(transport: Transport, key: string, fields: Encoded, opti
 async function hasIncrements(transport: Transport, key: string, options: WriteOptions): Promise<boolean> {
   try {
     // Any response tells the cluster version.
-    if (!transport.hasIncrements) await get(transport, key, { ...options, consistency: "one" });
+    if (!transport.upgraded) await get(transport, key, { ...options, consistency: "one" });
   } catch (error) {
     throw error instanceof PairDBError ? amend(error, { outcome: "not_applied" }) : error;
   }
-  return transport.hasIncrements;
+  return transport.upgraded;
 }
 
 /**

@@ -14,8 +14,8 @@ import { Stamps } from "./stamps.js";
 /** An idle connection lasts almost until the coordinator closes it, after 2 minutes. TCP probes it meanwhile. */
 const POOL = { keepAlive: true, keepAliveMsecs: 15_000, timeout: 110_000 };
 
-/** From this cluster version on, every coordinator has the route for increments. */
-const INCREMENTS_VERSION = 5;
+/** From this cluster version on, every coordinator has the route for increments, and gathers listings. */
+const UPGRADED_VERSION = 5;
 
 type Outgoing = { method: string; headers: Record<string, string>; body: Uint8Array | undefined };
 
@@ -25,8 +25,8 @@ type Outgoing = { method: string; headers: Record<string, string>; body: Uint8Ar
  */
 export class Connections {
   readonly stamps = new Stamps();
-  /** Whether a response has shown that every coordinator has the route for increments. */
-  hasIncrements = false;
+  /** Whether a response has shown that the cluster has `UPGRADED_VERSION`. */
+  upgraded = false;
   readonly #fetch: ClientOptions["fetch"];
   readonly #agents: { plain: http.Agent; secure: https.Agent } | undefined;
 
@@ -58,7 +58,7 @@ export class Connections {
     const response = await this.#request(to, url, outgoing, scope);
     const { status, header } = response;
     to.hasResponded = true;
-    this.hasIncrements ||= Number(header("pairdb-cluster-version")) >= INCREMENTS_VERSION;
+    this.upgraded ||= Number(header("pairdb-cluster-version")) >= UPGRADED_VERSION;
     if (message.stream !== "text/event-stream") this.stamps.observe(Number(header("pairdb-time-ms")), status, sent);
     if (message.stream && status < 300) {
       if (header("content-type")?.startsWith(message.stream)) return response as Reply;

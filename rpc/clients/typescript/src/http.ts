@@ -58,6 +58,7 @@ export interface Reply extends EntryBody, Partial<Incoming> {
   is_duplicate?: boolean;
   transaction?: unknown;
   increment?: unknown;
+  page?: unknown;
   follow?: string;
   error?: ErrorBody;
 }
@@ -131,8 +132,8 @@ export function replyOf(response: Incoming, body: Buffer): Reply {
   };
 }
 
-export function readJson<T>({ transaction, increment, value }: Reply): T {
-  return (transaction ?? increment ?? JSON.parse(String(value))) as T;
+export function readJson<T>({ transaction, increment, page, value }: Reply): T {
+  return (transaction ?? increment ?? page ?? JSON.parse(String(value))) as T;
 }
 
 /** Throws unless a reply has a version. A proxy's page may have the status 200, too. */

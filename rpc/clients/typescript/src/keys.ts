@@ -74,6 +74,8 @@ interface Page {
 const FIRST_PAGE_SIZE = 16;
 const PAGE_GROWTH = 8;
 const PAGE_SIZE = 1000;
+/** The largest page that a shared request returns. */
+const SHORT_PAGE_SIZE = 128;
 /** The key goes into the query, because libraries and proxies rewrite the paths of keys such as `..`. */
 const PATH = "keys/";
 
@@ -113,7 +115,11 @@ export async function* list(
   for (let left = limit; left > 0; size = Math.min(PAGE_GROWTH * size, PAGE_SIZE, left)) {
     const query = { prefix, start, end, reverse, after, delimiter, ...include, page_size: size, page_token };
     const subject = prefix || start || "";
-    const page = await transport.send({ method: "GET", path: "keys", query, subject, read: readJson<Page> }, options);
+    // A listing that needs further pages is long or has large values, and a shared request would cut its pages short.
+    const short = transport.upgraded && !page_token && size <= SHORT_PAGE_SIZE;
+    const call = short ? () => ({ op: "list", ...query }) : undefined;
+    const read = readJson<Page>;
+    const page: Page = await transport.send({ method: "GET", path: "keys", query, subject, call, read }, options);
     const rows = rowsOf(page, reverse);
     yield* rows;
     left -= rows.length;

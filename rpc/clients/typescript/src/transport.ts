@@ -98,13 +98,14 @@ export class Transport {
     return this.#pool.turns;
   }
 
-  get hasIncrements(): boolean {
-    return this.#pool.connections.hasIncrements;
+  /** Whether every coordinator is known to have the route for increments, and to gather listings. */
+  get upgraded(): boolean {
+    return this.#pool.connections.upgraded;
   }
 
-  /** Makes `hasIncrements` false until the next response shows the route again. */
-  doubtIncrements(): void {
-    this.#pool.connections.hasIncrements = false;
+  /** Makes `upgraded` false until the next response shows the cluster's version again. */
+  doubtUpgrade(): void {
+    this.#pool.connections.upgraded = false;
   }
 
   /** Returns a name for a key that no key of another tenant has. */

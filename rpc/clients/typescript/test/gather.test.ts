@@ -4,7 +4,7 @@ import test from "node:test";
 import { context, propagation, SpanStatusCode, trace } from "@opentelemetry/api";
 import { HttpInstrumentation } from "@opentelemetry/instrumentation-http";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
-import { cluster, Link, proxied, type Seen } from "./support.js";
+import { cluster, collect, Link, proxied, type Seen } from "./support.js";
 
 const db = cluster.client;
 const isShared = ({ url }: Seen) => url.includes("batch/calls");
@@ -34,6 +34,36 @@ test("concurrent calls of all kinds share a request, and a lone call has its own
     assert.rejects(client.get(""), { reason: "INVALID_REQUEST" }),
   ]);
   assert.deepEqual([entry?.text(), sum, seen.map(isShared)], ["1", 1n, [false, true]]);
+});
+
+test("short listings share a request, unless the cluster may have an older coordinator", async () => {
+  let version = "4";
+  const { client, seen } = proxied(async (pass) => {
+    const { body, status, headers } = await pass();
+    return new Response(body, {
+      status,
+      headers: { ...Object.fromEntries(headers), "pairdb-cluster-version": version },
+    });
+  });
+  for (const expected of [[false, false, false], [true]]) {
+    await client.put("a", "1");
+    seen.length = 0;
+    const [keys, stat] = await Promise.all([collect(client.keys({ limit: 10 })), client.stat("a"), client.get("a")]);
+    assert.deepEqual([keys, stat?.size, seen.map(isShared)], [["a"], 1, expected]);
+    version = "5";
+  }
+});
+
+test("a gathered listing of large values continues alone", async () => {
+  await db.putMany(["a", "b", "c"].map((key) => [key, new Uint8Array(key === "b" ? 300_000 : 1)]));
+  const lists = await Promise.all(["a", "b"].map((start) => collect(db.range({ start, end: "d" }))));
+  assert.deepEqual(
+    lists.map((entries) => entries.map(({ bytes }) => bytes.length)),
+    [
+      [1, 300_000, 1],
+      [300_000, 1],
+    ],
+  );
 });
 
 test("a blocked call holds up no other, and ends alone", async () => {

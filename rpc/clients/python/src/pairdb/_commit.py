@@ -318,7 +318,7 @@ async def increment(
                 return await _increment_alone(session, key, fields | {"idempotency_key": idempotency_key}, due)
             except InvalidRequest as error:
                 # The cluster may have been restored with a release that lacks the route.
-                session.pool.has_increments = False
+                session.pool.upgraded = False
                 if error.outcome != "not_applied" or await _has_increments(session, key, due):
                     raise
         timeout = _time_left(due)
@@ -332,13 +332,13 @@ async def increment(
 
 async def _has_increments(session: Session, key: str, due: float) -> bool:
     """Report whether every coordinator has the route for increments. A no is not remembered, as upgrades finish."""
-    if not session.pool.has_increments:
+    if not session.pool.upgraded:
         try:
             await read(session, key, "one", due)  # Any response tells the cluster version.
         except PairDBError as error:
             error.outcome = "not_applied"
             raise
-    return session.pool.has_increments
+    return session.pool.upgraded
 
 
 async def _increment_alone(session: Session, key: str, fields: dict[str, object], due: float) -> int:

@@ -146,7 +146,8 @@ class Gatherer:
 
 
 def _encode(request: Request) -> bytes:
-    fields = {"op": request.method.lower(), "traceparent": request.headers.get("traceparent"), **request.fields}
+    op = "list" if request.short_listing else request.method.lower()
+    fields = {"op": op, "traceparent": request.headers.get("traceparent"), **request.fields}
     call: dict[str, object] = {name: value for name, value in fields.items() if value}
     if request.path in _MESSAGES:
         op, field = _MESSAGES[request.path]
@@ -167,5 +168,5 @@ def _decode(result: dict[str, Any], shared: Response) -> Response | Alone:
     headers |= {name: shared.headers.get(name, "") for name in ("pairdb-time-ms", "pairdb-cluster-version")}
     if "error" in result:
         return Response(result["status"], headers, parsed=result["error"])
-    parsed = result.get("transaction") or result.get("increment")
+    parsed = result.get("transaction") or result.get("increment") or result.get("page")
     return Response(204, headers, b64decode(result.get("value", "")), parsed=parsed)

@@ -53,6 +53,8 @@ class Request:
     """The keys for which the request follows reports of contention."""
     subject: str | None = None
     """A key or prefix that the request uses. Without one, the request cannot start a comparison of coordinators."""
+    short_listing: bool = False
+    """Whether the request is for a page of keys that may share a request with other calls."""
     streams: str = ""
     """The content type of a response that is read as a Stream."""
     wait: float = 0

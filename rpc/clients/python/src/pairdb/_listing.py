@@ -16,6 +16,8 @@ from ._session import Session
 from ._transact import transact
 
 _FIRST_PAGE_SIZE, _PAGE_GROWTH, _PAGE_SIZE = 16, 8, 1000
+_SHORT_PAGE_SIZE = 128
+"""The largest page that a shared request returns."""
 _Item = Callable[[str, Any], T]
 
 
@@ -173,6 +175,8 @@ async def _list(
     while left > 0:
         page = {**query, "page_size": int(min(left, size)), "page_token": token}
         request = Request("GET", "keys", page, subject=str(page.get("prefix") or page.get("start") or ""))
+        # A listing that needs further pages is long or has large values. A shared request would cut its pages short.
+        request.short_listing = session.pool.upgraded and not token and size <= _SHORT_PAGE_SIZE
         entries, token = await session.call(request, session.due(timeout), parse)
         for entry in entries:
             yield entry

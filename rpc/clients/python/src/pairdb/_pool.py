@@ -83,8 +83,8 @@ class Pool:
         self.clock = ClusterClock()
         self.comparisons = Comparisons()
         self.contended = ContendedKeys()
-        self.has_increments = False
-        """Whether a response has shown that every coordinator has the route for increments."""
+        self.upgraded = False
+        """Whether a response has shown that every coordinator has the route for increments, and gathers listings."""
         self.closed = False
         self._locals: dict[tuple[int, Hashable], Local] = {}
 

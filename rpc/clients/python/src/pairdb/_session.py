@@ -37,7 +37,7 @@ Consistency = Literal["one", "quorum", "all"]
 
 log = logging.getLogger("pairdb")
 
-_INCREMENTS_VERSION = 5  # From this cluster version on, every coordinator has the route for increments.
+_UPGRADED_VERSION = 5  # From this cluster version on, every coordinator has increments, and gathers listings.
 _MAX_PATIENCE_SECONDS = 3
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
 
@@ -151,7 +151,8 @@ class Session:
         tokens = self.pool.tokens
         credential = tokens.current
         calls_at_rejection: int | None = None
-        gather = local.driver.gathers and request.path in ("keys/", "transactions", "increments")
+        shareable = request.path in ("keys/", "transactions", "increments") or request.short_listing
+        gather = local.driver.gathers and shareable
         contended = self.pool.contended
         follow = contended.follow(request.tenant, request.contends) if request.contends else None
         urgent = request.streams or (request.path == "leases/" and request.writes)
@@ -262,8 +263,8 @@ class Session:
             if not request.streams:
                 self.pool.clock.observe(response.headers.get("pairdb-time-ms", ""), response.status < 300, request.sent)
             version = response.headers.get("pairdb-cluster-version", "")
-            if version.isdecimal() and int(version) >= _INCREMENTS_VERSION:
-                self.pool.has_increments = True
+            if version.isdecimal() and int(version) >= _UPGRADED_VERSION:
+                self.pool.upgraded = True
             if "pairdb-follow" in response.headers:
                 self.pool.contended.report(request.tenant, request.contends, response.headers["pairdb-follow"])
             result = await response.read(address, receive)
