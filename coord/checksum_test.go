@@ -95,3 +95,24 @@ func BenchmarkVersionSum(b *testing.B) {
 	}
 	_ = sum
 }
+
+func TestDigestDependsOnAllThatAListingUses(t *testing.T) {
+	seen := map[Digest]string{0: "no item"}
+	for name, change := range map[string]func(*ScanItem){
+		"nothing":     func(*ScanItem) {},
+		"key":         func(item *ScanItem) { item.Position.Key = "other" },
+		"timestamp":   func(item *ScanItem) { item.Head.Timestamp++ },
+		"writer":      func(item *ScanItem) { item.Head.Writer.Incarnation++ },
+		"stripped":    func(item *ScanItem) { item.Head.Stripped = true },
+		"decided":     func(item *ScanItem) { item.Decided = true },
+		"ends folder": func(item *ScanItem) { item.EndsFolder = true },
+	} {
+		item := ScanItem{Position: Position{Key: "k"}, Head: Head{Timestamp: 1, Writer: Writer{ID: "c1"}}}
+		page := ScanPage{Items: []ScanItem{item, item}}
+		change(&page.Items[0])
+		if other, same := seen[page.Sum()]; same {
+			t.Errorf("a change of %s has the digest of %s", name, other)
+		}
+		seen[page.Sum()] = name
+	}
+}

@@ -89,6 +89,8 @@ type ListRequest struct {
 	Brief bool
 	// Delimiter lets a brief listing leave out the rest of a folder (see Folder) after the folder's first live key.
 	Delimiter string
+	// Digest lets a brief listing respond with ScanPage.Digest instead of its items.
+	Digest bool
 
 	After       *Position
 	Limit       int
@@ -199,6 +201,8 @@ const MaxScanPage = 10_000
 // ScanPage is a part of the keys that a call asks for, in order.
 type ScanPage struct {
 	Items []ScanItem
+	// Digest stands for Items, which is then empty (see ListRequest.Digest). Digest is 0 if Items is complete.
+	Digest Digest
 	// Next is the position after which the next page begins, or nil at the end. A replica limits the work for a page,
 	// so Next may be beyond the last item, and a page may be empty before the end.
 	Next *Position
@@ -212,6 +216,33 @@ type ScanPage struct {
 	Visited int
 	// ReadBytes is the size of the records that the node has visited in the order of tokens.
 	ReadBytes int64
+}
+
+// Digest is a hash of the items of a brief listing, without their values. If two nodes have the same Digest, either
+// page would give the same listing, except with a probability of about 2^-64. A page without items has the Digest 0.
+type Digest uint64
+
+// With returns the digest of a page that has one more item.
+func (d Digest) With(item *ScanItem) Digest {
+	// Nodes with the same version can still differ in these flags.
+	var flags uint64
+	for _, set := range [...]bool{item.Head.Stripped, item.Decided, item.EndsFolder} {
+		flags <<= 1
+		if set {
+			flags |= 1
+		}
+	}
+	sum := sumMix(uint64(d), VersionChecksum(item.Position.Key, &item.Head))
+	return Digest(sumMix(sum, flags))
+}
+
+// Sum returns the digest of the page, whether it has its items or only their Digest.
+func (p *ScanPage) Sum() Digest {
+	sum := p.Digest
+	for i := range p.Items {
+		sum = sum.With(&p.Items[i])
+	}
+	return sum
 }
 
 // ScanItem is one key that a replica holds, possibly as a tombstone.

@@ -39,14 +39,13 @@ func (n *Node) list(ctx context.Context, req *coord.ListRequest, claim coord.Cla
 		owner = req.Keyspace
 	}
 
-	b := newListingPage(req)
+	b := n.newListingPage(req)
 	return n.readPage(ctx, owner, req.Epoch, req.Generation, &b.pageBuilder, func() error {
 		if !b.byName {
 			return n.records.walkFiltered(ctx, n.db, b.filter, req.Span, req.After, b.visit)
 		}
 
 		err := n.names.walk(ctx, &b.walk, b.visit)
-		n.markDecided(b.page.Items)
 		if claim.Valid() {
 			n.claims.ClaimInterval(req.Keyspace, b.walked(), claim.Transaction, claim.For)
 		}
@@ -60,24 +59,39 @@ func (n *Node) list(ctx context.Context, req *coord.ListRequest, claim coord.Cla
 // listingPage builds the page of List.
 type listingPage struct {
 	pageBuilder
+	promises      *promises
+	lowWaterMarks *lowWaterMarks
+
 	walk coord.ListRequest // walk is the request, but its Skip also has the folder that the walk is leaving.
 }
 
-func newListingPage(req *coord.ListRequest) *listingPage {
-	b := &listingPage{walk: *req, pageBuilder: pageBuilder{
+func (n *Node) newListingPage(req *coord.ListRequest) *listingPage {
+	b := &listingPage{promises: n.promises, lowWaterMarks: n.lowWaterMarks, walk: *req, pageBuilder: pageBuilder{
 		filter: keyFilter{keyspace: req.Keyspace, prefix: req.Prefix, skip: req.Skip},
 		byName: req.Order != coord.ByToken,
 		limit:  req.Limit, maxVisited: req.MaxVisited, maxValueBytes: req.ValueBytes, values: req.ValueFilter,
 	}}
 	b.walk.Skip = slices.Clip(req.Skip) // An append must not write to the caller's array.
-	if req.Brief {
-		b.refine = b.describe
+	b.refine = b.describe
+	if req.Brief && req.Digest {
+		b.digests = true
+		b.values = coord.NoValues
+		b.walk.ValueFilter = coord.NoValues
 	}
 	return b
 }
 
-// describe is the pageBuilder.refine of a brief listing. A client needs the value's size, and where a folder ends.
+// describe is the pageBuilder.refine of a listing.
 func (b *listingPage) describe(item *coord.ScanItem, rec *record) (listed bool) {
+	if b.byName && item.Head.Expires != 0 { // A read consults the promises too (see readerPool.finish).
+		_, undecided := b.promises.Report(&item.Position, &item.Head, b.lowWaterMarks.of(item.Position.Token))
+		item.Decided = undecided == 0
+	}
+	if !b.walk.Brief {
+		return true
+	}
+
+	// A client needs the value's size, and where a folder ends.
 	item.Size = int32(rec.size)
 	item.Sized = true
 

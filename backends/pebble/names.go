@@ -198,13 +198,3 @@ func (x *nameIndex) readValues(ctx context.Context, items []coord.ScanItem, unre
 	}
 	return nil
 }
-
-// markDecided does for a page what readerPool.finish does for a key: it consults the promises.
-func (n *Node) markDecided(items []coord.ScanItem) {
-	for i := range items {
-		if item := &items[i]; item.Head.Expires != 0 {
-			_, undecided := n.promises.Report(&item.Position, &item.Head, n.lowWaterMarks.of(item.Position.Token))
-			item.Decided = undecided == 0
-		}
-	}
-}

@@ -225,6 +225,7 @@ type pageBuilder struct {
 	maxVisited    int
 	maxValueBytes int
 	values        coord.ValueFilter
+	digests       bool // digests is set if the page has only the digest of its items.
 	// refine, unless nil, completes the item of a record that the filter selects, and says whether the page lists it.
 	refine func(*coord.ScanItem, *record) (listed bool)
 
@@ -233,6 +234,8 @@ type pageBuilder struct {
 	wall  time.Time
 
 	page       coord.ScanPage
+	listed     int // listed counts the items, and last is the position of the latest.
+	last       coord.Position
 	visits     int // visits counts the records of all keyspaces, listed or not.
 	bytes      int // bytes estimates the size of the items.
 	valueBytes int // valueBytes is the size of the short values, even if the request filters them out.
@@ -247,8 +250,8 @@ func (b *pageBuilder) visit(at coord.Position, rec *record) (more bool, err erro
 	// A full page ends only at the next record, so that the page with the very last record has no Next.
 	// A scan without values has a maxValueBytes of 0, which must not make an empty page full.
 	valuesFull := b.valueBytes >= max(b.maxValueBytes, 1)
-	if len(page.Items) == b.limit || b.bytes > maxScanBytes || valuesFull {
-		page.Next = &page.Items[len(page.Items)-1].Position
+	if b.listed == b.limit || b.bytes > maxScanBytes || valuesFull {
+		page.Next = new(b.last)
 		return false, nil
 	}
 
@@ -273,13 +276,7 @@ func (b *pageBuilder) visit(at coord.Position, rec *record) (more bool, err erro
 
 // add lists a record that the filter selects, unless refine leaves it out.
 func (b *pageBuilder) add(at *coord.Position, rec *record) {
-	// The item is built in its place, and taken back if it is not listed. That saves copies.
-	n := len(b.page.Items)
-	if n == cap(b.page.Items) {
-		b.page.Items = slices.Grow(b.page.Items, min(max(growFactor*n, firstItems), b.limit)-n)
-	}
-	b.page.Items = b.page.Items[:n+1]
-	item := &b.page.Items[n]
+	item := b.push()
 	item.Position = *at
 	item.Head = rec.head
 	if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
@@ -289,16 +286,43 @@ func (b *pageBuilder) add(at *coord.Position, rec *record) {
 	}
 
 	if b.refine != nil && !b.refine(item, rec) {
-		*item = coord.ScanItem{}
-		b.page.Items = b.page.Items[:n]
+		b.pop()
 		return
 	}
+	b.listed++
+	b.last = *at
 
 	if b.maxValueBytes > 0 {
 		b.includeValue(item, rec)
 	}
 	const metadataBytes = 64 // This is an estimate for the head, and for each entry of its clock.
 	b.bytes += len(at.Keyspace) + len(at.Key) + metadataBytes*(1+len(rec.head.Clock))
+
+	if b.digests {
+		b.page.Digest = b.page.Digest.With(item)
+		b.pop()
+	}
+}
+
+// push appends an empty item to the page. An item is built in its place, which saves copies.
+func (b *pageBuilder) push() *coord.ScanItem {
+	n := len(b.page.Items)
+	if n == cap(b.page.Items) {
+		room := min(max(growFactor*n, firstItems), b.limit)
+		if b.digests {
+			room = 1
+		}
+		b.page.Items = slices.Grow(b.page.Items, room-n)
+	}
+	b.page.Items = b.page.Items[:n+1]
+	return &b.page.Items[n]
+}
+
+// pop takes the last item back.
+func (b *pageBuilder) pop() {
+	n := len(b.page.Items) - 1
+	b.page.Items[n] = coord.ScanItem{}
+	b.page.Items = b.page.Items[:n]
 }
 
 // includeValue gives the last item the record's value, if that is short and needs no further read.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -21,6 +22,7 @@ var nameCases = []struct {
 	{"a listing finds the same keys after a restart", scanNamesAfterReopening},
 	{"a scan by name has the current versions and short values", scanNamedVersions},
 	{"a brief scan has sizes, and leaves each folder after a live key", scanBrief},
+	{"a digest stands for the items of a brief scan", scanDigest},
 	{"a listing needs a keyspace and an order, and a claim needs a duration", scanNamesRejected},
 }
 
@@ -205,5 +207,31 @@ func scanBrief(c *replicaCase) {
 	want := []string{"c1 0 false true ", "p/a/2 0 true true ", "p/b 4097 false false ", "p/c 2 false true vv"}
 	if !slices.Equal(got, want) {
 		c.t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func scanDigest(c *replicaCase) {
+	c.open()
+	req := byName("t")
+	req.Brief = true
+	req.Limit = 2
+	req.ValueBytes = 1 << 20
+	digestOnly := req
+	digestOnly.Digest = true
+
+	seen := map[coord.Digest]bool{}
+	for _, key := range []string{"c", "c", "b", "a"} {
+		c.apply("t", key, version(now(), "c1", "v"))
+		whole, errOfWhole := c.r.List(context.Background(), req)
+		digest, err := c.r.List(context.Background(), digestOnly)
+		if err != nil || errOfWhole != nil {
+			c.t.Fatal(err, errOfWhole)
+		}
+
+		sameEnd := reflect.DeepEqual(digest.Next, whole.Next) && digest.Visited == whole.Visited
+		if len(digest.Items) > 0 || digest.Digest != whole.Sum() || !sameEnd || seen[digest.Digest] {
+			c.t.Errorf("after a write of %s, the page is %+v, and its digest %+v", key, whole, digest)
+		}
+		seen[digest.Digest] = true
 	}
 }

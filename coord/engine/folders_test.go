@@ -103,7 +103,7 @@ func TestKV_FoldersCostOneKeyEach(t *testing.T) {
 			}
 			for _, reverse := range []bool{false, true} {
 				page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Delimiter: "/", Reverse: reverse, Limit: 1000})
-				if calls, keys := cost.take(); len(page.Prefixes) != folders || calls != 2 || keys != 2*folders {
+				if calls, keys := cost.take(); len(page.Prefixes) != folders || calls != 2 || keys != folders {
 					t.Errorf("%d of %d folders took %d scans with %d keys", len(page.Prefixes), folders, calls, keys)
 				}
 			}
@@ -112,13 +112,13 @@ func TestKV_FoldersCostOneKeyEach(t *testing.T) {
 			storeOn(t, fmt.Sprint("500:", i%500, "/", i), deletionAt(at+1), c.Nodes()[1:]...)
 		}
 		page := listPage(t, e, coord.KeysRequest{Prefix: "500:", Delimiter: "/", Limit: 1000})
-		if calls, _ := cost.take(); !slices.Equal(page.Prefixes, []string{"500:499/"}) || calls > 6 {
+		if calls, _ := cost.take(); !slices.Equal(page.Prefixes, []string{"500:499/"}) || calls > 8 {
 			t.Errorf("beside a node that has missed the deletions, %q took %d scans", page.Prefixes, calls)
 		}
 	})
 }
 
-func TestKV_LargePageAsksAMajorityFirst(t *testing.T) {
+func TestKV_PageAsksAMajorityFirst(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		var failNext atomic.Bool
@@ -141,9 +141,9 @@ func TestKV_LargePageAsksAMajorityFirst(t *testing.T) {
 			}
 		}
 		expect("same", 1, 2)
-		expect("differs", 3, 3)
+		expect("differs", 3, 4) // The node that has sent a digest is asked again.
 		failNext.Store(true)
-		expect("same", 1, 2)
+		expect("same", 1, 3)
 		for _, n := range c.Nodes() {
 			n.SetReach(cluster.Silent)
 			if got := listAll(t, e, coord.KeysRequest{}); len(got) != 4 {

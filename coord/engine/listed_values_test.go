@@ -117,6 +117,7 @@ func TestKV_ListedValuesComeFromOneReplica(t *testing.T) {
 				v := &valueTraffic{onScan: func(_ context.Context, _ *cluster.Node, req *coord.ListRequest) error {
 					if tc.old {
 						req.ValueFilter = coord.AllValues
+						req.Digest = false
 					}
 					return nil
 				}}

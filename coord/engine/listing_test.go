@@ -307,7 +307,7 @@ func TestKV_OtherKindsOfKeysCostAListingNothing(t *testing.T) {
 		}
 		for _, reverse := range []bool{false, true} {
 			page := listPage(t, e, coord.KeysRequest{Reverse: reverse, Limit: 10})
-			if calls, keys := cost.take(); !slices.Equal(page.Keys, want) || calls != 2 || keys != 2*len(want) {
+			if calls, keys := cost.take(); !slices.Equal(page.Keys, want) || calls != 2 || keys != len(want) {
 				t.Errorf("%d calls fetch %d keys for the page %q", calls, keys, page.Keys)
 			}
 			slices.Reverse(want)

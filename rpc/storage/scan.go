@@ -55,7 +55,7 @@ func listMessage(req *coord.ListRequest) *storagepb.ScanRequest {
 	return &storagepb.ScanRequest{
 		Epoch: req.Epoch, Generation: req.Generation, Keyspace: req.Keyspace, ForClient: req.ForClient,
 		Order: uint32(req.Order), Span: spanMessage(req.Span), Start: req.Start, End: req.End,
-		Prefix: req.Prefix, Skip: req.Skip, Brief: req.Brief, Delimiter: req.Delimiter,
+		Prefix: req.Prefix, Skip: req.Skip, Brief: req.Brief, Delimiter: req.Delimiter, Digest: req.Digest,
 		After: positionMessage(req.After), Limit: limitMessage(req.Limit), MaxVisited: uint32(req.MaxVisited),
 		ValueBytes: uint32(req.ValueBytes), ValueFilter: uint32(req.ValueFilter),
 	}
@@ -144,6 +144,7 @@ func (c *Client) page(ctx context.Context, req *storagepb.ScanRequest) (coord.Sc
 	page := coord.ScanPage{
 		Items: make([]coord.ScanItem, len(resp.Items)), Next: readPosition(resp.Next), At: readMoment(resp.At),
 		OldestUnlisted: time.Duration(resp.OldestUnlisted), Visited: int(resp.Visited), ReadBytes: resp.ReadBytes,
+		Digest: coord.Digest(resp.Digest),
 	}
 
 	shared := new(stream.Strings)

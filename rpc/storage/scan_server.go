@@ -105,7 +105,7 @@ func readListRequest(m *storagepb.ScanRequest) coord.ListRequest {
 	return coord.ListRequest{
 		Epoch: m.Epoch, Generation: m.Generation, Keyspace: m.Keyspace, ForClient: m.ForClient,
 		Order: coord.Order(min(m.Order, math.MaxUint8)), Span: readSpan(m.Span), Start: m.Start, End: m.End,
-		Prefix: m.Prefix, Skip: m.Skip, Brief: m.Brief, Delimiter: m.Delimiter,
+		Prefix: m.Prefix, Skip: m.Skip, Brief: m.Brief, Delimiter: m.Delimiter, Digest: m.Digest,
 		After: readPosition(m.After), Limit: int(m.Limit), MaxVisited: int(m.MaxVisited),
 		ValueBytes: int(m.ValueBytes), ValueFilter: coord.ValueFilter(m.ValueFilter),
 	}
@@ -131,6 +131,10 @@ func pageMessage(req *storagepb.ScanRequest, page *coord.ScanPage) *storagepb.Sc
 	resp := &storagepb.ScanResponse{
 		Next: positionMessage(page.Next), At: momentMessage(page.At),
 		OldestUnlisted: int64(page.OldestUnlisted), Visited: uint32(page.Visited), ReadBytes: page.ReadBytes,
+		Digest: uint64(page.Digest),
+	}
+	if len(page.Items) == 0 {
+		return resp
 	}
 	if req.Brief {
 		resp.Brief = briefMessage(req, page.Items)

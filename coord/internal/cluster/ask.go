@@ -100,8 +100,8 @@ func (q *inquiry[T]) start(i int) {
 	})
 }
 
-// record takes note of a call that has ended.
-func (q *inquiry[T]) record(i int) {
+// record takes note of a call that has ended, and returns its error.
+func (q *inquiry[T]) record(i int) error {
 	p := q.peers[i]
 	err := q.errs[i]
 	panics.Resume(err)
@@ -114,6 +114,15 @@ func (q *inquiry[T]) record(i int) {
 		q.stale = true
 	case q.cancelled:
 		q.errs[i] = ErrSilent // The node's own error would only name the cancellation.
+	}
+	return q.errs[i]
+}
+
+// abandon cancels the pending calls, and waits until they have ended.
+func (q *inquiry[T]) abandon() {
+	q.cancel()
+	for len(q.pending) > 0 {
+		_ = q.record(<-q.finished) // Nobody needs the result any more.
 	}
 }
 
@@ -129,7 +138,7 @@ func (q *inquiry[T]) awaitEnough(enough Enough, silentAfter time.Duration) {
 		timer.Reset(wait)
 		select {
 		case i := <-q.finished:
-			q.record(i)
+			_ = q.record(i) // The caller finds the error in q.errs.
 			continue
 		case <-timer.C:
 		}
@@ -146,7 +155,7 @@ func (q *inquiry[T]) awaitEnough(enough Enough, silentAfter time.Duration) {
 		if q.ctx.Err() == nil {
 			q.retry()
 		} else {
-			q.record(<-q.finished)
+			_ = q.record(<-q.finished)
 		}
 	}
 }

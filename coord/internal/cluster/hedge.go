@@ -10,18 +10,16 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// If every node has every key of a scan, a page asks only a majority. If those send the same versions, the versions are
-// committed, and further responses would change nothing that was acknowledged at quorum. The other nodes are asked
-// after a difference, a failure, or a delay: a hedged request (Dean and Barroso, "The Tail at Scale", 2013).
+// If every node has every key of a scan, a page asks only a majority: one node for the items, and the others for a
+// digest of them, as Cassandra's reads do. If all agree, the versions are committed, and further responses would change
+// nothing that was acknowledged at quorum. After a difference, a failure, or a delay, all nodes are asked for their
+// items: a hedged request (Dean and Barroso, "The Tail at Scale", 2013).
 
 // largePage is the number of keys from which the majority gets more time before the other nodes are asked.
 const largePage = 256
 
 // errSpared is the result of a node whose scan was not needed.
 var errSpared = errors.New("not asked, because a majority agrees")
-
-// scanFunc asks one node for a page.
-type scanFunc func(context.Context, *Peer) (coord.ScanPage, error)
 
 // ranked returns the nodes of a brief and fully replicated scan, in the order in which a page prefers them.
 // The result is nil for any other scan.
@@ -46,32 +44,93 @@ func (s *MemberScan) majority(ranked []*Peer) []*Peer {
 	if ranked == nil || s.claims || slices.ContainsFunc(s.Nodes, troubled) {
 		return nil
 	}
+	if Common(ranked, s.Nodes) < len(s.Nodes) {
+		return nil // The scan needs nodes that only the next ring has.
+	}
 	return ranked[:coord.Majority(len(ranked))]
 }
 
 // askNodes is AskEnough for one page, but spares the nodes outside of a majority that agrees. majority may be nil.
-func (s *MemberScan) askNodes(
-	ctx context.Context, majority []*Peer, limit int, enough Enough, scan scanFunc,
-) ([]coord.ScanPage, []error) {
-	q := newInquiry(ctx, s.Nodes, scan)
-	defer q.cancel()
-	for i, p := range s.Nodes {
-		q.errs[i] = errSpared
-		if slices.Contains(majority, p) {
-			q.start(i)
+func (r *pageRequest) askNodes(ctx context.Context, majority []*Peer) ([]coord.ScanPage, []error) {
+	pages := newInquiry(ctx, r.Nodes, r.askForItems)
+	defer pages.cancel()
+	source := -1
+	if majority != nil {
+		source = slices.Index(r.Nodes, majority[0]) // The first of the ranked nodes is also the source of values.
+		digests := newInquiry(ctx, majority[1:], r.askForDigest)
+		defer digests.abandon()
+		if r.askMajority(pages, source, digests, r.hedgeDelay(ctx, majority, r.share.Limit)) {
+			return pages.responses, pages.errs
 		}
-	}
-	if majority != nil && awaitAgreement(q, len(majority), s.hedgeDelay(ctx, majority, limit)) {
-		return q.responses, q.errs
+		digests.cancel()
 	}
 
-	for i, p := range s.Nodes {
-		if !slices.Contains(majority, p) {
-			q.start(i)
+	for i := range r.Nodes {
+		if i != source {
+			pages.start(i)
 		}
 	}
-	q.awaitEnough(enough, s.SilentAfter)
-	return q.responses, q.errs
+	pages.awaitEnough(r.covered, r.SilentAfter)
+	return pages.responses, pages.errs
+}
+
+// askMajority asks the node with the index source for its items, and the nodes of digests for a digest. It reports
+// whether all agree within a delay. Only then does it complete the results of pages.
+func (r *pageRequest) askMajority(
+	pages *inquiry[coord.ScanPage], source int, digests *inquiry[coord.ScanPage], delay time.Duration,
+) bool {
+	for i := range digests.peers {
+		digests.start(i)
+	}
+	pages.start(source)
+	if len(pages.pending) == 0 || len(digests.pending) < len(digests.peers) {
+		return false // A node has just become unavailable.
+	}
+	if !awaitAll(pages, digests, delay) {
+		return false
+	}
+
+	want := pages.responses[source].Sum()
+	for i := range digests.responses {
+		if digests.responses[i].Sum() != want {
+			return false
+		}
+	}
+
+	for i, p := range r.Nodes {
+		if at := slices.Index(digests.peers, p); at >= 0 {
+			// The page keeps its own end, because nodes that agree may still have passed different placeholders.
+			page := &pages.responses[i]
+			*page = digests.responses[at]
+			page.Items = slices.Clip(pages.responses[source].Items)
+			page.Digest = 0
+			r.work.add(page)
+		} else if i != source {
+			pages.errs[i] = errSpared
+		}
+	}
+	return true
+}
+
+// awaitAll waits for the pending calls of two inquiries. It gives up as soon as one fails, or after a delay.
+func awaitAll(a, b *inquiry[coord.ScanPage], delay time.Duration) (succeeded bool) {
+	late := time.NewTimer(delay)
+	defer late.Stop()
+	for len(a.pending)+len(b.pending) > 0 {
+		var err error
+		select {
+		case i := <-a.finished:
+			err = a.record(i)
+		case i := <-b.finished:
+			err = b.record(i)
+		case <-late.C:
+			return false
+		}
+		if err != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // hedgeDelay returns how long a page of at most limit keys waits for its majority alone.
@@ -91,44 +150,4 @@ func (s *MemberScan) hedgeDelay(ctx context.Context, majority []*Peer, limit int
 		delay = min(delay, time.Until(deadline)/2) // The other nodes need time too.
 	}
 	return max(delay, least)
-}
-
-// awaitAgreement reports whether the n nodes that an inquiry has asked all send the same versions within a delay.
-// It returns as soon as one of them fails or differs.
-func awaitAgreement(q *inquiry[coord.ScanPage], n int, delay time.Duration) bool {
-	if len(q.pending) < n {
-		return false // A node has just become unavailable.
-	}
-	late := time.NewTimer(delay)
-	defer late.Stop()
-
-	var first *coord.ScanPage
-	for range n {
-		var i int
-		select {
-		case i = <-q.finished:
-		case <-late.C:
-			return false
-		}
-
-		q.record(i)
-		if q.errs[i] != nil || (first != nil && !sameVersions(first.Items, q.responses[i].Items)) {
-			return false
-		}
-		first = &q.responses[i]
-	}
-	return true
-}
-
-// sameVersions reports whether two pages have the same keys in the same versions.
-func sameVersions(a, b []coord.ScanItem) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for i := range a {
-		if a[i].Position.Key != b[i].Position.Key || a[i].Head.Compare(&b[i].Head) != 0 {
-			return false
-		}
-	}
-	return true
 }

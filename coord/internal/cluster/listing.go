@@ -91,52 +91,38 @@ func (s *MemberScan) Page(ctx context.Context, req coord.ListRequest) ([]ScanRes
 	}
 }
 
+// pageRequest is one attempt to get a page from the nodes of a scan.
+type pageRequest struct {
+	*MemberScan
+	share    coord.ListRequest // share is what each node is asked for at first.
+	values   valuePlan
+	work     visits
+	fallBack atomic.Bool // fallBack is set once a node lacks its index, if the caller can do without it.
+}
+
 func (s *MemberScan) try(ctx context.Context, req coord.ListRequest) ([]ScanResponse, error) {
 	if ctx.Err() != nil {
 		return nil, AbandonError(ctx) // No node has worked yet, so nothing is charged.
 	}
 	req.ForClient = s.client != ""
-	var work visits
+	ranked := s.ranked(&req)
+	r := &pageRequest{MemberScan: s, share: req, values: s.planValues(&req, ranked)}
 	responded := 0
-	defer func() { s.bill(ctx, &req, &work, responded) }()
+	defer func() { s.bill(ctx, &req, &r.work, responded) }()
 
 	// Each node is asked for twice an average node's share of the page, which is enough for most nodes.
 	shareOf := func(all int) int { return min(2*all*s.scope.rf/max(len(s.Nodes), 1)+1, all) }
-	share := req
-	share.Limit = shareOf(req.Limit)
-	share.ValueBytes = shareOf(req.ValueBytes)
-	share.MaxVisited = shareOf(req.MaxVisited)
+	r.share.Limit = shareOf(req.Limit)
+	r.share.ValueBytes = shareOf(req.ValueBytes)
+	r.share.MaxVisited = shareOf(req.MaxVisited)
 
-	ranked := s.ranked(&req)
-	values := s.planValues(&req, ranked)
-	send := func(ctx context.Context, p *Peer, req coord.ListRequest) (coord.ScanPage, error) {
-		req.ValueFilter = values.filterOf(p)
-		page, err := s.Ask(p, ctx, req)
-		work.add(&page)
-		return page, err
-	}
-	var fallBack atomic.Bool
-	covered := func(responded []*Peer) bool {
-		return fallBack.Load() || (s.View.gap(s.scope, responded) == nil && !values.awaitsSource(responded))
-	}
-	ask := func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-		began := time.Now()
-		page, err := send(ctx, p, share)
-		if err == nil && share.ForClient {
-			p.pages.Note(time.Since(began))
-		}
-		if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
-			fallBack.Store(true)
-		}
-		return page, err
-	}
-	pages, errs := s.askNodes(ctx, s.majority(ranked), req.Limit, covered, ask)
+	pages, errs := r.askNodes(ctx, s.majority(ranked))
 	responded = len(Succeeded(s.Nodes, errs))
 
 	responses := make([]ScanResponse, 0, responded)
 	for i, err := range errs {
-		if s.Nodes[i] == values.source {
-			values.source.noteValues(err)
+		if s.Nodes[i] == r.values.source {
+			r.values.source.noteValues(err)
 		}
 		if _, stale := errors.AsType[*coord.StaleRingError](err); stale {
 			return nil, err
@@ -149,17 +135,60 @@ func (s *MemberScan) try(ctx context.Context, req coord.ListRequest) ([]ScanResp
 		return nil, AbandonError(ctx)
 	}
 	if err := s.View.checkQuorums("list keys", s.scope, s.Nodes, errs); err != nil {
-		if fallBack.Load() {
+		if r.fallBack.Load() {
 			return nil, coord.ErrIndexIncomplete
 		}
 		return nil, err
 	}
 
-	if s.acrossTags && share.Limit < req.Limit {
-		extendPartition(ctx, &req, &share, responses, send)
+	if s.acrossTags && r.share.Limit < req.Limit {
+		extendPartition(ctx, &req, &r.share, responses, r.send)
 	}
-	extendScans(ctx, &share, req.Limit, responses, send)
+	extendScans(ctx, &r.share, req.Limit, responses, r.send)
 	return responses, nil
+}
+
+// send asks a node for the items of a request, and for the values that are the node's to send.
+func (r *pageRequest) send(ctx context.Context, p *Peer, req coord.ListRequest) (coord.ScanPage, error) {
+	req.ValueFilter = r.values.filterOf(p)
+	page, err := r.Ask(p, ctx, req)
+	r.work.add(&page)
+	return page, err
+}
+
+// askForItems asks a node for its share of the page.
+func (r *pageRequest) askForItems(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+	began := time.Now()
+	page, err := r.send(ctx, p, r.share)
+	r.notePage(p, began, err)
+	if r.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
+		r.fallBack.Store(true)
+	}
+	return page, err
+}
+
+// askForDigest asks a node for the digest of its share. Its work is not counted yet, because the node may be asked
+// again, and a tenant pays for each name once.
+func (r *pageRequest) askForDigest(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+	req := r.share
+	req.Digest = true
+	req.ValueFilter = coord.NoValues // A node of release 0.4.0 sends its items instead.
+	began := time.Now()
+	page, err := r.Ask(p, ctx, req)
+	r.notePage(p, began, err)
+	return page, err
+}
+
+// notePage remembers how long a node has taken for a client's page, unless it has failed (see hedgeDelay).
+func (r *pageRequest) notePage(p *Peer, began time.Time, err error) {
+	if err == nil && r.share.ForClient {
+		p.pages.Note(time.Since(began))
+	}
+}
+
+// covered is the Enough of the page.
+func (r *pageRequest) covered(responded []*Peer) bool {
+	return r.fallBack.Load() || (r.View.gap(r.scope, responded) == nil && !r.values.awaitsSource(responded))
 }
 
 // extendScans continues scans that were asked for too few keys, until the responses together cover the first
@@ -197,7 +226,9 @@ func extendScans(
 }
 
 // appendPages asks nodes for the continuations of their pages, and appends those that arrive.
-func appendPages(ctx context.Context, pages map[*Peer]*coord.ScanPage, scan scanFunc) {
+func appendPages(
+	ctx context.Context, pages map[*Peer]*coord.ScanPage, scan func(context.Context, *Peer) (coord.ScanPage, error),
+) {
 	peers := slices.Collect(maps.Keys(pages))
 	rest, errs := AskEnough(ctx, peers, AtLeast(0), protocol.RequestStragglerWait, scan)
 	for i, p := range peers {

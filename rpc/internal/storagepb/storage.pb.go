@@ -2051,6 +2051,7 @@ type ScanRequest struct {
 	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // the transaction of a coord.Claim
 	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
 	Journal       bool     `protobuf:"varint,32,opt,name=journal,proto3" json:"journal,omitempty"`                         // The response has journal instead of items.
+	Digest        bool     `protobuf:"varint,34,opt,name=digest,proto3" json:"digest,omitempty"`                           // With brief, the response may have digest instead of the items.
 	Tokens        []uint64 `protobuf:"fixed64,33,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`                   // ascending; if there are any, the node may leave out the keys at other tokens
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2261,6 +2262,13 @@ func (x *ScanRequest) GetJournal() bool {
 	return false
 }
 
+func (x *ScanRequest) GetDigest() bool {
+	if x != nil {
+		return x.Digest
+	}
+	return false
+}
+
 func (x *ScanRequest) GetTokens() []uint64 {
 	if x != nil {
 		return x.Tokens
@@ -2384,6 +2392,7 @@ type ScanResponse struct {
 	Brief          *BriefItems            `protobuf:"bytes,6,opt,name=brief,proto3" json:"brief,omitempty"`
 	Visited        uint32                 `protobuf:"varint,7,opt,name=visited,proto3" json:"visited,omitempty"`                       // how many names of the keyspace the node has looked at, listed or not
 	Journal        *Journal               `protobuf:"bytes,30,opt,name=journal,proto3" json:"journal,omitempty"`                       // absent unless it was asked for, and the node has one
+	Digest         uint64                 `protobuf:"fixed64,32,opt,name=digest,proto3" json:"digest,omitempty"`                       // a coord.Digest of the items, which are then left out
 	ReadBytes      int64                  `protobuf:"varint,31,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"` // the size of the records that a scan by token has visited
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -2473,6 +2482,13 @@ func (x *ScanResponse) GetJournal() *Journal {
 		return x.Journal
 	}
 	return nil
+}
+
+func (x *ScanResponse) GetDigest() uint64 {
+	if x != nil {
+		return x.Digest
+	}
+	return 0
 }
 
 func (x *ScanResponse) GetReadBytes() int64 {
@@ -5218,7 +5234,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\x83\x06\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\x9b\x06\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -5252,13 +5268,14 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05claim\x18\x1e \x01(\x03R\x05claim\x12\x1b\n" +
 	"\tclaim_for\x18\x1f \x01(\x03R\bclaimFor\x12\x18\n" +
 	"\ajournal\x18  \x01(\bR\ajournal\x12\x16\n" +
+	"\x06digest\x18\" \x01(\bR\x06digest\x12\x16\n" +
 	"\x06tokens\x18! \x03(\x06R\x06tokens\"@\n" +
 	"\x06Moment\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
 	"\x04Span\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x06R\x04last\"\x8b\x03\n" +
+	"\x04last\x18\x02 \x01(\x06R\x04last\"\xa3\x03\n" +
 	"\fScanResponse\x121\n" +
 	"\x05items\x18\x01 \x03(\v2\x1b.pairdb.storage.v1.ScanItemR\x05items\x12/\n" +
 	"\x04next\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.PositionR\x04next\x12\x1f\n" +
@@ -5268,7 +5285,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\x123\n" +
 	"\x05brief\x18\x06 \x01(\v2\x1d.pairdb.storage.v1.BriefItemsR\x05brief\x12\x18\n" +
 	"\avisited\x18\a \x01(\rR\avisited\x124\n" +
-	"\ajournal\x18\x1e \x01(\v2\x1a.pairdb.storage.v1.JournalR\ajournal\x12\x1d\n" +
+	"\ajournal\x18\x1e \x01(\v2\x1a.pairdb.storage.v1.JournalR\ajournal\x12\x16\n" +
+	"\x06digest\x18  \x01(\x06R\x06digest\x12\x1d\n" +
 	"\n" +
 	"read_bytes\x18\x1f \x01(\x03R\treadBytes\"S\n" +
 	"\aJournal\x12\x16\n" +

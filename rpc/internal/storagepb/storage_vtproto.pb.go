@@ -1713,6 +1713,18 @@ func (m *ScanRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xc0
 	}
+	if m.Digest {
+		i--
+		if m.Digest {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0x90
+	}
 	if len(m.Tokens) > 0 {
 		for iNdEx := len(m.Tokens) - 1; iNdEx >= 0; iNdEx-- {
 			i -= 8
@@ -2032,6 +2044,14 @@ func (m *ScanResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Digest != 0 {
+		i -= 8
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Digest))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0x81
 	}
 	if m.ReadBytes != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ReadBytes))
@@ -5445,6 +5465,9 @@ func (m *ScanRequest) SizeVT() (n int) {
 	if len(m.Tokens) > 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(len(m.Tokens)*8)) + len(m.Tokens)*8
 	}
+	if m.Digest {
+		n += 3
+	}
 	if m.ValueFilter != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.ValueFilter))
 	}
@@ -5523,6 +5546,9 @@ func (m *ScanResponse) SizeVT() (n int) {
 	}
 	if m.ReadBytes != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.ReadBytes))
+	}
+	if m.Digest != 0 {
+		n += 10
 	}
 	n += len(m.unknownFields)
 	return n
@@ -11169,6 +11195,26 @@ func (m *ScanRequest) UnmarshalVTUnsafe(dAtA []byte) error {
 			} else {
 				return fmt.Errorf("proto: wrong wireType = %d for field Tokens", wireType)
 			}
+		case 34:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Digest", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Digest = bool(v != 0)
 		case 40:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field ValueFilter", wireType)
@@ -11653,6 +11699,16 @@ func (m *ScanResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 32:
+			if wireType != 1 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Digest", wireType)
+			}
+			m.Digest = 0
+			if (iNdEx + 8) > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Digest = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			iNdEx += 8
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
