@@ -2,6 +2,7 @@ package engine_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
@@ -104,6 +106,62 @@ func TestKV_PageHedgesPromptlyOnceAnOverloadHasPassed(t *testing.T) {
 		nodes.frozen.Store(nodes.last.Load())
 		if took := listTen(t, e); took > time.Second {
 			t.Errorf("beside a frozen node, a page has taken %v of virtual time", took)
+		}
+	})
+}
+
+// lateOnce is a replica that delays its calls for keys while late is set, and counts them otherwise.
+type lateOnce struct {
+	coord.Replica
+	late  *atomic.Bool
+	calls *atomic.Int64
+}
+
+func (r lateOnce) Do(call *coord.Call) {
+	if r.late.Load() {
+		time.AfterFunc(15*time.Millisecond, func() { r.Replica.Do(call) })
+		return
+	}
+	r.calls.Add(1)
+	r.Replica.Do(call)
+}
+
+func TestKV_NodeThatWasSlowGetsItsShareAgain(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		var late atomic.Bool
+		var calls atomic.Int64
+		n := c.Nodes()[0]
+		n.Intercept(lateOnce{n.Store(), &late, &calls})
+		read := func() (asked int64) {
+			for i := range 60 {
+				req := coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i)}
+				_, _ = e.KV.Read(t.Context(), req, protocol.ReadOptions{}) // The key is absent.
+			}
+			return calls.Swap(0)
+		}
+		late.Store(true)
+		read()
+		late.Store(false)
+		if asked := read(); asked != 0 {
+			t.Fatalf("the slow node has got %d reads", asked)
+		}
+
+		// Pages are spread over all nodes at once, because they can afford the delay.
+		var pages atomic.Int64
+		n.Intercept(lister{n.Store(), func(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
+			pages.Add(1)
+			return n.Store().List(ctx, r)
+		}})
+		for i := range 60 {
+			listPage(t, e, coord.KeysRequest{Prefix: fmt.Sprint(i), Limit: 10})
+		}
+
+		n.Intercept(lateOnce{n.Store(), &late, &calls})
+		time.Sleep(2 * time.Minute)
+		if asked := read(); asked == 0 || pages.Load() == 0 {
+			t.Errorf("the node has got %d reads and %d scans", asked, pages.Load())
 		}
 	})
 }

@@ -39,7 +39,14 @@ func (c *Cluster) callCatalog(
 
 // catalogSummary asks a node for the summary of that copy.
 func (c *Cluster) catalogSummary(ctx context.Context, n coord.StorageNode) (coord.CatalogSummary, error) {
-	return askNode(c, n, func(r coord.NodeMaintainer) (coord.CatalogSummary, error) { return r.CatalogSummary(ctx) })
+	began := time.Now()
+	summary, err := askNode(c, n, func(r coord.NodeMaintainer) (coord.CatalogSummary, error) {
+		return r.CatalogSummary(ctx)
+	})
+	if p := c.View().Peers[n.ID]; p != nil && err == nil {
+		p.polled(time.Since(began))
+	}
+	return summary, err
 }
 
 // askNode makes one call. A node that the current View lacks gets a temporary connection.

@@ -24,6 +24,7 @@ type Peer struct {
 	Outstanding atomic.Int64
 	respondedAt atomic.Int64 // respondedAt is the instant of the last response, or of the first call after idling.
 	samples     atomic.Int64 // samples counts the response times that have entered Mean, except the first.
+	polledAt    atomic.Int64 // polledAt is the value of samples at the last call of polled.
 	Mean        atomic.Int64 // Mean is the mean of recent response times, in nanoseconds.
 	P95         atomic.Int64 // P95 estimates the 95th percentile of response times, in nanoseconds.
 	Behind      atomic.Bool  // A node is Behind, and may lack writes, while its hints await replay.
@@ -128,6 +129,17 @@ func (p *Peer) Responded(now protocol.Instant, took time.Duration, learn bool, e
 	}
 }
 
+// polled takes the round trip of a poll as a sample of Mean, if no call has given one since the last poll. Reads avoid
+// a slow node, which would otherwise count as slow for ever. A poll says nothing about the disk.
+func (p *Peer) polled(took time.Duration) {
+	samples := p.samples.Load()
+	unused := p.polledAt.Swap(samples) == samples
+	mean := p.Mean.Load()
+	if unused && mean > slowFactor*int64(took) && p.Replica.Heartbeat().SlowCommit == 0 {
+		p.Mean.Store(mean + (int64(took)-mean)/settledAfter)
+	}
+}
+
 // Silent reports whether calls are in flight and no response has arrived for protocol.SilentAfter.
 func (p *Peer) Silent(now protocol.Instant) bool {
 	return p.Outstanding.Load() > 0 &&
@@ -148,8 +160,12 @@ func (p *Peer) frozen(now protocol.Instant) error {
 // equal peers, a node in this process comes first. The others keep the ring's order, so that reads are spread like
 // the keys. down[i] receives peers[i].Unavailable().
 func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
+	rankBeside(BestMeans(peers), peers, now, level, down)
+}
+
+// rankBeside is like Rank, but is given the latencies beside which a peer counts as slow.
+func rankBeside(best Means, peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
 	var class [protocol.MaxTargets]coord.Standing
-	best := BestMeans(peers)
 	for i, p := range peers {
 		down[i] = p.Unavailable()
 		class[i] = p.Standing(now, level, best, down[i])

@@ -52,10 +52,18 @@ func (p *Peer) noteValues(err error) {
 	}
 }
 
+// promptForPages is the latency up to which all nodes count as equally fast for a scan.
+const promptForPages = protocol.SilentAfter / 2
+
 // rankSources sorts the replicas of a key, and puts first the one that is best asked for values.
 func rankSources(peers []*Peer) {
 	var down [protocol.MaxTargets]error
-	Rank(peers, peers[0].clock.Now(), coord.One, down[:len(peers)])
+	// The nodes' load matters more for a page than a few milliseconds do, so only a much slower node is passed over.
+	best := BestMeans(peers)
+	best.all = max(best.all, int64(promptForPages))
+	best.far = max(best.far, int64(promptForPages))
+	rankBeside(best, peers, peers[0].clock.Now(), coord.One, down[:len(peers)])
+
 	prompt := func(p *Peer) bool {
 		return p.Unavailable() == nil && !p.degraded() && p.values.Waited() == 0 && p.queries.Waited() == 0
 	}
