@@ -282,4 +282,6 @@ type Tracing interface {
 	Operation(
 		ctx context.Context, parent, method, tenant, key string, level coord.Level,
 	) (t *coord.Trace, end func(code Code, reason string))
+	// Within returns a context whose RPCs are recorded as children of a span from Operation.
+	Within(ctx context.Context, span coord.TraceContext) context.Context
 }

@@ -52,6 +52,10 @@ func (o *Operation) list(l *Listing) (err error) {
 	g := o.gate
 	ctx, cancel := context.WithDeadline(context.Background(), deadline(o.Began, g.opts.ReadTimeout, l.Timeout))
 	defer cancel()
+	if o.Trace != nil {
+		ctx = g.opts.Tracing.Within(ctx, o.Trace.Context) // Scans are traced through their context.
+	}
+
 	// The engine may keep the context for late replies, when the Operation already serves another caller.
 	call := &Call{Method: ListKeys, Caller: o.Caller}
 	call.ctx = callContext{ctx, call}

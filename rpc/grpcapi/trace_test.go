@@ -209,6 +209,8 @@ func (*followed) Request(_ context.Context, tenant, key string, _ coord.Level) *
 	return new(coord.Trace)
 }
 
+func (*followed) Within(ctx context.Context, _ coord.TraceContext) context.Context { return ctx }
+
 func (f *followed) Operation(
 	_ context.Context, parent, method, tenant, key string, level coord.Level,
 ) (*coord.Trace, func(entry.Code, string)) {

@@ -2,7 +2,6 @@ package tracing
 
 import (
 	"context"
-	"encoding/binary"
 	"time"
 
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
@@ -13,12 +12,7 @@ import (
 
 // Call creates the span of an operation that a coordinator sent to this storage node as part of a trace.
 func (t *Tracing) Call(call *coord.Call, began time.Time, err error) {
-	var id trace.TraceID
-	binary.BigEndian.PutUint64(id[:8], call.Trace.High)
-	binary.BigEndian.PutUint64(id[8:], call.Trace.Low)
-	parent := trace.NewSpanContext(trace.SpanContextConfig{
-		TraceID: id, SpanID: spanID(call.Trace.Span), TraceFlags: trace.FlagsSampled, Remote: true,
-	})
+	parent := sampledSpan(call.Trace).WithRemote(true)
 	_, span := t.tracer.Start(trace.ContextWithSpanContext(context.Background(), parent), "storage "+call.Kind.String(),
 		trace.WithSpanKind(trace.SpanKindServer), trace.WithTimestamp(began),
 		trace.WithAttributes(semconv.DBSystemNameKey.String("pairdb"),

@@ -79,6 +79,21 @@ func (t *Tracing) Operation(
 	return t.follow(span.SpanContext(), tenant), ender(span)
 }
 
+// Within returns a context whose RPCs are recorded as children of a span from Operation.
+func (*Tracing) Within(ctx context.Context, span coord.TraceContext) context.Context {
+	return trace.ContextWithSpanContext(ctx, sampledSpan(span))
+}
+
+// sampledSpan converts the identity of a span that is being recorded.
+func sampledSpan(span coord.TraceContext) trace.SpanContext {
+	var id trace.TraceID
+	binary.BigEndian.PutUint64(id[:8], span.High)
+	binary.BigEndian.PutUint64(id[8:], span.Low)
+	return trace.NewSpanContext(trace.SpanContextConfig{
+		TraceID: id, SpanID: spanID(span.Span), TraceFlags: trace.FlagsSampled,
+	})
+}
+
 // Serve starts the span of an HTTP request, as Handler does for an RPC. parent is the W3C traceparent, or empty.
 // The caller ends the span with the request's result.
 func (t *Tracing) Serve(ctx context.Context, parent, method string) (context.Context, func(entry.Code, string)) {

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -246,6 +247,24 @@ tracing {
 			calls := children(spans, op.SpanId, named("replica read"))
 			if len(calls) < 2 || op.Kind != tracepb.Span_SPAN_KIND_SERVER {
 				return fmt.Errorf("%d calls of a %v", len(calls), op.Kind)
+			}
+			return nil
+		})
+	})
+
+	t.Run("pipelined listing", func(t *testing.T) {
+		_, trace := sampled()
+		stream := must.Value(client.Pipeline(t.Context()))(t)
+		must.Succeed(t, stream.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{{
+			Kind: pb.PipelineOperation_KIND_LIST, TenantId: "default", List: &pb.ListKeysRequest{PageSize: 10},
+			Traceparent: "00-" + trace + "-" + clientSpan + "-01",
+		}}}))
+		must.Value(stream.Recv())(t)
+		must.Succeed(t, stream.CloseSend())
+		collector.tree(t, trace, "ListKeys", func(spans []*span, op *span) error {
+			scans := children(spans, op.SpanId, func(s *span) bool { return strings.HasSuffix(s.Name, "/Scan") })
+			if len(scans) < 2 {
+				return fmt.Errorf("%d scans, want those of a majority", len(scans))
 			}
 			return nil
 		})
