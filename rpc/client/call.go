@@ -39,6 +39,7 @@ type call struct {
 	increment   *IncrementRequest // increment is nil for other kinds of operations.
 	unary       request           // A non-nil unary is sent as an RPC, unless the stream carries it as short.
 	short       shortRequest      // short is unary in the form of a stream operation, or nil.
+	needsRPC    bool              // needsRPC is set once an attempt has ended with errNeedsRPC.
 	traceparent string            // traceparent is the caller's W3C trace context, or empty.
 	home        uint32            // A home other than 0 selects the connection of the first attempt.
 	overflows   bool              // overflows is set for a watch that uses conn.overflow.

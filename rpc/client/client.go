@@ -338,9 +338,11 @@ func (c *Client) attempt(ctx context.Context, call *call, first uint32, retries 
 		cn = cmp.Or(firstWorking(c.affinity.route(call.tenant, keys, c.conns.Load()), retries), cn)
 	}
 	call.advice = advice{}
-	if len(call.value) > inlineBytes || (call.unary != nil && call.short == nil) {
+	if call.needsRPC || len(call.value) > inlineBytes || (call.unary != nil && call.short == nil) {
 		err = cn.invoke(ctx, call)
 	} else if err = cn.do(ctx, call); err == errNeedsRPC {
+		// An omitted value counts in the tenant's byte rate, so another try on the stream could get each RPC rejected.
+		call.needsRPC = true
 		err = cn.invoke(ctx, call)
 	}
 	if err != nil && err.kind == ErrClosed && c.ctx.Err() == nil {

@@ -179,27 +179,31 @@ func TestLeaseUntilRelease(t *testing.T) {
 	})
 }
 
-// limited is an engine whose tenants may make two operations per second.
+// limited is an engine whose tenants have limits.
 type limited struct {
 	entry.Tenants
 	engine *engine
+	limits coord.TenantLimits
 }
 
 func (e limited) parts() (*entry.Engine, *realengine.Coordinator) {
 	p, inner := e.engine.parts()
 	p.Tenants = e
+	p.ChargeTo = func(charge func(string, int)) {
+		inner.KV.ChargeTo(func(_ string, bytes int) { charge("default", bytes) }) // The engine renames the tenant.
+	}
 	return p, inner
 }
 
-func (limited) KnownTenant(id string) (coord.Tenant, bool) {
-	return coord.Tenant{ID: id, Limits: coord.TenantLimits{OperationsPerSecond: 2}}, true
+func (e limited) KnownTenant(id string) (coord.Tenant, bool) {
+	return coord.Tenant{ID: id, Limits: e.limits}, true
 }
 
 // Another client of the tenant asks for leases much faster than the tenant may, and than
 // the allowance for renewals would permit.
 func TestLeaseSurvivesTheRateLimit(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
-		c := inMemory(t, limited{e.Tenants, e})
+		c := inMemory(t, limited{e.Tenants, e, coord.TenantLimits{OperationsPerSecond: 2}})
 		const ttl = 300 * time.Millisecond
 		lease, err := c.Lease(t.Context(), client.LeaseRequest{Name: "n", TTL: ttl})
 		if err != nil {

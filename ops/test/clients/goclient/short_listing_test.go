@@ -129,3 +129,19 @@ func TestLargePagesLeaveTheStream(t *testing.T) {
 		}
 	})
 }
+
+// The stream omits the value only after it was read, which puts the tenant in debt. So the first RPC is rejected.
+func TestLargeValueArrivesDespiteAByteRate(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
+		large := strings.Repeat("v", 300<<10)
+		e.put(t, "k", large)
+		c := inMemory(t, limited{e.Tenants, e, coord.TenantLimits{BytesPerSecond: 200 << 10}})
+
+		if got, err := collect(t.Context(), c, client.ListRequest{Limit: 10, Values: true}); len(got) != 1 {
+			t.Errorf("listed %d keys, %v", len(got), err)
+		}
+		if got, err := c.Get(t.Context(), "k"); string(got) != large {
+			t.Errorf("read %d bytes, %v", len(got), err)
+		}
+	})
+}

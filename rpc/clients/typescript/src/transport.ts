@@ -137,12 +137,14 @@ export class Transport {
     using span = startSpan(`pairdb ${request.method} ${request.path}`);
     const { traceparent } = span;
     const call: Call<T> = { request, scope, slack, traceparent, unfit: new Set(), patience: SILENCE };
-    const shareable = request.call && (request.body?.length ?? 0) <= MAX_SHARED_BODY;
+    let shareable = request.call && (request.body?.length ?? 0) <= MAX_SHARED_BODY;
 
     for (let attempts = 1; ; attempts++) {
       try {
         call.to = undefined;
         const shared = shareable ? await this.#attempt(call, true) : undefined;
+        // An omitted value counts in the tenant's byte rate, so sharing again could get each single request rejected.
+        shareable = shared !== undefined;
         return (shared ?? (await this.#attempt(call, false)))!.result;
       } catch (error) {
         if (!(error instanceof PairDBError)) throw error;

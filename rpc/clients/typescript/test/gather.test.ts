@@ -66,6 +66,21 @@ test("a gathered listing of large values continues alone", async () => {
   );
 });
 
+// A shared attempt would read the value again, and so keep a tenant with a byte rate in debt for ever.
+test("a call whose value was omitted is repeated alone", async () => {
+  await db.put("large", new Uint8Array(300_000));
+  const waiting: (() => void)[] = [];
+  const { client, seen } = proxied(async (pass, request) => {
+    if (seen.length === 1 || isShared(request) || waiting.length === 2) return pass();
+    // Both calls are rejected at once, so that their retries could share a request.
+    await new Promise<void>((resolve) => waiting.push(resolve) === 2 && waiting.forEach((reject) => reject()));
+    return new Response("", { status: 429, headers: { "retry-after": "0.05" } });
+  });
+  await client.get("absent"); // The client learns the cluster's version.
+  await Promise.all([collect(client.range({ prefix: "large" })), client.get("large")]);
+  assert.equal(seen.filter(isShared).length, 1);
+});
+
 test("a blocked call holds up no other, and ends alone", async () => {
   const { client } = proxied(async (pass, request) => (isShared(request) ? withoutFirst(await pass(), false) : pass()));
   const controller = new AbortController();
