@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/rangescan"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
+	"github.com/pairdb/coordinator/coord/workers"
 )
 
 // Store runs operations on single keys, and does not wait for locks. *kv.Executor implements Store.
@@ -69,7 +70,8 @@ type Manager struct {
 	queued  atomic.Int64 // queued counts the members that wait in all queues.
 	pools   pools
 	pollers pollers
-	readers sync.Pool // readers holds *reader values.
+	readers sync.Pool    // readers holds *reader values.
+	workers workers.Pool // workers run the groups and their cleanup.
 
 	life context.Context // life is the context of background work, such as unlocking keys, and ends with Run.
 	stop context.CancelFunc
@@ -108,6 +110,7 @@ func (m *Manager) Run(ctx context.Context) {
 	m.pollers.mu.Unlock()
 
 	m.active.Wait()
+	m.workers.Close()
 	m.pollers.running.Wait()
 }
 

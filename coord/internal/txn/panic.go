@@ -27,10 +27,12 @@ func (g *group) runOrFail() (unfinished []*member) {
 	return g.run()
 }
 
-// background runs the cleanup of a transaction in a goroutine that Drain waits for. If the cleanup panics, the next
-// request that meets a remaining lock removes it, as after a crash.
+// background runs a group, or the cleanup of a transaction, on another goroutine. Drain waits for the work. If the
+// cleanup panics, the next request that meets a remaining lock removes it, as after a crash.
 func (m *Manager) background(work func()) {
-	m.active.Go(func() {
+	m.active.Add(1)
+	m.workers.Go(func() {
+		defer m.active.Done()
 		defer panics.Handle(m.reportPanic)
 		work()
 	})
