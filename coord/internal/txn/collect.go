@@ -188,7 +188,7 @@ func (g *group) takeCollected(f *finding) {
 // startLock locks a key, unless the key has another lock or an earlier request has claimed it (coord.Priority).
 // A value above key.lockableBytes is only read. The channel receives the key's state after the operation.
 func (g *group) startLock(k *key, to chan<- finding) {
-	g.attempt.tried[k.name] = true // Even an operation that fails may set the lock, so the key needs an unlock.
+	g.attempt.noteTried(k.name) // Even an operation that fails may set the lock, so the key needs an unlock.
 	lock := g.attempt.record.lock
 	lockable := k.lockableBytes()
 
@@ -223,7 +223,7 @@ func (g *group) startRead(k *key, deadline time.Time, options protocol.ReadOptio
 		options = protocol.ReadOptions{} // The token is in the value, and a claim would hold back the renewals.
 	}
 	if options.PriorityFor > 0 && !k.writable {
-		g.claims.unlocked[k.name] = false // No unlock will end this claim, so it is left to endClaims.
+		g.claims.unlocked.put(k.name, false) // No unlock will end this claim, so it is left to endClaims.
 	}
 
 	req := coord.ReadRequest{Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}

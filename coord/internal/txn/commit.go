@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -147,7 +146,7 @@ func (g *group) checkCommit(changes map[string]coord.Mutation, encoded []byte) e
 	id := g.attempt.record.id
 	for name := range changes {
 		// Only an unlock applies a change, so the client would be told of a change that never happens.
-		if k := g.byName[name]; k == nil || !k.locked || !g.attempt.tried[name] {
+		if k := g.key(name); k == nil || !k.locked || !g.attempt.hasTried(name) {
 			return coord.Invariant("transaction %v changes a key that it has not locked", id)
 		}
 	}
@@ -226,9 +225,8 @@ func (m *Manager) countCommit(recordBytes int, totals commitTotals) {
 // endAttempt forgets the attempt. It returns the attempt's record, or nil, and the keys that the caller must unlock.
 func (g *group) endAttempt() (r *record, tried []string) {
 	r = g.attempt.record
-	tried = slices.Sorted(maps.Keys(g.attempt.tried))
-	clear(g.attempt.tried)
-	g.attempt = attempt{tried: g.attempt.tried} // The next attempt reuses the empty map.
+	tried = g.attempt.tried
+	g.attempt = attempt{}
 
 	// The next attempt needs its own locks. It keeps the keys that were only read, because its check covers them.
 	for _, k := range g.keys {

@@ -99,7 +99,7 @@ func (g *group) reportNewConflicts() {
 func (g *group) noteContestedKeys() {
 	for _, k := range g.keys {
 		if k.isBlocked() && len(g.contested) < maxGroupKeys {
-			g.contested[k.name] = true
+			g.contested.put(k.name, true)
 		}
 	}
 }
@@ -121,9 +121,9 @@ func (g *group) pollKeys() error {
 
 // mayHoldLocks reports whether a key may have the lock of the current attempt.
 func (g *group) mayHoldLocks() bool {
-	for name := range g.attempt.tried {
+	for _, name := range g.attempt.tried {
 		// The key of a former member is not read any more, so it counts as locked.
-		if k := g.byName[name]; k == nil || k.locked {
+		if k := g.key(name); k == nil || k.locked {
 			return true
 		}
 	}

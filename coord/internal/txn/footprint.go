@@ -10,28 +10,29 @@ import (
 // the queue fails to order compete on the storage nodes, like those of different coordinators.
 const maxFootprintRanges = 4 * coord.MaxRanges
 
-// footprint is the set of keys and ranges that some members declare.
+// footprint is the set of keys and ranges that some members declare. The zero footprint is empty.
 type footprint struct {
 	keys   keySet
 	ranges map[coord.Interval]bool // ranges tells whether each range is written.
 }
 
-func newFootprint() *footprint { return &footprint{keySet{}, map[coord.Interval]bool{}} }
-
 // include adds what a member declares. A key or range that is already written stays so, even if the member only reads.
 func (f *footprint) include(tx *member) {
 	for _, name := range tx.Reads {
 		if written := f.keys[name]; !written {
-			f.keys[name] = false
+			f.keys.put(name, false)
 		}
 	}
 	for _, name := range tx.Writes {
-		f.keys[name] = true
+		f.keys.put(name, true)
 	}
 	if tx.receipt != "" {
-		f.keys[tx.receipt] = true
+		f.keys.put(tx.receipt, true)
 	}
 
+	if f.ranges == nil && len(tx.Ranges) > 0 {
+		f.ranges = map[coord.Interval]bool{}
+	}
 	for _, access := range tx.Ranges {
 		interval := access.Interval()
 		if len(f.ranges) < maxFootprintRanges && !f.ranges[interval] {

@@ -25,21 +25,19 @@ type decision struct {
 	outcomes []outcome
 	changes  map[string]coord.Mutation // changes has the last change of each key.
 	size     int                       // size is at least the size of the commit.
-	// provisional has the version of each changed key. The real version is chosen only when the key is unlocked.
-	// A provisional version differs from all real versions, which is all that a comparison needs.
-	provisional map[string]coord.ChangeID
-	read        map[*key]bool // read has the keys that a member has used.
 	// readyNext counts the members without an outcome that will probably have one in the next group.
 	readyNext int
 }
 
 func newDecision(g *group, now time.Time) *decision {
+	for _, k := range g.keys {
+		k.use = keyUse{}
+	}
 	return &decision{
-		g:           g,
-		now:         now,
-		changes:     map[string]coord.Mutation{},
-		provisional: map[string]coord.ChangeID{},
-		read:        map[*key]bool{},
+		g:        g,
+		now:      now,
+		outcomes: make([]outcome, 0, len(g.members)),
+		changes:  make(map[string]coord.Mutation, len(g.attempt.tried)),
 		// A commit takes two round trips and a synced write. A check takes one round trip, but may have been delayed.
 		commitTime: g.took.check + min(2*g.took.check, commitTrips*g.trip()),
 	}
@@ -174,7 +172,7 @@ func (d *decision) get(k *key) coord.State {
 	found := k.state
 	if change, changed := d.changes[k.name]; changed {
 		found = change.State()
-		found.Change = d.provisional[k.name]
+		found.Change = k.use.provisional
 	}
 
 	visible := coord.State{Change: found.Change, Age: found.Age}
@@ -192,15 +190,14 @@ func (d *decision) get(k *key) coord.State {
 // the error, or what the group must collect before the next run. The caller holds the member's mutex.
 func (d *decision) run(o *outcome) {
 	tx := o.member
-	o.missing = keySet{}
 
 	// The receipt is the internal key that stores the response of a request with an idempotency key.
 	if tx.receipt != "" {
-		k := d.g.byName[tx.receipt]
+		k := d.g.key(tx.receipt)
 		lifetime := d.g.m.options.Receipts.Of(tx.Stamp)
 		stored := d.get(k)
 		if !k.writable && lifetime.MayHaveEnded(&stored, d.now) {
-			o.missing[tx.receipt] = true // Locking the receipt shows its age, which a read does not.
+			o.missing.put(tx.receipt, true) // Locking the receipt shows its age, which a read does not.
 			return
 		}
 		if lifetime.Holds(&stored) { // The request is a retry, and must not take effect again.
@@ -236,8 +233,8 @@ func (d *decision) run(o *outcome) {
 	for name := range changes {
 		// A key that only other members use must become this member's too. k is nil until the group indexes the key.
 		_, known := tx.keys[name]
-		if k := d.g.byName[name]; !known || k == nil || !k.writable {
-			o.missing[name] = true
+		if k := d.g.key(name); !known || k == nil || !k.writable {
+			o.missing.put(name, true)
 		}
 	}
 	o.changes = changes
@@ -274,31 +271,31 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 	g := d.g
 
 	// A key that an earlier run has found in a range stays with the member only if this run uses it too.
-	used := keySet{}
-	defer tx.forgetUnused(used)
+	var used keySet
+	defer func() { tx.forgetUnused(used) }()
 
 	get := func(name string) (coord.State, bool) {
 		if tx.inRanges[name] {
-			used[name] = true
+			used.put(name, true)
 		}
 		// The function sees only its member's keys, and not the receipt, which is an internal key.
-		// byName lacks a key that the member has discovered since the group last indexed its keys.
+		// The group lacks a key that the member has discovered since the group last indexed its keys.
 		_, known := tx.keys[name]
-		if known && name != tx.receipt && g.byName[name] != nil {
-			return d.get(g.byName[name]), true
+		if k := g.key(name); known && name != tx.receipt && k != nil {
+			return d.get(k), true
 		}
 		// The entry marks the key as missing, and false asks for a read without a lock. If the function has named the
 		// receipt, discoverKey then rejects it like any other internal key.
-		o.missing[name] = false
+		o.missing.put(name, false)
 		return coord.State{}, false
 	}
 
-	// Token may be called only for the request's Leases. Those are declared keys, so byName always has them.
+	// Token may be called only for the request's Leases. Those are declared keys, so the group always has them.
 	return tx.Run(coord.ReadView{
 		Now:   d.now,
 		Get:   get,
 		Scan:  func(access *coord.RangeAccess) iter.Seq[*coord.Entry] { return g.ranges.scan(access, o) },
-		Token: func(lease string) int64 { return tokenOf(&g.byName[coord.LeaseKey(lease)].state) },
+		Token: func(lease string) int64 { return tokenOf(&g.key(coord.LeaseKey(lease)).state) },
 	})
 }
 
@@ -329,17 +326,17 @@ func sizeOf(changes map[string]coord.Mutation) (size int) {
 func (d *decision) add(o outcome, version coord.ChangeID) {
 	// The group fetches a value once, but the tenant is charged for each member that uses the value.
 	for name := range o.member.keys {
-		if k := d.g.byName[name]; k != nil {
-			if d.read[k] {
+		if k := d.g.key(name); k != nil {
+			if k.use.read {
 				o.sharedBytes += len(d.get(k).Value)
 			}
-			d.read[k] = true
+			k.use.read = true
 		}
 	}
 
 	for name, change := range o.changes {
 		d.changes[name] = change
-		d.provisional[name] = version
+		d.g.key(name).use.provisional = version
 	}
 	d.outcomes = append(d.outcomes, o)
 	d.size += sizeOf(o.changes)
@@ -350,7 +347,7 @@ func (d *decision) add(o outcome, version coord.ChangeID) {
 func (d *decision) addsData() bool {
 	growth := 0
 	for name, change := range d.changes {
-		before := &d.g.byName[name].state
+		before := &d.g.key(name).state
 		if !coord.IsInternalKey(name) && change.Adds(before) {
 			return true
 		}

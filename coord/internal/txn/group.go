@@ -3,8 +3,8 @@ package txn
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -32,7 +32,6 @@ type group struct {
 	unfinished  []*member     // unfinished are the members that the group has left for a later group.
 	memberEnded chan struct{} // memberEnded is signalled when a member has ended.
 	keys        []*key        // keys are the keys of the members, sorted by name.
-	byName      map[string]*key
 	ranges      ranges
 
 	attempt attempt
@@ -50,9 +49,22 @@ type group struct {
 
 // attempt is one try to commit, under one transaction id. It lasts from group.open to group.endAttempt.
 type attempt struct {
-	record *record         // record is where the attempt commits. It is nil between attempts, and without writes.
-	tried  map[string]bool // tried has the keys that the attempt has tried to lock, even for former members.
-	report changeReport    // report is set when the commit begins, and is sent only if the commit takes effect.
+	record *record      // record is where the attempt commits. It is nil between attempts, and without writes.
+	tried  []string     // tried has the keys that the attempt has tried to lock, even for former members. It is sorted.
+	report changeReport // report is set when the commit begins, and is sent only if the commit takes effect.
+}
+
+// noteTried adds a key to those that the attempt has tried to lock.
+func (a *attempt) noteTried(name string) {
+	if i, found := slices.BinarySearch(a.tried, name); !found {
+		a.tried = slices.Insert(a.tried, i, name)
+	}
+}
+
+// hasTried reports whether the attempt has tried to lock a key.
+func (a *attempt) hasTried(name string) bool {
+	_, found := slices.BinarySearch(a.tried, name)
+	return found
 }
 
 // blockage is a group's latest wait for one other request. It is zero if the group has never waited.
@@ -80,13 +92,22 @@ type key struct {
 	locked    bool        // locked is set if the key had this attempt's lock at the last read.
 	blocker   coord.Since // blocker is the start time of the oldest request that blocks the key, or 0.
 
-	op keyOperation
+	op  keyOperation
+	use keyUse
 }
 
 // keyOperation is the progress of locking or reading a key, during one call of group.gather.
 type keyOperation struct {
 	pending bool // pending is set while the group waits for the result.
 	sent    bool // sent is set once the operation has started.
+}
+
+// keyUse is what the outcomes so far have done with a key, during one call of group.decide.
+type keyUse struct {
+	read bool // read is set once a member has used the key.
+	// provisional is the version of the key's last change. The real version is chosen only when the key is unlocked.
+	// A provisional version differs from all real versions, which is all that a comparison needs.
+	provisional coord.ChangeID
 }
 
 // inFlight reports whether the group waits for a response of the key's replicas.
@@ -107,10 +128,7 @@ func newGroup(q *queue, members []*member) *group {
 		since:       members[0].since,
 		members:     members,
 		memberEnded: make(chan struct{}, 1),
-		byName:      map[string]*key{},
 		ranges:      rangesOf(members[0]), // A member with ranges is the only member of its group.
-		attempt:     attempt{tried: map[string]bool{}},
-		contested:   keySet{},
 	}
 	for _, tx := range members {
 		g.since = min(g.since, tx.since)
@@ -139,7 +157,7 @@ func (g *group) run() (unfinished []*member) {
 	g.ctx = ctx
 	// A claim asks later requests to leave a key alone. If an earlier group had to wait for these keys, this one claims
 	// them from the start. Other groups claim only after they were disturbed.
-	g.claims = claims{keys: g.expectsContention, unlocked: keySet{}}
+	g.claims = claims{keys: g.expectsContention}
 
 	// The initial members enter in the same way as those that join later.
 	initial := g.members
@@ -242,6 +260,8 @@ func (g *group) remove(leaves func(*member) bool) (removed []*member) {
 
 // index derives the group's keys from the members. A key that no member uses any more keeps its lock until the end.
 func (g *group) index() {
+	g.keys = slices.Clone(g.keys) // The list needs a new array, because a running gather still uses the former one.
+
 	// Find the users of each key anew. A known key keeps what was collected for it.
 	for _, k := range g.keys {
 		k.users = k.users[:0]
@@ -249,26 +269,37 @@ func (g *group) index() {
 	for _, tx := range g.members {
 		tx.size = 0
 		for name := range tx.keys {
-			if g.byName[name] == nil {
-				g.byName[name] = &key{name: name}
+			i, found := g.search(name)
+			if !found {
+				g.keys = slices.Insert(g.keys, i, &key{name: name})
 			}
-			k := g.byName[name]
+			k := g.keys[i]
 			k.users = append(k.users, tx)
 			tx.size += len(k.state.Value)
 		}
 	}
-	maps.DeleteFunc(g.byName, func(_ string, k *key) bool { return len(k.users) == 0 })
+	g.keys = slices.DeleteFunc(g.keys, func(k *key) bool { return len(k.users) == 0 })
 
-	g.keys = g.keys[:0:0] // The list needs a new array, because a running gather still uses the former one.
-	for _, name := range slices.Sorted(maps.Keys(g.byName)) {
-		k := g.byName[name]
-		writable := slices.ContainsFunc(k.users, func(tx *member) bool { return tx.keys[name] })
+	for _, k := range g.keys {
+		writable := slices.ContainsFunc(k.users, func(tx *member) bool { return tx.keys[k.name] })
 		if writable && !k.writable {
 			k.collected = false // The key was at most read so far, and now needs a lock.
 		}
 		k.writable = writable
-		g.keys = append(g.keys, k)
 	}
+}
+
+// search returns the position that a name has in g.keys, or would have there.
+func (g *group) search(name string) (i int, found bool) {
+	return slices.BinarySearchFunc(g.keys, name, func(k *key, name string) int { return strings.Compare(k.name, name) })
+}
+
+// key returns the group's key with a name, or nil.
+func (g *group) key(name string) *key {
+	if i, found := g.search(name); found {
+		return g.keys[i]
+	}
+	return nil
 }
 
 // invite admits the members that wait for the group's keys and pass the filter.
@@ -281,7 +312,7 @@ func (g *group) invite(fits func(*member) bool) {
 // covers reports whether a member needs no key and no lock beyond those of the group.
 func (g *group) covers(tx *member) bool {
 	for name, writable := range tx.keys {
-		k := g.byName[name]
+		k := g.key(name)
 		if k == nil || (writable && !k.writable) {
 			return false
 		}
@@ -376,7 +407,7 @@ func (g *group) leaveQueue() {
 
 	// The queue owns the slice and the map now.
 	g.unfinished = nil
-	g.contested = keySet{}
+	g.contested = nil
 }
 
 // respond ends the members whose functions have run, and leaves the other members for a later group.

@@ -100,7 +100,7 @@ func (g *group) bytesWith(tx *member, found keySet) (total int) {
 		}
 	}
 	for name := range tx.keys {
-		if k := g.byName[name]; k != nil {
+		if k := g.key(name); k != nil {
 			sizes[name] = len(k.state.Value)
 		}
 	}

@@ -50,8 +50,16 @@ type member struct {
 	err        error
 }
 
-// keySet maps keys to whether the keys are written.
+// keySet maps keys to whether the keys are written. Most sets stay empty, and then nil.
 type keySet map[string]bool
+
+// put sets a key's entry, also in a nil set.
+func (s *keySet) put(name string, written bool) {
+	if *s == nil {
+		*s = keySet{}
+	}
+	(*s)[name] = written
+}
 
 var (
 	errDelayed = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline",
@@ -79,10 +87,6 @@ func (tx *member) declare() error {
 	}
 	for _, name := range tx.Leases {
 		tx.keys[coord.LeaseKey(name)] = false
-	}
-
-	if len(tx.Ranges) > 0 {
-		tx.inRanges = keySet{}
 	}
 	return tx.declareReceipt()
 }
@@ -170,7 +174,7 @@ func (tx *member) discoverKey(name string, writable, first bool) error {
 	if !tx.foreseen(name) {
 		// The request has declared the range that it deletes, so the keys in that range do not count as undeclared.
 		if tx.deletes(name) {
-			tx.inRanges[name] = true
+			tx.inRanges.put(name, true)
 			return tx.add(name, true)
 		}
 

@@ -3,7 +3,6 @@ package txn
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -44,7 +43,7 @@ type queue struct {
 	mu      sync.Mutex
 	running map[*group]*footprint
 	waiting []*member
-	wanted  *footprint  // wanted is the footprint of the waiting members.
+	wanted  footprint   // wanted is the footprint of the waiting members.
 	timer   *time.Timer // timer starts a group beyond targetGroups, and is nil unless a member waits only for that.
 	// took is how long the last group needed for a commit, without waiting for others.
 	took time.Duration
@@ -68,7 +67,7 @@ func (qs *queues) enter(m *Manager, keyspace string) *queue {
 		q = &queue{
 			m: m, tenant: coord.TenantOfKeyspace(keyspace), keyspace: keyspace,
 			ctx:     guard.With(context.Background(), guard.Keyspace(keyspace)),
-			running: map[*group]*footprint{}, wanted: newFootprint(),
+			running: map[*group]*footprint{},
 		}
 		qs.byKeyspace[keyspace] = q
 	}
@@ -134,7 +133,7 @@ func (q *queue) add(tx *member) error {
 		return nil
 	case !q.worthGrouping(tx):
 		// The writer starts alone. Its footprint makes later members wait for its keys.
-		keys := newFootprint()
+		keys := new(footprint)
 		keys.include(tx)
 		q.start([]*member{tx}, keys)
 		return nil
@@ -182,7 +181,9 @@ func (q *queue) start(members []*member, keys *footprint) {
 		g.expectsContention = slices.ContainsFunc(members, q.contested.conflicts)
 		if g.expectsContention {
 			// One group takes all contested keys, so that all their users share this coordinator's turn.
-			maps.Copy(keys.keys, q.contested)
+			for name, written := range q.contested {
+				keys.keys.put(name, written)
+			}
 		}
 		q.running[g] = keys
 	}
@@ -209,7 +210,7 @@ func (q *queue) extend(g *group, tx *member) bool {
 		return false
 	}
 	if q.running[g] == nil {
-		q.running[g] = newFootprint()
+		q.running[g] = new(footprint)
 	}
 	q.running[g].include(tx)
 	return true
@@ -259,7 +260,7 @@ func (q *queue) schedule(limit int) {
 			return
 		}
 
-		keys := newFootprint()
+		keys := new(footprint)
 		members := q.take(nil, keys, maxMembers, everyMember)
 		if len(members) == 0 {
 			return // Whoever still waits needs a running group to finish, which schedules again.
