@@ -86,21 +86,21 @@ func (t *Tenants) AwaitPermit(ctx context.Context, id string, needsLease bool, d
 }
 
 // ResolvePermit returns a Permit under a lease for a transaction, and waits if necessary. The wait leaves half of the
-// time until the deadline of ctx, because a transaction can still read after a refusal.
-func (t *Tenants) ResolvePermit(ctx context.Context, id string) (Permit, error) {
+// time until due, the transaction's deadline, because a transaction can still read after a refusal.
+func (t *Tenants) ResolvePermit(ctx context.Context, id string, due time.Time) (Permit, error) {
 	if p, ok := t.Permit(ctx, id, true); ok {
 		return p, nil
 	}
+	ctx, cancel := context.WithDeadline(ctx, due)
+	defer cancel()
+
 	asked := t.clock.Now()
 	p, err := t.unconfirmedPermit(ctx, id, time.Time{})
 	if err != nil || p.Refusal != nil {
 		return p, err
 	}
 
-	patience := t.options.OperationTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		patience = min(patience, time.Until(deadline)/2)
-	}
+	patience := min(t.options.OperationTimeout, time.Until(due)/2)
 	p.LeaseEnd, p.Refusal = t.confirmWritable(ctx, id, asked, patience)
 	return p, nil
 }

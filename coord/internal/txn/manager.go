@@ -48,7 +48,7 @@ type Options struct {
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
 	// Permit is cluster.Tenants.ResolvePermit.
-	Permit func(ctx context.Context, id string) (cluster.Permit, error)
+	Permit func(ctx context.Context, id string, due time.Time) (cluster.Permit, error)
 	// Scan is rangescan.Scanner.Scan.
 	Scan func(context.Context, rangescan.Request) (*rangescan.Span, error)
 	// EndClaims is rangescan.Scanner.EndClaims.
@@ -161,8 +161,7 @@ func (m *Manager) count(total *uint64, n int) {
 }
 
 // withTimeLimit returns ctx limited by the client's deadline, which may be zero, and by the coordinator's timeout.
-// Only the timeout ends the context with the cause, which may be nil. Clients do not retry what looks like their own
-// deadline.
+// Only the timeout ends the context with the cause. Clients do not retry what looks like their own deadline.
 func withTimeLimit(
 	ctx context.Context, deadline time.Time, timeout time.Duration, cause error,
 ) (context.Context, context.CancelFunc) {

@@ -208,14 +208,21 @@ func (tx *member) await(ctx context.Context) {
 	early := time.NewTimer(time.Until(tx.Deadline) - tx.margin)
 	defer early.Stop()
 
-	for !tx.ended() {
-		select {
-		case <-tx.done:
-		case <-early.C:
-			tx.do(func() error { return tx.checkTimeLeft(0) })
-		case <-ctx.Done():
-			tx.do(func() error { return tx.abandonError(ctx) })
-		}
+	select {
+	case <-tx.done:
+		return
+	case <-early.C:
+		tx.do(func() error { return tx.checkTimeLeft(0) })
+	case <-ctx.Done():
+	}
+
+	// Few members get this far, so only these pay for a second timer.
+	ctx, cancel := context.WithDeadline(ctx, tx.Deadline)
+	defer cancel()
+	select {
+	case <-tx.done:
+	case <-ctx.Done():
+		tx.do(func() error { return tx.abandonError(ctx) })
 	}
 }
 

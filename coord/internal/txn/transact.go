@@ -23,9 +23,6 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 	defer m.active.Done()
 
 	began := time.Now()
-	ctx, cancel := withTimeLimit(ctx, req.Deadline, m.options.WriteTimeout, nil)
-	defer cancel()
-
 	wall := m.options.Wall()
 	tx := &member{
 		TransactionRequest: req,
@@ -36,9 +33,17 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 	}
 	tx.setGroupLimit(maxMembers)
 
+	// The client may have a deadline both in the request and in the context.
+	ofContext, _ := ctx.Deadline()
+	tx.Deadline = began.Add(m.options.WriteTimeout)
+	for _, deadline := range []time.Time{req.Deadline, ofContext} {
+		if !deadline.IsZero() && deadline.Before(tx.Deadline) {
+			tx.Deadline = deadline
+		}
+	}
+
 	// A transaction that others delay gives up a margin before its deadline, so that the client still learns that
 	// nothing was applied. The margin must not use up a short deadline.
-	tx.Deadline, _ = ctx.Deadline()
 	available := tx.Deadline.Sub(began)
 	tx.clientDeadline = available < m.options.WriteTimeout
 	tx.margin = min(available/4, commitTrips*m.store.Trip(tx.Tenant, "")+responseTime)
@@ -57,7 +62,7 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 		return err
 	}
 	// The write timeout has begun already, and so before the end of the permit's lease.
-	permit, err := m.options.Permit(ctx, tx.Tenant)
+	permit, err := m.options.Permit(ctx, tx.Tenant, tx.Deadline)
 	if err != nil {
 		return tx.timedOut(err)
 	}
