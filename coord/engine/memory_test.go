@@ -298,3 +298,65 @@ func TestReceipt_AllocationBudgetOfStampedWrite(t *testing.T) {
 		t.Errorf("%.0f allocations per write; the budget is %d", allocations, stampedWriteAllocations)
 	}
 }
+
+// swap exchanges the values of two keys in a transaction.
+func swap(e *engine.Coordinator, a, b string) error {
+	_, err := e.Transactions.Transact(context.Background(), coord.TransactionRequest{
+		Tenant: cluster.Tenant, Writes: []string{a, b},
+		Run: func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+			first, _ := view.Get(a)
+			second, _ := view.Get(b)
+			return map[string]coord.Mutation{
+				a: {Kind: coord.MutationSet, Value: second.Value},
+				b: {Kind: coord.MutationSet, Value: first.Value},
+			}, nil, nil
+		},
+	})
+	return err
+}
+
+// transactionAllocations is the budget of a lone transaction on two keys. It includes the request, the unlocks, the
+// opening of the record for the next transaction, and the replicas' copies.
+const transactionAllocations = 225
+
+func TestTxn_AllocationBudget(t *testing.T) {
+	if race.Enabled {
+		t.Log("the race detector allocates; the budget is checked without it")
+		return
+	}
+	e := startOnMemory(t)
+	put(t, e, "a", "1", coord.Quorum)
+	put(t, e, "b", "2", coord.Quorum)
+
+	allocations := testing.AllocsPerRun(2000, func() { must.Succeed(t, swap(e, "a", "b")) })
+	t.Logf("%.0f allocations per transaction", allocations)
+	if allocations > transactionAllocations {
+		t.Errorf("%.0f allocations per transaction; the budget is %d", allocations, transactionAllocations)
+	}
+}
+
+func BenchmarkTransaction(b *testing.B) {
+	const callers = 64
+	e := startOnMemory(b)
+	keys := make([]string, 10_000)
+	for i := range keys {
+		keys[i] = fmt.Sprint("key-", i)
+		put(b, e, keys[i], "value", coord.Quorum)
+	}
+	b.ReportAllocs()
+	b.ResetTimer()
+
+	var begun atomic.Int64
+	var all sync.WaitGroup
+	for range callers {
+		all.Go(func() {
+			for i := int(begun.Add(1)); i <= b.N; i = int(begun.Add(1)) {
+				if err := swap(e, keys[2*i%len(keys)], keys[(2*i+1)%len(keys)]); err != nil {
+					b.Error(err)
+					return
+				}
+			}
+		})
+	}
+	all.Wait()
+}
