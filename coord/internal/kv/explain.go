@@ -82,6 +82,7 @@ func (x *Executor) Trip(tenant, key string) time.Duration {
 		return cluster.HedgeAfter(nil, 0)
 	}
 	peers := v.Natural(t.Token(key), t.ReplicationFactor)
-	cluster.Rank(peers, x.cluster.Clock.Now(), coord.Quorum, make([]error, len(peers)))
+	var down [protocol.MaxTargets]error
+	cluster.Rank(peers, x.cluster.Clock.Now(), coord.Quorum, down[:])
 	return cluster.HedgeAfter(peers, coord.Majority(t.ReplicationFactor))
 }
