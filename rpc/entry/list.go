@@ -2,6 +2,7 @@ package entry
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -60,15 +61,15 @@ func (o *Operation) list(l *Listing) (err error) {
 	call := &Call{Method: ListKeys, Caller: o.Caller}
 	call.ctx = callContext{ctx, call}
 	page, next, err := g.Listings.ShortPage(&call.ctx, l.Range, l.PageSize)
+	bytes := listing.Bytes(&page)
+	o.Omitted = errors.Is(err, listing.ErrNotShort) || bytes > stream.PageBytes
+	if o.Omitted {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
 
-	bytes := listing.Bytes(&page)
-	if bytes > stream.PageBytes {
-		o.Omitted = true
-		return nil
-	}
 	hasMemory := o.hold(g.limiter.Account(l.Tenant), bytes)
 	if !hasMemory {
 		return limit.ErrNoMemory

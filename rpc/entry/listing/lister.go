@@ -8,6 +8,7 @@ package listing
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -54,8 +55,11 @@ func (l *Lister) Page(ctx context.Context, r Range, pageSize int32) (page coord.
 	return l.page(ctx, r, pageSize, maxPageBytes)
 }
 
-// ShortPage is like Page, but ends the page within stream.PageKeys and stream.PageBytes. A large first value, or long
-// escaped names, can still make the page larger.
+// ErrNotShort means that a page would begin with a value that does not fit into a short page.
+var ErrNotShort = errors.New("the first value is too large for a short page")
+
+// ShortPage is like Page, but ends the page within stream.PageKeys and stream.PageBytes, or fails with ErrNotShort.
+// A first value whose size is unknown before its read, or long escaped names, can still make the page larger.
 func (l *Lister) ShortPage(ctx context.Context, r Range, pageSize int32) (page coord.KeysPage, next string, err error) {
 	return l.page(ctx, r, min(pageSize, stream.PageKeys), stream.PageBytes)
 }
@@ -83,10 +87,22 @@ func (l *Lister) page(
 func (l *Lister) completeKeys(ctx context.Context, r coord.KeysRequest, room int) (coord.KeysPage, error) {
 	scans := l.Limiter.DeferScans(ctx, r.Tenant)
 	defer scans.Charge()
-	page, err := l.keys(scans, r, 0)
+	short := r.Values && room < maxPageBytes
+	withSizes := r
+	withSizes.Metadata = r.Metadata || short
+	page, err := l.keys(scans, withSizes, 0)
 	if err != nil {
 		return page, err
 	}
+
+	// Reading such a value would use up the tenant's byte rate, just before the request that can return it.
+	if short && len(page.Metadata) > 0 && page.Metadata[0].Size > room {
+		return coord.KeysPage{}, ErrNotShort
+	}
+	if !r.Metadata {
+		page.Metadata = nil
+	}
+
 	if err := l.showPage(scans, r.Tenant, &page); err != nil {
 		return coord.KeysPage{}, err
 	}

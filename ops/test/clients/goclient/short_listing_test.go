@@ -145,3 +145,14 @@ func TestLargeValueArrivesDespiteAByteRate(t *testing.T) {
 		}
 	})
 }
+
+// The tenant would need longer than the client's timeout to pay for a first, useless read of the value.
+func TestListingReadsALargeFirstValueOnlyOnce(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
+		e.put(t, "k", strings.Repeat("v", 1<<20))
+		c := inMemory(t, limited{e.Tenants, e, coord.TenantLimits{BytesPerSecond: 10 << 10}})
+		if got, err := collect(t.Context(), c, client.ListRequest{Limit: 10, Values: true}); len(got) != 1 {
+			t.Errorf("listed %d keys, %v", len(got), err)
+		}
+	})
+}
