@@ -77,6 +77,12 @@ func valueOfKey(key string) string { return key + strings.Repeat(".", 1<<10) }
 func startWithValues(t *testing.T, nodes int, traffic *valueTraffic) *engine.Coordinator {
 	c := newCluster(t, nodes)
 	e := start(c, nil)
+	storeValues(t, c, e, traffic)
+	return e
+}
+
+// storeValues stores the keys from "00" to "99", and then begins to count.
+func storeValues(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, traffic *valueTraffic) {
 	for i := range valuedKeys {
 		key := fmt.Sprintf("%02d", i)
 		put(t, e, key, valueOfKey(key), coord.All)
@@ -84,7 +90,6 @@ func startWithValues(t *testing.T, nodes int, traffic *valueTraffic) *engine.Coo
 	for _, n := range c.Nodes() {
 		n.Intercept(valueCounter{n.Store(), traffic, n})
 	}
-	return e
 }
 
 func wantListedValues(t *testing.T, e *engine.Coordinator, prefix string, want int) {

@@ -110,6 +110,47 @@ func TestKV_PageHedgesPromptlyOnceAnOverloadHasPassed(t *testing.T) {
 	})
 }
 
+// hanging is a connection that notices a frozen node once hung is set, as that to a node in another process does.
+type hanging struct {
+	coord.Replica
+	id   string
+	hung *atomic.Pointer[cluster.Node]
+}
+
+func (h hanging) Unavailable() error {
+	if n := h.hung.Load(); n != nil && n.ID == h.id {
+		return coord.ErrReplicaUnavailable
+	}
+	return h.Replica.Unavailable()
+}
+
+func TestKV_PageLeavesAHungNodeEvenDuringAnOverload(t *testing.T) {
+	run(t, func(t *testing.T) {
+		var nodes slowNodes
+		var hung atomic.Pointer[cluster.Node]
+		c := newCluster(t, 3)
+		e := start(c, func(o *engine.Options) {
+			connect := o.Connect
+			o.Connect = func(n coord.StorageNode) (coord.Replica, error) {
+				replica, err := connect(n)
+				return hanging{replica, n.ID, &hung}, err
+			}
+		})
+		storeValues(t, c, e, &valueTraffic{onScan: nodes.onScan})
+		listTen(t, e)
+		asked := nodes.last.Load()
+		nodes.delay.Store(int64(3 * time.Second))
+		listTen(t, e)
+		nodes.delay.Store(0)
+
+		nodes.frozen.Store(asked)
+		time.AfterFunc(time.Second, func() { hung.Store(asked) })
+		if took := listTen(t, e); took < time.Second || took > 2*time.Second {
+			t.Errorf("the page has taken %v of virtual time", took)
+		}
+	})
+}
+
 // lateOnce is a replica that delays its calls for keys while late is set, and counts them otherwise.
 type lateOnce struct {
 	coord.Replica

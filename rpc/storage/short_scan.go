@@ -66,8 +66,11 @@ func (c *Client) scanOnStream(ctx context.Context, req *storagepb.ScanRequest) (
 	}
 	s := &shortScan{places: c.scanPlaces, request: request, done: make(chan struct{})}
 	s.call.Kind = coord.CallRead
-	s.call.Deadline, _ = ctx.Deadline()
 	s.call.Caller = s
+	if deadline, ok := ctx.Deadline(); ok {
+		// A timeout is sent in whole milliseconds. If the node gave up before ctx ended, its work would not be billed.
+		s.call.Deadline = deadline.Add(time.Millisecond)
+	}
 
 	select {
 	case s.places <- struct{}{}:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -112,10 +113,13 @@ func (r *pageRequest) askMajority(
 	return true
 }
 
-// awaitAll waits for the pending calls of two inquiries. It gives up as soon as one fails, or after a delay.
+// awaitAll waits for the pending calls of two inquiries. It gives up after a delay, or as soon as a call fails.
 func awaitAll(a, b *inquiry[coord.ScanPage], delay time.Duration) (succeeded bool) {
-	late := time.NewTimer(delay)
-	defer late.Stop()
+	unavailable := func(p *Peer) bool { return p.Unavailable() != nil }
+	late := a.began.Add(delay)
+	check := time.NewTimer(min(delay, protocol.RequestStragglerWait))
+	defer check.Stop()
+
 	for len(a.pending)+len(b.pending) > 0 {
 		var err error
 		select {
@@ -123,8 +127,13 @@ func awaitAll(a, b *inquiry[coord.ScanPage], delay time.Duration) (succeeded boo
 			err = a.record(i)
 		case i := <-b.finished:
 			err = b.record(i)
-		case <-late.C:
-			return false
+		case <-check.C:
+			// Another tenant's load may have made the delay long, and that is no reason to wait for a node that hangs.
+			left := time.Until(late)
+			if left <= 0 || slices.ContainsFunc(a.pending, unavailable) || slices.ContainsFunc(b.pending, unavailable) {
+				return false
+			}
+			check.Reset(min(left, protocol.RequestStragglerWait))
 		}
 		if err != nil {
 			return false
