@@ -22,7 +22,7 @@ type Traffic struct {
 	serving  context.Context // serving ends when the coordinator begins to shut down.
 	drain    context.CancelFunc
 	idle     stream.Signal // idle is signalled when no requests or no streams are left during a shutdown.
-	workers  workers.Pool  // workers run the operations that block, such as listings.
+	workers  workers.Pool  // workers run the operations that block, such as listings and transactions.
 }
 
 func newTraffic(starting func() string) *Traffic {

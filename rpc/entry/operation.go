@@ -338,10 +338,18 @@ func (o *Operation) hold(account limit.Account, bytes int) bool {
 	if !account.MayKeep(bytes) {
 		return false
 	}
+	o.charge(account, bytes)
+	return true
+}
+
+// HoldResponse counts the response of a transaction as the tenant's memory until Release. It cannot fail, because
+// the transaction may have taken effect. Only the Waiter may call it, and only once.
+func (o *Operation) HoldResponse(bytes int) { o.charge(o.gate.limiter.Account(o.Tenant), bytes) }
+
+func (o *Operation) charge(account limit.Account, bytes int) {
 	o.account = account
 	o.heldBytes = bytes
 	account.Hold(bytes)
-	return true
 }
 
 // leave tells the limiter, at most once, that the operation is no longer in flight.

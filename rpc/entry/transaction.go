@@ -66,8 +66,9 @@ func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
 	return writeIf(r, coord.TypeString), nil
 }
 
-// StartTransaction starts a transaction like StartWrite. Each key counts as one operation in the tenant's limits.
-// The response of the transaction's function becomes o.Response. A response that is an error fails the operation.
+// StartTransaction starts a transaction like StartWrite, but never blocks. Each key counts as one operation in the
+// tenant's limits. The response of the transaction's function becomes o.Response. A response that is an error fails
+// the operation.
 func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transaction, w Waiter) {
 	o.Method = Transact
 	o.gate = g
@@ -80,17 +81,24 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 	o.sample(ctx, t.Traceparent, coord.Quorum)
 	t.Trace = o.Trace
 
-	run := func() (err error) {
-		t.scope = g.Checker.scope(o.Caller, t.Tenant)
-		if err := t.scope.permitTransaction(t); err != nil {
-			return err
-		}
-		t.Result, err = g.transact(o.context(), t, o.Began, o.Group)
-		o.Response = t.Result.Response
-		o.Follow = t.Follow
+	if o.blockingCtx != nil {
+		o.end(o.transact(t)) // The caller's goroutine would only wait.
+		return
+	}
+	g.Traffic.workers.Go(func() { o.end(o.transact(t)) })
+}
+
+// transact checks the caller's rights, and runs a transaction. A panic becomes the error.
+func (o *Operation) transact(t *Transaction) (err error) {
+	defer panics.Catch(&err)
+	t.scope = o.gate.Checker.scope(o.Caller, t.Tenant)
+	if err := t.scope.permitTransaction(t); err != nil {
 		return err
 	}
-	go func() { o.end(panics.Guard(run)()) }()
+	t.Result, err = o.gate.transact(o.context(), t, o.Began, o.Group)
+	o.Response = t.Result.Response
+	o.Follow = t.Follow
+	return err
 }
 
 // transact validates, admits and runs a transaction. group is nil unless the transaction replaces a group's writes.
@@ -134,12 +142,15 @@ func (g *Gate) transact(
 	}
 
 	meter := transactionMeter{Transaction: t, gate: g, grant: grant, declared: demand.Operations}
+	meter.used = keyCount{declared: keys, seen: make([]bool, len(keys))}
 	result, engineErr := meter.execute(ctx, &req, &pass)
 
 	// A failed transaction also counts for the hot keys, and its client most needs to know where to retry.
-	for i, key := range slices.Concat(t.Writes, t.Reads) {
-		written := i < len(t.Writes)
-		g.Sample.Add(t.Tenant, key, written, began)
+	for _, key := range t.Writes {
+		g.Sample.Add(t.Tenant, key, true, began)
+	}
+	for _, key := range t.Reads {
+		g.Sample.Add(t.Tenant, key, false, began)
 	}
 	t.Follow = g.engine().Follow(t.Tenant, keys...)
 
@@ -166,7 +177,7 @@ func (t *Transaction) demand(keys int) limit.Demand {
 	return demand
 }
 
-// checkTransaction validates a transaction, and returns its distinct keys.
+// checkTransaction validates a transaction, and returns its distinct keys in order.
 func checkTransaction(t *Transaction) ([]string, error) {
 	if err := cmp.Or(check.Tenant(t.Tenant), check.IdempotencyKey(t.IdempotencyKey, t.Stamp)); err != nil {
 		return nil, err
@@ -201,8 +212,40 @@ type transactionMeter struct {
 	quota payment
 
 	// These fields describe the latest run and the latest scan.
+	used         keyCount
 	readBytes    int // readBytes is the total size of the values that the function has read.
 	scannedBytes int
+}
+
+// keyCount counts the distinct keys that a run of a transaction's function uses.
+type keyCount struct {
+	declared   []string // declared is sorted.
+	seen       []bool   // seen has an element for each declared key.
+	undeclared map[string]struct{}
+	distinct   int
+}
+
+func (c *keyCount) reset() {
+	clear(c.seen)
+	c.undeclared = nil
+	c.distinct = 0
+}
+
+func (c *keyCount) add(key string) {
+	var seen bool
+	if i, declared := slices.BinarySearch(c.declared, key); declared {
+		seen = c.seen[i]
+		c.seen[i] = true
+	} else {
+		if c.undeclared == nil {
+			c.undeclared = map[string]struct{}{}
+		}
+		_, seen = c.undeclared[key]
+		c.undeclared[key] = struct{}{}
+	}
+	if !seen {
+		c.distinct++
+	}
 }
 
 // execute has the engine run an admitted transaction, within the tenant's quota and its shares of memory and CPU.
@@ -252,20 +295,20 @@ func (m *transactionMeter) scanned(names, bytes int) error {
 // run is the coord.TransactionFunc that the engine calls. It runs the client's function, and checks what that function
 // reads and changes against the caller's grants and the tenant's limits.
 func (m *transactionMeter) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+	m.used.reset()
 	m.readBytes = 0
 	m.ran = true
 
 	// The function may use undeclared keys, which were not checked with the request. Get cannot fail, so it shows
 	// nothing from the first invalid or forbidden key on, and the transaction fails afterwards.
 	var keyErr error
-	usedKeys := map[string]struct{}{}
 	uncheckedGet := view.Get
 	checkedGet := func(key string) (coord.State, bool) {
 		keyErr = cmp.Or(keyErr, check.Key(key, m.Raw), m.scope.permit(ofKeys, key, false))
 		if keyErr != nil {
 			return coord.State{}, false
 		}
-		usedKeys[key] = struct{}{}
+		m.used.add(key)
 		return uncheckedGet(key)
 	}
 	view.Get = func(key string) (coord.State, bool) {
@@ -295,7 +338,7 @@ func (m *transactionMeter) run(view coord.ReadView) (map[string]coord.Mutation, 
 	}
 
 	// Undeclared keys count in the tenant's rate even if the function has failed, or a script could read for free.
-	rateErr := m.grant.Extend(m.Tenant, len(usedKeys))
+	rateErr := m.grant.Extend(m.Tenant, m.used.distinct)
 	err = cmp.Or(err, rateErr)
 	if err == nil && m.hasQuota {
 		changes, err = m.chargeQuota(uncheckedGet, changes, response)

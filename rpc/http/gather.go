@@ -130,7 +130,6 @@ func (g *gathering) respond(calls int) {
 		case o := <-g.ended:
 			calls--
 			_ = encoder.Encode(o.result()) // Encoding a result into a buffer cannot fail.
-			o.account.Hold(-o.held)
 			o.Release()
 			if calls == 0 || lines.Len() > limit.Large {
 				_, _ = lines.WriteTo(g.w)
@@ -153,8 +152,6 @@ type gathered struct {
 	index     int
 	program   *steps.Program // program is nil except in a transaction.
 	listing   *entry.Listing // listing is nil except in a listing.
-	held      int            // held is the size of a transaction's response, which counts as the tenant's memory.
-	account   limit.Account  // account is charged for held.
 }
 
 // startOrReject starts the operation, or ends it if the call is invalid, or if decoding the call panics.
@@ -231,9 +228,7 @@ func (o *gathered) timeout(ctx context.Context, c *gatheredCall) time.Duration {
 func (o *gathered) Ended() {
 	defer func() { o.gathering.ended <- o }() // The response waits for every call, even after a panic.
 	if o.program != nil && o.Failure == nil {
-		o.held = o.program.Response().SizeVT()
-		o.account = o.gathering.gate.Limiter().Account(o.Tenant)
-		o.account.Hold(o.held)
+		o.HoldResponse(o.program.Response().SizeVT())
 	}
 }
 

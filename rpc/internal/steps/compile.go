@@ -19,12 +19,15 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 		return fmt.Errorf("%w: a list has %d elements, want at most %d, with at most %d keys",
 			coord.ErrTransactionLimit, longest, MaxElements, coord.MaxTransactionKeys)
 	}
+	p.Reads = make([]string, 0, len(req.Compare))
+	p.Writes = make([]string, 0, len(req.Then))
+	p.compare = make([]comparison, len(req.Compare))
 	for i, m := range req.Compare {
 		holds, err := p.compileComparison(m)
 		if err != nil {
 			return fmt.Errorf("compare[%d]: %w", i, err)
 		}
-		p.compare = append(p.compare, holds)
+		p.compare[i] = holds
 	}
 	if p.then, err = p.compileSteps("then", req.Then); err != nil {
 		return err

@@ -100,10 +100,11 @@ func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, erro
 		steps = p.otherwise
 		response.Matched = false
 	}
+	results := make([]pb.StepResult, len(steps))
+	response.Results = make([]*pb.StepResult, len(steps))
 	for i, step := range steps {
-		result := new(pb.StepResult)
-		response.Results = append(response.Results, result)
-		if err := step(x, result); err != nil {
+		response.Results[i] = &results[i]
+		if err := step(x, &results[i]); err != nil {
 			return nil, &entry.StepError{Index: i, Err: err}, x.err
 		}
 	}

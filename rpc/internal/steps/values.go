@@ -18,6 +18,9 @@ type pendingValue struct {
 // addValues puts the values that fit into room bytes into the response, and marks the others as omitted.
 // It fails if the changes delete or overwrite an omitted value, because nobody could read that value afterwards.
 func addValues(view coord.ReadView, values []pendingValue, changes map[string]coord.Mutation, room int) error {
+	if len(values) == 0 {
+		return nil
+	}
 	space := valueSpace{left: room, tooLarge: map[string]bool{}}
 
 	// The values that the changes remove get their room first. The client can read all others later.

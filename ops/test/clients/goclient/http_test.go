@@ -43,7 +43,8 @@ func serveHTTP(t *testing.T) *httpServer {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	t.Cleanup(func() {
-		if err := errors.Join(server.Stop(context.Background()), <-served); err != nil {
+		ctx := context.Background()
+		if err := errors.Join(gate.Traffic.Drain(ctx), server.Stop(ctx), <-served); err != nil {
 			t.Error(err)
 		}
 	})
