@@ -103,6 +103,7 @@ const (
 	PipelineOperation_KIND_READ        PipelineOperation_Kind = 3
 	PipelineOperation_KIND_INCREMENT   PipelineOperation_Kind = 4
 	PipelineOperation_KIND_LIST        PipelineOperation_Kind = 5
+	PipelineOperation_KIND_TRANSACT    PipelineOperation_Kind = 6
 )
 
 // Enum value maps for PipelineOperation_Kind.
@@ -114,6 +115,7 @@ var (
 		3: "KIND_READ",
 		4: "KIND_INCREMENT",
 		5: "KIND_LIST",
+		6: "KIND_TRANSACT",
 	}
 	PipelineOperation_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -122,6 +124,7 @@ var (
 		"KIND_READ":        3,
 		"KIND_INCREMENT":   4,
 		"KIND_LIST":        5,
+		"KIND_TRANSACT":    6,
 	}
 )
 
@@ -2641,6 +2644,7 @@ type OperationStatus struct {
 	Current       *CurrentValue          `protobuf:"bytes,7,opt,name=current,proto3" json:"current,omitempty"`                                  // of CONDITION_NOT_MET, OUT_OF_BOUNDS and NOT_A_NUMBER
 	IsDuplicate   bool                   `protobuf:"varint,8,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`      // The error is the stored response of an earlier request with the same idempotency key.
 	LateStamp     bool                   `protobuf:"varint,9,opt,name=late_stamp,json=lateStamp,proto3" json:"late_stamp,omitempty"`            // of OUTCOME_UNKNOWN: stamp_ms is too far from the time of the cluster
+	Step          *int32                 `protobuf:"varint,10,opt,name=step,proto3,oneof" json:"step,omitempty"`                                // of a transaction: the index of the step that has failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2738,6 +2742,13 @@ func (x *OperationStatus) GetLateStamp() bool {
 	return false
 }
 
+func (x *OperationStatus) GetStep() int32 {
+	if x != nil && x.Step != nil {
+		return *x.Step
+	}
+	return 0
+}
+
 // PipelineRequest contains operations that are sent together. They are independent of
 // each other.
 type PipelineRequest struct {
@@ -2784,8 +2795,8 @@ func (x *PipelineRequest) GetOperations() []*PipelineOperation {
 	return nil
 }
 
-// PipelineOperation is a request to write, delete, read or increment a key, or to list keys. Its fields
-// have the same meaning as in the requests of the single RPCs.
+// PipelineOperation is a request to write, delete, read or increment a key, to list keys, or to run a transaction.
+// Its fields have the same meaning as in the requests of the single RPCs.
 type PipelineOperation struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // chosen by the client, and repeated in the response
@@ -2794,7 +2805,7 @@ type PipelineOperation struct {
 	Key            string                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
 	Value          []byte                 `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"` // of a write
 	Consistency    string                 `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	IdempotencyKey string                 `protobuf:"bytes,7,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"` // of a write or delete
+	IdempotencyKey string                 `protobuf:"bytes,7,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"` // of a write, delete or transaction
 	TimeoutMs      uint32                 `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`               // time limit from receipt to response; 0: the coordinator's own limit
 	// Of a read: the response omits a larger value. 0: a value that does not fit into a
 	// message of 4 MiB is an error.
@@ -2818,7 +2829,12 @@ type PipelineOperation struct {
 	// Of a listing, which has only id, kind, tenant_id, timeout_ms and traceparent besides. Leave list.tenant_id empty.
 	// The page ends after at most 128 keys, or 256 KiB. Listings may use half of a stream's capacity, and those of one
 	// tenant a quarter: at least 128 at once. Further ones fail with OVERLOADED.
-	List          *ListKeysRequest `protobuf:"bytes,23,opt,name=list,proto3" json:"list,omitempty"`
+	List *ListKeysRequest `protobuf:"bytes,23,opt,name=list,proto3" json:"list,omitempty"`
+	// Of a transaction, which has only id, kind, tenant_id, idempotency_key, stamp_ms, timeout_ms, trace and traceparent
+	// besides: an encoded TransactRequest with nothing but compare, then and otherwise. It has at most 16 KiB, and 128
+	// comparisons and steps. Transactions may use a quarter of a stream's capacity, and those of one tenant an eighth:
+	// at least 128 at once. Further ones fail with OVERLOADED. A transaction goes on if its stream breaks.
+	Transaction   []byte `protobuf:"bytes,24,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3014,6 +3030,13 @@ func (x *PipelineOperation) GetList() *ListKeysRequest {
 	return nil
 }
 
+func (x *PipelineOperation) GetTransaction() []byte {
+	if x != nil {
+		return x.Transaction
+	}
+	return nil
+}
+
 // PipelineResponse contains the responses that are sent together.
 type PipelineResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3087,8 +3110,10 @@ type PipelineAnswer struct {
 	Type         string `protobuf:"bytes,13,opt,name=type,proto3" json:"type,omitempty"`                                     // as in ReadKeyValueResponse
 	// Reports contention, and names the contended key by its hash. Calls that received the same text are cheapest
 	// if they all go to one coordinator.
-	Follow        string            `protobuf:"bytes,14,opt,name=follow,proto3" json:"follow,omitempty"`
-	Page          *ListKeysResponse `protobuf:"bytes,15,opt,name=page,proto3" json:"page,omitempty"` // of a listing
+	Follow string            `protobuf:"bytes,14,opt,name=follow,proto3" json:"follow,omitempty"`
+	Page   *ListKeysResponse `protobuf:"bytes,15,opt,name=page,proto3" json:"page,omitempty"` // of a listing
+	// Of a transaction: the encoded TransactResponse, without time_ms. It is never omitted, and has up to 4 MiB.
+	Transaction   []byte `protobuf:"bytes,16,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3224,6 +3249,13 @@ func (x *PipelineAnswer) GetFollow() string {
 func (x *PipelineAnswer) GetPage() *ListKeysResponse {
 	if x != nil {
 		return x.Page
+	}
+	return nil
+}
+
+func (x *PipelineAnswer) GetTransaction() []byte {
+	if x != nil {
+		return x.Transaction
 	}
 	return nil
 }
@@ -11211,7 +11243,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"J\n" +
 	"\x10GetLeaseResponse\x126\n" +
-	"\x05lease\x18\x01 \x01(\v2 .pairdb.coordinator.v1.HeldLeaseR\x05lease\"\xb7\x02\n" +
+	"\x05lease\x18\x01 \x01(\v2 .pairdb.coordinator.v1.HeldLeaseR\x05lease\"\xd9\x02\n" +
 	"\x0fOperationStatus\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
@@ -11223,11 +11255,14 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\acurrent\x18\a \x01(\v2#.pairdb.coordinator.v1.CurrentValueR\acurrent\x12!\n" +
 	"\fis_duplicate\x18\b \x01(\bR\visDuplicate\x12\x1d\n" +
 	"\n" +
-	"late_stamp\x18\t \x01(\bR\tlateStamp\"[\n" +
+	"late_stamp\x18\t \x01(\bR\tlateStamp\x12\x17\n" +
+	"\x04step\x18\n" +
+	" \x01(\x05H\x00R\x04step\x88\x01\x01B\a\n" +
+	"\x05_step\"[\n" +
 	"\x0fPipelineRequest\x12H\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2(.pairdb.coordinator.v1.PipelineOperationR\n" +
-	"operations\"\xf1\x06\n" +
+	"operations\"\xa7\a\n" +
 	"\x11PipelineOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12A\n" +
 	"\x04kind\x18\x02 \x01(\x0e2-.pairdb.coordinator.v1.PipelineOperation.KindR\x04kind\x12\x1b\n" +
@@ -11254,7 +11289,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x03raw\x18\x14 \x01(\bR\x03raw\x12\x12\n" +
 	"\x04type\x18\x15 \x01(\tR\x04type\x12\x19\n" +
 	"\bstamp_ms\x18\x16 \x01(\x03R\astampMs\x12:\n" +
-	"\x04list\x18\x17 \x01(\v2&.pairdb.coordinator.v1.ListKeysRequestR\x04list\"o\n" +
+	"\x04list\x18\x17 \x01(\v2&.pairdb.coordinator.v1.ListKeysRequestR\x04list\x12 \n" +
+	"\vtransaction\x18\x18 \x01(\fR\vtransaction\"\x82\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -11262,12 +11298,13 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\vKIND_DELETE\x10\x02\x12\r\n" +
 	"\tKIND_READ\x10\x03\x12\x12\n" +
 	"\x0eKIND_INCREMENT\x10\x04\x12\r\n" +
-	"\tKIND_LIST\x10\x05B\x06\n" +
+	"\tKIND_LIST\x10\x05\x12\x11\n" +
+	"\rKIND_TRANSACT\x10\x06B\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"l\n" +
 	"\x10PipelineResponse\x12?\n" +
 	"\aanswers\x18\x01 \x03(\v2%.pairdb.coordinator.v1.PipelineAnswerR\aanswers\x12\x17\n" +
-	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\"\xc6\x04\n" +
+	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\"\xe8\x04\n" +
 	"\x0ePipelineAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12>\n" +
 	"\x06status\x18\x02 \x01(\v2&.pairdb.coordinator.v1.OperationStatusR\x06status\x12\x14\n" +
@@ -11285,7 +11322,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rexpires_at_ms\x18\f \x01(\x03R\vexpiresAtMs\x12\x12\n" +
 	"\x04type\x18\r \x01(\tR\x04type\x12\x16\n" +
 	"\x06follow\x18\x0e \x01(\tR\x06follow\x12;\n" +
-	"\x04page\x18\x0f \x01(\v2'.pairdb.coordinator.v1.ListKeysResponseR\x04page\"\x8f\x01\n" +
+	"\x04page\x18\x0f \x01(\v2'.pairdb.coordinator.v1.ListKeysResponseR\x04page\x12 \n" +
+	"\vtransaction\x18\x10 \x01(\fR\vtransaction\"\x8f\x01\n" +
 	"\x11BatchWriteRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12 \n" +
 	"\vconsistency\x18\x02 \x01(\tR\vconsistency\x12;\n" +
@@ -12357,6 +12395,7 @@ func file_coordinatorpb_coordinator_proto_init() {
 		(*Comparison_Value)(nil),
 	}
 	file_coordinatorpb_coordinator_proto_msgTypes[16].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[28].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[30].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[54].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[69].OneofWrappers = []any{}

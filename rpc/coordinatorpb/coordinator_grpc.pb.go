@@ -123,6 +123,8 @@ type CoordinatorServiceClient interface {
 	// wait for them before the first request: an earlier error then leaves no write in doubt.
 	// With the metadata "pairdb-expect: accept", an empty response follows, so that proxies flush them.
 	// A second one then announces the graceful end that the next paragraph describes.
+	// The response header "pairdb-pipeline" has the value "list" if the stream takes KIND_LIST,
+	// and the value "transact" if it takes KIND_TRANSACT.
 	//
 	// The coordinator may end the stream at any time with OK, because of its age, or
 	// with SHUTTING_DOWN or STARTING. Requests without a response have then had no effect.
@@ -854,6 +856,8 @@ type CoordinatorServiceServer interface {
 	// wait for them before the first request: an earlier error then leaves no write in doubt.
 	// With the metadata "pairdb-expect: accept", an empty response follows, so that proxies flush them.
 	// A second one then announces the graceful end that the next paragraph describes.
+	// The response header "pairdb-pipeline" has the value "list" if the stream takes KIND_LIST,
+	// and the value "transact" if it takes KIND_TRANSACT.
 	//
 	// The coordinator may end the stream at any time with OK, because of its age, or
 	// with SHUTTING_DOWN or STARTING. Requests without a response have then had no effect.

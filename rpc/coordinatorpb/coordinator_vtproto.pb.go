@@ -2229,6 +2229,11 @@ func (m *OperationStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Step != nil {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.Step))
+		i--
+		dAtA[i] = 0x50
+	}
 	if m.LateStamp {
 		i--
 		if m.LateStamp {
@@ -2374,6 +2379,15 @@ func (m *PipelineOperation) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if len(m.Transaction) > 0 {
+		i -= len(m.Transaction)
+		copy(dAtA[i:], m.Transaction)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Transaction)))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xc2
 	}
 	if m.List != nil {
 		size, err := m.List.MarshalToSizedBufferVT(dAtA[:i])
@@ -2627,6 +2641,15 @@ func (m *PipelineAnswer) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if len(m.Transaction) > 0 {
+		i -= len(m.Transaction)
+		copy(dAtA[i:], m.Transaction)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Transaction)))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x82
 	}
 	if m.Page != nil {
 		size, err := m.Page.MarshalToSizedBufferVT(dAtA[:i])
@@ -9947,8 +9970,10 @@ var vtprotoPool_PipelineOperation = sync.Pool{
 func (m *PipelineOperation) ResetVT() {
 	if m != nil {
 		f0 := m.Value[:0]
+		f1 := m.Transaction[:0]
 		m.Reset()
 		m.Value = f0
+		m.Transaction = f1
 	}
 }
 func (m *PipelineOperation) ReturnToVTPool() {
@@ -9997,8 +10022,10 @@ func (m *PipelineAnswer) ResetVT() {
 	if m != nil {
 		f0 := m.Value[:0]
 		m.VectorClock.ReturnToVTPool()
+		f1 := m.Transaction[:0]
 		m.Reset()
 		m.Value = f0
+		m.Transaction = f1
 	}
 }
 func (m *PipelineAnswer) ReturnToVTPool() {
@@ -10961,6 +10988,9 @@ func (m *OperationStatus) SizeVT() (n int) {
 	if m.LateStamp {
 		n += 2
 	}
+	if m.Step != nil {
+		n += 1 + protohelpers.SizeOfVarint(uint64(*m.Step))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -11065,6 +11095,10 @@ func (m *PipelineOperation) SizeVT() (n int) {
 		l = m.List.SizeVT()
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	l = len(m.Transaction)
+	if l > 0 {
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -11147,6 +11181,10 @@ func (m *PipelineAnswer) SizeVT() (n int) {
 	if m.Page != nil {
 		l = m.Page.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	l = len(m.Transaction)
+	if l > 0 {
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -20299,6 +20337,26 @@ func (m *OperationStatus) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.LateStamp = bool(v != 0)
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Step", wireType)
+			}
+			var v int32
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Step = &v
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -21034,6 +21092,37 @@ func (m *PipelineOperation) UnmarshalVTUnsafe(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 24:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Transaction", wireType)
+			}
+			var byteLen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				byteLen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if byteLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + byteLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Transaction = dAtA[iNdEx:postIndex]
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -21630,6 +21719,37 @@ func (m *PipelineAnswer) UnmarshalVTUnsafe(dAtA []byte) error {
 			if err := m.Page.UnmarshalVTUnsafe(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
+			iNdEx = postIndex
+		case 16:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Transaction", wireType)
+			}
+			var byteLen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				byteLen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if byteLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + byteLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Transaction = dAtA[iNdEx:postIndex]
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

@@ -22,6 +22,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/steps"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -44,9 +45,11 @@ type pipeline struct {
 	stream    grpc.ServerStream
 	caller    *entry.Caller
 	responses responses
-	listings  share  // listings is the part of the stream's capacity that listings may use.
 	tenant    string // tenant belongs to the stream's first operation.
 	mixed     bool   // mixed is set once the stream has carried an operation of another tenant.
+
+	// Listings and transactions may use only a part of the stream's capacity.
+	listings, transactions share
 
 	// meanValue is the moving average of the value sizes that this stream has read, in bytes.
 	// The average is the memory estimate for each read in flight.
@@ -78,7 +81,8 @@ func (r *rejection) Error() string { return r.why.Message }
 func newPipeline(s *service, stream grpc.ServerStream) *pipeline {
 	p := &pipeline{service: s, stream: stream, requestID: sync.OnceValue(source{stream.Context()}.ID)}
 	p.flow.Init(s.opts.MaxPipelineOperations, s.opts.MaxPipelineBytes)
-	p.listings.init(s.opts.MaxPipelineOperations, s.opts.MaxPipelineBytes)
+	p.listings.init(&s.opts, 2)
+	p.transactions.init(&s.opts, 4)
 	return p
 }
 
@@ -94,7 +98,8 @@ func (p *pipeline) run() (err error) {
 		gate.Rejections().Add(rejections.GRPC, rejections.Reason(entry.Explain(err, "").Reason))
 		return p.reject(err)
 	}
-	if err := accept(p.stream, metadata.Pairs(stream.PipelineHeader, stream.PipelineLists)); err != nil {
+	offers := metadata.MD{stream.PipelineHeader: {stream.PipelineLists, stream.PipelineTransactions}}
+	if err := accept(p.stream, offers); err != nil {
 		return err
 	}
 	age := time.NewTimer(p.service.opts.MaxPipelineAge)
@@ -179,6 +184,9 @@ func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 	if op.Kind == coordinatorpb.PipelineOperation_KIND_LIST {
 		return expectedPageBytes(op.List)
 	}
+	if op.Kind == coordinatorpb.PipelineOperation_KIND_TRANSACT {
+		return stream.TransactionMemory(len(op.Transaction))
+	}
 	if op.Kind != coordinatorpb.PipelineOperation_KIND_READ {
 		return stream.OperationBytes + len(op.Value)
 	}
@@ -235,6 +243,11 @@ type pipelined struct {
 	// The following fields are for a listing.
 	listing *entry.Listing // listing is set while the operation has a place in pipeline.listings.
 	page    *coordinatorpb.ListKeysResponse
+
+	// The following fields are for a transaction.
+	program  *steps.Program // program is set while the operation has a place in pipeline.transactions.
+	result   []byte         // result is the encoded TransactResponse.
+	mayWrite bool
 }
 
 // start starts the operation that op describes. If rejected is not nil, the operation fails with it.
@@ -242,20 +255,17 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	p := o.pipeline
 	gate := o.pipeline.service.gate
 	defer panics.Handle(o.abort)
-	if op.Kind == coordinatorpb.PipelineOperation_KIND_LIST {
+	switch op.Kind {
+	case coordinatorpb.PipelineOperation_KIND_LIST:
 		o.startListing(op, rejected)
+		return
+	case coordinatorpb.PipelineOperation_KIND_TRANSACT:
+		o.startTransaction(op, rejected)
 		return
 	}
 
 	r := copyRequest(op, in)
-	if op.Trace {
-		if p.traces.Add(1) <= maxPipelineTraces {
-			o.traced = true
-			r.Trace = new(coord.Trace)
-		} else {
-			p.traces.Add(-1)
-		}
-	}
+	r.Trace = o.beginTrace(op)
 	switch op.Kind {
 	case coordinatorpb.PipelineOperation_KIND_READ:
 		o.Method = entry.ReadKey
@@ -265,7 +275,7 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 		o.Method = entry.IncrementKey
 	default:
 		o.Method = entry.WriteKey
-		rejected = check.Invalid("kind is %d, want write, delete, read, increment or list", op.Kind)
+		rejected = check.Invalid("kind is %d, want write, delete, read, increment, list or transact", op.Kind)
 	}
 	p.noteTenant(r.Tenant)
 	switch {
@@ -284,6 +294,20 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	default:
 		o.enter(op, &r)
 	}
+}
+
+// beginTrace returns an empty trace if the client asks for one and the stream has room for it, and otherwise nil.
+func (o *pipelined) beginTrace(op *coordinatorpb.PipelineOperation) *coord.Trace {
+	if !op.Trace {
+		return nil
+	}
+	inFlight := o.pipeline.traces.Add(1)
+	if inFlight > maxPipelineTraces {
+		o.pipeline.traces.Add(-1)
+		return nil
+	}
+	o.traced = true
+	return new(coord.Trace)
 }
 
 // noteTenant records that the stream has carried an operation of a tenant.
@@ -323,8 +347,13 @@ func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyReque
 func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.PipelineRequest) error {
 	read := op.Kind == coordinatorpb.PipelineOperation_KIND_READ
 	list := op.Kind == coordinatorpb.PipelineOperation_KIND_LIST
+	transact := op.Kind == coordinatorpb.PipelineOperation_KIND_TRANSACT
 	misplaced := ""
 	switch {
+	case !transact && len(op.Transaction) > 0:
+		misplaced = "transaction"
+	case transact && (op.Key != "" || op.Consistency != "" || op.Raw || op.MaxValueBytes != 0):
+		misplaced = "key, consistency, raw or max_value_bytes"
 	case !list && op.List != nil:
 		misplaced = "list"
 	case list && (op.Key != "" || op.Consistency != "" || op.Raw || op.Trace || op.MaxValueBytes != 0):
@@ -336,7 +365,7 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 		misplaced = "value"
 	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && op.Type != "":
 		misplaced = "type"
-	case (read || list) && (op.Condition != nil || entry.ExpiryOf(op) != entry.Expiry{}):
+	case (read || list || transact) && (op.Condition != nil || entry.ExpiryOf(op) != entry.Expiry{}):
 		misplaced = "condition, keep_ttl, ttl_seconds or expires_at_ms"
 	case read, list:
 		return nil
@@ -420,12 +449,20 @@ func (o *pipelined) Ended() {
 		o.endListing()
 		found = o.page.SizeVT()
 	}
+	if o.program != nil {
+		o.endTransaction()
+		found += len(o.result)
+	}
 	if o.Method == entry.ReadKey && o.Failure == nil {
 		// Concurrent reads may overwrite each other's update of the average, which does not matter for an estimate.
 		mean := p.meanValue.Load()
 		p.meanValue.Store(mean + (int64(found)-mean)/8)
 	}
-	if !p.flow.Finish(o, o.expected, stream.OperationBytes+found, (*pipelined).reject) {
+	reject := (*pipelined).reject
+	if o.mayWrite {
+		reject = nil // After an overload error, the client would run the transaction again.
+	}
+	if !p.flow.Finish(o, o.expected, stream.OperationBytes+found, reject) {
 		p.release(o)
 		p.service.gate.Traffic.Leave(1)
 	}
@@ -435,6 +472,7 @@ func (o *pipelined) Ended() {
 func (o *pipelined) reject() {
 	o.Read = coord.ReadResult{}
 	o.page = nil
+	o.result = nil
 	o.Failure = noRoom
 }
 
@@ -471,6 +509,8 @@ func (a *response) fill(o *pipelined) {
 	}
 	switch {
 	case o.Failure != nil:
+	case o.Method == entry.Transact:
+		a.Transaction = o.result
 	case o.Method == entry.ListKeys:
 		a.Page = o.page
 		a.ValueOmitted = o.Omitted
@@ -494,10 +534,11 @@ func (a *response) fill(o *pipelined) {
 	}
 }
 
-// clear drops the response's value, page, status and trace, which the reused buffer would otherwise keep in memory.
+// clear drops the parts of the response that may be large, which the reused buffer would otherwise keep in memory.
 func (a *response) clear() {
 	a.Value = nil
 	a.Page = nil
+	a.Transaction = nil
 	a.Status = nil
 	a.Trace = nil
 }

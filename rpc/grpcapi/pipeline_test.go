@@ -36,6 +36,8 @@ const (
 	kindDelete = pb.PipelineOperation_KIND_DELETE
 	kindRead   = pb.PipelineOperation_KIND_READ
 	kindList   = pb.PipelineOperation_KIND_LIST
+
+	kindTransact = pb.PipelineOperation_KIND_TRANSACT
 )
 
 // instant is an engine that answers immediately, before StartWrite or StartRead returns.
@@ -823,6 +825,7 @@ func FuzzPipelineRequest(f *testing.F) {
 			{Id: 1, Kind: kindList, TenantId: "t", List: &pb.ListKeysRequest{Prefix: "p", IncludeValues: true}},
 			{Id: 2, Kind: kindRead, TenantId: "t", Key: "k"}, {Id: 3, Kind: kindList, TenantId: "t"},
 		},
+		{transactionOf(f, 1, "t", writing("k")), {Id: 2, Kind: kindTransact, TenantId: "t"}},
 		{},
 	} {
 		raw, err := (&pb.PipelineRequest{Operations: ops}).MarshalVT()
@@ -852,20 +855,21 @@ func FuzzPipelineRequest(f *testing.F) {
 			want[op.Id]++
 		}
 		valid := 0
+		full := []string{errTooManyListings.Error(), errTooManyTransactions.Error()}
 		for _, a := range stream.answers {
 			got[a.Id]++
 			if a.Status == nil {
 				valid++
-			} else if a.Status.Reason != "INVALID_REQUEST" && a.Status.Message != errTooManyListings.Error() {
+			} else if a.Status.Reason != "INVALID_REQUEST" && !slices.Contains(full, a.Status.Message) {
 				t.Errorf("operation %d failed: %v", a.Id, a.Status)
 			}
 		}
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("answered %v, want %v", got, want)
 		}
-		if listings := int(recorder.listings.Load()); valid != len(recorder.writes)+len(recorder.reads)+listings {
-			t.Errorf("%d operations succeeded, the engine was asked for %d writes, %d reads and %d listings",
-				valid, len(recorder.writes), len(recorder.reads), listings)
+		if others := int(recorder.others.Load()); valid != len(recorder.writes)+len(recorder.reads)+others {
+			t.Errorf("%d operations succeeded, the engine was asked for %d writes, %d reads and %d others",
+				valid, len(recorder.writes), len(recorder.reads), others)
 		}
 		for i, w := range recorder.writes {
 			if !reflect.DeepEqual(w, recorder.copies[i]) {
@@ -882,12 +886,17 @@ type recorder struct {
 	writes []coord.WriteRequest
 	copies []coord.WriteRequest
 
-	listings atomic.Int64
+	others atomic.Int64 // others counts listings and transactions.
 }
 
 func (r *recorder) Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error) {
-	r.listings.Add(1)
+	r.others.Add(1)
 	return coord.KeysPage{}, nil
+}
+
+func (r *recorder) Transact(context.Context, coord.TransactionRequest) (coord.TransactionResult, error) {
+	r.others.Add(1)
+	return coord.TransactionResult{Response: &pb.TransactResponse{Success: true}}, nil
 }
 
 func (r *recorder) StartWrite(ctx context.Context, q coord.WriteRequest, w coord.Waiter) {

@@ -2,8 +2,8 @@ package grpcapi
 
 import "sync"
 
-// share is half of a stream's capacity, for operations that may wait long for their tenant's turn. A full stream is
-// not read, so without this bound such operations could hold up all others.
+// share is a part of a stream's capacity, for operations that may wait long, for their tenant's turn or for locks.
+// A full stream is not read, so without this bound such operations could hold up all others.
 //
 // A tenant gets more only while it holds less than is free. So one tenant gets half of the share, and leaves room for
 // the next. That is the rule of limit.Account. The methods are safe for concurrent use.
@@ -15,10 +15,10 @@ type share struct {
 	held   map[string]int // held has the bytes of each tenant with operations in flight.
 }
 
-// init sizes the share for a stream with the given limits.
-func (s *share) init(maxOperations, maxBytes int) {
-	s.least = maxBytes / maxOperations
-	s.unused = maxBytes / 2
+// init makes the share one of a number of equal parts of a stream's capacity.
+func (s *share) init(opts *Options, parts int) {
+	s.least = opts.MaxPipelineBytes / opts.MaxPipelineOperations
+	s.unused = opts.MaxPipelineBytes / parts
 	s.held = map[string]int{}
 }
 

@@ -47,13 +47,18 @@ func checkOf(message any) func([]byte) error {
 	case *coordinatorpb.BatchWriteRequest, *coordinatorpb.BatchReadRequest:
 		return atMost(entry.MaxBatchItems, "items", 3)
 	case *coordinatorpb.TransactRequest:
-		return atMost(3*steps.MaxElements, "comparisons and steps", 2, 3, 4)
+		return atMostElements(3 * steps.MaxElements)
 	case *coordinatorpb.ImportVersionsRequest:
 		return atMost(entry.MaxBatchItems, "versions", 2)
 	case *coordinatorpb.UndoChangesRequest:
 		return atMost(entry.MaxBatchItems, "changes", 3)
 	}
 	return nil
+}
+
+// atMostElements is atMost for the comparisons and steps of a TransactRequest.
+func atMostElements(most int) func([]byte) error {
+	return atMost(most, "comparisons and steps", 2, 3, 4)
 }
 
 // atMost returns a check that the given repeated fields together have at most the given number of elements.

@@ -95,7 +95,7 @@ func operationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
 }
 
 func newOperationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
-	return &coordinatorpb.OperationStatus{
+	s := &coordinatorpb.OperationStatus{
 		Code:         int32(f.Code),
 		Reason:       f.Reason,
 		Message:      f.Message,
@@ -106,6 +106,10 @@ func newOperationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
 		RequestId:    f.RequestID,
 		Current:      currentMessage(f.Current),
 	}
+	if f.Step != nil {
+		s.Step = new(int32(*f.Step))
+	}
+	return s
 }
 
 // currentMessage converts c to a message, and nil to nil.

@@ -78,8 +78,8 @@ func (f *Flow[T]) Admit(n, bytes int) bool {
 }
 
 // Finish queues the reply to an operation that was admitted with requestBytes. The reply holds replyBytes. If too many
-// bytes are waiting already, reject must replace the reply by a reply of at most OperationBytes. Finish returns false
-// if the stream has ended, and the item then stays with the caller.
+// bytes are waiting already, reject must replace the reply by a reply of at most OperationBytes. With a nil reject, the
+// reply is kept in any case. Finish returns false if the stream has ended, and the item then stays with the caller.
 func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, reject func(T)) bool {
 	f.mu.Lock()
 	f.bytes -= requestBytes
@@ -90,7 +90,7 @@ func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, reject func(T)) b
 	}
 	// Reads that started below the stream's memory limit may together find values that exceed the limit.
 	// Replies beyond twice the limit are rejected.
-	if replyBytes > OperationBytes && f.inFlight > 1 && f.bytes+replyBytes > 2*f.maxBytes {
+	if reject != nil && replyBytes > OperationBytes && f.inFlight > 1 && f.bytes+replyBytes > 2*f.maxBytes {
 		reject(item)
 		replyBytes = OperationBytes
 	}

@@ -7,13 +7,6 @@ const (
 	PageBytes = 256 << 10
 )
 
-// PipelineHeader is the response header in which a coordinator names the requests that its Pipeline stream takes
-// besides those for single keys. PipelineLists is the value for listings.
-const (
-	PipelineHeader = "pairdb-pipeline"
-	PipelineLists  = "list"
-)
-
 // ListingBytes estimates the memory of a listing in flight, for a page of 1 to PageKeys keys. Both ends of a stream
 // use this estimate, so that a client can wait before a coordinator would reject the listing.
 func ListingBytes(keys int, values bool) int {

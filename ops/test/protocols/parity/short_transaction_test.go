@@ -1,0 +1,36 @@
+package parity
+
+import (
+	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+func TestPipelinedTransactionLiesWithinItsGrants(t *testing.T) {
+	attack(t, func(s *site, token string) {
+		c := connectGRPC(s, token).(*grpcClient)
+		stream := must.Value(c.stub.Pipeline(c.ctx))(s.t)
+		defer stream.CloseSend()
+		write := func(key string) *pb.Step { return &pb.Step{Kind: pb.Step_KIND_WRITE, Key: key, Value: []byte("1")} }
+		read := func(key string) *pb.Step { return &pb.Step{Kind: pb.Step_KIND_READ, Key: key} }
+		for _, test := range []struct {
+			steps []*pb.Step
+			want  string
+		}{
+			{[]*pb.Step{write("in/k"), read("ro/k")}, ""},
+			{[]*pb.Step{write("in/never"), write("ro/k")}, forbidden},
+			{[]*pb.Step{write("in/never"), read("out/k")}, forbidden},
+		} {
+			encoded := must.Value((&pb.TransactRequest{Then: test.steps}).MarshalVT())(s.t)
+			op := &pb.PipelineOperation{
+				Kind: pb.PipelineOperation_KIND_TRANSACT, TenantId: cluster.Tenant, Transaction: encoded,
+			}
+			must.Succeed(s.t, stream.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{op}}))
+			if a := must.Value(stream.Recv())(s.t).Answers[0]; a.Status.GetReason() != test.want {
+				s.t.Errorf("%v: %v, want %q", test.steps, a, test.want)
+			}
+		}
+	})
+}
