@@ -133,7 +133,7 @@ func score(token, target string) []byte {
 func firstWorking(route []*conn, from int) *conn {
 	for i := range route {
 		cn := route[(from+i)%len(route)]
-		// Only a stream marks a connection as down, and transactions use none.
+		// Only a stream marks a connection as down, and large transactions use none.
 		if cn.down.Load() == nil && !cn.avoidance.avoided() && cn.cc.GetState() != connectivity.TransientFailure {
 			return cn
 		}

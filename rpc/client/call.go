@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
 )
 
 // operationWeight is the overhead in bytes that Options.MaxBytes counts for each operation.
@@ -68,8 +69,9 @@ type shortRequest interface {
 	memory() int
 	// fill sets the kind and the request in an operation.
 	fill(op *coordinatorpb.PipelineOperation)
-	// keep takes the response from a successful answer, and reports false if there is none.
-	keep(a *coordinatorpb.PipelineAnswer) bool
+	// keep takes the response from a successful answer, which refers to the buffer of in. The error may be errNeedsRPC
+	// only if the request has had no effect.
+	keep(a *coordinatorpb.PipelineAnswer, in *codec.Inbound) *Error
 }
 
 func newCall() any { return &call{done: make(chan struct{}, 1)} }

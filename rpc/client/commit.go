@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // TransactRequest is a transaction: Then runs if all comparisons hold, and Otherwise runs if not.
@@ -90,6 +93,11 @@ type Step struct {
 
 func (s Step) writes() bool { return s.Kind != StepRead && s.Kind != StepReadRange }
 
+// readsManyKeys reports whether the step may list more keys than a page on the shared stream has.
+func (s Step) readsManyKeys() bool {
+	return s.Kind == StepReadRange && (s.Range.Limit == 0 || s.Range.Limit > stream.PageKeys)
+}
+
 // TransactResult is the response to a transaction.
 type TransactResult struct {
 	Matched   bool         // Matched is set if all comparisons held.
@@ -131,6 +139,7 @@ func (s Step) result(m *coordinatorpb.StepResult) StepResult {
 
 // Commit runs a transaction atomically: either all steps take effect at one moment, or no step does.
 // If the outcome is in doubt, Commit retries only if the request has an idempotency key.
+// Like a write, a transaction that was sent may still take effect after ctx has ended.
 func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResult, error) {
 	rpc := commitCall{
 		request: &coordinatorpb.TransactRequest{
@@ -138,7 +147,7 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 		},
 	}
 	kind := coordinatorpb.PipelineOperation_KIND_READ
-	if slices.ContainsFunc(slices.Concat(req.Then, req.Otherwise), Step.writes) {
+	if req.hasStep(Step.writes) {
 		kind = coordinatorpb.PipelineOperation_KIND_UNSPECIFIED
 	}
 	key, failed := req.fill(rpc.request)
@@ -148,6 +157,10 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 	rpc.keys = req.firstKeys()
 	call := c.take(kind, rpc.request.TenantId, key, "")
 	call.unary = &rpc
+	rpc.encoded = req.encodeShort(rpc.request)
+	if rpc.encoded != nil {
+		call.short = &rpc
+	}
 	call.idempotencyKey = rpc.request.IdempotencyKey
 	failed = c.do(ctx, call)
 	c.release(call)
@@ -174,6 +187,26 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 		}
 	}
 	return result, nil
+}
+
+// hasStep reports whether a step of either branch passes a test.
+func (r *TransactRequest) hasStep(test func(Step) bool) bool {
+	return slices.ContainsFunc(r.Then, test) || slices.ContainsFunc(r.Otherwise, test)
+}
+
+// encodeShort returns the comparisons and steps of m, which fill has made, as the shared stream carries them.
+// The result is nil if the transaction needs an RPC of its own.
+func (r *TransactRequest) encodeShort(m *coordinatorpb.TransactRequest) []byte {
+	elements := len(r.Compare) + len(r.Then) + len(r.Otherwise)
+	if elements > stream.TransactionElements || r.hasStep(Step.readsManyKeys) {
+		return nil
+	}
+	content := coordinatorpb.TransactRequest{Compare: m.Compare, Then: m.Then, Otherwise: m.Otherwise}
+	if content.SizeVT() > stream.TransactionBytes {
+		return nil
+	}
+	encoded, _ := content.MarshalVT() // The RPC reports a request that cannot be encoded.
+	return encoded
 }
 
 // fill adds the transaction's comparisons and operations to m, and returns any one key of the transaction.
@@ -236,9 +269,10 @@ func (r *TransactRequest) firstKeys() (keys []string) {
 	return keys
 }
 
-// commitCall is the RPC of a transaction.
+// commitCall is the request and the response of a transaction.
 type commitCall struct {
 	request  *coordinatorpb.TransactRequest
+	encoded  []byte // encoded is the result of encodeShort.
 	response *coordinatorpb.TransactResponse
 	keys     []string
 }
@@ -251,4 +285,25 @@ func (r *commitCall) send(
 	r.response, err = stub.Transact(ctx, r.request, options...)
 	c.advice = advice{r.response.GetFollow(), err == nil, r.response.GetTimeMs()}
 	return err
+}
+
+func (*commitCall) feature() string { return stream.PipelineTransactions }
+
+func (r *commitCall) size() int { return len(r.encoded) }
+
+func (r *commitCall) memory() int { return stream.TransactionMemory(r.size()) }
+
+func (r *commitCall) fill(op *coordinatorpb.PipelineOperation) {
+	op.Kind = coordinatorpb.PipelineOperation_KIND_TRANSACT
+	op.Transaction = r.encoded
+}
+
+func (r *commitCall) keep(a *coordinatorpb.PipelineAnswer, _ *codec.Inbound) *Error {
+	// The application gets parts of the response, so it must not share a buffer with the responses of other calls.
+	r.response = new(coordinatorpb.TransactResponse)
+	err := r.response.UnmarshalVTUnsafe(bytes.Clone(a.Transaction))
+	if err != nil || !r.response.Success {
+		return lost(true, true, "the response to the transaction is malformed")
+	}
+	return nil
 }

@@ -23,9 +23,10 @@ const (
 	inlineBytes = 256 << 10
 	// maxMessage is the size limit of an RPC's messages. Values have up to 10 MiB.
 	maxMessage = 32 << 20
-	// shortBytes limits the expected memory of the short requests in flight on a connection. It is half of what
-	// a coordinator lets one tenant use, because the coordinator may still be busy with calls that were cancelled.
-	shortBytes = 4 << 20
+	// listingBytes and transactionBytes limit the expected memory of the short requests in flight on a connection. They
+	// are half of what a coordinator lets one tenant use, because it may still be busy with calls that were cancelled.
+	listingBytes     = 4 << 20
+	transactionBytes = 2 << 20
 )
 
 // The backoff between attempts to open a stream grows from reopenMin to reopenMax.
@@ -34,8 +35,9 @@ const (
 	reopenMax = time.Second
 )
 
-// errNeedsRPC means that the stream cannot carry a call: a value is larger than inlineBytes, or the coordinator does
-// not take such requests there. The client then sends the call as a unary RPC.
+// errNeedsRPC means that the stream cannot carry a call: a value is larger than inlineBytes, the coordinator does
+// not take such requests there, or too many transactions are in flight. The call has had no effect, and the client
+// sends it as a unary RPC.
 var errNeedsRPC = &Error{Message: "the call needs an RPC of its own"}
 
 // conn is one gRPC connection to a coordinator, with the calls in flight.
@@ -50,8 +52,8 @@ type conn struct {
 	stub     coordinatorpb.CoordinatorServiceClient
 	capacity *semaphore.Weighted
 	size     int64 // size is the capacity of the semaphore that limits the bytes in flight.
-	// shortCapacity replaces capacity for short requests, which may wait long for their turn at the coordinator.
-	shortCapacity *semaphore.Weighted
+	// These semaphores replace capacity for short requests, which may wait long at the coordinator.
+	listings, transactions *semaphore.Weighted
 
 	cancel   context.CancelFunc
 	ctx      context.Context // ctx ends when the conn is closed.
@@ -84,7 +86,8 @@ func newConn(c *Client, cc *grpc.ClientConn, onEnd func()) *conn {
 		wake:     make(stream.Signal, 1),
 		redial:   stream.NewRedial(reopenMin, reopenMax),
 	}
-	cn.shortCapacity = semaphore.NewWeighted(shortBytes)
+	cn.listings = semaphore.NewWeighted(listingBytes)
+	cn.transactions = semaphore.NewWeighted(transactionBytes)
 	cn.inFlight.init(&c.monitor)
 	go cn.run()
 	return cn
@@ -99,6 +102,9 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 	}
 	capacity, weight := cn.capacityFor(call)
 	if !capacity.TryAcquire(weight) {
+		if capacity == cn.transactions {
+			return errNeedsRPC // The others may be waiting for locks that do not concern this transaction.
+		}
 		limited, cancel := context.WithDeadline(ctx, call.due)
 		err := capacity.Acquire(limited, weight)
 		cancel()
@@ -134,8 +140,11 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 
 // capacityFor returns the semaphore that limits the calls of a kind, and how much of it a call needs.
 func (cn *conn) capacityFor(c *call) (_ *semaphore.Weighted, weight int64) {
-	if c.short != nil {
-		return cn.shortCapacity, int64(c.short.memory())
+	switch c.short.(type) {
+	case *keysPage:
+		return cn.listings, int64(c.short.memory())
+	case *commitCall:
+		return cn.transactions, int64(c.short.memory())
 	}
 	return cn.capacity, min(c.weight(), cn.size)
 }

@@ -219,7 +219,7 @@ func operationError(s *coordinatorpb.OperationStatus) *Error {
 	if s.Reason == errNotFound.Reason && s.Outcome == "" {
 		return errNotFound
 	}
-	return &Error{
+	e := &Error{
 		Code:       codes.Code(s.Code),
 		Reason:     strings.Clone(s.Reason),
 		Message:    strings.Clone(s.Message),
@@ -230,6 +230,10 @@ func operationError(s *coordinatorpb.OperationStatus) *Error {
 		Duplicate:  s.IsDuplicate,
 		lateStamp:  s.LateStamp,
 	}
+	if s.Step != nil {
+		e.Step = new(int(*s.Step))
+	}
+	return e
 }
 
 // callError converts the error of an RPC. A write is in doubt unless the error says otherwise.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
@@ -227,7 +228,12 @@ func (p *keysPage) fill(op *coordinatorpb.PipelineOperation) {
 	op.List = p.message
 }
 
-func (p *keysPage) keep(a *coordinatorpb.PipelineAnswer) bool {
+func (p *keysPage) keep(a *coordinatorpb.PipelineAnswer, in *codec.Inbound) *Error {
+	if a.ValueOmitted || a.Page == nil {
+		return errNeedsRPC
+	}
+	// The caller copies what it needs, which keeps that work off the goroutine that all calls share.
+	in.Detach()
 	p.response = a.Page
-	return a.Page != nil
+	return nil
 }

@@ -51,6 +51,7 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 		op.Initial = by.Initial
 	}
 	if c.short != nil {
+		op.Key = ""
 		op.MaxValueBytes = 0
 		c.short.fill(op)
 	}
@@ -63,7 +64,7 @@ const operationOverhead = 172
 // encodedBytes returns an upper bound for the bytes that the call adds to a stream.
 func (c *call) encodedBytes() int {
 	if c.short != nil {
-		return operationOverhead + len(c.tenant) + len(c.traceparent) + c.short.size()
+		return operationOverhead + len(c.tenant) + len(c.idempotencyKey) + len(c.traceparent) + c.short.size()
 	}
 	return operationOverhead + len(c.tenant) + len(c.key) + len(c.value) + len(c.level) + len(c.idempotencyKey) +
 		len(c.traceparent) + len(c.valueType) + c.condition.SizeVT()
@@ -74,6 +75,7 @@ func (m *outgoing) clear() {
 	for _, op := range m.message.Operations {
 		op.Value = nil
 		op.List = nil
+		op.Transaction = nil
 	}
 	m.message.Operations = m.operations[:0]
 }
@@ -103,15 +105,10 @@ func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known 
 	switch {
 	case a.Status != nil:
 		return operationError(a.Status)
+	case c.short != nil:
+		return c.short.keep(a, in)
 	case a.ValueOmitted:
 		return errNeedsRPC
-	case c.short != nil:
-		// The caller copies what it needs, which keeps that work off the goroutine that all calls share.
-		in.Detach()
-		if kept := c.short.keep(a); !kept {
-			return errNeedsRPC
-		}
-		return nil
 	}
 	if c.full {
 		clock := clockOf(a.VectorClock, known)

@@ -27,7 +27,7 @@ type Options struct {
 	// while the coordinators do not offer their time. WithoutIdempotency exempts single calls.
 	IdempotentWrites bool
 	// MaxBytes limits the memory of the operations in flight on one connection (default 8 MiB). Each operation
-	// counts as its key, its value and 4 KiB. Further operations wait. Listings do not count.
+	// counts as its key, its value and 4 KiB. Further operations wait. Listings and transactions do not count.
 	MaxBytes int
 
 	// The fields below are only for Dial.

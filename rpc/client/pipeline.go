@@ -170,6 +170,7 @@ func (cn *conn) receive(p *pipeline) error {
 				call.finish(call.decode(response.Answers[i], &in, known))
 			}
 			response.Answers[i].Value = nil
+			response.Answers[i].Transaction = nil
 		}
 		clear(calls)
 		response.ResetVT()

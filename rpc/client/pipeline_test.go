@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
@@ -43,6 +44,7 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 		}
 		return nil
 	}
+	_ = stream.SetHeader(metadata.Pairs("pairdb-pipeline", "transact"))
 	_ = stream.Send(new(pb.PipelineResponse))
 	if s.stalled.Load() {
 		<-stream.Context().Done()
@@ -63,7 +65,7 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 			return err
 		}
 		for _, op := range m.Operations {
-			if op.Key == "ending" { // with a status that a proxy holds back
+			if op.Key == "ending" || op.TenantId == "ending" { // with a status that a proxy holds back
 				_ = stream.Send(new(pb.PipelineResponse))
 				continue
 			}
@@ -101,6 +103,25 @@ func withStrict(t *testing.T, test func(*testing.T, *strict, *Client)) {
 		}
 		defer c.Close()
 		test(t, s, c)
+	})
+}
+
+// A response without a result must not send a transaction to the RPC, where it would run again.
+func TestTransactionWithoutAResultIsInDoubt(t *testing.T) {
+	withStrict(t, func(t *testing.T, _ *strict, c *Client) {
+		_, err := c.Commit(t.Context(), TransactRequest{Then: []Step{{Kind: StepWrite, Key: "k"}}})
+		if failed, _ := errors.AsType[*Error](err); !errors.Is(err, ErrUnavailable) || failed.Outcome != InDoubt {
+			t.Errorf("got %v, want an outcome in doubt", err)
+		}
+	})
+}
+
+func TestTransactionAtAGracefulEndIsNotApplied(t *testing.T) {
+	withStrict(t, func(t *testing.T, _ *strict, c *Client) {
+		_, err := c.Commit(t.Context(), TransactRequest{Tenant: "ending", Then: []Step{{Kind: StepWrite, Key: "k"}}})
+		if failed, _ := errors.AsType[*Error](err); !errors.Is(err, ErrUnavailable) || failed.Outcome != NotApplied {
+			t.Errorf("got %v, want no effect", err)
+		}
 	})
 }
 

@@ -18,10 +18,10 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// wire counts a client's RPCs for pages of keys.
+// wire counts a client's RPCs for pages of keys and for transactions.
 type wire struct {
 	rpcs atomic.Int64
-	old  atomic.Bool // old makes new streams look like those of release 0.4.0, which offer no listings.
+	old  atomic.Bool // old makes new streams look like those of release 0.4.0, which offer only single keys.
 }
 
 type withoutHeaders struct{ grpc.ClientStream }
@@ -35,6 +35,9 @@ func (w *wire) intercept(
 	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string,
 	open grpc.Streamer, options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
+	if method == pb.CoordinatorService_Transact_FullMethodName {
+		w.rpcs.Add(1) // The client waits for this RPC's headers, as for those of a stream.
+	}
 	s, err := open(ctx, desc, cc, method, options...)
 	if w.old.Load() {
 		s = withoutHeaders{s}

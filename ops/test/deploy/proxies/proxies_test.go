@@ -86,8 +86,9 @@ func behind(t *testing.T, p program, duration time.Duration) {
 		must.Succeed(t, l.Write(idle.Put, fmt.Sprint("idle/restarted/", i), 10))
 		harness.Pause(t.Context(), duration/time.Duration(4**restarts))
 	}
-	// an RPC of its own
-	reading := client.TransactRequest{Then: []client.Step{{Kind: client.StepRead, Key: "idle/first"}}}
+	// A range without a limit gets an RPC of its own.
+	idleKeys := client.Step{Kind: client.StepReadRange, Range: client.Range{Prefix: "idle/"}}
+	reading := client.TransactRequest{Then: []client.Step{idleKeys}}
 	proxy.reconfigure(c.GRPC, func() error { _, err := busy.Commit(t.Context(), reading); return err })
 	harness.Pause(t.Context(), duration/4)
 	must.Succeed(t, l.Write(idle.Put, "idle/last", 10))
