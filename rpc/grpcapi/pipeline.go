@@ -173,6 +173,10 @@ func (p *pipeline) receive() error {
 			o.Source = o
 			o.Began = now
 			o.start(op, &in, cmp.Or(rejected, checkOperation(op, message)))
+
+			// ResetVT keeps these fields for reuse, and each could keep another message's buffer in memory.
+			op.Value = nil
+			op.Transaction = nil
 		}
 		message.ResetVT()
 		in.Free()
@@ -402,7 +406,6 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 	}
 	idempotencyKey := op.IdempotencyKey
 	value := op.Value
-	op.Value = nil
 	if op.Kind == coordinatorpb.PipelineOperation_KIND_READ {
 		idempotencyKey = ""
 	}

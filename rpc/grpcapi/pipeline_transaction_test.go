@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"io"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/golang-jwt/jwt/v5"
 	"google.golang.org/protobuf/proto"
@@ -252,6 +254,51 @@ func TestShutdownAnswersAPipelinedTransaction(t *testing.T) {
 		}
 		must.Succeed(t, <-drained)
 	})
+}
+
+// shrinking is a stream whose messages each have one operation less than the one before, and end with last.
+type shrinking struct {
+	endless
+	t        testing.TB
+	last     *pb.PipelineOperation
+	messages []weak.Pointer[byte]
+	kept     int // kept counts the messages that were still in memory when the stream ended.
+}
+
+func (s *shrinking) RecvMsg(m any) error {
+	if s.left > 0 {
+		operations := slices.Repeat([]*pb.PipelineOperation{{Kind: kindRead}}, s.left)
+		s.raw = must.Value((&pb.PipelineRequest{Operations: append(operations, s.last)}).MarshalVT())(s.t)
+		s.messages = append(s.messages, weak.Make(&s.raw[0]))
+		return s.endless.RecvMsg(m)
+	}
+
+	s.raw = nil
+	runtime.GC()
+	for _, message := range s.messages {
+		if message.Value() != nil {
+			s.kept++
+		}
+	}
+	return io.EOF
+}
+
+// No limit counts such messages, and a stream could keep one for each operation of its longest message.
+func TestStreamKeepsNoEarlierMessages(t *testing.T) {
+	server, _ := start(t, entry.Options{Engine: fakeengine.Parts(new(transacting))})
+	data := make([]byte, 100)
+	for name, last := range map[string]*pb.PipelineOperation{
+		"transaction":            transactionOf(t, 0, "t", writing("k")),
+		"transaction in a read":  {Kind: kindRead, Transaction: data},
+		"value in a transaction": {Kind: kindTransact, Value: data},
+		"value in a listing":     {Kind: kindList, Value: data},
+	} {
+		s := &shrinking{endless: endless{left: 10}, t: t, last: last}
+		must.Succeed(t, newPipeline(server.service, s).run())
+		if s.kept > 0 {
+			t.Errorf("%s: %d messages stay in memory", name, s.kept)
+		}
+	}
 }
 
 func TestAllocationBudgetOfATransaction(t *testing.T) {
