@@ -93,9 +93,13 @@ type Step struct {
 
 func (s Step) writes() bool { return s.Kind != StepRead && s.Kind != StepReadRange }
 
-// readsManyKeys reports whether the step may list more keys than a page on the shared stream has.
-func (s Step) readsManyKeys() bool {
-	return s.Kind == StepReadRange && (s.Range.Limit == 0 || s.Range.Limit > stream.PageKeys)
+// mayReturnMuch reports whether the step reads values, or may list more keys than a page on the shared stream has.
+// The stream never omits the response of a transaction, so a large one would delay the other calls.
+func (s Step) mayReturnMuch() bool {
+	if s.Kind == StepReadRange {
+		return s.Values || s.Range.Limit == 0 || s.Range.Limit > stream.PageKeys
+	}
+	return s.Kind == StepRead
 }
 
 // TransactResult is the response to a transaction.
@@ -122,18 +126,20 @@ type StepResult struct {
 }
 
 func (s Step) result(m *coordinatorpb.StepResult) StepResult {
+	// The fields of a response share one buffer, which an append to a value must not overwrite.
+	value := slices.Clip(m.Value)
 	entries := slices.Grow([]Entry(nil), len(m.Entries))
 	for _, e := range m.Entries {
 		if s.Values && !e.ValueOmitted && e.Value == nil {
 			e.Value = []byte{}
 		}
 		entries = append(entries, Entry{
-			Key: e.Key, Value: e.Value, Omitted: e.ValueOmitted,
+			Key: e.Key, Value: slices.Clip(e.Value), Omitted: e.ValueOmitted,
 			Version: e.Version, ExpiresAt: timeOf(e.ExpiresAtMs), Type: e.Type,
 		})
 	}
 	return StepResult{
-		m.Absent, m.Value, m.ValueOmitted, m.Version, timeOf(m.ExpiresAtMs), m.Type, entries, int(m.Deleted), m.LastKey,
+		m.Absent, value, m.ValueOmitted, m.Version, timeOf(m.ExpiresAtMs), m.Type, entries, int(m.Deleted), m.LastKey,
 	}
 }
 
@@ -198,7 +204,7 @@ func (r *TransactRequest) hasStep(test func(Step) bool) bool {
 // The result is nil if the transaction needs an RPC of its own.
 func (r *TransactRequest) encodeShort(m *coordinatorpb.TransactRequest) []byte {
 	elements := len(r.Compare) + len(r.Then) + len(r.Otherwise)
-	if elements > stream.TransactionElements || r.hasStep(Step.readsManyKeys) {
+	if elements > stream.TransactionElements || r.hasStep(Step.mayReturnMuch) {
 		return nil
 	}
 	content := coordinatorpb.TransactRequest{Compare: m.Compare, Then: m.Then, Otherwise: m.Otherwise}

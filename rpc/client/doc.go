@@ -5,7 +5,7 @@
 // many goroutines and sends the operations in batches on a few connections. Callers need not build batches,
 // and each operation costs a fraction of an RPC. A value above 256 KiB is sent as a unary RPC, so that a large
 // value does not delay small values. So is a transaction with more than 16 KiB or 128 comparisons and steps, or one
-// that may read more than 128 keys of a range.
+// that reads values, or may list more than 128 keys of a range.
 //
 // If a context contains an OpenTelemetry span, the coordinator's spans become children of that span.
 //

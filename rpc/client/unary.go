@@ -63,7 +63,8 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 			return err
 		}
 		c.found = ReadResult{
-			Value: r.Value, Type: r.Type, UpdatedAt: time.UnixMilli(r.UpdatedAt),
+			Value: slices.Clip(r.Value), // An append must not overwrite the other fields, which share its buffer.
+			Type:  r.Type, UpdatedAt: time.UnixMilli(r.UpdatedAt),
 			Version: r.Version, ExpiresAt: timeOf(r.ExpiresAtMs), Clock: clockOf(r.VectorClock, new(stream.Strings)),
 		}
 		if c.found.Value == nil {

@@ -37,13 +37,16 @@ func (c *watchedClient) expectRuns(what string, runs, rpcs int) {
 
 func TestOnlyLargeTransactionsNeedAnRPC(t *testing.T) {
 	withWire(t, func(t *testing.T, c *watchedClient) {
+		firstValue := client.Step{Kind: client.StepReadRange, Range: client.Range{Limit: 1}, Values: true}
 		for name, test := range map[string]struct {
 			steps []client.Step
 			rpcs  int
 		}{
 			"writes":      {[]client.Step{writeStep("a", "1"), writeStep("b", "1")}, 0},
-			"128 reads":   {slices.Repeat([]client.Step{readStep("k1")}, 128), 0},
-			"129 reads":   {slices.Repeat([]client.Step{readStep("k1")}, 129), 1},
+			"128 steps":   {slices.Repeat([]client.Step{writeStep("a", "1")}, 128), 0},
+			"129 steps":   {slices.Repeat([]client.Step{writeStep("a", "1")}, 129), 1},
+			"read":        {[]client.Step{readStep("k1")}, 1},
+			"values":      {[]client.Step{firstValue}, 1},
 			"large value": {[]client.Step{writeStep("a", strings.Repeat("v", 16<<10))}, 1},
 			"short range": {[]client.Step{{Kind: client.StepReadRange, Range: client.Range{Limit: 128}}}, 0},
 			"whole range": {[]client.Step{{Kind: client.StepReadRange}}, 1},
@@ -84,7 +87,30 @@ func TestLargeResponseRunsNoTransactionTwice(t *testing.T) {
 		if string(taken.Results[0].Value) != large {
 			t.Errorf("got %d bytes, want %d", len(taken.Results[0].Value), len(large))
 		}
-		c.expectRuns("a large response", 1, 0)
+		c.expectRuns("a large response", 1, 1)
+	})
+}
+
+func TestAppendingToAValueChangesNothingElse(t *testing.T) {
+	withWire(t, func(t *testing.T, c *watchedClient) {
+		fillUp := func(value []byte) { clear(value[len(value):cap(value)]) }
+		c.engine.put(t, "a", "1")
+		c.engine.put(t, "b", "2")
+		values := client.Step{Kind: client.StepReadRange, Range: client.Range{Prefix: "a"}, Values: true}
+		results := commit(t, c.Client, transactionOf(readStep("a"), values, readStep("b"))).Results
+		fillUp(results[0].Value)
+		fillUp(results[1].Entries[0].Value)
+		if got := string(results[2].Value); got != "2" {
+			t.Errorf("a later value of the transaction has become %q", got)
+		}
+
+		c.engine.put(t, "large", strings.Repeat("v", 300<<10))
+		found := must.Value(c.Read(t.Context(), client.ReadRequest{Key: "large"}))(t)
+		version := strings.Clone(found.Version)
+		fillUp(found.Value)
+		if found.Version != version {
+			t.Errorf("the version of a large value has become %q", found.Version)
+		}
 	})
 }
 
