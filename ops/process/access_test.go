@@ -352,6 +352,7 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 			m.Set(d.Fields().ByName("absent"), protoreflect.ValueOfBool(true))
 		case f.Name() == "range", d.Name() == "Comparison" && f.Name() == "fencing_token": // a key instead
 		case f.Name() == "verdicts", f.Name() == "earlier_marks": // none
+		case d.Name() == "PipelineOperation" && f.Name() == "list": // The operation is a write.
 		case f.Name() == "snapshot" && f.Kind() == protoreflect.BytesKind:
 			m.Set(f, protoreflect.ValueOfBytes([]byte(`{"mark":{"snapshot":1},"ring":[{}]}`)))
 		case f.Name() == "frozen":
