@@ -216,6 +216,10 @@ type PreemptedError struct {
 	// Busy means that the replica rejected the ballot because another operation is about to propose a version of the
 	// key. The ballot may have been high enough.
 	Busy bool
+	// Overdue means that the replica has a multi-key promise for the key that needs a recovery (see PromiseOverdue).
+	Overdue bool
+	// KeyIndex is the position in Call.Round of the key for which a multi-key round was rejected.
+	KeyIndex int
 }
 
 func (e *PreemptedError) Error() string {

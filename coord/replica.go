@@ -28,10 +28,20 @@ const (
 	CallPrepare
 	// CallRelease gives up the ballot of Call.Version, so that other proposers need not wait. The response is ignored.
 	CallRelease
+	// CallPrepareKeys is phase 1 of a multi-key round: the replica promises the ballot of Call.Version for all keys
+	// of Call.Round, and responds with Call.Reports. It fails with a *PreemptedError or a *MissingKeysError.
+	CallPrepareKeys
+	// CallAcceptKeys is phase 2: the replica stores all versions of Call.Round, or none. The promise stays.
+	CallAcceptKeys
+	// CallReleaseKeys ends the multi-key promise that has Call.Key, if it has the ballot of Call.Version. The replica
+	// serves it after the calls that have come before it, at any epoch, and even after the deadline.
+	CallReleaseKeys
 )
 
 func (k CallKind) String() string {
-	return [...]string{"none", "head", "read", "apply", "drop", "prepare", "release"}[k]
+	return [...]string{
+		"none", "head", "read", "apply", "drop", "prepare", "release", "prepare_keys", "accept_keys", "release_keys",
+	}[k]
 }
 
 // Intent tells a replica why it is sent a version: as a new write, as a repair, or as a Paxos proposal.
@@ -65,7 +75,9 @@ type Call struct {
 	// Version is what CallApply stores, or the head that CallDrop removes. For CallPrepare and CallRelease, the
 	// timestamp and writer of Version are the ballot. The replica must not change the slices of Version.
 	Version Version
+	Round   *Round // Round is set for CallPrepareKeys and CallAcceptKeys.
 	// Hold is how long the replica rejects other ballots as busy after CallPrepare, or remembers a read's Priority.
+	// For a multi-key round, it is the time after which the promise is overdue.
 	Hold     time.Duration
 	Priority Priority // Priority lets a CallHead or CallRead claim the key, so that requests which began later wait.
 	// Repeats marks a CallPrepare whose proposer will not change the value, and at most proposes it again.
@@ -93,6 +105,10 @@ type Call struct {
 	Held    Version
 	Valued  bool // Valued is set if a response to CallPrepare includes the value of Held.
 	Omitted bool // Omitted is set if a response to CallRead lacks the value because of MaxValue.
+	// Promise is the state of the key's multi-key promise, in a response to CallHead or CallRead.
+	Promise PromiseState
+	// Reports is the response to CallPrepareKeys, with an element for each key of Round. The caller owns it.
+	Reports []KeyReport
 	// Age is how long the node has held the newest change of the key, by Heartbeat.Clock. Responses to CallPrepare
 	// have an Age. After CallApply, Age is positive only if the call has changed nothing.
 	Age time.Duration

@@ -13,7 +13,8 @@ import (
 type Snapshotter interface {
 	// Hold takes a snapshot, and returns the snapshot's moment. The node then commits nothing until
 	// Release or the time limit. Reads go on.
-	// The error is ErrOverloaded if MaxSnapshots snapshots are being read.
+	// The error is ErrOverloaded if MaxSnapshots snapshots are being read, and ErrPromisesOpen if the node has a
+	// multi-key promise.
 	Hold(context.Context, HoldRequest) (Moment, error)
 	// Release lets the node commit again. If the node was not holding its commits any more, the node closes the
 	// snapshot and returns ErrSnapshotLost. The result relates the snapshot to an earlier snapshot, the base.

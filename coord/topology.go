@@ -26,7 +26,10 @@ type Topology struct {
 	// call on a replica carries the epoch. The epoch also encodes the ClusterVersion.
 	Epoch uint64 `json:"epoch"`
 	// TenantsEpoch is the last epoch that changed a tenant's replication factor.
-	TenantsEpoch uint64        `json:"tenants_epoch,omitempty"`
+	TenantsEpoch uint64 `json:"tenants_epoch,omitempty"`
+	// PromisesFrom is the epoch at which the last migration began. Multi-key promises from earlier epochs are void:
+	// their rounds were decided before, and their keys may have other replicas now.
+	PromisesFrom uint64        `json:"promises_from,omitempty"`
 	Nodes        []StorageNode `json:"nodes,omitempty"` // Nodes are sorted by id.
 	// Gone contains the sorted ids of former members.
 	Gone []string `json:"gone,omitempty"`
@@ -112,6 +115,17 @@ func (t *Topology) Current() *Migration {
 		}
 	}
 	return nil
+}
+
+// DrainsPromises reports whether a migration waits for the multi-key promises to end, so that no transaction may
+// make a new one.
+func (t *Topology) DrainsPromises() bool {
+	for i := range t.Migrations {
+		if m := &t.Migrations[i]; m.Status == MigrationPending && m.DrainEpoch != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // Migration returns the migration with an id, or nil.

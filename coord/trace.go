@@ -72,8 +72,8 @@ type TraceStep struct {
 	Kind TraceKind
 	Node string // Node is the replica's id for TraceSkip, TraceSend, TraceReply and TraceHint.
 	// What names the phase of the operation: clocks, send, read, fetch or repair for a replica call; reserve, assign,
-	// complete, release or retract for an idempotency record; queue, open, collect, check,
-	// wait or commit for a transaction.
+	// complete, release or retract for an idempotency record; queue, prepare, accept, open, collect, check, wait or
+	// commit for a transaction. A transaction that may write also has the step "path: " with its CommitPath.
 	What  string
 	Hedge bool          // Hedge marks a send that was added because another replica is slow.
 	Took  time.Duration // Took is the duration of the replica call (TraceReply) or phase (TraceTransaction).

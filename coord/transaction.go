@@ -62,8 +62,8 @@ type TransactionRequest struct {
 	Collected func(bytes int) error
 	// Scanned is like Collected for the names, and the bytes of names and values, in the current scan of all Ranges.
 	Scanned func(names, bytes int) error
-	// A non-nil Applied is called for each key that the transaction has changed. A key gets its version when it is
-	// unlocked, so the calls usually follow the response, even one that is in doubt. The version is zero if it is
+	// A non-nil Applied is called for each key that the transaction has changed. A locked key gets its version when it
+	// is unlocked, so the calls may follow the response, even one that is in doubt. The version is zero if it is
 	// unknown, or if a later change has replaced this one at once. Applied must not block.
 	Applied func(key string, version ChangeID)
 	// IdempotencyKey, Fingerprint, Encode and Decode work as in UpdateRequest, and are ignored unless MayWrite.
@@ -97,13 +97,18 @@ type TransactionStats struct {
 	Committed, Unchanged, NotApplied, InDoubt uint64
 
 	Queued   int64  // Queued is the number of transactions that wait in this coordinator now.
-	Commits  uint64 // Commits counts the commits in records. A commit contains a group of one or more transactions.
+	Commits  uint64 // Commits counts the commits. A commit contains a group of one or more transactions.
 	Grouped  uint64 // Grouped counts the commits of more than one transaction.
 	Attempts uint64
 	// Aborts counts the transactions aborted because they held locks too long, or their commit was in doubt.
 	Aborts uint64
 	// Waits counts the requests that have waited for a locked key, or for an earlier request that wanted the key.
 	Waits uint64
+
+	// Paths counts the transactions that may write, by the way on which they have ended.
+	Paths [CommitPaths]uint64
+	// Recoveries counts the recoveries of multi-key promises that have succeeded, and FailedRecoveries the others.
+	Recoveries, FailedRecoveries uint64
 
 	ScannedNames uint64 // ScannedNames counts the live and dead names in all scans of ranges.
 

@@ -16,7 +16,11 @@ type Commits struct {
 }
 
 func needsDisk(call *coord.Call) bool {
-	return call.Kind == coord.CallApply || call.Kind == coord.CallPrepare
+	switch call.Kind {
+	case coord.CallApply, coord.CallPrepare, coord.CallPrepareKeys, coord.CallAcceptKeys:
+		return true
+	}
+	return false
 }
 
 // Begin records the start of a call of any kind.

@@ -1,0 +1,405 @@
+package acceptor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+const (
+	// maxPromisedKeys limits the keys of all multi-key promises. Recoveries, which alone make room, get twice as many.
+	maxPromisedKeys = 1 << 16
+	// maxWanted limits the keys for which a replica remembers that a writer waits.
+	maxWanted = 1 << 12
+	// wantedFor covers the longest pause of a proposer between two rounds.
+	wantedFor = 250 * time.Millisecond
+)
+
+// MultiKeyPromise is a replica's promise for all keys of a multi-key round. It is immutable.
+type MultiKeyPromise struct {
+	coord.PromisedKeys
+	Ballot coord.Ballot
+	Epoch  uint64 // Epoch is that of the call which has made the promise.
+
+	// A restart forgets these fields, which makes the promise overdue.
+	first    int64         // first is coord.Round.First.
+	recovers bool          // recovers is coord.Round.Recovers.
+	due      time.Duration // due is the running time from which the promise is overdue.
+}
+
+// position returns the position of the promise's key number i.
+func (p *MultiKeyPromise) position(i int) coord.Position {
+	return coord.Position{Token: p.Keys[i].Token, Keyspace: p.Keyspace, Key: p.Keys[i].Key}
+}
+
+// Disk is the commit that a replica is putting together. The replica responds once that commit is durable.
+type Disk interface {
+	// Keep stores a new promise.
+	Keep(*MultiKeyPromise)
+	// Remove deletes a promise. That may wait for a later commit, but must not come after a later Keep.
+	Remove(*MultiKeyPromise)
+	// Cover stores what the promise for a single key needs.
+	Cover(*coord.Position, Cover)
+}
+
+// Key is the state of one key of a multi-key round on a replica.
+type Key struct {
+	Position coord.Position
+	Held     *coord.Head
+	Mark     int64 // Mark is the low-water mark of the key's range.
+	Claimed  bool  // Claimed is set if a waiting request has a coord.Priority on the key.
+	// Undecided is a result of MultiKeyPromises.Prepare, for coord.KeyReport.
+	Undecided int64
+}
+
+// MultiKeyPromises are a replica's promises for multi-key rounds (see protocol.MultiKey). The invariants:
+//
+//   - No two promises share a key.
+//   - While a key belongs to a promise, the replica stores no other uncommitted version of it, and promises nothing
+//     else for it.
+//   - A promise ends only by the release of exactly its ballot, or by a recovery's promise that has all of its keys.
+//     So whoever overrules a transaction on one key does so on all of them.
+//   - A replica that holds a version of an undecided round has a promise for that key.
+//
+// One goroutine at a time may call the methods. Any goroutine may call State and Len.
+type MultiKeyPromises struct {
+	single *Promises
+
+	count atomic.Int64 // count is the number of promises. While it is 0, readers need not lock mu.
+	mu    sync.RWMutex // mu guards changes of byKey against State.
+	byKey map[coord.Position]*MultiKeyPromise
+
+	// wanted has the keys on which a promise has held up another writer, and until when that writer goes first.
+	// Otherwise transactions that follow each other without a gap would starve it.
+	wanted       map[coord.Position]time.Duration
+	refusesUntil time.Duration
+}
+
+// NewMultiKeyPromises returns the promises of a starting replica, given those that were on its disk.
+// The replica has decoded these into new values.
+func NewMultiKeyPromises(single *Promises, stored []*MultiKeyPromise) *MultiKeyPromises {
+	m := &MultiKeyPromises{
+		single: single,
+		byKey:  map[coord.Position]*MultiKeyPromise{},
+		wanted: map[coord.Position]time.Duration{},
+	}
+	for _, p := range stored {
+		m.replace(nil, p)
+	}
+	return m
+}
+
+// Len returns the number of promises.
+func (m *MultiKeyPromises) Len() int { return int(m.count.Load()) }
+
+// State returns what a read reports of a key's promise, at the running time now. undecided is the promise's timestamp
+// if a version with that timestamp would replace held, and otherwise 0.
+//
+// The replica must look up held first. In the other order, it could report an undecided version without its promise.
+func (m *MultiKeyPromises) State(
+	key *coord.Position, held *coord.Head, now func() time.Duration,
+) (state coord.PromiseState, undecided int64) {
+	if m.count.Load() == 0 {
+		return coord.NoPromise, 0
+	}
+	m.mu.RLock()
+	p := m.byKey[*key]
+	m.mu.RUnlock()
+	if p == nil {
+		return coord.NoPromise, 0
+	}
+
+	if p.Ballot.Timestamp > held.Timestamp {
+		undecided = p.Ballot.Timestamp
+	}
+	if now() >= p.due {
+		return coord.PromiseOverdue, undecided
+	}
+	return coord.PromiseOpen, undecided
+}
+
+// Guard returns a *coord.PreemptedError if a promise rules out a call for one key. The replica calls Guard before it
+// decides on any prepare, apply or drop.
+func (m *MultiKeyPromises) Guard(call *coord.Call, key *coord.Position, now time.Duration) error {
+	// A committed version is no rival of the promise's round, and a drop removes only what all replicas have had.
+	if call.Kind == coord.CallDrop || (call.Kind == coord.CallApply && call.Intent == coord.IntentRepair) {
+		return nil
+	}
+	if p := m.byKey[*key]; p != nil {
+		m.want(key, now)
+		return p.refusal(0, now)
+	}
+	delete(m.wanted, *key)
+	return nil
+}
+
+// refusal returns the error of a call whose key number i belongs to p.
+func (p *MultiKeyPromise) refusal(i int, now time.Duration) error {
+	return &coord.PreemptedError{Above: p.Ballot.Timestamp, Busy: true, Overdue: now >= p.due, KeyIndex: i}
+}
+
+// want keeps new transactions off a key for a moment, so that a writer which was turned away gets its turn.
+func (m *MultiKeyPromises) want(key *coord.Position, now time.Duration) {
+	if len(m.wanted) >= maxWanted {
+		clear(m.wanted) // Most entries are long over. A writer that still waits comes back.
+	}
+	kept := coord.Position{Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key)}
+	m.wanted[kept] = now + wantedFor
+}
+
+// RefuseUntil makes Prepare reject the rounds of transactions until a running time.
+func (m *MultiKeyPromises) RefuseUntil(until time.Duration) {
+	m.refusesUntil = max(m.refusesUntil, until)
+}
+
+// Prepare is phase 1 of a multi-key round: it promises the ballot of a coord.CallPrepareKeys for all keys, or returns
+// an error that wraps coord.ErrReplicaRejected. keys[i] is the state of call.Round.Keys[i]. Even after an error, the
+// replica must store what disk has received.
+func (m *MultiKeyPromises) Prepare(call *coord.Call, keys []Key, now time.Duration, disk Disk) error {
+	var replaced []*MultiKeyPromise
+	var err error
+	if call.Round.Recovers {
+		replaced, err = m.checkRecovery(call, keys, now)
+	} else {
+		err = m.checkTransaction(keys, now)
+	}
+	if err != nil {
+		return err
+	}
+	if err := m.checkRoom(call.Round); err != nil {
+		return err
+	}
+
+	// Each key also gets an ordinary promise, which outlasts the release. Without it, a replica that misses the accept
+	// could later acknowledge an older write, and complete that write's quorum after the round has ignored it.
+	ballot := call.Version.Ballot()
+	for i := range keys {
+		k := &keys[i]
+		_, k.Undecided = m.single.Report(&k.Position, k.Held, k.Mark)
+		cover, err := m.single.Prepare(&k.Position, ballot, call.Intent, true, k.Held, k.Mark, now, 0)
+		if refusal, ok := err.(*coord.PreemptedError); ok {
+			refusal.KeyIndex = i
+			refusal.Overdue = len(replaced) > 0 // The recovery must win over this very replica.
+		}
+		if err != nil {
+			return err
+		}
+		disk.Cover(&k.Position, cover)
+	}
+
+	for i := range keys {
+		delete(m.wanted, keys[i].Position)
+	}
+	m.promise(call, replaced, now, disk)
+	return nil
+}
+
+// checkTransaction returns an error unless a transaction may have a promise for the keys.
+func (m *MultiKeyPromises) checkTransaction(keys []Key, now time.Duration) error {
+	for i := range keys {
+		if p := m.byKey[keys[i].Position]; p != nil {
+			return p.refusal(i, now)
+		}
+	}
+
+	for i := range keys {
+		k := &keys[i]
+		// The value under a lock may have been replaced already, in the record of the lock's transaction.
+		locked := k.Held.Lock != nil
+		othersWait := k.Claimed || now < m.wanted[k.Position]
+		if locked || othersWait || now < m.refusesUntil {
+			return &coord.PreemptedError{Busy: true, KeyIndex: i}
+		}
+	}
+	return nil
+}
+
+// checkRecovery returns the promises that a recovery takes over, or an error if it may not take over all that it meets.
+func (m *MultiKeyPromises) checkRecovery(call *coord.Call, keys []Key, now time.Duration) ([]*MultiKeyPromise, error) {
+	var met []*MultiKeyPromise
+	var missing []coord.RoundKey
+	for i := range keys {
+		p := m.byKey[keys[i].Position]
+		if p == nil || slices.Contains(met, p) {
+			continue
+		}
+
+		if now < p.due && !p.yieldsTo(call) {
+			m.want(&keys[i].Position, now)
+			return nil, p.refusal(i, now)
+		}
+
+		met = append(met, p)
+		for _, other := range p.Keys {
+			if _, named := slices.BinarySearchFunc(call.Round.Keys, other, coord.RoundKey.Compare); !named {
+				missing = append(missing, other)
+			}
+		}
+	}
+
+	// A recovery that decided only some keys of a promise could tear its transaction.
+	if missing != nil {
+		return nil, &coord.MissingKeysError{Keys: missing}
+	}
+	return met, nil
+}
+
+// yieldsTo reports whether a recovery may take over a promise that is not overdue. That would always be safe, but two
+// rounds could do so in turn for ever. So a promise yields only to its own operation, and a recovery's promise also to
+// an older operation. Otherwise two recoveries could each hold a minority, and wait for the other.
+func (p *MultiKeyPromise) yieldsTo(call *coord.Call) bool {
+	holder := coord.Ballot{Timestamp: p.first, Writer: p.Ballot.Writer}
+	caller := coord.Ballot{Timestamp: call.Round.First, Writer: call.Version.Writer}
+	return caller == holder || (p.recovers && caller.Compare(holder) < 0)
+}
+
+// checkRoom returns an error if another promise would exceed the replica's memory for promises.
+func (m *MultiKeyPromises) checkRoom(round *coord.Round) error {
+	limit := maxPromisedKeys
+	if round.Recovers {
+		limit *= 2
+	}
+	if len(m.byKey) >= limit {
+		return fmt.Errorf("%w: %d keys have promises of unfinished transactions", coord.ErrReplicaRejected, len(m.byKey))
+	}
+	return nil
+}
+
+// Accept is phase 2 of a multi-key round. Unless it returns an error, which wraps coord.ErrReplicaRejected, the replica
+// must store each version of a coord.CallAcceptKeys that it does not hold yet, all in the commit of disk.
+// keys[i] is the state of call.Round.Keys[i]. Of a key without a version, only Position is used.
+func (m *MultiKeyPromises) Accept(call *coord.Call, keys []Key, now time.Duration, disk Disk) error {
+	ballot := call.Version.Ballot()
+	wall := m.single.wall()
+	promised := false
+	for i := range keys {
+		k := &keys[i]
+		if p := m.byKey[k.Position]; p != nil {
+			if p.Ballot != ballot {
+				return p.refusal(i, now)
+			}
+			promised = true
+		}
+
+		incoming := &call.Round.Keys[i].Version.Head
+		if !incoming.Exists() || incoming.Compare(k.Held) == 0 {
+			continue
+		}
+		store, err := Admit(
+			k.Held, k.Mark, m.single.Of(&k.Position), incoming, coord.IntentPropose, wall, m.single.maxOffset)
+		if err != nil {
+			return err
+		}
+		// A single proposal may count as stored and then overwritten. Here, that would leave a part of a transaction.
+		if !store {
+			return &coord.PreemptedError{Above: k.Held.Timestamp, KeyIndex: i}
+		}
+	}
+
+	// A replica that was not asked in phase 1 promises now, so that no read copies one of the versions alone.
+	if !promised {
+		if err := m.checkRoom(call.Round); err != nil {
+			return err
+		}
+		m.promise(call, nil, now, disk)
+	}
+
+	for i := range keys {
+		if incoming := &call.Round.Keys[i].Version.Head; incoming.Exists() {
+			disk.Cover(&keys[i].Position, m.single.Accept(&keys[i].Position, incoming, true, now))
+		}
+	}
+	return nil
+}
+
+// promise makes the promise for a call's round, in place of the promises that the round has taken over.
+func (m *MultiKeyPromises) promise(call *coord.Call, replaced []*MultiKeyPromise, now time.Duration, disk Disk) {
+	// The call's strings may be part of a larger buffer, and the promise outlives the call.
+	p := &MultiKeyPromise{
+		Ballot:   call.Version.Ballot(),
+		Epoch:    call.Epoch,
+		first:    call.Round.First,
+		recovers: call.Round.Recovers,
+		due:      now + min(call.Hold, coord.MaxPromiseHold),
+	}
+	p.Keyspace = strings.Clone(call.Keyspace)
+	p.Keys = make([]coord.RoundKey, len(call.Round.Keys))
+	for i := range p.Keys {
+		named := &call.Round.Keys[i]
+		p.Keys[i] = coord.RoundKey{Token: named.Token, Key: strings.Clone(named.Key)}
+	}
+
+	m.replace(replaced, p)
+	for _, old := range replaced {
+		disk.Remove(old)
+	}
+	disk.Keep(p)
+}
+
+// Release ends the promise that has a key, if it has exactly the ballot. Any other promise belongs to a recovery, or
+// to a later transaction.
+func (m *MultiKeyPromises) Release(key *coord.Position, ballot coord.Ballot, disk Disk) {
+	if p := m.byKey[*key]; p != nil && p.Ballot == ballot {
+		m.replace([]*MultiKeyPromise{p}, nil)
+		disk.Remove(p)
+	}
+}
+
+// Void ends the promises that protect nothing any more: those from before coord.Topology.PromisesFrom, those of a
+// deleted tenant, and all on a disk that is cleared.
+func (m *MultiKeyPromises) Void(isVoid func(*MultiKeyPromise) bool, disk Disk) {
+	void := slices.DeleteFunc(m.All(), func(p *MultiKeyPromise) bool { return !isVoid(p) })
+	m.replace(void, nil)
+	for _, p := range void {
+		disk.Remove(p)
+	}
+}
+
+// All returns the promises, in no particular order.
+func (m *MultiKeyPromises) All() []*MultiKeyPromise {
+	all := make([]*MultiKeyPromise, 0, m.Len())
+	for key, p := range m.byKey {
+		if key.Key == p.Keys[0].Key {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// Open describes the promises at the running time now.
+func (m *MultiKeyPromises) Open(now time.Duration) coord.OpenPromises {
+	open := coord.OpenPromises{Count: m.Len()}
+	listed := 0
+	for _, p := range m.All() {
+		if now >= p.due && listed < coord.MaxListedPromiseKeys {
+			open.Overdue = append(open.Overdue, p.PromisedKeys)
+			listed += len(p.Keys)
+		}
+	}
+	return open
+}
+
+// replace removes some promises and adds one, which may be nil. A reader never finds a key of both without a promise.
+func (m *MultiKeyPromises) replace(old []*MultiKeyPromise, made *MultiKeyPromise) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	change := -len(old)
+	for _, p := range old {
+		for i := range p.Keys {
+			delete(m.byKey, p.position(i))
+		}
+	}
+	if made != nil {
+		change++
+		for i := range made.Keys {
+			m.byKey[made.position(i)] = made
+		}
+	}
+	m.count.Add(int64(change))
+}

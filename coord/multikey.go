@@ -1,0 +1,155 @@
+package coord
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/ring"
+)
+
+// A multi-key round is one round of Paxos, with one ballot, for several keys that have the same replicas. It commits
+// a transaction without locks. Its promise is durable, names the keys, and keeps every other writer away from them
+// until it is released. A recovery is a multi-key round that changes no value, and ends the promises of a coordinator
+// that has died. Package protocol has the rules (type MultiKey), and package acceptor the part of a replica.
+
+const (
+	// MaxRoundKeys limits the keys of a transaction's multi-key round. A recovery may have more.
+	MaxRoundKeys = 64
+	// MinPromiseHold and MaxPromiseHold limit the Call.Hold of a multi-key round, after which its promise is overdue.
+	MinPromiseHold = 250 * time.Millisecond
+	MaxPromiseHold = 2 * time.Second
+)
+
+// Round is the argument of CallPrepareKeys and CallAcceptKeys. The calls to all replicas share it, so it is immutable.
+type Round struct {
+	// Keys are sorted by name, and distinct. There is at least one, and Call.Key is the first.
+	Keys []RoundKey
+	// Recovers lets the round take over promises that are overdue, and pass locks, claims and the pause for a backup.
+	Recovers bool
+	// First is the timestamp of the operation's first ballot. With the writer, it identifies the operation, and
+	// gives the older of two recoveries priority.
+	First int64
+}
+
+// RoundKey is a key of a multi-key round.
+type RoundKey struct {
+	Token ring.Token
+	Key   string
+	// Version is what CallAcceptKeys stores, under the round's ballot. It is zero if the key stays as it is.
+	// Only a recovery has values above ShortValueBytes.
+	Version Version
+}
+
+// Compare orders keys by name.
+func (k RoundKey) Compare(x RoundKey) int { return strings.Compare(k.Key, x.Key) }
+
+// KeyReport is what a replica returns for one key of CallPrepareKeys. The fields mean what they mean in the response
+// to CallPrepare.
+type KeyReport struct {
+	Held      Version
+	Valued    bool
+	Age       time.Duration
+	Undecided int64
+}
+
+// PromiseState says whether a key belongs to a multi-key promise of a replica.
+type PromiseState uint8
+
+const (
+	// NoPromise means that the replica's version of the key belongs to no undecided multi-key round.
+	NoPromise PromiseState = iota
+	// PromiseOpen means that the key belongs to a promise whose coordinator is probably at work.
+	PromiseOpen
+	// PromiseOverdue means that the promise has outlasted its Call.Hold, or a restart. Whoever meets it recovers it.
+	PromiseOverdue
+)
+
+// MissingKeysError is how a replica rejects a recovery that names only some keys of a promise.
+type MissingKeysError struct {
+	Keys []RoundKey // Keys are the other keys of all such promises, without versions.
+}
+
+func (e *MissingKeysError) Error() string {
+	return fmt.Sprintf("%v: the recovery lacks %d keys of a promise", ErrReplicaRejected, len(e.Keys))
+}
+
+// Unwrap returns ErrReplicaRejected.
+func (e *MissingKeysError) Unwrap() error { return ErrReplicaRejected }
+
+// ErrPromisesOpen is why a node takes no snapshot: it could have only a part of a transaction.
+var ErrPromisesOpen = fmt.Errorf("%w: it has promises for transactions that have not ended", ErrReplicaRejected)
+
+// PromiseLister is the role of a storage node that shows its multi-key promises. Nodes without promises that include
+// a member of every quorum prove that no multi-key round is undecided. Migrations and backups wait for that proof.
+type PromiseLister interface {
+	// OpenPromises reports the promises that the node has after all calls with a lower epoch. It needs cluster
+	// version 5.
+	OpenPromises(context.Context, PromisesRequest) (OpenPromises, error)
+}
+
+// PromisesRequest is the argument of PromiseLister.OpenPromises.
+type PromisesRequest struct {
+	Epoch, Generation uint64 // Both are checked as in ScanRequest.
+	// RefuseFor makes the node reject new promises, except those of recoveries, so that the open ones run out.
+	// Transactions take locks meanwhile. The node caps the time at MaxHoldTime, and never shortens an earlier refusal.
+	RefuseFor time.Duration
+}
+
+// OpenPromises describes the multi-key promises of a storage node.
+type OpenPromises struct {
+	Count int
+	// Overdue has a random choice of the overdue promises, with about MaxListedPromiseKeys keys at most.
+	Overdue []PromisedKeys
+}
+
+// MaxListedPromiseKeys is the number of keys from which OpenPromises.Overdue gets no further promise.
+const MaxListedPromiseKeys = 1024
+
+// PromisedKeys are the keys of one multi-key promise.
+type PromisedKeys struct {
+	Keyspace string
+	Keys     []RoundKey // Keys are sorted by name, and have no versions.
+}
+
+// CommitPath says that a transaction which may write has run in one multi-key round, or else why it has taken locks.
+type CommitPath uint8
+
+const (
+	// PathOneRound is the path without locks.
+	PathOneRound CommitPath = iota
+	// PathRanges is that of a transaction which reads or deletes a range.
+	PathRanges
+	// PathManyKeys is that of more than MaxRoundKeys keys.
+	PathManyKeys
+	// PathLargeValue is that of a value above ShortValueBytes, before or after the transaction.
+	PathLargeValue
+	// PathReplicaSets is that of keys which do not all have the same replicas.
+	PathReplicaSets
+	// PathReplication is that of an even replication factor, or of one above the number of nodes.
+	PathReplication
+	// PathMigration is that of all transactions from shortly before a migration until its end.
+	PathMigration
+	// PathUpgrade is that of all transactions before cluster version 5.
+	PathUpgrade
+	// PathContention is that of keys which other requests hold or wait for, or which a backup is about to read.
+	PathContention
+	// PathStaleReplica is that of a key whose replicas differ. The lock repairs it.
+	PathStaleReplica
+	// PathClock is that of a value which has just expired, of a late stamp, and of a clock that may be wrong.
+	PathClock
+	// PathUnavailable is that of replicas which have failed, are slow, or have a full disk.
+	PathUnavailable
+
+	// CommitPaths is the number of paths.
+	CommitPaths = iota
+)
+
+// String returns the name of the path in traces and metrics.
+func (p CommitPath) String() string {
+	return [CommitPaths]string{
+		"one_round", "ranges", "many_keys", "large_value", "replica_sets", "replication_factor", "migration", "upgrade",
+		"contention", "stale_replica", "clock", "unavailable",
+	}[p]
+}
