@@ -134,6 +134,9 @@ func (t *Topology) Stamp() TopologyStamp {
 	if m := t.Current(); m != nil {
 		text = fmt.Appendln(text, m.ID, m.AcceptLoss, m.AlsoLost, m.Damaged, m.Discarding)
 	}
+	if t.DrainsPromises() {
+		text = fmt.Appendln(text, "draining")
+	}
 	text = append(text, t.Idempotency.Current.ID...)
 	text = append(text, t.Store...)
 	return TopologyStamp{Cluster: t.Cluster, Epoch: t.Epoch, Version: t.Version, Ring: hashOf(text)}

@@ -81,8 +81,11 @@ type Migration struct {
 	// Discarding is set while nodes may delete their corrupt token spans (Damaged),
 	// which are refilled in a later epoch.
 	Discarding bool `json:"discarding,omitempty"`
-	// DrainEpoch is the epoch since which the pending migration waits for the multi-key promises to end, or 0.
-	DrainEpoch uint64 `json:"drain_epoch,omitempty"`
+	// StalledDrain is the last draining epoch in which the migration has waited in vain for the multi-key promises to
+	// end, or 0.
+	StalledDrain uint64 `json:"stalled_drain,omitempty"`
+	// Drained is set if the epoch before Joint was a draining one.
+	Drained bool `json:"drained,omitempty"`
 	// Joint is the epoch from which operations need both the old and the new replicas,
 	// or 0 before the migration begins.
 	Joint uint64 `json:"joint,omitempty"`

@@ -22,11 +22,13 @@ type Topology struct {
 	Store string `json:"store,omitempty"`
 	// Version counts the changes of the document, and is 0 before the first change.
 	Version uint64 `json:"version"`
-	// Epoch rises when the replicas of any key change, or when an operator accepts an outdated copy of a disk. Every
-	// call on a replica carries the epoch. The epoch also encodes the ClusterVersion.
+	// Epoch rises when the replicas of any key change or are about to, or when an operator accepts an outdated copy of
+	// a disk. Every call on a replica carries the epoch. The epoch also encodes the ClusterVersion.
 	Epoch uint64 `json:"epoch"`
 	// TenantsEpoch is the last epoch that changed a tenant's replication factor.
 	TenantsEpoch uint64 `json:"tenants_epoch,omitempty"`
+	// DrainEpoch is the last draining epoch (see DrainsPromises), or 0.
+	DrainEpoch uint64 `json:"drain_epoch,omitempty"`
 	// PromisesFrom is the epoch at which the last migration began. Multi-key promises from earlier epochs are void:
 	// their rounds were decided before, and their keys may have other replicas now.
 	PromisesFrom uint64        `json:"promises_from,omitempty"`
@@ -117,16 +119,9 @@ func (t *Topology) Current() *Migration {
 	return nil
 }
 
-// DrainsPromises reports whether a migration waits for the multi-key promises to end, so that no transaction may
-// make a new one.
-func (t *Topology) DrainsPromises() bool {
-	for i := range t.Migrations {
-		if m := &t.Migrations[i]; m.Status == MigrationPending && m.DrainEpoch != 0 {
-			return true
-		}
-	}
-	return false
-}
+// DrainsPromises reports whether the epoch is a draining one, in which no transaction may make a multi-key promise.
+// Such an epoch precedes each migration, which begins once the earlier promises have ended.
+func (t *Topology) DrainsPromises() bool { return t.DrainEpoch != 0 && t.DrainEpoch == t.Epoch }
 
 // Migration returns the migration with an id, or nil.
 func (t *Topology) Migration(id string) *Migration {

@@ -46,6 +46,7 @@ func dropNode(t *coord.Topology, id string) {
 // WithMember returns t with another member, in one step and without copying data. This is correct only while
 // every tenant's replication factor exceeds the number of members, and every quorum includes a member. Each key
 // then only gains replicas. Quorum sizes depend on the replication factor, so old and new quorums still intersect.
+// No drain is needed, because keys with fewer replicas than their factor get no multi-key promises.
 func WithMember(t *coord.Topology, n coord.StorageNode) coord.Topology {
 	next := NextVersion(t)
 	n.Status = coord.NodeActive
@@ -63,7 +64,7 @@ func WithNode(t *coord.Topology, n coord.StorageNode) coord.Topology {
 }
 
 // Begin returns t with a pending migration started at time now, in a new epoch in which operations need quorums of
-// both the old and the new replicas.
+// both the old and the new replicas. The result may be stored only after a drain (see Drain).
 func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) {
 	if c := t.Current(); c != nil {
 		return coord.Topology{}, fmt.Errorf("%w: migration %s is in progress", coord.ErrMigrationConflict, c.ID)
@@ -79,6 +80,10 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	m.Joint = next.Epoch
 	m.StartedAt = now
 	m.PausedFor = ""
+	m.Drained = t.DrainsPromises()
+	if t.ClusterVersion() >= coord.ClusterVersion5 {
+		next.PromisesFrom = next.Epoch
+	}
 
 	switch n := next.Node(m.Node); m.Kind {
 	case coord.MigrationAdd:

@@ -7,12 +7,12 @@ import (
 )
 
 // Resized updates a tenant that was read before t.TenantsEpoch to the replication factor in t. ok is false unless
-// each epoch since the read began or ended a migration that t remembers, because any other epoch may have changed
+// each epoch since the read belongs to a migration that t remembers, because any other epoch may have changed
 // the factor without a trace.
 func Resized(t *coord.Topology, tenant coord.Tenant) (_ coord.Tenant, ok bool) {
 	for tenant.AsOf < t.TenantsEpoch {
 		at := slices.IndexFunc(t.Migrations, func(m coord.Migration) bool {
-			return m.Joint != 0 && !m.EndedAt.IsZero() && (m.Joint == tenant.AsOf || m.Joint == tenant.AsOf+1)
+			return m.Joint != 0 && !m.EndedAt.IsZero() && firstEpoch(&m) <= tenant.AsOf+1 && tenant.AsOf <= m.Joint
 		})
 		if at < 0 {
 			return coord.Tenant{}, false
@@ -26,4 +26,12 @@ func Resized(t *coord.Topology, tenant coord.Tenant) (_ coord.Tenant, ok bool) {
 		}
 	}
 	return tenant, ok && tenant.AsOf == t.TenantsEpoch
+}
+
+// firstEpoch returns the first epoch of a migration that has begun.
+func firstEpoch(m *coord.Migration) uint64 {
+	if m.Drained {
+		return m.Joint - 1
+	}
+	return m.Joint
 }
