@@ -1,6 +1,7 @@
 package acceptor
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -101,6 +102,7 @@ func (m *MultiKeyPromises) Len() int { return int(m.count.Load()) }
 // if a version with that timestamp would replace held, and otherwise 0.
 //
 // The replica must look up held first. In the other order, it could report an undecided version without its promise.
+// It must call Promises.Report last, because that warns of the round's versions after the release.
 func (m *MultiKeyPromises) State(
 	key *coord.Position, held *coord.Head, now func() time.Duration,
 ) (state coord.PromiseState, undecided int64) {
@@ -270,20 +272,31 @@ func (m *MultiKeyPromises) checkRoom(round *coord.Round) error {
 	return nil
 }
 
-// Accept is phase 2 of a multi-key round. Unless it returns an error, which wraps coord.ErrReplicaRejected, the replica
-// must store each version of a coord.CallAcceptKeys that it does not hold yet, all in the commit of disk.
-// keys[i] is the state of call.Round.Keys[i]. Of a key without a version, only Position is used.
+// Accept is phase 2 of a multi-key round: Admit, and then Store.
 func (m *MultiKeyPromises) Accept(call *coord.Call, keys []Key, now time.Duration, disk Disk) error {
+	if err := m.Admit(call, keys, now); err != nil {
+		return err
+	}
+	m.Store(call, keys, now, disk)
+	return nil
+}
+
+// Admit returns an error that wraps coord.ErrReplicaRejected, unless the replica may store all versions of a
+// coord.CallAcceptKeys. It changes nothing. keys[i] is the state of call.Round.Keys[i]. Of a key without a version,
+// only Position is used.
+func (m *MultiKeyPromises) Admit(call *coord.Call, keys []Key, now time.Duration) error {
 	ballot := call.Version.Ballot()
 	wall := m.single.wall()
-	promised := false
+	own := m.byKey[keys[0].Position]
 	for i := range keys {
 		k := &keys[i]
-		if p := m.byKey[k.Position]; p != nil {
-			if p.Ballot != ballot {
-				return p.refusal(i, now)
-			}
-			promised = true
+		p := m.byKey[k.Position]
+		if p != nil && p.Ballot != ballot {
+			return p.refusal(i, now)
+		}
+		// A promise of this ballot for only some of the keys would leave the other versions unguarded.
+		if p != own {
+			return cmp.Or(p, own).refusal(i, now)
 		}
 
 		incoming := &call.Round.Keys[i].Version.Head
@@ -292,6 +305,9 @@ func (m *MultiKeyPromises) Accept(call *coord.Call, keys []Key, now time.Duratio
 		}
 		store, err := Admit(
 			k.Held, k.Mark, m.single.Of(&k.Position), incoming, coord.IntentPropose, wall, m.single.maxOffset)
+		if refusal, ok := err.(*coord.PreemptedError); ok {
+			refusal.KeyIndex = i
+		}
 		if err != nil {
 			return err
 		}
@@ -301,20 +317,29 @@ func (m *MultiKeyPromises) Accept(call *coord.Call, keys []Key, now time.Duratio
 		}
 	}
 
+	if own == nil {
+		return m.checkRoom(call.Round)
+	}
+	return nil
+}
+
+// Store records that a call has passed Admit. The replica must store each version that it does not hold yet, all in
+// the commit of disk.
+func (m *MultiKeyPromises) Store(call *coord.Call, keys []Key, now time.Duration, disk Disk) {
 	// A replica that was not asked in phase 1 promises now, so that no read copies one of the versions alone.
-	if !promised {
-		if err := m.checkRoom(call.Round); err != nil {
-			return err
-		}
+	if m.byKey[keys[0].Position] == nil {
 		m.promise(call, nil, now, disk)
 	}
 
 	for i := range keys {
-		if incoming := &call.Round.Keys[i].Version.Head; incoming.Exists() {
-			disk.Cover(&keys[i].Position, m.single.Accept(&keys[i].Position, incoming, true, now))
+		incoming := &call.Round.Keys[i].Version.Head
+		if !incoming.Exists() {
+			continue
 		}
+		// A slow read may find the previous version, and ask for the promise only after the release. So the key's
+		// ordinary promise takes over the warning.
+		disk.Cover(&keys[i].Position, m.single.accept(&keys[i].Position, incoming, incoming.Timestamp, now))
 	}
-	return nil
 }
 
 // promise makes the promise for a call's round, in place of the promises that the round has taken over.

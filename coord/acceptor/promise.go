@@ -220,10 +220,10 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 	if !h.Conditional() {
 		return Cover{} // A plain write belongs to no Paxos round.
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
 	if !stored {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+
 		// The replica holds this version or a higher one, so other proposers need not wait for the round.
 		// Only the round's own promise is amended. That of a later ballot still guards a proposal in flight.
 		p.amend(key, h.Ballot(), func(known *promise) {
@@ -232,8 +232,16 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 		})
 		return Cover{}
 	}
+	return p.accept(key, h, 0, now)
+}
+
+// accept is Accept for a conditional version that is stored. It raises the key's warning to at least undecided.
+func (p *Promises) accept(key *coord.Position, h *coord.Head, undecided int64, now time.Duration) Cover {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
 	known := p.find(key)
+	known.undecided = max(known.undecided, undecided)
 	if h.Ballot().Compare(known.ballot) < 0 {
 		// Only a repair may store a version below the promised ballot. The promise stays, because its proposer may
 		// have counted this replica for a majority, and a lower promise would let a rival's version in between.
