@@ -150,6 +150,7 @@ type Replica interface {
 	Lister
 	Scanner
 	NodeMaintainer
+	PromiseLister
 	Pruner
 	Snapshotter
 	Forgetter

@@ -17,6 +17,8 @@ type NodeStats struct {
 	QueuedBytes               int64 // QueuedBytes is the size of the waiting reads and writes together.
 	QueuedScans               int
 
+	OpenPromises int // OpenPromises counts the multi-key promises.
+
 	Commits    uint64        // Commits counts group commits, each of which contains all waiting writes.
 	CommitTime time.Duration // CommitTime is the total duration of all commits.
 	// WriteStalls counts how often commits had to wait, because flushes or compactions had fallen behind.

@@ -19,6 +19,8 @@ plugins:
       - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.Reply
       - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.Version
       - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.ClockEntry
+      - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.RoundKey
+      - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.KeyReport
       - pool=github.com/pairdb/coordinator/rpc/coordinatorpb.PipelineRequest
       - pool=github.com/pairdb/coordinator/rpc/coordinatorpb.PipelineOperation
       - pool=github.com/pairdb/coordinator/rpc/coordinatorpb.PipelineResponse

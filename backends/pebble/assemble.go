@@ -62,6 +62,7 @@ func (n *Node) assembleDerived(m memory) {
 	n.stamped = &stampedKeys{tree: n.tree.Tree, oldest: map[string]string{}}
 
 	n.lowWaterMarks = new(lowWaterMarks)
+	n.multiKey = &multiKeyPromises{single: n.promises, marks: n.lowWaterMarks, catalog: n.catalog, clock: n.clock}
 	n.changes = &changeLog{clock: n.clock, maxBytes: o.MaxChangeBytes, readers: make(chan struct{}, maxLogReaders)}
 	n.epoch.changes = n.changes
 	n.journal = &nodeJournal{records: n.records, maxBytes: m.journal}
@@ -120,14 +121,14 @@ func (n *Node) assembleJobs() {
 func (n *Node) assembleCalls(m memory) {
 	n.readers = &readerPool{
 		records: n.records, snapshots: &n.snapshots, content: n.content,
-		epoch: n.epoch, promises: n.promises, lowWaterMarks: n.lowWaterMarks, claims: &n.claims,
+		epoch: n.epoch, promises: n.multiKey, claims: &n.claims,
 		queue: n.calls.reads, running: &n.running,
 	}
 	group := &group{
 		records: n.records, epoch: n.epoch, catalog: n.catalog, horizon: n.horizon, promises: n.promises,
 		lowWaterMarks: n.lowWaterMarks, pins: n.pins, claims: &n.claims, space: n.space, checker: n.turn.checker,
 		read: n.readers.read, wall: n.opts.Wall, maxClockOffset: n.opts.MaxClockOffset,
-		byKey: map[coord.Position]int{},
+		multiKey: n.multiKey, byKey: map[coord.Position]int{},
 	}
 	n.committer = &committer{
 		queue: n.calls.writes, maxBytes: int64(m.memTable / 4), turn: n.turn, group: group, epoch: n.epoch,

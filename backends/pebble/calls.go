@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,7 +28,11 @@ func (p *pendingCalls) expire(now time.Time) {
 	late := p.writes.expire(now, nil)
 	late = p.reads.expire(now, late)
 	for _, call := range late {
-		call.Finish(errLate)
+		if call.Kind == coord.CallReleaseKeys {
+			call.Finish(errOverdue) // The queue has kept a copy.
+		} else {
+			call.Finish(errLate)
+		}
 	}
 
 	// A call in progress may still take effect, so its error must not say that it was rejected.
@@ -80,11 +85,43 @@ func (f *inFlight) finish(err error, match func(*coord.Call) bool) {
 	}
 }
 
-// callOverhead is the memory of a waiting call without the strings and the value, in bytes.
+// hasRound reports whether a call is the prepare or accept of a multi-key round.
+func hasRound(c *coord.Call) bool {
+	return c.Kind == coord.CallPrepareKeys || c.Kind == coord.CallAcceptKeys
+}
+
+// keysOf returns the number of a call's keys. Only a malformed round has none.
+func keysOf(c *coord.Call) int {
+	switch {
+	case !hasRound(c):
+		return 1
+	case c.Round == nil:
+		return 0
+	}
+	return len(c.Round.Keys)
+}
+
+// positionOf returns a call's key number i.
+func positionOf(c *coord.Call, i int) coord.Position {
+	if hasRound(c) {
+		k := &c.Round.Keys[i]
+		return coord.Position{Token: k.Token, Keyspace: c.Keyspace, Key: k.Key}
+	}
+	return coord.Position{Token: c.Token, Keyspace: c.Keyspace, Key: c.Key}
+}
+
+// callOverhead is the memory of a waiting call, or of a key of its round, without the strings and the value, in bytes.
 const callOverhead = 512
 
 func callBytes(c *coord.Call) int64 {
-	return int64(callOverhead + len(c.Keyspace) + len(c.Key) + len(c.Version.Value))
+	bytes := int64(callOverhead + len(c.Keyspace) + len(c.Key) + len(c.Version.Value))
+	if c.Round != nil {
+		for i := range c.Round.Keys {
+			k := &c.Round.Keys[i]
+			bytes += int64(callOverhead + len(k.Key) + len(k.Version.Value))
+		}
+	}
+	return bytes
 }
 
 // queue holds waiting calls in order of arrival, limited in number and bytes. The last call may exceed maxBytes.
@@ -141,13 +178,17 @@ func (q *queue) submit(c *coord.Call) {
 	}
 }
 
-func isShort(c *coord.Call) bool { return len(c.Version.Value) <= coord.ShortValueBytes }
+func isShort(c *coord.Call) bool {
+	recovers := c.Round != nil && c.Round.Recovers
+	return len(c.Version.Value) <= coord.ShortValueBytes && !recovers
+}
 
 // count adds a call's size to the queue's totals, or subtracts the size if sign is -1. The caller holds q.mu.
 func (q *queue) count(c *coord.Call, sign int64) {
-	q.bytes += sign * callBytes(c)
+	bytes := sign * callBytes(c)
+	q.bytes += bytes
 	if isShort(c) {
-		q.shortBytes += sign * callBytes(c)
+		q.shortBytes += bytes
 	}
 }
 
@@ -181,23 +222,43 @@ func (q *queue) take(dst []*coord.Call, maxCalls int, maxBytes int64) []*coord.C
 	return dst
 }
 
-// expire moves the calls whose deadline has passed to dst.
+// expire moves the calls whose deadline has passed to dst. A copy takes the place of a multi-key release, because
+// the promise must end even if the disk is slow.
 func (q *queue) expire(now time.Time, dst []*coord.Call) []*coord.Call {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	kept := q.calls[:q.head]
 	for _, c := range q.calls[q.head:] {
-		if expired(c, now) {
-			q.count(c, -1)
-			dst = append(dst, c)
-		} else {
+		if !expired(c, now) {
 			kept = append(kept, c)
+			continue
+		}
+		q.count(c, -1)
+		dst = append(dst, c)
+		if c.Kind == coord.CallReleaseKeys {
+			release := unattended(c)
+			q.count(release, 1)
+			kept = append(kept, release)
 		}
 	}
 	clear(q.calls[len(kept):])
 	q.calls = kept
 	return dst
 }
+
+// unattended returns a copy of a release that has no deadline, and whose response nobody awaits.
+func unattended(c *coord.Call) *coord.Call {
+	writer := coord.Writer{ID: strings.Clone(c.Version.Writer.ID), Incarnation: c.Version.Writer.Incarnation}
+	return &coord.Call{
+		Kind: c.Kind, Token: c.Token, Keyspace: strings.Clone(c.Keyspace), Key: strings.Clone(c.Key),
+		Version: coord.Version{Head: coord.Head{Timestamp: c.Version.Timestamp, Writer: writer}}, Caller: nobody{},
+	}
+}
+
+type nobody struct{}
+
+// Done implements coord.Caller.
+func (nobody) Done(*coord.Call) {}
 
 // close finishes all waiting and future calls with an error.
 func (q *queue) close(err error) {

@@ -240,6 +240,7 @@ func (n *Node) mergeCatalog(w *writer, offered storedTopology, tenants []coord.T
 	}
 	newRing := topology.Stamp.Epoch != c.topology.Stamp.Epoch || topology.Stamp.Cluster != c.topology.Stamp.Cluster
 	w.whenDurable(func() { c.publish(topology, updates) })
+	w.whenDurable(func() { n.multiKey.followCatalog(w, newRing) })
 	if newRing {
 		w.whenDurable(n.tree.noteRing)
 	}

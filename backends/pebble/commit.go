@@ -191,15 +191,6 @@ func (w *writer) stage(ch change) error {
 	return nil
 }
 
-// restage is like stage, but replaces w.changes[at] by a later change of the same key.
-func (w *writer) restage(at int, ch change) error {
-	if err := w.checker.checkChange(w, &ch); err != nil {
-		return err
-	}
-	w.changes[at] = ch
-	return nil
-}
-
 // whenDurable runs a function once the commit has succeeded, after the functions that were added before.
 // Whatever readers can see must change only then, because a crash could still take the commit back.
 func (w *writer) whenDurable(publish func()) { w.durable = append(w.durable, publish) }

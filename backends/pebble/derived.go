@@ -39,6 +39,7 @@ func (n *Node) listDerived() []derived {
 
 		// The rest records the history of the keys. After a loss, it can only say that it does not know.
 		n.lowWaterMarks,
+		n.multiKey,
 		n.changes,
 		n.journal,
 		n.pins,

@@ -88,12 +88,17 @@ func (h *horizon) raise(t *turn, to int64) error {
 
 // admit rejects a prepare, or a version that may be uncommitted, whose ballot the horizon has promised to reject.
 func (h *horizon) admit(call *coord.Call) error {
-	end := coord.StampOf(call.Key).End()
-	exempt := end == 0 || call.Kind == coord.CallDrop || call.Intent == coord.IntentRepair
-	if exempt || end > h.current.Load() || call.Version.Timestamp > end {
+	end, closed := h.excludes(call.Key, call.Version.Timestamp)
+	if !closed || call.Kind == coord.CallDrop || call.Intent == coord.IntentRepair {
 		return nil
 	}
 	return &coord.PreemptedError{Above: end}
+}
+
+// excludes returns the end of a key, and whether the horizon has promised to reject a timestamp for that key.
+func (h *horizon) excludes(key string, timestamp int64) (end int64, closed bool) {
+	end = coord.StampOf(key).End()
+	return end, end != 0 && end <= h.current.Load() && timestamp <= end
 }
 
 // stampedKeys knows where the stamped keys of each keyspace begin. It is kept in memory.

@@ -13,14 +13,15 @@ import (
 	"github.com/pairdb/coordinator/coord/acceptor"
 )
 
-// group accepts or rejects the waiting applies, drops and Paxos prepares, and commits them together (group commit).
-// Only the committer uses it.
+// group accepts or rejects the waiting applies, drops, Paxos prepares and multi-key rounds (group_round.go), and
+// commits them together (group commit). Only the committer uses it.
 type group struct {
 	records       *records
 	epoch         *epochState
 	catalog       *catalog
 	horizon       *horizon
 	promises      *promises
+	multiKey      *multiKeyPromises
 	lowWaterMarks *lowWaterMarks
 	pins          *pins
 	claims        *claims.Table
@@ -37,6 +38,7 @@ type group struct {
 	waiting    []*coord.Call          // waiting has the calls that are finished after the commit.
 	responses  []response             // responses[i] is what waiting[i] receives.
 	inFlight   inFlight
+	round      roundState
 }
 
 // response is what a call receives once the commit is durable.
@@ -49,6 +51,8 @@ type response struct {
 	value         []byte // value is the value of held, if includesValue is set.
 	includesValue bool
 	undecided     int64 // undecided bounds the timestamps of earlier rounds in flight; see coord.Call.Undecided.
+
+	reports []coord.KeyReport // reports is the whole response to the prepare of a multi-key round.
 }
 
 // commit decides on calls, commits their changes, and finishes them. No call is ahead of the node's epoch.
@@ -91,6 +95,11 @@ func (g *group) decideAll(w *writer, calls []*coord.Call, stall *stallDetector) 
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
 			// The read was queued here only to have its epoch stored, which is done. read checks the deadline itself.
 			g.read(call)
+		case call.Kind == coord.CallReleaseKeys:
+			// Even a late release spares the keys a recovery.
+			if err := g.release(w, call); err != nil {
+				call.Finish(err)
+			}
 		case expired(call, now):
 			call.Finish(errLate)
 		default:
@@ -102,24 +111,33 @@ func (g *group) decideAll(w *writer, calls []*coord.Call, stall *stallDetector) 
 	}
 	g.prefetcher = prefetcher{}
 
+	if !w.Empty() {
+		g.multiKey.removeEnded(w)
+	}
 	if len(g.waiting) > 0 {
 		g.space.Write(size) // A burst of writes could fill the disk between two periodic measurements.
 	}
 	for i, call := range g.waiting {
-		if call.Kind != coord.CallPrepare {
+		if call.Kind == coord.CallApply || call.Kind == coord.CallDrop {
 			g.responses[i].held = w.changes[g.responses[i].change].after
 		}
 	}
 }
 
-// decide handles an apply, a drop or a prepare. It either makes the call wait for the commit, or finishes it at once.
-// If decide returns an error, the caller must finish the call.
+// decide handles an apply, a drop, a prepare or an accept. It either makes the call wait for the commit, or finishes
+// it at once. If decide returns an error, the caller must finish the call.
 func (g *group) decide(w *writer, call *coord.Call, wall time.Time) error {
+	if hasRound(call) {
+		return g.decideRound(w, call)
+	}
 	if err := g.checkCall(call, w.now); err != nil {
 		return err
 	}
 	key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
-	state, err := g.stateOf(w, call, &key)
+	if err := g.multiKey.Guard(call, &key, w.now.Clock); err != nil {
+		return err
+	}
+	state, err := g.stateOf(w, call, 0)
 	if err != nil {
 		return err
 	}
@@ -163,16 +181,21 @@ func (g *group) respondAfterCommit(call *coord.Call, r response) {
 
 // checkCall makes the checks of an apply, a drop or a prepare that do not depend on the key's version.
 func (g *group) checkCall(call *coord.Call, now coord.Moment) error {
-	if err := g.epoch.check(call.Epoch); err != nil {
-		return err
-	}
-	if err := checkAge(call, now); err != nil {
+	if err := g.checkSender(call, now); err != nil {
 		return err
 	}
 	if err := checkMutation(call); err != nil {
 		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
 	return g.horizon.admit(call)
+}
+
+// checkSender rejects a call that was sent under an earlier ring, or too long ago.
+func (g *group) checkSender(call *coord.Call, now coord.Moment) error {
+	if err := g.epoch.check(call.Epoch); err != nil {
+		return err
+	}
+	return checkAge(call, now)
 }
 
 // checkMutation returns an error if a call that writes or removes a key is malformed.
@@ -213,16 +236,38 @@ type keyState struct {
 	change   int   // change is the index in writer.changes, if staged is set.
 }
 
-// stateOf finds the key of a call among the staged changes, or else among the committed keys.
-func (g *group) stateOf(w *writer, call *coord.Call, key *coord.Position) (keyState, error) {
-	lowWater := g.lowWaterMarks.of(call.Token)
-	if at, staged := g.byKey[*key]; staged {
+// shortValue returns the key's value for the response to a prepare, which owns the result. A proposer that needs a
+// long value reads it separately.
+func (s *keyState) shortValue(w *writer) (value []byte, included bool) {
+	switch {
+	case s.current.size > coord.ShortValueBytes:
+		return nil, false
+	case s.staged:
+		// A staged value belongs to an earlier call of the group, whose caller may reuse it before this call ends.
+		return bytes.Clone(w.changes[s.change].value), true
+	}
+	return s.current.value, s.current.loaded // The lookup has made a copy for this call.
+}
+
+// changeSoFar returns the change that the key's next call continues. All calls for one key share one change.
+func (s *keyState) changeSoFar(w *writer) change {
+	if s.staged {
+		return w.changes[s.change]
+	}
+	return change{before: s.current}
+}
+
+// stateOf finds a call's key number i among the staged changes, or else among the committed keys.
+func (g *group) stateOf(w *writer, call *coord.Call, i int) (keyState, error) {
+	key := positionOf(call, i)
+	lowWater := g.lowWaterMarks.of(key.Token)
+	if at, staged := g.byKey[key]; staged {
 		ch := &w.changes[at]
 		// A drop in this commit has not raised the range's mark yet, but must keep older versions out already.
 		return keyState{current: ch.after, lowWater: max(lowWater, ch.lowWater), staged: true, change: at}, nil
 	}
 
-	current, err := g.prefetcher.committed(call)
+	current, err := g.prefetcher.committed(call, i)
 	if err != nil {
 		return keyState{}, fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
@@ -254,26 +299,15 @@ func (g *group) accept(w *writer, call *coord.Call, key *coord.Position, state k
 		}
 	}
 
-	g.persist(w, key, g.promises.Accept(key, incoming, replaces, w.now.Clock))
+	g.multiKey.on(w).Cover(key, g.promises.Accept(key, incoming, replaces, w.now.Clock))
 	return replaces, nil
 }
 
 // prepare promises the Paxos ballot of a call. The response waits for the commit, because the promise must be
 // durable, and the response may contain a version that the commit writes.
 func (g *group) prepare(w *writer, call *coord.Call, key *coord.Position, state keyState) error {
-	r := response{held: state.current, value: state.current.value, includesValue: state.current.loaded}
-	if state.staged {
-		// A staged entry lacks a value above inlineBytes, but the change always has the value.
-		r.value = w.changes[state.change].value
-		r.includesValue = true
-	}
-	if r.held.size > coord.ShortValueBytes {
-		r.includesValue = false // A proposer that needs a long value reads it separately.
-	}
-	if r.includesValue {
-		// A staged value belongs to an earlier call of the group, whose caller may reuse it before this call ends.
-		r.value = bytes.Clone(r.value)
-	}
+	r := response{held: state.current}
+	r.value, r.includesValue = state.shortValue(w)
 
 	// The report precedes the promise. Otherwise this very ballot would count as an undecided earlier round.
 	head := &r.held.head
@@ -284,7 +318,7 @@ func (g *group) prepare(w *writer, call *coord.Call, key *coord.Position, state 
 	if err != nil {
 		return err
 	}
-	g.persist(w, key, cover)
+	g.multiKey.on(w).Cover(key, cover)
 	if err := g.checker.checkPromise(call, earlier); err != nil {
 		return err
 	}
@@ -293,41 +327,19 @@ func (g *group) prepare(w *writer, call *coord.Call, key *coord.Position, state 
 	return nil
 }
 
-// persist adds what must be stored so that a Paxos promise for a key survives a restart.
-func (g *group) persist(w *writer, key *coord.Position, cover acceptor.Cover) {
-	if cover.Stored != 0 {
-		g.promises.save(w)
-	}
-	if cover.LowWaterMark != 0 {
-		g.lowWaterMarks.raise(w, coord.RangeOf(key.Token), cover.LowWaterMark)
-	}
-}
-
-// stage adds an accepted apply or drop to the commit. All calls for one key share one change.
-func (g *group) stage(w *writer, call *coord.Call, state keyState, wall time.Time) (err error) {
+// stage adds an accepted apply or drop to the commit.
+func (g *group) stage(w *writer, call *coord.Call, state keyState, wall time.Time) error {
 	current := state.current
-	ch := change{before: current}
-	if state.staged {
-		ch = w.changes[state.change]
-	}
+	ch := state.changeSoFar(w)
 	if call.Kind == coord.CallDrop {
 		g.drop(&ch, current, w.now, wall)
 	} else {
 		g.replace(&ch, current, call, w.now)
 	}
-
-	at := state.change
-	if state.staged {
-		err = w.restage(at, ch)
-	} else {
-		at = len(w.changes)
-		err = w.stage(ch)
-	}
-	if err != nil {
+	if err := g.checker.checkChange(w, &ch); err != nil {
 		return err
 	}
-	g.byKey[current.key] = at
-	g.respondAfterCommit(call, response{change: at})
+	g.respondAfterCommit(call, response{change: g.put(w, &ch, state)})
 
 	// A transaction that unlocks the key no longer waits for it. Its claim would only hold up later transactions.
 	// Unlocks are Paxos proposals. If a plain write replaces the lock instead, the transaction must lock the key again.
@@ -338,6 +350,19 @@ func (g *group) stage(w *writer, call *coord.Call, state keyState, wall time.Tim
 		g.claims.End(&current.key, oldLock.Since)
 	}
 	return nil
+}
+
+// put adds a change that has passed the checker to the commit, in place of an earlier change of its key.
+// The result is its index in w.changes.
+func (g *group) put(w *writer, ch *change, state keyState) int {
+	if state.staged {
+		w.changes[state.change] = *ch
+		return state.change
+	}
+	at := len(w.changes)
+	w.changes = append(w.changes, *ch)
+	g.byKey[ch.before.key] = at
+	return at
 }
 
 // drop makes ch end with the removal of the key's current version.
@@ -394,6 +419,10 @@ func (g *group) unstrippedValue(ch *change, current *entry, stripped *coord.Vers
 
 // fillResponse sets the response of a call whose commit, from the given moment, is durable.
 func (g *group) fillResponse(call *coord.Call, r *response, now coord.Moment) {
+	if r.held == nil { // The call belongs to a multi-key round.
+		call.Reports = r.reports
+		return
+	}
 	call.Held = coord.Version{Head: r.held.head}
 	if call.Kind != coord.CallPrepare {
 		return

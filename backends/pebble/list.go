@@ -59,14 +59,13 @@ func (n *Node) list(ctx context.Context, req *coord.ListRequest, claim coord.Cla
 // listingPage builds the page of List.
 type listingPage struct {
 	pageBuilder
-	promises      *promises
-	lowWaterMarks *lowWaterMarks
+	promises *multiKeyPromises
 
 	walk coord.ListRequest // walk is the request, but its Skip also has the folder that the walk is leaving.
 }
 
 func (n *Node) newListingPage(req *coord.ListRequest) *listingPage {
-	b := &listingPage{promises: n.promises, lowWaterMarks: n.lowWaterMarks, walk: *req, pageBuilder: pageBuilder{
+	b := &listingPage{promises: n.multiKey, walk: *req, pageBuilder: pageBuilder{
 		filter: keyFilter{keyspace: req.Keyspace, prefix: req.Prefix, skip: req.Skip},
 		byName: req.Order != coord.ByToken,
 		limit:  req.Limit, maxVisited: req.MaxVisited, maxValueBytes: req.ValueBytes, values: req.ValueFilter,
@@ -84,7 +83,7 @@ func (n *Node) newListingPage(req *coord.ListRequest) *listingPage {
 // describe is the pageBuilder.refine of a listing.
 func (b *listingPage) describe(item *coord.ScanItem, rec *record) (listed bool) {
 	if b.byName && item.Head.Expires != 0 { // A read consults the promises too (see readerPool.finish).
-		_, undecided := b.promises.Report(&item.Position, &item.Head, b.lowWaterMarks.of(item.Position.Token))
+		_, _, undecided := b.promises.report(&item.Position, &item.Head)
 		item.Decided = undecided == 0
 	}
 	if !b.walk.Brief {

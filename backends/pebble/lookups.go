@@ -61,46 +61,66 @@ type prefetcher struct {
 	stall     *stallDetector
 	remaining []*coord.Call // remaining begins with the call that the committer is deciding.
 	now       time.Time     // now is the time at which the committer judges deadlines.
-	fetched   map[*coord.Call]*lookup
+	fetched   map[keyOfCall]*lookup
 }
 
-// committed returns the committed version of the key of the first remaining call.
-func (p *prefetcher) committed(call *coord.Call) (*entry, error) {
-	if l := p.fetched[call]; l != nil {
+// keyOfCall is a call's key with an index (see positionOf).
+type keyOfCall struct {
+	call  *coord.Call
+	index int
+}
+
+// committed returns the committed version of key number i of the first remaining call.
+func (p *prefetcher) committed(call *coord.Call, i int) (*entry, error) {
+	if l := p.fetched[keyOfCall{call, i}]; l != nil {
 		return &l.entry, l.err
 	}
 	records := p.records
-	e := &entry{key: records.keyOf(call)}
+	e := &entry{key: records.keyOf(call, i)}
 	if records.cache.lookUp(e, valueLimitOf(call)) {
 		return e, nil
 	}
 
 	first := newLookup(e.key, valueLimitOf(call))
-	records.loadAll(append(p.uncached(), first), func() error {
+	records.loadAll(append(p.uncached(i+1), first), func() error {
 		p.stall.progress() // A lookup that hangs shows as a stall once the others have ended.
 		return nil
 	})
 	return &first.entry, first.err
 }
 
-// uncached gives each later call a lookup, and returns the lookups that the cache cannot serve.
-func (p *prefetcher) uncached() (missed []*lookup) {
+// uncached gives a lookup to each key of the remaining calls, from the first call's key number from on. It returns
+// the lookups that the cache cannot serve.
+func (p *prefetcher) uncached(from int) (missed []*lookup) {
 	records := p.records
-	later := p.remaining[1:]
-	p.fetched = make(map[*coord.Call]*lookup, len(later))
-	for _, call := range later {
-		isRead := call.Kind == coord.CallHead || call.Kind == coord.CallRead
-		if isRead || expired(call, p.now) || layout.CheckKey(call.Keyspace, call.Key) != nil {
-			continue
-		}
+	p.fetched = make(map[keyOfCall]*lookup, len(p.remaining))
+	for _, call := range p.remaining {
+		for i := from; i < keysOf(call); i++ {
+			valid := layout.CheckKey(call.Keyspace, positionOf(call, i).Key) == nil
+			if !valid || !needsVersion(call, i) || expired(call, p.now) {
+				continue
+			}
 
-		l := newLookup(records.keyOf(call), valueLimitOf(call))
-		p.fetched[call] = l
-		if records.cache.lookUp(&l.entry, l.valueLimit) {
-			l.err = nil
-		} else {
-			missed = append(missed, l)
+			l := newLookup(records.keyOf(call, i), valueLimitOf(call))
+			p.fetched[keyOfCall{call, i}] = l
+			if records.cache.lookUp(&l.entry, l.valueLimit) {
+				l.err = nil
+			} else {
+				missed = append(missed, l)
+			}
 		}
+		from = 0
 	}
 	return missed
+}
+
+// needsVersion reports whether the committer's decision on a call depends on the version of its key number i.
+func needsVersion(call *coord.Call, i int) bool {
+	switch call.Kind {
+	case coord.CallHead, coord.CallRead, coord.CallReleaseKeys:
+		return false
+	case coord.CallAcceptKeys:
+		return call.Round.Keys[i].Version.Exists()
+	}
+	return true
 }

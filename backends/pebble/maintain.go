@@ -127,6 +127,7 @@ func (n *Node) saveProgress(t *turn) error {
 		n.clock.save(w)
 		n.freed.save(w)
 		n.healer.save(w)
+		n.multiKey.removeEnded(w)
 		return nil
 	}))
 }

@@ -52,6 +52,7 @@ type Node struct {
 	tree          *hashTree
 	stamped       *stampedKeys
 	lowWaterMarks *lowWaterMarks
+	multiKey      *multiKeyPromises
 	changes       *changeLog
 	journal       *nodeJournal
 	pins          *pins
@@ -246,6 +247,9 @@ func (n *Node) Do(call *coord.Call) {
 		}
 		n.calls.writes.submit(call)
 
+	case coord.CallPrepareKeys, coord.CallAcceptKeys, coord.CallReleaseKeys:
+		n.calls.writes.submit(call) // A release takes the queue too, so that it does not overtake its accept.
+
 	case coord.CallRelease:
 		// Giving up a ballot changes only memory, so it need not wait for the committer.
 		key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
@@ -414,6 +418,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.DiskStalled = n.turn.stall.stalled()
 	s.SlowCommit = n.db.latency.Slow()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
+	s.OpenPromises = n.multiKey.Len()
 	s.IndexedByName = n.names.Complete()
 	s.Jobs = n.jobs.Progress()
 	s.Snapshots = n.snapshots.Stats()

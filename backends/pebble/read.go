@@ -19,13 +19,12 @@ const maxReaders = 32
 // readerPool serves the reads of single keys. Those that need the database wait for a reader. Each takes one call at a
 // time, so no call waits behind a slow read while another reader is free. The pool grows when all are busy.
 type readerPool struct {
-	records       *records
-	snapshots     *snapshot.Table
-	content       diskLock
-	epoch         *epochState
-	promises      *promises
-	lowWaterMarks *lowWaterMarks
-	claims        *claims.Table
+	records   *records
+	snapshots *snapshot.Table
+	content   diskLock
+	epoch     *epochState
+	promises  *multiKeyPromises
+	claims    *claims.Table
 
 	queue    *queue
 	running  *sync.WaitGroup
@@ -81,7 +80,7 @@ func valueLimitOf(call *coord.Call) int {
 	switch call.Kind {
 	case coord.CallRead:
 		return cmp.Or(call.MaxValue, maxValueBytes)
-	case coord.CallPrepare:
+	case coord.CallPrepare, coord.CallPrepareKeys:
 		return coord.ShortValueBytes
 	}
 	return headOnly
@@ -113,7 +112,7 @@ func (r *reader) serve(call *coord.Call) {
 	}
 
 	// Once the call is in flight, its deadline or the node's failure may finish it, so its fields are copied first.
-	e := entry{key: r.records.keyOf(call)}
+	e := entry{key: r.records.keyOf(call, 0)}
 	valueLimit := valueLimitOf(call)
 	id := call.Snapshot
 	r.inFlight.put(r.slot, call)
@@ -160,7 +159,7 @@ func (p *readerPool) finish(call *coord.Call, e *entry, err error) {
 	call.Held = coord.Version{Head: e.head, Value: e.value}
 	call.Omitted = call.Kind == coord.CallRead && !e.loaded
 	if current {
-		call.LowWaterMark, call.Undecided = p.promises.Report(&e.key, &call.Held.Head, p.lowWaterMarks.of(call.Token))
+		call.Promise, call.LowWaterMark, call.Undecided = p.promises.report(&e.key, &call.Held.Head)
 		call.OldestPriority = p.claims.Meet(&e.key, call.Priority, call.Hold)
 	}
 	call.Finish(nil)

@@ -68,9 +68,10 @@ func (s *records) remove(w *writer, spans []ring.Span) {
 	}
 }
 
-// keyOf returns a copy of the key of a call, which stays valid after the call is finished.
-func (s *records) keyOf(call *coord.Call) coord.Position {
-	return coord.Position{Token: call.Token, Keyspace: s.ids.string(call.Keyspace), Key: strings.Clone(call.Key)}
+// keyOf returns a copy of a call's key number i, which stays valid after the call is finished.
+func (s *records) keyOf(call *coord.Call, i int) coord.Position {
+	key := positionOf(call, i)
+	return coord.Position{Token: key.Token, Keyspace: s.ids.string(key.Keyspace), Key: strings.Clone(key.Key)}
 }
 
 // load fills in e with the committed version of e.key, from the cache or else the database, and caches the version.

@@ -39,6 +39,9 @@ func (n *Node) hold(ctx context.Context, t *turn, req coord.HoldRequest, taken c
 	if err := cmp.Or(ctx.Err(), n.Unavailable(), n.epoch.check(req.Epoch), n.disk.Check(req.Generation)); err != nil {
 		return err
 	}
+	if n.multiKey.Len() > 0 {
+		return coord.ErrPromisesOpen
+	}
 
 	mark := coord.NodeMark{Snapshot: req.Snapshot, At: t.tick()}
 	n.pins.NoteSnapshot(mark.At.Clock)

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -8,11 +9,39 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
+// wireKinds has the kind of each operation, with the kind of its call.
+var wireKinds = [...]coord.CallKind{
+	storagepb.Kind_KIND_HEAD:         coord.CallHead,
+	storagepb.Kind_KIND_READ:         coord.CallRead,
+	storagepb.Kind_KIND_APPLY:        coord.CallApply,
+	storagepb.Kind_KIND_DROP:         coord.CallDrop,
+	storagepb.Kind_KIND_PREPARE:      coord.CallPrepare,
+	storagepb.Kind_KIND_RELEASE:      coord.CallRelease,
+	storagepb.Kind_KIND_SCAN:         callScan,
+	storagepb.Kind_KIND_PREPARE_KEYS: coord.CallPrepareKeys,
+	storagepb.Kind_KIND_ACCEPT_KEYS:  coord.CallAcceptKeys,
+	storagepb.Kind_KIND_RELEASE_KEYS: coord.CallReleaseKeys,
+}
+
+// wireKindOf returns the kind of a call's operation. An unknown kind becomes one that every node rejects.
+func wireKindOf(kind coord.CallKind) storagepb.Kind {
+	return storagepb.Kind(max(slices.Index(wireKinds[:], kind), 0))
+}
+
+// callKindOf returns the kind of an operation's call, or 0 if it is unknown.
+func callKindOf(kind storagepb.Kind) coord.CallKind {
+	if kind < 0 || int(kind) >= len(wireKinds) {
+		return 0
+	}
+	return wireKinds[kind]
+}
+
 // batch builds a message of operations. The memory is reused for the next message.
 type batch struct {
 	message    storagepb.ExchangeRequest
 	operations []*storagepb.Operation
 	versions   []*versionMessage
+	rounds     roundMessages
 	scans      int // scans counts the operations that are short scans.
 }
 
@@ -28,7 +57,7 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	op := b.operations[n]
 	*op = storagepb.Operation{
 		Id:          id,
-		Kind:        storagepb.Kind(call.Kind),
+		Kind:        wireKindOf(call.Kind),
 		Keyspace:    call.Keyspace,
 		Key:         call.Key,
 		Token:       uint64(call.Token),
@@ -50,16 +79,16 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	switch call.Kind {
 	case coord.CallHead:
 		_, op.CatalogSummary = call.Caller.(*summaryCaller)
-	case coord.CallRead:
-		if scan, ok := call.Caller.(*shortScan); ok {
-			op.Kind = storagepb.Kind_KIND_SCAN
-			op.Scan = scan.request
-			b.scans++
-		}
+	case callScan:
+		op.Scan = call.Caller.(*shortScan).request
+		b.scans++
 	case coord.CallApply:
 		op.Version = b.versions[n].set(&call.Version.Head, call.Version.Value)
-	case coord.CallDrop, coord.CallPrepare, coord.CallRelease:
+	case coord.CallDrop, coord.CallPrepare, coord.CallRelease, coord.CallReleaseKeys:
 		op.Version = b.versions[n].set(&call.Version.Head, nil)
+	case coord.CallPrepareKeys, coord.CallAcceptKeys:
+		op.Version = b.versions[n].set(&call.Version.Head, nil)
+		b.rounds.setRound(op, call.Round)
 	}
 	if op.Version != nil {
 		op.NodeIncarnation = call.Incarnation
@@ -74,6 +103,7 @@ func (b *batch) clear() {
 		op.Scan = nil
 		b.versions[i].clear()
 	}
+	b.rounds.clear()
 	b.scans = 0
 	b.message.Operations = b.operations[:0]
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -119,6 +120,9 @@ type Client struct {
 	polls poller
 
 	scanPlaces chan struct{} // scanPlaces has an element for each short scan on the stream.
+
+	roundPlaces chan struct{} // roundPlaces has an element for each large round.
+	largeRounds sync.WaitGroup
 }
 
 var _ coord.Replica = (*Client)(nil)
@@ -140,7 +144,7 @@ func Dial(opts Options) (*Client, error) {
 		inFlight: opts.MaxCalls, hungAfter: opts.HungAfter}, large.do)
 	c := &Client{
 		opts: opts, clock: clock, small: small, large: large, conn: conn, stub: storagepb.NewStorageServiceClient(conn),
-		scanPlaces: make(chan struct{}, maxShortScans),
+		scanPlaces: make(chan struct{}, maxShortScans), roundPlaces: make(chan struct{}, opts.MaxLargeCalls),
 	}
 	c.polls.client = c
 	return c, nil
@@ -175,13 +179,17 @@ func newConn(
 	return conn, nil
 }
 
-// Do starts an operation on one key at the storage node. The result goes to call.Caller (see coord.Replica).
+// Do starts an operation at the storage node. The result goes to call.Caller (see coord.Replica). The node receives
+// the operations in order, except those with a large value and large recoveries.
 func (c *Client) Do(call *coord.Call) {
-	if len(call.Version.Value) > largeValue {
+	switch {
+	case len(call.Version.Value) > largeValue:
 		c.large.do(call)
-		return
+	case hasRound(call) && isLargeRound(call.Round):
+		c.startLargeRound(call)
+	default:
+		c.small.do(call)
 	}
-	c.small.do(call)
 }
 
 // Unavailable returns why the node cannot take calls now, or nil.
@@ -411,5 +419,6 @@ func (c *Client) Discard(ctx context.Context, epoch uint64, spans []ring.Span) e
 func (c *Client) Close() error {
 	c.small.close()
 	c.large.close()
+	defer c.largeRounds.Wait()
 	return c.conn.Close()
 }

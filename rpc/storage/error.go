@@ -104,6 +104,14 @@ func preemptionOf(err error) *coord.PreemptedError {
 	return preempted
 }
 
+// missingKeysOf returns the keys in a *coord.MissingKeysError, and nil for other errors.
+func missingKeysOf(err error) []coord.RoundKey {
+	if missing, ok := errors.AsType[*coord.MissingKeysError](err); ok {
+		return missing.Keys
+	}
+	return nil
+}
+
 // codeOf returns the code and text that describe an error of an operation.
 func codeOf(err error) (storagepb.Code, string) {
 	if err == nil {
@@ -115,6 +123,8 @@ func codeOf(err error) (storagepb.Code, string) {
 		code = storagepb.Code_CODE_DISK_FULL
 	case preemptionOf(err) != nil:
 		code = storagepb.Code_CODE_OUTBID
+	case missingKeysOf(err) != nil:
+		code = storagepb.Code_CODE_MISSING_KEYS
 	case epochOf(err) != 0:
 		code = storagepb.Code_CODE_STALE_RING
 	case errors.Is(err, coord.ErrReplicaRejected) && errors.Is(err, coord.ErrReplicaUnavailable):
@@ -142,7 +152,9 @@ func errorOf(r *storagepb.Reply) error {
 	case storagepb.Code_CODE_NOT_READY:
 		kinds = []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable}
 	case storagepb.Code_CODE_OUTBID:
-		return &coord.PreemptedError{Above: r.Above, Busy: r.Busy}
+		return &coord.PreemptedError{Above: r.Above, Busy: r.Busy, Overdue: r.Overdue, KeyIndex: int(r.KeyIndex)}
+	case storagepb.Code_CODE_MISSING_KEYS:
+		return &coord.MissingKeysError{Keys: readNames(r.Missing)}
 	case storagepb.Code_CODE_STALE_RING:
 		kinds = []error{&coord.StaleRingError{Epoch: r.Epoch}}
 	case storagepb.Code_CODE_CORRUPT:

@@ -25,6 +25,9 @@ import (
 // errNoRoom rejects a read whose value would exceed the limit of bytes in flight.
 var errNoRoom = fmt.Errorf("%w: too many bytes wait to be sent to this coordinator", coord.ErrReplicaRejected)
 
+// errNoRoomForReports replaces the response to a multi-key prepare in the same case. The promise has been made.
+var errNoRoomForReports = inDoubt("too many bytes wait to be sent to this coordinator")
+
 // errRejectedStopping rejects operations that arrive during shutdown. Such operations can be sent again.
 var errRejectedStopping = notSent("the storage node is shutting down")
 
@@ -179,7 +182,11 @@ func (x *exchange) receive() (err error) {
 }
 
 func operationBytes(op *storagepb.Operation) int {
-	return stream.OperationBytes + len(op.GetVersion().GetValue()) + len(op.Scan)
+	bytes := stream.OperationBytes + len(op.GetVersion().GetValue()) + len(op.Scan)
+	for _, k := range op.RoundKeys {
+		bytes += stream.OperationBytes + len(k.Key) + len(k.GetVersion().GetValue())
+	}
+	return bytes
 }
 
 // start passes each received operation to the replica. The result reports whether a large value still points into the
@@ -206,6 +213,8 @@ func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strin
 		switch {
 		case err != nil:
 			t.call.Finish(err)
+		case op.Continues:
+			t.call.Finish(fmt.Errorf("%w: the operation lacks keys", coord.ErrReplicaRejected))
 		case stopping:
 			t.call.Finish(errRejectedStopping)
 		case op.CatalogSummary:
@@ -224,12 +233,13 @@ func (t *task) Done(*coord.Call) {
 	if tracing := x.server.opts.Tracing; tracing != nil && t.call.Trace.Span != 0 {
 		tracing.Call(&t.call, t.began, t.err)
 	}
-	bytes := stream.OperationBytes + len(t.scan.GetResponse())
+	bytes := stream.OperationBytes + len(t.scan.GetResponse()) + t.roundReplyBytes()
 	if t.sendsValue() {
 		bytes += len(t.call.Held.Value)
 	}
 	t.holdsSent = x.knowsHoldsSent && holdsSent(&t.call)
 	t.call.Version = coord.Version{} // The written value is released now, because the reply may wait long to be sent.
+	t.round.Keys = nil
 	if !x.Finish(t, t.bytes, bytes, (*task).reject) {
 		x.server.release(t)
 	}
@@ -248,6 +258,7 @@ func (x *exchange) send(tasks []*task) error {
 	m := &x.replies.message
 	x.server.addHeartbeat(m)
 	err := x.stream.SendMsg(m)
+	x.replies.rounds.clear()
 	for i, t := range tasks {
 		x.replies.versions[i].clear()
 		x.replies.replies[i].Scan = nil
@@ -261,6 +272,7 @@ type replies struct {
 	message  storagepb.ExchangeResponse
 	replies  []*storagepb.Reply
 	versions []*versionMessage
+	rounds   roundMessages
 }
 
 func (r *replies) fill(tasks []*task) {
@@ -270,6 +282,9 @@ func (r *replies) fill(tasks []*task) {
 	}
 	for i, t := range tasks {
 		t.reply(r.replies[i], r.versions[i])
+		if t.err == nil {
+			r.replies[i].Reports = r.rounds.addReports(t.call.Reports)
+		}
 	}
 	r.message.Replies = r.replies[:len(tasks)]
 }
@@ -277,6 +292,7 @@ func (r *replies) fill(tasks []*task) {
 // task is an operation in flight, and the coord.Caller of the operation's call.
 type task struct {
 	call     coord.Call
+	round    coord.Round // round is what call.Round points to, if anything.
 	exchange *exchange
 	id       uint64
 	bytes    int       // bytes is the request's size, as counted against the stream's memory limit.
@@ -291,6 +307,11 @@ type task struct {
 // reject replaces the operation's response by errNoRoom, because too many bytes wait to be sent.
 func (t *task) reject() {
 	t.err = errNoRoom
+	if t.call.Reports != nil {
+		t.err = errNoRoomForReports
+	}
+	t.call.Err = t.err
+	t.call.Reports = nil
 	t.call.Held = coord.Version{}
 	if t.scan != nil {
 		t.scan.Response = nil
@@ -306,14 +327,10 @@ func (s *Server) release(t *task) {
 // buffer, which is the case for large values.
 func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Time) (aliased bool, err error) {
 	c := &t.call
-	switch op.Kind {
-	case storagepb.Kind_KIND_HEAD, storagepb.Kind_KIND_READ, storagepb.Kind_KIND_APPLY, storagepb.Kind_KIND_DROP,
-		storagepb.Kind_KIND_PREPARE, storagepb.Kind_KIND_RELEASE:
-		c.Kind = coord.CallKind(op.Kind)
-	default:
-		return false, fmt.Errorf("%w: kind %d of operation is unknown", coord.ErrReplicaRejected, op.Kind)
-	}
+	c.Kind = callKindOf(op.Kind)
 	switch {
+	case c.Kind == 0 || c.Kind == callScan:
+		return false, fmt.Errorf("%w: kind %d of operation is unknown", coord.ErrReplicaRejected, op.Kind)
 	case len(op.Keyspace) > maxKeyspaceBytes || len(op.Key) > keyname.MaxBytes:
 		return false, fmt.Errorf("%w: keyspace has %d bytes, key %d, want at most %d and %d",
 			coord.ErrReplicaRejected, len(op.Keyspace), len(op.Key), maxKeyspaceBytes, keyname.MaxBytes)
@@ -357,6 +374,10 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 		return false, fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
 	c.Owned = true
+	if c.Kind == coord.CallPrepareKeys || c.Kind == coord.CallAcceptKeys {
+		refers, err := t.readRound(op, shared)
+		return aliased || refers, err
+	}
 	return aliased, nil
 }
 
@@ -376,11 +397,15 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 		if preempted := preemptionOf(t.err); preempted != nil {
 			m.Above = preempted.Above
 			m.Busy = preempted.Busy
+			m.Overdue = preempted.Overdue
+			m.KeyIndex = uint32(preempted.KeyIndex)
 		}
+		m.Missing = namesMessage(missingKeysOf(t.err))
 		return
 	}
 	m.CatalogSummary = t.summary
 	m.Floor = t.call.LowWaterMark
+	m.Promise = uint32(t.call.Promise)
 	m.Valued = t.call.Valued
 	m.Age = int64(t.call.Age)
 	m.Undecided = t.call.Undecided

@@ -111,6 +111,9 @@ func (l *link) do(call *coord.Call) {
 
 func (l *link) enqueue(call *coord.Call) error {
 	bytes := stream.OperationBytes + len(call.Keyspace) + len(call.Key) + len(call.Version.Value)
+	if hasRound(call) {
+		bytes += keysBytes(call.Round.Keys)
+	}
 	l.mu.Lock()
 	// The node may have become unavailable since link.do checked. A call queued now would wait until its deadline.
 	if down := l.down.Load(); down != nil && call.Caller != (*prober)(l) {

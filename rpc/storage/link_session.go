@@ -145,7 +145,7 @@ func (l *link) disconnected(cause error) {
 	sent, without := l.table.TakeAll()
 	var lost []*coord.Call
 	for _, call := range sent {
-		if (call.Kind == coord.CallApply || call.Kind == coord.CallDrop) && cause != errEnded {
+		if hasLastingEffect(call.Kind) && cause != errEnded {
 			lost = append(lost, call)
 		} else {
 			without = append(without, call)
@@ -170,6 +170,15 @@ func (l *link) disconnected(cause error) {
 			call.Finish(err)
 		}
 	}
+}
+
+// hasLastingEffect reports whether the caller must know that a call without a response may have been served.
+func hasLastingEffect(kind coord.CallKind) bool {
+	switch kind {
+	case coord.CallApply, coord.CallDrop, coord.CallPrepareKeys, coord.CallAcceptKeys, coord.CallReleaseKeys:
+		return true
+	}
+	return false
 }
 
 // send sends the queued calls, in batches that form while the previous batch is being sent. send also asks an idle
@@ -289,12 +298,18 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 		caller.keep(r.Scan)
 	}
 
+	if hasRound(call) {
+		call.Finish(l.readRoundReply(call, r, shared))
+		return false
+	}
+
 	err := errorOf(r)
 	call.Held = coord.Version{}
 	if r.HoldsSent {
 		call.Held.Head = call.Version.Head
 	}
 	call.LowWaterMark = r.Floor
+	call.Promise = coord.PromiseState(min(r.Promise, uint32(coord.PromiseOverdue)))
 	call.Valued = r.Valued
 	call.Age = time.Duration(r.Age)
 	call.Undecided = r.Undecided

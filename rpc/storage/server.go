@@ -98,10 +98,11 @@ type Server struct {
 	roster      *Roster
 	messages    Messages
 	compared    atomic.Int64 // compared is the total size of the Checksums requests and responses.
+	assembling  atomic.Int64 // assembling is the size of the large rounds in memory.
 	tasks       sync.Pool
 
-	workers  workers.Pool // workers runs the short scans.
-	scanning sync.RWMutex // Each short scan holds a read lock, so that Stop can wait for all.
+	workers workers.Pool // workers runs the short scans.
+	serving sync.RWMutex // Each short scan and large round holds a read lock, so that Stop can wait for all.
 
 	life context.Context // life ends when Stop begins, and new operations are then rejected.
 	end  context.CancelFunc
@@ -175,8 +176,8 @@ func (s *Server) Stop(ctx context.Context) {
 	<-stream.Stop(ctx, s.grpc, s.connections.CloseAll)
 	s.pipes.Lock()
 	defer s.pipes.Unlock()
-	s.scanning.Lock()
-	defer s.scanning.Unlock()
+	s.serving.Lock()
+	defer s.serving.Unlock()
 	s.workers.Close()
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // A short scan is a small page for a client. An RPC of its own would cost more than reading its keys. So it shares the
@@ -21,8 +22,9 @@ import (
 // The invariant: no read waits for a scan. The goroutines of a stream only copy a scan's encoded messages, and scans
 // take at most half of a stream's places.
 const (
-	// shortScanKeys is the highest limit of a short scan. Its page is then about as large as a large value.
-	shortScanKeys = 128
+	// shortScanKeys is the highest limit of a short scan. Its page can be larger than a large value: with a value of
+	// coord.ShortValueBytes for each key, it has 512 KiB of values.
+	shortScanKeys = stream.PageKeys
 	// maxShortScans limits the short scans on one stream. Further ones wait in the coordinator. A node lets far fewer
 	// scans of one tenant wait, so one tenant cannot take all places.
 	maxShortScans = defaultMaxOperations / 2
@@ -35,6 +37,9 @@ func (c *Client) sparesRPC(ctx context.Context, forClient bool, limit int) bool 
 	observed := c.opts.Observed != nil && c.opts.Observed(ctx)
 	return isShort(forClient, limit) && !observed
 }
+
+// callScan is the kind of a pseudo call that carries a *shortScan, in the field Caller, through a link.
+const callScan = ^coord.CallKind(0)
 
 // shortScan is the coord.Caller of a short scan on the stream.
 type shortScan struct {
@@ -65,7 +70,7 @@ func (c *Client) scanOnStream(ctx context.Context, req *storagepb.ScanRequest) (
 		return nil, notSent("scan %s: %v", c.opts.name(), err)
 	}
 	s := &shortScan{places: c.scanPlaces, request: request, done: make(chan struct{})}
-	s.call.Kind = coord.CallRead
+	s.call.Kind = callScan
 	s.call.Caller = s
 	if deadline, ok := ctx.Deadline(); ok {
 		// A timeout is sent in whole milliseconds. If the node gave up before ctx ended, its work would not be billed.
@@ -151,8 +156,8 @@ func (s *Server) startScan(scan func() error, done func(error)) {
 		defer func() { done(err) }()
 		defer panics.Handle(func(fault error) { err = s.internalError(fault) })
 
-		s.scanning.RLock()
-		defer s.scanning.RUnlock()
+		s.serving.RLock()
+		defer s.serving.RUnlock()
 		if s.isStopping() {
 			err = errStopping
 			return

@@ -2,6 +2,8 @@ package storage
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math"
 	"time"
 
@@ -17,6 +19,9 @@ func (c *Client) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment,
 	resp, err := unary(ctx, c, "hold the commits of", failFast, c.stub.Hold, &storagepb.HoldRequest{
 		Snapshot: uint64(req.Snapshot), Limit: int64(req.Limit), Epoch: req.Epoch, Generation: req.Generation,
 	})
+	if resp.GetPromisesOpen() {
+		return coord.Moment{}, fmt.Errorf("hold the commits of %s: %w", c.opts.name(), coord.ErrPromisesOpen)
+	}
 	return readMoment(resp.GetAt()), err
 }
 
@@ -29,6 +34,9 @@ func (s *service) Hold(ctx context.Context, req *storagepb.HoldRequest) (*storag
 		Snapshot: coord.SnapshotID(req.Snapshot), Limit: time.Duration(req.Limit),
 		Epoch: req.Epoch, Generation: req.Generation,
 	})
+	if errors.Is(err, coord.ErrPromisesOpen) {
+		return &storagepb.HoldResponse{PromisesOpen: true}, nil
+	}
 	if err != nil && epochOf(err) == 0 {
 		return nil, unaryStatus(err)
 	}

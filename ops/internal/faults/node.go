@@ -75,6 +75,10 @@ func (n *node) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error)
 	return ask(n, func() (coord.CatalogSummary, error) { return n.replica.CatalogSummary(ctx) })
 }
 
+func (n *node) OpenPromises(ctx context.Context, r coord.PromisesRequest) (coord.OpenPromises, error) {
+	return ask(n, func() (coord.OpenPromises, error) { return n.replica.OpenPromises(ctx, r) })
+}
+
 func (n *node) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
 	return ask(n, func() (coord.ScanPage, error) { return n.replica.Scan(ctx, r) })
 }

@@ -120,6 +120,7 @@ func (l *link) Do(call *coord.Call) {
 	done := make(finished)
 	sent.Version.Value = bytes.Clone(call.Version.Value)
 	sent.Version.Clock = slices.Clone(call.Version.Clock)
+	sent.Round = cloneRound(call.Round)
 	sent.Owned = true
 	sent.Caller = done
 	l.route.cluster.network.workers.start(func() {
@@ -137,6 +138,8 @@ func (l *link) Do(call *coord.Call) {
 		if got != nil {
 			call.Held = got.Held
 			call.Valued = got.Valued
+			call.Promise = got.Promise
+			call.Reports = got.Reports
 			call.Age = got.Age
 			call.LowWaterMark = got.LowWaterMark
 			call.Undecided = got.Undecided
@@ -144,6 +147,21 @@ func (l *link) Do(call *coord.Call) {
 		}
 		call.Finish(err)
 	})
+}
+
+// cloneRound returns a copy of a round, which a node may still read after the call has timed out.
+func cloneRound(round *coord.Round) *coord.Round {
+	if round == nil {
+		return nil
+	}
+	sent := *round
+	sent.Keys = slices.Clone(round.Keys)
+	for i := range sent.Keys {
+		v := &sent.Keys[i].Version
+		v.Value = bytes.Clone(v.Value)
+		v.Clock = slices.Clone(v.Clock)
+	}
+	return &sent
 }
 
 func (l *link) Unavailable() error {
@@ -197,6 +215,12 @@ func (l *link) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.Cat
 func (l *link) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.CatalogSummary, error) {
 		return r.CatalogSummary(ctx)
+	})
+}
+
+func (l *link) OpenPromises(ctx context.Context, req coord.PromisesRequest) (coord.OpenPromises, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.OpenPromises, error) {
+		return r.OpenPromises(ctx, req)
 	})
 }
 

@@ -36,29 +36,39 @@ const (
 	Kind_KIND_PREPARE Kind = 5
 	Kind_KIND_RELEASE Kind = 6 // lets others prepare the key; the version is the ballot
 	Kind_KIND_SCAN    Kind = 7 // does what the RPC Scan does, for a client's page of at most 128 keys
+	// The calls of a multi-key round need cluster version 5.
+	Kind_KIND_PREPARE_KEYS Kind = 8  // durably promises the ballot for all round_keys, and returns reports
+	Kind_KIND_ACCEPT_KEYS  Kind = 9  // stores the versions of all round_keys, or none
+	Kind_KIND_RELEASE_KEYS Kind = 10 // ends the multi-key promise that has the key, if it has the ballot
 )
 
 // Enum value maps for Kind.
 var (
 	Kind_name = map[int32]string{
-		0: "KIND_UNSPECIFIED",
-		1: "KIND_HEAD",
-		2: "KIND_READ",
-		3: "KIND_APPLY",
-		4: "KIND_DROP",
-		5: "KIND_PREPARE",
-		6: "KIND_RELEASE",
-		7: "KIND_SCAN",
+		0:  "KIND_UNSPECIFIED",
+		1:  "KIND_HEAD",
+		2:  "KIND_READ",
+		3:  "KIND_APPLY",
+		4:  "KIND_DROP",
+		5:  "KIND_PREPARE",
+		6:  "KIND_RELEASE",
+		7:  "KIND_SCAN",
+		8:  "KIND_PREPARE_KEYS",
+		9:  "KIND_ACCEPT_KEYS",
+		10: "KIND_RELEASE_KEYS",
 	}
 	Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED": 0,
-		"KIND_HEAD":        1,
-		"KIND_READ":        2,
-		"KIND_APPLY":       3,
-		"KIND_DROP":        4,
-		"KIND_PREPARE":     5,
-		"KIND_RELEASE":     6,
-		"KIND_SCAN":        7,
+		"KIND_UNSPECIFIED":  0,
+		"KIND_HEAD":         1,
+		"KIND_READ":         2,
+		"KIND_APPLY":        3,
+		"KIND_DROP":         4,
+		"KIND_PREPARE":      5,
+		"KIND_RELEASE":      6,
+		"KIND_SCAN":         7,
+		"KIND_PREPARE_KEYS": 8,
+		"KIND_ACCEPT_KEYS":  9,
+		"KIND_RELEASE_KEYS": 10,
 	}
 )
 
@@ -145,30 +155,32 @@ type Code int32
 
 const (
 	Code_CODE_OK            Code = 0
-	Code_CODE_UNAVAILABLE   Code = 1 // the result is unknown: the operation may have taken effect
-	Code_CODE_REJECTED      Code = 2 // the operation has had no effect and will have none
-	Code_CODE_DISK_FULL     Code = 3 // rejected, because the disk is full
-	Code_CODE_CORRUPT       Code = 4 // the stored data cannot be decoded
-	Code_CODE_LARGE_VALUE   Code = 5 // the value is large: repeat the read on the stream for large values, with accept_large
-	Code_CODE_STALE_RING    Code = 6 // rejected, because the epoch of the operation is below that of the node
-	Code_CODE_NOT_READY     Code = 7 // rejected, because the node stops or has just started; it may be sent again
-	Code_CODE_OUTBID        Code = 8 // rejected, because the ballot or version is below one that the node has promised
-	Code_CODE_SNAPSHOT_LOST Code = 9 // The node lacks the snapshot.
+	Code_CODE_UNAVAILABLE   Code = 1  // the result is unknown: the operation may have taken effect
+	Code_CODE_REJECTED      Code = 2  // the operation has had no effect and will have none
+	Code_CODE_DISK_FULL     Code = 3  // rejected, because the disk is full
+	Code_CODE_CORRUPT       Code = 4  // the stored data cannot be decoded
+	Code_CODE_LARGE_VALUE   Code = 5  // the value is large: repeat the read on the stream for large values, with accept_large
+	Code_CODE_STALE_RING    Code = 6  // rejected, because the epoch of the operation is below that of the node
+	Code_CODE_NOT_READY     Code = 7  // rejected, because the node stops or has just started; it may be sent again
+	Code_CODE_OUTBID        Code = 8  // rejected, because the ballot or version is below one that the node has promised
+	Code_CODE_SNAPSHOT_LOST Code = 9  // The node lacks the snapshot.
+	Code_CODE_MISSING_KEYS  Code = 10 // rejected, because the recovery names only some keys of a promise
 )
 
 // Enum value maps for Code.
 var (
 	Code_name = map[int32]string{
-		0: "CODE_OK",
-		1: "CODE_UNAVAILABLE",
-		2: "CODE_REJECTED",
-		3: "CODE_DISK_FULL",
-		4: "CODE_CORRUPT",
-		5: "CODE_LARGE_VALUE",
-		6: "CODE_STALE_RING",
-		7: "CODE_NOT_READY",
-		8: "CODE_OUTBID",
-		9: "CODE_SNAPSHOT_LOST",
+		0:  "CODE_OK",
+		1:  "CODE_UNAVAILABLE",
+		2:  "CODE_REJECTED",
+		3:  "CODE_DISK_FULL",
+		4:  "CODE_CORRUPT",
+		5:  "CODE_LARGE_VALUE",
+		6:  "CODE_STALE_RING",
+		7:  "CODE_NOT_READY",
+		8:  "CODE_OUTBID",
+		9:  "CODE_SNAPSHOT_LOST",
+		10: "CODE_MISSING_KEYS",
 	}
 	Code_value = map[string]int32{
 		"CODE_OK":            0,
@@ -181,6 +193,7 @@ var (
 		"CODE_NOT_READY":     7,
 		"CODE_OUTBID":        8,
 		"CODE_SNAPSHOT_LOST": 9,
+		"CODE_MISSING_KEYS":  10,
 	}
 )
 
@@ -523,12 +536,18 @@ type Operation struct {
 	HoldUs     uint32 `protobuf:"varint,17,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // of a prepare: how long the node rejects other ballots as busy; with claim: how long that lasts
 	Repeats    bool   `protobuf:"varint,18,opt,name=repeats,proto3" json:"repeats,omitempty"`             // of a prepare: the ballot proposes no change, at most the version that it finds
 	// Of a head or read: claims the key for a request that began at this time. Absent: no claim.
-	Claim          int64  `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
-	Exclusive      bool   `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                                 // the claim is that of a transaction
-	Reserve        uint32 `protobuf:"varint,21,opt,name=reserve,proto3" json:"reserve,omitempty"`                                     // why an apply may use the reserve of a full disk: 1 for a deletion, 2 for a read
-	Snapshot       uint64 `protobuf:"fixed64,22,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                                  // A head or read with a snapshot reads from that snapshot.
-	Scan           []byte `protobuf:"bytes,23,opt,name=scan,proto3" json:"scan,omitempty"`                                            // of a scan: an encoded ScanRequest, which takes the place of all fields but id, kind and timeout_ms
-	CatalogSummary bool   `protobuf:"varint,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // asks for Reply.catalog_summary instead of a key; the kind is KIND_HEAD
+	Claim     int64  `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
+	Exclusive bool   `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // the claim is that of a transaction
+	Reserve   uint32 `protobuf:"varint,21,opt,name=reserve,proto3" json:"reserve,omitempty"`     // why an apply may use the reserve of a full disk: 1 for a deletion, 2 for a read
+	Snapshot  uint64 `protobuf:"fixed64,22,opt,name=snapshot,proto3" json:"snapshot,omitempty"`  // A head or read with a snapshot reads from that snapshot.
+	Scan      []byte `protobuf:"bytes,23,opt,name=scan,proto3" json:"scan,omitempty"`            // of a scan: an encoded ScanRequest, which takes the place of all fields but id, kind and timeout_ms
+	// These are the fields of a coord.Round. The version is the round's ballot, key and token are left out, and hold_us
+	// is the time after which the promise is overdue.
+	RoundKeys      []*RoundKey `protobuf:"bytes,24,rep,name=round_keys,json=roundKeys,proto3" json:"round_keys,omitempty"`
+	Recovers       bool        `protobuf:"varint,25,opt,name=recovers,proto3" json:"recovers,omitempty"`
+	First          int64       `protobuf:"fixed64,26,opt,name=first,proto3" json:"first,omitempty"`
+	Continues      bool        `protobuf:"varint,27,opt,name=continues,proto3" json:"continues,omitempty"`                                 // only in LargeRound: the next request has further round_keys
+	CatalogSummary bool        `protobuf:"varint,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // asks for Reply.catalog_summary instead of a key; the kind is KIND_HEAD
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -724,11 +743,169 @@ func (x *Operation) GetScan() []byte {
 	return nil
 }
 
+func (x *Operation) GetRoundKeys() []*RoundKey {
+	if x != nil {
+		return x.RoundKeys
+	}
+	return nil
+}
+
+func (x *Operation) GetRecovers() bool {
+	if x != nil {
+		return x.Recovers
+	}
+	return false
+}
+
+func (x *Operation) GetFirst() int64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *Operation) GetContinues() bool {
+	if x != nil {
+		return x.Continues
+	}
+	return false
+}
+
 func (x *Operation) GetCatalogSummary() bool {
 	if x != nil {
 		return x.CatalogSummary
 	}
 	return false
+}
+
+// RoundKey is a key of a multi-key round.
+type RoundKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Token         uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Version       *Version               `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"` // only in an accept, if the key changes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoundKey) Reset() {
+	*x = RoundKey{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoundKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoundKey) ProtoMessage() {}
+
+func (x *RoundKey) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoundKey.ProtoReflect.Descriptor instead.
+func (*RoundKey) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RoundKey) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *RoundKey) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *RoundKey) GetVersion() *Version {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
+// KeyReport describes one key of a multi-key round. The fields are those of the Reply to a prepare.
+type KeyReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Held          *Version               `protobuf:"bytes,1,opt,name=held,proto3" json:"held,omitempty"`
+	Valued        bool                   `protobuf:"varint,2,opt,name=valued,proto3" json:"valued,omitempty"`
+	Age           int64                  `protobuf:"varint,3,opt,name=age,proto3" json:"age,omitempty"`
+	Undecided     int64                  `protobuf:"fixed64,4,opt,name=undecided,proto3" json:"undecided,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyReport) Reset() {
+	*x = KeyReport{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyReport) ProtoMessage() {}
+
+func (x *KeyReport) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
+func (*KeyReport) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *KeyReport) GetHeld() *Version {
+	if x != nil {
+		return x.Held
+	}
+	return nil
+}
+
+func (x *KeyReport) GetValued() bool {
+	if x != nil {
+		return x.Valued
+	}
+	return false
+}
+
+func (x *KeyReport) GetAge() int64 {
+	if x != nil {
+		return x.Age
+	}
+	return 0
+}
+
+func (x *KeyReport) GetUndecided() int64 {
+	if x != nil {
+		return x.Undecided
+	}
+	return 0
 }
 
 type Reply struct {
@@ -751,6 +928,11 @@ type Reply struct {
 	Exclusive      bool             `protobuf:"varint,13,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	HoldsSent      bool             `protobuf:"varint,14,opt,name=holds_sent,json=holdsSent,proto3" json:"holds_sent,omitempty"`               // of an apply: the node holds the version of the operation, so held is left out
 	Scan           *ScanReply       `protobuf:"bytes,15,opt,name=scan,proto3" json:"scan,omitempty"`                                           // set in every reply to a scan, even if code is not CODE_OK
+	Promise        uint32           `protobuf:"varint,16,opt,name=promise,proto3" json:"promise,omitempty"`                                    // of a head or read: the key belongs to a multi-key promise; 1: it is open, 2: it is overdue
+	Reports        []*KeyReport     `protobuf:"bytes,17,rep,name=reports,proto3" json:"reports,omitempty"`                                     // of KIND_PREPARE_KEYS: one for each of round_keys
+	Overdue        bool             `protobuf:"varint,18,opt,name=overdue,proto3" json:"overdue,omitempty"`                                    // with OUTBID: the key has a multi-key promise that needs a recovery
+	KeyIndex       uint32           `protobuf:"varint,19,opt,name=key_index,json=keyIndex,proto3" json:"key_index,omitempty"`                  // with OUTBID: for which of round_keys the operation was rejected
+	Missing        []*RoundKey      `protobuf:"bytes,20,rep,name=missing,proto3" json:"missing,omitempty"`                                     // with MISSING_KEYS; only the first ones, if they are very many
 	CatalogSummary *CatalogResponse `protobuf:"bytes,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // only uuid, stamp and checksum, as of after the operation has arrived
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -758,7 +940,7 @@ type Reply struct {
 
 func (x *Reply) Reset() {
 	*x = Reply{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[5]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -770,7 +952,7 @@ func (x *Reply) String() string {
 func (*Reply) ProtoMessage() {}
 
 func (x *Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[5]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -783,7 +965,7 @@ func (x *Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reply.ProtoReflect.Descriptor instead.
 func (*Reply) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{5}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Reply) GetId() uint64 {
@@ -891,6 +1073,41 @@ func (x *Reply) GetScan() *ScanReply {
 	return nil
 }
 
+func (x *Reply) GetPromise() uint32 {
+	if x != nil {
+		return x.Promise
+	}
+	return 0
+}
+
+func (x *Reply) GetReports() []*KeyReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+func (x *Reply) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
+func (x *Reply) GetKeyIndex() uint32 {
+	if x != nil {
+		return x.KeyIndex
+	}
+	return 0
+}
+
+func (x *Reply) GetMissing() []*RoundKey {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
 func (x *Reply) GetCatalogSummary() *CatalogResponse {
 	if x != nil {
 		return x.CatalogSummary
@@ -910,7 +1127,7 @@ type ScanReply struct {
 
 func (x *ScanReply) Reset() {
 	*x = ScanReply{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[6]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -922,7 +1139,7 @@ func (x *ScanReply) String() string {
 func (*ScanReply) ProtoMessage() {}
 
 func (x *ScanReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[6]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -935,7 +1152,7 @@ func (x *ScanReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanReply.ProtoReflect.Descriptor instead.
 func (*ScanReply) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{6}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ScanReply) GetResponse() []byte {
@@ -978,7 +1195,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[7]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1207,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[7]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1220,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{7}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Version) GetTimestamp() int64 {
@@ -1094,7 +1311,7 @@ type ClockEntry struct {
 
 func (x *ClockEntry) Reset() {
 	*x = ClockEntry{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[8]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1323,7 @@ func (x *ClockEntry) String() string {
 func (*ClockEntry) ProtoMessage() {}
 
 func (x *ClockEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[8]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1336,7 @@ func (x *ClockEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockEntry.ProtoReflect.Descriptor instead.
 func (*ClockEntry) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{8}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClockEntry) GetId() string {
@@ -1151,7 +1368,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1380,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1393,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{9}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{11}
 }
 
 type DescribeResponse struct {
@@ -1209,7 +1426,7 @@ type DescribeResponse struct {
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1438,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1451,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{10}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DescribeResponse) GetId() string {
@@ -1395,7 +1612,7 @@ type Coordinators struct {
 
 func (x *Coordinators) Reset() {
 	*x = Coordinators{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1624,7 @@ func (x *Coordinators) String() string {
 func (*Coordinators) ProtoMessage() {}
 
 func (x *Coordinators) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1637,7 @@ func (x *Coordinators) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Coordinators.ProtoReflect.Descriptor instead.
 func (*Coordinators) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{11}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Coordinators) GetIds() []string {
@@ -1448,7 +1665,7 @@ type RollCallRequest struct {
 
 func (x *RollCallRequest) Reset() {
 	*x = RollCallRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1460,7 +1677,7 @@ func (x *RollCallRequest) String() string {
 func (*RollCallRequest) ProtoMessage() {}
 
 func (x *RollCallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1473,7 +1690,7 @@ func (x *RollCallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollCallRequest.ProtoReflect.Descriptor instead.
 func (*RollCallRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RollCallRequest) GetProcess() uint64 {
@@ -1508,7 +1725,7 @@ type RollCallResponse struct {
 
 func (x *RollCallResponse) Reset() {
 	*x = RollCallResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1737,7 @@ func (x *RollCallResponse) String() string {
 func (*RollCallResponse) ProtoMessage() {}
 
 func (x *RollCallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1750,7 @@ func (x *RollCallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollCallResponse.ProtoReflect.Descriptor instead.
 func (*RollCallResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RollCallResponse) GetPresent() *Coordinators {
@@ -1569,7 +1786,7 @@ type EraseRequest struct {
 
 func (x *EraseRequest) Reset() {
 	*x = EraseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1798,7 @@ func (x *EraseRequest) String() string {
 func (*EraseRequest) ProtoMessage() {}
 
 func (x *EraseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1811,7 @@ func (x *EraseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRequest.ProtoReflect.Descriptor instead.
 func (*EraseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EraseRequest) GetGeneration() uint64 {
@@ -1637,7 +1854,7 @@ type EraseResponse struct {
 
 func (x *EraseResponse) Reset() {
 	*x = EraseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1866,7 @@ func (x *EraseResponse) String() string {
 func (*EraseResponse) ProtoMessage() {}
 
 func (x *EraseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1879,7 @@ func (x *EraseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseResponse.ProtoReflect.Descriptor instead.
 func (*EraseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EraseResponse) GetHoldsExpired() bool {
@@ -1702,7 +1919,7 @@ type SizesRequest struct {
 
 func (x *SizesRequest) Reset() {
 	*x = SizesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1931,7 @@ func (x *SizesRequest) String() string {
 func (*SizesRequest) ProtoMessage() {}
 
 func (x *SizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1944,7 @@ func (x *SizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesRequest.ProtoReflect.Descriptor instead.
 func (*SizesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SizesRequest) GetKeyspaces() []string {
@@ -1747,7 +1964,7 @@ type SizesResponse struct {
 
 func (x *SizesResponse) Reset() {
 	*x = SizesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1976,7 @@ func (x *SizesResponse) String() string {
 func (*SizesResponse) ProtoMessage() {}
 
 func (x *SizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1989,7 @@ func (x *SizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesResponse.ProtoReflect.Descriptor instead.
 func (*SizesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SizesResponse) GetBytes() []int64 {
@@ -1804,7 +2021,7 @@ type Overhead struct {
 
 func (x *Overhead) Reset() {
 	*x = Overhead{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +2033,7 @@ func (x *Overhead) String() string {
 func (*Overhead) ProtoMessage() {}
 
 func (x *Overhead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +2046,7 @@ func (x *Overhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overhead.ProtoReflect.Descriptor instead.
 func (*Overhead) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Overhead) GetLeasesAndReceipts() int64 {
@@ -1883,7 +2100,7 @@ type StripRequest struct {
 
 func (x *StripRequest) Reset() {
 	*x = StripRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +2112,7 @@ func (x *StripRequest) String() string {
 func (*StripRequest) ProtoMessage() {}
 
 func (x *StripRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +2125,7 @@ func (x *StripRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripRequest.ProtoReflect.Descriptor instead.
 func (*StripRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StripRequest) GetBefore() int64 {
@@ -1927,7 +2144,7 @@ type StripResponse struct {
 
 func (x *StripResponse) Reset() {
 	*x = StripResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1939,7 +2156,7 @@ func (x *StripResponse) String() string {
 func (*StripResponse) ProtoMessage() {}
 
 func (x *StripResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1952,7 +2169,7 @@ func (x *StripResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripResponse.ProtoReflect.Descriptor instead.
 func (*StripResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StripResponse) GetMore() bool {
@@ -1973,7 +2190,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1985,7 +2202,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1998,7 +2215,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Position) GetToken() uint64 {
@@ -2059,7 +2276,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2288,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2301,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ScanRequest) GetKeyspace() string {
@@ -2287,7 +2504,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2299,7 +2516,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2312,7 +2529,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Moment) GetIncarnation() uint64 {
@@ -2340,7 +2557,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2569,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2582,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -2400,7 +2617,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2412,7 +2629,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2425,7 +2642,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ScanResponse) GetItems() []*ScanItem {
@@ -2510,7 +2727,7 @@ type Journal struct {
 
 func (x *Journal) Reset() {
 	*x = Journal{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2522,7 +2739,7 @@ func (x *Journal) String() string {
 func (*Journal) ProtoMessage() {}
 
 func (x *Journal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2535,7 +2752,7 @@ func (x *Journal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Journal.ProtoReflect.Descriptor instead.
 func (*Journal) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Journal) GetTokens() []uint64 {
@@ -2575,7 +2792,7 @@ type BriefItems struct {
 
 func (x *BriefItems) Reset() {
 	*x = BriefItems{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +2804,7 @@ func (x *BriefItems) String() string {
 func (*BriefItems) ProtoMessage() {}
 
 func (x *BriefItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +2817,7 @@ func (x *BriefItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BriefItems.ProtoReflect.Descriptor instead.
 func (*BriefItems) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BriefItems) GetKeys() []string {
@@ -2667,7 +2884,7 @@ type ScanItem struct {
 
 func (x *ScanItem) Reset() {
 	*x = ScanItem{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2679,7 +2896,7 @@ func (x *ScanItem) String() string {
 func (*ScanItem) ProtoMessage() {}
 
 func (x *ScanItem) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2692,7 +2909,7 @@ func (x *ScanItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanItem.ProtoReflect.Descriptor instead.
 func (*ScanItem) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ScanItem) GetPosition() *Position {
@@ -2756,7 +2973,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2768,7 +2985,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2781,7 +2998,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Lease) GetHolder() string {
@@ -2824,7 +3041,7 @@ type ChecksumsRequest struct {
 
 func (x *ChecksumsRequest) Reset() {
 	*x = ChecksumsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2836,7 +3053,7 @@ func (x *ChecksumsRequest) String() string {
 func (*ChecksumsRequest) ProtoMessage() {}
 
 func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2849,7 +3066,7 @@ func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ChecksumsRequest) GetEpoch() uint64 {
@@ -2891,7 +3108,7 @@ type ChecksumsResponse struct {
 
 func (x *ChecksumsResponse) Reset() {
 	*x = ChecksumsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +3120,7 @@ func (x *ChecksumsResponse) String() string {
 func (*ChecksumsResponse) ProtoMessage() {}
 
 func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +3133,7 @@ func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsResponse.ProtoReflect.Descriptor instead.
 func (*ChecksumsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ChecksumsResponse) GetKeyspaces() []string {
@@ -2955,7 +3172,7 @@ type SpanChecksums struct {
 
 func (x *SpanChecksums) Reset() {
 	*x = SpanChecksums{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2967,7 +3184,7 @@ func (x *SpanChecksums) String() string {
 func (*SpanChecksums) ProtoMessage() {}
 
 func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2980,7 +3197,7 @@ func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanChecksums.ProtoReflect.Descriptor instead.
 func (*SpanChecksums) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SpanChecksums) GetKeyspace() []uint32 {
@@ -3031,7 +3248,7 @@ type TopologyStamp struct {
 
 func (x *TopologyStamp) Reset() {
 	*x = TopologyStamp{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3043,7 +3260,7 @@ func (x *TopologyStamp) String() string {
 func (*TopologyStamp) ProtoMessage() {}
 
 func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3056,7 +3273,7 @@ func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyStamp.ProtoReflect.Descriptor instead.
 func (*TopologyStamp) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TopologyStamp) GetCluster() string {
@@ -3110,7 +3327,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3122,7 +3339,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3135,7 +3352,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TenantRecord) GetId() string {
@@ -3252,7 +3469,7 @@ type CatalogRequest struct {
 
 func (x *CatalogRequest) Reset() {
 	*x = CatalogRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3264,7 +3481,7 @@ func (x *CatalogRequest) String() string {
 func (*CatalogRequest) ProtoMessage() {}
 
 func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3277,7 +3494,7 @@ func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
 func (*CatalogRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CatalogRequest) GetNodeId() string {
@@ -3353,7 +3570,7 @@ type CatalogResponse struct {
 
 func (x *CatalogResponse) Reset() {
 	*x = CatalogResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3365,7 +3582,7 @@ func (x *CatalogResponse) String() string {
 func (*CatalogResponse) ProtoMessage() {}
 
 func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3378,7 +3595,7 @@ func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
 func (*CatalogResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CatalogResponse) GetNodeId() string {
@@ -3457,7 +3674,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3469,7 +3686,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3482,7 +3699,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -3510,7 +3727,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3522,7 +3739,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3535,7 +3752,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -3569,7 +3786,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3581,7 +3798,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3594,7 +3811,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -3621,7 +3838,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +3850,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +3863,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -3672,7 +3889,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3901,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3914,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -3725,7 +3942,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3737,7 +3954,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3750,7 +3967,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -3813,7 +4030,7 @@ type PollsRequest struct {
 
 func (x *PollsRequest) Reset() {
 	*x = PollsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3825,7 +4042,7 @@ func (x *PollsRequest) String() string {
 func (*PollsRequest) ProtoMessage() {}
 
 func (x *PollsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3838,7 +4055,7 @@ func (x *PollsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsRequest.ProtoReflect.Descriptor instead.
 func (*PollsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PollsRequest) GetPolls() []*Poll {
@@ -3865,7 +4082,7 @@ type Poll struct {
 
 func (x *Poll) Reset() {
 	*x = Poll{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3877,7 +4094,7 @@ func (x *Poll) String() string {
 func (*Poll) ProtoMessage() {}
 
 func (x *Poll) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3890,7 +4107,7 @@ func (x *Poll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Poll.ProtoReflect.Descriptor instead.
 func (*Poll) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Poll) GetId() uint64 {
@@ -3916,7 +4133,7 @@ type PollsResponse struct {
 
 func (x *PollsResponse) Reset() {
 	*x = PollsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3928,7 +4145,7 @@ func (x *PollsResponse) String() string {
 func (*PollsResponse) ProtoMessage() {}
 
 func (x *PollsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3941,7 +4158,7 @@ func (x *PollsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsResponse.ProtoReflect.Descriptor instead.
 func (*PollsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PollsResponse) GetResults() []*PollResult {
@@ -3963,7 +4180,7 @@ type PollResult struct {
 
 func (x *PollResult) Reset() {
 	*x = PollResult{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3975,7 +4192,7 @@ func (x *PollResult) String() string {
 func (*PollResult) ProtoMessage() {}
 
 func (x *PollResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3988,7 +4205,7 @@ func (x *PollResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollResult.ProtoReflect.Descriptor instead.
 func (*PollResult) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PollResult) GetId() uint64 {
@@ -4032,7 +4249,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4044,7 +4261,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4057,7 +4274,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -4109,7 +4326,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4338,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4351,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -4172,6 +4389,180 @@ func (x *KeyChange) GetAt() uint64 {
 	return 0
 }
 
+// OpenPromisesRequest is a coord.PromisesRequest.
+type OpenPromisesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Generation    uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	RefuseFor     int64                  `protobuf:"varint,3,opt,name=refuse_for,json=refuseFor,proto3" json:"refuse_for,omitempty"` // nanoseconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenPromisesRequest) Reset() {
+	*x = OpenPromisesRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenPromisesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenPromisesRequest) ProtoMessage() {}
+
+func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenPromisesRequest.ProtoReflect.Descriptor instead.
+func (*OpenPromisesRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *OpenPromisesRequest) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *OpenPromisesRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *OpenPromisesRequest) GetRefuseFor() int64 {
+	if x != nil {
+		return x.RefuseFor
+	}
+	return 0
+}
+
+// OpenPromisesResponse is a coord.OpenPromises.
+type OpenPromisesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Overdue       []*PromisedKeys        `protobuf:"bytes,2,rep,name=overdue,proto3" json:"overdue,omitempty"`
+	StaleEpoch    uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // as in ScanResponse
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenPromisesResponse) Reset() {
+	*x = OpenPromisesResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenPromisesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenPromisesResponse) ProtoMessage() {}
+
+func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenPromisesResponse.ProtoReflect.Descriptor instead.
+func (*OpenPromisesResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *OpenPromisesResponse) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *OpenPromisesResponse) GetOverdue() []*PromisedKeys {
+	if x != nil {
+		return x.Overdue
+	}
+	return nil
+}
+
+func (x *OpenPromisesResponse) GetStaleEpoch() uint64 {
+	if x != nil {
+		return x.StaleEpoch
+	}
+	return 0
+}
+
+type PromisedKeys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Keys          []*RoundKey            `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"` // only the first ones, if they are very many
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromisedKeys) Reset() {
+	*x = PromisedKeys{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromisedKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromisedKeys) ProtoMessage() {}
+
+func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromisedKeys.ProtoReflect.Descriptor instead.
+func (*PromisedKeys) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *PromisedKeys) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *PromisedKeys) GetKeys() []*RoundKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
 type ClearRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Below         uint64                 `protobuf:"varint,1,opt,name=below,proto3" json:"below,omitempty"` // the generation of the disk must be below this
@@ -4182,7 +4573,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4194,7 +4585,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4207,7 +4598,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -4233,7 +4624,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4636,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4649,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -4284,7 +4675,7 @@ type PruneRequest struct {
 
 func (x *PruneRequest) Reset() {
 	*x = PruneRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4296,7 +4687,7 @@ func (x *PruneRequest) String() string {
 func (*PruneRequest) ProtoMessage() {}
 
 func (x *PruneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4309,7 +4700,7 @@ func (x *PruneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRequest.ProtoReflect.Descriptor instead.
 func (*PruneRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PruneRequest) GetTopology() *TopologyStamp {
@@ -4378,7 +4769,7 @@ type PruneResponse struct {
 
 func (x *PruneResponse) Reset() {
 	*x = PruneResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4390,7 +4781,7 @@ func (x *PruneResponse) String() string {
 func (*PruneResponse) ProtoMessage() {}
 
 func (x *PruneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4403,7 +4794,7 @@ func (x *PruneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneResponse.ProtoReflect.Descriptor instead.
 func (*PruneResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PruneResponse) GetKeyspace() string {
@@ -4472,7 +4863,7 @@ type DiscardRequest struct {
 
 func (x *DiscardRequest) Reset() {
 	*x = DiscardRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4484,7 +4875,7 @@ func (x *DiscardRequest) String() string {
 func (*DiscardRequest) ProtoMessage() {}
 
 func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4497,7 +4888,7 @@ func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DiscardRequest) GetEpoch() uint64 {
@@ -4522,7 +4913,7 @@ type DiscardResponse struct {
 
 func (x *DiscardResponse) Reset() {
 	*x = DiscardResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4534,7 +4925,7 @@ func (x *DiscardResponse) String() string {
 func (*DiscardResponse) ProtoMessage() {}
 
 func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4547,7 +4938,7 @@ func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
 func (*DiscardResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
 }
 
 // ForgetRequest is a coord.ForgetRequest.
@@ -4564,7 +4955,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4576,7 +4967,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4589,7 +4980,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ForgetRequest) GetEpoch() uint64 {
@@ -4639,7 +5030,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4651,7 +5042,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4664,7 +5055,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ForgetResponse) GetHorizon() int64 {
@@ -4701,7 +5092,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +5104,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +5117,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *HoldRequest) GetSnapshot() uint64 {
@@ -4760,14 +5151,15 @@ func (x *HoldRequest) GetGeneration() uint64 {
 type HoldResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	At            *Moment                `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	StaleEpoch    uint64                 `protobuf:"varint,2,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // as in ScanResponse
+	StaleEpoch    uint64                 `protobuf:"varint,2,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"`       // as in ScanResponse
+	PromisesOpen  bool                   `protobuf:"varint,3,opt,name=promises_open,json=promisesOpen,proto3" json:"promises_open,omitempty"` // rejected, because the node has a multi-key promise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +5171,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +5184,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *HoldResponse) GetAt() *Moment {
@@ -4809,6 +5201,13 @@ func (x *HoldResponse) GetStaleEpoch() uint64 {
 	return 0
 }
 
+func (x *HoldResponse) GetPromisesOpen() bool {
+	if x != nil {
+		return x.PromisesOpen
+	}
+	return false
+}
+
 // NodeMark identifies a snapshot of the node.
 type NodeMark struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4820,7 +5219,7 @@ type NodeMark struct {
 
 func (x *NodeMark) Reset() {
 	*x = NodeMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4832,7 +5231,7 @@ func (x *NodeMark) String() string {
 func (*NodeMark) ProtoMessage() {}
 
 func (x *NodeMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4845,7 +5244,7 @@ func (x *NodeMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
 func (*NodeMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *NodeMark) GetSnapshot() uint64 {
@@ -4872,7 +5271,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4884,7 +5283,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4897,7 +5296,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ReleaseRequest) GetSnapshot() uint64 {
@@ -4925,7 +5324,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4937,7 +5336,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4950,7 +5349,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ReleaseResponse) GetLineage() uint32 {
@@ -4984,7 +5383,7 @@ type CloseSnapshotRequest struct {
 
 func (x *CloseSnapshotRequest) Reset() {
 	*x = CloseSnapshotRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5395,7 @@ func (x *CloseSnapshotRequest) String() string {
 func (*CloseSnapshotRequest) ProtoMessage() {}
 
 func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5408,7 @@ func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CloseSnapshotRequest) GetMark() *NodeMark {
@@ -5034,7 +5433,7 @@ type CloseSnapshotResponse struct {
 
 func (x *CloseSnapshotResponse) Reset() {
 	*x = CloseSnapshotResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5046,7 +5445,7 @@ func (x *CloseSnapshotResponse) String() string {
 func (*CloseSnapshotResponse) ProtoMessage() {}
 
 func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5059,7 +5458,7 @@ func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
 }
 
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
@@ -5090,7 +5489,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tNodeHello\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x05 \x01(\tR\x04uuid\x12!\n" +
-	"\fserves_scans\x18\x06 \x01(\bR\vservesScans\"\xec\x05\n" +
+	"\fserves_scans\x18\x06 \x01(\bR\vservesScans\"\xf8\x06\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -5121,8 +5520,22 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\texclusive\x18\x14 \x01(\bR\texclusive\x12\x18\n" +
 	"\areserve\x18\x15 \x01(\rR\areserve\x12\x1a\n" +
 	"\bsnapshot\x18\x16 \x01(\x06R\bsnapshot\x12\x12\n" +
-	"\x04scan\x18\x17 \x01(\fR\x04scan\x12'\n" +
-	"\x0fcatalog_summary\x18F \x01(\bR\x0ecatalogSummary\"\xf8\x03\n" +
+	"\x04scan\x18\x17 \x01(\fR\x04scan\x12:\n" +
+	"\n" +
+	"round_keys\x18\x18 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\troundKeys\x12\x1a\n" +
+	"\brecovers\x18\x19 \x01(\bR\brecovers\x12\x14\n" +
+	"\x05first\x18\x1a \x01(\x10R\x05first\x12\x1c\n" +
+	"\tcontinues\x18\x1b \x01(\bR\tcontinues\x12'\n" +
+	"\x0fcatalog_summary\x18F \x01(\bR\x0ecatalogSummary\"h\n" +
+	"\bRoundKey\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x124\n" +
+	"\aversion\x18\x03 \x01(\v2\x1a.pairdb.storage.v1.VersionR\aversion\"\x83\x01\n" +
+	"\tKeyReport\x12.\n" +
+	"\x04held\x18\x01 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04held\x12\x16\n" +
+	"\x06valued\x18\x02 \x01(\bR\x06valued\x12\x10\n" +
+	"\x03age\x18\x03 \x01(\x03R\x03age\x12\x1c\n" +
+	"\tundecided\x18\x04 \x01(\x10R\tundecided\"\xb8\x05\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12\x12\n" +
@@ -5140,7 +5553,12 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\texclusive\x18\r \x01(\bR\texclusive\x12\x1d\n" +
 	"\n" +
 	"holds_sent\x18\x0e \x01(\bR\tholdsSent\x120\n" +
-	"\x04scan\x18\x0f \x01(\v2\x1c.pairdb.storage.v1.ScanReplyR\x04scan\x12K\n" +
+	"\x04scan\x18\x0f \x01(\v2\x1c.pairdb.storage.v1.ScanReplyR\x04scan\x12\x18\n" +
+	"\apromise\x18\x10 \x01(\rR\apromise\x126\n" +
+	"\areports\x18\x11 \x03(\v2\x1c.pairdb.storage.v1.KeyReportR\areports\x12\x18\n" +
+	"\aoverdue\x18\x12 \x01(\bR\aoverdue\x12\x1b\n" +
+	"\tkey_index\x18\x13 \x01(\rR\bkeyIndex\x125\n" +
+	"\amissing\x18\x14 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\amissing\x12K\n" +
 	"\x0fcatalog_summary\x18F \x01(\v2\".pairdb.storage.v1.CatalogResponseR\x0ecatalogSummary\"Q\n" +
 	"\tScanReply\x12\x1a\n" +
 	"\bresponse\x18\x01 \x01(\fR\bresponse\x12\x12\n" +
@@ -5435,7 +5853,22 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\ttimestamp\x18\x02 \x01(\x10R\ttimestamp\x12\x1b\n" +
 	"\twriter_id\x18\x03 \x01(\tR\bwriterId\x12-\n" +
 	"\x12writer_incarnation\x18\x04 \x01(\x04R\x11writerIncarnation\x12\x0e\n" +
-	"\x02at\x18\x05 \x01(\x04R\x02at\"8\n" +
+	"\x02at\x18\x05 \x01(\x04R\x02at\"j\n" +
+	"\x13OpenPromisesRequest\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x1d\n" +
+	"\n" +
+	"refuse_for\x18\x03 \x01(\x03R\trefuseFor\"\x88\x01\n" +
+	"\x14OpenPromisesResponse\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x129\n" +
+	"\aoverdue\x18\x02 \x03(\v2\x1f.pairdb.storage.v1.PromisedKeysR\aoverdue\x12\x1f\n" +
+	"\vstale_epoch\x18\x03 \x01(\x04R\n" +
+	"staleEpoch\"[\n" +
+	"\fPromisedKeys\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12/\n" +
+	"\x04keys\x18\x02 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\x04keys\"8\n" +
 	"\fClearRequest\x12\x14\n" +
 	"\x05below\x18\x01 \x01(\x04R\x05below\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\")\n" +
@@ -5483,11 +5916,12 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
-	"generation\"Z\n" +
+	"generation\"\x7f\n" +
 	"\fHoldResponse\x12)\n" +
 	"\x02at\x18\x01 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\x12\x1f\n" +
 	"\vstale_epoch\x18\x02 \x01(\x04R\n" +
-	"staleEpoch\"Q\n" +
+	"staleEpoch\x12#\n" +
+	"\rpromises_open\x18\x03 \x01(\bR\fpromisesOpen\"Q\n" +
 	"\bNodeMark\x12\x1a\n" +
 	"\bsnapshot\x18\x01 \x01(\x06R\bsnapshot\x12)\n" +
 	"\x02at\x18\x02 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\"]\n" +
@@ -5501,7 +5935,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x14CloseSnapshotRequest\x12/\n" +
 	"\x04mark\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.NodeMarkR\x04mark\x12\x1a\n" +
 	"\bremember\x18\x02 \x01(\bR\bremember\"\x17\n" +
-	"\x15CloseSnapshotResponse*\x8c\x01\n" +
+	"\x15CloseSnapshotResponse*\xd0\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_HEAD\x10\x01\x12\r\n" +
@@ -5511,12 +5945,16 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tKIND_DROP\x10\x04\x12\x10\n" +
 	"\fKIND_PREPARE\x10\x05\x12\x10\n" +
 	"\fKIND_RELEASE\x10\x06\x12\r\n" +
-	"\tKIND_SCAN\x10\a*Y\n" +
+	"\tKIND_SCAN\x10\a\x12\x15\n" +
+	"\x11KIND_PREPARE_KEYS\x10\b\x12\x14\n" +
+	"\x10KIND_ACCEPT_KEYS\x10\t\x12\x15\n" +
+	"\x11KIND_RELEASE_KEYS\x10\n" +
+	"*Y\n" +
 	"\x06Intent\x12\x16\n" +
 	"\x12INTENT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTENT_WRITE\x10\x01\x12\x11\n" +
 	"\rINTENT_REPAIR\x10\x02\x12\x12\n" +
-	"\x0eINTENT_PROPOSE\x10\x03*\xca\x01\n" +
+	"\x0eINTENT_PROPOSE\x10\x03*\xe1\x01\n" +
 	"\x04Code\x12\v\n" +
 	"\aCODE_OK\x10\x00\x12\x14\n" +
 	"\x10CODE_UNAVAILABLE\x10\x01\x12\x11\n" +
@@ -5527,7 +5965,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0fCODE_STALE_RING\x10\x06\x12\x12\n" +
 	"\x0eCODE_NOT_READY\x10\a\x12\x0f\n" +
 	"\vCODE_OUTBID\x10\b\x12\x16\n" +
-	"\x12CODE_SNAPSHOT_LOST\x10\t2\xe5\f\n" +
+	"\x12CODE_SNAPSHOT_LOST\x10\t\x12\x15\n" +
+	"\x11CODE_MISSING_KEYS\x10\n" +
+	"2\xa1\x0e\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12S\n" +
@@ -5540,7 +5980,10 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06Floors\x12 .pairdb.storage.v1.FloorsRequest\x1a!.pairdb.storage.v1.FloorsResponse\x12P\n" +
 	"\aAdvance\x12!.pairdb.storage.v1.AdvanceRequest\x1a\".pairdb.storage.v1.AdvanceResponse\x12P\n" +
 	"\aChanges\x12!.pairdb.storage.v1.ChangesRequest\x1a\".pairdb.storage.v1.ChangesResponse\x12N\n" +
-	"\x05Polls\x12\x1f.pairdb.storage.v1.PollsRequest\x1a .pairdb.storage.v1.PollsResponse(\x010\x01\x12J\n" +
+	"\x05Polls\x12\x1f.pairdb.storage.v1.PollsRequest\x1a .pairdb.storage.v1.PollsResponse(\x010\x01\x12Y\n" +
+	"\n" +
+	"LargeRound\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12_\n" +
+	"\fOpenPromises\x12&.pairdb.storage.v1.OpenPromisesRequest\x1a'.pairdb.storage.v1.OpenPromisesResponse\x12J\n" +
 	"\x05Clear\x12\x1f.pairdb.storage.v1.ClearRequest\x1a .pairdb.storage.v1.ClearResponse\x12J\n" +
 	"\x05Prune\x12\x1f.pairdb.storage.v1.PruneRequest\x1a .pairdb.storage.v1.PruneResponse\x12P\n" +
 	"\aDiscard\x12!.pairdb.storage.v1.DiscardRequest\x1a\".pairdb.storage.v1.DiscardResponse\x12M\n" +
@@ -5563,7 +6006,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
@@ -5573,159 +6016,175 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*CoordinatorHello)(nil),      // 5: pairdb.storage.v1.CoordinatorHello
 	(*NodeHello)(nil),             // 6: pairdb.storage.v1.NodeHello
 	(*Operation)(nil),             // 7: pairdb.storage.v1.Operation
-	(*Reply)(nil),                 // 8: pairdb.storage.v1.Reply
-	(*ScanReply)(nil),             // 9: pairdb.storage.v1.ScanReply
-	(*Version)(nil),               // 10: pairdb.storage.v1.Version
-	(*ClockEntry)(nil),            // 11: pairdb.storage.v1.ClockEntry
-	(*DescribeRequest)(nil),       // 12: pairdb.storage.v1.DescribeRequest
-	(*DescribeResponse)(nil),      // 13: pairdb.storage.v1.DescribeResponse
-	(*Coordinators)(nil),          // 14: pairdb.storage.v1.Coordinators
-	(*RollCallRequest)(nil),       // 15: pairdb.storage.v1.RollCallRequest
-	(*RollCallResponse)(nil),      // 16: pairdb.storage.v1.RollCallResponse
-	(*EraseRequest)(nil),          // 17: pairdb.storage.v1.EraseRequest
-	(*EraseResponse)(nil),         // 18: pairdb.storage.v1.EraseResponse
-	(*SizesRequest)(nil),          // 19: pairdb.storage.v1.SizesRequest
-	(*SizesResponse)(nil),         // 20: pairdb.storage.v1.SizesResponse
-	(*Overhead)(nil),              // 21: pairdb.storage.v1.Overhead
-	(*StripRequest)(nil),          // 22: pairdb.storage.v1.StripRequest
-	(*StripResponse)(nil),         // 23: pairdb.storage.v1.StripResponse
-	(*Position)(nil),              // 24: pairdb.storage.v1.Position
-	(*ScanRequest)(nil),           // 25: pairdb.storage.v1.ScanRequest
-	(*Moment)(nil),                // 26: pairdb.storage.v1.Moment
-	(*Span)(nil),                  // 27: pairdb.storage.v1.Span
-	(*ScanResponse)(nil),          // 28: pairdb.storage.v1.ScanResponse
-	(*Journal)(nil),               // 29: pairdb.storage.v1.Journal
-	(*BriefItems)(nil),            // 30: pairdb.storage.v1.BriefItems
-	(*ScanItem)(nil),              // 31: pairdb.storage.v1.ScanItem
-	(*Lease)(nil),                 // 32: pairdb.storage.v1.Lease
-	(*ChecksumsRequest)(nil),      // 33: pairdb.storage.v1.ChecksumsRequest
-	(*ChecksumsResponse)(nil),     // 34: pairdb.storage.v1.ChecksumsResponse
-	(*SpanChecksums)(nil),         // 35: pairdb.storage.v1.SpanChecksums
-	(*TopologyStamp)(nil),         // 36: pairdb.storage.v1.TopologyStamp
-	(*TenantRecord)(nil),          // 37: pairdb.storage.v1.TenantRecord
-	(*CatalogRequest)(nil),        // 38: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),       // 39: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),          // 40: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),         // 41: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),        // 42: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),        // 43: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),       // 44: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),        // 45: pairdb.storage.v1.ChangesRequest
-	(*PollsRequest)(nil),          // 46: pairdb.storage.v1.PollsRequest
-	(*Poll)(nil),                  // 47: pairdb.storage.v1.Poll
-	(*PollsResponse)(nil),         // 48: pairdb.storage.v1.PollsResponse
-	(*PollResult)(nil),            // 49: pairdb.storage.v1.PollResult
-	(*ChangesResponse)(nil),       // 50: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),             // 51: pairdb.storage.v1.KeyChange
-	(*ClearRequest)(nil),          // 52: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),         // 53: pairdb.storage.v1.ClearResponse
-	(*PruneRequest)(nil),          // 54: pairdb.storage.v1.PruneRequest
-	(*PruneResponse)(nil),         // 55: pairdb.storage.v1.PruneResponse
-	(*DiscardRequest)(nil),        // 56: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),       // 57: pairdb.storage.v1.DiscardResponse
-	(*ForgetRequest)(nil),         // 58: pairdb.storage.v1.ForgetRequest
-	(*ForgetResponse)(nil),        // 59: pairdb.storage.v1.ForgetResponse
-	(*HoldRequest)(nil),           // 60: pairdb.storage.v1.HoldRequest
-	(*HoldResponse)(nil),          // 61: pairdb.storage.v1.HoldResponse
-	(*NodeMark)(nil),              // 62: pairdb.storage.v1.NodeMark
-	(*ReleaseRequest)(nil),        // 63: pairdb.storage.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 64: pairdb.storage.v1.ReleaseResponse
-	(*CloseSnapshotRequest)(nil),  // 65: pairdb.storage.v1.CloseSnapshotRequest
-	(*CloseSnapshotResponse)(nil), // 66: pairdb.storage.v1.CloseSnapshotResponse
+	(*RoundKey)(nil),              // 8: pairdb.storage.v1.RoundKey
+	(*KeyReport)(nil),             // 9: pairdb.storage.v1.KeyReport
+	(*Reply)(nil),                 // 10: pairdb.storage.v1.Reply
+	(*ScanReply)(nil),             // 11: pairdb.storage.v1.ScanReply
+	(*Version)(nil),               // 12: pairdb.storage.v1.Version
+	(*ClockEntry)(nil),            // 13: pairdb.storage.v1.ClockEntry
+	(*DescribeRequest)(nil),       // 14: pairdb.storage.v1.DescribeRequest
+	(*DescribeResponse)(nil),      // 15: pairdb.storage.v1.DescribeResponse
+	(*Coordinators)(nil),          // 16: pairdb.storage.v1.Coordinators
+	(*RollCallRequest)(nil),       // 17: pairdb.storage.v1.RollCallRequest
+	(*RollCallResponse)(nil),      // 18: pairdb.storage.v1.RollCallResponse
+	(*EraseRequest)(nil),          // 19: pairdb.storage.v1.EraseRequest
+	(*EraseResponse)(nil),         // 20: pairdb.storage.v1.EraseResponse
+	(*SizesRequest)(nil),          // 21: pairdb.storage.v1.SizesRequest
+	(*SizesResponse)(nil),         // 22: pairdb.storage.v1.SizesResponse
+	(*Overhead)(nil),              // 23: pairdb.storage.v1.Overhead
+	(*StripRequest)(nil),          // 24: pairdb.storage.v1.StripRequest
+	(*StripResponse)(nil),         // 25: pairdb.storage.v1.StripResponse
+	(*Position)(nil),              // 26: pairdb.storage.v1.Position
+	(*ScanRequest)(nil),           // 27: pairdb.storage.v1.ScanRequest
+	(*Moment)(nil),                // 28: pairdb.storage.v1.Moment
+	(*Span)(nil),                  // 29: pairdb.storage.v1.Span
+	(*ScanResponse)(nil),          // 30: pairdb.storage.v1.ScanResponse
+	(*Journal)(nil),               // 31: pairdb.storage.v1.Journal
+	(*BriefItems)(nil),            // 32: pairdb.storage.v1.BriefItems
+	(*ScanItem)(nil),              // 33: pairdb.storage.v1.ScanItem
+	(*Lease)(nil),                 // 34: pairdb.storage.v1.Lease
+	(*ChecksumsRequest)(nil),      // 35: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil),     // 36: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),         // 37: pairdb.storage.v1.SpanChecksums
+	(*TopologyStamp)(nil),         // 38: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),          // 39: pairdb.storage.v1.TenantRecord
+	(*CatalogRequest)(nil),        // 40: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),       // 41: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),          // 42: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),         // 43: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),        // 44: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),        // 45: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),       // 46: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),        // 47: pairdb.storage.v1.ChangesRequest
+	(*PollsRequest)(nil),          // 48: pairdb.storage.v1.PollsRequest
+	(*Poll)(nil),                  // 49: pairdb.storage.v1.Poll
+	(*PollsResponse)(nil),         // 50: pairdb.storage.v1.PollsResponse
+	(*PollResult)(nil),            // 51: pairdb.storage.v1.PollResult
+	(*ChangesResponse)(nil),       // 52: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 53: pairdb.storage.v1.KeyChange
+	(*OpenPromisesRequest)(nil),   // 54: pairdb.storage.v1.OpenPromisesRequest
+	(*OpenPromisesResponse)(nil),  // 55: pairdb.storage.v1.OpenPromisesResponse
+	(*PromisedKeys)(nil),          // 56: pairdb.storage.v1.PromisedKeys
+	(*ClearRequest)(nil),          // 57: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 58: pairdb.storage.v1.ClearResponse
+	(*PruneRequest)(nil),          // 59: pairdb.storage.v1.PruneRequest
+	(*PruneResponse)(nil),         // 60: pairdb.storage.v1.PruneResponse
+	(*DiscardRequest)(nil),        // 61: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 62: pairdb.storage.v1.DiscardResponse
+	(*ForgetRequest)(nil),         // 63: pairdb.storage.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 64: pairdb.storage.v1.ForgetResponse
+	(*HoldRequest)(nil),           // 65: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 66: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 67: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 68: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 69: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 70: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 71: pairdb.storage.v1.CloseSnapshotResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
 	7,  // 1: pairdb.storage.v1.ExchangeRequest.operations:type_name -> pairdb.storage.v1.Operation
 	6,  // 2: pairdb.storage.v1.ExchangeResponse.hello:type_name -> pairdb.storage.v1.NodeHello
-	8,  // 3: pairdb.storage.v1.ExchangeResponse.replies:type_name -> pairdb.storage.v1.Reply
+	10, // 3: pairdb.storage.v1.ExchangeResponse.replies:type_name -> pairdb.storage.v1.Reply
 	0,  // 4: pairdb.storage.v1.Operation.kind:type_name -> pairdb.storage.v1.Kind
 	1,  // 5: pairdb.storage.v1.Operation.intent:type_name -> pairdb.storage.v1.Intent
-	10, // 6: pairdb.storage.v1.Operation.version:type_name -> pairdb.storage.v1.Version
-	2,  // 7: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
-	10, // 8: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
-	9,  // 9: pairdb.storage.v1.Reply.scan:type_name -> pairdb.storage.v1.ScanReply
-	39, // 10: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
-	11, // 11: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	27, // 12: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
-	14, // 13: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
-	14, // 14: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
-	21, // 15: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
-	24, // 16: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	27, // 17: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	26, // 18: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	31, // 19: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	24, // 20: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	26, // 21: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	30, // 22: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
-	29, // 23: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
-	24, // 24: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
-	10, // 25: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	32, // 26: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	27, // 27: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	35, // 28: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	36, // 29: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	37, // 30: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	36, // 31: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	37, // 32: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	40, // 33: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	40, // 34: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	47, // 35: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
-	45, // 36: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
-	49, // 37: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
-	50, // 38: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
-	51, // 39: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	36, // 40: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	27, // 41: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	27, // 42: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	26, // 43: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	26, // 44: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	62, // 45: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	62, // 46: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	3,  // 47: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	12, // 48: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	15, // 49: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
-	19, // 50: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	22, // 51: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	25, // 52: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	33, // 53: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	38, // 54: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	41, // 55: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	43, // 56: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	45, // 57: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	46, // 58: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
-	52, // 59: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	54, // 60: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	56, // 61: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	58, // 62: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	17, // 63: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
-	60, // 64: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	63, // 65: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	65, // 66: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	4,  // 67: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	13, // 68: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	16, // 69: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
-	20, // 70: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	23, // 71: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	28, // 72: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	34, // 73: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	39, // 74: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	42, // 75: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	44, // 76: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	50, // 77: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	48, // 78: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
-	53, // 79: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	55, // 80: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	57, // 81: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	59, // 82: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	18, // 83: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
-	61, // 84: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	64, // 85: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	66, // 86: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	67, // [67:87] is the sub-list for method output_type
-	47, // [47:67] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	12, // 6: pairdb.storage.v1.Operation.version:type_name -> pairdb.storage.v1.Version
+	8,  // 7: pairdb.storage.v1.Operation.round_keys:type_name -> pairdb.storage.v1.RoundKey
+	12, // 8: pairdb.storage.v1.RoundKey.version:type_name -> pairdb.storage.v1.Version
+	12, // 9: pairdb.storage.v1.KeyReport.held:type_name -> pairdb.storage.v1.Version
+	2,  // 10: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
+	12, // 11: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
+	11, // 12: pairdb.storage.v1.Reply.scan:type_name -> pairdb.storage.v1.ScanReply
+	9,  // 13: pairdb.storage.v1.Reply.reports:type_name -> pairdb.storage.v1.KeyReport
+	8,  // 14: pairdb.storage.v1.Reply.missing:type_name -> pairdb.storage.v1.RoundKey
+	41, // 15: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
+	13, // 16: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
+	29, // 17: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
+	16, // 18: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
+	16, // 19: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
+	23, // 20: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
+	26, // 21: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	29, // 22: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	28, // 23: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	33, // 24: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	26, // 25: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	28, // 26: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	32, // 27: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
+	31, // 28: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
+	26, // 29: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	12, // 30: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
+	34, // 31: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	29, // 32: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	37, // 33: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	38, // 34: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	39, // 35: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	38, // 36: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	39, // 37: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	42, // 38: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	42, // 39: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	49, // 40: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
+	47, // 41: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
+	51, // 42: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
+	52, // 43: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
+	53, // 44: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	56, // 45: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
+	8,  // 46: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
+	38, // 47: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	29, // 48: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	29, // 49: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	28, // 50: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	28, // 51: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	67, // 52: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	67, // 53: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	3,  // 54: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	14, // 55: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	17, // 56: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
+	21, // 57: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	24, // 58: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	27, // 59: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	35, // 60: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	40, // 61: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	43, // 62: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	45, // 63: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	47, // 64: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	48, // 65: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
+	3,  // 66: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
+	54, // 67: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
+	57, // 68: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	59, // 69: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	61, // 70: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	63, // 71: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	19, // 72: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	65, // 73: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	68, // 74: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	70, // 75: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	4,  // 76: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	15, // 77: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	18, // 78: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
+	22, // 79: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	25, // 80: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	30, // 81: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	36, // 82: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	41, // 83: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	44, // 84: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	46, // 85: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	52, // 86: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	50, // 87: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
+	4,  // 88: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
+	55, // 89: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
+	58, // 90: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	60, // 91: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	62, // 92: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	64, // 93: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	20, // 94: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	66, // 95: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	69, // 96: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	71, // 97: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	76, // [76:98] is the sub-list for method output_type
+	54, // [54:76] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -5733,14 +6192,14 @@ func file_internal_storagepb_storage_proto_init() {
 	if File_internal_storagepb_storage_proto != nil {
 		return
 	}
-	file_internal_storagepb_storage_proto_msgTypes[35].OneofWrappers = []any{}
+	file_internal_storagepb_storage_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   64,
+			NumMessages:   69,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -33,6 +33,8 @@ const (
 	StorageService_Advance_FullMethodName       = "/pairdb.storage.v1.StorageService/Advance"
 	StorageService_Changes_FullMethodName       = "/pairdb.storage.v1.StorageService/Changes"
 	StorageService_Polls_FullMethodName         = "/pairdb.storage.v1.StorageService/Polls"
+	StorageService_LargeRound_FullMethodName    = "/pairdb.storage.v1.StorageService/LargeRound"
+	StorageService_OpenPromises_FullMethodName  = "/pairdb.storage.v1.StorageService/OpenPromises"
 	StorageService_Clear_FullMethodName         = "/pairdb.storage.v1.StorageService/Clear"
 	StorageService_Prune_FullMethodName         = "/pairdb.storage.v1.StorageService/Prune"
 	StorageService_Discard_FullMethodName       = "/pairdb.storage.v1.StorageService/Discard"
@@ -58,7 +60,7 @@ const (
 type StorageServiceClient interface {
 	// Exchange carries operations on single keys. The first message of each side
 	// contains only its hello. After that, the coordinator sends batches of
-	// operations, and the node sends one reply to each operation, in any order.
+	// operations. The node starts them in that order, and sends one reply to each, in any order.
 	Exchange(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExchangeRequest, ExchangeResponse], error)
 	// Describe returns the identity of the node and how full it is.
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*DescribeResponse, error)
@@ -83,6 +85,12 @@ type StorageServiceClient interface {
 	// Polls carries the waiting calls of Changes for all keyspaces. The node sends one result for each poll, in any
 	// order.
 	Polls(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PollsRequest, PollsResponse], error)
+	// LargeRound carries one operation of a recovery that is too large for Exchange. After the hellos, each request has
+	// one operation with the next round_keys, and the first one also has all other fields. The node starts the operation
+	// once it is complete. Each response has one reply with the next reports. It needs cluster version 5.
+	LargeRound(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExchangeRequest, ExchangeResponse], error)
+	// OpenPromises lists the node's multi-key promises. It needs cluster version 5.
+	OpenPromises(ctx context.Context, in *OpenPromisesRequest, opts ...grpc.CallOption) (*OpenPromisesResponse, error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error)
 	// Prune drops some keys of a deleted tenant, or of ranges that have moved away.
@@ -235,6 +243,29 @@ func (c *storageServiceClient) Polls(ctx context.Context, opts ...grpc.CallOptio
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type StorageService_PollsClient = grpc.BidiStreamingClient[PollsRequest, PollsResponse]
 
+func (c *storageServiceClient) LargeRound(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExchangeRequest, ExchangeResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &StorageService_ServiceDesc.Streams[2], StorageService_LargeRound_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ExchangeRequest, ExchangeResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type StorageService_LargeRoundClient = grpc.BidiStreamingClient[ExchangeRequest, ExchangeResponse]
+
+func (c *storageServiceClient) OpenPromises(ctx context.Context, in *OpenPromisesRequest, opts ...grpc.CallOption) (*OpenPromisesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(OpenPromisesResponse)
+	err := c.cc.Invoke(ctx, StorageService_OpenPromises_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *storageServiceClient) Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClearResponse)
@@ -330,7 +361,7 @@ func (c *storageServiceClient) CloseSnapshot(ctx context.Context, in *CloseSnaps
 type StorageServiceServer interface {
 	// Exchange carries operations on single keys. The first message of each side
 	// contains only its hello. After that, the coordinator sends batches of
-	// operations, and the node sends one reply to each operation, in any order.
+	// operations. The node starts them in that order, and sends one reply to each, in any order.
 	Exchange(grpc.BidiStreamingServer[ExchangeRequest, ExchangeResponse]) error
 	// Describe returns the identity of the node and how full it is.
 	Describe(context.Context, *DescribeRequest) (*DescribeResponse, error)
@@ -355,6 +386,12 @@ type StorageServiceServer interface {
 	// Polls carries the waiting calls of Changes for all keyspaces. The node sends one result for each poll, in any
 	// order.
 	Polls(grpc.BidiStreamingServer[PollsRequest, PollsResponse]) error
+	// LargeRound carries one operation of a recovery that is too large for Exchange. After the hellos, each request has
+	// one operation with the next round_keys, and the first one also has all other fields. The node starts the operation
+	// once it is complete. Each response has one reply with the next reports. It needs cluster version 5.
+	LargeRound(grpc.BidiStreamingServer[ExchangeRequest, ExchangeResponse]) error
+	// OpenPromises lists the node's multi-key promises. It needs cluster version 5.
+	OpenPromises(context.Context, *OpenPromisesRequest) (*OpenPromisesResponse, error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(context.Context, *ClearRequest) (*ClearResponse, error)
 	// Prune drops some keys of a deleted tenant, or of ranges that have moved away.
@@ -415,6 +452,12 @@ func (UnimplementedStorageServiceServer) Changes(context.Context, *ChangesReques
 }
 func (UnimplementedStorageServiceServer) Polls(grpc.BidiStreamingServer[PollsRequest, PollsResponse]) error {
 	return status.Error(codes.Unimplemented, "method Polls not implemented")
+}
+func (UnimplementedStorageServiceServer) LargeRound(grpc.BidiStreamingServer[ExchangeRequest, ExchangeResponse]) error {
+	return status.Error(codes.Unimplemented, "method LargeRound not implemented")
+}
+func (UnimplementedStorageServiceServer) OpenPromises(context.Context, *OpenPromisesRequest) (*OpenPromisesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method OpenPromises not implemented")
 }
 func (UnimplementedStorageServiceServer) Clear(context.Context, *ClearRequest) (*ClearResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Clear not implemented")
@@ -654,6 +697,31 @@ func _StorageService_Polls_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type StorageService_PollsServer = grpc.BidiStreamingServer[PollsRequest, PollsResponse]
 
+func _StorageService_LargeRound_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(StorageServiceServer).LargeRound(&grpc.GenericServerStream[ExchangeRequest, ExchangeResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type StorageService_LargeRoundServer = grpc.BidiStreamingServer[ExchangeRequest, ExchangeResponse]
+
+func _StorageService_OpenPromises_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenPromisesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).OpenPromises(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_OpenPromises_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).OpenPromises(ctx, req.(*OpenPromisesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _StorageService_Clear_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClearRequest)
 	if err := dec(in); err != nil {
@@ -846,6 +914,10 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _StorageService_Changes_Handler,
 		},
 		{
+			MethodName: "OpenPromises",
+			Handler:    _StorageService_OpenPromises_Handler,
+		},
+		{
 			MethodName: "Clear",
 			Handler:    _StorageService_Clear_Handler,
 		},
@@ -888,6 +960,12 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Polls",
 			Handler:       _StorageService_Polls_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "LargeRound",
+			Handler:       _StorageService_LargeRound_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

@@ -29,6 +29,9 @@ const (
 	Watch    = 'w' // Watch holds the sequence number at which the change log of each watched keyspace begins.
 	Change   = 'c' // Change holds the change logs.
 	Mark     = 'b' // Mark holds the marks of backups, and which tombstones were dropped.
+	// Promise holds the multi-key promises. A start reads them, so they lie beside the node's own state. Beside the
+	// records, a damaged block of those could prevent the start.
+	Promise = 'l'
 )
 
 // The following keys hold the state that the parts of a node load at a start.

@@ -84,8 +84,8 @@ func (m *Monitor) Write(bytes int64) {
 // on each call, so that writes are accepted as soon as there is room.
 func (m *Monitor) Check() error { return m.shortage(m.minFree) }
 
-// Admit returns coord.ErrDiskFull if the disk is too full for a write, a removal or a Paxos prepare. Only Admit decides
-// who may use the reserve, which is the last minFree bytes. held is the key's version on this node.
+// Admit returns coord.ErrDiskFull if the disk is too full for a write, a removal or a Paxos prepare. Only Admit and
+// AdmitRound decide who may use the reserve, which is the last minFree bytes. held is the key's version on this node.
 // If held is nil, Admit rejects only a call that would be rejected whatever the key's version.
 //
 // The reserve is given out in steps, so that a flood of one kind of call leaves room for the kinds below:
@@ -108,6 +108,24 @@ func (m *Monitor) Admit(call *coord.Call, held *coord.Head) error {
 		keep /= 4
 	}
 	return m.shortage(min(m.minFree, keep+smallBytes+uint64(len(v.Value))))
+}
+
+// AdmitRound is Admit for the prepare or accept of a multi-key round. A transaction gets no promise once new data is
+// rejected, and takes locks instead. Each version of its accept must still pass Admit. A recovery may use the whole
+// reserve, because its keys cannot even be deleted before it has ended.
+func (m *Monitor) AdmitRound(call *coord.Call) error {
+	if !call.Round.Recovers {
+		if call.Kind == coord.CallPrepareKeys {
+			return m.Check()
+		}
+		return nil
+	}
+
+	needed := min(m.minFree, smallBytes)
+	for i := range call.Round.Keys {
+		needed += uint64(len(call.Round.Keys[i].Version.Value))
+	}
+	return m.shortage(needed)
 }
 
 // smallBytes is the disk space that must stay free after even the smallest write.

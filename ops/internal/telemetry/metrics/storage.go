@@ -41,6 +41,8 @@ func (w *Writer) storage(s coord.NodeStats) {
 	queued.sample("", float64(s.QueuedWrites), `kind="apply"`)
 	queued.sample("", float64(s.QueuedReads), `kind="read"`)
 	queued.sample("", float64(s.QueuedScans), `kind="scan"`)
+	w.Gauge("storage_open_promises", "Multi-key promises of transactions that have not been released.",
+		float64(s.OpenPromises))
 	w.Counter("storage_commits_total",
 		"Group commits of keys and promises. Commits of the node's own state do not count.", s.Commits)
 	w.seconds("storage_commit_seconds_total", "Time that group commits took.", s.CommitTime.Seconds())

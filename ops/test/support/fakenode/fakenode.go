@@ -15,6 +15,11 @@ func (Empty) CatalogSummary(context.Context) (coord.CatalogSummary, error) {
 	return coord.CatalogSummary{}, nil
 }
 
+// OpenPromises finds none.
+func (Empty) OpenPromises(context.Context, coord.PromisesRequest) (coord.OpenPromises, error) {
+	return coord.OpenPromises{}, nil
+}
+
 // Scan finds nothing.
 func (Empty) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
 	return coord.ScanPage{}, nil

@@ -1,0 +1,223 @@
+package pebble
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
+)
+
+// maxRoundBytes limits a recovery, which must fit in one Pebble batch. It has room for a transaction whose keys have
+// all received the largest value since.
+const maxRoundBytes = 1 << 30
+
+// roundState is the memory in which a group decides on one multi-key round. Its slices follow Call.Round.Keys.
+type roundState struct {
+	states []keyState
+	keys   []acceptor.Key
+	// changes has what an accept will stage. For a key that stays as it is, the change has no entries.
+	changes []change
+}
+
+func (r *roundState) reset() {
+	*r = roundState{states: emptied(r.states), keys: emptied(r.keys), changes: emptied(r.changes)}
+}
+
+// decideRound handles the prepare or accept of a multi-key round. It makes the call wait for the commit, or returns an
+// error, with which the caller must finish the call.
+func (g *group) decideRound(w *writer, call *coord.Call) error {
+	if err := g.checkRound(w, call); err != nil {
+		return err
+	}
+	defer g.round.reset()
+	if err := g.lookUpRound(w, call); err != nil {
+		return err
+	}
+
+	if call.Kind == coord.CallPrepareKeys {
+		return g.prepareRound(w, call)
+	}
+	return g.acceptRound(w, call)
+}
+
+// checkRound makes the checks of a round that do not depend on the versions of its keys.
+func (g *group) checkRound(w *writer, call *coord.Call) error {
+	if err := g.checkSender(call, w.now); err != nil {
+		return err
+	}
+	if err := checkRoundsExist(call.Epoch); err != nil {
+		return err
+	}
+	if err := checkRoundForm(call); err != nil {
+		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
+	}
+	if g.catalog.deleted(w, call.Keyspace) {
+		return errTenantDeleted // No recovery could end the promise.
+	}
+
+	// A recovery passes the horizon as any proposer does, with a ballot above the key's end. If it stores a key that
+	// was dropped, stampedKeys notes that, and the key is dropped again.
+	for i := range call.Round.Keys {
+		if end, closed := g.horizon.excludes(call.Round.Keys[i].Key, call.Version.Timestamp); closed {
+			return &coord.PreemptedError{Above: end, KeyIndex: i}
+		}
+	}
+	return g.space.AdmitRound(call)
+}
+
+// checkRoundsExist rejects an epoch at which a coordinator or node may be running that ignores multi-key promises.
+func checkRoundsExist(epoch uint64) error {
+	if v := coord.ClusterVersionOf(epoch); v < coord.ClusterVersion5 {
+		return fmt.Errorf("%w: a multi-key round needs cluster version %d, not %d",
+			coord.ErrReplicaRejected, coord.ClusterVersion5, v)
+	}
+	return nil
+}
+
+// checkRoundForm returns an error if the prepare or accept of a round is malformed.
+func checkRoundForm(call *coord.Call) error {
+	round := call.Round
+	switch {
+	case round == nil || len(round.Keys) == 0:
+		return errors.New("the round has no keys")
+	case !round.Recovers && len(round.Keys) > coord.MaxRoundKeys:
+		return fmt.Errorf("the round has %d keys, at most %d are accepted", len(round.Keys), coord.MaxRoundKeys)
+	case callBytes(call) > maxRoundBytes:
+		return fmt.Errorf("the round has %d bytes, at most %d are accepted", callBytes(call), maxRoundBytes)
+	case call.Version.Timestamp <= 0 || !validID(call.Version.Writer.ID):
+		return errors.New("the round has no ballot")
+	}
+
+	for i := range round.Keys {
+		k := &round.Keys[i]
+		if i > 0 && round.Keys[i-1].Key >= k.Key {
+			return fmt.Errorf("key %d of the round is out of order, or repeated", i)
+		}
+		if err := checkRoundKey(call, k); err != nil {
+			return fmt.Errorf("key %d of the round: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func checkRoundKey(call *coord.Call, k *coord.RoundKey) error {
+	if err := layout.CheckKey(call.Keyspace, k.Key); err != nil {
+		return err
+	}
+	v := &k.Version
+	switch {
+	case call.Kind != coord.CallAcceptKeys || !v.Exists():
+		return nil
+	case v.Ballot() != call.Version.Ballot() || !v.Conditional():
+		return errors.New("the version is no proposal under the round's ballot")
+	case !call.Round.Recovers && len(v.Value) > coord.ShortValueBytes:
+		return fmt.Errorf("the value has %d bytes, at most %d are accepted", len(v.Value), coord.ShortValueBytes)
+	}
+	return checkVersion(v)
+}
+
+// lookUpRound fills g.round with the state of the round's keys.
+func (g *group) lookUpRound(w *writer, call *coord.Call) error {
+	for i := range call.Round.Keys {
+		key := acceptor.Key{Position: positionOf(call, i)}
+		var state keyState
+		if needsVersion(call, i) {
+			var err error
+			if state, err = g.stateOf(w, call, i); err != nil {
+				return err
+			}
+			key.Held = &state.current.head
+			key.Mark = state.lowWater
+		}
+		g.round.states = append(g.round.states, state)
+		g.round.keys = append(g.round.keys, key)
+	}
+	return nil
+}
+
+// prepareRound promises a round's ballot for all of its keys.
+func (g *group) prepareRound(w *writer, call *coord.Call) error {
+	keys := g.round.keys
+	for i := range keys {
+		keys[i].Claimed = g.claims.Meet(&keys[i].Position, coord.Priority{}, 0).Since != 0
+	}
+	if err := g.multiKey.Prepare(call, keys, w.now.Clock, g.multiKey.on(w)); err != nil {
+		return err
+	}
+
+	reports := make([]coord.KeyReport, len(keys))
+	for i, state := range g.round.states {
+		r := &reports[i]
+		r.Held.Head = state.current.head
+		r.Held.Value, r.Valued = state.shortValue(w)
+		r.Age = w.now.Clock - state.current.changedAt
+		r.Undecided = keys[i].Undecided
+	}
+	g.respondAfterCommit(call, response{reports: reports})
+	return nil
+}
+
+// acceptRound stages all versions of a round, or returns an error and changes nothing.
+func (g *group) acceptRound(w *writer, call *coord.Call) error {
+	round := &g.round
+	if err := g.multiKey.Admit(call, round.keys, w.now.Clock); err != nil {
+		return err
+	}
+	for i := range round.keys {
+		ch, err := g.planChange(w, call, i)
+		if err != nil {
+			return err
+		}
+		round.changes = append(round.changes, ch)
+	}
+
+	// Nothing can fail from here on.
+	g.multiKey.Store(call, round.keys, w.now.Clock, g.multiKey.on(w))
+	for i := range round.changes {
+		if ch := &round.changes[i]; ch.after != nil {
+			g.put(w, ch, round.states[i])
+		}
+	}
+	g.respondAfterCommit(call, response{})
+	return nil
+}
+
+// planChange returns the change that an accept makes to its key number i, after all checks of a single proposal.
+func (g *group) planChange(w *writer, call *coord.Call, i int) (change, error) {
+	k := &call.Round.Keys[i]
+	state := g.round.states[i]
+	if !k.Version.Exists() || k.Version.Compare(&state.current.head) == 0 {
+		return change{}, nil
+	}
+
+	proposal := coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentPropose, Reserve: call.Reserve, Token: k.Token,
+		Version: k.Version, Owned: call.Owned,
+	}
+	current := &state.current.head
+	if err := g.checker.checkAccept(&proposal, current, g.promises.Of(&state.current.key)); err != nil {
+		return change{}, err
+	}
+	if !call.Round.Recovers { // A recovery has been admitted as a whole.
+		if err := g.space.Admit(&proposal, current); err != nil {
+			return change{}, err
+		}
+	}
+
+	ch := state.changeSoFar(w)
+	g.replace(&ch, state.current, &proposal, w.now)
+	return ch, g.checker.checkChange(w, &ch)
+}
+
+// release ends a multi-key promise. The response waits for the commit, which may have the round's accept.
+func (g *group) release(w *writer, call *coord.Call) error {
+	if err := checkRoundsExist(g.epoch.current.Load()); err != nil {
+		return err
+	}
+	key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
+	g.multiKey.Release(&key, call.Version.Ballot(), g.multiKey.on(w))
+	g.respondAfterCommit(call, response{})
+	return nil
+}

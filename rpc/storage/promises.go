@@ -1,0 +1,75 @@
+package storage
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
+)
+
+// maxNamesBytes limits the keys of one promise in a response. A recovery that begins with only some of them is told
+// the next ones as missing.
+const maxNamesBytes = 2 << 20
+
+// OpenPromises implements coord.PromiseLister.
+func (c *Client) OpenPromises(ctx context.Context, req coord.PromisesRequest) (coord.OpenPromises, error) {
+	resp, err := unary(ctx, c, "promises of", c.waits(), c.stub.OpenPromises, &storagepb.OpenPromisesRequest{
+		Epoch: req.Epoch, Generation: req.Generation, RefuseFor: int64(req.RefuseFor),
+	})
+	if err != nil {
+		return coord.OpenPromises{}, err
+	}
+
+	open := coord.OpenPromises{Count: int(resp.Count)}
+	for _, m := range resp.Overdue {
+		if len(m.Keys) == 0 {
+			return coord.OpenPromises{}, malformed("promises of %s: a promise has no keys", c.opts.name())
+		}
+		promise := coord.PromisedKeys{Keyspace: strings.Clone(m.Keyspace), Keys: readNames(m.Keys)}
+		open.Overdue = append(open.Overdue, promise)
+	}
+	return open, nil
+}
+
+// OpenPromises lists the replica's multi-key promises.
+func (s *service) OpenPromises(
+	ctx context.Context, req *storagepb.OpenPromisesRequest,
+) (*storagepb.OpenPromisesResponse, error) {
+	open, err := s.replica.OpenPromises(ctx, coord.PromisesRequest{
+		Epoch: req.Epoch, Generation: req.Generation, RefuseFor: time.Duration(req.RefuseFor),
+	})
+	if epoch := epochOf(err); epoch != 0 {
+		return &storagepb.OpenPromisesResponse{StaleEpoch: epoch}, nil
+	}
+	if err != nil {
+		return nil, unaryStatus(err)
+	}
+
+	resp := &storagepb.OpenPromisesResponse{Count: uint32(open.Count)}
+	for _, p := range open.Overdue {
+		resp.Overdue = append(resp.Overdue, &storagepb.PromisedKeys{Keyspace: p.Keyspace, Keys: namesMessage(p.Keys)})
+	}
+	return resp, nil
+}
+
+// namesMessage encodes the first keys, up to about maxNamesBytes, without versions.
+func namesMessage(keys []coord.RoundKey) (names []*storagepb.RoundKey) {
+	for bytes := 0; len(keys) > 0 && bytes < maxNamesBytes; keys = keys[1:] {
+		names = append(names, &storagepb.RoundKey{Token: uint64(keys[0].Token), Key: keys[0].Key})
+		bytes += stream.OperationBytes + len(keys[0].Key)
+	}
+	return names
+}
+
+// readNames decodes keys without versions. The result shares no memory with the message.
+func readNames(names []*storagepb.RoundKey) []coord.RoundKey {
+	keys := make([]coord.RoundKey, len(names))
+	for i, m := range names {
+		keys[i] = coord.RoundKey{Token: ring.Token(m.Token), Key: strings.Clone(m.Key)}
+	}
+	return keys
+}
